@@ -91,7 +91,7 @@ try {
   report(
     await runSuite(
       { dir: suite, files },
-      { endpoint, schemas, whySkipped: cluster && whySkipped },
+      { endpoint, schemas, skipReason: cluster && skipReason },
       printVerdict,
     ),
   )
@@ -99,7 +99,7 @@ try {
   await cluster?.stop()
 }
 
-function whySkipped(method: string): string | undefined {
+function skipReason(method: string): string | undefined {
   if (method.startsWith('testing_'))
     return 'Drover does not build blocks, and does not let callers build them on an execution client'
   const needsClient = methodOf(method)?.where === 'master'
@@ -125,7 +125,7 @@ function runRaft({ dir, files }: ReturnType<typeof selectFiles>): void {
 }
 
 function printVerdict(file: string, verdict: Verdict): void {
-  if (verdict.kind !== 'passed') console.log(`${verdict.kind} ${file}: ${verdict.why}`)
+  if (verdict.kind !== 'passed') console.log(`${verdict.kind} ${file}: ${verdict.reason}`)
 }
 
 function report({ passed, failed, skipped }: Counts): void {
@@ -158,9 +158,9 @@ async function playStreams(dir: string): Promise<void> {
   if (files.length === 0) exitWithError('conformance', `--streams: no scenario in ${dir}`)
   const counts = { passed: 0, failed: 0, skipped: 0 }
   for (const file of files) {
-    const { name, kind, why } = await playScenario(resolve(dir), file, subject)
+    const { name, kind, reason } = await playScenario(resolve(dir), file, subject)
     counts[kind]++
-    if (why !== undefined) console.log(`${kind} ${name}: ${why}`)
+    if (reason !== undefined) console.log(`${kind} ${name}: ${reason}`)
   }
   report(counts)
 }

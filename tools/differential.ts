@@ -102,7 +102,7 @@ try {
   const envelopes = cluster.facts.isOpGeth
     ? 0
     : await compareEnvelopes(cluster.urls, (text) => console.log(`${text}\n`))
-  const { asked, different, allowed } = await runDifferential(
+  const { requested, different, allowed } = await runDifferential(
     {
       requests,
       seed: values.seed,
@@ -116,7 +116,7 @@ try {
   for (const [name, count] of allowed) console.log(`${count} differ on purpose: ${name}`)
   const seconds = (ms: number): string => `${(ms / 1_000).toFixed(1)} s`
   console.log(
-    `${asked} requests of seed ${values.seed} from ${values.from}, ${different} differences (${seconds(performance.now() - ready)} after ${seconds(ready - started)} of preparation)`,
+    `${requested} requests of seed ${values.seed} from ${values.from}, ${different} differences (${seconds(performance.now() - ready)} after ${seconds(ready - started)} of preparation)`,
   )
   if (envelopes > 0) console.log(`${envelopes} envelopes differ`)
   process.exitCode = different + envelopes > 0 ? 1 : 0
@@ -154,7 +154,7 @@ function report(all: readonly Judged[], what: string): void {
   const differences = all.flatMap((each) => each.differences)
   for (const line of differences) console.log(`${line}\n`)
   console.log(
-    `${all.reduce((sum, { asked }) => sum + asked, 0)} requests ${what}, ${differences.length} differences`,
+    `${all.reduce((sum, { requested }) => sum + requested, 0)} requests ${what}, ${differences.length} differences`,
   )
   if (differences.length > 0) process.exitCode = 1
 }

@@ -17,7 +17,7 @@ if (dir === undefined || rest.length > 0 || !existsSync(join(dir, 'verdicts.json
 const counts = { passed: 0, failed: 0, skipped: 0 }
 for (const [file, verdict] of judgeHistories(dir)) {
   counts[verdict.kind]++
-  if (verdict.kind !== 'passed') console.log(`${verdict.kind} ${file}: ${verdict.why}`)
+  if (verdict.kind !== 'passed') console.log(`${verdict.kind} ${file}: ${verdict.reason}`)
 }
 console.log(`${counts.passed} passed, ${counts.failed} failed, ${counts.skipped} skipped`)
 process.exitCode = counts.failed > 0 || counts.passed === 0 ? 1 : 0

@@ -10,7 +10,7 @@ import type { GatewayReport } from './gateway-report.ts'
 /** Follows a gateway that has no members and whose head advances twice a second. */
 function follow(t: TestContext, mode: 'pushes' | 'has no WebSockets') {
   const clock = createVirtualClock()
-  const world = { isWatched: false, number: 0, asked: [] as string[], changed() {} }
+  const world = { isWatched: false, number: 0, requested: [] as string[], changed() {} }
   let push = (_text: string): void => {}
   const status = (): string =>
     JSON.stringify({
@@ -32,7 +32,7 @@ function follow(t: TestContext, mode: 'pushes' | 'has no WebSockets') {
     readClient: () => undefined,
     http: {
       async request(url) {
-        world.asked.push(url)
+        world.requested.push(url)
         return { status: 200, headers: {}, body: utf8(url.endsWith('/status') ? status() : '') }
       },
     },
@@ -65,12 +65,12 @@ test('followCluster receives pushed heads and polls no member while no page is o
   const { world, document, grow } = follow(t, 'pushes')
   await grow(120)
   assert.equal(document().served?.number, 120)
-  assert.deepEqual(world.asked.splice(0), ['http://g/status'])
+  assert.deepEqual(world.requested.splice(0), ['http://g/status'])
   world.isWatched = true
   await grow(1)
   world.isWatched = false
   await grow(120)
-  assert.deepEqual(world.asked, ['http://r1/metrics', 'http://g/metrics'])
+  assert.deepEqual(world.requested, ['http://r1/metrics', 'http://g/metrics'])
 })
 
 test('followCluster polls a gateway that has no WebSocket support', async (t) => {

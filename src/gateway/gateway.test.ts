@@ -37,12 +37,12 @@ async function rig(
   const transport = createMemoryTransport(clock)
   const scope = openScope('test')
   const masters = options.masters ?? {}
-  const asked: string[] = []
+  const requested: string[] = []
   const stubs: Record<string, StubMaster> = {}
   for (const [address, response] of Object.entries(masters)) {
     const stub = await startStubMaster(address, { transport, clock })
     stub.respond = (method, params) => {
-      asked.push(`${address} ${method}`)
+      requested.push(`${address} ${method}`)
       return response(method, params)
     }
     stubs[address] = stub
@@ -107,7 +107,7 @@ async function rig(
     meter,
     post,
     call,
-    asked,
+    requested,
   }
 }
 
@@ -164,7 +164,7 @@ test('the gateway serves a mixed batch in order, at one head and with exact ids,
 })
 
 test('the gateway parses a body if the replica response contradicts the method scan', async () => {
-  const { post, asked, scope, replicas } = await rig({
+  const { post, requested, scope, replicas } = await rig({
     masters: { 'm1:1': () => ({ result: HASH }) },
   })
   for (const replica of replicas)
@@ -177,7 +177,7 @@ test('the gateway parses a body if the replica response contradicts the method s
     }
   const hidden = `{"jsonrpc":"2.0","id":7,"method":"eth_call","meth\\u006fd":"eth_sendRawTransaction","params":["${RAW}"]}`
   assert.equal(textOf(await post(hidden)), `{"jsonrpc":"2.0","id":7,"result":"${HASH}"}`)
-  assert.deepEqual(asked, ['m1:1 eth_sendRawTransaction'])
+  assert.deepEqual(requested, ['m1:1 eth_sendRawTransaction'])
   const cut = await post('{"jsonrpc":"2.0","id":7,"method":"eth_call"')
   assert.match(textOf(cut), /"code":-32700/)
   assert.equal(cut.headers['x-block-number'], undefined)
@@ -191,14 +191,14 @@ test('a transaction goes to every master, tolerates one that is down or already 
   const low: Master = () => ({ error: { code: -32000, message: 'nonce too low: next nonce 5, tx nonce 4' } })
   const takes: Master = () => ({ result: HASH })
   const send = async (masters: Record<string, Master>) => {
-    const { call, asked, scope } = await rig({ masters })
+    const { call, requested, scope } = await rig({ masters })
     const response = await call('eth_sendRawTransaction', [RAW])
     await scope.close()
-    return { response, asked: asked.length }
+    return { response, requested: requested.length }
   }
   assert.deepEqual(await send({ 'a:1': takes, 'b:1': () => undefined }), {
     response: { jsonrpc: '2.0', id: 1, result: HASH },
-    asked: 2,
+    requested: 2,
   })
   assert.equal((await send({ 'a:1': known, 'b:1': () => undefined })).response.result, HASH, 'idempotent')
   assert.match((await send({ 'a:1': low, 'b:1': low })).response.error.message, /nonce too low/)
@@ -206,7 +206,9 @@ test('a transaction goes to every master, tolerates one that is down or already 
 })
 
 test('eth_sendRawTransactionSync waits until a served block includes the transaction', async () => {
-  const { call, clock, replicas, asked, scope } = await rig({ masters: { 'a:1': () => ({ result: HASH }) } })
+  const { call, clock, replicas, requested, scope } = await rig({
+    masters: { 'a:1': () => ({ result: HASH }) },
+  })
   const receipt = { transactionHash: HASH, blockNumber: '0x6a' }
   for (const replica of replicas)
     replica.respond = (_, { head }) => {
@@ -219,7 +221,7 @@ test('eth_sendRawTransactionSync waits until a served block includes the transac
   for (const replica of replicas) replica.apply(headAt(6))
   await clock.advance(100)
   assert.deepEqual((await waits).result, receipt)
-  assert.deepEqual(asked, ['a:1 eth_sendRawTransaction'])
+  assert.deepEqual(requested, ['a:1 eth_sendRawTransaction'])
 
   for (const replica of replicas)
     replica.respond = () => ({ batch: false, items: [{ kind: 'responded', json: '{"result":null}' }] })
@@ -380,7 +382,7 @@ for (const masters of [1, 2])
     })
 
 test('a forwarded read goes to no further master once one has responded', async () => {
-  const { call, asked, clock, scope } = await rig({
+  const { call, requested, clock, scope } = await rig({
     masters: {
       'm1:1': () => new Promise(() => {}),
       'm2:1': () => ({ result: '0x2' }),
@@ -389,7 +391,7 @@ test('a forwarded read goes to no further master once one has responded', async 
   })
   assert.equal((await call('txpool_status', [], 300)).result, '0x2')
   await clock.advance(1_000)
-  assert.deepEqual(asked, ['m1:1 txpool_status', 'm2:1 txpool_status'])
+  assert.deepEqual(requested, ['m1:1 txpool_status', 'm2:1 txpool_status'])
   await scope.close()
 })
 
@@ -407,7 +409,7 @@ test('a forwarded read skips an execution client that lacks the block if another
   const without: Master = () => ({ error: { code: -32000, message: 'header for hash not found' } })
   const state = new Map<string, Master>([['b:1', () => ({ result: '0x5' })]])
   const { call, replicas, scope } = await rig({
-    masters: { 'a:1': without, 'b:1': (...asked) => (state.get('b:1') as Master)(...asked) },
+    masters: { 'a:1': without, 'b:1': (...requested) => (state.get('b:1') as Master)(...requested) },
   })
   const otherwise = '{"jsonrpc":"2.0","id":1,"error":{"code":-32005,"message":"try again"}}'
   const forwards = (rest: string): void => {
@@ -436,7 +438,7 @@ test('a "method not found" from an execution client does not replace the respons
   const geth: Master = () => ({ error: { code: -32601, message: unknown } })
   let other = geth
   const { call, replicas, scope } = await rig({
-    masters: { 'a:1': geth, 'b:1': (...asked) => other(...asked) },
+    masters: { 'a:1': geth, 'b:1': (...requested) => other(...requested) },
   })
   const request = '{"jsonrpc":"2.0","id":1,"method":"trace_transaction","params":["0xaa"]}'
   const otherwise = '{"jsonrpc":"2.0","id":1,"error":{"code":-32005,"message":"try again"}}'
@@ -454,7 +456,7 @@ test('a "method not found" from an execution client does not replace the respons
 })
 
 test('reads of pending skip masters that lag, are under maintenance, unresponsive or down, regardless of configured order', async () => {
-  const { call, masters, asked, clock, scope } = await rig({
+  const { call, masters, requested, clock, scope } = await rig({
     masters: { 'a:1': () => ({ result: 'a' }), 'b:1': () => ({ result: 'b' }) },
   })
   const [a, b] = [masters['a:1'], masters['b:1']] as [StubMaster, StubMaster]
@@ -469,7 +471,7 @@ test('reads of pending skip masters that lag, are under maintenance, unresponsiv
     await clock.advance(1)
     assert.equal((await call('txpool_status', [], 600)).result, 'b', client.state)
   }
-  assert(!asked.includes('a:1 txpool_status'))
+  assert(!requested.includes('a:1 txpool_status'))
   b.client = { state: 'connected', number: 104, behind: 1 }
   b.changed()
   await clock.advance(1)

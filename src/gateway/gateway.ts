@@ -333,7 +333,7 @@ function createDispatch(options: GatewaySettings, components: Components) {
     known: filterCache,
     heads,
     events,
-    ask: read,
+    request: read,
     pending,
     pendingObjects,
     clock,
@@ -408,7 +408,7 @@ function createHandlers(
 function createFreshnessChecker({ head, gatewayGroup, links, read, clock }: Components): FreshnessChecker {
   return new FreshnessChecker({
     head,
-    ask: read,
+    request: read,
     clock,
     members: () => [...links.all('replica'), ...links.all('master')],
     feedOf: (at) => (gatewayGroup ? (at as GroupHead).feed : feedOf(links.identity() as Identity)),

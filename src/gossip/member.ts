@@ -321,7 +321,7 @@ export class Member {
       this.links.send(peer, { kind: 'result', id, result: (await this.#handleRequest(peer, request)) ?? {} })
     } catch (error) {
       if (!(error instanceof Fault)) throw error
-      this.links.send(peer, { kind: 'rejection', id, why: error.message })
+      this.links.send(peer, { kind: 'rejection', id, reason: error.message })
     }
   }
 

@@ -67,6 +67,6 @@ test('LinkCaller rejects a request as overloaded at the in-flight limit', () => 
   const max = REQUESTS_PER_LINK_MAX
   for (let id = 1; id <= max + 1; id++)
     receive(encodeToServer({ kind: 'request', id, head: undefined, deadlineMs: 1_000, body: utf8('{}') }))
-  assert.deepEqual(sent, [{ kind: 'rejected', id: max + 1, why: 'overloaded' }])
+  assert.deepEqual(sent, [{ kind: 'rejected', id: max + 1, reason: 'overloaded' }])
   assert.equal(caller.inFlight(), max)
 })

@@ -114,9 +114,9 @@ export class LinkCaller {
 
   #run<Head>(message: LinkRequest, head: Head, handler: LinkHandler<Head> | undefined): void {
     const { id, body, deadlineMs } = message
-    const why = handler === undefined ? 'failed' : this.#rejectReason(id)
-    if (why !== undefined || handler === undefined)
-      return this.#sendMessage({ kind: 'rejected', id, why: why ?? 'failed' })
+    const reason = handler === undefined ? 'failed' : this.#rejectReason(id)
+    if (reason !== undefined || handler === undefined)
+      return this.#sendMessage({ kind: 'rejected', id, reason: reason ?? 'failed' })
     const request = new InFlightRequest(head, message.client)
     try {
       const response = traced(handler, message, this.#deps.tracer)(body, request)
@@ -154,7 +154,9 @@ export class LinkCaller {
   #send(id: number, response: LinkHandlerResult, request?: InFlightRequest<unknown>): void {
     if ('kind' in response)
       return this.#sendMessage(
-        response.kind === 'notHeld' ? { kind: 'notHeld', id } : { kind: 'rejected', id, why: 'overloaded' },
+        response.kind === 'notHeld'
+          ? { kind: 'notHeld', id }
+          : { kind: 'rejected', id, reason: 'overloaded' },
       )
     const [item] = response.items
     if (item?.kind === 'streamed') return this.#sendStream(id, response, item.stream)
@@ -164,7 +166,7 @@ export class LinkCaller {
     // caller buffers batches and the responses of masters, which carry no block.
     const isCollected = response.items.length > 1 || response.block === undefined
     if (isCollected && length > COLLECTED_BYTES_MAX)
-      return this.#sendMessage({ kind: 'rejected', id, why: 'failed' })
+      return this.#sendMessage({ kind: 'rejected', id, reason: 'failed' })
     // Always send short responses. Otherwise one user who reads a long response slowly would block the link
     // for everyone.
     if (
@@ -172,7 +174,7 @@ export class LinkCaller {
       this.#outbox.size() > 0 &&
       this.#outbox.bytes() + length > OUTBOX_BYTES_MAX
     )
-      return this.#sendMessage({ kind: 'rejected', id, why: 'overloaded' })
+      return this.#sendMessage({ kind: 'rejected', id, reason: 'overloaded' })
     this.#outbox.add(id, { parts, length }, request?.takePermit())
   }
 
@@ -190,7 +192,7 @@ export class LinkCaller {
   #failed(id: number, error: unknown): void {
     // One failed request must not affect the others. The caller retries on another member.
     this.#deps.log.error('a request failed', { caller: this.#name, error: messageOf(error) })
-    this.#sendMessage({ kind: 'rejected', id, why: 'failed' })
+    this.#sendMessage({ kind: 'rejected', id, reason: 'failed' })
   }
 
   #followPending(isWanted: boolean): void {

@@ -20,8 +20,8 @@ export interface FilterRecord {
 }
 
 export type FilterRequest =
-  | { readonly ask: 'find' | 'end'; readonly id: string }
-  | { readonly ask: 'keep'; readonly id: string; readonly record: FilterRecord }
+  | { readonly request: 'find' | 'end'; readonly id: string }
+  | { readonly request: 'keep'; readonly id: string; readonly record: FilterRecord }
 
 /**
  * The filter's newest record, or null if there is none. `end` also returns the record; for some minutes after

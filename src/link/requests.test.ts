@@ -31,7 +31,7 @@ test('PendingRequests rejects a body that exceeds the message size and keeps the
   const requests = new PendingRequests(connection, deps)
   const request = (bytes: number) =>
     requests.send({ body: new Uint8Array(bytes), deadlineMs: 1_000 }, new AbortController())
-  assert.deepEqual(await request(MESSAGE_BYTES_MAX), { kind: 'rejected', why: 'overloaded' })
+  assert.deepEqual(await request(MESSAGE_BYTES_MAX), { kind: 'rejected', reason: 'overloaded' })
   assert.deepEqual([sentBytes, requests.count()], [[], 0])
   void request(MESSAGE_BYTES_MAX - 65_536)
   assert.equal(sentBytes.length, 1, 'the largest body that is let through fits')
@@ -73,7 +73,7 @@ test('PendingRequests drops a long response under memory pressure and cancels th
   const outcome = requests.send({ body: new Uint8Array(1), deadlineMs: 10 }, new AbortController())
   for (const last of [false, false, true])
     requests.onMessage({ kind: 'piece', id: 0, last, bytes: new Uint8Array(1_000) })
-  assert.deepEqual(await outcome, { kind: 'rejected', why: 'overloaded' })
+  assert.deepEqual(await outcome, { kind: 'rejected', reason: 'overloaded' })
   assert.deepEqual(wanted, [1_000, 2_000])
   assert.deepEqual(sent.at(-1), encodeToServer({ kind: 'cancel', id: 0 }))
 })

@@ -34,7 +34,7 @@ export const SLOW_REQUEST_MS = 20
 export type Outcome =
   | { readonly kind: 'response'; readonly response: LinkResponse }
   | { readonly kind: 'notHeld' }
-  | { readonly kind: 'rejected'; readonly why: RejectReason }
+  | { readonly kind: 'rejected'; readonly reason: RejectReason }
   /** The connection was lost, or the caller aborted the request. */
   | { readonly kind: 'lost' }
   /** The member stopped responding, and the request was abandoned. */
@@ -129,7 +129,7 @@ export class PendingRequests {
     // The connection may have been lost since this link was chosen.
     if (this.#ended) return Promise.resolve({ kind: 'lost' })
     if (this.count() >= REQUESTS_PER_LINK_MAX || request.body.length > BODY_BYTES_MAX)
-      return Promise.resolve({ kind: 'rejected', why: 'overloaded' })
+      return Promise.resolve({ kind: 'rejected', reason: 'overloaded' })
     const id = this.#nextId
     this.#nextId = (this.#nextId + 1) % IDS
     const { promise, resolve } = Promise.withResolvers<Outcome>()
@@ -185,7 +185,7 @@ export class PendingRequests {
         (mayStream ? this.#streams.tryOpen(message) : undefined) ?? this.#collect(message, request.caller)
       if (response !== undefined) this.#settle(message.id, { kind: 'response', response })
     } else if (message.kind === 'notHeld') this.#settle(message.id, { kind: 'notHeld' })
-    else this.#settle(message.id, { kind: 'rejected', why: message.why })
+    else this.#settle(message.id, { kind: 'rejected', reason: message.reason })
   }
 
   #settle(id: number, outcome: Outcome): void {
@@ -221,7 +221,7 @@ export class PendingRequests {
       !isShared &&
       this.#deps.memory?.isShort(piece.last ? bufferedBytes : piece.bytes.length)
     ) {
-      this.#abandon(piece.id, { kind: 'rejected', why: 'overloaded' })
+      this.#abandon(piece.id, { kind: 'rejected', reason: 'overloaded' })
       return undefined
     }
     const response = this.#collector.add(piece)

@@ -139,7 +139,7 @@ export function buildHeartbeat(session: Session, version: string): Heartbeat {
   const { enode } = session
   const client = { id: session.options.clientId, version, ...(enode !== undefined && { enode }) }
   const forks = (session.rules?.now().forks ?? []).map((fork) =>
-    fork.at === session.unsupportedFork?.at ? { ...fork, isRefused: true as const } : fork,
+    fork.at === session.unsupportedFork?.at ? { ...fork, isRejected: true as const } : fork,
   )
   return { kind: 'heartbeat', phase, head, client, ...(forks.length > 0 && { forks }) }
 }

@@ -31,36 +31,36 @@ async function connected(handler: Exchange, secret = 'right') {
     { ...deps, logger: silent, take: (connection) => serveExchange(connection, handler) },
   )
   const closing = new AbortController()
-  const ask = await openExchange({ address, role: 'replica', name: 'r2', secret }, deps, closing.signal)
-  return { ask, closing, ...deps }
+  const request = await openExchange({ address, role: 'replica', name: 'r2', secret }, deps, closing.signal)
+  return { request, closing, ...deps }
 }
 
 test('a Fault in the server fails one request, and the next one is served', async () => {
-  const { ask } = await connected(async (request) => {
+  const { request } = await connected(async (request) => {
     if (request[0] === 0) throw new Fault('state-sync/not-ready', 'later')
     return request.toReversed()
   })
-  await assert.rejects(ask(Uint8Array.of(0)), {
+  await assert.rejects(request(Uint8Array.of(0)), {
     code: 'net/request-rejected',
     message: `${address} rejected the request: later`,
   })
-  assert.deepEqual(await ask(Uint8Array.of(1, 2)), Uint8Array.of(2, 1))
+  assert.deepEqual(await request(Uint8Array.of(1, 2)), Uint8Array.of(2, 1))
 })
 
 test('an exchange sends nothing after a timeout, so a late response is never mismatched', async () => {
-  const { ask, clock } = await connected(never)
-  const late = assert.rejects(ask(Uint8Array.of(1)), { code: 'net/timeout' })
+  const { request, clock } = await connected(never)
+  const late = assert.rejects(request(Uint8Array.of(1)), { code: 'net/timeout' })
   await Promise.all([late, clock.advance(REQUEST_TIMEOUT_MS)])
-  await assert.rejects(ask(Uint8Array.of(2)), { code: 'net/timeout' })
+  await assert.rejects(request(Uint8Array.of(2)), { code: 'net/timeout' })
 })
 
 test('a request ends with its signal, and a caller that pipelines is disconnected', async () => {
   const [first, second] = [await connected(never), await connected(never)]
-  const pending = first.ask(Uint8Array.of(1))
+  const pending = first.request(Uint8Array.of(1))
   first.closing.abort()
   await assert.rejects(pending, { code: 'net/lost' })
-  void second.ask(Uint8Array.of(1))
-  await assert.rejects(second.ask(Uint8Array.of(2)), { code: 'net/lost' })
+  void second.request(Uint8Array.of(1))
+  await assert.rejects(second.request(Uint8Array.of(2)), { code: 'net/lost' })
 })
 
 test('openExchange requires the cluster secret', () =>

@@ -30,7 +30,7 @@ test('unusual requests get the same responses as from geth 1.17.8', needs('execu
   const handle = createReplicaHttpHandler({
     rpcHandler: suiteRpcHandler(),
     log: silent,
-    whyNotReady: () => undefined,
+    notReadyReason: () => undefined,
     metrics: () => '',
   })
   const lines = readFileSync(file, 'utf8').split('\n')

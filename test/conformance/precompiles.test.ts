@@ -51,7 +51,7 @@ test(
   needs('precompiles'),
   () => {
     comparePrecompiles({ dir, files: vectorFiles(dir), vectors: 'cheap', inputs: 500 }, (name, verdict) => {
-      if (verdict.kind === 'failed') assert.fail(`${name}: ${verdict.why}`)
+      if (verdict.kind === 'failed') assert.fail(`${name}: ${verdict.reason}`)
     })
   },
 )

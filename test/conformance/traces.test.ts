@@ -30,7 +30,7 @@ test('the tracers pass geth’s test vectors', needs('geth-traces'), () => {
   const failures: string[] = []
   const files = traceFiles(VECTORS)
   const { passed } = runTraces({ dir: VECTORS, files }, (file, verdict) => {
-    if (verdict.kind !== 'passed') failures.push(`${file}: ${verdict.why}`)
+    if (verdict.kind !== 'passed') failures.push(`${file}: ${verdict.reason}`)
   })
   assert.deepEqual(failures, [])
   assert.ok(passed >= 56)

@@ -21,7 +21,7 @@ const exchange = (...observations: Observation[]): Entry[] => [
   { kind: 'answered', client: 0, observations },
 ]
 const notified = (block: Block): Entry => ({ kind: 'notified', client: 1, block })
-const denial = exchange({ of: 'byHash', asked: six, block: null })
+const denial = exchange({ of: 'byHash', requested: six, block: null })
 
 const CASES: readonly (readonly [string, Violation | undefined, ...(Entry | Entry[])[]])[] = [
   ['a lower head', 'stepsBack', exchange(latest(six)), exchange(latest(five))],
@@ -52,7 +52,7 @@ const CASES: readonly (readonly [string, Violation | undefined, ...(Entry | Entr
     'null for a shown number',
     'shownButUnknown',
     exchange(latest(six)),
-    exchange({ of: 'byNumber', asked: six, block: null }),
+    exchange({ of: 'byNumber', requested: six, block: null }),
   ],
   ['null for a shown hash', 'shownButUnknown', exchange(latest(six)), denial],
   ['null for a removed block', undefined, exchange(latest(six)), denial, { kind: 'removed', hash: six.hash }],
@@ -76,7 +76,7 @@ const CASES: readonly (readonly [string, Violation | undefined, ...(Entry | Entr
     'stepsBack',
     exchange(latest(six)),
     exchange(latest(sibling)),
-    exchange({ of: 'byNumber', asked: six, block: six }),
+    exchange({ of: 'byNumber', requested: six, block: six }),
   ],
   [
     'null for a block that is removed only later',
@@ -90,7 +90,7 @@ const CASES: readonly (readonly [string, Violation | undefined, ...(Entry | Entr
     'a wrong balance at a number',
     'invented',
     exchange(latest(six), balance('0x1')),
-    exchange({ of: 'balance', asked: six, value: '0x2' }),
+    exchange({ of: 'balance', requested: six, value: '0x2' }),
   ],
   ['a batch on two branches', 'tornBatches', exchange(latest(six), latest(sibling))],
   ['a batch with two states', 'tornBatches', exchange(balance('0x1'), balance('0x2'))],
@@ -100,7 +100,7 @@ const CASES: readonly (readonly [string, Violation | undefined, ...(Entry | Entr
     exchange(latest(six), balance('0x0')),
     { kind: 'truth', hash: six.hash, fact: 'balance', value: '0x1' },
   ],
-  ['another block than the asked one', 'invented', exchange({ of: 'byNumber', asked: six, block: five })],
+  ['another block than the asked one', 'invented', exchange({ of: 'byNumber', requested: six, block: five })],
 ]
 
 for (const [name, expected, ...history] of CASES)

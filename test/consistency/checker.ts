@@ -18,11 +18,11 @@ export interface Block {
 export type Observation =
   | { readonly of: 'number'; readonly number: number }
   | { readonly of: 'latest' | 'finalized'; readonly block: Block | null }
-  | { readonly of: 'byNumber' | 'byHash'; readonly asked: Block; readonly block: Block | null }
+  | { readonly of: 'byNumber' | 'byHash'; readonly requested: Block; readonly block: Block | null }
   /** The balance of one account, at `latest` or at the number of a block that was returned earlier. */
-  | { readonly of: 'balance'; readonly asked?: Block; readonly value: string | null }
+  | { readonly of: 'balance'; readonly requested?: Block; readonly value: string | null }
   /** The number of logs in a block, requested by its hash. */
-  | { readonly of: 'logs'; readonly asked: Block; readonly value: string | null }
+  | { readonly of: 'logs'; readonly requested: Block; readonly value: string | null }
 
 /**
  * An event of the history. Entries are in chronological order, and each client has at most one request in
@@ -136,7 +136,9 @@ export class HistoryChecker {
     const numbers = [...heads, ...observations.filter((one) => one.of === 'number')].map(
       ({ number }) => number,
     )
-    const balances = observations.flatMap((one) => (one.of === 'balance' && !one.asked && one.value) || [])
+    const balances = observations.flatMap(
+      (one) => (one.of === 'balance' && !one.requested && one.value) || [],
+    )
     const differ = (values: readonly unknown[]): boolean => values.some((value) => value !== values[0])
     if (differ(numbers) || differ(heads.map(({ hash }) => hash)) || differ(balances))
       this.#violate(
@@ -190,22 +192,24 @@ export class HistoryChecker {
       if (observation.block) this.#note(observation.block)
     } else if (('block' in observation ? observation.block : observation.value) === null) {
       if (observation.of === 'byHash' || observation.of === 'logs')
-        this.#denied.set(observation.asked.hash, [
-          ...(this.#denied.get(observation.asked.hash) ?? []),
+        this.#denied.set(observation.requested.hash, [
+          ...(this.#denied.get(observation.requested.hash) ?? []),
           this.#now.entry,
         ])
       else this.#violate('shownButUnknown', JSON.stringify(observation))
     } else if (observation.of === 'logs')
-      this.#fact(observation.asked.hash, 'logs', observation.value as string)
-    else if (observation.of === 'balance' && observation.asked)
+      this.#fact(observation.requested.hash, 'logs', observation.value as string)
+    else if (observation.of === 'balance' && observation.requested)
       this.#balances.set(
-        observation.asked.number,
-        (this.#balances.get(observation.asked.number) ?? new Set<string>()).add(observation.value as string),
+        observation.requested.number,
+        (this.#balances.get(observation.requested.number) ?? new Set<string>()).add(
+          observation.value as string,
+        ),
       )
     else if (observation.of === 'latest') this.#show(observation.block as Block)
     else if (observation.of === 'byHash' || observation.of === 'byNumber') {
       const key = observation.of === 'byHash' ? 'hash' : 'number'
-      if (observation.block?.[key] !== observation.asked[key])
+      if (observation.block?.[key] !== observation.requested[key])
         this.#violate('invented', JSON.stringify(observation))
       this.#note(observation.block as Block)
     }

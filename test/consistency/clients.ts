@@ -133,9 +133,9 @@ const tagged = (of: 'latest' | 'finalized'): Query => [
 function queriesAt(
   turn: number,
   { account, balances = 4 }: ClientsOptions,
-  asked: Block | undefined,
+  requested: Block | undefined,
 ): readonly Query[] {
-  if (asked === undefined) return [tagged('latest')]
+  if (requested === undefined) return [tagged('latest')]
   switch (turn % 7) {
     case 0:
       return [NUMBER]
@@ -143,24 +143,24 @@ function queriesAt(
       return [
         [
           'eth_getBlockByNumber',
-          [hex(asked.number), false],
-          (result) => ({ of: 'byNumber', asked, block: blockIn(result) }),
+          [hex(requested.number), false],
+          (result) => ({ of: 'byNumber', requested, block: blockIn(result) }),
         ],
       ]
     case 2:
       return [
         [
           'eth_getBlockByHash',
-          [asked.hash, false],
-          (result) => ({ of: 'byHash', asked, block: blockIn(result) }),
+          [requested.hash, false],
+          (result) => ({ of: 'byHash', requested, block: blockIn(result) }),
         ],
       ]
     case 3:
       return [
         [
           'eth_getBalance',
-          [account, hex(asked.number)],
-          (value) => ({ of: 'balance', asked, value: value as string }),
+          [account, hex(requested.number)],
+          (value) => ({ of: 'balance', requested, value: value as string }),
         ],
       ]
     case 4:
@@ -169,8 +169,8 @@ function queriesAt(
       return [
         [
           'eth_getLogs',
-          [{ blockHash: asked.hash }],
-          (result) => ({ of: 'logs', asked, value: countOf(result) }),
+          [{ blockHash: requested.hash }],
+          (result) => ({ of: 'logs', requested, value: countOf(result) }),
         ],
       ]
     default: {

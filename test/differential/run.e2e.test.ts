@@ -50,7 +50,7 @@ test('runDifferential reports no difference for nodes with equal responses', asy
   const report = await runDifferential({ requests: REQUESTS, seed: 1, urls, facts }, (line) =>
     assert.fail(line),
   )
-  assert.deepEqual([report.asked, report.different, report.allowed.size], [REQUESTS, 0, 0])
+  assert.deepEqual([report.requested, report.different, report.allowed.size], [REQUESTS, 0, 0])
 })
 
 test('runDifferential finds a single difference, minimises it and prints a command that reproduces it', async () => {

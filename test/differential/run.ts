@@ -22,7 +22,7 @@ export interface DifferentialOptions {
 }
 
 export interface DifferentialReport {
-  readonly asked: number
+  readonly requested: number
   readonly different: number
   /** Requests on which the two differ on purpose. */
   readonly allowed: ReadonlyMap<Deviation, number>
@@ -71,7 +71,7 @@ export async function runDifferential(
     }
   }
   await Promise.all(Array.from({ length: CONCURRENCY }, worker))
-  return { asked: requests, different, allowed }
+  return { requested: requests, different, allowed }
 }
 
 type Different = Extract<Outcome, { kind: 'different' }>

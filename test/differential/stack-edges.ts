@@ -23,16 +23,16 @@ export async function compareStackEdges(
 ): Promise<Judged> {
   const pair = createNodePair(urls, [])
   const differences: string[] = []
-  let asked = 0
+  let requested = 0
   for (const instruction of instructions)
     for (const depth of DEPTHS) {
       const requests = requestsOf(`0x${PUSH_ZERO.repeat(depth)}${instruction}`)
       const outcome = await pair.compareBatch(requests, 'replica')
-      asked += requests.length
+      requested += requests.length
       if (outcome.kind === 'different')
         differences.push(`0x${instruction} on a stack of ${depth} differs: ${outcome.what}`)
     }
-  return { asked, differences }
+  return { requested, differences }
 }
 
 /** Builds three requests for one program, because each formats the error message in its own code path. */

@@ -32,7 +32,7 @@ export async function compareTraceEdges(urls: Urls): Promise<Judged> {
     const outcome = await pair.compareBatch(requests, 'replica')
     if (outcome.kind === 'different') differences.push(`${name} differs: ${outcome.what}`)
   }
-  return { asked: cases.flatMap(({ requests }) => requests).length, differences }
+  return { requested: cases.flatMap(({ requests }) => requests).length, differences }
 }
 
 /**

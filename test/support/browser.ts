@@ -82,7 +82,7 @@ export async function startBrowser(): Promise<Browser> {
 type Params = Readonly<Record<string, unknown>>
 
 interface CdpConnection {
-  ask(method: string, params?: Params, sessionId?: string): Promise<Params>
+  request(method: string, params?: Params, sessionId?: string): Promise<Params>
   onEvent(sessionId: string, handler: (method: string, params: Params) => void): void
 }
 
@@ -108,7 +108,7 @@ async function connect(url: string): Promise<CdpConnection> {
   await new Promise((resolve, reject) => socket.once('open', resolve).once('error', reject))
   return {
     onEvent: (sessionId, handler) => void handlers.set(sessionId, handler),
-    async ask(method, params = {}, sessionId) {
+    async request(method, params = {}, sessionId) {
       const id = ++lastId
       const { promise, resolve } = Promise.withResolvers<Message>()
       waiting.set(id, resolve)
@@ -122,36 +122,41 @@ async function connect(url: string): Promise<CdpConnection> {
 }
 
 async function openPage(cdp: CdpConnection, url: string, { width, scheme, motion }: View): Promise<Page> {
-  const { targetId } = await cdp.ask('Target.createTarget', { url: 'about:blank' })
-  const { sessionId } = await cdp.ask('Target.attachToTarget', { targetId, flatten: true })
-  const ask = (method: string, params?: Params): Promise<Params> =>
-    cdp.ask(method, params, sessionId as string)
+  const { targetId } = await cdp.request('Target.createTarget', { url: 'about:blank' })
+  const { sessionId } = await cdp.request('Target.attachToTarget', { targetId, flatten: true })
+  const request = (method: string, params?: Params): Promise<Params> =>
+    cdp.request(method, params, sessionId as string)
   const errors: string[] = []
   cdp.onEvent(sessionId as string, (method, params) => {
     if (method === 'Runtime.exceptionThrown' || method === 'Log.entryAdded')
       errors.push(JSON.stringify(params))
   })
-  await Promise.all(['Runtime.enable', 'Log.enable', 'Page.enable'].map((method) => ask(method)))
-  await ask('Emulation.setDeviceMetricsOverride', { width, height: 800, deviceScaleFactor: 1, mobile: false })
-  await ask('Emulation.setEmulatedMedia', {
+  await Promise.all(['Runtime.enable', 'Log.enable', 'Page.enable'].map((method) => request(method)))
+  await request('Emulation.setDeviceMetricsOverride', {
+    width,
+    height: 800,
+    deviceScaleFactor: 1,
+    mobile: false,
+  })
+  await request('Emulation.setEmulatedMedia', {
     features: [
       { name: 'prefers-color-scheme', value: scheme },
       { name: 'prefers-reduced-motion', value: motion ?? 'no-preference' },
     ],
   })
-  await ask('Page.navigate', { url })
+  await request('Page.navigate', { url })
   return {
     errors,
     async evaluate(expression) {
       const params = { expression, awaitPromise: true, returnByValue: true }
-      const { result, exceptionDetails } = await ask('Runtime.evaluate', params)
+      const { result, exceptionDetails } = await request('Runtime.evaluate', params)
       if (exceptionDetails !== undefined) throw new Error(JSON.stringify(exceptionDetails))
       return (result as { readonly value?: unknown }).value
     },
     async screenshot() {
-      const { data } = await ask('Page.captureScreenshot', { format: 'png', captureBeyondViewport: true })
+      const { data } = await request('Page.captureScreenshot', { format: 'png', captureBeyondViewport: true })
       return Buffer.from(data as string, 'base64')
     },
-    close: async () => void (await cdp.ask('Target.closeTarget', { targetId })),
+    close: async () => void (await cdp.request('Target.closeTarget', { targetId })),
   }
 }

@@ -63,7 +63,7 @@ export interface ScheduledFork {
 /** A fork as a master announces it in its heartbeat. */
 export interface AnnouncedFork extends ScheduledFork {
   /** The master's execution client has reached this fork, and the master does not support it. */
-  readonly isRefused?: true
+  readonly isRejected?: true
 }
 
 /** A group of chains that share a config format, such as Ethereum or the OP stack. */

@@ -22,7 +22,7 @@ const masterAt = (id: string, needsFrom: number, conditions: readonly string[] =
 test('renderMasters prints one row per master with its state and restart position', () => {
   const rows = renderMasters([
     masterAt('m1', 42),
-    { kind: 'unavailable', url: 'http://b:1', why: 'HTTP 401' },
+    { kind: 'unavailable', url: 'http://b:1', reason: 'HTTP 401' },
     masterAt('m3', 8, ['master/client-behind']),
   ]).split('\n')
   assert.match(rows[0] ?? '', /^master +state +source +restart position +address$/)
@@ -117,7 +117,7 @@ test('fetchMasterPositions reports a master that is still catching up with the f
     response.end(JSON.stringify({ master: 'm1', ready: false, open: [], masters: [], clientCare: [] })),
   ).listen(0, '127.0.0.1')
   const [position] = await fetchPositionsFrom(server)
-  assert.equal(position?.kind === 'unavailable' && position.why, 'still catching up with the feed')
+  assert.equal(position?.kind === 'unavailable' && position.reason, 'still catching up with the feed')
 })
 
 async function fetchPositionsFrom(server: Server): Promise<readonly MasterPosition[]> {

@@ -151,7 +151,7 @@ export function renderMasters(masters: readonly MasterPosition[]): string {
           states[matchedId ?? ''] ?? '–',
           '–',
           '–',
-          `${master.url} is unavailable: ${master.why}`,
+          `${master.url} is unavailable: ${master.reason}`,
         ],
   )
   const others =

@@ -139,7 +139,7 @@ function createVerifier() {
           compress,
         )
         if (verdict.kind === 'bad')
-          throw new Error(`frame ${describeBlock(effect.frame.block)}: ${verdict.why}`)
+          throw new Error(`frame ${describeBlock(effect.frame.block)}: ${verdict.reason}`)
         frames++
       }
     }

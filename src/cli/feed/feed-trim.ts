@@ -202,7 +202,7 @@ function findMasterBlocker(
     return 'the positions of the masters are unknown: list their HTTP addresses with --master, or add --ignore-masters'
   const unavailable = masters.find((master) => master.kind === 'unavailable')
   if (unavailable !== undefined)
-    return `cannot get the position of the master at ${unavailable.url}: ${unavailable.why}. Start it, or add --ignore-masters (it may then be unable to restart)`
+    return `cannot get the position of the master at ${unavailable.url}: ${unavailable.reason}. Start it, or add --ignore-masters (it may then be unable to restart)`
   const missingId = findMissingMasters(masters).find((id) => !retired.includes(id))
   if (missingId !== undefined)
     return `${missingId} is a master of this feed, but its position is unknown: add its HTTP address to --master, or add --retired ${missingId} if it will never restart`

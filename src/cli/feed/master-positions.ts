@@ -36,7 +36,7 @@ export type MasterPosition =
       /** Codes of its active conditions (telemetry/condition-table.ts). */
       readonly conditions: readonly string[]
     }
-  | { readonly kind: 'unavailable'; readonly url: string; readonly why: string }
+  | { readonly kind: 'unavailable'; readonly url: string; readonly reason: string }
 
 const TIMEOUT_MS = 5_000
 /** The client ID of an importer, which always reads the feed from the first record and has no checkpoint. */
@@ -74,7 +74,7 @@ async function fetchMasterPosition(url: string, secret: string | undefined): Pro
     const states = Object.fromEntries(masters.map((one) => [one.master, one.reason ?? 'serving']))
     return { kind: 'ok', url, id: master, needsFrom, seen, states, source, conditions }
   } catch (error) {
-    return { kind: 'unavailable', url, why: messageOf(error) } // unreachable, unauthorized, or not a master
+    return { kind: 'unavailable', url, reason: messageOf(error) } // unreachable, unauthorized, or not a master
   }
 }
 const CHECKPOINT_METRIC = /^drover_master_checkpoint_position (\d+)$/m

@@ -84,7 +84,7 @@ interface MaintenanceClient {
 
 interface Rejection {
   readonly ok: false
-  readonly why: string
+  readonly reason: string
 }
 
 export const maintainCommand = defineCommand({
@@ -106,7 +106,7 @@ export const maintainCommand = defineCommand({
     }
     if (values.release !== undefined) {
       const ended = await master.post({ action: 'release', lease: values.release })
-      if (!ended.ok) throw new Fault('maintain/rejected', ended.why)
+      if (!ended.ok) throw new Fault('maintain/rejected', ended.reason)
       return
     }
     if (operands.length === 0)
@@ -147,7 +147,9 @@ async function acquireLease(master: MaintenanceClient, request: object, waitMs: 
 }
 
 function rejectionReason(response: Awaited<ReturnType<MaintenanceClient['post']>>): string {
-  return response.ok ? `master response contains no lease: ${JSON.stringify(response.value)}` : response.why
+  return response.ok
+    ? `master response contains no lease: ${JSON.stringify(response.value)}`
+    : response.reason
 }
 
 /** Runs the command and returns its exit code. Meanwhile, it warns if no other client is serving. */
@@ -194,7 +196,7 @@ async function endMaintenance(lease: string, master: MaintenanceClient): Promise
   await withRetries(() => master.status(lease))
   const ended = await withRetries(() => master.post({ action: 'end', lease }))
   if (!ended.ok)
-    process.stderr.write(`${ended.why}: another operator released the lease, or the master restarted\n`)
+    process.stderr.write(`${ended.reason}: another operator released the lease, or the master restarted\n`)
   for (let hasPrinted = false; ; hasPrinted = true) {
     const status = await withRetries(() => master.status())
     if (!status.open.some((one) => one.lease === lease)) return
@@ -259,7 +261,9 @@ function createMaintenanceClient(url: string, secret: string | undefined): Maint
           `${url} responded with HTTP ${response.status}: ${text.slice(0, 200)}`,
         )
       const value = bodyOf(response) as Record<string, string>
-      return response.status === 200 ? { ok: true, value } : { ok: false, why: value['error'] ?? 'rejected' }
+      return response.status === 200
+        ? { ok: true, value }
+        : { ok: false, reason: value['error'] ?? 'rejected' }
     },
     async status(lease) {
       const response = await send(lease === undefined ? '' : `?lease=${lease}`)

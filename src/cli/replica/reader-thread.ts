@@ -41,7 +41,7 @@ const RUN_RECORDS = 128
 export function readerStarter(
   options: ReaderThreadData['options'],
   chainId: bigint,
-  deps: Omit<RestartDeps, 'why'>,
+  deps: Omit<RestartDeps, 'reason'>,
 ): StartReader {
   let reason: string | undefined
   const ended = (error: unknown): void => void (reason = messageOf(error))
@@ -56,7 +56,7 @@ export function readerStarter(
       RUN_RECORDS,
     )
   }
-  return withRestarts(startAll, { ...deps, why: () => reason })
+  return withRestarts(startAll, { ...deps, reason: () => reason })
 }
 
 function startOne(

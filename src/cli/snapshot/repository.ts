@@ -45,11 +45,11 @@ export const listCommand = defineCommand({
           'snapshot/none',
           `directory ${address} does not exist: check --snapshots, or create a first snapshot`,
         )
-      const whyNot =
+      const rejectionReason =
         feed !== undefined && found[0]
           ? await joinCheckFromRecords(await openFeed({ ...values, feed }, found[0], scope), found)
           : undefined
-      const snapshots = found.map((one) => ({ ...summaryOf(one), whyNot: whyNot?.(one) }))
+      const snapshots = found.map((one) => ({ ...summaryOf(one), rejectionReason: rejectionReason?.(one) }))
       const clients = backups.found.map(({ files, ...backup }) => ({
         ...backup,
         bytes: bytesOf(blobsOfClient({ files })),
@@ -64,7 +64,11 @@ export const listCommand = defineCommand({
         ...snapshots.map((one) => [
           ...cells(one),
           ...[one.generation, one.block.number, one.position, one.layers].map(String),
-          one.whyNot ? `nothing: ${one.whyNot}` : one.startsMasters ? 'replicas and masters' : 'replicas',
+          one.rejectionReason
+            ? `nothing: ${one.rejectionReason}`
+            : one.startsMasters
+              ? 'replicas and masters'
+              : 'replicas',
         ]),
         ...clients.map((one) => [...cells(one), '', '', '', '', `execution client "${one.name}"`]),
       ]

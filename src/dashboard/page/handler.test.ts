@@ -28,7 +28,7 @@ function pageOf(dev?: DevControl, login?: Login) {
       version++
       stream.changed()
     },
-    ask: (request: Partial<HttpRequest>) =>
+    request: (request: Partial<HttpRequest>) =>
       handle({
         method: 'GET',
         target: '/',
@@ -48,7 +48,7 @@ const next = async (stream: ByteStream): Promise<string | undefined> => {
 
 test('/stream sends the document immediately and coalesces rapid changes', async () => {
   const page = pageOf()
-  const body = (await page.ask({ target: '/stream' })).body as ByteStream
+  const body = (await page.request({ target: '/stream' })).body as ByteStream
   const first = next(body)
   await page.clock.advance(0)
   assert.equal(await first, 'data: {"version":0}\n\n')
@@ -77,14 +77,14 @@ test('/stream ends when the dashboard closes, and stops counting a page that dis
 test('/stream rejects connections beyond the limit', async () => {
   const page = pageOf()
   for (let i = 0; i < dashboardLimits.browsersMax.value; i++) assert.ok(page.stream.open())
-  assert.equal((await page.ask({ target: '/stream' })).status, 503)
+  assert.equal((await page.request({ target: '/stream' })).status, 503)
 })
 
 test('the handler rejects a foreign Host header, which prevents DNS rebinding', async () => {
   const page = pageOf()
   const statuses = await Promise.all(
     [HOST, 'localhost:8700', '[::1]:8700', 'evil.example', '127.0.0.1.evil.example', undefined].map(
-      async (host) => (await page.ask({ headers: { host } })).status,
+      async (host) => (await page.request({ headers: { host } })).status,
     ),
   )
   assert.deepEqual(statuses, [200, 200, 200, 403, 403, 403])
@@ -95,8 +95,8 @@ const OWN = { host: HOST, origin: `http://${HOST}`, 'content-type': 'application
 
 test('/commands is not available outside of a dev cluster', async () => {
   const command = { method: 'POST', target: '/commands', headers: OWN, body: utf8(KILL) }
-  assert.equal((await pageOf().ask(command)).status, 405)
-  assert.equal((await pageOf().ask({ ...command, method: 'GET' })).status, 404)
+  assert.equal((await pageOf().request(command)).status, 405)
+  assert.equal((await pageOf().request({ ...command, method: 'GET' })).status, 404)
 })
 
 test('/commands executes only the available commands, and only from the dashboard’s own origin', async () => {
@@ -106,7 +106,7 @@ test('/commands executes only the available commands, and only from the dashboar
     execute: async (command) => void orders.push(command),
   })
   const send = async (headers: HttpRequest['headers'], body: string): Promise<number> =>
-    (await page.ask({ method: 'POST', target: '/commands', headers, body: utf8(body) })).status
+    (await page.request({ method: 'POST', target: '/commands', headers, body: utf8(body) })).status
   assert.equal(await send({ ...OWN, origin: 'http://evil.example' }, KILL), 403)
   assert.equal(await send({ ...OWN, 'content-type': 'text/plain' }, KILL), 403)
   assert.equal(await send({ host: HOST, 'content-type': 'application/json' }, KILL), 403)
@@ -124,9 +124,9 @@ test('with a token, the handler accepts a bearer header or a login cookie and re
   const page = pageOf(undefined, createLogin(TOKEN))
   const host = 'drover.example:8700'
   const read = async (headers: HttpRequest['headers'], target = '/status.json'): Promise<number> =>
-    (await page.ask({ target, headers: { host, ...headers } })).status
+    (await page.request({ target, headers: { host, ...headers } })).status
   const type = (token: string, body = utf8(`token=${encodeURIComponent(token)}`)) =>
-    page.ask({ method: 'POST', target: '/login', headers: { host }, body })
+    page.request({ method: 'POST', target: '/login', headers: { host }, body })
   assert.deepEqual([await read({}), await read({}, '/'), await read({}, '/stream')], [401, 401, 401])
   assert.equal(await read({ authorization: `Bearer ${TOKEN}` }), 200)
   assert.equal(await read({ authorization: 'Bearer wrong' }), 401)

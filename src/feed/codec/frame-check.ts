@@ -15,7 +15,7 @@ type ExpectedFrame = Omit<CompleteFrame, 'producer'>
 
 export type FrameVerdict =
   | { readonly kind: 'good'; readonly frame: Frame }
-  | { readonly kind: 'bad'; readonly why: string }
+  | { readonly kind: 'bad'; readonly reason: string }
 
 /**
  * Decodes a frame and verifies that its digest, block, parent and delta hash match its feed records. In
@@ -38,9 +38,9 @@ export function checkFrame(
   } catch (error) {
     return bad(messageOf(error)) // any error means a bad frame, because the bytes come from another process
   }
-  const why =
+  const reason =
     findIdentityMismatch(frame, expected) ?? (verify === 'strict' ? findRootMismatch(frame) : undefined)
-  return why === undefined ? { kind: 'good', frame } : bad(why)
+  return reason === undefined ? { kind: 'good', frame } : bad(reason)
 }
 
 function findIdentityMismatch(
@@ -68,6 +68,6 @@ export function findRootMismatch({ block, receipts }: Frame): string | undefined
   )
 }
 
-function bad(why: string): FrameVerdict {
-  return { kind: 'bad', why }
+function bad(reason: string): FrameVerdict {
+  return { kind: 'bad', reason }
 }

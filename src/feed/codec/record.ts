@@ -354,11 +354,11 @@ function encodeHeartbeat(body: Heartbeat): object {
     clientEnode: body.client.enode ?? '',
     ...(body.startBlockNumber !== undefined && { startBlockNumber: BigInt(body.startBlockNumber) }),
     ...(body.readTo !== undefined && { readPosition: BigInt(body.readTo) }),
-    forks: (body.forks ?? []).map(({ key, at, blob, value = '', isRefused = false }) => ({
+    forks: (body.forks ?? []).map(({ key, at, blob, value = '', isRejected = false }) => ({
       key,
       activation: BigInt(at),
       value,
-      unsupported: isRefused,
+      unsupported: isRejected,
       ...(blob && {
         blobTarget: blob.target,
         blobMax: blob.max,
@@ -378,6 +378,6 @@ function decodeFork({ key, activation: at, value, unsupported, ...blob }: ForkMe
     at: Number(at),
     ...(max > 0 && { blob: { target, max, baseFeeUpdateFraction } }),
     ...(value !== '' && { value }),
-    ...(unsupported && { isRefused: true }),
+    ...(unsupported && { isRejected: true }),
   }
 }

@@ -28,7 +28,7 @@ function feed() {
         head: { number: head, hash: HASH },
         client: { id: client, version: 'x' },
       }),
-    ask: (master: string, lease: bigint, more: Partial<MaintenanceLease> = {}) =>
+    request: (master: string, lease: bigint, more: Partial<MaintenanceLease> = {}) =>
       append(master, {
         kind: 'maintenanceLease',
         lease,
@@ -45,53 +45,53 @@ function feed() {
 
 const kinds = (effects: readonly LeaseEffect[]): string[] => effects.map(({ kind }) => kind)
 const reasonOf = ([effect]: readonly LeaseEffect[]): string | undefined =>
-  effect?.kind === 'rejected' ? effect.why : undefined
+  effect?.kind === 'rejected' ? effect.reason : undefined
 
 test('Leases grants one client at a time, and the next once the first serves again', () => {
-  const { heartbeat, ask, leases } = feed()
+  const { heartbeat, request, leases } = feed()
   for (const master of ['m1', 'm2']) heartbeat(master, 'serving')
   heartbeat('m1', 'maintaining')
-  assert.deepEqual(kinds(ask('m1', 1n)), ['granted'])
-  assert.match(reasonOf(ask('m2', 2n)) ?? '', /^m1 is under maintenance since position 4 \(compaction\)/)
+  assert.deepEqual(kinds(request('m1', 1n)), ['granted'])
+  assert.match(reasonOf(request('m2', 2n)) ?? '', /^m1 is under maintenance since position 4 \(compaction\)/)
   heartbeat('m1', 'maintaining')
   heartbeat('m1', 'syncing')
   assert.equal(leases.open().length, 1)
   const [ended] = heartbeat('m1', 'serving')
   assert.ok(ended?.kind === 'ended' && ended.by === 'serving')
   heartbeat('m2', 'maintaining')
-  assert.deepEqual(kinds(ask('m2', 3n)), ['granted'])
+  assert.deepEqual(kinds(request('m2', 3n)), ['granted'])
 })
 
 test('Leases rejects a request and names the clients that are behind, silent or not serving', () => {
-  const { heartbeat, ask, grow } = feed()
+  const { heartbeat, request, grow } = feed()
   assert.equal(
-    reasonOf(ask('m1', 1n)),
+    reasonOf(request('m1', 1n)),
     'no other client is available: 1 must keep serving during the maintenance',
   )
   heartbeat('m1', 'serving')
   heartbeat('m2', 'syncing')
-  assert.equal(reasonOf(ask('m1', 2n)), 'm2 is syncing: try again later')
+  assert.equal(reasonOf(request('m1', 2n)), 'm2 is syncing: try again later')
   grow(20)
   heartbeat('m2', 'serving', { head: 6 })
-  assert.equal(reasonOf(ask('m1', 3n)), 'm2 is 14 blocks behind: try again later')
+  assert.equal(reasonOf(request('m1', 3n)), 'm2 is 14 blocks behind: try again later')
   heartbeat('m2', 'serving')
   for (let i = 0; i < 3; i++) heartbeat('m1', 'serving')
-  assert.equal(reasonOf(ask('m1', 4n)), 'm2 is unresponsive: try again later')
+  assert.equal(reasonOf(request('m1', 4n)), 'm2 is unresponsive: try again later')
 })
 
 test('Leases counts masters that share a client as one', () => {
-  const { heartbeat, ask } = feed()
+  const { heartbeat, request } = feed()
   for (const master of ['m1', 'm2']) heartbeat(master, 'serving', { client: 'shared' })
-  assert.match(reasonOf(ask('m1', 1n, { client: 'shared' })) ?? '', /no other client/)
+  assert.match(reasonOf(request('m1', 1n, { client: 'shared' })) ?? '', /no other client/)
   heartbeat('m3', 'serving')
-  assert.deepEqual(kinds(ask('m1', 2n, { client: 'shared' })), ['granted'])
-  assert.match(reasonOf(ask('m3', 3n)) ?? '', /^m1 is under maintenance/)
+  assert.deepEqual(kinds(request('m1', 2n, { client: 'shared' })), ['granted'])
+  assert.match(reasonOf(request('m3', 3n)) ?? '', /^m1 is under maintenance/)
 })
 
 test('an operator can override a rejection and release an abandoned lease', () => {
-  const { heartbeat, ask, release, leases } = feed()
+  const { heartbeat, request, release, leases } = feed()
   heartbeat('m1', 'serving')
-  assert.deepEqual(kinds(ask('m1', 1n, { override: true })), ['granted', 'tooFewClients'])
+  assert.deepEqual(kinds(request('m1', 1n, { override: true })), ['granted', 'tooFewClients'])
   const [ended] = release('m2', 1n)
   assert.ok(ended?.kind === 'ended' && ended.by === 'operator')
   assert.deepEqual(leases.open(), [])
@@ -99,9 +99,9 @@ test('an operator can override a rejection and release an abandoned lease', () =
 })
 
 test('Leases raises one alarm each time the only other client is lost', () => {
-  const { heartbeat, ask } = feed()
+  const { heartbeat, request } = feed()
   for (const master of ['m1', 'm2']) heartbeat(master, 'serving')
-  ask('m1', 1n)
+  request('m1', 1n)
   assert.deepEqual(kinds(heartbeat('m2', 'syncing')), ['tooFewClients'])
   assert.deepEqual(kinds(heartbeat('m2', 'syncing')), [])
   assert.deepEqual(kinds(heartbeat('m2', 'serving')), [])
@@ -114,12 +114,12 @@ test('Leases raises one alarm each time the only other client is lost', () => {
 })
 
 test('Leases treats a record that was appended twice as one lease', () => {
-  const { heartbeat, ask, release } = feed()
+  const { heartbeat, request, release } = feed()
   for (const master of ['m1', 'm2']) heartbeat(master, 'serving')
-  ask('m1', 1n)
-  assert.deepEqual(ask('m1', 1n), [])
+  request('m1', 1n)
+  assert.deepEqual(request('m1', 1n), [])
   release('m1', 1n)
-  assert.deepEqual(ask('m1', 1n), [], 'nor a second one after its end')
+  assert.deepEqual(request('m1', 1n), [], 'nor a second one after its end')
 })
 
 /**
@@ -145,7 +145,7 @@ test('without an override, Leases never lets two clients stall at once, nor the 
   })
   fc.assert(
     fc.property(fc.array(step, { maxLength: 120 }), (steps) => {
-      const { leases, heartbeat, ask, release, grow } = feed()
+      const { leases, heartbeat, request, release, grow } = feed()
       const newest = new Map<string, { phase: string; head: number }>()
       let highest = 0
       let id = 0n
@@ -158,7 +158,9 @@ test('without an override, Leases never lets two clients stall at once, nor the 
           heartbeat(master, what as Phase, { head, client: client(master) })
         } else {
           const before = leases.open().length
-          const granted = ask(master, ++id, { client: client(master) }).some(({ kind }) => kind === 'granted')
+          const granted = request(master, ++id, { client: client(master) }).some(
+            ({ kind }) => kind === 'granted',
+          )
           if (granted) {
             assert.equal(before, 0)
             const others = [...newest].filter(

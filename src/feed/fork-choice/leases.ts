@@ -33,7 +33,7 @@ export interface OpenLease {
 
 export type LeaseEffect =
   | { readonly kind: 'granted'; readonly lease: OpenLease }
-  | { readonly kind: 'rejected'; readonly id: bigint; readonly holder: string; readonly why: string }
+  | { readonly kind: 'rejected'; readonly id: bigint; readonly holder: string; readonly reason: string }
   | { readonly kind: 'ended'; readonly lease: OpenLease; readonly by: 'release' | 'serving' | 'operator' }
   /** Fewer other clients serve than the open lease requires. */
   | { readonly kind: 'tooFewClients'; readonly lease: OpenLease; readonly serving: number }
@@ -116,11 +116,11 @@ export class Leases {
    */
   clientStatuses(
     highest: number,
-  ): { readonly master: string; readonly client: string; readonly why: string | undefined }[] {
+  ): { readonly master: string; readonly client: string; readonly reason: string | undefined }[] {
     return [...this.#masters].map(([id, master]) => ({
       master: id,
       client: master.client,
-      why: this.#notServingReason(id, master, highest),
+      reason: this.#notServingReason(id, master, highest),
     }))
   }
 
@@ -131,8 +131,8 @@ export class Leases {
       return `${open.holder} is under maintenance since position ${open.position} (${open.reason}): try again when that maintenance has ended`
     if (this.#otherServingClients(client, highest).size >= others) return undefined
     const absent = this.clientStatuses(highest)
-      .filter((one) => one.master !== holder && one.client !== client && one.why !== undefined)
-      .map(({ master, why }) => `${master} ${why}`)
+      .filter((one) => one.master !== holder && one.client !== client && one.reason !== undefined)
+      .map(({ master, reason }) => `${master} ${reason}`)
     return absent.length === 0
       ? `no other client is available: ${others} must keep serving during the maintenance`
       : `${absent.join('; ')}: try again later`
@@ -165,8 +165,8 @@ export class Leases {
     if (this.#judged.includes(id)) return []
     this.#judged.push(id)
     if (this.#judged.length > KEPT_MAX) this.#judged.shift()
-    const why = override ? undefined : this.rejectionReason(holder, client, others, highest)
-    if (why !== undefined) return [{ kind: 'rejected', id, holder, why }]
+    const explanation = override ? undefined : this.rejectionReason(holder, client, others, highest)
+    if (explanation !== undefined) return [{ kind: 'rejected', id, holder, reason: explanation }]
     const lease = { id, holder, client, reason, position, others, alarmAfterMs }
     this.#open.set(id, lease)
     return [{ kind: 'granted', lease }]

@@ -26,7 +26,7 @@ function gatewayWith(served: readonly ReturnType<typeof positionAt>[], logCharac
     parentOf: async ({ number, hash }) => block(number - 1, number - 1 > FORK ? Number(hash) & 15 : 0),
   })
   const data = 'f'.repeat(logCharacters)
-  const ask = async (body: Uint8Array) => ({
+  const request = async (body: Uint8Array) => ({
     batch: true,
     items: (JSON.parse(fromUtf8(body)) as { params: [{ blockHash: string }] }[]).map(({ params }) => ({
       kind: 'responded' as const,
@@ -37,7 +37,7 @@ function gatewayWith(served: readonly ReturnType<typeof positionAt>[], logCharac
     const changes = await logChanges(
       { from, until: served.at(-1) as ServedPosition },
       { criteria: {}, bounds: { fromBlock: 0, toBlock: Infinity } },
-      { heads, events: { findMove: paths.find }, ask },
+      { heads, events: { findMove: paths.find }, request },
       new AbortController(),
     )
     assert.ok(changes)

@@ -35,7 +35,7 @@ type ChangeRange = Readonly<Record<'from' | 'until', ServedPosition>>
 export interface ChangesDeps {
   readonly heads: ServedHeads
   readonly events: Pick<ChainEvents, 'findMove'>
-  readonly ask: BodyRequester
+  readonly request: BodyRequester
 }
 
 /**
@@ -65,7 +65,7 @@ export async function blockChanges(
 export async function logChanges(
   { from, until }: ChangeRange,
   wanted: { readonly criteria: LogCriteria; readonly bounds: Pick<NewLogsCriteria, 'fromBlock' | 'toBlock'> },
-  { heads, events, ask }: ChangesDeps,
+  { heads, events, request }: ChangesDeps,
   { signal, client }: Caller,
 ): Promise<Changes | undefined> {
   const { fromBlock = 0, toBlock = Number.POSITIVE_INFINITY } = wanted.bounds
@@ -91,7 +91,7 @@ export async function logChanges(
     if (blocks.length < BLOCKS_PER_BATCH && next !== route.at(-1)) continue
     for (; blocks.length > 0; blocks = blocks.slice(BLOCKS_PER_BATCH)) {
       const lists = await readLogs(blocks.slice(0, BLOCKS_PER_BATCH), wanted.criteria, {
-        ask: (body) => ask(body, signal, client),
+        request: (body) => request(body, signal, client),
         signal,
       })
       if (lists === undefined) return undefined

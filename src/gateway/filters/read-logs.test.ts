@@ -17,7 +17,7 @@ test('readLogs splits a filter with thousands of topics into bodies that a repli
     { address: some, topics: [some, some, some, some] },
     {
       signal: new AbortController().signal,
-      async ask(bytes) {
+      async request(bytes) {
         const body = readBody(bytes)
         if (body.kind === 'rejected') return { batch: false, items: [{ kind: 'responded', json: body.json }] }
         const calls = JSON.parse(fromUtf8(bytes)) as { params: [{ blockHash: string }] }[]
@@ -42,7 +42,7 @@ test('readLogs applies criteria in every spelling that geth accepts', async () =
     { Address: '0xa', topics: [], TOPICS: ['0xb'] },
     {
       signal: new AbortController().signal,
-      async ask(bytes) {
+      async request(bytes) {
         assert.deepEqual(JSON.parse(fromUtf8(bytes))[0].params, [
           { blockHash: '0x1', address: '0xa', topics: ['0xb'] },
         ])
@@ -61,7 +61,7 @@ test('readLogs retries an unknown block with the same body object, so that it go
     {},
     {
       signal: new AbortController().signal,
-      async ask(bytes) {
+      async request(bytes) {
         bodies.push(bytes)
         return { batch: true, items: [{ kind: 'responded', json }] }
       },

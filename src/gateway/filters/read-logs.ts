@@ -26,7 +26,7 @@ export type LogCriteria = Readonly<Record<string, unknown>>
 export async function readLogs(
   blocks: readonly BlockChange[],
   criteria: LogCriteria,
-  { ask, signal }: { readonly ask: BodyRequester; readonly signal: AbortSignal },
+  { request, signal }: { readonly request: BodyRequester; readonly signal: AbortSignal },
 ): Promise<readonly string[] | undefined> {
   const { address, topics } = rawFilter(criteria)
   const calls = blocks.map(({ block }) => ({
@@ -38,11 +38,12 @@ export async function readLogs(
   const body = utf8(JSON.stringify(calls))
   for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++)
     try {
-      return await listsIn(await ask(body, signal), blocks)
+      return await listsIn(await request(body, signal), blocks)
     } catch (error) {
       if (!(error instanceof RpcFailure)) throw error
       const { code, message } = error.error
-      if (code === CODE.tooLarge && blocks.length > 1) return readHalves(blocks, criteria, { ask, signal })
+      if (code === CODE.tooLarge && blocks.length > 1)
+        return readHalves(blocks, criteria, { request, signal })
       if (message !== UNKNOWN_BLOCK) throw error
     }
   return undefined

@@ -102,7 +102,9 @@ export function createFilterRecords({
     const replies: FilterStatus[] = []
     while (replies.length < COPIES && rest.length > 0) {
       const pending = rest.splice(0, COPIES - replies.length)
-      const some = await Promise.all(pending.map((link) => query(link, { ask: 'keep', id, record }, caller)))
+      const some = await Promise.all(
+        pending.map((link) => query(link, { request: 'keep', id, record }, caller)),
+      )
       replies.push(...some.filter((reply) => reply !== undefined))
     }
     const newest = newestOf(replies)
@@ -113,9 +115,9 @@ export function createFilterRecords({
   }
   return {
     keep: (id, record, caller) => withRetries(() => keep(id, record, caller), caller),
-    find: (id, caller) => withRetries(() => queryAll({ ask: 'find', id }, caller), caller),
+    find: (id, caller) => withRetries(() => queryAll({ request: 'find', id }, caller), caller),
     async end(id, caller) {
-      const reply = await withRetries(() => queryAll({ ask: 'end', id }, caller), caller)
+      const reply = await withRetries(() => queryAll({ request: 'end', id }, caller), caller)
       return reply === 'unknown' ? reply : reply !== null && reply !== 'ended'
     },
   }

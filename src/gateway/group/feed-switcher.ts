@@ -57,7 +57,7 @@ export class FeedSwitcher {
   readonly #deps: FeedSwitcherDeps
   /** A comparison in progress, or the switch that it has approved. */
   #attempt: 'comparing' | Switch | undefined
-  #rejected: { readonly why: string; readonly untilMs: number } | undefined
+  #rejected: { readonly reason: string; readonly untilMs: number } | undefined
   readonly #linked = new Map<string, readonly ServableFeed[]>()
   /**
    * The control store lease of the last forced order. A forced switch also applies to the served feed, which
@@ -179,7 +179,7 @@ export class FeedSwitcher {
    */
   #compare(from: GroupHead, to: GroupHead): string | undefined {
     const { feeds, hashAt, clock, random, log, scope } = this.#deps
-    if (this.#rejected !== undefined && clock.nowMs() < this.#rejected.untilMs) return this.#rejected.why
+    if (this.#rejected !== undefined && clock.nowMs() < this.#rejected.untilMs) return this.#rejected.reason
     const [address] = anyOf(feeds.holders(to), random)
     const known = [to.head, to.safe, to.finalized]
     const hashOf = async ({ number }: BlockRef) =>
@@ -197,9 +197,9 @@ export class FeedSwitcher {
       )
       this.#attempt = objection === undefined ? { kind: 'switch', from, to } : undefined
       if (objection === undefined) return
-      const why = `${to.feed} ${OBJECTION_MESSAGES[objection]}`
-      if (why !== this.#rejected?.why) log.warn('cannot switch to another feed yet', { reason: why })
-      this.#rejected = { why, untilMs: clock.nowMs() + this.#settings.leaseDurationMs }
+      const reason = `${to.feed} ${OBJECTION_MESSAGES[objection]}`
+      if (reason !== this.#rejected?.reason) log.warn('cannot switch to another feed yet', { reason })
+      this.#rejected = { reason, untilMs: clock.nowMs() + this.#settings.leaseDurationMs }
     })
     return undefined
   }

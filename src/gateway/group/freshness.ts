@@ -45,7 +45,7 @@ export interface FreshnessCheckerDeps {
   /** Returns all connected replicas and masters. */
   readonly members: () => readonly Link[]
   readonly feedOf: (head: HeadContext) => string
-  readonly ask: BodyRequester
+  readonly request: BodyRequester
   readonly clock: Clock
 }
 
@@ -110,7 +110,7 @@ export class FreshnessChecker {
       const body = utf8(
         JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_getHeaderByHash', params: [hash] }),
       )
-      const json = await resultOf(await this.#deps.ask(body, new AbortController().signal))
+      const json = await resultOf(await this.#deps.request(body, new AbortController().signal))
       const timestamp = (JSON.parse(json ?? 'null') as { readonly timestamp?: string } | null)?.timestamp
       if (timestamp !== undefined) return Number(timestamp)
       this.#stamp = undefined

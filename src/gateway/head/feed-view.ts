@@ -26,7 +26,7 @@ export interface FeedView {
   close(): void
 }
 
-type Stall = { readonly position: number; readonly why: string }
+type Stall = { readonly position: number; readonly reason: string }
 
 export type FeedInput = Timeless<HeadInput>
 type Timeless<T> = T extends { readonly nowMs: number } ? Omit<T, 'nowMs'> : never
@@ -135,7 +135,7 @@ function createEffects(
         })
         return
       case 'held':
-        return own.held({ position: effect.position, why: STALL_MESSAGES[effect.why] })
+        return own.held({ position: effect.position, reason: STALL_MESSAGES[effect.reason] })
       case 'released':
         return own.held(undefined)
       case 'arm':

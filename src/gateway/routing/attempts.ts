@@ -87,7 +87,7 @@ export class Attempts {
       hedge?.cancel(outcome)
       return holder.breaker.succeeded()
     }
-    const reason = outcome.kind === 'rejected' ? outcome.why : outcome.kind
+    const reason = outcome.kind === 'rejected' ? outcome.reason : outcome.kind
     request.caller.explain?.(`${holder.link.member.name}: ${reason}`)
     if (reason === 'failed' || reason === 'silent') this.#recordFailure(holder)
   }

@@ -83,7 +83,7 @@ async function rig(
   const router = createRouter({ head, links, clock, metrics })
   await clock.advance(50)
   /** Routes a call, advances time, and returns the outcome. */
-  const ask = async ({ minBlock = 0, ms = 1, repeatable = true } = {}): Promise<RouteResult> => {
+  const request = async ({ minBlock = 0, ms = 1, repeatable = true } = {}): Promise<RouteResult> => {
     const routed = router.route(CALL, {
       minBlock,
       untilMs: clock.nowMs() + 30_000,
@@ -93,7 +93,7 @@ async function rig(
     await clock.advance(ms)
     return routed
   }
-  return { clock, transport, scope, replicas, addresses, directory, metrics, head, links, router, ask }
+  return { clock, transport, scope, replicas, addresses, directory, metrics, head, links, router, request }
 }
 
 function servedAt(routed: RouteResult): number {
@@ -102,8 +102,8 @@ function servedAt(routed: RouteResult): number {
 }
 
 test('the router spreads requests over the holders of the served head', async () => {
-  const { ask, replicas, scope } = await rig([5, 5])
-  for (let i = 0; i < 10; i++) assert.equal(servedAt(await ask()), 105)
+  const { request, replicas, scope } = await rig([5, 5])
+  for (let i = 0; i < 10; i++) assert.equal(servedAt(await request()), 105)
   assert.deepEqual(
     replicas.map((replica) => replica.received.length),
     [5, 5],
@@ -114,8 +114,8 @@ test('the router spreads requests over the holders of the served head', async ()
 test('a repeated internal read goes to every holder, including the busiest', async () => {
   const { router, links, replicas, addresses, clock, scope } = await rig([5, 5, 5])
   mock.method(links.get(addresses[0] as string) as Link, 'inFlight', () => 9)
-  const ask = createInternalReader(router, { clock, timeMaxMs: 1_000, isShared: true })
-  for (let i = 0; i < 3; i++) await Promise.all([ask(CALL, forEver), clock.advance(1)])
+  const request = createInternalReader(router, { clock, timeMaxMs: 1_000, isShared: true })
+  for (let i = 0; i < 3; i++) await Promise.all([request(CALL, forEver), clock.advance(1)])
   assert.deepEqual(
     replicas.map(({ received }) => received.length),
     [1, 1, 1],
@@ -124,10 +124,10 @@ test('a repeated internal read goes to every holder, including the busiest', asy
 })
 
 test('the router retries on another holder at the same head if a replica disconnects mid-request', async () => {
-  const { ask, replicas, transport, addresses, clock, scope } = await rig([5, 5])
+  const { request, replicas, transport, addresses, clock, scope } = await rig([5, 5])
   for (const replica of replicas)
     replica.respond = () => clock.sleep(50).then(() => echoHead(CALL, headAt(5)))
-  const all = Promise.all(Array.from({ length: 8 }, () => ask({ ms: 0 })))
+  const all = Promise.all(Array.from({ length: 8 }, () => request({ ms: 0 })))
   await clock.advance(10)
   transport.cut(addresses[0] as string)
   await clock.advance(200)
@@ -137,20 +137,20 @@ test('the router retries on another holder at the same head if a replica disconn
 })
 
 test('the router abandons a hung replica after 300 ms and retries its requests elsewhere', async () => {
-  const { ask, transport, addresses, clock, scope } = await rig([5, 5])
+  const { request, transport, addresses, clock, scope } = await rig([5, 5])
   transport.stall(addresses[0] as string)
-  const all = Promise.all([ask({ ms: 0 }), ask({ ms: 0 })])
+  const all = Promise.all([request({ ms: 0 }), request({ ms: 0 })])
   await clock.advance(400)
   for (const routed of await all) assert.equal(servedAt(routed), 105)
   await scope.close()
 })
 
 test('the router keeps waiting for the only replica while it is silent, because it may just be slow', async () => {
-  const { ask, replicas, transport, addresses, clock, scope } = await rig([5])
+  const { request, replicas, transport, addresses, clock, scope } = await rig([5])
   const [replica] = replicas
   assert(replica !== undefined)
   replica.respond = () => clock.sleep(200).then(() => echoHead(CALL, headAt(5)))
-  const slow = ask({ ms: 0 })
+  const slow = request({ ms: 0 })
   await clock.advance(10)
   transport.stall(addresses[0] as string)
   await clock.advance(1_000)
@@ -162,9 +162,9 @@ test('the router keeps waiting for the only replica while it is silent, because 
 })
 
 test('the router reports overload at once if all replicas are overloaded', async () => {
-  const { ask, replicas, scope } = await rig([5, 5])
+  const { request, replicas, scope } = await rig([5, 5])
   for (const replica of replicas) replica.respond = () => ({ kind: 'overloaded' })
-  assert.equal((await ask({ ms: 5 })).kind, 'overloaded')
+  assert.equal((await request({ ms: 5 })).kind, 'overloaded')
   assert.deepEqual(
     replicas.map((replica) => replica.received.length),
     [1, 1],
@@ -173,51 +173,51 @@ test('the router reports overload at once if all replicas are overloaded', async
 })
 
 test('with all replicas down a request fails after half a second, and serving resumes when they reach the head again', async () => {
-  const { ask, transport, addresses, replicas, clock, head, scope } = await rig([5, 5])
+  const { request, transport, addresses, replicas, clock, head, scope } = await rig([5, 5])
   for (const address of addresses) transport.cut(address)
-  assert.equal((await ask({ ms: 600 })).kind, 'unavailable')
+  assert.equal((await request({ ms: 600 })).kind, 'unavailable')
   assert.equal(head.served()?.position, 5)
 
   for (const replica of replicas) replica.apply(headAt(3)) // they restart from an older store
   for (const address of addresses) transport.heal(address)
   await clock.advance(2_000)
-  assert.equal((await ask({ ms: 600 })).kind, 'unavailable', 'nothing is served below what was served')
+  assert.equal((await request({ ms: 600 })).kind, 'unavailable', 'nothing is served below what was served')
 
   replicas[0]?.apply(headAt(6))
   await clock.advance(150)
-  assert.equal(servedAt(await ask()), 106)
+  assert.equal(servedAt(await request()), 106)
   await scope.close()
 })
 
 test('a request waits for the head that it needs, and goes only to holders of that head', async () => {
-  const { ask, replicas, clock, scope } = await rig([5, 5, 5])
+  const { request, replicas, clock, scope } = await rig([5, 5, 5])
   clock.after(20, () => replicas[2]?.apply(headAt(6)))
-  assert.equal(servedAt(await ask({ minBlock: 106, ms: 200 })), 106)
+  assert.equal(servedAt(await request({ minBlock: 106, ms: 200 })), 106)
   assert.deepEqual(
     replicas.map((replica) => replica.received.length),
     [0, 0, 1],
   )
-  assert.equal((await ask({ minBlock: 107, ms: 600 })).kind, 'unavailable')
+  assert.equal((await request({ minBlock: 107, ms: 600 })).kind, 'unavailable')
   await scope.close()
 })
 
 test('a slow replica does not stall the head, and receives requests again after catching up', async () => {
-  const { ask, replicas, clock, scope } = await rig([5, 5])
+  const { request, replicas, clock, scope } = await rig([5, 5])
   for (let position = 6; position < 20; position++) {
     replicas[0]?.apply(headAt(position))
     await clock.advance(10)
-    assert.equal(servedAt(await ask()), 100 + position)
+    assert.equal(servedAt(await request()), 100 + position)
   }
   assert.equal(replicas[1]?.received.length, 0)
   replicas[1]?.apply(headAt(19))
   await clock.advance(10)
-  for (let i = 0; i < 4; i++) await ask()
+  for (let i = 0; i < 4; i++) await request()
   assert.equal(replicas[1]?.received.length, 2)
   await scope.close()
 })
 
 test('the router rebinds a request to the new head if a reorg removed its head from all replicas', async () => {
-  const { ask, replicas, clock, scope } = await rig([5, 5, 5])
+  const { request, replicas, clock, scope } = await rig([5, 5, 5])
   const branch = headAt(6, block(104, 1))
   // Two replicas have left the old branch, but their statuses have not reached the gateway yet. They receive
   // requests at the old head, which they no longer have.
@@ -227,7 +227,7 @@ test('the router rebinds a request to the new head if a reorg removed its head f
   clock.after(30, () => {
     for (const replica of replicas) replica.apply(branch)
   })
-  const routed = await ask({ ms: 200 })
+  const routed = await request({ ms: 200 })
   assert.equal(servedAt(routed), 104)
   assert.deepEqual(
     [...new Set(replicas.flatMap((r) => r.received.map(({ head }) => head.position)))].toSorted(
@@ -239,33 +239,33 @@ test('the router rebinds a request to the new head if a reorg removed its head f
 })
 
 test('a call for an announced block waits for the next head and is served there', async () => {
-  const { ask, replicas, clock, scope } = await rig([5])
+  const { request, replicas, clock, scope } = await rig([5])
   const retry = { batch: false, items: [{ kind: 'retry', json: '{}' }] } as const
   const [replica] = replicas
   assert(replica)
   replica.respond = async (body, { head }) => (head.position < 6 ? retry : echoHead(body, head))
   clock.after(100, () => replica.apply(headAt(6)))
-  assert.equal(servedAt(await ask({ ms: 200 })), 106)
+  assert.equal(servedAt(await request({ ms: 200 })), 106)
 
   replica.respond = async () => retry
-  const routed = await ask({ ms: 600 })
+  const routed = await request({ ms: 600 })
   assert(routed.kind === 'response' && routed.response.items[0]?.kind === 'retry')
   await scope.close()
 })
 
 test('a starting gateway serves nothing until a replica has applied the feed up to its end', async () => {
-  const { ask, replicas, clock, scope } = await rig([5], { feedEnd: 9 })
-  assert.equal((await ask({ ms: 600 })).kind, 'unavailable')
+  const { request, replicas, clock, scope } = await rig([5], { feedEnd: 9 })
+  assert.equal((await request({ ms: 600 })).kind, 'unavailable')
   replicas[0]?.apply(headAt(8))
   await clock.advance(10)
-  assert.equal(servedAt(await ask()), 108)
+  assert.equal(servedAt(await request()), 108)
   await scope.close()
 })
 
 test('the router sends no requests to a replica of another chain', async () => {
-  const { ask, replicas, links, scope } = await rig([5, 50], { chainIds: [1, 2] })
+  const { request, replicas, links, scope } = await rig([5, 50], { chainIds: [1, 2] })
   assert.equal(links.identity()?.chainId, 1)
-  for (let i = 0; i < 4; i++) assert.equal(servedAt(await ask()), 105)
+  for (let i = 0; i < 4; i++) assert.equal(servedAt(await request()), 105)
   assert.equal(replicas[1]?.received.length, 0)
   await scope.close()
 })
@@ -312,37 +312,37 @@ test('a request whose deadline has already passed times out without reaching a r
 })
 
 test('a large response does not block light reads', async () => {
-  const { ask, replicas, scope } = await rig([5])
+  const { request, replicas, scope } = await rig([5])
   const [replica] = replicas
   assert(replica)
   replica.respond = async (body, { head }) =>
     replica.received.length === 1
       ? { batch: false, items: [{ kind: 'responded', json: 'x'.repeat(5_000_000) }] }
       : echoHead(body, head)
-  const big = await ask()
+  const big = await request()
   const [item] = big.kind === 'response' ? big.response.items : []
   assert.equal(item?.kind, 'streamed')
-  assert.equal(servedAt(await ask()), 105) // while the large response is still unread
+  assert.equal(servedAt(await request()), 105) // while the large response is still unread
   await scope.close()
 })
 
 test('the router skips a draining replica and retries a rejected request elsewhere', async () => {
-  const { ask, replicas, clock, scope } = await rig([5, 5])
+  const { request, replicas, clock, scope } = await rig([5, 5])
   replicas[0]?.port.drain()
-  for (let i = 0; i < 4; i++) assert.equal(servedAt(await ask()), 105)
+  for (let i = 0; i < 4; i++) assert.equal(servedAt(await request()), 105)
   await clock.advance(10)
   assert.equal(replicas[0]?.received.length, 0)
   await scope.close()
 })
 
 test('the router uses every stream that a replica advertises, and drops those that it no longer advertises', async () => {
-  const { ask, replicas, transport, clock, links, scope } = await rig([5], { streams: 2 })
+  const { request, replicas, transport, clock, links, scope } = await rig([5], { streams: 2 })
   const second = await startStubReplica(
     { address: 'replica-0:2', at: headAt(5), streams: 2 },
     { transport, clock },
   )
   await clock.advance(2_000)
-  for (let i = 0; i < 10; i++) assert.equal(servedAt(await ask()), 105)
+  for (let i = 0; i < 10; i++) assert.equal(servedAt(await request()), 105)
   assert.deepEqual([replicas[0]?.received.length, second.received.length], [5, 5])
   assert.deepEqual(
     [...links.all('replica')].map(({ group }) => group),
@@ -360,23 +360,23 @@ test('the router uses every stream that a replica advertises, and drops those th
 })
 
 test('a draining stream finishes its requests while its replacement at the same address serves new ones', async () => {
-  const { ask, replicas, transport, clock, links, scope } = await rig([5])
+  const { request, replicas, transport, clock, links, scope } = await rig([5])
   const old = replicas[0] as (typeof replicas)[0]
   old.respond = () => clock.sleep(400).then(() => echoHead(CALL, headAt(5)))
-  const early = ask({ ms: 10 })
+  const early = request({ ms: 10 })
   await clock.advance(10)
   const { closed, done } = old.port.drain()
   await closed
   const young = await startStubReplica({ address: 'replica-0:1', at: headAt(5) }, { transport, clock })
   await clock.advance(100)
-  assert.equal(servedAt(await ask()), 105)
+  assert.equal(servedAt(await request()), 105)
   assert.deepEqual([old.received.length, young.received.length], [1, 1])
   await clock.advance(500)
   assert.equal(servedAt(await early), 105)
   await done
   await old.port.close()
   await clock.advance(10)
-  assert.equal(servedAt(await ask()), 105, 'the end of the old one is not the end of the new one')
+  assert.equal(servedAt(await request()), 105, 'the end of the old one is not the end of the new one')
   assert.equal([...links.all('replica')].length, 1)
   await scope.close()
 })

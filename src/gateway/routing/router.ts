@@ -253,5 +253,5 @@ function mayHaveRun({ kind }: Outcome): boolean {
 }
 
 function isOverload(outcome: Outcome): boolean {
-  return outcome.kind === 'rejected' && outcome.why === 'overloaded'
+  return outcome.kind === 'rejected' && outcome.reason === 'overloaded'
 }

@@ -96,7 +96,7 @@ const frame = v.variant('kind', [
   v.object({ kind: v.literal('request'), id: integer(), request }),
   // Only the caller knows the kind of the request, so it validates the result with `parseResult`.
   v.object({ kind: v.literal('result'), id: integer(), result: v.optional(v.unknown()) }),
-  v.object({ kind: v.literal('rejection'), id: integer(), why: text(2_048) }),
+  v.object({ kind: v.literal('rejection'), id: integer(), reason: text(2_048) }),
   v.object({ kind: v.literal('queryResponse'), id, report: healthReportSchema }),
 ])
 

@@ -144,14 +144,14 @@ export class MembershipView {
     if (cluster !== undefined && cluster !== (this.#cluster ??= cluster))
       return this.#reject(entry, {
         code: 'handshake/cluster',
-        why: `it belongs to cluster ${cluster}, but this member belongs to ${this.#cluster}`,
+        reason: `it belongs to cluster ${cluster}, but this member belongs to ${this.#cluster}`,
       })
     let merged = this.table.merge(entry, this.#clock.nowMs())
     if (merged === 'full' && this.#evictFor(entry)) merged = this.table.merge(entry, this.#clock.nowMs())
     if (merged !== 'full') return merged === 'urgent'
     return this.#reject(entry, {
       code: 'member/full',
-      why: `the membership table is full (${this.table.rows.size} members, ${this.table.bytes} bytes): split the cluster`,
+      reason: `the membership table is full (${this.table.rows.size} members, ${this.table.bytes} bytes): split the cluster`,
     })
   }
 
@@ -185,10 +185,10 @@ export class MembershipView {
     return entry
   }
 
-  #reject({ owner }: Entry, { code, why }: Record<'code' | 'why', string>): false {
+  #reject({ owner }: Entry, { code, reason }: Record<'code' | 'reason', string>): false {
     if (this.#clock.nowMs() - this.#rejectedMs < REJECTION_LOG_INTERVAL_MS) return false
     this.#rejectedMs = this.#clock.nowMs()
-    this.#log.error('rejected gossip entry from member', { code, member: owner, reason: why })
+    this.#log.error('rejected gossip entry from member', { code, member: owner, reason })
     return false
   }
 

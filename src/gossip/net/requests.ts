@@ -41,7 +41,7 @@ export function createRequestTracker(send: Send, clock: Clock) {
       const pending = waiting.get(frame.id)
       if (pending?.peer !== peer) return
       if (frame.kind === 'result') pending.resolve(frame.result)
-      else pending.reject(new Fault('member/rejected', `${peer} rejected the request: ${frame.why}`))
+      else pending.reject(new Fault('member/rejected', `${peer} rejected the request: ${frame.reason}`))
     },
     lost(peer: string, cause: unknown): void {
       for (const pending of waiting.values())

@@ -167,7 +167,7 @@ function createFrameGenerator({ pick, between, chance, bytes }: Prng) {
     () =>
       chance(0.5)
         ? { kind: 'result', id: number(), result: null }
-        : { kind: 'rejection', id: number(), why: '' },
+        : { kind: 'rejection', id: number(), reason: '' },
     () => ({ kind: 'queryResponse', id: id(), report: { head: number() } }),
   ]
   /** Frames that scan a full table, and are therefore sent rarely. */

@@ -31,7 +31,7 @@ interface Running {
   readonly listener: HttpListener
   readonly broken: unknown[]
   readonly rig: ExchangeRig
-  ask(request?: ExchangeRequest): Promise<HttpExchange>
+  request(request?: ExchangeRequest): Promise<HttpExchange>
 }
 
 const UPGRADE_HEADERS = { connection: 'Upgrade', upgrade: 'echo' }
@@ -51,7 +51,7 @@ export function httpExchangeContract(
         handler,
       )
       try {
-        await run({ listener, broken, rig, ask: (request = {}) => rig.open(listener, request) })
+        await run({ listener, broken, rig, request: (request = {}) => rig.open(listener, request) })
       } finally {
         await listener.close({ graceMs: 0 })
         rig.close()
@@ -61,8 +61,8 @@ export function httpExchangeContract(
   streams(scenario)
   if (upgrades === 'upgrades') upgraded(scenario)
   else
-    scenario('an upgrade response is replaced by 501', upgradeTo(echo), async ({ ask }) => {
-      assert.equal((await ask({ headers: { 'x-forced': 'yes' } })).status, 501)
+    scenario('an upgrade response is replaced by 501', upgradeTo(echo), async ({ request }) => {
+      assert.equal((await request({ headers: { 'x-forced': 'yes' } })).status, 501)
     })
 }
 
@@ -74,8 +74,8 @@ function streams(scenario: Scenario): void {
     scenario(
       `a stream whose parts are ready ${how} is delivered in full`,
       () => plain(streamOf(parts, how)),
-      async ({ ask, broken }) => {
-        const response = await ask()
+      async ({ request, broken }) => {
+        const response = await request()
         assert.equal(response.headers['content-length'], undefined)
         assert.equal(await textOf(response), `éb${'x'.repeat(100_000)}end`)
         assert.deepEqual(broken, [])
@@ -87,8 +87,8 @@ function streams(scenario: Scenario): void {
     scenario(
       'a stream is produced no faster than the client reads',
       () => plain(stream),
-      async ({ ask, rig }) => {
-        const response = await ask()
+      async ({ request, rig }) => {
+        const response = await request()
         await response.read()
         const made = await countAtStall(stream.made, rig)
         while (stream.made() < made + 10) assert.notEqual(await response.read(), undefined)
@@ -105,8 +105,8 @@ function streams(scenario: Scenario): void {
     scenario(
       `a stream is cancelled once when ${method === 'HEAD' ? 'the method is HEAD' : 'the listener closes'}`,
       () => ({ ...plain(stream), taken: () => taken++ }),
-      async ({ ask, listener, rig }) => {
-        const response = await ask({ method })
+      async ({ request, listener, rig }) => {
+        const response = await request({ method })
         assert.equal(response.status, 200)
         if (method === 'HEAD') assert.equal(await response.read(), undefined)
         else await listener.close({ graceMs: 0 })
@@ -119,8 +119,8 @@ function streams(scenario: Scenario): void {
   scenario(
     'a client can distinguish a failed stream from a complete one',
     () => plain(streamOf([['half'], new Error('disk failure')], 'later')),
-    async ({ ask, broken }) => {
-      const response = await ask()
+    async ({ request, broken }) => {
+      const response = await request()
       assert.equal(fromUtf8((await response.read()) as Uint8Array), 'half')
       await assert.rejects(response.read())
       assert.match(String(broken), /disk failure/)
@@ -130,38 +130,46 @@ function streams(scenario: Scenario): void {
   scenario(
     'a stream that fails before its first bytes becomes an error response',
     () => plain(streamOf([new Error('disk failure')], 'at once')),
-    async ({ ask, broken }) => {
-      assert.equal((await ask()).status, 500)
+    async ({ request, broken }) => {
+      assert.equal((await request()).status, 500)
       assert.equal(broken.length, 1)
     },
   )
 }
 
 function upgraded(scenario: Scenario): void {
-  scenario('an upgraded connection carries bytes in both directions', upgradeTo(echo), async ({ ask }) => {
-    const client = await ask({ headers: UPGRADE_HEADERS })
-    assert.deepEqual([client.status, client.headers['upgrade']], [101, 'echo'])
-    for (const text of ['one', 'two']) {
-      client.send(utf8(text))
-      assert.equal(fromUtf8((await client.read()) as Uint8Array), text)
-    }
-    client.send(utf8('end'))
-    assert.equal(fromUtf8((await client.read()) as Uint8Array), 'bye')
-    assert.equal(await client.read(), undefined)
-  })
+  scenario(
+    'an upgraded connection carries bytes in both directions',
+    upgradeTo(echo),
+    async ({ request }) => {
+      const client = await request({ headers: UPGRADE_HEADERS })
+      assert.deepEqual([client.status, client.headers['upgrade']], [101, 'echo'])
+      for (const text of ['one', 'two']) {
+        client.send(utf8(text))
+        assert.equal(fromUtf8((await client.read()) as Uint8Array), text)
+      }
+      client.send(utf8('end'))
+      assert.equal(fromUtf8((await client.read()) as Uint8Array), 'bye')
+      assert.equal(await client.read(), undefined)
+    },
+  )
 
   scenario(
     'an upgrade offer that the handler ignores is served as an ordinary request',
     () => plain('x'),
-    async ({ ask }) => {
-      const response = await ask({ headers: UPGRADE_HEADERS })
+    async ({ request }) => {
+      const response = await request({ headers: UPGRADE_HEADERS })
       assert.deepEqual([response.status, await textOf(response)], [200, 'x'])
     },
   )
 
-  scenario('a connection is not upgraded unless the client offers it', upgradeTo(echo), async ({ ask }) => {
-    assert.equal((await ask({ headers: { 'x-forced': 'yes' } })).status, 500)
-  })
+  scenario(
+    'a connection is not upgraded unless the client offers it',
+    upgradeTo(echo),
+    async ({ request }) => {
+      assert.equal((await request({ headers: { 'x-forced': 'yes' } })).status, 500)
+    },
+  )
 
   {
     const events: string[] = []
@@ -170,7 +178,7 @@ function upgraded(scenario: Scenario): void {
       'the socket owner is notified when the listener drains, and once on close',
       upgradeTo(owner),
       async (running) => {
-        const client = await running.ask({ headers: UPGRADE_HEADERS })
+        const client = await running.request({ headers: UPGRADE_HEADERS })
         await running.listener.close({ graceMs: 50 })
         await client.read()
         await running.rig.settle()
@@ -184,8 +192,8 @@ function upgraded(scenario: Scenario): void {
     scenario(
       'the socket owner is notified when the client disconnects',
       upgradeTo(recorder(events)),
-      async ({ ask, rig }) => {
-        const client = await ask({ headers: UPGRADE_HEADERS })
+      async ({ request, rig }) => {
+        const client = await request({ headers: UPGRADE_HEADERS })
         client.disconnect()
         await rig.settle()
         assert.deepEqual(events, ['closed'])
@@ -206,7 +214,7 @@ function upgraded(scenario: Scenario): void {
       'writes to an upgraded socket report backpressure until the client reads',
       upgradeTo(flood),
       async (running) => {
-        const client = await running.ask({ headers: UPGRADE_HEADERS })
+        const client = await running.request({ headers: UPGRADE_HEADERS })
         client.send(utf8('go'))
         const full = await countAtStall(() => events.length, running.rig)
         while (events.length < full + 2) assert.notEqual(await client.read(), undefined)
@@ -223,10 +231,10 @@ function upgraded(scenario: Scenario): void {
         throw new Error('not understood')
       },
     })),
-    async ({ ask, broken }) => {
+    async ({ request, broken }) => {
       const [first, second] = [
-        await ask({ headers: UPGRADE_HEADERS }),
-        await ask({ headers: UPGRADE_HEADERS }),
+        await request({ headers: UPGRADE_HEADERS }),
+        await request({ headers: UPGRADE_HEADERS }),
       ]
       first.send(utf8('x'))
       await first.read().catch(() => undefined)

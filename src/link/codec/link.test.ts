@@ -149,7 +149,7 @@ const toCaller: fc.Arbitrary<ToCaller> = fc.oneof(
   }),
   record({ kind: fc.constant('piece'), id: u32, last: fc.boolean(), bytes }),
   record({ kind: fc.constant('notHeld'), id: u32 }),
-  record({ kind: fc.constant('rejected'), id: u32, why: fc.constantFrom(...REJECT_REASONS) }),
+  record({ kind: fc.constant('rejected'), id: u32, reason: fc.constantFrom(...REJECT_REASONS) }),
   record({ kind: fc.constant('feedEnd'), nonce: u32, next: u64 }),
   record({
     kind: fc.constant('headMoved'),

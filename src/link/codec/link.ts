@@ -82,7 +82,7 @@ export type ToCaller =
    * state history.
    */
   | { readonly kind: 'notHeld'; readonly id: number }
-  | { readonly kind: 'rejected'; readonly id: number; readonly why: RejectReason }
+  | { readonly kind: 'rejected'; readonly id: number; readonly reason: RejectReason }
   /** One past the last feed position, read after the request arrived. */
   | { readonly kind: 'feedEnd'; readonly nonce: number; readonly next: number }
   /** Sent before the first status that reports this head or a later one. */
@@ -274,7 +274,7 @@ export function encodeToCaller(message: Exclude<ToCaller, { kind: 'piece' }>): U
     case 'notHeld':
       return out.u32(message.id).done()
     case 'rejected':
-      return out.u32(message.id).u8(REJECT_REASONS.indexOf(message.why)).done()
+      return out.u32(message.id).u8(REJECT_REASONS.indexOf(message.reason)).done()
     case 'feedEnd':
       return out.u32(message.nonce).u64(message.next).done()
     case 'headMoved':
@@ -324,7 +324,7 @@ function readToCaller(reader: LinkReader): ToCaller {
     case 'notHeld':
       return { kind, id: reader.u32() }
     case 'rejected':
-      return { kind, id: reader.u32(), why: reader.oneOf(REJECT_REASONS) }
+      return { kind, id: reader.u32(), reason: reader.oneOf(REJECT_REASONS) }
     case 'feedEnd':
       return { kind, nonce: reader.u32(), next: reader.u64() }
     case 'headMoved':

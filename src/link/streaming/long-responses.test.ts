@@ -206,7 +206,7 @@ test('a long response is rejected while an unread response fills the outbox', as
   await requestStream(link, () => clock.advance(20))
   const long = link.request({ head, body: utf8('{}'), deadlineMs: 1_000 }, new AbortController())
   await clock.advance(20)
-  assert.deepEqual(await long, { kind: 'rejected', why: 'overloaded' })
+  assert.deepEqual(await long, { kind: 'rejected', reason: 'overloaded' })
 })
 
 test('a streamed response that is never read is cancelled', async () => {

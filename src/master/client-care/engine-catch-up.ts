@@ -145,15 +145,19 @@ async function sendBlocks(
       const frame = await feed.frames.at(position)
       if (frame === undefined || frame.parent !== at.hash) break
       const call = await payloadOf(session, frame, move, signal)
-      if ('why' in call) {
+      if ('reason' in call) {
         if (await move())
-          clientCare.report(ENGINE_CATCH_UP, `stopped below block ${frame.block.number}: ${call.why}`, 'warn')
+          clientCare.report(
+            ENGINE_CATCH_UP,
+            `stopped below block ${frame.block.number}: ${call.reason}`,
+            'warn',
+          )
         return done()
       }
-      const why = rejectionReason(await engine.request(call.method, call.params), (result) => result)
-      if (why !== undefined) {
+      const reason = rejectionReason(await engine.request(call.method, call.params), (result) => result)
+      if (reason !== undefined) {
         if (await move())
-          clientCare.report(ENGINE_CATCH_UP, `client rejected block ${frame.block.number}: ${why}`, 'warn')
+          clientCare.report(ENGINE_CATCH_UP, `client rejected block ${frame.block.number}: ${reason}`, 'warn')
         return done()
       }
       at = frame.block
@@ -173,14 +177,14 @@ async function payloadOf(
   frame: FeedFrame,
   move: () => Promise<boolean>,
   signal: AbortSignal,
-): Promise<{ method: string; params: readonly unknown[] } | { why: string }> {
+): Promise<{ method: string; params: readonly unknown[] } | { reason: string }> {
   const { executor, clock } = session.deps
   const endMs = clock.nowMs() + PARENT_TIMEOUT_MS
   for (let isMoved = false; ; ) {
     const response = await executor.request('payload', frame)
     if (response.kind === 'payload') return response
-    if (response.kind === 'never' || clock.nowMs() > endMs) return { why: response.why }
-    if (!isMoved && !(await move())) return { why: "another program is moving the client's head" }
+    if (response.kind === 'never' || clock.nowMs() > endMs) return { reason: response.reason }
+    if (!isMoved && !(await move())) return { reason: "another program is moving the client's head" }
     isMoved = true
     await clock.sleep(STORE_POLL_MS, signal)
   }

@@ -31,7 +31,7 @@ const RETRY_MS = 2_000
 const ALARM_AFTER_MS = 3_600_000
 const NOW = '0s'
 
-type IntervalResult = { readonly kind: 'kept' } | { readonly kind: 'rejected'; readonly why: string }
+type IntervalResult = { readonly kind: 'kept' } | { readonly kind: 'rejected'; readonly reason: string }
 
 /** Schedules flushes until the signal is aborted. Returns immediately without `--trie-flush-interval`. */
 export async function controlFlushes(
@@ -52,10 +52,10 @@ export async function controlFlushes(
    */
   const ensureLongInterval = async (): Promise<IntervalResult> => {
     const found = await client.request('debug_getTrieFlushInterval', [])
-    if ('error' in found) return { kind: 'rejected', why: describeRpcError(found.error) }
+    if ('error' in found) return { kind: 'rejected', reason: describeRpcError(found.error) }
     if (goDurationMs(String(found.result)) === LONG_INTERVAL_FACTOR * everyMs) return { kind: 'kept' }
     const set = await client.request('debug_setTrieFlushInterval', [long])
-    return 'error' in set ? { kind: 'rejected', why: describeRpcError(set.error) } : { kind: 'kept' }
+    return 'error' in set ? { kind: 'rejected', reason: describeRpcError(set.error) } : { kind: 'kept' }
   }
 
   /** Triggers a flush while the lease is held, and returns whether it completed. */
@@ -77,7 +77,7 @@ export async function controlFlushes(
     const request = { reason: REASON, alarmAfterMs: ALARM_AFTER_MS, override: false }
     const decision = await maintenance.begin(request, signal)
     if (decision.kind === 'rejected') {
-      clientCare.report('flush control', `waiting: ${decision.why}`, 'info')
+      clientCare.report('flush control', `waiting: ${decision.reason}`, 'info')
       return false
     }
     try {
@@ -94,7 +94,7 @@ export async function controlFlushes(
     try {
       const result = await ensureLongInterval()
       if (result.kind === 'rejected') {
-        clientCare.report('flush control', `not supported by the client: ${result.why}`, 'warn')
+        clientCare.report('flush control', `not supported by the client: ${result.reason}`, 'warn')
         await clock.sleep(CHECK_INTERVAL_MS, signal)
         continue
       }

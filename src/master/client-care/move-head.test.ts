@@ -31,13 +31,17 @@ function stuckClient(debug: 'open' | 'closed') {
   const session = { deps: { client }, clientCare: createClientCareTracker(log) } as unknown as Session
   const engine = { request: async () => ({ result: { payloadStatus: { status: 'VALID' } } }) }
   const readBack = { heads: () => undefined } as unknown as ReadBack
-  return { asked: requests, warnings, move: () => moveHead(session, engine, readBack, refAt(96), refAt(105)) }
+  return {
+    requested: requests,
+    warnings,
+    move: () => moveHead(session, engine, readBack, refAt(96), refAt(105)),
+  }
 }
 
 test('moveHead calls debug_setHead if the client responds VALID without moving its head', async () => {
-  const { asked, warnings, move } = stuckClient('open')
+  const { requested, warnings, move } = stuckClient('open')
   assert.equal(await move(), false)
-  assert.equal(asked.at(-1), 'debug_setHead 0x60')
+  assert.equal(requested.at(-1), 'debug_setHead 0x60')
   assert.deepEqual(warnings, [])
 })
 

@@ -55,7 +55,7 @@ const CLAIMED = { senders: 'claimed', source: 'execute' } as const
 
 const NEEDS_PARENT = {
   kind: 'later',
-  why: 'its payload requires executing it, and its parent is not in the local store',
+  reason: 'its payload requires executing it, and its parent is not in the local store',
 } as const
 
 /**
@@ -101,9 +101,9 @@ export function createExecutor(mailbox: Mailbox<ExecutorReply, ExecutorRequest>,
     },
     apply(named) {
       const checked = checkFeedFrame(named, deps.compress)
-      if ('why' in checked) return checked
+      if ('reason' in checked) return checked
       const mismatch = commit(checked.frame, store, finalizedNumber)
-      if (mismatch !== undefined) return { why: `its state root is ${mismatch.computed}` }
+      if (mismatch !== undefined) return { reason: `its state root is ${mismatch.computed}` }
       metrics.blocksImported.add(1)
       metrics.head.set(named.block.number)
       return {}

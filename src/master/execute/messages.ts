@@ -70,7 +70,7 @@ export interface StatelessStart {
 
 export type PayloadResult =
   | ({ readonly kind: 'payload' } & EngineCall)
-  | { readonly kind: 'never' | 'later'; readonly why: string }
+  | { readonly kind: 'never' | 'later'; readonly reason: string }
 
 /** The parameters and the result of each kind of request. */
 interface ExecutorMethods {
@@ -85,7 +85,7 @@ interface ExecutorMethods {
    */
   execute: { params: ExecutionInput; result: ExecutionResult | { missing: MissingState } }
   /** Applies another master's verified frame on top of the head. `why` is set if it was rejected. */
-  apply: { params: FeedFrame; result: { why?: string } }
+  apply: { params: FeedFrame; result: { reason?: string } }
   /**
    * Builds the Engine API call that sends this block to a client. `later` means that the local store needs
    * the parent first.

@@ -50,10 +50,10 @@ export function rejectBlock(
 export function checkFeedFrame(
   feedFrame: FeedFrame,
   compress: Compressor,
-): { readonly frame: Frame } | { readonly why: string } {
+): { readonly frame: Frame } | { readonly reason: string } {
   const verdict = checkFrame(feedFrame.bytes, feedFrame, 'strict', compress)
-  if (verdict.kind === 'bad') return { why: verdict.why }
-  return feedFrame.level === 'none' ? { why: 'no master has verified it' } : { frame: verdict.frame }
+  if (verdict.kind === 'bad') return { reason: verdict.reason }
+  return feedFrame.level === 'none' ? { reason: 'no master has verified it' } : { frame: verdict.frame }
 }
 
 export function compareFrames(
@@ -81,11 +81,11 @@ export function buildPayload(
   },
 ): PayloadResult {
   const verdict = checkFrame(feedFrame.bytes, feedFrame, 'strict', parts.compress)
-  if (verdict.kind === 'bad') return { kind: 'never', why: verdict.why }
+  if (verdict.kind === 'bad') return { kind: 'never', reason: verdict.reason }
   const { block, receipts } = verdict.frame
   const isUnknown = parts.config.unknownForks.some((fork) => hasReached(block.header, fork))
-  const why = isUnknown ? 'this release does not support its fork' : noPayloadReason(block)
-  if (why !== undefined) return { kind: 'never', why }
+  const reason = isUnknown ? 'this release does not support its fork' : noPayloadReason(block)
+  if (reason !== undefined) return { kind: 'never', reason }
   const outside = withoutExecution(block, receipts, parts.config) ?? parts.execute(block)
   if (outside === undefined) return parts.unknown
   const { number, timestamp, withdrawalsRoot } = block.header

@@ -93,9 +93,9 @@ test('the stateless executor verifies blocks, undoes them and applies frames of 
   assert.equal(await executor.request('hashAt', { number: 2 }), undefined)
 
   const second = toFeedFrame(frames[1] as EncodedFrame)
-  assert.match((await executor.request('apply', { ...second, frameDigest: '0x00' })).why ?? '', /digest/)
+  assert.match((await executor.request('apply', { ...second, frameDigest: '0x00' })).reason ?? '', /digest/)
   assert.match(
-    (await executor.request('apply', { ...second, level: 'none' })).why ?? '',
+    (await executor.request('apply', { ...second, level: 'none' })).reason ?? '',
     /no master has verified/,
   )
   assert.deepEqual(await executor.request('apply', second), {})
@@ -125,7 +125,7 @@ test('the stateless executor builds a payload that needs no execution', async ()
   const executor = createExecutor()
   await begin(executor, chain)
   const response = await executor.request('payload', toFeedFrame(await frameOf(executor, chain.blocks[0])))
-  assert.equal(response.kind === 'payload' ? response.method : response.why, 'engine_newPayloadV4')
+  assert.equal(response.kind === 'payload' ? response.method : response.reason, 'engine_newPayloadV4')
 })
 
 test('the stateless executor uses the chain config that comes with a block', async () => {

@@ -34,7 +34,7 @@ export interface StatelessExecutorDeps {
 
 const NEEDS_STORE = {
   kind: 'never',
-  why: 'its payload requires executing it, and this master has no store',
+  reason: 'its payload requires executing it, and this master has no store',
 } as const
 
 /**
@@ -59,18 +59,18 @@ export function createStatelessExecutor(
       metrics.head.set(chain.head.number)
       return chain.head
     },
-    execute({ chainConfig, ...asked }) {
+    execute({ chainConfig, ...requested }) {
       const { chain } = current()
       if (chainConfig !== undefined) opened = { config: configOf(chainConfig), chain }
       const { config } = current()
-      const { header } = asked.block
+      const { header } = requested.block
       assert(header.parentHash === chain.head.hash, 'a block is executed on its parent')
       const startedMs = clock.nowMs()
-      const outcome = derive(asked, config.rulesAt(header.number, header.timestamp))
+      const outcome = derive(requested, config.rulesAt(header.number, header.timestamp))
       if ('missing' in outcome) return outcome
       if ('difference' in outcome) {
         const rejection = { block: refOf(header), ...outcome.difference }
-        return asked.hasFallback && rejection.field === 'witness'
+        return requested.hasFallback && rejection.field === 'witness'
           ? { rejection }
           : rejectBlock(rejection, deps)
       }
@@ -84,7 +84,7 @@ export function createStatelessExecutor(
     apply(feedFrame) {
       const { chain } = current()
       const checked = checkFeedFrame(feedFrame, compress)
-      if ('why' in checked) return checked
+      if ('reason' in checked) return checked
       assert(feedFrame.parent === chain.head.hash, 'a frame is applied on its parent')
       chain.add(feedFrame.block)
       metrics.blocksImported.add(1)

@@ -44,9 +44,9 @@ export async function applyFromFeed(
         const frame = await frames.at(position)
         if (frame === undefined || frame.block.number > upTo || frame.parent !== own.hash)
           return logProgress(start, own, log)
-        const { why } = await executor.request('apply', frame)
-        if (why !== undefined) {
-          const fields = { block: describeBlock(frame.block), why }
+        const { reason } = await executor.request('apply', frame)
+        if (reason !== undefined) {
+          const fields = { block: describeBlock(frame.block), reason }
           log.error('invalid frame on the feed; fetching the block from execution client instead', fields)
           return logProgress(start, own, log)
         }

@@ -42,7 +42,7 @@ export interface LeaseView {
   open(): readonly OpenLease[]
   statuses(): ReturnType<Leases['clientStatuses']>
   /** Returns why a lease for `client` would be denied now, or undefined if it would be granted. */
-  whyNot(client: string, others: number): string | undefined
+  rejectionReason(client: string, others: number): string | undefined
   /** Returns how many clients the head needs: the feed's `--master-quorum`. */
   requiredClients(): number
 }
@@ -98,7 +98,8 @@ export class ReadBack {
     open: () => this.#leases.open(),
     statuses: () => this.#leases.clientStatuses(this.#headNumber()),
     requiredClients: () => this.#machine.agree(),
-    whyNot: (client, others) => this.#leases.rejectionReason(this.#id, client, others, this.#headNumber()),
+    rejectionReason: (client, others) =>
+      this.#leases.rejectionReason(this.#id, client, others, this.#headNumber()),
   }
 
   constructor(id: string, random: Random, callbacks: ReadBackCallbacks) {

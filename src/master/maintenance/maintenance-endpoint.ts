@@ -55,7 +55,7 @@ export function handleMaintenanceRequest(
 
 /** Handles `GET /ready`. Responds with 503 while this master's client should not receive calls. */
 export function handleReadyRequest(maintenance: Maintenance | undefined): HttpResponse {
-  const reason = maintenance === undefined ? 'this master is starting' : maintenance.whyNotReady()
+  const reason = maintenance === undefined ? 'this master is starting' : maintenance.notReadyReason()
   const headers = { 'content-type': 'text/plain' }
   return reason === undefined
     ? { status: 200, headers, body: 'ready' }
@@ -77,7 +77,7 @@ async function runCommand(
       const decision = await maintenance.begin(command, signal)
       return decision.kind === 'granted'
         ? json(200, { lease: formatLeaseId(decision.lease) })
-        : json(409, { error: decision.why })
+        : json(409, { error: decision.reason })
     }
     case 'end':
       return maintenance.end(command.lease)

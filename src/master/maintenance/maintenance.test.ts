@@ -26,7 +26,12 @@ function master() {
   } as unknown as Session
   const open: OpenLease[] = []
   const lines: MaintenanceFeed = {
-    leases: { open: () => open, whyNot: () => undefined, statuses: () => [], requiredClients: () => 2 },
+    leases: {
+      open: () => open,
+      rejectionReason: () => undefined,
+      statuses: () => [],
+      requiredClients: () => 2,
+    },
     async append(body) {
       assert.ok(body.kind === 'maintenanceLease')
       open[0] = { ...body, id: body.lease, holder: 'm1', position: 1 }

@@ -29,7 +29,7 @@ export interface MaintenanceRequest {
 
 export type MaintenanceDecision =
   | { readonly kind: 'granted'; readonly lease: bigint }
-  | { readonly kind: 'rejected'; readonly why: string }
+  | { readonly kind: 'rejected'; readonly reason: string }
 
 export interface MaintenanceStatus {
   readonly master: string
@@ -66,11 +66,11 @@ export interface MaintenanceFeed {
 
 const NOT_READY: MaintenanceDecision = {
   kind: 'rejected',
-  why: 'this master is still catching up with the feed: try again',
+  reason: 'this master is still catching up with the feed: try again',
 }
 const QUEUE_FULL: MaintenanceDecision = {
   kind: 'rejected',
-  why: 'too many requests are queued for the feed: try again',
+  reason: 'too many requests are queued for the feed: try again',
 }
 const LEASE_BYTES = 8
 const CONFIRM_TIMEOUT_MS = masterLimits.maintenanceKeepAliveMs.value
@@ -93,7 +93,7 @@ export class Maintenance {
   }
 
   /** Returns why this master's client should not receive calls, or undefined if it is ready. */
-  whyNotReady(): string | undefined {
+  notReadyReason(): string | undefined {
     return masterNotReadyReason(this.#session)
   }
 
@@ -105,11 +105,13 @@ export class Maintenance {
     const feed = this.#getFeed()
     if (feed === undefined) return NOT_READY
     if (this.#session.maintaining)
-      return { kind: 'rejected', why: 'this master is already under maintenance' }
+      return { kind: 'rejected', reason: 'this master is already under maintenance' }
     // A leader loses its rank by requesting a lease, so do not request one that would be denied.
     const others = request.others ?? feed.leases.requiredClients()
-    const why = request.override ? undefined : feed.leases.whyNot(this.#session.options.clientId, others)
-    if (why !== undefined) return { kind: 'rejected', why }
+    const reason = request.override
+      ? undefined
+      : feed.leases.rejectionReason(this.#session.options.clientId, others)
+    if (reason !== undefined) return { kind: 'rejected', reason }
     this.#session.maintaining = true
     this.#session.heartbeatNow()
     const requesting = this.#requestLease(
@@ -122,7 +124,7 @@ export class Maintenance {
     void requesting.then(({ kind }) => {
       if (kind === 'granted') this.#serveAgain()
     })
-    return { kind: 'rejected', why: 'the request was cancelled' }
+    return { kind: 'rejected', reason: 'the request was cancelled' }
   }
 
   /**
@@ -164,10 +166,10 @@ export class Maintenance {
         reason,
         tooFewClients: this.#alarms.hasTooFewClients(id),
       })),
-      masters: (feed?.leases.statuses() ?? []).map(({ master, client, why }) => ({
+      masters: (feed?.leases.statuses() ?? []).map(({ master, client, reason }) => ({
         master,
         client,
-        reason: why ?? null,
+        reason: reason ?? null,
       })),
       clientCare: this.#session.clientCare.all(),
       conditions: this.#session.conditions.all(),
@@ -191,8 +193,8 @@ export class Maintenance {
         break
       }
       case 'rejected':
-        log.info('maintenance request denied', { holder: effect.holder, reason: effect.why })
-        this.#decide(effect.id, { kind: 'rejected', why: effect.why })
+        log.info('maintenance request denied', { holder: effect.holder, reason: effect.reason })
+        this.#decide(effect.id, { kind: 'rejected', reason: effect.reason })
         break
       case 'ended': {
         const { id, holder } = effect.lease

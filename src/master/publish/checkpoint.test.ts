@@ -95,7 +95,7 @@ function known({ readBack }: Reader): unknown {
       readBack.needs(refNamed(name), hashOf('d')),
     ]),
     others: BLOCKS.map((name) => readBack.needs(refNamed(name), hashOf('other'))),
-    leases: [leases.open(), leases.statuses(), leases.whyNot('a', 1)],
+    leases: [leases.open(), leases.statuses(), leases.rejectionReason('a', 1)],
     positions: ['0', ...BLOCKS].map((name) => index.above(refNamed(name), 10)),
     canonical: [0, 1, 2, 3, 4, 5].map((number) => index.hashAt(number)),
     clients: [...readBack.clients()],

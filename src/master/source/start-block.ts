@@ -49,8 +49,8 @@ export async function newAttachedFeed(
   const tags = isDev ? ['latest'] : ['latest', 'safe', 'finalized']
   const [head, safe, finalized] = await Promise.all(tags.map((tag) => fetchRef(client, tag)))
   if (head === undefined) throw changed('it has no latest block')
-  const { number, why } = isDev
-    ? { number: await devStartBlock(client, head.number), why: 'the client is a dev node' }
+  const { number, reason } = isDev
+    ? { number: await devStartBlock(client, head.number), reason: 'the client is a dev node' }
     : chooseStartBlock({
         head: head.number,
         finalized: finalized?.number,
@@ -63,7 +63,7 @@ export async function newAttachedFeed(
   log.info('chose start block for the feed', {
     block: number,
     hash: base.hash,
-    reason: why,
+    reason,
   })
   return {
     kind: 'generation',
@@ -100,18 +100,18 @@ export function chooseStartBlock(numbers: {
   readonly finalized: number | undefined
   readonly oldest: number
   readonly proposed?: readonly number[]
-}): { readonly number: number; readonly why: string } {
+}): { readonly number: number; readonly reason: string } {
   const { head, finalized, oldest, proposed = [] } = numbers
   const spare = Math.min(SPARE_BLOCKS, Math.ceil((head - oldest) * SPARE_SHARE))
   const lowest = oldest === 0 ? 0 : oldest + spare
   // One client must not make the others start at a block that may still reorg.
   const highest = Math.max(head - REORG_DEPTH_BLOCKS / 2, finalized ?? 0, lowest)
   const usable = proposed.filter((number) => number >= lowest && number <= highest)
-  if (usable.length > 0) return { number: Math.max(...usable), why: 'a master has proposed it' }
-  if (finalized !== undefined && finalized >= lowest) return { number: finalized, why: 'it is finalized' }
-  const why =
+  if (usable.length > 0) return { number: Math.max(...usable), reason: 'a master has proposed it' }
+  if (finalized !== undefined && finalized >= lowest) return { number: finalized, reason: 'it is finalized' }
+  const reason =
     finalized === undefined ? 'nothing is finalized' : `the state of finalized block ${finalized} is pruned`
-  return { number: Math.max(head - REORG_DEPTH_BLOCKS, lowest, 0), why }
+  return { number: Math.max(head - REORG_DEPTH_BLOCKS, lowest, 0), reason }
 }
 
 /**

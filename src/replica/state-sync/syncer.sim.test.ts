@@ -171,13 +171,13 @@ for (const [name, [reason, begin]] of Object.entries(FAILURES))
 test('a join point is offered only at a finalized canonical block', async () => {
   const world = new World(0, { finality: 8, kept: 20 })
   const r1 = new Replica(world).start()
-  await assert.rejects(r1.ask('joinPoint', {}), /no join point yet/)
+  await assert.rejects(r1.request('joinPoint', {}), /no join point yet/)
   await world.untilSynced()
   const offered = new Set<number>()
   for (let i = 0; i < 45; i++) {
     if (i % 15 === 3) world.reorg(7)
     await world.blocks(1)
-    const response = await r1.ask('joinPoint', {}).catch(() => undefined)
+    const response = await r1.request('joinPoint', {}).catch(() => undefined)
     if (response === undefined) continue
     const { header, joined } = decodeJoinPoint(response.point)
     assert.equal(header.hash, world.chain[header.number]?.header.hash)
@@ -195,10 +195,10 @@ test('after a fence, a replica serves no state from void frames although their b
   const voidFrom = world.chain.length - 6
   world.trust = { revision: 1, voidFrom }
   await world.blocks(12)
-  await assert.rejects(r1.ask('joinPoint', {}), /no join point/)
-  await assert.rejects(r1.ask('rows', { from: FIRST_ROW }), /dispute/)
+  await assert.rejects(r1.request('joinPoint', {}), /no join point/)
+  await assert.rejects(r1.request('rows', { from: FIRST_ROW }), /dispute/)
   const block = { rlp: new Uint8Array(0), senders: [], chainConfig: '', revision: 2 }
-  await assert.rejects(r1.ask('prestate', block), /same fences/)
+  await assert.rejects(r1.request('prestate', block), /same fences/)
   const before = (number: number) =>
     inSnapshot(r1.store, (snapshot) =>
       stateBefore((world.chain[number] as TestBlock).header, snapshot, new Map()),
@@ -238,12 +238,12 @@ test('the store check detects corrupt synced state and rejects an incomplete syn
 })
 
 test('the state server rejects malformed requests with a Fault', async () => {
-  const { ask } = new Replica(new World(0)).start()
+  const { request } = new Replica(new World(0)).start()
   const wrong = new Uint8Array(600)
-  await assert.rejects(ask('range', { from: wrong }), { code: 'state-sync/malformed' })
-  await assert.rejects(ask('rows', { from: wrong }), { code: 'state-sync/malformed' })
-  await assert.rejects(ask('codes', { hashes: [wrong] }), { code: 'state-sync/malformed' })
-  await assert.rejects(ask('enode', {}), /check its address/)
+  await assert.rejects(request('range', { from: wrong }), { code: 'state-sync/malformed' })
+  await assert.rejects(request('rows', { from: wrong }), { code: 'state-sync/malformed' })
+  await assert.rejects(request('codes', { hashes: [wrong] }), { code: 'state-sync/malformed' })
+  await assert.rejects(request('enode', {}), /check its address/)
 })
 
 class World {
@@ -314,7 +314,7 @@ class Replica {
   readonly warnings: string[] = []
   readonly copy: KeyValue
   readonly store
-  readonly ask
+  readonly request
   readonly #world: World
   #running = new AbortController()
   stalled: string | undefined
@@ -331,7 +331,7 @@ class Replica {
     this.store = openStore(memoryKeyValue(), { compress: stored, copy })
     const { header } = world.chain[first] as TestBlock
     this.store.initialise(world.builder.identity, { header, hashesBelow: new Uint8Array(0) })
-    this.ask = createStateRequester(createStateServer(this.store, copy, { prove: 'receipts' }))
+    this.request = createStateRequester(createStateServer(this.store, copy, { prove: 'receipts' }))
     world.replicas.add(this)
   }
 
@@ -370,12 +370,12 @@ class Replica {
         const later = () => clock.sleep(node.delayMs(), signal)
         return memberSource(
           'a member',
-          (name, request) => later().then(() => server.ask(name, request)),
+          (name, request) => later().then(() => server.request(name, request)),
           this,
         )
       }
-      const ask = await dialSnap(parseEnode(ENODE), { clock, dialer: snapDialer(node, clock) }, signal)
-      return clientSource('the client', ask, () => withSyncedState(this.store, blockToRead))
+      const request = await dialSnap(parseEnode(ENODE), { clock, dialer: snapDialer(node, clock) }, signal)
+      return clientSource('the client', request, () => withSyncedState(this.store, blockToRead))
     }
   }
 

@@ -34,7 +34,7 @@ function rig(...heads: readonly string[]) {
   )
   const scope = openScope('test')
   const clock = createVirtualClock()
-  const asked: string[] = []
+  const requested: string[] = []
   const cluster = { isUnreachable: false }
   const events = createChainEvents(
     {
@@ -44,7 +44,7 @@ function rig(...heads: readonly string[]) {
       async request(body) {
         const { method, params } = JSON.parse(fromUtf8(body))
         if (cluster.isUnreachable) return undefined
-        asked.push(`${method} ${params[0]}`)
+        requested.push(`${method} ${params[0]}`)
         const json = JSON.stringify({
           hash: params[0],
           number: Number.parseInt(params[0], 10),
@@ -62,7 +62,7 @@ function rig(...heads: readonly string[]) {
     clock,
     scope,
     cluster,
-    asked,
+    requested,
     received: (id: string) => received.get(id),
     open(id: string, then = (_event: string): void => {}) {
       const mine: string[] = []
@@ -118,7 +118,11 @@ test('ChainEvents does not repeat a block that was reorged out and returned belo
 })
 
 test('ChainEvents reads headers when moves are missing, and defers later subscriptions and heads', async () => {
-  const { serve, learn, open, received, clock, asked, scope } = rig('0 1 2 3', '0 1 2b 3b', '0 1 2b 3b 4b')
+  const { serve, learn, open, received, clock, requested, scope } = rig(
+    '0 1 2 3',
+    '0 1 2b 3b',
+    '0 1 2b 3b 4b',
+  )
   serve(1)
   open('a')
   serve(2)
@@ -128,7 +132,7 @@ test('ChainEvents reads headers when moves are missing, and defers later subscri
   assert.deepEqual(received('a'), [])
   await clock.advance(1)
   assert.deepEqual(
-    asked.slice(0, 4).toSorted(),
+    requested.slice(0, 4).toSorted(),
     ['2', '2b', '3', '3b'].map((hash) => `eth_getHeaderByHash ${hash}`),
   )
   assert.deepEqual([received('a'), received('b')], [['2b', '3b', '4b'], ['4b']])

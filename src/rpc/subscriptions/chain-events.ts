@@ -41,7 +41,7 @@ export interface Consumer {
   /** Receives one event as JSON. The bytes are shared among all consumers of the event. */
   readonly notify: (result: Uint8Array, at: Cursor) => void
   /** Called when the consumer is closed because it would miss an event. Its user must be notified. */
-  readonly onLost: (why: LossReason) => void
+  readonly onLost: (reason: LossReason) => void
   /** The connection that the consumer shares with others. */
   readonly owner?: object
   readonly client?: CallerKey
@@ -287,15 +287,15 @@ class EventSystem implements ChainEvents {
     this.#broadcast.publish(entries, utf8(result), { ...event, logIndex })
   }
 
-  #lose({ ids, why }: SubscriptionEffect & { readonly kind: 'lose' }): void {
+  #lose({ ids, reason }: SubscriptionEffect & { readonly kind: 'lose' }): void {
     this.#deps.log.warn('closing subscriptions that would miss events', {
       subscriptions: ids.length,
-      reason: why,
+      reason,
     })
     for (const id of ids) {
       const consumer = this.#consumers.get(id)
       this.#remove(id)
-      consumer?.onLost(why)
+      consumer?.onLost(reason)
     }
   }
 

@@ -106,7 +106,7 @@ function checkLiveness(
   { isPruned }: StateAvailability,
 ): void {
   if (outcome.kind === 'failed')
-    return violate('live', `${user} received no response from the healed cluster: ${outcome.why}`)
+    return violate('live', `${user} received no response from the healed cluster: ${outcome.reason}`)
   for (const [i, item] of outcome.items.entries()) {
     const query = queries[i] as Query
     if (!('error' in item)) continue

@@ -48,7 +48,7 @@ export interface Exchange {
         readonly items: readonly ResponseItem[]
       }
     /** There was no response, or it was not a valid batch response. */
-    | { readonly kind: 'failed'; readonly why: string }
+    | { readonly kind: 'failed'; readonly reason: string }
 }
 
 /** Error codes that client libraries retry. */

@@ -170,11 +170,11 @@ async function sendBatch(
     const head = number === undefined || hash === undefined ? undefined : { number: Number(number), hash }
     const outcome: Exchange['outcome'] =
       items === undefined
-        ? { kind: 'failed', why: `status ${status}` }
+        ? { kind: 'failed', reason: `status ${status}` }
         : { kind: 'responded', status, head, items }
     return { ...request, receivedMs: nowMs(), outcome }
   } catch (error) {
-    return { ...request, receivedMs: nowMs(), outcome: { kind: 'failed', why: messageOf(error) } }
+    return { ...request, receivedMs: nowMs(), outcome: { kind: 'failed', reason: messageOf(error) } }
   }
 }
 

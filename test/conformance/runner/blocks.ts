@@ -46,9 +46,12 @@ function judge(path: string, codes: Map<string, Codes>): Verdict {
       (parent && headerDifference(block.header, parent, rules)) ??
       resultDifference(recorded)
     if (found === undefined) return { kind: 'passed' }
-    return { kind: 'failed', why: `${found.field}: expected ${found.expected}, computed ${found.computed}` }
+    return {
+      kind: 'failed',
+      reason: `${found.field}: expected ${found.expected}, computed ${found.computed}`,
+    }
   } catch (error) {
-    return { kind: 'failed', why: messageOf(error) }
+    return { kind: 'failed', reason: messageOf(error) }
   }
 }
 

@@ -23,14 +23,14 @@ export function* judgeHistories(dir: string): Generator<[file: string, Verdict]>
 }
 
 function judge(path: string, expected: string): Verdict {
-  if (!existsSync(path)) return { kind: 'skipped', why: 'the file is missing' }
+  if (!existsSync(path)) return { kind: 'skipped', reason: 'the file is missing' }
   try {
     const { kind } = checkHistory(readHistory(readFileSync(path, 'utf8')))
     return kind === expected
       ? { kind: 'passed' }
-      : { kind: 'failed', why: `${kind}, but ${expected} is expected` }
+      : { kind: 'failed', reason: `${kind}, but ${expected} is expected` }
   } catch (error) {
-    return { kind: 'failed', why: messageOf(error) }
+    return { kind: 'failed', reason: messageOf(error) }
   }
 }
 

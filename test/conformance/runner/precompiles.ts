@@ -112,7 +112,7 @@ export function comparePrecompiles(
     report(name, verdict)
   }
   for (const [name, implementation] of Object.entries(IMPLEMENTATIONS))
-    if (!implementation) note(name, { kind: 'skipped', why: 'it cannot be loaded on this platform' })
+    if (!implementation) note(name, { kind: 'skipped', reason: 'it cannot be loaded on this platform' })
   const lists = files.map((file) => readCases(dir, file))
   const cheap = lists.map((list) => list.filter(({ vector }) => (vector?.Gas ?? 0) <= DRAWN_GAS_MAX))
   for (const one of (vectors === 'all' ? lists : cheap).flat()) note(one.name, judge(one))
@@ -147,7 +147,7 @@ function judge(one: Case): Verdict {
     if (isDeepStrictEqual(withNativeCode(implementation, run), expected)) continue
     return {
       kind: 'failed',
-      why: `${name} differs at ${one.address} with ${one.gas} gas for ${toHex(one.input)}`,
+      reason: `${name} differs at ${one.address} with ${one.gas} gas for ${toHex(one.input)}`,
     }
   }
   return { kind: 'passed' }

@@ -8,9 +8,9 @@ import { readRecording, type Recording } from './suite.ts'
 
 export type Verdict =
   | { readonly kind: 'passed' }
-  | { readonly kind: 'failed'; readonly why: string }
+  | { readonly kind: 'failed'; readonly reason: string }
   /** The file cannot be checked in this setup. */
-  | { readonly kind: 'skipped'; readonly why: string }
+  | { readonly kind: 'skipped'; readonly reason: string }
 
 export interface Counts {
   readonly passed: number
@@ -31,7 +31,7 @@ export interface RunOptions {
    * Returns the reason why a method cannot be tested at this endpoint, if any. Files that call it are
    * skipped.
    */
-  readonly whySkipped?: ((method: string) => string | undefined) | undefined
+  readonly skipReason?: ((method: string) => string | undefined) | undefined
 }
 
 export async function runSuite(
@@ -52,28 +52,28 @@ async function runFile(dir: string, file: string, options: RunOptions): Promise<
   try {
     return await runRecording(readRecording(dir, file), options)
   } catch (error) {
-    return { kind: 'failed', why: (error as Error).message }
+    return { kind: 'failed', reason: (error as Error).message }
   }
 }
 
 export async function runRecording(
   { specOnly, exchanges }: Recording,
-  { endpoint, schemas, whySkipped }: RunOptions,
+  { endpoint, schemas, skipReason }: RunOptions,
 ): Promise<Verdict> {
-  if (exchanges.length === 0) return { kind: 'skipped', why: 'it contains no requests' }
+  if (exchanges.length === 0) return { kind: 'skipped', reason: 'it contains no requests' }
   for (const { request } of exchanges) {
-    const why = whySkipped?.(String((JSON.parse(request) as { method?: unknown }).method))
-    if (why !== undefined) return { kind: 'skipped', why }
+    const reason = skipReason?.(String((JSON.parse(request) as { method?: unknown }).method))
+    if (reason !== undefined) return { kind: 'skipped', reason }
   }
   if (specOnly && schemas === undefined)
-    return { kind: 'skipped', why: 'it only checks the shape, and there is no OpenRPC description' }
+    return { kind: 'skipped', reason: 'it only checks the shape, and there is no OpenRPC description' }
   for (const [i, { request, response }] of exchanges.entries()) {
     const text = await endpoint.send(request)
     if (response === undefined) continue
-    const why =
+    const reason =
       specOnly && schemas !== undefined ? shape(request, response, text, schemas) : exact(response, text)
-    if (why !== undefined)
-      return { kind: 'failed', why: exchanges.length > 1 ? `request ${i + 1}: ${why}` : why }
+    if (reason !== undefined)
+      return { kind: 'failed', reason: exchanges.length > 1 ? `request ${i + 1}: ${reason}` : reason }
   }
   return { kind: 'passed' }
 }

@@ -64,14 +64,15 @@ export function runTraces(
 function judge(path: string): Verdict {
   const folder = basename(dirname(path))
   const tracer = TRACERS[folder]
-  if (tracer === undefined) return { kind: 'skipped', why: `no tracer is known for the directory ${folder}` }
+  if (tracer === undefined)
+    return { kind: 'skipped', reason: `no tracer is known for the directory ${folder}` }
   try {
     const vector = JSON.parse(readFileSync(path, 'utf8')) as Vector
     const compared = tracer === 'flatCallTracer' ? withoutPosition : withoutRemoved
-    const why = firstDifference(compared(vector.result), compared(traceOf(vector, tracer)))
-    return why === undefined ? { kind: 'passed' } : { kind: 'failed', why }
+    const reason = firstDifference(compared(vector.result), compared(traceOf(vector, tracer)))
+    return reason === undefined ? { kind: 'passed' } : { kind: 'failed', reason }
   } catch (error) {
-    return { kind: 'failed', why: (error as Error).message }
+    return { kind: 'failed', reason: (error as Error).message }
   }
 }
 

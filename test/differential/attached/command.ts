@@ -92,7 +92,7 @@ export function summary(report: AttachedReport, requests: number, ms: number): s
     `the cluster itself answered ${requests - forwarded}, an execution client ${forwarded}:`,
   ]
   for (const [method, count] of [...report.forwarded].sort(([, a], [, b]) => b - a))
-    lines.push(`  ${method}: ${count} of ${report.asked.get(method)}`)
+    lines.push(`  ${method}: ${count} of ${report.requested.get(method)}`)
   for (const [name, count] of report.allowed) lines.push(`${count} differ on purpose: ${name}`)
   return lines.join('\n')
 }

@@ -21,7 +21,7 @@ export interface AttachedReport {
   readonly moved: number
   /** The number of forwarded requests and of all requests, by method. */
   readonly forwarded: ReadonlyMap<string, number>
-  readonly asked: ReadonlyMap<string, number>
+  readonly requested: ReadonlyMap<string, number>
   /** How often the cluster responded that a result is not available yet. */
   readonly waits: number
 }
@@ -90,14 +90,14 @@ function createTally(log: (line: string) => void, urls: { readonly cluster: stri
     waits: 0,
     allowed: new Map<string, number>(),
     forwarded: new Map<string, number>(),
-    asked: new Map<string, number>(),
+    requested: new Map<string, number>(),
   }
   const shown = new Map<string, number>()
   return {
     report,
     add(number: number, query: Query, { verdict, own, pinned }: Judged): void {
       const { method } = query
-      count(report.asked, method)
+      count(report.requested, method)
       if (own.isForwarded) count(report.forwarded, method)
       report.waits += own.waits
       if (verdict.kind === 'allowed') count(report.allowed, verdict.deviation)

@@ -13,7 +13,7 @@ interface Pair {
   readonly ours: string
 }
 export interface Judged {
-  readonly asked: number
+  readonly requested: number
   readonly differences: readonly string[]
 }
 type Judge = (method: string, params: readonly unknown[], expected: (got: never) => unknown) => Promise<void>
@@ -93,9 +93,9 @@ export function compareStorage(pair: Pair, number: number, hash: string): Promis
 
 async function judging({ ours }: Pair, run: (judge: Judge) => Promise<void>): Promise<Judged> {
   const differences: string[] = []
-  let asked = 0
+  let requested = 0
   await run(async (method, params, expected) => {
-    asked++
+    requested++
     const { result: value, error } = await rpcCall(ours, method, params)
     const got = JSON.parse(JSON.stringify(value ?? null), (key, each) =>
       key === 'stateDiff' ? changesOfParity(each) : each,
@@ -103,7 +103,7 @@ async function judging({ ours }: Pair, run: (judge: Judge) => Promise<void>): Pr
     const what = error?.message ?? firstDifference(expected(got as never), got, { words: 'count' })
     if (what !== undefined) differences.push(`${method} ${JSON.stringify(params).slice(0, 400)}: ${what}`)
   })
-  return { asked, differences }
+  return { requested, differences }
 }
 
 type Accounts = Readonly<Record<string, Json & { readonly storage?: Readonly<Record<string, string>> }>>

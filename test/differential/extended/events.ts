@@ -101,7 +101,7 @@ function createPager(url: string): (limit: number) => Promise<unknown[]> {
 
 class Both {
   readonly differences: string[] = []
-  asked = 0
+  requested = 0
   events = 0
   readonly #geth: Socket
   readonly #ours: Socket
@@ -112,7 +112,7 @@ class Both {
   }
 
   async open(request: Request): Promise<Opened | undefined> {
-    this.asked++
+    this.requested++
     const [geth, ours] = await Promise.all([this.#geth.request(request), this.#ours.request(request)])
     if (deviationOf({ request, geth, ours, by: 'gateway', sides: [] }) !== undefined) return undefined
     if (geth.error === undefined && ours.error === undefined)
@@ -122,7 +122,7 @@ class Both {
   }
 
   async about(method: string, { request, ids }: Opened): Promise<void> {
-    this.asked++
+    this.requested++
     const geth = await this.#geth.request({ method, params: [ids[0]] })
     if (method === 'eth_getFilterChanges' && Array.isArray(geth.result)) this.events += geth.result.length
     this.#judge(

@@ -37,7 +37,7 @@ test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
       waitFor('both masters to serve', WAIT_MS, async () => {
         const standings = await Promise.all([first, second].map(status))
         const all = standings.flatMap((one) => [
-          ...one.masters.map(({ reason: why }) => why === null),
+          ...one.masters.map(({ reason }) => reason === null),
           one.open.length === 0,
         ])
         return all.length === 6 && all.every(Boolean) ? true : undefined
@@ -57,7 +57,7 @@ test('drover maintain runs commands under a lease', rigNeeds(), async (t) => {
         `${id} ${state}`,
         WAIT_MS,
         async () =>
-          (await status(url)).masters.some(({ master, reason: why }) => master === id && why === state) ||
+          (await status(url)).masters.some(({ master, reason }) => master === id && reason === state) ||
           undefined,
       )
     // A master that misses three heartbeats counts as silent, so a lease may be rejected even after

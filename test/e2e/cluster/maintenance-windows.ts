@@ -122,7 +122,7 @@ export async function leasesOn(log: RecordLog): Promise<LeaseHistory> {
   return {
     granted: count('granted'),
     ended: count('ended'),
-    rejections: effects.flatMap((one) => (one.kind === 'rejected' ? [one.why] : [])),
+    rejections: effects.flatMap((one) => (one.kind === 'rejected' ? [one.reason] : [])),
     openMax,
     openNow: reader.leases.open().length,
     timeline,

@@ -48,7 +48,7 @@ test('a replica with several RPC threads', rigNeeds(), async (t) => {
     )
     await t.test('every thread reports the metrics of all threads', async () => {
       const before = await counted(replica.url)
-      for (let i = 0; i < 60; i++) await createCaller(replica.url).ask({ fresh: true })
+      for (let i = 0; i < 60; i++) await createCaller(replica.url).request({ fresh: true })
       // A scrape does not wait long for a busy thread.
       await waitFor('all calls to be counted', WAIT_MS, async () =>
         (await counted(replica.url)) >= before + 60 ? true : undefined,
@@ -120,7 +120,7 @@ async function assertMonotonicHead(url: string, where: string): Promise<void> {
   let responses = 0
   // Each request starts after the previous response, so a lower head is a regression.
   for (let turn = 0; highest < first + BLOCKS || responses <= BLOCKS; turn++) {
-    const number = await (callers[turn % CONNECTIONS] as Caller).ask()
+    const number = await (callers[turn % CONNECTIONS] as Caller).request()
     assert.ok(number >= highest, `head ${number} after ${highest}, ${where}`)
     highest = number
     responses++
@@ -129,7 +129,7 @@ async function assertMonotonicHead(url: string, where: string): Promise<void> {
 }
 
 interface Caller {
-  ask(options?: { readonly fresh: boolean }): Promise<number>
+  request(options?: { readonly fresh: boolean }): Promise<number>
   close(): void
 }
 
@@ -138,7 +138,7 @@ function createCaller(url: string): Caller {
   const agent = new Agent({ keepAlive: true, maxSockets: 1 })
   return {
     close: () => agent.destroy(),
-    ask({ fresh } = { fresh: false }) {
+    request({ fresh } = { fresh: false }) {
       const { promise, resolve, reject } = Promise.withResolvers<number>()
       const asking = request(
         url,

@@ -90,7 +90,10 @@ async function restored(more: Pick<RpcHandlerDeps, 'offload' | 'methods'> = {}) 
       writer.setFinality({ safe: finalized, finalized, verified: refOf(verified.block.header) }),
     )
   }
-  const ask = async (calls: readonly Call[], request: Partial<RequestContext> = {}): Promise<unknown[]> => {
+  const request = async (
+    calls: readonly Call[],
+    request: Partial<RequestContext> = {},
+  ): Promise<unknown[]> => {
     const body = JSON.stringify(
       calls.map(([method, ...params]) => ({ jsonrpc: '2.0', id: 1, method, params })),
     )
@@ -99,7 +102,7 @@ async function restored(more: Pick<RpcHandlerDeps, 'offload' | 'methods'> = {}) 
     assert.equal(response.block, undefined, 'no head is shown')
     return response.items.map(resultOf)
   }
-  return { first: refOf(header), grow, mark, ask, rpcHandler }
+  return { first: refOf(header), grow, mark, request, rpcHandler }
 }
 
 function resultOf(item: ResponseItem): unknown {
@@ -111,20 +114,20 @@ function resultOf(item: ResponseItem): unknown {
 }
 
 test("the state of the snapshot's block is served before any block is applied", async () => {
-  const { first, ask } = await restored()
+  const { first, request } = await restored()
   const calls: Call[] = [
     ['eth_getBalance', alice, '0x10'],
     ['eth_getBalance', alice, first.hash],
     ['eth_call', { to: alice }, { blockHash: first.hash }],
   ]
-  assert.deepEqual(await ask(calls), ['0x10', '0x10', '0x'])
+  assert.deepEqual(await request(calls), ['0x10', '0x10', '0x'])
 })
 
 test('a finalized block is served with its own state and logs', async () => {
-  const { grow, mark, ask } = await restored()
+  const { grow, mark, request } = await restored()
   const [final, head] = [grow(), grow()]
   mark(final, head)
-  const [balance, block, logs] = await ask([
+  const [balance, block, logs] = await request([
     ['eth_getBalance', alice, '0x11'],
     ['eth_getBlockByHash', final.block.header.hash, false],
     ['eth_getLogs', { fromBlock: '0x11', toBlock: '0x11' }],
@@ -133,7 +136,7 @@ test('a finalized block is served with its own state and logs', async () => {
 })
 
 test('a call whose result the rest of the feed could change is rejected, along with its batch', async () => {
-  const { grow, mark, ask } = await restored()
+  const { grow, mark, request } = await restored()
   const [final, head] = [grow(), grow()]
   mark(final, head)
   const unknown = `0x${'55'.repeat(32)}`
@@ -165,31 +168,31 @@ test('a call whose result the rest of the feed could change is rejected, along w
   ]
   for (const call of calls)
     assert.deepEqual(
-      await ask([['eth_getBalance', alice, '0x11'], call]),
+      await request([['eth_getBalance', alice, '0x11'], call]),
       [REJECTED, REJECTED],
       JSON.stringify(call),
     )
 })
 
 test('an older block that is not stored yet is rejected, never reported as missing', async () => {
-  const { ask } = await restored()
+  const { request } = await restored()
   const calls: Call[] = [
     ['eth_getBlockByNumber', '0x5', false],
     ['eth_getLogs', { fromBlock: '0x5', toBlock: '0x10' }],
     ['eth_getBalance', alice, '0xf'],
   ]
-  assert.deepEqual(await ask(calls), [REJECTED, REJECTED, REJECTED])
+  assert.deepEqual(await request(calls), [REJECTED, REJECTED, REJECTED])
 })
 
 test('requests for an unverified block, with a higher X-Min-Block, or from a gateway are rejected', async () => {
-  const { first, grow, mark, ask } = await restored()
+  const { first, grow, mark, request } = await restored()
   const [verified, final] = [grow(), grow()]
   mark(final, verified)
   const calls: Call[] = [['eth_getBalance', alice, '0x11']]
   const head = { position: 0, head: first, safe: first, finalized: first }
-  assert.deepEqual(await ask([['eth_getBalance', alice, '0x12']]), [REJECTED])
+  assert.deepEqual(await request([['eth_getBalance', alice, '0x12']]), [REJECTED])
   assert.deepEqual(
-    [await ask(calls), await ask(calls, { minBlock: 18 }), await ask(calls, { head })],
+    [await request(calls), await request(calls, { minBlock: 18 }), await request(calls, { head })],
     [['0x11'], [REJECTED], [REJECTED]],
   )
 })

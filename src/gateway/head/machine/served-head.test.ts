@@ -65,7 +65,7 @@ function print(effect: HeadEffect): string {
     case 'trust':
       return `trust ${effect.group}`
     case 'held':
-      return `held at position ${effect.position}: ${effect.why}`
+      return `held at position ${effect.position}: ${effect.reason}`
     case 'released':
       return 'released'
     case 'arm':

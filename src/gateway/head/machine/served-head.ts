@@ -59,7 +59,7 @@ export type HeadEffect =
     }
   | { readonly kind: 'trust'; readonly group: string }
   /** The head is stalled: a later head exists but cannot be served. `released` follows when it can. */
-  | { readonly kind: 'held'; readonly position: number; readonly why: StallReason }
+  | { readonly kind: 'held'; readonly position: number; readonly reason: StallReason }
   | { readonly kind: 'released' }
   | { readonly kind: 'arm'; readonly atMs: number }
 
@@ -221,7 +221,7 @@ function detectStall(view: ServedHead, heads: readonly Head[], nowMs: number, ef
   if (view.isHeld === (late !== undefined)) return
   view.isHeld = late !== undefined
   if (late === undefined) effects.push({ kind: 'released' })
-  else effects.push({ kind: 'held', position: late.position, why: stallReason(late) })
+  else effects.push({ kind: 'held', position: late.position, reason: stallReason(late) })
 }
 
 function stallReason(head: Head): StallReason {

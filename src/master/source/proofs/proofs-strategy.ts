@@ -68,9 +68,13 @@ export function proofsStrategy(
     },
     execute: (fetched, executor) =>
       orGap(fetched.block.header.number, client, () =>
-        executeInRounds(fetched, { ...deps, executor }, async ({ block, witness, ...asked }, missing) => {
+        executeInRounds(fetched, { ...deps, executor }, async ({ block, witness, ...requested }, missing) => {
           assert(witness !== undefined, 'a block comes with its first proofs')
-          return { ...asked, block, witness: await fetchMissing(witness, missing, { client, block, codes }) }
+          return {
+            ...requested,
+            block,
+            witness: await fetchMissing(witness, missing, { client, block, codes }),
+          }
         }),
       ),
   }

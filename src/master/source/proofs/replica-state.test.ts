@@ -48,27 +48,27 @@ async function withReplicas(...replicas: readonly (Prestate | 'unreachable')[]) 
   const options = { id: 'm1', secret: undefined, stateFrom, stateWaitMs: WAIT_MS }
   return {
     ...deps,
-    ask: createReplicaStateFetcher(options, deps, new AbortController().signal) as FetchReplicaState,
+    request: createReplicaStateFetcher(options, deps, new AbortController().signal) as FetchReplicaState,
   }
 }
 
 test('one replica with the full state is enough to fill a gap', async () => {
   assert.equal(
-    (await (await withReplicas('unreachable', SYNCING, FULL_STATE)).ask(first, 0))?.accounts.size,
+    (await (await withReplicas('unreachable', SYNCING, FULL_STATE)).request(first, 0))?.accounts.size,
     1,
   )
 })
 
 test('a master does not wait for replicas in state sync, whose client has pruned that state too', async () => {
-  assert.equal(await (await withReplicas(SYNCING, SYNCING)).ask(first, 0), undefined)
+  assert.equal(await (await withReplicas(SYNCING, SYNCING)).request(first, 0), undefined)
 })
 
 test('each block waits a limited time for an unreachable replica', async () => {
-  const { ask, clock } = await withReplicas(SYNCING, 'unreachable')
-  await assert.rejects(ask(first, 0), { code: 'master/no-replica' })
+  const { request, clock } = await withReplicas(SYNCING, 'unreachable')
+  await assert.rejects(request(first, 0), { code: 'master/no-replica' })
   await clock.advance(WAIT_MS)
-  assert.equal(await ask(first, 0), undefined)
-  await assert.rejects(ask(second, 0), { code: 'master/no-replica' })
+  assert.equal(await request(first, 0), undefined)
+  await assert.rejects(request(second, 0), { code: 'master/no-replica' })
 })
 
 test('withReplicaFallback recovers the senders from signatures instead of trusting the client', async () => {
@@ -79,7 +79,7 @@ test('withReplicaFallback recovers the senders from signatures instead of trusti
     { source: 'witness', fetch: assert.fail, execute: async () => 'gap' },
     {
       client: undefined as never,
-      fetchReplicaState: (await withReplicas(FULL_STATE)).ask,
+      fetchReplicaState: (await withReplicas(FULL_STATE)).request,
       revision: () => 0,
       log: silent,
     },
@@ -98,8 +98,8 @@ test('a master discovers replicas through gossip only without --state-from', asy
     stateWaitMs: WAIT_MS,
     findStateServers: async () => ['unix:r1'],
   }
-  const ask = (...stateFrom: string[]) =>
+  const request = (...stateFrom: string[]) =>
     createReplicaStateFetcher({ ...options, stateFrom }, deps, new AbortController().signal)?.(first, 0)
-  assert.equal((await ask())?.accounts.size, 1)
-  assert.equal(await ask('unix:r0'), undefined)
+  assert.equal((await request())?.accounts.size, 1)
+  assert.equal(await request('unix:r0'), undefined)
 })

@@ -44,14 +44,18 @@ export function unprovenStrategy(client: ExecutionClient, deps: Omit<RoundDeps, 
       }
     },
     execute: (fetched, executor) =>
-      executeInRounds(fetched, { ...deps, executor }, async ({ block, unprovenState, ...asked }, missing) => {
-        assert(unprovenState !== undefined, 'a block comes with the first values')
-        return {
-          ...asked,
-          block,
-          unprovenState: await fetchMissing(unprovenState, missing, block, serialClient),
-        }
-      }),
+      executeInRounds(
+        fetched,
+        { ...deps, executor },
+        async ({ block, unprovenState, ...requested }, missing) => {
+          assert(unprovenState !== undefined, 'a block comes with the first values')
+          return {
+            ...requested,
+            block,
+            unprovenState: await fetchMissing(unprovenState, missing, block, serialClient),
+          }
+        },
+      ),
   }
 }
 

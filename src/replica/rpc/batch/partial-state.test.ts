@@ -65,7 +65,7 @@ function replica({ isFurther = false, first = FIRST } = {}) {
       missed: (cold) => missed.push(cold),
     },
   )
-  const ask = async (method: string, ...params: unknown[]) => {
+  const request = async (method: string, ...params: unknown[]) => {
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
     const { items } = (await handler.handle(body, {
       minBlock: 0,
@@ -74,16 +74,16 @@ function replica({ isFurther = false, first = FIRST } = {}) {
     const [item] = items
     if (item?.kind === 'responded') return JSON.parse(item.json)
     assert.equal(item?.kind, 'forward', JSON.stringify(item))
-    return { asked: JSON.parse(item.request).params, otherwise: JSON.parse(item.otherwise) }
+    return { requested: JSON.parse(item.request).params, otherwise: JSON.parse(item.otherwise) }
   }
-  return { ask, missed, head: (isFurther ? further : frame).block.header.hash }
+  return { request, missed, head: (isFurther ? further : frame).block.header.hash }
 }
 
 test('state written since the start block is served locally, and other state is forwarded at the same block', async () => {
-  const { ask, head } = replica()
-  assert.equal((await ask('eth_getBalance', toHex(PAID), 'latest')).result, '0x5')
-  const { asked, otherwise } = await ask('eth_getBalance', MISSING, 'latest')
-  assert.deepEqual(asked, [MISSING, { blockHash: head }])
+  const { request, head } = replica()
+  assert.equal((await request('eth_getBalance', toHex(PAID), 'latest')).result, '0x5')
+  const { requested, otherwise } = await request('eth_getBalance', MISSING, 'latest')
+  assert.deepEqual(requested, [MISSING, { blockHash: head }])
   assert.equal(otherwise.error.code, -32005)
   const questions: [string, ...unknown[]][] = [
     ['eth_getTransactionCount', MISSING],
@@ -96,14 +96,14 @@ test('state written since the start block is served locally, and other state is 
     ['eth_simulateV1', { blockStateCalls: [{}] }],
   ]
   for (const question of questions) {
-    const { asked: params } = await ask(...question)
+    const { requested: params } = await request(...question)
     assert.deepEqual(params?.at(-1), { blockHash: head }, question[0])
   }
 })
 
 test('a JavaScript tracer is rejected instead of being forwarded', async () => {
-  const { ask } = replica()
-  const known = await ask('debug_traceCall', { to: MISSING }, 'latest', { tracer: 'callTracer' })
+  const { request } = replica()
+  const known = await request('debug_traceCall', { to: MISSING }, 'latest', { tracer: 'callTracer' })
   assert.equal(known.otherwise.error.code, -32005, 'an execution client has the state')
   for (const config of [{ tracer: '{}' }, { tracer: 'muxTracer', tracerConfig: { '{}': {} } }]) {
     const questions: [string, ...unknown[]][] = [
@@ -111,15 +111,15 @@ test('a JavaScript tracer is rejected instead of being forwarded', async () => {
       ['debug_traceCall', { to: MISSING }, 'latest', config],
     ]
     for (const question of questions)
-      assert.match((await ask(...question)).error?.message, /JavaScript are not supported/)
+      assert.match((await request(...question)).error?.message, /JavaScript are not supported/)
   }
-  const native = await ask('debug_traceBlockByNumber', '0x65', { tracer: 'erc7562Tracer' })
+  const native = await request('debug_traceBlockByNumber', '0x65', { tracer: 'erc7562Tracer' })
   assert.match(native.error?.message, /^erc7562Tracer is not supported: use one of/)
 })
 
 test('state missing at an old block is fetched at the head, which execution clients have not pruned', async () => {
-  const { ask, missed, head } = replica({ isFurther: true })
-  await ask('eth_getBalance', MISSING, '0x65')
+  const { request, missed, head } = replica({ isFurther: true })
+  await request('eth_getBalance', MISSING, '0x65')
   assert.deepEqual(
     missed.map(({ block, keys }) => ({ block, keys })),
     [{ block: head, keys: [{ kind: 'account', address: MISSING }] }],
@@ -127,34 +127,34 @@ test('state missing at an old block is fetched at the head, which execution clie
 })
 
 test('data older than the store falls back to a retryable error, not to pruned or unknown', async () => {
-  const { ask } = replica()
-  const { asked, otherwise } = await ask('eth_getBlockByNumber', 'finalized', false)
-  assert.deepEqual([asked, otherwise.error.code], [['0x64', false], -32005])
+  const { request } = replica()
+  const { requested, otherwise } = await request('eth_getBlockByNumber', 'finalized', false)
+  assert.deepEqual([requested, otherwise.error.code], [['0x64', false], -32005])
   for (const selector of ['0x64', '0x1'])
-    assert.equal((await ask('eth_getBlockByNumber', selector, false)).otherwise.error.code, -32005)
+    assert.equal((await request('eth_getBlockByNumber', selector, false)).otherwise.error.code, -32005)
   const unknown = `0x${'55'.repeat(32)}`
-  assert.equal((await ask('eth_getBlockByHash', unknown, false)).otherwise.error.code, -32005)
-  assert.equal((await ask('eth_getTransactionReceipt', unknown)).otherwise.error.code, -32005)
-  assert.equal((await ask('eth_getProof', MISSING, [])).otherwise.error.code, -32005)
+  assert.equal((await request('eth_getBlockByHash', unknown, false)).otherwise.error.code, -32005)
+  assert.equal((await request('eth_getTransactionReceipt', unknown)).otherwise.error.code, -32005)
+  assert.equal((await request('eth_getProof', MISSING, [])).otherwise.error.code, -32005)
 })
 
 test('data older than the store is forwarded, including unknown hashes', async () => {
-  const { ask } = replica()
+  const { request } = replica()
   const unknown = `0x${'55'.repeat(32)}`
-  assert.deepEqual((await ask('eth_getBlockByNumber', 'earliest', false)).asked, ['earliest', false])
-  assert.deepEqual((await ask('eth_getBlockByNumber', '0x64', false)).asked, ['0x64', false])
-  const { asked } = await ask('eth_getBalance', MISSING, { blockHash: unknown })
-  assert.deepEqual(asked, [MISSING, { blockHash: unknown }])
-  assert.deepEqual((await ask('eth_getLogs', { fromBlock: '0x1' })).asked, [
+  assert.deepEqual((await request('eth_getBlockByNumber', 'earliest', false)).requested, ['earliest', false])
+  assert.deepEqual((await request('eth_getBlockByNumber', '0x64', false)).requested, ['0x64', false])
+  const { requested } = await request('eth_getBalance', MISSING, { blockHash: unknown })
+  assert.deepEqual(requested, [MISSING, { blockHash: unknown }])
+  assert.deepEqual((await request('eth_getLogs', { fromBlock: '0x1' })).requested, [
     { fromBlock: '0x1', toBlock: '0x65' },
   ])
-  assert.deepEqual((await ask('eth_feeHistory', 5, 'latest', [])).asked, [5, '0x65', []])
+  assert.deepEqual((await request('eth_feeHistory', 5, 'latest', [])).requested, [5, '0x65', []])
 })
 
 test('eth_getLogs enforces its block range limit on forwarded queries too', async () => {
-  const { ask } = replica({ first: 20_000 })
+  const { request } = replica({ first: 20_000 })
   for (const fromBlock of ['earliest', '0x2711'])
-    assert.match((await ask('eth_getLogs', { fromBlock })).error.message, /limit of 10000 blocks/)
+    assert.match((await request('eth_getLogs', { fromBlock })).error.message, /limit of 10000 blocks/)
   for (const range of [{ fromBlock: '0x2712' }, { fromBlock: '0x1', toBlock: '0x2710' }])
-    assert.equal((await ask('eth_getLogs', range)).asked[0].fromBlock, range.fromBlock)
+    assert.equal((await request('eth_getLogs', range)).requested[0].fromBlock, range.fromBlock)
 })

@@ -97,14 +97,14 @@ function replica({
     commit(frame)
     return frame
   }
-  const ask = async (body: unknown, request: Partial<RequestContext> = {}): Promise<RpcHandlerResult> =>
+  const query = async (body: unknown, request: Partial<RequestContext> = {}): Promise<RpcHandlerResult> =>
     handler.handle(utf8(JSON.stringify(body)), { signal: new AbortController().signal, ...request })
   const items = async (body: unknown, request: Partial<RequestContext> = {}): Promise<readonly Item[]> => {
-    const response = await ask(body, request)
+    const response = await query(body, request)
     assert.ok('items' in response, 'the head is held')
     return response.items
   }
-  return { chain, sharedStatus, meter, handler, wakes, grow, write, commit, add, ask, items }
+  return { chain, sharedStatus, meter, handler, wakes, grow, write, commit, add, request: query, items }
 }
 
 function call(method: string, ...params: unknown[]): Record<string, unknown> {
@@ -145,12 +145,12 @@ test('RpcHandler reads state at the block selected by tag, number or hash', asyn
 })
 
 test('a response reports the block it was read at and the verified block', async () => {
-  const { add, ask, write } = replica()
+  const { add, request, write } = replica()
   const first = add()
   const second = add()
   const [verified, head] = [first, second].map((frame) => refOf(frame.block.header))
   write((writer) => writer.setFinality({ safe: verified!, finalized: verified!, verified: verified! }))
-  assert.deepEqual(await ask(call('eth_blockNumber')), {
+  assert.deepEqual(await request(call('eth_blockNumber')), {
     batch: false,
     items: [{ kind: 'responded', json: '{"jsonrpc":"2.0","id":1,"result":"0x2"}' }],
     block: head,
@@ -211,10 +211,10 @@ test('a long batch restarts at the new head if a reorg removes its head', async 
 
 test('during a large reorg, gateway requests are rejected and direct requests wait', async () => {
   const clock = createVirtualClock()
-  const { add, ask, commit, grow, items, write } = replica({ clock })
+  const { add, request, commit, grow, items, write } = replica({ clock })
   const first = add()
   write((writer) => writer.setCatchingUpTo(2))
-  assert.deepEqual(await ask(call('eth_blockNumber'), { head: at(first) }), { kind: 'notHeld' })
+  assert.deepEqual(await request(call('eth_blockNumber'), { head: at(first) }), { kind: 'notHeld' })
   const late = items(call('eth_blockNumber'))
   await clock.advance(replicaRpcLimits.blockWaitMaxMs.value)
   const { code, message } = error((await late)[0])
@@ -261,12 +261,12 @@ test('blocks and transactions above the requested head are hidden', async () => 
 })
 
 test('a requested head that is non-canonical or ahead of the store yields notHeld', async () => {
-  const { add, ask, grow, chain } = replica()
+  const { add, request, grow, chain } = replica()
   add()
   const side = grow({ parent: chain.genesis, extra: 'side' })
-  assert.deepEqual(await ask(call('eth_blockNumber'), { head: at(side) }), { kind: 'notHeld' })
+  assert.deepEqual(await request(call('eth_blockNumber'), { head: at(side) }), { kind: 'notHeld' })
   const above = chain.next()
-  assert.deepEqual(await ask(call('eth_blockNumber'), { head: at(above) }), { kind: 'notHeld' })
+  assert.deepEqual(await request(call('eth_blockNumber'), { head: at(above) }), { kind: 'notHeld' })
 })
 
 test("a block above the announced head fails immediately with geth's errors", async () => {
@@ -402,12 +402,12 @@ test('calls that need an execution client are forwarded with a fallback response
 })
 
 test('a head whose state is pruned yields notHeld instead of being forwarded at another head', async () => {
-  const { add, ask, items, write } = replica()
+  const { add, request, items, write } = replica()
   const frames = [1, 2, 3, 4, 5].map(() => add())
   write((writer) => assert.ok(writer.pruneHistory(3, 10_000)))
   const [, second, third] = frames.map(at) as [HeadContext, HeadContext, HeadContext]
   const latest = call('eth_getBalance', alice, 'latest')
-  assert.deepEqual(await ask(latest, { head: second }), { kind: 'notHeld' })
+  assert.deepEqual(await request(latest, { head: second }), { kind: 'notHeld' })
   assert.equal(result((await items(latest, { head: third }))[0]), '0x3')
 
   const [item] = await items(call('eth_getBalance', alice, 'finalized'), {

@@ -129,7 +129,7 @@ function replica(
     const frame = chain.next()
     write((writer) => writer.apply(frame))
   }
-  const ask = async (...calls: readonly object[]) => {
+  const request = async (...calls: readonly object[]) => {
     const body = calls.map((call, id) => ({
       jsonrpc: '2.0',
       id,
@@ -152,7 +152,7 @@ function replica(
     assert.ok('items' in response)
     return response.items[0]
   }
-  return { add, ask, askOne: sendOne, handler, sharedStatus, meter, chain, write, gaveWay: yields }
+  return { add, request, askOne: sendOne, handler, sharedStatus, meter, chain, write, gaveWay: yields }
 }
 
 test('a batch stops collecting large results under memory pressure', async () => {
@@ -169,19 +169,19 @@ test('a batch stops collecting large results under memory pressure', async () =>
 })
 
 test('a heavy call yields the CPU repeatedly', async () => {
-  const { add, ask, gaveWay } = replica()
+  const { add, request, gaveWay } = replica()
   add()
-  assert.deepEqual((await ask(HEAVY)).numbers, [1])
+  assert.deepEqual((await request(HEAVY)).numbers, [1])
   assert.ok(gaveWay.times > 1)
 })
 
 test('a batch of light and heavy calls keeps its order and reads one block despite new commits', async () => {
-  const { add, ask, meter } = replica((real) => async (call, head, signal) => {
+  const { add, request, meter } = replica((real) => async (call, head, signal) => {
     add() // while the call is in flight
     return real(call, head, signal)
   })
   add()
-  const { numbers, block } = await ask(LIGHT, HEAVY, LIGHT, HEAVY)
+  const { numbers, block } = await request(LIGHT, HEAVY, LIGHT, HEAVY)
   assert.equal(block?.number, 1)
   assert.deepEqual(numbers, [1, 1, 1, 1])
   assert.match(meter.render(), /drover_replica_heavy_calls_total\{outcome="completed"\} 2/)
@@ -204,14 +204,14 @@ test('a compute worker returns long responses as bytes and short ones as text', 
 })
 
 test('a light call is not offloaded', async () => {
-  const { add, ask } = replica(() => () => assert.fail('it had time enough'))
+  const { add, request } = replica(() => () => assert.fail('it had time enough'))
   add()
-  assert.deepEqual((await ask(LIGHT)).numbers, [1])
+  assert.deepEqual((await request(LIGHT)).numbers, [1])
 })
 
 test('a batch restarts at the new head if a reorg removes its head during an offloaded call', async () => {
   let reorgs = 0
-  const { add, ask, chain, write } = replica((real) => async (call, head, signal) => {
+  const { add, request, chain, write } = replica((real) => async (call, head, signal) => {
     if (reorgs++ === 0) {
       const other = chain.next({ parent: chain.genesis, extra: 'other' })
       const next = chain.next({ parent: other })
@@ -224,15 +224,15 @@ test('a batch restarts at the new head if a reorg removes its head during an off
     return real(call, head, signal)
   })
   add()
-  assert.deepEqual((await ask(LIGHT, HEAVY)).numbers, [2, 2])
+  assert.deepEqual((await request(LIGHT, HEAVY)).numbers, [2, 2])
   assert.equal(reorgs, 2)
 })
 
 test('an offloaded call gets a retryable error if the queue is full, and an internal error if it failed twice', async () => {
   const outcomes: OffloadOutcome[] = [{ kind: 'full' }, { kind: 'failed' }]
-  const { add, ask } = replica(() => async () => outcomes.shift() as OffloadOutcome)
+  const { add, request } = replica(() => async () => outcomes.shift() as OffloadOutcome)
   add()
-  const { items, answers } = await ask(LIGHT, HEAVY, HEAVY)
+  const { items, answers } = await request(LIGHT, HEAVY, HEAVY)
   assert.deepEqual(
     items.map(({ kind }) => kind),
     ['responded', 'retry', 'responded'],
@@ -253,23 +253,23 @@ test('a compute-only method is offloaded without running on the RPC thread', asy
       return real(call, head, signal)
     }
   }
-  const { add, ask } = replica(count, (params, context) => {
+  const { add, request } = replica(count, (params, context) => {
     runs++
     context.pace()
     return [params as string[], context.head.head.number]
   })
   add()
-  const { answers } = await ask(LIGHT, { method: 'test_trace', params: ['0x1'] })
+  const { answers } = await request(LIGHT, { method: 'test_trace', params: ['0x1'] })
   assert.deepEqual(answers[1]?.result, [['0x1'], 1])
   assert.deepEqual([runs, asides], [1, 1])
 })
 
 test('offloaded results count towards the batch response limit', async () => {
   const half = 'x'.repeat(replicaRpcLimits.responseCharactersMax.value / 2)
-  const { add, ask } = replica(undefined, () => half)
+  const { add, request } = replica(undefined, () => half)
   add()
   const trace = { method: 'test_trace', params: [] }
-  const { answers } = await ask(trace, trace, trace, trace)
+  const { answers } = await request(trace, trace, trace, trace)
   assert.deepEqual(
     answers.map(({ error }) => error?.code),
     [undefined, undefined, -32003, -32003],
@@ -277,17 +277,17 @@ test('offloaded results count towards the batch response limit', async () => {
 })
 
 test('a compute-only method waits for an announced block, and is forwarded if it needs an execution client', async () => {
-  const { add, ask, sharedStatus } = replica(undefined, (params, context) => {
+  const { add, request, sharedStatus } = replica(undefined, (params, context) => {
     const selector = params === 'pending' ? ({ kind: 'tag', tag: params } as const) : TWO
     return findNumber(context, selector) ?? null
   })
   add()
   sharedStatus.announce(2)
-  const waiting = ask({ method: 'test_trace', params: 2 })
+  const waiting = request({ method: 'test_trace', params: 2 })
   await new Promise(setImmediate)
   add()
   assert.equal((await waiting).answers[0]?.result, 2)
-  const { items } = await ask({ method: 'test_trace', params: 'pending' })
+  const { items } = await request({ method: 'test_trace', params: 'pending' })
   assert.equal(items[0]?.kind, 'forward')
 })
 
@@ -295,7 +295,7 @@ test('an offloaded call may be forwarded, unless its state was pruned in the mea
   const outcomeOf = async (wanted: Error) => {
     const { items, answers } = await replica(undefined, () => {
       throw wanted
-    }).ask({ method: 'test_leaves', params: [] })
+    }).request({ method: 'test_leaves', params: [] })
     return answers[0]?.error?.code ?? items[0]?.kind
   }
   assert.equal(await outcomeOf(needsExecutionClient('the next base fee')), 'forward')

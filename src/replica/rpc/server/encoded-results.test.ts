@@ -60,7 +60,7 @@ function replica(cacheBytes: number) {
       onceChanged: () => () => {},
     },
   )
-  const ask = async (method: string, ...params: unknown[]): Promise<string> => {
+  const request = async (method: string, ...params: unknown[]): Promise<string> => {
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 9_007_199_254_740_000, method, params }))
     const response = await handler.handle(body, { signal: new AbortController().signal })
     assert.ok('items' in response)
@@ -74,7 +74,7 @@ function replica(cacheBytes: number) {
   const handle = createReplicaHttpHandler({
     rpcHandler: handler,
     log: silent,
-    whyNotReady: () => undefined,
+    notReadyReason: () => undefined,
     metrics: () => '',
   })
   const post = async (method: string, ...params: unknown[]): Promise<HttpResponse> =>
@@ -94,7 +94,7 @@ function replica(cacheBytes: number) {
       snapshot.release()
     }
   }
-  return { ask, chain, look, meter, post, store }
+  return { request, chain, look, meter, post, store }
 }
 
 const response = (result: Json): string =>
@@ -102,7 +102,7 @@ const response = (result: Json): string =>
 
 for (const cacheBytes of [0, 10_000_000]) {
   test(`results match the reference encoders with a cache of ${cacheBytes} bytes`, async () => {
-    const { ask, chain, look, store } = replica(cacheBytes)
+    const { request, chain, look, store } = replica(cacheBytes)
     const ommer = chain.next({ extra: 'ommer' }).block.header
     const frame = chain.next({ ...BUSY, parent: chain.genesis, ommers: [ommer] })
     store.commit((writer) => writer.apply(frame))
@@ -121,16 +121,19 @@ for (const cacheBytes of [0, 10_000_000]) {
       }),
     )
     for (const _ of ['made', 'kept']) {
-      assert.equal(await ask('eth_getBlockByNumber', '0x1', true), response(blockJson(block, 'full')))
-      assert.equal(await ask('eth_getBlockByHash', header.hash, false), response(blockJson(block, 'hashes')))
-      assert.equal(await ask('eth_getBlockReceipts', '0x1'), response(receiptJsons))
+      assert.equal(await request('eth_getBlockByNumber', '0x1', true), response(blockJson(block, 'full')))
+      assert.equal(
+        await request('eth_getBlockByHash', header.hash, false),
+        response(blockJson(block, 'hashes')),
+      )
+      assert.equal(await request('eth_getBlockReceipts', '0x1'), response(receiptJsons))
       for (const index of [0, 1, 58, 69]) {
         const hash = toHex(transactions[index]?.hash as Uint8Array)
-        assert.equal(await ask('eth_getTransactionReceipt', hash), response(receiptJsons[index] as Json))
+        assert.equal(await request('eth_getTransactionReceipt', hash), response(receiptJsons[index] as Json))
         const [transaction, sender] = [transactions[index], senders[index]]
         assert.ok(transaction !== undefined && sender !== undefined)
         assert.equal(
-          await ask('eth_getTransactionByHash', hash),
+          await request('eth_getTransactionByHash', hash),
           response(transactionJson(transaction, sender, header, index)),
         )
       }
@@ -146,17 +149,20 @@ for (const cacheBytes of [0, 10_000_000]) {
         ),
       )
       assert.ok(logs.length > 100)
-      assert.equal(await ask('eth_getLogs', { address: toHex(CONTRACT), fromBlock: '0x1' }), response(logs))
+      assert.equal(
+        await request('eth_getLogs', { address: toHex(CONTRACT), fromBlock: '0x1' }),
+        response(logs),
+      )
     }
   })
 }
 
 test('after a reorg, a number resolves to the new block and the old block is unknown', async () => {
-  const { ask, chain, look, meter, store } = replica(10_000_000)
+  const { request, chain, look, meter, store } = replica(10_000_000)
   const old = chain.next(BUSY)
   store.commit((writer) => writer.apply(old))
-  const before = await ask('eth_getBlockByNumber', '0x1', true)
-  const receiptsBefore = await ask('eth_getBlockReceipts', '0x1')
+  const before = await request('eth_getBlockByNumber', '0x1', true)
+  const receiptsBefore = await request('eth_getBlockReceipts', '0x1')
   const other: Frame = chain.next({ ...BUSY, parent: chain.genesis, extra: 'other' })
   store.commit((writer) => {
     writer.undo()
@@ -164,20 +170,20 @@ test('after a reorg, a number resolves to the new block and the old block is unk
   })
   const block = look((snapshot) => snapshot.block(1))
   assert.ok(block !== undefined)
-  const after = await ask('eth_getBlockByNumber', '0x1', true)
+  const after = await request('eth_getBlockByNumber', '0x1', true)
   assert.equal(after, response(blockJson(block, 'full')))
   assert.notEqual(after, before)
-  assert.notEqual(await ask('eth_getBlockReceipts', '0x1'), receiptsBefore)
-  assert.equal(await ask('eth_getBlockByHash', old.block.header.hash, true), response(null))
+  assert.notEqual(await request('eth_getBlockReceipts', '0x1'), receiptsBefore)
+  assert.equal(await request('eth_getBlockByHash', old.block.header.hash, true), response(null))
   assert.match(meter.render(), /cache_lookups_total\{outcome="miss"\} 4\n/)
 })
 
 test('a large response keeps its buffer until it is consumed, after which the buffer is reused', async () => {
-  const { ask, chain, post, store } = replica(0)
+  const { request, chain, post, store } = replica(0)
   store.commit((writer) => writer.apply(chain.next(BUSY)))
   const response = await post('eth_getBlockReceipts', '0x1')
   assert.ok(response.taken !== undefined, 'the response uses a borrowed buffer')
-  const text = await ask('eth_getBlockReceipts', '0x1')
+  const text = await request('eth_getBlockReceipts', '0x1')
   assert.equal(fromUtf8(bodyToBytes(response)), text)
   response.taken()
   assert.notEqual(fromUtf8(bodyToBytes(response)), text)

@@ -12,7 +12,7 @@ const UNREAD_MS_MAX = replicaRpcLimits.filterTimeoutMs.value
 function filterStore() {
   const clock = createVirtualClock()
   const response = createFilterStore(clock)
-  const ask = (requested: FilterRequest, client = 1): FilterStatus | 'overloaded' => {
+  const request = (requested: FilterRequest, client = 1): FilterStatus | 'overloaded' => {
     const { signal } = new AbortController()
     const responded = response(utf8(JSON.stringify(requested)), {
       head: undefined,
@@ -25,7 +25,7 @@ function filterStore() {
     assert(item?.kind === 'responded')
     return (JSON.parse(item.json) as { result: FilterStatus }).result
   }
-  return { clock, ask }
+  return { clock, request }
 }
 
 function recordOf(reads: number, ageMs = 0, param: unknown = {}): FilterRecord {
@@ -34,60 +34,60 @@ function recordOf(reads: number, ageMs = 0, param: unknown = {}): FilterRecord {
 }
 
 test('the filter store keeps the newest read position and reports its growing age', async () => {
-  const { clock, ask } = filterStore()
-  assert.equal(ask({ ask: 'find', id: '0xa' }), null)
-  assert.deepEqual(ask({ ask: 'keep', id: '0xa', record: recordOf(3, 5) }), recordOf(3, 5))
+  const { clock, request } = filterStore()
+  assert.equal(request({ request: 'find', id: '0xa' }), null)
+  assert.deepEqual(request({ request: 'keep', id: '0xa', record: recordOf(3, 5) }), recordOf(3, 5))
   await clock.advance(20)
-  assert.deepEqual(ask({ ask: 'keep', id: '0xa', record: recordOf(2) }), recordOf(3, 25))
-  assert.deepEqual(ask({ ask: 'keep', id: '0xa', record: recordOf(4) }), recordOf(4))
+  assert.deepEqual(request({ request: 'keep', id: '0xa', record: recordOf(2) }), recordOf(3, 25))
+  assert.deepEqual(request({ request: 'keep', id: '0xa', record: recordOf(4) }), recordOf(4))
 })
 
 test('a filter expires some minutes after its last poll', async () => {
-  const { clock, ask } = filterStore()
-  for (const id of ['0xa', '0xb']) ask({ ask: 'keep', id, record: recordOf(1) })
+  const { clock, request } = filterStore()
+  for (const id of ['0xa', '0xb']) request({ request: 'keep', id, record: recordOf(1) })
   await clock.advance(UNREAD_MS_MAX - 1)
-  ask({ ask: 'keep', id: '0xa', record: recordOf(1) })
+  request({ request: 'keep', id: '0xa', record: recordOf(1) })
   await clock.advance(1)
-  assert.equal(ask({ ask: 'find', id: '0xb' }), null)
-  assert.notEqual(ask({ ask: 'find', id: '0xa' }), null)
+  assert.equal(request({ request: 'find', id: '0xb' }), null)
+  assert.notEqual(request({ request: 'find', id: '0xa' }), null)
 })
 
 test('a gateway cannot revive a filter that was uninstalled through another gateway', () => {
-  const { ask } = filterStore()
-  ask({ ask: 'keep', id: '0xa', record: recordOf(1) })
-  assert.deepEqual(ask({ ask: 'end', id: '0xa' }), recordOf(1))
-  assert.equal(ask({ ask: 'end', id: '0xa' }), 'ended')
-  assert.equal(ask({ ask: 'keep', id: '0xa', record: recordOf(2) }), 'ended')
-  assert.equal(ask({ ask: 'end', id: '0xb' }), null)
+  const { request } = filterStore()
+  request({ request: 'keep', id: '0xa', record: recordOf(1) })
+  assert.deepEqual(request({ request: 'end', id: '0xa' }), recordOf(1))
+  assert.equal(request({ request: 'end', id: '0xa' }), 'ended')
+  assert.equal(request({ request: 'keep', id: '0xa', record: recordOf(2) }), 'ended')
+  assert.equal(request({ request: 'end', id: '0xb' }), null)
 })
 
 test('the filter store enforces its byte limit, and existing filters stay readable', () => {
-  const { ask } = filterStore()
+  const { request } = filterStore()
   const large = 'x'.repeat(replicaRpcLimits.filterRecordsBytesMax.value / 2)
-  assert.notEqual(ask({ ask: 'keep', id: '0xa', record: recordOf(1, 0, large) }), 'overloaded')
-  assert.equal(ask({ ask: 'keep', id: '0xb', record: recordOf(1, 0, large) }), 'overloaded')
-  assert.notEqual(ask({ ask: 'keep', id: '0xa', record: recordOf(2, 0, large) }), 'overloaded')
+  assert.notEqual(request({ request: 'keep', id: '0xa', record: recordOf(1, 0, large) }), 'overloaded')
+  assert.equal(request({ request: 'keep', id: '0xb', record: recordOf(1, 0, large) }), 'overloaded')
+  assert.notEqual(request({ request: 'keep', id: '0xa', record: recordOf(2, 0, large) }), 'overloaded')
 })
 
 test('a flood of new filters blocks neither existing filters nor other callers', () => {
-  const { ask } = filterStore()
+  const { request } = filterStore()
   const ids = Array.from({ length: 200 }, (_, n) => `0xa${n}`)
-  for (const id of ids) ask({ ask: 'keep', id, record: recordOf(1) })
+  for (const id of ids) request({ request: 'keep', id, record: recordOf(1) })
   let length = replicaRpcLimits.filterRecordsBytesMax.value / 8
   for (let n = 0; length >= 1; n++) {
     const record = recordOf(1, 0, 'x'.repeat(length))
-    if (ask({ ask: 'keep', id: `0xb${n}`, record }) === 'overloaded') length /= 2
+    if (request({ request: 'keep', id: `0xb${n}`, record }) === 'overloaded') length /= 2
   }
-  assert.deepEqual(ask({ ask: 'keep', id: '0xc', record: recordOf(1) }, 2), recordOf(1))
+  assert.deepEqual(request({ request: 'keep', id: '0xc', record: recordOf(1) }, 2), recordOf(1))
   // Their positions now need more digits.
   for (const id of ids)
-    assert.deepEqual(ask({ ask: 'keep', id, record: recordOf(1_000_000) }), recordOf(1_000_000))
+    assert.deepEqual(request({ request: 'keep', id, record: recordOf(1_000_000) }), recordOf(1_000_000))
 })
 
 test('uninstalling a filter frees its quota', () => {
-  const { ask } = filterStore()
+  const { request } = filterStore()
   const record = recordOf(1, 0, 'x'.repeat(replicaRpcLimits.filterRecordsBytesMax.value / 2))
-  ask({ ask: 'keep', id: '0xa', record })
-  ask({ ask: 'end', id: '0xa' })
-  assert.notEqual(ask({ ask: 'keep', id: '0xb', record }), 'overloaded')
+  request({ request: 'keep', id: '0xa', record })
+  request({ request: 'end', id: '0xa' })
+  assert.notEqual(request({ request: 'keep', id: '0xb', record }), 'overloaded')
 })

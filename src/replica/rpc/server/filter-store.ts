@@ -63,9 +63,9 @@ export function createFilterStore(clock: Clock): LinkHandler<undefined> {
     const { id } = request
     const known = filters.get(id)
     const before = statusOf(id)
-    if (request.ask === 'end' && known !== undefined)
+    if (request.request === 'end' && known !== undefined)
       put(id, { ...known, record: undefined, bytes: RECORD_BYTES })
-    if (request.ask === 'keep') {
+    if (request.request === 'keep') {
       const { record } = request
       const fresh = { record, polledMs: clock.nowMs() - record.ageMs, bytes: RECORD_BYTES + body.length }
       const isNewer = known === undefined || (known.record !== undefined && known.record.reads < record.reads)
@@ -74,7 +74,7 @@ export function createFilterStore(clock: Clock): LinkHandler<undefined> {
       if (known === undefined && !quota.admits(caller.client, newest.bytes)) return { kind: 'overloaded' }
       put(id, { ...newest, client: (known ?? caller).client })
     }
-    const status = request.ask === 'keep' ? statusOf(id) : before
+    const status = request.request === 'keep' ? statusOf(id) : before
     return { batch: false, items: [{ kind: 'responded', json: resultText('1', JSON.stringify(status)) }] }
   }
 }

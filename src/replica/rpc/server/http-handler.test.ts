@@ -13,12 +13,12 @@ import type { RequestContext } from '#replica/rpc/batch/batch-execution.ts'
 const HASH = `0x${'ab'.repeat(32)}` as BlockHash
 
 function edge(items: readonly ResponseItem[] = [], { batch = false, isReady = true, fails = false } = {}) {
-  const asked: RequestContext[] = []
+  const requested: RequestContext[] = []
   const logged: string[] = []
   const handle = createReplicaHttpHandler({
     rpcHandler: {
       async handle(_body, context) {
-        asked.push(context)
+        requested.push(context)
         if (fails) throw new Fault('store/damaged', 'the store is damaged')
         return { batch, items, block: { number: 7, hash: HASH }, verifiedNumber: 5 } satisfies RpcResponse
       },
@@ -26,10 +26,10 @@ function edge(items: readonly ResponseItem[] = [], { batch = false, isReady = tr
       releaseIdleSnapshot: () => {},
     },
     log: { ...silent, error: (message, fields) => logged.push(`${message}: ${fields?.['error']}`) },
-    whyNotReady: () => (isReady ? undefined : 'the disk is full'),
+    notReadyReason: () => (isReady ? undefined : 'the disk is full'),
     metrics: () => 'drover_up 1\n',
   })
-  const ask = (request: Partial<HttpRequest> = {}) =>
+  const request = (request: Partial<HttpRequest> = {}) =>
     handle({
       method: 'POST',
       target: '/',
@@ -39,7 +39,7 @@ function edge(items: readonly ResponseItem[] = [], { batch = false, isReady = tr
       signal: new AbortController().signal,
       ...request,
     })
-  return { ask, asked, logged }
+  return { request, requested, logged }
 }
 const responded = (json: string): ResponseItem => ({ kind: 'responded', json })
 const retry = (json: string): ResponseItem => ({ kind: 'retry', json })
@@ -47,7 +47,7 @@ const forward: ResponseItem = { kind: 'forward', request: '{}', otherwise: '"oth
 const silentItem: ResponseItem = { kind: 'silent' }
 
 test('a response reports its block in headers that CORS exposes to browsers', async () => {
-  const { status, headers, body } = await edge([responded('1')]).ask()
+  const { status, headers, body } = await edge([responded('1')]).request()
   assert.equal(status, 200)
   assert.equal(body, '1')
   assert.equal(headers['x-block-number'], '7')
@@ -72,53 +72,53 @@ test('responses at the same block each report their own verified number', () => 
 
 test('a batch response omits notifications, and is empty if there are only notifications', async () => {
   const many = edge([responded('1'), silentItem, forward], { batch: true })
-  assert.equal((await many.ask()).body, '[1,"otherwise"]')
-  assert.equal((await edge([silentItem], { batch: true }).ask()).body, '')
+  assert.equal((await many.request()).body, '[1,"otherwise"]')
+  assert.equal((await edge([silentItem], { batch: true }).request()).body, '')
 })
 
 test('the HTTP status is retryable only if every call failed with a retryable error', async () => {
-  const all = await edge([retry('1'), silentItem, retry('2')], { batch: true }).ask()
+  const all = await edge([retry('1'), silentItem, retry('2')], { batch: true }).request()
   assert.deepEqual([all.status, all.headers['retry-after'], all.body], [503, '1', '[1,2]'])
-  const some = await edge([retry('1'), responded('2')], { batch: true }).ask()
+  const some = await edge([retry('1'), responded('2')], { batch: true }).request()
   assert.deepEqual([some.status, some.headers['retry-after']], [200, undefined])
 })
 
 test('X-Min-Block accepts decimal or hex, and HTTP callers cannot choose a head', async () => {
-  const { ask, asked } = edge([responded('1')])
+  const { request, requested } = edge([responded('1')])
   const type = { 'content-type': 'application/json' }
   for (const [header, minBlock] of [
     ['12', 12],
     ['0x1F', 31],
     [undefined, 0],
   ] as const) {
-    await ask({ headers: { ...type, 'x-min-block': header, 'x-head': `9:${HASH}` } })
-    assert.equal(asked.at(-1)?.minBlock, minBlock)
-    assert.equal(asked.at(-1)?.head, undefined)
+    await request({ headers: { ...type, 'x-min-block': header, 'x-head': `9:${HASH}` } })
+    assert.equal(requested.at(-1)?.minBlock, minBlock)
+    assert.equal(requested.at(-1)?.head, undefined)
   }
   for (const header of ['', '-1', '1.5', 'latest', '9'.repeat(30)])
-    assert.equal((await ask({ headers: { ...type, 'x-min-block': header } })).status, 400, header)
+    assert.equal((await request({ headers: { ...type, 'x-min-block': header } })).status, 400, header)
 })
 
 test('non-JSON-RPC requests are rejected as in geth', async () => {
-  const { ask, asked } = edge()
+  const { request, requested } = edge()
   for (const type of ['text/plain', 'application/jsonx', undefined]) {
-    const { status, body } = await ask({ headers: { 'content-type': type } })
+    const { status, body } = await request({ headers: { 'content-type': type } })
     assert.deepEqual([status, body], [415, 'invalid content type, only application/json is supported'])
   }
   for (const method of ['PUT', 'DELETE', 'PATCH'])
-    assert.deepEqual(pick(await ask({ method })), [405, 'method not allowed'])
-  for (const empty of ['', ' \r\n']) assert.deepEqual(pick(await ask({ body: utf8(empty) })), [200, ''])
-  assert.equal(asked.length, 0)
-  await ask({ body: utf8('\f') })
-  assert.equal(asked.length, 1, 'a form feed is not whitespace in JSON')
+    assert.deepEqual(pick(await request({ method })), [405, 'method not allowed'])
+  for (const empty of ['', ' \r\n']) assert.deepEqual(pick(await request({ body: utf8(empty) })), [200, ''])
+  assert.equal(requested.length, 0)
+  await request({ body: utf8('\f') })
+  assert.equal(requested.length, 1, 'a form feed is not whitespace in JSON')
   for (const type of ['application/json; charset=utf-8', 'application/json-rpc', 'application/jsonrequest'])
-    assert.equal((await edge([responded('1')]).ask({ headers: { 'content-type': type } })).status, 200)
+    assert.equal((await edge([responded('1')]).request({ headers: { 'content-type': type } })).status, 200)
 })
 
 test('a CORS preflight allows every requested header', async () => {
   const wanted = 'content-type,x-client,authorization'
   const asking = { 'access-control-request-headers': wanted }
-  const { status, headers } = await edge().ask({ method: 'OPTIONS', headers: asking })
+  const { status, headers } = await edge().request({ method: 'OPTIONS', headers: asking })
   assert.equal(status, 204)
   assert.equal(headers['access-control-allow-headers'], wanted)
   assert.match(headers['access-control-allow-methods'] as string, /POST/)
@@ -126,7 +126,7 @@ test('a CORS preflight allows every requested header', async () => {
 
 test('the HTTP handler serves liveness, readiness and metrics endpoints', async () => {
   const get = async (target: string, isReady = true) =>
-    pick(await edge([], { isReady }).ask({ method: 'GET', target }))
+    pick(await edge([], { isReady }).request({ method: 'GET', target }))
   assert.deepEqual(await get('/'), [200, ''])
   assert.deepEqual(await get('/live', false), [200, 'live'])
   assert.deepEqual(await get('/ready'), [200, 'ready'])
@@ -136,8 +136,8 @@ test('the HTTP handler serves liveness, readiness and metrics endpoints', async 
 })
 
 test('a store read error fails only that request and is logged', async () => {
-  const { ask, logged } = edge([], { fails: true })
-  const { status, body } = await ask()
+  const { request, logged } = edge([], { fails: true })
+  const { status, body } = await request()
   assert.equal(status, 500)
   assert.equal(JSON.parse(body as string).error.code, -32603)
   assert.deepEqual(logged, ['a request failed: the store is damaged'])

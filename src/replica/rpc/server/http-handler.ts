@@ -25,7 +25,7 @@ export interface ReplicaHttpDeps {
   /** Identifies the caller. If absent, all requests count as coming from one caller. */
   readonly clientOf?: (request: HttpRequest) => CallerKey
   /** Returns why the replica is not ready, or undefined if it is. */
-  readonly whyNotReady: () => string | undefined
+  readonly notReadyReason: () => string | undefined
   readonly condition?: PublicCondition
   /** Renders the metrics in Prometheus text format. */
   readonly metrics: RenderMetrics
@@ -36,7 +36,7 @@ export function createReplicaHttpHandler({
   rpcHandler,
   log,
   clientOf,
-  whyNotReady,
+  notReadyReason,
   condition,
   metrics,
 }: ReplicaHttpDeps): HttpHandler {
@@ -48,9 +48,9 @@ export function createReplicaHttpHandler({
         log,
         renderResponse,
       }),
-    isReady: () => whyNotReady() === undefined,
+    isReady: () => notReadyReason() === undefined,
     get notReady() {
-      return whyNotReady() ?? ''
+      return notReadyReason() ?? ''
     },
     metrics,
     condition,

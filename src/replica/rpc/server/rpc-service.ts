@@ -168,7 +168,7 @@ export async function startRpcService(
       log: deps.log,
       clientOf: gate.clientOf,
       condition: sharedStatus.shownCondition,
-      whyNotReady: () => replicaNotReadyReason(sharedStatus, { draining, opened: store !== undefined }),
+      notReadyReason: () => replicaNotReadyReason(sharedStatus, { draining, opened: store !== undefined }),
       metrics: deps.renderMetrics,
     }),
     sockets: sockets.deps,

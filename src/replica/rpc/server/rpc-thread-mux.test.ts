@@ -9,12 +9,12 @@ import type { RpcThreadRequest, ApplierNotification } from '#store/progress/shar
  */
 function thread() {
   const received: ApplierNotification[] = []
-  let take: (ask: RpcThreadRequest) => void = () => {}
+  let take: (request: RpcThreadRequest) => void = () => {}
   const end: Mailbox<ApplierNotification, RpcThreadRequest> = {
     post: (update) => void received.push(update),
     onMessage: (handler) => void (take = handler),
   }
-  return { end, received, ask: (nonce: number) => take({ kind: 'requestFeedEnd', nonce }) }
+  return { end, received, request: (nonce: number) => take({ kind: 'requestFeedEnd', nonce }) }
 }
 
 test('the multiplexer broadcasts each head change to every RPC thread', () => {
@@ -43,11 +43,11 @@ test("a feed-end reply goes only to the requesting thread, with that thread's no
   const { all, add } = createRpcThreadMux()
   const [first, second] = [thread(), thread()]
   const requests: RpcThreadRequest[] = []
-  all.onMessage((ask) => requests.push(ask))
+  all.onMessage((request) => requests.push(request))
   add(first.end)
   add(second.end)
-  first.ask(1)
-  second.ask(1)
+  first.request(1)
+  second.request(1)
   const [one, other] = requests.map(({ nonce }) => nonce)
   assert.notEqual(one, other)
   all.post({ kind: 'feedEnd', nonce: other as number, next: 20 })

@@ -16,14 +16,14 @@ const KEYS: StateNeed = {
 const { signal } = new AbortController()
 
 function rig(responses: Readonly<Record<string, unknown>> = {}) {
-  const asked: string[] = []
+  const requested: string[] = []
   const clock = createVirtualClock()
   const request = async (method: string) => {
-    asked.push(method)
+    requested.push(method)
     return responses[method]
   }
   return {
-    asked,
+    requested,
     clock,
     begin: createStateSupplierFactory({
       request,
@@ -34,10 +34,10 @@ function rig(responses: Readonly<Record<string, unknown>> = {}) {
 }
 
 test('concurrent traces of one block share one witness request', async () => {
-  const { asked, begin } = rig({ debug_executionWitness: 'nodes' })
+  const { requested, begin } = rig({ debug_executionWitness: 'nodes' })
   for (const supplied of await Promise.all(Array.from({ length: 10 }, () => begin()(WITNESS, signal))))
     assert.deepEqual(supplied, { of: 7, kind: 'witness', json: 'nodes' })
-  assert.equal(asked.length, 1)
+  assert.equal(requested.length, 1)
 })
 
 test('without a witness, the supplier returns the oldest state that the execution client reports', async () => {
@@ -47,14 +47,14 @@ test('without a witness, the supplier returns the oldest state that the executio
 })
 
 test('the supplier gives up after its round limit, after its timeout, or on abort', async () => {
-  const { asked, begin, clock } = rig()
+  const { requested, begin, clock } = rig()
   const [eager, slow] = [begin(), begin()]
   for (let i = 0; i < FETCH_ROUNDS_MAX; i++) assert.ok(await eager(KEYS, signal))
   assert.equal(await eager(KEYS, signal), undefined)
   await clock.advance(replicaRpcLimits.traceStateFetchTimeoutMs.value + 1)
   assert.equal(await slow(WITNESS, signal), undefined)
   assert.equal(await begin()(WITNESS, AbortSignal.abort()), undefined)
-  assert.deepEqual(asked, [])
+  assert.deepEqual(requested, [])
 })
 
 test('a stalled witness request does not delay other traces below the concurrency limit', async () => {

@@ -14,41 +14,41 @@ function cache(bytesMax: number) {
     return made > before
   }
   const heldBytes = (): number => Number(/cache_size_bytes (\d+)/.exec(meter.render())?.[1])
-  return { ask: lookUp, heldBytes, meter, results }
+  return { request: lookUp, heldBytes, meter, results }
 }
 
 test('ResultCache reuses cached entries and counts hits and misses', () => {
-  const { ask, meter } = cache(10_000)
-  assert.deepEqual([ask('a'), ask('a'), ask('b'), ask('a')], [true, false, true, false])
+  const { request, meter } = cache(10_000)
+  assert.deepEqual([request('a'), request('a'), request('b'), request('a')], [true, false, true, false])
   assert.match(meter.render(), /lookups_total\{outcome="hit"\} 2\n/)
   assert.match(meter.render(), /lookups_total\{outcome="miss"\} 2\n/)
 })
 
 test('ResultCache evicts the least recently used entry above its limit', () => {
-  const { ask, heldBytes } = cache(4_000) // four entries of a thousand bytes
-  for (const key of ['a', 'b', 'c', 'd']) assert.ok(ask(key))
-  assert.ok(!ask('a'))
-  assert.ok(ask('e'), 'the fifth entry evicts b')
+  const { request, heldBytes } = cache(4_000) // four entries of a thousand bytes
+  for (const key of ['a', 'b', 'c', 'd']) assert.ok(request(key))
+  assert.ok(!request('a'))
+  assert.ok(request('e'), 'the fifth entry evicts b')
   assert.equal(heldBytes(), 4_000)
-  assert.deepEqual([ask('a'), ask('c'), ask('d'), ask('e')], [false, false, false, false])
-  assert.ok(ask('b'))
+  assert.deepEqual([request('a'), request('c'), request('d'), request('e')], [false, false, false, false])
+  assert.ok(request('b'))
 })
 
 test('ResultCache counts key length against its limit', () => {
-  const { ask, heldBytes } = cache(4_000)
+  const { request, heldBytes } = cache(4_000)
   const keys = ['a', 'b', 'c', 'd', 'e'].map((char) => char.repeat(790))
-  for (const key of keys) ask(key, 10)
+  for (const key of keys) request(key, 10)
   assert.equal(heldBytes(), 4_000)
-  assert.ok(ask(keys[0] as string, 10), 'the fifth entry evicted the first')
+  assert.ok(request(keys[0] as string, 10), 'the fifth entry evicted the first')
 })
 
 test('ResultCache skips oversized entries, and caches nothing at zero capacity', () => {
-  const { ask, heldBytes, results } = cache(4_000)
-  assert.deepEqual([ask('large', 900), ask('large', 900)], [true, true])
-  assert.ok(ask('small'))
+  const { request, heldBytes, results } = cache(4_000)
+  assert.deepEqual([request('large', 900), request('large', 900)], [true, true])
+  assert.ok(request('small'))
   assert.equal(heldBytes(), 1_000)
   const none = cache(0)
-  assert.deepEqual([none.ask('a'), none.ask('a')], [true, true])
+  assert.deepEqual([none.request('a'), none.request('a')], [true, true])
   assert.equal(
     results.get('absent', () => undefined),
     undefined,

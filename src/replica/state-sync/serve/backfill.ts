@@ -49,19 +49,19 @@ export function createBackfillClient(
   signal: AbortSignal,
 ): (hash: BlockHash) => Promise<BackfillBlock | undefined> {
   let connection:
-    | { readonly address: string; readonly ask: Promise<StateRequester>; readonly end: AbortController }
+    | { readonly address: string; readonly request: Promise<StateRequester>; readonly end: AbortController }
     | undefined
   let skipUntilMs = Number.NEGATIVE_INFINITY
   const dial = (address: string) => {
     const end = new AbortController()
-    return { address, end, ask: call(address, anySignal(signal, end.signal)) }
+    return { address, end, request: call(address, anySignal(signal, end.signal)) }
   }
   return async (hash) => {
     if (clock.nowMs() < skipUntilMs) return undefined
     for (const address of connection === undefined ? addresses() : [connection.address, ...addresses()]) {
       connection ??= dial(address)
       try {
-        const response = await (await connection.ask)('block', { hash: fromHex(hash) })
+        const response = await (await connection.request)('block', { hash: fromHex(hash) })
         if (response.rlp.length > 0 || response.isPending) return response
       } catch (error) {
         if (!(error instanceof Fault)) throw error

@@ -87,7 +87,7 @@ test('an upgraded master names a fork that an older one cannot, and further hear
 
 test('the forks of a master that is down expire', () => {
   const { receive } = replica()
-  assert.deepEqual(receive('m1', { key: 'moonTime', at: LATER, isRefused: true }), ['fork/stopped'])
+  assert.deepEqual(receive('m1', { key: 'moonTime', at: LATER, isRejected: true }), ['fork/stopped'])
   for (let i = 0; i < MISSED_HEARTBEATS_MAX; i++) receive('m2')
   assert.deepEqual(receive('m2'), [])
 })
@@ -100,7 +100,7 @@ test('a fork without its required parameters is unknown', () => {
 
 test('a cancelled fork is not kept just because one client activated it on its own chain', () => {
   const { receive, now } = replica()
-  assert.deepEqual(receive('astray', { key: 'unnamedTime', at: now, isRefused: true }), ['fork/passed'])
+  assert.deepEqual(receive('astray', { key: 'unnamedTime', at: now, isRejected: true }), ['fork/passed'])
   assert.deepEqual(receive('astray'), [])
 })
 

@@ -84,7 +84,7 @@ export function createForkTracker(
       const confirmed = announced
         .filter((fork) => !passed.some(({ key, at }) => key === fork.key && at === fork.at))
         .filter((fork) => (block === undefined ? isReached(fork, head) : hasReached(block, fork)))
-        .map(({ isRefused: _, ...fork }) => ({ ...fork, by: '' }))
+        .map(({ isRejected: _, ...fork }) => ({ ...fork, by: '' }))
       if (confirmed.length === 0 && configText(old) === configText(own)) return
       const next = [...others, ...own, ...passed, ...confirmed].slice(-FORKS_MAX)
       if (!commit((writer) => writer.setForks(next))) return
@@ -94,7 +94,7 @@ export function createForkTracker(
     updateConditions() {
       const unknown = (forks.length > 0 ? config : genesisConfig)?.unknownForks ?? []
       const [stopped, passed] = [
-        forks.find((fork) => fork.isRefused && !isReached(fork)),
+        forks.find((fork) => fork.isRejected && !isReached(fork)),
         unknown.find((fork) => isReached(fork)),
       ]
       set('fork/ahead', stopped || passed ? undefined : unknown[0])

@@ -97,7 +97,7 @@ export class Applier {
   #decided: HeadContext[] = []
   /** Moves for the next `moved`. Moves to a held-back head wait until that head is committed. */
   readonly #moves = new HeadMoveQueue()
-  #halted: { readonly number: number; readonly why: string } | undefined
+  #halted: { readonly number: number; readonly reason: string } | undefined
   /** Set when the feed has skipped to a newer start block. */
   #reset: StoreReset | undefined
   #wasReset = false
@@ -124,7 +124,7 @@ export class Applier {
   }
   /** Returns why the applier is halted, or undefined if it is not. */
   halted(): string | undefined {
-    return this.#halted?.why
+    return this.#halted?.reason
   }
   /** Returns true if no fence can replace the bad frame any more. Further records are then ignored. */
   isPermanentlyHalted(): boolean {
@@ -336,8 +336,8 @@ export class Applier {
   }
 
   #halt({ hash, number }: BlockRef): void {
-    const why = this.#sideChain.rejectionReason(hash) ?? ''
-    this.#halted = { number, why: `block ${number} ${hash} failed verification: ${why}` }
+    const reason = this.#sideChain.rejectionReason(hash) ?? ''
+    this.#halted = { number, reason: `block ${number} ${hash} failed verification: ${reason}` }
   }
 
   /** Commits the pending head change in one transaction, or in several if it is too large. */

@@ -255,7 +255,7 @@ export class CatchUpBatch {
   #verifyRemaining(): void {
     for (const [hash, frame] of this.#frames) {
       const ready = this.#ready(hash, frame)
-      if (ready.kind === 'bad') this.#start.sideChain.reject(hash, ready.why)
+      if (ready.kind === 'bad') this.#start.sideChain.reject(hash, ready.reason)
     }
   }
 }

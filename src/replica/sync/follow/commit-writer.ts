@@ -67,7 +67,7 @@ export interface Committed {
 type Outcome =
   | Committed
   | { readonly kind: 'planned' }
-  | { readonly kind: 'wrongRoot'; readonly number: number; readonly why: string }
+  | { readonly kind: 'wrongRoot'; readonly number: number; readonly reason: string }
 
 /** Rolls back a transaction that would grow too large. */
 class TooLarge extends Error {}
@@ -118,7 +118,7 @@ export class CommitWriter {
       return this.#writeAtOnce(pending, read)
     } catch (error) {
       if (error instanceof Fault && error.code === 'store/state-root')
-        return { kind: 'wrongRoot', number: Number(error.detail['number']), why: error.message }
+        return { kind: 'wrongRoot', number: Number(error.detail['number']), reason: error.message }
       if (!(error instanceof TooLarge)) throw error
       this.#writePlan(pending, read)
       return { kind: 'planned' }

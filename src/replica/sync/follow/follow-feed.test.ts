@@ -75,7 +75,7 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
   const notifications: ApplierNotification[] = []
   /** The replica's status at each notification of a change. */
   const statuses: { readonly head: number; readonly ready: boolean }[] = []
-  let ask: (message: RpcThreadRequest) => void = () => {}
+  let request: (message: RpcThreadRequest) => void = () => {}
   const look = () => {
     const snapshot = store.snapshot()
     const { heads, historyFrom, indexed } = snapshot
@@ -98,7 +98,7 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
           notifications.push(message)
           statuses.push({ head: look().head.number, ready: sharedStatus.isReady() })
         },
-        onMessage: (handler) => (ask = handler),
+        onMessage: (handler) => (request = handler),
       },
     },
     stop.signal,
@@ -125,7 +125,7 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
           .at(-1),
       ),
     ready: () => replicaNotReadyReason(sharedStatus, { draining: false, opened: true }) ?? 'ready',
-    ask: (message: RpcThreadRequest) => ask(message),
+    request: (message: RpcThreadRequest) => request(message),
     async close(): Promise<void> {
       stop.abort()
       await clock.advance(0)
@@ -180,11 +180,11 @@ test('a replica reconnects to a lost feed and resumes at its position', async ()
   await feed.begin()
   const frames = feed.branch(undefined, '', 4)
   await publish(feed, frames.slice(0, 2))
-  const { line, clock, look, ask, notifications, close } = follow(feed)
+  const { line, clock, look, request, notifications, close } = follow(feed)
   await clock.advance(10)
   line.cut()
   await clock.advance(10_000)
-  ask({ kind: 'requestFeedEnd', nonce: 1 })
+  request({ kind: 'requestFeedEnd', nonce: 1 })
   await clock.advance(0)
   assert.deepEqual(notifications.at(-1), { kind: 'feedEnd', nonce: 1, next: undefined })
   await publish(feed, frames.slice(2))
@@ -192,7 +192,7 @@ test('a replica reconnects to a lost feed and resumes at its position', async ()
   await clock.advance(10_000)
   assert.deepEqual(look().head, refAt(last(frames)))
   assert.equal(line.opened, 2)
-  ask({ kind: 'requestFeedEnd', nonce: 2 })
+  request({ kind: 'requestFeedEnd', nonce: 2 })
   await clock.advance(0)
   assert.deepEqual(notifications.at(-1), { kind: 'feedEnd', nonce: 2, next: (await feed.log.bounds()).next })
   await close()

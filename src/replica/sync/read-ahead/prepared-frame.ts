@@ -14,7 +14,7 @@ import { decodeRecord } from '#feed/codec/record.ts'
 
 export type PreparedFrame =
   | { readonly kind: 'good'; readonly rows: BlockRows }
-  | { readonly kind: 'bad'; readonly why: string }
+  | { readonly kind: 'bad'; readonly reason: string }
 
 /** A record, with its prepared frame if the record holds a complete one that a reader has verified. */
 export interface PreparedRecord extends LogRecord {

@@ -108,7 +108,7 @@ test('withRestarts gives up after the last attempt, and resets the count after a
     const { clock, sleeps } = fastClock(requestedMs)
     const logged: unknown[] = []
     const log = { ...silent, warn: (_: string, fields?: object) => void logged.push(fields) }
-    const reader = await withRestarts(start, { clock, log, why: () => 'the feed is unreachable' })(
+    const reader = await withRestarts(start, { clock, log, reason: () => 'the feed is unreachable' })(
       stretch,
       signal,
     )

@@ -19,14 +19,14 @@ export interface RestartDeps {
   readonly clock: Clock
   readonly log: Logger
   /** Returns why the last reader stopped. */
-  readonly why?: () => string | undefined
+  readonly reason?: () => string | undefined
 }
 
 /**
  * Wraps `start` so that a reader that stops before the end of its range is restarted, with exponential
  * backoff. After the last attempt, `next` returns undefined.
  */
-export function withRestarts(start: StartReader, { clock, log, why }: RestartDeps): StartReader {
+export function withRestarts(start: StartReader, { clock, log, reason }: RestartDeps): StartReader {
   return async (range, signal) => {
     let reader = await start(range, signal)
     let startedMs = clock.nowMs()
@@ -38,7 +38,7 @@ export function withRestarts(start: StartReader, { clock, log, why }: RestartDep
       if (clock.nowMs() - startedMs >= STABLE_MS) tries = 0
       if (tries === RESTARTS_MAX) return false
       const pauseMs = PAUSE_MS_FIRST * 2 ** tries++
-      log.warn('read-ahead stopped early: restarting it', { position: next, reason: why?.(), pauseMs })
+      log.warn('read-ahead stopped early: restarting it', { position: next, reason: reason?.(), pauseMs })
       await reader.close()
       await clock.sleep(pauseMs, signal).catch(() => {}) // aborted: no more records follow
       if (signal.aborted || isClosed) return false

@@ -54,9 +54,9 @@ export class UnappliedFrames {
       this.#decoded.set(block.hash, verdict.frame)
       return
     }
-    this.#sideChain.reject(block.hash, verdict.why)
+    this.#sideChain.reject(block.hash, verdict.reason)
     metrics.framesRejected.add(1)
-    const facts = { code: 'replica/bad-frame', block: describeBlock(block), producer, why: verdict.why }
+    const facts = { code: 'replica/bad-frame', block: describeBlock(block), producer, reason: verdict.reason }
     log.error('frame failed verification and will not be applied', facts)
   }
 

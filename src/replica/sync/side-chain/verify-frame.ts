@@ -18,8 +18,8 @@ export function verifyFrameForStore(
   const verdict = checkFrame(bytes, named, verify, compress)
   if (verdict.kind === 'bad' || !hasPartialState) return verdict
   const { before, delta } = verdict.frame
-  if (before === undefined) return { kind: 'bad', why: 'frame lacks the values from before the block' }
+  if (before === undefined) return { kind: 'bad', reason: 'frame lacks the values from before the block' }
   if (delta.cleared.length > 0)
-    return { kind: 'bad', why: 'frame clears storage that this store does not have' }
+    return { kind: 'bad', reason: 'frame clears storage that this store does not have' }
   return verdict
 }

@@ -259,7 +259,7 @@ test('step closes only the consumers that wait for an unreadable block', () => {
   rig.take({ kind: 'read', block: '1' as BlockHash, part: 'header', json: partOf('header', '1') })
   rig.move(chainOf('0 1'), chainOf('0 1 2'))
   rig.response()
-  assert.deepEqual(rig.lost, [{ kind: 'lose', ids: ['logs'], why: 'unreadable' }])
+  assert.deepEqual(rig.lost, [{ kind: 'lose', ids: ['logs'], reason: 'unreadable' }])
   assert.deepEqual(
     [rig.received('logs'), rig.received('young')?.length, rig.received('heads')?.length],
     [[], 3, 2],
@@ -276,7 +276,7 @@ test('step closes consumers instead of leaving a gap if the path is unknown or t
   behind.move(long.slice(0, 1), long.slice(0, -1))
   assert.deepEqual(behind.lost, [])
   behind.move(long.slice(0, -1), long)
-  assert.deepEqual(behind.lost, [{ kind: 'lose', ids: ['logs'], why: 'behind' }])
+  assert.deepEqual(behind.lost, [{ kind: 'lose', ids: ['logs'], reason: 'behind' }])
 })
 
 /**

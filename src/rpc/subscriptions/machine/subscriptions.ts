@@ -39,7 +39,7 @@ export type SubscriptionEffect =
   | { readonly kind: 'read'; readonly block: BlockRef; readonly part: BlockPart }
   | ({ readonly kind: 'notify'; readonly event: BlockEvent } & Delivery)
   /** These consumers would miss an event and have already been closed. */
-  | { readonly kind: 'lose'; readonly ids: readonly string[]; readonly why: LossReason }
+  | { readonly kind: 'lose'; readonly ids: readonly string[]; readonly reason: LossReason }
 
 /**
  * Why a consumer was closed: the path to the new head is unknown (`jumped`), a block cannot be read
@@ -141,8 +141,8 @@ function advance(
   }
 }
 
-function lose(ids: readonly string[], why: LossReason, effects: SubscriptionEffect[]): void {
-  if (ids.length > 0) effects.push({ kind: 'lose', ids, why })
+function lose(ids: readonly string[], reason: LossReason, effects: SubscriptionEffect[]): void {
+  if (ids.length > 0) effects.push({ kind: 'lose', ids, reason })
 }
 
 function keyOf(part: BlockPart, block: BlockHash): string {

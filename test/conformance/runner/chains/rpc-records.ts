@@ -61,7 +61,8 @@ export function judgeRpcRecord(record: RpcRecord, dir: string): Verdict {
   else if (block === undefined)
     return {
       kind: 'skipped',
-      why: 'it has no block: state syncs before Madhugiri are not part of any block, so the execution client serves them',
+      reason:
+        'it has no block: state syncs before Madhugiri are not part of any block, so the execution client serves them',
     }
   else if (block['stateRoot'] === undefined)
     assert.equal(toHex(receiptsRootAndBloom(receipts.map(receiptOf)).root), block['receiptsRoot'])

@@ -21,7 +21,7 @@ export function raftFiles(dir: string): string[] {
 export function judgeRaftFile(text: string): Verdict {
   const cases = readCases(text)
   const verb = cases[0]?.verb
-  if (verb === undefined) return { kind: 'skipped', why: 'it has no command' }
+  if (verb === undefined) return { kind: 'skipped', reason: 'it has no command' }
   if (verb === 'committed' || verb === 'vote') return judge(cases, playQuorum)
   if (verb in TRANSITIONS) return judge(cases, createChangePlayer())
   const script = new Script()
@@ -45,7 +45,7 @@ function judge(cases: readonly Case[], play: (one: Case) => readonly string[]): 
       const at = [...lines, undefined].findIndex((line, i) => line !== one.expected[i])
       if (at >= 0) throw new Error(`expected "${one.expected[at] ?? ''}", got "${lines[at] ?? ''}"`)
     } catch (error) {
-      return { kind: 'failed', why: `line ${one.line}, ${one.verb}: ${messageOf(error)}` }
+      return { kind: 'failed', reason: `line ${one.line}, ${one.verb}: ${messageOf(error)}` }
     }
   }
   return { kind: 'passed' }

@@ -52,18 +52,18 @@ const SKIPPED: Readonly<Record<Subject, Readonly<Record<string, string>>>> = {
  * Requests whose responses differ on purpose (docs/errors.md), by scenario and id. They are sent but not
  * compared.
  */
-const INTENDED: Readonly<Record<string, { readonly ids: readonly number[]; readonly why: string }>> = {
+const INTENDED: Readonly<Record<string, { readonly ids: readonly number[]; readonly reason: string }>> = {
   'pending-transactions': {
     ids: [5],
-    why: 'a gateway accepts a transaction that the execution client already has',
+    reason: 'a gateway accepts a transaction that the execution client already has',
   },
-  'trace-tracer-config': { ids: [19, 20, 21], why: 'JavaScript tracers are rejected' },
+  'trace-tracer-config': { ids: [19, 20, 21], reason: 'JavaScript tracers are rejected' },
 }
 
 export interface StreamsVerdict {
   readonly name: string
   readonly kind: 'passed' | 'failed' | 'skipped'
-  readonly why?: string
+  readonly reason?: string
 }
 
 export function scenarioFiles(dir: string): readonly string[] {
@@ -73,7 +73,7 @@ export function scenarioFiles(dir: string): readonly string[] {
 export async function playScenario(dir: string, file: string, subject: Subject): Promise<StreamsVerdict> {
   const name = basename(file, '.json')
   const skipped = SKIPPED[subject][name]
-  if (skipped !== undefined) return { name, kind: 'skipped', why: skipped }
+  if (skipped !== undefined) return { name, kind: 'skipped', reason: skipped }
   const work = mkdtempSync(join(tmpdir(), 'drover-streams-'))
   const genesisFile = join(dir, 'genesis.json')
   const node = await startClient(work, genesisFile)
@@ -90,12 +90,12 @@ export async function playScenario(dir: string, file: string, subject: Subject):
     const server = serverOf(subject, node, cluster)
     await waitFor('the server answers', RESPONSE_WAIT_MS, () => result(server.http, 'eth_blockNumber'))
     const player = new Player(server, node)
-    const why = await firstDifference(file, player, intended?.ids ?? [])
-    if (why !== undefined) return { name, kind: 'failed', why }
+    const reason = await firstDifference(file, player, intended?.ids ?? [])
+    if (reason !== undefined) return { name, kind: 'failed', reason }
     return {
       name,
       kind: 'passed',
-      ...(intended && { why: `without id ${intended.ids.join(', ')}: ${intended.why}` }),
+      ...(intended && { reason: `without id ${intended.ids.join(', ')}: ${intended.reason}` }),
     }
   } finally {
     await cluster?.stop()
@@ -131,9 +131,9 @@ async function firstDifference(
 ): Promise<string | undefined> {
   try {
     for (const [i, step] of readScenario(file).steps.entries()) {
-      const why = difference(step.got ?? [], await player.play(step))
+      const reason = difference(step.got ?? [], await player.play(step))
       const id = (step.send as { readonly id?: unknown } | undefined)?.id
-      if (why !== undefined && !intended.includes(id)) return `step ${i + 1}: ${why}`
+      if (reason !== undefined && !intended.includes(id)) return `step ${i + 1}: ${reason}`
     }
     return undefined
   } finally {
