@@ -27,7 +27,8 @@ test('drover dev cleans up when the shell that npm started exits', {
   shell.stdout.on('data', (bytes: Buffer) => (output += bytes.toString()))
   try {
     await waitFor('the cluster', WAIT_MS, () => (output.includes('is running') ? true : undefined))
-    const folders = (): string[] => readdirSync(dir).filter((name) => name.startsWith('drover-'))
+    // The compile cache is kept for the next start.
+    const folders = (): string[] => readdirSync(dir).filter((name) => /^drover-(?!code-cache-)/.test(name))
     assert.ok(folders().length > 0)
     shell.kill('SIGKILL')
     await waitFor('its directories to be removed', WAIT_MS, () => (folders().length === 0 ? true : undefined))
