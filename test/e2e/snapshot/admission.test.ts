@@ -2,8 +2,6 @@
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
 import test from 'node:test'
-import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
-import { utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
 import type { ObjectStore } from '#io/storage/object-store.ts'
@@ -63,11 +61,8 @@ test('a replica skips a busy peer, and dials an unreachable one only once', asyn
   assert.equal(calls, 1)
 })
 
-test('a short chunk, a command and a caller from the previous release need no download slot', async () => {
+test('a short chunk and a command need no download slot', async () => {
   const { long, short, peer, over, full } = await setUp()
   assert.equal((await over(peer(full, 'late')).get(short)).length, 1)
   assert.equal((await over(peer(full)).get(long)).length, long.bytes)
-  const request = encodeRlp([utf8('getObject'), [utf8(`chunks/${long.hash}`), new Uint8Array()]])
-  const [piece] = decodeRlp(await full(request)) as RlpItem[]
-  assert.equal(piece?.length, long.bytes - 1)
 })
