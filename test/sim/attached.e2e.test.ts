@@ -9,6 +9,6 @@ test('clusters attach to running nodes and fetch missing state on demand', async
   const output = await simulate('--seeds', `${SEEDS}`, '--from', '1', '--scenario', 'attached')
   assert.match(
     output,
-    new RegExp(`^${SEEDS} seeds from 1, 0 failed, \\d+ answers checked, [1-9]\\d{2,} on-demand reads`, 'm'),
+    new RegExp(`^${SEEDS} seeds from 1, 0 failed, \\d+ answers checked, [1-9]\\d{2,} cold reads`, 'm'),
   )
 })

@@ -125,7 +125,7 @@ export function encodeState({ state, side }: StoredState): Uint8Array {
 }
 
 /**
- * Decodes the result of `encodeState`, filling in defaults for fields that earlier releases did not store.
+ * Decodes the result of `encodeState`.
  *
  * @throws Fault feed/machine-state if the bytes are invalid or have another version
  */
