@@ -118,3 +118,13 @@ test('parseOptions rejects a malformed URL, also in a list, without showing its 
   assert.equal(read('--client', 'ipc:/run/geth.ipc').client, 'ipc:/run/geth.ipc')
   assert.equal(read('--upstreams', 'https://a/KEY, http://[::1]:8545').upstreams?.length, 2)
 })
+
+test('parseOptions states the bounds of durations and sizes with their units', () => {
+  const bounded = {
+    waitMs: { flag: 'wait', type: 'duration', min: 50, help: 'Wait' },
+    sizeBytes: { flag: 'size', type: 'bytes', max: 2048, help: 'Size' },
+  } as const satisfies OptionTable
+  const parseFlags = (...args: string[]) => parseOptions(bounded, { args, environment: {} })
+  assert.throws(() => parseFlags('--wait', '0s'), /at least 50ms, not "0s"/)
+  assert.throws(() => parseFlags('--size', '1MiB'), /at most 2 KiB, not "1MiB"/)
+})

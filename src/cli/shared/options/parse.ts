@@ -5,6 +5,7 @@
 import { Fault } from '#lib/fault.ts'
 import type { OptionSpec, OptionTable, OptionValues } from '#lib/options.ts'
 import { flagUsage, parseCommandLine } from './flags.ts'
+import { formatValue } from './format.ts'
 import { parseBytes, parseDuration, parseHorizon } from './units.ts'
 import { normalizeAddress } from './address.ts'
 
@@ -83,8 +84,8 @@ function valueOf(spec: OptionSpec, text: string, origin: Origin): unknown {
     new Fault('options/invalid', `--${spec.flag} (from ${origin}) must be ${expected}, not "${text}"`)
   const bounded = (value: number | undefined, expected: string): number => {
     if (value === undefined || !Number.isSafeInteger(value)) throw invalid(expected)
-    if (spec.min !== undefined && value < spec.min) throw invalid(`at least ${spec.min}`)
-    if (spec.max !== undefined && value > spec.max) throw invalid(`at most ${spec.max}`)
+    if (spec.min !== undefined && value < spec.min) throw invalid(`at least ${formatValue(spec, spec.min)}`)
+    if (spec.max !== undefined && value > spec.max) throw invalid(`at most ${formatValue(spec, spec.max)}`)
     return value
   }
   const invalidUrl = (forms: string): Fault => {
