@@ -49,6 +49,6 @@ test('openDirectory rejects a URL as a link address, and missing or conflicting 
     open({ replicas: ['a:1'], masters: ['http://127.0.0.1:8640'] }),
     /use the link address .*--link/,
   )
-  assert.throws(open({}), /a gateway needs at least one replica/)
+  assert.throws(open({}), /a gateway needs at least one replica: .*--join.*--replicas/)
   assert.throws(open({ replicas: ['a:1'], membersPath: '/x' }), /cannot be combined/)
 })

@@ -39,7 +39,12 @@ export function openDirectory(
   scope: Scope,
 ): OpenedDirectory {
   if (membersPath === undefined) {
-    const members = validateMembers({ replica: replicas, master: masters }, '--replicas and --masters', found)
+    if (replicas.length === 0 && found === undefined)
+      throw new Fault(
+        'options/members',
+        'a gateway needs at least one replica: discover them with --join, or list their link addresses in --replicas or --members-file',
+      )
+    const members = validateMembers({ replica: replicas, master: masters }, '--replicas and --masters')
     const fixed = createDirectory(members)
     const watch: Directory['watch'] = (role, changed) =>
       (members[role].length > 0 ? fixed : (found ?? fixed)).watch(role, changed)
@@ -92,6 +97,8 @@ export function parseMembers(text: string, path: string): Members {
     throw new Fault('options/members', `${path} is not valid JSON: ${messageOf(cause)}`, {}, { cause })
   }
   if (!v.is(membersFile, value)) throw invalidFormat(path)
+  if (value.replicas.length === 0)
+    throw new Fault('options/members', `${path}: a gateway needs at least one replica`)
   return validateMembers({ replica: value.replicas, master: value.masters ?? [] }, path)
 }
 
@@ -100,10 +107,8 @@ function invalidFormat(path: string): Fault {
   return new Fault('options/members', `${path} must contain lists of link addresses, as in ${example}`)
 }
 
-function validateMembers(members: Members, from: string, found?: Directory): Members {
+function validateMembers(members: Members, from: string): Members {
   const { replica, master } = members
-  if (replica.length === 0 && found === undefined)
-    throw new Fault('options/members', `${from}: a gateway needs at least one replica`)
   for (const address of [...replica, ...master]) checkLinkAddress(address, from)
   return { replica: [...new Set(replica)], master: [...new Set(master)] }
 }
