@@ -289,6 +289,23 @@ test('fetch picks up a fork that an upgraded client schedules, even an unsupport
   await assert.rejects(chain.newFeed(), { code: 'chain/unsupported-rules', message: /unknownForkBlock 9/ })
 })
 
+test('a running master accepts the eip170Block of an upgraded client, and keeps its rules if that differs from EIP-158', async () => {
+  let config: object = CONFIG
+  const client = runningNode(
+    { head: 10 },
+    { admin_nodeInfo: () => ({ result: { protocols: { eth: { config } } } }) },
+  )
+  const chain = await opened(client)
+  for (const eip170Block of [0, 5]) {
+    config = { ...CONFIG, eip158Block: 0, eip170Block }
+    const fetched = await chain.fetch(client.headers[10]?.hash ?? assert.fail())
+    assert(typeof fetched === 'object')
+    assert.deepEqual(JSON.parse(fetched.chainConfig ?? ''), { ...CONFIG, eip158Block: 0, eip170Block: 0 })
+    const { config: rules, forks } = chain.rules().now()
+    assert.deepEqual([rules.unknownForks, forks], [[], []])
+  }
+})
+
 test("the executor opens at the end of the cluster's chain, and reopens where other masters have advanced it", async () => {
   const client = runningNode({ head: 200 })
   const [chain, generation] = [await client.identify(), await newFeed(client)]
