@@ -3,7 +3,7 @@
  * is the built-in Raft store or etcd.
  */
 import { createHash, createPrivateKey, X509Certificate } from 'node:crypto'
-import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { homedir, hostname } from 'node:os'
 import { join } from 'node:path'
 import * as v from 'valibot'
@@ -23,6 +23,7 @@ import type { OptionValues } from '#lib/options.ts'
 import { addressShape } from '#control/codec/raft-messages.ts'
 import { boundedString, type Schema } from '#lib/schema.ts'
 import { parseAddress, type controlOptions, controlOptionError } from './options.ts'
+import { makeDirectory } from '#io/node/disk/make-directory.ts'
 
 const ATTEMPT_MS = 500
 
@@ -115,7 +116,7 @@ export function openControlCache<T>(
     },
     write(content: T): void {
       try {
-        mkdirSync(directory, { recursive: true })
+        makeDirectory(directory)
         writeFileSync(`${path}.${process.pid}`, JSON.stringify(content), { flush: true })
         renameSync(`${path}.${process.pid}`, path)
       } catch (error) {

@@ -3,7 +3,7 @@
  * starts and supervises the roles, generates some traffic, prints their addresses, and shuts them down in
  * order.
  */
-import { existsSync, globSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, globSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -34,6 +34,7 @@ import { isDevNodeVersion as isDevClient } from '#master/source/dev-node.ts'
 import { parseBackfillBlocks, backfillOptions } from '#replica/sync/backfill/options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { fetchStatus } from '#cli/dashboard/status.ts'
+import { makeDirectory } from '#io/node/disk/make-directory.ts'
 
 const options = {
   port: {
@@ -420,7 +421,7 @@ function openDataDirectory(path: string | undefined, scope: Scope): string {
   }
   const dir = resolve(path)
   try {
-    mkdirSync(dir, { recursive: true })
+    makeDirectory(dir)
     scope.defer(lockDirectory(dir, { code: 'dev/locked', what: 'dev cluster' }))
   } catch (cause) {
     if (cause instanceof Fault) throw cause

@@ -3,7 +3,7 @@
  * thread or process. `kill -9` loses nothing, while the effect of a power loss depends on `durable`. Within a
  * process, open the writer before any reader, because all threads share its memory map.
  */
-import { accessSync, constants, existsSync, mkdirSync, statSync } from 'node:fs'
+import { accessSync, constants, existsSync, statSync } from 'node:fs'
 import { open, type RootDatabase } from 'lmdb'
 import { assert } from '#lib/assert.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -15,6 +15,7 @@ import { Buffers, Instructions, type NativeTable } from './native.ts'
 import { diskLow, openReserve, type Reserve } from './reserve.ts'
 import { Transaction, type Tables } from './transaction.ts'
 import { storeLimits } from './limits.ts'
+import { makeDirectory } from '#io/node/disk/make-directory.ts'
 
 export interface LmdbOptions {
   readonly path: string
@@ -86,7 +87,7 @@ export function openLmdb(options: LmdbOptions): LmdbKeyValue {
 
 function prepareWriter(path: string): () => void {
   try {
-    mkdirSync(path, { recursive: true })
+    makeDirectory(path)
     accessSync(path, constants.R_OK | constants.W_OK | constants.X_OK)
     if (existsSync(dataFile(path))) accessSync(dataFile(path), constants.R_OK | constants.W_OK)
     return lockDirectory(path, { code: 'store/locked', what: 'store' })

@@ -2,13 +2,14 @@
  * A temporary LMDB store that lasts for one CLI command. Its directory is locked, and is removed before and
  * after use.
  */
-import { mkdirSync, rmSync } from 'node:fs'
+import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { lockDirectory } from '#io/node/disk/directory-lock.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { openLmdb } from './key-value.ts'
+import { makeDirectory } from '#io/node/disk/make-directory.ts'
 
 /**
  * Opens an empty scratch store under `path`, and removes the directory when `scope` closes. The caller may
@@ -20,7 +21,7 @@ export function openScratch(path: string, scope: Pick<Scope, 'defer'>): KeyValue
   const lock = `${path}.lock`
   const remove = (): void => rmSync(path, { recursive: true, force: true })
   try {
-    mkdirSync(lock, { recursive: true })
+    makeDirectory(lock)
   } catch (cause) {
     throw new Fault('store/not-writable', `cannot create ${path}: ${messageOf(cause)}`, { path }, { cause })
   }

@@ -2,7 +2,7 @@
  * Opens the storage locations that `--snapshots` names (a directory, S3 or a peer), and a replica's local
  * chunk directory (`snapshot` in its data directory).
  */
-import { existsSync, mkdirSync, readdirSync, realpathSync, symlinkSync, writeFileSync } from 'node:fs'
+import { existsSync, readdirSync, realpathSync, symlinkSync, writeFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join, resolve } from 'node:path'
 import { BroadcastChannel } from 'node:worker_threads'
@@ -24,6 +24,7 @@ import { peerObjects } from '#snapshot/repository/peer.ts'
 import { Repository } from '#snapshot/repository/repository.ts'
 import { openLookups, type ReadKey } from '#store/chunks/lookup.ts'
 import { createStateRequester } from '#link/codec/state-sync.ts'
+import { makeDirectory } from '#io/node/disk/make-directory.ts'
 
 /** Marks a directory as owned by a replica, which deletes all other snapshots from it. */
 const OWNER_MARKER = 'owned-by-replica'
@@ -143,7 +144,7 @@ export function lockLocalChunks(
   const link = localChunksPath(owner)
   const path = resolve(owner.basePath ?? link)
   try {
-    for (const dir of [owner.dataPath, path]) mkdirSync(dir, { recursive: true })
+    for (const dir of [owner.dataPath, path]) makeDirectory(dir)
     const isShared = owner.snapshots.some((location) => resolve(location) === path)
     if (isShared || (readdirSync(path).includes('chunks') && !existsSync(join(path, OWNER_MARKER))))
       throw new Error('it is a snapshot repository; each replica needs its own empty directory')

@@ -1,10 +1,10 @@
 /** The Disk implementation on one directory of the local file system. */
-import { mkdirSync } from 'node:fs'
 import { type FileHandle, open, readdir, readFile, rename, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Disk, DiskFile } from '#io/storage/disk.ts'
 import { readFully } from './read-fully.ts'
+import { makeDirectory } from './make-directory.ts'
 
 /**
  * Creates a Disk on `dir`, and creates the directory if it is missing.
@@ -13,7 +13,7 @@ import { readFully } from './read-fully.ts'
  */
 export function createDisk(dir: string): Disk {
   try {
-    mkdirSync(dir, { recursive: true })
+    makeDirectory(dir)
   } catch (error) {
     throw toDiskFault(error, dir)
   }

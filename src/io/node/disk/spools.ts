@@ -5,12 +5,13 @@
  * thread leaves only a file behind, which is deleted when it expires.
  */
 import { randomUUID } from 'node:crypto'
-import { appendFileSync, mkdirSync, readdirSync, rmSync, statfsSync, statSync } from 'node:fs'
+import { appendFileSync, readdirSync, rmSync, statfsSync, statSync } from 'node:fs'
 import { extname, join } from 'node:path'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import { release } from '#lib/bytes.ts'
 import type { Spools } from '#io/storage/spools.ts'
 import { openReadable } from './readable-file.ts'
+import { makeDirectory } from './make-directory.ts'
 
 const PIECE_BYTES = 1024 * 1024
 
@@ -47,7 +48,7 @@ export function createSpools(
   return {
     drop,
     create(client) {
-      mkdirSync(dir, { recursive: true })
+      makeDirectory(dir)
       return `${randomUUID()}.${client ?? 'own'}`
     },
     append(name, bytes) {

@@ -1,0 +1,18 @@
+import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { makeDirectory } from './make-directory.ts'
+
+test('makeDirectory creates missing parents, accepts an existing directory, and rejects a file', (t) => {
+  const root = mkdtempSync(join(tmpdir(), 'drover-mkdir-'))
+  t.after(() => rmSync(root, { recursive: true }))
+  const [nested, file] = [join(root, 'a', 'b', 'c'), join(root, 'file')]
+  makeDirectory(nested)
+  makeDirectory(nested)
+  assert.ok(statSync(nested).isDirectory())
+  writeFileSync(file, '')
+  assert.throws(() => makeDirectory(file), { code: 'EEXIST' })
+  assert.throws(() => makeDirectory(join(file, 'a')), { code: 'ENOTDIR' })
+})
