@@ -126,5 +126,5 @@ test('parseOptions states the bounds of durations and sizes with their units', (
   } as const satisfies OptionTable
   const parseFlags = (...args: string[]) => parseOptions(bounded, { args, environment: {} })
   assert.throws(() => parseFlags('--wait', '0s'), /at least 50ms, not "0s"/)
-  assert.throws(() => parseFlags('--size', '1MiB'), /at most 2 KiB, not "1MiB"/)
+  assert.throws(() => parseFlags('--size', '1MiB'), /at most 2KiB, not "1MiB"/)
 })

@@ -82,10 +82,12 @@ function lookUp(
 function valueOf(spec: OptionSpec, text: string, origin: Origin): unknown {
   const invalid = (expected: string): Fault =>
     new Fault('options/invalid', `--${spec.flag} (from ${origin}) must be ${expected}, not "${text}"`)
+  // Without the space before the unit, so that the bound is itself a valid value.
+  const bound = (value: number): string => formatValue(spec, value).replace(' ', '')
   const bounded = (value: number | undefined, expected: string): number => {
     if (value === undefined || !Number.isSafeInteger(value)) throw invalid(expected)
-    if (spec.min !== undefined && value < spec.min) throw invalid(`at least ${formatValue(spec, spec.min)}`)
-    if (spec.max !== undefined && value > spec.max) throw invalid(`at most ${formatValue(spec, spec.max)}`)
+    if (spec.min !== undefined && value < spec.min) throw invalid(`at least ${bound(spec.min)}`)
+    if (spec.max !== undefined && value > spec.max) throw invalid(`at most ${bound(spec.max)}`)
     return value
   }
   const invalidUrl = (forms: string): Fault => {
