@@ -2,7 +2,7 @@
 import { Fault } from '#lib/fault.ts'
 import { registry } from './commands.ts'
 import { runProgram } from './program.ts'
-import { raiseSignal, exitWhenIdle, exitOnBrokenPipe } from './shared/exit.ts'
+import { raiseSignal, exitWhenIdle, exitOnBrokenPipe, exitOnSignalAsInit } from './shared/exit.ts'
 import { reportFatal } from './shared/fatal.ts'
 
 /** Time for a service that is still checking its addresses to install its own handler. */
@@ -26,6 +26,7 @@ process.on('uncaughtException', (error) => {
   process.exit(1)
 })
 exitOnBrokenPipe()
+exitOnSignalAsInit()
 if (process.connected) process.once('disconnect', exitWithParent)
 try {
   await runProgram(process.argv.slice(2), registry)

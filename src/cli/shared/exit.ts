@@ -3,6 +3,7 @@
  * for V8's helper threads, while a helper that is compiling code for this thread may be waiting for this
  * thread's next garbage collection, which never comes.
  */
+import { constants } from 'node:os'
 
 /**
  * Once stdout is flushed, an open socket or timer delays the exit by at most this long. By then no
@@ -34,6 +35,17 @@ export function exitOnBrokenPipe(): void {
 
 /** Terminates the process with the signal immediately, bypassing its handlers. */
 export function raiseSignal(signal: NodeJS.Signals): void {
+  if (process.pid === 1) process.exit(128 + constants.signals[signal]) // see `exitOnSignalAsInit`
   process.removeAllListeners(signal)
   process.kill(process.pid, signal)
+}
+
+/**
+ * Makes SIGINT and SIGTERM terminate the first process of a container while nothing else handles them, such as during
+ * the wait for the control store. Linux discards a signal to process 1 that has no handler.
+ */
+export function exitOnSignalAsInit(): void {
+  if (process.pid !== 1) return
+  for (const signal of ['SIGINT', 'SIGTERM'] as const)
+    process.on(signal, () => process.listenerCount(signal) > 1 || raiseSignal(signal))
 }
