@@ -58,7 +58,7 @@ export async function chooseStrategy(
   if (noProofs === undefined) {
     const reason = `debug_executionWitness: ${noWitnesses}`
     const source = (await servesAccessLists({ client, engine: deps.engine })) ? 'bal' : 'proofs'
-    log.info('verifying blocks with eth_getProof, which loads execution client more than witnesses', {
+    log.info('verifying blocks with eth_getProof, which loads the client more than witnesses', {
       source,
       reason,
     })
