@@ -5,6 +5,7 @@ import type { KeyValue } from '#io/storage/key-value.ts'
 import { equalBytes, toHex, utf8 } from '#lib/bytes.ts'
 import {
   countSegments,
+  findPrunableRow,
   historyKey,
   keyedTo,
   LEVELS,
@@ -227,4 +228,17 @@ test('history keys of blocks above 2^28 do not collide with wider segments', () 
   const far = 2 ** 32 - 1
   const keys = Array.from({ length: LEVELS }, (_, level) => historyKey(utf8('k'), far, level))
   keys.forEach((key, i) => keys.forEach((other, j) => assert.equal(equalBytes(key, other), i === j)))
+})
+
+test('findPrunableRow returns a row only once the last block of its segment is pruned', () => {
+  for (const [level, segmentBlocks] of [16, 128, 1_024].entries()) {
+    const kv = memoryKeyValue()
+    const lastBlock = 2 * segmentBlocks - 1
+    const key = historyKey(utf8('key'), lastBlock, level)
+    kv.write((tx) => tx.put('history', key, value(0, lastBlock)))
+    const tx = kv.read()
+    assert.equal(findPrunableRow(tx, lastBlock - 1), undefined)
+    assert.deepEqual(findPrunableRow(tx, lastBlock), key)
+    tx.release()
+  }
 })

@@ -5,7 +5,7 @@
 import type { TestedMutant } from './mutants.ts'
 
 const TESTS = 'src/store/diff-layers/diff-layers.test.ts'
-const WHOLE = [TESTS, 'full state'] as const
+const FULL_STATE = [TESTS, 'full state'] as const
 const BASE = [TESTS, 'a base'] as const
 const TRIE = [TESTS, 'a trie'] as const
 
@@ -15,49 +15,49 @@ export const storeMutants: readonly TestedMutant[] = [
     file: 'src/store/diff-layers/merge.ts',
     find: '  addToRun(tx,',
     replace: '  if (change === undefined) addToRun(tx,',
-    test: WHOLE,
+    test: FULL_STATE,
   },
   {
     name: 'store: rule 2: diff layers are dropped after the first merge step',
     file: 'src/store/diff-layers/merge.ts',
     find: 'merge: change && { to, next: change.key } }\n  if (change === undefined) for',
     replace: 'merge: undefined }\n  for',
-    test: WHOLE,
+    test: FULL_STATE,
   },
   {
     name: 'store: rule 3: the tables are treated as complete during a merge',
     file: 'src/store/flat-state.ts',
     find: 'status.diffLayers.merge?.to ?? mergedTo(status)',
     replace: 'mergedTo(status)',
-    test: WHOLE,
+    test: FULL_STATE,
   },
   {
     name: 'store: rule 4: a view uses the diff layers of another snapshot',
     file: 'src/store/diff-layers/diff-layers.ts',
     find: 'offset === 0 && known.length === blocks',
     replace: 'known.length === blocks',
-    test: WHOLE,
+    test: FULL_STATE,
   },
   {
     name: 'store: rule 5: a diff layer is dropped during its merge',
     file: 'src/store/diff-layers/undo-delta.ts',
     find: 'if (status.diffLayers.merge?.to === number) mergeAll(tx, status, context)',
     replace: '',
-    test: WHOLE,
+    test: FULL_STATE,
   },
   {
     name: 'store: rule 6: unmerged blocks are pruned',
     file: 'src/store/history/pruning.ts',
     find: 'Math.min(status.historyFrom, mergedTo(status))',
     replace: 'status.historyFrom',
-    test: WHOLE,
+    test: FULL_STATE,
   },
   {
     name: 'store: rule 7: cleared storage keeps its slots in diff layers',
     file: 'src/store/diff-layers/apply-delta.ts',
     find: 'context.cache.at(tx, status)',
     replace: '[]',
-    test: WHOLE,
+    test: FULL_STATE,
   },
   {
     name: 'store: rule 8: the number of diff layers is unbounded',
@@ -92,21 +92,21 @@ export const storeMutants: readonly TestedMutant[] = [
     file: 'src/store/diff-layers/diff-layer.ts',
     find: '(filter[word] as number) | bitsOf(hash)',
     replace: 'bitsOf(hash)',
-    test: WHOLE,
+    test: FULL_STATE,
   },
   {
     name: 'store: rule 11: a reader keeps an undone block',
     file: 'src/store/diff-layers/diff-layers.ts',
     find: 'block.isIn(tx)',
     replace: 'true',
-    test: WHOLE,
+    test: FULL_STATE,
   },
   {
     name: 'store: rule 12: catch-up writes below unmerged diff layers',
     file: 'src/store/bulk/bulk-apply.ts',
     find: 'if (this.#last === this.#options.head) flushDiffLayers(this.#kv, this.#context)',
     replace: '',
-    test: WHOLE,
+    test: FULL_STATE,
   },
   {
     name: 'store: rule 12: the trie ignores the diff layers',
@@ -127,7 +127,7 @@ export const storeMutants: readonly TestedMutant[] = [
     file: 'src/store/history/next-slot.ts',
     find: 'slotIn(keysInLayers(position.diffLayers, tagged, 1)[0]),',
     replace: '',
-    test: WHOLE,
+    test: FULL_STATE,
   },
   {
     name: 'store: the base is read for a key that a later block changed',
@@ -155,7 +155,7 @@ export const storeMutants: readonly TestedMutant[] = [
     file: 'src/store/history/segments.ts',
     find: 'segmentOf(block + 1, level)',
     replace: 'segmentOf(block + 2, level)',
-    test: WHOLE,
+    test: ['src/store/history/segments.test.ts', 'findPrunableRow'],
   },
   {
     name: 'store: later changes of a key move before earlier ones',
