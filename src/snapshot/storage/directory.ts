@@ -1,11 +1,12 @@
 /** Object storage in a local directory, with one file per object. */
 import { randomUUID } from 'node:crypto'
 import { closeSync, existsSync, openSync, readFileSync, readSync } from 'node:fs'
-import { mkdir, open, readdir, rename, rm, stat, statfs, writeFile } from 'node:fs/promises'
+import { open, readdir, rename, rm, stat, statfs, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { readFully } from '#io/node/disk/read-fully.ts'
 import type { ObjectInfo, ObjectFiles, ObjectStore } from '#io/storage/object-store.ts'
+import { makeDirectory } from '#io/node/disk/make-directory.ts'
 
 /** Age at which a file is reopened, so that repaired files are seen and deleted ones are freed. */
 const OPEN_FILE_TTL_MS = 2_000
@@ -49,7 +50,7 @@ async function readWhole(path: string): Promise<Uint8Array> {
 }
 
 async function replace(path: string, bytes: Uint8Array, freeBytesMin: number): Promise<void> {
-  const made = await mkdir(dirname(path), { recursive: true })
+  const made = makeDirectory(dirname(path))
   const { bavail, bsize } = await statfs(dirname(path))
   if (bytes.length > SMALL_BYTES_MAX && bavail * bsize < freeBytesMin + bytes.length)
     throw new Error(`disk has only ${Math.floor((bavail * bsize) / 2 ** 20)} MiB free: free up space`)

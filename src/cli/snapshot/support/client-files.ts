@@ -6,7 +6,7 @@
  */
 import { spawn } from 'node:child_process'
 import { existsSync, lstatSync, readdirSync, readFileSync } from 'node:fs'
-import { constants, mkdir, open, rename, rm } from 'node:fs/promises'
+import { constants, open, rename, rm } from 'node:fs/promises'
 import { basename, dirname, join, relative, sep } from 'node:path'
 import { utf8 } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
@@ -18,6 +18,7 @@ import { type ClientBackup, inParallel, type Repository } from '#snapshot/reposi
 import type { ProgressCallback } from '#snapshot/repository/verify.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
 import { bytesOf } from '#store/chunks/manifest.ts'
+import { makeDirectory } from '#io/node/disk/make-directory.ts'
 
 const { O_APPEND, O_CREAT, O_NOFOLLOW, O_RDONLY, O_RDWR } = constants
 /**
@@ -85,7 +86,7 @@ export function restoreClient(
   deps: Deps,
 ): Promise<void> {
   return withClientFault(dir, async () => {
-    await mkdir(dir, { recursive: true })
+    makeDirectory(dir)
     const needsRestore = existsSync(join(dir, UNFINISHED)) || listPaths(dir).every(isPrivate)
     const backups = needsRestore ? await find() : []
     for (const backup of backups) {
@@ -106,7 +107,7 @@ async function restoreBackup(dir: string, backup: ClientBackup, { repository, st
   const totalBytes = bytesOf(blobsOfClient(backup))
   let doneBytes = 0
   await inParallel(backup.files, async ({ path, mode, blobs }) => {
-    await mkdir(dirname(join(dir, path)), { recursive: true })
+    makeDirectory(dirname(join(dir, path)))
     await using file = await open(
       join(dir, path),
       O_RDWR | O_CREAT | O_APPEND | O_NOFOLLOW,

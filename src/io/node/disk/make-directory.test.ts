@@ -9,8 +9,8 @@ test('makeDirectory creates missing parents, accepts an existing directory, and 
   const root = mkdtempSync(join(tmpdir(), 'drover-mkdir-'))
   t.after(() => rmSync(root, { recursive: true }))
   const [nested, file] = [join(root, 'a', 'b', 'c'), join(root, 'file')]
-  makeDirectory(nested)
-  makeDirectory(nested)
+  assert.equal(makeDirectory(nested), join(root, 'a'))
+  assert.equal(makeDirectory(nested), undefined)
   assert.ok(statSync(nested).isDirectory())
   writeFileSync(file, '')
   assert.throws(() => makeDirectory(file), { code: 'EEXIST' })

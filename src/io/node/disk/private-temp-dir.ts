@@ -1,9 +1,10 @@
 /**
  * Per-user directories in the system's temporary directory that no other user can have written to (CWE-379).
  */
-import { lstatSync, mkdirSync } from 'node:fs'
+import { lstatSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { makeDirectory } from './make-directory.ts'
 
 const OWNER_ONLY = 0o700
 const GROUP_OR_OTHERS = 0o077
@@ -25,7 +26,7 @@ export function privateTempDir(name: string, parent = tmpdir()): string | undefi
   const user = process.geteuid?.()
   const path = join(parent, `${name}-${user ?? 'own'}`)
   try {
-    mkdirSync(path, { mode: OWNER_ONLY, recursive: true })
+    makeDirectory(path, OWNER_ONLY)
     const found = lstatSync(path)
     // Windows has no such owners and modes, but each user has a separate temporary directory.
     const isPrivate = user === undefined || (found.uid === user && (found.mode & GROUP_OR_OTHERS) === 0)
