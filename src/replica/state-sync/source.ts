@@ -48,3 +48,8 @@ export function blockToRead(snapshot: Snapshot): Header {
   assert(header !== undefined, 'a store has the headers of all blocks whose state it can read')
   return header
 }
+
+/** Describes the store's chain for the handshake with a peer. */
+export function ownChain(snapshot: Snapshot) {
+  return { genesisHash: snapshot.identity().genesisHash, header: blockToRead(snapshot) }
+}

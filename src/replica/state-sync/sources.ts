@@ -22,7 +22,7 @@ import type { StateSyncOptions } from './options.ts'
 import { clientSource } from './snap/client-source.ts'
 import { parseEnode, dialCandidates } from './snap/enode.ts'
 import { dialSnap } from './snap/peer.ts'
-import { blockToRead, type OpenSource, type Source } from './source.ts'
+import { blockToRead, ownChain, type OpenSource, type Source } from './source.ts'
 import { notReady, withSyncedState } from './store-reads.ts'
 
 interface Caller {
@@ -77,7 +77,8 @@ export function createSources(options: SourceOptions, deps: SourceDeps): OpenSou
     return memberSource(address, (name, request) => throttle(() => sendRequest(name, request)), deps)
   }
   const client = async (peer: PeerAddress, signal: AbortSignal): Promise<Source> => {
-    const sendRequest = await dialSnap(peer, deps, signal)
+    const chain = withSyncedState(deps.store, ownChain)
+    const sendRequest = await dialSnap(peer, { ...deps, chain }, signal)
     const throttle = createThrottle(syncDutyCyclePercent, deps.clock, signal)
     return clientSource(
       `P2P port ${peer.host}:${peer.port}`,

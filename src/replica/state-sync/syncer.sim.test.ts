@@ -34,8 +34,8 @@ import { stateBefore } from './serve/prestates.ts'
 import { memberSource } from './member-source.ts'
 import { clientSource } from './snap/client-source.ts'
 import { parseEnode } from './snap/enode.ts'
-import { dialSnap } from './snap/peer.ts'
-import { blockToRead, type OpenSource } from './source.ts'
+import { dialSnap, readPeerHello } from './snap/peer.ts'
+import { blockToRead, ownChain, type OpenSource } from './source.ts'
 import { withSyncedState } from './store-reads.ts'
 import { codeOf, createChangingChain, KEYS, type TestBlock, viewOf } from './testing/changing-chain.ts'
 import { ENODE, type SnapNode, snapDialer } from './testing/snap-node.ts'
@@ -138,6 +138,38 @@ test('without finality, state sync reads 64 blocks below the head and restarts a
   assert.match(r1.warnings.join(), /no longer canonical/)
 })
 
+const HANDSHAKES: Record<string, Partial<SnapNode>> = {
+  ...Object.fromEntries(
+    [68, 69, 70, 71, 72].map((version) => [`eth/${version}`, { capabilities: [`eth/${version}`, 'snap/1'] }]),
+  ),
+  'newer and other protocols': { capabilities: ['eth/67', 'eth/71', 'eth/73', 'snap/1', 'snap/2', 'wit/1'] },
+  "bor's Status": { keepsDifficulty: true },
+}
+for (const [name, handshake] of Object.entries(HANDSHAKES))
+  test(`state sync completes the handshake with a peer that has ${name}`, async () => {
+    const world = new World(0)
+    Object.assign(world.node, handshake)
+    const r1 = new Replica(world).start()
+    await world.clock.advance(5_000)
+    assert.ok((r1.share() ?? 0) > 0)
+  })
+
+test('readPeerHello reports whether state can be synced from a peer', async () => {
+  const { node, clock } = new World(0)
+  const offers = {
+    'eth/69 snap/1': true,
+    'eth/68 eth/69': false,
+    'eth/71 snap/2': false,
+    'eth/67 snap/1': false,
+  }
+  for (const [offer, servesState] of Object.entries(offers)) {
+    const capabilities = offer.split(' ')
+    const deps = { clock, dialer: snapDialer({ ...node, capabilities }, clock) }
+    const hello = await readPeerHello(parseEnode(ENODE), deps, new AbortController().signal)
+    assert.deepEqual(hello, { clientId: 'Node/v1', capabilities, servesState })
+  }
+})
+
 const FAILURES: Record<string, [RegExp, (world: World) => void]> = {
   'a client at its peer limit': [
     /too many peers/,
@@ -145,7 +177,7 @@ const FAILURES: Record<string, [RegExp, (world: World) => void]> = {
   ],
   'an unresponsive client': [
     /timed out/,
-    ({ node }) => (node.tamper = (sent) => (sent.code > 16 ? undefined : sent)),
+    ({ node }) => (node.tamper = (sent) => (sent.code > 32 ? undefined : sent)),
   ],
   'a client without the state': [/does not serve the state/, ({ node }) => (node.stateOf = () => undefined)],
   'a client that returns wrong bytecode': [
@@ -265,6 +297,8 @@ class World {
     this.chain = [this.builder.first]
     this.#finality = finality
     this.node = {
+      genesisHash: this.builder.identity.genesisHash,
+      capabilities: ['eth/69', 'snap/1'],
       codeOf,
       stateOf: (root) => {
         const block = this.chain.slice(-kept).find(({ header }) => toHex(header.stateRoot) === root)
@@ -374,7 +408,8 @@ class Replica {
           this,
         )
       }
-      const request = await dialSnap(parseEnode(ENODE), { clock, dialer: snapDialer(node, clock) }, signal)
+      const deps = { clock, dialer: snapDialer(node, clock), chain: withSyncedState(this.store, ownChain) }
+      const request = await dialSnap(parseEnode(ENODE), deps, signal)
       return clientSource('the client', request, () => withSyncedState(this.store, blockToRead))
     }
   }

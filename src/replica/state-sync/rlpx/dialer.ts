@@ -26,6 +26,7 @@ const BLOCK_BYTES = 16
 /** The RLP of [capability id, context id], which are always zero. */
 const HEADER_DATA = [0xc2, 0x80, 0x80]
 const RLP_ZERO = 0x80
+const DISCONNECT = 1
 
 /**
  * Creates a dialer that opens outbound RLPx connections. `dial` and its connections throw Fault peer/lost or
@@ -97,7 +98,9 @@ function frames(wire: Wire, secrets: Secrets): PeerConnection {
       const frame = await open(padded(size), ingress.frameMac)
       const payload = new Uint8Array(frame.buffer, frame.byteOffset + 1, size - 1)
       const code = frame[0] === RLP_ZERO ? 0 : (frame[0] as number)
-      return { code, data: ingress.messages++ === 0 ? payload : uncompress(payload) }
+      // Some clients do not compress a Disconnect. A compressed one with a reason has at least three bytes.
+      const isPlain = ingress.messages++ === 0 || (code === DISCONNECT && payload.length < 3)
+      return { code, data: isPlain ? payload : uncompress(payload) }
     },
   }
 }

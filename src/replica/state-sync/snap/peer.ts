@@ -1,36 +1,58 @@
 /**
- * A minimal devp2p peer that requests state from an execution client and serves nothing. Clients accept
- * snap/1 only together with eth, so it also performs the eth/69 handshake, as a node of the client's network
- * that has only the genesis block (devp2p: rlpx.md, caps/eth.md, caps/snap.md). Nothing that the client sends
- * is trusted.
+ * A minimal devp2p peer that requests state from a node and serves nothing but one header. Nodes accept
+ * snap/1 only together with eth, so it also performs the eth handshake (devp2p: rlpx.md, caps/eth.md,
+ * caps/snap.md). Nothing that the other side sends is trusted.
  */
+import type { BlockHash } from '#chain/block/block-ref.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
-import { rlpBytes, rlpList, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
-import { utf8 } from '#lib/bytes.ts'
+import { rlpBytes, rlpFixed, rlpList, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
+import type { Header } from '#chain/header/header.ts'
+import { equalBytes, fromHex, toHex, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { anySignal } from '#lib/abort.ts'
+import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 import type { Clock } from '#io/clock.ts'
 import type { PeerAddress, PeerConnection, PeerDialer, PeerMessage } from '#io/net/peer.ts'
 
 const [HELLO, DISCONNECT, PING, PONG] = [0, 1, 2, 3]
-/**
- * The 18 message codes of eth/69 start here, and those of snap follow. A response's code is its request's
- * plus one.
- */
+/** The message codes of eth start here, and those of snap follow. A response's code is its request's plus one. */
 const STATUS = 16
-/** GetBlockHeaders, GetBlockBodies, GetPooledTransactions, GetReceipts. */
-const ETH_REQUESTS = [3, 5, 9, 15].map((code) => STATUS + code)
-export const SNAP_REQUESTS = { accounts: 34, slots: 36, codes: 38 } as const
+const [GET_HEADERS, GET_BODIES, GET_RECEIPTS, GET_ACCESS_LISTS] = [3, 5, 15, 18]
+/** The supported versions of eth, newest first, with the number of message codes that each occupies. */
+const ETH_VERSIONS = [
+  { version: 72, codes: 22 },
+  { version: 71, codes: 20 },
+  { version: 70, codes: 18 },
+  { version: 69, codes: 18 },
+  { version: 68, codes: 17 },
+] as const
+type EthVersion = (typeof ETH_VERSIONS)[number]
+export const SNAP_REQUESTS = { accounts: 0, slots: 2, codes: 4 } as const
 
 const P2P_VERSION = 5
 /** Timeout of the handshake and of each request; the connection is then reopened. */
 const TIMEOUT_MS = 30_000
-const TOO_MANY_PEERS = 4
+/** A Hello ends up in log lines, so only this much of it is kept. */
+const [NAME_BYTES_MAX, CAPABILITIES_MAX] = [80, 32]
+const [REQUESTED, TOO_MANY_PEERS] = [0, 4]
 const REASONS: Readonly<Record<number, string>> = {
-  3: 'useless peer (the client is syncing, or does not support eth/69 and snap/1)',
+  [REQUESTED]: 'disconnect requested',
+  2: 'breach of protocol',
+  3: 'useless peer (it may still be syncing)',
   [TOO_MANY_PEERS]: 'too many peers',
   5: 'a peer with the same key is already connected',
-  8: 'client is shutting down',
+  8: 'it is shutting down',
+  16: 'subprotocol error',
+}
+
+/** What a node says about itself in its Hello message. */
+export interface PeerHello {
+  /** For example `Geth/v1.17.8-stable/linux-amd64/go1.25`. */
+  readonly clientId: string
+  /** For example `eth/69` and `snap/1`. */
+  readonly capabilities: readonly string[]
+  /** Whether it offers snap/1 and a supported version of eth, so that state can be synced from it. */
+  readonly servesState: boolean
 }
 
 /**
@@ -43,16 +65,80 @@ export type SnapRequester = (
   fields: readonly RlpItem[],
 ) => Promise<readonly RlpItem[]>
 
+/** The chain that a peer must be on. */
+export interface OwnChain {
+  readonly genesisHash: BlockHash
+  /** The block to announce as the latest. Besu and Nethermind disconnect a peer that cannot return its header. */
+  readonly header: Pick<Header, 'hash' | 'number' | 'rlp'>
+}
+
+interface DialDeps {
+  readonly dialer: PeerDialer
+  readonly clock: Clock
+}
+
 /**
- * Connects to an execution client and performs the handshakes. The connection lasts until the signal is
- * aborted.
- * @throws Fault peer/full, and the Faults of SnapRequester
+ * Connects to a node and performs the handshakes. The connection lasts until the signal is aborted.
+ * @throws Fault peer/full, peer/no-snap, peer/other-chain, and the Faults of SnapRequester
  */
 export async function dialSnap(
   address: PeerAddress,
-  { dialer, clock }: { readonly dialer: PeerDialer; readonly clock: Clock },
+  { chain, ...deps }: DialDeps & { readonly chain: OwnChain },
   signal: AbortSignal,
 ): Promise<SnapRequester> {
+  const { connection, hello, withTimeout, failed } = await connect(address, deps, signal)
+  const eth = sharedEth(hello.capabilities)
+  if (eth === undefined || !hello.servesState) {
+    send(connection, DISCONNECT, [rlpOf(REQUESTED)])
+    throw new Fault(
+      'peer/no-snap',
+      `${hello.clientId} does not serve state: it offers ${hello.capabilities.join(', ') || 'no protocol'}, but state sync needs snap/1 and one of eth/68 to eth/72`,
+    )
+  }
+  send(connection, STATUS, ownStatus(await withTimeout(expect(connection, STATUS)), chain))
+
+  let id = 0
+  let pending: (PromiseWithResolvers<readonly RlpItem[]> & { readonly code: number }) | undefined
+  const listen = async (): Promise<never> => {
+    for (;;) {
+      const message = await receive(connection)
+      if (message.code < STATUS + eth.codes) respondToEth(connection, message, { eth, header: chain.header })
+      if (message.code !== pending?.code) continue
+      const [responseId, ...fields] = rlpList(decodeRlp(message.data), 'a response')
+      if (rlpNumber(responseId, 'the id of a response') === id) pending.resolve(fields)
+    }
+  }
+  listen().catch((error: unknown) => {
+    failed.abort(error)
+    pending?.reject(error)
+  })
+  return async (what, fields) => {
+    failed.signal.throwIfAborted()
+    const code = STATUS + eth.codes + SNAP_REQUESTS[what]
+    pending = { ...Promise.withResolvers(), code: code + 1 }
+    send(connection, code, [rlpOf(++id), ...fields])
+    return withTimeout(pending.promise)
+  }
+}
+
+/**
+ * Connects to a node's P2P port, reads its Hello, and disconnects.
+ * @throws Fault peer/full if the node rejects the connection before its Hello; peer/lost, peer/protocol,
+ *   chain/rlp, chain/malformed
+ */
+export async function readPeerHello(
+  address: PeerAddress,
+  deps: DialDeps,
+  signal: AbortSignal,
+): Promise<PeerHello> {
+  const { connection, hello, failed } = await connect(address, deps, signal)
+  send(connection, DISCONNECT, [rlpOf(REQUESTED)])
+  failed.abort()
+  return hello
+}
+
+/** Opens a connection and exchanges Hello messages. Aborting `failed` closes the connection. */
+async function connect(address: PeerAddress, { dialer, clock }: DialDeps, signal: AbortSignal) {
   const failed = new AbortController()
   const withTimeout = async <T>(work: Promise<T>): Promise<T> => {
     const late = new Fault('peer/lost', `request to P2P port ${address.host}:${address.port} timed out`)
@@ -67,56 +153,91 @@ export async function dialSnap(
     }
   }
   const connection = await withTimeout(dialer.dial(address, anySignal(signal, failed.signal)))
-  await withTimeout(handshake(connection, dialer.id))
-
-  let id = 0
-  let pending: (PromiseWithResolvers<readonly RlpItem[]> & { readonly code: number }) | undefined
-  const listen = async (): Promise<never> => {
-    for (;;) {
-      const { code, data } = await receive(connection)
-      if (code !== pending?.code) continue
-      const [responseId, ...fields] = rlpList(decodeRlp(data), 'a response')
-      if (rlpNumber(responseId, 'the id of a response') === id) pending.resolve(fields)
-    }
-  }
-  listen().catch((error: unknown) => {
-    failed.abort(error)
-    pending?.reject(error)
-  })
-  return async (what, fields) => {
-    failed.signal.throwIfAborted()
-    pending = { ...Promise.withResolvers(), code: SNAP_REQUESTS[what] + 1 }
-    send(connection, SNAP_REQUESTS[what], [rlpOf(++id), ...fields])
-    return withTimeout(pending.promise)
-  }
+  const offered = [
+    ...ETH_VERSIONS.toReversed().map(({ version }) => [utf8('eth'), rlpOf(version)]),
+    [utf8('snap'), rlpOf(1)],
+  ]
+  send(connection, HELLO, [rlpOf(P2P_VERSION), utf8('drover'), offered, rlpOf(0), dialer.id])
+  const hello = await withTimeout(expect(connection, HELLO).then(decodeHello))
+  return { connection, hello, withTimeout, failed }
 }
 
-async function handshake(connection: PeerConnection, id: Uint8Array): Promise<void> {
-  const expect = async (wanted: number): Promise<readonly RlpItem[]> => {
-    const { code, data } = await receive(connection)
-    if (code === wanted) return rlpList(decodeRlp(data), 'a handshake message')
-    throw new Fault('peer/protocol', `expected handshake message ${wanted} from peer, got ${code}`)
-  }
-  const capabilities = Object.entries({ eth: 69, snap: 1 }).map(([name, version]) => [
-    utf8(name),
-    rlpOf(version),
-  ])
-  send(connection, HELLO, [rlpOf(P2P_VERSION), utf8('drover'), capabilities, rlpOf(0), id])
-  await expect(HELLO)
-  // Status: version, network ID, genesis hash, fork ID, earliest block, latest block, latest block hash.
-  const status = await expect(STATUS)
-  send(connection, STATUS, [...status.slice(0, 4), rlpOf(0), rlpOf(0), rlpBytes(status[2], 'the genesis')])
+function decodeHello([, name, offered]: readonly RlpItem[]): PeerHello {
+  const text = (item: RlpItem | undefined): string =>
+    decodeUtf8Lossy(rlpBytes(item, 'a name').subarray(0, NAME_BYTES_MAX)).replace(/[^ -~]/g, '?')
+  const capabilities = rlpList(offered, 'capabilities')
+    .slice(0, CAPABILITIES_MAX)
+    .map((item) => {
+      const [protocol, version] = rlpList(item, 'a capability')
+      return `${text(protocol)}/${rlpNumber(version, 'its version')}`
+    })
+  const servesState = capabilities.includes('snap/1') && sharedEth(capabilities) !== undefined
+  return { clientId: text(name) || 'the peer', capabilities, servesState }
 }
 
-/** Returns the next message that is not a ping or an eth request. Those get a pong or an empty response. */
+/** Both sides use the highest version that they share. */
+function sharedEth(capabilities: readonly string[]): EthVersion | undefined {
+  return ETH_VERSIONS.find(({ version }) => capabilities.includes(`eth/${version}`))
+}
+
+/**
+ * Builds our Status in the layout of the peer's, whose network ID and fork ID it repeats. The fork ID is the
+ * only list in each layout, so the other fields are located from there:
+ *
+ *   eth/68        version, network, total difficulty, head hash, genesis, fork ID
+ *   from eth/69   version, network, genesis, fork ID, earliest block, latest block, latest hash
+ *   bor's eth/69  the same, with the total difficulty before the genesis
+ */
+function ownStatus(theirs: readonly RlpItem[], { genesisHash, header }: OwnChain): RlpItem[] {
+  const forkIdAt = theirs.findIndex((field) => Array.isArray(field))
+  if (forkIdAt < 3) throw new Fault('peer/protocol', 'peer sent a Status message without a fork ID')
+  const genesis = toHex(rlpFixed(theirs[forkIdAt - 1], 32, 'the genesis hash'))
+  if (genesis !== genesisHash)
+    throw new Fault(
+      'peer/other-chain',
+      `peer is on another chain: its network ID is ${rlpNumber(theirs[1], 'the network ID')}, and its genesis is ${genesis} instead of ${genesisHash}`,
+    )
+  const [number, hash] = [rlpOf(header.number), fromHex(header.hash)]
+  // A minimal total difficulty keeps the peer from trying to sync from us.
+  const difficulty = rlpOf(Math.min(1, theirs[2]?.length ?? 0))
+  return [
+    ...theirs.slice(0, 2),
+    ...[difficulty, hash].slice(0, forkIdAt - 3),
+    ...theirs.slice(forkIdAt - 1, forkIdAt + 1),
+    ...[number, number, hash].slice(0, theirs.length - forkIdAt - 1),
+  ]
+}
+
+/** Responds to a request for the announced header with that header, and to other requests with nothing. */
+function respondToEth(
+  connection: PeerConnection,
+  { code, data }: PeerMessage,
+  { eth, header }: { readonly eth: EthVersion; readonly header: OwnChain['header'] },
+): void {
+  const what = code - STATUS
+  if (![GET_HEADERS, GET_BODIES, GET_RECEIPTS, GET_ACCESS_LISTS].includes(what)) return
+  const [id, query] = rlpList(decodeRlp(data), 'a request')
+  const origin = what === GET_HEADERS ? rlpBytes(rlpList(query, 'a query')[0], 'its origin') : undefined
+  const isAnnounced =
+    origin && [fromHex(header.hash), rlpOf(header.number)].some((own) => equalBytes(own, origin))
+  // From eth/70 on, a flag for an incomplete last block precedes the receipts (EIP-7975).
+  const flags = what === GET_RECEIPTS && eth.version >= 70 ? [rlpOf(0)] : []
+  send(connection, code + 1, [rlpBytes(id, 'its id'), ...flags, isAnnounced ? [decodeRlp(header.rlp)] : []])
+}
+
+async function expect(connection: PeerConnection, wanted: number): Promise<readonly RlpItem[]> {
+  const { code, data } = await receive(connection)
+  if (code === wanted) return rlpList(decodeRlp(data), 'a handshake message')
+  throw new Fault('peer/protocol', `expected handshake message ${wanted} from peer, got ${code}`)
+}
+
+/** Returns the next message that is not a ping. */
 async function receive(connection: PeerConnection): Promise<PeerMessage> {
   for (;;) {
-    const { code, data } = await connection.receive()
-    if (code === DISCONNECT) throw disconnected(data.at(-1) ?? 0)
-    if (code === PING) send(connection, PONG, [])
-    else if (ETH_REQUESTS.includes(code))
-      send(connection, code + 1, [rlpBytes(rlpList(decodeRlp(data), 'a request')[0], 'its id'), []])
-    else return { code, data }
+    const message = await connection.receive()
+    if (message.code === DISCONNECT) throw disconnected(message.data.at(-1) ?? 0)
+    if (message.code !== PING) return message
+    send(connection, PONG, [])
   }
 }
 
@@ -126,9 +247,10 @@ function send(connection: PeerConnection, code: number, item: RlpItem): void {
 
 /**
  * Builds the Fault for a Disconnect. Clients send the reason bare or in a list; it is the last byte in both
- * cases.
+ * cases, and the RLP of zero and of an empty list have no low bits.
  */
-function disconnected(reason: number): Fault {
-  const message = `execution client disconnected: ${REASONS[reason] ?? `reason ${reason & 0x3f}`}`
+function disconnected(lastByte: number): Fault {
+  const reason = lastByte & 0x3f
+  const message = `peer disconnected: ${REASONS[reason] ?? `reason ${reason}`}`
   return new Fault(reason === TOO_MANY_PEERS ? 'peer/full' : 'peer/lost', message, { reason })
 }

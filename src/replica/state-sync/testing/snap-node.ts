@@ -1,13 +1,14 @@
 /**
- * The P2P port of a simulated execution client. It performs the handshake and serves snap/1 as geth 1.17.8
- * does, with tiny pages.
+ * The P2P port of a simulated execution client. It serves snap/1 as geth does, with tiny pages. Its handshake is
+ * as strict as that of any client: it checks the layout of the Status, and requests the announced header.
  */
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
-import { rlpList, rlpOf, rlpStrings } from '#chain/codec/rlp-fields.ts'
+import { rlpBytes, rlpList, rlpOf, rlpStrings } from '#chain/codec/rlp-fields.ts'
 import type { ServedTrie } from '#chain/proof/testing/served-trie.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
-import { type Hex, toHex } from '#lib/bytes.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { equalBytes, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { PeerDialer, PeerMessage } from '#io/net/peer.ts'
@@ -22,7 +23,17 @@ export interface ServedState {
   readonly storages: ReadonlyMap<Hex, ServedTrie>
 }
 
+/** The number of message codes in each version of eth. */
+const ETH_CODES: Readonly<Record<number, number>> = { 68: 17, 69: 18, 70: 18, 71: 20, 72: 22 }
+
 export interface SnapNode {
+  readonly genesisHash: Hex
+  /** The capabilities in its Hello, such as `eth/69`. */
+  capabilities: readonly string[]
+  /** Whether its Status has a total difficulty from eth/69 on, like bor's. */
+  readonly keepsDifficulty?: boolean
+  /** Called for each connection. */
+  readonly onDial?: () => void
   /** Returns undefined if the client has pruned the state. */
   stateOf(root: Hex): ServedState | undefined
   codeOf(hash: Hex): Uint8Array | undefined
@@ -37,7 +48,10 @@ export function snapDialer(node: SnapNode, clock: Clock): PeerDialer {
   return {
     id: new Uint8Array(64),
     async dial(_, signal) {
-      const status = [rlpOf(69), rlpOf(1), FIRST_KEY, [], rlpOf(0), rlpOf(0), FIRST_KEY]
+      node.onDial?.()
+      let version = 0
+      let announced: Uint8Array | undefined
+      let isAccepted = false
       const sent: PeerMessage[] = []
       let notify = Promise.withResolvers<void>()
       const emit = (code: number, item: RlpItem): void => {
@@ -46,13 +60,36 @@ export function snapDialer(node: SnapNode, clock: Clock): PeerDialer {
         notify.resolve()
       }
       signal.addEventListener('abort', () => notify.resolve())
-      emit(0, [rlpOf(5)])
-      emit(16, status)
+      const offered = node.capabilities.map((one) => one.split('/'))
+      emit(0, [rlpOf(5), utf8('Node/v1'), offered.map(([name = '', at]) => [utf8(name), rlpOf(Number(at))])])
       return {
         send({ code, data }) {
-          if (code < SNAP_REQUESTS.accounts) return
-          const [id = [], ...fields] = rlpList(decodeRlp(data), 'a request')
-          clock.after(node.delayMs(), () => emit(code + 1, [id, ...respond(node, code, fields)]))
+          const fields = rlpList(decodeRlp(data), 'a message')
+          const snapFrom = 16 + (ETH_CODES[version] ?? 0)
+          if (code === 0) {
+            for (const [name, at] of rlpList(fields[2], 'capabilities').map((one) => rlpStrings(one, 'one')))
+              if (name && at && fromUtf8(name) === 'eth' && node.capabilities.includes(`eth/${at[0]}`))
+                version = Math.max(version, at[0] as number)
+            emit(16, statusOf(node, version))
+          } else if (code === 16) {
+            const own = statusOf(node, version)
+            const isSame = (at: number) => equalBytes(encodeRlp(own[at] ?? []), encodeRlp(fields[at] ?? []))
+            const forkIdAt = own.findIndex((field) => Array.isArray(field))
+            if (fields.length !== own.length || ![0, 1, forkIdAt - 1, forkIdAt].every(isSame))
+              return emit(1, [rlpOf(2)])
+            announced = rlpBytes(fields.at(version === 68 ? 3 : -1), 'the latest hash')
+            emit(19, [rlpOf(7), [announced, rlpOf(1), rlpOf(0), rlpOf(0)]])
+          } else if (code === 20) {
+            const [header = []] = rlpList(fields[1], 'headers')
+            isAccepted = announced !== undefined && equalBytes(keccak256(encodeRlp(header)), announced)
+          } else if (code >= snapFrom) {
+            const [id = [], ...request] = fields
+            clock.after(node.delayMs(), () =>
+              isAccepted
+                ? emit(code + 1, [id, ...respond(node, code - snapFrom, request)])
+                : emit(1, [rlpOf(3)]),
+            )
+          }
         },
         async receive() {
           while (sent.length === 0 && !signal.aborted) await (notify = Promise.withResolvers()).promise
@@ -62,6 +99,13 @@ export function snapDialer(node: SnapNode, clock: Clock): PeerDialer {
       }
     },
   }
+}
+
+function statusOf({ genesisHash, keepsDifficulty }: SnapNode, version: number): RlpItem[] {
+  const [start, difficulty] = [[rlpOf(version), rlpOf(1)], rlpOf(1_000)]
+  const chain = [fromHex(genesisHash), [new Uint8Array(4), rlpOf(0)]]
+  if (version === 68) return [...start, difficulty, FIRST_KEY, ...chain]
+  return [...start, ...(keepsDifficulty ? [difficulty] : []), ...chain, rlpOf(0), rlpOf(0), FIRST_KEY]
 }
 
 function respond(node: SnapNode, code: number, [first, second, third]: readonly RlpItem[]): RlpItem[] {
