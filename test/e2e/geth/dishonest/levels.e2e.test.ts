@@ -26,6 +26,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import type { Devnet } from '#test/e2e/geth/devnet.ts'
 import { result } from '#test/support/json-rpc.ts'
+import type { Reply } from '#test/support/rpc-server.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
@@ -41,7 +42,7 @@ interface Setup {
   readonly source: string
   readonly store?: 'plain' | 'trie'
   /** Fixed responses that make a master choose a particular source. */
-  readonly fixed?: Readonly<Record<string, object>>
+  readonly fixed?: Readonly<Record<string, Reply>>
 }
 
 const AS_ANVIL = { web3_clientVersion: { result: 'anvil/v1' } }

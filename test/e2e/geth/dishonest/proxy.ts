@@ -1,26 +1,13 @@
 /** A lying execution client: an HTTP proxy in front of a real one that falsifies its results. */
-import { once } from 'node:events'
-import { createServer } from 'node:http'
-import type { AddressInfo } from 'node:net'
-import { json } from 'node:stream/consumers'
-import { fromUtf8 } from '#lib/bytes.ts'
-import { createHttpClient } from '#io/node/http/client.ts'
-import type { JsonRpcResponse } from '#test/support/json-rpc.ts'
-
-interface Call {
-  readonly id: unknown
-  readonly method: string
-  readonly params: readonly unknown[]
-}
+import { rpcCall } from '#test/support/json-rpc.ts'
+import { type Call, type Reply, type RpcServer, startRpcServer } from '#test/support/rpc-server.ts'
 
 /** Transforms a result, as JSON text. */
 export type Lie = (json: string, call: Call) => string
 
-export interface Proxy {
-  readonly url: string
+export interface Proxy extends RpcServer {
   /** Returns the number of results that the lie has changed. */
   falsified(): number
-  stop(): void
 }
 
 /**
@@ -31,42 +18,18 @@ export interface Proxy {
 export async function startProxy(
   client: string,
   lie: Lie = (truth) => truth,
-  fixed: Readonly<Record<string, object>> = {},
+  fixed: Readonly<Record<string, Reply>> = {},
 ): Promise<Proxy> {
   let falsified = 0
-  const http = createHttpClient() // fetch takes much more CPU
-  const respond = async (call: Call): Promise<object> => {
-    const { id, method } = call
-    if (method in fixed) return { jsonrpc: '2.0', id, ...fixed[method] }
-    const { body } = await http.request(client, {
-      method: 'POST',
-      headers: { 'content-type': 'application/json' },
-      body: JSON.stringify(call),
-      timeoutMs: 60_000,
-      responseBytesMax: 1e8,
-    })
-    const real = JSON.parse(fromUtf8(body)) as JsonRpcResponse
+  const server = await startRpcServer('http', async (call) => {
+    const canned = fixed[call.method]
+    if (canned !== undefined) return canned
+    const real = await rpcCall(client, call.method, call.params)
     if (real.error !== undefined) return real
     const truth = JSON.stringify(real.result)
     const forged = lie(truth, call)
     if (forged !== truth) falsified++
-    return { ...real, result: JSON.parse(forged) }
-  }
-  const server = createServer((request, response) => {
-    json(request)
-      .then((call) => respond(call as Call))
-      .then(
-        (body) => response.end(JSON.stringify(body)),
-        () => response.writeHead(502).end(), // the request was a WebSocket upgrade, or the client has stopped
-      )
+    return { result: JSON.parse(forged) }
   })
-  await once(server.listen(0, '127.0.0.1'), 'listening')
-  return {
-    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
-    falsified: () => falsified,
-    stop() {
-      server.close().closeAllConnections()
-      http.close()
-    },
-  }
+  return { ...server, falsified: () => falsified }
 }
