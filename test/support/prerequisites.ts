@@ -20,6 +20,8 @@ export const OP_STACK = join(root, '.peers', 'op-stack')
 export const ETCD = join(root, '.peers', 'bin', 'etcd')
 export const VERSITYGW = join(root, '.peers', 'bin', 'versitygw')
 export const GETH = process.env['GETH'] ?? join(root, '.peers', 'bin', 'geth')
+/** A reth binary. No registry has one, so most tests that can use it fall back to a stand-in (docs/testing.md). */
+export const RETH = process.env['DROVER_RETH'] ? resolve(process.env['DROVER_RETH']) : undefined
 
 const SUITES = [
   'etcd-raft',
@@ -31,6 +33,7 @@ const SUITES = [
   'other-chains',
   'porcupine',
   'precompiles',
+  'reth',
 ] as const
 export type Suite = (typeof SUITES)[number]
 
@@ -50,6 +53,7 @@ export function anvilPath(): string | undefined {
 
 const isInstalled: Record<Program, () => boolean> = {
   geth: () => existsSync(GETH),
+  'reth-binary': () => RETH !== undefined && existsSync(RETH),
   'op-geth': () => existsSync(join(OP_STACK, '.done')),
   s3: () => existsSync(VERSITYGW),
   etcd: () => existsSync(ETCD),
@@ -63,6 +67,7 @@ const isInstalled: Record<Program, () => boolean> = {
 }
 const remedy: Record<Program, string> = {
   geth: 'geth is not installed: npm run setup:peers',
+  'reth-binary': 'DROVER_RETH does not name a reth binary: see docs/testing.md',
   'op-geth': 'op-geth is not installed: npm run setup:peers -- --op-stack',
   s3: 'versitygw is not installed: npm run setup:peers -- --s3',
   etcd: 'etcd is not installed: npm run setup:peers',
@@ -79,6 +84,7 @@ export type Need = Program | Suite
 
 type Program =
   | 'geth'
+  | 'reth-binary'
   | 'op-geth'
   | 'anvil'
   | 'kafka'

@@ -7,7 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { type Alloc, type BlockProducer, type BuildOptions, type BuiltBlock, Devnet } from './devnet.ts'
 import type { Finality, Hex } from './devnet.ts'
 import { DrivenClient, type Tip } from './driven-client.ts'
-import type { GethNode } from './node.ts'
+import type { GethNode, NodeSettings } from './node.ts'
 import { createScenario, type Scenario } from './scenario.ts'
 
 export class Network implements BlockProducer {
@@ -40,14 +40,16 @@ export class Network implements BlockProducer {
     /** Extra options for every node. */
     readonly args?: readonly string[]
     /** Kind of the clients. The builder is always an archive. */
-    readonly kind?: 'archive' | 'ordinary'
+    readonly kind?: NodeSettings['kind']
+    /** Extra options for the clients, instead of `args`. */
+    readonly clientArgs?: readonly string[]
   }): Promise<Network> {
-    const { scenario = createScenario(), args = [], kind = 'archive' } = options
+    const { scenario = createScenario(), args = [], kind = 'archive', clientArgs = args } = options
     const net = await Devnet.start({ alloc: { ...options.alloc, ...scenario.alloc }, nodes: 0 })
     try {
       await net.addNode({ args })
       const nodes: GethNode[] = []
-      for (let i = 0; i < options.clients; i++) nodes.push(await net.addNode({ args, kind }))
+      for (let i = 0; i < options.clients; i++) nodes.push(await net.addNode({ args: clientArgs, kind }))
       return new Network(net, nodes, scenario, options.blockTimeMs)
     } catch (error) {
       await net.stop()

@@ -1,7 +1,8 @@
 /**
- * Runs an unmodified geth without peers. It only receives the blocks that the test sends through the Engine
- * API.
+ * Runs an unmodified geth, or reth, without peers. It only receives the blocks that the test sends through the
+ * Engine API.
  */
+import assert from 'node:assert/strict'
 import { type ChildProcess, spawn } from 'node:child_process'
 import { createHmac } from 'node:crypto'
 import { closeSync, mkdirSync, openSync, readFileSync, rmSync } from 'node:fs'
@@ -9,6 +10,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { postText } from '#test/support/post-text.ts'
 import { freePort } from '#test/support/free-port.ts'
+import { RETH } from '#test/support/prerequisites.ts'
 import { scaled } from '#test/support/wait.ts'
 
 export type Json = Record<string, unknown>
@@ -29,9 +31,10 @@ export interface NodeSettings {
   readonly scheme?: 'hash' | 'path'
   /**
    * An archive node (the default) has all states and namespaces. An ordinary node runs as an operator would
-   * start it: default flags, recent states only, and an IPC socket.
+   * start it: default flags, recent states only, and an IPC socket. `reth` runs the binary in DROVER_RETH
+   * instead of geth, also on default flags.
    */
-  readonly kind?: 'archive' | 'ordinary'
+  readonly kind?: 'archive' | 'ordinary' | 'reth'
   readonly args: readonly string[]
 }
 
@@ -40,7 +43,7 @@ const START_MS = 30_000
 
 export class GethNode {
   readonly settings: NodeSettings
-  readonly ports = { http: 0, ws: 0, auth: 0 }
+  readonly ports = { http: 0, ws: 0, auth: 0, peer: 0 }
   #process: ChildProcess | undefined
   #id = 0
 
@@ -65,6 +68,7 @@ export class GethNode {
 
   async init(): Promise<void> {
     mkdirSync(this.settings.dir, { recursive: true })
+    if (this.settings.kind === 'reth') return // it reads the genesis file at every start
     const more = this.settings.kind === 'ordinary' ? [] : ['--cache.preimages']
     await this.#run('init', ...more, this.settings.genesisFile)
   }
@@ -86,32 +90,51 @@ export class GethNode {
 
   /** Starts the node. Its ports stay the same after a restart. */
   async start(): Promise<void> {
-    for (const name of ['http', 'ws', 'auth'] as const) this.ports[name] ||= await freePort()
+    for (const name of ['http', 'ws', 'auth', 'peer'] as const) this.ports[name] ||= await freePort()
     const { settings, ports } = this
     const log = openSync(join(settings.dir, 'geth.log'), 'a')
+    const isReth = settings.kind === 'reth'
+    const binary = isReth ? (RETH ?? assert.fail('DROVER_RETH is not set')) : settings.geth
     const args = [
-      ...['--datadir', settings.dir, '--networkid', String(settings.networkId ?? 7_331)],
-      // Without peers, a young chain must not wait for a snapshot.
-      ...['--syncmode', 'full', '--state.scheme', this.#scheme, '--port', '0', '--nodiscover'],
-      ...['--http', '--http.port', String(ports.http)],
+      ...(isReth ? this.#rethFlags : this.#gethFlags),
+      ...['--datadir', settings.dir, '--http', '--http.port', String(ports.http)],
       ...['--authrpc.port', String(ports.auth), '--authrpc.jwtsecret', settings.jwtFile],
-      ...(settings.kind === 'ordinary' ? [] : this.#archiveFlags),
       ...settings.args,
     ]
-    const child = spawn(settings.geth, args, { stdio: ['ignore', log, log] })
+    const child = spawn(binary, args, { stdio: ['ignore', log, log] })
     closeSync(log)
     this.#process = child
     for (const end = Date.now() + scaled(START_MS); ; ) {
       if (child.exitCode !== null || Date.now() > end)
-        throw new Error(`geth did not start: ${this.logTail()}`)
-      // geth opens its ports one after the other, and the authenticated one last.
-      if (await this.engine('eth_chainId').catch(() => undefined)) return
+        throw new Error(`${binary} did not start: ${this.logTail()}`)
+      // A node opens its ports one after the other.
+      const chainId = this.engine('eth_chainId').then(() => this.rpc('eth_chainId'))
+      if (await chainId.catch(() => undefined)) return
       await sleep(50)
     }
   }
 
   get #scheme(): 'hash' | 'path' {
     return this.settings.scheme ?? (this.settings.kind === 'ordinary' ? 'path' : 'hash')
+  }
+
+  get #gethFlags(): string[] {
+    const { networkId = 7_331, kind } = this.settings
+    return [
+      ...['--networkid', String(networkId), '--port', '0', '--nodiscover'],
+      // Without peers, a young chain must not wait for a snapshot.
+      ...['--syncmode', 'full', '--state.scheme', this.#scheme],
+      ...(kind === 'ordinary' ? [] : this.#archiveFlags),
+    ]
+  }
+
+  get #rethFlags(): string[] {
+    return [
+      ...['node', '--chain', this.settings.genesisFile, '--ipcpath', this.ipc],
+      ...['--disable-discovery', '--nat', 'none', '--addr', '127.0.0.1', '--port', String(this.ports.peer)],
+      // By default it logs to the home directory, and reserves gigabytes for a cache.
+      ...['--log.file.max-files', '0', '--color', 'never', '--engine.cross-block-cache-size', '64'],
+    ]
   }
 
   get #archiveFlags(): string[] {

@@ -6,6 +6,7 @@
 import type { BuiltBlock, Hex } from '#test/e2e/geth/devnet.ts'
 import type { DrivenClient } from '#test/e2e/geth/driven-client.ts'
 import { Network } from '#test/e2e/geth/network.ts'
+import type { NodeSettings } from '#test/e2e/geth/node.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { createAttachedScenario, safeLag } from './chain.ts'
 import { createWorld, type World } from './world.ts'
@@ -26,6 +27,8 @@ export interface AttachedRigOptions {
   readonly blockTimeMs?: number
   /** Extra options for both nodes. */
   readonly args?: readonly string[]
+  /** The node that clusters attach to, with its own extra options. Default: a geth on default flags. */
+  readonly client?: Pick<NodeSettings, 'kind' | 'args'>
   readonly payments?: number
   readonly log?: (line: string) => void
 }
@@ -66,7 +69,8 @@ export async function startAttachedRig(options: AttachedRigOptions): Promise<Att
   })
   const network = await Network.start({
     clients: 1,
-    kind: 'ordinary',
+    kind: options.client?.kind ?? 'ordinary',
+    ...(options.client && { clientArgs: options.client.args }),
     blockTimeMs: options.blockTimeMs ?? BLOCK_TIME_MS,
     scenario,
     args: options.args ?? [],
