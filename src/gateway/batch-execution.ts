@@ -9,6 +9,7 @@ import type { HeadContext } from '#chain/block/head-context.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import { type Call, failure, type Settled, success } from './forward/calls.ts'
 import { CODE, type RpcError, RpcFailure } from '#rpc/errors.ts'
+import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { readParams } from '#rpc/decode/params.ts'
 import type { Filters } from './filters/filters.ts'
 import { createFilterCallHandler } from './filters/filter-methods.ts'
@@ -186,14 +187,14 @@ export class BatchExecution {
       return failure(call, NO_MASTER)
     const isHeld = request.held === true || request.isAtReplica === true
     // A dev node may have reverted to a block before the served head.
-    if (response?.isDataMissing && isHeld && this.#deps.devNodeOverride.isActive(call))
+    if (isMissingData(response?.errorKind) && isHeld && this.#deps.devNodeOverride.isActive(call))
       response = await this.#forwardRead(call)
     // If no execution client has a block that the replica has, the gap is temporary: a client will import the
     // block, or the replica will fetch the state.
     if (
       response === undefined ||
-      response.isUnsupported ||
-      (response.isDataMissing && isHeld) ||
+      response.errorKind === 'unsupported' ||
+      (isMissingData(response.errorKind) && isHeld) ||
       mayBeFalseNegative(request, response)
     )
       return { json: item.otherwise, retryLater: isRetryable(item.otherwise) }

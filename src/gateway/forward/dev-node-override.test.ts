@@ -7,14 +7,14 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { type Method, methodOf } from '#rpc/method-table.ts'
 import { createWaitQueue } from '#gateway/head/waits.ts'
 import { headAt } from '#gateway/testing/stub-replica.ts'
-import type { ForwardResponse, ForwardRequest } from './master-request.ts'
+import { toForwardResponse, type ForwardResponse, type ForwardRequest } from './master-request.ts'
 import { GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
 import type { Call } from './calls.ts'
 import { createDevNodeOverride } from './dev-node-override.ts'
 
 const HEAD = headAt(5)
 const AT_HEAD = { blockHash: HEAD.head.hash }
-const MISSING_DATA: ForwardResponse = { kind: 'error', json: '{"code":-32000}', isDataMissing: true }
+const MISSING_DATA: ForwardResponse = { kind: 'error', json: '{"code":-32000}', errorKind: 'unknownBlock' }
 
 function withDevNode(
   client: (requested: ForwardRequest) => ForwardResponse | undefined,
@@ -97,9 +97,9 @@ test('a difference is ignored if the dev node does not repeat it', async () => {
 })
 
 test('a revert at the dev node overrides the replica, but other errors and timeouts do not', async () => {
-  const error = (code: number) => withDevNode(() => ({ kind: 'error', json: `{"code":${code}}` }))
+  const error = (code: number) => withDevNode(() => toForwardResponse({ error: { code, message: '' } }))
   const own = '"result":"0x5"'
-  assert.equal(await error(3).read(own, 'eth_call', {}), '{"code":3}')
+  assert.equal(await error(3).read(own, 'eth_call', {}), '{"code":3,"message":""}')
   assert.equal(
     await error(3).read('"error":{"code":3,"message":"as geth says it"}', 'eth_call', {}),
     undefined,

@@ -12,6 +12,7 @@ import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Link, Status } from '#link/client.ts'
 import type { Caller } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'
+import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { CODE } from '#rpc/errors.ts'
 import { METHODS } from '#rpc/method-table.ts'
 import { DEV_NODE_OPTIONS } from '#link/codec/hello.ts'
@@ -28,7 +29,6 @@ const DEV_NODE_TIMEOUT_MS = 1_000
 const CATCH_UP_TIMEOUT_MS = 3_000
 /** Remembered reads for which a dev node and a replica returned different results. */
 const DIFFERENCES_MAX = 1_024
-const REVERTED = 3
 const NEWEST = { method: 'eth_getBlockByNumber', params: ['latest', false] }
 
 /** Proofs are excluded: they are valid for the header's state root, which the dev node does not change. */
@@ -116,7 +116,7 @@ export function createDevNodeOverride(deps: {
       if (response !== undefined && mayOverride(response, own, call) && success(call, response).json !== own)
         response = await forward.request({ method, params: pinned }, limits)
       // The dev node may have reverted to a block before this head (`evm_revert`).
-      if (response?.isDataMissing && pinned !== params)
+      if (isMissingData(response?.errorKind) && pinned !== params)
         response = await forward.request({ method, params }, limits)
       if (response === undefined || !mayOverride(response, own, call)) return undefined
       const differs = success(call, response).json !== own
@@ -131,11 +131,11 @@ export function createDevNodeOverride(deps: {
  * evidence of different state, but a call that reverts only at the dev node is. Dev nodes also accept
  * parameters that geth rejects.
  */
-function mayOverride({ kind, json }: ForwardResponse, own: string, { idText }: Call): boolean {
+function mayOverride({ kind, errorKind }: ForwardResponse, own: string, { idText }: Call): boolean {
   const error = `{"jsonrpc":"2.0","id":${idText},"error":`
   if (kind === 'result') return !own.startsWith(`${error}{"code":${CODE.invalidParams},`)
   const failedHere = own.startsWith(error)
-  return !failedHere && (JSON.parse(json) as { readonly code?: unknown }).code === REVERTED
+  return !failedHere && errorKind === 'reverted'
 }
 
 function readsLatest({ method, params = [] }: Call): boolean {

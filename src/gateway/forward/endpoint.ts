@@ -12,10 +12,12 @@ import { type Logger, createProblemLog, type ProblemLog } from '#io/logger.ts'
 import type { HttpClient } from '#io/net/http.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { routingLimits } from '#gateway/routing/limits.ts'
+import { toGethError } from '#rpc/dialect/client-errors.ts'
 import { CODE } from '#rpc/errors.ts'
 import {
   encodeCall,
   type ClientResponse,
+  type ForwardRequest,
   type ForwardResponse,
   toForwardResponse,
   TOO_LARGE,
@@ -83,7 +85,7 @@ export class Endpoint {
         signal,
         responseBytesMax: routingLimits.upstreamResponseBytesMax.value,
       })
-      const forwarded = reencode(parseResponse(response))
+      const forwarded = reencode(parseResponse(response, { method, params }))
       this.#problem.resolved()
       return forwarded.kind === 'error'
         ? { ...forwarded, json: this.#withoutKeys(forwarded.json) }
@@ -125,17 +127,14 @@ function reencode(response: ClientResponse): ForwardResponse {
 }
 
 /**
- * Parses and validates an HTTP response.
+ * Parses and validates the HTTP response to a call, and translates it into geth's.
  *
  * @throws Fault gateway/endpoint if it is malformed or reports rate limiting
  */
-function parseResponse({
-  status,
-  body,
-}: {
-  readonly status: number
-  readonly body: Uint8Array
-}): ClientResponse {
+function parseResponse(
+  { status, body }: { readonly status: number; readonly body: Uint8Array },
+  { method, params }: Pick<ForwardRequest, 'method' | 'params'>,
+): ClientResponse {
   const wrong = (what: string) => new Fault('gateway/endpoint', `endpoint responded ${what}`)
   // Some providers reject a call with HTTP 400 and a valid JSON-RPC error.
   if (status !== 200 && status !== 400) throw wrong(`with HTTP ${status}`)
@@ -145,10 +144,12 @@ function parseResponse({
   } catch {
     throw wrong('with a body that is not JSON')
   }
-  const { result, error } = parsed ?? {}
+  const { result, error: own } = parsed ?? {}
+  const isError = typeof own?.code === 'number' && typeof own.message === 'string'
+  const error = isError ? toGethError(method, own, params) : own
   // With `data`, the same code suggests a smaller log range instead.
   if (THROTTLED.includes(error?.code) && error?.data === undefined) throw wrong('with a rate limit error')
-  if (typeof error?.code === 'number' && typeof error.message === 'string') return { error }
+  if (isError && error !== undefined) return { error }
   if (result === undefined || error != null) throw wrong('with neither a result nor an error')
   return { result }
 }

@@ -10,6 +10,7 @@ import { anySignal } from '#lib/abort.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 import type { Link } from '#link/client.ts'
 import type { Caller } from '#link/requests.ts'
+import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { FORWARD_HEDGE_MS } from '#gateway/limits.ts'
@@ -70,7 +71,7 @@ export function createForwarder(deps: {
       // The execution client of a master that did not respond may have the transaction or the block.
       const needed = needsMasterToConfirmAbsence(method)
         ? masters.count()
-        : reply?.isDataMissing
+        : isMissingData(reply?.errorKind)
           ? chosen.length
           : 0
       return responses < needed ? undefined : reply
@@ -90,8 +91,8 @@ export function createForwarder(deps: {
 /**
  * Returns false if the execution client lacks the method or the block, so that its response decides nothing.
  */
-function isConclusive({ isDataMissing, isUnsupported }: ForwardResponse): boolean {
-  return !isDataMissing && !isUnsupported
+function isConclusive({ errorKind }: ForwardResponse): boolean {
+  return !isMissingData(errorKind) && errorKind !== 'unsupported'
 }
 
 /**

@@ -7,6 +7,8 @@ import type { Clock } from '#io/clock.ts'
 import type { Link } from '#link/client.ts'
 import type { Caller } from '#link/requests.ts'
 import { CODE, type RpcError } from '#rpc/errors.ts'
+import { classifyError } from '#rpc/dialect/client-errors.ts'
+import type { ErrorKind } from '#rpc/dialect/error-table.ts'
 import { type LinkResponse, responseText } from '#link/codec/response.ts'
 import { RESULT_PREFIX } from '#link/codec/master-status.ts'
 
@@ -36,10 +38,8 @@ export interface ForwardRequest {
 export interface ForwardResponse {
   readonly kind: 'result' | 'error'
   readonly json: string
-  /** The execution client lacks the block or its state. Another one may have it. */
-  readonly isDataMissing?: true
-  /** The execution client does not support the method. Replicas may. */
-  readonly isUnsupported?: true
+  /** Present for an execution client's error. */
+  readonly errorKind?: ErrorKind
   /** The response comes from outside the cluster. */
   readonly isUpstream?: true
   /** The gateway generated the response itself. */
@@ -80,10 +80,6 @@ export function wellFormed(json: string): string {
   return json.replace(/\\(?:\\|ud[89a-f][0-9a-f]{2})/g, (found) => (found.length === 2 ? found : '\ufffd'))
 }
 
-/** geth's messages for a missing block, state or index. */
-const MISSING_DATA =
-  /^(header (for hash )?not found$|unknown block$|missing trie node|(required )?historical state|pruned history|state .* is not available|transaction indexing is in progress)/
-
 /**
  * Decodes a master's response. Returns undefined for `retry`: its execution client is down, slow or under
  * maintenance.
@@ -103,16 +99,11 @@ export function gatewayError(error: RpcError): ForwardResponse {
 
 export interface ClientResponse {
   readonly result?: unknown
-  readonly error?: { readonly code?: number; readonly message?: string; readonly data?: unknown }
+  readonly error?: RpcError
 }
 
 export function toForwardResponse(response: ClientResponse): ForwardResponse {
   return response.error === undefined
     ? { kind: 'result', json: JSON.stringify(response.result ?? null) }
-    : {
-        kind: 'error',
-        json: JSON.stringify(response.error),
-        ...(MISSING_DATA.test(response.error.message ?? '') && { isDataMissing: true }),
-        ...(response.error.code === CODE.methodNotFound && { isUnsupported: true }),
-      }
+    : { kind: 'error', json: JSON.stringify(response.error), errorKind: classifyError(response.error) }
 }

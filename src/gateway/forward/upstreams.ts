@@ -10,6 +10,7 @@ import { gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { CircuitBreaker } from '#gateway/routing/circuit-breaker.ts'
 import type { Links } from '#gateway/routing/links.ts'
+import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import type { ForwardResponse, ForwardRequest } from './master-request.ts'
 import type { CallLimits, Endpoint } from './endpoint.ts'
@@ -90,12 +91,14 @@ class Upstream {
     if (!(await this.#has(at, limits))) return 'lacks the served head'
     const response = await this.#call(method, params, limits)
     if (response === undefined) return 'no response'
-    if (response.isUnsupported) info.unknownMethods.add(method)
-    if (response.isUnsupported) return 'lacks the method'
+    if (response.errorKind === 'unsupported') {
+      info.unknownMethods.add(method)
+      return 'lacks the method'
+    }
     // A pruned node returns null too, so null does not prove that an object is absent.
     const isAbsent =
       response.json === 'null' || (response.json === '"0x"' && method.includes('RawTransaction'))
-    if (response.isDataMissing || isAbsent) return 'lacks the data'
+    if (isMissingData(response.errorKind) || isAbsent) return 'lacks the data'
     return (await this.#has(at, limits)) ? response : 'lacks the served head'
   }
 

@@ -8,9 +8,11 @@ import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { RouteOptions, Router } from '#gateway/routing/router.ts'
+import { classifyError } from '#rpc/dialect/client-errors.ts'
+import { CODE } from '#rpc/errors.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import type { Visibility, TransactionTracker, PendingEntry } from './tracker.ts'
-import { errorMessageOf, NONCE_USED, RELAYS_UNREACHABLE, type Submit } from './submit.ts'
+import { errorMessageOf, RELAYS_UNREACHABLE, type Submit } from './submit.ts'
 
 /** Minimum interval between rounds. A fast chain produces blocks more often than this. */
 const EVERY_MS = 1_000
@@ -125,7 +127,7 @@ async function lookUp(due: readonly PendingEntry[], options: RouteOptions, route
     const isUsed =
       senderNonce && count !== undefined
         ? Number(count) > senderNonce.nonce
-        : NONCE_USED.test(rejection ?? '')
+        : classifyError({ code: CODE.server, message: rejection ?? '' }) === 'nonceTooLow'
     return isUsed ? 'replaced' : undefined
   })
 }

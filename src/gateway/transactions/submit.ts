@@ -17,12 +17,8 @@ import type { Endpoint } from '#gateway/forward/endpoint.ts'
 import { CODE } from '#rpc/errors.ts'
 import { senderNonceOf, transactionHash } from './raw-transaction.ts'
 
-const ALREADY_KNOWN = /^already known|already imported|AlreadyKnown/i
-/** The only final rejection: a block includes this transaction, or another one with its nonce. */
-export const NONCE_USED = /nonce too low/i
 /** Rejections that reflect one execution client's pool or settings rather than the transaction itself. */
-const POOL_SPECIFIC =
-  /txpool is full|^transaction underpriced|below minimum|limit (exceeded|reached)|configured cap|not supported/i
+const CLIENT_SPECIFIC: readonly ForwardResponse['errorKind'][] = ['poolPolicy', 'unsupported']
 export const RELAYS_UNREACHABLE = gatewayError({
   code: CODE.limit,
   message: 'no private relay responded, try again',
@@ -84,14 +80,14 @@ export function createSubmit({
     const isDecided = (): boolean => {
       const response = ofLeading()
       if (response === undefined) return open === 0 || best(responses)?.kind === 'result'
-      return response.kind === 'result' || leadingOpen === 0 || NONCE_USED.test(response.json)
+      return response.kind === 'result' || leadingOpen === 0 || isNonceUsed(response)
     }
     await until(isDecided, { changed, clock, timeMs: Math.max(0, untilMs - clock.nowMs()) })
     const response = ofLeading() ?? best(responses)
     // A client at the head whose response was lost may have accepted it, and a caller that receives a
     // rejection may sign another transaction.
     const isOpen = responses.slice(0, leading.length).includes(undefined)
-    return isOpen && response?.kind === 'error' && !NONCE_USED.test(response.json) ? undefined : response
+    return isOpen && response?.kind === 'error' && !isNonceUsed(response) ? undefined : response
   }
 }
 
@@ -127,11 +123,15 @@ export function createPrivateSubmit(relays: readonly Endpoint[]): Submit {
 /** Returns an acceptance if there is one, otherwise the most informative rejection. */
 function best(responses: readonly (ForwardResponse | undefined)[]): ForwardResponse | undefined {
   const rank = (reply: ForwardResponse): number => {
-    const message = errorMessageOf(reply)
-    if (message === undefined) return 0
-    return NONCE_USED.test(message) ? 1 : POOL_SPECIFIC.test(message) ? 3 : 2
+    if (reply.kind === 'result') return 0
+    return isNonceUsed(reply) ? 1 : CLIENT_SPECIFIC.includes(reply.errorKind) ? 3 : 2
   }
   return responses.filter((reply) => reply !== undefined).sort((a, b) => rank(a) - rank(b))[0]
+}
+
+/** Returns true for the only final rejection: a block includes this transaction, or another one with its nonce. */
+function isNonceUsed({ errorKind }: ForwardResponse): boolean {
+  return errorKind === 'nonceTooLow'
 }
 
 /** Returns the error message of a rejection, or undefined for an acceptance. */
@@ -157,8 +157,6 @@ async function until(
 }
 
 function knownIsAccepted(reply: ForwardResponse, params: unknown): ForwardResponse {
-  const message = errorMessageOf(reply)
-  const isKnown = typeof message === 'string' && ALREADY_KNOWN.test(message)
-  const hash = isKnown ? transactionHash(params) : undefined
+  const hash = reply.errorKind === 'alreadyKnown' ? transactionHash(params) : undefined
   return hash === undefined ? reply : { kind: 'result', json: JSON.stringify(hash) }
 }

@@ -9,6 +9,7 @@
  * interval, so the master sets it again after either process restarts.
  */
 import { messageOf } from '#lib/fault.ts'
+import { classifyError } from '#rpc/dialect/client-errors.ts'
 import type { RpcError } from '#master/client/calls.ts'
 import { fetchRef } from '#master/client/fetch.ts'
 import type { Maintenance } from '#master/maintenance/maintenance.ts'
@@ -135,8 +136,11 @@ function ignoreClientError(error: unknown): undefined {
   return undefined
 }
 
-function describeRpcError({ code, message }: RpcError): string {
-  return code === -32601 ? `${message} (enable geth's \`debug\` namespace on the --client endpoint)` : message
+function describeRpcError(error: RpcError): string {
+  const { message } = error
+  return classifyError(error) === 'unsupported'
+    ? `${message} (enable geth's \`debug\` namespace on the --client endpoint)`
+    : message
 }
 
 const UNITS_MS = { h: 3_600_000, m: 60_000, s: 1_000, ms: 1, us: 1e-3, µs: 1e-3, μs: 1e-3, ns: 1e-6 } as const

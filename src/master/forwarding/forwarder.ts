@@ -16,7 +16,7 @@ import { RESULT_PREFIX, type ClientState } from '#link/codec/master-status.ts'
 import type { CancellableRequest } from '#master/client/cancellable-calls.ts'
 import { isResponseTooLarge, type RpcError } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { methodNotFound, toGethError } from '#master/client/normalize-errors.ts'
+import { classifyError, methodNotFound, toGethError } from '#rpc/dialect/client-errors.ts'
 import { Semaphore } from '#lib/semaphore.ts'
 import { FORWARDED_IN_FLIGHT_MAX } from '#master/client-limits.ts'
 import { masterLimits } from '#master/limits.ts'
@@ -76,9 +76,10 @@ export function createForwarder(deps: {
         ? await cancellableRequest(method, list, work.signal).catch(rejectIfTooLarge)
         : await client.request(method, list)
       if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
-      return 'error' in outcome
-        ? failure(toGethError(method, outcome.error))
-        : toResponse('responded', `${RESULT_PREFIX}${JSON.stringify(outcome.result ?? null)}}`)
+      if ('result' in outcome)
+        return toResponse('responded', `${RESULT_PREFIX}${JSON.stringify(outcome.result ?? null)}}`)
+      const error = toGethError(method, outcome.error, list)
+      return classifyError(error) === 'unavailable' ? retryLater(error.message) : failure(error)
     } catch (error) {
       if (faultCode(error) === undefined) throw error
       if (faultCode(error) === 'net/response-too-large') return failure(TOO_LARGE)

@@ -1,0 +1,137 @@
+/**
+ * Classifies the JSON-RPC errors of execution clients, and translates them into geth's. No other code
+ * interprets a client's error code or message.
+ *
+ * Errors are translated where they enter the cluster: at a master, an upstream or a private relay. viem and
+ * ethers match on messages and codes, so a failover to another client must not change them. Translation keeps
+ * an error's kind, and leaves geth's own errors unchanged.
+ */
+import { fromHex } from '#lib/bytes.ts'
+import { revertMessage } from '#rpc/encode/revert.ts'
+import { CODE, type RpcError } from '#rpc/errors.ts'
+import { methodOf } from '#rpc/method-table.ts'
+import { ERROR_TABLE, type ErrorKind } from './error-table.ts'
+
+/** Erigon and Nethermind put a category before the reason why their pool rejects a transaction. */
+const POOL_PREFIX =
+  /^(?:(?:ALREADY_EXISTS|FEE_TOO_LOW|STALE|INVALID|INTERNAL_ERROR): |(?:transaction i|I)nvalid, )/
+const GETH_UNKNOWN_BLOCK =
+  /^(header (for hash )?not found|unknown block|block (#\d+|0x[\da-f]{64}) not found)$/
+/** Patterns see only the start of a message, which may be megabytes long. */
+const MATCHED_CHARACTERS_MAX = 512
+/** The kinds that a code determines if the message is not in the table. */
+const KINDS_BY_CODE: ReadonlyMap<number, ErrorKind> = new Map([
+  [CODE.methodNotFound, 'unsupported'],
+  [-32604, 'unsupported'], // Besu
+  [CODE.pruned, 'prunedHistory'],
+  [-32016, 'timeout'], // Nethermind
+  [-32017, 'timeout'],
+])
+
+/** Classifies an execution client's error, in its own words or translated by {@link toGethError}. */
+export function classifyError(error: RpcError): ErrorKind {
+  return revertOf(error) === undefined ? lookUp(error).kind : 'reverted'
+}
+
+/** Returns true if the client lacks the block, its state or its history. Another client may have them. */
+export function isMissingData(kind: ErrorKind | undefined): boolean {
+  return kind === 'unknownBlock' || kind === 'prunedState' || kind === 'prunedHistory'
+}
+
+/**
+ * Returns the error that geth would have sent for a call. Where the client's message lacks details that
+ * geth's has, such as an address or an opcode, the result has geth's wording without them.
+ */
+export function toGethError(method: string, error: RpcError, params?: unknown): RpcError {
+  const reverted = revertOf(error)
+  if (reverted !== undefined) return reverted
+  const { kind, message } = lookUp(error, method)
+  switch (kind) {
+    case 'unsupported':
+      return methodNotFound(method)
+    case 'unknownBlock':
+      return error.code === CODE.server && GETH_UNKNOWN_BLOCK.test(error.message)
+        ? error
+        : { code: CODE.server, message: unknownBlockMessage(method, params) }
+    case 'prunedHistory':
+      return {
+        code: message.startsWith('transaction') ? CODE.server : CODE.pruned,
+        message,
+        ...dataOf(error),
+      }
+    case 'unavailable':
+      return { code: CODE.limit, message }
+    case 'tooLarge':
+      return { code: CODE.tooLarge, message }
+    case 'timeout':
+      return message.startsWith('execution aborted')
+        ? { code: CODE.server, message }
+        : { code: CODE.timeout, message: 'request timed out' }
+    case 'other':
+      return hasClientSpecificCode(error) ? { ...error, code: CODE.server } : error
+    default:
+      // The codes of eth_simulateV1 are part of its specification.
+      return { code: error.code <= -38000 ? error.code : CODE.server, message }
+  }
+}
+
+/** Builds geth's error for a method that does not exist. */
+export function methodNotFound(method: string): RpcError {
+  return { code: CODE.methodNotFound, message: `the method ${method} does not exist/is not available` }
+}
+
+function lookUp(error: RpcError, method = ''): { readonly kind: ErrorKind; readonly message: string } {
+  const own = messageIn(error).replace(POOL_PREFIX, '')
+  const start = own.slice(0, MATCHED_CHARACTERS_MAX)
+  for (const [pattern, kind, geth = own.slice(0, 1).toLowerCase() + own.slice(1)] of ERROR_TABLE) {
+    const found = pattern.exec(start)
+    if (found !== null) return { kind, message: typeof geth === 'string' ? geth : geth(found, method) }
+  }
+  return { kind: KINDS_BY_CODE.get(error.code) ?? 'other', message: own }
+}
+
+/** Nethermind before 1.37 has one message for all failures of the EVM, and the reason in `data`. */
+function messageIn({ message, data }: RpcError): string {
+  return message === 'VM execution error.' && typeof data === 'string' ? data : String(message)
+}
+
+/**
+ * Returns geth's error if the call reverted. The message is derived from the revert data, as on a replica,
+ * because each client decodes reasons and panics in its own way.
+ */
+function revertOf(error: RpcError): RpcError | undefined {
+  const message = messageIn(error)
+  if (error.code !== CODE.reverted && !/^(execution reverted|revert(ed)?\b)/i.test(message)) return undefined
+  const hasReason = /^execution reverted: /.test(message)
+  const given = typeof error.data === 'string' ? error.data.replace(/^revert(ed)? ?/i, '') : error.data
+  const data = given || (hasReason ? undefined : '0x')
+  if (typeof data !== 'string' || !/^0x[\da-f]*$/i.test(data) || data.length % 2 !== 0)
+    return { ...error, code: CODE.reverted, message: hasReason ? message : 'execution reverted' }
+  const hex = data.toLowerCase()
+  return { code: CODE.reverted, message: revertMessage(fromHex(hex)), data: hex }
+}
+
+/** geth words this error by the method, and by whether the block was selected by its hash. */
+function unknownBlockMessage(method: string, params: unknown): string {
+  const given = Array.isArray(params) ? params[methodOf(method)?.block?.index ?? 0] : undefined
+  const selector: unknown = given?.blockHash ?? given?.blockNumber ?? given
+  const isHex = typeof selector === 'string' && /^0x[\da-f]{1,64}$/i.test(selector)
+  const isHash = isHex && selector.length === 66
+  if (method === 'eth_getLogs' && isHash) return 'unknown block'
+  if (/^debug_trace(Block|Call)/.test(method) && isHex)
+    return `block ${isHash ? selector.toLowerCase() : `#${BigInt(selector)}`} not found`
+  return isHash ? 'header for hash not found' : 'header not found'
+}
+
+/**
+ * geth sends -32000 for every failure without a code of its own. Other clients spread these over the range
+ * that JSON-RPC leaves to servers, in which -32002 and -32003 mean something else to Drover's callers. -32005
+ * is a limit everywhere (EIP-1474).
+ */
+function hasClientSpecificCode({ code }: RpcError): boolean {
+  return code < CODE.server && code >= -32099 && code !== CODE.limit
+}
+
+function dataOf({ data }: RpcError): Pick<RpcError, 'data'> {
+  return data === undefined ? {} : { data }
+}
