@@ -112,8 +112,8 @@ async function rejectUnknownNames(
     Object.values(options).map(({ flag }) => flag)
   const isSibling = ({ name }: CommandEntry): boolean => name.split(' ')[0] === command.name.split(' ')[0]
   const pending = registry.toSorted((a, b) => Number(isSibling(b)) - Number(isSibling(a)))
-  // DROVER_TEST_* configures the test suite, whose child processes inherit it.
-  const variables = Object.keys(environment).filter((name) => /^DROVER_(?!TEST_|CONFIG$)/.test(name))
+  // DROVER_TEST_* and DROVER_RETH configure the test suite, whose child processes inherit them.
+  const variables = Object.keys(environment).filter((name) => /^DROVER_(?!TEST_|RETH$|CONFIG$)/.test(name))
   const known = flagsOf(command)
   for (;;) {
     const knownVariables = ['config', ...known].map(environmentName)
