@@ -9,7 +9,8 @@
  */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
-import { messageOf } from '#lib/fault.ts'
+import { Backoff } from '#lib/backoff.ts'
+import { faultCode, messageOf } from '#lib/fault.ts'
 import { createProblemLog } from '#io/logger.ts'
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
@@ -19,7 +20,7 @@ import { aborted } from '#lib/abort.ts'
 import { createNotify } from './notify.ts'
 import { type BlockTime, createBlockTime } from './block-time.ts'
 import { createMasterConditions } from './metrics.ts'
-import { watchHealth } from './session/health.ts'
+import { reportProfile, watchHealth } from './session/health.ts'
 import { runEngineCatchUp } from './client-care/engine-catch-up.ts'
 import { createFrameReader, type FrameReader } from './feed/feed-frames.ts'
 import { saveCheckpoints, resumeFromCheckpoint } from './publish/checkpoint.ts'
@@ -41,11 +42,11 @@ import { ReadBack } from './feed/read-back.ts'
 import {
   type FollowerDeps,
   type FollowerOptions,
+  isRefusal,
   isTransientClientError,
   type Session,
   setPhase,
 } from './session/session.ts'
-import { isDevNodeVersion } from './source/dev-node.ts'
 import { AnnouncedHeads } from './announced-heads.ts'
 import { ChainWalker } from './client/chain-walker.ts'
 import { type PublishFence, createFencePublisher } from './disputes/fence-endpoint.ts'
@@ -55,14 +56,16 @@ import { watchForks } from './session/next-fork.ts'
 
 /** How long a stopping master waits for its last records to reach the feed. */
 const SHUTDOWN_FLUSH_MS_MAX = 2_000
+/** Cap of the backoff while the client refuses a call that the master needs to start. */
+const STARTUP_RETRY_MS_MAX = 10_000
 
 export interface Follower {
   /**
    * Runs until the signal is aborted, then publishes the phase `draining` and returns.
    *
    * @throws Fault master/foreign-client, master/foreign-generation, master/foreign-cluster,
-   *   master/duplicate-id, master/foreign-chain, master/fenced, master/quorum-mismatch, store/foreign,
-   *   feed/replaced
+   *   master/duplicate-id, master/foreign-chain, master/fenced, master/quorum-mismatch, master/no-state,
+   *   store/foreign, feed/replaced
    */
   run(signal: AbortSignal): Promise<void>
   phase(): Phase
@@ -153,7 +156,9 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   await session.headChanged.wait(signal)
   const chain = await retryForever(session, () => deps.source.identify(deps.client), signal)
   session.source = chain.source
-  session.isDevNode = isDevNodeVersion(chain.version)
+  session.profile = chain.profile
+  session.isDevNode = chain.profile.now().isDev
+  scope.spawn('probe client', (until) => chain.profile.run(() => reportProfile(session), until))
   const { readBack, work, onRecord } = createFeedReader(session, given)
   const { folder } = deps
   const from = folder && resumeFromCheckpoint({ ...deps, folder, readBack })
@@ -192,7 +197,7 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   session.rules = chain.rules()
   statusSource.join(identity, readBack)
   const joinedFeed = { link, readBack, publisher, blockTime }
-  startPublishing(session, { ...joinedFeed, clientVersion: chain.version, opened: given.opened }, scope)
+  startPublishing(session, { ...joinedFeed, opened: given.opened }, scope)
 
   const feed = {
     ...deps,
@@ -206,12 +211,13 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   const start = await retryForever(session, catchUp, signal)
   deps.log.info('following', {
     cluster: identity.cluster,
-    client: chain.version,
+    client: chain.profile.now().version,
     head: describeBlock(start),
   })
   const walker = new ChainWalker(start, {
     ...deps,
     announced,
+    onReorg: (dropped) => chain.profile.observeReorg(dropped),
     onFrame: (frame, role) => publisher.frame(frame, role),
     onHead: (head) => publisher.head(head),
     ceiling: () => executionCeiling(readBack),
@@ -253,14 +259,14 @@ function createFeedReader(session: Session, { maintenance, statusSource }: Follo
 /** Starts to tail the feed and to publish on it. From here on, the master accepts leases and fences. */
 function startPublishing(
   session: Session,
-  feed: JoinedFeed & Pick<FollowDeps, 'opened'> & { readonly clientVersion: string },
+  feed: JoinedFeed & Pick<FollowDeps, 'opened'>,
   scope: Scope,
 ): void {
   const { options, deps } = session
-  const { link, readBack, publisher, blockTime, clientVersion, opened } = feed
+  const { link, readBack, publisher, blockTime, opened } = feed
   const { folder } = deps
   session.clusterHead = () => readBack.heads()?.head.number
-  session.heartbeatNow = () => publisher.heartbeat(buildHeartbeat(session, clientVersion))
+  session.heartbeatNow = () => publisher.heartbeat(buildHeartbeat(session))
   session.flushBeforeExit = () => publisher.flushed()
   opened(
     { append: (body) => publisher.append(body), leases: readBack.leases },
@@ -272,7 +278,7 @@ function startPublishing(
       saveCheckpoints(link.identity, { ...deps, folder, readBack }, until),
     )
   scope.spawn('publish', (until) => publisher.run(until))
-  scope.spawn('heartbeat', (until) => sendHeartbeats(session, publisher, blockTime, clientVersion, until))
+  scope.spawn('heartbeat', (until) => sendHeartbeats(session, publisher, blockTime, until))
 }
 
 /** Starts the tasks that run beside block execution: polling, client care, and watching the other masters. */
@@ -301,14 +307,16 @@ function frameReaderOf(link: FeedLink): FrameReader {
 }
 
 /**
- * Retries `attempt` after transient client errors, without a time limit. Other errors, such as a chain
- * mismatch, are thrown.
+ * Retries `attempt` after transient client errors, without a time limit, and backs off after a refusal. Other
+ * errors, such as a chain mismatch or a client that serves no state, are thrown.
  */
 async function retryForever<T>(session: Session, attempt: () => Promise<T>, signal: AbortSignal): Promise<T> {
   const problem = createProblemLog(session.deps.log, {
-    message: 'cannot determine the chain of execution client; retrying',
-    resolved: 'determined the chain of execution client',
+    message: 'cannot start following execution client; retrying',
+    resolved: 'execution client is ready to be followed',
   })
+  const { heartbeatMs } = session.options
+  const backoff = new Backoff({ minMs: heartbeatMs, maxMs: STARTUP_RETRY_MS_MAX })
   for (;;) {
     signal.throwIfAborted()
     try {
@@ -316,9 +324,9 @@ async function retryForever<T>(session: Session, attempt: () => Promise<T>, sign
       problem.resolved()
       return result
     } catch (error) {
-      if (!isTransientClientError(error)) throw error
+      if (!isTransientClientError(error) || faultCode(error) === 'master/no-state') throw error
       problem.report({ reason: messageOf(error) })
-      await session.deps.clock.sleep(session.options.heartbeatMs, signal)
+      await session.deps.clock.sleep(isRefusal(error) ? backoff.nextMs() : heartbeatMs, signal)
     }
   }
 }

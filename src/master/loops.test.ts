@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import type { BlockHash } from '#chain/block/block-ref.ts'
 import { Fault } from '#lib/fault.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
@@ -11,6 +12,7 @@ import type { Session } from './session/session.ts'
 
 const HASH = `0x${'11'.repeat(32)}`
 const GENESIS = `0x${'22'.repeat(32)}`
+const LOCAL_HEAD = { number: 1, hash: HASH as BlockHash }
 
 for (const failure of ['hangs', 'refuses every call', 'syncs anew'])
   test(`followHeads leaves the serving phase while the client ${failure}, and returns to it on recovery`, async () => {
@@ -45,7 +47,7 @@ for (const failure of ['hangs', 'refuses every call', 'syncs anew'])
     const { signal } = new AbortController()
     void followHeads(
       session,
-      { advance: async ({ number }) => (number === 0 ? 'left' : 'reached') },
+      { advance: async ({ number }) => (number === 0 ? 'left' : 'reached'), head: () => LOCAL_HEAD },
       blockTime,
       signal,
     )
@@ -57,3 +59,36 @@ for (const failure of ['hangs', 'refuses every call', 'syncs anew'])
     }
     assert.deepEqual(phases, ['serving', 'syncing', 'serving'])
   })
+
+test('followHeads backs off while the client refuses every block, however often its head changes', async () => {
+  const clock = createVirtualClock()
+  const latest = () => ({
+    number: `0x${Math.floor(clock.nowMs() / 100).toString(16)}`,
+    timestamp: '0x1',
+    hash: HASH,
+  })
+  const session = {
+    deps: {
+      client: { request: async () => ({ result: latest() }) },
+      clock,
+      log: silent,
+      metrics: createMasterMetrics(createMeterRegistry()),
+    },
+    headChanged: createNotify(),
+    conditions: new Map(),
+    phase: 'syncing',
+    statusChanged() {},
+  } as unknown as Session
+  let attempts = 0
+  const advance = async (): Promise<never> => {
+    attempts++
+    throw new Fault('master/client-error', 'refused')
+  }
+  const blockTime = { recordHead() {} } as never
+  void followHeads(session, { advance, head: () => LOCAL_HEAD }, blockTime, new AbortController().signal)
+  for (let ms = 0; ms < 30_000; ms += 100) {
+    session.headChanged.notify()
+    await clock.advance(100)
+  }
+  assert(attempts >= 10 && attempts <= 14, `${attempts} attempts`)
+})

@@ -6,7 +6,9 @@
  *   because clients do not announce every one (anvil after a reorg, a broken subscription).
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
+import { Backoff } from '#lib/backoff.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
 import { createProblemLog } from '#io/logger.ts'
 import type { Heartbeat } from '#feed/records/records.ts'
 import type { BlockTime } from './block-time.ts'
@@ -14,7 +16,7 @@ import { isTimeout } from './client/calls.ts'
 import { fetchHead, fetchRef } from './client/fetch.ts'
 import { FOLLOW_FAILURE_TIMEOUT_MS } from './limits.ts'
 import type { Publisher } from './publish/publisher.ts'
-import { isTransientClientError, type Session, setPhase } from './session/session.ts'
+import { isRefusal, isTransientClientError, type Session, setPhase } from './session/session.ts'
 import { isBeyondRevertDepth } from './source/dev-node.ts'
 import type { Walker } from './client/chain-walker.ts'
 import { lastSupportedBlock } from './session/next-fork.ts'
@@ -26,23 +28,26 @@ import { lastSupportedBlock } from './session/next-fork.ts'
 const HEARTBEAT_INTERVAL_MIN_MS = 50
 /** Lower bound of the interval for polling the client's latest, safe and finalized blocks. */
 const POLL_INTERVAL_MIN_MS = 100
+/** Delays between attempts that make no progress. The first retry is not delayed, since a reorg causes most. */
+const RETRY = { minMs: 100, maxMs: 5_000 }
 
 /**
  * Advances the local chain to each new head of the client and updates the master's phase, until the signal is
- * aborted.
+ * aborted. Attempts that make no progress back off: for any head after a refusal, and for the same head otherwise.
  */
 export async function followHeads(
   session: Session,
-  walker: Pick<Walker, 'advance'>,
+  walker: Pick<Walker, 'advance' | 'head'>,
   blockTime: BlockTime,
   signal: AbortSignal,
 ): Promise<void> {
   const { client, clock, log, metrics } = session.deps
   const problem = createProblemLog(log, {
-    message: 'cannot follow new head of execution client; retrying at the next poll',
+    message: 'cannot follow new head of execution client; retrying',
     resolved: 'following heads of execution client again',
   })
   let failing: { readonly sinceMs: number; readonly lastMs: number } | undefined
+  const retries = createRetrySchedule(walker, clock)
   for (let target: BlockRef | undefined; ; ) {
     await session.headChanged.wait(signal)
     if (signal.aborted) return
@@ -50,6 +55,7 @@ export async function followHeads(
     // new one.
     const sinceMs =
       failing && clock.nowMs() - failing.lastMs < FOLLOW_FAILURE_TIMEOUT_MS ? failing.sinceMs : undefined
+    const before = failing
     failing = undefined
     const failed = (): void => {
       failing = { sinceMs: sinceMs ?? clock.nowMs(), lastMs: clock.nowMs() }
@@ -69,9 +75,20 @@ export async function followHeads(
       session.clientHead = latest
       session.clientHeadAtMs = Math.floor(clock.wallMs())
       session.statusChanged()
+      if (session.conditions.has('master/client-unsupported')) {
+        session.processedHead = undefined
+        setPhase(session, 'syncing')
+        continue
+      }
+      if (!retries.isDue(latest)) {
+        failing = before
+        continue // the next poll tries again
+      }
       const known = await lastSupportedBlock(session, latest)
       const reached = await walker.advance(known, signal)
       const outcome = reached === 'reached' && known !== latest ? 'rejected' : reached
+      if (outcome === 'left' || outcome === 'gap') retries.failed(latest)
+      else retries.succeeded()
       if (outcome === 'left') {
         failed() // usually a reorg, but a client that resyncs from scratch stays in this state for hours
         continue
@@ -89,6 +106,7 @@ export async function followHeads(
       if (!isTransientClientError(error)) throw error
       if (faultCode(error) !== 'master/client-bad-response') {
         problem.report({ reason: messageOf(error) })
+        if (isRefusal(error)) retries.failed('any head')
         failed()
         continue
       }
@@ -103,16 +121,38 @@ export async function followHeads(
   }
 }
 
+/** Creates the schedule of attempts to advance. It starts over whenever the local chain has grown. */
+function createRetrySchedule(walker: Pick<Walker, 'head'>, clock: Clock) {
+  const backoff = new Backoff(RETRY)
+  let last:
+    | { readonly own: number; readonly target: BlockRef | 'any head'; readonly dueMs: number }
+    | undefined
+  return {
+    isDue: (head: BlockRef): boolean =>
+      last === undefined ||
+      clock.nowMs() >= last.dueMs ||
+      (last.target !== 'any head' && !sameBlock(last.target, head)),
+    failed(target: BlockRef | 'any head'): void {
+      const own = walker.head().number
+      const isFirst = last === undefined || own > last.own
+      if (isFirst) backoff.reset()
+      last = { own, target, dueMs: clock.nowMs() + (isFirst ? 0 : backoff.nextMs()) }
+    },
+    succeeded(): void {
+      last = undefined
+    },
+  }
+}
+
 /** Sends heartbeats at the configured interval, or every half block time if that is shorter. */
 export async function sendHeartbeats(
   session: Session,
   publisher: Publisher,
   blockTime: BlockTime,
-  version: string,
   signal: AbortSignal,
 ): Promise<void> {
   while (!signal.aborted) {
-    publisher.heartbeat(buildHeartbeat(session, version))
+    publisher.heartbeat(buildHeartbeat(session))
     await session.deps.clock.sleep(pauseMs(session, blockTime, HEARTBEAT_INTERVAL_MIN_MS), signal)
   }
 }
@@ -127,7 +167,7 @@ function pauseMs(session: Session, blockTime: BlockTime, minMs: number): number 
  * Builds this master's heartbeat. A master cannot lead without its client, so it reports `syncing` while
  * disconnected.
  */
-export function buildHeartbeat(session: Session, version: string): Heartbeat {
+export function buildHeartbeat(session: Session): Heartbeat {
   const isDisconnected = session.phase === 'serving' && !session.deps.client.connected()
   const phase =
     session.maintaining && session.phase !== 'draining'
@@ -137,6 +177,7 @@ export function buildHeartbeat(session: Session, version: string): Heartbeat {
         : session.phase
   const head = session.clientHead as BlockRef
   const { enode } = session
+  const version = session.profile?.now().version ?? 'unknown'
   const client = { id: session.options.clientId, version, ...(enode !== undefined && { enode }) }
   const forks = (session.rules?.now().forks ?? []).map((fork) =>
     fork.at === session.unsupportedFork?.at ? { ...fork, isRejected: true as const } : fork,

@@ -8,6 +8,7 @@ import type { Meter } from '#io/meter.ts'
 /** The health conditions that a master can enter. `/ready` reports the first active one. */
 export const MASTER_CONDITIONS = [
   'master/client-unreachable',
+  'master/client-unsupported',
   'master/client-behind',
   'master/block-rejected',
   'fork/stopped',

@@ -150,6 +150,14 @@ export const CONDITIONS = {
     ready: 'unready',
     level: 'warn',
   },
+  'master/client-unsupported': {
+    message:
+      'the execution client serves neither witnesses nor proofs below its head: this master publishes no blocks',
+    resolved: 'the execution client serves the state that blocks need again',
+    remedy: "the master's log and drover doctor name the client's flag to set; the master resumes by itself",
+    ready: 'unready',
+    level: 'error',
+  },
   'master/client-behind': {
     message: "the execution client is behind the cluster's head",
     resolved: 'the execution client is no longer reported as behind',

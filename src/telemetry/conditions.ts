@@ -9,7 +9,7 @@ export interface Conditions<C extends ConditionCode = ConditionCode> {
   /**
    * Activates or clears a condition. Does nothing if it is unchanged.
    *
-   * @param fields additional log fields, such as the reason
+   * @param fields additional log fields, such as the reason. A `remedy` among them replaces the general one.
    */
   set(code: C, isActive: boolean, fields?: Fields): void
   has(code: C): boolean
@@ -42,7 +42,7 @@ export function createConditions<C extends ConditionCode>(
       if (isActive) active.add(code)
       else active.delete(code)
       gauge.set(isActive ? 1 : 0, { code })
-      if (isActive) log[level](message, { code, ...fields, remedy })
+      if (isActive) log[level](message, { code, ...fields, remedy: fields?.['remedy'] ?? remedy })
       else log.info(resolved, { code, ...fields })
       changed?.(all())
     },

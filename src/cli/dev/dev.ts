@@ -30,7 +30,6 @@ import type { Logger } from '#io/logger.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { stateSyncOptions } from '#replica/state-sync/options.ts'
-import { isDevNodeVersion as isDevClient } from '#master/source/dev-node.ts'
 import { parseBackfillBlocks, backfillOptions } from '#replica/sync/backfill/options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { fetchStatus } from '#cli/dashboard/status.ts'
@@ -336,8 +335,9 @@ async function gatewayPorts({ port, gateways }: DevOptions): Promise<number[]> {
  */
 async function isDevNode(client: string): Promise<boolean> {
   if (client.startsWith('ipc:')) return false
-  const version = await call(client.replace(/^ws/, 'http'), 'web3_clientVersion', []).catch(() => '')
-  return isDevClient(String(version))
+  const offers = (method: string) =>
+    call(client.replace(/^ws/, 'http'), method, []).then(Boolean, () => false)
+  return (await offers('anvil_nodeInfo')) || offers('hardhat_metadata')
 }
 
 /**

@@ -32,7 +32,7 @@ import {
   type ToServer,
 } from './link.ts'
 import { createHeadMemo, type LinkHead, PASSED_HEADS_MAX } from './head.ts'
-import { CLIENT_STATES } from './master-status.ts'
+import { CLIENT_STATES, RESOURCES, SIDE_CHAINS } from './master-status.ts'
 
 /** Encodes into one array, as a transport would join the parts. */
 const encodeJoined = (response: LinkResponse): Uint8Array => concatBytes(...responseParts(response))
@@ -143,7 +143,20 @@ const toCaller: fc.Arbitrary<ToCaller> = fc.oneof(
     head: fc.option(head, { nil: undefined }),
     passed: fc.array(head, { maxLength: PASSED_HEADS_MAX }),
     inFlight: u32,
-    client: record({ state: fc.constantFrom(...CLIENT_STATES), number: u64, behind: u64 }),
+    client: fc.oneof(
+      record({ state: fc.constantFrom(...CLIENT_STATES), number: u64, behind: u64 }),
+      record({
+        state: fc.constant('connected'),
+        number: u64,
+        behind: u64,
+        profile: record({
+          version: fc.string(),
+          source: fc.constant('witness'),
+          sideChains: fc.constantFrom(...SIDE_CHAINS),
+          oldest: fc.dictionary(fc.constantFrom(...RESOURCES), u64, { noNullPrototype: true }),
+        }),
+      }),
+    ),
     leader: fc.constantFrom('m1', undefined),
     conditions: codes,
   }),

@@ -42,6 +42,26 @@ export interface ClientStatus {
   readonly number: number
   /** Number of blocks by which the client lags the highest head decided on the feed. */
   readonly behind: number
+  readonly profile?: ClientSummary | undefined
+}
+
+/** The kinds of data that `eth_capabilities` reports on. */
+export const RESOURCES = ['state', 'tx', 'logs', 'receipts', 'blocks', 'stateproofs'] as const
+export type Resource = (typeof RESOURCES)[number]
+
+/** Whether a client still serves a block that has left its chain. It is unknown until the first reorg. */
+export const SIDE_CHAINS = ['unknown', 'kept', 'dropped'] as const
+export type SideChains = (typeof SIDE_CHAINS)[number]
+
+/** What gateways and operators learn of an execution client's profile. */
+export interface ClientSummary {
+  /** `web3_clientVersion`, or an empty string. */
+  readonly version: string
+  /** The source of the state on which the master executes blocks, such as `witness`. */
+  readonly source: string
+  readonly sideChains: SideChains
+  /** The oldest block for which the client has each resource. A resource that it does not serve is absent. */
+  readonly oldest: Readonly<Partial<Record<Resource, number>>>
 }
 
 /**
@@ -56,6 +76,8 @@ export function writeMasterStatus(out: LinkWriter, status: MasterStatus): Uint8A
   const { head, client, dispute } = status
   out.u8(PHASES.indexOf(status.phase)).u64(status.applied).u32(status.inFlight)
   out.u8(CLIENT_STATES.indexOf(client.state)).u64(client.number).u64(client.behind)
+  out.u8(client.profile === undefined ? 0 : 1)
+  if (client.profile !== undefined) writeClientSummary(out, client.profile)
   out.u8(head === undefined ? 0 : 1)
   if (head !== undefined) writeHead(out, head)
   writePassedHeads(out, status.passed)
@@ -71,13 +93,30 @@ export function readMasterStatus(reader: LinkReader): MasterStatus {
     phase: reader.oneOf(PHASES),
     applied: reader.u64(),
     inFlight: reader.u32(),
-    client: { state: reader.oneOf(CLIENT_STATES), number: reader.u64(), behind: reader.u64() },
+    client: {
+      state: reader.oneOf(CLIENT_STATES),
+      number: reader.u64(),
+      behind: reader.u64(),
+      ...(reader.flag() && { profile: readClientSummary(reader) }),
+    },
     head: reader.flag() ? readHead(reader) : undefined,
     passed: readPassedHeads(reader),
     leader: reader.text() || undefined,
     conditions: reader.codes(),
     ...(reader.flag() && { dispute: { block: reader.u64(), text: reader.text() } }),
   }
+}
+
+function writeClientSummary(out: LinkWriter, { version, source, sideChains, oldest }: ClientSummary): void {
+  out.text(version).text(source).u8(SIDE_CHAINS.indexOf(sideChains))
+  for (const resource of RESOURCES) out.optionalU64(oldest[resource])
+}
+
+function readClientSummary(reader: LinkReader): ClientSummary {
+  const [version, source, sideChains] = [reader.text(), reader.text(), reader.oneOf(SIDE_CHAINS)]
+  const oldest: Partial<Record<Resource, number>> = {}
+  for (const resource of RESOURCES) if (reader.flag()) oldest[resource] = reader.u64()
+  return { version, source, sideChains, oldest }
 }
 
 /** Maximum number of pending transactions per message. */

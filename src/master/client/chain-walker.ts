@@ -72,6 +72,8 @@ export interface ChainWalkerDeps {
   readonly onFrame: (frame: EncodedFrame, role: 'head' | 'passed') => Promise<void>
   /** Heads that the client announced while this master was busy. */
   readonly announced?: { consume(hash: BlockHash): boolean }
+  /** Called with the former local head, when the client turns out to have left it. */
+  readonly onReorg?: (dropped: BlockHash) => Promise<void>
   /** Returns the highest block number that may be executed now. */
   readonly ceiling?: () => number
   /** Applies blocks from the feed on top of the local head, up to `upTo`, and returns the new local head. */
@@ -231,7 +233,11 @@ export class ChainWalker {
       ancestor: describeBlock(ancestor),
     })
     metrics.reorgs.add(1)
-    this.#own = await executor.request('undoTo', { number: ancestor.number })
+    const [own] = await Promise.all([
+      executor.request('undoTo', { number: ancestor.number }),
+      this.#deps.onReorg?.(this.#own.hash),
+    ])
+    this.#own = own
   }
 
   #reject(hash: BlockHash): 'rejected' {

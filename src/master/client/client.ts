@@ -42,6 +42,8 @@ export interface ExecutionClient {
   connected(): boolean
   /** Returns why the last connection ended, or undefined while connected. */
   disconnectReason?(): string | undefined
+  /** Describes the current or last connection. Its `id` changes with each reconnect. */
+  connection?(): { readonly id: number; readonly heads: 'subscription' | 'polling' }
   /**
    * Connects and stays connected until the signal is aborted. Calls `onHead` for each new head and each new
    * connection.
@@ -82,6 +84,7 @@ export function createExecutionClient(options: ClientOptions, deps: ExecutionCli
     request: (method, params) => client.request(method, params),
     connected: () => client.connected(),
     disconnectReason: () => client.disconnectReason(),
+    connection: () => client.connection(),
     run: (onHead, signal) => client.run(onHead, signal),
   }
 }
@@ -103,6 +106,8 @@ class ReconnectingClient implements ExecutionClient {
   readonly #calls: CallTracker
   #redialAtMs = Number.NEGATIVE_INFINITY
   #disconnectReason: string | undefined
+  #connections = 0
+  #isSubscribed = false
 
   constructor(options: ClientOptions, deps: ExecutionClientDeps) {
     this.#options = options
@@ -148,11 +153,18 @@ class ReconnectingClient implements ExecutionClient {
     return this.connected() ? undefined : this.#disconnectReason
   }
 
+  connection(): { readonly id: number; readonly heads: 'subscription' | 'polling' } {
+    return { id: this.#connections, heads: this.#isSubscribed ? 'subscription' : 'polling' }
+  }
+
   run(onHead: OnHead, signal: AbortSignal): Promise<void> {
-    const mayPoll = this.#overHttp && this.#options.headsUrl === undefined
     const connect = (): Promise<void> =>
-      mayPoll ? this.#subscribeOrPoll(onHead, signal) : this.#subscribeHeads(onHead, signal)
+      this.#mayPoll() ? this.#subscribeOrPoll(onHead, signal) : this.#subscribeHeads(onHead, signal)
     return keepConnected(connect, (reason) => this.#onLost(reason), this.#deps, signal)
+  }
+
+  #mayPoll(): boolean {
+    return this.#overHttp && this.#options.headsUrl === undefined
   }
 
   /** Subscribes to heads over WebSocket or IPC. Runs until the connection ends. */
@@ -167,9 +179,11 @@ class ReconnectingClient implements ExecutionClient {
       if (signal.aborted) return
       this.#socket = connection
       this.#polled = false
+      this.#connections++
       this.#deps.log.info('connected to the execution client', { client: this.#redactedHeadsUrl })
       const calls = this.#overHttp ? headCalls(connection, this.#options, this.#deps) : this.#calls
-      await listen(connection, calls, { url: this.#redactedHeadsUrl, onHead, signal })
+      const onSubscribed = (refusal: string | undefined): void => this.#onSubscribed(refusal)
+      await listen(connection, calls, { url: this.#redactedHeadsUrl, onHead, onSubscribed, signal })
     } catch (error) {
       if (isResponseTooLarge(error)) {
         this.#oversized = (error as Fault).cause
@@ -179,9 +193,27 @@ class ReconnectingClient implements ExecutionClient {
       throw error
     } finally {
       this.#socket = undefined
+      this.#isSubscribed = false
       if (!this.#overHttp) this.#calls.failAll(lost(this.#redactedUrl, this.#oversized))
       connection.close()
     }
+  }
+
+  /**
+   * Without a subscription, the connection stays open for calls, and the follower's own poll finds new heads.
+   *
+   * @throws Fault master/no-heads if polling over HTTP can take over
+   */
+  #onSubscribed(refusal: string | undefined): void {
+    this.#isSubscribed = refusal === undefined
+    if (refusal === undefined) return
+    const client = this.#redactedHeadsUrl
+    if (this.#mayPoll())
+      throw new Fault('master/no-heads', `cannot subscribe to newHeads at ${client}: ${refusal}`, {})
+    this.#deps.log.info('execution client refuses to announce heads; polling for them', {
+      client,
+      reason: refusal,
+    })
   }
 
   /** Subscribes to heads if possible. Otherwise polls, and retries the WebSocket periodically. */
@@ -201,6 +233,7 @@ class ReconnectingClient implements ExecutionClient {
             reason: subscribeError,
           })
       }
+      if (!this.#polled) this.#connections++
       hasResponded = true
       this.#polled = true
     }
@@ -223,6 +256,14 @@ class ReconnectingClient implements ExecutionClient {
   }
 }
 
+interface HeadListener {
+  readonly url: string
+  readonly onHead: OnHead
+  /** Called with the client's response to the subscription: undefined, or why it refused. */
+  readonly onSubscribed: (refusal: string | undefined) => void
+  readonly signal: AbortSignal
+}
+
 /**
  * Subscribes to `newHeads` and reports them until the signal is aborted.
  *
@@ -231,7 +272,7 @@ class ReconnectingClient implements ExecutionClient {
 async function listen(
   connection: WebSocketConnection,
   calls: CallTracker,
-  { url, onHead, signal }: { readonly url: string; readonly onHead: OnHead; readonly signal: AbortSignal },
+  { url, onHead, onSubscribed, signal }: HeadListener,
 ): Promise<void> {
   const { promise: ended, reject: fail } = Promise.withResolvers<never>()
   connection.onLost((cause) => fail(lost(url, cause)))
@@ -245,12 +286,9 @@ async function listen(
     Promise.race([ended, calls.request('eth_subscribe', ['newHeads'])]),
     signal,
   )
-  if (subscribed !== undefined && 'error' in subscribed)
-    throw new Fault(
-      'master/no-heads',
-      `cannot subscribe to newHeads at ${url}: ${subscribed.error.message}`,
-      {},
-    )
+  if (subscribed === undefined) return
+  if ('error' in subscribed) onSubscribed(subscribed.error.message)
+  else onSubscribed(subscribed.result === null ? 'it returned null' : undefined)
   onHead()
   await orAborted(ended, signal)
 }

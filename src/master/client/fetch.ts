@@ -20,12 +20,17 @@ import type { ExecutionClient } from './client.ts'
 export async function fetchBlock(client: ExecutionClient, hash: BlockHash): Promise<Block | undefined> {
   const json = await client.call('eth_getBlockByHash', [hash, true])
   if (json === null) return undefined
-  const raw = decode(hash, () => needsRawBlock(json))
-    ? await client.call('debug_getRawBlock', [hash])
-    : undefined
+  const raw = decode(hash, () => needsRawBlock(json)) ? await fetchRawBlock(client, hash, json) : undefined
   const block = decode(hash, () => blockFromJson(json, hash, raw))
   const ommers = decode(hash, () => jsonList(jsonObject(json, 'block')['uncles'] ?? [], 'uncles').length)
   return ommers === 0 ? block : { ...block, ommers: await fetchOmmers(client, hash, ommers) }
+}
+
+/** Some clients serve a raw block only by number. The transactions root exposes one from another branch. */
+async function fetchRawBlock(client: ExecutionClient, hash: BlockHash, json: unknown): Promise<unknown> {
+  const outcome = await client.request('debug_getRawBlock', [hash])
+  if ('result' in outcome && outcome.result !== null) return outcome.result
+  return client.call('debug_getRawBlock', [jsonObject(json, 'block')['number']])
 }
 
 /** Fetches only a block's header, for following parent hashes. */

@@ -11,23 +11,19 @@ import { fetchGenesisHeader } from './fetch.ts'
 /** The root of an empty trie. */
 const EMPTY_ROOT = '0x56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc001622fb5e363b421'
 
-export interface ClientIdentity {
-  /** The client's block 0, which is the parent of its block 1. */
-  readonly baseHeader: Header
-  /** web3_clientVersion. */
-  readonly version: string
-}
-
 /**
- * Checks the client's chain ID and genesis block against `genesis`.
+ * Checks the client's chain ID and genesis block against `genesis`, and returns the client's block 0.
  *
  * @throws Fault master/foreign-client, and the errors of ExecutionClient.call
  */
-export async function identify(client: ExecutionClient, genesis: Genesis): Promise<ClientIdentity> {
+export async function identify(
+  client: ExecutionClient,
+  genesis: Genesis,
+  { isDev }: { readonly isDev: boolean },
+): Promise<Header> {
   const chainId = BigInt(String(await client.call('eth_chainId', [])))
-  const version = String(await client.call('web3_clientVersion', []))
   const baseHeader = await fetchGenesisHeader(client)
-  if (chainId !== genesis.config.chainId || !matchesGenesis(baseHeader, genesis.header, version))
+  if (chainId !== genesis.config.chainId || !matchesGenesis(baseHeader, genesis.header, isDev))
     throw new Fault(
       'master/foreign-client',
       `chain mismatch: the execution client is on chain ${chainId} with genesis ${baseHeader.hash}, but the genesis file is for chain ${genesis.config.chainId} with genesis ${genesis.header.hash}: pass the file that the client was started with`,
@@ -38,7 +34,7 @@ export async function identify(client: ExecutionClient, genesis: Genesis): Promi
         genesis: genesis.header.hash,
       },
     )
-  return { baseHeader, version }
+  return baseHeader
 }
 
 /**
@@ -46,10 +42,10 @@ export async function identify(client: ExecutionClient, genesis: Genesis): Promi
  * its own gas limit in block 0, although its state is the file's and block 1 has the correct root. Its block
  * 0 is accepted if the timestamp and base fee match.
  */
-function matchesGenesis(theirs: Header, ours: Header, version: string): boolean {
+function matchesGenesis(theirs: Header, ours: Header, isDev: boolean): boolean {
   if (theirs.hash === ours.hash) return true
   return (
-    version.startsWith('anvil/') &&
+    isDev &&
     toHex(theirs.stateRoot) === EMPTY_ROOT &&
     theirs.timestamp === ours.timestamp &&
     theirs.baseFeePerGas === ours.baseFeePerGas

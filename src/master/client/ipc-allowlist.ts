@@ -13,8 +13,13 @@ const MASTER_METHODS: ReadonlySet<string> = new Set([
   'eth_blockNumber',
   'eth_capabilities',
   'eth_subscribe',
+  'eth_syncing',
   'debug_executionWitness',
+  'debug_executionWitnessByBlockHash',
   'eth_createAccessList',
+  // Only dev nodes have these.
+  'anvil_nodeInfo',
+  'hardhat_metadata',
   // With --trie-flush-interval only.
   'debug_getTrieFlushInterval',
   'debug_setTrieFlushInterval',

@@ -21,6 +21,8 @@ import { Semaphore } from '#lib/semaphore.ts'
 import { FORWARDED_IN_FLIGHT_MAX } from '#master/client-limits.ts'
 import { masterLimits } from '#master/limits.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
+import { requestAdapted } from '#master/profile/adapt-calls.ts'
+import type { ClientProfile } from '#master/profile/profile.ts'
 import { CallLimiter } from './call-limiter.ts'
 
 const BODY_BYTES_MAX = masterLimits.forwardBodyBytesMax.value
@@ -44,6 +46,7 @@ export function createForwarder(deps: {
   /** Sends a call on a dedicated connection. Closing that connection is also the only way to cancel a log search in geth. */
   readonly cancellableRequest?: CancellableRequest | undefined
   readonly clientState: () => ClientState
+  readonly profile?: () => ClientProfile | undefined
   readonly metrics: MasterMetrics
 }): LinkHandler<undefined> {
   const { client, cancellableRequest, clientState, metrics } = deps
@@ -72,9 +75,11 @@ export function createForwarder(deps: {
       if (work.signal.aborted && !isTransaction) return retryLater('the call was cancelled')
       if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
       const isDedicated = cancellableRequest !== undefined && UNBOUNDED_RESPONSE.test(method)
-      const outcome = isDedicated
-        ? await cancellableRequest(method, list, work.signal).catch(rejectIfTooLarge)
-        : await client.request(method, list)
+      const request: ExecutionClient['request'] = (name, values) =>
+        isDedicated
+          ? cancellableRequest(name, values, work.signal).catch(rejectIfTooLarge)
+          : client.request(name, values)
+      const outcome = await requestAdapted(request, deps.profile?.(), [method, list])
       if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
       if ('result' in outcome)
         return toResponse('responded', `${RESULT_PREFIX}${JSON.stringify(outcome.result ?? null)}}`)

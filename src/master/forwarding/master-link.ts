@@ -68,7 +68,7 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
         applied: now.applied,
         head: now.decided.at(-1),
         passed: now.decided.slice(0, -1),
-        client: { state: clientState(), number: now.clientNumber, behind: now.behind },
+        client: { state: clientState(), number: now.clientNumber, behind: now.behind, profile: now.summary },
         leader: now.leader,
         conditions: now.conditions,
         dispute: now.dispute,
@@ -96,7 +96,7 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
       },
       {
         ...deps,
-        forward: createForwarder({ ...deps, clientState }),
+        forward: createForwarder({ ...deps, clientState, profile: () => statusSource.now()?.profile }),
         state: serveClientEnode(client, deps.log),
         status,
         onChange: statusSource.onChange,

@@ -5,6 +5,8 @@
 import type { ConditionCode } from '#telemetry/condition-table.ts'
 import type { StoreIdentity } from '#store/identity.ts'
 import type { LinkHead } from '#link/codec/head.ts'
+import { type ClientSummary, RESOURCES, type Resource } from '#link/codec/master-status.ts'
+import { type ClientProfile, oldestAt } from '#master/profile/profile.ts'
 import type { Session } from '#master/session/session.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 
@@ -33,6 +35,8 @@ export interface MasterStatusSnapshot {
   readonly leader: string | undefined
   readonly conditions: readonly ConditionCode[]
   readonly dispute?: Session['dispute']
+  readonly profile?: ClientProfile | undefined
+  readonly summary?: ClientSummary | undefined
 }
 
 export interface StatusTracker extends MasterStatusSource {
@@ -68,6 +72,8 @@ export function createStatusTracker(session: () => Session): StatusTracker {
         leader: readBack.leader(),
         conditions: conditions.all(),
         dispute: session().dispute,
+        profile: session().profile?.now(),
+        summary: summarizeClient(session(), clientNumber),
         applied: (readBack.last()?.position ?? -1) + 1,
         decided: readBack.decided(),
         clientNumber,
@@ -76,4 +82,13 @@ export function createStatusTracker(session: () => Session): StatusTracker {
       }
     },
   }
+}
+
+function summarizeClient({ profile, source }: Session, head: number): ClientSummary | undefined {
+  if (profile === undefined || source === undefined) return undefined
+  const now = profile.now()
+  const oldest: Partial<Record<Resource, number>> = {}
+  for (const resource of RESOURCES)
+    if (now[resource].kind === 'offered') oldest[resource] = oldestAt(now[resource], head)
+  return { version: now.version ?? '', source: source(), sideChains: profile.sideChains(), oldest }
 }

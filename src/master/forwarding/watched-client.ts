@@ -37,6 +37,7 @@ export function watchClient(client: ExecutionClient, clock: Clock): WatchedClien
     call: (method, params) => watched(() => client.call(method, params)),
     connected: client.connected,
     disconnectReason: () => client.disconnectReason?.(),
+    ...(client.connection && { connection: client.connection }),
     run: client.run,
     isSilent: () => sinceMs !== undefined && clock.nowMs() - sinceMs > SILENT_MS,
   }

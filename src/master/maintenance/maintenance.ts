@@ -158,7 +158,7 @@ export class Maintenance {
     return {
       master: this.#session.options.id,
       ready: feed !== undefined,
-      source: this.#session.source ?? null,
+      source: this.#session.source?.() ?? null,
       open: (feed?.leases.open() ?? []).map(({ id, holder, client, reason }) => ({
         lease: formatLeaseId(id),
         holder,

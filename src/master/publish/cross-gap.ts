@@ -32,7 +32,7 @@ export function crossGaps(
   walk: Walker,
   deps: CrossGapDeps,
   peerWaitMs: number = masterLimits.gapFillTimeoutMs.value,
-): Pick<Walker, 'advance'> {
+): Pick<Walker, 'advance' | 'head'> {
   const { chain, executor, publisher, readBack, clock, log } = deps
   let { hash: openedAt } = readBack.base().base
   /** The feed's head when a gap below it was last encountered. */
@@ -69,6 +69,7 @@ export function crossGaps(
   }
 
   return {
+    head: () => walk.head(),
     async advance(target, signal) {
       const { base } = readBack.base()
       if (base.hash !== openedAt) {

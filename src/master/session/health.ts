@@ -4,6 +4,7 @@
  * not reported.
  */
 import { notReadyReason } from '#telemetry/condition-table.ts'
+import { explainNoState } from '#master/profile/remedies.ts'
 import type { Session } from './session.ts'
 import { masterLimits } from '#master/limits.ts'
 
@@ -39,6 +40,18 @@ export async function watchHealth(session: Session, signal: AbortSignal): Promis
     if (session.clusterHead() === undefined || conditions.has('feed/unreachable'))
       session.lastRecordAtMs = clock.nowMs()
     conditions.set('feed/silent', clock.nowMs() - session.lastRecordAtMs > SILENT_MS_MAX)
+  }
+}
+
+/** Sets the condition that follows from the client's profile. */
+export function reportProfile({ profile, conditions }: Session): void {
+  if (profile === undefined) return
+  const now = profile.now()
+  if (profile.isSufficient() || now.notReadyReason !== undefined)
+    conditions.set('master/client-unsupported', false)
+  else {
+    const { problem, remedy } = explainNoState(now)
+    conditions.set('master/client-unsupported', true, { reason: problem, remedy })
   }
 }
 

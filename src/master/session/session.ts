@@ -16,6 +16,7 @@ import type { Notify } from '#master/notify.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
 import type { ExecutorClient } from '#master/execute/messages.ts'
+import type { ProfileTracker } from '#master/profile/tracker.ts'
 import type { Source } from '#master/source/source.ts'
 import type { MasterConditions, MasterMetrics } from '#master/metrics.ts'
 import type { DisputeReport } from '#link/codec/master-status.ts'
@@ -83,8 +84,10 @@ export interface Session {
    * phase.
    */
   maintaining: boolean
-  /** The source of the state on which blocks are executed, once it is chosen. */
-  source?: FrameSource
+  /** Returns the source of the state on which blocks are executed, once it is chosen. */
+  source?: () => FrameSource
+  /** The client's profile, once it has been probed. */
+  profile?: ProfileTracker
   /** True if the client is a dev node, which can change its state without a block (source/dev-node.ts). */
   isDevNode: boolean
   /** The client's head as last seen. */
@@ -121,6 +124,20 @@ export function setPhase(session: Session, phase: Phase): void {
 }
 
 /**
+ * Returns whether the client responded, but not as needed. Retries must then back off, because each one makes it
+ * work. After a lost connection or a timeout, the reconnect or the timeout already spaces them out.
+ */
+export function isRefusal(error: unknown): boolean {
+  return !UNANSWERED.has(faultCode(error) ?? '')
+}
+const UNANSWERED: ReadonlySet<string> = new Set([
+  'master/client-lost',
+  'master/client-timeout',
+  'net/unreachable',
+  'net/timeout',
+])
+
+/**
  * Returns whether an error may be gone by the client's next head: the client is unreachable, slow or briefly
  * inconsistent.
  */
@@ -135,6 +152,7 @@ const TRANSIENT_CLIENT_ERRORS: ReadonlySet<string> = new Set([
   'master/client-error',
   'master/client-bad-response',
   'master/no-replica',
+  'master/no-state', // fatal only at startup; later the client is probed until it serves state again
   'net/unreachable',
   'net/timeout',
   'net/response-too-large',

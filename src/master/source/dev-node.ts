@@ -15,11 +15,6 @@ const COUNT_ZEROS = '0x60011e5f5260205ff3'
 /** How far tests may revert to their snapshots. A new feed starts at this depth. */
 const REVERT_DEPTH_BLOCKS = 256
 
-/** Returns whether a `web3_clientVersion` string belongs to anvil or hardhat. */
-export function isDevNodeVersion(version: string): boolean {
-  return /^(anvil|HardhatNetwork)\//.test(version)
-}
-
 /** Returns whether the client's finalized block is so deep that the user will not revert below it. */
 export function isBeyondRevertDepth(finalized: BlockRef | undefined, head: BlockRef | undefined): boolean {
   return (

@@ -13,7 +13,7 @@ import { executeComplete } from '#master/execute/messages.ts'
 import { identify } from '#master/client/identify.ts'
 import { applyFromFeed } from '#master/feed/from-feed.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { isDevNodeVersion } from './dev-node.ts'
+import { ProfileTracker } from '#master/profile/tracker.ts'
 import { foreignFeedFault, checkSameChain } from './chain-check.ts'
 import { rewindUnpublished } from './rewind-unpublished.ts'
 import { withNetworkId } from './network-id.ts'
@@ -26,15 +26,17 @@ import { type RulesTracker, trackRules } from './chain-config.ts'
 export function executeSource(genesis: Genesis, deps: Omit<RoundDeps, 'executor'>): Source {
   return {
     async identify(client) {
-      const { baseHeader, version } = await identify(client, genesis)
-      const { newFeed, accept } = feedFromGenesis(genesis, baseHeader, version)
-      const takes = isDevNodeVersion(version) ? 'nothing' : 'forks'
+      const profile = await ProfileTracker.open(client, { ...deps, heavy: undefined })
+      const { isDev } = profile.now()
+      const baseHeader = await identify(client, genesis, { isDev })
+      const { newFeed, accept } = feedFromGenesis(genesis, baseHeader, { isDev })
+      const takes = isDev ? 'nothing' : 'forks'
       const rules = trackRules(client, { config: genesis.config, base: baseHeader, takes }, deps.log)
       await rules.refresh()
       return {
         chainId: genesis.config.chainId,
-        version,
-        source: 'execute',
+        profile,
+        source: () => 'execute',
         newFeed: async () => withNetworkId(await newFeed(), client),
         accept,
         rules: () => rules,
@@ -45,7 +47,7 @@ export function executeSource(genesis: Genesis, deps: Omit<RoundDeps, 'executor'
             readBack,
           )
         },
-        ...(isDevNodeVersion(version) ? localWithDevFallback(client, deps) : localStrategy(client, rules)),
+        ...(isDev ? localWithDevFallback(client, deps) : localStrategy(client, rules)),
         applyFromFeed,
       }
     },
@@ -98,7 +100,7 @@ function localWithDevFallback(client: ExecutionClient, deps: Omit<RoundDeps, 'ex
 export function feedFromGenesis(
   genesis: Genesis,
   baseHeader: Header,
-  version = '',
+  { isDev } = { isDev: false },
 ): Pick<ChainSource, 'newFeed' | 'accept'> {
   const own: Generation = {
     kind: 'generation',
@@ -108,7 +110,7 @@ export function feedFromGenesis(
     base: refOf(baseHeader),
     baseHeader: baseHeader.rlp,
     baseStateRoot: toHex(genesis.header.stateRoot),
-    settings: { agree: 1, ...(isDevNodeVersion(version) && { allowRewind: true }) },
+    settings: { agree: 1, ...(isDev && { allowRewind: true }) },
   }
   return {
     newFeed: async () => own,

@@ -10,12 +10,13 @@ import type { ExecutionClient } from '#master/client/client.ts'
 import type { ExecutionResult, ExecutorClient, ExecutionInput } from '#master/execute/messages.ts'
 import type { FromFeedDeps } from '#master/feed/from-feed.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
+import type { ProfileTracker } from '#master/profile/tracker.ts'
 import type { StoreIdentity } from '#store/identity.ts'
 import type { RulesTracker } from './chain-config.ts'
 
 /** How a stateless master fetches the parent state that a block reads. */
 export interface StateStrategy extends Pick<ChainSource, 'fetch' | 'execute'> {
-  readonly source: Extract<FrameSource, 'witness' | 'bal' | 'proofs' | 'trace'>
+  source(): Extract<FrameSource, 'witness' | 'bal' | 'proofs' | 'trace'>
 }
 
 export interface Source {
@@ -31,10 +32,9 @@ export interface Source {
 /** A source bound to the chain of one execution client. */
 export interface ChainSource {
   readonly chainId: bigint
-  /** web3_clientVersion. */
-  readonly version: string
-  /** The source of its frames, for operators. */
-  readonly source: FrameSource
+  readonly profile: ProfileTracker
+  /** Returns the current source of its frames, for operators. */
+  source(): FrameSource
   /**
    * Builds the generation record of a new feed. A rebase after a gap uses the same start block.
    *

@@ -13,7 +13,11 @@ import type { Generation } from '#feed/records/records.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchHeader, fetchHeaderAt, fetchRef } from '#master/client/fetch.ts'
 import { devStartBlock } from './dev-node.ts'
-import { oldestStates } from './state-retention.ts'
+import { fetchWitness } from '#master/client/fetch-witness.ts'
+import { isTimeout } from '#master/client/calls.ts'
+import { CODE } from '#rpc/errors.ts'
+import type { ProfileTracker } from '#master/profile/tracker.ts'
+import type { StateRetention } from './state-retention.ts'
 
 /** BLOCKHASH reads this far back. */
 const HASHES_BELOW = 256
@@ -34,27 +38,39 @@ export interface AttachedChain {
   readonly isDev: boolean
 }
 
+interface StartDeps {
+  /** The connection for witnesses. */
+  readonly heavy: ExecutionClient
+  readonly profile: ProfileTracker
+  readonly retention: StateRetention
+  readonly log: Logger
+}
+
 /**
  * Chooses a start block and builds the generation record of an attached feed.
  *
- * @throws Fault master/client-bad-response if the client's chain changes meanwhile, and the errors of
- *   ExecutionClient.call
+ * @throws Fault master/client-error if the client is still syncing, master/client-bad-response if its chain
+ *   changes meanwhile, and the errors of ExecutionClient.call
  */
 export async function newAttachedFeed(
   client: ExecutionClient,
   { chainId, genesisHash, chainConfig, isDev }: AttachedChain,
-  log: Logger,
+  deps: StartDeps,
   proposed: readonly BlockHash[] = [],
 ): Promise<Generation> {
+  const { log, profile } = deps
+  const { notReadyReason } =
+    profile.now().notReadyReason === undefined ? profile.now() : await profile.refresh()
+  if (notReadyReason !== undefined)
+    throw new Fault('master/client-error', `the execution client is not ready: ${notReadyReason}`)
   const tags = isDev ? ['latest'] : ['latest', 'safe', 'finalized']
   const [head, safe, finalized] = await Promise.all(tags.map((tag) => fetchRef(client, tag)))
   if (head === undefined) throw changed('it has no latest block')
   const { number, reason } = isDev
     ? { number: await devStartBlock(client, head.number), reason: 'the client is a dev node' }
-    : chooseStartBlock({
+    : await chooseExecutableStart(client, deps, {
         head: head.number,
         finalized: finalized?.number,
-        oldest: (await oldestStates(client, head.number)).provable,
         proposed: await numbersOf(client, proposed),
       })
   const base = await fetchHeaderAt(client, number)
@@ -75,6 +91,38 @@ export async function newAttachedFeed(
     baseHeader: base.rlp,
     baseStateRoot: toHex(base.stateRoot),
     startBlock: { chainConfig, hashesBelow, ...(safe && { safe }), ...(finalized && { finalized }) },
+  }
+}
+
+/**
+ * Picks a start block whose child can be executed. Below the reach of proofs only a witness can show that,
+ * because no client reports how far back its witnesses go. Each refusal halves the depth.
+ */
+async function chooseExecutableStart(
+  client: ExecutionClient,
+  { heavy, profile, retention }: StartDeps,
+  numbers: Omit<Parameters<typeof chooseStartBlock>[0], 'oldest'>,
+): Promise<ReturnType<typeof chooseStartBlock>> {
+  const { head } = numbers
+  const { witness } = profile.now()
+  const { withValues, withProofs } = await retention.oldest()
+  if (witness.kind === 'refused') return chooseStartBlock({ ...numbers, oldest: Math.min(withProofs, head) })
+  for (let oldest = Math.min(withValues, head); ; ) {
+    const chosen = chooseStartBlock({ ...numbers, oldest })
+    if (chosen.number >= Math.min(withProofs, head)) return chosen
+    const child = await fetchRef(client, chosen.number + 1)
+    if (child === undefined) throw changed(`it has no block ${chosen.number + 1}`)
+    const outcome = await fetchWitness(heavy, child.hash, witness.method).catch((error: unknown) => {
+      if (!isTimeout(error)) throw error
+      return { error: { code: CODE.server, message: 'the request timed out' } }
+    })
+    if ('witness' in outcome) return chosen
+    if (child.number === head)
+      throw new Fault(
+        'master/client-error',
+        `the execution client returned no witness: ${outcome.error.message}`,
+      )
+    oldest = Math.min(withProofs, Math.floor((chosen.number + head) / 2))
   }
 }
 
@@ -103,7 +151,7 @@ export function chooseStartBlock(numbers: {
 }): { readonly number: number; readonly reason: string } {
   const { head, finalized, oldest, proposed = [] } = numbers
   const spare = Math.min(SPARE_BLOCKS, Math.ceil((head - oldest) * SPARE_SHARE))
-  const lowest = oldest === 0 ? 0 : oldest + spare
+  const lowest = oldest === 0 ? 0 : Math.min(oldest + spare, Math.max(oldest, head - 1))
   // One client must not make the others start at a block that may still reorg.
   const highest = Math.max(head - REORG_DEPTH_BLOCKS / 2, finalized ?? 0, lowest)
   const usable = proposed.filter((number) => number >= lowest && number <= highest)

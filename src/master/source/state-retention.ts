@@ -1,75 +1,96 @@
 /**
- * Determines which historical states the execution client still retains, to distinguish a gap from a
- * transient error.
+ * Distinguishes a gap from a transient error when the execution client refuses the state that a block reads.
+ *
+ * A gap may make the feed skip blocks permanently. It is therefore reported at once only if the client itself
+ * says that it has pruned the state. If only the profile puts the block out of reach, the refusal must persist,
+ * and a new probe must show that the client serves newer blocks.
  */
-import { jsonNumber, jsonObject } from '#chain/codec/json-fields.ts'
-import { Fault, faultCode } from '#lib/fault.ts'
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { type Fault, faultCode } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchRef } from '#master/client/fetch.ts'
+import { fetchClaims } from '#master/profile/probe.ts'
+import { oldestAt } from '#master/profile/profile.ts'
+import type { ProfileTracker } from '#master/profile/tracker.ts'
 
-/** Number of recent states that geth retains with default flags. */
-const DEFAULT_RETAINED_STATES = 128
+/** How long a block must be refused before it counts as a gap. */
+const GAP_AFTER_MS = 15_000
+/** A refused block that is at most this far above a gap belongs to it. As many are fetched at once. */
+const GAP_REACH_BLOCKS = 8
+const REFUSED_BLOCKS_MAX = 1_024
 
-/** Block numbers. A path-scheme archive node has the values of all blocks, but only the recent tries. */
+/** Block numbers. A client may have the values of all blocks, but only the recent tries. */
 interface Oldest {
+  /** By the client's own report, or 0 if it makes none. */
+  readonly claimed: number
   readonly withValues: number
-  /**
-   * An estimate if it is the higher of the two, because a client may serve witnesses further back than
-   * `eth_getProof`.
-   */
-  readonly provable: number
+  /** Infinity if the client serves no proofs. It may serve older witnesses than proofs. */
+  readonly withProofs: number
 }
 
-/**
- * Returns the oldest states that the client retains, from `eth_capabilities` or else from geth's default.
- *
- * @throws the errors of ExecutionClient.request
- */
-export async function oldestStates(client: ExecutionClient, head: number): Promise<Oldest> {
-  const defaultOldest = Math.max(0, head + 1 - DEFAULT_RETAINED_STATES)
-  const defaults = { withValues: defaultOldest, provable: defaultOldest }
-  const outcome = await client.request('eth_capabilities', [])
-  if ('error' in outcome) return defaults // older than geth 1.17, or another client
-  try {
-    const { state, stateproofs = state } = jsonObject(outcome.result, 'capabilities')
-    const oldestOf = (kind: unknown): number =>
-      jsonNumber(jsonObject(kind, 'a capability')['oldestBlock'], 'oldestBlock')
-    const withValues = oldestOf(state)
-    return { withValues, provable: Math.max(withValues, Math.min(oldestOf(stateproofs), defaultOldest)) }
-  } catch (error) {
-    if (!(error instanceof Fault)) throw error
-    return defaults
+export class StateRetention {
+  readonly #client: ExecutionClient
+  readonly #profile: ProfileTracker
+  readonly #clock: Clock
+  readonly #refused = new Map<string, { readonly sinceMs: number; isGap: boolean }>()
+  #lastGap = Number.NEGATIVE_INFINITY
+
+  constructor(client: ExecutionClient, profile: ProfileTracker, clock: Clock) {
+    this.#client = client
+    this.#profile = profile
+    this.#clock = clock
   }
-}
 
-/**
- * Returns the result of `read`, or `gap` if it fails because the client has pruned the parent state of block
- * `next`.
- */
-export async function orGap<T>(
-  next: number,
-  client: ExecutionClient,
-  read: () => Promise<T>,
-): Promise<T | 'gap'> {
-  try {
-    return await read()
-  } catch (error) {
-    if (faultCode(error) !== 'master/client-error' || (await prunedStateFor(next, client)) === 'nothing')
-      throw error
+  /**
+   * Returns the oldest states that the client retains now.
+   *
+   * @throws the errors of ExecutionClient.request
+   */
+  async oldest(): Promise<Oldest> {
+    const [latest, claims] = await Promise.all([fetchRef(this.#client, 'latest'), fetchClaims(this.#client)])
+    const head = latest?.number ?? 0
+    const { state, stateproofs } = this.#profile.now()
+    const claimed = claims.state?.oldest ?? 0
+    const withValues = Math.max(claimed, state.kind === 'refused' ? 0 : oldestAt(state, head))
+    const withProofs = Math.max(withValues, claims.stateproofs?.oldest ?? 0, oldestAt(stateproofs, head))
+    return { claimed, withValues, withProofs }
+  }
+
+  /** Returns the result of `read`, or `gap` if it fails because the client has pruned the block's parent state. */
+  async orGap<T>(block: BlockRef, read: () => Promise<T>): Promise<T | 'gap'> {
+    try {
+      return await read()
+    } catch (error) {
+      if (faultCode(error) === 'master/client-bad-response') this.#profile.doubt()
+      if (faultCode(error) !== 'master/client-error') throw error
+      return this.gapOrThrow(block, error as Fault)
+    }
+  }
+
+  /**
+   * Returns `gap` if the client's refusal of a block's parent state is final.
+   *
+   * @throws `refusal` otherwise, and the errors of ExecutionClient.request
+   */
+  async gapOrThrow({ number, hash }: BlockRef, refusal: Fault): Promise<'gap'> {
+    const { claimed, withProofs } = await this.oldest()
+    if (number <= claimed || this.#refused.get(hash)?.isGap) return 'gap'
+    this.#profile.doubt()
+    if (this.#refused.size >= REFUSED_BLOCKS_MAX) this.#refused.clear()
+    const refused = this.#refused.get(hash) ?? { sinceMs: this.#clock.nowMs(), isGap: false }
+    this.#refused.set(hash, refused)
+    if (number > withProofs) throw refusal
+    const extendsGap = number > this.#lastGap && number <= this.#lastGap + GAP_REACH_BLOCKS
+    if (!extendsGap) {
+      if (this.#clock.nowMs() - refused.sinceMs < GAP_AFTER_MS) throw refusal
+      this.#refused.delete(hash) // if the probe finds no gap, the next one is as far away
+      const { witness, notReadyReason } = await this.#profile.refresh()
+      const servesHead = this.#profile.isSufficient() && witness.kind !== 'unknown' && !notReadyReason
+      if (!servesHead || number > (await this.oldest()).withProofs) throw refusal
+    }
+    this.#refused.set(hash, { ...refused, isGap: true })
+    this.#lastGap = Math.max(this.#lastGap, number)
     return 'gap'
   }
-}
-
-/**
- * Returns how much of the parent state of block `next` the client has pruned.
- *
- * @throws the errors of ExecutionClient.request
- */
-export async function prunedStateFor(
-  next: number,
-  client: ExecutionClient,
-): Promise<'nothing' | 'tries' | 'all'> {
-  const head = await fetchRef(client, 'latest')
-  const { withValues, provable } = await oldestStates(client, head?.number ?? 0)
-  return next - 1 < withValues ? 'all' : next - 1 < provable ? 'tries' : 'nothing'
 }

@@ -16,7 +16,6 @@ import type { ExecutorClient, StatelessStart } from '#master/execute/messages.ts
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
-import { orGap } from './state-retention.ts'
 import type { OpenFeed } from './source.ts'
 import { statelessSource } from './stateless.ts'
 
@@ -24,7 +23,8 @@ const KEPT_STATES = 128
 const CONFIG = { chainId: 31_337, homesteadBlock: 0, terminalTotalDifficulty: 0, shanghaiTime: 0 }
 /** The root node of each block's trie. */
 const ROOT_NODE = '0xc20102'
-const WITNESS = { state: ['0x80'], codes: ['0x00'], headers: [], keys: null }
+const PROOF = { accountProof: [ROOT_NODE], storageProof: [], codeHash: `0x${'00'.repeat(32)}` }
+const NO_STATE = { error: { code: -32000, message: 'state is not available' } }
 
 type Handlers = Record<string, (params: readonly unknown[]) => RpcOutcome>
 
@@ -47,6 +47,8 @@ function runningNode({ head, finalized }: { head: number; finalized?: number }, 
   const block = ([selector]: readonly unknown[]): RpcOutcome => ({
     result: emptyBlock(headers[numberOf(selector)]),
   })
+  const isKept = (at: unknown): boolean =>
+    numberOf((at as { blockHash: string }).blockHash) > head - KEPT_STATES
   const responses: Handlers = {
     eth_chainId: () => ({ result: '0x7a69' }),
     net_version: () => ({ result: '7331' }),
@@ -61,20 +63,26 @@ function runningNode({ head, finalized }: { head: number; finalized?: number }, 
     debug_chainConfig: () => noMethod(),
     debug_executionWitness: ([hash]) =>
       numberOf(hash) > Math.max(0, head + 1 - KEPT_STATES)
-        ? { result: WITNESS }
-        : { error: { code: -32000, message: 'state is not available' } },
+        ? {
+            result: {
+              state: ['0x80'],
+              codes: ['0x00'],
+              headers: [toHex((headers[numberOf(hash) - 1] as Header).rlp)],
+            },
+          }
+        : NO_STATE,
+    eth_getBalance: ([, at]) => (isKept(at) ? { result: '0x0' } : NO_STATE),
+    eth_getProof: ([, , at]) => (isKept(at) ? { result: PROOF } : NO_STATE),
     ...other,
   }
   const request: ExecutionClient['request'] = async (method, params) => {
-    const response = responses[method]
-    assert(response, method)
-    return response(params)
+    return (responses[method] ?? noMethod)(params)
   }
   const client: ExecutionClient = {
     request,
     async call(method, params) {
       const outcome = await request(method, params)
-      assert('result' in outcome, method)
+      if ('error' in outcome) throw new Fault('master/client-error', outcome.error.message)
       return outcome.result
     },
     connected: () => true,
@@ -83,7 +91,10 @@ function runningNode({ head, finalized }: { head: number; finalized?: number }, 
   const brief = { request: async () => [] }
   const clock = createVirtualClock()
   const source = statelessSource({ heavy: client, bestEffortCalls: brief, clock, log: silent })
-  return { client, headers, clock, identify: () => source.identify(client) }
+  /** Advances the clock past the pauses between probes. */
+  const settled = async <T>(work: Promise<T>): Promise<T> =>
+    (await Promise.all([work, clock.advance(2_000)]))[0]
+  return { client, headers, responses, clock, settled, identify: () => settled(source.identify(client)) }
 }
 
 test('newFeed picks the highest proposed start block that is deep enough and whose state is retained', async () => {
@@ -168,8 +179,8 @@ test('identify names the remedy if the client serves no state or no chain config
 test('identify falls back to proofs without witnesses, if they lead to the latest state root', async () => {
   const proof = (node: string) => () => ({ result: { accountProof: [node] } })
   const byNode = (node: string): Handlers => ({ debug_executionWitness: noMethod, eth_getProof: proof(node) })
-  assert.equal((await runningNode({ head: 5 }).identify()).source, 'witness')
-  assert.equal((await runningNode({ head: 5 }, byNode(ROOT_NODE)).identify()).source, 'proofs')
+  assert.equal((await runningNode({ head: 5 }).identify()).source(), 'witness')
+  assert.equal((await runningNode({ head: 5 }, byNode(ROOT_NODE)).identify()).source(), 'proofs')
   await assert.rejects(runningNode({ head: 5 }, byNode('0x81ff')).identify(), {
     code: 'master/no-state',
     message: /do not lead to the state root/,
@@ -179,17 +190,13 @@ test('identify falls back to proofs without witnesses, if they lead to the lates
 for (const failure of ['too large', 'too slow', 'rejected'])
   test(`fetch falls back to proofs if the witness is ${failure}`, async () => {
     let now = 'too large'
-    const proof = { accountProof: [ROOT_NODE], storageProof: [], codeHash: `0x${'00'.repeat(32)}` }
     const noWitness = (): RpcOutcome => {
       if (now === 'too slow') throw new Fault('master/client-timeout', 'no answer')
       return now === 'rejected' ? noMethod() : { error: { code: -32003, message: 'response too large' } }
     }
-    const client = runningNode(
-      { head: 5 },
-      { debug_executionWitness: noWitness, eth_getProof: () => ({ result: proof }) },
-    )
+    const client = runningNode({ head: 5 }, { debug_executionWitness: noWitness })
     const chain = await opened(client)
-    assert.equal(chain.source, 'witness')
+    assert.equal(chain.source(), 'witness')
     now = failure
     const fetched = await chain.fetch(client.headers[5]?.hash ?? assert.fail())
     assert(typeof fetched === 'object')
@@ -199,17 +206,18 @@ for (const failure of ['too large', 'too slow', 'rejected'])
 
 test('newFeed on a dev node starts deeper, not below its fork point, and finalizes nothing', async () => {
   const others: Handlers = {
-    web3_clientVersion: () => ({ result: 'HardhatNetwork/3.18.0' }),
     admin_nodeInfo: noMethod,
     eth_config: noMethod,
     anvil_nodeInfo: noMethod,
     eth_call: () => ({ result: '0xff' }),
   }
-  const forkedAt = (forkBlockNumber: number) => () => ({ result: { forkedNetwork: { forkBlockNumber } } })
+  const forkedAt = (forkBlockNumber: number) => () => ({
+    result: { instanceId: '0x1', forkedNetwork: { forkBlockNumber } },
+  })
   const begin = async (forkBlockNumber: number): Promise<Generation> => {
     const hardhat_metadata = forkedAt(forkBlockNumber)
     const chain = await runningNode({ head: 400, finalized: 400 }, { ...others, hardhat_metadata }).identify()
-    assert.equal(chain.source, 'trace')
+    assert.equal(chain.source(), 'trace')
     return chain.newFeed()
   }
   const { base, startBlock } = await begin(0)
@@ -241,23 +249,95 @@ test('fetch returns a block with its witness, or a gap if its state is pruned', 
   const fetched = await chain.fetch(hash(174))
   assert(typeof fetched === 'object')
   assert.equal(fetched.block.header.number, 174)
-  assert.deepEqual(fetched.witness, { state: [Uint8Array.of(0x80)], codes: [Uint8Array.of(0)], headers: [] })
+  assert.deepEqual(fetched.witness, {
+    state: [Uint8Array.of(0x80)],
+    codes: [Uint8Array.of(0)],
+    headers: [client.headers[173]?.rlp],
+  })
   assert.equal(await chain.fetch(hash(173)), 'gap')
   assert.equal(await chain.fetch(`0x${'ab'.repeat(32)}` as BlockHash), undefined)
 })
 
-test('orGap treats a client error as a gap only if the state is pruned', async () => {
-  const { client } = runningNode({ head: 300 })
-  const read = () => Promise.reject(new Fault('master/client-error', 'eth_getProof failed'))
-  await assert.rejects(orGap(174, client, read), { code: 'master/client-error' })
-  assert.equal(await orGap(173, client, read), 'gap')
+test('fetch by proofs treats a client error as a gap only if the state is pruned', async () => {
+  const client = runningNode({ head: 300 }, { debug_executionWitness: noMethod })
+  const chain = await opened(client)
+  const hash = (number: number) => client.headers[number]?.hash ?? assert.fail()
+  client.responses['eth_getProof'] = () => NO_STATE
+  await assert.rejects(chain.fetch(hash(174)), { code: 'master/client-error' })
+  assert.equal(await chain.fetch(hash(173)), 'gap')
+})
+
+/** Overrides for a client that has all state, but proofs only at its head. */
+const PROOFS_AT_HEAD: Handlers = {
+  eth_capabilities: () => ({
+    result: { state: { oldestBlock: '0x0' }, stateproofs: { oldestBlock: '0x64' } },
+  }),
+  eth_getBalance: () => ({ result: '0x0' }),
+}
+
+test('newFeed starts at the finalized block if only witnesses reach it', async () => {
+  assert.equal((await newFeed(runningNode({ head: 100, finalized: 30 }, PROOFS_AT_HEAD))).base.number, 30)
+})
+
+test('newFeed waits for a client that is syncing', async () => {
+  const client = runningNode({ head: 0 }, { eth_syncing: () => ({ result: { highestBlock: '0x1000' } }) })
+  client.responses['debug_executionWitness'] = () => NO_STATE
+  const chain = await client.identify()
+  await assert.rejects(chain.newFeed(), {
+    code: 'master/client-error',
+    message: /syncing, at block 0 of 4096/,
+  })
+  client.responses['eth_syncing'] = () => ({ result: false })
+  assert.equal((await chain.newFeed()).base.number, 0)
+})
+
+test('fetch names the remedy for an oversized witness without proofs, and then reports a gap', async () => {
+  const client = runningNode({ head: 100 }, PROOFS_AT_HEAD)
+  const [chain, hash] = [await opened(client), client.headers[99]?.hash ?? assert.fail()]
+  client.responses['debug_executionWitness'] = () => ({
+    error: { code: -32003, message: 'response too large' },
+  })
+  await assert.rejects(chain.fetch(hash), {
+    message: /block 99 \(response too large\).*no proofs.*eth_getProof/,
+  })
+  await client.clock.advance(15_000)
+  assert.equal(await chain.fetch(hash), 'gap')
+})
+
+test('fetch reports no gap if the client has stopped serving witnesses altogether', async () => {
+  const client = runningNode({ head: 100 }, PROOFS_AT_HEAD)
+  const [chain, hash] = [await opened(client), client.headers[99]?.hash ?? assert.fail()]
+  client.responses['debug_executionWitness'] = noMethod
+  await assert.rejects(chain.fetch(hash), { code: 'master/client-error' })
+  await client.clock.advance(15_000)
+  await assert.rejects(client.settled(chain.fetch(hash)), { code: 'master/client-error' })
+  await assert.rejects(chain.fetch(hash), { code: 'master/no-state' })
+})
+
+test('fetch changes between witnesses and proofs when the client does', async () => {
+  const client = runningNode({ head: 100 })
+  const [chain, hash] = [await opened(client), client.headers[99]?.hash ?? assert.fail()]
+  const sources = []
+  for (const witness of [noMethod, client.responses['debug_executionWitness'] ?? assert.fail()]) {
+    client.responses['debug_executionWitness'] = witness
+    await chain.profile.refresh()
+    const fetched = await chain.fetch(hash)
+    sources.push([chain.source(), typeof fetched === 'object' && fetched.source])
+  }
+  assert.deepEqual(sources, [
+    ['proofs', 'proofs'],
+    ['witness', undefined],
+  ])
 })
 
 test('fetch reports a gap once an archive node without old tries keeps rejecting a witness', async () => {
   const eth_capabilities = () => ({
     result: { state: { oldestBlock: '0x0' }, stateproofs: { oldestBlock: '0xad' } }, // 173
   })
-  const client = runningNode({ head: 300, finalized: 100 }, { eth_capabilities })
+  const client = runningNode(
+    { head: 300, finalized: 100 },
+    { eth_capabilities, eth_getBalance: () => ({ result: '0x0' }) },
+  )
   const [chain, hash] = [await opened(client), client.headers[173]?.hash ?? assert.fail()]
   await assert.rejects(chain.fetch(hash), { code: 'master/client-error' })
   await client.clock.advance(15_000)

@@ -12,7 +12,8 @@ import type { ExecutorClient } from '#master/execute/messages.ts'
 import { masterLimits } from '#master/limits.ts'
 import { fetchChainConfig, type RulesTracker, trackRules } from './chain-config.ts'
 import { chooseStrategy, type StrategyDeps } from './choose-strategy.ts'
-import { isDevNodeVersion } from './dev-node.ts'
+import { ProfileTracker } from '#master/profile/tracker.ts'
+import { StateRetention } from './state-retention.ts'
 import { foreignFeedFault, checkSameChain } from './chain-check.ts'
 import { newAttachedFeed } from './start-block.ts'
 import { withNetworkId } from './network-id.ts'
@@ -38,10 +39,11 @@ export function statelessSource(
   return {
     async identify(client) {
       const chainId = BigInt(String(await client.call('eth_chainId', [])))
-      const version = String(await client.call('web3_clientVersion', []))
       const genesisHash = (await fetchGenesisHeader(client)).hash
-      const isDev = isDevNodeVersion(version)
-      const own = await chooseStrategy(client, deps, isDev)
+      const profile = await ProfileTracker.open(client, deps)
+      const { isDev } = profile.now()
+      const retention = new StateRetention(client, profile, deps.clock)
+      const own = await chooseStrategy(client, { ...deps, profile, retention })
       let opened: OpenFeed | undefined
       const revision = (): number => opened?.readBack.trust().revision() ?? 0
       const strategy =
@@ -59,14 +61,14 @@ export function statelessSource(
       const rules = async (): Promise<string> => (await follow().refresh()).text
       return {
         chainId,
-        version,
+        profile,
         source: strategy.source,
         newFeed: async (proposed) =>
           withNetworkId(
             await newAttachedFeed(
               client,
               { ...chain, chainConfig: await firstConfig(client, chain) },
-              log,
+              { log, heavy: deps.heavy, profile, retention },
               proposed,
             ),
             client,

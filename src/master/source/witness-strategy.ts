@@ -2,75 +2,86 @@
  * State strategy that fetches the state that a block reads as a single witness (`debug_executionWitness`). It
  * falls back to `eth_getProof` if the witness exceeds the response limit, as for a block that reads many
  * large contracts. Proofs also complete a partial witness: op-geth's witnesses do not prove that an account
- * is absent.
+ * is absent. If the client has no proofs at the parent either, the block becomes a gap.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { Fault } from '#lib/fault.ts'
+import { Semaphore } from '#lib/semaphore.ts'
 import type { Clock } from '#io/clock.ts'
 import { type Logger, createProblemLog } from '#io/logger.ts'
 import { CODE } from '#rpc/errors.ts'
 import { isTimeout } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchBlock } from '#master/client/fetch.ts'
-import { fetchWitness } from '#master/client/fetch-witness.ts'
+import { fetchWitness, type WitnessOutcome } from '#master/client/fetch-witness.ts'
 import { executeComplete } from '#master/execute/messages.ts'
-import { prunedStateFor } from './state-retention.ts'
+import { remedyFor } from '#master/profile/remedies.ts'
+import type { ProfileTracker } from '#master/profile/tracker.ts'
+import type { StateRetention } from './state-retention.ts'
 import type { StateStrategy } from './source.ts'
 
 /**
- * A gap skips blocks permanently, so a client that still has a block's old values must reject its witness for
- * this long first.
+ * An oversized witness fails the others on its connection, and slow ones delay each other. Without proofs to fall
+ * back to, witnesses are then requested one at a time for this long, so that only the block at fault fails.
  */
-const GAP_AFTER_MS = 15_000
-const REJECTED_BLOCKS_MAX = 1_024
+const ONE_AT_A_TIME_MS = 60_000
+const TIMED_OUT: WitnessOutcome = { error: { code: CODE.tooLarge, message: 'the request timed out' } }
 
 export interface WitnessDeps {
   /** A dedicated connection for witnesses, so that small calls do not queue behind megabytes. */
   readonly heavy: ExecutionClient
   /** The fallback for blocks whose witness is rejected, too large, too slow or incomplete. */
   readonly proofs: StateStrategy
+  readonly profile: ProfileTracker
+  readonly retention: StateRetention
   readonly clock: Clock
   readonly log: Logger
 }
 
 export function witnessStrategy(
   client: ExecutionClient,
-  { heavy, proofs, clock, log }: WitnessDeps,
+  { heavy, proofs, profile, retention, clock, log }: WitnessDeps,
 ): StateStrategy {
-  const firstRejectedMs = new Map<BlockHash, number>()
-  const gapIfPersistent = (hash: BlockHash, reason: string): 'gap' => {
-    if (firstRejectedMs.size >= REJECTED_BLOCKS_MAX) firstRejectedMs.clear()
-    const sinceMs = firstRejectedMs.get(hash) ?? clock.nowMs()
-    firstRejectedMs.set(hash, sinceMs)
-    if (clock.nowMs() - sinceMs >= GAP_AFTER_MS) return 'gap'
-    throw new Fault('master/client-error', `the execution client returned no witness: ${reason}`)
-  }
   const noWitness = createProblemLog(log, {
     message: 'execution client returned no witness for a block; falling back to eth_getProof',
     resolved: 'execution client serves witnesses again',
   })
+  const turn = new Semaphore(1)
+  let oneAtATimeUntilMs = Number.NEGATIVE_INFINITY
+  const requestWitness = async (hash: BlockHash): Promise<WitnessOutcome> => {
+    const { witness } = profile.now()
+    const takesTurns = clock.nowMs() < oneAtATimeUntilMs
+    if (takesTurns) await turn.acquire()
+    try {
+      return await fetchWitness(heavy, hash, 'method' in witness ? witness.method : undefined)
+    } catch (error) {
+      if (isTimeout(error)) return TIMED_OUT
+      profile.doubt()
+      throw error
+    } finally {
+      if (takesTurns) turn.release()
+    }
+  }
   return {
-    source: 'witness',
+    source: () => 'witness',
     async fetch(hash: BlockHash) {
-      const witnessing = fetchWitness(heavy, hash).catch((error: unknown) => {
-        if (!isTimeout(error)) throw error
-        return undefined
-      })
-      const [block, outcome] = await Promise.all([fetchBlock(client, hash), witnessing])
+      const [block, outcome] = await Promise.all([fetchBlock(client, hash), requestWitness(hash)])
       if (block === undefined) return undefined
-      if (outcome !== undefined && 'witness' in outcome) {
+      if ('witness' in outcome) {
         noWitness.resolved()
         return { block, witness: outcome.witness }
       }
-      if (outcome !== undefined && outcome.error.code !== CODE.tooLarge) {
-        const lacks = await prunedStateFor(block.header.number, client)
-        if (lacks !== 'nothing') return lacks === 'all' ? 'gap' : gapIfPersistent(hash, outcome.error.message)
+      const { header } = block
+      const { code, message: reason } = outcome.error
+      if (header.number > (await retention.oldest()).withProofs) {
+        if (code !== CODE.tooLarge) profile.doubt()
+        noWitness.report({ block: header.number, reason })
+        return proofs.fetch(hash)
       }
-      noWitness.report({
-        block: block.header.number,
-        reason: outcome?.error.message ?? 'the request timed out',
-      })
-      return proofs.fetch(hash)
+      if (code === CODE.tooLarge) oneAtATimeUntilMs = clock.nowMs() + ONE_AT_A_TIME_MS
+      const remedy = code === CODE.tooLarge ? `: ${remedyFor('proofs', profile.now())}` : ''
+      const message = `the execution client returned no witness for block ${header.number} (${reason}), and has no proofs at its parent${remedy}`
+      return retention.gapOrThrow(header, new Fault('master/client-error', message))
     },
     async execute(fetched, executor) {
       if (fetched.source !== undefined) return proofs.execute(fetched, executor)

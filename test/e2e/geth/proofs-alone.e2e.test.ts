@@ -113,7 +113,7 @@ for (const fork of ['osaka', 'amsterdam'] as const)
         clock,
         log,
       }).identify(client)
-      assert.equal(chain.source, source)
+      assert.equal(chain.source(), source)
 
       const [mine, theirs] = mailboxPair<ExecutorRequest, ExecutorReply>()
       const metrics = createMasterMetrics(createMeterRegistry())

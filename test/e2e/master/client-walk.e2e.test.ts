@@ -91,7 +91,7 @@ async function withClient(
 }
 
 async function walkOn(client: ExecutionClient, refusedNumber?: number) {
-  const { baseHeader } = await identify(client, parseGenesis(genesisText))
+  const baseHeader = await identify(client, parseGenesis(genesisText), { isDev: true })
   const { executorClient, hashes } = fakeExecutor(refOf(baseHeader), refusedNumber)
   const frames: number[] = []
   const heads: number[] = []
@@ -213,7 +213,7 @@ test('identify rejects a client of another chain and names both chains', skip, (
     (anvil) => anvil.webSocket,
     async (_anvil, client) => {
       const other = parseGenesis(JSON.stringify(devGenesis(1_600_000_000)))
-      await assert.rejects(identify(client, other), {
+      await assert.rejects(identify(client, other, { isDev: true }), {
         code: 'master/foreign-client',
         message: /with genesis 0x.*with genesis 0x/,
       })

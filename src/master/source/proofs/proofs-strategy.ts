@@ -1,6 +1,6 @@
 /**
  * State strategy that fetches the state that a block reads as Merkle proofs (`eth_getProof`). It uses only
- * standard methods, so a client with default flags is enough.
+ * standard methods, but needs proofs at the parent of each block.
  *
  * The first proofs cover the block access list. Without one, they cover the keys that appear in the block and
  * those that each transaction reads when run alone. The executor then reports any keys that are still
@@ -18,7 +18,7 @@ import type { ExecutionClient } from '#master/client/client.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
 import { fetchBlock, fetchHeader, fetchHeaderAt } from '#master/client/fetch.ts'
 import { fetchCodes, fetchProofs, mapInBatches } from '#master/client/fetch-proofs.ts'
-import { orGap } from '#master/source/state-retention.ts'
+import type { StateRetention } from '#master/source/state-retention.ts'
 import type { StateStrategy } from '#master/source/source.ts'
 import { createCodeCache, type CodeCache } from './code-cache.ts'
 import { fetchAccessListKeys } from './access-list-keys.ts'
@@ -44,11 +44,11 @@ export interface ProofDeps extends Omit<RoundDeps, 'executor'> {
 export function proofsStrategy(
   client: ExecutionClient,
   source: 'bal' | 'proofs',
-  { bestEffortCalls, engine, ...deps }: ProofDeps,
+  { bestEffortCalls, engine, retention, ...deps }: ProofDeps & { readonly retention: StateRetention },
 ): StateStrategy {
   const codes = createCodeCache()
   return {
-    source,
+    source: () => source,
     async fetch(hash) {
       const block = await fetchBlock(client, hash)
       const parent = block && (await fetchHeader(client, block.header.parentHash))
@@ -60,14 +60,14 @@ export function proofsStrategy(
         removed: new KeySet(),
       }
       const nothing = { state: [], codes: [], headers: [parent.rlp] }
-      return orGap(block.header.number, client, async () => ({
+      return retention.orGap(block.header, async () => ({
         block,
         witness: await fetchMissing(nothing, first, { client, block, codes }),
         source: listed === undefined ? 'proofs' : 'bal',
       }))
     },
     execute: (fetched, executor) =>
-      orGap(fetched.block.header.number, client, () =>
+      retention.orGap(fetched.block.header, () =>
         executeInRounds(fetched, { ...deps, executor }, async ({ block, witness, ...requested }, missing) => {
           assert(witness !== undefined, 'a block comes with its first proofs')
           return {

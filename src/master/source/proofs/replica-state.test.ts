@@ -76,7 +76,7 @@ test('withReplicaFallback recovers the senders from signatures instead of trusti
   const signed = decodeTransaction(fromHex(await signer.signTransaction({ chainId: 1, type: 'eip1559' })))
   const block = { ...first.block, transactions: [signed], senders: [new Uint8Array(20)] }
   const strategy = withReplicaFallback(
-    { source: 'witness', fetch: assert.fail, execute: async () => 'gap' },
+    { source: () => 'witness', fetch: assert.fail, execute: async () => 'gap' },
     {
       client: undefined as never,
       fetchReplicaState: (await withReplicas(FULL_STATE)).request,

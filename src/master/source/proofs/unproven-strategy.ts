@@ -30,7 +30,7 @@ const INITIAL_STATE: UnprovenState = {
 export function unprovenStrategy(client: ExecutionClient, deps: Omit<RoundDeps, 'executor'>): StateStrategy {
   const serialClient = serializeCalls(client)
   return {
-    source: 'trace',
+    source: () => 'trace',
     async fetch(hash) {
       const block = await fetchBlock(client, hash)
       if (block === undefined) return undefined

@@ -45,7 +45,7 @@ interface Setup {
   readonly fixed?: Readonly<Record<string, Reply>>
 }
 
-const AS_ANVIL = { web3_clientVersion: { result: 'anvil/v1' } }
+const AS_ANVIL = { anvil_nodeInfo: { result: { currentBlockNumber: '0x0' } } }
 const SETUPS: readonly Setup[] = [
   { level: 'receipts', source: 'trace', fixed: AS_ANVIL },
   { level: 'receipts', source: 'execute', store: 'plain' },

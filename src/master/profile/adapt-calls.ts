@@ -1,0 +1,38 @@
+/** Rewrites forwarded calls into the form that the execution client accepts, according to its profile. */
+import type { RpcOutcome } from '#master/client/calls.ts'
+import type { ClientProfile } from './profile.ts'
+
+type Request = (method: string, params: readonly unknown[]) => Promise<RpcOutcome>
+
+const HASH = /^0x[0-9a-f]{64}$/i
+const NOT_FOUND: RpcOutcome = { error: { code: -32000, message: 'header not found' } }
+
+/** Sends a call through `request`, under the client's name for the method and with its kind of block selector. */
+export function requestAdapted(
+  request: Request,
+  profile: ClientProfile | undefined,
+  [method, params]: readonly [string, readonly unknown[]],
+): Promise<RpcOutcome> {
+  const [block] = params
+  const hash = (block as { readonly blockHash?: unknown } | null | undefined)?.blockHash ?? block
+  if (profile === undefined || typeof hash !== 'string' || !HASH.test(hash)) return request(method, params)
+  if (method === 'debug_executionWitness' && profile.witness.kind !== 'refused')
+    return request(profile.witness.method, params)
+  const isByNumber =
+    (method === 'debug_getRawBlock' && profile.rawBlocks === 'number') ||
+    (method === 'debug_getRawReceipts' && profile.rawReceipts === 'number')
+  return isByNumber ? requestByNumber(request, method, hash.toLowerCase()) : request(method, params)
+}
+
+/** Calls a method by the number of a block, which must be canonical before and after the call. */
+async function requestByNumber(request: Request, method: string, hash: string): Promise<RpcOutcome> {
+  const fieldsOf = async (lookup: string, selector: unknown) => {
+    const outcome = await request(lookup, [selector, false])
+    return 'result' in outcome ? (outcome.result as { number?: unknown; hash?: unknown } | null) : null
+  }
+  const number = (await fieldsOf('eth_getBlockByHash', hash))?.number
+  const isCanonical = async () => (await fieldsOf('eth_getBlockByNumber', number))?.hash === hash
+  if (number === undefined || !(await isCanonical())) return NOT_FOUND
+  const outcome = await request(method, [number])
+  return (await isCanonical()) ? outcome : NOT_FOUND
+}

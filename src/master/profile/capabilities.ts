@@ -1,0 +1,35 @@
+/**
+ * Reads what an execution client claims to retain (`eth_capabilities`). The method is optional, and a claim is
+ * not a measurement: a client reports its configuration, also for blocks from before it was synced.
+ */
+import { jsonNumber, jsonObject, type JsonObject } from '#chain/codec/json-fields.ts'
+import { Fault } from '#lib/fault.ts'
+import { RESOURCES, type Resource } from '#link/codec/master-status.ts'
+import type { Retention } from './profile.ts'
+
+/** A resource is absent if the client reports it as disabled, or in a form that cannot be read. */
+export type Claims = Readonly<Partial<Record<Resource, Retention>>>
+
+/** Decodes the result of `eth_capabilities`. Any other value yields no claims. */
+export function claimsFromJson(result: unknown): Claims {
+  const claims: Partial<Record<Resource, Retention>> = {}
+  for (const resource of RESOURCES) {
+    try {
+      const json = jsonObject(result, 'capabilities')
+      claims[resource] = claimFromJson(jsonObject(json[resource], resource), json['head'])
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+    }
+  }
+  return claims
+}
+
+function claimFromJson({ oldestBlock, deleteStrategy }: JsonObject, head: unknown): Retention {
+  const oldest = jsonNumber(oldestBlock, 'oldestBlock')
+  const blocks = jsonObject(deleteStrategy ?? {}, 'deleteStrategy')['retentionBlocks']
+  if (blocks === undefined) return { kind: 'offered', oldest }
+  const retained = jsonNumber(blocks, 'retentionBlocks')
+  // Clients disagree on whether the head counts as one of the retained blocks.
+  const depth = jsonNumber(jsonObject(head, 'head')['number'], 'number') - oldest
+  return { kind: 'offered', oldest, window: oldest > 0 && depth === retained - 1 ? depth : retained }
+}

@@ -1,0 +1,29 @@
+/**
+ * Searches for the oldest block at which a call succeeds, assuming that it also succeeds at all newer ones.
+ * Clients keep either everything or a short window, so the search bisects the logarithm of the depth first. It
+ * takes at most 16 calls on a chain of any length. The result is exact up to a depth of 256, and within 0.4 %
+ * of the depth beyond; it always names a block that was tried.
+ */
+
+const EXACT_DEPTH_BLOCKS = 256
+
+/**
+ * Returns the oldest block above `refused` that `isServed`.
+ *
+ * @param head a block that is known to be served
+ * @param refused an older block that is known not to be
+ */
+export async function findOldest(
+  head: number,
+  refused: number,
+  isServed: (number: number) => Promise<boolean>,
+): Promise<number> {
+  let [served, tooDeep] = [0, head - refused]
+  while (tooDeep - served > Math.max(1, served / EXACT_DEPTH_BLOCKS)) {
+    const isWide = tooDeep > 4 * (served + 1)
+    const depth = Math.floor(isWide ? Math.sqrt((served + 1) * tooDeep) : (served + tooDeep) / 2)
+    if (await isServed(head - depth)) served = depth
+    else tooDeep = depth
+  }
+  return head - served
+}

@@ -1,0 +1,391 @@
+/**
+ * Probes an execution client: makes the calls that Drover depends on, at the depth at which it needs them, and
+ * builds the client's profile from the results.
+ *
+ * A call counts as offered only if its result has the right content. An error with any code, a `null` and a
+ * malformed result all count as a refusal. A probe costs the client one witness and about 25 small calls, and up
+ * to 16 more for each resource whose range `eth_capabilities` does not state correctly.
+ */
+import { blockFromRlp } from '#chain/block/block-rlp.ts'
+import { witnessFromJson } from '#chain/block/witness.ts'
+import {
+  jsonBigint,
+  jsonBytes,
+  jsonFixed,
+  jsonHash,
+  jsonList,
+  jsonNumber,
+  jsonObject,
+} from '#chain/codec/json-fields.ts'
+import { decodeRlp } from '#chain/codec/rlp.ts'
+import type { Header } from '#chain/header/header.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { equalBytes, toHex } from '#lib/bytes.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { classifyError } from '#rpc/dialect/client-errors.ts'
+import type { ErrorKind } from '#rpc/dialect/error-table.ts'
+import { CODE } from '#rpc/errors.ts'
+import { isResponseTooLarge, isTimeout, type RpcOutcome } from '#master/client/calls.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { WITNESS_METHODS, type WitnessMethod } from '#master/client/fetch-witness.ts'
+import { fetchRef } from '#master/client/fetch.ts'
+import { type Claims, claimsFromJson } from './capabilities.ts'
+import { findOldest } from './find-oldest.ts'
+import {
+  type ClientProfile,
+  oldestAt,
+  type Refusal,
+  type Retention,
+  type Selector,
+  type WitnessSupport,
+} from './profile.ts'
+
+const ZERO_ADDRESS = `0x${'00'.repeat(20)}`
+/** Some clients build an old proof by reverting every newer block, so deeper proofs are not requested. */
+const PROOF_DEPTH_MAX = 256
+/** A claimed range is tested this far inside its edge, which moves with the head. */
+const EDGE_BLOCKS = 16
+/** Attempts of a call at the head, if the head has moved each time that it was refused. */
+const HEAD_ATTEMPTS_MAX = 3
+/** A client that is this close to the block that it syncs to counts as synced. */
+const SYNCED_WITHIN_BLOCKS = 32
+const TEXT_CHARACTERS_MAX = 200
+const EVERYTHING: Retention = { kind: 'offered', oldest: 0 }
+
+/** The fields of a header that the probes need. They decode under any fork. */
+type ProbedBlock = Pick<Header, 'number' | 'stateRoot'> & {
+  readonly hash: string
+  readonly parentHash: string
+  readonly hasTransactions: boolean
+}
+
+/** A refusal, with the code and kind of the client's error, or with the error of the transport. */
+type Refused = Refusal & { readonly code?: number; readonly error?: ErrorKind; readonly cause?: unknown }
+type Attempt<T> = { readonly kind: 'offered'; readonly value: T } | Refused
+type BlockProbe = (block: ProbedBlock) => Promise<Attempt<unknown>>
+
+/**
+ * Probes an execution client and returns its profile.
+ *
+ * @param heavy the connection for witnesses. Without it they are not probed, and count as refused.
+ * @throws Fault master/client-error if the client has no latest block, and the errors of
+ *   ExecutionClient.request if it stops responding
+ */
+export async function probeClient(
+  client: ExecutionClient,
+  heavy: ExecutionClient | undefined,
+): Promise<ClientProfile> {
+  const head = await latestBlock(client)
+  const [version, isDev, claims] = await Promise.all([
+    attempt(client, ['web3_clientVersion', []], (text) =>
+      typeof text === 'string' ? printable(text) : false,
+    ),
+    isDevNode(client),
+    fetchClaims(client),
+  ])
+  const served = isDev ? DEV_NODE : await probeData(client, { heavy, head, claims })
+  return {
+    version: valueOf(version),
+    head: head.number,
+    isDev,
+    heads: client.connection?.().heads ?? 'polling',
+    ...served,
+  }
+}
+
+/**
+ * Fetches what the client says that it retains.
+ *
+ * @throws the errors of ExecutionClient.request if it stops responding
+ */
+export async function fetchClaims(client: ExecutionClient): Promise<Claims> {
+  return valueOf(await attempt(client, ['eth_capabilities', []], claimsFromJson)) ?? {}
+}
+
+type DataProfile = Omit<ClientProfile, 'version' | 'head' | 'isDev' | 'heads'>
+
+/** A dev node keeps everything. Its old blocks are not probed, because a forked one fetches them remotely. */
+const DEV_NODE: DataProfile = {
+  notReadyReason: undefined,
+  witness: { kind: 'refused', reason: 'not needed with a dev node' },
+  rawBlocks: 'hash',
+  rawReceipts: 'hash',
+  state: EVERYTHING,
+  stateproofs: EVERYTHING,
+  blocks: EVERYTHING,
+  receipts: EVERYTHING,
+  logs: EVERYTHING,
+  tx: EVERYTHING,
+}
+
+/** Recognises a dev node by the methods that only dev nodes have. */
+async function isDevNode(client: ExecutionClient): Promise<boolean> {
+  const found = await Promise.all([
+    attempt(client, ['anvil_nodeInfo', []], (info) => 'currentBlockNumber' in jsonObject(info, 'node info')),
+    attempt(client, ['hardhat_metadata', []], (info) => 'instanceId' in jsonObject(info, 'metadata')),
+  ])
+  return found.some(({ kind }) => kind === 'offered')
+}
+
+interface Context {
+  readonly heavy: ExecutionClient | undefined
+  readonly head: ProbedBlock
+  readonly claims: Claims
+}
+
+async function probeData(client: ExecutionClient, { heavy, head, claims }: Context): Promise<DataProfile> {
+  const measure = (probe: BlockProbe, claim: Retention | undefined, depthMax = head.number) =>
+    measureRetention(client, probe, { head, claim, depthMax })
+  const [syncTarget, witness, rawBlocks, state, proofs, blocks, receipts] = await Promise.all([
+    fetchSyncTarget(client, head.number),
+    heavy === undefined ? refusal('not needed with --genesis') : probeWitness(client, heavy, head),
+    probeSelector(client, 'debug_getRawBlock', head, (raw) => isRlpOf(raw, head)),
+    measure((block) => probeState(client, block), claims.state),
+    measure((block) => probeProof(client, block), claims.stateproofs ?? claims.state, PROOF_DEPTH_MAX),
+    measure(async () => ({ kind: 'offered', value: true }), claims.blocks),
+    measure((block) => probeReceipts(client, block), claims.receipts),
+  ])
+  const oldestState = oldestAt(state, head.number)
+  const lacksParentState =
+    witness.kind !== 'offered' &&
+    Math.min(oldestState, oldestAt(proofs, head.number)) >= head.number &&
+    oldestAt(claims.state ?? state, head.number) < head.number
+  const notReadyReason =
+    syncTarget !== undefined
+      ? `it is syncing, at block ${head.number} of ${syncTarget}`
+      : lacksParentState
+        ? 'it does not have the state of its newest blocks yet'
+        : undefined
+  // The oldest receipts tend to be the smallest.
+  const sample = (await blockAt(client, Math.min(head.number, oldestAt(receipts, head.number) + 1))) ?? head
+  return {
+    notReadyReason,
+    witness,
+    rawBlocks,
+    rawReceipts: await probeSelector(client, 'debug_getRawReceipts', sample, Array.isArray),
+    state: asWindow(state, head.number, claims.state),
+    // A claim explains missing proofs only if the state is missing too.
+    stateproofs: asWindow(
+      proofs,
+      head.number,
+      oldestAt(proofs, head.number) <= oldestState || isAsClaimed(proofs, claims.stateproofs)
+        ? (claims.stateproofs ?? claims.state)
+        : undefined,
+    ),
+    blocks,
+    receipts,
+    // No single call shows where an index ends.
+    logs: claims.logs ?? receipts,
+    tx: claims.tx ?? blocks,
+  }
+}
+
+/**
+ * Returns the block that the client is syncing to, or undefined if it is near it or does not say. Clients also
+ * report progress while they build an index or await their first block, and those that sync in stages show their
+ * target only in a stage.
+ */
+async function fetchSyncTarget(client: ExecutionClient, head: number): Promise<number | undefined> {
+  const found = await attempt(client, ['eth_syncing', []], (progress) => {
+    const { highestBlock, stages } = jsonObject(progress, 'progress')
+    const reached = (Array.isArray(stages) ? stages : []).map((stage) => stage?.block ?? stage?.block_number)
+    const target = [highestBlock, ...reached]
+      .map(Number)
+      .filter(Number.isSafeInteger)
+      .reduce((a, b) => Math.max(a, b), 0)
+    return target > head + SYNCED_WITHIN_BLOCKS && target
+  })
+  return valueOf(found)
+}
+
+function isAsClaimed(found: Retention | Refusal, claim: Retention | undefined): boolean {
+  return found.kind === 'offered' && found.oldest === claim?.oldest
+}
+
+/** Without a claim that explains it, state that ends above block 0 is taken to be a window below the head. */
+function asWindow(
+  found: Retention | Refusal,
+  head: number,
+  claim: Retention | undefined,
+): Retention | Refusal {
+  if (found.kind === 'refused' || found.oldest === 0 || claim !== undefined) return found
+  return { ...found, window: Math.max(0, head - found.oldest) }
+}
+
+/** Finds the blocks at which `probe` succeeds. A claim that passes one test saves the search. */
+async function measureRetention(
+  client: ExecutionClient,
+  probe: BlockProbe,
+  { head, claim, depthMax }: { head: ProbedBlock; claim: Retention | undefined; depthMax: number },
+): Promise<Retention | Refusal> {
+  const isServed = async (number: number): Promise<boolean> => {
+    const block = await blockAt(client, number)
+    return block !== undefined && (await probe(block)).kind === 'offered'
+  }
+  const oldestClaimed = oldestAt(claim ?? EVERYTHING, head.number)
+  // Block 0 says nothing about later ones: a client that prunes may still keep it.
+  const claimed = Math.max(1, oldestClaimed)
+  const margin = claimed === 1 ? 0 : Math.min(EDGE_BLOCKS, Math.ceil((head.number - claimed) / 8))
+  const deepest = Math.max(claimed + margin, head.number - depthMax)
+  if (deepest < head.number && (await isServed(deepest))) {
+    if (claim !== undefined) return claim
+    return { kind: 'offered', oldest: deepest === 1 && (await isServed(0)) ? 0 : deepest }
+  }
+  const newest = await atHead(client, head, probe)
+  if (newest.kind === 'refused') return refusal(newest.reason)
+  if (claim !== undefined && oldestClaimed >= head.number) return claim
+  const oldest = await findOldest(head.number, deepest < head.number ? deepest : oldestClaimed - 1, isServed)
+  return { kind: 'offered', oldest, window: claim?.window }
+}
+
+function probeState(client: ExecutionClient, { hash }: ProbedBlock): Promise<Attempt<unknown>> {
+  return attempt(client, ['eth_getBalance', [ZERO_ADDRESS, { blockHash: hash }]], (balance) =>
+    jsonBigint(balance, 'a balance'),
+  )
+}
+
+function probeProof(client: ExecutionClient, { hash, stateRoot }: ProbedBlock): Promise<Attempt<unknown>> {
+  return attempt(client, ['eth_getProof', [ZERO_ADDRESS, [], { blockHash: hash }]], (proof) => {
+    const [root] = jsonList(jsonObject(proof, 'a proof')['accountProof'], 'accountProof')
+    if (root !== undefined && equalBytes(keccak256(jsonBytes(root, 'a node')), stateRoot)) return true
+    throw new Fault('chain/malformed', 'its proofs do not lead to the state root')
+  })
+}
+
+function probeReceipts(client: ExecutionClient, block: ProbedBlock): Promise<Attempt<unknown>> {
+  return attempt(
+    client,
+    ['eth_getBlockReceipts', [block.hash]],
+    (receipts) => jsonList(receipts, 'receipts').length > 0 || !block.hasTransactions,
+  )
+}
+
+/** Requests the witness of the head under each name of the method. */
+async function probeWitness(
+  client: ExecutionClient,
+  heavy: ExecutionClient,
+  head: ProbedBlock,
+): Promise<WitnessSupport> {
+  const refusals: (Refused & { readonly method: WitnessMethod })[] = []
+  for (const method of WITNESS_METHODS) {
+    const found = await atHead(client, head, ({ hash, parentHash }) =>
+      attempt(heavy, [method, [hash]], (json) =>
+        witnessFromJson(json).headers.some((rlp) => toHex(keccak256(rlp)) === parentHash),
+      ),
+    )
+    if (found.kind === 'offered' || isResponseTooLarge(found.cause) || found.error === 'tooLarge')
+      return { kind: 'offered', method }
+    refusals.push({ ...found, method })
+  }
+  // Block 0 has no witness, so there only the kind of the error can show that the method is missing.
+  const open = refusals.find(({ code, error, cause }) =>
+    head.number === 0
+      ? error !== 'unsupported' && code !== CODE.invalidParams
+      : isTimeout(cause) || error === 'timeout' || error === 'unavailable',
+  )
+  if (open === undefined) return refusal((refusals[0] as Refused).reason)
+  const reason = head.number === 0 ? 'the chain has no block after its genesis yet' : open.reason
+  return { kind: 'unknown', method: open.method, reason }
+}
+
+async function probeSelector(
+  client: ExecutionClient,
+  method: string,
+  { hash, number }: ProbedBlock,
+  isValid: (result: unknown) => boolean,
+): Promise<Selector> {
+  if ((await attempt(client, [method, [hash]], isValid)).kind === 'offered') return 'hash'
+  return (await attempt(client, [method, [quantity(number)]], isValid)).kind === 'offered' ? 'number' : 'none'
+}
+
+function isRlpOf(raw: unknown, { hash }: ProbedBlock): boolean {
+  return blockFromRlp(decodeRlp(jsonBytes(raw, 'a raw block'))).header.hash === hash
+}
+
+/** Runs a probe at the head. A refusal counts only if that block is still the head afterwards. */
+async function atHead(
+  client: ExecutionClient,
+  head: ProbedBlock,
+  probe: BlockProbe,
+): Promise<Attempt<unknown>> {
+  for (let attempts = 1, block = head; ; attempts++) {
+    const found = await probe(block)
+    if (found.kind === 'offered' || found.cause !== undefined || attempts === HEAD_ATTEMPTS_MAX) return found
+    const latest = await latestBlock(client)
+    if (latest.hash === block.hash) return found
+    block = latest
+  }
+}
+
+/**
+ * Makes a call and decodes its result. `decode` refuses a result by returning false or throwing a Fault.
+ *
+ * @throws the errors of ExecutionClient.request, if the client then responds to no other call either
+ */
+async function attempt<T>(
+  client: ExecutionClient,
+  [method, params]: readonly [string, readonly unknown[]],
+  decode: (result: unknown) => T | false,
+): Promise<Attempt<T>> {
+  let outcome: RpcOutcome
+  try {
+    outcome = await client.request(method, params)
+  } catch (cause) {
+    if (!(cause instanceof Fault)) throw cause
+    // A proxy may block a single method with an HTTP error, or never respond to it.
+    if (!isResponseTooLarge(cause)) await fetchRef(client, 'latest')
+    return { ...refusal(messageOf(cause)), cause }
+  }
+  if ('error' in outcome)
+    return {
+      ...refusal(String(outcome.error.message)),
+      code: outcome.error.code,
+      error: classifyError(outcome.error),
+    }
+  if (outcome.result === null || outcome.result === undefined) return refusal('it returned null')
+  try {
+    const value = decode(outcome.result)
+    return value === false ? refusal('its result is not for the requested block') : { kind: 'offered', value }
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    return refusal(messageOf(error))
+  }
+}
+
+function valueOf<T>(found: Attempt<T>): T | undefined {
+  return found.kind === 'offered' ? found.value : undefined
+}
+
+async function latestBlock(client: ExecutionClient): Promise<ProbedBlock> {
+  const found = await attempt(client, ['eth_getBlockByNumber', ['latest', false]], probedBlock)
+  if (found.kind === 'offered') return found.value
+  throw new Fault('master/client-error', `the execution client returned no latest block: ${found.reason}`)
+}
+
+async function blockAt(client: ExecutionClient, number: number): Promise<ProbedBlock | undefined> {
+  return valueOf(await attempt(client, ['eth_getBlockByNumber', [quantity(number), false]], probedBlock))
+}
+
+function probedBlock(result: unknown): ProbedBlock {
+  const json = jsonObject(result, 'block')
+  return {
+    number: jsonNumber(json['number'], 'number'),
+    hash: jsonHash(json['hash'], 'hash'),
+    parentHash: jsonHash(json['parentHash'], 'parentHash'),
+    stateRoot: jsonFixed(json['stateRoot'], 32, 'stateRoot'),
+    hasTransactions: jsonList(json['transactions'] ?? [], 'transactions').length > 0,
+  }
+}
+
+function quantity(number: number): string {
+  return `0x${number.toString(16)}`
+}
+
+function refusal(reason: string): Refusal {
+  return { kind: 'refused', reason: printable(reason) }
+}
+
+/** Makes a text from the client safe to print in a terminal. */
+function printable(text: string): string {
+  return text.slice(0, TEXT_CHARACTERS_MAX).replace(/[\p{Cc}\p{Cs}]/gu, ' ')
+}

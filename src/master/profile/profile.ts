@@ -1,0 +1,81 @@
+/**
+ * The client profile: what an execution client was found to serve (probe.ts). A master decides by the profile
+ * alone, never by the client's name or by what another client would do.
+ */
+import type { WitnessMethod } from '#master/client/fetch-witness.ts'
+import type { Resource } from '#link/codec/master-status.ts'
+
+export interface ClientProfile extends Readonly<Record<Resource, Retention | Refusal>> {
+  /** `web3_clientVersion`, if the client serves it. It is only displayed, and selects the texts of remedies. */
+  readonly version: string | undefined
+  /** The number of the client's head when it was probed. */
+  readonly head: number
+  /** True if the client is a dev node, which can change its state without a block. */
+  readonly isDev: boolean
+  /** Set if the client is expected to serve more later, for example because it is syncing. */
+  readonly notReadyReason: string | undefined
+  readonly heads: 'subscription' | 'polling'
+  readonly witness: WitnessSupport
+  /** How `debug_getRawBlock` accepts a block. */
+  readonly rawBlocks: Selector
+  /** How `debug_getRawReceipts` accepts a block. */
+  readonly rawReceipts: Selector
+}
+
+/** The blocks for which a client has some data. */
+export interface Retention {
+  readonly kind: 'offered'
+  /** The oldest such block at the time of the probe. */
+  readonly oldest: number
+  /** How many blocks below its head the client keeps. Undefined if it is not known to delete any. */
+  readonly window?: number | undefined
+}
+
+export interface Refusal {
+  readonly kind: 'refused'
+  /** The client's error message, or what was wrong with its result. */
+  readonly reason: string
+}
+
+/** `unknown` means that the probe was inconclusive, as it is at block 0, which has no witness. */
+export type WitnessSupport =
+  | { readonly kind: 'offered'; readonly method: WitnessMethod }
+  | { readonly kind: 'unknown'; readonly method: WitnessMethod; readonly reason: string }
+  | Refusal
+
+export type Selector = 'hash' | 'number' | 'none'
+
+/**
+ * The smallest proof window with which a master starts if it has no witnesses. A smaller one does not cover an
+ * ordinary reorg or a restart of the master.
+ */
+export const PROOF_WINDOW_BLOCKS_MIN = 16
+
+/** Returns the oldest block that the client has when its head is at `head`, or Infinity if it has none. */
+export function oldestAt(retention: Retention | Refusal, head: number): number {
+  if (retention.kind === 'refused') return Number.POSITIVE_INFINITY
+  return Math.max(retention.oldest, head - (retention.window ?? head))
+}
+
+/**
+ * Returns how a master without a store gets the state that a block reads, or undefined if the client offers no
+ * way. Proofs are of use only if they reach the block's parent.
+ */
+export function stateSourceOf(profile: ClientProfile): 'unproven' | 'witness' | 'proofs' | undefined {
+  if (profile.isDev) return 'unproven'
+  if (profile.witness.kind !== 'refused') return 'witness'
+  const head = Math.max(1, profile.head)
+  return oldestAt(profile.stateproofs, head) < head ? 'proofs' : undefined
+}
+
+/**
+ * Returns whether a master without a store can start beside this client. A short proof window counts against it
+ * only if the client has older state, because a client that has just restarted may lack both.
+ */
+export function canStart(profile: ClientProfile): boolean {
+  const source = stateSourceOf(profile)
+  if (source !== 'proofs') return source !== undefined
+  const later = profile.head + PROOF_WINDOW_BLOCKS_MIN
+  const oldestProof = oldestAt(profile.stateproofs, later)
+  return oldestProof <= profile.head || oldestProof <= oldestAt(profile.state, later)
+}

@@ -1,0 +1,105 @@
+/**
+ * Remedies: how to make each execution client offer what it lacks. This is the only place where anything depends
+ * on a client's name, and it yields only text. `npm run check` enforces that.
+ */
+import { type ClientProfile, PROOF_WINDOW_BLOCKS_MIN, oldestAt } from './profile.ts'
+
+type Feature = 'witness' | 'proofs' | 'state' | 'subscription' | 'admin' | 'snap'
+
+/** An instruction for each feature, or undefined if no setting of that client provides it. */
+type Remedies = Readonly<Record<Feature, string | undefined>>
+
+const CLIENTS: readonly (Remedies & { readonly name: RegExp })[] = [
+  {
+    name: /^(op-)?geth\//i,
+    witness:
+      'connect over IPC (--client ipc:PATH), or start geth with --http.api eth,net,web3,debug (--ws.api for WebSocket)',
+    proofs: 'keep eth in the --http.api of geth, and let any proxy in front of it pass eth_getProof',
+    state: 'geth has the state of 128 blocks once it has imported that many; --gcmode archive keeps more',
+    subscription:
+      'connect over IPC (--client ipc:PATH), or start geth with --ws and add --client-heads ws://HOST:8546',
+    admin: 'connect over IPC (--client ipc:PATH)',
+    snap: 'start geth without --snapshot=false, and with --maxpeers above 0',
+  },
+  {
+    name: /^(op-)?reth\//i,
+    witness:
+      'connect over IPC (--client ipc:/tmp/reth.ipc), or start reth with --http.api eth,net,web3,debug (--ws.api for WebSocket)',
+    proofs: 'start reth with --rpc.eth-proof-window 256',
+    state: 'raise --prune.account-history.distance and --prune.storage-history.distance of reth',
+    subscription:
+      'connect over IPC (--client ipc:/tmp/reth.ipc), or start reth with --ws and add --client-heads ws://HOST:8546',
+    admin: 'connect over IPC (--client ipc:/tmp/reth.ipc)',
+    snap: undefined,
+  },
+  {
+    name: /^nethermind\//i,
+    witness: 'add Debug to --JsonRpc.EnabledModules of Nethermind',
+    proofs: 'start Nethermind with --Pruning.PruningBoundary 256',
+    state: 'start Nethermind with --Pruning.PruningBoundary 256',
+    subscription:
+      'start Nethermind with --Init.WebSocketsEnabled true, and keep Subscribe in --JsonRpc.EnabledModules',
+    admin: 'add Admin to --JsonRpc.EnabledModules of Nethermind',
+    snap: 'start Nethermind with --Sync.SnapServingEnabled true',
+  },
+  {
+    name: /^erigon\//i,
+    witness: 'sync Erigon with --prune.include-commitment-history, and add debug to its --http.api',
+    proofs: 'sync Erigon with --prune.include-commitment-history, which needs a new data directory',
+    state: 'sync Erigon with --prune.mode full or archive',
+    subscription: 'start Erigon with --ws',
+    admin: 'add admin to --http.api of Erigon',
+    snap: undefined,
+  },
+  {
+    name: /^besu\//i,
+    witness:
+      'use a release of Besu after 26.8, and add DEBUG to its --rpc-http-api (--rpc-ws-api for WebSocket)',
+    proofs: 'start Besu with --bonsai-historical-block-limit 512',
+    state: 'start Besu with --bonsai-historical-block-limit 512',
+    subscription: 'start Besu with --rpc-ws-enabled and add --client-heads ws://HOST:8546',
+    admin: 'add ADMIN to --rpc-http-api of Besu (--rpc-ws-api for WebSocket)',
+    snap: 'start Besu with --snapsync-server-enabled',
+  },
+]
+
+/** Erigon does not name itself on its default flags, so these name the flags that are most likely to apply. */
+const ANY_CLIENT: Remedies = {
+  witness: "connect over IPC (--client ipc:PATH), or enable the client's debug API",
+  proofs:
+    'make the client serve eth_getProof for its newest 128 blocks (Erigon: --prune.include-commitment-history; reth: --rpc.eth-proof-window 256)',
+  state: 'make the client keep the state of its newest 128 blocks',
+  subscription: "connect over IPC or WebSocket, or pass the client's WebSocket address as --client-heads",
+  admin: "connect over IPC (--client ipc:PATH), or enable the client's admin API",
+  snap: "enable the client's snap server, if it has one",
+}
+
+/** Returns how to make this client offer a feature, or undefined if it has no such setting. */
+export function remedyFor(
+  feature: Feature,
+  { version = '' }: Pick<ClientProfile, 'version'>,
+): string | undefined {
+  return (CLIENTS.find(({ name }) => name.test(version)) ?? ANY_CLIENT)[feature]
+}
+
+/** Explains why a master without a store cannot verify this client's blocks, and what to change. */
+export function explainNoState(profile: ClientProfile): {
+  readonly problem: string
+  readonly remedy: string
+} {
+  const { witness, stateproofs, head } = profile
+  const depth = Math.max(0, head - oldestAt(stateproofs, head))
+  const proofs =
+    stateproofs.kind === 'refused'
+      ? `no eth_getProof (${stateproofs.reason})`
+      : `eth_getProof only for ${describeDepth(stateproofs.window ?? depth)} (a master needs ${PROOF_WINDOW_BLOCKS_MIN} blocks below the head)`
+  return {
+    problem: `the execution client serves no debug_executionWitness${'reason' in witness ? ` (${witness.reason})` : ''}, and ${proofs}`,
+    remedy: `${remedyFor('witness', profile)}; or ${remedyFor('proofs', profile)}`,
+  }
+}
+
+/** Describes a window of recent blocks. */
+export function describeDepth(depth: number): string {
+  return depth === 0 ? 'its head' : `its head and ${depth} ${depth === 1 ? 'block' : 'blocks'} below`
+}

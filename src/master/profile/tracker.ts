@@ -1,0 +1,161 @@
+/**
+ * Keeps a master's client profile current. The client is probed again after each reconnect, because it may have
+ * been restarted with other flags or replaced, and after it has refused something that its profile promises.
+ * Probes back off while the refusals last. A rare routine probe corrects whatever else has changed.
+ */
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { Backoff } from '#lib/backoff.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { SideChains } from '#link/codec/master-status.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { fetchHeader } from '#master/client/fetch.ts'
+import { probeClient } from './probe.ts'
+import { canStart, type ClientProfile, stateSourceOf } from './profile.ts'
+
+const CHECK_INTERVAL_MS = 500
+/** Delays between probes while the client refuses what a master needs. */
+const RETRY = { minMs: 1_000, maxMs: 30_000 }
+/** Delays between routine probes. They start short if witnesses were refused, in case that was temporary. */
+const ROUTINE = { minMs: 5_000, maxMs: 600_000 }
+/** Pauses before the probes that confirm that a master cannot work with the client. */
+const CONFIRM_AFTER_MS = [500, 1_000]
+
+export interface ProfileDeps {
+  /** The connection for witnesses. Undefined for a master with a store, which needs neither them nor proofs. */
+  readonly heavy: ExecutionClient | undefined
+  readonly clock: Clock
+  readonly log: Logger
+}
+
+export class ProfileTracker {
+  readonly #client: ExecutionClient
+  readonly #deps: ProfileDeps
+  #profile: ClientProfile
+  /** The connection that the profile describes. */
+  #connection: number | undefined
+  #probing: Promise<ClientProfile> | undefined
+  #isInDoubt = false
+  #sideChains: SideChains = 'unknown'
+
+  /**
+   * Probes the client for the first time.
+   *
+   * @throws the errors of probeClient
+   */
+  static async open(client: ExecutionClient, deps: ProfileDeps): Promise<ProfileTracker> {
+    const connection = client.connection?.().id
+    const tracker = new ProfileTracker(client, await probeAndConfirm(client, deps, canStart), deps)
+    tracker.#connection = connection
+    return tracker
+  }
+
+  private constructor(client: ExecutionClient, profile: ClientProfile, deps: ProfileDeps) {
+    this.#client = client
+    this.#profile = profile
+    this.#deps = deps
+  }
+
+  now(): ClientProfile {
+    return this.#profile
+  }
+
+  /** Returns whether the client gives this master what it needs to execute blocks. */
+  isSufficient(): boolean {
+    return this.#deps.heavy === undefined || stateSourceOf(this.#profile) !== undefined
+  }
+
+  /** Schedules a probe, because the client has refused a call. */
+  doubt(): void {
+    this.#isInDoubt = true
+  }
+
+  /**
+   * Probes the client now, or joins the probe in progress.
+   *
+   * @throws the errors of probeClient
+   */
+  refresh(): Promise<ClientProfile> {
+    this.#probing ??= this.#probe().finally(() => (this.#probing = undefined))
+    return this.#probing
+  }
+
+  /** Returns whether the client still served the block that its last reorg dropped. Nothing may rely on it. */
+  sideChains(): SideChains {
+    return this.#sideChains
+  }
+
+  /** Checks whether the client still serves a block that has just left its chain. No probe can cause that. */
+  async observeReorg(dropped: BlockHash): Promise<void> {
+    try {
+      this.#sideChains = (await fetchHeader(this.#client, dropped)) === undefined ? 'dropped' : 'kept'
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      if (error.code === 'master/client-error') this.#sideChains = 'dropped'
+    }
+  }
+
+  /** Probes the client whenever that is due, and calls `onChecked` regularly, until the signal is aborted. */
+  async run(onChecked: () => void, signal: AbortSignal): Promise<void> {
+    const { clock, log, heavy } = this.#deps
+    const [retry, routine] = [new Backoff(RETRY), new Backoff(ROUTINE)]
+    const nextRoutineMs = (): number => {
+      const { isDev, witness, notReadyReason } = this.#profile
+      const isComplete = isDev || heavy === undefined || witness.kind === 'offered'
+      if (!isComplete || notReadyReason !== undefined) return clock.nowMs() + routine.nextMs()
+      routine.reset()
+      return clock.nowMs() + ROUTINE.maxMs
+    }
+    let [retryAtMs, routineAtMs] = [clock.nowMs(), nextRoutineMs()]
+    let seen = this.#connection
+    while (!signal.aborted) {
+      await clock.sleep(CHECK_INTERVAL_MS, signal)
+      onChecked()
+      if (!this.#client.connected()) continue
+      const connection = this.#client.connection?.().id
+      if (connection !== seen || clock.nowMs() > retryAtMs + RETRY.maxMs) retry.reset()
+      if (connection !== seen) retryAtMs = clock.nowMs()
+      seen = connection
+      const isWanted = this.#isInDoubt || connection !== this.#connection || !this.isSufficient()
+      if (clock.nowMs() < retryAtMs || !(isWanted || clock.nowMs() >= routineAtMs)) continue
+      try {
+        await this.refresh()
+        routineAtMs = nextRoutineMs()
+      } catch (error) {
+        if (!(error instanceof Fault)) throw error
+        this.doubt()
+        // The master's other loops report a client that does not respond.
+        log.debug('cannot probe execution client', { reason: messageOf(error) })
+      }
+      retryAtMs = clock.nowMs() + retry.nextMs()
+    }
+  }
+
+  async #probe(): Promise<ClientProfile> {
+    const connection = this.#client.connection?.().id
+    this.#isInDoubt = false
+    const wasSufficient = this.isSufficient()
+    const isAcceptable = (found: ClientProfile) => !wasSufficient || stateSourceOf(found) !== undefined
+    const found = await probeAndConfirm(this.#client, this.#deps, isAcceptable)
+    // The feed's settings depend on whether the client is a dev node, so that cannot change.
+    this.#profile = found.isDev === this.#profile.isDev ? found : this.#profile
+    this.#connection = connection
+    return this.#profile
+  }
+}
+
+/** Probes the client. An unacceptable result must repeat, because a single refusal may have been temporary. */
+async function probeAndConfirm(
+  client: ExecutionClient,
+  { heavy, clock }: ProfileDeps,
+  isAcceptable: (profile: ClientProfile) => boolean,
+): Promise<ClientProfile> {
+  let profile = await probeClient(client, heavy)
+  for (const pauseMs of CONFIRM_AFTER_MS) {
+    if (heavy === undefined || isAcceptable(profile) || profile.notReadyReason !== undefined) break
+    await clock.sleep(pauseMs)
+    profile = await probeClient(client, heavy)
+  }
+  return profile
+}
