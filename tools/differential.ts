@@ -23,6 +23,7 @@
 import { once } from 'node:events'
 import { resolve } from 'node:path'
 import { result } from '#test/support/json-rpc.ts'
+import { checkGethVersion } from '#test/support/prerequisites.ts'
 import { compareParity, compareStorage, type Judged } from '#test/differential/extended/derived.ts'
 import { compareEvents } from '#test/differential/extended/events.ts'
 import {
@@ -77,6 +78,8 @@ const isFullRun =
   values.only === '' &&
   from === 0
 const moves = integerFlag(values, 'moves', isFullRun ? Math.ceil(requests / 1_000) : 0, 0)
+
+if (values.url === undefined && values.fork !== 'op-stack') checkGethVersion()
 
 if (values.attached) {
   const subject = choiceFlag(values, 'subject', SUBJECTS) ?? 'attached'

@@ -1,6 +1,7 @@
 /**
  * `npm run setup:peers`: installs the external programs that tests need (geth, Kafka, etcd) into .peers/,
- * which is not committed. It uses only package registries, and skips programs that are already installed.
+ * which is not committed. It uses only package registries, and skips programs that are already installed. A geth
+ * of another version is replaced.
  *
  *   --system      also installs Chromium and Prometheus with apt-get, which needs root
  *   --libraries   also installs the client libraries and tools that `npm run test:chaos` runs
@@ -11,9 +12,9 @@ import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
+import { GETH_PACKAGE, GETH_VERSION, gethVersionOf } from '#test/support/geth-version.ts'
 
-/** The newest version that builds from the module proxy. */
-const GETH = 'github.com/ethereum/go-ethereum/cmd/geth@v1.17.8'
+const GETH = `${GETH_PACKAGE}@v${GETH_VERSION}`
 const OP_GETH = 'github.com/ethereum-optimism/op-geth v1.101702.3'
 const OP_LIBRARIES = ['@eth-optimism/sdk@3.3.3', 'ethers@5.8.0']
 const ETCD = { module: 'go.etcd.io/etcd/server/v3', version: 'v3.6.7' }
@@ -76,7 +77,9 @@ function setUpSystem(): void {
 }
 
 function setUpGeth(bin: string): void {
-  if (existsSync(join(bin, 'geth'))) return console.log('geth is already installed')
+  const installed = gethVersionOf(join(bin, 'geth'))
+  if (installed === GETH_VERSION) return console.log('geth is already installed')
+  if (installed !== undefined) console.log(`replacing geth ${installed}`)
   mkdirSync(bin, { recursive: true })
   console.log(`building ${GETH} (about two minutes)`)
   run(

@@ -3,7 +3,7 @@ import { blobBaseFee } from '#chain/block/fees.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { CallInput } from '#chain/call-input.ts'
-import { rejectCall, type CallRejection } from './message.ts'
+import { DYNAMIC_FEES_BEFORE_LONDON, rejectCall, type CallRejection } from './message.ts'
 
 export interface FeeContext {
   readonly header: Header
@@ -34,8 +34,7 @@ export function fillFees(call: CallInput, context: FeeContext): CallInput | Call
   if (maxFeePerGas !== undefined && maxPriorityFeePerGas !== undefined)
     return maxFeePerGas === 0n ? rejectCall('maxFeePerGas must be non-zero') : checked(priced)
   if (isLondon) return checked(withDynamicFees(priced, context))
-  if (isDynamic)
-    return rejectCall('maxFeePerGas and maxPriorityFeePerGas are not valid before London is active')
+  if (isDynamic) return rejectCall(DYNAMIC_FEES_BEFORE_LONDON)
   return { ...priced, gasPrice: context.suggestedTip() }
 }
 

@@ -55,18 +55,25 @@ export function rejectCall(reason: string, cause: RejectionCause = 'other'): Cal
   return { kind: 'rejected', cause, reason }
 }
 
+export const DYNAMIC_FEES_BEFORE_LONDON =
+  'maxFeePerGas and maxPriorityFeePerGas are not valid before London is active'
+
 const ZERO_ADDRESS = new Uint8Array(20)
 const NO_BYTES = new Uint8Array(0)
 
 /**
- * Rejects a call whose fields conflict with each other or with the chain id. geth checks this first, in
+ * Rejects a call whose fields conflict with each other, the chain id or the fork. geth checks this first, in
  * `CallDefaults`.
  *
  * @returns undefined if there is no conflict
  */
-export function checkCallArgs(request: CallInput, { chainId }: EvmEnvironment): CallRejection | undefined {
+export function checkCallArgs(
+  request: CallInput,
+  { chainId, legacyFees }: EvmEnvironment,
+): CallRejection | undefined {
   const { to, gasPrice, maxFeePerGas, maxPriorityFeePerGas, blobVersionedHashes, authorizationList } = request
-  if (gasPrice !== undefined && (maxFeePerGas ?? maxPriorityFeePerGas) !== undefined)
+  const isDynamic = (maxFeePerGas ?? maxPriorityFeePerGas) !== undefined
+  if (gasPrice !== undefined && isDynamic)
     return rejectCall('both gasPrice and (maxFeePerGas or maxPriorityFeePerGas) specified')
   if (to === undefined && blobVersionedHashes) return rejectCall('blob transaction of type create')
   if (to === undefined && authorizationList) {
@@ -75,7 +82,7 @@ export function checkCallArgs(request: CallInput, { chainId }: EvmEnvironment): 
   if (request.chainId !== undefined && request.chainId !== chainId) {
     return rejectCall(`chainId does not match node's (have=${request.chainId}, want=${chainId})`)
   }
-  return undefined
+  return isDynamic && legacyFees === true ? rejectCall(DYNAMIC_FEES_BEFORE_LONDON) : undefined
 }
 
 /**
@@ -104,7 +111,7 @@ export function messageFrom(
     data: request.input ?? NO_BYTES,
     accessList,
     blobHashes: blobVersionedHashes,
-    blobFeeCap: blobVersionedHashes && (request.maxFeePerBlobGas ?? 0n),
+    blobFeeCap: request.maxFeePerBlobGas ?? (blobVersionedHashes && 0n),
     authorizations: authorizationList,
   }
 }
@@ -147,7 +154,7 @@ export function transactionFrom(
     data: message.data,
     accessList,
     blobHashes,
-    maxFeePerBlobGas: message.blobFeeCap,
+    maxFeePerBlobGas: blobHashes && message.blobFeeCap,
     authorizationList: authorizations,
   }
 }

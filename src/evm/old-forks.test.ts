@@ -11,8 +11,10 @@ import type { TrieRows } from '#chain/trie/rows.ts'
 import { fromHex, toHex } from '#lib/bytes.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
 import { type ExecutedBlock, executeBlock } from './block/execute-block.ts'
+import { balanceOf } from './pre-check.ts'
 import { code } from './testing/bytecode.ts'
 import { address, createWorld, nextBlock, type World, type WorldTransaction } from './testing/world.ts'
+import { stateBeforeTransaction } from './trace/block-session.ts'
 
 const ETHER = 10n ** 18n
 const sender = address(1)
@@ -157,6 +159,11 @@ test('the DAO fork moves the drained balances to the refund contract before the 
   assert.ok('stateRoot' in (receipts[0]?.outcome ?? {}))
   const before = execute(world, [transaction], { rules: { ...world.rules, fork: 'dao' } })
   assert.ok(!accountsOf(before.delta).has(toHex(drained)), 'blocks after it move nothing')
+
+  const block = { header: world.header, transactions: [], senders: [] }
+  const replayed = stateBeforeTransaction({ block, rules: fork, view: world.view, pace: unpaced }, 0)
+  assert.ok(!('reason' in replayed))
+  assert.equal(balanceOf(fromHex(refunds), replayed), 40n, 'a trace of the block starts after the move')
 })
 
 test('a throwing pace callback aborts an old-fork block within a transaction and leaves no changes', () => {

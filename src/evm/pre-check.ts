@@ -60,7 +60,13 @@ function checkNonce({ from, nonce }: Message, view: Accounts): CallRejection | M
   const who = `address ${checksumAddress(from)}`
   if (nonce > state) return rejectCall(`nonce too high: ${who}, tx: ${nonce} state: ${state}`, 'nonceTooHigh')
   if (nonce < state) return rejectCall(`nonce too low: ${who}, tx: ${nonce} state: ${state}`, 'nonceTooLow')
-  return state === NONCE_MAX ? rejectCall(`nonce has max value: ${who}, nonce: ${state}`) : undefined
+  return checkNonceLimit(from, state)
+}
+
+/** Rejects a sender whose account's nonce cannot be incremented (EIP-2681). */
+export function checkNonceLimit(from: Uint8Array, nonce: bigint): CallRejection | undefined {
+  if (nonce < NONCE_MAX) return undefined
+  return rejectCall(`nonce has max value: address ${checksumAddress(from)}, nonce: ${nonce}`)
 }
 
 /**
@@ -96,8 +102,8 @@ function checkParts(
   const unsupported = (what: string): CallRejection =>
     rejectCall(`transaction type not supported: ${what} tx (sender ${checksumAddress(from)})`)
   if (accessList && spec < SPEC.berlin) return unsupported('access list')
+  if (message.blobFeeCap !== undefined && spec < SPEC.cancun) return unsupported('blob')
   if (blobHashes) {
-    if (spec < SPEC.cancun) return unsupported('blob')
     if (blobHashes.length === 0) return rejectCall('blob transaction missing blob hashes')
     if (spec >= SPEC.osaka && blobHashes.length > BLOBS_MAX)
       return rejectCall('blob transaction has too many blobs')
@@ -138,8 +144,8 @@ function checkFunds(message: Message, view: Accounts): CallRejection | MissingOu
   return undefined
 }
 
-function checkPrice({ feeCap, blobFeeCap = 0n }: Message): CallRejection | undefined {
-  if (feeCap <= PRICE_MAX && blobFeeCap <= PRICE_MAX) return undefined
+function checkPrice({ feeCap, blobHashes, blobFeeCap = 0n }: Message): CallRejection | undefined {
+  if (feeCap <= PRICE_MAX && (blobHashes === undefined || blobFeeCap <= PRICE_MAX)) return undefined
   return rejectCall('a price above 2^128-1 wei per gas is not supported')
 }
 

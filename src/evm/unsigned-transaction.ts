@@ -9,9 +9,6 @@ import { keccak256 } from '#wasm/keccak.ts'
 import type { CallInput } from '#chain/call-input.ts'
 import { shortLived } from '#lib/bytes.ts'
 
-/** The chain id that geth derives from a legacy transaction whose v is 0: (0 − 35) / 2 in 64 bits. */
-const CHAIN_OF_NO_SIGNATURE = 0x7fffffffffffffeen
-
 export interface ResolvedFields {
   readonly nonce: bigint
   readonly gas: bigint
@@ -21,8 +18,8 @@ export interface ResolvedFields {
 }
 
 /**
- * Builds an encoded transaction with a zero signature from a call. A call with a gas price always becomes a
- * legacy transaction. Any other gets type 2, or type 3 or 4 if it has blobs or authorizations.
+ * Builds an encoded transaction with a zero signature from a call. A call with a gas price becomes a legacy
+ * transaction, or type 1 if it has an access list. Any other gets type 2, or type 3 or 4 if it has blobs or authorizations.
  */
 export function unsignedTransaction(
   call: CallInput,
@@ -35,8 +32,9 @@ export function unsignedTransaction(
   // Uses `Object.assign`, because a spread followed by more fields is several times slower.
   const common = { nonce, gasLimit: gas, value, data, v: 0n, r: 0n, s: 0n }
   if (to) Object.assign(common, { to })
-  if (gasPrice !== undefined)
-    return encoded(Object.assign(common, { type: 0 as const, gasPrice, chainId: CHAIN_OF_NO_SIGNATURE }))
+  if (gasPrice !== undefined && call.accessList !== undefined)
+    return encoded(Object.assign(common, { type: 1 as const, gasPrice, chainId, accessList }))
+  if (gasPrice !== undefined) return encoded(Object.assign(common, { type: 0 as const, gasPrice }))
   const fees = Object.assign(common, { chainId, maxFeePerGas, maxPriorityFeePerGas, accessList })
   if (to && authorizationList) return encoded({ ...fees, to, type: 4, authorizationList })
   if (to && blobVersionedHashes)

@@ -187,8 +187,7 @@ export function decodeOutcome(bytes: Uint8Array, missing: readonly MissingKey[])
   const kind = STATUS[r.u8()]
   const gasUsed = r.u64()
   const gasSpent = r.u64()
-  r.skip(16) // the refund and the floor: both are already part of gasUsed
-  const blockGas = { regular: r.u64(), state: r.u64() }
+  const settlement = { refund: r.u64(), regular: r.u64(), state: r.u64() }
   const created = r.u8() === 1 ? r.bytes(20) : void r.skip(20)
   const output = r.sized()
   const reason = r.text()
@@ -197,10 +196,10 @@ export function decodeOutcome(bytes: Uint8Array, missing: readonly MissingKey[])
   const stackItems = r.u32()
   const operands = readOperands(r)
   if (missing.length > 0) return { kind: 'missing', keys: missing }
-  const ran = { gasUsed, gasSpent, blockGas, output }
+  const ran = { gasUsed, gasSpent, settlement, output }
   switch (kind) {
     case 'success':
-      return { kind, gasUsed, gasSpent, blockGas, output, logs: decodeLogs(r), ...(created && { created }) }
+      return { kind, gasUsed, gasSpent, settlement, output, logs: decodeLogs(r), ...(created && { created }) }
     case 'revert':
       return { kind, ...ran, logs: decodeLogs(r) }
     case 'halt':

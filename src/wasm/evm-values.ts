@@ -155,16 +155,22 @@ export interface EvmLog {
   readonly data: Uint8Array
 }
 
+/** How a transaction's gas is settled. From Amsterdam on, a block's gas is the larger of two totals (EIP-8037). */
+export interface GasSettlement {
+  /** The transaction's contribution to the block's regular gas. */
+  readonly regular: bigint
+  /** Its contribution to the block's state gas. */
+  readonly state: bigint
+  /** The refund after the cap of EIP-3529, and before the floor of EIP-7623 applies. */
+  readonly refund: bigint
+}
+
 interface RunResult {
   /** After refunds, and at least the floor of EIP-7623. Receipts have this value. */
   readonly gasUsed: bigint
   /** Before refunds. */
   readonly gasSpent: bigint
-  /**
-   * The transaction's contribution to the block's two gas totals. From Amsterdam on, a block's gas is the
-   * larger total (EIP-8037).
-   */
-  readonly blockGas: { readonly regular: bigint; readonly state: bigint }
+  readonly settlement: GasSettlement
   readonly output: Uint8Array
   /** Empty for a failed run, unless the chain logs fees. */
   readonly logs: readonly EvmLog[]

@@ -18,7 +18,7 @@ import {
   encodeSystemCalls,
   encodeTransaction,
 } from './evm-codec.ts'
-import { FlatReader, FlatWriter } from './flat-bytes.ts'
+import { FlatWriter } from './flat-bytes.ts'
 import type {
   BlockChanges,
   Credit,
@@ -53,13 +53,6 @@ export interface Evm {
   /** Sets the index in the block's access list (EIP-7928) for the following runs; `begin` sets it to 0. */
   accessIndex(index: number): void
   transact(transaction: EvmTransaction, watcher?: RunWatcher): EvmOutcome
-  /**
-   * Counts the logs that instructions emitted in the last run, including those of reverted frames.
-   *
-   * @param kept the number of logs in the run's outcome
-   * @returns the total, and the zero-based position of each kept log among all emitted logs
-   */
-  logPositions(kept: number): { readonly total: number; readonly positions: readonly number[] }
   /** Runs a call from the system address and keeps its changes in the session. */
   systemCall(address: Uint8Array, data: Uint8Array): EvmOutcome
   /**
@@ -151,15 +144,6 @@ export function createEvm(): Evm {
       return wasm.watched(watcher, (kinds, stepsBytesMax) =>
         wasm.outcomeOf(input, ({ exports }) => exports.block_tx(input.length, kinds, stepsBytesMax)),
       )
-    },
-    logPositions(kept) {
-      const reader = new FlatReader(
-        wasm.enter((entered) => {
-          entered.exports.log_positions(kept)
-          return entered.outputView()
-        }),
-      )
-      return { total: reader.u32(), positions: reader.list(kept, () => reader.u32()) }
     },
     systemCall: (to, data) => evm.systemCalls([{ to, data }]),
     systemCalls(calls) {

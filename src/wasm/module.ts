@@ -28,7 +28,6 @@ export interface WasmExports {
   block_access_index(index: number): number
   block_tx(length: number, kinds: number, stepsBytesMax: number): void
   block_system_call(length: number): void
-  log_positions(kept: number): void
   block_credit(length: number): number
   block_account(): number
   block_slot(): number

@@ -20,6 +20,8 @@ export interface EnteredFrame {
   /** In wei. Absent for a static call. A delegate call inherits its caller's value and transfers nothing. */
   readonly value?: bigint
   readonly gas: bigint
+  /** The state gas that the frame starts with, from Amsterdam on (EIP-8037). */
+  readonly reservoir: bigint
   readonly input: Uint8Array
 }
 
@@ -170,7 +172,7 @@ function readEntered(r: FlatReader): EnteredFrame {
   const [opcode, from, to] = [r.u8(), r.bytes(20), r.bytes(20)]
   const hasValue = r.u8() === 1
   const value = r.u256()
-  return { opcode, from, to, gas: r.u64(), input: r.sized(), ...(hasValue && { value }) }
+  return { opcode, from, to, gas: r.u64(), reservoir: r.u64(), input: r.sized(), ...(hasValue && { value }) }
 }
 
 function readExited(r: FlatReader): ExitedFrame {

@@ -1,5 +1,5 @@
 /**
- * Compares a replica with recorded responses of geth 1.17.8, for cases that execution-apis lacks: unusual
+ * Compares a replica with recorded responses of geth 1.17.11, for cases that execution-apis lacks: unusual
  * envelopes, invalid parameters, failing calls and overrides. Error messages must match too.
  *
  * A line that starts with `<! ` holds our response where it differs on purpose, and the comment above it
@@ -19,13 +19,13 @@ import { post } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { suiteRpcHandler } from './suite-handler.ts'
 
-const file = join(import.meta.dirname, 'testdata', 'geth-1.17.8.io')
+const file = join(import.meta.dirname, 'testdata', 'geth.io')
 /** Marks a large response, which is stored as a digest of its JSON with sorted keys. */
 const DIGEST = 'sha256 '
 const TEXT_MAX = 2_000
 const RECORD = process.env['RECORD']
 
-test('unusual requests get the same responses as from geth 1.17.8', needs('execution-apis'), async (t) => {
+test('unusual requests get the same responses as from geth', needs('execution-apis'), async (t) => {
   if (RECORD !== undefined) await record(RECORD)
   const handle = createReplicaHttpHandler({
     rpcHandler: suiteRpcHandler(),

@@ -1,5 +1,5 @@
 /**
- * Replays recorded `eth_simulateV1` calls of geth 1.17.8 (`geth-streams/simulations`). Unlike in
+ * Replays recorded `eth_simulateV1` calls of geth (`geth-streams/simulations`). Unlike in
  * execution-apis, error messages must match too.
  */
 import assert from 'node:assert/strict'
@@ -9,6 +9,7 @@ import test from 'node:test'
 import { decodeRlp } from '#chain/codec/rlp.ts'
 import { fromHex, utf8 } from '#lib/bytes.ts'
 import { needs, testData } from '#test/support/prerequisites.ts'
+import { readScenario } from '#test/conformance/runner/streams/scenario.ts'
 import { createExecutedChain } from './executed-chain.ts'
 
 const STREAMS = testData('geth-streams')
@@ -20,11 +21,11 @@ interface Step {
   readonly got?: readonly (readonly [connection: string, message: unknown])[]
 }
 
-test('recorded simulations return the same responses as geth 1.17.8', needs('geth-streams'), async (t) => {
+test('recorded simulations return the same responses as geth', needs('geth-streams'), async (t) => {
   const genesis = readFileSync(join(STREAMS, 'genesis.json'), 'utf8')
   const folder = join(STREAMS, 'simulations')
   for (const file of readdirSync(folder)) {
-    const { steps } = JSON.parse(readFileSync(join(folder, file), 'utf8')) as { readonly steps: Step[] }
+    const { steps } = readScenario(join(folder, file)) as { readonly steps: readonly Step[] }
     const blocks = steps.flatMap(({ import: block }) => (block ? [decodeRlp(fromHex(block))] : []))
     const chain = createExecutedChain(genesis)
     for (const block of blocks) chain.add(block, false)

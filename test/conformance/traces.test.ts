@@ -1,5 +1,5 @@
 /**
- * Compares our traces with those of geth 1.17.8: its own test vectors, and recorded responses of its
+ * Compares our traces with those of geth: its own test vectors, and recorded responses of its
  * `debug_trace*` methods.
  */
 import assert from 'node:assert/strict'
@@ -12,6 +12,7 @@ import type { RpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { needs, testData } from '#test/support/prerequisites.ts'
 import { firstDifference } from '#test/conformance/runner/compare.ts'
+import { readScenario } from '#test/conformance/runner/streams/scenario.ts'
 import { runTraces, traceFiles } from '#test/conformance/runner/traces.ts'
 import { createExecutedChain } from './executed-chain.ts'
 
@@ -38,7 +39,7 @@ test('the tracers pass geth’s test vectors', needs('geth-traces'), () => {
 
 for (const name of SCENARIOS)
   test(`debug_trace* matches geth: ${name}`, needs('geth-streams'), async (t) => {
-    const { steps } = JSON.parse(readFileSync(join(STREAMS, 'traces', `trace-${name}.json`), 'utf8')) as {
+    const { steps } = readScenario(join(STREAMS, 'traces', `trace-${name}.json`)) as {
       readonly steps: readonly Step[]
     }
     const mine = new Set(createMethods('').keys())

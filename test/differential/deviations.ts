@@ -23,6 +23,9 @@ export interface RpcReply {
 export const NO_RESPONSE: RpcReply = { error: { message: 'no response within a minute' } }
 const TOO_LONG = /^(execution aborted \(timeout|request timed out|no response within a minute)/
 
+const INVALID_ACCOUNT =
+  /^invalid argument 0: .*( in state override for |BlockStateCalls(\.(nonce|code|balance|state|move)| of type override\.OverrideAccount)|has length \d+, want)/
+
 export const DEVIATIONS = {
   /** Each node reports its own name. */
   'client-version': ({ request }) => request.method === 'web3_clientVersion',
@@ -80,10 +83,20 @@ export const DEVIATIONS = {
     request.method === 'eth_simulateV1' &&
     ours.error?.code === -38_014 &&
     jsonText(request.params).includes('blobVersionedHashes'),
+  /** Several accounts have invalid overrides. geth reports a random one of them, and Drover the first. */
+  'override-order': ({ request, geth, ours }) =>
+    request.method === 'eth_simulateV1' &&
+    [geth, ours].every(({ error }) => INVALID_ACCOUNT.test(error?.message ?? '')) &&
+    someFields(request.params, ({ entries }) =>
+      entries.some(
+        ([key, value]) =>
+          /^stateOverrides$/i.test(key) && value instanceof Fields && value.entries.length > 1,
+      ),
+    ),
   /** An override has replaced the code of a system contract. */
   'system-contract': ({ request, geth }) =>
     request.method === 'eth_simulateV1' &&
-    /^failed to (process \w+ queue|parse deposit logs)/.test(geth.error?.message ?? ''),
+    /^failed to (process [\w ]+ queue|parse deposit logs)/.test(geth.error?.message ?? ''),
   /**
    * The input has an invalid length and the gas is insufficient too. geth checks the gas first, while revm
    * checks some lengths first.
@@ -123,7 +136,7 @@ export const DEVIATIONS = {
       /cannot unmarshal number \d+e\d+ into .*TraceConfig/.test(geth.error?.message ?? '')) ||
     /cannot unmarshal number \d\S*e\S+ into/.test(ours.error?.message ?? ''),
   /** If a key is repeated, Drover only reads the last value. geth also checks the earlier ones. */
-  'repeated-key': ({ request }) => hasRepeatedKey(request.params),
+  'repeated-key': ({ request }) => someFields(request.params, hasRepeatedKey),
 } satisfies Record<string, (responses: ResponsePair) => boolean>
 
 /** The name of an intended difference. */
@@ -145,9 +158,13 @@ function messages({ error, result }: RpcReply): readonly string[] {
   return [...found].map(([, text]) => text ?? '')
 }
 
-function hasRepeatedKey(value: unknown): boolean {
-  if (Array.isArray(value)) return value.some(hasRepeatedKey)
+function hasRepeatedKey({ entries }: Fields): boolean {
+  return new Set(entries.map(([key]) => key)).size < entries.length
+}
+
+/** Returns true if any object inside `value` matches. */
+function someFields(value: unknown, matches: (fields: Fields) => boolean): boolean {
+  if (Array.isArray(value)) return value.some((each) => someFields(each, matches))
   if (!(value instanceof Fields)) return false
-  const keys = value.entries.map(([key]) => key)
-  return new Set(keys).size < keys.length || value.entries.some(([, each]) => hasRepeatedKey(each))
+  return matches(value) || value.entries.some(([, each]) => someFields(each, matches))
 }

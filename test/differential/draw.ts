@@ -142,7 +142,7 @@ const authorization: Draw = (context) =>
     chainId: quantity(context.prng.pick([0, 1, 1_337])),
     address: address(context),
     nonce: quantity(context.prng.between(0, 3)),
-    yParity: quantity(context.prng.between(0, 1)),
+    yParity: quantity(context.prng.pick([0, 0, 1, 1, 1, 2, 255, 256])),
     r: wei(context),
     s: wei(context),
   })
@@ -188,6 +188,9 @@ const slots: Draw = (context) =>
   new Fields(
     Array.from({ length: context.prng.between(0, 2) }, () => [String(slot(context)), slot(context)] as const),
   )
+/** Rarely adds a key that names no field, or that may repeat one in another case. Only eth_simulateV1 rejects these. */
+const strayKey = ({ prng }: DrawContext, repeated: string): Readonly<Record<string, unknown>> =>
+  prng.chance(0.02) ? { [prng.pick(['more', repeated])]: null } : {}
 const accountOverride: Draw = (context) =>
   fields({
     balance: sometimes(0.4, wei)(context),
@@ -196,6 +199,7 @@ const accountOverride: Draw = (context) =>
     state: sometimes(0.15, slots)(context),
     stateDiff: sometimes(0.25, slots)(context),
     movePrecompileToAddress: sometimes(0.05, address)(context),
+    ...strayKey(context, 'Balance'),
   })
 const precompile: Draw = ({ prng }) => `0x${prng.between(1, 0x12).toString(16).padStart(40, '0')}`
 const overridden: Draw = (context) => (context.prng.chance(0.1) ? precompile(context) : target(context))
@@ -328,17 +332,47 @@ const simulatedBlock: Draw = (context) => {
       prevRandao: rare(slot),
       baseFeePerGas: rare(({ prng }) => quantity(prng.pick([0, 1, 7, 1e9]))),
       blobBaseFee: rare(({ prng }) => quantity(prng.pick([0, 1, 7]))),
-      difficulty: rare(({ prng }) => quantity(prng.between(0, 9))),
+      difficulty: sometimes(0.03, ({ prng }) => quantity(prng.between(0, 9)))(context),
       beaconRoot: rare(slot),
       withdrawals: rare(listOf(withdrawal, 3)),
+      ...strayKey(context, 'FEERECIPIENT'),
     }),
     stateOverrides: sometimes(0.5, stateOverrides)(context),
     calls: sometimes(0.95, listOf(callObject, 4))(context),
   })
 }
+const RELAY = `0x${'c2'.repeat(20)}`
+/** Logs, and reverts if it has call data. Otherwise it calls itself with call data, and logs again. */
+const RELAY_CODE = '0x5f5fa0366015575f5f60015f5f305af15f5fa000005b5f5ffd'
+/**
+ * Generates a block of similar calls from few senders. Their unsigned transactions often have the same hash,
+ * some of their logs are reverted, and a sender's nonce may reach its maximum.
+ */
+const repetitiveBlock: Draw = (context) => {
+  const { prng } = context
+  const senders = ['a1', 'a2'].map((byte) => `0x${byte.repeat(20)}`)
+  const nonce = quantity(prng.pick([0n, 0n, 0n, 2n ** 64n - 3n]))
+  const call: Draw = () =>
+    fields({
+      from: prng.pick(senders),
+      to: RELAY,
+      gas: '0x100000',
+      input: prng.pick(['0x', '0x', '0x01']),
+      value: prng.pick(['0x0', '0x1']),
+      gasPrice: prng.pick([undefined, '0x0']),
+      accessList: prng.pick([undefined, []]),
+    })
+  return fields({
+    stateOverrides: new Fields([
+      [RELAY, fields({ code: RELAY_CODE })],
+      ...senders.map((sender) => [sender, fields({ balance: '0xffff', nonce })] as const),
+    ]),
+    calls: listOf(call, 6)(context),
+  })
+}
 export const simulation: Draw = (context) =>
   fields({
-    blockStateCalls: listOf(simulatedBlock, 3)(context),
+    blockStateCalls: listOf(context.prng.chance(0.15) ? repetitiveBlock : simulatedBlock, 3)(context),
     traceTransfers: sometimes(0.5, boolean)(context),
     validation: sometimes(0.3, boolean)(context),
     returnFullTransactions: sometimes(0.5, boolean)(context),

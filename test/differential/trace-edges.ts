@@ -8,6 +8,7 @@ import type { Judged } from './extended/derived.ts'
 import type { Request } from './requests.ts'
 
 const [OUTER, INNER] = [`0x${'c0'.repeat(20)}`, `0x${'c1'.repeat(20)}`]
+const ONE = `0x${'1'.padStart(64, '0')}`
 const INTRINSIC_GAS = 21_000
 const PROGRAMS = {
   'a cold call that cannot be paid': { code: '5f5f5f5f5f61ffff5af1', gas: 1_000 },
@@ -21,6 +22,17 @@ const PROGRAMS = {
   'returned data that is not there': { code: '60015f5f3e', gas: 1_000 },
   'init code that is too long': { code: '620400005f5ff0', gas: 4_000_000 },
   'created code that is too long': { code: '65620060015ff35f526006601a5ff0', gas: 6_000_000 },
+  'a jump to no destination': { code: '600156', gas: 1_000 },
+  'a cold load that cannot be paid': { code: '5f54', gas: 1_000 },
+  'a store below the reentrancy sentry': { code: '60015f55', gas: 1_000 },
+  'a store that earns a refund but cannot be paid': { code: '5f600155', gas: 2_400 },
+  'a new slot that cannot be paid': { code: '60015f55', gas: 19_000 },
+  // From Amsterdam on, the following ones cost or refill state gas.
+  'a new slot that is cleared again': { code: '60015f555f5f55', gas: 400_000 },
+  'a transfer to a new account': { code: '5f5f5f5f600161ffff5af1', gas: 400_000 },
+  'a creation, and one without funds': { code: '5f5f5ff05f5f61fffff0', gas: 600_000 },
+  'a creation that cannot pay for its account': { code: '5f5f5ff0', gas: 100_000 },
+  'a self-destruct to a new account': { code: '61ffffff', gas: 400_000 },
 }
 
 export async function compareTraceEdges(urls: Urls): Promise<Judged> {
@@ -41,10 +53,13 @@ export async function compareTraceEdges(urls: Urls): Promise<Judged> {
  */
 function tracesOf({ code, gas }: { readonly code: string; readonly gas: number }): Request[] {
   const caller = `0x5f5f5f5f5f73${INNER.slice(2)}63${gas.toString(16).padStart(8, '0')}f1`
-  const stateOverrides = { [OUTER]: { code: caller }, [INNER]: { code: `0x${code}` } }
+  const stateOverrides = {
+    [OUTER]: { code: caller },
+    [INNER]: { code: `0x${code}`, balance: '0x1', stateDiff: { [ONE]: ONE } },
+  }
   const direct = { to: INNER, gas: `0x${(INTRINSIC_GAS + gas).toString(16)}` }
   const traces = [direct, { to: OUTER, gas: '0x800000' }].flatMap((call) =>
-    ['callTracer', 'flatCallTracer'].map((tracer) => ({
+    ['callTracer', 'flatCallTracer', undefined].map((tracer) => ({
       method: 'debug_traceCall',
       params: [call, 'latest', { stateOverrides, tracer }],
     })),

@@ -7,6 +7,7 @@ import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { findAnvil } from '#cli/dev/anvil-binary.ts'
 import { chromiumPath } from './browser.ts'
+import { GETH_VERSION, gethVersionOf } from './geth-version.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 
@@ -99,14 +100,33 @@ type Program =
 /**
  * Returns options for node:test that skip the test if a program or data suite is missing.
  *
- * @throws if DROVER_TEST_REQUIRE lists a missing prerequisite, where `data` means all suites
+ * @throws if DROVER_TEST_REQUIRE lists a missing prerequisite, where `data` means all suites, or if geth is
+ *   wanted and has the wrong version
  */
 export function needs(...wanted: readonly Need[]): { skip?: string } {
   const required = (process.env['DROVER_TEST_REQUIRE'] ?? '').split(',')
   const missing = wanted.filter((need) => !(isSuite(need) ? existsSync(testData(need)) : isInstalled[need]()))
   const must = missing.filter((need) => required.includes(isSuite(need) ? 'data' : need))
   if (must.length > 0) throw new Error(remedies(must))
-  return missing.length > 0 ? { skip: remedies(missing) } : {}
+  if (missing.length > 0) return { skip: remedies(missing) }
+  if (wanted.includes('geth')) checkGethVersion()
+  return {}
+}
+
+let gethVersion: string | undefined
+
+/**
+ * Checks the version of the installed geth, because another release would fail comparisons for no obvious reason.
+ * A binary that `GETH` names may have any version.
+ *
+ * @throws if it is not the expected one
+ */
+export function checkGethVersion(): void {
+  if (process.env['GETH'] !== undefined) return
+  gethVersion ??= gethVersionOf(GETH)
+  if (gethVersion === GETH_VERSION) return
+  const found = gethVersion === undefined ? 'does not run' : `is version ${gethVersion}`
+  throw new Error(`the tests need geth ${GETH_VERSION}, but ${GETH} ${found}: npm run setup:peers`)
 }
 
 function isSuite(need: Need): need is Suite {

@@ -120,20 +120,7 @@ pub extern "C" fn block_access_index(index: u32) -> i32 {
 /// parameters are those of `call`.
 #[no_mangle]
 pub extern "C" fn block_tx(length: usize, kinds: u32, steps_bytes_max: f64) {
-    run(BLOCK.get(), length, TraceOptions { kinds, steps_bytes_max }, |evm| {
-        wrap_nonce(evm);
-        evm.commit_inner();
-    });
-}
-
-/// Wraps the sender's nonce from its maximum to 0, as geth does. Only simulations reach this, because no valid
-/// transaction has the maximum nonce.
-fn wrap_nonce<DB: Database>(evm: &mut Evm<DB>) {
-    let Context { tx, journaled_state, .. } = &mut evm.ctx;
-    let Some(caller) = journaled_state.state.get_mut(&tx.caller) else { return };
-    if tx.kind.is_call() && caller.original_info().nonce == u64::MAX {
-        caller.info.nonce = 0;
-    }
+    run(BLOCK.get(), length, TraceOptions { kinds, steps_bytes_max }, |evm| evm.commit_inner());
 }
 
 /// Executes the transaction in the input buffer. `on_success` must commit or discard the journal's changes; after an

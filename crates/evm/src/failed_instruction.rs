@@ -1,141 +1,177 @@
-//! Computes the `gasCost` and the error that geth's struct logger reports for a failed instruction. geth calculates the
-//! full cost before it executes an instruction, whereas revm stops at the first component that exceeds the remaining
-//! gas. Follows geth's core/vm/interpreter.go, gas_table.go and operations_acl.go.
-use crate::instructions::Ctx;
+//! Finds the error that geth's struct logger reports for an instruction that halted. geth checks the stack, charges the
+//! constant gas, calculates and charges the dynamic gas, and only then executes the instruction. revm makes the same
+//! checks in another order, so the two differ if several would fail. Follows geth's core/vm/interpreter.go,
+//! gas_table.go and operations_acl.go.
+use crate::{instructions::Ctx, struct_logger::put_opcode_name};
 use revm::{
-    context_interface::{context::SStoreResult, Cfg},
+    bytecode::opcode::{
+        CALL, CALLCODE, CALLDATACOPY, CODECOPY, CREATE, CREATE2, DELEGATECALL, DUPN, EXCHANGE, EXTCODECOPY, KECCAK256, LOG0,
+        LOG4, MCOPY, MLOAD, MSTORE, MSTORE8, OPCODE_INFO, RETURN, RETURNDATACOPY, REVERT, SELFDESTRUCT, SSTORE, STATICCALL,
+        SWAPN,
+    },
+    context_interface::Cfg,
+    interpreter::InstructionResult,
     primitives::{hardfork::SpecId, Address, U256},
     Database,
 };
 
 /// geth reports a gas overflow for a larger memory size.
 const MEMORY_BYTES_MAX: u64 = 0x1f_ffff_ffe0;
+const STACK_ITEMS_MAX: usize = 1024;
 
-const CALL: u8 = 0xf1;
-const CALLCODE: u8 = 0xf2;
-const SELFDESTRUCT: u8 = 0xff;
-
-pub const OUT_OF_GAS: &str = "out of gas";
+const OUT_OF_GAS: &str = "out of gas";
 const SIZE_OVERFLOW: &str = "gas uint64 overflow";
 // geth wraps errors from the dynamic gas calculation in "out of gas".
 const DYNAMIC_OUT_OF_GAS: &str = "out of gas: out of gas";
 const DYNAMIC_OVERFLOW: &str = "out of gas: gas uint64 overflow";
 const WRITE_PROTECTION: &str = "out of gas: write protection";
 
-/// A gas cost, or the error at which geth stops calculating it.
-type Cost = Result<u64, String>;
+/// The result of one of geth's checks. An error is the content of a JSON string.
+type Checked<T = ()> = Result<T, String>;
 
 pub struct FailedInstruction {
     pub opcode: u8,
+    /// The code byte that follows the opcode (EIP-8024).
+    pub immediate: u8,
     /// The static cost from revm's gas table.
-    pub constant_gas: u64,
+    pub static_gas: u64,
     /// The gas remaining before the instruction.
     pub gas: u64,
+    pub stack_items: usize,
     /// The top of the stack before the instruction ran, topmost first.
     pub operands: [U256; 7],
     pub memory_words: u64,
     pub is_static: bool,
-    /// The contract whose storage the frame accesses.
-    pub contract: Address,
-    /// The cost of an SSTORE, calculated beforehand because revm writes the slot before it charges gas.
-    pub sstore_cost: u64,
-    pub target: Target,
+    /// The additional cost of accessing the target of a call or SELFDESTRUCT, which is 0 if the target was warm.
+    pub cold_cost: u64,
 }
 
 impl FailedInstruction {
-    /// Returns the cost that geth reports, and geth's error if the dynamic gas calculation fails.
-    pub fn cost<DB: Database>(&self, context: &mut Ctx<DB>) -> (u64, Option<String>) {
-        let constant_gas = self.constant_gas(context);
-        // geth charges the constant gas first.
-        let Some(remaining) = self.gas.checked_sub(constant_gas) else { return (constant_gas, None) };
-        match self.dynamic_gas(remaining, context) {
-            Ok(dynamic_gas) => (constant_gas.wrapping_add(dynamic_gas), None),
-            Err(error)
-                if error == DYNAMIC_OUT_OF_GAS && self.opcode == SELFDESTRUCT && is_enabled(SpecId::AMSTERDAM, context) =>
-            {
-                (constant_gas + context.cfg.gas_params.selfdestruct_cold_cost(), Some(error))
-            }
-            Err(error) => (constant_gas, Some(error)),
+    /// Returns geth's error as the content of a JSON string, given revm's reason for the halt.
+    pub fn error<DB: Database>(&self, result: InstructionResult, context: &Ctx<DB>) -> String {
+        use InstructionResult::*;
+        if matches!(result, OpcodeNotFound | NotActivated | InvalidFEOpcode) {
+            return self.invalid_opcode();
+        }
+        if let Err(error) = self.check_stack().and_then(|()| self.check_gas(context)) {
+            return error;
+        }
+        match result {
+            InvalidJump => "invalid jump destination".into(),
+            OutOfOffset => "return data out of bounds".into(),
+            StateChangeDuringStaticCall => "write protection".into(),
+            ReentrancySentryOOG => "out of gas: not enough gas for reentrancy sentry".into(),
+            InvalidImmediateEncoding => format!("{} (operand: {:#04x})", self.invalid_opcode(), self.immediate),
+            // Only the EIP-8024 instructions can pass the stack check and then reach below the stack.
+            StackUnderflow | StackOverflow => self.underflow(self.immediate_depth()),
+            _ => OUT_OF_GAS.into(),
         }
     }
 
-    /// Returns geth's `constantGas`: the part of the cost that does not depend on the operands.
-    pub fn constant_gas<DB: Database>(&self, context: &Ctx<DB>) -> u64 {
+    fn invalid_opcode(&self) -> String {
+        let mut name = Vec::new();
+        put_opcode_name(&mut name, self.opcode);
+        format!("invalid opcode: {}", String::from_utf8_lossy(&name))
+    }
+
+    /// Go's JSON encoder escapes the `<=>` of this message.
+    fn underflow(&self, required: usize) -> String {
+        format!("stack underflow ({} \\u003c=\\u003e {required})", self.stack_items)
+    }
+
+    fn check_stack(&self) -> Checked {
+        let (inputs, outputs) = match self.opcode {
+            // geth checks this minimum before it reads the immediate.
+            DUPN => (1, 2),
+            SWAPN | EXCHANGE => (2, 2),
+            opcode => OPCODE_INFO[opcode as usize].map_or((0, 0), |info| (info.inputs().into(), info.outputs().into())),
+        };
+        if self.stack_items < inputs {
+            return Err(self.underflow(inputs));
+        }
+        if self.stack_items - inputs + outputs > STACK_ITEMS_MAX {
+            return Err(format!("stack limit reached {} ({})", self.stack_items, STACK_ITEMS_MAX - 1));
+        }
+        Ok(())
+    }
+
+    /// Returns the number of stack items that a DUPN, SWAPN or EXCHANGE reaches (EIP-8024).
+    fn immediate_depth(&self) -> usize {
+        if self.opcode != EXCHANGE {
+            return usize::from(self.immediate.wrapping_add(145)) + usize::from(self.opcode == SWAPN);
+        }
+        let pair = usize::from(self.immediate ^ 143);
+        let (row, column) = (pair / 16, pair % 16);
+        if row < column {
+            column + 2
+        } else {
+            30 - row
+        }
+    }
+
+    fn check_gas<DB: Database>(&self, context: &Ctx<DB>) -> Checked {
+        let remaining = self.gas.checked_sub(self.constant_gas(context)).ok_or(OUT_OF_GAS)?;
+        if self.dynamic_gas(remaining, context)? > remaining {
+            return Err(OUT_OF_GAS.into());
+        }
+        Ok(())
+    }
+
+    /// Returns geth's `constantGas`, for the instructions whose later checks have errors of their own.
+    fn constant_gas<DB: Database>(&self, context: &Ctx<DB>) -> u64 {
         match self.opcode {
-            0x0a | 0xa0..=0xa4 => 0,
-            0x3b | 0x3c if is_enabled(SpecId::AMSTERDAM, context) => 100,
-            0x54 if is_enabled(SpecId::BERLIN, context) => 0,
-            0xf0 | 0xf5 => context.cfg.gas_params.create_cost(),
+            LOG0..=LOG4 => 0,
+            EXTCODECOPY if is_enabled(SpecId::AMSTERDAM, context) => 100,
+            CREATE | CREATE2 => context.cfg.gas_params.create_cost(),
             SELFDESTRUCT if !is_enabled(SpecId::BERLIN, context) => 0,
-            _ => self.constant_gas,
+            _ => self.static_gas,
         }
     }
 
-    fn dynamic_gas<DB: Database>(&self, remaining: u64, context: &mut Ctx<DB>) -> Cost {
-        let [a, b, c, d, ..] = self.operands;
+    /// Returns the dynamic gas, or the error at which geth stops calculating it. The amount is exact only for the
+    /// instructions that can still fail after paying it. For the others it is a lower bound.
+    fn dynamic_gas<DB: Database>(&self, remaining: u64, context: &Ctx<DB>) -> Checked<u64> {
+        let [_, b, c, ..] = self.operands;
         let end = self.memory_end().ok_or(SIZE_OVERFLOW)?;
         match self.opcode {
-            CALL | CALLCODE | 0xf4 | 0xfa => return self.call(remaining, end, context),
-            0x55 | 0xf0 | 0xf5 | SELFDESTRUCT if self.is_static => return Err(WRITE_PROTECTION.into()),
+            CALL | CALLCODE | DELEGATECALL | STATICCALL => return self.call(remaining, end, context),
+            SSTORE | CREATE | CREATE2 | SELFDESTRUCT if self.is_static => return Err(WRITE_PROTECTION.into()),
             _ => {}
         }
         let memory = self.memory_cost(end)?;
-        let code_read = if is_enabled(SpecId::AMSTERDAM, context) { 100 } else { 0 };
         let other = match self.opcode {
-            0x0a => 10 + context.cfg.gas_params.exp_cost(b),
-            0x20 => 6 * words(b),
-            0x31 | 0x3f => cold_account_cost(address_of(a), context),
-            0x37 | 0x39 | 0x3e | 0x5e => 3 * words(c),
-            0x3b => cold_account_cost(address_of(a), context) + code_read,
-            0x3c => cold_account_cost(address_of(a), context) + code_read + 3 * words(d),
-            0x54 if is_enabled(SpecId::BERLIN, context) => 100 + if is_cold(self.contract, a, context) { 2_000 } else { 0 },
-            0x55 => self.sstore_cost,
-            0xa0..=0xa4 => 375 * (1 + u64::from(self.opcode - 0xa0)) + 8 * b.saturating_to::<u64>(),
-            0xf0 => init_code_cost(c, context)?,
-            0xf5 => init_code_cost(c, context)? + 6 * words(c),
-            SELFDESTRUCT => self.selfdestruct(remaining, context)?,
+            RETURNDATACOPY => 3 * words(c),
+            LOG0..=LOG4 => 375 * (1 + u64::from(self.opcode - LOG0)) + 8 * b.saturating_to::<u64>(),
+            CREATE | CREATE2 => init_code_cost(c, context)?,
+            SELFDESTRUCT if self.cold_cost > 0 && remaining < context.cfg.gas_params.selfdestruct_cold_cost() => {
+                return Err(DYNAMIC_OUT_OF_GAS.into())
+            }
             _ => 0,
         };
         Ok(memory + other)
     }
 
-    fn call<DB: Database>(&self, remaining: u64, memory_end: u64, context: &mut Ctx<DB>) -> Cost {
+    fn call<DB: Database>(&self, remaining: u64, memory_end: u64, context: &Ctx<DB>) -> Checked<u64> {
         let [requested, _, value, ..] = self.operands;
         let has_value = matches!(self.opcode, CALL | CALLCODE) && !value.is_zero();
         let is_forbidden = self.opcode == CALL && has_value && self.is_static;
         let is_prague = is_enabled(SpecId::PRAGUE, context);
-        let after_cold = remaining.checked_sub(self.target.cold_cost);
+        let after_cold = remaining.checked_sub(self.cold_cost);
         if is_forbidden && (is_prague || after_cold.is_some()) {
             return Err(WRITE_PROTECTION.into());
         }
         let remaining = after_cold.ok_or(DYNAMIC_OUT_OF_GAS)?;
-        let mut base = self.memory_cost(memory_end)? + if has_value { context.cfg.gas_params.transfer_value_cost() } else { 0 };
+        let base = self.memory_cost(memory_end)? + if has_value { context.cfg.gas_params.transfer_value_cost() } else { 0 };
         // From Prague on, geth charges each component immediately. Before Prague, only CALL checks its gas before it
         // reads the target.
         if is_prague || (self.opcode == CALL && remaining < base) {
             return Err(DYNAMIC_OUT_OF_GAS.into());
         }
-        if self.opcode == CALL && self.target.is_new(context) {
-            base += context.cfg.gas_params.new_account_cost(is_enabled(SpecId::SPURIOUS_DRAGON, context), has_value);
+        if is_enabled(SpecId::TANGERINE, context) {
+            return Ok(base);
         }
-        let forwarded = if is_enabled(SpecId::TANGERINE, context) {
-            // The difference is negative here, and geth lets it wrap around.
-            let spare = remaining.wrapping_sub(base);
-            requested.saturating_to::<u64>().min(spare - spare / 64)
-        } else {
-            u64::try_from(requested).map_err(|_| DYNAMIC_OVERFLOW)?
-        };
-        Ok((self.target.cold_cost + base).checked_add(forwarded).ok_or(DYNAMIC_OVERFLOW)?)
-    }
-
-    fn selfdestruct<DB: Database>(&self, remaining: u64, context: &mut Ctx<DB>) -> Cost {
-        let is_cold = self.target.cold_cost > 0;
-        if is_cold && remaining < context.cfg.gas_params.selfdestruct_cold_cost() {
-            return Err(DYNAMIC_OUT_OF_GAS.into());
-        }
-        let may_create = self.target.has_funds || !is_enabled(SpecId::SPURIOUS_DRAGON, context);
-        let creates = may_create && self.target.is_new(context);
-        Ok(self.constant_gas - self.constant_gas(context) + context.cfg.gas_params.selfdestruct_cost(creates, is_cold))
+        // Before EIP-150, a call forwards all the gas that it requests.
+        Ok(u64::try_from(requested).ok().and_then(|forwarded| base.checked_add(forwarded)).ok_or(DYNAMIC_OVERFLOW)?)
     }
 
     /// Returns the end offset of the memory that the instruction accesses, or `None` if it overflows 64 bits when
@@ -143,21 +179,21 @@ impl FailedInstruction {
     fn memory_end(&self) -> Option<u64> {
         let [a, b, c, d, e, f, g] = self.operands;
         match self.opcode {
-            0x20 | 0xa0..=0xa4 | 0xf3 | 0xfd => end_of(a, b),
-            0x37 | 0x39 | 0x3e => end_of(a, c),
-            0x3c => end_of(b, d),
-            0x51 | 0x52 => end_of(a, U256::from(32)),
-            0x53 => end_of(a, U256::from(1)),
-            0x5e => end_of(a.max(b), c),
-            0xf0 | 0xf5 => end_of(b, c),
+            KECCAK256 | LOG0..=LOG4 | RETURN | REVERT => end_of(a, b),
+            CALLDATACOPY | CODECOPY | RETURNDATACOPY => end_of(a, c),
+            EXTCODECOPY => end_of(b, d),
+            MLOAD | MSTORE => end_of(a, U256::from(32)),
+            MSTORE8 => end_of(a, U256::from(1)),
+            MCOPY => end_of(a.max(b), c),
+            CREATE | CREATE2 => end_of(b, c),
             CALL | CALLCODE => Some(end_of(d, e)?.max(end_of(f, g)?)),
-            0xf4 | 0xfa => Some(end_of(c, d)?.max(end_of(e, f)?)),
+            DELEGATECALL | STATICCALL => Some(end_of(c, d)?.max(end_of(e, f)?)),
             _ => Some(0),
         }
     }
 
     /// Returns the cost of expanding the memory to `end` bytes.
-    fn memory_cost(&self, end: u64) -> Cost {
+    fn memory_cost(&self, end: u64) -> Checked<u64> {
         if end > MEMORY_BYTES_MAX {
             return Err(DYNAMIC_OVERFLOW.into());
         }
@@ -166,45 +202,12 @@ impl FailedInstruction {
     }
 }
 
-/// The target account of a call or SELFDESTRUCT, captured before the instruction runs, because revm may load and credit
-/// the account before it runs out of gas.
-#[derive(Clone, Copy, Default)]
-pub struct Target {
-    address: Address,
-    cold_cost: u64,
-    /// `None` if the account has not been loaded yet.
-    is_new: Option<bool>,
-    /// Whether the executing contract has a balance to send.
-    has_funds: bool,
-}
-
-impl Target {
-    pub fn before<DB: Database>(word: U256, contract: Address, context: &Ctx<DB>) -> Self {
-        let (address, accounts) = (address_of(word), &context.journaled_state.inner.state);
-        Self {
-            address,
-            cold_cost: cold_account_cost(address, context),
-            is_new: accounts.get(&address).map(|account| account.state_clear_aware_is_empty(context.cfg.spec)),
-            has_funds: accounts.get(&contract).is_some_and(|account| !account.info.balance.is_zero()),
-        }
-    }
-
-    /// Returns true if the account does not exist yet. Call this only where geth also reads the account, because a
-    /// witness contains no others.
-    fn is_new<DB: Database>(&self, context: &mut Ctx<DB>) -> bool {
-        self.is_new.unwrap_or_else(|| {
-            let stored = context.journaled_state.database.basic(self.address).unwrap_or_default();
-            stored.is_none_or(|account| account.is_empty() && is_enabled(SpecId::SPURIOUS_DRAGON, context))
-        })
-    }
-}
-
 fn is_enabled<DB: Database>(fork: SpecId, context: &Ctx<DB>) -> bool {
     context.cfg.spec.is_enabled_in(fork)
 }
 
 /// Returns the initcode cost (EIP-3860).
-fn init_code_cost<DB: Database>(length: U256, context: &Ctx<DB>) -> Cost {
+fn init_code_cost<DB: Database>(length: U256, context: &Ctx<DB>) -> Checked<u64> {
     if !is_enabled(SpecId::SHANGHAI, context) {
         return Ok(0);
     }
@@ -213,30 +216,6 @@ fn init_code_cost<DB: Database>(length: U256, context: &Ctx<DB>) -> Cost {
         return Err(format!("out of gas: max initcode size exceeded: code size {bytes} limit {bytes_max}"));
     }
     Ok(2 * words(length))
-}
-
-fn is_cold<DB: Database>(contract: Address, key: U256, context: &Ctx<DB>) -> bool {
-    let journal = &context.journaled_state.inner;
-    let slot = journal.state.get(&contract).and_then(|account| account.storage.get(&key));
-    let is_read = slot.is_some_and(|slot| !slot.is_cold_transaction_id(journal.transaction_id));
-    !is_read && !journal.warm_addresses.is_storage_warm(&contract, &key)
-}
-
-/// Returns the cost of an SSTORE that is about to run.
-pub fn sstore_cost<DB: Database>(contract: Address, key: U256, new_value: U256, context: &mut Ctx<DB>) -> u64 {
-    let known = context.journaled_state.inner.state.get(&contract).and_then(|account| account.storage.get(&key)).cloned();
-    let (original_value, present_value) = match known {
-        Some(slot) => (slot.original_value, slot.present_value),
-        None => {
-            // If this read fails, it fails again in the instruction, which ends the execution.
-            let value = context.journaled_state.database.storage(contract, key).unwrap_or_default();
-            (value, value)
-        }
-    };
-    let values = SStoreResult { original_value, present_value, new_value };
-    let params = &context.cfg.gas_params;
-    let is_istanbul = context.cfg.spec.is_enabled_in(SpecId::ISTANBUL);
-    params.sstore_static_gas() + params.sstore_dynamic_gas(is_istanbul, &values, is_cold(contract, key, context))
 }
 
 fn end_of(offset: U256, length: U256) -> Option<u64> {
@@ -251,13 +230,9 @@ fn words(length: U256) -> u64 {
     length.saturating_to::<u64>().div_ceil(32)
 }
 
-fn address_of(word: U256) -> Address {
-    Address::from_word(word.into())
-}
-
-/// Returns the additional cost of accessing an account if it is cold (EIP-2929), otherwise 0.
-fn cold_account_cost<DB: Database>(address: Address, context: &Ctx<DB>) -> u64 {
-    let journal = &context.journaled_state.inner;
+/// Returns the additional cost of accessing the account in `word` if it is cold (EIP-2929), otherwise 0.
+pub fn cold_account_cost<DB: Database>(word: U256, context: &Ctx<DB>) -> u64 {
+    let (address, journal) = (Address::from_word(word.into()), &context.journaled_state.inner);
     let is_loaded = journal.state.get(&address).is_some_and(|account| !account.is_cold_transaction_id(journal.transaction_id));
     if is_loaded || journal.warm_addresses.is_warm(&address) {
         0

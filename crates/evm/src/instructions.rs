@@ -9,7 +9,7 @@
 use crate::{
     fast_path::run_fast_path,
     global::Global,
-    host, log_positions,
+    host,
     rules::{Chain, RuleSet},
 };
 use revm::{
@@ -46,12 +46,11 @@ pub fn disable_fast_path() {
     *FAST_PATH_ENABLED.get() = false;
 }
 
-/// Resets the fuel, the flags and the log counter before an execution.
+/// Resets the fuel and the flags before an execution.
 pub fn reset_execution() {
     *FAST_PATH_ENABLED.get() = true;
     *FUEL.get() = FUEL_PER_POLL;
     *ABORTED.get() = false;
-    log_positions::reset();
 }
 
 /// Returns true if the host aborted the last execution.
@@ -130,9 +129,7 @@ fn create2<DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult>
 
 fn log<const TOPICS: usize, DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
     require_operands(TOPICS + 2, &op)?;
-    host_instructions::log::<TOPICS, _>(InstructionContext { interpreter: &mut *op.interpreter, host: &mut *op.host })?;
-    log_positions::record(op.host.journaled_state.logs.len());
-    Ok(())
+    host_instructions::log::<TOPICS, _>(op)
 }
 
 /// Builds the instruction table of a fork, with this module's overrides.

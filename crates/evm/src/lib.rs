@@ -12,7 +12,6 @@ mod fast_path;
 mod global;
 mod host;
 mod instructions;
-mod log_positions;
 mod operands;
 mod precompiles;
 mod rules;

@@ -1,17 +1,18 @@
 //! geth's struct logger (eth/tracers/logger): one JSON object for each executed instruction. Struct logs are by far the
 //! largest trace output, so the JSON is written here and streamed to the host in chunks.
 use crate::{
-    failed_instruction::{sstore_cost, FailedInstruction, Target, OUT_OF_GAS},
+    failed_instruction::{cold_account_cost, FailedInstruction},
     instructions::Ctx,
 };
 use revm::{
-    bytecode::opcode::{DUPN, EXCHANGE, OPCODE_INFO, SWAPN},
+    bytecode::opcode::{CALL, CALLCODE, DELEGATECALL, OPCODE_INFO, SELFDESTRUCT, SLOAD, SSTORE, STATICCALL},
+    context_interface::context::SStoreResult,
     interpreter::{
         instructions::GasTable,
         interpreter_types::{InputsTr, Jumps, LegacyBytecode, LoopControl, MemoryTr, ReturnData, RuntimeFlag},
         FrameInput, InstructionResult, Interpreter, InterpreterAction,
     },
-    primitives::{Address, HashMap, U256},
+    primitives::{hardfork::SpecId, Address, HashMap, U256},
     Database,
 };
 use std::{collections::BTreeMap, io::Write};
@@ -21,13 +22,6 @@ pub const MEMORY: u32 = 16;
 pub const STACK: u32 = 32;
 pub const STORAGE: u32 = 64;
 pub const RETURN_DATA: u32 = 128;
-
-const STACK_ITEMS_MAX: usize = 1024;
-const SLOAD: u8 = 0x54;
-const SSTORE: u8 = 0x55;
-
-/// The cost and the error of a step.
-type CostAndError = (u64, Option<String>);
 
 #[derive(Default)]
 pub struct StructLogger {
@@ -41,18 +35,21 @@ pub struct StructLogger {
     pc: usize,
     opcode: u8,
     gas: u64,
-    /// The gas spent on state so far (EIP-8037), which geth excludes from an instruction's cost.
-    state_gas: u64,
+    /// The state gas (EIP-8037) that the frame has left in its reservoir, and that it has spent so far.
+    reservoir: u64,
+    state_gas_spent: i64,
+    /// The state gas that the frame paid out of its regular gas, which geth excludes from an instruction's cost.
+    state_gas_spilled: u64,
     depth: usize,
     stack_items: usize,
     /// The top of the stack, topmost first.
     operands: [U256; 7],
     memory_words: u64,
-    /// The cost of the last SSTORE.
-    sstore_cost: u64,
-    /// The target of the last call or SELFDESTRUCT.
-    target: Target,
-    /// The JSON fields that follow `gasCost`. They are captured before the instruction runs, and buffered until its
+    /// The value that the last SSTORE replaces. revm writes the slot before it charges gas.
+    replaced_value: U256,
+    /// The cold access cost of the last call or SELFDESTRUCT. revm may warm the target before it runs out of gas.
+    cold_cost: u64,
+    /// The JSON fields that follow `error`. They are captured before the instruction runs, and buffered until its
     /// cost is known.
     state: Vec<u8>,
     /// Slots read or written so far.
@@ -86,16 +83,18 @@ impl StructLogger {
         self.pc = interpreter.bytecode.pc();
         self.opcode = interpreter.bytecode.opcode();
         self.gas = interpreter.gas.remaining();
-        self.state_gas = interpreter.gas.state_gas_spilled();
+        self.reservoir = interpreter.gas.reservoir();
+        self.state_gas_spent = interpreter.gas.state_gas_spent();
+        self.state_gas_spilled = interpreter.gas.state_gas_spilled();
         self.depth = context.journaled_state.depth;
         self.stack_items = interpreter.stack.len();
         self.operands = core::array::from_fn(|at| interpreter.stack.data().iter().rev().nth(at).copied().unwrap_or_default());
         self.memory_words = (interpreter.memory.size() / 32) as u64;
         let (contract, [first, second, ..]) = (interpreter.input.target_address(), self.operands);
         match self.opcode {
-            SSTORE => self.sstore_cost = sstore_cost(contract, first, second, context),
-            0xf1 | 0xf2 | 0xf4 | 0xfa => self.target = Target::before(second, contract, context),
-            0xff => self.target = Target::before(first, contract, context),
+            SSTORE => self.replaced_value = present_value(context, contract, first),
+            CALL | CALLCODE | DELEGATECALL | STATICCALL => self.cold_cost = cold_account_cost(second, context),
+            SELFDESTRUCT => self.cold_cost = cold_account_cost(first, context),
             _ => {}
         }
         self.state.clear();
@@ -121,34 +120,11 @@ impl StructLogger {
             put_list(out, memory.chunks(32), |out, word| put_word(out, word));
             out.push(b']');
         }
-        if self.kinds & STORAGE != 0 && matches!(self.opcode, SLOAD | SSTORE) {
-            self.put_storage(interpreter, context);
-        }
-    }
-
-    /// Writes all slots of the contract that were read or written so far, including the one that this instruction
-    /// accesses.
-    fn put_storage<DB: Database>(&mut self, interpreter: &Interpreter, context: &mut Ctx<DB>) {
-        let (contract, stack) = (interpreter.input.target_address(), interpreter.stack.data().as_slice());
-        let (slot, value) = match (self.opcode, stack) {
-            (SSTORE, [.., value, slot]) => (*slot, *value),
-            (SLOAD, [.., slot]) => (*slot, present_value(context, contract, *slot)),
-            _ => return,
-        };
-        let slots = self.storage.entry(contract).or_default();
-        slots.insert(slot, value);
-        self.state.extend_from_slice(b",\"storage\":{");
-        put_list(&mut self.state, slots.iter(), |out, (slot, value)| {
-            put_word(out, &slot.to_be_bytes::<32>());
-            out.push(b':');
-            put_word(out, &value.to_be_bytes::<32>());
-        });
-        self.state.push(b'}');
     }
 
     pub fn step_end<DB: Database>(&mut self, interpreter: &mut Interpreter, context: &mut Ctx<DB>, out: &mut Vec<u8>) {
-        let result = interpreter.bytecode.instruction_result();
-        if !result.is_some_and(InstructionResult::is_halt) {
+        let halt = halt_of(interpreter);
+        if halt.is_none() {
             self.refund = self.refunds.last().copied().unwrap_or_default() + interpreter.gas.refunded();
         }
         if self.is_skipped(interpreter) {
@@ -160,106 +136,93 @@ impl StructLogger {
         let start = out.len();
         write_text(out, format_args!("{{\"pc\":{},\"op\":\"", self.pc));
         put_opcode_name(out, self.opcode);
-        let (cost, error) = self.outcome(interpreter, result, context);
-        write_text(out, format_args!("\",\"gas\":{},\"gasCost\":{},\"depth\":{}", self.gas, cost, self.depth));
-        if let Some(text) = error {
-            write_text(out, format_args!(",\"error\":\"{text}\""));
+        write_text(out, format_args!("\",\"gas\":{},\"gasCost\":{}", self.gas, self.cost(interpreter)));
+        // The cost is negative if an SSTORE clears a slot that the transaction has created.
+        let state_cost = interpreter.gas.state_gas_spent() - self.state_gas_spent;
+        if halt.is_none() && state_cost != 0 {
+            write_text(out, format_args!(",\"stateGasCost\":{state_cost}"));
+        }
+        if self.reservoir != 0 {
+            write_text(out, format_args!(",\"stateGasReservoir\":{}", self.reservoir));
+        }
+        write_text(out, format_args!(",\"depth\":{}", self.depth));
+        if let Some(result) = halt {
+            write_text(out, format_args!(",\"error\":\"{}\"", self.failed_instruction(interpreter).error(result, context)));
         }
         out.extend_from_slice(&self.state);
-        if self.refund > 0 {
-            write_text(out, format_args!(",\"refund\":{}", self.refund));
+        if halt.is_none() && self.kinds & STORAGE != 0 {
+            self.put_storage(interpreter, out);
+        }
+        let is_unpaid_store = self.opcode == SSTORE && halt == Some(InstructionResult::OutOfGas);
+        let refund = self.refund + if is_unpaid_store { self.sstore_refund(interpreter, context) } else { 0 };
+        if refund > 0 {
+            write_text(out, format_args!(",\"refund\":{refund}"));
         }
         out.push(b'}');
         self.bytes += (out.len() - start) as f64;
     }
 
-    pub fn cost<DB: Database>(
-        &self,
-        interpreter: &mut Interpreter,
-        result: Option<InstructionResult>,
-        context: &mut Ctx<DB>,
-    ) -> u64 {
-        self.outcome(interpreter, result, context).0
-    }
-
-    /// Returns the step's cost and error. geth includes the forwarded gas in the cost of a call, but not in that of a
-    /// create. An opcode that is undefined in the fork costs nothing.
-    fn outcome<DB: Database>(
-        &self,
-        interpreter: &mut Interpreter,
-        result: Option<InstructionResult>,
-        context: &mut Ctx<DB>,
-    ) -> CostAndError {
-        let for_state = interpreter.gas.state_gas_spilled().wrapping_sub(self.state_gas);
+    /// Returns the cost of the instruction that has just run. geth includes the forwarded gas in the cost of a call, but
+    /// not in that of a create. An instruction that halts has no cost.
+    pub fn cost(&self, interpreter: &mut Interpreter) -> u64 {
+        if halt_of(interpreter).is_some() {
+            return 0;
+        }
+        let for_state = interpreter.gas.state_gas_spilled().wrapping_sub(self.state_gas_spilled);
         let charged = self.gas.wrapping_sub(interpreter.gas.remaining()).wrapping_sub(for_state);
-        match (result, interpreter.bytecode.action()) {
-            (Some(result), _) if is_undefined(result) => (0, None),
-            (Some(result), _) if result.is_halt() => self.failure(interpreter, result, context).unwrap_or((charged, None)),
-            (_, Some(InterpreterAction::NewFrame(FrameInput::Create(inputs)))) => (charged - inputs.gas_limit(), None),
-            _ => (charged, None),
+        match interpreter.bytecode.action() {
+            Some(InterpreterAction::NewFrame(FrameInput::Create(inputs))) => charged - inputs.gas_limit(),
+            _ => charged,
         }
     }
 
-    /// Returns geth's cost and error for an instruction that halted, or `None` if revm charged what geth reports. geth
-    /// logs an error only if the instruction failed before it started to execute.
-    fn failure<DB: Database>(
-        &self,
-        interpreter: &Interpreter,
-        result: InstructionResult,
-        context: &mut Ctx<DB>,
-    ) -> Option<CostAndError> {
-        use InstructionResult::*;
-        let failed = FailedInstruction {
+    fn failed_instruction(&self, interpreter: &Interpreter) -> FailedInstruction {
+        FailedInstruction {
             opcode: self.opcode,
-            constant_gas: self.costs[self.opcode as usize].into(),
+            immediate: interpreter.bytecode.bytecode_slice().get(self.pc + 1).copied().unwrap_or(0),
+            static_gas: self.costs[self.opcode as usize].into(),
             gas: self.gas,
+            stack_items: self.stack_items,
             operands: self.operands,
             memory_words: self.memory_words,
             is_static: interpreter.runtime_flag.is_static(),
-            contract: interpreter.input.target_address(),
-            sstore_cost: self.sstore_cost,
-            target: self.target,
-        };
-        let constant_gas = failed.constant_gas(context);
-        let may_have_started = match result {
-            // Go's JSON encoder escapes `(0 <=> 1)` like this. geth checks the stack before it charges gas, and revm
-            // after.
-            _ if self.stack_items < self.operand_count() => {
-                return Some((
-                    constant_gas,
-                    Some(format!("stack underflow ({} \\u003c=\\u003e {})", self.stack_items, self.operand_count())),
-                ))
-            }
-            // revm also reports StackOverflow for a DUPN that reaches below the stack, which geth detects during
-            // execution.
-            _ if self.stack_items == STACK_ITEMS_MAX && (result == StackOverflow || self.opcode == DUPN) => {
-                return Some((constant_gas, Some(format!("stack limit reached {} ({})", self.stack_items, STACK_ITEMS_MAX - 1))))
-            }
-            ReentrancySentryOOG => return Some((constant_gas, Some("out of gas: not enough gas for reentrancy sentry".into()))),
-            // geth detects these after it has charged the cost. A create also pays its state gas later (EIP-8037).
-            OutOfOffset | StateChangeDuringStaticCall => true,
-            OutOfGas => matches!(self.opcode, 0xf0 | 0xf5),
-            MemoryOOG | MemoryLimitOOG | InvalidOperandOOG | CallNotAllowedInsideStatic | CreateInitCodeSizeLimit => false,
-            _ => return None,
-        };
-        let (cost, error) = failed.cost(context);
-        let has_started = may_have_started && cost <= self.gas;
-        Some((cost, error.or_else(|| (!has_started).then(|| OUT_OF_GAS.into()))))
+            cold_cost: self.cold_cost,
+        }
     }
 
-    /// Returns the stack height that the opcode requires. For the EIP-8024 opcodes, this is the minimum that geth
-    /// checks before it reads the immediate.
-    fn operand_count(&self) -> usize {
-        match self.opcode {
-            DUPN => 1,
-            SWAPN | EXCHANGE => 2,
-            opcode => OPCODE_INFO[opcode as usize].map(|info| info.inputs() as usize).unwrap_or_default(),
-        }
+    /// After an SLOAD or SSTORE, writes all slots of the contract that were read or written so far.
+    fn put_storage(&mut self, interpreter: &Interpreter, out: &mut Vec<u8>) {
+        let value = match (self.opcode, interpreter.stack.data().last()) {
+            (SSTORE, _) => self.operands[1],
+            (SLOAD, Some(loaded)) => *loaded,
+            _ => return,
+        };
+        let slots = self.storage.entry(interpreter.input.target_address()).or_default();
+        slots.insert(self.operands[0], value);
+        out.extend_from_slice(b",\"storage\":{");
+        put_list(out, slots.iter(), |out, (slot, value)| {
+            put_word(out, &slot.to_be_bytes::<32>());
+            out.push(b':');
+            put_word(out, &value.to_be_bytes::<32>());
+        });
+        out.push(b'}');
+    }
+
+    /// Returns the refund of an SSTORE that ran out of gas. geth counts it while it calculates the cost, so the step
+    /// shows it.
+    fn sstore_refund<DB: Database>(&self, interpreter: &Interpreter, context: &Ctx<DB>) -> i64 {
+        let [key, new_value, ..] = self.operands;
+        let account = context.journaled_state.inner.state.get(&interpreter.input.target_address());
+        let slot = account.and_then(|account| account.storage.get(&key));
+        let original_value = slot.map_or(self.replaced_value, |slot| slot.original_value);
+        let values = SStoreResult { original_value, present_value: self.replaced_value, new_value };
+        context.cfg.gas_params.sstore_refund(context.cfg.spec.is_enabled_in(SpecId::ISTANBUL), &values)
     }
 }
 
-fn is_undefined(result: InstructionResult) -> bool {
-    matches!(result, InstructionResult::OpcodeNotFound | InstructionResult::NotActivated | InstructionResult::InvalidFEOpcode)
+/// Returns the reason if the last instruction halted its frame exceptionally. A REVERT is no such halt.
+fn halt_of(interpreter: &mut Interpreter) -> Option<InstructionResult> {
+    interpreter.bytecode.instruction_result().filter(|result| result.is_halt())
 }
 
 /// Returns geth's name for an opcode that was planned for EOF and is not active in any fork.

@@ -134,7 +134,7 @@ impl Tracer {
             self.touched.start(context, to);
         }
         if self.kinds & FRAMES != 0 {
-            self.enter(opcode, caller, to, Some(value), gas_limit, &data);
+            self.enter(opcode, caller, to, Some(value), (gas_limit, 0), &data);
             match context.chain.fee_mode {
                 FeeMode::Deposit(_) => self.put_exit(2, "FailedDeposit", gas_limit, &[]),
                 _ => self.exit(InstructionResult::OutOfGas, gas_limit, &[]),
@@ -157,8 +157,9 @@ impl Tracer {
         self.events.end_event();
     }
 
-    /// Emits an `ENTER` event. Layout: kind 1, opcode u8, from 20, to 20, has value u8, value 32, gas u64, n u32 input.
-    fn enter(&mut self, opcode: u8, from: Address, to: Address, value: Option<U256>, gas: u64, input: &[u8]) {
+    /// Emits an `ENTER` event. Layout: kind 1, opcode u8, from 20, to 20, has value u8, value 32, gas u64, state gas
+    /// reservoir u64 (EIP-8037), n u32 input.
+    fn enter(&mut self, opcode: u8, from: Address, to: Address, value: Option<U256>, (gas, reservoir): (u64, u64), input: &[u8]) {
         let out = &mut self.events.bytes;
         out.extend_from_slice(&[ENTER, opcode]);
         out.extend_from_slice(from.as_slice());
@@ -166,6 +167,7 @@ impl Tracer {
         out.push(value.is_some() as u8);
         out.extend_from_slice(&value.unwrap_or_default().to_be_bytes::<32>());
         out.extend_from_slice(&gas.to_le_bytes());
+        out.extend_from_slice(&reservoir.to_le_bytes());
         put_bytes(out, input);
         self.events.end_event();
     }
@@ -199,7 +201,7 @@ impl Tracer {
 
     fn emit_selfdestruct(&mut self, contract: Address) {
         let Some((beneficiary, balance)) = self.beneficiary.take() else { return };
-        self.enter(SELFDESTRUCT, contract, beneficiary, Some(balance), 0, &[]);
+        self.enter(SELFDESTRUCT, contract, beneficiary, Some(balance), (0, 0), &[]);
         self.exit(InstructionResult::SelfDestruct, 0, &[]);
     }
 }
@@ -250,7 +252,7 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
         }
         let result = interpreter.bytecode.instruction_result();
         if self.kinds & OPERATIONS != 0 {
-            let cost = self.struct_logger.cost(interpreter, result, context);
+            let cost = self.struct_logger.cost(interpreter);
             self.vm_trace.step_end(interpreter, cost);
             self.flush_vm_trace(CHUNK_BYTES);
         }
@@ -296,7 +298,7 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
                 CallScheme::DelegateCall => (0xf4, inputs.target_address, inputs.bytecode_address, Some(inputs.value.get())),
                 CallScheme::StaticCall => (0xfa, inputs.caller, inputs.target_address, None),
             };
-            self.enter(opcode, from, to, value, inputs.gas_limit, &inputs.input.as_bytes(context));
+            self.enter(opcode, from, to, value, (inputs.gas_limit, inputs.reservoir), &inputs.input.as_bytes(context));
         }
         None
     }
@@ -312,7 +314,8 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
         }
         if self.kinds & FRAMES != 0 {
             let opcode = if matches!(inputs.scheme(), CreateScheme::Create2 { .. }) { 0xf5 } else { 0xf0 };
-            self.enter(opcode, inputs.caller(), address, Some(inputs.value()), inputs.gas_limit(), inputs.init_code());
+            let gas = (inputs.gas_limit(), inputs.reservoir());
+            self.enter(opcode, inputs.caller(), address, Some(inputs.value()), gas, inputs.init_code());
         }
         None
     }

@@ -59,7 +59,7 @@ export function runInSteps(
   const branches = new BranchRows()
   const rootAfter = (delta: Delta) => (hasRoots ? updateStateTrie(rows, delta, state, branches) : undefined)
   if (rules.isDaoFork === true) {
-    const delta = makeDelta({ accounts: daoTransition(state, rules), slots: [], cleared: [], codes: [] })
+    const delta = daoTransition(state, rules)
     state.apply(delta)
     rootAfter(delta)
   }

@@ -33,8 +33,8 @@ export function transact(
     return { reason: `transaction ${i} cannot be in the block: gas limit reached` }
   const outcome = run(i)
   if (outcome.kind === 'invalid' || outcome.kind === 'missing') return failureOf(`transaction ${i}`, outcome)
-  gas.regular += outcome.blockGas.regular
-  gas.state += outcome.blockGas.state
+  gas.regular += outcome.settlement.regular
+  gas.state += outcome.settlement.state
   const receipt: Receipt = {
     type: transaction.type,
     outcome: { status: outcome.kind === 'success' ? 1 : 0 },

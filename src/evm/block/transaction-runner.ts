@@ -75,7 +75,7 @@ function stateOf(evm: Evm, missing: MissingKey[]): BlockState {
 function callAll(evm: Evm, calls: readonly SystemCall[]): EvmOutcome {
   const outcome = calls.length === 0 ? { logs: [] } : evm.systemCalls(calls)
   if (!('logs' in outcome)) return outcome
-  const noGas = { gasUsed: 0n, gasSpent: 0n, blockGas: { regular: 0n, state: 0n } }
+  const noGas = { gasUsed: 0n, gasSpent: 0n, settlement: { regular: 0n, state: 0n, refund: 0n } }
   return { kind: 'success', ...noGas, output: new Uint8Array(0), logs: outcome.logs }
 }
 

@@ -9,7 +9,7 @@ import type { Rules } from '#chain/fork/rules.ts'
 import type { StateView } from '#chain/state-view.ts'
 import type { Pace } from '#lib/pace.ts'
 import { callEvm, type Evm } from '#wasm/evm.ts'
-import type { EvmEnvironment, EvmOutcome } from '#wasm/evm-values.ts'
+import type { EvmEnvironment, EvmOutcome, GasSettlement } from '#wasm/evm-values.ts'
 import type { RunWatcher } from '#wasm/run-watcher.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { haltText } from '#evm/error-text/halt-text.ts'
@@ -41,6 +41,7 @@ interface Gas {
   readonly gasUsed: bigint
   /** The gas that the run needed, before refunds. */
   readonly gasSpent: bigint
+  readonly settlement: GasSettlement
 }
 
 export type CallOutcome =
@@ -94,19 +95,19 @@ function run(evm: Evm, message: Message, environment: EvmEnvironment, context: C
 export function toCallOutcome(outcome: EvmOutcome, message: Message, { spec }: EvmEnvironment): CallOutcome {
   switch (outcome.kind) {
     case 'success': {
-      const { output, gasUsed, gasSpent, logs } = outcome
-      return { kind: 'returned', output, gasUsed, gasSpent, logs }
+      const { output, gasUsed, gasSpent, settlement, logs } = outcome
+      return { kind: 'returned', output, gasUsed, gasSpent, settlement, logs }
     }
     case 'revert': {
-      const { output, gasUsed, gasSpent } = outcome
-      return { kind: 'reverted', output, gasUsed, gasSpent }
+      const { output, gasUsed, gasSpent, settlement } = outcome
+      return { kind: 'reverted', output, gasUsed, gasSpent, settlement }
     }
     case 'halt': {
       const reason = haltText(outcome, message.to === undefined, spec)
       const unpaid =
         reason === MODEXP_TOO_LONG && modexpGas(message.data) > message.gas - intrinsicGas(message, spec)
-      const { gasUsed, gasSpent } = outcome
-      return { kind: 'halted', reason: unpaid ? 'out of gas' : reason, gasUsed, gasSpent }
+      const { gasUsed, gasSpent, settlement } = outcome
+      return { kind: 'halted', reason: unpaid ? 'out of gas' : reason, gasUsed, gasSpent, settlement }
     }
     case 'invalid':
       // preCheck covers all of geth's checks, so revm is stricter than geth here.

@@ -5,13 +5,13 @@
 import type { Receipt } from '#chain/transaction/receipt.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
 import type { Evm } from '#wasm/evm.ts'
-import { type EvmEnvironment, type EvmOutcome, SPEC } from '#wasm/evm-values.ts'
+import { type EvmEnvironment, type EvmLog, SPEC } from '#wasm/evm-values.ts'
 import { type CallOutcome, toCallOutcome } from '#evm/call/call.ts'
 import { TRANSACTION_GAS_MAX } from '#evm/call/estimate-gas.ts'
 import type { CallInput } from '#chain/call-input.ts'
 import { type Message, messageFrom, transactionFrom } from '#evm/message.ts'
-import { creatorNonce, type MissingOutcome, nonceOf, preCheck } from '#evm/pre-check.ts'
-import { type LogWatcher, type IndexedLog, watchLogs } from '#evm/trace/transfers.ts'
+import { checkNonceLimit, creatorNonce, type MissingOutcome, nonceOf, preCheck } from '#evm/pre-check.ts'
+import { watchTransfers } from '#evm/trace/transfers.ts'
 import { unsignedTransaction } from '#evm/unsigned-transaction.ts'
 import { failure, failureOf, type SimulationFailure } from './failure.ts'
 
@@ -20,7 +20,7 @@ export type ExecutedOutcome = Extract<CallOutcome, { kind: 'returned' | 'reverte
 export interface SimulatedCall {
   readonly outcome: ExecutedOutcome
   /** Includes ether transfers if `traceTransfers` is set. */
-  readonly logs: readonly IndexedLog[]
+  readonly logs: readonly EvmLog[]
   /** The call's gas was lowered to what remained of the request's budget. */
   readonly isGasCapped: boolean
 }
@@ -56,7 +56,6 @@ export class BlockCalls {
    * (EIP-8037).
    */
   readonly #gas = { used: 0n, regular: 0n, state: 0n }
-  #nextLog = 0
 
   constructor(
     {
@@ -80,7 +79,7 @@ export class BlockCalls {
 
   /** Runs the next call. Returns undefined if it executed, even if it reverted or halted. */
   run(input: CallInput): SimulationFailure | MissingOutcome | undefined {
-    const nonce = input.nonce ?? nonceOf(input.from ?? ZERO_ADDRESS, this.#evm)
+    const nonce = nonceOf(input.from ?? ZERO_ADDRESS, this.#evm)
     if (typeof nonce !== 'bigint') return nonce
     const left = this.#gasLeft()
     const { gas: wanted = left } = input
@@ -89,7 +88,9 @@ export class BlockCalls {
     const gas = wanted < this.#budget.gas ? wanted : this.#budget.gas
     const message = messageFrom(this.#withBlobFee(input), this.#environment, gas)
     if ('kind' in message) return failureOf(message)
-    Object.assign(message, { nonce })
+    Object.assign(message, { nonce: input.nonce ?? nonce })
+    const exhausted = this.#simulation.validation ? undefined : checkNonceLimit(message.from, nonce)
+    if (exhausted !== undefined) return failure(exhausted.cause, exhausted.reason)
     const mode = this.#simulation.validation ? 'validated' : 'called'
     const rejection = preCheck(message, this.#environment, this.#evm, mode)
     if (rejection?.kind === 'rejected') return failureOf(rejection, gas)
@@ -116,50 +117,28 @@ export class BlockCalls {
   ): SimulationFailure | MissingOutcome | undefined {
     const nonce = creatorNonce(message, this.#environment, this.#evm)
     if (typeof nonce !== 'bigint') return nonce
-    const watcher = this.#watcher()
+    // From Amsterdam on, transfers are logs of their own (EIP-7708).
+    const isTraced = this.#simulation.traceTransfers && this.#environment.spec < SPEC.amsterdam
+    const watcher = isTraced ? watchTransfers() : undefined
     const ran = this.#evm.transact(transactionFrom(message, this.#environment, nonce), watcher)
     const outcome = toCallOutcome(ran, message, this.#environment)
     if (outcome.kind === 'missing') return outcome
     if (outcome.kind === 'rejected') return failureOf(outcome, message.gas)
-    const call = { outcome, logs: this.#logsOf(outcome, watcher), isGasCapped }
+    const logs = watcher?.logs ?? (outcome.kind === 'returned' ? outcome.logs : [])
+    const call = { outcome, logs, isGasCapped }
     this.#budget.bytes -= bytesOf(call)
     if (this.#budget.bytes < 0) return failure('resultSize', 'response too large')
-    this.#spend(outcome, ran)
+    this.#spend(outcome)
     this.results.push(call)
     this.#include(input, message, outcome)
     return undefined
   }
 
-  /** Returns a watcher only if transfers must be logged. The EVM can number ordinary logs without one. */
-  #watcher(): LogWatcher | undefined {
-    // From Amsterdam on, transfers are logs of their own (EIP-7708).
-    if (this.#environment.spec >= SPEC.amsterdam) return watchLogs(this.#nextLog, 'untraced')
-    return this.#simulation.traceTransfers ? watchLogs(this.#nextLog, 'traced') : undefined
-  }
-
-  #logsOf(outcome: ExecutedOutcome, watcher: LogWatcher | undefined): readonly IndexedLog[] {
-    if (watcher !== undefined) {
-      this.#nextLog = watcher.end()
-      return watcher.logs()
-    }
-    const logs = outcome.kind === 'returned' ? outcome.logs : []
-    const { total, positions } = this.#evm.logPositions(logs.length)
-    const first = this.#nextLog
-    this.#nextLog += total
-    return logs.map(({ address, topics, data }, i) => ({
-      address,
-      topics,
-      data,
-      index: first + (positions[i] as number),
-    }))
-  }
-
-  #spend({ gasUsed }: ExecutedOutcome, ran: EvmOutcome): void {
+  #spend({ gasUsed, settlement }: ExecutedOutcome): void {
     this.#budget.gas -= gasUsed
     this.#gas.used += gasUsed
-    if (!('blockGas' in ran)) return
-    this.#gas.regular += ran.blockGas.regular
-    this.#gas.state += ran.blockGas.state
+    this.#gas.regular += settlement.regular
+    this.#gas.state += settlement.state
   }
 
   /** Appends the call to the block as an unsigned transaction with its receipt. */

@@ -16,6 +16,7 @@ import { overrideEnvironment } from '#evm/call/overrides.ts'
 import { environmentOf } from '#evm/environment.ts'
 import type { SimulationOptions } from './block-calls.ts'
 import type { NumberedBlock } from './complete-chain.ts'
+import { failure, type SimulationFailure } from './failure.ts'
 
 const ZEROS = new Uint8Array(32)
 /** Placeholder for fields that are set after the block has run. */
@@ -57,8 +58,7 @@ function draftHeader(
   parent: Header,
   { config, validates }: { readonly config: ChainConfig; readonly validates: boolean },
 ): Pick<Draft, 'header' | 'rules'> {
-  const inherited = isAfterMerge(config, number, timestamp) ? 0n : parent.difficulty
-  const difficulty = inherited === 0n ? 0n : (block.difficulty ?? inherited)
+  const difficulty = block.difficulty ?? (isAfterMerge(config, number, timestamp) ? 0n : parent.difficulty)
   const rules = config.simulatedRules({ number, timestamp, merged: difficulty === 0n })
   const baseFee =
     block.baseFee ?? (isActive(rules, 'london') ? (validates ? nextBaseFee(parent) : 0n) : undefined)
@@ -90,6 +90,25 @@ function draftHeader(
     ...(parent.slotNumber !== undefined && { slotNumber: parent.slotNumber + 1n }),
   })
   return { header, rules }
+}
+
+/**
+ * Rejects a difficulty override for a block after the Merge, or after a block without difficulty. geth checks
+ * all blocks before it runs the first.
+ */
+export function checkDifficulties(
+  blocks: readonly NumberedBlock[],
+  base: Header,
+  config: ChainConfig,
+): SimulationFailure | undefined {
+  let { difficulty } = base
+  for (const { block, number, timestamp } of blocks) {
+    if (block.difficulty === undefined) continue
+    if (difficulty === 0n || isAfterMerge(config, number, timestamp))
+      return failure('blockDifficulty', `block ${number}: difficulty override is not allowed after the merge`)
+    difficulty = block.difficulty
+  }
+  return undefined
 }
 
 /** Shanghai, the first fork by time, came after the Merge on every chain. */

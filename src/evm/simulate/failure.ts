@@ -9,6 +9,7 @@ export type FailureCause =
   | 'blockNumber'
   | 'blockTime'
   | 'blockGas'
+  | 'blockDifficulty'
   | 'clientLimit'
   | 'resultSize'
   /** A call, override or system contract that would be invalid in any block. */

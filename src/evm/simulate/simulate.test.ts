@@ -164,7 +164,7 @@ const LOGS = '0 0 LOG0'
 /** Calls the account with this number. */
 const calling = (n: number): string => `0 0 0 0 0 ${toHex(address(n))} GAS CALL POP`
 
-test('log indexes count the logs of reverted frames and failed calls', () => {
+test('the logs of reverted frames and failed calls are dropped', () => {
   const world = createWorld({
     2: { code: code(`${LOGS} ${calling(3)} ${LOGS} ${calling(4)} ${calling(3)}`) },
     3: { code: code(`${LOGS} 7 0 0 LOG1 0 0 REVERT`) },
@@ -174,8 +174,8 @@ test('log indexes count the logs of reverted frames and failed calls', () => {
   for (const traceTransfers of [false, true]) {
     const [block] = simulated(world, [{ calls }], { traceTransfers })
     assert.deepEqual(
-      block?.calls.map(({ logs }) => logs.map(({ index }) => index)),
-      [[0, 3, 4], [], [9]],
+      block?.calls.map(({ logs }) => logs.map((log) => log.address.at(-1))),
+      [[2, 2, 4], [], [4]],
     )
   }
 })

@@ -7,6 +7,7 @@ import type { MissingOutcome } from '#evm/pre-check.ts'
 import type { Pace } from '#lib/pace.ts'
 import { type BlockOfCalls, completeChain, type NumberedBlock } from './complete-chain.ts'
 import type { SimulationOptions } from './block-calls.ts'
+import { checkDifficulties } from './draft-header.ts'
 import type { SimulationFailure } from './failure.ts'
 import { type SimulatedBlock, simulateBlock, type CachedEmptyBlock } from './simulated-block.ts'
 import { type SimulationBase, SimulatedChain } from './simulated-chain.ts'
@@ -42,6 +43,8 @@ export function simulate(simulation: Simulation, context: SimulationContext): Ou
   const { base, config, blocksMax, pace, emptyBlockCache } = context
   const blocks = completeChain(simulation.blocks, base.header, blocksMax)
   if ('kind' in blocks) return blocks
+  const invalid = checkDifficulties(blocks, base.header, config)
+  if (invalid !== undefined) return invalid
   const cached = blocks[0] && emptyBlockCache?.find(blocks[0], base, { config, simulation, pace })
   const outcome = simulateAll(blocks, { simulation, cached }, context)
   const needsAll = cached !== undefined && 'kind' in outcome && outcome.kind === 'missing'

@@ -16,6 +16,7 @@ import type { EvmEnvironment } from '#wasm/evm-values.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { deltaFrom } from '#evm/block/block-changes.ts'
 import { creditBlock } from '#evm/block/block-credits.ts'
+import { daoTransition } from '#evm/block/dao-fork.ts'
 import { collectRequests, withDeposits } from '#evm/block/requests.ts'
 import { callBeforeTransactions, type Failure } from '#evm/block/system-calls.ts'
 import type { StateOverrides } from '#chain/call-input.ts'
@@ -75,8 +76,11 @@ export function simulateBlock(
   const view = cached === undefined ? chain.state : hideAccounts(chain.state, cached.read)
   const environment = applyOverrides(wanted.state, drafted.environment, { view, chain })
   if ('kind' in environment) return environment
-  // A system call may reach a precompile that has moved.
-  if (cached !== undefined && environment.precompiles !== undefined) return { kind: 'missing', keys: [] }
+  // A system call may reach a precompile that has moved, and the DAO fork may drain an overridden balance.
+  const isDaoFork = rules.isDaoFork === true
+  if (cached !== undefined && (environment.precompiles !== undefined || isDaoFork))
+    return { kind: 'missing', keys: [] }
+  if (isDaoFork) chain.change(daoTransition(view, rules))
   const evm = threadEvm()
   evm.bind(view, environment, run.pace)
   const calls = new BlockCalls({ environment, simulation: run.simulation }, { evm, budget: run.budget })

@@ -10,6 +10,7 @@ import { type Evm, threadEvm } from '#wasm/evm.ts'
 import type { EvmOutcome } from '#wasm/evm-values.ts'
 import type { RunWatcher } from '#wasm/run-watcher.ts'
 import { deltaFrom } from '#evm/block/block-changes.ts'
+import { daoTransition } from '#evm/block/dao-fork.ts'
 import { transactionRunner } from '#evm/block/transaction-runner.ts'
 import { callBeforeTransactions, type Failure } from '#evm/block/system-calls.ts'
 import { environmentOf } from '#evm/environment.ts'
@@ -37,7 +38,7 @@ export type NextTransaction = (watcher?: RunWatcher) => EvmOutcome
  */
 export function replayBlock<T>(replay: Replay, run: (next: NextTransaction) => T): T | Failure {
   const evm = threadEvm()
-  const failure = begin(evm, replay)
+  const failure = begin(evm, { ...replay, view: startState(replay) })
   try {
     return failure ?? run(inOrder(evm, replay))
   } finally {
@@ -49,9 +50,10 @@ export function replayBlock<T>(replay: Replay, run: (next: NextTransaction) => T
  * Replays the transactions before `index` and returns the resulting state, or a failure if state is missing.
  */
 export function stateBeforeTransaction(replay: Replay, index: number): StateView | Failure {
-  const { rules, view, pace } = replay
+  const { rules, pace } = replay
+  const view = startState(replay)
   const evm = threadEvm()
-  let failure = begin(evm, replay)
+  let failure = begin(evm, { ...replay, view })
   let isComplete = false
   try {
     const next = inOrder(evm, replay)
@@ -67,6 +69,14 @@ export function stateBeforeTransaction(replay: Replay, index: number): StateView
   }
   const state = new StagedState(view)
   state.apply(deltaFrom(evm.finish(), view, rules))
+  return state
+}
+
+/** Returns the parent's state, with the irregular state change of the DAO fork if this is its block. */
+function startState({ view, rules }: Replay): StateView {
+  if (rules.isDaoFork !== true) return view
+  const state = new StagedState(view)
+  state.apply(daoTransition(view, rules))
   return state
 }
 

@@ -1,6 +1,6 @@
 /**
- * Compares the last step of a failing frame with the `debug_traceCall` output of geth 1.17.8. Each line of
- * the table has the fork, the call type, the gas, the code, and the step's `gasCost` and `error`.
+ * Compares the last step of a failing frame with the `debug_traceCall` output of geth. Each line of the table
+ * has the fork, the call type, the gas, the code, and the step's `error`.
  */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -45,5 +45,6 @@ function lastInnerStep(fork: Fork, inner: string, outer: string): string {
   const parsedSteps = JSON.parse(`[${text}]`) as readonly { depth: number; gasCost: number; error?: string }[]
   const { gasCost, error = '' } =
     parsedSteps.findLast(({ depth }) => depth === 2) ?? assert.fail('no inner step')
-  return `${gasCost} ${error}`.trim()
+  assert.equal(gasCost, 0)
+  return error
 }

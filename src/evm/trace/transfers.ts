@@ -1,7 +1,6 @@
 /**
- * Collects the logs of a run with their indexes in the block. Optionally adds ether transfers, for
- * `traceTransfers` of eth_simulateV1 (geth's internal/ethapi/logtracer.go). Each looks like an ERC-20
- * transfer at ERC-7528's address. Reverted logs are dropped, but their indexes are not reused.
+ * Collects the logs of a run and adds its ether transfers, for `traceTransfers` of eth_simulateV1 (geth's
+ * internal/ethapi/logtracer.go). Each transfer looks like an ERC-20 transfer at ERC-7528's address.
  */
 import type { EvmLog } from '#wasm/evm-values.ts'
 import { type EnteredFrame, FRAME_OPCODE, type RunWatcher } from '#wasm/run-watcher.ts'
@@ -11,45 +10,30 @@ const ETHER_ADDRESS = fromHex('0xeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeee')
 /** keccak-256 of `Transfer(address,address,uint256)`. */
 const TRANSFER = fromHex('0xddf252ad1be2c89b69c2b068fc378daa952ba7f163c4a11628f55a4df523b3ef')
 
-export interface IndexedLog extends EvmLog {
-  /** The log's index in the block. */
-  readonly index: number
-}
-
-export interface LogWatcher {
+export interface TransferWatcher {
   readonly frames: NonNullable<RunWatcher['frames']>
-  /** Returns the logs in order. Call it after the run. */
-  logs(): readonly IndexedLog[]
-  /** Returns the next log index, counting the logs of reverted frames too. */
-  end(): number
+  /** The logs and transfers in order, without those of failed frames. Read it after the run. */
+  readonly logs: readonly EvmLog[]
 }
 
-/**
- * Creates a watcher that collects logs and, if `transfers` is `traced`, ether transfers.
- *
- * @param from the index of the first log
- */
-export function watchLogs(from: number, transfers: 'traced' | 'untraced'): LogWatcher {
-  const logs: IndexedLog[] = []
+/** Creates a watcher that collects logs and ether transfers. */
+export function watchTransfers(): TransferWatcher {
+  const logs: EvmLog[] = []
   /** For each open frame, the number of logs before it. */
   const starts: number[] = []
-  let index = from
-  const add = ({ address, topics, data }: EvmLog): void =>
-    void logs.push({ address, topics, data, index: index++ })
   return {
+    logs,
     frames: {
       enter(frame) {
         starts.push(logs.length)
-        if (transfers === 'traced' && movesEther(frame)) add(transferLog(frame))
+        if (movesEther(frame)) logs.push(transferLog(frame))
       },
       exit({ kind }) {
         const start = starts.pop() ?? 0
         if (kind !== 'success') logs.length = start
       },
-      log: add,
+      log: (log) => void logs.push(log),
     },
-    logs: () => logs,
-    end: () => index,
   }
 }
 

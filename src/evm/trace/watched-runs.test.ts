@@ -10,7 +10,7 @@ import { code } from '#evm/testing/bytecode.ts'
 import { address, createWorld } from '#evm/testing/world.ts'
 import { bigintFrom, bigintTo, fromHex, fromUtf8, toHex } from '#lib/bytes.ts'
 import { watchAccess } from './access-list.ts'
-import { watchLogs } from './transfers.ts'
+import { watchTransfers } from './transfers.ts'
 
 const ETHER = 10n ** 18n
 const hexOf = (n: number) => toHex(address(n)).slice(2)
@@ -26,7 +26,6 @@ const world = createWorld({
   5: { balance: 7n, code: code(`0x${hexOf(9)} SELFDESTRUCT`) },
   6: { code: code(`7 SLOAD POP 0x${hexOf(9)} BALANCE POP 0 0 REVERT`), storage: { 7: 1n } },
   7: { code: code(`1 3 SSTORE ${call(6, 0)}`) },
-  10: { code: code('32 0 0 CREATE') },
   // What the identity precompile (4) returns for 32 bytes.
   8: { code: code('0x2a 0 MSTORE 32 32 32 0 4 GAS STATICCALL POP 32 32 RETURN') },
 })
@@ -53,12 +52,12 @@ const formatLog = ({ address: from, topics, data }: EvmLog): string =>
     : `${bigintFrom(data)} wei to ${bigintFrom((topics[2] as Uint8Array).subarray(28))}`
 
 function transfersOf(n: number): string[] {
-  const watcher = watchLogs(0, 'traced')
+  const watcher = watchTransfers()
   assert.equal(run(n, watcher).kind, 'success')
-  return watcher.logs().map(formatLog)
+  return watcher.logs.map(formatLog)
 }
 
-test('watchLogs interleaves transfers with logs and drops those of reverted frames', () => {
+test('watchTransfers interleaves transfers with logs and drops those of reverted frames', () => {
   assert.deepEqual(transfersOf(2), ['3 wei to 2', 'log of 2', '5 wei to 9', 'log of 2'])
   assert.deepEqual(transfersOf(4), ['3 wei to 4', '2 wei to 2', 'log of 2', '5 wei to 9', 'log of 2'])
   assert.deepEqual(transfersOf(5), ['3 wei to 5', '10 wei to 9'])
@@ -114,9 +113,9 @@ test('a throwing watcher aborts the run without affecting the next one', () => {
 test('a watched transaction keeps its changes in the block session', () => {
   evm.bind(world.view, environment)
   evm.begin()
-  const watcher = watchLogs(0, 'traced')
+  const watcher = watchTransfers()
   for (let i = 0; i < 2; i++) evm.transact(messageTo(9), i === 0 ? undefined : watcher)
-  assert.equal(watcher.logs().length, 1)
+  assert.equal(watcher.logs.length, 1)
   const changed = evm.finish().accounts.find((account) => bigintFrom(account.address.subarray(16)) === 9n)
   assert.equal(changed && bigintFrom(changed.balance), 6n)
 })
@@ -141,7 +140,7 @@ test('a moved precompile runs at its new address, and its old address runs ordin
   assert.deepEqual([outputOf(8, environment), outputOf(77, environment)], [42n, 0n])
 })
 
-test('steps are reported as JSON, including the cost of the step that ran out of gas', () => {
+test('steps are reported as JSON, and one that halts has an error but no cost or storage', () => {
   let text = ''
   const steps = {
     hasStack: true,
@@ -156,35 +155,15 @@ test('steps are reported as JSON, including the cost of the step that ran out of
   assert.equal(outcome.kind, 'halt')
   const parsedSteps = JSON.parse(`[${text}]`) as readonly Record<string, unknown>[]
   assert.deepEqual(parsedSteps[0], { pc: 0, op: 'PUSH1', gas: 10_000, gasCost: 3, depth: 1, stack: [] })
-  const { storage, ...last } = parsedSteps.at(-1) ?? {}
-  assert.deepEqual(last, {
+  assert.deepEqual(parsedSteps.at(-1), {
     pc: 4,
     op: 'SSTORE',
     gas: 9_994,
-    gasCost: 22_100,
+    gasCost: 0,
     depth: 1,
     error: 'out of gas',
     stack: ['0x1', '0x3'],
   })
-  assert.deepEqual(storage, { [toHex(bigintTo(3n, 32))]: toHex(bigintTo(1n, 32)) })
-})
-
-test('a step that cannot pay its constant gas reports only that cost, as in geth 1.17.8', () => {
-  const priceWith = (gas: bigint): unknown => {
-    let text = ''
-    const steps = {
-      hasStack: false,
-      hasMemory: false,
-      hasStorage: false,
-      hasReturnData: false,
-      textBytesMax: 0,
-      text: (piece: Uint8Array) => void (text += fromUtf8(piece)),
-    }
-    evm.bind(world.view, environment)
-    evm.call({ ...messageTo(10), gas: 21_000n + gas }, { steps })
-    return (JSON.parse(`[${text}]`) as readonly { gasCost: number }[]).at(-1)?.gasCost
-  }
-  assert.deepEqual([priceWith(10_000n), priceWith(32_010n)], [32_000, 32_005])
 })
 
 test('a creation by an account at the maximum nonce fails without consuming its gas', () => {

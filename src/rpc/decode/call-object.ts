@@ -130,7 +130,11 @@ function authorization(value: unknown, into: (type: string) => DecodeTarget): Au
     chainId: read('chainId', '*uint256.Int', 256),
     address: (one) => fixedBytes(one, 20, inside(into('common.Address'), 'address')),
     nonce: read('nonce', 'hexutil.Uint64', 64),
-    yParity: (one) => Number(read('yParity', 'hexutil.Uint64', 64)(one) & 0xffn),
+    yParity(one) {
+      const parity = read('yParity', 'hexutil.Uint64', 64)(one)
+      if (parity > 0xffn) throw invalidArgument(into('').index, "'yParity' field must fit in uint8")
+      return Number(parity)
+    },
     r: read('r', '*uint256.Int', 256),
     s: read('s', '*uint256.Int', 256),
   })

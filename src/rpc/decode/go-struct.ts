@@ -14,11 +14,19 @@ export interface DecodeState {
 }
 
 /** Location of a struct: a parameter itself or, with `field`, a field of another struct. */
-export type StructLocation = Omit<DecodeTarget, 'type'>
+export interface StructLocation extends Omit<DecodeTarget, 'type'> {
+  /** The struct is decoded inside a type's own UnmarshalJSON, so errors name the struct around that type. */
+  readonly isInUnmarshaler?: boolean
+}
 
 /** Returns Go's name for a field in errors: its struct, followed by the path of fields that leads to it. */
-export function fieldName(struct: string, name: string, { field: outer }: StructLocation): string {
-  return outer === undefined ? `${struct}.${name}` : `${struct}${outer.slice(outer.indexOf('.'))}.${name}`
+export function fieldName(
+  struct: string,
+  name: string,
+  { field: outer, isInUnmarshaler }: StructLocation,
+): string {
+  if (outer === undefined) return `${struct}.${name}`
+  return `${isInUnmarshaler === true ? outer : struct + outer.slice(outer.indexOf('.'))}.${name}`
 }
 
 /**

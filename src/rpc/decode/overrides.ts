@@ -3,14 +3,17 @@
  * (internal/ethapi/override).
  */
 import type { Withdrawal } from '#chain/block/frame.ts'
+import { checksumAddress } from '#chain/codec/checksum.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
 import { failed } from '#rpc/errors.ts'
 import type { AccountOverride, HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
-import { anyBytes, fixedBytes, type DecodeTarget, quantity } from './geth-hex.ts'
+import { anyBytes, fixedBytes, type DecodeTarget, invalidArgument, quantity } from './geth-hex.ts'
 import {
   fieldName,
   fieldNames,
+  isPlainObject,
   listOf,
+  nameOf,
   objectOf,
   unmarshal,
   type DecodeState,
@@ -87,12 +90,57 @@ export function accountOverrides(
   const out = new Map<Hex, AccountOverride>()
   const json = objectOf(value, { ...location, type: 'override.StateOverride' }, state)
   for (const [key, account] of Object.entries(json ?? {})) {
-    const fields =
-      account === null ? {} : objectOf(account, { ...location, type: 'override.OverrideAccount' }, state)
-    const override = readFields(fields ?? {}, ACCOUNT, location, state)
+    const override = accountOverride(account, location, state)
     out.set(toHex(fixedBytes(key, 20, { ...location, type: 'common.Address' })), override)
   }
   return out
+}
+
+function accountOverride(value: unknown, location: StructLocation, state: DecodeState): AccountOverride {
+  const json = value === null ? {} : objectOf(value, { ...location, type: 'override.OverrideAccount' }, state)
+  return readFields(json ?? {}, ACCOUNT, location, state)
+}
+
+/**
+ * Decodes the override of one account in `eth_simulateV1`, where every key must name a field.
+ *
+ * @throws RpcFailure
+ */
+export function strictAccountOverride(
+  value: unknown,
+  address: Uint8Array,
+  location: StructLocation,
+): AccountOverride {
+  checkKeys(value, ACCOUNT, { ...location, what: () => `state override for ${checksumAddress(address)}` })
+  return unmarshal((state) => accountOverride(value, location, state))
+}
+
+/**
+ * Decodes the block overrides of `eth_simulateV1`, where every key must name a field.
+ *
+ * @throws RpcFailure
+ */
+export function strictHeaderOverrides(value: unknown, location: StructLocation): RawBlockOverrides {
+  checkKeys(value, BLOCK, { ...location, what: () => 'block override' })
+  return unmarshal((state) => headerOverrides(value, location, state))
+}
+
+/** Rejects the first key, in sorted order, that names no field or the same field as an earlier key. */
+function checkKeys(
+  value: unknown,
+  { names }: Struct,
+  { index, what }: { readonly index: number; readonly what: () => string },
+): void {
+  if (!isPlainObject(value)) return
+  const seen = new Map<string, string>()
+  for (const key of Object.keys(value).sort()) {
+    const name = nameOf(names, key)
+    if (name === undefined) throw invalidArgument(index, `unknown field ${JSON.stringify(key)} in ${what()}`)
+    const earlier = seen.get(name)
+    if (earlier !== undefined)
+      throw invalidArgument(index, `keys "${earlier}" and "${key}" in ${what()} name the same field`)
+    seen.set(name, key)
+  }
 }
 
 /**

@@ -1,17 +1,17 @@
 /** Decodes the request of `eth_simulateV1` (geth's `simOpts`). */
 import type { HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
 import {
-  accountOverrides,
-  headerOverrides,
   checkBlockOverrides,
   type RawBlockOverrides,
+  strictAccountOverride,
+  strictHeaderOverrides,
 } from './overrides.ts'
+import { type Hex, toHex } from '#lib/bytes.ts'
 import { type CallObject, transactionArgs } from './call-object.ts'
-import { cannotUnmarshal, goKind } from './geth-hex.ts'
+import { cannotUnmarshal, type DecodeTarget, fixedBytes, goKind } from './geth-hex.ts'
 import {
   fieldName,
   fieldNames,
-  isPlainObject,
   listOf,
   objectOf,
   unmarshal,
@@ -74,8 +74,8 @@ function requestFields(
   for (const [name, given] of structFields(json ?? {}, REQUEST)) {
     const location = { index, field: fieldName('simOpts', name, { index }) }
     if (name === 'BlockStateCalls')
-      blocks = structList(given, { location, type: 'ethapi.simBlock', state }, (one) =>
-        blockOfCalls(one, location, state),
+      blocks = itemsOf(given, { ...location, type: '[]ethapi.simBlock' }, state).map((one) =>
+        blockOfCalls(one, { ...location, isInUnmarshaler: true }),
       )
     else if (typeof given === 'boolean') is[name] = given
     else if (given !== null) state.error ??= cannotUnmarshal(goKind(given), { ...location, type: 'bool' })
@@ -88,43 +88,52 @@ function requestFields(
   }
 }
 
-function blockOfCalls(json: object, outer: StructLocation, state: DecodeState): RawBlockOfCalls {
-  const out: { -readonly [Name in keyof RawBlockOfCalls]: RawBlockOfCalls[Name] } = {
-    block: {},
-    state: new Map(),
-    calls: [],
+/** Go's names, in error messages, for the types that geth first decodes a block into. */
+const RAW_ACCOUNTS = 'map[common.Address]json.RawMessage'
+const RAW_BLOCK = `struct { BlockOverrides json.RawMessage; StateOverrides ${RAW_ACCOUNTS}; Calls []ethapi.TransactionArgs }`
+
+/** Decodes geth's `simBlock`: first its calls and overridden addresses, and then the overrides themselves. */
+function blockOfCalls(value: unknown, outer: StructLocation): RawBlockOfCalls {
+  let block: unknown = null
+  let calls: readonly CallObject[] = []
+  const accounts = new Map<Hex, { readonly address: Uint8Array; readonly json: unknown }>()
+  unmarshal((state) => {
+    for (const [name, given] of structFields(fieldsOf(value, { ...outer, type: RAW_BLOCK }, state), BLOCK)) {
+      const location = { ...outer, field: fieldName('simBlock', name, outer) }
+      if (name === 'BlockOverrides') block = given
+      else if (name === 'Calls')
+        calls = itemsOf(given, { ...location, type: '[]ethapi.TransactionArgs' }, state).map((one) =>
+          transactionArgs(
+            fieldsOf(one, { ...location, type: 'ethapi.TransactionArgs' }, state),
+            location,
+            state,
+          ),
+        )
+      else if (given === null) accounts.clear()
+      else
+        for (const [key, json] of Object.entries(
+          fieldsOf(given, { ...location, type: RAW_ACCOUNTS }, state),
+        )) {
+          const address = fixedBytes(key, 20, { ...location, type: 'common.Address' })
+          accounts.set(toHex(address), { address, json })
+        }
+    }
+  })
+  return {
+    calls,
+    block: block === null ? {} : strictHeaderOverrides(block, outer),
+    state: new Map(
+      [...accounts].map(([key, { address, json }]) => [key, strictAccountOverride(json, address, outer)]),
+    ),
   }
-  for (const [name, given] of structFields(json, BLOCK)) {
-    const location = { index: outer.index, field: fieldName('simBlock', name, outer) }
-    if (name === 'Calls')
-      out.calls = structList(given, { location, type: 'ethapi.TransactionArgs', state }, (one) =>
-        transactionArgs(one, location, state),
-      )
-    else if (name === 'BlockOverrides')
-      out.block = given === null ? {} : headerOverrides(given, location, state)
-    else out.state = given === null ? new Map() : accountOverrides(given, location, state)
-  }
-  return out
 }
 
-/**
- * Decodes a list of structs one at a time, so that errors occur in Go's order. As in Go, null is an empty
- * list or struct.
- */
-function structList<T>(
-  value: unknown,
-  {
-    location,
-    type,
-    state,
-  }: { readonly location: StructLocation; readonly type: string; readonly state: DecodeState },
-  read: (json: object) => T,
-): T[] {
-  if (value === null) return []
-  const list = Array.isArray(value) ? value : listOf(value, { ...location, type: `[]${type}` }, state)
-  return (list ?? []).map((one) => {
-    if (one !== null && !isPlainObject(one))
-      state.error ??= cannotUnmarshal(goKind(one), { ...location, type })
-    return read(isPlainObject(one) ? one : {})
-  })
+/** Returns the items of a list. As in Go, null is an empty list. */
+function itemsOf(value: unknown, into: DecodeTarget, state: DecodeState): readonly unknown[] {
+  return (value === null ? undefined : listOf(value, into, state)) ?? []
+}
+
+/** Returns the fields of a struct or map. As in Go, null has none. */
+function fieldsOf(value: unknown, into: DecodeTarget, state: DecodeState): object {
+  return (value === null ? undefined : objectOf(value, into, state)) ?? {}
 }

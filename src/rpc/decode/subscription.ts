@@ -140,13 +140,18 @@ export function newLogsCriteria(filter: LogFilter): NewLogsCriteria {
 function boundsOf(from: NumberSelector, to: NumberSelector): { fromBlock?: number; toBlock?: number } {
   if (isTag(from, 'pending') || isTag(to, 'pending'))
     throw failed('invalidParams', 'pending logs are not supported')
-  const fromBlock = from.kind === 'number' ? from.number : isTag(from, 'earliest') ? 0 : undefined
+  const [fromBlock, toBlock] = [numberOf(from), numberOf(to)]
   const isOpen = isTag(to, 'latest')
   if (isOpen && (fromBlock !== undefined || isTag(from, 'latest')))
     return fromBlock === undefined ? {} : { fromBlock }
-  if (to.kind !== 'number' || fromBlock === undefined || to.number < fromBlock)
+  if (toBlock === undefined || fromBlock === undefined || toBlock < fromBlock)
     throw failed('invalidParams', 'invalid block range params')
-  return { fromBlock, toBlock: to.number }
+  return { fromBlock, toBlock }
+}
+
+function numberOf(selector: NumberSelector): number | undefined {
+  if (selector.kind === 'number') return selector.number
+  return isTag(selector, 'earliest') ? 0 : undefined
 }
 
 function isTag(selector: NumberSelector, tag: string): boolean {

@@ -13,13 +13,8 @@ export interface SimulatedCallData {
     | { readonly kind: 'reverted'; readonly output: Uint8Array }
     | { readonly kind: 'halted'; readonly reason: string }
   )
-  readonly logs: readonly IndexedLog[]
+  readonly logs: readonly Log[]
   readonly isGasCapped: boolean
-}
-
-export interface IndexedLog extends Log {
-  /** Index of the log in its block. */
-  readonly index: number
 }
 
 export interface SimulatedBlockData {
@@ -34,6 +29,7 @@ export function simulatedBlockJson(
   transactions: 'full' | 'hashes',
 ): Json {
   const blockInfo = blockInfoOf(block.header)
+  let logIndex = 0
   return Object.assign(
     blockJson({ size: blockSize(block), ...block }, transactions) as { [key: string]: Json },
     {
@@ -41,7 +37,7 @@ export function simulatedBlockJson(
         const hash = toHex(block.transactions[i]?.hash as Uint8Array)
         return callJson(
           call,
-          call.logs.map((log) => logJson(log, blockInfo, hash, i, log.index)),
+          call.logs.map((log) => logJson(log, blockInfo, hash, i, logIndex++)),
         )
       }),
     },

@@ -5,6 +5,7 @@
  */
 import { readdirSync, readFileSync } from 'node:fs'
 import { join, sep } from 'node:path'
+import { amended } from './amendments.ts'
 
 export interface Exchange {
   /** JSON text, sent unchanged. */
@@ -28,9 +29,16 @@ export function suiteFiles(dir: string): readonly string[] {
     .sort()
 }
 
-/** Reads one recording. @throws Error if a line is malformed, or a response has no request */
+/** Reads one recording, with its amendments. @throws Error if a line is malformed, or a response has no request */
 export function readRecording(dir: string, path: string): Recording {
-  return parseRecording(readFileSync(join(dir, path), 'utf8'))
+  const { specOnly, exchanges } = parseRecording(readFileSync(join(dir, path), 'utf8'))
+  return {
+    specOnly,
+    exchanges: exchanges.map(({ request, response }) => ({
+      request,
+      response: response && amended(path, response),
+    })),
+  }
 }
 
 export function parseRecording(text: string): Recording {

@@ -19,6 +19,8 @@ export interface MixedChain {
 
 const SAFE_BEHIND = 4
 const FINALIZED_BEHIND = 9
+/** With Amsterdam's `Wallet.gasScale`, this exceeds 2^24 and leaves a reservoir for less than one slot (EIP-8037). */
+const RESERVOIR_GAS = 3_370_000n
 
 /**
  * Creates the chain generator.
@@ -94,7 +96,10 @@ function createUsers(prng: Prng) {
         accessList: [{ address: token, storageKeys: [word(2)] }],
       }),
     () => user.call('Token', token, 'transfer', [address(prng.between(0, 20)), BigInt(prng.between(0, 9))]),
-    () => user.call('Token', token, 'approve', [address(prng.between(0, 20)), BigInt(prng.between(0, 1))]),
+    () =>
+      user.call('Token', token, 'approve', [address(prng.between(0, 20)), BigInt(prng.between(0, 1))], {
+        gas: RESERVOIR_GAS,
+      }),
     () => user.call('Token', token, 'transfer', [sink, 10n ** 30n]),
     () => user.call('Token', token, 'transfer', [sink, 1n], { gas: 25_000n }),
     () => user.sign({ data: '0xfe', gas: 100_000n }),

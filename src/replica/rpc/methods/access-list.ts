@@ -21,7 +21,7 @@ import { accessListJson, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import type { Handler } from '#replica/rpc/call/handler.ts'
 import { type RpcContext, missingState, stateAt } from '#replica/rpc/view/rpc-context.ts'
-import { callFailure, evmPace } from './call-context.ts'
+import { callFailure, checkBlobFeeCap, evmPace } from './call-context.ts'
 
 const ZERO_ADDRESS = new Uint8Array(20)
 
@@ -33,6 +33,7 @@ export function createAccessList(runner: CallRunner, suggestedTip: (context: Rpc
       optional<BlockSelector>(blockSelector, LATEST),
       optional<StateOverrides>(stateOverrides, new Map()),
     )
+    checkBlobFeeCap(call)
     const { view: own, header, rules } = stateAt(context, where)
     // geth rejects moving precompiles here, and runs them regardless of overrides.
     const overridden = overrideState(own, state, undefined)

@@ -3,7 +3,7 @@
  * the timeout, and map failures to geth's errors.
  */
 import type { Header } from '#chain/header/header.ts'
-import type { CallContext, CallOutcome } from '#evm/call/call.ts'
+import type { CallContext, CallInput, CallOutcome } from '#evm/call/call.ts'
 import { hasTransactionGasCap } from '#evm/call/estimate-gas.ts'
 import { overrideEnvironment, overrideState } from '#evm/call/overrides.ts'
 import { environmentOf } from '#evm/environment.ts'
@@ -32,6 +32,17 @@ export function callMergeRule({ prevRandao }: HeaderOverrides): CallOverrides['i
   return ({ difficulty }) => difficulty === 0n || prevRandao !== undefined
 }
 
+/**
+ * Rejects a blob fee cap in a call without blobs. geth checks this before it looks for the block, and accepts
+ * such a cap in traces and simulations.
+ *
+ * @throws RpcFailure
+ */
+export function checkBlobFeeCap({ maxFeePerBlobGas, blobVersionedHashes }: CallInput): void {
+  if (maxFeePerBlobGas !== undefined && !blobVersionedHashes?.length)
+    throw failed('server', 'maxFeePerBlobGas specified without blobVersionedHashes')
+}
+
 /** Builds the EVM context for a call at a block, applying any state and block overrides. */
 export function callContext(
   context: RpcContext,
@@ -43,7 +54,7 @@ export function callContext(
   if (state.size === 0 && Object.keys(block).length === 0) return at
   for (const name of ['beaconRoot', 'withdrawals'] as const)
     if (block[name] !== undefined)
-      throw failed('server', `block override "${name}" is not supported for this RPC method`)
+      throw failed('invalidParams', `block override "${name}" is not supported for this RPC method`)
   const number = block.number ?? header.number
   const timestamp = block.timestamp ?? header.timestamp
   const merged = isMerged(header)

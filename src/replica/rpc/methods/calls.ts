@@ -18,7 +18,7 @@ import { quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { type RpcContext, stateAt } from '#replica/rpc/view/rpc-context.ts'
-import { callContext, callFailure, callMergeRule } from './call-context.ts'
+import { callContext, callFailure, callMergeRule, checkBlobFeeCap } from './call-context.ts'
 
 const CALL = [
   required(callObject),
@@ -31,6 +31,7 @@ export function callMethods(runner: CallRunner) {
   return {
     eth_call: (params, context) => {
       const [call, where, state, block] = readParams(params, ...CALL)
+      checkBlobFeeCap(call)
       const isMerged = callMergeRule(block)
       const at = callContext(context, stateAt(context, where), { state, block, isMerged })
       const outcome = runner.call(call, at)
@@ -39,6 +40,7 @@ export function callMethods(runner: CallRunner) {
     },
     eth_estimateGas: (params, context) => {
       const [call, where, state, block] = readParams(params, ...CALL)
+      checkBlobFeeCap(call)
       // geth builds a header from the overrides here, and treats a block with zero difficulty as post-merge.
       const isMerged = ({ difficulty }: Header): boolean =>
         (difficulty === 0n ? 0n : (block.difficulty ?? difficulty)) === 0n

@@ -47,7 +47,10 @@ function validationError(call: CallObject): string | undefined {
   if (blobs?.length === 0) return 'need at least 1 blob for a blob transaction'
   if (blobs && blobs.length > BLOBS_MAX)
     return `too many blobs in transaction (have=${blobs.length}, max=${BLOBS_MAX})`
-  if (to !== undefined) return undefined
+  if (to !== undefined) {
+    const invalid = authorizationList?.findIndex(({ yParity }) => yParity > 1) ?? -1
+    return invalid < 0 ? undefined : `authorization ${invalid}: 'yParity' field must be 0 or 1`
+  }
   if (blobs) return 'missing "to" in blob transaction'
   if (input === undefined || input.length === 0) return 'contract creation without any data provided'
   return authorizationList && 'authorizationList provided for contract creation, but "to" field is missing'

@@ -46,7 +46,12 @@ test('stateDiff lists created, deleted and changed accounts, and omits unchanged
 
 test('return data and touched accounts count towards the trace size limit', () => {
   const parts = { traced: { gas: 0n, spec: SPEC.osaka }, out: new JsonBytes() }
-  const ended = { gasUsed: 0n, isFailed: false, output: new Uint8Array(100) }
+  const ended = {
+    gasUsed: 0n,
+    settlement: { regular: 0n, state: 0n, refund: 0n },
+    isFailed: false,
+    output: new Uint8Array(100),
+  }
   assert.throws(
     () => createReplayTracer([], { ...parts, budget: createTraceBudget(199) }).write(ended),
     /trace too large/,

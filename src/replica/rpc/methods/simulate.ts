@@ -39,6 +39,7 @@ const CODE_OF = {
   blockNumber: 'blockNumber',
   blockTime: 'blockTime',
   blockGas: 'blockGas',
+  blockDifficulty: 'invalidParams',
   clientLimit: 'clientLimit',
   impossible: 'server',
   resultSize: 'tooLarge',

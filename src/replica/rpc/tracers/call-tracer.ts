@@ -1,6 +1,7 @@
 /** geth's callTracer (eth/tracers/native/call.go): outputs a transaction's call frames as a nested tree. */
 import { JSON_TEXT, type JsonBytes, memberNames } from '#rpc/encode/json-bytes.ts'
 import { revertReason } from '#rpc/encode/revert.ts'
+import { type GasSettlement, SPEC } from '#wasm/evm-values.ts'
 import { type Frame, type FrameLog, isCreation, REVERTED, watchFrames } from './call-frames.ts'
 import { nameOf } from './frame-names.ts'
 import type { Tracer, TracerDeps } from './tracer.ts'
@@ -8,6 +9,7 @@ import { FAILED_DEPOSIT } from '#evm/error-text/halt-text.ts'
 
 const N = memberNames(
   'gas', 'gasUsed', 'to', 'input', 'output', 'error', 'revertReason', 'calls', 'logs', 'value', 'topics', 'data', 'index', 'position',
+  'regularGasUsed', 'stateGasUsed', 'gasRefund', 'stateGasReservoir',
 ) // biome-ignore format: one table
 
 export interface CallTracerConfig {
@@ -22,12 +24,12 @@ export function createCallTracer(
   const tree = watchFrames(traced, { hasCalls: !onlyTopCall, hasLogs: withLog }, budget)
   return {
     watcher: tree,
-    write({ gasUsed }) {
+    write({ gasUsed, settlement }) {
       const root = tree.root()
       if (root === undefined) return void out.put(JSON_TEXT.null)
       root.gasUsed = gasUsed
       if (root.error === FAILED_DEPOSIT) writeFailedDeposit(out, root)
-      else writeFrame(out, root)
+      else writeFrame(out, root, traced.spec >= SPEC.amsterdam ? { settlement } : undefined)
     },
   }
 }
@@ -38,7 +40,12 @@ function writeFailedDeposit(out: JsonBytes, { gasUsed, error }: Frame): void {
   out.text(`,"input":"0x","error":"${error}","type":"STOP"}`)
 }
 
-function writeFrame(out: JsonBytes, frame: Frame): void {
+/** Present from Amsterdam on (EIP-8037). Every frame shows its reservoir, and the top frame also the settlement. */
+interface StateGas {
+  readonly settlement?: GasSettlement
+}
+
+function writeFrame(out: JsonBytes, frame: Frame, stateGas: StateGas | undefined): void {
   const { opcode, from, to, value, gas, gasUsed, input, output, error, calls, logs } = frame
   const reason = error === REVERTED ? revertReason(output) : undefined
   out.text('{"from":').hex(from).put(N.gas).integer(gas).put(N.gasUsed).integer(gasUsed)
@@ -47,9 +54,20 @@ function writeFrame(out: JsonBytes, frame: Frame): void {
   if (output.length > 0) out.put(N.output).hex(output)
   if (error !== undefined) out.put(N.error).text(JSON.stringify(error))
   if (reason !== undefined && reason !== '') out.put(N.revertReason).text(JSON.stringify(reason))
-  if (calls.length > 0) writeList(out.put(N.calls), calls, writeFrame)
+  if (calls.length > 0) writeList(out.put(N.calls), calls, (_, call) => writeFrame(out, call, stateGas && {}))
   if (logs.length > 0) writeList(out.put(N.logs), logs, writeLog)
   if (value !== undefined) out.put(N.value).integer(value)
+  if (stateGas?.settlement !== undefined) {
+    const { regular, state, refund } = stateGas.settlement
+    out
+      .put(N.regularGasUsed)
+      .integer(regular)
+      .put(N.stateGasUsed)
+      .integer(state)
+      .put(N.gasRefund)
+      .integer(refund)
+  }
+  if (stateGas !== undefined) out.put(N.stateGasReservoir).integer(frame.reservoir)
   out.text(',"type":"').text(nameOf(opcode)).text('"}')
 }
 

@@ -128,9 +128,19 @@ export function executionResultOf(outcome: CallOutcome, context: RpcContext): Tr
   switch (outcome.kind) {
     case 'returned':
     case 'reverted':
-      return { gasUsed: outcome.gasUsed, isFailed: outcome.kind === 'reverted', output: outcome.output }
+      return {
+        gasUsed: outcome.gasUsed,
+        settlement: outcome.settlement,
+        isFailed: outcome.kind === 'reverted',
+        output: outcome.output,
+      }
     case 'halted':
-      return { gasUsed: outcome.gasUsed, isFailed: true, output: new Uint8Array(0) }
+      return {
+        gasUsed: outcome.gasUsed,
+        settlement: outcome.settlement,
+        isFailed: true,
+        output: new Uint8Array(0),
+      }
     case 'rejected':
       throw failed(
         'server',

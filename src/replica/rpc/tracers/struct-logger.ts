@@ -3,13 +3,14 @@
  * it.
  */
 import type { StepOptions } from '#rpc/decode/trace-config.ts'
+import { SPEC } from '#wasm/evm-values.ts'
 import type { Tracer, TracerDeps } from './tracer.ts'
 
 /**
  * Creates the struct logger. The WebAssembly module emits the steps as JSON during execution, and they are
  * copied into the result unchanged, so `structLogs` comes first.
  */
-export function createStructLogger(options: StepOptions, { budget, out }: TracerDeps): Tracer {
+export function createStructLogger(options: StepOptions, { traced, budget, out }: TracerDeps): Tracer {
   out.text('{"structLogs":[')
   return {
     watcher: {
@@ -25,8 +26,11 @@ export function createStructLogger(options: StepOptions, { budget, out }: Tracer
         },
       },
     },
-    write({ gasUsed, isFailed, output }) {
-      out.text(`],"gas":${gasUsed},"failed":${isFailed},"returnValue":`).hex(output).text('}')
+    write({ gasUsed, settlement: { regular, state, refund }, isFailed, output }) {
+      out.text(`],"gas":${gasUsed},"failed":${isFailed},"returnValue":`).hex(output)
+      if (traced.spec >= SPEC.amsterdam)
+        out.text(`,"regularGasUsed":${regular},"stateGasUsed":${state},"gasRefund":${refund}`)
+      out.text('}')
     },
   }
 }

@@ -78,8 +78,18 @@ function toExecutionResult(outcome: EvmOutcome, context: TraceContext): TracedRe
     case 'invalid':
       throw failed('server', `tracing failed: ${outcome.reason}`)
     case 'halt':
-      return { gasUsed: outcome.gasUsed, isFailed: true, output: new Uint8Array(0) }
+      return {
+        gasUsed: outcome.gasUsed,
+        settlement: outcome.settlement,
+        isFailed: true,
+        output: new Uint8Array(0),
+      }
     default:
-      return { gasUsed: outcome.gasUsed, isFailed: outcome.kind === 'revert', output: outcome.output }
+      return {
+        gasUsed: outcome.gasUsed,
+        settlement: outcome.settlement,
+        isFailed: outcome.kind === 'revert',
+        output: outcome.output,
+      }
   }
 }

@@ -5,6 +5,7 @@
  */
 import type { Header } from '#chain/header/header.ts'
 import type { EvmVersion } from '#evm/precompiles.ts'
+import type { GasSettlement } from '#wasm/evm-values.ts'
 import type { RunWatcher } from '#wasm/run-watcher.ts'
 import type { TraceOutput } from '#replica/rpc/view/trace-output.ts'
 
@@ -23,6 +24,7 @@ export interface TracedTransaction extends EvmVersion {
 /** The result of executing the transaction. */
 export interface TracedResult {
   readonly gasUsed: bigint
+  readonly settlement: GasSettlement
   readonly isFailed: boolean
   /** The return data or revert data. */
   readonly output: Uint8Array

@@ -3,6 +3,8 @@
  * sent back.
  */
 import { readFileSync } from 'node:fs'
+import { basename } from 'node:path'
+import { amended } from '#test/conformance/runner/amendments.ts'
 
 export type Hex = `0x${string}`
 
@@ -27,6 +29,20 @@ export interface Step {
 
 export type Message = readonly [on: string, body: unknown]
 
-export function readScenario(file: string): { readonly about: string; readonly steps: readonly Step[] } {
-  return JSON.parse(readFileSync(file, 'utf8'))
+interface Scenario {
+  readonly about: string
+  readonly steps: readonly Step[]
+}
+
+/** Reads a scenario, with the amendments to its responses. */
+export function readScenario(file: string): Scenario {
+  const scenario = JSON.parse(readFileSync(file, 'utf8')) as Scenario
+  const amend = ([on, body]: Message): Message => {
+    const name = `${basename(file, '.json')} ${(body as { readonly id?: number } | null)?.id}`
+    return [on, JSON.parse(amended(name, JSON.stringify(body)))]
+  }
+  return {
+    ...scenario,
+    steps: scenario.steps.map((step) => (step.got ? { ...step, got: step.got.map(amend) } : step)),
+  }
 }

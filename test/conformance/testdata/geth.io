@@ -259,7 +259,7 @@
 << {"jsonrpc":"2.0","id":1,"result":{"difficulty":"0x20000","extraData":"0x68697665636861696e","gasLimit":"0x5f5e100","gasUsed":"0x0","hash":"0x44fd89d504659cd58f48f4796b77a7e7012cf296a2409afa2f6c3cb99b5b3d99","logsBloom":"0x00000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000","miner":"0x0000000000000000000000000000000000000000","mixHash":"0x0000000000000000000000000000000000000000000000000000000000000000","nonce":"0x0000000000000000","number":"0x0","parentHash":"0x0000000000000000000000000000000000000000000000000000000000000000","receiptsRoot":"0x56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc001622fb5e363b421","sha3Uncles":"0x1dcc4de8dec75d7aab85b567b6ccd41ad312451b948a7413f0a142fd40d49347","size":"0x205","stateRoot":"0xdc43f460541a253c0f64b6943ef83fa3bd601699a255622f088d46f7fde359fc","timestamp":"0x0","transactions":[],"transactionsRoot":"0x56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc001622fb5e363b421","uncles":[]}}
 // a replica has no pending block; this is the error if it can ask no master
 >> {"jsonrpc":"2.0","id":1,"method":"eth_getBlockByNumber","params":["pending",false]}
-<< {"jsonrpc":"2.0","id":1,"result":{"baseFeePerGas":"0x16dfe9b","blobGasUsed":"0x0","difficulty":"0x0","excessBlobGas":"0x0","extraData":"0xd883011108846765746888676f312e32362e38856c696e7578","gasLimit":"0xbe8c711","gasUsed":"0x0","hash":null,"logsBloom":"0x00000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000","miner":null,"mixHash":"0x0000000000000000000000000000000000000000000000000000000000000000","nonce":null,"number":"0x37","parentHash":"0xd226371d0b1551adb03fb52b71f08e3e11247fe9b1af994768af8cdaa8e7dcd7","receiptsRoot":"0x56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc001622fb5e363b421","requestsHash":"0xe3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855","sha3Uncles":"0x1dcc4de8dec75d7aab85b567b6ccd41ad312451b948a7413f0a142fd40d49347","size":"0x261","stateRoot":"0xed79e76e23ebc65f579596aeab9dc5b4901e5e4faa8f0d468e296140c2402725","timestamp":"0x6b0a0a58","transactions":[],"transactionsRoot":"0x56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc001622fb5e363b421","uncles":[],"withdrawals":[],"withdrawalsRoot":"0x56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc001622fb5e363b421"}}
+<< {"jsonrpc":"2.0","id":1,"result":{"baseFeePerGas":"0x16dfe9b","blobGasUsed":"0x0","difficulty":"0x0","excessBlobGas":"0x0","extraData":"0xd88301110b846765746888676f312e32362e38856c696e7578","gasLimit":"0xbe8c711","gasUsed":"0x0","hash":null,"logsBloom":"0x00000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000","miner":null,"mixHash":"0x0000000000000000000000000000000000000000000000000000000000000000","nonce":null,"number":"0x37","parentHash":"0xd226371d0b1551adb03fb52b71f08e3e11247fe9b1af994768af8cdaa8e7dcd7","receiptsRoot":"0x56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc001622fb5e363b421","requestsHash":"0xe3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855","sha3Uncles":"0x1dcc4de8dec75d7aab85b567b6ccd41ad312451b948a7413f0a142fd40d49347","size":"0x261","stateRoot":"0xed79e76e23ebc65f579596aeab9dc5b4901e5e4faa8f0d468e296140c2402725","timestamp":"0x6b340d4c","transactions":[],"transactionsRoot":"0x56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc001622fb5e363b421","uncles":[],"withdrawals":[],"withdrawalsRoot":"0x56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc001622fb5e363b421"}}
 <! {"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"pending block is not available"}}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_getBlockByNumber","params":["safe",false]}
 << sha256 4809c7e3e1f68b0ab1d383d5cb0300d7f6912d25be9701b4811d77175f3848d6
@@ -1330,7 +1330,7 @@
 >> {"jsonrpc":"2.0","id":1,"method":"eth_call","params":[{"authorizationList":[{"chainId":"0x0","address":"0x7dcd17433742f4c0ca53122ab541d0ba67fc27df","nonce":"0x0","yParity":"0x0","r":"0x1","s":"0x1"}],"to":"0x7435ed30a8b4aeb0877cef0c6e8cffe834eb865f"},"latest"]}
 << {"jsonrpc":"2.0","id":1,"result":"0x"}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_call","params":[{"maxFeePerBlobGas":"0x1","to":"0x7435ed30a8b4aeb0877cef0c6e8cffe834eb865f"},"latest"]}
-<< {"jsonrpc":"2.0","id":1,"result":"0x"}
+<< {"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"maxFeePerBlobGas specified without blobVersionedHashes"}}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_call","params":[{"data":"0x60006000fd"},"latest"]}
 << {"jsonrpc":"2.0","id":1,"error":{"code":3,"message":"execution reverted","data":"0x"}}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_call","params":[{"data":"0xfe"},"latest"]}
@@ -1604,9 +1604,9 @@
 >> {"jsonrpc":"2.0","id":1,"method":"eth_call","params":[{"data":"0x4360005260206000f3"},"latest",{},{"unknown":1}]}
 << {"jsonrpc":"2.0","id":1,"result":"0x0000000000000000000000000000000000000000000000000000000000000036"}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_call","params":[{"data":"0x4360005260206000f3"},"latest",{},{"withdrawals":[]}]}
-<< {"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"block override \"withdrawals\" is not supported for this RPC method"}}
+<< {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"block override \"withdrawals\" is not supported for this RPC method"}}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_call","params":[{"data":"0x4360005260206000f3"},"latest",{},{"beaconRoot":"0x00000000000000000000000000000000000000000000000000000000656d6974"}]}
-<< {"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"block override \"beaconRoot\" is not supported for this RPC method"}}
+<< {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"block override \"beaconRoot\" is not supported for this RPC method"}}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_call","params":[{"data":"0x4360005260206000f3"},"latest",{},{"coinbase":"0x7dcd17433742f4c0ca53122ab541d0ba67fc27df"}]}
 << {"jsonrpc":"2.0","id":1,"result":"0x0000000000000000000000000000000000000000000000000000000000000036"}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_call","params":[{"data":"0x4360005260206000f3"},"latest",{},{"random":"0x00000000000000000000000000000000000000000000000000000000656d6974"}]}
@@ -1736,7 +1736,7 @@
 >> {"jsonrpc":"2.0","id":1,"method":"eth_estimateGas","params":[{"authorizationList":[{"chainId":"0x0","address":"0x7dcd17433742f4c0ca53122ab541d0ba67fc27df","nonce":"0x0","yParity":"0x0","r":"0x1","s":"0x1"}],"to":"0x7435ed30a8b4aeb0877cef0c6e8cffe834eb865f"},"latest"]}
 << {"jsonrpc":"2.0","id":1,"result":"0xb52e"}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_estimateGas","params":[{"maxFeePerBlobGas":"0x1","to":"0x7435ed30a8b4aeb0877cef0c6e8cffe834eb865f"},"latest"]}
-<< {"jsonrpc":"2.0","id":1,"result":"0x5208"}
+<< {"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"maxFeePerBlobGas specified without blobVersionedHashes"}}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_estimateGas","params":[{"data":"0x60006000fd"},"latest"]}
 << {"jsonrpc":"2.0","id":1,"error":{"code":3,"message":"execution reverted","data":"0x"}}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_estimateGas","params":[{"data":"0xfe"},"latest"]}
@@ -1910,9 +1910,9 @@
 >> {"jsonrpc":"2.0","id":1,"method":"eth_estimateGas","params":[{"data":"0x4360005260206000f3"},"latest",{},{"unknown":1}]}
 << {"jsonrpc":"2.0","id":1,"result":"0xebc6"}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_estimateGas","params":[{"data":"0x4360005260206000f3"},"latest",{},{"withdrawals":[]}]}
-<< {"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"block override \"withdrawals\" is not supported for this RPC method"}}
+<< {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"block override \"withdrawals\" is not supported for this RPC method"}}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_estimateGas","params":[{"data":"0x4360005260206000f3"},"latest",{},{"beaconRoot":"0x00000000000000000000000000000000000000000000000000000000656d6974"}]}
-<< {"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"block override \"beaconRoot\" is not supported for this RPC method"}}
+<< {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"block override \"beaconRoot\" is not supported for this RPC method"}}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_estimateGas","params":[{"data":"0x4360005260206000f3"},"latest",{},{"coinbase":"0x7dcd17433742f4c0ca53122ab541d0ba67fc27df"}]}
 << {"jsonrpc":"2.0","id":1,"result":"0xebc6"}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_estimateGas","params":[{"data":"0x4360005260206000f3"},"latest",{},{"random":"0x00000000000000000000000000000000000000000000000000000000656d6974"}]}
@@ -2004,7 +2004,7 @@
 >> {"jsonrpc":"2.0","id":1,"method":"eth_call","params":[{"accessList":5,"from":"0x00"}]}
 << {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"invalid argument 0: hex string has length 2, want 40 for common.Address"}}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_call","params":[{"authorizationList":[{"chainId":"0x1","address":"0x7435ed30a8b4aeb0877cef0c6e8cffe834eb865f","nonce":"0x1","yParity":"0x100","r":"0x7","s":"latest"}]}]}
-<< {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"invalid argument 0: json: cannot unmarshal hex string without 0x prefix into Go struct field TransactionArgs.authorizationList.s of type *uint256.Int"}}
+<< {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"invalid argument 0: 'yParity' field must fit in uint8"}}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_call","params":[{"to":"0x0000000000000000000000000000000000000009"}]}
 << {"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"invalid input length"}}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_call","params":[{"to":"0x000000000000000000000000000000000000000a"}]}
@@ -2082,12 +2082,12 @@
 << {"jsonrpc":"2.0","id":1,"result":{"gas":53006,"failed":false,"returnValue":"0x","structLogs":[{"pc":0,"op":"PUSH0","gas":175608,"gasCost":2,"depth":1,"stack":[]},{"pc":1,"op":"PUSH0","gas":175606,"gasCost":2,"depth":1,"stack":["0x0"]},{"pc":2,"op":"PUSH0","gas":175604,"gasCost":2,"depth":1,"stack":["0x0","0x0"]},{"pc":3,"op":"CREATE","gas":175602,"gasCost":32000,"depth":1,"stack":["0x0","0x0","0x0"]},{"pc":4,"op":"STOP","gas":143602,"gasCost":0,"depth":1,"stack":["0x0"]}]}}
 // Of two wrong elements of a list, the first is named.
 >> {"jsonrpc":"2.0","id":1,"method":"eth_simulateV1","params":[{"blockStateCalls":[{"stateOverrides":1},"x"]}]}
-<< {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"invalid argument 0: json: cannot unmarshal number into Go struct field simBlock.BlockStateCalls.StateOverrides of type override.StateOverride"}}
+<< {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"invalid argument 0: json: cannot unmarshal number into Go struct field simOpts.BlockStateCalls.StateOverrides of type map[common.Address]json.RawMessage"}}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_simulateV1","params":[{"blockStateCalls":[{"calls":[{"accessList":1},"x"]}]}]}
-<< {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"invalid argument 0: json: cannot unmarshal number into Go struct field TransactionArgs.BlockStateCalls.Calls.accessList of type types.AccessList"}}
+<< {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"invalid argument 0: json: cannot unmarshal number into Go struct field simOpts.BlockStateCalls.Calls.accessList of type types.AccessList"}}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_call","params":[{"accessList":[{"address":"0x1111111111111111111111111111111111111111","storageKeys":1},"x"]}]}
 << {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"invalid argument 0: json: cannot unmarshal number into Go struct field TransactionArgs.accessList.storageKeys of type []common.Hash"}}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_simulateV1","params":[{"blockStateCalls":[{"blockOverrides":{"withdrawals":[{"index":1},"x"]}}]}]}
-<< {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"invalid argument 0: json: cannot unmarshal non-string into Go struct field BlockOverrides.BlockStateCalls.BlockOverrides.Withdrawals.index of type hexutil.Uint64"}}
+<< {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"invalid argument 0: json: cannot unmarshal non-string into Go struct field simOpts.BlockStateCalls.Withdrawals.index of type hexutil.Uint64"}}
 >> {"jsonrpc":"2.0","id":1,"method":"eth_call","params":[{"authorizationList":[{"nonce":1},"x"]}]}
 << {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"invalid argument 0: json: cannot unmarshal non-string into Go struct field TransactionArgs.authorizationList.nonce of type hexutil.Uint64"}}

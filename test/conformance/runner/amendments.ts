@@ -1,0 +1,42 @@
+/**
+ * Amendments to recorded responses. The outside suites were recorded from older releases of geth, and the release
+ * that Drover follows answers a few of their requests differently. Each entry changes only what geth has changed,
+ * and running a suite against geth itself checks that (docs/conformance.md).
+ */
+
+/** Rewrites the JSON text of a response. */
+type Amendment = (response: string) => string
+
+const failsWith =
+  (code: number, message: string): Amendment =>
+  (response) =>
+    JSON.stringify({
+      jsonrpc: '2.0',
+      id: (JSON.parse(response) as { id: unknown }).id,
+      error: { code, message },
+    })
+
+/** By the path of a file in execution-apis, or by the name of a scenario in geth-streams and a request's id. */
+const AMENDMENTS: Readonly<Record<string, Amendment>> = {
+  // The nonce used to wrap around to 0.
+  'eth_simulateV1/ethSimulate-overflow-nonce.io': failsWith(
+    -32_603,
+    'nonce has max value: address 0xC000000000000000000000000000000000000000, nonce: 18446744073709551615',
+  ),
+  // The reverted transfers of six earlier calls used to take log indexes.
+  'eth_simulateV1/ethSimulate-use-as-many-features-as-possible.io': (response) =>
+    response.replaceAll('"logIndex":"0x6"', '"logIndex":"0x0"'),
+  // Unknown keys used to be ignored.
+  'simulate-overrides 4': failsWith(
+    -32_602,
+    'invalid argument 0: unknown field "nonsense" in block override',
+  ),
+  // A step used to have an error only if it failed before it started to execute.
+  'trace-struct-logs 15': (response) =>
+    response.replace('"depth":1,"stack":[]', '"depth":1,"error":"invalid opcode: INVALID","stack":[]'),
+}
+
+/** Returns the JSON text of a recorded response as the current geth gives it. @param name a key of `AMENDMENTS` */
+export function amended(name: string, response: string): string {
+  return AMENDMENTS[name]?.(response) ?? response
+}

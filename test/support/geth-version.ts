@@ -1,0 +1,12 @@
+/** The release of geth that tests run beside, and whose responses Drover reproduces. */
+import { spawnSync } from 'node:child_process'
+
+/** `npm run test:latest` shows what a newer release would change. */
+export const GETH_VERSION = '1.17.11'
+export const GETH_PACKAGE = 'github.com/ethereum/go-ethereum/cmd/geth'
+
+/** Returns the release of a geth binary, such as `1.17.11`, or undefined if it does not run. */
+export function gethVersionOf(program: string): string | undefined {
+  const { stdout } = spawnSync(program, ['version'], { encoding: 'utf8' })
+  return /^Version: ([\d.]+)/m.exec(stdout)?.[1]
+}
