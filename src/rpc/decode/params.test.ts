@@ -168,17 +168,17 @@ const rejections: readonly [what: string, read: () => unknown, message: string][
   [
     'simulation: a field inside of a call is named with all that leads to it',
     one(simulationRequest, { blockStateCalls: [{ calls: [{ from: 1 }] }] }),
-    'invalid argument 0: json: cannot unmarshal non-string into Go struct field TransactionArgs.BlockStateCalls.Calls.from of type common.Address',
+    'invalid argument 0: json: cannot unmarshal non-string into Go struct field simOpts.BlockStateCalls.Calls.from of type common.Address',
   ],
   [
     'simulation: so is one of a withdrawal',
     one(simulationRequest, { blockStateCalls: [{ blockOverrides: { withdrawals: [{ index: 1 }] } }] }),
-    'invalid argument 0: json: cannot unmarshal non-string into Go struct field BlockOverrides.BlockStateCalls.BlockOverrides.Withdrawals.index of type hexutil.Uint64',
+    'invalid argument 0: json: cannot unmarshal non-string into Go struct field simOpts.BlockStateCalls.Withdrawals.index of type hexutil.Uint64',
   ],
   [
     'simulation: a block that is no object',
     one(simulationRequest, { blockStateCalls: ['x'] }),
-    'invalid argument 0: json: cannot unmarshal string into Go struct field simOpts.BlockStateCalls of type ethapi.simBlock',
+    'invalid argument 0: json: cannot unmarshal string into Go struct field simOpts.BlockStateCalls of type struct { BlockOverrides json.RawMessage; StateOverrides map[common.Address]json.RawMessage; Calls []ethapi.TransactionArgs }',
   ],
   ['call: no object', one(callObject, 'x'), into('string', 'ethapi.TransactionArgs')],
   ['overrides: no object', one(stateOverrides, 5), into('number', 'override.StateOverride')],

@@ -40,6 +40,7 @@ const CASES: Readonly<Record<Exclude<ErrorKind, 'reverted'>, readonly (readonly 
   ],
   prunedState: [
     ['missing trie node 12ab (path ) state 0x12ab is not available'],
+    ['state not available: historical state 0x12ab'],
     [
       'historical state is not available',
       '-32603 state at block #7 is pruned',

@@ -75,7 +75,7 @@ const MISSING_DATA: readonly Row[] = [
   [/^(block )?(0x)?[\da-f]+ could not be found$/i, 'unknownBlock'], // Nethermind
   [/^hash [\da-f]{64} is not currently canonical$/, 'unknownBlock'], // Erigon has no state of side chains
   [/^BlockOutOfRangeError|^resource not found$|^received invalid block tag /i, 'unknownBlock'], // dev nodes
-  [/^(missing trie node|(required )?historical state|state .* is not available)/, 'prunedState'],
+  [/^(missing trie node|(required )?historical state|state (.* is )?not available)/, 'prunedState'],
   [/^state at block #\d+ is pruned|^distance to target block exceeds/, 'prunedState', NO_STATE], // reth
   [/^world state unavailable|^no state available for block/i, 'prunedState', NO_STATE], // Besu, Nethermind
   [/^([\w ]+: )?old data not available due to pruning/, 'prunedState', NO_STATE], // Erigon
