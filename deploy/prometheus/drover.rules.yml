@@ -57,7 +57,7 @@ groups:
           severity: critical
         annotations:
           summary: Feed stalled
-          description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which is falling behind. A running master still accepts transactions. If attached to a running node: State that no replica has stays readable until the execution client is 128 blocks ahead. Check the feed host or the brokers: they may be down or out of disk space.'
+          description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which is falling behind. A running master still accepts transactions. If attached to a running node: State that no replica has stays readable until the execution client prunes it. Check the feed host or the brokers: they may be down or out of disk space.'
       - alert: DroverAllMastersDown
         expr: max by (cluster) (up{job="drover-master"}) == 0
         for: 30s
@@ -73,7 +73,7 @@ groups:
           severity: critical
         annotations:
           summary: Masters stalled
-          description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which is falling behind. Transactions still reach the execution client. If attached to a running node: State that no replica has stays readable until the execution client is 128 blocks ahead. A block may not match its header, or the feed is slow. Check the masters’ logs.'
+          description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which is falling behind. Transactions still reach the execution client. If attached to a running node: State that no replica has stays readable until the execution client prunes it. A block may not match its header, or the feed is slow. Check the masters’ logs.'
       - alert: DroverMastersBehind
         expr: max by (cluster) (drover_master_client_head_block) - max by (cluster) (drover_master_head_block) > 3 and on (cluster) sum by (cluster) (increase(drover_master_frames_published_total[1m])) > 0
         for: 1m
@@ -81,7 +81,7 @@ groups:
           severity: warning
         annotations:
           summary: Masters are catching up
-          description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, and the execution client is {{ $value }} blocks ahead. If attached to a running node: State that no replica has stays readable until the execution client is 128 blocks ahead. Wait. If the lag grows, the masters’ machine is too slow.'
+          description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, and the execution client is {{ $value }} blocks ahead. If attached to a running node: State that no replica has stays readable until the execution client prunes it. Wait. If the lag grows, the masters’ machine is too slow.'
       - alert: DroverReplicaDown
         expr: up{job="drover-replica"} == 0
         for: 30s
@@ -218,6 +218,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the execution client is unreachable"
           description: Check the execution client and the --client address.
+      - alert: DroverMasterClientUnsupported
+        expr: drover_master_condition{code="master/client-unsupported"} == 1
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: the execution client serves neither witnesses nor proofs below its head: this master publishes no blocks"
+          description: The master's log and drover doctor name the client's flag to set; the master resumes by itself.
       - alert: DroverMasterClientBehind
         expr: drover_master_condition{code="master/client-behind"} == 1
         for: 5m

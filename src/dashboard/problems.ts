@@ -162,20 +162,14 @@ export function describeRejectedRequests(hasPartialState: boolean): string {
     : 'Transactions are rejected.'
 }
 
-/** With default flags, geth keeps the state of this many recent blocks. */
-const CLIENT_STATES = 128
-
 /**
  * Describes when reads of state that no replica has start to fail. Returns an empty string if replicas have
  * the full state.
- *
- * @param ahead how many blocks the execution client is ahead of the cluster
  */
-export function describeMissingState(hasPartialState: boolean, ahead: number): string {
-  if (!hasPartialState) return ''
-  return ahead >= CLIENT_STATES
-    ? 'Reads fail if no replica has the state.'
-    : `State that no replica has stays readable until the execution client is ${CLIENT_STATES} blocks ahead.`
+export function describeMissingState(hasPartialState: boolean): string {
+  return hasPartialState
+    ? 'State that no replica has stays readable until the execution client prunes it.'
+    : ''
 }
 
 /** Capitalizes `text` and appends a full stop. An empty string stays empty. */

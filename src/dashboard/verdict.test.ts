@@ -106,7 +106,7 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   [
     'an attached cluster whose masters are far behind',
     cluster({ m1: lagging({ active: true }) }, ATTACHED),
-    'warning: Masters are catching up. Reads are served at block 5,166, and the execution client is 1,200 blocks ahead. Reads fail if no replica has the state. → Wait. If the lag grows, the masters’ machine is too slow.',
+    'warning: Masters are catching up. Reads are served at block 5,166, and the execution client is 1,200 blocks ahead. State that no replica has stays readable until the execution client prunes it. → Wait. If the lag grows, the masters’ machine is too slow.',
   ],
   [
     'a feed that no master can reach',

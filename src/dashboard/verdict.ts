@@ -133,7 +133,7 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
     ahead: blocks(about[0]?.behind ?? 0),
     left: times.includes(null) ? null : timeLeft(Math.max(...times.map((ms) => ms ?? 0))),
     rejected: describeRejectedRequests(chain.hasPartialState),
-    missingState: describeMissingState(chain.hasPartialState, about[0]?.behind ?? 0),
+    missingState: describeMissingState(chain.hasPartialState),
     condition: { message, detail: more, remedy: condition?.remedy ?? '' },
     dispute: facts.dispute,
     failures: describeFailures(facts),

@@ -19,6 +19,7 @@ import {
   TOO_LARGE,
   type ForwardRequest,
 } from './forward/master-request.ts'
+import { clusterCapabilities } from './forward/capabilities.ts'
 import type { Forwarder } from './forward/forward.ts'
 import type { DevNodeOverride } from './forward/dev-node-override.ts'
 import type { Links } from './routing/links.ts'
@@ -165,6 +166,8 @@ export class BatchExecution {
     item: ResponseItem & { kind: 'forward' },
     { head, from }: RouteResult & { kind: 'response' },
   ): Promise<Settled> {
+    if (call.method === 'eth_capabilities')
+      return success(call, clusterCapabilities(item.otherwise, this.#deps.links.all('master')))
     const status = from.lastStatus()?.status
     const searched = { head, chainFrom: status?.kind === 'status' ? status.chainFrom : 0 }
     const request: ForwardRequest = {

@@ -688,3 +688,41 @@ test('a large response from a replica is delivered in a batch between responses 
   }
   await scope.close()
 })
+
+test("eth_capabilities extends a replica's ranges by those of the reachable execution clients", async () => {
+  const { call, replicas, masters, clock, scope } = await rig({
+    masters: { 'a:1': () => undefined, 'b:1': () => undefined },
+  })
+  const from = (oldestBlock: string) => ({ disabled: false, oldestBlock })
+  const own = {
+    head: { number: '0x69' },
+    state: { disabled: true },
+    blocks: from('0x20'),
+    logs: from('0x20'),
+  }
+  const otherwise = JSON.stringify({ jsonrpc: '2.0', id: 1, result: own })
+  for (const replica of replicas)
+    replica.respond = async (body) => ({
+      batch: false,
+      items: [{ kind: 'forward', request: fromUtf8(body), otherwise }],
+    })
+  const profile = { version: '', source: 'witness', sideChains: 'unknown' } as const
+  for (const [address, state, oldest] of [
+    ['a:1', 'connected', { state: 5, stateproofs: 106, blocks: 40, logs: 7 }],
+    ['b:1', 'unreachable', { state: 0, stateproofs: 0, receipts: 0 }],
+  ] as const) {
+    const stub = masters[address] as StubMaster
+    stub.client = { state, number: 106, behind: 0, profile: { ...profile, oldest } }
+    stub.changed()
+  }
+  await clock.advance(100)
+  assert.deepEqual((await call('eth_capabilities', [])).result, {
+    ...own,
+    state: from('0x5'),
+    stateproofs: from('0x69'),
+    logs: from('0x7'),
+    receipts: { disabled: true },
+    tx: { disabled: true },
+  })
+  await scope.close()
+})

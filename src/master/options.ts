@@ -131,7 +131,7 @@ export const masterOptions = {
     flag: 'peer-clients',
     type: 'switch',
     group: 'Execution client',
-    help: "Peer this execution client with those of the other masters. Requires geth's `admin` API",
+    help: "Peer this execution client with those of the other masters. Requires the client's `admin` API",
   },
   peerHost: {
     flag: 'peer-host',

@@ -134,7 +134,7 @@ const TEMPLATES: ProblemValues = {
   failures: '',
   // Prometheus does not know whether the cluster is attached to a running node.
   rejected: `${describeRejectedRequests(false)} If attached to a running node: ${describeRejectedRequests(true)}`,
-  missingState: `If attached to a running node: ${describeMissingState(true, 0)}`,
+  missingState: `If attached to a running node: ${describeMissingState(true)}`,
   condition: { message: '', detail: '', remedy: '' },
   head: `{{ with ${queryOf('max(drover_gateway_head_block{cluster=%q})')} }}block ${NUMBER}{{ else }}the latest block of the replicas{{ end }}`,
   ahead: '{{ $value }} blocks',

@@ -71,6 +71,12 @@ test('renderStatus shows replica readiness and conditions as /ready reports them
         inFlight: 0,
         recordVersion: 1,
         clientSeconds: 60,
+        profile: {
+          version: 'reth/v2',
+          source: 'witness',
+          sideChains: 'dropped',
+          oldest: { state: 0, stateproofs: 3, blocks: 1 },
+        },
         conditions: [],
       },
     ],
@@ -86,6 +92,7 @@ test('renderStatus shows replica readiness and conditions as /ready reports them
   }
   const text = renderStatus(status)
   assert.match(text, /^r2: the disk is full\. Block writes are paused\. No request failed .*\n\ncluster /)
+  assert.match(text, /^m1 +witness +from 0 +from 3 +from 1 +none +dropped +reth\/v2$/m)
   assert.match(text, /^head +7 0xab, age 21 s$/m)
   assert.match(text, /^r1 +ready +7 +0 +20 s ago /m)
   assert.match(text, /^r2 +not ready +7 +17 +0 s ago /m)

@@ -99,11 +99,25 @@ export function renderStatus(status: GatewayStatus, nextForks: readonly Schedule
     ...status.masters.flatMap(({ id, conditions }) =>
       conditionLines(
         id,
-        conditions.filter((code) => code.startsWith('fork/')),
+        conditions.filter((code) => code.startsWith('fork/') || code === 'master/client-unsupported'),
       ),
     ),
+    ...profileLines(status.masters),
   ]
   return `${lines.join('\n')}\n`
+}
+
+/** Renders a table of what each master's execution client serves. */
+function profileLines(masters: readonly MasterSummary[]): string[] {
+  const since = (oldest: number | undefined): string => (oldest === undefined ? 'none' : `from ${oldest}`)
+  const rows = masters.flatMap(({ id, profile }) => {
+    if (profile === undefined) return []
+    const { source, oldest, sideChains, version } = profile
+    const ranges = [oldest.state, oldest.stateproofs, oldest.blocks, oldest.receipts].map(since)
+    return [[id, source, ...ranges, sideChains, version || '–']]
+  })
+  const titles = ['client of', 'source', 'state', 'proofs', 'blocks', 'receipts', 'side chains', 'version']
+  return rows.length === 0 ? [] : ['', ...formatColumns([titles, ...rows])]
 }
 
 /** Returns the same verdict that `drover dashboard` shows at the top. */

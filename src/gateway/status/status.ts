@@ -6,7 +6,7 @@ import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Part } from '#chain/part.ts'
 import type { Status } from '#link/client.ts'
 import type { ReplicaStatus } from '#link/codec/link.ts'
-import type { ClientState, DisputeReport, MasterStatus } from '#link/codec/master-status.ts'
+import type { ClientState, ClientSummary, DisputeReport, MasterStatus } from '#link/codec/master-status.ts'
 import { feedPositionOf } from '#gateway/head/leases/messages.ts'
 import type { GroupStatus } from '#gateway/group/gateway-group.ts'
 import { masterStatus } from '#gateway/forward/master-selector.ts'
@@ -103,6 +103,8 @@ export interface MasterSummary {
   /** Condition codes, as for a replica. */
   readonly conditions: readonly string[]
   readonly recordVersion: number | null
+  /** What its execution client serves. Absent while the master is unreachable. */
+  readonly profile?: ClientSummary
 }
 
 export interface StatusInputs extends Pick<GatewayStatus, 'unlisted' | 'group'> {
@@ -202,6 +204,7 @@ function describeMaster(address: string, { links, times }: StatusInputs): Master
     clientSeconds: times.stateSeconds(address),
     head: client?.number ?? null,
     behind: client?.behind ?? null,
+    ...(client?.profile && { profile: client.profile }),
     inFlight: link?.inFlight() ?? 0,
     conditions: status?.conditions ?? [],
     recordVersion: link?.member.recordVersion ?? null,

@@ -49,7 +49,7 @@ export async function runEngineCatchUp(
   feed: EngineCatchUpDeps,
   signal: AbortSignal,
 ): Promise<void> {
-  const { engine, clock, log } = session.deps
+  const { client, engine, clock, log } = session.deps
   if (engine === undefined) return
   const { heartbeatMs } = session.options
   let pauseMs = heartbeatMs
@@ -73,6 +73,11 @@ export async function runEngineCatchUp(
       log.debug('cannot catch up execution client through the Engine API; retrying', {
         reason: messageOf(error),
       })
+      // An unreachable client has its own condition.
+      if (client.connected()) {
+        session.clientCare.report(ENGINE_CATCH_UP, `failing: ${messageOf(error)}`, 'warn')
+        pauseMs = Math.min(2 * pauseMs, BACKOFF_MAX_MS)
+      }
     }
     await clock.sleep(pauseMs, signal)
   }

@@ -8,6 +8,7 @@
  * interval. If no lease is granted for that long, geth flushes on its own. geth does not persist the
  * interval, so the master sets it again after either process restarts.
  */
+import { Backoff } from '#lib/backoff.ts'
 import { messageOf } from '#lib/fault.ts'
 import { classifyError } from '#rpc/dialect/client-errors.ts'
 import type { RpcError } from '#master/client/calls.ts'
@@ -26,6 +27,8 @@ const LONG_INTERVAL_FACTOR = 2
 const HEADS_AFTER = 2
 /** How often the client's flush interval is checked, because a restart resets it. */
 const CHECK_INTERVAL_MS = 10_000
+/** Cap of the backoff between checks of a client that does not support the interval. */
+const UNSUPPORTED_MS_MAX = 300_000
 /** Delay before a rejected flush is requested again. */
 const RETRY_MS = 2_000
 /** Duration of a flush after which masters raise the maintenance alarm. */
@@ -45,6 +48,9 @@ export async function controlFlushes(
   const { client, clock, random, log, metrics } = session.deps
   const { clientCare } = session
   const long = `${LONG_INTERVAL_FACTOR * everyMs}ms`
+  const isLong = (interval: unknown): boolean =>
+    goDurationMs(String(interval)) === LONG_INTERVAL_FACTOR * everyMs
+  const unsupported = new Backoff({ minMs: CHECK_INTERVAL_MS, maxMs: UNSUPPORTED_MS_MAX })
 
   /**
    * Sets the long interval unless the client already has it.
@@ -54,9 +60,14 @@ export async function controlFlushes(
   const ensureLongInterval = async (): Promise<IntervalResult> => {
     const found = await client.request('debug_getTrieFlushInterval', [])
     if ('error' in found) return { kind: 'rejected', reason: describeRpcError(found.error) }
-    if (goDurationMs(String(found.result)) === LONG_INTERVAL_FACTOR * everyMs) return { kind: 'kept' }
+    if (isLong(found.result)) return { kind: 'kept' }
     const set = await client.request('debug_setTrieFlushInterval', [long])
-    return 'error' in set ? { kind: 'rejected', reason: describeRpcError(set.error) } : { kind: 'kept' }
+    if ('error' in set) return { kind: 'rejected', reason: describeRpcError(set.error) }
+    // Some clients accept the call and do nothing.
+    const now = await client.request('debug_getTrieFlushInterval', [])
+    return 'result' in now && isLong(now.result)
+      ? { kind: 'kept' }
+      : { kind: 'rejected', reason: 'it ignores debug_setTrieFlushInterval' }
   }
 
   /** Triggers a flush while the lease is held, and returns whether it completed. */
@@ -96,9 +107,10 @@ export async function controlFlushes(
       const result = await ensureLongInterval()
       if (result.kind === 'rejected') {
         clientCare.report('flush control', `not supported by the client: ${result.reason}`, 'warn')
-        await clock.sleep(CHECK_INTERVAL_MS, signal)
+        await clock.sleep(unsupported.nextMs(), signal)
         continue
       }
+      unsupported.reset()
       if (isFirst) endStaleLease(session, maintenance)
       isFirst = false
       if (clock.nowMs() < dueMs || session.phase !== 'serving') {
@@ -137,10 +149,9 @@ function ignoreClientError(error: unknown): undefined {
 }
 
 function describeRpcError(error: RpcError): string {
-  const { message } = error
   return classifyError(error) === 'unsupported'
-    ? `${message} (enable geth's \`debug\` namespace on the --client endpoint)`
-    : message
+    ? `${error.message} (only geth needs --trie-flush-interval, with its \`debug\` namespace on the --client endpoint)`
+    : error.message
 }
 
 const UNITS_MS = { h: 3_600_000, m: 60_000, s: 1_000, ms: 1, us: 1e-3, µs: 1e-3, μs: 1e-3, ns: 1e-6 } as const

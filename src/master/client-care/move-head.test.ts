@@ -51,3 +51,10 @@ test('moveHead logs the remedy once if the client does not allow debug_setHead',
   assert.equal(warnings.length, 1)
   assert.match(warnings[0] as string, /stuck: .*debug namespace.*debug\.setHead\(\\"0x60\\"\)/)
 })
+
+test('moveHead warns once if the client accepts debug_setHead and stays stuck', async () => {
+  const { warnings, move } = stuckClient('open')
+  for (let i = 0; i < 3; i++) assert.equal(await move(), false)
+  assert.equal(warnings.length, 1)
+  assert.match(warnings[0] as string, /debug_setHead had no effect/)
+})

@@ -61,9 +61,16 @@ export async function moveHead(
   if (now === undefined || sameBlock(now, from)) {
     const reason = await deleteBlocksAbove(client, from)
     const state = `client has blocks without state above its head ${from.number}`
-    if (reason === undefined)
-      clientCare.report(ENGINE_CATCH_UP, `${state}: deleted them and will send them again`, 'info')
-    else clientCare.report(ENGINE_CATCH_UP, `stuck: ${state}; ${reason}`, 'warn')
+    // Some clients accept debug_setHead and do nothing, which shows only when the same head is stuck again.
+    const isRepeated = clientCare.all().some((one) => one.state.includes(`${state}:`))
+    if (reason !== undefined) clientCare.report(ENGINE_CATCH_UP, `stuck: ${state}; ${reason}`, 'warn')
+    else if (isRepeated)
+      clientCare.report(
+        ENGINE_CATCH_UP,
+        `stuck: ${state}: debug_setHead had no effect; restart the client`,
+        'warn',
+      )
+    else clientCare.report(ENGINE_CATCH_UP, `${state}: resetting it to send them again`, 'info')
     return false
   }
   clientCare.report(ENGINE_CATCH_UP, 'on: client is behind, sending blocks', 'info')

@@ -1,5 +1,5 @@
 /**
- * Peers the execution clients of all masters with each other (`--peer-clients`), using geth's
+ * Peers the execution clients of all masters with each other (`--peer-clients`), using
  * `admin_nodeInfo` and `admin_addPeer`. A client that has lost its peers or its newest blocks then still has
  * a peer at the head.
  *
@@ -7,12 +7,16 @@
  * client. Clients keep added peers only in memory, so the master checks them periodically. When a client
  * moves, its old enode is removed.
  */
+import { Backoff } from '#lib/backoff.ts'
 import { messageOf } from '#lib/fault.ts'
 import type { Heartbeat } from '#feed/records/records.ts'
+import { remedyFor } from '#master/profile/remedies.ts'
 import { isTransientClientError, type PeeringOptions, type Session } from '#master/session/session.ts'
 
 /** How often the client's peers are checked, because a restart drops them. */
 export const PEER_CHECK_INTERVAL_MS = 2_000
+/** Cap of the backoff between checks of a client that refuses them. */
+const REFUSED_MS_MAX = 60_000
 /**
  * Captures the public key, the host and the ports. Only enodes of this form are passed from the feed to the
  * client.
@@ -46,19 +50,21 @@ export async function peerClients(
   if (peering === undefined) return
   const { clock, log } = session.deps
   const addedPeers = new Map<string, AddedPeer>()
+  const backoff = new Backoff({ minMs: PEER_CHECK_INTERVAL_MS, maxMs: REFUSED_MS_MAX })
   while (!signal.aborted) {
     try {
-      await checkPeers(session, peering, clients(), addedPeers)
+      if (await checkPeers(session, peering, clients(), addedPeers)) backoff.reset()
     } catch (error) {
       if (signal.aborted || !isTransientClientError(error)) throw error
       log.debug('cannot check peers of execution client', { reason: messageOf(error) })
+      backoff.reset() // a client that restarts needs its peers at once
     }
-    await clock.sleep(PEER_CHECK_INTERVAL_MS, signal)
+    await clock.sleep(backoff.nextMs(), signal)
   }
 }
 
 /**
- * Checks the client's peers once and adds the missing ones.
+ * Checks the client's peers once and adds the missing ones. Returns false if the client refuses.
  *
  * @param addedPeers the enodes added so far, by master
  */
@@ -67,7 +73,7 @@ async function checkPeers(
   peering: PeeringOptions,
   clients: ReadonlyMap<string, Heartbeat['client']>,
   addedPeers: Map<string, AddedPeer>,
-): Promise<void> {
+): Promise<boolean> {
   const { client, log } = session.deps
   const info = await client.request('admin_nodeInfo', [])
   const own = 'result' in info ? (info.result as { enode?: unknown } | null)?.enode : undefined
@@ -75,10 +81,10 @@ async function checkPeers(
     const reason = 'error' in info ? info.error.message : `its enode is ${JSON.stringify(own)}`
     session.clientCare.report(
       'peering',
-      `not supported by the client: ${reason} (enable geth's \`admin\` namespace)`,
+      `not supported by the client: ${reason} (${remedyFor('admin', session.profile?.now() ?? { version: undefined })})`,
       'warn',
     )
-    return
+    return false
   }
   const reached = advertisedEnode(own, peering)
   if (reached !== session.enode) {
@@ -102,7 +108,7 @@ async function checkPeers(
       const outcome = await client.request('admin_addPeer', [enode])
       if ('error' in outcome) {
         session.clientCare.report('peering', `rejected by the client: ${outcome.error.message}`, 'warn')
-        return
+        return false
       }
     }
   }
@@ -112,6 +118,7 @@ async function checkPeers(
     `on: connected to ${connectedCount} of ${wanted.size} other clients`,
     'info',
   )
+  return true
 }
 
 async function peerKeys({ deps: { client } }: Session): Promise<ReadonlySet<string>> {

@@ -3,7 +3,7 @@
  * replicas fails to compile without a handler here.
  */
 import { keccak256 } from '#wasm/keccak.ts'
-import { toHex } from '#lib/bytes.ts'
+import { equalBytes, toHex } from '#lib/bytes.ts'
 import { anyBytes } from '#rpc/decode/geth-hex.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { METHODS } from '#rpc/method-table.ts'
@@ -13,7 +13,8 @@ import { createAccessList } from './access-list.ts'
 import { callMethods } from './calls.ts'
 import { fillTransaction } from './fill-transaction.ts'
 import { createSimulate } from './simulate.ts'
-import { type RpcContext, earliestNumber, ForwardRequired } from '#replica/rpc/view/rpc-context.ts'
+import { type RpcContext, ForwardRequired } from '#replica/rpc/view/rpc-context.ts'
+import { END_KEY } from '#store/base-state/entries.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Handler, Handlers, Methods } from '#replica/rpc/call/handler.ts'
 import { createCallRunner } from '#evm/call/call.ts'
@@ -108,30 +109,30 @@ function withoutParams(compute: (context: RpcContext) => Json): Handler {
   }
 }
 
-/** The number of recent states that geth retains with default flags. */
-const CLIENT_STATES = 128
-
 /**
- * eth_capabilities: reports which data is available for which blocks. With partial state, it reports what the
- * execution client has.
+ * eth_capabilities: reports the blocks for which this replica has each kind of data. A gateway adds what the
+ * execution clients have.
  */
-function capabilities({ head, snapshot }: RpcContext): Json {
+function capabilities({ head, snapshot }: RpcContext): never {
   const from = (oldest: number): Json => ({ disabled: false, oldestBlock: quantityText(oldest) })
-  const chain = from(earliestNumber(snapshot))
-  const clientState = from(Math.max(0, head.head.number + 1 - CLIENT_STATES))
-  return {
-    head: { number: quantityText(head.head.number), hash: head.head.hash },
-    state: snapshot.hasPartialState ? clientState : from(snapshot.historyFrom),
-    tx: chain,
-    logs: chain,
-    receipts: chain,
-    blocks: chain,
-    stateproofs: snapshot.hasPartialState ? clientState : ownProofs(snapshot, from),
-  }
+  const chain = from(Math.min(snapshot.chainFrom, head.head.number))
+  const hasAllState = !snapshot.hasPartialState || snapshot.baseMarker() !== undefined || isSynced(snapshot)
+  throw new ForwardRequired({
+    result: {
+      head: { number: quantityText(head.head.number), hash: head.head.hash },
+      state: hasAllState ? from(snapshot.historyFrom) : { disabled: true },
+      tx: chain,
+      logs: chain,
+      receipts: chain,
+      blocks: chain,
+      stateproofs: snapshot.trieRows() === undefined ? { disabled: true } : from(snapshot.historyFrom),
+    },
+  })
 }
 
-function ownProofs(snapshot: Snapshot, from: (oldest: number) => Json): Json {
-  return snapshot.trieRows() === undefined ? { disabled: true } : from(snapshot.historyFrom)
+function isSynced(snapshot: Snapshot): boolean {
+  const marker = snapshot.stateSyncMarker()
+  return marker !== undefined && equalBytes(marker.next, END_KEY)
 }
 
 /** Assembles the methods that run the EVM. Those that run a single call share one EVM instance. */

@@ -8,6 +8,7 @@
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
 import { assert } from '#lib/assert.ts'
+import { Backoff } from '#lib/backoff.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import { type Logger, createProblemLog } from '#io/logger.ts'
@@ -21,6 +22,8 @@ import { createProgress } from './progress.ts'
 
 /** Pause after a failure, and between checks while no block is missing. */
 const IDLE_MS = 1_000
+/** Cap of the backoff while a block cannot be fetched, for example because the client has pruned it. */
+const RETRY_MS_MAX = 30_000
 
 export interface BackfillDeps {
   readonly store: Pick<Store, 'snapshot'>
@@ -61,6 +64,8 @@ export async function runBackfill(
     resolved: 'backfill resumed',
   })
   const yieldToApplier = (): Promise<void> => clock.sleep(0)
+  const backoff = new Backoff({ minMs: IDLE_MS, maxMs: RETRY_MS_MAX })
+  let failures = 0
   let turn = 0
   let tryMembers = true
   /** Backfills one block. Returns the pause that must follow, in milliseconds. */
@@ -94,9 +99,12 @@ export async function runBackfill(
       // Alternate between replicas and execution clients, so that one faulty source cannot stall backfill.
       if (!tryMembers || deps.members === undefined) turn++
       tryMembers = !tryMembers
-      return IDLE_MS
+      // Every source gets a turn before the pauses grow.
+      return ++failures <= 2 * clients.length ? IDLE_MS : backoff.nextMs()
     }
     problem.resolved()
+    failures = 0
+    backoff.reset()
     tryMembers = true
     const workMs = clock.nowMs() - startMs
     const pauseMs = pauseAfter(workMs, loadPercent)
