@@ -16,15 +16,15 @@ export const ACCOUNT_BYTES = 72
 
 export interface StateView {
   /**
-   * Writes {@link ACCOUNT_BYTES} to `out`. Absent where the account does not exist; an empty account does not
-   * exist (EIP-161).
+   * Writes {@link ACCOUNT_BYTES} to `out`. Absent where the account does not exist; an empty account exists
+   * until it is touched (EIP-161).
    */
   account(address: Address, out: Uint8Array): Lookup
   /** Writes 32 bytes to `out`; zeros where absent. `slot` is 32 bytes. */
   slot(address: Address, slot: Hash32, out: Uint8Array): Lookup
   /**
    * Returns whether the account has any non-zero slot. Views used for block execution implement this, because
-   * a delta's `cleared` list needs it before Cancun.
+   * a delta's `cleared` list needs it.
    */
   hasStorage?(address: Address): boolean
   /** Returns the code with this hash, or undefined if it is not available locally (missing). */

@@ -12,7 +12,7 @@ import { slotLeaf } from '#chain/trie/state-trie.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { assert } from '#lib/assert.ts'
-import { fromHex, type Hex, toHex, trimZeros } from '#lib/bytes.ts'
+import { equalBytes, fromHex, type Hex, toHex, trimZeros } from '#lib/bytes.ts'
 import { type AccountLeaf, accountLeaf } from './account-leaf.ts'
 import type { Ancestors } from './ancestors.ts'
 import { type LeafChange, MissingNode, PartialTrie } from './partial-trie.ts'
@@ -86,6 +86,11 @@ export class ProvenState implements StateView {
       out.set(value, 32 - value.length)
       return Lookup.found
     })
+  }
+
+  /** Call it only for an account that has been read. */
+  hasStorage(address: Address): boolean {
+    return !equalBytes(this.#account(address).leaf?.storageRoot ?? EMPTY_ROOT, EMPTY_ROOT)
   }
 
   code(codeHash: Hash32): Uint8Array | undefined {

@@ -30,14 +30,19 @@ export function deltaFrom(changes: BlockChanges, view: StateView, rules: Rules, 
  * An existing empty account is removed when it is touched (EIP-161). The EVM sees it as absent both before
  * and after.
  */
-function removesEmpty({ address, wiped, exists }: BlockChange, view: StateView): boolean {
-  return wiped && !exists && view.account(address, new Uint8Array(ACCOUNT_BYTES)) === Lookup.found
+function removesEmpty(change: BlockChange, view: StateView): boolean {
+  return change.wiped && !change.exists && exists(change.address, view)
 }
 
 /**
- * From Cancun on only an account created in the same transaction is deleted (EIP-6780), so nothing is
- * cleared.
+ * From Cancun on a contract's storage is never cleared (EIP-6780). That leaves an account without nonce and code,
+ * which can have storage only from the genesis.
  */
 function clears({ address, wiped, existed }: BlockChange, view: StateView, rules: Rules): boolean {
-  return wiped && existed && !isActive(rules, 'cancun') && (view.hasStorage?.(address) ?? true)
+  if (!wiped || !(existed || exists(address, view))) return false
+  return view.hasStorage?.(address) ?? !isActive(rules, 'cancun')
+}
+
+function exists(address: Address, view: StateView): boolean {
+  return view.account(address, new Uint8Array(ACCOUNT_BYTES)) === Lookup.found
 }

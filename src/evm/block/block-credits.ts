@@ -12,13 +12,12 @@ const GWEI = 1_000_000_000n
 const ETHER = 10n ** 18n
 
 /**
- * Applies withdrawals or rewards and the rule set's closing steps. A zero credit creates no account
- * (EIP-161), so it is skipped before Amsterdam. From Amsterdam on, it marks the account as touched
- * (EIP-7928).
+ * Applies withdrawals or rewards and the rule set's closing steps. A withdrawal of 0 creates no account, but it
+ * touches its recipient, which deletes an empty one (EIP-161).
  */
 export function creditBlock(evm: Evm, block: Block, rules: Rules): Failure | undefined {
   const credits = isActive(rules, 'merge') ? withdrawals(block) : rewardsOf(block, rules)
-  const outcome = evm.credit(isActive(rules, 'amsterdam') ? credits : credits.filter(({ wei }) => wei !== 0n))
+  const outcome = evm.credit(credits)
   if (outcome !== 'done') return failureOf('a withdrawal or reward', outcome)
   const steps = rules.set.after?.(block) ?? []
   return 'reason' in steps ? steps : applyProtocolSteps(evm, steps)

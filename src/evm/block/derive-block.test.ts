@@ -138,3 +138,15 @@ test('deriveBlock rejects a wrong header field or a pre-Cancun block and names t
     computed: 'shanghai',
   })
 })
+
+test('touching an empty account clears its storage, which a witness cannot prove', () => {
+  for (const fork of ['shanghai', 'osaka'] as const) {
+    const world = createWorld({ 1: { balance: ETHER }, 77: { storage: { 1: 1n } } }, fork)
+    const witness = fullWitness(world.header, world.view)
+    const block = nextBlock(world, [{ from: address(1), nonce: 0, to: address(77) }])
+    const executed = executeBlock(block, world.rules, world.view)
+    assert.deepEqual(executed.kind === 'executed' && executed.delta.cleared, address(77), fork)
+    if (fork === 'shanghai') continue
+    assert.equal(differenceOf(deriveBlock(sealBlock(block, world), world.rules, witness)).field, 'storage')
+  }
+})

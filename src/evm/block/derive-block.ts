@@ -76,6 +76,11 @@ export function frameOf(
  * Compares the state root after `delta` with the header's. Call it only once, because it modifies the view.
  */
 export function rootDifference({ header }: Block, view: ProvenState, delta: Delta): Difference | undefined {
+  // A witness does not list the keys of the slots. geth rejects such a block as well.
+  if (delta.cleared.length > 0) {
+    const computed = `the deletion of ${toHex(delta.cleared, 0, 20)}, which has storage but no code`
+    return { field: 'storage', expected: 'no cleared storage from Cancun on', computed }
+  }
   try {
     const root = view.rootAfter(delta)
     if (equalBytes(root, header.stateRoot)) return undefined

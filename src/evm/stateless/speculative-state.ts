@@ -65,6 +65,10 @@ export class SpeculativeState implements StateView {
     return Lookup.absent
   }
 
+  hasStorage(address: Address): boolean {
+    return this.#known.hasStorage?.(address) ?? false
+  }
+
   code(codeHash: Hash32): Uint8Array | undefined {
     const code = this.#known.code(codeHash)
     const owner = code === undefined ? this.#ownerOf.get(toHex(codeHash)) : undefined

@@ -58,7 +58,7 @@ function hasCode(account: Uint8Array | undefined): boolean {
   return account !== undefined && toHex(account, CODE_HASH_AT) !== EMPTY_CODE_HASH
 }
 
-/** Encodes an account. Returns undefined for an empty account, which does not exist (EIP-161). */
+/** Encodes an account. Returns undefined for an empty one, which these calls cannot tell from an absent one. */
 function accountOf(nonce: bigint, balance: bigint, code: Uint8Array): Uint8Array | undefined {
   if (nonce === 0n && balance === 0n && code.length === 0) return undefined
   const account = new Uint8Array(ACCOUNT_BYTES)
