@@ -8,7 +8,8 @@
 export interface ClusterStatus {
   readonly at: number
   readonly chain: {
-    readonly id: number | null
+    /** A decimal string from 2^53 on. */
+    readonly id: number | string | null
     /** Median interval between recent blocks. */
     readonly blockTimeMs: number | null
     /**

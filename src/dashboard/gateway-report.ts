@@ -2,13 +2,14 @@
  * The fields of a gateway's `/status` response that the dashboard reads. `drover status` passes the full
  * response to the same functions, so the two types must stay compatible.
  */
+import type { JsonInteger } from '#lib/json-integer.ts'
 import type { SyncProgress } from '#link/codec/link.ts'
 import type { DisputeReport } from '#link/codec/master-status.ts'
 import type { ClientPhase, ReplicaPhase } from './states.ts'
 
 export interface GatewayReport {
   readonly upSeconds: number
-  readonly chainId: number | null
+  readonly chainId: JsonInteger | null
   readonly head: { readonly number: number } | null
   /** Newest first. */
   readonly heads: readonly { readonly number: number; readonly hash: string; readonly ageMs: number }[]

@@ -250,7 +250,7 @@ export class BatchExecution {
     if (rejected !== undefined) return rejected
     const identity = this.#deps.links.identity()
     if (identity === undefined) return failure(call, NO_REPLICA)
-    if (call.method === 'eth_chainId') return result(call, identity.chainId)
+    if (call.method === 'eth_chainId') return result(call, BigInt(identity.chainId))
     const head = await this.#headOfBody()
     return head === undefined ? this.#unavailable(call) : result(call, head.head.number)
   }

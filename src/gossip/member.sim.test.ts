@@ -307,10 +307,10 @@ test('fetchGenesis rejects a genesis file with the wrong hash', async () => {
       await Promise.all([fetchGenesis(genesisHashOf(text), client.member.taskDeps), clock.advance(500)])
     )[0]
   }
-  liar.member.offerGenesis(`${text} `)
+  liar.member.offerGenesis(() => `${text} `)
   liar.member.announce({ genesis: genesisHashOf(text) })
   assert.equal(await fetched(), undefined)
-  honest.member.offerGenesis(text)
+  honest.member.offerGenesis(() => text)
   assert.equal(await fetched(), text)
 })
 

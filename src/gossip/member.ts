@@ -110,7 +110,7 @@ export class Member {
   readonly #rejections = new Map<unknown, Fault>()
   readonly #duplicateId: ProblemLog
   #lastMembers: readonly KnownMember[] = []
-  #genesis = ''
+  #genesis = (): string => ''
   #timer: Timer
 
   constructor(
@@ -196,9 +196,10 @@ export class Member {
       this.taskDeps.gossip.broadcast({ kind: 'entry', entry: this.membership.setFact('record', next) })
   }
 
-  offerGenesis(text: string): void {
-    this.#genesis = text
-    this.announce({ genesis: genesisHashOf(text) })
+  /** Offers the genesis file to other members. `read` returns its text, which may be too large to keep. */
+  offerGenesis(read: () => string): void {
+    this.#genesis = read
+    this.announce({ genesis: genesisHashOf(read()) })
   }
 
   /** Changes a gossip setting on all members. @throws Fault member/setting */

@@ -1,4 +1,5 @@
 /** The declarative option tables of commands, and the types of their parsed values. */
+import type { JsonInteger } from './json-integer.ts'
 import type { LimitUnit } from './limit.ts'
 
 /** The headings of a command's help, in order. Options without a group come first. */
@@ -36,6 +37,7 @@ export interface OptionSpec {
   readonly type:
     | 'text'
     | 'integer'
+    | 'uint64'
     | 'ratio'
     | 'duration'
     | 'bytes'
@@ -99,4 +101,6 @@ type Value<S extends OptionSpec> = S['type'] extends 'integer' | 'ratio' | 'dura
       ? boolean
       : S['type'] extends 'horizon'
         ? Horizon
-        : string
+        : S['type'] extends 'uint64'
+          ? JsonInteger
+          : string

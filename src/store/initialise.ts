@@ -8,7 +8,7 @@ import { type Block, refOf } from '#chain/block/frame.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { assert } from '#lib/assert.ts'
-import { bigintTo, compareBytes, concatBytes, equalBytes, toHex, utf8 } from '#lib/bytes.ts'
+import { bigintTo, concatBytes, equalBytes, toHex, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { KeyValue, WriteTx } from '#io/storage/key-value.ts'
@@ -41,6 +41,7 @@ import { BASE_KEY } from './chunks/base-marker.ts'
 
 /** Maximum rows per transaction, because LMDB's list of dirty pages is bounded. */
 const ROWS_MAX = 30_000
+const CODES_MAX = 1_000
 const HASH_BYTES = 32
 
 export function initialiseStore(
@@ -135,10 +136,18 @@ function writeGenesis(
   genesis: Genesis,
   { compress, trie }: { readonly compress: Compressor; readonly trie: boolean },
 ): void {
-  inChunks(kv, stateRows(genesis), (tx, { table, key, value }) => tx.put(table, key, value))
+  inChunks(kv, genesis.accounts, (tx, { address, after }) => {
+    if (after === undefined) return
+    const row = encodeAccount(bigintTo(after.nonce, 8), bigintTo(after.balance, 32), after.codeHash)
+    tx.put('accounts', address, row)
+  })
+  inChunks(kv, genesis.slots, (tx, { address, key, value }) => {
+    const row = encodeSlot(value)
+    if (row.length > 0) tx.put('storage', concatBytes(address, key), row)
+  })
+  inChunks(kv, genesis.codes, (tx, { hash, code }) => putParts(tx, 'code', hash, code), CODES_MAX)
   if (trie) verifyStateRoot(buildTrie(kv), genesis)
   kv.write((tx) => {
-    for (const { hash, code } of genesis.codes) putParts(tx, 'code', hash, code)
     putBlock(sinkInto(tx), genesisBlock(genesis), compress)
     const head = refOf(genesis.header)
     putStatus(tx, firstStatus(head))
@@ -188,38 +197,15 @@ export function emptyStore(kv: KeyValue): void {
   emptyTables(kv, INITIALISING_KEY)
 }
 
-interface StateRow {
-  readonly table: 'accounts' | 'storage'
-  readonly key: Uint8Array
-  readonly value: Uint8Array
-}
-
-function stateRows(genesis: Genesis): StateRow[] {
-  const accounts: StateRow[] = genesis.accounts.flatMap(({ address, after }) =>
-    after === undefined
-      ? []
-      : {
-          table: 'accounts' as const,
-          key: address,
-          value: encodeAccount(bigintTo(after.nonce, 8), bigintTo(after.balance, 32), after.codeHash),
-        },
-  )
-  const slots: StateRow[] = genesis.slots.flatMap(({ address, key, value }) => {
-    const stored = encodeSlot(value)
-    return stored.length === 0
-      ? []
-      : { table: 'storage' as const, key: concatBytes(address, key), value: stored }
-  })
-  const byKey = (a: StateRow, b: StateRow): number => compareBytes(a.key, b.key)
-  return [...accounts.sort(byKey), ...slots.sort(byKey)]
-}
-
-function inChunks<T>(kv: KeyValue, rows: readonly T[], put: (tx: WriteTx, row: T) => void): void {
-  for (let from = 0; from < rows.length; from += ROWS_MAX) {
-    kv.write((tx) => {
-      for (const row of rows.slice(from, from + ROWS_MAX)) put(tx, row)
-    })
+function inChunks<T>(kv: KeyValue, items: Iterable<T>, put: (tx: WriteTx, item: T) => void, max = ROWS_MAX) {
+  let chunk: T[] = []
+  const flush = (): void => kv.write((tx) => chunk.forEach((item) => put(tx, item)))
+  for (const item of items) {
+    if (chunk.push(item) < max) continue
+    flush()
+    chunk = []
   }
+  if (chunk.length > 0) flush()
 }
 
 /**

@@ -64,7 +64,7 @@ export function requestsHash(requests: readonly Uint8Array[]): Uint8Array {
   return sha256(concatBytes(...requests.filter(({ length }) => length > 1).map((request) => sha256(request))))
 }
 
-/** Computes the root of a small, full state such as a genesis allocation. Zero slots are skipped. */
+/** Computes the root of a small, full state. Zero slots are skipped. */
 export function stateRoot(accounts: readonly AccountChange[], slots: readonly SlotChange[]): Uint8Array {
   const storage = Map.groupBy(slots, ({ address }) => toHex(address))
   const entries = accounts.flatMap(({ address, after }) => {
@@ -77,7 +77,7 @@ export function stateRoot(accounts: readonly AccountChange[], slots: readonly Sl
 }
 
 /** Computes an account's storage root from all of its slots. */
-export function storageRoot(slots: readonly SlotChange[]): Uint8Array {
+function storageRoot(slots: readonly SlotChange[]): Uint8Array {
   return trieRoot(
     slots.flatMap(({ key, value }) => {
       const trimmed = trimZeros(value)

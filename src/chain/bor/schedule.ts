@@ -10,7 +10,8 @@ import {
   type JsonObject,
   jsonObject,
 } from '#chain/codec/json-fields.ts'
-import { ethereumFamily, activationOf } from '#chain/ethereum/schedule.ts'
+import { ethereumFamily } from '#chain/ethereum/schedule.ts'
+import { activationOf } from '#chain/fork/activation.ts'
 import type { ProtocolStep } from '#chain/fork/rule-set.ts'
 import type { ChainConfig, ChainFamily, Rules } from '#chain/fork/rules.ts'
 import { BOR_FORKS, type BorFork, borRuleSet, SHARED_FORKS } from './rule-set.ts'

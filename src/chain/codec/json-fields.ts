@@ -20,13 +20,18 @@ export function jsonObject(value: unknown, what: string): JsonObject {
 
 /** Renames keys to their spelling in `known`. geth ignores the case of keys in its files. */
 export function withKeysOf(known: readonly string[], value: unknown, what: string): JsonObject {
-  const byLowerCase = new Map(known.map((key) => [key.toLowerCase(), key]))
+  const byLowerCase = new Map(known.map((key) => [foldKey(key), key]))
   return Object.fromEntries(
     Object.entries(jsonObject(value, what)).map(([key, field]) => [
-      byLowerCase.get(key.toLowerCase()) ?? key,
+      byLowerCase.get(foldKey(key)) ?? key,
       field,
     ]),
   )
+}
+
+/** Converts a key to lower case as Go's JSON decoder does, which also takes a long s for an s. */
+export function foldKey(key: string): string {
+  return key.toLowerCase().replaceAll('ſ', 's')
 }
 
 /**
@@ -106,7 +111,8 @@ export function jsonHash(value: unknown, what: string): Hex {
 }
 
 function malformed(what: string, value: unknown, want: string): Fault<'chain/malformed'> {
-  const shown = typeof value === 'bigint' ? `${value}` : (JSON.stringify(value) ?? 'missing')
+  const withDigits = (_: string, part: unknown): unknown => (typeof part === 'bigint' ? `${part}` : part)
+  const shown = typeof value === 'bigint' ? `${value}` : (JSON.stringify(value, withDigits) ?? 'missing')
   return new Fault('chain/malformed', `${what} must be ${want}, but it is ${shown.slice(0, 80)}`, {
     field: what,
   })

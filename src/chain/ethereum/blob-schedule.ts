@@ -3,7 +3,8 @@
  * (EIP-4844, EIP-7840, EIP-7892).
  */
 import { Fault } from '#lib/fault.ts'
-import { jsonBigint, jsonNumber, jsonObject, type JsonObject } from '#chain/codec/json-fields.ts'
+import { jsonBigint, jsonNumber, type JsonObject, withKeysOf } from '#chain/codec/json-fields.ts'
+import { activationOf } from '#chain/fork/activation.ts'
 import type { BlobParameters } from '#chain/fork/rules.ts'
 
 /** Keys of forks that may set blob parameters, oldest first. */
@@ -19,7 +20,6 @@ export const BLOB_FORKS = [
 const DEFAULTS: Record<string, BlobParameters> = {
   cancun: { target: 3, max: 6, baseFeeUpdateFraction: 3_338_477n },
   prague: { target: 6, max: 9, baseFeeUpdateFraction: 5_007_716n },
-  osaka: { target: 6, max: 9, baseFeeUpdateFraction: 5_007_716n },
 }
 
 /**
@@ -30,13 +30,17 @@ const DEFAULTS: Record<string, BlobParameters> = {
 export function parseBlobSchedule(
   config: JsonObject,
 ): { at: number; key: string; parameters: BlobParameters }[] {
-  const schedule = jsonObject(config['blobSchedule'] ?? {}, 'config.blobSchedule')
+  const schedule = blobScheduleIn(config)
+  const parametersOf = (name: string): BlobParameters | undefined => {
+    const given = schedule[name] ?? undefined
+    if (given !== undefined) return blobParameters(given, name)
+    return name === 'osaka' ? parametersOf('prague') : DEFAULTS[name]
+  }
   return BLOB_FORKS.flatMap((key) => {
-    const at = config[key] ?? undefined
+    const at = activationOf(config, key)
     if (at === undefined) return []
     const name = key.slice(0, -'Time'.length)
-    const given = schedule[name] ?? undefined
-    const parameters = given === undefined ? DEFAULTS[name] : blobParameters(given, name)
+    const parameters = parametersOf(name)
     // Amsterdam keeps the previous parameters unless the config sets new ones.
     if (parameters === undefined && name === 'amsterdam') return []
     if (parameters === undefined) {
@@ -45,8 +49,18 @@ export function parseBlobSchedule(
         `config.${key} is scheduled, but config.blobSchedule.${name} is missing`,
       )
     }
-    return [{ at: jsonNumber(at, `config.${key}`), key, parameters }]
+    return [{ at, key, parameters }]
   }).sort((a, b) => a.at - b.at)
+}
+
+/**
+ * Returns `config.blobSchedule` with the names of its forks in lower case.
+ *
+ * @throws Fault chain/malformed
+ */
+export function blobScheduleIn(config: JsonObject): JsonObject {
+  const names = BLOB_FORKS.map((key) => key.slice(0, -'Time'.length))
+  return withKeysOf(names, config['blobSchedule'] ?? {}, 'config.blobSchedule')
 }
 
 /**
@@ -56,7 +70,7 @@ export function parseBlobSchedule(
  */
 export function blobParameters(value: unknown, fork: string): BlobParameters {
   const where = `config.blobSchedule.${fork}`
-  const json = jsonObject(value, where)
+  const json = withKeysOf(['target', 'max', 'baseFeeUpdateFraction'], value, where)
   const parameters = {
     target: jsonNumber(json['target'], `${where}.target`),
     max: jsonNumber(json['max'], `${where}.max`),

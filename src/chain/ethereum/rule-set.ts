@@ -23,6 +23,23 @@ export const ETHEREUM: RuleSet = {
   forwarded: [],
 }
 
+/** The blocks of a Clique chain before its Merge. Their rules are not implemented, so they are rejected. */
+export const CLIQUE: RuleSet = {
+  ...ETHEREUM,
+  after: () => ({
+    reason: 'this release does not support blocks before the Merge of a chain with config.clique',
+  }),
+}
+
+/** The blocks before Shanghai of a chain whose config does not name the Merge block. They must be mined. */
+export const BEFORE_UNKNOWN_MERGE: RuleSet = {
+  ...ETHEREUM,
+  after: ({ header }) =>
+    header.difficulty === 0n
+      ? { reason: 'the Merge has happened: set config.mergeNetsplitBlock to the first block after it' }
+      : [],
+}
+
 function extraDifference({ extraData: { length } }: Header): Difference | undefined {
   if (length <= EXTRA_BYTES_MAX) return undefined
   return compareField('extraData', `at most ${EXTRA_BYTES_MAX} bytes`, `${length} bytes`)

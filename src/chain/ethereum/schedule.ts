@@ -3,8 +3,9 @@
  * forks.
  */
 import { Fault } from '#lib/fault.ts'
+import { activationOf } from '#chain/fork/activation.ts'
 import { BLOB_FORKS, parseBlobSchedule } from './blob-schedule.ts'
-import { jsonBigint, jsonFixed, jsonNumber, type JsonObject, withKeysOf } from '#chain/codec/json-fields.ts'
+import { jsonBigint, jsonFixed, type JsonObject, withKeysOf } from '#chain/codec/json-fields.ts'
 import type {
   BlobParameters,
   ChainConfig,
@@ -14,13 +15,13 @@ import type {
   Schedule,
   TimeFork,
 } from '#chain/fork/rules.ts'
-import { ETHEREUM } from './rule-set.ts'
+import { BEFORE_UNKNOWN_MERGE, CLIQUE, ETHEREUM } from './rule-set.ts'
 
 type ForkKey = readonly [key: string, fork: Fork]
 
-/** Forks that activate by block number, oldest first. */
+/** Forks that activate by block number, oldest first. EIP-155 changes only signatures, and not the EVM. */
 const BLOCK_FORKS: readonly ForkKey[] = [
-  ['homesteadBlock', 'homestead'], ['daoForkBlock', 'dao'], ['eip150Block', 'tangerine'], ['eip155Block', 'spuriousDragon'],
+  ['homesteadBlock', 'homestead'], ['daoForkBlock', 'dao'], ['eip150Block', 'tangerine'], ['eip155Block', 'tangerine'],
   ['eip158Block', 'spuriousDragon'], ['byzantiumBlock', 'byzantium'], ['constantinopleBlock', 'constantinople'],
   ['petersburgBlock', 'petersburg'], ['istanbulBlock', 'istanbul'], ['muirGlacierBlock', 'muirGlacier'], ['berlinBlock', 'berlin'],
   ['londonBlock', 'london'], ['arrowGlacierBlock', 'arrowGlacier'], ['grayGlacierBlock', 'grayGlacier'],
@@ -48,7 +49,7 @@ const FORK_KEYS = [...BLOCK_FORKS, ...TIME_FORKS].map(([key]) => key)
 const KNOWN = [...new Set([...FORK_KEYS, ...BLOB_FORKS, ...OTHER_KEYS])]
 const ALL_KEYS = [
   ...KNOWN, 'chainId', 'blobSchedule', 'daoForkSupport', 'depositContractAddress', 'terminalTotalDifficulty',
-  'terminalTotalDifficultyPassed',
+  'terminalTotalDifficultyPassed', 'clique', 'ethash', 'bogotaTime', 'binaryTrieTime',
 ] // biome-ignore format: one table
 
 /** The first block after the Merge, by chain id, for chains whose config does not contain it. */
@@ -72,11 +73,18 @@ function read(config: JsonObject): ChainConfig {
   const blobs = parseBlobSchedule(config)
   const daoBlock = blockForks.find(({ fork }) => fork === 'dao')?.at
   const mergeBlock = mergeNumber(config, chainId)
+  const london = activationOf(config, 'londonBlock') ?? 0
+  const shanghai = activationOf(config, 'shanghaiTime') ?? Infinity
+  // As in geth, Shanghai implies the Merge, whose block a config need not name.
+  const isMerged = (number: number, timestamp: number): boolean =>
+    number >= (mergeBlock ?? Infinity) || (timestamp >= shanghai && number >= london)
+  const isMergeUnknown = mergeBlock === undefined && (config['terminalTotalDifficulty'] ?? null) !== null
+  const beforeMerge = config['clique'] ? CLIQUE : isMergeUnknown ? BEFORE_UNKNOWN_MERGE : ETHEREUM
   const deposits = config['depositContractAddress'] ?? undefined
   const depositContract =
     deposits === undefined
       ? {}
-      : { depositContract: jsonFixed(deposits, 20, 'config.depositContractAddress') }
+      : { depositContract: jsonFixed(String(deposits).toLowerCase(), 20, 'config.depositContractAddress') }
 
   // All blocks under the same rules share one object, so callers can cache results by object identity.
   let last: Rules | undefined
@@ -86,8 +94,9 @@ function read(config: JsonObject): ChainConfig {
     if (merged) fork = 'merge'
     if (merged) for (const entry of timeForks) if (timestamp >= entry.at) fork = entry.fork
     const blob = merged ? blobs.findLast((entry) => timestamp >= entry.at)?.parameters : undefined
+    const set = merged ? ETHEREUM : beforeMerge
     if (last?.fork !== fork || last.blob !== blob)
-      last = { chainId, fork, set: ETHEREUM, ...(blob && { blob }), ...depositContract }
+      last = { chainId, fork, set, ...(blob && { blob }), ...depositContract }
     return number === daoBlock ? { ...last, isDaoFork: true } : last
   }
   return {
@@ -95,8 +104,7 @@ function read(config: JsonObject): ChainConfig {
     unknownForks: [],
     chainId,
     schedule: scheduleOf(config, blobs),
-    rulesAt: (number, timestamp) =>
-      rules(number, timestamp, mergeBlock !== undefined && number >= mergeBlock),
+    rulesAt: (number, timestamp) => rules(number, timestamp, isMerged(number, timestamp)),
     simulatedRules({ number, timestamp, merged }) {
       const isLondon = blockForks.some(({ fork, at }) => fork === 'london' && number >= at)
       return rules(number, timestamp, merged && isLondon)
@@ -183,7 +191,14 @@ function scheduled(
   })
 }
 
-/** The number of the first block after the Merge; undefined for a chain that never merges. */
+/** Returns whether a config tells from which block or time on the chain uses proof of stake. */
+export function schedulesMerge(config: JsonObject): boolean {
+  const total = config['terminalTotalDifficulty'] ?? undefined
+  const isSet = (key: string): boolean => activationOf(config, key) !== undefined
+  return total !== undefined && (Number(total) === 0 || isSet('mergeNetsplitBlock') || isSet('shanghaiTime'))
+}
+
+/** The number of the first block after the Merge; undefined if the config does not tell it. */
 function mergeNumber(config: JsonObject, chainId: bigint): number | undefined {
   const total = config['terminalTotalDifficulty'] ?? undefined
   // Number() may round a large total difficulty (mainnet's), but only the comparison with zero matters here.
@@ -193,17 +208,9 @@ function mergeNumber(config: JsonObject, chainId: bigint): number | undefined {
   if (at !== undefined) return at
   if (config['terminalTotalDifficultyPassed'] === true) return 0
   const [after] = TIME_FORKS.map(([key]) => key).filter((key) => activationOf(config, key) !== undefined)
-  if (after === undefined) return undefined
+  if (after === undefined || schedulesMerge(config)) return undefined
   throw new Fault(
     'chain/malformed',
     `config.${after} needs the Merge: set config.terminalTotalDifficulty to 0, or config.mergeNetsplitBlock to the first block after it`,
   )
-}
-
-/**
- * Returns the activation block number or timestamp under `key`, or undefined if the fork is not scheduled.
- */
-export function activationOf(config: JsonObject, key: string): number | undefined {
-  const at = config[key] ?? undefined
-  return at === undefined ? undefined : jsonNumber(at, `config.${key}`)
 }

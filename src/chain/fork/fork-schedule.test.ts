@@ -61,10 +61,15 @@ test('parseChainConfig takes the Merge block from the config and never guesses i
   assert.equal(fork({ terminalTotalDifficulty: 5, mergeNetsplitBlock: 36, shanghaiTime: 9 }, 36), 'shanghai')
   assert.equal(fork({ terminalTotalDifficulty: 5, terminalTotalDifficultyPassed: true }, 0), 'merge')
   assert.equal(fork({}, 1_000_000), 'london')
-  assert.match(
-    rejection({ chainId: 10, terminalTotalDifficulty: 5, shanghaiTime: 9 }),
-    /^chain\/malformed: .*mergeNetsplitBlock/,
-  )
+  assert.match(rejection({ chainId: 10, shanghaiTime: 9 }), /^chain\/malformed: .*mergeNetsplitBlock/)
+  assert.equal(fork({ terminalTotalDifficulty: 5, shanghaiTime: 9 }, 1), 'shanghai')
+  const beforeShanghai = (config: object, difficulty: bigint): unknown =>
+    parseChainConfig({ chainId: 10, londonBlock: 0, terminalTotalDifficulty: 5, shanghaiTime: 10, ...config })
+      .rulesAt(1, 9)
+      .set.after?.({ header: { difficulty } } as never)
+  assert.deepEqual(beforeShanghai({}, 1n), [])
+  assert.match(JSON.stringify(beforeShanghai({}, 0n)), /config\.mergeNetsplitBlock/)
+  assert.match(JSON.stringify(beforeShanghai({ clique: {} }, 1n)), /config\.clique/)
   // Sepolia's config has its netsplit block, which came after its Merge.
   const sepolia = {
     chainId: 11155111,
@@ -79,7 +84,7 @@ test('parseChainConfig takes the Merge block from the config and never guesses i
 test('parseChainConfig rejects unsupported chains and names the config key', () => {
   for (const key of ['arbitrum', 'clique', 'parlia']) {
     assert.match(
-      rejection({ ...TEN, [key]: {} }),
+      rejection({ ...TEN, terminalTotalDifficulty: 5, [key]: {} }),
       new RegExp(`^chain/unsupported-rules: .*config\\.${key}`),
       key,
     )
@@ -110,6 +115,17 @@ test('simulatedRules applies post-Merge forks only to blocks marked as merged', 
   assert.equal(forkAt(20_000_000, 1_746_612_311, true), 'prague')
   assert.equal(forkAt(15_050_000, 1_746_612_311, true), 'prague')
   assert.equal(forkAt(12_000_000, 1_746_612_311, true), 'muirGlacier')
+})
+
+test('Osaka keeps the blob parameters of Prague unless it has its own', () => {
+  const prague = { target: 1, max: 2, baseFeeUpdateFraction: 3n }
+  const config = { ...TEN, cancunTime: 0, pragueTime: 0, osakaTime: 0, blobSchedule: { prague } }
+  assert.deepEqual(parseChainConfig(config).rulesAt(0, 0).blob, prague)
+})
+
+test('empty accounts are deleted from eip158Block on, and not from eip155Block', () => {
+  const { rulesAt } = parseChainConfig({ chainId: 10, eip150Block: 0, eip155Block: 0, eip158Block: 5 })
+  assert.deepEqual([rulesAt(4, 0).fork, rulesAt(5, 0).fork], ['tangerine', 'spuriousDragon'])
 })
 
 test('parseChainConfig rejects invalid blob parameters', () => {

@@ -4,8 +4,8 @@
  * from its first block on.
  */
 import { borFamily } from '#chain/bor/schedule.ts'
-import { type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
-import { checkEip170, ethereumFamily, normalizeConfig } from '#chain/ethereum/schedule.ts'
+import { jsonBigint, type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
+import { checkEip170, ethereumFamily, normalizeConfig, schedulesMerge } from '#chain/ethereum/schedule.ts'
 import { opStackFamily } from '#chain/op-stack/schedule.ts'
 import { Fault } from '#lib/fault.ts'
 import { type ChainConfig, type ChainFamily, FORK_KEY, hasReached, type ScheduledFork } from './rules.ts'
@@ -32,6 +32,7 @@ const OTHER_RULES: Record<string, string> = {
 export function parseChainConfig(value: unknown): ChainConfig {
   const json = normalizeConfig(value)
   rejectUnsupportedChain(json)
+  checkChainId(jsonBigint(json['chainId'], 'config.chainId'))
   checkEip170(json)
   const family = FAMILIES[familyKey(json) ?? ''] ?? ethereumFamily
   const unknownForks = forksIn(json).filter(({ key }) => !family.forkKeys.includes(key))
@@ -42,6 +43,20 @@ export function parseChainConfig(value: unknown): ChainConfig {
     'chain/unsupported-rules',
     `genesis activates a fork that this release does not support: config.${first.key}. Upgrade drover, or create a test chain without that key (docs/operations.md, "A geth test chain")`,
     { key: first.key },
+  )
+}
+
+/**
+ * Rejects a chain ID that does not fit the EVM's 64 bits. geth allows larger ones, but reth does not.
+ *
+ * @throws Fault chain/unsupported-rules
+ */
+export function checkChainId(chainId: bigint): void {
+  if (chainId < 2n ** 64n) return
+  throw new Fault(
+    'chain/unsupported-rules',
+    `config.chainId is ${chainId}, but this release supports only chain IDs below 2^64`,
+    { key: 'chainId' },
   )
 }
 
@@ -88,6 +103,7 @@ function familyKey(json: JsonObject): string | undefined {
 function rejectUnsupportedChain(json: JsonObject): void {
   for (const [key, name] of Object.entries(OTHER_RULES)) {
     if (json[key] === undefined || json[key] === null || json[key] === false) continue
+    if (key === 'clique' && schedulesMerge(json)) continue // it only describes the chain's past
     throw new Fault(
       'chain/unsupported-rules',
       `this release does not support the chain in the genesis: ${name} (config.${key})`,

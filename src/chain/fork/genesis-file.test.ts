@@ -25,7 +25,7 @@ const genesis = (parts: Record<string, unknown> = {}, config: Record<string, unk
   )
 
 test('parseGenesis accepts account fields in hex or decimal, with or without 0x', () => {
-  const { accounts, slots, codes, header } = genesis({
+  const { header, ...state } = genesis({
     alloc: {
       [A.slice(2).toUpperCase()]: {
         balance: '1000',
@@ -35,6 +35,7 @@ test('parseGenesis accepts account fields in hex or decimal, with or without 0x'
       },
     },
   })
+  const [accounts, slots, codes] = [[...state.accounts], [...state.slots], [...state.codes]]
   assert.equal(accounts.length, 1)
   assert.equal(toHex(accounts[0]?.address ?? new Uint8Array(0)), A)
   assert.equal(accounts[0]?.after?.nonce, 2n)
@@ -90,7 +91,7 @@ test('parseGenesis keeps the precision of large JSON numbers', () => {
   const text = (balance: string) =>
     `{"config":{"chainId":1},"gasLimit":"0x1388","difficulty":"0x1","alloc":{"${A}":{"balance":${balance}}}}`
   assert.equal(
-    parseGenesis(text('123456789012345678901234567890')).accounts[0]?.after?.balance,
+    [...parseGenesis(text('123456789012345678901234567890')).accounts][0]?.after?.balance,
     123456789012345678901234567890n,
   )
   assert.throws(
@@ -106,8 +107,7 @@ test('parseGenesis rejects an invalid file and names the field', () => {
     [{ alloc: { [A]: { balance: 'much' } } }, /balance/],
     [{ alloc: { [A]: { balance: String(2n ** 256n) } } }, /balance/],
     [{ alloc: { [A]: { nonce: `0x1${'0'.repeat(16)}` } } }, /nonce/],
-    [{ alloc: { [A]: {}, [A.slice(2)]: {} } }, /twice/],
-    [{ alloc: { [A]: { storage: { '0x1': '0x2', '0x01': '0x3' } } } }, /twice/],
+    [{ alloc: { [A]: { storage: { '0x1': 2 } } } }, /storage\.0x1/],
     [{ alloc: { [A]: { storage: { '0x1': `0x${'1'.repeat(65)}` } } } }, /storage/],
     [{ gasLimit: `0x1${'0'.repeat(16)}` }, /gasLimit/],
     [{ number: '0x5' }, /number/],

@@ -1,61 +1,53 @@
 /**
  * Parses a genesis file in geth's format into the chain config, the initial state and the same header that
- * geth builds.
+ * geth builds. A file that geth accepts either gets geth's hash or is refused with the name of the key.
  */
 import { keccak256 } from '#wasm/keccak.ts'
-import { bigintTo, equalBytes, fromHex, toHex, trimZeros } from '#lib/bytes.ts'
+import { bigintTo, fromHex, utf8 } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import type { Address, BlockHash } from '#chain/block/block-ref.ts'
-import type { AccountChange, Code, SlotChange } from '#chain/delta/delta.ts'
 import { checkForkOrder } from '#chain/ethereum/schedule.ts'
+import { activationOf } from './activation.ts'
 import { parseChainConfig } from './fork-schedule.ts'
 import type { Genesis } from './genesis.ts'
+import { GenesisAlloc } from './genesis-alloc.ts'
+import { GenesisFields } from './genesis-fields.ts'
 import { headerFromFields, type HeaderFields } from '#chain/header/header-rlp.ts'
-import {
-  jsonBigint,
-  jsonBytes,
-  jsonFixed,
-  jsonHash,
-  jsonNumber,
-  jsonObject,
-  withKeysOf,
-  type JsonObject,
-} from '#chain/codec/json-fields.ts'
+import { exactIntegers, JsonDocument } from '#chain/codec/json-document.ts'
 import { presetConfig } from './presets.ts'
-import { ommersHash, requestsHash, stateRoot, storageRoot } from '#chain/block/roots.ts'
+import { ommersHash, requestsHash } from '#chain/block/roots.ts'
 import { encodeRlp } from '#chain/codec/rlp.ts'
+import { toBlockHash } from '#chain/codec/rlp-fields.ts'
 import { type ChainConfig, isActive, type Rules } from './rules.ts'
-import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 
 const DEFAULT_GAS_LIMIT = 4_712_388n
 const DEFAULT_DIFFICULTY = 131_072n
 const INITIAL_BASE_FEE = 1_000_000_000n
-const ZERO32 = `0x${'00'.repeat(32)}` as BlockHash
-
-const KEYS = [
-  'config', 'nonce', 'timestamp', 'extraData', 'gasLimit', 'difficulty', 'mixHash', 'coinbase', 'alloc', 'number', 'gasUsed', 'parentHash',
-  'baseFeePerGas', 'excessBlobGas', 'blobGasUsed',
-] // biome-ignore format: one table
-const ACCOUNT_KEYS = ['balance', 'nonce', 'code', 'storage']
 
 /**
- * Parses the text of a genesis file. Its `config` may be the name of a preset.
+ * Parses a genesis file, given as text or UTF-8. Its `config` may be the name of a preset. The result refers to the
+ * file's bytes, from which it decodes the state on demand.
  *
- * @throws Fault chain/genesis, chain/unsupported-rules
+ * @throws Fault chain/genesis, chain/unsupported-rules, chain/unknown-fork
  */
-export function parseGenesis(text: string): Genesis {
-  try {
-    return genesisFromJson(JSON.parse(text, exactIntegers))
-  } catch (cause) {
-    if (!(cause instanceof SyntaxError) && faultCode(cause) !== 'chain/malformed') throw cause
-    throw new Fault(
-      'chain/genesis',
-      `invalid genesis (expected geth's format): ${messageOf(cause)}`,
-      {},
-      { cause },
-    )
+export function parseGenesis(file: string | Uint8Array): Genesis {
+  const { config, header, alloc } = validate(typeof file === 'string' ? utf8(file) : file)
+  return {
+    config,
+    header: headerFromFields({ ...header, stateRoot: alloc.stateRoot() }),
+    accounts: { [Symbol.iterator]: () => alloc.accounts() },
+    slots: { [Symbol.iterator]: () => alloc.slots() },
+    codes: { [Symbol.iterator]: () => alloc.codes() },
   }
+}
+
+/**
+ * Validates a whole genesis file and returns its config. It skips the state root, which takes most of the time.
+ *
+ * @throws the faults of `parseGenesis`
+ */
+export function parseGenesisConfig(file: Uint8Array): ChainConfig {
+  return validate(file).config
 }
 
 /**
@@ -64,154 +56,107 @@ export function parseGenesis(text: string): Genesis {
  * @throws Fault chain/genesis, chain/unsupported-rules
  */
 export function parseConfigText(text: string): ChainConfig {
+  return explained('chain config', () => parseChainConfig(JSON.parse(text, exactIntegers)))
+}
+
+function explained<T>(what: string, parse: () => T): T {
   try {
-    return parseChainConfig(JSON.parse(text, exactIntegers))
+    return parse()
   } catch (cause) {
     if (!(cause instanceof SyntaxError) && faultCode(cause) !== 'chain/malformed') throw cause
-    throw new Fault(
-      'chain/genesis',
-      `invalid chain config (expected geth's format): ${messageOf(cause)}`,
-      {},
-      { cause },
-    )
+    const message = `invalid ${what} (expected geth's format): ${messageOf(cause)}`
+    throw new Fault('chain/genesis', message, {}, { cause })
   }
 }
 
-/** geth writes some quantities as plain numbers of any size. They would lose digits as JavaScript numbers. */
-function exactIntegers(_key: string, value: unknown, context?: { readonly source?: string }): unknown {
-  const source = context?.source
-  const isRounded = typeof value === 'number' && !Number.isSafeInteger(value)
-  return isRounded && source !== undefined && /^\d{1,78}$/.test(source) ? BigInt(source) : value
+/** The header in the result still lacks its state root. */
+function validate(file: Uint8Array): { config: ChainConfig; header: HeaderFields; alloc: GenesisAlloc } {
+  return explained('genesis', () => {
+    const document = new JsonDocument(file)
+    const fields = new GenesisFields(document, document.root, '')
+    const given = fields.value('config')
+    const json = typeof given === 'string' ? presetConfig(given) : given
+    checkForkOrder(json)
+    const config = parseChainConfig(json)
+    const alloc = new GenesisAlloc(document, fields.field('alloc'))
+    const first = firstFields(fields, config)
+    const rules = config.rulesAt(0, first.timestamp)
+    checkLondon(config, rules)
+    return { config, alloc, header: headerFromFields({ ...first, ...ownFields(fields, rules, alloc) }) }
+  })
 }
 
-function genesisFromJson(value: unknown): Genesis {
-  const json = withPreset(withKeysOf(KEYS, value, 'the genesis'))
-  checkForkOrder(json['config'])
-  const config = parseChainConfig(json['config'])
-  if (jsonBigint(json['number'] ?? 0, 'number') !== 0n)
+/** Returns the header fields that exist since Frontier, as in geth's Genesis.ToBlock. */
+function firstFields(fields: GenesisFields, { json }: ChainConfig): HeaderFields {
+  if ((fields.quantity('number', 64) ?? 0n) !== 0n)
     throw new Fault('chain/malformed', 'genesis block number must be 0')
-  const { accounts, slots, codes } = parseAlloc(jsonObject(json['alloc'], 'alloc'))
-  const timestamp = jsonNumber(json['timestamp'] ?? 0, 'timestamp')
-  const rules = config.rulesAt(0, timestamp)
-  const header = headerFromFields({
-    parentHash: optional(json, 'parentHash', (v) => jsonHash(v, 'parentHash') as BlockHash) ?? ZERO32,
+  const mixHash = fields.bytes('mixHash', 32) ?? new Uint8Array(32)
+  const isMined = json['ethash'] !== undefined && mixHash.every((byte) => byte === 0)
+  return {
+    parentHash: toBlockHash(fields.bytes('parentHash', 32) ?? new Uint8Array(32)),
     ommersHash: ommersHash([]),
-    beneficiary: optional(json, 'coinbase', (v) => jsonFixed(v, 20, 'coinbase')) ?? new Uint8Array(20),
-    stateRoot: stateRoot(accounts, slots),
+    beneficiary: fields.bytes('coinbase', 20) ?? new Uint8Array(20),
+    stateRoot: fromHex(EMPTY_TRIE_ROOT),
     transactionsRoot: fromHex(EMPTY_TRIE_ROOT),
     receiptsRoot: fromHex(EMPTY_TRIE_ROOT),
     logsBloom: new Uint8Array(256),
-    difficulty: optional(json, 'difficulty', (v) => jsonBigint(v, 'difficulty')) ?? defaultDifficulty(json),
+    difficulty: fields.quantity('difficulty', 256) ?? (isMined ? DEFAULT_DIFFICULTY : 0n),
     number: 0,
-    gasLimit: jsonBigint(json['gasLimit'] ?? DEFAULT_GAS_LIMIT, 'gasLimit') || DEFAULT_GAS_LIMIT,
-    gasUsed: jsonBigint(json['gasUsed'] ?? 0, 'gasUsed'),
-    timestamp,
-    extraData: optional(json, 'extraData', (v) => jsonBytes(v || '0x', 'extraData')) ?? new Uint8Array(0),
-    mixHash: optional(json, 'mixHash', (v) => jsonFixed(v, 32, 'mixHash')) ?? new Uint8Array(32),
-    nonce: bigintTo(jsonUint64(json['nonce'] ?? 0, 'nonce'), 8),
-    ...ownFields(laterFields(json, rules), rules, { accounts, slots }),
-  })
-  return { config, header, accounts, slots, codes }
-}
-
-/** Replaces the name of a known chain with its config. */
-function withPreset(json: JsonObject): JsonObject {
-  const { config } = json
-  return typeof config === 'string' ? { ...json, config: presetConfig(config) } : json
-}
-
-/** As in geth's Genesis.ToBlock: a chain without proof of work starts at 0. */
-function defaultDifficulty(json: JsonObject): bigint {
-  const hasWork = jsonObject(json['config'], 'config')['ethash'] !== undefined
-  const hasMixHash = json['mixHash'] !== undefined && /[1-9a-f]/i.test(String(json['mixHash']).slice(2))
-  return hasWork && !hasMixHash ? DEFAULT_DIFFICULTY : 0n
-}
-
-/** Returns the header fields added from London on, as in geth's Genesis.ToBlock. */
-function laterFields(json: JsonObject, rules: Rules): Partial<HeaderFields> {
-  if (!isActive(rules, 'london')) return {}
-  return {
-    baseFeePerGas: optional(json, 'baseFeePerGas', (v) => jsonBigint(v, 'baseFeePerGas')) ?? INITIAL_BASE_FEE,
-    ...(isActive(rules, 'shanghai') ? { withdrawalsRoot: fromHex(EMPTY_TRIE_ROOT) } : {}),
-    ...(isActive(rules, 'cancun')
-      ? {
-          blobGasUsed: jsonBigint(json['blobGasUsed'] ?? 0, 'blobGasUsed'),
-          excessBlobGas: jsonBigint(json['excessBlobGas'] ?? 0, 'excessBlobGas'),
-          parentBeaconBlockRoot: new Uint8Array(32),
-        }
-      : {}),
-    ...(isActive(rules, 'prague') ? { requestsHash: requestsHash([]) } : {}),
-    ...(isActive(rules, 'amsterdam')
-      ? { blockAccessListHash: keccak256(encodeRlp([])), slotNumber: 0n }
-      : {}),
+    gasLimit: fields.quantity('gasLimit', 64) || DEFAULT_GAS_LIMIT,
+    gasUsed: fields.quantity('gasUsed', 64) ?? 0n,
+    timestamp: Number(fields.quantity('timestamp', 53) ?? 0n),
+    extraData: fields.bytes('extraData') ?? new Uint8Array(0),
+    mixHash,
+    nonce: bigintTo(fields.quantity('nonce', 64) ?? 0n, 8),
   }
 }
 
-/** Adjusts those fields to the chain's rule set. */
-function ownFields(
-  fields: Partial<HeaderFields>,
-  { set: { absentFields, withdrawalsAccount } }: Rules,
-  { accounts, slots }: Pick<Genesis, 'accounts' | 'slots'>,
-): Partial<HeaderFields> {
+/** Rejects proof of stake under rules older than London's. geth allows it, but the EVM has no such fork. */
+function checkLondon({ json }: ChainConfig, rules: Rules): void {
+  // Files for anvil name only the newest forks.
+  const isImplied = activationOf(json, 'shanghaiTime') !== undefined
+  const london = activationOf(json, 'londonBlock') ?? (isImplied ? 0 : undefined)
+  if (london === 0 || !isActive(rules, 'merge')) return
+  throw new Fault(
+    'chain/unsupported-rules',
+    `config.londonBlock is ${london ?? 'missing'}, but this release needs it to be 0 on a chain that starts after the Merge`,
+    { key: 'londonBlock' },
+  )
+}
+
+/** Adjusts the later header fields to the chain's rule set. */
+function ownFields(fields: GenesisFields, rules: Rules, alloc: GenesisAlloc): Partial<HeaderFields> {
+  const { absentFields, withdrawalsAccount } = rules.set
   const kept = Object.fromEntries(
-    Object.entries(fields).filter(([name]) => !absentFields.some((absent) => absent === name)),
+    Object.entries(laterFields(fields, rules)).filter(([name]) => !absentFields.some((one) => one === name)),
   )
   if (withdrawalsAccount === undefined) return kept
-  const isOwn = ({ address }: { readonly address: Address }): boolean =>
-    equalBytes(address, withdrawalsAccount)
+  return { ...kept, withdrawalsRoot: alloc.storageRoot(withdrawalsAccount) ?? new Uint8Array(32) }
+}
+
+/**
+ * Returns the header fields added from London on. geth also keeps a base fee before London and excess blob gas
+ * before Cancun. It then encodes the missing `blobGasUsed` like 0.
+ */
+function laterFields(fields: GenesisFields, rules: Rules): Partial<HeaderFields> {
+  const baseFeePerGas =
+    fields.quantity('baseFeePerGas', 256) ?? (isActive(rules, 'london') ? INITIAL_BASE_FEE : undefined)
+  const excessBlobGas = fields.quantity('excessBlobGas', 64)
+  if (excessBlobGas !== undefined && !isActive(rules, 'shanghai'))
+    throw new Fault('chain/malformed', 'excessBlobGas is set before Shanghai, which gives an invalid header')
   return {
-    ...kept,
-    withdrawalsRoot: accounts.some(isOwn) ? storageRoot(slots.filter(isOwn)) : new Uint8Array(32),
+    ...(baseFeePerGas !== undefined && { baseFeePerGas }),
+    ...(isActive(rules, 'shanghai') && { withdrawalsRoot: fromHex(EMPTY_TRIE_ROOT) }),
+    ...(excessBlobGas !== undefined && { blobGasUsed: 0n, excessBlobGas }),
+    ...(isActive(rules, 'cancun') && {
+      blobGasUsed: fields.quantity('blobGasUsed', 64) ?? 0n,
+      excessBlobGas: excessBlobGas ?? 0n,
+      parentBeaconBlockRoot: new Uint8Array(32),
+    }),
+    ...(isActive(rules, 'prague') && { requestsHash: requestsHash([]) }),
+    ...(isActive(rules, 'amsterdam') && {
+      blockAccessListHash: keccak256(encodeRlp([])),
+      slotNumber: fields.quantity('slotNumber', 64) ?? 0n,
+    }),
   }
-}
-
-function parseAlloc(alloc: JsonObject): { accounts: AccountChange[]; slots: SlotChange[]; codes: Code[] } {
-  const accounts: AccountChange[] = []
-  const slots: SlotChange[] = []
-  const codes: Code[] = []
-  const seen = new Set<string>()
-  for (const [key, value] of Object.entries(alloc)) {
-    const address = jsonFixed(key.startsWith('0x') ? key : `0x${key}`, 20, `alloc.${key}`)
-    if (seen.has(toHex(address))) throw new Fault('chain/malformed', `alloc.${key} is listed twice`)
-    seen.add(toHex(address))
-    const json = withKeysOf(ACCOUNT_KEYS, value, `alloc.${key}`)
-    const code = optional(json, 'code', (v) => jsonBytes(v, `alloc.${key}.code`)) ?? new Uint8Array(0)
-    const codeHash = code.length === 0 ? fromHex(EMPTY_CODE_HASH) : keccak256(code)
-    if (code.length > 0) codes.push({ hash: codeHash, code })
-    const nonce = jsonUint64(json['nonce'] ?? 0, `alloc.${key}.nonce`)
-    const balance = jsonBigint(json['balance'] ?? 0, `alloc.${key}.balance`)
-    accounts.push({ address, after: { nonce, balance, codeHash } })
-    for (const slot of parseStorage(address, json['storage'] ?? {}, `alloc.${key}.storage`)) slots.push(slot)
-  }
-  return { accounts, slots, codes }
-}
-
-/** Slots with the value zero are left out. */
-function parseStorage(address: Address, value: unknown, what: string): SlotChange[] {
-  const seen = new Set<string>()
-  return Object.entries(jsonObject(value, what)).flatMap(([slot, word]) => {
-    const key = word32(slot, what)
-    if (seen.has(toHex(key))) throw new Fault('chain/malformed', `${what}.${slot} is listed twice`)
-    seen.add(toHex(key))
-    const bytes = word32(word, `${what}.${slot}`)
-    return trimZeros(bytes).length === 0 ? [] : [{ address, key, value: bytes }]
-  })
-}
-
-function jsonUint64(value: unknown, what: string): bigint {
-  const quantity = jsonBigint(value, what)
-  if (quantity >= 2n ** 64n) throw new Fault('chain/malformed', `${what} must be below 2^64`)
-  return quantity
-}
-
-/** Up to 32 bytes of hex, with or without 0x, padded on the left as geth does. */
-function word32(value: unknown, what: string): Uint8Array {
-  const digits = typeof value === 'string' ? value.replace(/^0x/, '') : ''
-  if (!/^[0-9a-fA-F]{0,64}$/.test(digits))
-    throw new Fault('chain/malformed', `${what} must be at most 32 bytes of hex`)
-  return fromHex(`0x${digits.padStart(64, '0')}`)
-}
-
-function optional<T>(json: JsonObject, name: string, read: (value: unknown) => T): T | undefined {
-  return json[name] === undefined || json[name] === null ? undefined : read(json[name])
 }

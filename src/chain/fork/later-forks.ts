@@ -3,8 +3,9 @@
  * config. Masters learn of later forks from their execution clients and announce them in heartbeats, and each
  * process merges them into that config.
  */
+import { toJsonInteger } from '#lib/json-integer.ts'
 import { type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
-import { blobParameters } from '#chain/ethereum/blob-schedule.ts'
+import { blobParameters, blobScheduleIn } from '#chain/ethereum/blob-schedule.ts'
 import { ethereumFamily } from '#chain/ethereum/schedule.ts'
 import { faultCode } from '#lib/fault.ts'
 import { forksIn, parseChainConfig, scheduledValuesIn } from './fork-schedule.ts'
@@ -26,7 +27,7 @@ export function forksAfter(
   json: JsonObject,
   block: { readonly number: number; readonly timestamp: number },
 ): ScheduledFork[] {
-  const blobs = jsonObject(json['blobSchedule'] ?? {}, 'config.blobSchedule')
+  const blobs = blobScheduleIn(json)
   const isHistory = (key: string): boolean => key.endsWith('Block') && ethereumFamily.forkKeys.includes(key)
   return [...forksIn(json), ...scheduledValuesIn(json)]
     .filter((fork) => !hasReached(block, fork) && !isHistory(fork.key))
@@ -64,12 +65,11 @@ export function configUpTo(
   return forksAfter(json, block).reduce((rest, fork) => withValue(rest, pathOf(fork), undefined), json)
 }
 
-/**
- * Serializes a config or a list of forks as JSON. Only mainnet's terminal total difficulty loses precision,
- * which is harmless because it is only compared with zero.
- */
+/** Serializes a config or a list of forks as JSON. An integer beyond 2^53 becomes a decimal string. */
 export function configText(value: JsonObject | readonly ScheduledFork[]): string {
-  return JSON.stringify(value, (_, field: unknown) => (typeof field === 'bigint' ? Number(field) : field))
+  return JSON.stringify(value, (_, field: unknown) =>
+    typeof field === 'bigint' ? toJsonInteger(field) : field,
+  )
 }
 
 /** Formats a fork for logs, such as `osakaTime 1764798551`. */

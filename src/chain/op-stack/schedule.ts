@@ -1,6 +1,7 @@
 /** Parses the fork schedule of an OP stack chain from a genesis `config` in op-geth's format. */
 import { jsonBigint, type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
-import { ethereumFamily, activationOf } from '#chain/ethereum/schedule.ts'
+import { ethereumFamily } from '#chain/ethereum/schedule.ts'
+import { activationOf } from '#chain/fork/activation.ts'
 import type { BlobParameters, ChainConfig, ChainFamily, Rules } from '#chain/fork/rules.ts'
 import { Fault } from '#lib/fault.ts'
 import { EVM_OF, isAtLeast, OP_FORKS, type OpFork } from './forks.ts'

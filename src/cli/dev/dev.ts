@@ -21,7 +21,7 @@ import { type Endpoints, readyLine } from './ready-line.ts'
 import { startRoles } from './roles.ts'
 import { startTraffic } from './traffic.ts'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
-import { readGenesis } from '#cli/shared/genesis-file.ts'
+import { readChainConfig } from '#cli/shared/genesis-file.ts'
 import { loggerFor, logOptions } from '#cli/shared/logging.ts'
 import { runService, STOP_ALL_MS } from '#cli/shared/service.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -225,7 +225,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
   if (values.genesisPath !== undefined) {
     // Also checked here, so that an invalid file gives one clear error instead of one from each role.
     installCommittedWasm()
-    readGenesis(values.genesisPath)
+    readChainConfig(values)
   }
   if (values.clientUrl !== undefined) await requireClient(values.clientUrl)
   scope.signal.throwIfAborted()

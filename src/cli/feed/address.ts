@@ -7,9 +7,7 @@ export const feedAddress = { type: 'text', address: 'feed', required: true, valu
 
 export const feedChainId = {
   flag: 'chain-id',
-  type: 'integer',
-  min: 1,
-  value: 'n',
+  type: 'uint64',
   help: 'Chain ID, required for a Kafka feed',
 } as const
 

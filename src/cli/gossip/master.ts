@@ -2,7 +2,8 @@
  * Gossip integration of a master: announces the cluster, feed and genesis, and discovers the replicas that
  * have the full state.
  */
-import { readFileSync } from 'node:fs'
+import { toJsonInteger } from '#lib/json-integer.ts'
+import { genesisTextReader } from '#cli/shared/genesis-file.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import type { Follower } from '#master/follower.ts'
 import type { MasterOptions } from '#master/options.ts'
@@ -52,9 +53,9 @@ export function createMasterMember(options: MasterOptions, join: Join, { clock, 
       joinedMs = clock.nowMs()
       const member = await join(record, () => ({ head: statusSource.now()?.clientNumber, generation }))
       // Announce the genesis first: a feed announced without one is assumed to be attached to a running node.
-      if (genesisPath !== undefined) member.offerGenesis(readFileSync(genesisPath, 'utf8'))
+      if (genesisPath !== undefined) member.offerGenesis(genesisTextReader(genesisPath))
       member.announce({
-        feed: { address: advertisedAddress(feed, member.membership.self), chainId: Number(chainId) },
+        feed: { address: advertisedAddress(feed, member.membership.self), chainId: toJsonInteger(chainId) },
       })
       member.watch(() => updateServers(member))
     },

@@ -9,8 +9,8 @@ import type { Runtime } from '#cli/shared/runtime.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { messageOf } from '#lib/fault.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
-import { addressSchema, MEMBERS_MAX, parseGossip, text } from '#gossip/codec/facts.ts'
-import { boundedArray, integer } from '#lib/schema.ts'
+import { addressSchema, chainIdSchema, MEMBERS_MAX, parseGossip, text } from '#gossip/codec/facts.ts'
+import { boundedArray } from '#lib/schema.ts'
 
 const FILE = 'gossip.json'
 const addresses = boundedArray(addressSchema, MEMBERS_MAX)
@@ -24,7 +24,7 @@ const shape = v.object({
   chain: v.optional(
     v.object({
       feed: v.optional(text(1_024)),
-      chainId: integer(),
+      chainId: chainIdSchema,
       genesis: v.optional(text(66)),
       masters: addresses,
     }),

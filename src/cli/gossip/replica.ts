@@ -16,6 +16,7 @@ import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
 import { discoverChain, linksOf, snapshotServers, stateServers } from '#gossip/membership/discovery.ts'
 import type { Member } from '#gossip/member.ts'
 import type { GossipOptions } from '#gossip/options.ts'
+import { genesisTextReader } from '#cli/shared/genesis-file.ts'
 import { fetchGenesis, genesisHashOf } from '#gossip/tasks/genesis.ts'
 import { holdStateSlot } from '#gossip/tasks/state-slot.ts'
 import { type BaseOptions, GOSSIP_LOCATION } from '#snapshot/options.ts'
@@ -71,7 +72,7 @@ export async function joinAsReplica(
     { member, untilMs },
     runtime,
   )
-  if (options.genesisPath !== undefined) member.offerGenesis(readFileSync(options.genesisPath, 'utf8'))
+  if (options.genesisPath !== undefined) member.offerGenesis(genesisTextReader(options.genesisPath))
   const findsState =
     parseServeOption(configured).holds !== 'index' &&
     configured.stateFrom.length === 0 &&

@@ -5,7 +5,9 @@
 import { availableParallelism } from 'node:os'
 import { MessageChannel } from 'node:worker_threads'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
-import { readGenesis } from '#cli/shared/genesis-file.ts'
+import { readGenesisBlock } from '#cli/shared/genesis-file.ts'
+import { genesisLimits } from '#chain/fork/limits.ts'
+import { configText } from '#chain/fork/later-forks.ts'
 import { resolveCluster, feedOpener, feedOptions, resolveGeneration } from '#cli/shared/feed.ts'
 import { loggerFor, logOptions } from '#cli/shared/logging.ts'
 import { progressBar, startProgress, timeLeft } from '#cli/shared/progress.ts'
@@ -90,7 +92,7 @@ export const importCommand = defineCommand({
   operands: '<file>',
   examples: ['drover import chain.rlp --genesis genesis.json --feed 127.0.0.1:8650'],
   options: { ...importOptions, ...feedOptions, ...logOptions },
-  limits: { ...kafkaLimits, ...masterLimits, ...storeLimits },
+  limits: { ...kafkaLimits, ...masterLimits, ...storeLimits, ...genesisLimits },
   async run({ values, operands }) {
     const [path, ...extra] = operands
     if (path === undefined || extra.length > 0)
@@ -99,7 +101,7 @@ export const importCommand = defineCommand({
         'expected exactly one chain file, as in: drover import chain.rlp --genesis genesis.json',
       )
     installCommittedWasm()
-    const genesis = readGenesis(values.genesisPath)
+    const genesis = readGenesisBlock(values.genesisPath)
     const log = loggerFor(values.id, values)
     await runTask('import', async (scope, stop) => {
       const file = await openReadable(path)
@@ -110,7 +112,7 @@ export const importCommand = defineCommand({
         name: 'executor',
         entry: new URL('./workers/executor.ts', import.meta.url),
         data: {
-          options: { ...values, dataPath },
+          options: { ...values, dataPath, genesisConfig: configText(genesis.config.json) },
           follower: channel.port2,
           durable: false,
         },

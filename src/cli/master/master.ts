@@ -5,7 +5,9 @@
 import { readFileSync } from 'node:fs'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
 import { resolveClientId, clientHostOf, createSocketClient } from '#cli/shared/client-address.ts'
-import { readGenesis } from '#cli/shared/genesis-file.ts'
+import { type GenesisSettings, readGenesisBlock } from '#cli/shared/genesis-file.ts'
+import { genesisLimits } from '#chain/fork/limits.ts'
+import { configText } from '#chain/fork/later-forks.ts'
 import {
   resolveCluster,
   type FeedOpener,
@@ -91,12 +93,13 @@ export const masterCommand = defineCommand({
     ...httpLimits,
     ...masterLimits,
     ...storeLimits,
+    ...genesisLimits,
     ...gossipLimits,
   },
   async run({ values }) {
     const runtime = createRuntime(values.id, values)
     const { log, clock, random, transport, secret, scope } = runtime
-    const genesis = values.genesisPath === undefined ? undefined : readGenesis(values.genesisPath)
+    const genesis = values.genesisPath === undefined ? undefined : readGenesisBlock(values.genesisPath)
     if (genesis === undefined) rejectTrie(values)
     let openLog: FeedOpener | undefined
     const openerFor = (chainId: bigint): FeedOpener =>
@@ -142,7 +145,12 @@ export const masterCommand = defineCommand({
       )
 
       const channel = new MessageChannel()
-      const startExecutor = () => startExecutorThread(values, channel.port2, runtime)
+      const startExecutor = () =>
+        startExecutorThread(
+          { ...values, genesisConfig: genesis && configText(genesis.config.json) },
+          channel.port2,
+          runtime,
+        )
       // With snapshots, the executor starts only once the feed is open, because the feed determines whether
       // the store must be restored first.
       let isRestored = values.snapshots.length === 0
@@ -236,7 +244,11 @@ function connectClient(values: MasterOptions, { clock, random, log, scope }: Run
   return { client, heavy, bestEffortCalls, cancellableRequest, engine, listenForPending }
 }
 
-function startExecutorThread(options: MasterOptions, follower: MessagePort, { meter, scope }: Runtime) {
+function startExecutorThread(
+  options: MasterOptions & GenesisSettings,
+  follower: MessagePort,
+  { meter, scope }: Runtime,
+) {
   const meterPort = meter.connectThread()
   return startThread(scope, {
     name: 'executor',

@@ -2,7 +2,9 @@
  * `drover replica`: validates the options and starts a replica process, in which an applier thread follows
  * the feed and RPC threads serve JSON-RPC.
  */
-import { readChainConfig } from '#cli/shared/genesis-file.ts'
+import { type GenesisSettings, readChainConfig } from '#cli/shared/genesis-file.ts'
+import { genesisLimits } from '#chain/fork/limits.ts'
+import { configText } from '#chain/fork/later-forks.ts'
 import { resolveChainId, feedOpener, feedOptions, type FeedSettings } from '#cli/shared/feed.ts'
 import { createRuntime } from '#cli/shared/runtime.ts'
 import { ownRelease } from '#cli/shared/release.ts'
@@ -94,6 +96,7 @@ export const replicaCommand = defineCommand({
     ...gossipLimits,
     ...subscriptionLimits,
     ...storeLimits,
+    ...genesisLimits,
     ...memoryLimits,
     ...traceLimits,
   },
@@ -181,14 +184,15 @@ function checkServeMode(values: ReplicaOptions & StateSyncOptions & BackfillOpti
  */
 function validateOptions<V extends ReplicaOptions & StateSyncOptions & BackfillOptions & FeedSettings>(
   values: V,
-): V & { readonly feed: string } {
+): V & GenesisSettings & { readonly feed: string } {
   const { feed } = values
   if (feed === undefined)
     throw new Fault(
       'options/missing',
       '--feed is required: set it with --feed ADDRESS, DROVER_FEED or the config file, or find it with --join',
     )
-  const chainId = readChainConfig(values)?.chainId ?? resolveChainId({ ...values, feed })
+  const config = readChainConfig(values)
+  const chainId = config?.chainId ?? resolveChainId({ ...values, feed })
   feedOpener(feed, values, { chainId, mayCreate: false, role: 'replica' })
   isStateSyncEnabled(values)
   if (parseBackfillBlocks(values) > 0 && values.masters.length === 0)
@@ -196,5 +200,5 @@ function validateOptions<V extends ReplicaOptions & StateSyncOptions & BackfillO
       'options/invalid',
       '--block-history fetches blocks through masters: set their link addresses with --masters',
     )
-  return { ...values, feed }
+  return { ...values, feed, genesisConfig: config && configText(config.json) }
 }

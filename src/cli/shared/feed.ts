@@ -2,6 +2,7 @@
  * Opens the feed from command-line options: an embedded feed through its feed host, or a Kafka topic. The
  * rest of the code sees the same record log interface for both.
  */
+import type { JsonInteger } from '#lib/json-integer.ts'
 import { readFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import type { Role } from '#net/handshake-machine.ts'
@@ -168,11 +169,11 @@ export function resolveChainId({
   chainId,
 }: {
   readonly feed: string
-  readonly chainId?: number | undefined
-}): number {
+  readonly chainId?: JsonInteger | undefined
+}): bigint {
   if (chainId === undefined && isKafkaAddress(feed))
     throw feedOptionFault('a Kafka feed requires the chain ID: add --chain-id')
-  return chainId ?? 0
+  return BigInt(chainId ?? 0)
 }
 
 /**

@@ -1,57 +1,100 @@
-/** Reads the genesis file named by an option. */
-import { existsSync, readFileSync } from 'node:fs'
-import type { Genesis } from '#chain/fork/genesis.ts'
-import { parseGenesis } from '#chain/fork/genesis-file.ts'
+/**
+ * Reads the genesis file named by an option. A process validates the file once, on its main thread, and passes the
+ * config to its other threads. Only a thread that initialises a store reads the file again.
+ */
+import { existsSync, readFileSync, statSync } from 'node:fs'
+import type { Genesis, GenesisBlock, GenesisSource } from '#chain/fork/genesis.ts'
+import { parseConfigText, parseGenesis, parseGenesisConfig } from '#chain/fork/genesis-file.ts'
+import { genesisLimits } from '#chain/fork/limits.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
 import { PRESET_NAMES } from '#chain/fork/presets.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 
+const TEXT_CACHE_MS = 5_000
+
+/** What a thread knows of `--genesis`. Both fields are set, or neither. */
+export interface GenesisSettings {
+  readonly genesisPath?: string | undefined
+  /** The file's config, as written by `configText`. */
+  readonly genesisConfig?: string | undefined
+}
+
 /**
- * Reads and parses a genesis file in geth's format.
+ * Reads and parses a genesis file in geth's format. The result keeps the file in memory.
  *
  * @throws Fault options/genesis, chain/genesis, chain/unsupported-rules
  */
 export function readGenesis(path: string): Genesis {
-  let text: string
-  if (PRESET_NAMES.includes(path) && !existsSync(path))
-    throw new Fault(
-      'options/genesis',
-      `${path} is a known chain, but this option needs a file with its genesis state: create it with geth --${path} dumpgenesis > ${path}.json`,
-      { path },
-    )
-  try {
-    text = readFileSync(path, 'utf8')
-  } catch (cause) {
-    throw new Fault(
-      'options/genesis',
-      `cannot read genesis file ${path}: ${messageOf(cause)}`,
-      { path },
-      { cause },
-    )
+  return parseFile(path, parseGenesis)
+}
+
+/**
+ * Reads the config and the header of a genesis file, and keeps none of its state.
+ *
+ * @throws the faults of `readGenesis`
+ */
+export function readGenesisBlock(path: string): GenesisBlock {
+  const { config, header } = readGenesis(path)
+  return { config, header }
+}
+
+/**
+ * Validates the file of `--genesis` and returns its config, or undefined if that option is not set.
+ *
+ * @throws the faults of `readGenesis`
+ */
+export function readChainConfig({ genesisPath }: GenesisSettings): ChainConfig | undefined {
+  return genesisPath === undefined ? undefined : parseFile(genesisPath, parseGenesisConfig)
+}
+
+/** Returns a thread's genesis without reading the file yet, or undefined if `--genesis` is not set. */
+export function genesisSource({ genesisPath, genesisConfig }: GenesisSettings): GenesisSource | undefined {
+  if (genesisPath === undefined || genesisConfig === undefined) return undefined
+  return { config: parseConfigText(genesisConfig), read: () => readGenesis(genesisPath) }
+}
+
+/**
+ * Returns a function that reads the text of a genesis file. The text is cached only until it has been unused for a
+ * few seconds, which covers a transfer to another member.
+ */
+export function genesisTextReader(path: string): () => string {
+  let text: string | undefined
+  const expiry = setTimeout(() => (text = undefined), TEXT_CACHE_MS).unref()
+  return () => {
+    expiry.refresh()
+    return (text ??= readFile(path).toString())
   }
-  if (text.trim() === '')
-    throw new Fault(
-      'options/genesis',
-      `genesis file ${path} is empty: use the chain's genesis.json in geth's format`,
-      { path },
-    )
+}
+
+function parseFile<T>(path: string, parse: (file: Uint8Array) => T): T {
+  const file = readFile(path)
   try {
-    return parseGenesis(text)
+    return parse(file)
   } catch (cause) {
     if (!(cause instanceof Fault)) throw cause
     throw new Fault(cause.code, `${path}: ${cause.message}`, { ...cause.detail, path }, { cause })
   }
 }
 
-/**
- * Reads the chain configuration from `--genesis`, or returns undefined if that option is not set.
- *
- * @throws the faults of `readGenesis`
- */
-export function readChainConfig({
-  genesisPath,
-}: {
-  readonly genesisPath?: string | undefined
-}): ChainConfig | undefined {
-  return genesisPath === undefined ? undefined : readGenesis(genesisPath).config
+function readFile(path: string): Buffer {
+  const refuse = (message: string, cause?: unknown) =>
+    new Fault('options/genesis', message, { path }, { cause })
+  if (PRESET_NAMES.includes(path) && !existsSync(path))
+    throw refuse(
+      `${path} is a known chain, but this option needs a file with its genesis state: create it with geth --${path} dumpgenesis > ${path}.json`,
+    )
+  const bytesMax = genesisLimits.genesisBytesMax.value
+  let file: Buffer | undefined
+  try {
+    if (statSync(path).size <= bytesMax) file = readFileSync(path)
+  } catch (cause) {
+    throw refuse(`cannot read genesis file ${path}: ${messageOf(cause)}`, cause)
+  }
+  if (file === undefined)
+    throw refuse(
+      `genesis file ${path} is larger than ${bytesMax >> 20} MiB: start without --genesis, which attaches to the running node`,
+    )
+  if (file.every((byte) => byte <= 0x20))
+    throw refuse(`genesis file ${path} is empty: use the chain's genesis.json in geth's format`)
+  return file
 }

@@ -27,7 +27,16 @@ test(
     const genesis = parseGenesis(readFileSync(join(dir, 'genesis.json'), 'utf8'))
     const state = MapState.fromGenesis(genesis)
     const trie = stagedRows(NO_ROWS)
-    updateStateTrie(trie, makeDelta({ ...genesis, cleared: [] }), state)
+    updateStateTrie(
+      trie,
+      makeDelta({
+        accounts: [...genesis.accounts],
+        slots: [...genesis.slots],
+        codes: [...genesis.codes],
+        cleared: [],
+      }),
+      state,
+    )
     const file = readFileSync(join(dir, 'chain.rlp'))
     let executed = 0
     for (let at = 0; at < file.length; ) {

@@ -4,6 +4,7 @@
  * a call identifies its block by hash, the served head must be canonical at the upstream both before and
  * after the call. Upstream responses are unproven, and are marked as such.
  */
+import { toJsonInteger } from '#lib/json-integer.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
@@ -122,8 +123,9 @@ class Upstream {
       return undefined
     }
     this.#breaker.succeeded()
-    const chainId = Number(response.json.replaceAll('"', ''))
-    const isOurChain = chainId === links.identity()?.chainId
+    const chainId = response.json.replaceAll('"', '')
+    const isInteger = /^(0x[\da-f]{1,64}|\d{1,78})$/i.test(chainId)
+    const isOurChain = isInteger && toJsonInteger(BigInt(chainId)) === links.identity()?.chainId
     if (!isOurChain)
       log.error('upstream is on a different chain: check --upstreams', { name: this.endpoint.name, chainId })
     return (this.#info = { atMs: clock.nowMs(), isOurChain, unknownMethods: new Set() })

@@ -2,6 +2,7 @@
  * The `GET /status` endpoint: reports the served head and every replica and master in the directory. `drover
  * status` and `drover dev` read it.
  */
+import type { JsonInteger } from '#lib/json-integer.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Part } from '#chain/part.ts'
 import type { Status } from '#link/client.ts'
@@ -17,7 +18,7 @@ export interface GatewayStatus {
   /** Time since the gateway started. */
   readonly upSeconds: number
   readonly cluster: string | null
-  readonly chainId: number | null
+  readonly chainId: JsonInteger | null
   readonly generation: number | null
   /** Present if the gateway belongs to a gateway group. All other fields describe the served feed. */
   readonly group?: GroupStatus | undefined

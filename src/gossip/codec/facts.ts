@@ -35,6 +35,7 @@ export function pair<A, B>(first: Schema<A>, second: Schema<B>): Schema<readonly
 
 export const addressSchema = text(128, /^\P{Cc}+$/u)
 export const hashSchema = matching('a 32-byte hash', /^0x[\da-f]{64}$/)
+export const chainIdSchema = v.union([integer(), matching('a decimal integer', /^\d{16,20}$/)])
 
 const snapshotOffer = v.object({ generation: integer(), block: integer() })
 
@@ -47,7 +48,7 @@ export const memberRecordSchema = v.object({
   /** The address at which it serves its role. */
   link: v.optional(addressSchema),
   /** Masters only. The address never contains credentials. */
-  feed: v.optional(v.object({ address: text(1_024), chainId: integer() })),
+  feed: v.optional(v.object({ address: text(1_024), chainId: chainIdSchema })),
   /** Set by a master whose execution client is a dev node, which can change state without a block. */
   isDevNode: v.optional(v.boolean()),
   /** keccak-256 of the genesis file that it serves. */

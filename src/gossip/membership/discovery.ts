@@ -2,6 +2,7 @@
  * Service discovery: finds replicas, masters, state and snapshot servers, and the feed in the records of
  * other members.
  */
+import type { JsonInteger } from '#lib/json-integer.ts'
 import type { Members } from '#link/directory.ts'
 import { isLocal } from '#io/net/transport.ts'
 import type { KnownMember } from './health.ts'
@@ -99,7 +100,7 @@ export function discoverChain(
   membership: MembershipView,
   own?: string,
 ):
-  | { readonly feed: string | undefined; readonly chainId: number; readonly genesis: string | undefined }
+  | { readonly feed: string | undefined; readonly chainId: JsonInteger; readonly genesis: string | undefined }
   | undefined {
   const all = (['alive', 'failing', 'left'] as const).flatMap((health) => membership.others(health))
   const masters = all.flatMap(({ owner, record }) =>

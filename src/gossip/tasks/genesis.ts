@@ -8,8 +8,8 @@ import { Fault } from '#lib/fault.ts'
 import { PIECE_CHARACTERS_MAX, type Request, type Result } from '#gossip/codec/frames.ts'
 import type { TaskDeps } from './deps.ts'
 
-/** Largest genesis file that is fetched from another member. */
-const GENESIS_CHARACTERS_MAX = 64 << 20
+/** The size limit of a genesis file (chain/fork/limits.ts). */
+const GENESIS_CHARACTERS_MAX = 256 << 20
 const PIECES_MAX = GENESIS_CHARACTERS_MAX / PIECE_CHARACTERS_MAX
 
 /** Returns the keccak-256 hash of a genesis file's UTF-8 text, as hex. */
@@ -47,12 +47,13 @@ export function fetchGenesis(
 /** Returns the requested piece of the genesis file. @throws Fault member/genesis, member/busy */
 export function serveGenesis(
   { peer, hash, from }: Request & { readonly kind: 'genesis'; readonly peer: string },
-  text: string,
+  read: () => string,
   { membership, admission }: TaskDeps,
 ): Result<'genesis'> {
   if (membership.own.record.genesis !== hash)
     throw new Fault('member/genesis', 'this member has no genesis file with that hash')
   admission.admit('genesis', 'sync', peer)
+  const text = read()
   if (from >= text.length) admission.release('genesis', peer)
   return { piece: text.slice(from, from + PIECE_CHARACTERS_MAX) }
 }

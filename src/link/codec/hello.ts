@@ -2,6 +2,7 @@
  * Codec for the member description that a replica or master sends in the handshake of the `link` service: its
  * chain, its cluster, and the options that affect its choice of head.
  */
+import { type JsonInteger, toJsonInteger } from '#lib/json-integer.ts'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { type Part, PARTS } from '#chain/part.ts'
 import { LinkReader, LinkWriter, malformed } from './bytes.ts'
@@ -14,7 +15,7 @@ export interface Member {
   readonly role: MemberRole
   readonly name: string
   readonly cluster: string
-  readonly chainId: number
+  readonly chainId: JsonInteger
   readonly genesisHash: BlockHash
   readonly generation: number
   /**
@@ -51,7 +52,9 @@ export function encodeMember(member: MemberInfo): Uint8Array {
   const options = Object.entries(member.headOptions)
   if (member.holds !== undefined) options.push(['holds', member.holds])
   if (member.keepsTrie) options.push(['trie', 'true'])
-  const out = new LinkWriter().u8(MEMBER_ROLES.indexOf(member.role)).u64(member.chainId)
+  const chainId = BigInt(member.chainId)
+  const out = new LinkWriter().u8(MEMBER_ROLES.indexOf(member.role))
+  out.u32(Number(BigInt.asUintN(32, chainId))).u32(Number(chainId >> 32n))
   out.hash(member.genesisHash).u32(member.generation).u32(member.streams).u32(member.recordVersion)
   out.u8(options.length)
   for (const [flag, value] of options) out.text(flag).text(value)
@@ -67,7 +70,7 @@ export function decodeMember(bytes: Uint8Array): MemberInfo {
   const reader = new LinkReader(bytes)
   const member = {
     role: reader.oneOf(MEMBER_ROLES),
-    chainId: reader.u64(),
+    chainId: toJsonInteger(BigInt(reader.u32()) | (BigInt(reader.u32()) << 32n)),
     genesisHash: reader.hash(),
     generation: reader.u32(),
     streams: reader.u32(),

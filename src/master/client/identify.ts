@@ -3,7 +3,7 @@
  */
 import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import type { Genesis } from '#chain/fork/genesis.ts'
+import type { GenesisBlock } from '#chain/fork/genesis.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { ExecutionClient } from './client.ts'
 import { fetchGenesisHeader } from './fetch.ts'
@@ -18,7 +18,7 @@ const EMPTY_ROOT = '0x56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc001622fb5e3
  */
 export async function identify(
   client: ExecutionClient,
-  genesis: Genesis,
+  genesis: GenesisBlock,
   { isDev }: { readonly isDev: boolean },
 ): Promise<Header> {
   const chainId = BigInt(String(await client.call('eth_chainId', [])))

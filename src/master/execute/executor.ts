@@ -11,7 +11,7 @@
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { type Block, type Frame, refOf } from '#chain/block/frame.ts'
-import type { Genesis } from '#chain/fork/genesis.ts'
+import { type GenesisSource, loadGenesis } from '#chain/fork/genesis.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
 import { executionDifference } from '#chain/block/verify-block.ts'
 import { checkBlock } from '#evm/block/check-block.ts'
@@ -43,7 +43,7 @@ const PRUNED_ROWS_MAX = 20_000
 
 export interface ExecutorDeps {
   readonly store: Store
-  readonly genesis: Genesis
+  readonly genesis: GenesisSource
   readonly compress: Compressor
   readonly clock: Clock
   readonly log: Logger
@@ -52,6 +52,8 @@ export interface ExecutorDeps {
 
 /** The default: blocks come from a client, including their senders. */
 const CLAIMED = { senders: 'claimed', source: 'execute' } as const
+
+const NO_STATE = { accounts: [], slots: [], codes: [] } as const
 
 const NEEDS_PARENT = {
   kind: 'later',
@@ -69,7 +71,9 @@ export function createExecutor(mailbox: Mailbox<ExecutorReply, ExecutorRequest>,
   let finalizedNumber = 0
   serveExecutor(mailbox, {
     open({ identity, baseHeader }) {
-      store.initialise(identity, { ...genesis, header: headerFromRlp(baseHeader) })
+      // A store that exists is only checked against the identity.
+      const state = store.identity() === undefined ? loadGenesis(genesis) : NO_STATE
+      store.initialise(identity, { ...state, config: genesis.config, header: headerFromRlp(baseHeader) })
       return headOf(store)
     },
     execute({ block, unprovenState, hasFallback, chainConfig, ...more }) {

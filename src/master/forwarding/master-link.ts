@@ -3,6 +3,7 @@
  * forwards calls to the client. It starts listening only after the master has joined its feed, because the
  * handshake includes the cluster id.
  */
+import { toJsonInteger } from '#lib/json-integer.ts'
 import { requireSecretUnlessLocal } from '#net/listen.ts'
 import { startLinkServer } from '#link/server.ts'
 import type { PendingSource } from '#link/server-deps.ts'
@@ -89,7 +90,7 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
           streams: 1,
           headOptions: statusSource.now()?.isDevNode ? DEV_NODE_OPTIONS : {},
           cluster,
-          chainId: Number(chainId),
+          chainId: toJsonInteger(chainId),
           genesisHash,
           generation,
         },

@@ -3,7 +3,7 @@
  * a null sink.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { Genesis } from '#chain/fork/genesis.ts'
+import type { GenesisBlock } from '#chain/fork/genesis.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
@@ -46,7 +46,7 @@ export interface SinkOptions {
 export interface SinkDeps {
   readonly openLog: () => Promise<RecordLog>
   readonly executor: ExecutorClient
-  readonly genesis: Genesis
+  readonly genesis: GenesisBlock
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -137,7 +137,7 @@ export async function openFeedSink(
 /** Opens the executor and returns a sink that discards frames, for an import into a store without a feed. */
 export async function openNullSink(
   executor: ExecutorClient,
-  genesis: Genesis,
+  genesis: GenesisBlock,
 ): Promise<{ sink: FeedSink; start: BlockRef }> {
   const identity: StoreIdentity = {
     cluster: 'file',

@@ -7,7 +7,7 @@
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import type { SenderlessBlock } from '#chain/block/block-rlp.ts'
 import type { Block } from '#chain/block/frame.ts'
-import type { Genesis } from '#chain/fork/genesis.ts'
+import type { GenesisBlock } from '#chain/fork/genesis.ts'
 import type { Header } from '#chain/header/header.ts'
 import { headerDifference } from '#chain/header/header-rules.ts'
 import type { Fork } from '#chain/fork/rules.ts'
@@ -42,7 +42,7 @@ export interface ImportProgress {
 
 export interface ImportDeps {
   readonly file: ReadableFile
-  readonly genesis: Genesis
+  readonly genesis: GenesisBlock
   readonly executor: ExecutorClient
   readonly sink: FeedSink
   /**
@@ -145,7 +145,7 @@ async function* readFrom(
 }
 
 /** Returns whether to skip a block, because it is the genesis or the store already has it. */
-function shouldSkip(header: Header, start: BlockRef, genesis: Genesis): boolean {
+function shouldSkip(header: Header, start: BlockRef, genesis: GenesisBlock): boolean {
   if (header.number > start.number) return false
   const own = header.number === genesis.header.number ? genesis.header.hash : undefined
   const hash = header.number === start.number ? start.hash : own

@@ -3,6 +3,7 @@
  * blocks that they reported as finalized. They keep the state of all their blocks.
  */
 
+import { toJsonInteger } from '#lib/json-integer.ts'
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { configAtFork, type ReportedFork } from '#chain/fork/reported-rules.ts'
 import { jsonNumber, jsonObject, type JsonObject } from '#chain/codec/json-fields.ts'
@@ -36,7 +37,7 @@ export async function inferConfig(client: ExecutionClient, chainId: bigint): Pro
       : header?.requestsHash
         ? 'prague'
         : header?.parentBeaconBlockRoot && 'cancun'
-  return fork && configAtFork(fork, Number(chainId))
+  return fork && configAtFork(fork, toJsonInteger(chainId))
 }
 
 /**

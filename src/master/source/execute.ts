@@ -3,7 +3,7 @@
  * its state without a block. Once a block of a dev node fails on the local state, the master fetches the
  * state for each block from that node instead.
  */
-import type { Genesis } from '#chain/fork/genesis.ts'
+import type { GenesisBlock } from '#chain/fork/genesis.ts'
 import { refOf } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import { toHex } from '#lib/bytes.ts'
@@ -23,7 +23,7 @@ import type { ChainSource, Source } from './source.ts'
 import { type RulesTracker, trackRules } from './chain-config.ts'
 
 /** Creates the source of a master that has its own store, initialised from `genesis`. */
-export function executeSource(genesis: Genesis, deps: Omit<RoundDeps, 'executor'>): Source {
+export function executeSource(genesis: GenesisBlock, deps: Omit<RoundDeps, 'executor'>): Source {
   return {
     async identify(client) {
       const profile = await ProfileTracker.open(client, { ...deps, heavy: undefined })
@@ -98,7 +98,7 @@ function localWithDevFallback(client: ExecutionClient, deps: Omit<RoundDeps, 'ex
  * @param baseHeader the client's block 0, which may differ from the file's (see `identify`)
  */
 export function feedFromGenesis(
-  genesis: Genesis,
+  genesis: GenesisBlock,
   baseHeader: Header,
   { isDev } = { isDev: false },
 ): Pick<ChainSource, 'newFeed' | 'accept'> {

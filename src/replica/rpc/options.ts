@@ -22,9 +22,7 @@ export const replicaOptions = {
   },
   chainId: {
     flag: 'chain-id',
-    type: 'integer',
-    min: 1,
-    max: Number.MAX_SAFE_INTEGER,
+    type: 'uint64',
     group: 'Cluster',
     help: 'Chain ID. Only needed for a Kafka feed without --genesis',
   },

@@ -2,6 +2,7 @@
  * Wires a production master's follower and executor together on a single event loop. For a dishonest master
  * it wraps the follower's frame source, so that it publishes forged frames.
  */
+import { loadGenesis } from '#chain/fork/genesis.ts'
 import { createFollower, type Follower } from '#master/follower.ts'
 import type { BestEffortCalls } from '#master/client/cancellable-calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
@@ -36,7 +37,7 @@ export function createInlineFollower(
   else createStatelessExecutor(executorEnd, deps)
   const honest =
     'store' in deps
-      ? executeSource(deps.genesis, deps)
+      ? executeSource(loadGenesis(deps.genesis), deps)
       : statelessSource({ ...deps, bestEffortCalls: NO_ACCESS_LISTS })
   const source = forgeFrom === undefined ? honest : forgingSource(honest, forgeFrom)
   return createFollower(options, { ...deps, executor: createExecutorClient(followerEnd), source })

@@ -4,7 +4,7 @@
  */
 import '#test/support/wasm.ts'
 import { parseGenesis } from '#chain/fork/genesis-file.ts'
-import type { Genesis } from '#chain/fork/genesis.ts'
+import { type Genesis, loadGenesis } from '#chain/fork/genesis.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createHttpClient } from '#io/node/http/client.ts'
 import { jsonWebToken } from '#io/node/http/json-web-token.ts'
@@ -108,5 +108,9 @@ function createMaster(
   const [followerEnd, executorEnd] = mailboxPair<ExecutorRequest, ExecutorReply>()
   createExecutor(executorEnd, deps)
   const executor = createExecutorClient(followerEnd)
-  return createFollower(options, { ...deps, executor, source: executeSource(deps.genesis, deps) })
+  return createFollower(options, {
+    ...deps,
+    executor,
+    source: executeSource(loadGenesis(deps.genesis), deps),
+  })
 }

@@ -5,7 +5,7 @@
 import { join } from 'node:path'
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
-import { readGenesis } from '#cli/shared/genesis-file.ts'
+import { type GenesisSettings, genesisSource } from '#cli/shared/genesis-file.ts'
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
@@ -22,7 +22,7 @@ import { openStore } from '#store/open-store.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
 
 export interface ExecutorThreadData {
-  readonly options: Pick<MasterOptions, 'id' | 'dataPath' | 'genesisPath' | 'trie'> & LogSettings
+  readonly options: Pick<MasterOptions, 'id' | 'dataPath' | 'trie'> & GenesisSettings & LogSettings
   readonly follower: MessagePort
   /** Absent if the process serves no metrics. */
   readonly meterPort?: MessagePort
@@ -48,11 +48,11 @@ await runThread('executor', async ({ scope }) => {
     log: loggerFor(options.id, options),
     metrics: createMasterMetrics(meter),
   }
-  if (options.genesisPath === undefined) {
+  const genesis = genesisSource(options)
+  if (genesis === undefined) {
     createStatelessExecutor(mailbox, deps)
     return
   }
-  const genesis = readGenesis(options.genesisPath)
   const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'writer', durable })
   scope.defer(() => kv.close())
   const maintenance = setInterval(() => kv.maintain(), MAINTAIN_EVERY_MS)

@@ -6,7 +6,7 @@ import { resolveChainId, feedOpener, type FeedSettings } from '#cli/shared/feed.
 import { acceptRpcThreads } from '#cli/replica/rpc-ports.ts'
 import { readerStarter } from '#cli/replica/reader-thread.ts'
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
-import { readGenesis } from '#cli/shared/genesis-file.ts'
+import { type GenesisSettings, genesisSource } from '#cli/shared/genesis-file.ts'
 import { subscribeToPeers } from '#cli/gossip/discovered-peers.ts'
 import { resolveSecret } from '#cli/shared/secret.ts'
 import { transportFor } from '#cli/shared/tls.ts'
@@ -48,6 +48,7 @@ export interface ApplierThreadData {
     BaseOptions &
     BackfillOptions &
     LogSettings &
+    GenesisSettings &
     FeedSettings & { readonly feed: string; readonly found: DiscoveredPeers | undefined }
   readonly sharedStatus: SharedArrayBuffer
   readonly meterPort: MessagePort
@@ -66,8 +67,8 @@ await runThread('applier', async ({ scope, onCommand }) => {
   installCommittedWasm()
   scope.defer(() => stateSyncPort?.close())
   const log = loggerFor(options.id, options)
-  const genesis = options.genesisPath === undefined ? undefined : readGenesis(options.genesisPath)
-  const chainId = genesis?.config.chainId ?? BigInt(resolveChainId(options))
+  const genesis = genesisSource(options)
+  const chainId = genesis?.config.chainId ?? resolveChainId(options)
   const kv = openWriter(join(options.dataPath, 'store'), log)
   scope.defer(() => kv.close())
   const maintenance = setInterval(() => kv.maintain(), MAINTAIN_EVERY_MS)

@@ -5,7 +5,7 @@
 import { getPriority, setPriority } from 'node:os'
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
-import { readChainConfig } from '#cli/shared/genesis-file.ts'
+import { type GenesisSettings, genesisSource } from '#cli/shared/genesis-file.ts'
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
 import { openTraceSpools } from '#cli/replica/trace-spools.ts'
 import { createClock } from '#io/node/clock/clock.ts'
@@ -27,7 +27,7 @@ import type { RepositoryOptions } from '#snapshot/options.ts'
 import { storeOpener } from '#cli/replica/reader-store.ts'
 
 export interface ComputeThreadData {
-  readonly options: ReplicaOptions & RepositoryOptions & LogSettings
+  readonly options: ReplicaOptions & GenesisSettings & RepositoryOptions & LogSettings
   readonly clientVersion: string
   readonly sharedStatus: SharedArrayBuffer
   readonly meterPort: MessagePort
@@ -75,7 +75,7 @@ await runThread('compute', async ({ scope }) => {
       openStore,
       spools: openTraceSpools(options),
       sharedStatus: createSharedStatus(data.sharedStatus),
-      config: readChainConfig(options),
+      config: genesisSource(options)?.config,
       clock,
       log: loggerFor(options.id, options),
       meter: createThreadMeter(data.meterPort, 'compute', scope),

@@ -4,7 +4,7 @@
  */
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedWasm, loadAddon } from '#cli/shared/wasm.ts'
-import { readChainConfig } from '#cli/shared/genesis-file.ts'
+import { type GenesisSettings, genesisSource } from '#cli/shared/genesis-file.ts'
 import { httpServerFor } from '#cli/shared/http.ts'
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
 import { resolveSecret, type SecretSettings } from '#cli/shared/secret.ts'
@@ -39,6 +39,7 @@ import { storeOpener } from '#cli/replica/reader-store.ts'
 
 export interface RpcThreadData {
   readonly options: ReplicaOptions &
+    GenesisSettings &
     RepositoryOptions &
     LogSettings &
     SecretSettings &
@@ -127,7 +128,7 @@ await runThread('rpc', async ({ scope, onCommand, emit, stop }) => {
       spools: openTraceSpools(options),
       missed: (keys) => data.missingKeysPort?.postMessage(keys),
       serveState: data.stateSyncPort && relayTo(createMailbox(data.stateSyncPort)),
-      config: readChainConfig(options),
+      config: genesisSource(options)?.config,
       sharedStatus,
       applier: createMailbox<RpcThreadRequest, ApplierNotification>(applier),
       transport: transportFor(options),

@@ -2,6 +2,7 @@
  * Resolves an option table to typed values, and records the origin of each. In order of precedence, the sources are
  * flags, the environment, the config file, the control store and the default.
  */
+import { parseUint64, toJsonInteger } from '#lib/json-integer.ts'
 import { Fault } from '#lib/fault.ts'
 import type { OptionSpec, OptionTable, OptionValues } from '#lib/options.ts'
 import { flagUsage, parseCommandLine } from './flags.ts'
@@ -69,6 +70,8 @@ function lookUp(
   if (variable !== undefined) return { text: variable, origin: 'environment' }
   const entry = sources.file?.[spec.flag]
   if (entry !== undefined) {
+    if (spec.type === 'uint64' && typeof entry === 'number' && entry > Number.MAX_SAFE_INTEGER)
+      throw new Fault('options/invalid', `${spec.flag} in the config file exceeds 2^53: put it in quotes`)
     const text = Array.isArray(entry) ? entry.join(',') : String(entry)
     return { text, origin: 'config file' }
   }
@@ -104,6 +107,11 @@ function valueOf(spec: OptionSpec, text: string, origin: Origin): unknown {
       return checked(text)
     case 'integer':
       return bounded(/^\d{1,15}$/.test(text) ? Number(text) : undefined, 'a whole number')
+    case 'uint64': {
+      const integer = parseUint64(text)
+      if (integer === undefined) throw invalid('a whole number below 2^64')
+      return toJsonInteger(integer)
+    }
     case 'ratio':
       if (!/^\d*\.?\d+$/.test(text) || Number(text) > 1) throw invalid('a number from 0 to 1')
       return Number(text)

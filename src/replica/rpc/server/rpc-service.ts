@@ -5,6 +5,7 @@
  * A new replica has no store until it has read its feed, and responds "not ready" until then. Afterwards,
  * requests are served from store snapshots, and the link reports every change to the gateways.
  */
+import { toJsonInteger } from '#lib/json-integer.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { SocketDeps } from '#rpc/subscriptions/socket/socket-session.ts'
@@ -230,7 +231,7 @@ async function openLink(
   const { cluster, chainId, genesisHash, generation } = identity
   const member: LinkServerOptions['member'] = {
     cluster,
-    chainId: Number(chainId),
+    chainId: toJsonInteger(chainId),
     genesisHash,
     generation,
     role: 'replica',

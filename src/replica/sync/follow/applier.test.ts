@@ -532,7 +532,7 @@ test('a feed with another genesis, a replaced feed and a truncated feed are each
   const other = createChainBuilder({
     accounts: [{ address: address(1), after: { nonce: 1n, balance: 2n, codeHash: word(0) } }],
   }).genesis
-  const foreign = { ...other, header: { ...other.header, stateRoot: stateRoot(other.accounts, []) } }
+  const foreign = { ...other, header: { ...other.header, stateRoot: stateRoot([...other.accounts], []) } }
   const empty = openStore(memoryKeyValue(), { compress: stored })
   await assert.rejects(prepareStore(empty, foreign, feed.log, signal), {
     code: 'replica/foreign-genesis',

@@ -3,7 +3,7 @@
  * when the feed is lost. Meanwhile the replica serves the blocks in its store. All waiting happens here; the
  * applier itself is synchronous.
  */
-import type { Genesis } from '#chain/fork/genesis.ts'
+import type { GenesisSource } from '#chain/fork/genesis.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import { anySignal, aborted } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
@@ -39,7 +39,7 @@ const DISK_LOW_PAUSE_MS = 1_000
 
 export interface FollowDeps extends Omit<ApplierDeps, 'moved'> {
   /** Not needed for an attached feed, which starts at a block of a running node. */
-  readonly genesis: Genesis | undefined
+  readonly genesis: GenesisSource | undefined
   /** May replace the store with a snapshot, before any reader has opened it. */
   readonly restore?: ((feed: RecordLog) => Promise<void>) | undefined
   /** Fetches a join point for an empty store whose feed has been trimmed. */

@@ -5,7 +5,7 @@
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { toBlockHash } from '#chain/codec/rlp-fields.ts'
-import type { Genesis } from '#chain/fork/genesis.ts'
+import { type GenesisBlock, type GenesisSource, loadGenesis } from '#chain/fork/genesis.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
 import { Lookup } from '#chain/state-view.ts'
 import { keccak256 } from '#wasm/keccak.ts'
@@ -49,7 +49,7 @@ export interface StartingPoint {
  */
 export async function prepareStore(
   store: Store,
-  genesis: Genesis | undefined,
+  genesis: GenesisSource | undefined,
   log: RecordLog,
   signal: AbortSignal,
 ): Promise<StartingPoint> {
@@ -94,7 +94,7 @@ function hasFeedState(store: Store): boolean {
 
 async function initialiseFromFeed(
   store: Store,
-  genesis: Genesis | undefined,
+  genesis: GenesisSource | undefined,
   log: RecordLog,
   signal: AbortSignal,
 ): Promise<void> {
@@ -136,7 +136,7 @@ function initialise(
     feed,
   }: {
     readonly generation: Generation
-    readonly genesis: Genesis | undefined
+    readonly genesis: GenesisSource | undefined
     readonly cluster: string
     readonly feed: string
   },
@@ -161,11 +161,12 @@ function initialise(
       `feed starts at the genesis of chain ${chainId} but does not contain its state: pass the genesis file that the masters use (--genesis)`,
       { chainId: String(chainId) },
     )
-  matchGenesis(generation, genesis)
-  store.initialise({ ...identity, genesisHash: base.hash }, { ...genesis, header })
+  const loaded = loadGenesis(genesis)
+  matchGenesis(generation, loaded)
+  store.initialise({ ...identity, genesisHash: base.hash }, { ...loaded, header })
 }
 
-function matchGenesis(generation: Generation, genesis: Genesis): void {
+function matchGenesis(generation: Generation, genesis: GenesisBlock): void {
   const root = toHex(genesis.header.stateRoot)
   if (generation.chainId === genesis.config.chainId && generation.baseStateRoot === root) return
   throw new Fault(
@@ -179,7 +180,11 @@ function matchGenesis(generation: Generation, genesis: Genesis): void {
  * Checks that the store was created from this feed and can continue on it.
  * @throws Fault replica/foreign-genesis, feed/replaced, feed/too-old
  */
-export async function matchFeed(store: Store, genesis: Genesis | undefined, log: RecordLog): Promise<void> {
+export async function matchFeed(
+  store: Store,
+  genesis: GenesisSource | undefined,
+  log: RecordLog,
+): Promise<void> {
   const identity = store.identity()
   assert(identity !== undefined, 'the store is initialised')
   if (genesis !== undefined && identity.chainId !== genesis.config.chainId) {
