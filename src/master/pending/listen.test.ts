@@ -8,7 +8,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createExecutionClient } from '#master/client/client.ts'
 import { createPendingListener } from './listen.ts'
 
-test('the pending listener keeps redialling a client that rejects subscriptions, without leaking connections', async () => {
+test('the pending listener backs off from a client that rejects subscriptions, without leaking connections', async () => {
   let dialled = 0
   const webSocket: WebSocketClient = {
     async connect() {
@@ -32,6 +32,7 @@ test('the pending listener keeps redialling a client that rejects subscriptions,
   void client.run(() => {}, signal)
   void createPendingListener(options, { ...deps, client })({ onSubscribed() {}, onTransaction() {} }, signal)
   await clock.advance(60_000)
-  assert(dialled > 20)
+  assert(dialled >= 6 && dialled <= 8, `${dialled} connections`)
+  assert(client.connected(), 'calls need no subscription')
   assert.equal(getEventListeners(signal, 'abort').length, 0)
 })

@@ -3,6 +3,7 @@
  * of transactions delays neither heads nor calls. For an HTTP client without WebSocket subscriptions it polls
  * a filter instead.
  */
+import { Backoff } from '#lib/backoff.ts'
 import type { Hex } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { redactUrl } from '#lib/url-format.ts'
@@ -18,6 +19,8 @@ import * as limits from '#master/client-limits.ts'
 
 /** Polling interval for pending transactions if the client has no WebSocket. */
 const POLL_MS = 250
+/** Further delays between attempts while the client refuses to report pending transactions. */
+const REFUSED = { minMs: 1_000, maxMs: 60_000 }
 const HASH = /^0x[0-9a-f]{64}$/
 
 export interface PendingEvents {
@@ -48,7 +51,8 @@ export function createPendingListener(options: ClientOptions, deps: ListenDeps):
     lastReason = reason
   }
   return (events, signal) => {
-    const connect = async (): Promise<void> => {
+    const backoff = new Backoff(REFUSED)
+    const listen = async (): Promise<void> => {
       try {
         await subscribe(url, { ...deps, timeoutMs: options.timeoutMs }, events, signal)
       } catch (error) {
@@ -56,6 +60,15 @@ export function createPendingListener(options: ClientOptions, deps: ListenDeps):
         await poll(deps, events, signal)
       }
     }
+    const connect = (): Promise<void> =>
+      listen().catch(async (error: unknown) => {
+        const code = faultCode(error)
+        if (code === 'master/no-pending' || code === 'master/client-error') {
+          onLost(messageOf(error))
+          await deps.clock.sleep(backoff.nextMs(), signal)
+        } else backoff.reset()
+        throw error
+      })
     return keepConnected(connect, onLost, deps, signal)
   }
 }

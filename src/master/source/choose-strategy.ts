@@ -57,8 +57,9 @@ export async function chooseStrategy(
   return {
     source: () => current().source(),
     async fetch(hash) {
-      // A probe at block 0 says nothing about the parent of a block.
-      if (profile.now().head === 0) await profile.refresh()
+      // A new block may settle what a probe at block 0, or of a client without its recent states, could not.
+      const { head, notReadyReason } = profile.now()
+      if (head === 0 || (notReadyReason !== undefined && !profile.isSufficient())) await profile.refresh()
       if (!profile.isSufficient()) throw noStateFault(profile.now())
       return current().fetch(hash)
     },
