@@ -34,5 +34,5 @@ test('the pending listener backs off from a client that rejects subscriptions, w
   await clock.advance(60_000)
   assert(dialled >= 6 && dialled <= 8, `${dialled} connections`)
   assert(client.connected(), 'calls need no subscription')
-  assert.equal(getEventListeners(signal, 'abort').length, 0)
+  assert.equal(getEventListeners(signal, 'abort').length, 1, 'only the open connection listens')
 })
