@@ -1,6 +1,6 @@
 /**
  * Intended differences from op-geth, in addition to those from geth. op-geth 1.101702.3 is based on geth
- * 1.17.2, while Drover responds like 1.17.8 on every chain. docs/chains.md describes each difference.
+ * 1.17.2, while Drover responds like 1.17.11 on every chain. docs/chains.md describes each difference.
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { RpcReply, ResponsePair } from './deviations.ts'

@@ -1,6 +1,6 @@
 /**
  * Reads and writes the test table of programs that fail on an oversized operand, each with the error message
- * of geth 1.17.8. `UPDATE=1 node --test test/e2e/geth/calls.e2e.test.ts` regenerates it.
+ * of geth 1.17.11. `UPDATE=1 node --test test/e2e/geth/calls.e2e.test.ts` regenerates it.
  */
 import { readFileSync, writeFileSync } from 'node:fs'
 

@@ -1,6 +1,6 @@
 /**
  * Fetches the keys that a block reads from its block access list (EIP-7928). Since Amsterdam, clients serve
- * the list with `eth_getBlockAccessList`; geth 1.17.8 serves it only through the Engine API. The list need
+ * the list with `eth_getBlockAccessList`; geth 1.17.11 serves it only through the Engine API. The list need
  * not be trusted: the executor rebuilds it and compares its hash with the header.
  */
 import { jsonBigint, jsonBytes, jsonFixed, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
