@@ -66,6 +66,8 @@ export interface TouchedAccount extends Touch {
   readonly isCreated: boolean
   /** Its code ran SELFDESTRUCT. */
   readonly isDestructed: boolean
+  /** It is not in the state after the run. An empty account may still be, if the run only read it (EIP-161). */
+  readonly isAbsentAfter?: boolean
   readonly before: AccountValues
   readonly after: AccountValues
   readonly slots: readonly TouchedSlot[]
@@ -110,7 +112,7 @@ const EVENT_MASK = {
   frames: 1, touched: 2, codes: 4, steps: 8, memory: 16, stack: 32, storage: 64, returnData: 128, operations: 256,
 } as const // biome-ignore format: one table
 const EVENT = { enter: 1, exit: 2, log: 3, account: 4, text: 5 } as const
-const TOUCH = { named: 1, reached: 2, created: 4, destructed: 8 } as const
+const TOUCH = { named: 1, reached: 2, created: 4, destructed: 8, absentAfter: 128 } as const
 const ENDS = ['success', 'revert', 'halt'] as const
 
 /** Returns the bit mask of events that a watcher selects: the `kinds` argument of tracer.rs. */
@@ -206,6 +208,7 @@ function readAccount(r: FlatReader): TouchedAccount {
     ...touchOf(flags),
     isCreated: (flags & TOUCH.created) !== 0,
     isDestructed: (flags & TOUCH.destructed) !== 0,
+    isAbsentAfter: (flags & TOUCH.absentAfter) !== 0,
     before: readValues(r),
     after: readValues(r),
     slots: r.list(r.u32(), () => {

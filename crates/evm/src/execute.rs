@@ -18,7 +18,7 @@ use core::mem::take;
 use revm::{
     context::{result::ExecutionResult, Context, FrameStack, JournalInner},
     context_interface::{journaled_state::account::JournaledAccountTr, ContextTr, JournalTr},
-    database::{State, TransitionAccount},
+    database::{AccountStatus, State, TransitionAccount},
     database_interface::DatabaseCommitExt,
     handler::{instructions::EthInstructions, EthFrame, Handler, SYSTEM_ADDRESS},
     inspector::InspectorHandler,
@@ -120,7 +120,22 @@ pub extern "C" fn block_access_index(index: u32) -> i32 {
 /// parameters are those of `call`.
 #[no_mangle]
 pub extern "C" fn block_tx(length: usize, kinds: u32, steps_bytes_max: f64) {
-    run(BLOCK.get(), length, TraceOptions { kinds, steps_bytes_max }, |evm| evm.commit_inner());
+    run(BLOCK.get(), length, TraceOptions { kinds, steps_bytes_max }, |evm| {
+        keep_storage(evm);
+        evm.commit_inner();
+    });
+}
+
+/// Keeps the storage of accounts without nonce and code readable after they change. revm assumes that they have none, but
+/// a genesis or a state override can give them some.
+fn keep_storage(evm: &mut Evm<State<HostDb>>) {
+    let journal = &mut evm.ctx.journaled_state;
+    for (address, _) in journal.inner.state.iter().filter(|(_, account)| account.is_touched()) {
+        let Some(cached) = journal.database.cache.accounts.get_mut(address) else { continue };
+        if matches!(cached.status, AccountStatus::Loaded | AccountStatus::LoadedEmptyEIP161) {
+            cached.status = AccountStatus::Changed;
+        }
+    }
 }
 
 /// Executes the transaction in the input buffer. `on_success` must commit or discard the journal's changes; after an
@@ -179,11 +194,16 @@ pub extern "C" fn block_system_call(length: usize) {
     let Some(last) = calls.pop() else { return write_failure(out, Status::Malformed, "malformed or empty list of system calls") };
     reset_execution();
     evm.ctx.error = Ok(());
+    let target = last.0;
     let result = system_calls(evm, calls, last);
     let mut changes = evm.ctx.journal_mut().finalize();
     if result.is_ok() {
         // As in all execution clients, the system address is excluded from the state changes.
         changes.remove(&SYSTEM_ADDRESS);
+        // As in geth, a system call transfers no value, so it does not touch and delete an empty account (EIP-161).
+        if let Some(account) = changes.get_mut(&target).filter(|account| account.is_empty()) {
+            account.unmark_touch();
+        }
         evm.commit(changes);
     }
     write_outcome(out, &result, aborted(), HaltContext::default());

@@ -11,7 +11,7 @@ use revm::{
     context_interface::transaction::AuthorizationTr,
     interpreter::{interpreter_types::InputsTr, Interpreter},
     primitives::{hardfork::SpecId, Address, HashMap, U256},
-    state::{Account, AccountInfo, Bytecode},
+    state::{Account, AccountInfo, Bytecode, TransactionId},
     Database,
 };
 
@@ -23,6 +23,8 @@ const REACHED: u8 = 2;
 const CREATED: u8 = 4;
 /// The account executed SELFDESTRUCT.
 const DESTRUCTED: u8 = 8;
+/// The account is not in the state after the transaction. An empty account may be, if nothing touched it (EIP-161).
+const ABSENT_AFTER: u8 = 128;
 
 #[derive(Default)]
 struct Access {
@@ -129,11 +131,11 @@ impl Touched {
         for (address, access) in core::mem::take(&mut self.accounts) {
             let account = match context.journaled_state.state.get(&address) {
                 Some(account) => account.clone(),
-                None => context.journaled_state.database.basic(address)?.map(Account::from).unwrap_or_default(),
+                None => context.journaled_state.database.basic(address)?.map_or_else(not_existing, Account::from),
             };
             events.bytes.push(ACCOUNT);
             events.bytes.extend_from_slice(address.as_slice());
-            events.bytes.push(access.flags);
+            events.bytes.push(access.flags | if is_absent(&account, context.cfg.spec) { ABSENT_AFTER } else { 0 });
             let after = if account.is_selfdestructed() { AccountInfo::default() } else { account.info.clone() };
             for info in [account.original_info(), after] {
                 write_info(context, &mut events.bytes, &info, with_codes)?;
@@ -142,6 +144,21 @@ impl Touched {
             events.end_event();
         }
         Ok(())
+    }
+}
+
+fn not_existing() -> Account {
+    Account::new_not_existing(TransactionId::ZERO)
+}
+
+/// Touching an empty account deletes it from Spurious Dragon on, and creates it before.
+fn is_absent(account: &Account, spec: SpecId) -> bool {
+    if !account.is_empty() {
+        account.is_selfdestructed()
+    } else if account.is_touched() {
+        account.is_selfdestructed() || spec.is_enabled_in(SpecId::SPURIOUS_DRAGON)
+    } else {
+        account.is_loaded_as_not_existing()
     }
 }
 

@@ -84,6 +84,7 @@ export class Devnet implements BlockProducer {
   static async start(options: {
     readonly alloc: Alloc
     readonly nodes?: number
+    readonly chainId?: bigint
     readonly fork?: 'osaka' | 'amsterdam'
   }): Promise<Devnet> {
     const fork = options.fork ?? 'osaka'
@@ -91,7 +92,11 @@ export class Devnet implements BlockProducer {
     net.fork = fork
     mkdirSync(net.dir, { recursive: true })
     writeFileSync(join(net.dir, 'jwt.hex'), net.#jwt)
-    writeFileSync(net.genesisFile, JSON.stringify(genesisJson(options.alloc, options.fork)))
+    const text = JSON.stringify(genesisJson(options.alloc, options.fork))
+    writeFileSync(
+      net.genesisFile,
+      text.replace(/(?<="chainId":)\d+/, String(options.chainId ?? DEVNET_CHAIN_ID)),
+    )
     for (let i = 0; i < (options.nodes ?? 1); i++) await net.addNode()
     return net
   }

@@ -11,13 +11,14 @@ use core::marker::PhantomData;
 use revm::{
     context::{
         result::{EVMError, HaltReason},
-        TxEnv,
+        Context, TxEnv,
     },
-    context_interface::{context::take_error, JournalTr, LocalContextTr},
+    context_interface::{context::take_error, transaction::AuthorizationTr, JournalTr, LocalContextTr},
     handler::{post_execution, pre_execution, validation, EvmTr, FrameResult, Handler, ItemOrResult, SystemCallTx},
     inspector::{InspectorEvmTr, InspectorHandler},
     interpreter::{interpreter::EthInterpreter, interpreter_action::FrameInit, GasTracker, InitialAndFloorGas},
-    primitives::{Address, Bytes, U256},
+    primitives::{hardfork::SpecId, Address, Bytes, U256},
+    state::AccountStatus,
     Database,
 };
 
@@ -139,6 +140,9 @@ impl<DB: Database> Handler for ChainHandler<DB> {
     }
 
     fn apply_eip7702_auth_list(&self, evm: &mut Evm<DB>, gas: &mut GasTracker) -> Result<Option<u64>, HandlerError<DB>> {
+        if evm.ctx.cfg.spec.is_enabled_in(SpecId::AMSTERDAM) {
+            hide_empty_authorities(&mut evm.ctx)?;
+        }
         let refund = pre_execution::apply_eip7702_auth_list::<_, HandlerError<DB>>(&mut evm.ctx, gas)?;
         evm.inspector.set_initial_refund(refund.unwrap_or(0));
         Ok(refund)
@@ -179,10 +183,30 @@ impl<DB: Database> InspectorHandler for ChainHandler<DB> {
     }
 }
 
+/// Marks empty authorities as absent, because geth charges for a new account in both cases (EIP-2780), and revm only for
+/// an absent one.
+#[inline(never)]
+fn hide_empty_authorities<DB: Database>(context: &mut Ctx<DB>) -> Result<(), DB::Error> {
+    let Context { tx, cfg, journaled_state: journal, .. } = context;
+    for authorization in &tx.authorization_list {
+        let chain_id = authorization.chain_id();
+        if authorization.nonce() != 0 || !(chain_id.is_zero() || chain_id == U256::from(cfg.chain_id)) {
+            continue;
+        }
+        let Some(authority) = authorization.authority() else { continue };
+        if journal.database.basic(authority)?.is_some_and(|info| info.is_empty()) {
+            journal.load_account(authority)?;
+            journal.inner.state.entry(authority).and_modify(|account| account.status |= AccountStatus::LoadedAsNotExisting);
+        }
+    }
+    Ok(())
+}
+
 #[inline(never)]
 fn pay_other_fees<DB: Database>(context: &mut Ctx<DB>, gas_used: u64) -> Result<(), DB::Error> {
-    // A call with a zero gas price must not load the recipient's account.
-    if let Some(recipient) = context.chain.rules.base_fee_recipient.filter(|_| context.tx.gas_price != 0) {
+    // A call with a zero gas price must not load the recipient's account. A transaction touches it even with a fee of 0.
+    let is_free_call = context.cfg.disable_base_fee && context.tx.gas_price == 0;
+    if let Some(recipient) = context.chain.rules.base_fee_recipient.filter(|_| !is_free_call) {
         context.journaled_state.balance_incr(recipient, U256::from(context.block.basefee) * U256::from(gas_used))?;
     }
     if let FeeMode::GasAndSurcharge(surcharge) = context.chain.fee_mode {

@@ -45,7 +45,7 @@ export function createPrestateTracer(
             if (isShown) pre[address] = accountJson(account.before, slots)
             return
           }
-          const changed = changeOf(account, slots, { ...config, hasEmpty: traced.spec < SPEC.spuriousDragon })
+          const changed = changeOf(account, slots, config)
           if (changed === undefined) return
           post[address] = changed
           const kept = slots.filter((slot) => !isZero(slot.before) && !equalBytes(slot.before, slot.after))
@@ -74,12 +74,12 @@ function accountJson({ balance, nonce, code, codeHash }: AccountValues, slots: r
 
 /** Returns the new values of the changed fields, or undefined if nothing changed. */
 function changeOf(
-  { before, after }: TouchedAccount,
+  { before, after, isAbsentAfter }: TouchedAccount,
   slots: readonly TouchedSlot[],
-  { disableCode, hasEmpty }: PrestateTracerConfig & { readonly hasEmpty: boolean },
+  { disableCode }: PrestateTracerConfig,
 ): Json | undefined {
-  // As in geth, an account that does not exist has no code hash. Before EIP-161, empty accounts do exist.
-  const hash = isEmpty(after) && !hasEmpty ? NO_HASH : toHex(after.codeHash)
+  // As in geth, an account that does not exist has no code hash.
+  const hash = isAbsentAfter === true ? NO_HASH : toHex(after.codeHash)
   const changedSlots = slots.filter((slot) => !equalBytes(slot.before, slot.after))
   const changed: Record<string, Json> = {
     ...(after.balance !== before.balance && { balance: quantityText(after.balance) }),
