@@ -49,7 +49,11 @@ const CHECKS: readonly Check[] = [
     command: tests('test/e2e/geth/presets.e2e.test.ts'),
   },
   { programs: ['geth'], what: 'an attached cluster', command: tests('test/e2e/geth/attached.e2e.test.ts') },
-  { programs: ['geth'], what: 'state sync', command: tests('test/e2e/geth/state-sync.e2e.test.ts') },
+  {
+    programs: ['geth'],
+    what: 'state sync',
+    command: tests('--full', 'test/e2e/geth/state-sync.e2e.test.ts'),
+  },
   {
     programs: ['geth'],
     what: 'the differential test',

@@ -80,12 +80,13 @@ export class Player {
   async #moveHead({ head, safe = ZERO32 as Hex, finalized = ZERO32 as Hex }: Step & { head: Hex }) {
     const state = { headBlockHash: head, safeBlockHash: safe, finalizedBlockHash: finalized }
     await this.#engine('engine_forkchoiceUpdatedV3', [state, null])
-    await waitFor(`the server at ${head}`, HEAD_WAIT_MS, async () => {
-      const latest = (await result(this.#server.http, 'eth_getBlockByNumber', ['latest', false])) as {
-        hash: Hex
-      }
-      return latest.hash === head ? true : undefined
-    })
+    const headAt = async (url: string): Promise<Hex> =>
+      ((await result(url, 'eth_getBlockByNumber', ['latest', false])) as { hash: Hex }).hash
+    // geth ignores an update to an ancestor of its finalized block.
+    const moved = await headAt(this.#client.http)
+    await waitFor(`the server at ${moved}`, HEAD_WAIT_MS, async () =>
+      (await headAt(this.#server.http)) === moved ? true : undefined,
+    )
   }
 
   async #engine(method: string, args: readonly unknown[]): Promise<void> {
