@@ -24,7 +24,7 @@ import { once } from 'node:events'
 import { resolve } from 'node:path'
 import { result } from '#test/support/json-rpc.ts'
 import { checkGethVersion } from '#test/support/prerequisites.ts'
-import { compareParity, compareStorage, type Judged } from '#test/differential/extended/derived.ts'
+import { compareStorage, type Judged } from '#test/differential/extended/storage.ts'
 import { compareEvents } from '#test/differential/extended/events.ts'
 import {
   type JudgedCluster,
@@ -35,6 +35,7 @@ import {
 import { compareEnvelopes } from '#test/differential/envelopes.ts'
 import { readFacts } from '#test/differential/facts.ts'
 import { runAttached, SUBJECTS } from '#test/differential/attached/command.ts'
+import { compareWithAnvil } from '#test/differential/parity/anvil.ts'
 import { runDifferential } from '#test/differential/run.ts'
 import { compareStackEdges } from '#test/differential/stack-edges.ts'
 import { compareTraceEdges } from '#test/differential/trace-edges.ts'
@@ -128,7 +129,7 @@ try {
       [await compareStackEdges(cluster.urls), await compareTraceEdges(cluster.urls)],
       'of single instructions',
     )
-    await compareDerived(cluster)
+    await compareStoragePages(cluster)
   }
   if (values.keep) {
     console.log(JSON.stringify(cluster.urls))
@@ -139,18 +140,20 @@ try {
 } finally {
   await cluster.stop()
 }
+if (isFullRun && values.fork === 'osaka')
+  report([await compareWithAnvil(values.seed, Math.ceil(requests / 100))], 'of trace_…, compared with anvil')
 if (moves > 0) {
   const outcome = await compareEvents(values.seed, moves)
   report([outcome], `about subscriptions and filters, ${outcome.events} events of ${moves} changes of head`)
 }
 
-/** Compares the methods that geth lacks at the newest blocks, using one block per 500 requests. */
-async function compareDerived({ urls, facts }: JudgedCluster): Promise<void> {
+/** Compares `drover_getStorageRange` at the newest blocks, using one block per 500 requests. */
+async function compareStoragePages({ urls, facts }: JudgedCluster): Promise<void> {
   const pair = { geth: urls.geth, ours: urls.gateway }
   const all: Judged[] = []
   for (const [number, hash] of [...facts.blocks.entries()].slice(1).slice(-Math.ceil(requests / 500)))
-    all.push(await compareParity(pair, number), await compareStorage(pair, number, hash))
-  report(all, 'of trace_… and drover_getStorageRange')
+    all.push(await compareStorage(pair, number, hash))
+  report(all, 'of drover_getStorageRange')
 }
 
 function report(all: readonly Judged[], what: string): void {

@@ -35,20 +35,23 @@ export interface Accounts {
  * Validates a message, and returns undefined if it may run.
  *
  * @param mode `validated` applies block rules, for `eth_simulateV1` with `validation`: the nonce is checked,
- *   and a zero gas price is not exempt from the base fee
+ *   and a zero gas price is not exempt from the base fee. `free` is for a call that pays no fees: it needs no
+ *   funds to start, and a legacy gas price may be below the base fee
  */
 export function preCheck(
   message: Message,
   environment: EvmEnvironment,
   view: Accounts,
-  mode: 'called' | 'validated' = 'called',
+  mode: 'called' | 'validated' | 'free' = 'called',
 ): CallRejection | MissingOutcome | undefined {
-  const isFree = mode === 'called'
+  const isFree = mode !== 'validated'
   return (
     (isFree ? undefined : checkNonce(message, view)) ??
-    checkFees(message, environment, isFree) ??
+    (mode === 'free' && message.feeCap === message.tipCap
+      ? undefined
+      : checkFees(message, environment, isFree)) ??
     checkParts(message, environment, isFree) ??
-    checkFunds(message, view) ??
+    (mode === 'free' ? undefined : checkFunds(message, view)) ??
     checkGas(message, environment) ??
     checkPrice(message)
   )

@@ -242,7 +242,10 @@ export const METHODS = {
     about: "block → object[]: call and reward traces of a block, in Parity's format",
   },
   trace_transaction: { ...compute, about: 'hash → object[]?: call traces of a transaction' },
-  trace_get: { ...compute, about: 'hash, path:quantity[] → object?: one call trace of a transaction' },
+  trace_get: {
+    ...compute,
+    about: 'hash, index:quantity[] → object?: the call trace at one position in the traces of a transaction',
+  },
   trace_filter: {
     ...compute,
     block: { index: 0, by: 'range' },
@@ -251,7 +254,8 @@ export const METHODS = {
   trace_call: {
     ...compute,
     ...at(2),
-    about: 'call, types:text[], block? → object: call traces and state diff of a call',
+    about:
+      'call, types:text[], block?, overrides:object?, blockOverrides:object? → object: call traces and state diff of a call',
   },
   trace_callMany: {
     ...compute,
@@ -265,7 +269,7 @@ export const METHODS = {
   trace_replayBlockTransactions: {
     ...compute,
     ...at(0),
-    about: 'block, types:text[] → object[]: call traces and state diff of each transaction in a block',
+    about: 'block, types:text[] → object[]?: call traces and state diff of each transaction in a block',
   },
   eth_sendRawTransaction: {
     ...submission,

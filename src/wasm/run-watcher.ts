@@ -3,6 +3,7 @@
  * The module records only the events that the watcher selects, so a run without a watcher has no overhead.
  */
 import { assert } from '#lib/assert.ts'
+import { fromHex } from '#lib/bytes.ts'
 import type { EvmLog } from './evm-values.ts'
 import { FlatReader } from './flat-bytes.ts'
 
@@ -68,8 +69,12 @@ export interface TouchedAccount extends Touch {
   readonly isDestructed: boolean
   /** It is not in the state after the run. An empty account may still be, if the run only read it (EIP-161). */
   readonly isAbsentAfter?: boolean
+  /** Its creation was not reverted. */
+  readonly isDeployed: boolean
   readonly before: AccountValues
   readonly after: AccountValues
+  /** Present if SELFDESTRUCT deletes the account: its values until then. `after` is empty in that case. */
+  readonly atDeletion?: AccountValues
   readonly slots: readonly TouchedSlot[]
 }
 
@@ -88,7 +93,11 @@ export interface RunWatcher {
   /** Reports touched accounts after the run, provided that the transaction was valid. */
   readonly touched?: { readonly hasCodes?: boolean; account(account: TouchedAccount): void }
   /** Parity's vmTrace as JSON text, in pieces of ASCII. */
-  readonly operations?: (piece: Uint8Array) => void
+  readonly operations?: { readonly hasCodes: boolean; text(piece: Uint8Array): void }
+  /** An instruction that lacks operands fails as in revm, which may report another failure than geth does. */
+  readonly hasRevmHalts?: boolean
+  /** The sender pays no fees, and the beneficiary receives none. Only for Ethereum's fee rules. */
+  readonly isFree?: boolean
   /** Each instruction, as JSON text. Cannot be combined with the other fields. */
   readonly steps?: StepWatcher
 }
@@ -110,13 +119,17 @@ export interface StepWatcher {
 
 const EVENT_MASK = {
   frames: 1, touched: 2, codes: 4, steps: 8, memory: 16, stack: 32, storage: 64, returnData: 128, operations: 256,
+  operationCodes: 512, revmHalts: 1024, noFees: 2048,
 } as const // biome-ignore format: one table
 const EVENT = { enter: 1, exit: 2, log: 3, account: 4, text: 5 } as const
-const TOUCH = { named: 1, reached: 2, created: 4, destructed: 8, absentAfter: 128 } as const
+const TOUCH = {
+  named: 1, reached: 2, created: 4, destructed: 8, deployed: 16, deleted: 32, absentAfter: 128,
+} as const // biome-ignore format: one table
 const ENDS = ['success', 'revert', 'halt'] as const
 
 /** Returns the bit mask of events that a watcher selects: the `kinds` argument of tracer.rs. */
-export function eventMaskOf({ frames, touched, operations, steps }: RunWatcher): number {
+export function eventMaskOf(watcher: RunWatcher): number {
+  const { frames, touched, operations, steps, hasRevmHalts, isFree } = watcher
   if (steps !== undefined) {
     assert(
       (frames ?? touched ?? operations) === undefined,
@@ -133,6 +146,9 @@ export function eventMaskOf({ frames, touched, operations, steps }: RunWatcher):
   return (
     (frames ? EVENT_MASK.frames : 0) |
     (operations ? EVENT_MASK.operations : 0) |
+    (operations?.hasCodes === true ? EVENT_MASK.operationCodes : 0) |
+    (hasRevmHalts === true ? EVENT_MASK.revmHalts : 0) |
+    (isFree === true ? EVENT_MASK.noFees : 0) |
     (touched ? EVENT_MASK.touched : 0) |
     (touched?.hasCodes === true ? EVENT_MASK.codes : 0)
   )
@@ -161,7 +177,7 @@ export function dispatchEvents(watcher: RunWatcher, record: Uint8Array): void {
         break
       }
       case EVENT.text:
-        watcher.operations?.(r.sized())
+        watcher.operations?.text(r.sized())
         break
       default:
         assert(kind === EVENT.account, 'unknown event kind from the WebAssembly module')
@@ -200,17 +216,26 @@ export function readLog(r: FlatReader): EvmLog {
   return { address, topics, data: r.sized() }
 }
 
+const NO_ACCOUNT: AccountValues = {
+  nonce: 0n,
+  balance: 0n,
+  codeHash: fromHex('0xc5d2460186f7233c927e7db2dcc703c0e500b653ca82273b7bfad8045d85a470'),
+  code: new Uint8Array(0),
+}
+
 function readAccount(r: FlatReader): TouchedAccount {
   const address = r.bytes(20)
   const flags = r.u8()
+  const [before, after] = [readValues(r), readValues(r)]
   return {
     address,
     ...touchOf(flags),
     isCreated: (flags & TOUCH.created) !== 0,
     isDestructed: (flags & TOUCH.destructed) !== 0,
     isAbsentAfter: (flags & TOUCH.absentAfter) !== 0,
-    before: readValues(r),
-    after: readValues(r),
+    isDeployed: (flags & TOUCH.deployed) !== 0,
+    before,
+    ...((flags & TOUCH.deleted) === 0 ? { after } : { after: NO_ACCOUNT, atDeletion: after }),
     slots: r.list(r.u32(), () => {
       const key = r.bytes(32)
       return { key, ...touchOf(r.u8()), before: r.bytes(32), after: r.bytes(32) }

@@ -17,6 +17,8 @@ import { type RpcHandler, createRpcHandler } from '#replica/rpc/batch/rpc-handle
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { openStore } from '#store/open-store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
+import type { JsonRpcResponse } from '#test/support/json-rpc.ts'
 import '#test/support/wasm.ts'
 
 export interface ExecutedChain {
@@ -24,6 +26,8 @@ export interface ExecutedChain {
   readonly kv: KeyValue
   /** Executes a block. @param isFinal marks it safe and finalized immediately; otherwise no block is */
   add(block: RlpItem, isFinal: boolean): void
+  /** Takes the newest blocks off the chain. */
+  undo(blocks: number): void
   /** Creates an RPC handler at the current head. */
   rpcHandler(): RpcHandler
 }
@@ -69,6 +73,13 @@ export function createExecutedChain(genesisText: string): ExecutedChain {
         writer.setFinality({ safe: final, finalized: final, verified: head })
       })
     },
+    undo(blocks) {
+      store.commit((writer) => {
+        writer.setFinality({ safe: first, finalized: first, verified: first })
+        for (let i = 0; i < blocks; i++) writer.undo()
+        head = writer.head()
+      })
+    },
     rpcHandler() {
       const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
       sharedStatus.setReady()
@@ -92,5 +103,19 @@ export function createExecutedChain(genesisText: string): ExecutedChain {
         },
       )
     },
+  }
+}
+
+/** Returns a function that sends one call to the handler. */
+export function senderTo(
+  handler: RpcHandler,
+): (method: string, params: readonly unknown[]) => Promise<JsonRpcResponse> {
+  return async (method, params) => {
+    const request = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
+    const got = await handler.handle(request, { signal: new AbortController().signal })
+    const item = 'items' in got ? got.items[0] : undefined
+    const text =
+      item?.kind === 'encoded' ? fromUtf8(joinParts(item.parts)) : item?.kind === 'responded' && item.json
+    return JSON.parse(text || assert.fail(JSON.stringify(got))) as JsonRpcResponse
   }
 }

@@ -1,10 +1,9 @@
 /** Cross-checks Parity's `trace_*` methods against other methods, on the chain of the conformance suite. */
 import assert from 'node:assert/strict'
 import test, { before } from 'node:test'
-import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { RpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
 import { needs } from '#test/support/prerequisites.ts'
-import { expectedVmTrace, type StructLog, type VmTrace } from '#test/differential/extended/vm-trace.ts'
+import { senderTo } from './executed-chain.ts'
 import { suiteRpcHandler } from './suite-handler.ts'
 
 type Json = Readonly<Record<string, unknown>>
@@ -12,6 +11,9 @@ interface Change {
   readonly '+'?: string
   readonly '-'?: string
   readonly '*'?: { readonly from: string; readonly to: string }
+}
+interface VmTrace {
+  readonly ops: readonly { pc: number; op: string; ex: { used: number }; sub: VmTrace | null }[]
 }
 interface Replayed {
   readonly transactionHash: string
@@ -29,13 +31,7 @@ before(() => {
 })
 
 async function send(method: string, ...params: readonly unknown[]): Promise<unknown> {
-  const request = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
-  const got = await rpcHandler.handle(request, { signal: new AbortController().signal })
-  assert.ok('items' in got)
-  const [item] = got.items
-  const text =
-    item?.kind === 'encoded' ? fromUtf8(joinParts(item.parts)) : item?.kind === 'responded' && item.json
-  const { result, error } = JSON.parse(text || assert.fail(JSON.stringify(item))) as Json
+  const { result, error } = await senderTo(rpcHandler)(method, params)
   assert.equal(error, undefined)
   return result
 }
@@ -92,7 +88,7 @@ test(
       found,
       traces.filter(({ action }) => (action as Json)['from'] === from),
     )
-    assert.deepEqual(await send('trace_get', hashes[0], []), traces[0])
+    assert.deepEqual(await send('trace_get', hashes[0], ['0x0']), traces[0])
   },
 )
 
@@ -107,18 +103,23 @@ test('calls that are traced together see the effects of the preceding calls', ne
   const [first, second] = (await send('trace_callMany', calls, 'latest')) as readonly Replayed[]
   assert.equal(first?.trace.length, 1)
   assert.deepEqual(second?.stateDiff[from]?.balance, { '*': { from: '0x5', to: '0x2' } })
-  assert.deepEqual(second?.stateDiff[to]?.balance, { '+': '0x3' })
+  assert.deepEqual(second?.stateDiff[to]?.balance, { '*': { from: '0x0', to: '0x3' } })
 })
 
-test('the vmTrace of each transaction matches its struct logs on all forks', needed, async () => {
+test('the vmTrace of each transaction has the steps of its struct logs, on all forks', needed, async () => {
+  const stepsOf = ({ ops }: VmTrace, depth: number): string[] =>
+    ops.flatMap(({ pc, op, ex, sub }) => [
+      `${depth} ${pc} ${op} ${ex.used}`,
+      ...(sub ? stepsOf(sub, depth + 1) : []),
+    ])
   let steps = 0
   for (let number = 3; number <= HEAD; number += 3) {
-    const replayed = await send('trace_replayBlockTransactions', quantity(number), ['vmTrace', 'trace'])
+    const replayed = await send('trace_replayBlockTransactions', quantity(number), ['vmTrace'])
     for (const { transactionHash, vmTrace } of replayed as readonly Replayed[]) {
-      const traced = await send('debug_traceTransaction', transactionHash, { enableMemory: true })
-      const { structLogs } = traced as { readonly structLogs: StructLog[] }
-      steps += structLogs.length
-      assert.deepEqual(vmTrace, expectedVmTrace(structLogs, vmTrace), transactionHash)
+      const { structLogs } = (await send('debug_traceTransaction', transactionHash)) as { structLogs: Json[] }
+      const expected = structLogs.map(({ depth, pc, op, gas }) => `${depth} ${pc} ${op} ${gas}`)
+      steps += expected.length
+      assert.deepEqual(stepsOf(vmTrace, 1), expected, transactionHash)
     }
   }
   assert.ok(steps > 1_000, `${steps} steps`)

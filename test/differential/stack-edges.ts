@@ -3,7 +3,7 @@
  * seldom reach these edge cases, and revm and geth check them in different orders.
  */
 import { createNodePair, type Urls } from './node-pair.ts'
-import type { Judged } from './extended/derived.ts'
+import type { Judged } from './extended/storage.ts'
 import type { Request } from './requests.ts'
 
 const CONTRACT = `0x${'c0'.repeat(20)}`

@@ -4,7 +4,7 @@
  */
 import { privateKeyToAccount } from 'viem/accounts'
 import { createNodePair, type Urls } from './node-pair.ts'
-import type { Judged } from './extended/derived.ts'
+import type { Judged } from './extended/storage.ts'
 import type { Request } from './requests.ts'
 
 const [OUTER, INNER] = [`0x${'c0'.repeat(20)}`, `0x${'c1'.repeat(20)}`]

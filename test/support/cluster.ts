@@ -58,6 +58,8 @@ export async function startCluster(options: {
    * client.
    */
   readonly isAttached?: boolean
+  /** Gives the replicas `--masters`, as those of an attached cluster always have. */
+  readonly linksReplicas?: boolean
   /** The directory of another release to run masters and replicas from. */
   readonly release?: string
   readonly masters?: number
@@ -125,7 +127,7 @@ export async function startCluster(options: {
         String(options.horizon ?? 128),
         ...common,
       ],
-      ...(options.isAttached ? ['--masters', masterLinks.join(',')] : []),
+      ...(options.isAttached || options.linksReplicas ? ['--masters', masterLinks.join(',')] : []),
       ...(options.replicaOptions ?? []),
       ...(i === (options.replicas ?? 2) ? (options.lastReplica ?? []) : []),
     )

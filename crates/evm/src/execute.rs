@@ -7,11 +7,11 @@ use crate::{
     },
     global::{input, output, Global},
     host::{report_panics, HostDb},
-    instructions::{aborted, disable_fast_path, instructions, reset_execution, Ctx},
+    instructions::{aborted, disable_fast_path, disable_operand_checks, instructions, reset_execution, Ctx},
     operands::{depends_on_operands, operands},
     precompiles::Precompiles,
     rules::{handler, system_calls, Chain},
-    tracer::{TraceOptions, Tracer, OPERATIONS, STEPS},
+    tracer::{TraceOptions, Tracer, NO_FEES, OPERATIONS, REVM_HALTS, STEPS},
 };
 use alloy_rlp::encode_list;
 use core::mem::take;
@@ -169,8 +169,15 @@ fn run_traced<DB: Database>(evm: &mut Evm<DB>, options: TraceOptions) -> TxResul
     if options.kinds & (STEPS | OPERATIONS) != 0 {
         disable_fast_path();
     }
+    if options.kinds & REVM_HALTS != 0 {
+        disable_operand_checks();
+    }
+    let charges_no_fees = evm.ctx.cfg.disable_fee_charge;
+    evm.ctx.cfg.disable_fee_charge |= options.kinds & NO_FEES != 0;
     evm.inspector = Tracer::new(options, evm.instruction.gas_table());
-    let result = handler().inspect_run(evm)?;
+    let result = handler().inspect_run(evm);
+    evm.ctx.cfg.disable_fee_charge = charges_no_fees;
+    let result = result?;
     evm.inspector.finish(&mut evm.ctx)?;
     Ok(result)
 }

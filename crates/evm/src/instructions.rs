@@ -40,15 +40,22 @@ const BLOBBASEFEE: u8 = 0x4a;
 static FUEL: Global<u32> = Global::new(FUEL_PER_POLL);
 static ABORTED: Global<bool> = Global::new(false);
 static FAST_PATH_ENABLED: Global<bool> = Global::new(true);
+static CHECKS_OPERANDS: Global<bool> = Global::new(true);
 
 /// Disables the fast path until the next `reset_execution`, so that the tracer sees every instruction.
 pub fn disable_fast_path() {
     *FAST_PATH_ENABLED.get() = false;
 }
 
+/// Leaves stack underflows to revm until the next `reset_execution`, so that frames fail as they do in reth.
+pub fn disable_operand_checks() {
+    *CHECKS_OPERANDS.get() = false;
+}
+
 /// Resets the fuel and the flags before an execution.
 pub fn reset_execution() {
     *FAST_PATH_ENABLED.get() = true;
+    *CHECKS_OPERANDS.get() = true;
     *FUEL.get() = FUEL_PER_POLL;
     *ABORTED.get() = false;
 }
@@ -109,7 +116,7 @@ type OpContext<'a, DB> = InstructionContext<'a, Ctx<DB>, EthInterpreter>;
 
 #[inline(always)]
 fn require_operands<DB: Database>(operands: usize, op: &OpContext<'_, DB>) -> Result<(), InstructionResult> {
-    if op.interpreter.stack.len() < operands {
+    if op.interpreter.stack.len() < operands && *CHECKS_OPERANDS.get() {
         Err(InstructionResult::StackUnderflow)
     } else {
         Ok(())

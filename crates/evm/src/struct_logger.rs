@@ -164,7 +164,7 @@ impl StructLogger {
 
     /// Returns the cost of the instruction that has just run. geth includes the forwarded gas in the cost of a call, but
     /// not in that of a create. An instruction that halts has no cost.
-    pub fn cost(&self, interpreter: &mut Interpreter) -> u64 {
+    fn cost(&self, interpreter: &mut Interpreter) -> u64 {
         if halt_of(interpreter).is_some() {
             return 0;
         }

@@ -23,6 +23,10 @@ const REACHED: u8 = 2;
 const CREATED: u8 = 4;
 /// The account executed SELFDESTRUCT.
 const DESTRUCTED: u8 = 8;
+/// The creation of the account was not reverted.
+const DEPLOYED: u8 = 16;
+/// The account is deleted at the end of the transaction. Its `after` holds the values until then.
+const DELETED: u8 = 32;
 /// The account is not in the state after the transaction. An empty account may be, if nothing touched it (EIP-161).
 const ABSENT_AFTER: u8 = 128;
 
@@ -54,9 +58,7 @@ impl Touched {
         if let (RuleSet::OpStack, Some(vault)) = (context.chain.rules.set, context.chain.rules.base_fee_recipient) {
             self.mark(vault, REACHED);
         }
-        let before = context.journaled_state.inner.state.get(&to).map(Account::original_info).unwrap_or_default();
-        // If this read fails, it fails again during the execution and ends it.
-        let code = before.code.or_else(|| context.journaled_state.database.code_by_hash(before.code_hash).ok());
+        let code = original_code(context, to);
         self.mark_delegate(context, code.as_ref());
     }
 
@@ -135,9 +137,12 @@ impl Touched {
             };
             events.bytes.push(ACCOUNT);
             events.bytes.extend_from_slice(address.as_slice());
-            events.bytes.push(access.flags | if is_absent(&account, context.cfg.spec) { ABSENT_AFTER } else { 0 });
-            let after = if account.is_selfdestructed() { AccountInfo::default() } else { account.info.clone() };
-            for info in [account.original_info(), after] {
+            let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
+            let outcome = flag(account.is_created(), DEPLOYED)
+                | flag(account.is_selfdestructed(), DELETED)
+                | flag(is_absent(&account, context.cfg.spec), ABSENT_AFTER);
+            events.bytes.push(access.flags | outcome);
+            for info in [account.original_info(), account.info.clone()] {
                 write_info(context, &mut events.bytes, &info, with_codes)?;
             }
             write_slots(context, &mut events.bytes, address, &account, access)?;
@@ -160,6 +165,13 @@ fn is_absent(account: &Account, spec: SpecId) -> bool {
     } else {
         account.is_loaded_as_not_existing()
     }
+}
+
+/// Returns the code that a loaded account had before the transaction.
+pub fn original_code<DB: Database>(context: &mut Ctx<DB>, address: Address) -> Option<Bytecode> {
+    let before = context.journaled_state.inner.state.get(&address).map(Account::original_info).unwrap_or_default();
+    // If this read fails, the execution's own read of the code fails too, and ends it.
+    before.code.or_else(|| context.journaled_state.database.code_by_hash(before.code_hash).ok())
 }
 
 fn write_info<DB: Database>(

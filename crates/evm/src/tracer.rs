@@ -9,7 +9,7 @@ use crate::{
     precompiles::LAST_ERROR,
     rules::FeeMode,
     struct_logger::StructLogger,
-    touched::Touched,
+    touched::{original_code, Touched},
     vm_trace::VmTrace,
 };
 use revm::{
@@ -44,6 +44,12 @@ pub const CODES: u32 = 4;
 pub const STEPS: u32 = 8;
 /// `vmTrace` as JSON in `TEXT` events (vm_trace.rs).
 pub const OPERATIONS: u32 = 256;
+/// Includes the code of each frame in `vmTrace`.
+pub const OPERATION_CODES: u32 = 512;
+/// Lets an instruction that lacks operands fail as in revm, which may report another failure first (instructions.rs).
+pub const REVM_HALTS: u32 = 1024;
+/// Charges the sender no fees, and pays none to the beneficiary.
+pub const NO_FEES: u32 = 2048;
 
 /// The buffer is flushed when it reaches this size.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -141,8 +147,8 @@ impl Tracer {
             }
         }
         if self.kinds & OPERATIONS != 0 {
-            self.vm_trace.enter_frame();
-            self.vm_trace.leave_frame();
+            self.vm_trace.enter_frame(false);
+            self.vm_trace.leave_frame(&[]);
         }
     }
 
@@ -206,12 +212,25 @@ impl Tracer {
     }
 }
 
+/// Returns the address that a call instruction names.
+fn callee(call: &CallInputs) -> Address {
+    match call.scheme {
+        CallScheme::Call | CallScheme::StaticCall => call.target_address,
+        CallScheme::CallCode | CallScheme::DelegateCall => call.bytecode_address,
+    }
+}
+
 impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
-    fn frame_start(&mut self, _context: &mut Ctx<DB>, _input: &mut FrameInput) -> Option<FrameResult> {
+    fn frame_start(&mut self, context: &mut Ctx<DB>, input: &mut FrameInput) -> Option<FrameResult> {
         self.has_frame = true;
         self.struct_logger.enter_frame();
         if self.kinds & OPERATIONS != 0 {
-            self.vm_trace.enter_frame();
+            // Parity omits inner calls to precompiles, unless they carry ether.
+            let journal = &context.journaled_state;
+            let is_hidden = matches!(input, FrameInput::Call(call) if journal.depth > 0
+                && call.value.get().is_zero()
+                && journal.warm_addresses.precompiles().contains(&callee(call)));
+            self.vm_trace.enter_frame(is_hidden);
         }
         None
     }
@@ -227,7 +246,6 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
             return self.struct_logger.step(interpreter, context);
         }
         if self.kinds & OPERATIONS != 0 {
-            self.struct_logger.step(interpreter, context); // to calculate the cost
             self.vm_trace.step(interpreter);
         }
         self.opcode = interpreter.bytecode.opcode();
@@ -252,8 +270,7 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
         }
         let result = interpreter.bytecode.instruction_result();
         if self.kinds & OPERATIONS != 0 {
-            let cost = self.struct_logger.cost(interpreter);
-            self.vm_trace.step_end(interpreter, cost);
+            self.vm_trace.step_end(interpreter);
             self.flush_vm_trace(CHUNK_BYTES);
         }
         if self.kinds & TOUCHED != 0 && !result.is_some_and(InstructionResult::is_halt) {
@@ -320,13 +337,25 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
         None
     }
 
-    fn frame_end(&mut self, _context: &mut Ctx<DB>, _input: &FrameInput, result: &mut FrameResult) {
+    fn frame_end(&mut self, context: &mut Ctx<DB>, input: &FrameInput, result: &mut FrameResult) {
         // revm reports a nonce overflow as a success without an address (see `write_outcome`).
         let overflows = matches!(result, FrameResult::Create(created) if created.result.is_ok() && created.address.is_none());
         let result = result.interpreter_result();
         self.struct_logger.leave_frame(result.result.is_ok());
         if self.kinds & OPERATIONS != 0 {
-            self.vm_trace.leave_frame();
+            // As in reth, this is the code that the frame's address had before the transaction.
+            let address = match input {
+                _ if self.kinds & OPERATION_CODES == 0 => None,
+                FrameInput::Call(call) => Some(callee(call)),
+                FrameInput::Create(create) if result.result == InstructionResult::CreateCollision => {
+                    let creator = context.journaled_state.state.get(&create.caller());
+                    Some(create.created_address(creator.map_or(0, |account| account.info.nonce.saturating_sub(1))))
+                }
+                _ => None,
+            };
+            let code = address.and_then(|address| original_code(context, address)).unwrap_or_default();
+            self.vm_trace.leave_frame(code.original_byte_slice());
+            self.flush_vm_trace(CHUNK_BYTES);
         }
         if self.kinds & FRAMES == 0 {
             return;

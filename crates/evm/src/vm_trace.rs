@@ -1,17 +1,13 @@
-//! Writes Parity's `vmTrace` as JSON: the code of each frame, and the effect of each instruction on the stack, memory
-//! and storage. The effect of a call is known only when the calling frame resumes, so the subtrace (`sub`) precedes the
-//! effect (`ex`).
-use crate::struct_logger::{put_hex, put_list, put_opcode_name, put_quantity, write_text};
+//! Writes Parity's `vmTrace` as JSON, with the fields that reth gives each instruction: the gas and the whole memory
+//! before it, and the top of the stack after it. For a call, "after" means before the callee runs, so its `cost`
+//! includes the forwarded gas and its `push` does not hold the result yet.
+use crate::struct_logger::{put_hex, put_list, put_quantity, write_text};
 use revm::{
-    bytecode::opcode::{
-        CALL, CALLCODE, CALLDATACOPY, CODECOPY, DELEGATECALL, EXTCODECOPY, MCOPY, MLOAD, MSTORE, MSTORE8, OPCODE_INFO,
-        RETURNDATACOPY, SSTORE, STATICCALL,
-    },
+    bytecode::opcode::{OPCODE_INFO, STOP},
     interpreter::{
-        interpreter_types::{Jumps, LegacyBytecode, LoopControl, MemoryTr},
-        InstructionResult, Interpreter, InterpreterAction,
+        interpreter_types::{Jumps, MemoryTr},
+        Interpreter,
     },
-    primitives::U256,
 };
 
 #[derive(Default)]
@@ -19,123 +15,83 @@ pub struct VmTrace {
     /// JSON that has not been sent to the host yet.
     pub text: Vec<u8>,
     frames: Vec<Frame>,
+    /// The instruction that is running, with the gas and the memory that it started with.
+    pc: usize,
+    opcode: u8,
+    gas: u64,
+    memory: Vec<u8>,
 }
 
 #[derive(Default)]
 struct Frame {
-    has_operations: bool,
-    /// The instruction whose effect has not been written yet.
-    pending: Option<Operation>,
+    is_hidden: bool,
+    /// The last instruction, whose object is written up to the value of `sub`.
+    last: Option<u8>,
+    /// That instruction has a subtrace.
+    has_sub: bool,
 }
-
-struct Operation {
-    pc: usize,
-    opcode: u8,
-    /// The top of the stack before the instruction ran, topmost first.
-    operands: [U256; 7],
-}
-
-const NO_EFFECT: &[u8] = b",\"ex\":null}";
 
 impl VmTrace {
-    pub fn enter_frame(&mut self) {
-        self.frames.push(Frame::default());
+    /// Opens a frame. A hidden frame leaves `sub` null.
+    pub fn enter_frame(&mut self, is_hidden: bool) {
+        if !is_hidden {
+            if let Some(parent) = self.frames.last_mut() {
+                parent.has_sub = true;
+            }
+            self.text.extend_from_slice(b"{\"ops\":[");
+        }
+        self.frames.push(Frame { is_hidden, ..Default::default() });
     }
 
-    pub fn leave_frame(&mut self) {
-        let frame = self.frames.pop().unwrap_or_default();
-        if !frame.has_operations {
-            open_frame(&mut self.text, &[]);
-        }
-        if frame.pending.is_some() {
-            self.text.extend_from_slice(NO_EFFECT);
-        }
-        self.text.extend_from_slice(b"]}");
+    pub fn leave_frame(&mut self, code: &[u8]) {
+        let Some(mut frame) = self.frames.pop().filter(|frame| !frame.is_hidden) else { return };
+        frame.close_operation(&mut self.text);
+        self.text.extend_from_slice(b"],\"code\":\"0x");
+        put_hex(&mut self.text, code);
+        self.text.extend_from_slice(b"\"}");
     }
 
     pub fn step(&mut self, interpreter: &Interpreter) {
-        let Some(frame) = self.frames.last_mut() else { return };
-        // revm runs an implicit STOP in a frame without code.
-        if interpreter.bytecode.bytecode_len() == 0 {
-            return;
-        }
-        if let Some(call) = frame.pending.take() {
-            call.put_effect(&mut self.text, interpreter);
-        }
-        if frame.has_operations {
-            self.text.push(b',');
-        } else {
-            open_frame(&mut self.text, interpreter.bytecode.bytecode_slice());
-        }
-        frame.has_operations = true;
-        let operands = core::array::from_fn(|at| interpreter.stack.data().iter().rev().nth(at).copied().unwrap_or_default());
-        frame.pending = Some(Operation { pc: interpreter.bytecode.pc(), opcode: interpreter.bytecode.opcode(), operands });
+        self.pc = interpreter.bytecode.pc();
+        self.opcode = interpreter.bytecode.opcode();
+        self.gas = interpreter.gas.remaining();
+        self.memory.clear();
+        self.memory.extend_from_slice(&interpreter.memory.slice(0..interpreter.memory.size()));
     }
 
-    pub fn step_end(&mut self, interpreter: &mut Interpreter, cost: u64) {
-        let Some(frame) = self.frames.last_mut() else { return };
-        let Some(operation) = frame.pending.take() else { return };
+    pub fn step_end(&mut self, interpreter: &Interpreter) {
+        let is_outermost = self.frames.len() == 1;
+        let Some(frame) = self.frames.last_mut().filter(|frame| !frame.is_hidden) else { return };
         let out = &mut self.text;
-        write_text(out, format_args!("{{\"pc\":{},\"op\":\"", operation.pc));
-        put_opcode_name(out, operation.opcode);
-        write_text(out, format_args!("\",\"cost\":{cost},\"sub\":"));
-        if matches!(interpreter.bytecode.action(), Some(InterpreterAction::NewFrame(_))) {
-            frame.pending = Some(operation);
+        if frame.close_operation(out) {
+            out.push(b',');
+        } else if is_outermost && self.opcode == STOP {
+            // A transaction that stops at once has no instructions, like a transfer.
             return;
         }
-        out.extend_from_slice(b"null");
-        if interpreter.bytecode.instruction_result().is_some_and(InstructionResult::is_halt) {
-            out.extend_from_slice(NO_EFFECT);
-        } else {
-            operation.put_effect(out, interpreter);
-        }
-    }
-}
-
-fn open_frame(out: &mut Vec<u8>, code: &[u8]) {
-    out.extend_from_slice(b"{\"code\":\"0x");
-    put_hex(out, code);
-    out.extend_from_slice(b"\",\"ops\":[");
-}
-
-impl Operation {
-    /// Writes the `ex` field. Despite its name, Parity's `used` is the remaining gas.
-    fn put_effect(&self, out: &mut Vec<u8>, interpreter: &Interpreter) {
-        write_text(out, format_args!(",\"ex\":{{\"used\":{},\"push\":[", interpreter.gas.remaining()));
+        frame.last = Some(self.opcode);
+        let cost = self.gas.saturating_sub(interpreter.gas.remaining());
+        write_text(out, format_args!("{{\"cost\":{cost},\"ex\":{{\"used\":{},\"push\":[", self.gas));
         let stack = interpreter.stack.data();
         let pushed = OPCODE_INFO[self.opcode as usize].map(|info| info.outputs() as usize).unwrap_or_default();
         put_list(out, &stack[stack.len().saturating_sub(pushed)..], |out, word| put_quantity(out, *word));
-        out.extend_from_slice(b"],\"mem\":");
-        match self.memory_range().filter(|range| !range.is_empty() && range.end <= interpreter.memory.size()) {
-            Some(range) => {
-                write_text(out, format_args!("{{\"off\":{},\"data\":\"0x", range.start));
-                put_hex(out, &interpreter.memory.slice(range));
-                out.extend_from_slice(b"\"}");
-            }
-            None => out.extend_from_slice(b"null"),
-        }
-        if self.opcode != SSTORE {
-            return out.extend_from_slice(b",\"store\":null}}");
-        }
-        out.extend_from_slice(b",\"store\":{\"key\":");
-        put_quantity(out, self.operands[0]);
-        out.extend_from_slice(b",\"val\":");
-        put_quantity(out, self.operands[1]);
-        out.extend_from_slice(b"}}}");
+        write_text(out, format_args!("],\"mem\":{{\"off\":{},\"data\":\"0x", self.memory.len()));
+        put_hex(out, &self.memory);
+        write_text(out, format_args!("\"}},\"store\":null}},\"pc\":{},\"sub\":", self.pc));
     }
+}
 
-    /// Returns the memory range that the instruction may write. Parity includes MLOAD, which can expand the memory.
-    fn memory_range(&self) -> Option<core::ops::Range<usize>> {
-        let operand = |at: usize| usize::try_from(self.operands[at]).ok();
-        let (offset, length) = match self.opcode {
-            MLOAD | MSTORE => (operand(0)?, 32),
-            MSTORE8 => (operand(0)?, 1),
-            CALLDATACOPY | CODECOPY | RETURNDATACOPY | MCOPY => (operand(0)?, operand(2)?),
-            EXTCODECOPY => (operand(1)?, operand(3)?),
-            DELEGATECALL | STATICCALL => (operand(4)?, operand(5)?),
-            CALL | CALLCODE => (operand(5)?, operand(6)?),
-            _ => return None,
-        };
-        Some(offset..offset.checked_add(length)?)
+impl Frame {
+    /// Writes the end of the last instruction's object. Returns false if there is none.
+    fn close_operation(&mut self, out: &mut Vec<u8>) -> bool {
+        let Some(opcode) = self.last.take() else { return false };
+        if !core::mem::take(&mut self.has_sub) {
+            out.extend_from_slice(b"null");
+        }
+        match OPCODE_INFO[opcode as usize] {
+            Some(info) => write_text(out, format_args!(",\"op\":\"{}\"}}", info.name())),
+            None => write_text(out, format_args!(",\"op\":\"UNKNOWN(0x{opcode:02X})\"}}")),
+        }
+        true
     }
 }

@@ -82,9 +82,11 @@ export async function startRoles(
     const port = String(await anyFreePort())
     const link = `unix:${join(sockets, id)}`
     const instanceArgs = ['--id', id, '--datadir', join(dir, id), '--port', port, '--link', link]
-    const stateArgs = plan.fetchesMissingState
-      ? ['--masters', masters.map((master) => master.link).join(',')]
-      : []
+    // With a genesis, a replica needs the masters only to trace blocks beyond its state history.
+    const stateArgs =
+      plan.fetchesMissingState || genesisPath !== undefined
+        ? ['--masters', masters.map((master) => master.link).join(',')]
+        : []
     if (plan.fetchesMissingState) stateArgs.push(...plan.syncArgs)
     if (!usesStateSync) stateArgs.push('--skip-state-sync')
     else if (i === 1) stateArgs.push('--state-sync')

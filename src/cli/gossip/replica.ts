@@ -178,7 +178,7 @@ async function fillOptions(
     genesisPath:
       genesisPath ??
       (chain.genesis && (await downloadGenesis({ ...configured, hash: chain.genesis }, member, runtime))),
-    masters: masters.length > 0 || chain.genesis !== undefined ? masters : chain.masters,
+    masters: masters.length > 0 ? masters : chain.masters,
   }
   runtime.log.info('discovered options through gossip', filled)
   return filled

@@ -75,7 +75,12 @@ export function createCallRunner(): CallRunner {
       const message = messageFrom(input, block, gas)
       if ('kind' in message) return message
       const seen = environments.seenBy(message, block)
-      const rejection = preCheck(message, seen, context.view)
+      const rejection = preCheck(
+        message,
+        seen,
+        context.view,
+        context.watcher?.isFree === true ? 'free' : 'called',
+      )
       if (rejection?.kind === 'missing') return rejection
       if (rejection !== undefined) return { ...rejection, suppliedGas: gas }
       return run(evm, message, seen, context)

@@ -23,6 +23,8 @@ export interface Replay {
   readonly rules: Rules
   /** The state of the block's parent. */
   readonly view: StateView
+  /** If set, `view` is instead the state before this transaction, and `replayBlock` starts there. */
+  readonly startIndex?: number
   readonly pace: Pace
 }
 
@@ -73,22 +75,22 @@ export function stateBeforeTransaction(replay: Replay, index: number): StateView
 }
 
 /** Returns the parent's state, with the irregular state change of the DAO fork if this is its block. */
-function startState({ view, rules }: Replay): StateView {
-  if (rules.isDaoFork !== true) return view
+function startState({ view, rules, startIndex }: Replay): StateView {
+  if (rules.isDaoFork !== true || startIndex !== undefined) return view
   const state = new StagedState(view)
   state.apply(daoTransition(view, rules))
   return state
 }
 
-function begin(evm: Evm, { block, rules, view, pace }: Replay): Failure | undefined {
+function begin(evm: Evm, { block, rules, view, pace, startIndex }: Replay): Failure | undefined {
   evm.bind(view, environmentOf(block.header, rules, 'transaction'), pace)
   evm.begin()
-  return callBeforeTransactions(evm, block.header, rules)
+  return startIndex === undefined ? callBeforeTransactions(evm, block.header, rules) : undefined
 }
 
-function inOrder(evm: Evm, { block, rules }: Replay): NextTransaction {
+function inOrder(evm: Evm, { block, rules, startIndex = 0 }: Replay): NextTransaction {
   const run = transactionRunner(evm, block, rules)
-  let i = 0
+  let i = startIndex
   return (watcher) => {
     evm.accessIndex(i + 1)
     return run(i++, watcher)

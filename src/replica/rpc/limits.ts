@@ -123,7 +123,7 @@ export const replicaRpcLimits = {
   traceFilterBlocksMax: {
     value: 100,
     unit: 'blocks',
-    what: 'block range of one trace_filter',
+    what: 'distance from fromBlock to toBlock in trace_filter',
     over: 'rejected with -32602',
   },
   traceTimeoutMs: {

@@ -93,7 +93,7 @@ export const replicaOptions = {
     default: '',
     value: 'address,...',
     group: 'Cluster',
-    help: 'Link addresses of the masters, for fetching state that predates the feed',
+    help: 'Link addresses of the masters, for state that predates the feed, and for traces beyond the state history',
   },
   drainNoticeMs: {
     flag: 'drain-delay',

@@ -1,7 +1,8 @@
-/** Decodes the filter object of Parity's `trace_filter`. */
+/** Decodes the parameters of Parity's trace_* methods: filters, trace types and indexes. */
 import { failed } from '#rpc/errors.ts'
+import { cannotUnmarshal, goKind } from './geth-hex.ts'
 import { objectOf, listOf, unmarshal } from './go-struct.ts'
-import { address, LATEST, type NumberSelector, numberSelector } from './params.ts'
+import { address, LATEST, type NumberSelector, numberSelector, strings } from './params.ts'
 
 export interface TraceFilter {
   readonly from: NumberSelector
@@ -17,7 +18,7 @@ export interface TraceFilter {
 }
 
 /**
- * Decodes parameter `index` as a trace filter. The range defaults to the latest block.
+ * Decodes parameter `index` as a trace filter. As in reth, the range defaults to the whole chain.
  *
  * @throws RpcFailure
  */
@@ -33,7 +34,7 @@ export function traceFilter(value: unknown, index: number): TraceFilter {
     if (mode !== 'union' && mode !== 'intersection')
       throw failed('invalidParams', `invalid argument ${index}: mode must be union or intersection`)
     return {
-      from: numberSelector(json['fromBlock'] ?? LATEST.tag, index),
+      from: numberSelector(json['fromBlock'] ?? '0x0', index),
       to: numberSelector(json['toBlock'] ?? LATEST.tag, index),
       fromAddresses: addresses('fromAddress'),
       toAddresses: addresses('toAddress'),
@@ -44,8 +45,37 @@ export function traceFilter(value: unknown, index: number): TraceFilter {
   })
 }
 
+const TRACE_TYPES = ['trace', 'stateDiff', 'vmTrace'] as const
+export type TraceType = (typeof TRACE_TYPES)[number]
+
+/**
+ * Decodes parameter `index` as a list of trace types.
+ *
+ * @throws RpcFailure
+ */
+export function traceTypes(value: unknown, index: number): readonly TraceType[] {
+  return strings(value, index).map((name) => {
+    const type = TRACE_TYPES.find((known) => known === name)
+    if (type !== undefined) return type
+    throw failed('invalidParams', `the trace type ${name} is not supported: use trace, stateDiff or vmTrace`)
+  })
+}
+
+/**
+ * Decodes parameter `index` as a list of indexes, each a quantity or a number.
+ *
+ * @throws RpcFailure
+ */
+export function traceIndexes(value: unknown, index: number): readonly number[] {
+  if (!Array.isArray(value)) throw cannotUnmarshal(goKind(value), { index, type: 'a list of indexes' })
+  return value.map((one: unknown) => nonNegativeInteger(one, index))
+}
+
 function nonNegativeInteger(value: unknown, index: number): number {
   const number = typeof value === 'string' && /^0x[0-9a-f]+$/i.test(value) ? Number(value) : value
   if (typeof number === 'number' && Number.isSafeInteger(number) && number >= 0) return number
-  throw failed('invalidParams', `invalid argument ${index}: after and count must be non-negative integers`)
+  throw failed(
+    'invalidParams',
+    `invalid argument ${index}: expected a non-negative integer for after, count or an index`,
+  )
 }

@@ -14,7 +14,7 @@ import { readFacts } from '#test/differential/facts.ts'
 import { fields } from '#test/differential/json-text.ts'
 import { type Request, requestText } from '#test/differential/requests.ts'
 import { corruptParams } from '#test/differential/corrupt.ts'
-import type { Judged } from './derived.ts'
+import type { Judged } from './storage.ts'
 import { startMovingChain } from './moving-chain.ts'
 import { openSocket, type Socket } from './socket.ts'
 

@@ -8,7 +8,6 @@ import { type AttachedCluster, startAttached } from '#test/support/attached-clus
 import { rpcCall, result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { sized } from '#test/support/size.ts'
-import { compareParity, compareParityCall } from '#test/differential/extended/derived.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 import { isRight, summary } from '#test/differential/attached/command.ts'
 import { createAttachedRunner, type AttachedRunner } from '#test/differential/attached/run.ts'
@@ -66,28 +65,22 @@ async function runComparisons(t: TestContext, rig: AttachedRig, cluster: Attache
   })
 }
 
-/**
- * Traces calls on state that is not local yet. geth has no `trace_…` methods, so every response is computed
- * by a replica.
- */
-async function traceMissingState({ twin, world }: AttachedRig, { url }: AttachedCluster): Promise<void> {
-  const pair = { geth: twin, ours: url }
+/** Traces state that is not local yet. parity-traces.e2e.test.ts compares the contents of such traces. */
+async function traceMissingState({ twin }: AttachedRig, { url }: AttachedCluster): Promise<void> {
   const head = `0x${HISTORY.toString(16)}`
   await waitFor(
     'the head',
     FIRST_RESPONSE_MS_MAX,
     async () => (await result(url, 'eth_blockNumber')) === head || undefined,
   )
-  // PUSH20 holder, BALANCE: more missing accounts than a trace may fetch one by one.
-  const reads = Array.from({ length: 60 }, (_, i) => `73${world.holder(i).slice(2)}31`)
-  // Calls to a precompile without ether, with it, and without again.
-  const calls = ['00', '01', '00'].map((wei) => `5f5f5f5f60${wei}60045af1`)
-  const call = await compareParityCall(pair, { input: `0x${[...reads, ...calls].join('')}` }, head)
-  const block = await compareParity(pair, Number(head))
-  assert.deepEqual([...call.differences, ...block.differences], [])
+  const { transactions } = (await result(twin, 'eth_getBlockByNumber', [head, false])) as {
+    transactions: string[]
+  }
+  const traces = (await result(url, 'trace_block', [head])) as { transactionHash: string }[]
+  assert.deepEqual([...new Set(traces.map(({ transactionHash }) => transactionHash))], transactions)
   await result(url, 'trace_filter', [{ fromBlock: `0x${(Number(head) - 10).toString(16)}`, toBlock: head }])
-  const { error } = await rpcCall(url, 'trace_block', ['0x1'])
-  assert.match(error?.message ?? '', /^not found in blocks \d+ to \d+/)
+  const { error } = await rpcCall(url, 'trace_block', ['0x2'])
+  assert.match(error?.message ?? '', /^cannot trace: .* must retain the state of this block/)
 }
 
 async function assertMatchesArchive(

@@ -70,3 +70,11 @@ test('forwardedRequest pins a log range in every spelling that geth accepts', ()
     { fromBlock: '0x1', toBlock: '0xf', topics: [] },
   ])
 })
+
+test('forwardedRequest keeps the criteria of a trace filter, whose range starts at block 0', () => {
+  const criteria = { fromAddress: ['0xaa'], toAddress: ['0xbb'], mode: 'intersection', after: 1, count: 2 }
+  assert.deepEqual(forwarded('trace_filter', criteria), {
+    params: [{ ...criteria, fromBlock: '0x0', toBlock: '0x14' }],
+    at: AT,
+  })
+})

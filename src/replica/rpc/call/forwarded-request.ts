@@ -11,6 +11,7 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Call } from '#rpc/envelope.ts'
 import { rawFilter } from '#rpc/decode/filter.ts'
+import { isPlainObject } from '#rpc/decode/go-struct.ts'
 import { blockSelector, LATEST, type Tag } from '#rpc/decode/params.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { type Method, methodOf } from '#rpc/method-table.ts'
@@ -32,7 +33,9 @@ export function forwardedRequest(call: Call, view: View): string {
   const block = methodOf(method)?.block
   if (block === undefined || (params !== undefined && !Array.isArray(params))) return plainRequest(call)
   const given = (params ?? []) as unknown[]
-  const pinnedBlock = pinned(given[block.index], block, view)
+  const value = given[block.index]
+  const pinnedBlock =
+    method === 'trace_filter' ? pinnedTraceFilter(value, view.head) : pinned(value, block, view)
   const called = { jsonrpc: '2.0', id: JSON.parse(idText) as unknown, method }
   if (pinnedBlock === undefined)
     return isHeld(given[block.index], block, view)
@@ -75,6 +78,14 @@ function pinnedRange(filter: unknown, head: HeadContext): unknown {
     return block === undefined ? value : quantityText(block.number)
   }
   return { ...criteria, fromBlock: end(fromBlock), toBlock: end(toBlock) }
+}
+
+/** Unlike a log filter, a trace filter starts at block 0 by default, and `rawFilter` knows none of its criteria. */
+function pinnedTraceFilter(filter: unknown, head: HeadContext): unknown {
+  if (!isPlainObject(filter)) return undefined
+  const { fromBlock, toBlock } = filter as Readonly<Record<string, unknown>>
+  const start = fromBlock == null || fromBlock === 'earliest' ? '0x0' : fromBlock
+  return { ...filter, ...(pinnedRange({ fromBlock: start, toBlock }, head) as object) }
 }
 
 /**

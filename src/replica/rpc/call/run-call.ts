@@ -32,6 +32,7 @@ import { rawFilter } from '#rpc/decode/filter.ts'
 import { blockSelector, hash32 } from '#rpc/decode/params.ts'
 
 const BY_TRANSACTION = /^(debug_traceTransaction|trace_(transaction|get|replayTransaction))$/
+const NULL_IF_UNKNOWN = /^trace_(transaction|get|replayBlockTransactions)$/
 const BY_BLOCK_HASH = /^debug_(traceBlockByHash|intermediateRoots)$/
 
 export interface CallOptions {
@@ -121,7 +122,9 @@ function unknownRules(fault: unknown): ForwardRequired {
  */
 function forwardUnstored(call: Call, context: RpcContext): CallResponse {
   const part = partReadBy(call.method)
-  if (part === 'all') precheckTrace(call, context)
+  const unknown = part === 'all' ? precheckTrace(call, context) : undefined
+  if (unknown !== undefined && NULL_IF_UNKNOWN.test(call.method)) return success(call, null)
+  if (unknown !== undefined) throw failed('server', unknown)
   const message = `${call.method} needs a replica with --serve ${part}, and none has responded`
   return forward(
     call,
@@ -206,33 +209,34 @@ function forward(call: Call, otherwise: Fallback, request: string): CallResponse
 }
 
 /**
- * Rejects a trace call whose block or transaction is not at or below the served head, before it is forwarded.
+ * Returns the error message for a trace whose block or transaction is not at or below the served head.
  * A replica that stores only state or only the index (`--serve`) leaves traces to an execution client, which
  * may be ahead of that head.
  *
  * @throws RpcFailure, BlockNotYetServed, ForwardRequired
  */
-function precheckTrace({ method, params }: Call, context: RpcContext): void {
+function precheckTrace({ method, params }: Call, context: RpcContext): string | undefined {
   const given: readonly unknown[] = Array.isArray(params) ? params : []
-  if (BY_TRANSACTION.test(method)) return rejectUnknownTransaction(hash32(given[0], 0), context)
+  if (BY_TRANSACTION.test(method))
+    return isUnknownTransaction(hash32(given[0], 0), context) ? 'transaction not found' : undefined
   const block = BY_BLOCK_HASH.test(method) ? { index: 0, by: 'hash' } : methodOf(method)?.block
   const value = block && given[block.index]
-  if (block === undefined || value == null) return
+  if (block === undefined || value == null) return undefined
   const range = block.by === 'range' && typeof value === 'object' ? rawFilter(value) : undefined
   for (const named of range ? [range['fromBlock'], range['toBlock']] : [value])
     try {
       if (named != null && findNumber(context, blockSelector(named, block.index)) === undefined)
-        throw failed('server', 'header not found')
+        return 'header not found'
     } catch (error) {
       if (!(error instanceof NonCanonicalBlock)) throw error
     }
+  return undefined
 }
 
-function rejectUnknownTransaction(hash: Uint8Array, { snapshot, head }: RpcContext): void {
+function isUnknownTransaction(hash: Uint8Array, { snapshot, head }: RpcContext): boolean {
   if (snapshot.holds === 'state')
     throw failed('limit', 'no replica with --serve index has responded, try again')
   const number = snapshot.transaction(hash)?.number
   // On an attached cluster, an unknown transaction may be older than the store.
-  if (number === undefined ? snapshot.chainFrom === 0 : number > head.head.number)
-    throw failed('server', 'transaction not found')
+  return number === undefined ? snapshot.chainFrom === 0 : number > head.head.number
 }

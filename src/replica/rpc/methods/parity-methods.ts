@@ -1,14 +1,20 @@
-/** Handlers for Parity's trace_* methods. They use the same block replay as debug_trace*. */
+/**
+ * Handlers for Parity's trace_* methods, with reth's results and geth's errors. They use the same block replay
+ * as debug_trace*.
+ */
+import type { BlockOverrides, StateOverrides } from '#chain/call-input.ts'
 import { StagedState } from '#chain/delta/staged-state.ts'
 import type { TouchedAccount } from '#wasm/run-watcher.ts'
 import { rewardsOf } from '#evm/block/block-credits.ts'
 import { type CallContext, createCallRunner } from '#evm/call/call.ts'
 import { environmentOf } from '#evm/environment.ts'
+import { balanceOf } from '#evm/pre-check.ts'
 import { deltaOfTouched } from '#evm/trace/touched-delta.ts'
 import { isActive } from '#chain/fork/rules.ts'
 import { toHex } from '#lib/bytes.ts'
 import { type CallObject, callObject } from '#rpc/decode/call-object.ts'
 import { cannotUnmarshal, goKind } from '#rpc/decode/geth-hex.ts'
+import { blockOverrides, stateOverrides } from '#rpc/decode/overrides.ts'
 import {
   type BlockSelector,
   blockSelector,
@@ -17,248 +23,270 @@ import {
   optional,
   readParams,
   required,
-  strings,
 } from '#rpc/decode/params.ts'
-import { type TraceFilter, traceFilter } from '#rpc/decode/trace-filter.ts'
+import {
+  type TraceFilter,
+  traceFilter,
+  traceIndexes,
+  type TraceType,
+  traceTypes,
+} from '#rpc/decode/trace-filter.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { CODE, failed } from '#rpc/errors.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import type { FilterProgress } from '#replica/rpc/state-fetch/state-need.ts'
+import type { RawCall } from '#replica/rpc/trace-state/traced-state.ts'
 import { createDeadline } from '#replica/rpc/tracers/deadline.ts'
-import { executionResultOf, numberOf, replayOf, stateAfter } from '#replica/rpc/tracers/replayed-block.ts'
-import { traceTransactions } from '#replica/rpc/tracers/trace-block.ts'
+import { executionResultOf } from '#replica/rpc/tracers/replayed-block.ts'
 import { createTraceBudget, type TraceOutput, writeTrace } from '#replica/rpc/view/trace-output.ts'
-import { type RpcContext, ForwardRequired, prunedHistory } from '#replica/rpc/view/rpc-context.ts'
+import { type RpcContext, ForwardRequired } from '#replica/rpc/view/rpc-context.ts'
+import { callContext, callMergeRule } from './call-context.ts'
+import { type Replayable, type TraceSource, withSource } from './parity-sources.ts'
 import { createLocatedTracer, createReplayTracer, type FlatTrace } from './parity-tracer.ts'
 
 const BLOCKS_MAX = replicaRpcLimits.traceFilterBlocksMax.value
 const AT = optional<BlockSelector>(blockSelector, LATEST)
-const TYPES = required(strings)
+const TYPES = required(traceTypes)
+const OVERRIDES = [
+  optional<StateOverrides>(stateOverrides, new Map()),
+  optional<BlockOverrides>(blockOverrides, {}),
+] as const
+
+interface TracedCall {
+  readonly call: CallObject
+  readonly types: readonly TraceType[]
+  readonly raw: RawCall
+}
+
+interface TracedCalls {
+  readonly calls: readonly TracedCall[]
+  readonly where: BlockSelector
+  readonly state?: StateOverrides
+  readonly block?: BlockOverrides
+}
 
 export function parityMethods() {
   const runner = createCallRunner()
   return {
     trace_block: (params, context) => {
-      const number = tracedNumber(context, ...readParams(params, required(blockSelector)))
-      // The genesis block has no traces.
-      return number === 0 ? [] : tracesOf(context, number)
+      const [where] = readParams(params, required(blockSelector))
+      return withSource(context, 'request', (source) => tracesOf(source, requireBlock(source, where)))
     },
-    trace_transaction: (params, context) => {
-      const found = findTransaction(context, ...readParams(params, required(hash32)))
-      return found === undefined ? null : tracesOf(context, found.number, found.index)
-    },
+    trace_transaction: (params, context) =>
+      transactionTraces(context, ...readParams(params, required(hash32))) ?? null,
     trace_get: (params, context) => {
-      const [hash, path] = readParams(params, required(hash32), required(strings))
-      const found = findTransaction(context, hash)
-      if (found === undefined) return null
-      const wanted = path.map(Number).join()
-      const traces = tracesOf(context, found.number, found.index)
-      return traces.find(({ traceAddress }) => String(traceAddress) === wanted) ?? null
+      const [hash, [index, ...more]] = readParams(params, required(hash32), required(traceIndexes))
+      // As in reth, this is a position in the list of traces. Parity took a trace address.
+      return index === undefined || more.length > 0
+        ? null
+        : (transactionTraces(context, hash)?.[index] ?? null)
     },
     trace_filter: (params, context) => filterTraces(context, ...readParams(params, required(traceFilter))),
     trace_replayTransaction: (params, context) => {
       const [hash, types] = readParams(params, required(hash32), TYPES)
-      const found = findTransaction(context, hash)
-      if (found === undefined) throw failed('server', 'transaction not found')
-      return writeTrace(context, (output) =>
-        replay(context, found.number, { types, index: found.index }, output),
-      )
+      return withSource(context, 'request', (source) => {
+        const found = source.findTransaction(hash)
+        if (found === undefined) throw failed('server', 'transaction not found')
+        const replay = source.replay(found.number, found.index)
+        return writeTrace(context, (output) =>
+          replay.trace({ tracer: (deps) => createReplayTracer({ types }, deps), around: unwrapped }, output),
+        )
+      })
     },
     trace_replayBlockTransactions: (params, context) => {
       const [where, types] = readParams(params, required(blockSelector), TYPES)
-      const number = tracedNumber(context, where)
-      return number === 0 ? [] : writeTrace(context, (output) => replay(context, number, { types }, output))
+      return withSource(context, 'request', (source) => {
+        const number = source.findBlock(where)
+        if (number === undefined) return null
+        if (number === 0) return []
+        const replay = source.replay(number)
+        return writeTrace(context, (output) => {
+          const around = (i: number, trace: () => void): void => {
+            if (i > 0) output.out.text(',')
+            trace()
+          }
+          output.out.text('[')
+          replay.trace(
+            { tracer: (deps) => createReplayTracer({ types, isOfBlock: true }, deps), around },
+            output,
+          )
+          output.out.text(']')
+        })
+      })
     },
     trace_call: (params, context) => {
-      const [call, types, where] = readParams(params, required(callObject), TYPES, AT)
-      return writeTrace(context, (output) =>
-        traceCalls(context, where, [[call, types, (params as readonly unknown[])[0]]], output),
+      const [call, types, where, state, block] = readParams(
+        params,
+        required(callObject),
+        TYPES,
+        AT,
+        ...OVERRIDES,
+      )
+      const given = params as readonly unknown[]
+      const raw = { call: given[0], stateOverrides: given[3], blockOverrides: given[4] }
+      const traced = { calls: [{ call, types, raw }], where, state, block }
+      return withSource(context, 'request', (source) =>
+        writeTrace(context, (output) => traceCalls(context, source, traced, output)),
       )
     },
     trace_callMany: (params, context) => {
       const [calls, where] = readParams(params, required(callsWithTypes), AT)
-      return writeTrace(context, (output) => {
-        output.out.text('[')
-        traceCalls(context, where, calls, output)
-        output.out.text(']')
-      })
+      return withSource(context, 'request', (source) =>
+        writeTrace(context, (output) => {
+          output.out.text('[')
+          traceCalls(context, source, { calls, where }, output)
+          output.out.text(']')
+        }),
+      )
     },
   } satisfies Handlers
 
   /** Traces calls in sequence, each on the state that the previous ones produced. */
   function traceCalls(
     context: RpcContext,
-    where: BlockSelector,
-    calls: CallsWithTypes,
+    source: TraceSource,
+    { calls, where, state = new Map(), block = {} }: TracedCalls,
     output: TraceOutput,
   ): void {
-    const {
-      view: base,
-      header,
-      rules,
-    } = stateAfter(
-      context,
-      tracedNumber(context, where),
-      calls.map(([, , call]) => ({ call })),
-    )
-    const view = new StagedState(base)
-    const { spec, chain } = environmentOf(header, rules, 'call')
-    const { gasMax } = context
-    const { pace, start } = createDeadline(context)
-    const at: CallContext = { view, header, rules, gasMax, pace }
-    for (const [i, [call, types]] of calls.entries()) {
-      if (i > 0) output.out.text(',')
-      const gas = call.gas === undefined || call.gas > gasMax ? gasMax : call.gas
-      const touched: TouchedAccount[] = []
-      const tracer = createReplayTracer(types, { traced: { gas, spec, chain }, ...output }, { touched })
-      start()
-      tracer.write(executionResultOf(runner.call(call, { ...at, watcher: tracer.watcher }), context))
-      output.budget.endTransaction()
-      if (i < calls.length - 1) view.apply(deltaOfTouched(touched))
-    }
+    const rawCalls = calls.map(({ raw }) => raw)
+    source.withState(requireBlock(source, where), rawCalls, (blockState) => {
+      const base = callContext(context, blockState, { state, block, isMerged: callMergeRule(block) })
+      const view = new StagedState(base.view)
+      const { spec, chain } = base.environment ?? environmentOf(base.header, base.rules, 'call')
+      const { pace, start } = createDeadline(context)
+      const at: CallContext = { ...base, view, pace }
+      for (const [i, { call, types }] of calls.entries()) {
+        if (i > 0) output.out.text(',')
+        const gas = gasOf(call, at)
+        const touched: TouchedAccount[] = []
+        const tracer = createReplayTracer({ types, touched }, { traced: { gas, spec, chain }, ...output })
+        // As in reth, a call pays no fees. The fees of other chains cannot be turned off.
+        const watcher = { ...tracer.watcher, isFree: chain === undefined }
+        start()
+        tracer.write(executionResultOf(runner.call({ ...call, gas }, { ...at, watcher }), context))
+        output.budget.endTransaction()
+        if (i < calls.length - 1) view.apply(deltaOfTouched(touched))
+      }
+    })
   }
 }
 
-type CallsWithTypes = readonly (readonly [call: CallObject, types: readonly string[], written: unknown])[]
+/** As in reth, a call with a gas price but no gas limit gets the gas that its sender could pay for. */
+function gasOf(call: CallObject, { view, header, environment, gasMax }: CallContext): bigint {
+  const least = (a: bigint, b: bigint): bigint => (a < b ? a : b)
+  const price = call.maxFeePerGas ?? call.gasPrice ?? 0n
+  if (call.gas !== undefined || price === 0n) return least(call.gas ?? gasMax, gasMax)
+  const balance = balanceOf(call.from ?? new Uint8Array(20), view)
+  const spare = typeof balance === 'bigint' ? balance - (call.value ?? 0n) : 0n
+  return least(spare > 0n ? spare / price : 0n, least(environment?.gasLimit ?? header.gasLimit, gasMax))
+}
 
-function callsWithTypes(value: unknown, index: number): CallsWithTypes {
+function callsWithTypes(value: unknown, index: number): readonly TracedCall[] {
   if (!Array.isArray(value))
     throw cannotUnmarshal(goKind(value), { index, type: 'a list of calls with their trace types' })
   return value.map((pair: unknown) => {
     if (!Array.isArray(pair))
       throw cannotUnmarshal(goKind(pair), { index, type: 'a call with its trace types' })
-    return [callObject(pair[0], index), strings(pair[1], index), pair[0]]
+    return { call: callObject(pair[0], index), types: traceTypes(pair[1], index), raw: { call: pair[0] } }
   })
 }
 
-function tracedNumber(context: RpcContext, where: BlockSelector): number {
-  try {
-    const number = numberOf(context, where)
-    if (isBackfilled(context.snapshot, number)) throw untraceable(context)
-    return number
-  } catch (error) {
-    throw error instanceof ForwardRequired && context.snapshot.hasPartialState ? untraceable(context) : error
-  }
+function requireBlock(source: TraceSource, where: BlockSelector): number {
+  const number = source.findBlock(where)
+  if (number !== undefined) return number
+  throw failed('server', where.kind === 'hash' ? 'header for hash not found' : 'header not found')
 }
 
-/** True for a backfilled block (`--block-history`), which is stored without its parent state. */
-function isBackfilled({ hasPartialState, headersFrom }: RpcContext['snapshot'], number: number): boolean {
-  return hasPartialState && number <= headersFrom
-}
-
-/**
- * Forwards the call, since a client that implements trace_* may have older blocks. geth does not implement
- * them, so the fallback error is not retryable.
- */
-function untraceable({ snapshot, head }: Pick<RpcContext, 'snapshot' | 'head'>): ForwardRequired {
-  const message = `not found in blocks ${snapshot.historyFrom + 1} to ${head.head.number}, which this replica can trace`
-  return new ForwardRequired({ error: { code: CODE.server, message } })
-}
-
-function findTransaction(
-  { snapshot, head }: RpcContext,
-  hash: Uint8Array,
-): { readonly number: number; readonly index: number } | undefined {
-  const found = snapshot.transaction(hash)
-  if (found !== undefined && found.number <= head.head.number && !isBackfilled(snapshot, found.number))
-    return found
-  if (snapshot.hasPartialState) throw untraceable({ snapshot, head })
-  if (snapshot.chainFrom > 0) throw prunedHistory({ snapshot })
-  return undefined
+function transactionTraces(context: RpcContext, hash: Uint8Array): readonly FlatTrace[] | undefined {
+  return withSource(context, 'request', (source) => {
+    const found = source.findTransaction(hash)
+    return found && tracesOf(source, found.number, found.index)
+  })
 }
 
 /** Returns the traces of a block including its rewards, or of the transaction at `index`. */
-function tracesOf(context: RpcContext, number: number, index?: number): FlatTrace[] {
-  const block = replayOf(context, number)
-  const traces: FlatTrace[] = []
-  const { transactions } = block.block
-  const range = { first: index ?? 0, last: index ?? transactions.length - 1 }
-  const around = (_: number, trace: () => void): void => trace()
-  const tracer = (deps: Parameters<typeof createLocatedTracer>[0]) =>
-    createLocatedTracer(deps, (more) => void traces.push(...more))
-  traceTransactions(
-    context,
-    block,
-    { tracer, ...range, around },
+function tracesOf(source: TraceSource, number: number, index?: number): readonly FlatTrace[] {
+  // The genesis block has no transactions, and pays no reward.
+  const ready = number === 0 ? [] : source.readyTraces(number, index)
+  if (ready !== undefined) return ready
+  const replay = source.replay(number, index)
+  const lists: (readonly FlatTrace[])[] = []
+  replay.trace(
+    { tracer: (deps) => createLocatedTracer(deps, (traces) => void lists.push(traces)), around: unwrapped },
     { out: new JsonBytes(), budget: createTraceBudget() },
   )
-  return index === undefined ? [...traces, ...rewardTraces(context, number)] : traces
+  if (index === undefined) lists.push(rewardTraces(replay))
+  return lists.flat()
 }
 
-function rewardTraces({ snapshot, config }: RpcContext, number: number): FlatTrace[] {
-  const block = snapshot.block(number)
-  if (block === undefined) return []
-  const { header } = block
-  const rules = config.rulesAt(number, header.timestamp)
+function unwrapped(_index: number, trace: () => void): void {
+  trace()
+}
+
+function rewardTraces({ header, rules, ommers }: Replayable): FlatTrace[] {
   if (isActive(rules, 'merge')) return []
-  return rewardsOf(block, rules).map(({ address, wei }, i) => ({
+  return rewardsOf({ header, ommers: ommers() }, rules).map(({ address, wei }, i) => ({
     action: { author: toHex(address), rewardType: i === 0 ? 'block' : 'uncle', value: quantityText(wei) },
     blockHash: header.hash,
-    blockNumber: number,
+    blockNumber: header.number,
     result: null,
     subtraces: 0,
     traceAddress: [],
-    transactionHash: null,
-    transactionPosition: null,
     type: 'reward',
   }))
 }
 
-function replay(
-  context: RpcContext,
-  number: number,
-  { types, index }: { readonly types: readonly string[]; readonly index?: number },
-  output: TraceOutput,
-): void {
-  const block = replayOf(context, number)
-  const { transactions } = block.block
-  const first = index ?? 0
-  const last = index ?? transactions.length - 1
-  const around = (i: number, trace: () => void): void => {
-    if (i > first) output.out.text(',')
-    trace()
+/**
+ * Traces one block after the other, each from the source that can serve it. If a block has to wait for a
+ * fetch, the call resumes there with the traces that it has found.
+ */
+function filterTraces(context: RpcContext, filter: TraceFilter): Json {
+  const resumed = context.supplied?.progress
+  const progress = resumed ?? startFilter(context, filter)
+  const { last, found } = progress
+  let { next, toSkip, bytes } = progress
+  const matches = matcher(filter)
+  const budget = createTraceBudget()
+  budget.reserve(bytes)
+  try {
+    for (; next <= last && found.length < filter.count; next++)
+      for (const trace of withSource(context, next, (source) => tracesOf(source, next))) {
+        if (found.length === filter.count || !matches(trace) || toSkip-- > 0) continue
+        const { length } = JSON.stringify(trace)
+        budget.reserve(length)
+        bytes += length
+        found.push(trace)
+      }
+  } catch (error) {
+    if (!(error instanceof ForwardRequired) || error.need === undefined) throw error
+    const message = `the state for block ${next} was not fetched in time: try again, or request a shorter range`
+    const need = { ...error.need, progress: { next, last, toSkip, found, bytes } }
+    throw new ForwardRequired({ error: { code: CODE.limit, message } }, need)
   }
-  if (index === undefined) output.out.text('[')
-  const tracer = (deps: Parameters<typeof createReplayTracer>[1]) => {
-    const hash = deps.traced.location?.hash
-    const more = index === undefined && hash !== undefined ? { transactionHash: toHex(hash) } : {}
-    return createReplayTracer(types, deps, { more })
-  }
-  traceTransactions(context, block, { tracer, first, last, around }, output)
-  if (index === undefined) output.out.text(']')
+  return found as Json
 }
 
-function filterTraces(context: RpcContext, filter: TraceFilter): Json {
-  const from = tracedNumber(context, filter.from)
-  const to = tracedNumber(context, filter.to)
-  if (from > to) throw failed('invalidParams', 'invalid block range params')
-  if (to - from >= BLOCKS_MAX)
-    throw failed('invalidParams', `trace_filter is limited to ${BLOCKS_MAX} blocks: request a shorter range`)
-  // Resume at the block where state was last missing. Otherwise each fetched witness would rerun all earlier
-  // blocks.
-  const resumeAt = context.supplied?.of
-  if (typeof resumeAt === 'number' && filter.count === Number.MAX_SAFE_INTEGER)
-    for (let number = resumeAt; number <= to; number++) tracesOf(context, number)
-  const matches = matcher(filter)
-  const found: FlatTrace[] = []
-  const budget = createTraceBudget()
-  let toSkip = filter.after
-  for (let number = Math.max(from, 1); number <= to && found.length < filter.count; number++)
-    for (const trace of tracesOf(context, number)) {
-      if (!matches(trace) || toSkip-- > 0) continue
-      budget.reserve(JSON.stringify(trace).length)
-      found.push(trace)
-      if (found.length === filter.count) break
-    }
-  return found
+function startFilter(context: RpcContext, filter: TraceFilter): FilterProgress {
+  const [next, last] = withSource(context, 'request', (source) => [
+    requireBlock(source, filter.from),
+    requireBlock(source, filter.to),
+  ]) as [number, number]
+  if (next > last) throw failed('invalidParams', 'invalid block range params')
+  if (last - next > BLOCKS_MAX)
+    throw failed(
+      'invalidParams',
+      `trace_filter is limited to ${BLOCKS_MAX} blocks after fromBlock, which defaults to 0: request a shorter range`,
+    )
+  return { next, last, toSkip: filter.after, found: [], bytes: 0 }
 }
 
 function matcher({ fromAddresses, toAddresses, mode }: TraceFilter): (trace: FlatTrace) => boolean {
   const senders = new Set<unknown>(fromAddresses.map((one) => toHex(one)))
   const receivers = new Set<unknown>(toAddresses.map((one) => toHex(one)))
   return ({ action, result }) => {
-    const { from, address, to, refundAddress, author } = action as Readonly<Record<string, Json>>
+    const { from, address, to, refundAddress, author } = (action ?? {}) as Readonly<Record<string, Json>>
     const isFrom = senders.has(from ?? address)
     const created = (result as Readonly<Record<string, Json>> | null | undefined)?.['address']
     const isTo = receivers.has(to ?? refundAddress ?? author ?? created)

@@ -1,55 +1,69 @@
 /**
- * Tracers for the Parity (OpenEthereum) format, which Erigon, Nethermind and Reth also implement. Call frames
- * are those of geth's flatCallTracer, but with Parity's error messages and including value transfers to
- * precompiles.
+ * Tracers for the Parity (OpenEthereum) format: `trace`, `stateDiff` and `vmTrace`. Clients differ in its
+ * details, and these follow reth (docs/clients.md). Unlike in geth's flatCallTracer, the outermost frame
+ * excludes the intrinsic gas, the refund and the calldata floor.
  */
-import type { TouchedAccount, TouchedSlot } from '#wasm/run-watcher.ts'
-import { toHex, equalBytes, type Hex } from '#lib/bytes.ts'
+import { precompilesOf } from '#evm/precompiles.ts'
+import { equalBytes, type Hex, toHex } from '#lib/bytes.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
-import { failed } from '#rpc/errors.ts'
-import { watchFlatFrames } from '#replica/rpc/tracers/flat-call-tracer.ts'
-import type { TracedResult, Tracer, TracerDeps } from '#replica/rpc/tracers/tracer.ts'
-import { exists } from '#evm/trace/touched-delta.ts'
+import { SPEC } from '#wasm/evm-values.ts'
+import {
+  type EnteredFrame,
+  type ExitedFrame,
+  FRAME_OPCODE,
+  type RunWatcher,
+  type TouchedAccount,
+} from '#wasm/run-watcher.ts'
+import type { TraceType } from '#rpc/decode/trace-filter.ts'
+import { FRAME_BYTES, isCreation } from '#replica/rpc/tracers/call-frames.ts'
+import { nameOf } from '#replica/rpc/tracers/frame-names.ts'
+import type { Tracer, TracerDeps } from '#replica/rpc/tracers/tracer.ts'
 
 export type FlatTrace = Readonly<Record<string, Json | undefined>>
-
-const AS_PARITY = { convertParityErrors: true, includePayments: true }
 
 /**
  * Creates a tracer that passes one transaction's traces, with their block and transaction fields, to a
  * callback.
  */
 export function createLocatedTracer(
-  { traced, budget }: TracerDeps,
+  deps: TracerDeps,
   onTraces: (traces: readonly FlatTrace[]) => void,
 ): Tracer {
-  const flat = watchFlatFrames(AS_PARITY, traced, budget)
-  return { watcher: flat, write: (ended) => onTraces(flat.traces(ended).map(withResult)) }
+  const { frames, traces } = watchCalls(deps)
+  const { location } = deps.traced
+  const block = location && { blockHash: location.header.hash, blockNumber: location.header.number }
+  const transaction = location && {
+    transactionHash: toHex(location.hash),
+    transactionPosition: location.index,
+  }
+  return {
+    watcher: { frames, hasRevmHalts: true },
+    write: () =>
+      onTraces(
+        traces().map(({ type, action, ...rest }) => ({ action, ...block, ...rest, ...transaction, type })),
+      ),
+  }
 }
 
-const TYPES: readonly string[] = ['trace', 'stateDiff', 'vmTrace']
 /** Memory held per touched account and per slot until the result is written. */
 const ACCOUNT_BYTES = 1_600
 const SLOT_BYTES = 800
 
-/**
- * Creates the tracer for trace_replay* and trace_call*.
- *
- * @param more additional fields of the result
- * @throws RpcFailure if a trace type is not supported
- */
+interface ReplayOptions {
+  readonly types: readonly TraceType[]
+  /** In the replay of a whole block, a result names its transaction, and its vmTrace has no code. */
+  readonly isOfBlock?: boolean
+  /** Receives the accounts that the run touched. */
+  readonly touched?: TouchedAccount[]
+}
+
+/** Creates the tracer for trace_replay* and trace_call*. */
 export function createReplayTracer(
-  types: readonly string[],
-  { traced, budget, out }: TracerDeps,
-  { more = {}, touched }: { readonly more?: FlatTrace; readonly touched?: TouchedAccount[] } = {},
+  { types, isOfBlock = false, touched }: ReplayOptions,
+  deps: TracerDeps,
 ): Tracer {
-  const unknown = types.find((type) => !TYPES.includes(type))
-  if (unknown !== undefined)
-    throw failed(
-      'invalidParams',
-      `the trace type ${unknown} is not supported: use trace, stateDiff or vmTrace`,
-    )
-  const flat = watchFlatFrames(AS_PARITY, traced, budget)
+  const { traced, budget, out } = deps
+  const { frames, traces } = watchCalls(deps)
   const accounts = touched ?? []
   const hasDiff = types.includes('stateDiff')
   const hasOperations = types.includes('vmTrace')
@@ -57,13 +71,17 @@ export function createReplayTracer(
   out.text(hasOperations ? '{"vmTrace":' : '{"vmTrace":null')
   return {
     watcher: {
+      hasRevmHalts: true,
       ...(hasOperations && {
-        operations(piece) {
-          out.raw(piece)
-          budget.recordOutput(piece.length)
+        operations: {
+          hasCodes: !isOfBlock,
+          text(piece) {
+            out.raw(piece)
+            budget.recordOutput(piece.length)
+          },
         },
       }),
-      ...(types.includes('trace') && { frames: flat.frames }),
+      ...(types.includes('trace') && { frames }),
       ...((hasDiff || touched !== undefined) && {
         touched: {
           hasCodes: true,
@@ -77,67 +95,167 @@ export function createReplayTracer(
         },
       }),
     },
-    write(ended: TracedResult) {
-      budget.reserve(2 * ended.output.length)
-      const traces = types.includes('trace') ? flat.traces(ended).map(withResult).map(withoutLocation) : []
+    write({ output }) {
+      budget.reserve(2 * output.length)
       const result: Json = {
-        output: toHex(ended.output),
+        output: toHex(output),
         stateDiff: hasDiff ? stateDiff(accounts) : null,
-        trace: traces,
-        ...more,
+        trace: traces(),
+        ...(isOfBlock && traced.location && { transactionHash: toHex(traced.location.hash) }),
       }
       out.text(',').text(JSON.stringify(result).slice(1))
     },
   }
 }
 
-/** A successful trace without a result gets an explicit `result: null`. */
-function withResult(trace: FlatTrace): FlatTrace {
-  return 'result' in trace || 'error' in trace ? trace : { ...trace, result: null }
+interface Call {
+  readonly entered: EnteredFrame
+  readonly traceAddress: readonly number[]
+  subtraces: number
+  exited?: ExitedFrame
 }
 
-function withoutLocation({
-  blockHash: _hash,
-  blockNumber: _number,
-  transactionHash: _transaction,
-  transactionPosition: _position,
-  ...trace
-}: FlatTrace): FlatTrace {
-  return trace
+/** Memory held per element of a `traceAddress`. */
+const INDEX_BYTES = 16
+const NO_ADDRESS = new Uint8Array(20)
+
+/** Collects a transaction's frames in order of entry. Inner calls to precompiles count only if they carry ether. */
+function watchCalls({ traced, budget }: TracerDeps): {
+  readonly frames: NonNullable<RunWatcher['frames']>
+  traces(): FlatTrace[]
+} {
+  const precompiles = precompilesOf(traced)
+  const calls: Call[] = []
+  /** The frames from the outermost to the running one. A hidden frame is undefined. */
+  const open: (Call | undefined)[] = []
+  const isHidden = ({ opcode, to, value = 0n }: EnteredFrame): boolean =>
+    typeOf(opcode) === 'call' && value === 0n && precompiles.has(toHex(to))
+  const created = new Set<Hex>()
+  /** From Cancun on, an older contract that names itself as the beneficiary changes nothing (EIP-6780). */
+  const hasNoEffect = ({ opcode, from, to }: EnteredFrame): boolean =>
+    opcode === FRAME_OPCODE.selfDestruct &&
+    traced.spec >= SPEC.cancun &&
+    equalBytes(from, to) &&
+    !created.has(toHex(from)) &&
+    !open.some((call) => call && isCreation(call.entered.opcode) && equalBytes(call.entered.to, from))
+  return {
+    traces: () => calls.map(traceOf),
+    frames: {
+      enter(frame) {
+        const parent = open.at(-1)
+        if (open.length > 0 && isHidden(frame)) return void open.push(undefined)
+        budget.reserve(FRAME_BYTES + INDEX_BYTES * open.length + 2 * frame.input.length)
+        const entered = hasNoEffect(frame) ? { ...frame, from: NO_ADDRESS, to: NO_ADDRESS, value: 0n } : frame
+        const traceAddress = parent === undefined ? [] : [...parent.traceAddress, parent.subtraces++]
+        const call = { entered, traceAddress, subtraces: 0 }
+        calls.push(call)
+        open.push(call)
+      },
+      exit(exited) {
+        const call = open.pop()
+        if (call === undefined) return
+        budget.reserve(2 * exited.output.length)
+        call.exited = exited
+        if (isCreation(call.entered.opcode) && exited.kind === 'success') created.add(toHex(call.entered.to))
+      },
+    },
+  }
 }
 
-type AccountChange = 'created' | 'deleted' | 'updated'
+function traceOf({ entered, exited, subtraces, traceAddress }: Call): FlatTrace {
+  const type = typeOf(entered.opcode)
+  const error = exited && errorOf(exited)
+  const hasResult = exited !== undefined && type !== 'suicide' && (error === undefined || error === REVERTED)
+  return {
+    type,
+    action: actionOf(entered),
+    ...(error !== undefined && { error }),
+    result: hasResult ? resultOf(entered, exited) : null,
+    subtraces,
+    traceAddress,
+  }
+}
+
+function typeOf(opcode: number): 'create' | 'suicide' | 'call' {
+  return isCreation(opcode) ? 'create' : opcode === FRAME_OPCODE.selfDestruct ? 'suicide' : 'call'
+}
+
+function actionOf({ opcode, from, to, gas, input, value = 0n }: EnteredFrame): Json {
+  const [sender, wei, name] = [toHex(from), quantityText(value), nameOf(opcode).toLowerCase()]
+  switch (typeOf(opcode)) {
+    case 'suicide':
+      return { address: sender, balance: wei, refundAddress: toHex(to) }
+    case 'create':
+      return { from: sender, gas: quantityText(gas), init: toHex(input), value: wei, creationMethod: name }
+    case 'call':
+      return {
+        from: sender,
+        callType: name,
+        gas: quantityText(gas),
+        input: toHex(input),
+        to: toHex(to),
+        value: wei,
+      }
+  }
+}
+
+function resultOf({ opcode, to }: EnteredFrame, { gasUsed, output }: ExitedFrame): Json {
+  return isCreation(opcode)
+    ? { address: toHex(to), code: toHex(output), gasUsed: quantityText(gasUsed) }
+    : { gasUsed: quantityText(gasUsed), output: toHex(output) }
+}
+
+const REVERTED = 'Reverted'
+/** Parity's messages by revm's halt reason. Any other reason is reported by its name. */
+const ERRORS: Readonly<Record<string, string>> = {
+  OutOfGas: 'Out of gas',
+  OutOfFunds: 'Insufficient balance for transfer',
+  OpcodeNotFound: 'Bad instruction',
+  InvalidFEOpcode: 'Bad instruction',
+  StackOverflow: 'Out of stack',
+  InvalidJump: 'Bad jump destination',
+  PrecompileErrorWithContext: 'Built-in failed',
+}
+
+function errorOf({ kind, reason }: ExitedFrame): string | undefined {
+  // revm ends a creation whose creator has the highest nonce without an error.
+  if (kind === 'success' || reason === 'NonceOverflow') return undefined
+  if (kind === 'revert') return REVERTED
+  const [name = reason] = reason.split('(')
+  return ERRORS[name] ?? name
+}
 
 /**
- * Builds Parity's stateDiff: each account that a transaction changed, field by field. `=` means unchanged,
- * `+` created, `-` deleted, and `*` changed, with both values.
+ * Builds Parity's stateDiff: each account that a transaction changed, in order of address. `=` means
+ * unchanged and `*` changed, with both values. `+` is only for a new contract whose address had no ether, and
+ * only a creation counts as a change of code. `-` is never used.
  */
 export function stateDiff(accounts: readonly TouchedAccount[]): Json {
-  const out: Record<Hex, Json> = {}
-  for (const account of accounts) {
-    const { before, after, slots } = account
-    if (!exists(before) && !exists(after)) continue
-    const kind = !exists(before) ? 'created' : exists(after) ? 'updated' : 'deleted'
-    const changed = slots.filter((slot) => !equalBytes(slot.before, slot.after))
-    const fields = {
-      balance: fieldChange(quantityText(before.balance), quantityText(after.balance), kind),
-      code: fieldChange(toHex(before.code), toHex(after.code), kind),
-      nonce: fieldChange(quantityText(before.nonce), quantityText(after.nonce), kind),
-    }
-    if (changed.length === 0 && Object.values(fields).every((field) => field === '=')) continue
-    out[toHex(account.address)] = { ...fields, storage: storageOf(changed, kind) }
-  }
-  return out
+  const diffs = accounts.flatMap((account) => {
+    const diff = accountDiff(account)
+    return diff === undefined ? [] : [[toHex(account.address), diff] as const]
+  })
+  return Object.fromEntries(diffs.sort(byKey))
 }
 
-function storageOf(slots: readonly TouchedSlot[], kind: AccountChange): Json {
-  return Object.fromEntries(
-    slots.map(({ key, before, after }) => [toHex(key), fieldChange(toHex(before), toHex(after), kind)]),
-  )
+function accountDiff(account: TouchedAccount): Json | undefined {
+  const { before, atDeletion, isDeployed, slots } = account
+  if (isDeployed && atDeletion !== undefined) return undefined
+  const after = atDeletion ?? account.after
+  const isNew = isDeployed && before.balance === 0n
+  const changed = (from: Hex, to: Hex): Json => (isNew ? { '+': to } : { '*': { from, to } })
+  const quantity = (from: bigint, to: bigint): Json =>
+    from === to && !isNew ? '=' : changed(quantityText(from), quantityText(to))
+  const storage = slots
+    .filter((slot) => !equalBytes(slot.before, slot.after))
+    .map((slot) => [toHex(slot.key), changed(toHex(slot.before), toHex(slot.after))] as const)
+  const [balance, nonce] = [quantity(before.balance, after.balance), quantity(before.nonce, after.nonce)]
+  const isSame = balance === '=' && nonce === '=' && equalBytes(before.codeHash, after.codeHash)
+  if (isSame && storage.length === 0 && atDeletion === undefined) return undefined
+  const code = isDeployed ? changed(toHex(before.code), toHex(after.code)) : '='
+  return { balance, code, nonce, storage: Object.fromEntries(storage.sort(byKey)) }
 }
 
-function fieldChange(from: Hex, to: Hex, kind: AccountChange): Json {
-  if (kind === 'created') return { '+': to }
-  if (kind === 'deleted') return { '-': from }
-  return from === to ? '=' : { '*': { from, to } }
+function byKey([a]: readonly [Hex, Json], [b]: readonly [Hex, Json]): number {
+  return a < b ? -1 : 1
 }

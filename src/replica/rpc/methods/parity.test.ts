@@ -8,8 +8,7 @@ import { bigintTo, fromHex } from '#lib/bytes.ts'
 import { SPEC } from '#wasm/evm-values.ts'
 import { JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { createTraceBudget } from '#replica/rpc/view/trace-output.ts'
-import { createReplayTracer } from './parity-tracer.ts'
-import { stateDiff } from './parity-tracer.ts'
+import { createReplayTracer, stateDiff } from './parity-tracer.ts'
 
 const values = (balance: bigint, nonce = 0n) => ({
   balance,
@@ -17,31 +16,38 @@ const values = (balance: bigint, nonce = 0n) => ({
   codeHash: fromHex(EMPTY_CODE_HASH),
   code: new Uint8Array(0),
 })
-const touched = (n: bigint, more: Pick<TouchedAccount, 'before' | 'after'>): TouchedAccount => ({
+const touched = (
+  n: bigint,
+  more: Pick<TouchedAccount, 'before' | 'after'> & Partial<TouchedAccount>,
+): TouchedAccount => ({
   address: bigintTo(n, 20),
   isNamed: false,
   isReached: true,
   isCreated: false,
   isDestructed: false,
+  isDeployed: false,
   slots: [],
   ...more,
 })
 const nameOf = (n: number): string => `0x${String(n).padStart(40, '0')}`
 
-test('stateDiff lists created, deleted and changed accounts, and omits unchanged ones', () => {
+test('stateDiff marks only a contract at an address without ether as new, and no account as deleted', () => {
   const accounts = [
     touched(1n, { before: values(0n), after: values(5n) }),
-    touched(2n, { before: values(7n), after: values(0n) }),
-    touched(3n, { before: values(7n, 1n), after: values(8n, 1n) }),
-    touched(4n, { before: values(7n), after: values(7n) }),
-    touched(5n, { before: values(0n), after: values(0n) }),
+    touched(2n, { before: values(7n, 1n), after: values(0n), atDeletion: values(0n, 1n) }),
+    touched(3n, { before: values(0n), after: values(0n, 1n), isDeployed: true }),
+    touched(4n, { before: values(7n), after: values(7n, 1n), isDeployed: true }),
+    touched(5n, { before: values(7n), after: values(7n) }),
+    touched(6n, { before: values(0n), after: values(0n), atDeletion: values(0n, 1n), isDeployed: true }),
   ]
+  const changed = (from: string, to: string) => ({ '*': { from, to } })
   assert.deepEqual(stateDiff(accounts), {
-    [nameOf(1)]: { balance: { '+': '0x5' }, code: { '+': '0x' }, nonce: { '+': '0x0' }, storage: {} },
-    [nameOf(2)]: { balance: { '-': '0x7' }, code: { '-': '0x' }, nonce: { '-': '0x0' }, storage: {} },
-    [nameOf(3)]: { balance: { '*': { from: '0x7', to: '0x8' } }, code: '=', nonce: '=', storage: {} },
+    [nameOf(1)]: { balance: changed('0x0', '0x5'), code: '=', nonce: '=', storage: {} },
+    [nameOf(2)]: { balance: changed('0x7', '0x0'), code: '=', nonce: '=', storage: {} },
+    [nameOf(3)]: { balance: { '+': '0x0' }, code: { '+': '0x' }, nonce: { '+': '0x1' }, storage: {} },
+    [nameOf(4)]: { balance: '=', code: changed('0x', '0x'), nonce: changed('0x0', '0x1'), storage: {} },
   })
-  assert.equal(deltaOfTouched(accounts).accounts.count, 3)
+  assert.equal(deltaOfTouched(accounts).accounts.count, 4)
 })
 
 test('return data and touched accounts count towards the trace size limit', () => {
@@ -53,10 +59,13 @@ test('return data and touched accounts count towards the trace size limit', () =
     output: new Uint8Array(100),
   }
   assert.throws(
-    () => createReplayTracer([], { ...parts, budget: createTraceBudget(199) }).write(ended),
+    () => createReplayTracer({ types: [] }, { ...parts, budget: createTraceBudget(199) }).write(ended),
     /trace too large/,
   )
-  const { watcher } = createReplayTracer(['stateDiff'], { ...parts, budget: createTraceBudget(1_000) })
+  const { watcher } = createReplayTracer(
+    { types: ['stateDiff'] },
+    { ...parts, budget: createTraceBudget(1_000) },
+  )
   const account = touched(1n, { before: values(0n), after: values(5n) })
   assert.throws(() => watcher.touched?.account(account), /trace too large/)
 })

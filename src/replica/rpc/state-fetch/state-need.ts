@@ -6,32 +6,60 @@ import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { FetchedValue } from '#store/base-state/base.ts'
 import type { MissingKeys } from './missing-keys.ts'
 
-/** What is being traced: a block by its number, or calls. */
-type Subject = number | 'calls'
+/** What is being traced: a block by its number, calls, or whatever the request selects. */
+export type Subject = number | 'calls' | 'request'
+
+export type ClientCall = readonly [method: string, params: readonly unknown[]]
+
+/** Returns the key of a call's response. */
+export function callKey(call: ClientCall): string {
+  return JSON.stringify(call)
+}
+
+/** Where trace_filter resumes after a fetch. */
+export interface FilterProgress {
+  /** The blocks that remain. */
+  readonly next: number
+  readonly last: number
+  readonly toSkip: number
+  /** The matching traces so far, and the length of their JSON. */
+  readonly found: object[]
+  readonly bytes: number
+}
+
+interface Resumable {
+  /** Returned unchanged with the supplied state. */
+  readonly progress?: FilterProgress
+}
 
 /** What a trace needs before it can run again. */
-export type StateNeed = { readonly of: Subject } & (
-  | { readonly kind: 'witness'; readonly block: BlockHash }
-  /** State that the block's witness has proven, to be stored. `first` is as in `MissingKeys`. */
-  | {
-      readonly kind: 'keep'
-      readonly block: BlockHash
-      readonly first: BlockHash
-      readonly found: readonly FetchedValue[]
-    }
-  /** The parameters of one debug_traceCall for each call. */
-  | { readonly kind: 'prestates'; readonly calls: readonly (readonly unknown[])[] }
-  | { readonly kind: 'keys'; readonly cold: MissingKeys }
-)
+export type StateNeed = { readonly of: Subject } & Resumable &
+  (
+    | { readonly kind: 'witness'; readonly block: BlockHash }
+    /** State that the block's witness has proven, to be stored. `first` is as in `MissingKeys`. */
+    | {
+        readonly kind: 'keep'
+        readonly block: BlockHash
+        readonly first: BlockHash
+        readonly found: readonly FetchedValue[]
+      }
+    /** The parameters of one debug_traceCall for each call. */
+    | { readonly kind: 'prestates'; readonly calls: readonly (readonly unknown[])[] }
+    | { readonly kind: 'keys'; readonly cold: MissingKeys }
+    | { readonly kind: 'responses'; readonly calls: readonly ClientCall[] }
+  )
 
 /** The result of a trace's last request for state. JSON from the execution client is not verified yet. */
-export type SuppliedState = { readonly of?: Subject } & (
-  | { readonly kind: 'nothing' }
-  | { readonly kind: 'witness'; readonly json: unknown }
-  /** The execution client has no witness for the block. It retains state from block `oldestState` on. */
-  | { readonly kind: 'noWitness'; readonly oldestState: number }
-  | { readonly kind: 'prestates'; readonly jsons: readonly unknown[] }
-)
+export type SuppliedState = { readonly of?: Subject } & Resumable &
+  (
+    | { readonly kind: 'nothing' }
+    | { readonly kind: 'witness'; readonly json: unknown }
+    /** The execution client has no witness for the block. It retains state from block `oldestState` on. */
+    | { readonly kind: 'noWitness'; readonly oldestState: number }
+    | { readonly kind: 'prestates'; readonly jsons: readonly unknown[] }
+    /** The results of all calls for this subject, by `callKey`. That of a failed call is undefined. */
+    | { readonly kind: 'responses'; readonly responses: ReadonlyMap<string, unknown> }
+  )
 
 /** Fetches what one trace needs, one request at a time. Resolves to undefined if no more can be supplied. */
 export type StateSupplier = (need: StateNeed, signal: AbortSignal) => Promise<SuppliedState | undefined>

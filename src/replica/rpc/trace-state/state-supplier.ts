@@ -6,14 +6,22 @@
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Clock } from '#io/clock.ts'
 import type { ExecutionClientRpc, StateFetcher } from '#replica/rpc/state-fetch/state-fetcher.ts'
-import type { StateNeed, SuppliedState, StateSupplier } from '#replica/rpc/state-fetch/state-need.ts'
+import {
+  callKey,
+  type StateNeed,
+  type Subject,
+  type SuppliedState,
+  type StateSupplier,
+} from '#replica/rpc/state-fetch/state-need.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
 const TIME_MAX_MS = replicaRpcLimits.traceStateFetchTimeoutMs.value
-/** Rounds of proof requests per trace, after which it falls back to an execution client. */
+/** Rounds of requests for single keys per traced block or call, after which it falls back to an execution client. */
 export const FETCH_ROUNDS_MAX = 16
 /** Traces that fetch missing state concurrently. */
 export const CONCURRENT_FETCHES_MAX = 4
+/** Calls of one trace that are in flight to the execution client. */
+const CALLS_IN_FLIGHT_MAX = 4
 const NOTHING: SuppliedState = { kind: 'nothing' }
 
 export interface SupplierDeps {
@@ -32,14 +40,17 @@ export function createStateSupplierFactory(deps: SupplierDeps): () => StateSuppl
   return () => {
     const untilMs = deps.clock.nowMs() + TIME_MAX_MS
     let rounds = 0
+    let subject: Subject | undefined
+    let responses = new Map<string, unknown>()
     return async (need, signal) => {
-      if (need.kind === 'keys' && ++rounds > FETCH_ROUNDS_MAX) return undefined
+      if (need.of !== subject) [subject, rounds, responses] = [need.of, 0, new Map()]
+      if ((need.kind === 'keys' || need.kind === 'responses') && ++rounds > FETCH_ROUNDS_MAX) return undefined
       const isWanted = (): boolean => !signal.aborted && deps.clock.nowMs() <= untilMs
       // Always store proven state, so that the next attempt gets further.
       const supplied = await limit(async () =>
-        need.kind === 'keep' || isWanted() ? handleNeed(need, isWanted) : undefined,
+        need.kind === 'keep' || isWanted() ? handleNeed(need, isWanted, responses) : undefined,
       )
-      return supplied && { ...supplied, of: need.of }
+      return supplied && { ...supplied, of: need.of, ...(need.progress && { progress: need.progress }) }
     }
   }
 }
@@ -75,7 +86,11 @@ function createNeedHandler({ request, fetcher }: SupplierDeps) {
     const oldestState = Number(known?.state?.oldestBlock)
     return Number.isSafeInteger(oldestState) ? { kind: 'noWitness', oldestState } : NOTHING
   }
-  return async (need: StateNeed, isWanted: () => boolean): Promise<SuppliedState | undefined> => {
+  return async (
+    need: StateNeed,
+    isWanted: () => boolean,
+    responses: Map<string, unknown>,
+  ): Promise<SuppliedState | undefined> => {
     switch (need.kind) {
       case 'witness':
         return witnessOf(need.block)
@@ -86,6 +101,14 @@ function createNeedHandler({ request, fetcher }: SupplierDeps) {
         const jsons: unknown[] = []
         for (const params of need.calls) if (isWanted()) jsons.push(await request('debug_traceCall', params))
         return { kind: 'prestates', jsons }
+      }
+      case 'responses': {
+        const calls = need.calls.values()
+        const requestNext = async (): Promise<void> => {
+          for (const call of calls) if (isWanted()) responses.set(callKey(call), await request(...call))
+        }
+        await Promise.all(Array.from({ length: CALLS_IN_FLIGHT_MAX }, requestNext))
+        return { kind: 'responses', responses }
       }
       case 'keys':
         return (await fetcher.fetch(need.cold, isWanted)) ? NOTHING : undefined

@@ -31,7 +31,7 @@ import {
 /** Keys from the client's prestate tracer that are prefetched per trace; the rest are fetched on demand. */
 const KEYS_MAX = 4_096
 /** Calls of one trace_callMany that are sent to the client's prestate tracer. */
-const CALLS_MAX = 32
+export const CALLS_MAX = 32
 /** Offset of the code hash in the 72-byte account record. */
 const CODE_HASH_AT = 40
 

@@ -42,7 +42,7 @@ export interface FrameOptions {
  * Heap size of a frame and of a log, excluding their data. They take more space in a compute worker's heap
  * than in the final JSON.
  */
-const FRAME_BYTES = 1_300
+export const FRAME_BYTES = 1_300
 const LOG_BYTES = 1_000
 
 export function watchFrames(

@@ -2,14 +2,13 @@
  * geth's flatCallTracer (eth/tracers/native/call_flat.go): outputs a transaction's call frames as a flat list
  * in Parity's format.
  */
-import { FRAME_OPCODE, type RunWatcher } from '#wasm/run-watcher.ts'
+import { FRAME_OPCODE } from '#wasm/run-watcher.ts'
 import { precompilesOf } from '#evm/precompiles.ts'
 import { toHex } from '#lib/bytes.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { type Frame, isCreation, REVERTED, watchFrames } from './call-frames.ts'
 import { nameOf } from './frame-names.ts'
-import type { TraceBudget } from '#replica/rpc/view/trace-output.ts'
-import type { TracedResult, TracedTransaction, Tracer, TracerDeps } from './tracer.ts'
+import type { TracedTransaction, Tracer, TracerDeps } from './tracer.ts'
 
 export interface FlatCallTracerConfig {
   readonly convertParityErrors?: boolean
@@ -17,49 +16,27 @@ export interface FlatCallTracerConfig {
 }
 
 export function createFlatCallTracer(
-  config: FlatCallTracerConfig,
+  { convertParityErrors = false, includePrecompiles = false }: FlatCallTracerConfig,
   { traced, budget, out }: TracerDeps,
 ): Tracer {
-  const flat = watchFlatFrames(config, traced, budget)
-  return { watcher: flat, write: (ended) => void out.text(JSON.stringify(flat.traces(ended))) }
-}
-
-type FlatTrace = Readonly<Record<string, Json | undefined>>
-
-export interface FlatFrames {
-  readonly frames: NonNullable<RunWatcher['frames']>
-  /** Returns the traces in order of entry, once the transaction has run. */
-  traces(ended: TracedResult): FlatTrace[]
-}
-
-interface FlatOptions extends FlatCallTracerConfig {
-  /** Includes precompile calls that transfer ether. geth hides them; Parity and Erigon do not. */
-  readonly includePayments?: boolean
-}
-
-export function watchFlatFrames(
-  { convertParityErrors = false, includePrecompiles = false, includePayments = false }: FlatOptions,
-  traced: TracedTransaction,
-  budget: TraceBudget,
-): FlatFrames {
-  const isHidden = ({ opcode, to, value = 0n }: Frame): boolean =>
+  const isHidden = ({ opcode, to }: Frame): boolean =>
     (opcode === FRAME_OPCODE.call || opcode === FRAME_OPCODE.staticCall) &&
-    !(includePayments && value > 0n) &&
     precompilesOf(traced).has(toHex(to))
   const keeps = (frame: Frame): boolean => includePrecompiles || !isHidden(frame)
   const tree = watchFrames(traced, { hasCalls: true, hasLogs: false, keeps }, budget)
   return {
-    frames: tree.frames,
-    traces({ gasUsed }) {
+    watcher: tree,
+    write({ gasUsed }) {
       const root = tree.root()
-      if (root === undefined) return []
-      root.gasUsed = gasUsed
       const traces: FlatTrace[] = []
-      flatten(root, [], { location: locationOf(traced), convertParityErrors, traces })
-      return traces
+      if (root !== undefined)
+        flatten({ ...root, gasUsed }, [], { location: locationOf(traced), convertParityErrors, traces })
+      out.text(JSON.stringify(traces))
     },
   }
 }
+
+type FlatTrace = Readonly<Record<string, Json | undefined>>
 
 interface FlattenState {
   readonly location: ReturnType<typeof locationOf>

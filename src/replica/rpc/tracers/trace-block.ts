@@ -54,7 +54,7 @@ export function traceTransactions(
       if ('logs' in outcome) logsBefore += outcome.logs.length
       return toExecutionResult(outcome, context)
     }
-    for (let i = 0; i <= last; i++) {
+    for (let i = replay.startIndex ?? 0; i <= last; i++) {
       if (i < first) run()
       else
         around(i, () => {

@@ -1,0 +1,321 @@
+/**
+ * The two sources of the blocks and state that trace_* runs on: the store, and the execution client for what
+ * the store lacks. From the client, a replica takes only the block and the state that each transaction reads.
+ * It then runs its own tracers, so the result does not depend on the source or on the kind of client.
+ *
+ * If both fail, the call is forwarded, and a client or upstream with its own trace_* may still serve it.
+ */
+import { blockFromJson, checkedHeaderFromJson, needsRawBlock } from '#chain/block/block-json.ts'
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { jsonBigint, jsonHash, jsonList, jsonNumber, jsonObject } from '#chain/codec/json-fields.ts'
+import type { Rules } from '#chain/fork/rules.ts'
+import type { Header } from '#chain/header/header.ts'
+import { headerFromJson } from '#chain/header/header-json.ts'
+import type { ReplayedBlock } from '#evm/trace/block-session.ts'
+import { toHex } from '#lib/bytes.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import type { BlockSelector } from '#rpc/decode/params.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
+import { CODE } from '#rpc/errors.ts'
+import type { ClientCall, Subject } from '#replica/rpc/state-fetch/state-need.ts'
+import { ClientCalls } from '#replica/rpc/trace-state/client-calls.ts'
+import { type Position, PRESTATE_TRACER, PrestateView } from '#replica/rpc/trace-state/prestate-view.ts'
+import { CALLS_MAX, type RawCall } from '#replica/rpc/trace-state/traced-state.ts'
+import { replayOf, stateAfter } from '#replica/rpc/tracers/replayed-block.ts'
+import { type TracedRange, traceTransactions } from '#replica/rpc/tracers/trace-block.ts'
+import type { Tracer, TracerDeps } from '#replica/rpc/tracers/tracer.ts'
+import {
+  type BlockState,
+  findNumber,
+  ForwardRequired,
+  NonCanonicalBlock,
+  notSynced,
+  prunedHistory,
+  type RpcContext,
+} from '#replica/rpc/view/rpc-context.ts'
+import type { TraceOutput } from '#replica/rpc/view/trace-output.ts'
+import type { FlatTrace } from './parity-tracer.ts'
+
+export interface TransactionLocation {
+  readonly number: number
+  readonly index: number
+}
+
+/** A block, or one transaction of it, that is ready to be traced. */
+export interface Replayable {
+  readonly header: Header
+  readonly rules: Rules
+  ommers(): readonly Header[]
+  trace(tracing: Pick<TracedRange, 'tracer' | 'around'>, output: TraceOutput): void
+}
+
+export interface TraceSource {
+  /** Returns the number of a block on the served chain, or undefined if that chain has no such block. */
+  findBlock(where: BlockSelector): number | undefined
+  findTransaction(hash: Uint8Array): TransactionLocation | undefined
+  /** Returns the traces of a block or transaction if the source has them without a replay. */
+  readyTraces(number: number, index?: number): readonly FlatTrace[] | undefined
+  replay(number: number, index?: number): Replayable
+  /** Runs `trace` on the state after a block. */
+  withState(number: number, calls: readonly RawCall[], trace: (state: BlockState) => void): void
+}
+
+/**
+ * Runs `trace` on the store, or on the execution client's data if the store cannot serve it.
+ *
+ * @param of names the responses of the client, which are kept until the subject changes
+ * @throws ForwardRequired to fetch state, or if neither source can serve it; and whatever `trace` throws
+ */
+export function withSource<T>(context: RpcContext, of: Subject, trace: (source: TraceSource) => T): T {
+  const client = new ClientCalls(context, of)
+  try {
+    if (!client.hasResponses) return trace(storeSource(context))
+  } catch (error) {
+    if (!(error instanceof ForwardRequired)) throw error
+    // Without a witness, a block's keys would be fetched one round trip at a time.
+    const isSlow = error.need?.kind === 'keys' && typeof error.need.of === 'number'
+    if (error.need !== undefined && !isSlow) throw error
+    if (context.supplied === undefined)
+      throw untraceable(context, 'it needs --masters to get older state from an execution client')
+  }
+  try {
+    return trace(new ClientSource(context, client))
+  } catch (error) {
+    if (faultCode(error) !== 'chain/malformed') throw error
+    const remedy =
+      'the execution client must retain the state of this block, and serve the debug or trace API'
+    throw untraceable(context, `${remedy} (${messageOf(error)})`)
+  }
+}
+
+/** The fallback error is not retryable, because geth has no trace_* for the forwarded call. */
+function untraceable({ snapshot, head }: RpcContext, reason: string): ForwardRequired {
+  const range = `${snapshot.historyFrom + 1} to ${head.head.number}`
+  const message = `cannot trace: this replica has state history for blocks ${range}, and ${reason}`
+  return new ForwardRequired({ error: { code: CODE.server, message } })
+}
+
+function storeSource(context: RpcContext): TraceSource {
+  const { snapshot, head } = context
+  return {
+    findBlock: (where) => findCanonical(context, where),
+    findTransaction(hash) {
+      const found = snapshot.transaction(hash)
+      if (found !== undefined) return found.number <= head.head.number ? found : undefined
+      if (snapshot.hasPartialState || snapshot.chainFrom > 0) throw prunedHistory(context)
+      return undefined
+    },
+    readyTraces: () => undefined,
+    replay(number, index) {
+      // A backfilled block (`--block-history`) is stored without its parent's state.
+      if (snapshot.hasPartialState && number <= snapshot.headersFrom) throw notSynced()
+      const replay = replayOf(context, number)
+      const range = { first: index ?? 0, last: index ?? replay.block.transactions.length - 1 }
+      return {
+        header: replay.block.header,
+        rules: replay.rules,
+        ommers: () => snapshot.block(number)?.ommers ?? [],
+        trace: (tracing, output) => traceTransactions(context, replay, { ...tracing, ...range }, output),
+      }
+    },
+    withState: (number, calls, trace) => trace(stateAfter(context, number, calls)),
+  }
+}
+
+/** As in reth, a block that has left the chain is unknown. */
+function findCanonical(context: RpcContext, where: BlockSelector): number | undefined {
+  try {
+    return findNumber(context, where.kind === 'hash' ? { ...where, requireCanonical: false } : where)
+  } catch (error) {
+    if (error instanceof NonCanonicalBlock) return undefined
+    throw error
+  }
+}
+
+/** Its methods throw a `chain/malformed` Fault if the client fails to trace, or its response is unusable. */
+class ClientSource implements TraceSource {
+  readonly #context: RpcContext
+  readonly #client: ClientCalls
+
+  constructor(context: RpcContext, client: ClientCalls) {
+    this.#context = context
+    this.#client = client
+  }
+
+  findBlock(where: BlockSelector): number | undefined {
+    const { head } = this.#context
+    try {
+      return findCanonical(this.#context, where)
+    } catch (error) {
+      // Only the client has a pending block. Any other block that is forwarded is older than the store.
+      if (!(error instanceof ForwardRequired)) throw error
+      if (where.kind === 'number') return where.number
+      if (where.kind === 'hash') {
+        const json = this.#lookUp(['eth_getBlockByHash', [where.hash, false]])
+        return json === null ? undefined : this.#onChain(checkedHeaderFromJson(json, where.hash))
+      }
+      if (where.tag === 'pending') throw error
+      return where.tag === 'earliest' ? 0 : head[where.tag === 'latest' ? 'head' : where.tag].number
+    }
+  }
+
+  findTransaction(hash: Uint8Array): TransactionLocation | undefined {
+    const { snapshot, head } = this.#context
+    const stored = snapshot.transaction(hash)
+    if (stored !== undefined) return stored.number <= head.head.number ? stored : undefined
+    const json = this.#lookUp(['eth_getTransactionReceipt', [toHex(hash)]])
+    if (json === null) return undefined
+    const { blockNumber, blockHash, transactionIndex } = jsonObject(json, 'a receipt')
+    const number = this.#onChain({
+      number: jsonNumber(blockNumber, 'blockNumber'),
+      hash: jsonHash(blockHash, 'blockHash') as BlockHash,
+    })
+    return number === undefined
+      ? undefined
+      : { number, index: jsonNumber(transactionIndex, 'transactionIndex') }
+  }
+
+  /**
+   * Uses the client's own trace_*, whose response is a fraction of the size of a prestate. It counts only if it
+   * covers exactly the transactions that were asked for, whatever a client without the method responds.
+   */
+  readyTraces(number: number, index?: number): readonly FlatTrace[] | undefined {
+    const blockHash = this.#hashAt(number)
+    const all = jsonList(jsonObject(this.#block(blockHash, false), 'a block')['transactions'], 'transactions')
+    const hashes = index === undefined ? all : [all[index]]
+    const [traces] = this.#client.results(
+      index === undefined ? ['trace_block', [quantityText(number)]] : ['trace_transaction', hashes],
+    )
+    if (!Array.isArray(traces) || !traces.every((trace) => trace?.blockHash === blockHash)) return undefined
+    const traced = new Set(traces.flatMap(({ transactionHash }) => transactionHash ?? []))
+    return String([...traced]) === String(hashes) ? traces : undefined
+  }
+
+  replay(number: number, index?: number): Replayable {
+    const [context, client] = [this.#context, this.#client]
+    const hash = this.#hashAt(number)
+    const json = this.#block(hash, true)
+    const [raw] = needsRawBlock(json) ? client.results(['debug_getRawBlock', [hash]]) : []
+    const block = blockFromJson(json, hash, raw)
+    const { header } = block
+    const rules = context.config.rulesAt(number, header.timestamp)
+    const inputs = this.#inputsOf(block, index)
+    const ommerCalls = jsonList(jsonObject(json, 'a block')['uncles'] ?? [], 'uncles').map(
+      (_, i): ClientCall => ['eth_getUncleByBlockHashAndIndex', [hash, quantityText(i)]],
+    )
+    return {
+      header,
+      rules,
+      ommers: () => client.results(...ommerCalls).map((ommer) => headerFromJson(ommer)),
+      trace: ({ tracer, around }, output) =>
+        client.speculate(() => {
+          const wrong: number[] = []
+          for (const { index: i, prestate, gasUsed } of inputs) {
+            const view = new PrestateView([prestate], { ...this.#positionOf(header), index: i }, client)
+            const checked = (deps: TracerDeps): Tracer => {
+              const { watcher, write } = tracer(deps)
+              return {
+                watcher,
+                write: (ended) => (ended.gasUsed === gasUsed ? write(ended) : void wrong.push(i)),
+              }
+            }
+            const range = { tracer: checked, around, first: i, last: i }
+            traceTransactions(context, { block, rules, view, startIndex: i }, range, output)
+          }
+          if (wrong.length > 0)
+            throw new Fault(
+              'chain/malformed',
+              `the replay of transaction ${wrong[0]} contradicts its receipt`,
+            )
+        }),
+    }
+  }
+
+  withState(number: number, calls: readonly RawCall[], trace: (state: BlockState) => void): void {
+    const hash = this.#hashAt(number)
+    const header = checkedHeaderFromJson(this.#block(hash, false), hash)
+    const prestates = this.#client.results(
+      ...calls
+        .slice(0, CALLS_MAX)
+        .map(
+          ({ call, ...overrides }): ClientCall => [
+            'debug_traceCall',
+            [call, hash, { ...PRESTATE_TRACER, ...overrides }],
+          ],
+        ),
+    )
+    // A call may be valid only after the preceding ones. The view then reads its keys one by one.
+    const known = prestates.filter((prestate) => prestate !== undefined)
+    const view = new PrestateView(known, this.#positionOf(header), this.#client)
+    const rules = this.#context.config.rulesAt(number, header.timestamp)
+    this.#client.speculate(() => trace({ view, header, rules }))
+  }
+
+  /** Fetches the prestate and the gas used of each transaction, or of the one at `index`. */
+  #inputsOf({ header, transactions }: ReplayedBlock, index: number | undefined) {
+    const inputOf = (i: number, prestate: unknown, receipt: unknown) => {
+      const { blockHash, gasUsed } = jsonObject(receipt, 'a receipt')
+      if (blockHash !== header.hash) throw notSynced() // the client has moved to another branch
+      return {
+        index: i,
+        prestate: jsonObject(prestate, 'a prestate'),
+        gasUsed: jsonBigint(gasUsed, 'gasUsed'),
+      }
+    }
+    if (index !== undefined) {
+      const hash = toHex(transactions[index]?.hash ?? new Uint8Array(0))
+      const [prestate, receipt] = this.#client.results(
+        ['debug_traceTransaction', [hash, PRESTATE_TRACER]],
+        ['eth_getTransactionReceipt', [hash]],
+      )
+      return [inputOf(index, prestate, receipt)]
+    }
+    if (transactions.length === 0) return []
+    const results = this.#client.results(
+      ['debug_traceBlockByHash', [header.hash, PRESTATE_TRACER]],
+      ['eth_getBlockReceipts', [header.hash]],
+    )
+    const [traces, receipts] = [jsonList(results[0], 'prestates'), jsonList(results[1], 'receipts')]
+    return transactions.map((_, i) => inputOf(i, jsonObject(traces[i], 'a trace')['result'], receipts[i]))
+  }
+
+  #positionOf({ hash, number, parentHash }: Header): Position {
+    return {
+      blockHash: hash,
+      hashAt: (ancestor) => (ancestor === number - 1 ? parentHash : this.#peekHash(ancestor)),
+    }
+  }
+
+  /** Returns the number of a block if it is on the served chain. */
+  #onChain({ number, hash }: BlockRef): number | undefined {
+    return number <= this.#context.head.head.number && this.#hashAt(number) === hash ? number : undefined
+  }
+
+  #hashAt(number: number): BlockHash {
+    return this.#client.speculate(() => this.#peekHash(number)) as BlockHash
+  }
+
+  /** A block that is older than the store is final, so every client that has it agrees on its hash. */
+  #peekHash(number: number): BlockHash | undefined {
+    const stored = this.#context.snapshot.hashAt(number)
+    if (stored !== undefined) return stored
+    const response = this.#client.peek(['eth_getBlockByNumber', [quantityText(number), false]])
+    if (response === undefined) return undefined
+    if (response.result == null) throw prunedHistory(this.#context)
+    return headerFromJson(response.result).hash
+  }
+
+  #block(hash: BlockHash, hasTransactions: boolean): unknown {
+    const [json] = this.#client.results(['eth_getBlockByHash', [hash, hasTransactions]])
+    if (json == null) throw prunedHistory(this.#context)
+    return json
+  }
+
+  /** Looks something up by hash. Null counts only from a client that has reached the store's first block. */
+  #lookUp(call: ClientCall): unknown {
+    const older = quantityText(Math.max(0, this.#context.snapshot.chainFrom - 1))
+    const [json, lastOlderBlock] = this.#client.results(call, ['eth_getBlockByNumber', [older, false]])
+    if (json === undefined || (json === null && lastOlderBlock == null)) throw notSynced()
+    return json
+  }
+}

@@ -1,0 +1,62 @@
+/**
+ * Calls to the execution client from a trace on a compute worker. The worker cannot wait, so a call without a
+ * response aborts the trace with a `StateNeed`. The supplier makes the call, and the trace runs again with all
+ * responses so far.
+ */
+import { type ClientCall, type Subject, callKey } from '#replica/rpc/state-fetch/state-need.ts'
+import { ForwardRequired, notSynced, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
+
+/** Calls per round trip. A run that wants more requests the rest in the next round. */
+const CALLS_MAX = 256
+
+export class ClientCalls {
+  readonly #of: Subject
+  readonly #responses: ReadonlyMap<string, unknown>
+  readonly #wanted = new Map<string, ClientCall>()
+
+  constructor({ supplied }: Pick<RpcContext, 'supplied'>, of: Subject) {
+    this.#of = of
+    this.#responses = supplied?.kind === 'responses' && supplied.of === of ? supplied.responses : new Map()
+  }
+
+  /** True once a round trip has been made. */
+  get hasResponses(): boolean {
+    return this.#responses.size > 0
+  }
+
+  /**
+   * Returns the result of each call, which is undefined if the call failed for any reason.
+   *
+   * @throws ForwardRequired if a call has not been made yet
+   */
+  results(...calls: readonly ClientCall[]): readonly unknown[] {
+    return this.speculate(() => calls.map((call) => this.peek(call)?.result))
+  }
+
+  /** Returns the outcome of a call, or undefined if it has not been made yet. Use it within `speculate`. */
+  peek(call: ClientCall): { readonly result: unknown } | undefined {
+    const key = callKey(call)
+    if (this.#responses.has(key)) return { result: this.#responses.get(key) }
+    if (this.#wanted.size < CALLS_MAX) this.#wanted.set(key, call)
+    return undefined
+  }
+
+  /**
+   * Runs a function that guesses the results that `peek` lacks, so that one round trip can fetch them all.
+   *
+   * @throws ForwardRequired if it guessed, in place of its result or error
+   */
+  speculate<T>(run: () => T): T {
+    try {
+      return run()
+    } finally {
+      this.#requireWanted()
+    }
+  }
+
+  #requireWanted(): void {
+    if (this.#wanted.size === 0) return
+    const calls = [...this.#wanted.values()]
+    throw new ForwardRequired(notSynced().fallback, { of: this.#of, kind: 'responses', calls })
+  }
+}

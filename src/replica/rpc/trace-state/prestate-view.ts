@@ -1,0 +1,114 @@
+/**
+ * A state view built from the execution client's prestate tracer, for tracing where the store has no state.
+ * Its values are trusted as a forwarded response is, and are never stored.
+ *
+ * A prestate is incomplete: geth omits what an instruction read before it ran out of gas, and the code that a
+ * transaction delegates its own recipient to (EIP-7702). A key that is not listed is therefore never taken as
+ * absent. It is read by tracing a small call at the same position in the block.
+ */
+import type { Address, BlockHash, Hash32 } from '#chain/block/block-ref.ts'
+import { jsonBytes, jsonFixed, jsonObject } from '#chain/codec/json-fields.ts'
+import { Lookup, type StateView } from '#chain/state-view.ts'
+import { bigintTo, fromHex, type Hex, toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import type { ClientCalls } from './client-calls.ts'
+
+export const PRESTATE_TRACER = { tracer: 'prestateTracer', tracerConfig: { includeEmpty: true } } as const
+
+/** Gas of a call that reads one key. */
+const READ_GAS = '0x10000'
+const NO_CODE = new Uint8Array(0)
+
+type Fields = Readonly<Record<string, unknown>>
+
+export interface Position {
+  readonly blockHash: BlockHash
+  /** The state is that before this transaction, or else that after the block. */
+  readonly index?: number
+  /** Returns the hash of an ancestor, or undefined if it has not been fetched yet. */
+  hashAt(number: number): BlockHash | undefined
+}
+
+/** Use it within `ClientCalls.speculate`. Its methods throw a `chain/*` Fault if a response is missing or malformed. */
+export class PrestateView implements StateView {
+  readonly #prestates: readonly Fields[]
+  readonly #position: Position
+  readonly #client: ClientCalls
+  readonly #codes = new Map<Hex, Uint8Array>()
+
+  /** @param prestates results of the prestate tracer at this position */
+  constructor(prestates: readonly unknown[], position: Position, client: ClientCalls) {
+    this.#prestates = prestates.map((json) => jsonObject(json, 'a prestate'))
+    this.#position = position
+    this.#client = client
+  }
+
+  account(address: Address, out: Uint8Array): Lookup {
+    const name = toHex(address)
+    const account = this.#listed(name)[0] ?? this.#read(name)
+    const [nonce, balance] = [integerOf(account['nonce'], 64), integerOf(account['balance'], 256)]
+    const code = account['code'] === undefined ? NO_CODE : jsonBytes(account['code'], 'code')
+    if (nonce === 0n && balance === 0n && code.length === 0) return Lookup.absent
+    const hash = keccak256(code)
+    this.#codes.set(toHex(hash), code)
+    out.set(bigintTo(nonce, 8))
+    out.set(bigintTo(balance, 32), 8)
+    out.set(hash, 40)
+    return Lookup.found
+  }
+
+  slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
+    const [name, key] = [toHex(address), toHex(slot)]
+    const valueIn = ({ storage }: Fields): unknown => jsonObject(storage ?? {}, 'storage')[key]
+    const value =
+      this.#listed(name)
+        .map(valueIn)
+        .find((found) => found !== undefined) ??
+      // PUSH32 key, SLOAD
+      valueIn(this.#read(name, { stateOverrides: { [name]: { code: `0x7f${key.slice(2)}54` } } }))
+    const word = value === undefined ? new Uint8Array(32) : jsonFixed(value, 32, 'a storage value')
+    out.set(word)
+    return word.some((byte) => byte !== 0) ? Lookup.found : Lookup.absent
+  }
+
+  code(codeHash: Hash32): Uint8Array | undefined {
+    return this.#codes.get(toHex(codeHash))
+  }
+
+  blockHash(number: number, out: Uint8Array): Lookup {
+    const hash = this.#position.hashAt(number)
+    out.set(hash === undefined ? new Uint8Array(32) : fromHex(hash))
+    return Lookup.found
+  }
+
+  #listed(address: Hex): Fields[] {
+    return this.#prestates.flatMap((accounts) =>
+      accounts[address] === undefined ? [] : [jsonObject(accounts[address], 'an account')],
+    )
+  }
+
+  /** Reads an account by tracing a call to it. Until the response is there, the account is guessed to be empty. */
+  #read(to: Hex, overrides: object = {}): Fields {
+    const { blockHash, index } = this.#position
+    const options = {
+      ...PRESTATE_TRACER,
+      ...overrides,
+      ...(index !== undefined && { txIndex: quantityText(index) }),
+    }
+    const response = this.#client.peek(['debug_traceCall', [{ to, gas: READ_GAS }, blockHash, options]])
+    return response === undefined
+      ? {}
+      : jsonObject(jsonObject(response.result, 'a prestate')[to] ?? {}, 'an account')
+  }
+}
+
+/** Decodes a balance or a nonce. Clients write them in hex or as numbers, and may omit a zero. */
+function integerOf(value: unknown, bits: number): bigint {
+  // A larger number has lost digits in JSON.parse.
+  const isExact = Number.isSafeInteger(value ?? 0) || /^0x[0-9a-f]+$/i.test(String(value))
+  const integer = isExact ? BigInt((value ?? 0) as string | number) : -1n
+  if (BigInt.asUintN(bits, integer) === integer) return integer
+  throw new Fault('chain/malformed', `a prestate has the invalid integer ${String(value).slice(0, 80)}`)
+}
