@@ -106,6 +106,14 @@ groups:
         annotations:
           summary: Master {{ $labels.instance }} is down
           description: Another master is publishing new blocks. Restart it before the other one fails.
+      - alert: DroverStateSyncNoSource
+        expr: drover_replica_condition{code="state-sync/no-source"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: state sync has no source"
+          description: Requests are served, but state that is read for the first time comes from the execution client. Name a node of this chain that serves snap/1, such as geth or Nethermind, with --state-sync-enode, or load a dump with `drover state import`.
       - alert: DroverReplicaBadFrame
         expr: drover_replica_condition{code="replica/bad-frame"} == 1
         for: 15s

@@ -73,6 +73,11 @@ export const registry: Registry = [
     load: async () => (await import('./snapshot/client.ts')).clientCommand,
   },
   {
+    name: 'state import',
+    summary: 'Give a replica the full state from a verified dump',
+    load: async () => (await import('./replica/state-import.ts')).stateImportCommand,
+  },
+  {
     name: 'key',
     summary: 'Manage API keys',
     load: async () => (await import('./gateway/key-command.ts')).apiKeyCommand,

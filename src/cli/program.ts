@@ -17,6 +17,7 @@ const MORE = 'More:'
 
 const GROUP_SUMMARIES: Readonly<Record<string, string>> = {
   snapshot: 'Create, list, verify and restore snapshots',
+  state: 'Import the full state from a dump',
   config: 'Print the effective configuration',
   feed: 'Host, inspect, trim and copy the feed',
   control: 'Run and manage the control store',

@@ -6,6 +6,7 @@
  * place.
  */
 import type { DisputeReport } from '#link/codec/master-status.ts'
+import { CONDITIONS } from '#telemetry/condition-table.ts'
 import type { Verdict } from './contract.ts'
 
 export interface ProblemValues {
@@ -146,6 +147,12 @@ export const PROBLEMS = {
     title: isOne ? `Master ${who} is down` : `Masters ${who} are down`,
     effect: sentences(failures, 'Another master is publishing new blocks.'),
     advice: isDev ? 'No action needed: it restarts automatically.' : 'Restart it before the other one fails.',
+  }),
+  noStateSource: ({ who }) => ({
+    level: 'warning',
+    title: `${who}: state sync has no source`,
+    effect: 'Requests are served, but state that is read for the first time comes from the execution client.',
+    advice: sentence(CONDITIONS['state-sync/no-source'].remedy),
   }),
 } as const satisfies Readonly<Record<string, (values: ProblemValues) => ProblemText>>
 

@@ -87,6 +87,9 @@ const RULES = {
   replicaDown: ({ replicas }) => nonEmpty(replicas.filter(isDown)),
   replicaCatchesUp: ({ replicas }) => nonEmpty(replicas.filter(({ state }) => state === 'catching up')),
   oneMasterDown: ({ masters }) => nonEmpty(masters.filter(isDown)),
+  // It can last for months, so it must not hide another problem.
+  noStateSource: ({ replicas }) =>
+    notDown(replicas.filter(({ conditions }) => conditions.includes('state-sync/no-source'))),
 } as const satisfies Readonly<Record<Problem, Rule>>
 
 function isDown({ state }: MemberSummary): boolean {
@@ -103,10 +106,16 @@ function hasFeedProblem({ conditions }: MemberSummary): boolean {
 }
 
 /** Problems that are detected from conditions, so member states do not show when they started. */
-const BY_CONDITION: readonly Problem[] = ['mastersDiffer', 'feedStalled', 'allImpaired', 'impaired']
+const BY_CONDITION: readonly Problem[] = [
+  'mastersDiffer',
+  'feedStalled',
+  'allImpaired',
+  'impaired',
+  'noStateSource',
+]
 
 /** Conditions that a dedicated problem describes better. */
-const COVERED_CONDITIONS = ['replica/catching-up', 'replica/behind', 'chain/stalled']
+const COVERED_CONDITIONS = ['replica/catching-up', 'replica/behind', 'chain/stalled', 'state-sync/no-source']
 
 /** Returns the member's most severe condition that an operator should see. */
 function worstOf({ conditions }: MemberSummary): Condition | undefined {

@@ -53,6 +53,14 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'warn',
   },
+  'state-sync/no-source': {
+    message: 'state sync has no source: state is fetched on demand from the execution client',
+    resolved: 'state sync has found a source',
+    remedy:
+      'name a node of this chain that serves snap/1, such as geth or Nethermind, with --state-sync-enode, or load a dump with `drover state import`',
+    ready: 'ready',
+    level: 'warn',
+  },
   'feed/unreachable': {
     message: 'the feed is unreachable or rejects the connection: retrying',
     resolved: 'the feed is reachable again',

@@ -111,6 +111,11 @@ const RULES = {
     expression: `${up('master')} == 0 and on (cluster) ${byCluster('max', up('master'))} == 1`,
     for: '30s',
   },
+  noStateSource: {
+    name: 'DroverStateSyncNoSource',
+    expression: `${condition('replica', 'state-sync/no-source')} == 1`,
+    for: '5m',
+  },
 } as const satisfies Readonly<Record<Exclude<Problem, 'impaired' | 'allImpaired'>, Rule>>
 
 /** Other alerts already cover these conditions. */
@@ -118,6 +123,7 @@ const COVERED: readonly ConditionCode[] = [
   'replica/catching-up',
   'replica/behind',
   'chain/stalled',
+  'state-sync/no-source',
   'master/block-rejected',
   'feed/disputed',
 ]

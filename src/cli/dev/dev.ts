@@ -30,6 +30,7 @@ import type { Logger } from '#io/logger.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { stateSyncOptions } from '#replica/state-sync/options.ts'
+import { parseEnode } from '#replica/state-sync/snap/enode.ts'
 import { parseBackfillBlocks, backfillOptions } from '#replica/sync/backfill/options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { fetchStatus } from '#cli/dashboard/status.ts'
@@ -114,6 +115,7 @@ const options = {
     group: 'Execution client',
     help: "How replicas get the client's state: sync downloads all of it in the background; on-demand fetches only what callers read",
   },
+  stateSyncEnodes: { ...stateSyncOptions.stateSyncEnodes, group: 'Execution client' },
   json: {
     flag: 'json',
     type: 'switch',
@@ -221,6 +223,14 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       'options/invalid',
       '--genesis applies only to an external execution client: add --client, or omit --genesis',
     )
+  for (const enode of values.stateSyncEnodes) parseEnode(enode)
+  const syncsState =
+    values.clientUrl !== undefined && values.genesisPath === undefined && values.state === 'sync'
+  if (values.stateSyncEnodes.length > 0 && !syncsState)
+    throw new Fault(
+      'options/invalid',
+      '--state-sync-enode applies only to state sync: add --client, and omit --genesis and --state on-demand',
+    )
   parseBackfillBlocks(values) // reject an invalid value before any role starts
   if (values.genesisPath !== undefined) {
     // Also checked here, so that an invalid file gives one clear error instead of one from each role.
@@ -261,6 +271,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       ...['--min-free-disk', `${values.freeDiskBytesMin}`],
     ],
     syncsState: values.state === 'sync',
+    stateSyncEnodes: values.stateSyncEnodes,
     fetchesMissingState: genesisPath === undefined && !(await isDevNode(client)),
   }
   const roles = await startRoles(plan, starter, scope)

@@ -22,6 +22,8 @@ export interface RolesPlan {
    * replicas then sync from it.
    */
   readonly syncsState: boolean
+  /** The nodes from which it syncs, instead of the master's. */
+  readonly stateSyncEnodes: readonly string[]
   /** Arguments that configure each replica's state sync and backfill. */
   readonly syncArgs: readonly string[]
 }
@@ -89,7 +91,8 @@ export async function startRoles(
         : []
     if (plan.fetchesMissingState) stateArgs.push(...plan.syncArgs)
     if (!usesStateSync) stateArgs.push('--skip-state-sync')
-    else if (i === 1) stateArgs.push('--state-sync')
+    else if (i === 1)
+      stateArgs.push('--state-sync', ...plan.stateSyncEnodes.map((enode) => `--state-sync-enode=${enode}`))
     const child = start(
       id,
       'replica',

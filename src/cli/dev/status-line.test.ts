@@ -1,8 +1,28 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { overwriteLine } from './status-line.ts'
+import { overwriteLine, renderLine } from './status-line.ts'
 
 test('overwriteLine clips the line to one terminal row and returns the cursor to the first column', () => {
   assert.equal(overwriteLine('head 1000  r1 at head', 12), '\r\u001b[2Khead 1000  \r')
   assert.equal(overwriteLine('head 1', 80), '\r\u001b[2Khead 1\r')
+})
+
+test('renderLine says when state sync is stalled or has no source', () => {
+  const line = (replica: object): string => {
+    const replicas = [{ id: 'r1', lag: 0, ...replica }]
+    return renderLine({
+      head: { number: 9 },
+      verified: null,
+      requestsPerSecond: 0,
+      replicas,
+    } as never)
+  }
+  assert.match(
+    line({ conditions: ['state-sync/stalled'], syncProgress: [{ what: 'state', permille: 125 }] }),
+    /r1 at head, state 12.5 %, state sync stalled {2}0 req\/s$/,
+  )
+  assert.match(
+    line({ conditions: ['state-sync/no-source'] }),
+    /r1 at head, state on demand .* drover state import/,
+  )
 })

@@ -43,14 +43,20 @@ export function overwriteLine(line: string, columns: number): string {
   return `${ERASE_LINE}${line.slice(0, columns - 1)}\r`
 }
 
-function renderLine(status: GatewayStatus): string {
-  const lags = status.replicas.map(({ id, lag, syncProgress = [] }) => {
+/** Formats a gateway's status as one line. */
+export function renderLine(status: GatewayStatus): string {
+  const lags = status.replicas.map(({ id, lag, conditions, syncProgress = [] }) => {
     const progress = syncProgress
       .filter(({ permille }) => permille < 1_000)
       .map(({ what, permille }) => `, ${what} ${permille / 10} %`)
+    if (conditions.includes('state-sync/stalled')) progress.push(', state sync stalled')
+    if (conditions.includes('state-sync/no-source')) progress.push(', state on demand')
     return `${id} ${lag === null ? 'unreachable' : lag === 0 ? 'at head' : `−${lag}`}${progress.join('')}`
   })
   const head = status.head === null ? 'no head yet' : `head ${status.head.number}`
   const verified = status.verified === null ? '' : `  verified ${status.verified}`
-  return `${head}${verified}  ${lags.join('  ')}  ${status.requestsPerSecond} req/s`
+  const hint = status.replicas.some(({ conditions }) => conditions.includes('state-sync/no-source'))
+    ? '  (no source of state: see --state-sync-enode or drover state import)'
+    : ''
+  return `${head}${verified}  ${lags.join('  ')}  ${status.requestsPerSecond} req/s${hint}`
 }

@@ -5,6 +5,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join as joinPath } from 'node:path'
 import type { Runtime } from '#cli/shared/runtime.ts'
+import { hasImported } from '#cli/replica/synced-state.ts'
 import { openLocalChunks } from '#cli/snapshot/support/locations.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
@@ -35,8 +36,8 @@ const POLL_INTERVAL_MS = 50
 const DISCOVERY_TIMEOUT_MS = 10_000
 /** Longest wait for the member records to be synced. */
 const MEMBERSHIP_SYNC_TIMEOUT_MS = 3_000
-/** Number of state servers to query for a join point, one at a time and best first. */
-const JOIN_POINT_SERVERS_MAX = 4
+/** Number of state servers to query, one at a time and best first. */
+const STATE_SERVERS_MAX = 4
 const GENESIS_FILE = 'fetched-genesis.json'
 
 type ConfiguredOptions = ReplicaOptions & StateSyncOptions & BackfillOptions & BaseOptions & GossipOptions
@@ -81,9 +82,12 @@ export async function joinAsReplica(
   let slot: readonly string[] = []
   const found = (): DiscoveredPeers => {
     const masters = configured.masters.length > 0 ? [] : mastersOf(member)
-    const state = findsState
-      ? { servers: linksOf(stateServers(membership), membership).slice(0, JOIN_POINT_SERVERS_MAX), slot }
-      : undefined
+    const servers = findsState ? stateServers(membership) : []
+    const full = servers.filter(
+      ({ health, record }) => health === 'alive' && record.state === 'full' && !record.snapshots,
+    )
+    const best = (members: typeof servers) => linksOf(members, membership).slice(0, STATE_SERVERS_MAX)
+    const state = findsState ? { servers: best(servers), full: best(full), slot } : undefined
     return {
       masters: masters.length > 0 ? masters : options.masters,
       state,
@@ -94,7 +98,8 @@ export async function joinAsReplica(
   const sharedStatus = createSharedStatus(statusBuffer)
   const syncProgress = (): number =>
     runtime.meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0
-  const hasSyncer = findsState || configured.stateSync || configured.stateFrom.length > 0
+  const hasSyncer =
+    findsState || configured.stateSync || configured.stateFrom.length > 0 || hasImported(configured)
   let syncedRatio = 0
   member.watch(() => member.announce({ isStarting: sharedStatus.isReady() ? undefined : true }))
   if (hasSyncer || findsSnapshots) member.watch(() => broadcast(found()))
@@ -147,7 +152,7 @@ async function fillOptions(
   const { feed, chainId, genesisPath, masters } = configured
   const isEnough = feed !== undefined && (genesisPath !== undefined || masters.length > 0)
   const needsMaster =
-    parseBackfillBlocks(configured) > 0 || (configured.stateSync && configured.stateSyncEnode === undefined)
+    parseBackfillBlocks(configured) > 0 || (configured.stateSync && configured.stateSyncEnodes.length === 0)
   const untilMs = runtime.clock.nowMs() + DISCOVERY_TIMEOUT_MS
   const poll = (): CachedGossip['chain'] | 'unknown' => {
     const rejection = member.rejection()

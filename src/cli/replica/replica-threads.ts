@@ -25,7 +25,7 @@ import {
 import { type ComputeQueue, createComputeQueue } from '#replica/rpc/compute/compute-queue.ts'
 import { streamAddress } from '#link/codec/link.ts'
 import type { MissingStateFetcher } from './missing-state.ts'
-import { isStateSyncEnabled } from './synced-state.ts'
+import { hasImported, isStateSyncEnabled } from './synced-state.ts'
 import { clearTraceSpools } from './trace-spools.ts'
 import { createRestartCounter, openThreadSlot, type ThreadSlot } from './thread-slot.ts'
 import { spawnThread, openThread, type Thread, type ThreadSpec } from '#cli/shared/worker.ts'
@@ -85,7 +85,7 @@ export async function startReplicaThreads(
       transfer: stateSyncPort ? [meterPort, stateSyncPort] : [meterPort],
     })
   }
-  const syncsState = isStateSyncEnabled(replica) || replica.found?.state !== undefined
+  const syncsState = isStateSyncEnabled(replica) || replica.found?.state !== undefined || hasImported(replica)
   const stateSyncThread =
     syncsState || usesSnapshots(replica)
       ? spawnWriter({

@@ -1,12 +1,16 @@
-/** The `synced-state` directory of a replica: the full state from before its feed. */
-import { existsSync } from 'node:fs'
+/**
+ * The `synced-state` directory of a replica, with the full state from before its feed, and the `state-import`
+ * directory, through which a dump reaches it.
+ */
+import { existsSync, rmSync, statfsSync } from 'node:fs'
 import { join } from 'node:path'
-import { Fault } from '#lib/fault.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
 import { dataFile } from '#store/lmdb/data-file.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import type { Scope } from '#lib/scope.ts'
 import { type KeyValue, reading } from '#io/storage/key-value.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
+import type { VerifiedDump } from '#replica/state-sync/import/import-source.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import { parseEnode } from '#replica/state-sync/snap/enode.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
@@ -18,20 +22,71 @@ export function syncedStatePath({ dataPath }: DataDirOptions): string {
 }
 
 /**
+ * Returns the directories of an import. `drover state import` renames `staging` to `verified`, which the replica
+ * loads and removes. `root` remains, and makes the replica serve its state even without state sync options.
+ */
+export function importPaths({ dataPath }: DataDirOptions) {
+  const root = join(dataPath, 'state-import')
+  return { root, staging: join(root, 'staging'), verified: join(root, 'verified') }
+}
+
+export function hasImported(options: DataDirOptions): boolean {
+  return existsSync(importPaths(options).root)
+}
+
+export function verifiedDump(options: DataDirOptions): VerifiedDump {
+  const path = importPaths(options).verified
+  return {
+    exists: () => existsSync(path),
+    open(signal) {
+      signal.throwIfAborted()
+      const kv = openLmdb({ path, mode: 'reader', durable: true })
+      signal.addEventListener('abort', () => void kv.close(), { once: true })
+      return kv
+    },
+    remove() {
+      try {
+        rmSync(path, { recursive: true, force: true })
+      } catch (cause) {
+        throw new Fault(
+          'store/not-writable',
+          `cannot remove ${path}: ${messageOf(cause)}; remove it by hand`,
+          { path },
+          { cause },
+        )
+      }
+    },
+  }
+}
+
+/** @throws Fault state-sync/disk-low if the disk of `path` has less free space than the option requires */
+export function requireFreeSpace(
+  path: string,
+  { freeDiskBytesMin }: Pick<StateSyncOptions, 'freeDiskBytesMin'>,
+): void {
+  const { bavail, bsize } = statfsSync(path)
+  if (bavail * bsize >= freeDiskBytesMin) return
+  throw new Fault(
+    'state-sync/disk-low',
+    `low disk space: only ${Math.floor((bavail * bsize) / 2 ** 20)} MiB free for ${path}; free some space, or lower --min-free-disk`,
+  )
+}
+
+/**
  * Validates the state sync options, and returns whether they enable state sync.
  *
  * @throws Fault options/invalid, peer/address
  */
 export function isStateSyncEnabled({
   stateSync,
-  stateSyncEnode,
+  stateSyncEnodes,
   stateFrom,
   masters,
 }: StateSyncOptions & ReplicaOptions): boolean {
-  if (stateSyncEnode !== undefined && !stateSync)
+  if (stateSyncEnodes.length > 0 && !stateSync)
     throw new Fault('options/invalid', '--state-sync-enode requires --state-sync')
-  if (stateSyncEnode !== undefined) parseEnode(stateSyncEnode)
-  else if (stateSync && masters.length === 0)
+  for (const enode of stateSyncEnodes) parseEnode(enode)
+  if (stateSync && stateSyncEnodes.length === 0 && masters.length === 0)
     throw new Fault(
       'options/invalid',
       '--state-sync needs to reach an execution client: add --masters or --state-sync-enode',

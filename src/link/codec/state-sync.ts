@@ -87,7 +87,7 @@ const MESSAGES = {
     request: { name: text, offset: number, callerName: text },
     response: { piece: bytes, isLast: flag, isBusy: flag },
   },
-  /** Served by a master: the enode of its execution client. */
+  /** Served by a master: the enode of its execution client, or an empty text if the client does not tell it. */
   enode: { request: {}, response: { enode: text } },
   /**
    * Served by a master: makes its execution client accept the peer with this public key even at its peer

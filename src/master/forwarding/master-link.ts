@@ -118,11 +118,16 @@ function serveClientEnode(client: Pick<ExecutionClient, 'request'>, log: Logger)
     if ('result' in outcome) return outcome.result
     throw new Fault(
       'master/client-error',
-      `the execution client rejected ${method} (${outcome.error.message}): connect the master over IPC, or start the replica with --state-sync-enode enode://…`,
+      `the execution client rejected ${method} (${outcome.error.message}): free a peer slot on it, or start the replica with the --state-sync-enode of another node`,
     )
   }
   return createStateResponder({
-    enode: async () => ({ enode: String(jsonObject(await call('admin_nodeInfo'), 'node info')['enode']) }),
+    async enode() {
+      const outcome = await client.request('admin_nodeInfo', [])
+      return {
+        enode: 'result' in outcome ? String(jsonObject(outcome.result, 'node info')['enode'] ?? '') : '',
+      }
+    },
     async admit({ id }) {
       const enode = `enode://${toHex(id).slice(2)}`
       await call('admin_addTrustedPeer', enode)

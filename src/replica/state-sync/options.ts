@@ -6,7 +6,7 @@ export const stateSyncOptions = {
     flag: 'state-sync',
     type: 'switch',
     group: 'State sync',
-    help: 'Download the full state from the execution client in the background. Requires a master or --state-sync-enode',
+    help: 'Download the full state from the P2P port of a node in the background. Requires a master or --state-sync-enode',
   },
   stateFrom: {
     flag: 'state-from',
@@ -23,12 +23,13 @@ export const stateSyncOptions = {
     group: 'State sync',
     help: 'Do not sync the full state from replicas found by gossip',
   },
-  stateSyncEnode: {
+  stateSyncEnodes: {
     flag: 'state-sync-enode',
-    type: 'text',
-    value: 'enode',
+    type: 'list',
+    default: '',
+    value: 'enode,...',
     group: 'State sync',
-    help: 'enode://KEY@HOST:PORT of the execution client to sync from (default: the client of a master)',
+    help: 'enode://KEY@HOST:PORT of any nodes of the chain that serve snap/1, tried in order (default: the clients of the masters)',
   },
   syncDutyCyclePercent: {
     flag: 'sync-duty-cycle',

@@ -1,6 +1,6 @@
 /**
- * The interface of a state sync source (an execution client's P2P port, or another replica), and the choice
- * of the block at which state is read.
+ * The interface of a state sync source (a node's P2P port, another replica or an imported dump), and the
+ * choice of the block at which state is read.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -26,8 +26,18 @@ export interface Source {
   codes(hashes: readonly Uint8Array[]): Promise<readonly Uint8Array[]>
 }
 
-/** Opens a source. Aborting the signal closes it. */
-export type OpenSource = (signal: AbortSignal) => Promise<Source>
+/** A source that state sync may try. */
+export interface SourceCandidate {
+  /** Identifies the candidate in log lines. It is unique among the candidates. */
+  readonly name: string
+  /** True if it reads from this machine's disk. */
+  readonly isLocal?: boolean
+  /** Opens the source. Aborting the signal closes it. */
+  open(signal: AbortSignal): Promise<Source>
+}
+
+/** Ends the rejection with which a replica tells another that it cannot get the state either. */
+export const HAS_NO_SOURCE = 'it has no source of state itself'
 
 /** geth keeps 128 states. Mainnet's finalized block is 64 to 95 below the head. */
 const FINAL_DEPTH_MAX = 96
@@ -39,14 +49,17 @@ const DEPTH_WITHOUT_FINALITY = 64
  * verified against a root that its source supplied.
  */
 export function blockToRead(snapshot: Snapshot): Header {
-  const { head, finalized } = snapshot.heads
-  const isFinalKept = head.number - finalized.number <= FINAL_DEPTH_MAX
-  const deep = isFinalKept ? finalized.number : head.number - DEPTH_WITHOUT_FINALITY
   const header = snapshot.header(
-    Math.max(deep, snapshot.historyFrom, snapshot.stateSyncMarker()?.readAt.number ?? 0),
+    Math.max(settledNumber(snapshot), snapshot.historyFrom, snapshot.stateSyncMarker()?.readAt.number ?? 0),
   )
   assert(header !== undefined, 'a store has the headers of all blocks whose state it can read')
   return header
+}
+
+/** Returns the number of the finalized block or, if finality is far behind, of a block deep below the head. */
+export function settledNumber({ heads: { head, finalized } }: Pick<Snapshot, 'heads'>): number {
+  const isFinalKept = head.number - finalized.number <= FINAL_DEPTH_MAX
+  return isFinalKept ? finalized.number : head.number - DEPTH_WITHOUT_FINALITY
 }
 
 /** Describes the store's chain for the handshake with a peer. */

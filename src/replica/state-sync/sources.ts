@@ -1,6 +1,6 @@
 /**
- * Builds the sources of state sync from the options and from gossip: other replicas, and the P2P port of an
- * execution client that a master or the operator names. Also fetches join points and backfill blocks from
+ * Builds the sources of state sync from the options and from gossip: an imported dump, other replicas, and the
+ * P2P ports of nodes that the operator or a master names. Also fetches join points and backfill blocks from
  * other replicas.
  */
 import { type Exchange, openExchange } from '#net/exchange.ts'
@@ -17,12 +17,13 @@ import { decodeJoinPoint, type FetchJoinPoint } from '#store/base-state/join-poi
 import type { Store } from '#store/store.ts'
 import { type StateRequester, createStateRequester } from '#link/codec/state-sync.ts'
 import { createBackfillClient } from './serve/backfill.ts'
+import { importSource, type VerifiedDump } from './import/import-source.ts'
 import { memberSource } from './member-source.ts'
 import type { StateSyncOptions } from './options.ts'
 import { clientSource } from './snap/client-source.ts'
 import { parseEnode, dialCandidates } from './snap/enode.ts'
 import { dialSnap } from './snap/peer.ts'
-import { blockToRead, ownChain, type OpenSource, type Source } from './source.ts'
+import { blockToRead, ownChain, type Source, type SourceCandidate } from './source.ts'
 import { notReady, withSyncedState } from './store-reads.ts'
 
 interface Caller {
@@ -32,7 +33,7 @@ interface Caller {
 
 export interface SourceOptions
   extends Caller,
-    Pick<StateSyncOptions, 'stateSync' | 'stateFrom' | 'stateSyncEnode' | 'syncDutyCyclePercent'> {
+    Pick<StateSyncOptions, 'stateSync' | 'stateFrom' | 'stateSyncEnodes' | 'syncDutyCyclePercent'> {
   readonly masters: readonly string[]
 }
 
@@ -42,9 +43,15 @@ export interface DiscoveredPeers {
   readonly masters: readonly string[]
   /**
    * The replicas that serve state, or undefined if the options choose them. `slot` holds the server that has
-   * admitted this replica, if any.
+   * admitted this replica, if any, and `full` those that have the whole state.
    */
-  readonly state: { readonly servers: readonly string[]; readonly slot: readonly string[] } | undefined
+  readonly state:
+    | {
+        readonly servers: readonly string[]
+        readonly slot: readonly string[]
+        readonly full: readonly string[]
+      }
+    | undefined
   /** The members that serve snapshots, best first. Undefined if this replica fetches none from members. */
   readonly snapshots: readonly string[] | undefined
 }
@@ -60,23 +67,26 @@ export interface SourceDeps extends CallDeps {
   readonly store: Pick<Store, 'snapshot' | 'identity'>
   readonly copy: KeyValue
   readonly dialer: PeerDialer
+  readonly dump: VerifiedDump
 }
 
 /**
- * Lists the sources in the order in which to try them. Replicas come first, to spare the execution client.
+ * Returns a function that lists the sources in the order in which to try them. Replicas come before nodes, to
+ * spare the nodes. A replica with `--state-sync` turns to replicas from gossip only if no node serves it.
  */
-export function createSources(options: SourceOptions, deps: SourceDeps): OpenSource[] {
-  const { stateSync, stateSyncEnode, syncDutyCyclePercent } = options
+export function createSources(options: SourceOptions, deps: SourceDeps): () => SourceCandidate[] {
+  const { stateSync, stateFrom, stateSyncEnodes, syncDutyCyclePercent } = options
   const call = (address: string, signal: AbortSignal): Promise<StateRequester> =>
     callMember({ ...options, address, cluster: deps.store.identity()?.cluster }, deps, signal)
-  const member = async (address: string, signal: AbortSignal): Promise<Source> => {
-    const [sendRequest, throttle] = [
-      await call(address, signal),
-      createThrottle(syncDutyCyclePercent, deps.clock, signal),
-    ]
-    return memberSource(address, (name, request) => throttle(() => sendRequest(name, request)), deps)
-  }
-  const client = async (peer: PeerAddress, signal: AbortSignal): Promise<Source> => {
+  const member = (address: string): SourceCandidate => ({
+    name: `replica ${address}`,
+    async open(signal) {
+      const sendRequest = await call(address, signal)
+      const throttle = createThrottle(syncDutyCyclePercent, deps.clock, signal)
+      return memberSource(address, (name, request) => throttle(() => sendRequest(name, request)), deps)
+    },
+  })
+  const dial = async (peer: PeerAddress, signal: AbortSignal): Promise<Source> => {
     const chain = withSyncedState(deps.store, ownChain)
     const sendRequest = await dialSnap(peer, { ...deps, chain }, signal)
     const throttle = createThrottle(syncDutyCyclePercent, deps.clock, signal)
@@ -86,52 +96,68 @@ export function createSources(options: SourceOptions, deps: SourceDeps): OpenSou
       () => withSyncedState(deps.store, blockToRead),
     )
   }
-  const clientOfMaster = async (address: string, signal: AbortSignal): Promise<Source> => {
-    const master = await call(address, signal)
-    const candidates = dialCandidates(parseEnode((await master('enode', {})).enode), address)
-    return firstSuccess(candidates, async (peer) =>
-      client(peer, signal).catch(async (error: unknown) => {
-        if (faultCode(error) !== 'peer/full') throw error
-        await master('admit', { id: deps.dialer.id })
-        return client(peer, signal)
-      }),
-    )
+  const clientOfMaster = (address: string): SourceCandidate => ({
+    name: `the client of master ${address}`,
+    async open(signal) {
+      const master = await call(address, signal)
+      const { enode } = await master('enode', {})
+      if (enode === '')
+        throw new Fault(
+          'peer/address',
+          'its P2P address is unknown, because it does not offer admin_nodeInfo to the master. If it serves snap/1, pass its enode to --state-sync-enode',
+        )
+      const admitted = (peer: PeerAddress): Promise<Source> =>
+        dial(peer, signal).catch(async (error: unknown) => {
+          if (faultCode(error) !== 'peer/full') throw error
+          await master('admit', { id: deps.dialer.id })
+          return dial(peer, signal)
+        })
+      const [near, advertised] = dialCandidates(parseEnode(enode), address)
+      return admitted(near).catch((error: unknown) => {
+        const isWrongHost = faultCode(error) === 'peer/lost' || faultCode(error) === 'peer/protocol'
+        if (advertised === undefined || !isWrongHost) throw error
+        return admitted(advertised).catch((second: unknown) => {
+          if (faultCode(second) !== 'peer/lost') throw second
+          throw new Fault('peer/lost', `${messageOf(error)}; ${messageOf(second)}`)
+        })
+      })
+    },
+  })
+  const namedPeers = stateSyncEnodes.map(parseEnode).map(
+    (peer): SourceCandidate => ({
+      name: `peer ${toHex(peer.id, 0, 4).slice(2)}@${peer.host}:${peer.port}`,
+      open: (signal) =>
+        dial(peer, signal).catch((error: unknown) => {
+          if (faultCode(error) !== 'peer/full') throw error
+          const own = `enode://${toHex(deps.dialer.id).slice(2)}`
+          throw new Fault(
+            'peer/full',
+            `${messageOf(error)}. Call admin_addTrustedPeer("${own}") on that node`,
+          )
+        }),
+    }),
+  )
+  const imported = importSource(deps.dump, deps)
+  return () => {
+    const { masters = options.masters, state } = deps.found?.() ?? {}
+    const sources = [...(deps.dump.exists() ? [imported] : []), ...stateFrom.map(member)]
+    if (stateSync) {
+      const nodes =
+        namedPeers.length > 0
+          ? namedPeers
+          : orNone(masters.map(clientOfMaster), 'no master has been discovered')
+      return [...sources, ...nodes, ...(state?.full ?? []).map(member)]
+    }
+    if (state === undefined) return sources
+    return [...sources, ...orNone(state.slot.map(member), 'no replica has the state and a free slot')]
   }
-  const namedClient = (enode: string, signal: AbortSignal): Promise<Source> =>
-    client(parseEnode(enode), signal).catch((error: unknown) => {
-      if (faultCode(error) !== 'peer/full') throw error
-      const own = `enode://${toHex(deps.dialer.id).slice(2)}`
-      throw new Fault('peer/full', `${messageOf(error)}. Run admin.addTrustedPeer("${own}") in its console`)
-    })
-  const members = options.stateFrom.map((address) => member.bind(undefined, address))
-  const { found } = deps
-  if (found?.().state !== undefined && !stateSync)
-    members.push(
-      roundRobin(
-        'no replica found through gossip has the state and a free slot',
-        () => found().state?.slot ?? [],
-        member,
-      ),
-    )
-  if (!stateSync) return members
-  if (stateSyncEnode !== undefined) return [...members, namedClient.bind(undefined, stateSyncEnode)]
-  if (found !== undefined)
-    return [...members, roundRobin('no master has been discovered', () => found().masters, clientOfMaster)]
-  return [...members, ...options.masters.map((address) => clientOfMaster.bind(undefined, address))]
 }
 
-/** Combines a changing list of addresses into one source that opens them round-robin. */
-function roundRobin(
-  missingReason: string,
-  addresses: () => readonly string[],
-  open: (address: string, signal: AbortSignal) => Promise<Source>,
-): OpenSource {
-  let turn = 0
-  return async (signal) => {
-    const address = addresses()[turn++ % addresses().length]
-    if (address === undefined) throw notReady(missingReason)
-    return open(address, signal)
-  }
+/** Returns the candidates or, if gossip has found none, one that fails with the reason. */
+function orNone(candidates: SourceCandidate[], reason: string): SourceCandidate[] {
+  return candidates.length > 0
+    ? candidates
+    : [{ name: 'gossip', open: () => Promise.reject(notReady(reason)) }]
 }
 
 /**

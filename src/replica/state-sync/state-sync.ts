@@ -1,6 +1,6 @@
 /**
  * Entry point of state sync, which makes a cluster independent of its execution client's state. A replica
- * downloads the full state from a client or another member, and serves it to other members. See
+ * downloads the full state from a node or another member, or loads it from a dump, and serves it to other members. See
  * docs/state-sync.md.
  */
 import type { Exchange } from '#net/exchange.ts'
@@ -20,16 +20,16 @@ import type { StateHandlers } from '#link/codec/state-sync.ts'
 
 const POLL_INTERVAL_MS = 250
 
-export interface StateSyncDeps extends Omit<StateSyncerDeps & SourceDeps, 'store' | 'sources' | 'onStalled'> {
+export interface StateSyncDeps extends Omit<StateSyncerDeps & SourceDeps, 'store' | 'sources' | 'onProblem'> {
   readonly sharedStatus: SharedStatus
-  readonly condition: LabelledGauge<{ code: ['state-sync/stalled'] }>
+  readonly condition: LabelledGauge<{ code: ['state-sync/stalled', 'state-sync/no-source'] }>
   /** Opens the store, which reads the synced state from `copy`. Called once the applier has caught up. */
   readonly openStore: () => Store
   /**
    * Starts the fetcher of snapshot chunks, which shares the `state-sync/stalled` condition. Returns its handlers
    * for requests from other members.
    */
-  readonly startChunkFetcher?: (onStalled: StateSyncerDeps['onStalled']) => StateHandlers
+  readonly startChunkFetcher?: (onStalled: (reason: string | undefined) => void) => StateHandlers
 }
 
 /**
@@ -44,7 +44,7 @@ export function startStateSync(
   scope: Scope,
 ): Exchange {
   const { sharedStatus, clock, log } = deps
-  const conditions = createConditions(['state-sync/stalled'], {
+  const conditions = createConditions(['state-sync/stalled', 'state-sync/no-source'], {
     log,
     gauge: deps.condition,
     changed: sharedStatus.setStateSyncConditions,
@@ -54,22 +54,31 @@ export function startStateSync(
     reasons[task] = reason
     conditions.set('state-sync/stalled', Object.values(reasons).some(Boolean), { reason })
   }
+  const onProblem: StateSyncerDeps['onProblem'] = (problem) => {
+    stallReporter('syncer')(problem?.kind === 'stalled' ? problem.reason : undefined)
+    conditions.set('state-sync/no-source', problem?.kind === 'no-source', { reason: problem?.reason })
+  }
   let opened: Store | undefined
   scope.spawn('state sync', async (signal) => {
     while (!sharedStatus.isReady()) await clock.sleep(POLL_INTERVAL_MS, signal)
     const store = (opened = deps.openStore())
     if (!store.hasPartialState()) return log.info('feed starts at genesis: state sync is not needed')
     // If no member of the cluster syncs the state, having no source is not a failure.
-    const isIdle = (): boolean => deps.found?.().state?.slot.length === 0 && !options.stateSync
+    const isIdle = (): boolean =>
+      deps.found?.().state?.slot.length === 0 && !options.stateSync && !deps.dump.exists()
     const sources = createSources(options, { ...deps, store })
-    while (
-      !sharedStatus.baseProgress() &&
-      (sources.length === 0 || (isIdle() && reading(deps.copy, readSyncMarker) === undefined))
-    )
+    while (!sharedStatus.baseProgress() && isIdle() && reading(deps.copy, readSyncMarker) === undefined)
       await clock.sleep(POLL_INTERVAL_MS, signal)
     await runStateSyncer(
       options,
-      { ...deps, store, sources, onStalled: stallReporter('syncer'), fetched: sharedStatus.baseProgress },
+      {
+        ...deps,
+        store,
+        sources,
+        onProblem,
+        onComplete: deps.dump.remove,
+        fetched: sharedStatus.baseProgress,
+      },
       signal,
     )
   })
@@ -84,6 +93,7 @@ export function startStateSync(
   const serve = createStateServer({ snapshot }, deps.copy, {
     prove: options.prove,
     isBackfilling,
+    hasNoSource: () => conditions.has('state-sync/no-source'),
     extraHandlers: deps.startChunkFetcher?.(stallReporter('chunks')),
   })
   return async (request) => {

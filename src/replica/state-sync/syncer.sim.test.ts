@@ -12,7 +12,7 @@ import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { createPrng } from '#lib/prng.ts'
-import { silent } from '#io/logger.ts'
+import { type Fields, silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { type KeyValue, reading } from '#io/storage/key-value.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
@@ -28,6 +28,10 @@ import { inSnapshot } from '#store/store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { createStateRequester } from '#link/codec/state-sync.ts'
+import type { SyncProblem } from './failover.ts'
+import { findDumpBlock } from './import/dump-block.ts'
+import { importSource, markVerified } from './import/import-source.ts'
+import { stageDump } from './import/stage-dump.ts'
 import { runStateSyncer } from './syncer.ts'
 import { createStateServer } from './serve/state-server.ts'
 import { stateBefore } from './serve/prestates.ts'
@@ -35,9 +39,10 @@ import { memberSource } from './member-source.ts'
 import { clientSource } from './snap/client-source.ts'
 import { parseEnode } from './snap/enode.ts'
 import { dialSnap, readPeerHello } from './snap/peer.ts'
-import { blockToRead, ownChain, type OpenSource } from './source.ts'
+import { blockToRead, ownChain, type SourceCandidate } from './source.ts'
 import { withSyncedState } from './store-reads.ts'
 import { codeOf, createChangingChain, KEYS, type TestBlock, viewOf } from './testing/changing-chain.ts'
+import { dumpOf, rowsOf, textsOf } from './testing/dump.ts'
 import { ENODE, type SnapNode, snapDialer } from './testing/snap-node.ts'
 
 const SEEDS = Array.from({ length: Number(process.env['SEEDS'] ?? 2) }, (_, i) => i)
@@ -107,7 +112,7 @@ test('a replica that is behind rejects ranges that another replica read at a lat
   const behind = new Replica(world, { first: 0 }).start(r1)
   await world.clock.advance(60_000)
   assert.equal(behind.share(), 0)
-  assert.match(behind.stalled ?? '', /has not applied/)
+  assert.match(behind.problem?.reason ?? '', /has not applied/)
 })
 
 test('state sync restarts when the store is reset to a newer block', async () => {
@@ -193,12 +198,74 @@ for (const [name, [reason, begin]] of Object.entries(FAILURES))
     begin(world)
     const r1 = new Replica(world).start()
     await world.clock.advance(200_000)
-    assert.match(r1.stalled ?? '', reason)
+    assert.equal(r1.problem?.kind, 'stalled')
+    assert.match(r1.problem.reason, reason)
     Object.assign(world.node, healthy)
     world.hasFreeSpace = true
     await world.clock.advance(200_000)
-    assert.deepEqual([r1.isWhole(), r1.stalled], [true, undefined])
+    assert.deepEqual([r1.isWhole(), r1.problem], [true, undefined])
   })
+
+test('state sync names and skips each peer that cannot serve it, and survives the loss of the one in use', async () => {
+  const world = new World(0)
+  const r1 = new Replica(world)
+  const peers: Record<string, Partial<SnapNode>> = {
+    'no snap': { capabilities: ['eth/68', 'eth/69'] },
+    'other chain': { genesisHash: toHex(new Uint8Array(32).fill(9)) },
+    liar: { stateOf: () => createChangingChain(createPrng(99)).first.served },
+    dying: { tamper: (sent) => ((r1.share() ?? 0) > 0.1 ? { code: 1, data: Uint8Array.of(8) } : sent) },
+  }
+  r1.preferred = Object.entries(peers).map(([name, node]) => r1.peer(name, { ...world.node, ...node }))
+  r1.start()
+  await world.untilSynced(() => assert.equal(r1.problem, undefined))
+  assert.deepEqual(r1.skipped, [
+    'no snap: peer/no-snap',
+    'other chain: peer/other-chain',
+    'liar: chain/range-proof',
+    'dying: peer/lost',
+  ])
+})
+
+test('without a source, replicas say so at once, dial rarely, and use a source that appears later', async () => {
+  const world = new World(0)
+  let dials = 0
+  Object.assign(world.node, { capabilities: ['eth/69'], onDial: () => dials++ })
+  const r1 = new Replica(world).start()
+  const r2 = new Replica(world).start(r1)
+  await world.clock.advance(5_000)
+  assert.deepEqual([r1.problem?.kind, r2.problem?.kind], ['no-source', 'no-source'])
+  assert.match(r1.problem?.reason ?? '', /the client: Node\/v1 does not serve state: it offers eth\/69,/)
+  await world.clock.advance(300_000)
+  assert.deepEqual([dials, r1.skipped.length], [6, 1])
+  world.node.capabilities = ['eth/69', 'snap/1']
+  await world.clock.advance(200_000)
+  assert.deepEqual([r1.isWhole(), r2.isWhole(), r1.problem, r2.problem], [true, true, undefined, undefined])
+})
+
+test('a dump completes a state sync that is under way, and other replicas copy the result', async () => {
+  const world = new World(0, { finality: 4, kept: 20 })
+  const r1 = new Replica(world).start()
+  await world.blocks(10)
+  assert.ok(!r1.isWhole() && (r1.share() ?? 0) > 0)
+  world.node.capabilities = []
+  world.node.tamper = () => ({ code: 1, data: Uint8Array.of(8) })
+  const r2 = new Replica(world).start(r1)
+  await r1.import(world.chain[3] as TestBlock)
+  await world.untilSynced()
+  assert.equal(r2.problem, undefined)
+})
+
+test('a replica discards a dump whose block has been reorged out', async () => {
+  const world = new World(0, { finality: 1_000, kept: 1 })
+  world.node.capabilities = []
+  const r1 = new Replica(world)
+  await world.blocks(3)
+  await r1.import(world.chain[3] as TestBlock)
+  world.reorg(3)
+  r1.start()
+  await world.blocks(3)
+  assert.deepEqual([r1.share(), r1.preferred, r1.problem?.kind], [0, [], 'no-source'])
+})
 
 test('a join point is offered only at a finalized canonical block', async () => {
   const world = new World(0, { finality: 8, kept: 20 })
@@ -252,7 +319,7 @@ test('a replica that starts later does not write its overlay to a full disk', as
   world.hasFreeSpace = false
   const r2 = new Replica(world).start(r1)
   await world.blocks(40)
-  assert.deepEqual([r2.stalled, r2.copy.bytes(OVERLAY)], ['disk is full', 0])
+  assert.deepEqual([r2.problem?.reason, r2.copy.bytes(OVERLAY)], ['a member: disk is full', 0])
 })
 
 test('the store check detects corrupt synced state and rejects an incomplete sync', async () => {
@@ -351,7 +418,10 @@ class Replica {
   readonly request
   readonly #world: World
   #running = new AbortController()
-  stalled: string | undefined
+  problem: SyncProblem | undefined
+  /** Sources to try before the one that `start` chooses. */
+  preferred: SourceCandidate[] = []
+  readonly skipped: string[] = []
 
   constructor(
     world: World,
@@ -365,7 +435,12 @@ class Replica {
     this.store = openStore(memoryKeyValue(), { compress: stored, copy })
     const { header } = world.chain[first] as TestBlock
     this.store.initialise(world.builder.identity, { header, hashesBelow: new Uint8Array(0) })
-    this.request = createStateRequester(createStateServer(this.store, copy, { prove: 'receipts' }))
+    this.request = createStateRequester(
+      createStateServer(this.store, copy, {
+        prove: 'receipts',
+        hasNoSource: () => this.problem?.kind === 'no-source',
+      }),
+    )
     world.replicas.add(this)
   }
 
@@ -378,11 +453,20 @@ class Replica {
       store,
       clock: this.#world.clock,
       meter: createMeterRegistry(),
-      sources: [this.#source(server)],
+      sources: () => [
+        ...this.preferred,
+        server ? this.#member(server) : this.peer('the client', this.#world.node),
+      ],
       // A kill can come between any two transactions, so reads must be correct there too.
       copy: { ...copy, clear: (table) => (copy.clear(table), this.#world.compareAll()) } satisfies KeyValue,
-      log: { ...silent, warn: (message: string) => void this.warnings.push(message) },
-      onStalled: (reason: string | undefined) => (this.stalled = reason),
+      log: {
+        ...silent,
+        warn: (message: string, fields?: Fields) => {
+          this.warnings.push(message)
+          if (fields?.['source']) this.skipped.push(`${fields['source']}: ${fields['code']}`)
+        },
+      },
+      onProblem: (problem: SyncProblem | undefined) => (this.problem = problem),
       requireFreeSpace: () => {
         if (!this.#world.hasFreeSpace) throw new Fault('state-sync/disk-low', 'disk is full')
       },
@@ -397,21 +481,36 @@ class Replica {
     this.#running.abort()
   }
 
-  #source(server: Replica | undefined): OpenSource {
-    const { node, clock } = this.#world
-    return async (signal) => {
-      if (server !== undefined) {
-        const later = () => clock.sleep(node.delayMs(), signal)
-        return memberSource(
-          'a member',
-          (name, request) => later().then(() => server.request(name, request)),
-          this,
-        )
-      }
+  peer(name: string, node: SnapNode): SourceCandidate {
+    const { clock } = this.#world
+    const open: SourceCandidate['open'] = async (signal) => {
       const deps = { clock, dialer: snapDialer(node, clock), chain: withSyncedState(this.store, ownChain) }
       const request = await dialSnap(parseEnode(ENODE), deps, signal)
-      return clientSource('the client', request, () => withSyncedState(this.store, blockToRead))
+      return clientSource(name, request, () => withSyncedState(this.store, blockToRead))
     }
+    return { name, open }
+  }
+
+  #member(server: Replica): SourceCandidate {
+    const { node, clock } = this.#world
+    const open: SourceCandidate['open'] = async (signal) => {
+      const later = () => clock.sleep(node.delayMs(), signal)
+      return memberSource(
+        'a member',
+        (name, request) => later().then(() => server.request(name, request)),
+        this,
+      )
+    }
+    return { name: 'a member', open }
+  }
+
+  /** Verifies a dump of `block` and offers it to the syncer, as `drover state import` does. */
+  async import(block: TestBlock): Promise<void> {
+    const staging = memoryKeyValue()
+    const state = await stageDump(dumpOf(textsOf(rowsOf(block))), { staging, onProgress() {} })
+    markVerified(staging, refOf(findDumpBlock(this.store, state, undefined)))
+    const dump = { exists: () => true, open: () => staging, remove: () => (this.preferred = []) }
+    this.preferred = [importSource(dump, { store: this.store, clock: this.#world.clock })]
   }
 
   follow(to = this.#world.chain.length - 1): void {

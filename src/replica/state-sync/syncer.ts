@@ -3,7 +3,7 @@
  * requests. It is the only writer of the synced state (store/base-state/synced-state.ts).
  *
  * It fetches ranges in key order from one source. After any Fault it resumes at the stored cursor with the
- * next source, so a kill or a lost connection costs one range.
+ * next source (failover.ts), so a kill or a lost connection costs one range.
  *
  * Invariant: a range is stored only after its bytecode, and only if the block at which it was read is
  * canonical in this store.
@@ -24,30 +24,33 @@ import { OVERLAY } from '#store/base-state/local-layer.ts'
 import { codeHashIn } from '#store/rows/rows.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { createJoinPointUpdater } from './serve/join-points.ts'
-import { CODES_MAX, SYNC_BACKOFF_MAX_MS } from './limits.ts'
+import { Failover, type SyncProblem } from './failover.ts'
+import { CODES_MAX } from './limits.ts'
 import type { StateSyncOptions } from './options.ts'
 import { createProgress, type Progress } from './progress.ts'
-import type { OpenSource, Source } from './source.ts'
+import type { Source, SourceCandidate } from './source.ts'
 import { notReady, requireApplied } from './store-reads.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 
-const RETRY_MS_MIN = 250
-/** Members start in any order, so failures are reported only after they have lasted this long. */
-const STALL_GRACE_MS = 15_000
-const POLL_INTERVAL_MS = 1_000
+const POLL_INTERVAL_MS = 250
+/** How often the join point is looked after once the state is complete. */
+const COMPLETE_POLL_INTERVAL_MS = 1_000
 
 export interface StateSyncerDeps {
   /** Must have caught up with its feed. It reads the synced state from `copy`. */
   readonly store: Pick<Store, 'snapshot'>
   /** The database of the synced state. */
   readonly copy: KeyValue
-  readonly sources: readonly OpenSource[]
+  /** Lists the sources that are known now, best first. */
+  readonly sources: () => readonly SourceCandidate[]
   /** Download progress of a snapshot's chunks. A store that is based on a snapshot needs no state sync. */
   readonly fetched?: SharedStatus['baseProgress']
   /** @throws Fault if the disk of the synced state has too little free space for a range */
   readonly requireFreeSpace: () => void
-  /** Called with the reason when the sources keep failing, and with undefined when one works again. */
-  readonly onStalled: (reason: string | undefined) => void
+  /** Called with a problem while no source works, and with undefined when one works again. */
+  readonly onProblem: (problem: SyncProblem | undefined) => void
+  /** Called periodically while the replica needs no more state from any source. It may throw a Fault. */
+  readonly onComplete?: () => void
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
@@ -59,47 +62,47 @@ export async function runStateSyncer(
   deps: StateSyncerDeps,
   signal: AbortSignal,
 ): Promise<never> {
-  const { sources, clock, log } = deps
+  const { clock } = deps
   const progress = createProgress(deps)
   const updateJoinPoint = createJoinPointUpdater(joinEveryMs, deps)
-  let failures = 0
-  let failingSinceMs = 0
-  const succeeded = (): void => {
-    failures = 0
-    deps.onStalled(undefined)
-  }
-  for (let turn = 0; ; turn++) {
-    while (sources.length === 0 || inSnapshot(deps.store, (snapshot) => snapshot.baseMarker())) {
+  const failover = new Failover(deps)
+  const isIdle = (): boolean =>
+    inSnapshot(deps.store, (snapshot) => {
+      const isComplete = isEnd(snapshot.stateSyncMarker()?.next ?? FIRST_KEY)
+      return snapshot.baseMarker() !== undefined || (deps.sources().length === 0 && !isComplete)
+    })
+  for (;;) {
+    while (isIdle()) {
       progress.showChunks(deps.fetched?.())
-      succeeded()
-      await clock.sleep(RETRY_MS_MIN, signal)
+      failover.succeeded()
+      await clock.sleep(POLL_INTERVAL_MS, signal)
     }
     const attempt = new AbortController()
+    let pauseMs = POLL_INTERVAL_MS
+    let candidate: SourceCandidate | undefined
     try {
       const mark = validCursor(deps)
       progress.show(mark)
       if (isEnd(mark.next)) {
         dropOverlay(deps.copy)
         updateJoinPoint()
-        succeeded()
-      } else {
-        const open = sources[turn % sources.length] as OpenSource
-        await syncFrom(await open(anySignal(signal, attempt.signal)), mark, { ...deps, progress, succeeded })
+        deps.onComplete?.()
+        failover.succeeded()
+        pauseMs = COMPLETE_POLL_INTERVAL_MS
+      } else candidate = failover.next()
+      if (candidate !== undefined) {
+        pauseMs = 0
+        const source = await candidate.open(anySignal(signal, attempt.signal))
+        await syncFrom(source, mark, { ...deps, progress, failover, candidate })
       }
     } catch (error) {
       if (signal.aborted || !(error instanceof Fault)) throw error
-      log.debug('state sync attempt failed', { code: error.code, reason: error.message })
-      if (++failures === 1) failingSinceMs = clock.nowMs()
-      if (clock.nowMs() - failingSinceMs >= STALL_GRACE_MS) deps.onStalled(error.message)
+      failover.failed(error, candidate)
       progress.interrupted()
     } finally {
       attempt.abort()
     }
-    const retryMs = Math.min(
-      SYNC_BACKOFF_MAX_MS,
-      RETRY_MS_MIN * 2 ** Math.floor((failures - 1) / sources.length),
-    )
-    await clock.sleep(failures === 0 ? POLL_INTERVAL_MS : retryMs, signal)
+    await clock.sleep(pauseMs, signal)
   }
 }
 
@@ -132,20 +135,24 @@ function validCursor({ store, copy, log }: StateSyncerDeps): StateSyncMarker {
   return resetSyncedState(copy, first)
 }
 
-/** Downloads ranges from one source until the state is complete or the source has nothing new. */
+/** Downloads ranges from one source until the state is complete, the source has nothing new, or a better one appears. */
 async function syncFrom(
   source: Source,
   mark: StateSyncMarker,
-  deps: StateSyncerDeps & { readonly progress: Progress; readonly succeeded: () => void },
+  deps: StateSyncerDeps & {
+    readonly progress: Progress
+    readonly failover: Failover
+    readonly candidate: SourceCandidate
+  },
 ): Promise<void> {
-  const { store, copy, progress } = deps
+  const { store, copy, progress, failover, candidate } = deps
   const preparing = (): void => {
     deps.requireFreeSpace()
-    deps.succeeded()
+    failover.succeeded(candidate)
     progress.preparing()
   }
   progress.resume()
-  for (let { next } = mark; !isEnd(next); ) {
+  for (let { next } = mark; !isEnd(next) && !failover.hasBetterThan(candidate); ) {
     const from = next
     await progress.sampleSizes(source, from)
     for await (const { readAt, ...range } of source.ranges(from, preparing)) {
@@ -155,10 +162,10 @@ async function syncFrom(
       const secondsLeft = progress.estimate(range)
       addRange(copy, range, { readAt, secondsLeft })
       progress.added(range, { source: source.name, secondsLeft })
-      deps.succeeded()
+      failover.succeeded(candidate)
       next = range.to
     }
-    if (next === from) return
+    if (next === from) return failover.hadNothingNew(candidate)
   }
 }
 

@@ -19,6 +19,7 @@ export const REPLICA_CONDITIONS = [
   'fork/ahead',
   'chain/stalled',
   'state-sync/stalled',
+  'state-sync/no-source',
 ] as const satisfies readonly ConditionCode[]
 export type ReplicaCondition = (typeof REPLICA_CONDITIONS)[number]
 

@@ -12,12 +12,14 @@ import { codeHashIn, decodeAccount } from '#store/rows/rows.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { CheckDeps, CheckResult } from '#store/trie/check.ts'
 import type { BaseSources } from './base-layers.ts'
-import { readPacks, decodeRange } from './synced-state.ts'
+import { readRange } from './synced-state.ts'
 import { type Entry, FIRST_KEY, isEnd, fractionBelow } from './entries.ts'
 import { FIRST_ROW, applyOverlay, putOverlay } from './local-layer.ts'
 
 const ROWS_AT_ONCE = 10_000
 const PACKS_AT_ONCE = 256
+
+type Mismatch = Extract<CheckResult, { readonly kind: 'differs' }>
 
 /**
  * Compares the recomputed state root with the head's header, and checks that the code of every contract is
@@ -32,12 +34,38 @@ export function checkSyncedState(
 ): CheckResult {
   const block = snapshot.heads.head.number
   const state = snapshot.stateAt(block)
+  const result = computeStateRoot(
+    entriesAtHead(snapshot, copy, deps),
+    (hash) => state.code(hash) !== undefined,
+  )
+  if (result.kind === 'differs') return result
+  const expected = snapshot.header(block)?.stateRoot as Uint8Array
+  if (!equalBytes(result.root, expected))
+    return mismatch(`the state root of block ${block}`, expected, result.root)
+  return { ...result, kind: 'equal', block }
+}
+
+export interface StateRoot {
+  readonly kind: 'root'
+  readonly root: Uint8Array
+  readonly accounts: number
+  readonly slots: number
+}
+
+/**
+ * Computes the state root of entries in key order, in constant memory. Reports a mismatch instead if a slot has
+ * no account or a contract's code is missing.
+ */
+export function computeStateRoot(
+  entries: Iterable<Entry>,
+  hasCode: (hash: Uint8Array) => boolean,
+): StateRoot | Mismatch {
   const [trie, storage] = [new RootBuilder(), new RootBuilder()]
   const counts = { accounts: 0, slots: 0 }
   let owner: Entry | undefined
   const finishOwner = (): void =>
     owner && trie.leaf(owner.account, encodeAccountLeaf(owner.value, storage.root()))
-  for (const entry of entriesAtHead(snapshot, copy, deps)) {
+  for (const entry of entries) {
     if (entry.slot.length > 0) {
       if (owner === undefined || !equalBytes(owner.account, entry.account))
         return mismatch(`the owner of slot ${toHex(entry.slot)}`, entry.account)
@@ -49,12 +77,10 @@ export function checkSyncedState(
     owner = entry
     counts.accounts++
     const codeHash = codeHashIn(entry.value)
-    if (codeHash && !state.code(codeHash)) return mismatch(`the code of ${toHex(entry.account)}`, codeHash)
+    if (codeHash && !hasCode(codeHash)) return mismatch(`the code of ${toHex(entry.account)}`, codeHash)
   }
   finishOwner()
-  const [root, expected] = [trie.root(), snapshot.header(block)?.stateRoot as Uint8Array]
-  if (!equalBytes(root, expected)) return mismatch(`the state root of block ${block}`, expected, root)
-  return { kind: 'equal', block, root, ...counts }
+  return { kind: 'root', root: trie.root(), ...counts }
 }
 
 function* entriesAtHead(snapshot: Snapshot, copy: BaseSources['copy'], deps: CheckDeps): Generator<Entry> {
@@ -71,8 +97,8 @@ function* entriesAtHead(snapshot: Snapshot, copy: BaseSources['copy'], deps: Che
     from = next
   }
   for (let from = FIRST_KEY; !isEnd(from); ) {
-    const packed = reading(copy, (tx) => readPacks(tx, marker, { from, packsMax: PACKS_AT_ONCE }))
-    const range = reading(scratch, (tx) => applyOverlay(tx, decodeRange(packed, from), ROWS_AT_ONCE))
+    const synced = readRange(copy, { from, packsMax: PACKS_AT_ONCE })
+    const range = reading(scratch, (tx) => applyOverlay(tx, synced, ROWS_AT_ONCE))
     yield* range.entries
     from = range.to
     deps.onProgress(fractionBelow(from), 1)
@@ -87,7 +113,7 @@ export function encodeAccountLeaf(row: Uint8Array, storageRoot: Uint8Array): Uin
   return encodeRlp([trimZeros(nonce), trimZeros(balance), storageRoot, account.subarray(40)])
 }
 
-function mismatch(what: string, expected: Uint8Array, computed?: Uint8Array): CheckResult {
+function mismatch(what: string, expected: Uint8Array, computed?: Uint8Array): Mismatch {
   return {
     kind: 'differs',
     what,

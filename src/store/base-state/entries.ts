@@ -37,6 +37,7 @@ export function splitKey(key: Uint8Array): Pick<Entry, 'account' | 'slot'> {
   return { account: key.subarray(0, HASH_BYTES), slot: key.subarray(HASH_BYTES) }
 }
 
+/** Compares two entries by their keys, like `compareBytes`. */
 export function compareEntries(a: Omit<Entry, 'value'>, b: Omit<Entry, 'value'>): number {
   return (a.account === b.account ? 0 : compareBytes(a.account, b.account)) || compareBytes(a.slot, b.slot)
 }

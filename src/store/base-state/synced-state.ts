@@ -12,7 +12,7 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { assert } from '#lib/assert.ts'
 import { compareBytes, equalBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import type { KeyValue, ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import { type KeyValue, reading, type ReadTx, type WriteTx } from '#io/storage/key-value.ts'
 import { ByteWriter, u32 } from '#store/codec/bytes.ts'
 import { insertParts, partKey } from '#store/parts.ts'
 import { type StateSyncMarker, SYNC_MARKER_KEY, putSyncMarker, readSyncMarker } from './sync-marker.ts'
@@ -138,6 +138,18 @@ export function readPacks(
     packs: out.done(),
     to: end === marker.packs ? marker.next : keyOf(unpack(packAt(tx, end))[0] as Entry),
   }
+}
+
+/** Reads and decodes the range that `readPacks` would return, in a transaction of its own. */
+export function readRange(
+  kv: Pick<KeyValue, 'read'>,
+  wanted: { readonly from: Uint8Array; readonly packsMax: number },
+): Range {
+  return reading(kv, (tx) => {
+    const marker = readSyncMarker(tx)
+    assert(marker !== undefined, 'the sync marker must exist before a range is read')
+    return decodeRange(readPacks(tx, marker, wanted), wanted.from)
+  })
 }
 
 /**

@@ -2,7 +2,6 @@
  * Entry file of a replica's state sync thread. It downloads the full state and the chunks of the replica's
  * snapshot, and serves both to other members.
  */
-import { statfsSync } from 'node:fs'
 import { join } from 'node:path'
 import { workerData } from 'node:worker_threads'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
@@ -12,10 +11,14 @@ import { resolveSecret } from '#cli/shared/secret.ts'
 import { openChunkReader } from '#cli/snapshot/support/locations.ts'
 import { startChunkService } from '#cli/snapshot/support/replica.ts'
 import { acceptRpcThreads } from '#cli/replica/rpc-ports.ts'
-import { syncedStatePath, openSyncedState } from '#cli/replica/synced-state.ts'
+import {
+  openSyncedState,
+  requireFreeSpace,
+  syncedStatePath,
+  verifiedDump,
+} from '#cli/replica/synced-state.ts'
 import { transportFor } from '#cli/shared/tls.ts'
 import { KeccakStream } from '#wasm/keccak-stream.ts'
-import { Fault } from '#lib/fault.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
@@ -42,7 +45,8 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
   let store: Store | undefined
   const deps = {
     copy,
-    requireFreeSpace,
+    dump: verifiedDump(options),
+    requireFreeSpace: () => requireFreeSpace(syncedStatePath(options), options),
     sharedStatus: createSharedStatus(sharedStatus),
     clock: createClock(),
     random: createRandom(),
@@ -75,12 +79,3 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
   )
   onCommand(acceptRpcThreads((port) => serveRelayed(createMailbox(port), serve), scope))
 })
-
-function requireFreeSpace(): void {
-  const { bavail, bsize } = statfsSync(syncedStatePath(options))
-  if (bavail * bsize >= options.freeDiskBytesMin) return
-  throw new Fault(
-    'state-sync/disk-low',
-    `low disk space: only ${Math.floor((bavail * bsize) / 2 ** 20)} MiB free for ${syncedStatePath(options)}; free some space, or lower --min-free-disk`,
-  )
-}

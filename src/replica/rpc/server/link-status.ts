@@ -44,6 +44,8 @@ export function linkStatus({
     const headAtMs = sharedStatus.headAtMs()
     const copied = snapshot.stateSyncMarker()
     const [history, base] = [sharedStatus.backfillProgress(), sharedStatus.baseProgress()]
+    // A progress bar would suggest that waiting helps.
+    const hasSource = !sharedStatus.conditions().includes('state-sync/no-source')
     const chainFrom = snapshot.hasPartialState ? snapshot.headersFrom + 1 : snapshot.chainFrom
     return {
       kind: 'status',
@@ -67,7 +69,7 @@ export function linkStatus({
       headAgeMs: headAtMs === 0 ? undefined : Math.max(0, Math.floor(clock.wallMs() - headAtMs)),
       hasPartialState: snapshot.hasPartialState,
       syncProgress: [
-        copied ? stateSyncProgress(copied) : base && { what: 'state', ...base },
+        copied ? (hasSource ? stateSyncProgress(copied) : undefined) : base && { what: 'state', ...base },
         history && { what: 'history', ...history },
         indexProgress(snapshot, sharedStatus),
       ].filter((fill) => fill !== undefined),

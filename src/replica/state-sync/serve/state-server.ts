@@ -14,7 +14,7 @@ import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES } from '#store/rows/rows.ts'
 import type { Store } from '#store/store.ts'
 import { createStateResponder, type StateHandlers } from '#link/codec/state-sync.ts'
 import { CODES_MAX } from '#replica/state-sync/limits.ts'
-import { blockToRead } from '#replica/state-sync/source.ts'
+import { blockToRead, HAS_NO_SOURCE } from '#replica/state-sync/source.ts'
 import { notReady, readDisputeState, withSyncedState } from '#replica/state-sync/store-reads.ts'
 import { offeredJoinPoint } from './join-points.ts'
 import { serveBackfillBlock } from './backfill.ts'
@@ -38,10 +38,12 @@ export function createStateServer(
   {
     prove,
     isBackfilling,
+    hasNoSource,
     extraHandlers,
   }: {
     readonly prove: string
     readonly isBackfilling?: () => boolean
+    readonly hasNoSource?: () => boolean
     readonly extraHandlers?: StateHandlers | undefined
   },
 ): Exchange {
@@ -55,8 +57,10 @@ export function createStateServer(
           const mark = readSyncMarker(tx)
           if (mark === undefined || !isValidFor(mark, snapshot))
             throw notReady('synced state changed during the request')
-          if (compareBytes(from, mark.next) >= 0) return { ...mark, packs: NOTHING, to: from }
-          return { ...mark, ...readPacks(tx, mark, { from, packsMax: PACKS_MAX }) }
+          if (compareBytes(from, mark.next) < 0)
+            return { ...mark, ...readPacks(tx, mark, { from, packsMax: PACKS_MAX }) }
+          if (hasNoSource?.()) throw notReady(HAS_NO_SOURCE)
+          return { ...mark, packs: NOTHING, to: from }
         }),
       ),
     rows: ({ from }) =>

@@ -16,7 +16,7 @@ export function parseEnode(enode: string): PeerAddress {
     return { id: fromHex(`0x${key}`), host, port: Number(port) }
   throw new Fault(
     'peer/address',
-    `"${enode}" is not the address of an open P2P port: expected enode://KEY@HOST:PORT, as in the client's log. State cannot be synced from a client without one, such as geth --dev: omit --state-sync, or run drover dev --state on-demand`,
+    `"${enode}" is not the address of an open P2P port: expected enode://KEY@HOST:PORT, as in the node's log. State cannot be synced from a node without one, such as geth --dev`,
   )
 }
 
@@ -25,7 +25,7 @@ export function parseEnode(enode: string): PeerAddress {
  * from its own network. It runs next to its master, so the master's host is tried first. A wrong host cannot
  * complete the handshake, because it lacks the key.
  */
-export function dialCandidates(peer: PeerAddress, masterLink: string): PeerAddress[] {
+export function dialCandidates(peer: PeerAddress, masterLink: string): [PeerAddress, ...PeerAddress[]] {
   const host = masterLink.startsWith('unix:') ? '127.0.0.1' : masterLink.replace(/^\[|\]?:\d+$/g, '')
   return host === peer.host ? [peer] : [{ ...peer, host }, peer]
 }

@@ -136,7 +136,7 @@ export async function estimateSlotCount(
 function stateUnavailable({ number }: Header): Fault<'state-sync/state-unavailable'> {
   return new Fault(
     'state-sync/state-unavailable',
-    `execution client does not serve the state of block ${number}: it is too far from this replica's head, or is still syncing`,
+    `peer does not serve the state of block ${number}: it is still syncing, too far from this replica's head, or on another chain`,
     { block: number },
   )
 }

@@ -1,0 +1,113 @@
+/**
+ * Failover between the sources of state sync. Each source backs off on its own, so one that keeps failing
+ * neither delays the others nor receives many requests. The failures also explain why state sync stands still.
+ */
+import type { Fault } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import { SYNC_BACKOFF_MAX_MS } from './limits.ts'
+import type { SourceCandidate } from './source.ts'
+
+const RETRY_MS_MIN = 250
+/** Members start in any order, so failures are reported only after they have lasted this long. */
+const STALL_GRACE_MS = 15_000
+/** Pause after a source had nothing new. */
+const POLL_INTERVAL_MS = 1_000
+/**
+ * Faults which show that a source has no state to offer until an operator acts, and the pause before the next
+ * attempt. Asking a member is cheap, whereas a node counts the connections to its P2P port.
+ */
+const UNUSABLE_RETRY_MS: Readonly<Record<string, number>> = {
+  'peer/no-snap': 60_000,
+  'peer/other-chain': 60_000,
+  'peer/address': 60_000,
+  'state-sync/no-source': 2_000,
+}
+/** Faults that are a source's own doing. Others are normal while members start and stop. */
+const WARNED = /^(peer|chain|store|state-import)\/|^state-sync\/(no-code|malformed)$/
+
+/** Why state sync makes no progress. `no-source` means that waiting will not help. */
+export interface SyncProblem {
+  readonly kind: 'stalled' | 'no-source'
+  readonly reason: string
+}
+
+interface SourceRecord {
+  readonly retryAtMs: number
+  /** Consecutive failures. */
+  readonly failures: number
+  readonly fault?: Fault
+}
+
+interface FailoverDeps {
+  /** Lists the sources that are known now, best first. */
+  readonly sources: () => readonly SourceCandidate[]
+  /** Called with a problem while there is one, and with undefined once it is over. */
+  readonly onProblem: (problem: SyncProblem | undefined) => void
+  readonly clock: Clock
+  readonly log: Logger
+}
+
+export class Failover {
+  readonly #deps: FailoverDeps
+  readonly #records = new Map<string, SourceRecord>()
+  #failingSinceMs: number | undefined
+  #hasNoSource = false
+
+  constructor(deps: FailoverDeps) {
+    this.#deps = deps
+  }
+
+  /** Returns the best source that is not backing off. */
+  next(): SourceCandidate | undefined {
+    const sources = this.#deps.sources()
+    for (const known of this.#records.keys())
+      if (!sources.some(({ name }) => name === known)) this.#records.delete(known)
+    const nowMs = this.#deps.clock.nowMs()
+    return sources.find(({ name }) => (this.#records.get(name)?.retryAtMs ?? nowMs) <= nowMs)
+  }
+
+  /** Reports whether a local source has appeared, which is much faster than the one in use. */
+  hasBetterThan({ isLocal }: SourceCandidate): boolean {
+    return !isLocal && this.#deps.sources().some((one) => one.isLocal && !this.#records.has(one.name))
+  }
+
+  /** Records that `source` has delivered state or, without one, that no state is needed. */
+  succeeded(source?: SourceCandidate): void {
+    if (source !== undefined) this.#records.delete(source.name)
+    this.#failingSinceMs = undefined
+    this.#hasNoSource = false
+    this.#deps.onProblem(undefined)
+  }
+
+  /** Records that `source` works but has nothing new, like a replica that is still syncing. */
+  hadNothingNew({ name }: SourceCandidate): void {
+    this.#records.set(name, { retryAtMs: this.#deps.clock.nowMs() + POLL_INTERVAL_MS, failures: 0 })
+    if (this.#hasNoSource) this.succeeded()
+  }
+
+  /** Records a failure of `source` or, without one, of this replica. */
+  failed(fault: Fault, source: SourceCandidate | undefined): void {
+    const { sources, clock, onProblem } = this.#deps
+    this.#failingSinceMs ??= clock.nowMs()
+    if (source !== undefined) this.#backOff(source.name, fault)
+    const faults = sources().map(({ name }) => ({ name, last: this.#records.get(name)?.fault }))
+    const reasons = faults.flatMap(({ name, last }) => (last ? `${name}: ${last.message}` : []))
+    const reason = source === undefined ? fault.message : reasons.join('; ')
+    // It stays set when a source is out of reach for a moment, so that the report does not flap.
+    this.#hasNoSource ||=
+      faults.length > 0 && faults.every(({ last }) => last && last.code in UNUSABLE_RETRY_MS)
+    if (this.#hasNoSource) onProblem({ kind: 'no-source', reason })
+    else if (clock.nowMs() - this.#failingSinceMs >= STALL_GRACE_MS) onProblem({ kind: 'stalled', reason })
+  }
+
+  #backOff(source: string, fault: Fault): void {
+    const { clock, log } = this.#deps
+    const { code, message: reason } = fault
+    const { failures = 0, fault: last } = this.#records.get(source) ?? {}
+    const pauseMs = UNUSABLE_RETRY_MS[code] ?? Math.min(SYNC_BACKOFF_MAX_MS, RETRY_MS_MIN * 2 ** failures)
+    this.#records.set(source, { retryAtMs: clock.nowMs() + pauseMs, failures: failures + 1, fault })
+    const level = last?.code === code ? 'debug' : WARNED.test(code) ? 'warn' : 'info'
+    log[level]('skipping state sync source', { source, code, reason })
+  }
+}

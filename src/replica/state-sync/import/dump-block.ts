@@ -1,0 +1,76 @@
+/**
+ * Finds the block of a state dump by its state root, among the headers that a replica has from the feed. A dump
+ * need not name its block: all blocks with the same root have the same state.
+ */
+import type { Header } from '#chain/header/header.ts'
+import { equalBytes, toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { StateRoot } from '#store/base-state/check-synced-state.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+import { settledNumber } from '#replica/state-sync/source.ts'
+
+/** Headers that are read in one transaction. */
+const HEADERS_AT_ONCE = 4_096
+
+/**
+ * Returns a canonical header with the dump's state root: a finalized one if possible, and otherwise the oldest.
+ *
+ * @param number the block that the operator has named, if any
+ * @throws Fault state-import/mismatch, state-import/unknown-block
+ */
+export function findDumpBlock(
+  store: Pick<Store, 'snapshot'>,
+  { root, accounts, slots }: StateRoot,
+  number: number | undefined,
+): Header {
+  const content = `its ${accounts} accounts and ${slots} slots have the state root ${toHex(root)}`
+  const remedy =
+    'write all three tables again from one copy of the database, with a --len that exceeds their number of rows'
+  if (number !== undefined) {
+    const header = requireDumpBlock(store, number)
+    if (equalBytes(header.stateRoot, root)) return header
+    throw new Fault(
+      'state-import/mismatch',
+      `the dump is not the state of block ${number}: ${content}, but the header has ${toHex(header.stateRoot)}. Omit --block to search for the block, or ${remedy}`,
+    )
+  }
+  const { oldest, head, settled } = inSnapshot(store, usableBlocks)
+  let found: Header | undefined
+  for (let at = head; at >= oldest && (found === undefined || found.number > settled); )
+    inSnapshot(store, (snapshot) => {
+      for (const end = Math.max(oldest, at - HEADERS_AT_ONCE); at >= end; at--) {
+        const header = snapshot.header(at)
+        if (header !== undefined && equalBytes(header.stateRoot, root)) found = header
+      }
+    })
+  if (found !== undefined) return found
+  throw new Fault(
+    'state-import/mismatch',
+    `the dump matches none of this replica's blocks, ${oldest} to ${head}: ${content}. If the dump is older than block ${oldest}, take a new one. If it is newer than block ${head}, let the replica catch up. Otherwise it is incomplete, damaged or from another chain: ${remedy}`,
+  )
+}
+
+/**
+ * Returns the canonical header of block `number`, if a dump of that block can be imported.
+ * @throws Fault state-import/unknown-block
+ */
+export function requireDumpBlock(store: Pick<Store, 'snapshot'>, number: number): Header {
+  return inSnapshot(store, (snapshot) => {
+    const { oldest, head } = usableBlocks(snapshot)
+    const header = number < oldest ? undefined : snapshot.header(number)
+    if (header !== undefined) return header
+    throw new Fault(
+      'state-import/unknown-block',
+      number < oldest
+        ? `block ${number} is too old: this replica has the feed's changes only from block ${oldest} on. Take a new dump while the cluster is running`
+        : `block ${number} is not on the feed yet: this replica is at block ${head}. Start the cluster, let it catch up, and run the command again`,
+    )
+  })
+}
+
+/** A replica needs every change since the dump's block, and cannot mix the dump with newer synced state. */
+function usableBlocks(snapshot: Snapshot) {
+  const oldest = (snapshot.stateSyncMarker()?.since ?? snapshot.first()).number
+  return { oldest, head: snapshot.heads.head.number, settled: settledNumber(snapshot) }
+}

@@ -1,0 +1,130 @@
+/**
+ * Decodes the three tables of a state dump, which are named and laid out like reth's (docs/state-import.md). A
+ * table may be split over several files. Nothing in a dump is trusted until its state root has been computed.
+ */
+import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { concatBytes, equalBytes, fromHex, toHex, tryFromHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { type Entry, HASH_BYTES, NO_SLOT } from '#store/base-state/entries.ts'
+import { encodeAccount, encodeSlot } from '#store/rows/rows.ts'
+import { type DumpFile, malformed, readRows } from './dump-file.ts'
+
+export const DUMP_TABLES = ['HashedAccounts', 'HashedStorages', 'Bytecodes'] as const
+export type DumpTable = (typeof DUMP_TABLES)[number]
+/** The files of each table, in order. */
+export type Dump = Readonly<Record<DumpTable, readonly DumpFile[]>>
+
+const NO_CODE = fromHex(EMPTY_CODE_HASH)
+/** The code of a delegated account is this prefix and an address (EIP-7702). */
+const DELEGATION = fromHex('0xef0100')
+
+type Fields = Readonly<Record<string, unknown>>
+/** Decodes a row from its key and value. Returns undefined if the value is malformed. */
+type Decode<T> = (key: Uint8Array, value: unknown) => T | undefined
+
+/** Reads the rows of one table in order, holding one piece of a file in memory. */
+export class TableReader<T> {
+  readonly #files: readonly DumpFile[]
+  readonly #decode: Decode<T>
+  readonly #pieceBytes: number | undefined
+  #next: number
+  /** Where the piece in memory starts, in bytes from the start of the table's first file. */
+  position: number
+  /** The remaining rows of that piece, last first. */
+  rows: T[] = []
+
+  constructor(
+    files: readonly DumpFile[],
+    decode: Decode<T>,
+    { position, pieceBytes }: { readonly position: number; readonly pieceBytes: number | undefined },
+  ) {
+    this.#files = files
+    this.#decode = decode
+    this.#pieceBytes = pieceBytes
+    this.#next = this.position = position
+  }
+
+  /**
+   * Reads the next piece that has rows, and returns its first row, or undefined at the end of the table.
+   * @throws Fault state-import/malformed, state-import/mismatch
+   */
+  async refill(): Promise<T | undefined> {
+    let start = 0
+    for (const file of this.#files) {
+      while (this.#next < start + file.size) {
+        const { rows, next } = await readRows(file, this.#next - start, this.#pieceBytes)
+        this.position = this.#next
+        this.#next = start + next
+        this.rows = rows.map((row) => this.#decodeRow(row, file)).reverse()
+        if (rows.length > 0) return this.rows.at(-1)
+      }
+      start += file.size
+    }
+    this.position = this.#next
+    return undefined
+  }
+
+  #decodeRow(row: unknown, file: DumpFile): T {
+    const key = Array.isArray(row) && row.length === 2 ? hashIn(row[0]) : undefined
+    const decoded = key && this.#decode(key, (row as unknown[])[1])
+    if (decoded !== undefined) return decoded
+    throw malformed(file, `this is not a row of its table: ${JSON.stringify(row).slice(0, 300)}`)
+  }
+}
+
+export function decodeAccountRow(account: Uint8Array, value: unknown): Entry | undefined {
+  const { nonce: count, balance: wei, bytecode_hash: hash } = fieldsIn(value)
+  const nonce = integerIn(Number.isSafeInteger(count) ? `0x${(count as number).toString(16)}` : count, 8)
+  const [balance, codeHash] = [integerIn(wei, 32), hash === null ? NO_CODE : hashIn(hash)]
+  if (nonce === undefined || balance === undefined || codeHash === undefined) return undefined
+  return { account, slot: NO_SLOT, value: encodeAccount(nonce, balance, codeHash) }
+}
+
+/** The value of the result is empty if the slot is zero. */
+export function decodeSlotRow(account: Uint8Array, value: unknown): Entry | undefined {
+  const fields = fieldsIn(value)
+  const [slot, word] = [hashIn(fields['key']), integerIn(fields['value'], 32)]
+  return slot && word && { account, slot, value: encodeSlot(word) }
+}
+
+/** @throws Fault state-import/mismatch if the code does not have the hash in its key */
+export function decodeCodeRow(hash: Uint8Array, value: unknown): Uint8Array | undefined {
+  const code = bytesIn(value) ?? revmBytecodeIn(fieldsIn(value))
+  if (code === undefined || equalBytes(keccak256(code), hash)) return code
+  throw new Fault(
+    'state-import/mismatch',
+    `the dump is damaged: the code under ${toHex(hash)} in Bytecodes has another hash. Write the dump again`,
+  )
+}
+
+/** Extracts the code from revm's `Bytecode`, which pads legacy code and abbreviates a delegation. */
+function revmBytecodeIn({ LegacyAnalyzed: legacy, Eip7702: delegation }: Fields): Uint8Array | undefined {
+  const address = bytesIn(fieldsIn(delegation)['delegated_address'])
+  if (address !== undefined) return concatBytes(DELEGATION, address)
+  const { bytecode, original_len: length } = fieldsIn(legacy)
+  const padded = bytesIn(bytecode)
+  const isInside = padded && typeof length === 'number' && length >= 0 && length <= padded.length
+  return isInside ? padded.subarray(0, length) : undefined
+}
+
+function fieldsIn(value: unknown): Fields {
+  return typeof value === 'object' && value !== null ? (value as Fields) : {}
+}
+
+function bytesIn(value: unknown): Uint8Array | undefined {
+  return typeof value === 'string' ? tryFromHex(value) : undefined
+}
+
+function hashIn(value: unknown): Uint8Array | undefined {
+  const bytes = bytesIn(value)
+  return bytes?.length === HASH_BYTES ? bytes : undefined
+}
+
+/** Decodes a hexadecimal integer into exactly `length` bytes. */
+function integerIn(value: unknown, length: number): Uint8Array | undefined {
+  if (typeof value !== 'string' || !value.startsWith('0x') || value.length === 2) return undefined
+  return value.length > 2 + 2 * length
+    ? undefined
+    : tryFromHex(`0x${value.slice(2).padStart(2 * length, '0')}`)
+}

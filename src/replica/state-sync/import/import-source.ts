@@ -1,0 +1,73 @@
+/**
+ * State sync source that reads a dump which `drover state import` has verified. The syncer treats it like any
+ * other source, so the replica keeps serving, resumes after a kill, and passes the state on to other replicas.
+ */
+import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import { assert } from '#lib/assert.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import { type KeyValue, reading } from '#io/storage/key-value.ts'
+import { putSyncMarker, readSyncMarker } from '#store/base-state/sync-marker.ts'
+import { readRange } from '#store/base-state/synced-state.ts'
+import { getParts } from '#store/parts.ts'
+import type { Store } from '#store/store.ts'
+import type { SourceCandidate } from '#replica/state-sync/source.ts'
+import { withSyncedState } from '#replica/state-sync/store-reads.ts'
+
+/** Packs in one range (1 MB). */
+const PACKS_MAX = 512
+
+/** The place where `drover state import` leaves a verified dump for the replica. */
+export interface VerifiedDump {
+  exists(): boolean
+  /** Opens it until the signal is aborted. @throws Fault store/* */
+  open(signal: AbortSignal): Pick<KeyValue, 'read'>
+  remove(): void
+}
+
+/** Records that the staged dump is the state of `block`. The caller has compared the state roots. */
+export function markVerified(staging: KeyValue, block: BlockRef): void {
+  staging.write((tx) => {
+    const marker = readSyncMarker(tx)
+    assert(marker !== undefined, 'a dump must be staged before it is verified')
+    putSyncMarker(tx, { ...marker, since: block, readAt: block })
+  })
+}
+
+/** Creates the source for a verified dump. Opening it removes a dump that the store can never use. */
+export function importSource(
+  dump: VerifiedDump,
+  { store, clock }: { readonly store: Pick<Store, 'snapshot'>; readonly clock: Clock },
+): SourceCandidate {
+  const name = 'the imported dump'
+  return {
+    name,
+    isLocal: true,
+    async open(signal) {
+      const staged = dump.open(signal)
+      const readAt = reading(staged, readSyncMarker)?.readAt
+      const isUsable = withSyncedState(
+        store,
+        ({ hashAt }, { since }) =>
+          readAt && readAt.number >= since.number && (hashAt(readAt.number) ?? readAt.hash) === readAt.hash,
+      )
+      if (readAt === undefined || !isUsable) {
+        dump.remove()
+        throw new Fault(
+          'state-import/unknown-block',
+          `discarded the dump: its block${readAt ? ` ${describeBlock(readAt)}` : ''} is no longer on this replica's chain. Import a new one`,
+        )
+      }
+      return {
+        name,
+        async *ranges(from) {
+          await clock.sleep(0, signal) // lets this thread serve other members
+          yield { ...readRange(staged, { from, packsMax: PACKS_MAX }), readAt }
+        },
+        slotCount: async () => undefined,
+        codes: async (hashes) =>
+          reading(staged, (tx) => hashes.flatMap((hash) => getParts(tx, 'code', hash) ?? [])),
+      }
+    },
+  }
+}
