@@ -266,6 +266,30 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the head is past a fork that this release does not support: execution clients serve calls, fees, transactions and receipts"
           description: Upgrade this replica; its store is kept.
+      - alert: DroverForkMismatch
+        expr: drover_replica_condition{code="fork/mismatch"} == 1 or drover_master_condition{code="fork/mismatch"} == 1
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: the chain's rules disagree with an execution client's: execution clients serve calls, fees, transactions and receipts"
+          description: The master's log names the difference; correct the client's config, pass it to the master with --chain FILE, or upgrade drover.
+      - alert: DroverForkClientOutdated
+        expr: drover_master_condition{code="fork/client-outdated"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the execution client does not schedule a fork of this chain, and will leave the chain at that fork"
+          description: Upgrade the execution client; if the fork was postponed, upgrade drover or correct the config file.
+      - alert: DroverForkSchedulesDiffer
+        expr: drover_replica_condition{code="fork/schedules-differ"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the masters' execution clients disagree about an upcoming fork"
+          description: Upgrade all execution clients before the fork.
       - alert: DroverClientStateChanged
         expr: drover_gateway_condition{code="client/state-changed"} == 1
         for: 15m

@@ -195,6 +195,7 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   const localHead = await retryForever(session, () => chain.open(joined, deps.executor), signal)
   session.clientHead = localHead
   session.rules = chain.rules()
+  session.rules.onChange(() => session.heartbeatNow())
   statusSource.join(identity, readBack)
   const joinedFeed = { link, readBack, publisher, blockTime }
   startPublishing(session, { ...joinedFeed, opened: given.opened }, scope)

@@ -36,6 +36,13 @@ export const masterOptions = {
     group: 'Execution client',
     help: 'Name of the execution client. Masters share a name only if they share a client (default: the host name plus the port or path of --client)',
   },
+  chain: {
+    flag: 'chain',
+    type: 'text',
+    value: 'name|id|file',
+    group: 'Execution client',
+    help: "Expected chain: mainnet, sepolia, hoodi, holesky, a chain ID, or a geth-format config or genesis file with the chain's rules. A client on another chain is refused (default: the client's chain)",
+  },
   genesisPath: {
     flag: 'genesis',
     type: 'text',

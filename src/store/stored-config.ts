@@ -32,7 +32,7 @@ export function storedConfig(
     if (read?.revision !== revision)
       read = {
         revision,
-        config: withForks(given ?? firstConfig(store()?.identity()), store()?.forks() ?? []),
+        config: withForks(given ?? initialConfig(store()?.identity()), store()?.forks() ?? []),
       }
     return read.config
   }
@@ -54,7 +54,14 @@ export function storedConfig(
   }
 }
 
-function firstConfig(identity: StoreIdentity | undefined): ChainConfig {
+/**
+ * Returns the config to which a replica adds the announced forks.
+ *
+ * @throws Fault store/no-rules
+ */
+export function initialConfig(
+  identity: Pick<StoreIdentity, 'chainConfig' | 'genesisHash'> | undefined,
+): ChainConfig {
   if (identity?.chainConfig === undefined)
     throw new Fault(
       'store/no-rules',

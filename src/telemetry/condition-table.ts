@@ -204,6 +204,31 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'error',
   },
+  'fork/mismatch': {
+    message:
+      "the chain's rules disagree with an execution client's: execution clients serve calls, fees, transactions and receipts",
+    resolved: "the chain's rules agree with the execution clients' again",
+    remedy:
+      "the master's log names the difference; correct the client's config, pass it to the master with --chain FILE, or upgrade drover",
+    ready: 'ready',
+    level: 'error',
+  },
+  'fork/client-outdated': {
+    message:
+      'the execution client does not schedule a fork of this chain, and will leave the chain at that fork',
+    resolved: 'the execution client schedules all known forks of this chain',
+    remedy:
+      'upgrade the execution client; if the fork was postponed, upgrade drover or correct the config file',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'fork/schedules-differ': {
+    message: "the masters' execution clients disagree about an upcoming fork",
+    resolved: "the masters' execution clients agree about upcoming forks",
+    remedy: 'upgrade all execution clients before the fork',
+    ready: 'ready',
+    level: 'warn',
+  },
   'client/state-changed': {
     message: 'a dev node has changed its state without a block: it serves the reads that differ',
     resolved: 'the state read from the dev node matches its blocks again',
@@ -221,7 +246,7 @@ const CODES = Object.keys(CONDITIONS) as readonly ConditionCode[]
  * Conditions that callers see. The first active one appears in `/ready` and in the X-Drover-Condition header
  * of each response.
  */
-export const PUBLIC_CONDITIONS: readonly ConditionCode[] = ['fork/stopped', 'fork/passed']
+export const PUBLIC_CONDITIONS: readonly ConditionCode[] = ['fork/stopped', 'fork/passed', 'fork/mismatch']
 
 /** Looks up a condition. Returns undefined for an unknown code, which another release may send. */
 export function conditionOf(code: string): Condition | undefined {

@@ -20,6 +20,11 @@ export function forkId(
   return toHex(fourBytes(sum))
 }
 
+/** Computes the fork hash that follows `before` once forks have activated at the given times. */
+export function forkIdAfter(before: string, times: readonly number[]): Hex {
+  return toHex(fourBytes(times.reduce((sum, at) => crc32(eightBytes(at), sum), Number(before))))
+}
+
 const POLYNOMIAL = 0xed_b8_83_20
 
 /**

@@ -8,7 +8,14 @@ import { jsonBigint, type JsonObject, jsonObject } from '#chain/codec/json-field
 import { checkEip170, ethereumFamily, normalizeConfig, schedulesMerge } from '#chain/ethereum/schedule.ts'
 import { opStackFamily } from '#chain/op-stack/schedule.ts'
 import { Fault } from '#lib/fault.ts'
-import { type ChainConfig, type ChainFamily, FORK_KEY, hasReached, type ScheduledFork } from './rules.ts'
+import {
+  type ChainConfig,
+  type ChainFamily,
+  FORK_KEY,
+  hasReached,
+  MISMATCH_KEY,
+  type ScheduledFork,
+} from './rules.ts'
 
 /**
  * Chain families by the config key that holds their parameters. A config with none of these keys is
@@ -96,6 +103,11 @@ function ownEntries(json: JsonObject): (readonly [path: string, value: unknown])
   ])
 }
 
+/** Returns whether a config has Ethereum's rules, and not those of another chain family. */
+export function isEthereumConfig(json: JsonObject): boolean {
+  return familyKey(json) === undefined
+}
+
 function familyKey(json: JsonObject): string | undefined {
   return Object.keys(FAMILIES).find((key) => json[key] !== undefined && json[key] !== null)
 }
@@ -118,7 +130,9 @@ function knownUntil(unknownForks: readonly ScheduledFork[], known: ChainConfig):
     if (fork === undefined) return
     throw new Fault(
       'chain/unknown-fork',
-      `this release does not support the fork at ${fork.key} ${fork.at}: upgrade drover`,
+      fork.key === MISMATCH_KEY
+        ? 'the execution client may have other rules for this block: use a gateway that is linked to a master'
+        : `this release does not support the fork at ${fork.key} ${fork.at}: upgrade drover`,
       { ...fork },
     )
   }

@@ -9,13 +9,22 @@ import { blobParameters, blobScheduleIn } from '#chain/ethereum/blob-schedule.ts
 import { ethereumFamily } from '#chain/ethereum/schedule.ts'
 import { faultCode } from '#lib/fault.ts'
 import { forksIn, parseChainConfig, scheduledValuesIn } from './fork-schedule.ts'
-import { type ChainConfig, hasReached, type ScheduledFork } from './rules.ts'
+import {
+  type BlobParameters,
+  type ChainConfig,
+  hasReached,
+  MISMATCH_KEY,
+  type ScheduledFork,
+} from './rules.ts'
 
 /**
  * Placeholder keys for forks learned from `eth_config`, which does not name them. A named fork with the same
  * activation time takes precedence.
  */
 export const UNNAMED_FORK_KEYS = { blobs: 'bpoTime', unknown: 'unnamedTime' } as const
+
+/** The activation time with which a master announces that a fork is cancelled. */
+export const NEVER = Number.MAX_SAFE_INTEGER
 
 /**
  * Lists the forks that a config schedules after `block`. Ethereum's block-number forks are treated as past on
@@ -38,23 +47,30 @@ export function forksAfter(
 }
 
 /**
- * Returns the config with `forks` added. If two forks have the same name, the later one in the list wins. If
- * the result would be malformed, the new forks are added as unknown forks.
+ * Returns the config with `forks` added. If two forks have the same name, the later one in the list wins, but of
+ * several mismatches the earliest. If the result would be malformed, the new forks are added as unknown forks.
  */
 export function withForks(config: ChainConfig, forks: readonly ScheduledFork[]): ChainConfig {
   if (forks.length === 0) return config
   const withKey = (key: string) => forks.filter((fork) => fork.key === key).sort((a, b) => a.at - b.at)
   const unnamed = [...withKey(UNNAMED_FORK_KEYS.blobs), ...withKey(UNNAMED_FORK_KEYS.unknown)]
-  const named = forks.filter((fork) => !unnamed.includes(fork))
+  const named = [...forks.filter((fork) => !unnamed.includes(fork)), ...withKey(MISMATCH_KEY).slice(0, 1)]
   try {
     return parseChainConfig(unnamed.reduce(addUnnamed, named.reduce(add, config.json)))
   } catch (error) {
     if (faultCode(error) !== 'chain/malformed') throw error
     const unusable = forks
-      .filter(({ key, at }) => config.json[key] !== at)
-      .map(({ key, at }) => [`incomplete ${key}`, at])
+      .filter(({ key, at }) => config.json[key] !== at && at !== NEVER)
+      .map(({ key, at }) => [`${INCOMPLETE}${key}`, at])
     return parseChainConfig({ ...config.json, ...Object.fromEntries(unusable) })
   }
+}
+
+const INCOMPLETE = 'incomplete '
+
+/** Returns whether `withForks` had to add forks as unknown ones, because they did not fit the config. */
+export function hasIncompleteForks({ unknownForks }: ChainConfig): boolean {
+  return unknownForks.some(({ key }) => key.startsWith(INCOMPLETE))
 }
 
 /** Returns the config without the forks after `block`, which may still be rescheduled or cancelled. */
@@ -77,8 +93,14 @@ export function describeFork({ key, at }: ScheduledFork): string {
   return `${key} ${at}`
 }
 
+/** Returns whether two sets of blob parameters are equal, or both absent. */
+export function isSameBlob(one: BlobParameters | undefined, other: BlobParameters | undefined): boolean {
+  return (['target', 'max', 'baseFeeUpdateFraction'] as const).every((key) => one?.[key] === other?.[key])
+}
+
 function add(json: JsonObject, fork: ScheduledFork): JsonObject {
   const { key, at, blob, value = at } = fork
+  if (at === NEVER) return withValue(json, key, undefined)
   const added = withValue(json, pathOf(fork), value)
   return blob === undefined ? added : withValue(added, `blobSchedule.${key.replace(/Time$/, '')}`, blob)
 }

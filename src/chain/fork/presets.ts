@@ -58,6 +58,16 @@ export function presetOf(genesisHash: string): JsonObject | undefined {
   return name === undefined ? undefined : PRESETS[name]
 }
 
+/** Returns the genesis hash of the public network with this name, or undefined for any other name. */
+export function presetGenesisHash(name: string): string | undefined {
+  return Object.keys(GENESIS_HASHES).find((hash) => GENESIS_HASHES[hash] === name)
+}
+
+/** Returns the name of the public network with this genesis hash, or undefined for any other chain. */
+export function presetNameOf(genesisHash: string): string | undefined {
+  return GENESIS_HASHES[genesisHash]
+}
+
 /**
  * Returns the config of a public network by name.
  *

@@ -1,118 +1,131 @@
 /**
- * Converts an execution client's `eth_config` response (EIP-7910) into a genesis `config` in geth's format.
- * The response does not name forks, so each is identified by its precompiles and system contracts.
+ * The rules that an execution client reports in `eth_config` (EIP-7910). The response does not name forks, so
+ * each is identified by its precompiles and system contracts.
  */
-import { jsonNumber, type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
-import { Fault } from '#lib/fault.ts'
+import { jsonBigint, jsonFixed, jsonNumber, type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
+import { toHex } from '#lib/bytes.ts'
 import { PRECOMPILES, SYSTEM_CONTRACTS } from '#chain/ethereum/reported-names.ts'
 import { blobParameters } from '#chain/ethereum/blob-schedule.ts'
-import { forksIn } from './fork-schedule.ts'
-import { UNNAMED_FORK_KEYS, withForks } from './later-forks.ts'
-import { type ChainConfig, isActive, type Rules, type ScheduledFork } from './rules.ts'
+import { type BlobParameters, type ChainConfig, type Fork, isActive, type Rules } from './rules.ts'
 
-/** The precompile or system contract that identifies each fork, newest first. */
-const FORK_MARKERS = [
-  ['amsterdam', 'BUILDER_DEPOSIT_CONTRACT_ADDRESS'],
-  ['osaka', 'P256VERIFY'],
-  ['prague', 'HISTORY_STORAGE_ADDRESS'],
-  ['cancun', 'KZG_POINT_EVALUATION'],
-] as const
-export type ReportedFork = (typeof FORK_MARKERS)[number][0]
+/** The forks that `eth_config` can describe, oldest first. */
+const REPORTED_FORKS = ['shanghai', 'cancun', 'prague', 'osaka', 'amsterdam'] as const satisfies Fork[]
+export type ReportedFork = (typeof REPORTED_FORKS)[number]
 
-const FROM_GENESIS: JsonObject = {
-  homesteadBlock: 0, eip150Block: 0, eip155Block: 0, eip158Block: 0, byzantiumBlock: 0, constantinopleBlock: 0, petersburgBlock: 0,
-  istanbulBlock: 0, berlinBlock: 0, londonBlock: 0, terminalTotalDifficulty: 0, shanghaiTime: 0,
-} // biome-ignore format: one table
-
-/** Builds the config of a chain on which `fork` and all earlier forks are active from genesis. */
-export function configAtFork(fork: ReportedFork, chainId: unknown): Record<string, unknown> {
-  const older = FORK_MARKERS.slice(FORK_MARKERS.findIndex(([name]) => name === fork))
-  return { ...FROM_GENESIS, chainId, ...Object.fromEntries(older.map(([name]) => [`${name}Time`, 0])) }
+export interface Report {
+  readonly current: ReportEntry
+  /** The next fork and, if it is a different one, the last. There may be others in between. */
+  readonly upcoming: readonly ReportEntry[]
 }
 
-/**
- * Builds a config from the `current` entry of an `eth_config` response. Its rules apply from genesis, because
- * the response has no earlier ones.
- *
- * @throws Fault chain/malformed, chain/unsupported-rules
- */
-export function reportedConfig(report: unknown): JsonObject {
-  const now = jsonObject(jsonObject(report, 'eth_config')['current'], 'current')
-  const fork = forkOf(now)
-  return {
-    ...configAtFork(fork, now['chainId']),
-    depositContractAddress: namesIn(now)[DEPOSITS],
-    blobSchedule: { [fork]: now['blobSchedule'] },
-    reportedSince: now['activationTime'],
-  }
-}
-
-/**
- * Lists the forks in an `eth_config` response that `config` lacks, up to the first one that this release does
- * not support.
- *
- * @param entries any of the response's `current`, `next` and `last`
- * @param since the timestamp, in seconds, up to which `config` is known to be correct
- * @throws Fault chain/malformed, chain/unsupported-rules
- */
-export function reportedForks(
-  entries: readonly unknown[],
-  config: ChainConfig,
-  since: number,
-): ScheduledFork[] {
-  const forks: ScheduledFork[] = []
-  for (const value of entries.filter((one) => one !== undefined && one !== null)) {
-    const entry = jsonObject(value, 'a fork of eth_config')
-    const at = jsonNumber(entry['activationTime'], 'activationTime')
-    if (at <= Math.max(since, Number(config.json['reportedSince'] ?? 0))) continue
-    const { json, unknownForks, simulatedRules } = withForks(config, forks)
-    if (unknownForks.some((fork) => fork.at <= at)) break
-    if (forksIn(json).some((fork) => fork.at === at)) continue
-    forks.push(
-      changeOf(entry, at, simulatedRules({ number: Number.MAX_SAFE_INTEGER, timestamp: at, merged: true })),
-    )
-  }
-  return forks
+export interface ReportEntry {
+  /** The activation time in seconds. A fork that is active at genesis may have any time up to the genesis'. */
+  readonly at: number
+  readonly chainId: bigint
+  readonly forkId: string | undefined
+  /** The supported fork that has exactly the reported precompiles and system contracts, if there is one. */
+  readonly fork: ReportedFork | undefined
+  /** The newest supported fork that adds one of the reported addresses. Dev nodes do not list them all. */
+  readonly closestFork: ReportedFork
+  readonly blob: BlobParameters | undefined
+  readonly depositContract: string | undefined
 }
 
 const DEPOSITS = 'DEPOSIT_CONTRACT_ADDRESS'
-const KNOWN_NAMES = [
-  DEPOSITS,
-  ...PRECOMPILES.map(([, , name]) => name),
-  ...SYSTEM_CONTRACTS.map(([, name]) => name),
-]
 
 /**
- * Identifies the fork of an entry. It is unknown if it adds an unrecognized name, or if the entry shows no
- * change.
+ * Parses the result of `eth_config`.
+ *
+ * @throws Fault chain/malformed, also for a client that has no current fork because it is before Shanghai
  */
-function changeOf(entry: JsonObject, at: number, before: Rules): ScheduledFork {
-  if (Object.keys(namesIn(entry)).some((name) => !KNOWN_NAMES.includes(name)))
-    return { key: UNNAMED_FORK_KEYS.unknown, at }
-  const fork = forkOf(entry)
-  const blob = entry['blobSchedule'] ? blobParameters(entry['blobSchedule'], fork) : undefined
-  if (!isActive(before, fork)) return { key: `${fork}Time`, at, ...(blob && { blob }) }
-  const isSame = (['target', 'max', 'baseFeeUpdateFraction'] as const).every(
-    (key) => blob?.[key] === before.blob?.[key],
-  )
-  return blob === undefined || isSame
-    ? { key: UNNAMED_FORK_KEYS.unknown, at }
-    : { key: UNNAMED_FORK_KEYS.blobs, at, blob }
+export function parseReport(value: unknown): Report {
+  const json = jsonObject(value, 'eth_config')
+  const [next, last] = ['next', 'last'].map((key) => (json[key] ? parseEntry(json[key], key) : undefined))
+  const upcoming = next === undefined ? [] : last !== undefined && last.at > next.at ? [next, last] : [next]
+  return { current: parseEntry(json['current'], 'current'), upcoming }
 }
 
-function namesIn(entry: JsonObject): JsonObject {
+function parseEntry(value: unknown, what: string): ReportEntry {
+  const json = jsonObject(value, what)
+  const address = (field: unknown): string => toHex(jsonFixed(field, 20, `an address in ${what}`))
+  const { [DEPOSITS]: deposits, ...contracts } = jsonObject(json['systemContracts'] ?? {}, 'systemContracts')
+  // By address, because clients have spelled the names differently.
+  const precompiles = jsonObject(json['precompiles'], 'precompiles')
+  const reported = new Set([...Object.values(precompiles), ...Object.values(contracts)].map(address))
+  const countReported = (fork: Fork): number => addressesAt(fork).filter((one) => reported.has(one)).length
+  const countMax = Math.max(...REPORTED_FORKS.map(countReported))
+  const closestFork = REPORTED_FORKS.find((fork) => countReported(fork) === countMax) as ReportedFork
+  const isExact = reported.size === countMax && addressesAt(closestFork).length === countMax
+  const hasBlobs = closestFork !== 'shanghai' && json['blobSchedule'] // reth reports Cancun's for Shanghai
   return {
-    ...jsonObject(entry['precompiles'] ?? {}, 'precompiles'),
-    ...jsonObject(entry['systemContracts'] ?? {}, 'systemContracts'),
+    at: jsonNumber(json['activationTime'], 'activationTime'),
+    chainId: jsonBigint(json['chainId'], 'chainId'),
+    forkId: json['forkId'] ? toHex(jsonFixed(json['forkId'], 4, 'forkId')) : undefined,
+    fork: isExact ? closestFork : undefined,
+    closestFork,
+    blob: hasBlobs ? blobParameters(json['blobSchedule'], what) : undefined,
+    depositContract: deposits ? address(deposits) : undefined,
   }
 }
 
-function forkOf(entry: JsonObject): ReportedFork {
-  const names = namesIn(entry)
-  const found = FORK_MARKERS.find(([, sign]) => sign in names)
-  if (found !== undefined) return found[0]
-  throw new Fault(
-    'chain/unsupported-rules',
-    'execution client reports pre-Cancun rules in eth_config, which are not supported',
+function addressesAt(fork: Fork): string[] {
+  const { [DEPOSITS]: _, ...contracts } = systemContractsOf({ fork })
+  return [...Object.values(precompilesOf({ fork })), ...Object.values(contracts)]
+}
+
+/** Returns the addresses of the precompiles under `rules`, by their names in `eth_config`. */
+export function precompilesOf(rules: Pick<Rules, 'fork'>): Record<string, string> {
+  const active = PRECOMPILES.filter(([since]) => isActive(rules, since))
+  return Object.fromEntries(
+    active.map(([, number, name]) => [name, `0x${number.toString(16).padStart(40, '0')}`]),
   )
+}
+
+/** Returns the addresses of the system contracts under `rules`, by their names in `eth_config`. */
+export function systemContractsOf(rules: Pick<Rules, 'fork' | 'depositContract'>): Record<string, string> {
+  const active = SYSTEM_CONTRACTS.filter(([since]) => isActive(rules, since))
+  return {
+    ...Object.fromEntries(active.map(([, name, address]) => [name, address])),
+    ...(isActive(rules, 'prague') && { [DEPOSITS]: toHex(rules.depositContract ?? new Uint8Array(20)) }),
+  }
+}
+
+const FROM_GENESIS: JsonObject = {
+  homesteadBlock: 0, eip150Block: 0, eip155Block: 0, eip158Block: 0, byzantiumBlock: 0, constantinopleBlock: 0, petersburgBlock: 0,
+  istanbulBlock: 0, berlinBlock: 0, londonBlock: 0, terminalTotalDifficulty: 0,
+} // biome-ignore format: one table
+
+/** Lists `fork` and the timestamp forks before it. */
+export function forksUpTo(fork: ReportedFork): readonly ReportedFork[] {
+  return REPORTED_FORKS.slice(0, REPORTED_FORKS.indexOf(fork) + 1)
+}
+
+/** Builds the config of a chain on which `fork` and all earlier forks are active from genesis. */
+export function configAtFork(fork: ReportedFork, chainId: unknown): Record<string, unknown> {
+  return {
+    ...FROM_GENESIS,
+    chainId,
+    ...Object.fromEntries(forksUpTo(fork).map((name) => [`${name}Time`, 0])),
+  }
+}
+
+/**
+ * Builds a config in geth's format from the current entry of `eth_config`. It applies that entry's rules from
+ * genesis, because the response has no earlier ones, and records from when they are known to be right.
+ */
+export function reportedConfig({ closestFork, chainId, depositContract, blob, at }: ReportEntry): JsonObject {
+  return {
+    ...configAtFork(closestFork, `0x${chainId.toString(16)}`),
+    depositContractAddress: depositContract,
+    ...(blob && { blobSchedule: { [closestFork]: blob } }),
+    reportedSince: at,
+  }
+}
+
+/**
+ * Returns the timestamp from which a config that was built from `eth_config` is right, or undefined for a
+ * config that has the chain's whole history.
+ */
+export function reportedSince({ json }: Pick<ChainConfig, 'json'>): number | undefined {
+  return json['reportedSince'] === undefined ? undefined : Number(json['reportedSince'])
 }

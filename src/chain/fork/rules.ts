@@ -48,6 +48,12 @@ export interface TimeFork {
 
 export const FORK_KEY = /^.{1,100}(Time|Block)$/
 
+/**
+ * The key of an entry that is announced like a fork, but means that the execution client may have other rules
+ * from its time on. It acts as an unknown fork for as long as it is announced.
+ */
+export const MISMATCH_KEY = 'mismatchTime'
+
 /** A fork as a config names it. */
 export interface ScheduledFork {
   /** Its path in the config: `osakaTime`, `bor.rioBlock`. */
@@ -99,14 +105,19 @@ export interface ChainConfig {
 }
 
 /** Returns whether `fork` is active under `rules`. */
-export function isActive(rules: Rules, fork: Fork): boolean {
+export function isActive(rules: Pick<Rules, 'fork'>, fork: Fork): boolean {
   return FORK_INDEX[rules.fork] >= FORK_INDEX[fork]
+}
+
+/** Returns whether a fork activates by timestamp, and not by block number. */
+export function isTimeFork({ key }: ScheduledFork): boolean {
+  return key.endsWith('Time')
 }
 
 /** Returns whether a block is at or after a fork's activation block or timestamp. */
 export function hasReached(
   block: { readonly number: number; readonly timestamp: number },
-  { key, at }: ScheduledFork,
+  fork: ScheduledFork,
 ): boolean {
-  return (key.endsWith('Time') ? block.timestamp : block.number) >= at
+  return (isTimeFork(fork) ? block.timestamp : block.number) >= fork.at
 }

@@ -21,6 +21,7 @@ import { type Endpoints, readyLine } from './ready-line.ts'
 import { startRoles } from './roles.ts'
 import { startTraffic } from './traffic.ts'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
+import { readExpectedChain } from '#cli/shared/expected-chain.ts'
 import { readChainConfig } from '#cli/shared/genesis-file.ts'
 import { loggerFor, logOptions } from '#cli/shared/logging.ts'
 import { runService, STOP_ALL_MS } from '#cli/shared/service.ts'
@@ -29,6 +30,7 @@ import { lockHolderPid, lockDirectory } from '#io/node/disk/directory-lock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
+import { masterOptions } from '#master/options.ts'
 import { stateSyncOptions } from '#replica/state-sync/options.ts'
 import { parseEnode } from '#replica/state-sync/snap/enode.ts'
 import { parseBackfillBlocks, backfillOptions } from '#replica/sync/backfill/options.ts'
@@ -100,6 +102,7 @@ const options = {
     group: 'Execution client',
     help: 'Follow this execution client instead of anvil: ipc:PATH, ws:// or http://',
   },
+  chain: masterOptions.chain,
   genesisPath: {
     flag: 'genesis',
     type: 'text',
@@ -165,6 +168,7 @@ export const devCommand = defineCommand({
     'trie',
     'json',
     'client',
+    'chain',
     'genesis',
     'state',
   ],
@@ -218,10 +222,11 @@ interface DevCluster {
  * interrupted startup leaves nothing behind.
  */
 async function startCluster(values: DevOptions, log: Logger, scope: Scope): Promise<DevCluster> {
-  if (values.genesisPath !== undefined && values.clientUrl === undefined)
+  const chainFlag = values.genesisPath !== undefined ? '--genesis' : values.chain !== undefined && '--chain'
+  if (chainFlag && values.clientUrl === undefined)
     throw new Fault(
       'options/invalid',
-      '--genesis applies only to an external execution client: add --client, or omit --genesis',
+      `${chainFlag} applies only to an external execution client: add --client, or omit ${chainFlag}`,
     )
   for (const enode of values.stateSyncEnodes) parseEnode(enode)
   const syncsState =
@@ -232,10 +237,11 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       '--state-sync-enode applies only to state sync: add --client, and omit --genesis and --state on-demand',
     )
   parseBackfillBlocks(values) // reject an invalid value before any role starts
-  if (values.genesisPath !== undefined) {
+  if (chainFlag) {
     // Also checked here, so that an invalid file gives one clear error instead of one from each role.
     installCommittedWasm()
     readChainConfig(values)
+    readExpectedChain(values)
   }
   if (values.clientUrl !== undefined) await requireClient(values.clientUrl)
   scope.signal.throwIfAborted()
@@ -266,6 +272,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     dir,
     ports,
     genesisPath,
+    chain: values.chain,
     syncArgs: [
       ...['--block-history', values.history, '--sync-duty-cycle', `${values.syncDutyCyclePercent}`],
       ...['--min-free-disk', `${values.freeDiskBytesMin}`],

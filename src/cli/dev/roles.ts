@@ -15,6 +15,8 @@ export interface RolesPlan {
   readonly ports: readonly number[]
   /** Undefined when attaching to a running node, whose chain is followed from a recent block. */
   readonly genesisPath: string | undefined
+  /** The masters' `--chain`. */
+  readonly chain: string | undefined
   /** Whether replicas fetch missing state on demand and store it. */
   readonly fetchesMissingState: boolean
   /**
@@ -75,7 +77,8 @@ export async function startRoles(
     const port = String(await anyFreePort())
     const link = `unix:${join(sockets, id)}`
     const instanceArgs = ['--id', id, '--datadir', join(dir, id), '--port', port, '--link', link]
-    const child = start(id, 'master', ...chain, ...instanceArgs, ...member(id))
+    const expected = plan.chain === undefined ? [] : ['--chain', plan.chain]
+    const child = start(id, 'master', ...chain, ...expected, ...instanceArgs, ...member(id))
     masters.push({ id, link, url: `http://127.0.0.1:${port}`, child })
   }
   const replicas: StartedRole[] = []

@@ -5,6 +5,7 @@
 import { readFileSync } from 'node:fs'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
 import { resolveClientId, clientHostOf, createSocketClient } from '#cli/shared/client-address.ts'
+import { readExpectedChain } from '#cli/shared/expected-chain.ts'
 import { type GenesisSettings, readGenesisBlock } from '#cli/shared/genesis-file.ts'
 import { genesisLimits } from '#chain/fork/limits.ts'
 import { configText } from '#chain/fork/later-forks.ts'
@@ -65,7 +66,7 @@ export const masterCommand = defineCommand({
   description:
     'Re-executes each block of an unmodified execution client, verifies the result against the header, and publishes the block with its state changes to the feed. Also forwards the requests that only the client can serve.',
   examples: [
-    'drover master --id m1 --client ipc:/var/lib/geth/geth.ipc \\\n    --feed 127.0.0.1:8650 --datadir ./m1',
+    'drover master --id m1 --client ipc:/var/lib/geth/geth.ipc --chain mainnet \\\n    --feed 127.0.0.1:8650 --datadir ./m1',
     'drover master --id m1 --client ws://127.0.0.1:8546 --genesis genesis.json \\\n    --feed 127.0.0.1:8650 --datadir ./m1',
   ],
   featured: [
@@ -75,6 +76,7 @@ export const masterCommand = defineCommand({
     'gossip-listen',
     'link',
     'client',
+    'chain',
     'datadir',
     'genesis',
     'host',
@@ -101,6 +103,7 @@ export const masterCommand = defineCommand({
     const { log, clock, random, transport, secret, scope } = runtime
     const genesis = values.genesisPath === undefined ? undefined : readGenesisBlock(values.genesisPath)
     if (genesis === undefined) rejectTrie(values)
+    const expected = readExpectedChain(values)
     let openLog: FeedOpener | undefined
     const openerFor = (chainId: bigint): FeedOpener =>
       feedOpener(values.feed, values, {
@@ -171,10 +174,11 @@ export const masterCommand = defineCommand({
                 bestEffortCalls,
                 engine,
                 fetchReplicaState,
+                expected,
                 clock,
                 log,
               })
-            : executeSource(genesis, { clock, log }),
+            : executeSource(genesis, { expected, clock, log }),
         async openLog(chainId) {
           openLog ??= openerFor(chainId)
           if (!isRestored) {

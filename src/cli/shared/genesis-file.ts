@@ -66,7 +66,12 @@ export function genesisTextReader(path: string): () => string {
   }
 }
 
-function parseFile<T>(path: string, parse: (file: Uint8Array) => T): T {
+/**
+ * Reads a genesis or config file, and adds its path to the faults of `parse`.
+ *
+ * @throws Fault options/genesis, and the faults of `parse`
+ */
+export function parseFile<T>(path: string, parse: (file: Buffer) => T): T {
   const file = readFile(path)
   try {
     return parse(file)
@@ -81,7 +86,7 @@ function readFile(path: string): Buffer {
     new Fault('options/genesis', message, { path }, { cause })
   if (PRESET_NAMES.includes(path) && !existsSync(path))
     throw refuse(
-      `${path} is a known chain, but this option needs a file with its genesis state: create it with geth --${path} dumpgenesis > ${path}.json`,
+      `${path} is a known chain, but this option needs a file with its genesis state. To start at a recent block, use --chain ${path} instead. To execute from block 0, create the file with geth --${path} dumpgenesis > ${path}.json`,
     )
   const bytesMax = genesisLimits.genesisBytesMax.value
   let file: Buffer | undefined

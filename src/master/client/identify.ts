@@ -42,7 +42,7 @@ export async function identify(
  * its own gas limit in block 0, although its state is the file's and block 1 has the correct root. Its block
  * 0 is accepted if the timestamp and base fee match.
  */
-function matchesGenesis(theirs: Header, ours: Header, isDev: boolean): boolean {
+export function matchesGenesis(theirs: Header, ours: Header, isDev: boolean): boolean {
   if (theirs.hash === ours.hash) return true
   return (
     isDev &&

@@ -26,6 +26,7 @@ const MASTER_METHODS: ReadonlySet<string> = new Set([
   // With --engine only, for a client that has left the cluster's chain.
   'debug_setHead',
   'admin_nodeInfo',
+  'debug_chainConfig',
   // For a replica's state sync, and only if the client has no free peer slot.
   'admin_addTrustedPeer',
   // With --peer-clients only.

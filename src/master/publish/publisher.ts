@@ -5,6 +5,7 @@
  * frame's grace period.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
+import { configText } from '#chain/fork/later-forks.ts'
 import { messageOf } from '#lib/fault.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
@@ -52,6 +53,8 @@ export class Publisher {
   readonly #capacity = createWaiters()
   readonly #readBacks: ReturnType<typeof createReadBackWatch>
   #waitingHeartbeat: Heartbeat | undefined
+  /** The forks of the last appended heartbeat, as JSON. */
+  #announcedForks = '[]'
   /**
    * Records queued by `append`. They are resent if the outcome is unknown; readers count only the first copy.
    */
@@ -179,7 +182,10 @@ export class Publisher {
       next.kind === 'append' ? next.items.flatMap((item) => bodiesOf(item, this.#deps.partBytesMax)) : []
     const sending = this.#queuedRecords
     bodies.push(...sending.map(({ body }) => body))
-    if (heartbeat !== undefined) bodies.push(heartbeat)
+    const forks = heartbeat === undefined ? this.#announcedForks : configText(heartbeat.forks ?? [])
+    // Replicas must learn of other rules before they serve a block under them.
+    if (heartbeat !== undefined)
+      bodies.splice(forks === this.#announcedForks ? bodies.length : 0, 0, heartbeat)
     if (bodies.length === 0) {
       if (next.kind === 'wait' && next.untilMs < Number.POSITIVE_INFINITY)
         this.#timer = clock.after(next.untilMs - at.nowMs, work.notify)
@@ -188,6 +194,7 @@ export class Publisher {
     const last = await link.append(bodies.map((body) => encodeRecord(this.#toRecord(body))))
     this.#readBacks.appended(last, at.nowMs)
     this.#queue.appended()
+    this.#announcedForks = forks
     if (this.#waitingHeartbeat === heartbeat) this.#waitingHeartbeat = undefined
     this.#queuedRecords = this.#queuedRecords.slice(sending.length)
     for (const { onAppended } of sending) onAppended()

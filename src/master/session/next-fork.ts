@@ -58,6 +58,9 @@ async function lastBefore({ deps }: Session, fork: ScheduledFork, reached: numbe
 }
 
 function reportForks({ rules, unsupportedFork, conditions, deps }: Session): void {
+  const { mismatch, missingAtClient: [missing] = [] } = rules?.now() ?? {}
+  conditions.set('fork/mismatch', mismatch !== undefined, mismatch === undefined ? {} : { reason: mismatch })
+  conditions.set('fork/client-outdated', missing !== undefined, missing && { fork: describeFork(missing) })
   const unknown = rules?.now().config.unknownForks ?? []
   const [next] = unknown
   conditions.set(

@@ -1,31 +1,38 @@
 /**
- * Fetches the chain config from the execution client and keeps it current, because an upgraded client may
- * schedule a new fork. The client's own config is preferred. Without it, forks reported by `eth_config` are
- * added to the config of the feed, the genesis file or a public chain's preset.
+ * Determines the chain's rules (`choose-rules.ts`) and keeps them current, because the execution client may be
+ * upgraded or replaced. A new feed needs rules that agree with the client's. A running master that has none
+ * keeps proving blocks under its last ones, and tells replicas to forward calls.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { jsonObject, type JsonObject } from '#chain/codec/json-fields.ts'
-import { checkEip170 } from '#chain/ethereum/schedule.ts'
-import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
-import { configText, forksAfter, withForks } from '#chain/fork/later-forks.ts'
-import { presetOf } from '#chain/fork/presets.ts'
-import { reportedConfig, reportedForks } from '#chain/fork/reported-rules.ts'
-import type { ChainConfig, ScheduledFork } from '#chain/fork/rules.ts'
-import type { Header } from '#chain/header/header.ts'
-import { systemTypeOf } from '#chain/transaction/system-types.ts'
-import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import { type FeedRules, forksToAnnounce, mismatchFrom } from '#chain/fork/announced-forks.ts'
+import { forksIn } from '#chain/fork/fork-schedule.ts'
+import { configText, describeFork, UNNAMED_FORK_KEYS } from '#chain/fork/later-forks.ts'
+import { reportedSince } from '#chain/fork/reported-rules.ts'
+import { hasReached, isTimeFork, MISMATCH_KEY, type ScheduledFork } from '#chain/fork/rules.ts'
+import { Fault } from '#lib/fault.ts'
 import { type Logger, createProblemLog } from '#io/logger.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { inferConfig } from './dev-node.ts'
+import {
+  type Candidate,
+  chooseRules,
+  type ClientChain,
+  describeRejections,
+  differenceAtHead,
+  isDecidedByReport,
+  type RulesVerdict,
+} from './choose-rules.ts'
+import { fetchRulesEvidence, type RulesEvidence, unlessMalformed } from './rules-evidence.ts'
 
-export interface ClientRules {
-  readonly config: ChainConfig
+type Client = Pick<ExecutionClient, 'request'>
+
+export interface ClientRules extends RulesVerdict {
   /** The config as JSON, for the executor. */
   readonly text: string
-  /** False while this is still the initial config. */
+  /** False while this is still the feed's config. */
   readonly isChanged: boolean
-  /** The forks after the feed's first block, for heartbeats. */
+  /** The forks for heartbeats. */
   readonly forks: readonly ScheduledFork[]
+  /** Why replicas cannot run calls under the client's current rules, if that is so. */
+  readonly mismatch: string | undefined
 }
 
 export interface RulesTracker {
@@ -33,129 +40,148 @@ export interface RulesTracker {
   /**
    * Fetches the current rules from the client.
    *
-   * @throws the errors of ExecutionClient.request
+   * @param timestamp if given, nothing is fetched if the client had reached this time at the last check
+   * @throws Fault master/client-error, and the errors of ExecutionClient.request
    */
-  refresh(): Promise<ClientRules>
+  refresh(timestamp?: number): Promise<ClientRules>
+  /** Sets the function that is called after each change, before `refresh` returns. */
+  onChange(listener: () => void): void
 }
 
-interface Start {
-  /** Valid at `base`, the feed's first block. */
-  readonly config: ChainConfig
-  readonly base: Header
-  /**
-   * What to adopt from the client's own config. A genesis file only gains forks, and a dev node schedules
-   * none.
-   */
-  readonly takes: 'config' | 'forks' | 'nothing'
+/**
+ * Returns the verdict on a client's rules, with the block at which it was reached.
+ *
+ * @throws Fault master/no-chain-config, chain/unsupported-rules, master/client-error, and the errors of
+ *   ExecutionClient.request
+ */
+export async function fetchRules(
+  client: Client,
+  chain: ClientChain,
+): Promise<RulesVerdict & Pick<RulesEvidence, 'head'>> {
+  const evidence = await fetchRulesEvidence(client, chain.chainId)
+  return { ...(await chooseRules(evidence, chain)), head: evidence.head }
 }
 
+/**
+ * Checks that a new feed can be created with these rules.
+ *
+ * @throws Fault master/rules-mismatch
+ */
+export function requireAgreement(verdict: RulesVerdict): void {
+  const isFileRejected = verdict.rejected.some(({ source }) => source === '--chain')
+  if (verdict.confirmedBy !== 'nothing' && !isFileRejected) return
+  const remedy = verdict.rejected.some(({ source }) => source === '--chain' || source === '--genesis')
+    ? "make the file's config equal to the client's"
+    : "pass the client's config or genesis file (--chain FILE), or upgrade drover if the client has a newer fork"
+  throw new Fault(
+    'master/rules-mismatch',
+    `the chain's rules disagree with the execution client's (${describeRejections(verdict)}): ${remedy}`,
+  )
+}
+
+/**
+ * Checks that the client has not reached an unknown fork.
+ *
+ * @throws Fault chain/unsupported-rules
+ */
+export function requireSupported({ config }: Candidate, head: FeedRules['base']): void {
+  const passed = config.unknownForks.find((fork) => hasReached(head, fork))
+  if (passed === undefined) return
+  throw new Fault(
+    'chain/unsupported-rules',
+    `the chain is past a fork that this release does not support (${describeFork(passed)}): upgrade drover`,
+    { key: passed.key },
+  )
+}
+
+/** Creates the tracker for a feed. Until its first `refresh`, it has the feed's config. */
 export function trackRules(
-  client: Pick<ExecutionClient, 'request'>,
-  start: Start,
+  client: Client,
+  { chain, feed }: { readonly chain: ClientChain; readonly feed: FeedRules & Candidate },
   log: Logger,
 ): RulesTracker {
-  const { config, base, takes } = start
   const problem = createProblemLog(log, {
     message: 'cannot read fork schedule from execution client; a new fork would activate without warning',
     resolved: 'fork schedule of execution client is readable again',
   })
-  const isReported = !config.rulesAt(base.number, base.timestamp).set.forwarded.includes('eth_config')
-  // Other chains schedule more than forks, such as the contracts that bor replaces.
-  const read = createReader(isReported ? start : { ...start, takes: 'config' })
-  let rules = read(undefined, undefined)
-  let lastResponse = ''
+  const activated = new Set<string>()
+  const feedText = configText(feed.config.json)
+  const rulesOf = (verdict: RulesVerdict, evidence?: RulesEvidence): ClientRules => {
+    const own = unlessMalformed(() => forksIn(evidence?.ownConfig ?? {})) ?? []
+    const named = [...own, ...forksIn(chain.given?.config.json ?? {})]
+    const announced = forksToAnnounce(verdict.config, feed, { named, activated })
+    const uncertainFrom = verdict.confirmedBy === 'nothing' ? 0 : verdict.uncertainFrom
+    const text = configText(verdict.config.json)
+    const mismatch =
+      verdict.confirmedBy === 'nothing'
+        ? describeRejections(verdict)
+        : announced.some(({ key }) => key === MISMATCH_KEY)
+          ? 'the feed was created with other rules'
+          : undefined
+    const forks = uncertainFrom === undefined ? announced : [...announced, mismatchFrom(uncertainFrom)]
+    return { ...verdict, text, isChanged: text !== feedText, forks, mismatch }
+  }
+  let rules = rulesOf({ ...feed, confirmedBy: 'latest block', rejected: [], missingAtClient: [] })
+  let last: { readonly round: number; readonly responses: string; readonly timestamp: number } | undefined
+  let rounds = 0
+  let listener = (): void => {}
+
+  const stillHolds = async (evidence: RulesEvidence): Promise<boolean> =>
+    rules.confirmedBy !== 'nothing' &&
+    evidence.head.timestamp < (rules.uncertainFrom ?? Number.POSITIVE_INFINITY) &&
+    (isDecidedByReport(rules.config, evidence, chain) ||
+      (await differenceAtHead(rules.config, evidence, chain)) === undefined)
+
   return {
     now: () => rules,
-    async refresh() {
-      if (takes === 'nothing') return rules
-      try {
-        const own = await ownConfig(client)
-        const report = own === undefined && isReported ? await objectFrom(client, 'eth_config') : undefined
-        const text = JSON.stringify(own ?? report) ?? lastResponse
-        if (text !== lastResponse) rules = read(own, report)
-        lastResponse = text
-        if (own ?? report) problem.resolved()
-        else problem.report({ reason: 'the client does not expose it: connect over IPC (--client ipc:PATH)' })
-      } catch (error) {
-        if (!faultCode(error)?.startsWith('chain/')) throw error
-        problem.report({ reason: messageOf(error) })
-      }
+    onChange(given) {
+      listener = given
+    },
+    async refresh(timestamp) {
+      // A dev node schedules no forks.
+      if (last !== undefined && (chain.isDev || (timestamp ?? Number.POSITIVE_INFINITY) <= last.timestamp))
+        return rules
+      const round = ++rounds
+      const evidence = await fetchRulesEvidence(client, chain.chainId)
+      const { head, report, ownConfig } = evidence
+      if (chain.isDev || (report ?? ownConfig)) problem.resolved()
+      else problem.report({ reason: 'the client serves neither eth_config nor its chain config' })
+      // A client that syncs again reports forks from before the time that the config describes.
+      if (!chain.isDev && head.timestamp < (reportedSince(rules.config) ?? 0)) return rules
+      const responses = configText({ report, ownConfig })
+      const isSame = responses === last?.responses && (await stillHolds(evidence))
+      const verdict = isSame ? undefined : await chooseRules(evidence, chain, rules)
+      if (round < (last?.round ?? 0)) return rules // a later call has finished first
+      const before = last && rules
+      last = { round, responses, timestamp: head.timestamp }
+      if (verdict !== undefined) rules = rulesOf(verdict, evidence)
+      for (const fork of rules.forks) if (isNamed(fork) && hasReached(head, fork)) activated.add(fork.key)
+      if (before !== undefined && summaryOf(before) === summaryOf(rules)) return rules
+      logVerdict(rules, log)
+      listener()
       return rules
     },
   }
 }
 
-function createReader({ config, base, takes }: Start) {
-  /** Forks that have activated. `eth_config` omits a fork once the next one is active. */
-  const activated = forksAfter(config.json, base)
-  const reported = (...entries: unknown[]) =>
-    reportedForks(entries, withForks(config, activated), base.timestamp)
-  return (own: JsonObject | undefined, report: JsonObject | undefined): ClientRules => {
-    if (own) checkEip170(own) // with a genesis file, nothing else validates these keys
-    activated.push(...reported(report?.['current']))
-    const forks = own
-      ? forksAfter(own, base)
-      : [...activated, ...reported(report?.['next'], report?.['last'])]
-    const merged = own && takes === 'config' ? parseChainConfig(own) : withForks(config, forks)
-    return { config: merged, text: configText(merged.json), isChanged: merged !== config, forks }
+function isNamed(fork: ScheduledFork): boolean {
+  return isTimeFork(fork) && ![MISMATCH_KEY, ...Object.values(UNNAMED_FORK_KEYS)].includes(fork.key)
+}
+
+function summaryOf({ text, forks, source, missingAtClient }: ClientRules): string {
+  return `${text} ${configText(forks)} ${source} ${missingAtClient.length}`
+}
+
+function logVerdict(verdict: RulesVerdict, log: Logger): void {
+  const { source, confirmedBy, rejected } = verdict
+  if (confirmedBy === 'nothing') return // the condition `fork/mismatch` reports it
+  // An incomplete config from the client is common, and no reason to act.
+  const isExpected = rejected.every((one) => one.source === 'client config')
+  const fields = {
+    source,
+    confirmedBy,
+    ...(rejected.length > 0 && { rejected: describeRejections(verdict) }),
   }
-}
-
-/**
- * Determines the chain config without a genesis file.
- *
- * @param chain.isDev whether the client is a dev node (dev-node.ts)
- * @throws Fault master/no-chain-config, chain/unsupported-rules, chain/malformed, and the errors of
- *   ExecutionClient.request
- */
-export async function fetchChainConfig(
-  client: ExecutionClient,
-  chain: { readonly chainId: bigint; readonly genesisHash: BlockHash; readonly isDev: boolean },
-): Promise<ChainConfig> {
-  const { chainId, genesisHash, isDev } = chain
-  const known = (await ownConfig(client)) ?? presetOf(genesisHash) ?? (await currentConfig(client))
-  const json = known ?? (isDev ? await inferConfig(client, chainId) : undefined)
-  const config = json && parseChainConfig(json)
-  if (config?.chainId === chainId) return config
-  throw new Fault(
-    'master/no-chain-config',
-    `cannot read the config of chain ${chainId} with genesis ${genesisHash} from the execution client: connect over IPC (--client ipc:PATH), or pass the chain's genesis file (--genesis FILE)`,
-    { chainId: String(chainId), genesis: genesisHash },
-  )
-}
-
-/**
- * Fetches the client's own config. geth and bor expose it in the `admin` namespace, and op-geth also in
- * `debug`.
- */
-async function ownConfig(client: Pick<ExecutionClient, 'request'>): Promise<JsonObject | undefined> {
-  const info = (await objectFrom(client, 'admin_nodeInfo')) as
-    | { protocols?: { eth?: { config?: unknown } } }
-    | undefined
-  const config = info?.protocols?.eth?.config
-  return config === undefined ? objectFrom(client, 'debug_chainConfig') : jsonObject(config, 'config')
-}
-
-/**
- * Derives a config from `eth_config`, which clients serve with default flags. It can describe only Ethereum's
- * rules.
- */
-async function currentConfig(client: ExecutionClient): Promise<JsonObject | undefined> {
-  const head = await objectFrom(client, 'eth_getBlockByNumber', ['latest', true])
-  const [first] = Array.isArray(head?.['transactions']) ? (head['transactions'] as JsonObject[]) : []
-  const isSealed = String(head?.['extraData']).length > EXTRA_DIGITS_MAX && Number(head?.['difficulty']) > 0
-  if (isSealed || systemTypeOf(Number(first?.['type']))) return undefined
-  const report = await objectFrom(client, 'eth_config')
-  return report && reportedConfig(report)
-}
-/** The length of `0x` plus Ethereum's maximum of 32 bytes of extra data. */
-const EXTRA_DIGITS_MAX = 66
-
-async function objectFrom(
-  client: Pick<ExecutionClient, 'request'>,
-  method: string,
-  params: readonly unknown[] = [],
-): Promise<JsonObject | undefined> {
-  const outcome = await client.request(method, params)
-  return 'error' in outcome || outcome.result === null ? undefined : jsonObject(outcome.result, method)
+  if (isExpected) log.info('chose chain rules', fields)
+  else log.warn('execution client has other rules than expected; using its rules', fields)
 }

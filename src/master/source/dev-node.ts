@@ -3,15 +3,9 @@
  * blocks that they reported as finalized. They keep the state of all their blocks.
  */
 
-import { toJsonInteger } from '#lib/json-integer.ts'
 import type { BlockRef } from '#chain/block/block-ref.ts'
-import { configAtFork, type ReportedFork } from '#chain/fork/reported-rules.ts'
-import { jsonNumber, jsonObject, type JsonObject } from '#chain/codec/json-fields.ts'
+import { jsonNumber, jsonObject } from '#chain/codec/json-fields.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { fetchHeaderAt, fetchRef } from '#master/client/fetch.ts'
-
-/** Bytecode that returns CLZ(1). It detects Osaka, which introduced that opcode (EIP-7939). */
-const COUNT_ZEROS = '0x60011e5f5260205ff3'
 
 /** How far tests may revert to their snapshots. A new feed starts at this depth. */
 const REVERT_DEPTH_BLOCKS = 256
@@ -21,23 +15,6 @@ export function isBeyondRevertDepth(finalized: BlockRef | undefined, head: Block
   return (
     finalized !== undefined && head !== undefined && head.number - finalized.number >= REVERT_DEPTH_BLOCKS
   )
-}
-
-/**
- * Infers the chain config from the latest header and the EVM's behaviour, because hardhat does not report it.
- * Returns undefined for forks before Cancun.
- */
-export async function inferConfig(client: ExecutionClient, chainId: bigint): Promise<JsonObject | undefined> {
-  const head = await fetchRef(client, 'latest')
-  const header = head && (await fetchHeaderAt(client, head.number))
-  const counted = await client.request('eth_call', [{ data: COUNT_ZEROS }, 'latest'])
-  const fork: ReportedFork | undefined =
-    'result' in counted
-      ? 'osaka'
-      : header?.requestsHash
-        ? 'prague'
-        : header?.parentBeaconBlockRoot && 'cancun'
-  return fork && configAtFork(fork, toJsonInteger(chainId))
 }
 
 /**

@@ -14,30 +14,39 @@ import { identify } from '#master/client/identify.ts'
 import { applyFromFeed } from '#master/feed/from-feed.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { ProfileTracker } from '#master/profile/tracker.ts'
-import { foreignFeedFault, checkSameChain } from './chain-check.ts'
+import { checkExpectedChain, checkSameChain, type ExpectedChain, foreignFeedFault } from './chain-check.ts'
 import { rewindUnpublished } from './rewind-unpublished.ts'
 import { withNetworkId } from './network-id.ts'
 import type { RoundDeps } from './proofs/rounds.ts'
 import { unprovenStrategy } from './proofs/unproven-strategy.ts'
 import type { ChainSource, Source } from './source.ts'
-import { type RulesTracker, trackRules } from './chain-config.ts'
+import { requireAgreement, type RulesTracker, trackRules } from './chain-config.ts'
 
 /** Creates the source of a master that has its own store, initialised from `genesis`. */
-export function executeSource(genesis: GenesisBlock, deps: Omit<RoundDeps, 'executor'>): Source {
+export function executeSource(
+  genesis: GenesisBlock,
+  deps: Omit<RoundDeps, 'executor'> & { readonly expected?: ExpectedChain | undefined },
+): Source {
   return {
     async identify(client) {
       const profile = await ProfileTracker.open(client, { ...deps, heavy: undefined })
       const { isDev } = profile.now()
       const baseHeader = await identify(client, genesis, { isDev })
       const { newFeed, accept } = feedFromGenesis(genesis, baseHeader, { isDev })
-      const takes = isDev ? 'nothing' : 'forks'
-      const rules = trackRules(client, { config: genesis.config, base: baseHeader, takes }, deps.log)
+      const { chainId } = genesis.config
+      checkExpectedChain(deps.expected, { chainId, genesis: baseHeader })
+      const given = { source: '--genesis', config: genesis.config } as const
+      const chain = { chainId, genesis: baseHeader, isDev, given }
+      const rules = trackRules(client, { chain, feed: { ...given, base: baseHeader } }, deps.log)
       await rules.refresh()
       return {
-        chainId: genesis.config.chainId,
+        chainId,
         profile,
         source: () => 'execute',
-        newFeed: async () => withNetworkId(await newFeed(), client),
+        async newFeed() {
+          requireAgreement(rules.now())
+          return withNetworkId(await newFeed(), client)
+        },
         accept,
         rules: () => rules,
         async open({ identity, readBack }, executor) {
@@ -60,7 +69,7 @@ function localStrategy(client: ExecutionClient, rules?: RulesTracker): LocalStra
   return {
     async fetch(hash) {
       const block = await fetchBlock(client, hash)
-      const now = rules?.now()
+      const now = block && (await rules?.refresh(block.header.timestamp))
       return block && (now?.isChanged ? { block, chainConfig: now.text } : { block })
     },
     execute: executeComplete,

@@ -34,6 +34,8 @@ export interface AttachedChain {
   readonly chainId: bigint
   readonly genesisHash: BlockHash
   readonly chainConfig: string
+  /** The timestamp from which `chainConfig` is right, if it lacks the chain's earlier forks. */
+  readonly rulesSince?: number | undefined
   /** True if the client is a dev node (dev-node.ts). */
   readonly isDev: boolean
 }
@@ -54,7 +56,7 @@ interface StartDeps {
  */
 export async function newAttachedFeed(
   client: ExecutionClient,
-  { chainId, genesisHash, chainConfig, isDev }: AttachedChain,
+  { chainId, genesisHash, chainConfig, rulesSince = 0, isDev }: AttachedChain,
   deps: StartDeps,
   proposed: readonly BlockHash[] = [],
 ): Promise<Generation> {
@@ -73,13 +75,12 @@ export async function newAttachedFeed(
         finalized: finalized?.number,
         proposed: await numbersOf(client, proposed),
       })
-  const base = await fetchHeaderAt(client, number)
-  if (base === undefined) throw changed(`it has no block ${number}`)
+  const base = await firstHeaderSince(client, isDev ? 0 : rulesSince, { from: number, to: head.number })
   const hashesBelow = await fetchHashesBelow(client, base, isDev ? 1 : HASHES_BELOW)
   log.info('chose start block for the feed', {
-    block: number,
+    block: base.number,
     hash: base.hash,
-    reason,
+    reason: base.number === number ? reason : 'the rules of earlier blocks are not known',
   })
   return {
     kind: 'generation',
@@ -124,6 +125,28 @@ async function chooseExecutableStart(
       )
     oldest = Math.min(withProofs, Math.floor((chosen.number + head) / 2))
   }
+}
+
+/** Finds the first block in a range whose timestamp is at least `since`, or else the last one. */
+async function firstHeaderSince(
+  client: ExecutionClient,
+  since: number,
+  { from, to }: { readonly from: number; readonly to: number },
+): Promise<Header> {
+  const headerAt = async (number: number): Promise<Header> => {
+    const header = await fetchHeaderAt(client, number)
+    if (header === undefined) throw changed(`it has no block ${number}`)
+    return header
+  }
+  const first = await headerAt(from)
+  if (first.timestamp >= since) return first
+  let [before, found] = [from, await headerAt(to)]
+  while (found.number - before > 1) {
+    const middle = await headerAt(Math.floor((before + found.number) / 2))
+    if (middle.timestamp >= since) found = middle
+    else before = middle.number
+  }
+  return found
 }
 
 /** Returns the numbers of those blocks that are canonical on the client. */

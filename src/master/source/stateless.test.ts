@@ -20,7 +20,7 @@ import type { OpenFeed } from './source.ts'
 import { statelessSource } from './stateless.ts'
 
 const KEPT_STATES = 128
-const CONFIG = { chainId: 31_337, homesteadBlock: 0, terminalTotalDifficulty: 0, shanghaiTime: 0 }
+const CONFIG = { chainId: 31_337, eip158Block: 0, terminalTotalDifficulty: 0, shanghaiTime: 0 }
 /** The root node of each block's trie. */
 const ROOT_NODE = '0xc20102'
 const PROOF = { accountProof: [ROOT_NODE], storageProof: [], codeHash: `0x${'00'.repeat(32)}` }
@@ -61,6 +61,7 @@ function runningNode({ head, finalized }: { head: number; finalized?: number }, 
     admin_nodeInfo: () => ({ result: { protocols: { eth: { config: CONFIG } } } }),
     eth_config: () => noMethod(),
     debug_chainConfig: () => noMethod(),
+    eth_call: () => noMethod(),
     debug_executionWitness: ([hash]) =>
       numberOf(hash) > Math.max(0, head + 1 - KEPT_STATES)
         ? {
@@ -168,7 +169,7 @@ test('identify names the remedy if the client serves no state or no chain config
   })
   await assert.rejects(runningNode({ head: 5 }, { admin_nodeInfo: noMethod }).identify(), {
     code: 'master/no-chain-config',
-    message: /--genesis FILE/,
+    message: /--chain FILE/,
   })
   const arbitrum = () => ({ result: { protocols: { eth: { config: { ...CONFIG, arbitrum: {} } } } } })
   await assert.rejects(runningNode({ head: 5 }, { admin_nodeInfo: arbitrum }).identify(), {
@@ -369,7 +370,7 @@ test('fetch picks up a fork that an upgraded client schedules, even an unsupport
   await assert.rejects(chain.newFeed(), { code: 'chain/unsupported-rules', message: /unknownForkBlock 9/ })
 })
 
-test('a running master accepts the eip170Block of an upgraded client, and keeps its rules if that differs from EIP-158', async () => {
+test('a running master accepts the eip170Block of an upgraded client, and forwards calls if that differs from EIP-158', async () => {
   let config: object = CONFIG
   const client = runningNode(
     { head: 10 },
@@ -377,12 +378,15 @@ test('a running master accepts the eip170Block of an upgraded client, and keeps 
   )
   const chain = await opened(client)
   for (const eip170Block of [0, 5]) {
-    config = { ...CONFIG, eip158Block: 0, eip170Block }
+    config = { ...CONFIG, eip170Block }
     const fetched = await chain.fetch(client.headers[10]?.hash ?? assert.fail())
     assert(typeof fetched === 'object')
-    assert.deepEqual(JSON.parse(fetched.chainConfig ?? ''), { ...CONFIG, eip158Block: 0, eip170Block: 0 })
+    assert.deepEqual(JSON.parse(fetched.chainConfig ?? ''), { ...CONFIG, eip170Block: 0 })
     const { config: rules, forks } = chain.rules().now()
-    assert.deepEqual([rules.unknownForks, forks], [[], []])
+    assert.deepEqual(
+      [rules.unknownForks, forks],
+      [[], eip170Block === 0 ? [] : [{ key: 'mismatchTime', at: 1 }]],
+    )
   }
 })
 

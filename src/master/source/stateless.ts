@@ -3,26 +3,34 @@
  * part of the parent state that the block reads. Such a master can start at any block whose state the client
  * retains, and resumes at the end of the feed.
  */
-import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Generation } from '#feed/records/records.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchGenesisHeader, fetchHead, fetchRef } from '#master/client/fetch.ts'
 import type { ExecutorClient } from '#master/execute/messages.ts'
 import { masterLimits } from '#master/limits.ts'
-import { fetchChainConfig, type RulesTracker, trackRules } from './chain-config.ts'
+import {
+  fetchRules,
+  requireAgreement,
+  requireSupported,
+  type RulesTracker,
+  trackRules,
+} from './chain-config.ts'
+import type { Candidate, ClientChain } from './choose-rules.ts'
 import { chooseStrategy, type StrategyDeps } from './choose-strategy.ts'
 import { ProfileTracker } from '#master/profile/tracker.ts'
 import { StateRetention } from './state-retention.ts'
-import { foreignFeedFault, checkSameChain } from './chain-check.ts'
+import { checkExpectedChain, checkSameChain, type ExpectedChain, foreignFeedFault } from './chain-check.ts'
 import { newAttachedFeed } from './start-block.ts'
 import { withNetworkId } from './network-id.ts'
 import { type FetchReplicaState, withReplicaFallback } from './proofs/replica-state.ts'
 import type { OpenFeed, Source } from './source.ts'
 import { assert } from '#lib/assert.ts'
-import { parseConfigText } from '#chain/fork/genesis-file.ts'
-import { configText, describeFork, configUpTo } from '#chain/fork/later-forks.ts'
-import { type ChainConfig, hasReached } from '#chain/fork/rules.ts'
+import type { FeedRules } from '#chain/fork/announced-forks.ts'
+import { configText, configUpTo } from '#chain/fork/later-forks.ts'
+import { reportedSince } from '#chain/fork/reported-rules.ts'
+import { initialConfig } from '#store/stored-config.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
 
 /** Block hashes passed to the executor: as deep as the chain walker goes. */
@@ -33,13 +41,17 @@ const CHAIN_BLOCKS_MAX = masterLimits.reorgDepthMax.value
  * With `fetchReplicaState`, it fills gaps from a replica's state.
  */
 export function statelessSource(
-  deps: StrategyDeps & { readonly fetchReplicaState?: FetchReplicaState | undefined },
+  deps: StrategyDeps & {
+    readonly fetchReplicaState?: FetchReplicaState | undefined
+    readonly expected?: ExpectedChain | undefined
+  },
 ): Source {
-  const { log, fetchReplicaState } = deps
+  const { log, fetchReplicaState, expected } = deps
   return {
     async identify(client) {
       const chainId = BigInt(String(await client.call('eth_chainId', [])))
-      const genesisHash = (await fetchGenesisHeader(client)).hash
+      const genesis = await fetchGenesisHeader(client)
+      checkExpectedChain(expected, { chainId, genesis })
       const profile = await ProfileTracker.open(client, deps)
       const { isDev } = profile.now()
       const retention = new StateRetention(client, profile, deps.clock)
@@ -50,12 +62,13 @@ export function statelessSource(
         fetchReplicaState === undefined
           ? own
           : withReplicaFallback(own, { client, fetchReplicaState, revision, log })
-      const chain = { chainId, genesisHash, isDev }
-      const clientConfig = await fetchChainConfig(client, chain)
+      const given = expected?.config && ({ source: '--chain', config: expected.config } as const)
+      const chain = { chainId, genesis, genesisHash: genesis.hash, isDev, given }
+      await fetchRules(client, chain) // fails before a feed is opened if there is no config at all
       let followed: RulesTracker | undefined
       const follow = (): RulesTracker => {
         assert(opened !== undefined, 'the feed is opened before the rules are tracked')
-        followed ??= trackRules(client, startOf(opened, clientConfig, isDev), log)
+        followed ??= trackRules(client, { chain, feed: feedRules(opened, genesis.hash) }, log)
         return followed
       }
       const rules = async (): Promise<string> => (await follow().refresh()).text
@@ -67,7 +80,7 @@ export function statelessSource(
           withNetworkId(
             await newAttachedFeed(
               client,
-              { ...chain, chainConfig: await firstConfig(client, chain) },
+              { ...chain, ...(await firstRules(client, chain, followed)) },
               { log, heavy: deps.heavy, profile, retention },
               proposed,
             ),
@@ -92,39 +105,27 @@ export function statelessSource(
 }
 
 /**
- * Returns the chain config for a new feed, as JSON.
+ * Returns the rules for the first record of a feed, or for a rebase if the master has a tracker.
  *
- * @throws Fault chain/unsupported-rules if the client is past a fork that this release does not support
+ * @throws Fault master/rules-mismatch, chain/unsupported-rules
  */
-async function firstConfig(
-  client: ExecutionClient,
-  chain: Parameters<typeof fetchChainConfig>[1],
-): Promise<string> {
-  const [config, head] = await Promise.all([fetchChainConfig(client, chain), fetchHead(client)])
+async function firstRules(client: ExecutionClient, chain: ClientChain, tracker: RulesTracker | undefined) {
+  const verdict = await (tracker?.refresh() ?? fetchRules(client, chain))
+  const head = await fetchHead(client)
   if (head === undefined)
     throw new Fault('master/client-error', 'the execution client returned no latest block')
-  const passed = config.unknownForks.find((fork) => hasReached(head, fork))
-  if (passed === undefined) return configText(configUpTo(config.json, head))
-  throw new Fault(
-    'chain/unsupported-rules',
-    `the chain is past a fork that this release does not support (${describeFork(passed)}): upgrade drover`,
-    { key: passed.key },
-  )
+  if (tracker === undefined) requireAgreement(verdict)
+  requireSupported(verdict, head)
+  const { config } = verdict
+  return { chainConfig: configText(configUpTo(config.json, head)), rulesSince: reportedSince(config) }
 }
 
-/**
- * Returns the initial state of the rules tracker.
- *
- * @param clientConfig the config at this master's startup. One from `eth_config` is wrong for blocks before
- *   the current fork.
- */
-function startOf({ readBack }: OpenFeed, clientConfig: ChainConfig, isDev: boolean) {
+/** Returns the rules that the replicas of a feed start with. */
+function feedRules({ readBack }: OpenFeed, genesisHash: BlockHash): FeedRules & Candidate {
   const { baseHeader, startBlock } = readBack.generation()?.body ?? readBack.base()
-  const config =
-    'reportedSince' in clientConfig.json && startBlock && !isDev
-      ? parseConfigText(startBlock.chainConfig)
-      : clientConfig
-  return { config, base: headerFromRlp(baseHeader), takes: isDev ? 'nothing' : 'config' } as const
+  assert(startBlock !== undefined, 'a stateless master accepts only a feed with a start block')
+  const config = initialConfig({ genesisHash, chainConfig: startBlock.chainConfig })
+  return { source: 'feed', config, base: headerFromRlp(baseHeader) }
 }
 
 /**

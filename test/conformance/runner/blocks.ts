@@ -38,20 +38,24 @@ function judge(path: string, codes: Map<string, Codes>): Verdict {
     if (typeof record.block !== 'string') return judgeRpcRecord(record, dir)
     const own = codes.get(dir) ?? readCodes(dir)
     codes.set(dir, own)
-    const recorded = readBlock(path, own)
-    const { file, block, parent, rules } = recorded
-    const found =
-      differs('hash', file.hash, block.header.hash) ??
-      blockDifference(block) ??
-      (parent && headerDifference(block.header, parent, rules)) ??
-      resultDifference(recorded)
-    if (found === undefined) return { kind: 'passed' }
-    return {
-      kind: 'failed',
-      reason: `${found.field}: expected ${found.expected}, computed ${found.computed}`,
-    }
+    return judgeBlock(readBlock(path, own))
   } catch (error) {
     return { kind: 'failed', reason: messageOf(error) }
+  }
+}
+
+/** Executes a block under its `rules`, and compares the result with its header. */
+export function judgeBlock(recorded: RecordedBlock): Verdict {
+  const { file, block, parent, rules } = recorded
+  const found =
+    differs('hash', file.hash, block.header.hash) ??
+    blockDifference(block) ??
+    (parent && headerDifference(block.header, parent, rules)) ??
+    resultDifference(recorded)
+  if (found === undefined) return { kind: 'passed' }
+  return {
+    kind: 'failed',
+    reason: `${found.field}: expected ${found.expected}, computed ${found.computed}`,
   }
 }
 

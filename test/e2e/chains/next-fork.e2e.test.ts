@@ -92,10 +92,12 @@ test(
   },
 )
 
-/** Builds a release that does not know Amsterdam: this source with the fork's names replaced. */
+/** Builds a release that does not know Amsterdam: this source with the fork's key and one of its addresses replaced. */
 function releaseBeforeAmsterdam(folder: string): Promise<string> {
   const files = ['schedule', 'blob-schedule', 'reported-names'].map((name) => `chain/ethereum/${name}.ts`)
-  return makeRelease(folder, files, (text) => text.replaceAll(/amsterdamTime|BUILDER_/g, 'not$&'))
+  return makeRelease(folder, files, (text) =>
+    text.replaceAll('amsterdamTime', 'not$&').replace(/(BUILDER_DEPOSIT\w+', '0x)00/, '$1ff'),
+  )
 }
 
 function schedule({ genesisFile }: Devnet, amsterdamTime: number | undefined): void {

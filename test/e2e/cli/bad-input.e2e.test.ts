@@ -49,6 +49,7 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
   ['an invalid number', ['gateway', '--replicas', 'a:1', '--port', 'x'], 2, /--port.*whole number/],
   ['a duration without a unit', ['dev', '--block-time', '5'], 2, /--block-time.*250ms/],
   ['a genesis without its client', ['dev', '--genesis', 'genesis.json'], 2, /add --client/],
+  ['a chain without its client', ['dev', '--chain', 'mainnet'], 2, /--chain applies only.*add --client/],
   ['a directory as the execution client socket', ['dev', '--client', `ipc:${dir}`], 2, /is not a socket/],
   [
     'an execution client that is not running',

@@ -2,6 +2,7 @@
  * Helpers shared by the methods that run the EVM: they build the call environment with its overrides, enforce
  * the timeout, and map failures to geth's errors.
  */
+import { reportedSince } from '#chain/fork/reported-rules.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { CallContext, CallInput, CallOutcome } from '#evm/call/call.ts'
 import { hasTransactionGasCap } from '#evm/call/estimate-gas.ts'
@@ -16,6 +17,7 @@ import {
   type RpcContext,
   type ForwardRequired,
   missingState,
+  needsExecutionClient,
   type BlockState,
   DeadlineExceeded,
 } from '#replica/rpc/view/rpc-context.ts'
@@ -57,6 +59,8 @@ export function callContext(
       throw failed('invalidParams', `block override "${name}" is not supported for this RPC method`)
   const number = block.number ?? header.number
   const timestamp = block.timestamp ?? header.timestamp
+  if (timestamp < (reportedSince(context.config) ?? 0))
+    throw needsExecutionClient('the rules of earlier forks')
   const merged = isMerged(header)
   const rules = context.config.simulatedRules({ number, timestamp, merged })
   // geth decides this by block number and timestamp alone.

@@ -1,8 +1,9 @@
 /** eth_config (EIP-7910): returns the configuration of the chain's current, next and last known fork. */
 import { forkId } from '#chain/fork/fork-id.ts'
 import type { Header } from '#chain/header/header.ts'
-import { isActive, type Rules, type TimeFork } from '#chain/fork/rules.ts'
-import { fromHex, toHex } from '#lib/bytes.ts'
+import { precompilesOf, reportedSince, systemContractsOf } from '#chain/fork/reported-rules.ts'
+import type { TimeFork } from '#chain/fork/rules.ts'
+import { fromHex } from '#lib/bytes.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { readParams } from '#rpc/decode/params.ts'
 import {
@@ -13,13 +14,13 @@ import {
   prunedHistory,
 } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
-import { PRECOMPILES, SYSTEM_CONTRACTS } from '#chain/ethereum/reported-names.ts'
 
 export const configMethods = {
   eth_config: (params, context) => {
     readParams(params)
     forwardByRules(context, 'eth_config')
     if (context.config.unknownForks.length > 0) throw needsExecutionClient('the rules of the next fork')
+    if (reportedSince(context.config) !== undefined) throw needsExecutionClient('the history of forks')
     const { times } = context.config.schedule
     const { timestamp } = headerAt(context, context.head.head.number)
     const genesis = context.snapshot.header(0)
@@ -47,28 +48,7 @@ function describeFork({ config }: RpcContext, genesis: Header, { at }: TimeFork)
       blob === undefined ? null : { ...blob, baseFeeUpdateFraction: Number(blob.baseFeeUpdateFraction) },
     chainId: quantityText(chainId),
     forkId: forkId({ hash: fromHex(genesis.hash), timestamp: genesis.timestamp }, schedule, at),
-    precompiles: Object.fromEntries(
-      PRECOMPILES.filter(([since]) => isActive(rules, since)).map(([, address, name]) => [
-        name,
-        addressOf(address),
-      ]),
-    ),
-    systemContracts: systemContracts(rules),
+    precompiles: precompilesOf(rules),
+    systemContracts: systemContractsOf(rules),
   }
-}
-
-function systemContracts(rules: Rules): Record<string, string> {
-  const named = SYSTEM_CONTRACTS.filter(([since]) => isActive(rules, since)).map(([, name, address]) => [
-    name,
-    address,
-  ])
-  const deposits = toHex(rules.depositContract ?? new Uint8Array(20))
-  return Object.fromEntries([
-    ...named,
-    ...(isActive(rules, 'prague') ? [['DEPOSIT_CONTRACT_ADDRESS', deposits]] : []),
-  ]) as Record<string, string>
-}
-
-function addressOf(number: number): string {
-  return `0x${number.toString(16).padStart(40, '0')}`
 }

@@ -12,6 +12,7 @@ import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { findNumber, headerAt, viewAt } from '#replica/rpc/view/rpc-context.ts'
 import { storageRange } from './storage-range.ts'
 import { forksAfter } from '#chain/fork/later-forks.ts'
+import { MISMATCH_KEY } from '#chain/fork/rules.ts'
 
 const KEYS_MAX = replicaRpcLimits.deltaKeysMax.value
 
@@ -19,7 +20,9 @@ export const droverMethods = {
   drover_status(params, { head, snapshot, config }) {
     readParams(params)
     const { cluster, generation } = snapshot.identity()
-    const forks = forksAfter(config.json, headerAt({ snapshot }, head.head.number))
+    const forks = forksAfter(config.json, headerAt({ snapshot }, head.head.number)).filter(
+      ({ key }) => key !== MISMATCH_KEY,
+    )
     const verified = snapshot.heads.verified.number < head.head.number ? snapshot.heads.verified : head.head
     return {
       cluster,

@@ -6,7 +6,7 @@
  * it took, so backfill slows down when the execution client or the applier is busy.
  */
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import type { ChainConfig } from '#chain/fork/rules.ts'
+import { type ChainConfig, MISMATCH_KEY } from '#chain/fork/rules.ts'
 import { assert } from '#lib/assert.ts'
 import { Backoff } from '#lib/backoff.ts'
 import { Fault } from '#lib/fault.ts'
@@ -86,7 +86,7 @@ export async function runBackfill(
       if (!deps.commit((writer) => writer.prepend(older))) return IDLE_MS
     } catch (error) {
       if (!(error instanceof Fault)) throw error
-      if (error.code === 'chain/unknown-fork') {
+      if (error.code === 'chain/unknown-fork' && error.detail['key'] !== MISMATCH_KEY) {
         blocks = findMissing(store, blocks)?.copied ?? blocks
         deps.log.warn('backfill cannot go past this block: the execution client serves older ones', {
           block: describeBlock(block),

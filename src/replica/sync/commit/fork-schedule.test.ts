@@ -14,7 +14,7 @@ import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { createForkTracker, MISSED_HEARTBEATS_MAX } from './fork-schedule.ts'
-import { forksAfter } from '#chain/fork/later-forks.ts'
+import { forksAfter, NEVER } from '#chain/fork/later-forks.ts'
 import { borConfig } from '#chain/testing/other-configs.ts'
 
 const LATER = 4_000_000_000
@@ -57,12 +57,52 @@ test("an upcoming fork follows the masters' announcements as it is scheduled, mo
   const { receive, config } = replica()
   const forks = () => [LATER, LATER + 1].map((time) => config.rulesAt(9, time).fork)
   receive('m1', { key: 'osakaTime', at: LATER })
-  receive('m2') // its client is not upgraded yet
   assert.deepEqual(forks(), ['osaka', 'osaka'])
   receive('m1', { key: 'osakaTime', at: LATER + 1 })
   assert.deepEqual(forks(), ['prague', 'osaka'])
   receive('m1')
   assert.deepEqual(forks(), ['prague', 'prague'])
+})
+
+test('calls are forwarded from the time on which the masters disagree, until their clients agree', () => {
+  const { receive, config } = replica()
+  receive('m1', { key: 'osakaTime', at: LATER })
+  assert.deepEqual(receive('m2'), ['fork/schedules-differ']) // its client is not upgraded yet
+  assert.equal(config.rulesAt(9, LATER - 1).fork, 'prague')
+  assert.throws(() => config.rulesAt(9, LATER), { code: 'chain/unknown-fork' })
+  assert.deepEqual(receive('m2', { key: 'osakaTime', at: LATER }), [])
+  assert.equal(config.rulesAt(9, LATER).fork, 'osaka')
+})
+
+test("a client that follows the cluster's chain overrules one that has left it at a fork", () => {
+  const postponed = replica()
+  const osaka = { key: 'osakaTime', at: postponed.now }
+  postponed.receive('astray', osaka)
+  assert.deepEqual(postponed.receive('m1'), [])
+  assert.equal(postponed.config.rulesAt(1, postponed.now).fork, 'prague')
+
+  const missed = replica({ ...configAtFork('prague', 1), osakaTime: postponed.now })
+  assert.deepEqual(missed.receive('astray', { ...osaka, at: NEVER }), ['fork/mismatch'])
+  assert.deepEqual(missed.receive('m1'), [])
+  assert.equal(missed.config.rulesAt(1, missed.now).fork, 'osaka')
+})
+
+test("calls are forwarded if a client on the cluster's chain denies a fork that has activated", () => {
+  const { receive, config, now } = replica()
+  receive('m1', { key: 'osakaTime', at: now })
+  for (const at of [NEVER, LATER])
+    assert.deepEqual(receive('m1', { key: 'osakaTime', at }), ['fork/mismatch'])
+  assert.throws(() => config.rulesAt(1, now), { code: 'chain/unknown-fork' })
+})
+
+test('a mismatch lasts only as long as a master announces it', () => {
+  const { receive, config, now } = replica()
+  receive('m2')
+  for (let i = 0; i < 2; i++)
+    assert.deepEqual(receive('m1', { key: 'mismatchTime', at: 1 }), ['fork/mismatch'])
+  assert.throws(() => config.rulesAt(1, now), { code: 'chain/unknown-fork', message: /may have other rules/ })
+  assert.deepEqual(receive('m1'), [])
+  assert.equal(config.rulesAt(1, now).fork, 'prague')
 })
 
 test('an activated fork is kept when no master announces it any more', () => {

@@ -3,22 +3,34 @@
  * that was scheduled after its feed started.
  *
  * A fork counts while a live master announces it. It becomes permanent once that master's execution client
- * has activated it on the cluster's chain. A client that missed a fork's cancellation is on another chain by
- * then.
+ * has activated it on the cluster's chain. If the masters' schedules differ from some time on, calls at later
+ * timestamps are forwarded, until the chain decides: a master whose client has followed the cluster's chain
+ * past that time overrules one whose client has not.
  */
-import { configText, describeFork } from '#chain/fork/later-forks.ts'
-import { type ChainConfig, hasReached, type ScheduledFork } from '#chain/fork/rules.ts'
+import { firstDifference, mismatchFrom } from '#chain/fork/announced-forks.ts'
+import { configText, describeFork, UNNAMED_FORK_KEYS, withForks } from '#chain/fork/later-forks.ts'
+import {
+  type AnnouncedFork,
+  type ChainConfig,
+  hasReached,
+  isTimeFork,
+  MISMATCH_KEY,
+  type ScheduledFork,
+} from '#chain/fork/rules.ts'
 import type { Conditions } from '#telemetry/conditions.ts'
 import type { ReplicaCondition } from '#replica/sync/metrics.ts'
+import type { StoredFork } from '#store/identity.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
-import { storedConfig } from '#store/stored-config.ts'
+import { initialConfig, storedConfig } from '#store/stored-config.ts'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Heartbeat } from '#feed/records/records.ts'
 
 /** A master counts as down once the others have sent more than this many heartbeats since its last one. */
 export const MISSED_HEARTBEATS_MAX = 600
 const FORKS_MAX = 1_024
+/** The `by` of the mismatch that a replica stores while the masters' schedules differ. */
+const ALL_MASTERS = '*'
 
 export type IncomingBlocks = ReadonlyMap<BlockHash, { readonly number: number; readonly timestamp: number }>
 
@@ -36,6 +48,16 @@ export interface ForkTracker {
   ): void
   /** Sets the `fork/*` conditions for the store's head. */
   updateConditions(): void
+}
+
+interface Master {
+  readonly forks: readonly StoredFork[]
+  /** The count of heartbeats at its last one. */
+  seenAt: number
+  /** The timestamp of the last head of its client that was on the cluster's chain, since it announces `forks`. */
+  followedTo: number
+  /** The config according to this master, once it has been needed. */
+  config?: ChainConfig | undefined
 }
 
 /**
@@ -57,49 +79,115 @@ export function createForkTracker(
   const config = storedConfig(genesisConfig, () => store, sharedStatus)
   let forks = store.forks()
   let heartbeats = 0
-  const lastSeenAt = new Map<string, number>()
-  /** True if the block, by default the head, is on the store's chain and has reached the fork. */
-  const isReached = (fork: ScheduledFork, block?: BlockRef): boolean =>
+  // An older release may have stored a mismatch as permanent.
+  let passed = forks.filter(({ by, key }) => by === '' && key !== MISMATCH_KEY)
+  const masters = new Map<string, Master>()
+  for (const [by, own] of Map.groupBy(forks, (fork) => fork.by))
+    if (by !== '' && by !== ALL_MASTERS) masters.set(by, { forks: own, seenAt: 0, followedTo: -1 })
+  /** Stands for what holds without any announcement. */
+  const nobody: Master = { forks: [], seenAt: 0, followedTo: -1 }
+  const configOf = (master: Master): ChainConfig =>
+    (master.config ??= withForks(genesisConfig ?? initialConfig(store.identity()), [
+      ...master.forks,
+      ...passed,
+    ]))
+
+  /** Returns the header of a block, by default the head, if it is on the store's chain. */
+  const headerOf = (block?: BlockRef) =>
     inSnapshot(store, (snapshot) => {
       const { number, hash } = block ?? snapshot.heads.head
       const header = number <= snapshot.heads.head.number ? snapshot.header(number) : undefined
-      return header?.hash === hash && hasReached(header, fork)
+      return header?.hash === hash ? header : undefined
     })
+  const isReached = (fork: ScheduledFork): boolean => {
+    const head = headerOf()
+    return head !== undefined && hasReached(head, fork)
+  }
+
+  /** Returns the timestamps from which a master denies a fork that the cluster's chain has passed. */
+  const denials = (master: Master): number[] => {
+    const isDenied = ({ key, at }: ScheduledFork): boolean =>
+      key !== UNNAMED_FORK_KEYS.blobs &&
+      at <= master.followedTo &&
+      master.forks.some((fork) => fork.key === key && fork.at > master.followedTo)
+    const times = passed.filter((fork) => isTimeFork(fork) && isDenied(fork)).map(({ at }) => at)
+    // An outdated client cannot cancel a fork on a chain that it does not follow.
+    const at = firstDifference(configOf(master), configOf(nobody))
+    const isFork = configOf(nobody).schedule.times.some((fork) => fork.at === at)
+    return at !== undefined && isFork && master.followedTo < at && isReached(mismatchFrom(at))
+      ? [...times, at]
+      : times
+  }
+
+  /** Returns the announcements that count, followed by a mismatch if they conflict. */
+  const announcements = (): StoredFork[] => {
+    const live = [...masters.values()]
+    const pairs = live.flatMap((one) =>
+      live.flatMap((other) => {
+        const at = one === other ? undefined : firstDifference(configOf(one), configOf(other))
+        return at === undefined ? [] : { one, other, at }
+      }),
+    )
+    const isOverruled = (master: Master): boolean =>
+      pairs.some(({ one, other, at }) => one === master && one.followedTo < at && other.followedTo >= at)
+    const counted = live.filter((master) => !isOverruled(master))
+    const own = counted.flatMap((master) => master.forks)
+    const conflicts = pairs.filter(({ one, other }) => counted.includes(one) && counted.includes(other))
+    const from = Math.min(...conflicts.map(({ at }) => at), ...counted.flatMap(denials))
+    const isCovered = own.some(({ key, at }) => key === MISMATCH_KEY && at <= Math.max(1, from))
+    return Number.isFinite(from) && !isCovered ? [...own, { ...mismatchFrom(from), by: ALL_MASTERS }] : own
+  }
+
+  /** Records a heartbeat. A master whose forks have changed moves to the end, because later entries win. */
+  const record = (by: string, announced: readonly AnnouncedFork[]): Master => {
+    const own = announced.map((fork) => ({ ...fork, by }))
+    const known = masters.get(by)
+    const isSame = known !== undefined && configText(known.forks) === configText(own)
+    const master = isSame ? known : { forks: own, seenAt: 0, followedTo: -1 }
+    if (!isSame) masters.delete(by)
+    masters.set(by, master)
+    master.seenAt = ++heartbeats
+    for (const [id, { seenAt }] of masters)
+      if (heartbeats - seenAt > MISSED_HEARTBEATS_MAX) masters.delete(id)
+    return master
+  }
+
   const set = (code: ReplicaCondition, fork: ScheduledFork | undefined): void =>
     conditions.set(code, fork !== undefined, fork && { fork: describeFork(fork) })
   return {
     onHeartbeat(by, { head, forks: announced = [] }, commit, incoming) {
-      lastSeenAt.set(by, ++heartbeats)
-      const block = incoming?.get(head.hash)
-      const own = announced.map((fork) => ({ ...fork, by }))
-      const isDown = (master: string): boolean =>
-        heartbeats - (lastSeenAt.get(master) ?? 0) > MISSED_HEARTBEATS_MAX
-      const {
-        old = [],
-        others = [],
-        passed = [],
-      } = Object.groupBy(forks, (fork) =>
-        fork.by === '' ? 'passed' : fork.by === by || isDown(fork.by) ? 'old' : 'others',
-      )
+      const master = record(by, announced)
+      const isAnyAnnounced = [...masters.values()].some((one) => one.forks.length > 0)
+      if (!isAnyAnnounced && forks.length === passed.length && forks.every((fork) => fork.by === '')) return
+      const block = incoming?.get(head.hash) ?? headerOf(head)
+      if (block !== undefined) master.followedTo = block.timestamp
       const confirmed = announced
+        .filter((fork) => fork.key !== MISMATCH_KEY && block !== undefined && hasReached(block, fork))
         .filter((fork) => !passed.some(({ key, at }) => key === fork.key && at === fork.at))
-        .filter((fork) => (block === undefined ? isReached(fork, head) : hasReached(block, fork)))
         .map(({ isRejected: _, ...fork }) => ({ ...fork, by: '' }))
-      if (confirmed.length === 0 && configText(old) === configText(own)) return
-      const next = [...others, ...own, ...passed, ...confirmed].slice(-FORKS_MAX)
-      if (!commit((writer) => writer.setForks(next))) return
+      if (confirmed.length > 0) {
+        passed = [...passed, ...confirmed].slice(-FORKS_MAX)
+        for (const one of [nobody, ...masters.values()]) one.config = undefined
+      }
+      const next = [...announcements(), ...passed].slice(-FORKS_MAX)
+      if (configText(next) === configText(forks) || !commit((writer) => writer.setForks(next))) return
       forks = next
       sharedStatus.incrementForksRevision()
     },
     updateConditions() {
-      const unknown = (forks.length > 0 ? config : genesisConfig)?.unknownForks ?? []
-      const [stopped, passed] = [
+      const all = (forks.length > 0 ? config : genesisConfig)?.unknownForks ?? []
+      const unknown = all.filter(({ key }) => key !== MISMATCH_KEY)
+      const [stopped, reached, mismatch] = [
         forks.find((fork) => fork.isRejected && !isReached(fork)),
-        unknown.find((fork) => isReached(fork)),
+        unknown.find(isReached),
+        all.find((fork) => fork.key === MISMATCH_KEY && isReached(fork)),
       ]
-      set('fork/ahead', stopped || passed ? undefined : unknown[0])
+      const conflict = mismatch ? undefined : forks.find(({ by }) => by === ALL_MASTERS)
+      set('fork/ahead', stopped || reached ? undefined : unknown[0])
       set('fork/stopped', stopped)
-      set('fork/passed', passed)
+      set('fork/passed', reached)
+      conditions.set('fork/mismatch', mismatch !== undefined)
+      conditions.set('fork/schedules-differ', conflict !== undefined, conflict && { timestamp: conflict.at })
     },
   }
 }

@@ -486,14 +486,15 @@ export declare const HeartbeatSchema: GenMessage<Heartbeat>;
 export declare type ScheduledFork = Message<"drover.feed.v1.ScheduledFork"> & {
   /**
    * The fork's path in a genesis config, such as "osakaTime". Forks from eth_config may have no name: "bpoTime"
-   * changes only the blob parameters, and "unnamedTime" is unknown to the master.
+   * changes only the blob parameters, and "unnamedTime" is unknown to the master. From "mismatchTime" on, the execution
+   * client may have other rules than the listed ones.
    *
    * @generated from field: string key = 1;
    */
   key: string;
 
   /**
-   * A Unix timestamp in seconds if the key ends in "Time", otherwise a block number.
+   * A Unix timestamp in seconds if the key ends in "Time", otherwise a block number. 2^53 - 1 cancels the fork.
    *
    * @generated from field: uint64 activation = 2;
    */
@@ -525,7 +526,7 @@ export declare type ScheduledFork = Message<"drover.feed.v1.ScheduledFork"> & {
 
   /**
    * Set if only a parameter changes. For example, "bor.coinbaseBlock" carries the entry of "bor.coinbase" for the
-   * activation block.
+   * activation block. For a timestamp fork, "0" means that it is active from genesis.
    *
    * @generated from field: string value = 7;
    */

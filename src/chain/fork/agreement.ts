@@ -1,0 +1,184 @@
+/**
+ * Checks a config of an Ethereum chain against the client's `eth_config` (EIP-7910), and completes it.
+ *
+ * The config may lack the current fork, which is then added. After that its fork id must equal the reported
+ * one, which shows that no earlier fork is missing or at another time. Upcoming forks are the client's to
+ * decide: those that it does not report are removed, and those that only it reports are added.
+ *
+ * Invariant: from the current fork on, the result has the client's rules, or an unknown fork, or
+ * `uncertainFrom` says that they cannot be determined.
+ */
+import { BLOB_FORKS } from '#chain/ethereum/blob-schedule.ts'
+import { ethereumFamily } from '#chain/ethereum/schedule.ts'
+import type { Header } from '#chain/header/header.ts'
+import { fromHex, toHex } from '#lib/bytes.ts'
+import { forkId, forkIdAfter } from './fork-id.ts'
+import { forksIn, parseChainConfig } from './fork-schedule.ts'
+import { forksAfter, isSameBlob, NEVER, UNNAMED_FORK_KEYS, withForks } from './later-forks.ts'
+import { forksUpTo, type Report, type ReportEntry, reportedSince } from './reported-rules.ts'
+import { type ChainConfig, isActive, isTimeFork, type Rules, type ScheduledFork } from './rules.ts'
+
+export type Agreement =
+  | {
+      readonly config: ChainConfig
+      /** From this timestamp on, the client schedules forks that `eth_config` does not describe yet. */
+      readonly uncertainFrom?: number | undefined
+    }
+  /** Why the config cannot be the client's, as a clause about the config. */
+  | { readonly difference: string }
+
+/**
+ * Returns `candidate` as completed from `report`, or the reason why the two disagree.
+ *
+ * @param history `trusted` skips the fork id of the current fork, for a config that is known to lack earlier
+ *   forks
+ * @throws Fault chain/malformed, chain/unsupported-rules
+ */
+export function agreeWithReport(
+  candidate: ChainConfig,
+  { current, upcoming }: Report,
+  {
+    genesis,
+    history,
+  }: { readonly genesis: Pick<Header, 'hash' | 'timestamp'>; readonly history: 'checked' | 'trusted' },
+): Agreement {
+  if (candidate.chainId !== current.chainId)
+    return { difference: `its chain ID is ${candidate.chainId}, but eth_config has ${current.chainId}` }
+  const now = Math.max(current.at, genesis.timestamp)
+  if (isUnknownAt(candidate, now)) return { config: candidate }
+
+  // An unknown fork that has a name stays, because `eth_config` does not show every kind of fork.
+  const later = forksAfter(candidate.json, { number: NEVER, timestamp: now }).filter(
+    ({ key }) =>
+      key === UNNAMED_FORK_KEYS.unknown || !candidate.unknownForks.some((fork) => fork.key === key),
+  )
+  const past = parseChainConfig({
+    ...candidate.json,
+    ...Object.fromEntries(later.map(({ key }) => [key, undefined])),
+  })
+  const isFirst = now <= Math.max(genesis.timestamp, reportedSince(candidate) ?? 0)
+  const active = withEntry(past, { ...current, at: now }, isFirst ? 'first' : 'later')
+  if (typeof active === 'string') return { difference: active }
+  const own = forkIdOf(active, genesis, now)
+  if (history === 'checked' && current.forkId !== undefined && own !== current.forkId)
+    return { difference: `its fork ID is ${own}, but eth_config has ${current.forkId}` }
+
+  const known = later.filter(({ key }) => key !== UNNAMED_FORK_KEYS.unknown)
+  let config = active
+  let previous = { ...current, at: now }
+  for (const entry of upcoming) {
+    if (isUnknownAt(config, previous.at)) break
+    const isNext = entry === upcoming[0]
+    const between = known.filter(
+      ({ key, at }) => at > previous.at && at <= entry.at && config.json[key] === undefined,
+    )
+    const choices = [...(isNext ? [] : [between]), between.filter(({ at }) => at === entry.at), []]
+    const extended = choices
+      .map((forks) => withUpcoming(withForks(config, forks), previous, entry))
+      .find((one) => one !== undefined)
+    if (extended === undefined) return { config, uncertainFrom: isNext ? entry.at : previous.at + 1 }
+    // A fork id confirms the times of the forks between the next and the last, but not what they change.
+    const unconfirmed = timesOf(extended).find((at) => at > previous.at && at < entry.at)
+    if (unconfirmed !== undefined && !isUnknownAt(extended, unconfirmed))
+      return { config: extended, uncertainFrom: unconfirmed }
+    config = extended
+    previous = entry
+  }
+  return { config }
+}
+
+/** Adds an upcoming fork. Returns undefined if the fork ids show other forks since `previous` than the config's. */
+function withUpcoming(
+  config: ChainConfig,
+  previous: ReportEntry,
+  entry: ReportEntry,
+): ChainConfig | undefined {
+  const extended = isUnknownAt(config, entry.at) ? config : withEntry(config, entry, 'later')
+  if (typeof extended === 'string') return undefined
+  if (previous.forkId === undefined || entry.forkId === undefined) return extended
+  const times = timesOf(extended).filter((at) => at > previous.at && at <= entry.at)
+  return forkIdAfter(previous.forkId, times) === entry.forkId ? extended : undefined
+}
+
+/**
+ * Makes the config have the entry's rules at its activation time, or returns why it cannot. A fork that the
+ * config lacks is unknown if its addresses are those of no supported fork, or if it shows no change at all.
+ *
+ * @param position `first` if the entry has been active for as long as the config describes the chain
+ */
+function withEntry(
+  config: ChainConfig,
+  entry: ReportEntry,
+  position: 'first' | 'later',
+): ChainConfig | string {
+  const { at, fork, blob } = entry
+  const before = rulesAt(config, at)
+  const isScheduled = position === 'first' || timesOf(config).includes(at)
+  const unknown = () => withForks(config, [{ key: UNNAMED_FORK_KEYS.unknown, at }])
+  if (fork === undefined)
+    return isScheduled
+      ? 'eth_config has precompiles or system contracts that match no fork of this release'
+      : unknown()
+  const missing = forksUpTo(fork).filter((name) => !isActive(before, name))
+  if (!isActive(before, 'merge') || (missing.length === 0 && before.fork !== fork))
+    return `it is at ${before.fork}, but eth_config is at ${fork}`
+
+  const named = withForks(
+    config,
+    missing.map((name) => ({ key: `${name}Time`, at: position === 'first' ? 0 : at })),
+  )
+  if (named.unknownForks.length > config.unknownForks.length) return `it does not schedule the Merge`
+  const isNew = !isScheduled && missing.length === 0
+  if (blob === undefined || isSameBlob(blob, rulesAt(named, at).blob))
+    return isNew ? unknown() : withDepositContract(named, entry)
+  const earlier = position === 'later' ? rulesAt(named, at - 1) : undefined
+  if (earlier?.fork === fork && isSameBlob(blob, earlier.blob))
+    return `its fork at ${at} changes blob parameters, but the one in eth_config does not`
+  const carrier = isNew ? { key: UNNAMED_FORK_KEYS.blobs, at } : lastBlobFork(named, at)
+  return withDepositContract(withForks(named, [{ ...carrier, blob }]), entry)
+}
+
+/** Clients differ in the default for a config that names no deposit contract, so the client's is adopted. */
+function withDepositContract(
+  config: ChainConfig,
+  { at, depositContract }: ReportEntry,
+): ChainConfig | string {
+  const bytes = rulesAt(config, at).depositContract
+  const own = toHex(bytes ?? new Uint8Array(20))
+  if (depositContract === undefined || depositContract === own) return config
+  if (bytes === undefined)
+    return parseChainConfig({ ...config.json, depositContractAddress: depositContract })
+  return `its deposit contract is ${own}, but eth_config has ${depositContract}`
+}
+
+function lastBlobFork({ json }: ChainConfig, timestamp: number): ScheduledFork {
+  return forksIn(json)
+    .filter(({ key, at }) => BLOB_FORKS.includes(key) && at <= timestamp)
+    .sort((a, b) => a.at - b.at || BLOB_FORKS.indexOf(a.key) - BLOB_FORKS.indexOf(b.key))
+    .at(-1) as ScheduledFork
+}
+
+/** Returns the rules that `eth_config` describes for a timestamp: those after all block-number forks. */
+function rulesAt({ json }: ChainConfig, timestamp: number): Rules {
+  return ethereumFamily.read(json).simulatedRules({ number: NEVER, timestamp, merged: true })
+}
+
+function isUnknownAt({ unknownForks }: ChainConfig, timestamp: number): boolean {
+  return unknownForks.some((fork) => isTimeFork(fork) && fork.at <= timestamp)
+}
+
+/** Lists the distinct activation times in ascending order, including those of unknown forks. */
+function timesOf({ json }: ChainConfig): number[] {
+  return [...new Set(forksIn(json).flatMap((fork) => (isTimeFork(fork) ? fork.at : [])))]
+}
+
+function forkIdOf(
+  config: ChainConfig,
+  genesis: Pick<Header, 'hash' | 'timestamp'>,
+  timestamp: number,
+): string {
+  const unknown = config.unknownForks.flatMap((fork) => (isTimeFork(fork) ? [] : fork.at))
+  const blocks = [...new Set([...config.schedule.blocks, ...unknown])].sort((a, b) => a - b)
+  const times = timesOf(config).map((at) => ({ at }))
+  return forkId({ ...genesis, hash: fromHex(genesis.hash) }, { blocks, times }, timestamp)
+}

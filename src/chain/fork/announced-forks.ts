@@ -1,0 +1,112 @@
+/**
+ * Computes the forks that a master announces in its heartbeats, so that replicas arrive at its client's rules
+ * from the config that they started with.
+ */
+import { parseBlobSchedule } from '#chain/ethereum/blob-schedule.ts'
+import { faultCode } from '#lib/fault.ts'
+import { forksIn, isEthereumConfig } from './fork-schedule.ts'
+import {
+  forksAfter,
+  hasIncompleteForks,
+  isSameBlob,
+  NEVER,
+  UNNAMED_FORK_KEYS,
+  withForks,
+} from './later-forks.ts'
+import { reportedSince } from './reported-rules.ts'
+import {
+  type ChainConfig,
+  hasReached,
+  isTimeFork,
+  MISMATCH_KEY,
+  type Rules,
+  type ScheduledFork,
+} from './rules.ts'
+
+/** What replicas know without heartbeats. */
+export interface FeedRules {
+  /** From the genesis file, a preset or the feed's first record. */
+  readonly config: ChainConfig
+  /** The feed's first block. */
+  readonly base: { readonly number: number; readonly timestamp: number }
+}
+
+/**
+ * Lists the forks that turn the feed's config into `config`. Usually these are the forks after the feed's
+ * first block, and the cancellation of those that `config` lacks. If the feed's config has other rules than that, they are the whole schedule. If even that does
+ * not correct it, they end with a mismatch, from which on replicas forward calls.
+ *
+ * @param known.named forks whose keys the client has confirmed. Any other blob-parameter fork was numbered by
+ *   this master, which may have missed one, so it is announced without its number.
+ * @param known.activated keys of forks that replicas may have stored as active
+ */
+export function forksToAnnounce(
+  config: ChainConfig,
+  feed: FeedRules,
+  known: { readonly named: readonly ScheduledFork[]; readonly activated: ReadonlySet<string> },
+): ScheduledFork[] {
+  const feedForks = forksIn(feed.config.json)
+  const named = new Set([...feedForks, ...known.named].map(({ key }) => key))
+  const announced = (fork: ScheduledFork): ScheduledFork =>
+    /^bpo\d/.test(fork.key) && !named.has(fork.key) ? { ...fork, key: UNNAMED_FORK_KEYS.blobs } : fork
+  const since = Math.max(reportedSince(config) ?? 0, reportedSince(feed.config) ?? 0)
+  const differenceAfter = (forks: readonly ScheduledFork[]): number | undefined => {
+    const result = withForks(feed.config, forks)
+    if (hasIncompleteForks(result)) return since
+    // A fork of the feed's config would hide an unnamed one at the same time.
+    const hidden = config.unknownForks.find(
+      (fork) => isTimeFork(fork) && typeof rulesAt(result, fork.at) === 'object',
+    )
+    return firstDifference(result, config, since) ?? hidden?.at
+  }
+
+  const schedule = forksIn(config.json).filter(isTimeFork)
+  const cancelled = [...new Set([...feedForks.filter(isTimeFork).map(({ key }) => key), ...known.activated])]
+    .filter((key) => !schedule.some((fork) => fork.key === key))
+    .map((key) => ({ key, at: NEVER }))
+  const later = forksAfter(config.json, feed.base).map(announced)
+  const unknown = config.unknownForks.filter((fork) => hasReached(feed.base, fork))
+  const usual = [...unknown, ...later, ...cancelled]
+  const differsFrom = differenceAfter(usual)
+  if (differsFrom === undefined) return usual
+
+  const blobs = isEthereumConfig(config.json) ? parseBlobSchedule(config.json) : []
+  const restated = schedule.map((fork) => {
+    const blob = blobs.find(({ key }) => key === fork.key)?.parameters
+    // The feed's format has no fork at 0, so that time is sent as a value.
+    return announced({ ...fork, ...(fork.at === 0 && { at: 1, value: '0' }), ...(blob && { blob }) })
+  })
+  const whole = [...later.filter((fork) => !isTimeFork(fork)), ...restated, ...cancelled]
+  return differenceAfter(whole) === undefined ? whole : [...usual, mismatchFrom(differsFrom)]
+}
+
+/** Returns the entry that makes replicas forward calls from a timestamp on. */
+export function mismatchFrom(timestamp: number): ScheduledFork {
+  return { key: MISMATCH_KEY, at: Math.max(1, timestamp) }
+}
+
+/**
+ * Returns the first timestamp from `since` on at which two configs have different rules, or undefined if
+ * there is none before an unknown fork of either. Block-number forks are treated as past.
+ */
+export function firstDifference(one: ChainConfig, other: ChainConfig, since = 0): number | undefined {
+  const forks = [...forksIn(one.json), ...forksIn(other.json)].filter(isTimeFork)
+  const times = new Set([since, ...forks.map(({ at }) => at).filter((at) => at > since)])
+  for (const timestamp of [...times].sort((a, b) => a - b)) {
+    const [a, b] = [rulesAt(one, timestamp), rulesAt(other, timestamp)]
+    if (a === 'unknown' || b === 'unknown' || (a === 'mismatch' && b === 'mismatch')) return undefined
+    if (a === 'mismatch' || b === 'mismatch' || a.fork !== b.fork || !isSameBlob(a.blob, b.blob))
+      return timestamp
+  }
+  return undefined
+}
+
+function rulesAt(config: ChainConfig, timestamp: number): Rules | 'unknown' | 'mismatch' {
+  if (config.unknownForks.some(({ key, at }) => key === MISMATCH_KEY && at <= timestamp)) return 'mismatch'
+  try {
+    return config.simulatedRules({ number: NEVER, timestamp, merged: true })
+  } catch (error) {
+    if (faultCode(error) !== 'chain/unknown-fork') throw error
+    return 'unknown'
+  }
+}

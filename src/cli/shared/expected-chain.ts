@@ -1,0 +1,42 @@
+/** Reads `--chain`: the name of a public network, a chain ID, or a config or genesis file. */
+import { existsSync } from 'node:fs'
+import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
+import { parseConfigText, parseGenesis } from '#chain/fork/genesis-file.ts'
+import { PRESET_NAMES, presetConfig, presetGenesisHash } from '#chain/fork/presets.ts'
+import { Fault } from '#lib/fault.ts'
+import type { ExpectedChain } from '#master/source/chain-check.ts'
+import { parseFile } from './genesis-file.ts'
+
+/**
+ * Returns the chain that `--chain` names, or undefined if that option is not set.
+ *
+ * @throws Fault options/invalid, and options/genesis, chain/genesis, chain/unsupported-rules
+ */
+export function readExpectedChain(options: {
+  readonly chain?: string | undefined
+  readonly genesisPath?: string | undefined
+}): ExpectedChain | undefined {
+  const { chain: name, genesisPath } = options
+  if (name === undefined) return undefined
+  const genesis = presetGenesisHash(name.toLowerCase())
+  if (genesis !== undefined)
+    return { name, chainId: parseChainConfig(presetConfig(name.toLowerCase())).chainId, genesis }
+  if (/^(\d{1,78}|0x[\da-f]{1,64})$/i.test(name)) return { name, chainId: BigInt(name) }
+  if (!existsSync(name))
+    throw new Fault(
+      'options/invalid',
+      `--chain ${name} is neither a known chain (${PRESET_NAMES.join(', ')}), a chain ID nor a file`,
+    )
+  if (genesisPath !== undefined)
+    throw new Fault(
+      'options/invalid',
+      "--chain FILE and --genesis both set the chain's rules: use --chain to start at a recent block, or --genesis to execute from block 0",
+    )
+  return parseFile(name, (file) => {
+    const isGenesis = file.includes('"config"') || file.includes('"Config"')
+    const { config, header } = isGenesis
+      ? parseGenesis(file)
+      : { config: parseConfigText(file.toString()), header: undefined }
+    return { name, chainId: config.chainId, config, ...(header && { genesis: header }) }
+  })
+}

@@ -1,0 +1,309 @@
+/**
+ * Chooses the chain's rules by agreement. The candidates are, in order: the operator's file, the preset of a
+ * known genesis, the client's own config, and the config in use. The first that agrees with `eth_config` wins
+ * (`chain/fork/agreement.ts`). Where `eth_config` cannot decide, a candidate must match the client's latest
+ * header and its EVM instead. A chain without a file or a preset may also run on `eth_config` alone.
+ */
+import type { JsonObject } from '#chain/codec/json-fields.ts'
+import { type Agreement, agreeWithReport } from '#chain/fork/agreement.ts'
+import { firstDifference } from '#chain/fork/announced-forks.ts'
+import { forksIn, isEthereumConfig, parseChainConfig } from '#chain/fork/fork-schedule.ts'
+import {
+  forksAfter,
+  hasIncompleteForks,
+  NEVER,
+  UNNAMED_FORK_KEYS,
+  withForks,
+} from '#chain/fork/later-forks.ts'
+import { presetOf } from '#chain/fork/presets.ts'
+import { configAtFork, reportedConfig } from '#chain/fork/reported-rules.ts'
+import { type ChainConfig, hasReached, isActive, isTimeFork, type ScheduledFork } from '#chain/fork/rules.ts'
+import { ethereumFamily } from '#chain/ethereum/schedule.ts'
+import type { Header } from '#chain/header/header.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import { type RulesEvidence, unlessMalformed } from './rules-evidence.ts'
+
+export type RulesSource =
+  | '--chain'
+  | '--genesis'
+  | 'preset'
+  | 'client config'
+  | 'feed'
+  | 'eth_config'
+  | 'latest block'
+
+export interface Candidate {
+  readonly source: RulesSource
+  readonly config: ChainConfig
+}
+
+/** The chain that a client is on. */
+export interface ClientChain {
+  readonly chainId: bigint
+  readonly genesis: Pick<Header, 'hash' | 'timestamp'>
+  /** True if the client is a dev node (dev-node.ts), whose `eth_config` and headers are not exact. */
+  readonly isDev: boolean
+  /** The config from the operator's file. */
+  readonly given?: Candidate | undefined
+}
+
+export interface RulesVerdict extends Candidate {
+  /** What confirmed the config. With `nothing`, no candidate agrees with the client, and `rejected` says why. */
+  readonly confirmedBy: 'eth_config' | 'latest block' | 'nothing'
+  /** The candidates that came first and disagree with the client. */
+  readonly rejected: readonly { readonly source: RulesSource; readonly reason: string }[]
+  /** Forks of the preset or the operator's file that the client does not schedule. It is probably outdated. */
+  readonly missingAtClient: readonly ScheduledFork[]
+  /** From this timestamp on, the client may have other rules than `config`. */
+  readonly uncertainFrom?: number | undefined
+}
+
+/** The header fields that forks have added. */
+const HEADER_FIELDS = [
+  ['london', 'baseFeePerGas'], ['shanghai', 'withdrawalsRoot'], ['cancun', 'excessBlobGas'], ['prague', 'requestsHash'],
+  ['amsterdam', 'blockAccessListHash'],
+] as const // biome-ignore format: one table
+
+/**
+ * Chooses the rules for a client.
+ *
+ * @param inUse the previous verdict, or the feed's config
+ * @throws Fault master/no-chain-config or chain/unsupported-rules if there is no candidate, and the errors of
+ *   ExecutionClient.request
+ */
+export async function chooseRules(
+  evidence: RulesEvidence,
+  chain: ClientChain,
+  inUse?: Candidate & Partial<Pick<RulesVerdict, 'confirmedBy'>>,
+): Promise<RulesVerdict> {
+  const presetJson = presetOf(chain.genesis.hash)
+  const preset = presetJson && ({ source: 'preset', config: parseChainConfig(presetJson) } as const)
+  const expected = chain.given ?? preset
+  const ownJson = withoutHarmlessKeys(evidence, preset?.config)
+  const own = parseOwn(ownJson)
+  const rejected: RulesVerdict['rejected'][number][] = []
+  const unconfirmed = ({ source, config }: Candidate): RulesVerdict => ({
+    source,
+    config,
+    confirmedBy: 'nothing',
+    rejected,
+    missingAtClient: [],
+  })
+  if (own instanceof Fault && own.code === 'chain/unsupported-rules' && preset === undefined) {
+    // The client names rules that `eth_config` cannot show, such as another chain's.
+    const fallback = inUse ?? expected
+    if (fallback === undefined) throw own
+    rejected.push({ source: 'client config', reason: own.message })
+    return unconfirmed(fallback)
+  }
+
+  const parsed = own instanceof Fault ? undefined : own
+  const candidates = [
+    // What `eth_config` has confirmed still holds while the client cannot serve that method.
+    evidence.report === undefined && inUse?.confirmedBy === 'eth_config' ? inUse : undefined,
+    // Other chains schedule more than forks, such as the contracts that bor replaces.
+    parsed && !isEthereumConfig(parsed.config.json) && chain.given?.source !== '--chain' ? parsed : undefined,
+    chain.given,
+    preset,
+    parsed,
+    inUse,
+  ].filter((candidate) => candidate !== undefined)
+  const ownForks = unlessMalformed(() => forksAfter(ownJson ?? {}, { ...chain.genesis, number: 0 })) ?? []
+  const attempt = async (candidate: Candidate, history: 'checked' | 'trusted') => {
+    const { source, config } = candidate
+    const checked = await check(config, ownForks, { evidence, chain, history })
+    const outcome = candidate === parsed ? unlessHistoryUnknown(config, checked, evidence, chain) : checked
+    if ('difference' in outcome) {
+      if (!rejected.some((one) => one.source === source))
+        rejected.push({ source, reason: outcome.difference })
+      return undefined
+    }
+    const isReported = isDecidedByReport(config, evidence, chain)
+    const wasReported = candidate === inUse && inUse.confirmedBy === 'eth_config'
+    const missingAtClient =
+      expected && (isReported || wasReported) ? forksLacking(outcome.config, expected.config) : []
+    const confirmedBy = isReported || wasReported ? 'eth_config' : 'latest block'
+    return { ...outcome, source, confirmedBy, rejected, missingAtClient } as const
+  }
+  for (const candidate of new Set(candidates)) {
+    // Without a file or a preset, a master that was down during a fork has no way to learn its time.
+    const verdict = await attempt(candidate, candidate === inUse && !expected ? 'trusted' : 'checked')
+    if (verdict !== undefined) return verdict
+  }
+  const mayDerive = expected === undefined || (chain.isDev && chain.given === undefined)
+  for (const candidate of mayDerive ? await derivedCandidates(evidence, chain) : []) {
+    const verdict = await attempt(candidate, 'trusted')
+    if (verdict !== undefined) return verdict
+    candidates.push(candidate)
+  }
+
+  const fallback = inUse ?? candidates[0]
+  if (fallback !== undefined) return unconfirmed(fallback)
+  const reason = own instanceof Fault ? ` (${own.message})` : ''
+  throw new Fault(
+    'master/no-chain-config',
+    `cannot read the config of chain ${chain.chainId} with genesis ${chain.genesis.hash} from the execution client${reason}: pass the chain's config or genesis file (--chain FILE), or connect over IPC (--client ipc:PATH)`,
+    { chainId: String(chain.chainId), genesis: chain.genesis.hash },
+  )
+}
+
+/** Lists why candidates were rejected, for logs and errors. */
+export function describeRejections({ rejected }: Pick<RulesVerdict, 'rejected'>): string {
+  return rejected.map(({ source, reason }) => `${source}: ${reason}`).join('; ')
+}
+
+/** Returns whether `eth_config` can confirm the config. It describes only Ethereum's rules. */
+export function isDecidedByReport(
+  config: ChainConfig,
+  { report }: RulesEvidence,
+  { isDev }: ClientChain,
+): boolean {
+  return report !== undefined && !isDev && isEthereumConfig(config.json)
+}
+
+/** Checks one candidate, with the forks that the client's own config names added to it. */
+async function check(
+  config: ChainConfig,
+  ownForks: readonly ScheduledFork[],
+  {
+    evidence,
+    chain,
+    history,
+  }: { evidence: RulesEvidence; chain: ClientChain; history: 'checked' | 'trusted' },
+): Promise<Agreement> {
+  const { report, head } = evidence
+  if (config.chainId !== chain.chainId)
+    return { difference: `its chain ID is ${config.chainId}, but the client's is ${chain.chainId}` }
+  try {
+    const merged = withForks(config, ownForks)
+    if (report !== undefined && isDecidedByReport(config, evidence, chain)) {
+      const agree = (one: ChainConfig) => agreeWithReport(one, report, { genesis: chain.genesis, history })
+      const outcome = hasIncompleteForks(merged) ? undefined : agree(merged)
+      if (outcome !== undefined && 'config' in outcome) return outcome
+      return agree(
+        withForks(
+          config,
+          ownForks.filter(({ key }) => !ethereumFamily.forkKeys.includes(key)),
+        ),
+      )
+    }
+    // On other chains `eth_config` still shows when there is a fork.
+    const entries = report === undefined || chain.isDev ? [] : [report.current, ...report.upcoming]
+    const unnamed = entries.filter(({ at }) => at > chain.genesis.timestamp)
+    const result = withForks(
+      merged,
+      unnamed.map(({ at }) => ({ key: UNNAMED_FORK_KEYS.unknown, at })),
+    )
+    const difference = await differenceAtHead(result, evidence, chain)
+    if (difference !== undefined) return { difference }
+    const isConfirmed = ({ at }: ScheduledFork) => [...ownForks, ...entries].some((fork) => fork.at === at)
+    const unconfirmed = forksAfter(result.json, head).find((fork) => isTimeFork(fork) && !isConfirmed(fork))
+    return { config: result, uncertainFrom: chain.isDev ? undefined : unconfirmed?.at }
+  } catch (error) {
+    if (!faultCode(error)?.startsWith('chain/')) throw error
+    return { difference: messageOf(error) }
+  }
+}
+
+/**
+ * Rejects the client's own config if it lacked the current fork. It may then also lack one that activated
+ * together with another, which no fork id shows.
+ */
+function unlessHistoryUnknown(
+  own: ChainConfig,
+  checked: Agreement,
+  { report }: RulesEvidence,
+  { genesis }: ClientChain,
+): Agreement {
+  if (report === undefined || 'difference' in checked || report.current.at <= genesis.timestamp)
+    return checked
+  const isComplete = (firstDifference(own, checked.config) ?? NEVER) > report.current.at
+  return isComplete ? checked : { difference: 'it lacks the current fork of eth_config' }
+}
+
+/**
+ * Compares a config with the client's latest header and its EVM. Returns the difference, if there is one.
+ *
+ * @throws the errors of ExecutionClient.request
+ */
+export async function differenceAtHead(
+  config: ChainConfig,
+  { head, hasClz }: RulesEvidence,
+  { isDev }: ClientChain,
+): Promise<string | undefined> {
+  let rules: ReturnType<ChainConfig['rulesAt']>
+  try {
+    rules = config.rulesAt(head.number, head.timestamp)
+  } catch (error) {
+    if (faultCode(error) !== 'chain/unknown-fork') throw error
+    return undefined // no call runs under these rules
+  }
+  const stated = `it is at ${rules.fork} in block ${head.number}`
+  for (const [fork, field] of isDev || !isEthereumConfig(config.json) ? [] : HEADER_FIELDS) {
+    const isPresent = (head.json[field] ?? undefined) !== undefined
+    if (isPresent !== isActive(rules, fork))
+      return `${stated}, but that block ${isPresent ? 'has' : 'lacks'} ${field}`
+  }
+  const clz = await hasClz()
+  if (clz === undefined || clz === isActive(rules, 'osaka')) return undefined
+  return `${stated}, but the client's EVM ${clz ? 'has' : 'lacks'} Osaka's CLZ opcode`
+}
+
+/** Builds configs from `eth_config` alone and, for a dev node without that method, from its latest block. */
+async function derivedCandidates(
+  evidence: RulesEvidence,
+  { chainId, isDev }: ClientChain,
+): Promise<Candidate[]> {
+  const { report, head, ownConfig } = evidence
+  const derived: Candidate[] = []
+  if (report !== undefined && isEthereumConfig(ownConfig ?? {}) && (await evidence.hasEthereumBlocks()))
+    derived.push({ source: 'eth_config', config: parseChainConfig(reportedConfig(report.current)) })
+  if (!isDev) return derived
+  const { requestsHash, parentBeaconBlockRoot } = head.json
+  const fork = (await evidence.hasClz())
+    ? 'osaka'
+    : requestsHash
+      ? 'prague'
+      : parentBeaconBlockRoot
+        ? 'cancun'
+        : undefined
+  if (fork !== undefined)
+    derived.push({ source: 'latest block', config: parseChainConfig(configAtFork(fork, String(chainId))) })
+  return derived
+}
+
+/**
+ * Returns the client's own config without the unknown keys that only restate the past, such as Erigon's
+ * `mergeBlock`. Ethereum no longer forks by block number, and a fork id or a preset accounts for those that it
+ * had.
+ */
+function withoutHarmlessKeys({ ownConfig, report, head }: RulesEvidence, preset: ChainConfig | undefined) {
+  if (ownConfig === undefined || !isEthereumConfig(ownConfig) || !(report ?? preset)) return ownConfig
+  const known = new Set(ethereumFamily.forkKeys.map((key) => key.toLowerCase()))
+  const harmless = forksIn(ownConfig)
+    .filter((fork) => !known.has(fork.key.toLowerCase()) && hasReached(head, fork))
+    .filter((fork) => !isTimeFork(fork) || preset?.schedule.times.some(({ at }) => at === fork.at))
+  // Besu omits the terminal total difficulty, without which `clique` would seem to be the present.
+  const past = [
+    ...harmless.map(({ key }) => key),
+    ...('shanghaiTime' in ownConfig && ownConfig['terminalTotalDifficulty'] === undefined ? ['clique'] : []),
+  ]
+  return { ...ownConfig, ...Object.fromEntries(past.map((key) => [key, undefined])) }
+}
+
+function parseOwn(json: JsonObject | undefined): Candidate | Fault | undefined {
+  try {
+    return json && { source: 'client config', config: parseChainConfig(json) }
+  } catch (error) {
+    if (error instanceof Fault && error.code.startsWith('chain/')) return error
+    throw error
+  }
+}
+
+/** Lists the timestamp forks of `expected` that `config` has neither by name nor by time. */
+function forksLacking(config: ChainConfig, expected: ChainConfig): ScheduledFork[] {
+  const forks = forksIn(config.json).filter(isTimeFork)
+  return forksIn(expected.json).filter(
+    (fork) => isTimeFork(fork) && !forks.some(({ key, at }) => key === fork.key || at === fork.at),
+  )
+}

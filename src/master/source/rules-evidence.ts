@@ -1,0 +1,116 @@
+/**
+ * Collects what an execution client says and shows about its rules: `eth_config`, its own chain config, the
+ * fields of its latest header, and whether its EVM has CLZ. Nothing here is trusted by itself (`choose-rules.ts`).
+ */
+import { jsonNumber, type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
+import { parseReport, type Report } from '#chain/fork/reported-rules.ts'
+import { systemTypeOf } from '#chain/transaction/system-types.ts'
+import { Fault, faultCode } from '#lib/fault.ts'
+import { toJsonInteger } from '#lib/json-integer.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+
+type Client = Pick<ExecutionClient, 'request'>
+
+export interface RulesEvidence {
+  /** The latest block. `json` is its JSON-RPC form. */
+  readonly head: { readonly number: number; readonly timestamp: number; readonly json: JsonObject }
+  /** Undefined if the client lacks `eth_config`, or cannot serve it at its head. */
+  readonly report: Report | undefined
+  /** From `admin_nodeInfo` or `debug_chainConfig`. Neither has a specification, so it may be incomplete. */
+  readonly ownConfig: JsonObject | undefined
+  /** Returns whether the EVM has CLZ (Osaka, EIP-7939) at `head`, or undefined if calls fail there. */
+  hasClz(): Promise<boolean | undefined>
+  /** Returns false if the latest block is sealed by an authority, or has another chain's system transaction. */
+  hasEthereumBlocks(): Promise<boolean>
+}
+
+/** Bytecode that returns CLZ(1), and the same code with ISZERO, which every fork has. */
+const COUNT_ZEROS = '0x60011e60005260206000f3'
+const IS_ZERO = '0x60011560005260206000f3'
+/** The length of `0x` plus Ethereum's maximum of 32 bytes of extra data. */
+const EXTRA_DIGITS_MAX = 66
+
+/**
+ * Fetches the evidence. Its functions make further calls, and only when they are used.
+ *
+ * @throws Fault master/client-error, and the errors of ExecutionClient.request
+ */
+export async function fetchRulesEvidence(client: Client, chainId: bigint): Promise<RulesEvidence> {
+  const [block, reported, ownConfig] = await Promise.all([
+    objectFrom(client, 'eth_getBlockByNumber', ['latest', false]),
+    objectFrom(client, 'eth_config'),
+    fetchOwnConfig(client, chainId),
+  ])
+  const head = unlessMalformed(() => {
+    const json = jsonObject(block, 'block')
+    return {
+      json,
+      number: jsonNumber(json['number'], 'number'),
+      timestamp: jsonNumber(json['timestamp'], 'timestamp'),
+    }
+  })
+  if (head === undefined)
+    throw new Fault('master/client-error', 'the execution client returned no latest block')
+  let probe: Promise<boolean | undefined> | undefined
+  return {
+    head,
+    report: unlessMalformed(() => parseReport(reported)),
+    ownConfig,
+    hasClz: () => (probe ??= probeClz(client, head.number)),
+    async hasEthereumBlocks() {
+      const { extraData, difficulty, transactions } = head.json
+      if (String(extraData).length > EXTRA_DIGITS_MAX && Number(difficulty) > 0) return false
+      if (!Array.isArray(transactions) || transactions.length === 0) return true
+      const full = await objectFrom(client, 'eth_getBlockByHash', [head.json['hash'], true])
+      if (full === undefined)
+        throw new Fault('master/client-error', 'the execution client has dropped its latest block')
+      return !systemTypeOf(Number((full['transactions'] as JsonObject[] | undefined)?.[0]?.['type']))
+    },
+  }
+}
+
+/** Returns the result of `read`, or undefined if it throws Fault chain/malformed. */
+export function unlessMalformed<T>(read: () => T): T | undefined {
+  try {
+    return read()
+  } catch (error) {
+    if (faultCode(error) !== 'chain/malformed') throw error
+    return undefined
+  }
+}
+
+/** Fetches the first config that has the client's chain ID. Nethermind's has none, and reth's may say 1. */
+async function fetchOwnConfig(client: Client, chainId: bigint): Promise<JsonObject | undefined> {
+  const ofChain = (value: unknown): JsonObject | undefined => {
+    const config = asObject(value)
+    // As a JSON number, an ID beyond 2^53 has lost digits.
+    return Number(config?.['chainId']) === Number(chainId)
+      ? { ...config, chainId: toJsonInteger(chainId) }
+      : undefined
+  }
+  const info = (await objectFrom(client, 'admin_nodeInfo')) as
+    | { protocols?: { eth?: { config?: unknown } } }
+    | undefined
+  return ofChain(info?.protocols?.eth?.config) ?? ofChain(await objectFrom(client, 'debug_chainConfig'))
+}
+
+/** Clients word an invalid opcode differently, so a failure counts only if the call succeeds without CLZ. */
+async function probeClz(client: Client, number: number): Promise<boolean | undefined> {
+  const call = async (data: string): Promise<number | undefined> => {
+    const outcome = await client.request('eth_call', [{ data }, `0x${number.toString(16)}`])
+    return 'result' in outcome ? Number(outcome.result) : undefined
+  }
+  const [zeros, isZero] = await Promise.all([call(COUNT_ZEROS), call(IS_ZERO)])
+  return zeros === 255 ? true : isZero === 0 ? false : undefined
+}
+
+async function objectFrom(client: Client, method: string, params: readonly unknown[] = []) {
+  const outcome = await client.request(method, params)
+  return 'error' in outcome ? undefined : asObject(outcome.result)
+}
+
+function asObject(value: unknown): JsonObject | undefined {
+  return typeof value === 'object' && value !== null && !Array.isArray(value)
+    ? (value as JsonObject)
+    : undefined
+}
