@@ -3,6 +3,7 @@ import { spawn } from 'node:child_process'
 import { enableCompileCache } from 'node:module'
 import { constants, setPriority } from 'node:os'
 import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
+import { checkClientNames } from './client-names.ts'
 import { checkCrateHashes } from './crate-hashes.ts'
 import { checkDocstrings } from './docstrings.ts'
 import { checkFolderCycles } from './folder-cycles.ts'
@@ -65,6 +66,7 @@ const verdicts = await Promise.all([
   runInProcess('links', async () => brokenLinks()),
   runInProcess('folder cycles', async () => checkFolderCycles()),
   runInProcess('rule sets', async () => checkRuleSetBoundaries()),
+  runInProcess('client names', async () => checkClientNames()),
   runInProcess('docstrings', async () => checkDocstrings()),
 ])
 

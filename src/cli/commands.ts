@@ -8,6 +8,11 @@ export const registry: Registry = [
     load: async () => (await import('./dev/dev.ts')).devCommand,
   },
   {
+    name: 'doctor',
+    summary: 'Check what Drover can do with an execution client',
+    load: async () => (await import('./doctor/doctor.ts')).doctorCommand,
+  },
+  {
     name: 'master',
     summary: "Run a master: verify a node's blocks and publish them",
     load: async () => asRole((await import('./master/master.ts')).masterCommand),

@@ -1,4 +1,6 @@
-/** Exponential backoff: the delay before a retry doubles with each consecutive failure, up to a maximum. */
+/** Exponential backoff for retry loops. */
+
+/** Computes the delay before a retry, which doubles with each consecutive failure up to a maximum. */
 export class Backoff {
   readonly #minMs: number
   readonly #maxMs: number

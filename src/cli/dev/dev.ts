@@ -10,19 +10,19 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { type Anvil, startAnvil } from './anvil.ts'
 import { chainFiles } from './chain-files.ts'
-import { requireClient } from './client.ts'
+import { type Examination, examineClient } from '#cli/doctor/examine.ts'
+import { renderFindings } from '#cli/doctor/doctor.ts'
 import { anyFreePort, freePortFrom } from './free-port.ts'
 import { DEV_ACCOUNTS, devGenesis } from './genesis.ts'
 import { startDevDashboard } from './dashboard.ts'
 import { startStatusLine } from './status-line.ts'
-import { call } from './json-rpc.ts'
 import { type Child, superviseChild } from './supervisor.ts'
 import { type Endpoints, readyLine } from './ready-line.ts'
 import { startRoles } from './roles.ts'
 import { startTraffic } from './traffic.ts'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { readExpectedChain } from '#cli/shared/expected-chain.ts'
-import { readChainConfig } from '#cli/shared/genesis-file.ts'
+import { readGenesisBlock } from '#cli/shared/genesis-file.ts'
 import { loggerFor, logOptions } from '#cli/shared/logging.ts'
 import { runService, STOP_ALL_MS } from '#cli/shared/service.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -143,6 +143,8 @@ const DEV_GENESIS_FILE = 'genesis.json'
  * directory is still locked reports the holder.
  */
 const PREVIOUS_CLUSTER_MS_MAX = 30_000
+/** Timeout of a call while the client is checked. It equals the masters' default. */
+const CLIENT_TIMEOUT_MS = 10_000
 const PROBE_EVERY_MS = 25
 const PARENT_EVERY_MS = 500
 
@@ -237,13 +239,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       '--state-sync-enode applies only to state sync: add --client, and omit --genesis and --state on-demand',
     )
   parseBackfillBlocks(values) // reject an invalid value before any role starts
-  if (chainFlag) {
-    // Also checked here, so that an invalid file gives one clear error instead of one from each role.
-    installCommittedWasm()
-    readChainConfig(values)
-    readExpectedChain(values)
-  }
-  if (values.clientUrl !== undefined) await requireClient(values.clientUrl)
+  const examined = values.clientUrl === undefined ? undefined : await checkClient(values.clientUrl, values)
   scope.signal.throwIfAborted()
   const dir = openDataDirectory(values.dataPath, scope)
   await waitForPreviousCluster(dir, values, scope.signal)
@@ -256,6 +252,8 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       'options/invalid',
       `${dir} was created for an external execution client: pass --client again, or choose another --datadir`,
     )
+  const limits = examined?.findings.filter(({ status }) => status !== 'ok') ?? []
+  if (!values.json && limits.length > 0) process.stdout.write(`${renderFindings(limits)}\n\n`)
   if (!values.json) process.stdout.write('starting the cluster …\n')
   const ports = await gatewayPorts(values)
   scope.signal.throwIfAborted()
@@ -279,7 +277,8 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     ],
     syncsState: values.state === 'sync',
     stateSyncEnodes: values.stateSyncEnodes,
-    fetchesMissingState: genesisPath === undefined && !(await isDevNode(client)),
+    // A dev node can change its state without a block, which a replica that stores fetched state would miss.
+    fetchesMissingState: genesisPath === undefined && !examined?.profile.isDev,
   }
   const roles = await startRoles(plan, starter, scope)
 
@@ -348,14 +347,28 @@ async function gatewayPorts({ port, gateways }: DevOptions): Promise<number[]> {
 }
 
 /**
- * Reports whether the execution client is a dev node. A dev node can change its state without a block, which
- * a replica that stores fetched state would miss.
+ * Makes the checks of `drover doctor`, so that an invalid file or an unusable client gives one clear error instead
+ * of one from each role.
+ *
+ * @throws Fault options/*, and the error with which a master would exit
  */
-async function isDevNode(client: string): Promise<boolean> {
-  if (client.startsWith('ipc:')) return false
-  const offers = (method: string) =>
-    call(client.replace(/^ws/, 'http'), method, []).then(Boolean, () => false)
-  return (await offers('anvil_nodeInfo')) || offers('hardhat_metadata')
+async function checkClient(clientUrl: string, values: DevOptions): Promise<Examination> {
+  installCommittedWasm()
+  const examined = await examineClient({
+    clientUrl,
+    clientTimeoutMs: CLIENT_TIMEOUT_MS,
+    genesis: values.genesisPath === undefined ? undefined : readGenesisBlock(values.genesisPath),
+    expected: readExpectedChain(values),
+    checksPeerPort: false, // the replica that syncs the state reports on its source
+  })
+  // A master continues an existing feed under rules with which it would not create one.
+  const hasFeed = values.dataPath !== undefined && existsSync(join(values.dataPath, 'feed'))
+  const failed = examined.findings.find(
+    ({ topic, status, code }) =>
+      status === 'failed' && !(hasFeed && topic === 'rules' && code !== 'master/foreign-client'),
+  )
+  if (failed?.code === undefined) return examined
+  throw new Fault(failed.code, failed.remedy ? `${failed.text}. To fix this, ${failed.remedy}` : failed.text)
 }
 
 /**

@@ -4,7 +4,7 @@
  */
 import { type ClientProfile, PROOF_WINDOW_BLOCKS_MIN, oldestAt } from './profile.ts'
 
-type Feature = 'witness' | 'proofs' | 'state' | 'subscription' | 'admin' | 'snap'
+type Feature = 'witness' | 'debug' | 'proofs' | 'state' | 'subscription' | 'admin' | 'snap'
 
 /** An instruction for each feature, or undefined if no setting of that client provides it. */
 type Remedies = Readonly<Record<Feature, string | undefined>>
@@ -14,6 +14,7 @@ const CLIENTS: readonly (Remedies & { readonly name: RegExp })[] = [
     name: /^(op-)?geth\//i,
     witness:
       'connect over IPC (--client ipc:PATH), or start geth with --http.api eth,net,web3,debug (--ws.api for WebSocket)',
+    debug: 'connect over IPC (--client ipc:PATH), or add debug to --http.api of geth',
     proofs: 'keep eth in the --http.api of geth, and let any proxy in front of it pass eth_getProof',
     state: 'geth has the state of 128 blocks once it has imported that many; --gcmode archive keeps more',
     subscription:
@@ -25,6 +26,7 @@ const CLIENTS: readonly (Remedies & { readonly name: RegExp })[] = [
     name: /^(op-)?reth\//i,
     witness:
       'connect over IPC (--client ipc:/tmp/reth.ipc), or start reth with --http.api eth,net,web3,debug (--ws.api for WebSocket)',
+    debug: 'connect over IPC (--client ipc:/tmp/reth.ipc), or add debug to --http.api of reth',
     proofs: 'start reth with --rpc.eth-proof-window 256',
     state: 'raise --prune.account-history.distance and --prune.storage-history.distance of reth',
     subscription:
@@ -35,6 +37,7 @@ const CLIENTS: readonly (Remedies & { readonly name: RegExp })[] = [
   {
     name: /^nethermind\//i,
     witness: 'add Debug to --JsonRpc.EnabledModules of Nethermind',
+    debug: 'add Debug to --JsonRpc.EnabledModules of Nethermind',
     proofs: 'start Nethermind with --Pruning.PruningBoundary 256',
     state: 'start Nethermind with --Pruning.PruningBoundary 256',
     subscription:
@@ -45,6 +48,7 @@ const CLIENTS: readonly (Remedies & { readonly name: RegExp })[] = [
   {
     name: /^erigon\//i,
     witness: 'sync Erigon with --prune.include-commitment-history, and add debug to its --http.api',
+    debug: 'add debug to --http.api of Erigon',
     proofs: 'sync Erigon with --prune.include-commitment-history, which needs a new data directory',
     state: 'sync Erigon with --prune.mode full or archive',
     subscription: 'start Erigon with --ws',
@@ -55,6 +59,7 @@ const CLIENTS: readonly (Remedies & { readonly name: RegExp })[] = [
     name: /^besu\//i,
     witness:
       'use a release of Besu after 26.8, and add DEBUG to its --rpc-http-api (--rpc-ws-api for WebSocket)',
+    debug: 'add DEBUG to --rpc-http-api of Besu (--rpc-ws-api for WebSocket)',
     proofs: 'start Besu with --bonsai-historical-block-limit 512',
     state: 'start Besu with --bonsai-historical-block-limit 512',
     subscription: 'start Besu with --rpc-ws-enabled and add --client-heads ws://HOST:8546',
@@ -66,6 +71,7 @@ const CLIENTS: readonly (Remedies & { readonly name: RegExp })[] = [
 /** Erigon does not name itself on its default flags, so these name the flags that are most likely to apply. */
 const ANY_CLIENT: Remedies = {
   witness: "connect over IPC (--client ipc:PATH), or enable the client's debug API",
+  debug: "connect over IPC (--client ipc:PATH), or enable the client's debug API",
   proofs:
     'make the client serve eth_getProof for its newest 128 blocks (Erigon: --prune.include-commitment-history; reth: --rpc.eth-proof-window 256)',
   state: 'make the client keep the state of its newest 128 blocks',
@@ -101,5 +107,5 @@ export function explainNoState(profile: ClientProfile): {
 
 /** Describes a window of recent blocks. */
 export function describeDepth(depth: number): string {
-  return depth === 0 ? 'its head' : `its head and ${depth} ${depth === 1 ? 'block' : 'blocks'} below`
+  return depth === 0 ? 'the head' : `the head and ${depth} ${depth === 1 ? 'block' : 'blocks'} below`
 }

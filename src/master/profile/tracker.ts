@@ -29,6 +29,7 @@ export interface ProfileDeps {
   readonly log: Logger
 }
 
+/** Holds the current profile of one execution client, and decides when to probe it again. */
 export class ProfileTracker {
   readonly #client: ExecutionClient
   readonly #deps: ProfileDeps

@@ -1,8 +1,8 @@
 /**
- * Checks `--client` with one `eth_chainId` request before `drover dev` starts anything. A master would retry a wrong
- * address forever.
+ * Checks `--client` with one `eth_chainId` request and explains the most likely mistake. A master would retry a
+ * wrong address forever.
  */
-import { existsSync, statSync } from 'node:fs'
+import { globSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { createSocketClient } from '#cli/shared/client-address.ts'
 import { httpRequest } from '#cli/shared/http-request.ts'
@@ -31,15 +31,15 @@ export async function requireClient(url: string, timeoutMs = TIMEOUT_MS): Promis
 
 async function checkSocket(url: string, timeoutMs: number): Promise<string | undefined> {
   const path = url.slice('ipc:'.length)
-  const remedy = 'start the client and use the path that it logs ("IPC endpoint opened"), or use a URL'
+  const remedy = 'start the client and use the IPC path that it logs, or use a URL'
   try {
     if (statSync(path).isSocket()) return explain(await requestChainId(url, timeoutMs))
   } catch (error) {
     const isHidden = (error as NodeJS.ErrnoException).code === 'EACCES'
     return isHidden ? "is not accessible: run this command as the client's user" : `does not exist: ${remedy}`
   }
-  const inside = join(path, 'geth.ipc')
-  return `is not a socket: ${existsSync(inside) ? `use ${inside}` : remedy}`
+  const [inside] = globSync('*.ipc', { cwd: path })
+  return `is not a socket: ${inside === undefined ? remedy : `use ${join(path, inside)}`}`
 }
 
 async function checkPort(url: string, timeoutMs: number): Promise<string | undefined> {
@@ -68,7 +68,7 @@ function explain(outcome: Outcome): string | undefined {
       if (outcome.status === 401)
         return "requires authentication (HTTP 401), as the Engine API on port 8551 does: use the client's IPC socket or JSON-RPC port (8545 or 8546), or check the credentials in the URL"
       if (outcome.status === 403)
-        return "denies access (HTTP 403): add this host name to geth's --http.vhosts, or check the credentials in the URL"
+        return 'denies access (HTTP 403): allow this host name in the client (--http.vhosts of geth and Erigon, --host-allowlist of Besu), or check the credentials in the URL'
       return `does not serve JSON-RPC${outcome.status === undefined ? '' : ` (HTTP ${outcome.status})`}: use the client's IPC socket or JSON-RPC port`
   }
 }

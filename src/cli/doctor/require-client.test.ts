@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
 import { WebSocketServer } from 'ws'
-import { requireClient } from './client.ts'
+import { requireClient } from './require-client.ts'
 
 const CHAIN_ID = '{"jsonrpc":"2.0","id":1,"result":"0x1"}\n'
 const NO_METHOD = '{"jsonrpc":"2.0","id":1,"error":{"code":-32601,"message":"no such method"}}\n'

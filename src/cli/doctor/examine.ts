@@ -1,0 +1,132 @@
+/**
+ * Examines an execution client with the checks that a master makes at startup, and returns their findings. It only
+ * reads from the client.
+ */
+import type { GenesisBlock } from '#chain/fork/genesis.ts'
+import { describeFork } from '#chain/fork/later-forks.ts'
+import { presetNameOf } from '#chain/fork/presets.ts'
+import { createSocketClient } from '#cli/shared/client-address.ts'
+import { aborted, anySignal } from '#lib/abort.ts'
+import { Fault } from '#lib/fault.ts'
+import { openScope } from '#lib/scope.ts'
+import { silent } from '#io/logger.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createHttpClient } from '#io/node/http/client.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
+import { fetchGenesisHeader } from '#master/client/fetch.ts'
+import { identify } from '#master/client/identify.ts'
+import { type Finding, findingsOf } from '#master/profile/findings.ts'
+import type { ClientProfile } from '#master/profile/profile.ts'
+import { ProfileTracker } from '#master/profile/tracker.ts'
+import { checkExpectedChain, type ExpectedChain } from '#master/source/chain-check.ts'
+import { fetchRules, requireAgreement, requireSupported } from '#master/source/chain-config.ts'
+import { describeRejections } from '#master/source/choose-rules.ts'
+import { isTransientClientError } from '#master/session/session.ts'
+import { checkPeerPort } from './peer-port.ts'
+import { requireClient } from './require-client.ts'
+
+export interface ExamineOptions {
+  readonly clientUrl: string
+  readonly clientHeadsUrl?: string | undefined
+  readonly clientTimeoutMs: number
+  readonly genesis: GenesisBlock | undefined
+  readonly expected: ExpectedChain | undefined
+  /** Whether to find out if replicas can sync the state from the client. */
+  readonly checksPeerPort: boolean
+}
+
+export interface Examination {
+  readonly profile: ClientProfile
+  /** A failed finding has the code of the error with which a master would exit. */
+  readonly findings: readonly (Finding & { readonly code?: string })[]
+}
+
+/**
+ * Connects to an execution client and examines it.
+ *
+ * @throws Fault options/invalid if no client responds at the address, and the errors of ExecutionClient.call
+ */
+export async function examineClient(options: ExamineOptions): Promise<Examination> {
+  const { clientUrl: url, clientHeadsUrl: headsUrl, clientTimeoutMs: timeoutMs, genesis } = options
+  await requireClient(url)
+  const scope = openScope('examine client')
+  try {
+    const [clock, http] = [createClock(), createHttpClient()]
+    scope.defer(() => http.close())
+    const deps = { clock, http, random: createRandom(), webSocket: createSocketClient(), log: silent }
+    const connect = async (): Promise<ExecutionClient> => {
+      const client = createExecutionClient({ url, headsUrl, timeoutMs }, deps)
+      const connected = new AbortController()
+      scope.spawn('client', (signal) => client.run(() => connected.abort(), signal))
+      await aborted(anySignal(connected.signal, scope.signal, AbortSignal.timeout(timeoutMs)))
+      if (client.connected()) return client
+      throw new Fault(
+        'master/client-lost',
+        client.disconnectReason?.() ?? 'cannot connect to the execution client',
+      )
+    }
+    // An oversized witness closes its connection, so it gets its own, as in a master.
+    const [client, heavy] = await Promise.all([connect(), genesis === undefined ? connect() : undefined])
+    const profile = (await ProfileTracker.open(client, { heavy, clock, log: silent })).now()
+    const needsPeer = options.checksPeerPort && genesis === undefined && !profile.isDev
+    const findings = [
+      await checkRules(client, profile, options),
+      ...findingsOf(profile, { hasStore: genesis !== undefined }).map((finding) =>
+        finding.status === 'failed' ? { ...finding, code: 'master/no-state' } : finding,
+      ),
+      ...(needsPeer ? [await checkPeerPort(client, { url, profile, clock }, scope.signal)] : []),
+    ]
+    return { profile, findings }
+  } finally {
+    await scope.close()
+  }
+}
+
+/** Checks the client's chain, and that a new feed could be created under rules that agree with the client's. */
+async function checkRules(
+  client: ExecutionClient,
+  { isDev, notReadyReason }: ClientProfile,
+  { genesis: file, expected }: ExamineOptions,
+): Promise<Examination['findings'][number]> {
+  const topic = 'rules'
+  try {
+    const chainId = BigInt(String(await client.call('eth_chainId', [])))
+    const genesis = await (file === undefined
+      ? fetchGenesisHeader(client)
+      : identify(client, file, { isDev }))
+    checkExpectedChain(expected, { chainId, genesis })
+    const name = `${presetNameOf(genesis.hash) ?? 'custom chain'} (chain ID ${chainId})`
+    if (notReadyReason !== undefined && file === undefined)
+      return { topic, status: 'waiting', text: `${name}; its rules are checked once the client is ready` }
+    const given = file
+      ? ({ source: '--genesis', config: file.config } as const)
+      : expected?.config && ({ source: '--chain', config: expected.config } as const)
+    const verdict = await fetchRules(client, { chainId, genesis, isDev, given })
+    requireAgreement(verdict)
+    requireSupported(verdict, verdict.head)
+    const text = `${name}; source: ${verdict.source}; confirmed by: ${verdict.confirmedBy}`
+    const [unknown] = verdict.config.unknownForks
+    const [missing] = verdict.missingAtClient
+    const limited = (why: string, remedy?: string): Finding => ({
+      topic,
+      status: 'limited',
+      text: `${text}; ${why}`,
+      remedy,
+    })
+    if (unknown)
+      return limited(`the client schedules ${describeFork(unknown)}`, 'upgrade drover before that fork')
+    if (missing)
+      return limited(
+        `the client does not schedule ${describeFork(missing)}`,
+        'upgrade the client before that fork',
+      )
+    if (verdict.rejected.some(({ source }) => source !== 'client config'))
+      return limited(`rejected: ${describeRejections(verdict)}`)
+    return { topic, status: 'ok', text }
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    if (isTransientClientError(error)) return { topic, status: 'waiting', text: error.message }
+    return { topic, status: 'failed', text: error.message, code: error.code }
+  }
+}

@@ -1,0 +1,128 @@
+/** Turns a client profile into findings for an operator: what works, what is limited, and what cannot work. */
+import {
+  canStart,
+  type ClientProfile,
+  oldestAt,
+  type Refusal,
+  type Retention,
+  stateSourceOf,
+} from './profile.ts'
+import { describeDepth, explainNoState, remedyFor } from './remedies.ts'
+
+export interface Finding {
+  readonly topic: string
+  /** With `limited`, Drover works but is slower or does less. With `waiting`, a master waits for the client. */
+  readonly status: 'ok' | 'limited' | 'waiting' | 'failed'
+  readonly text: string
+  readonly remedy?: string | undefined
+}
+
+/** Less state than this does not reach the finalized block of mainnet. */
+const FINALITY_DEPTH_BLOCKS = 96
+
+/**
+ * Lists the findings that follow from a profile.
+ *
+ * @param master.hasStore true for a master with `--genesis`, which needs only blocks from its client
+ */
+export function findingsOf(profile: ClientProfile, master: { readonly hasStore: boolean }): Finding[] {
+  const ok = (topic: string, text: string): Finding => ({ topic, status: 'ok', text })
+  if (master.hasStore)
+    return [heads(profile), ok('verification', "on the master's own state (--genesis)"), history(profile)]
+  if (profile.isDev)
+    return [
+      heads(profile),
+      ok('verification', 'without proofs, because a dev node can change its state without a block'),
+    ]
+  return [
+    heads(profile),
+    verification(profile),
+    proofs(profile),
+    state(profile),
+    history(profile),
+    rawData(profile),
+  ]
+}
+
+function heads(profile: ClientProfile): Finding {
+  const topic = 'new heads'
+  if (profile.heads === 'subscription') return { topic, status: 'ok', text: 'by subscription' }
+  const text = 'by polling, so each block is seen a little later'
+  return { topic, status: 'limited', text, remedy: remedyFor('subscription', profile) }
+}
+
+function verification(profile: ClientProfile): Finding {
+  const topic = 'verification'
+  const { witness, notReadyReason } = profile
+  if (notReadyReason !== undefined)
+    return { topic, status: 'waiting', text: `a master waits for the client, because ${notReadyReason}` }
+  if (!canStart(profile)) {
+    const { problem, remedy } = explainNoState(profile)
+    return { topic, status: 'failed', text: problem, remedy }
+  }
+  if (witness.kind === 'offered') return { topic, status: 'ok', text: `with witnesses (${witness.method})` }
+  if (witness.kind === 'unknown')
+    return {
+      topic,
+      status: 'limited',
+      text: `probably with witnesses, but none could be fetched: ${witness.reason}`,
+    }
+  const text = `with eth_getProof, which is slower and loads the client more than witnesses (${witness.reason})`
+  return { topic, status: 'limited', text, remedy: remedyFor('witness', profile) }
+}
+
+function proofs(profile: ClientProfile): Finding {
+  const topic = 'proofs'
+  const { stateproofs, head } = profile
+  const text = describeRetention(stateproofs, head)
+  if (isDeepEnough(stateproofs, head)) return { topic, status: 'ok', text }
+  const effects = [
+    stateproofs.kind === 'refused'
+      ? 'replicas cannot keep the state that they fetch on demand'
+      : 'eth_getProof fails for older blocks',
+    stateSourceOf(profile) === 'witness'
+      ? 'a block whose witness is too large needs a replica with the full state, or else the feed skips it'
+      : 'the feed skips blocks if the masters fall further behind',
+  ]
+  return {
+    topic,
+    status: 'limited',
+    text: `${text}: ${effects.join(', and ')}`,
+    remedy: remedyFor('proofs', profile),
+  }
+}
+
+function state(profile: ClientProfile): Finding {
+  const topic = 'state'
+  const text = describeRetention(profile.state, profile.head)
+  if (isDeepEnough(profile.state, profile.head)) return { topic, status: 'ok', text }
+  const effect = 'the feed skips blocks if the masters fall further behind'
+  return { topic, status: 'limited', text: `${text}: ${effect}`, remedy: remedyFor('state', profile) }
+}
+
+function history({ blocks, receipts, head }: ClientProfile): Finding {
+  const text = `blocks: ${describeRetention(blocks, head)}; receipts: ${describeRetention(receipts, head)}`
+  if (receipts.kind === 'offered') return { topic: 'history', status: 'ok', text }
+  return { topic: 'history', status: 'limited', text: `${text}, so --block-history cannot be used` }
+}
+
+function rawData(profile: ClientProfile): Finding {
+  const topic = 'raw blocks'
+  const { rawBlocks, rawReceipts } = profile
+  if (rawBlocks !== 'none' && rawReceipts !== 'none')
+    return { topic, status: 'ok', text: `blocks by ${rawBlocks}, receipts by ${rawReceipts}` }
+  const text = 'not served, so debug_getRawBlock and debug_getRawReceipts fail for blocks that no replica has'
+  return { topic, status: 'limited', text, remedy: remedyFor('debug', profile) }
+}
+
+function isDeepEnough(retention: Retention | Refusal, head: number): boolean {
+  return oldestAt(retention, head + FINALITY_DEPTH_BLOCKS) <= head
+}
+
+function describeRetention(retention: Retention | Refusal, head: number): string {
+  if (retention.kind === 'refused') return `not served (${retention.reason})`
+  const oldest = oldestAt(retention, head)
+  if (retention.window !== undefined && (oldest === 0 || oldest <= head - retention.window + 1))
+    return `${retention.window === 0 ? 'only ' : ''}for ${describeDepth(retention.window)}`
+  return oldest === 0 ? 'for all blocks' : `from block ${oldest}`
+}
