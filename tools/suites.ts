@@ -37,6 +37,7 @@ const SUITES: Suites = {
   ...seeds('all', 5_000),
   ...seeds('deep-reorgs', 500),
   ...seeds('faulty-replicas', 500),
+  ...seeds('dropped-blocks', 500),
   ...seeds('paused-masters', 2_000),
   ...seeds('maintenance', 150),
   ...seeds('dishonest-master', 300),

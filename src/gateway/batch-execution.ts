@@ -16,12 +16,16 @@ import { createFilterCallHandler } from './filters/filter-methods.ts'
 import {
   type ForwardResponse,
   gatewayError,
+  ON_OTHER_CHAIN,
   TOO_LARGE,
   type ForwardRequest,
 } from './forward/master-request.ts'
 import { clusterCapabilities } from './forward/capabilities.ts'
 import type { Forwarder } from './forward/forward.ts'
 import type { DevNodeOverride } from './forward/dev-node-override.ts'
+import { executeOnReplica, mayDifferWhenWarm } from './forward/cold-calls.ts'
+import type { StaleReads } from './forward/stale-reads.ts'
+import { oldestBlockOf, WITH_TRIE } from './routing/referral.ts'
 import type { Links } from './routing/links.ts'
 import { type GatewayMetrics, LOCAL_CALL_LABELS } from './metrics.ts'
 import {
@@ -56,6 +60,7 @@ export interface DispatcherDeps {
   readonly filters: Filters
   readonly router: Router
   readonly forward: Forwarder
+  readonly staleReads: StaleReads
   readonly devNodeOverride: DevNodeOverride
   readonly transactions: Transactions
   readonly cache: ResponseCache
@@ -68,9 +73,11 @@ export interface DispatcherDeps {
 
 export class BatchExecution {
   forwarded: boolean | 'upstream' = false
+  /** The body's head, if a read failed because the execution clients have left it. See stale-reads.ts. */
+  staleHead: HeadContext | undefined
   readonly #deps: DispatcherDeps
   readonly #limits: RequestLimits
-  readonly #bound: Promise<RouteResult> | undefined
+  #bound: Promise<RouteResult> | undefined
   readonly #toReplicas: readonly Call[]
   #head: Promise<HeadContext | undefined> | undefined
   #forwardedBytes = 0
@@ -107,6 +114,14 @@ export class BatchExecution {
       default:
         return this.#fromMaster(call)
     }
+  }
+
+  /** Binds the body to the head of new responses from a replica. Its reads must then be settled again. */
+  rebind(routed: RouteResult & { kind: 'response' }): void {
+    this.#bound = Promise.resolve(routed)
+    this.#head = undefined
+    this.#forwardedBytes = 0
+    this.staleHead = undefined
   }
 
   /** Returns the head that the whole body was bound to, for the response headers. */
@@ -181,6 +196,10 @@ export class BatchExecution {
       })
     let response = await this.#forwardRead(request)
     if (response === OUT_OF_MEMORY) return failure(call, OVERLOADED)
+    if (response === ON_OTHER_CHAIN) {
+      this.staleHead = head
+      response = undefined
+    }
     // A master that is down now is expected to return, so the replica's error is not final.
     const isTransient = () => this.#deps.links.members('master').length > 0 && isFinalError(item.otherwise)
     if (
@@ -189,9 +208,20 @@ export class BatchExecution {
     )
       return failure(call, NO_MASTER)
     const isHeld = request.held === true || request.isAtReplica === true
-    // A dev node may have reverted to a block before the served head.
-    if (isMissingData(response?.errorKind) && isHeld && this.#deps.devNodeOverride.isActive(call))
-      response = await this.#forwardRead(call)
+    const fallback = { json: item.otherwise, retryLater: isRetryable(item.otherwise) }
+    if (this.#deps.devNodeOverride.isActive(call)) {
+      // A dev node may have reverted to a block before the served head.
+      if (isMissingData(response?.errorKind) && isHeld) response = await this.#forwardRead(call)
+    } else if (response !== undefined && request.held === true) {
+      if (isStale({ call, request }, response, head)) this.staleHead = head
+      else if (fallback.retryLater && mayDifferWhenWarm(call, response)) {
+        const json = await executeOnReplica(call, { ...this.#limits, head }, this.#deps)
+        if (json !== undefined) return { json }
+        // A client that proves only its own head can supply the state at the next served head.
+        if (this.#deps.staleReads.isClientAhead(head)) this.staleHead = head
+      } else if (response.errorKind === 'prunedState' && WITH_TRIE.has(call.method) && !request.isAtReplica)
+        return success(call, response) // no fetched state lets the replica serve it later
+    }
     // If no execution client has a block that the replica has, the gap is temporary: a client will import the
     // block, or the replica will fetch the state.
     if (
@@ -200,7 +230,7 @@ export class BatchExecution {
       (isMissingData(response.errorKind) && isHeld) ||
       mayBeFalseNegative(request, response)
     )
-      return { json: item.otherwise, retryLater: isRetryable(item.otherwise) }
+      return fallback
     return success(call, atServedHead(call.method, response, searched))
   }
 
@@ -273,6 +303,20 @@ export class BatchExecution {
       ) ?? router.head(this.#limits.minBlock, this.#limits.caller)
     return this.#head
   }
+}
+
+/**
+ * Returns true if the execution clients have left the block of a call: they have dropped it, or it is the
+ * served head and they keep no state or proofs below their own.
+ */
+function isStale(
+  { call, request }: { readonly call: Call; readonly request: ForwardRequest },
+  { errorKind }: ForwardResponse,
+  { head, finalized }: HeadContext,
+): boolean {
+  if (errorKind === 'prunedState') return JSON.stringify(request.params).includes(head.hash)
+  const number = oldestBlockOf(call)
+  return errorKind === 'unknownBlock' && !(typeof number === 'number' && number <= finalized.number)
 }
 
 function isFinalError(response: string): boolean {

@@ -9,7 +9,7 @@
 import { bodyOf } from '#rpc/subscriptions/response-texts.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { ResponseText } from '#rpc/response.ts'
-import { type Call, type Calls, isSettled, readCalls } from './forward/calls.ts'
+import { type Call, type Calls, isSettled, readCalls, type Settled } from './forward/calls.ts'
 import { createFilterLogsRewriter, readsFilterLogs } from './filters/filter-methods.ts'
 import type { MethodScan } from './forward/method-scan.ts'
 import { mergeRequirements, type Requirements, requirementsOf } from './routing/requirements.ts'
@@ -110,11 +110,7 @@ async function dispatchCalls(
   const isConfirmed = toReplicas.some(deps.devNodeOverride.isActive)
   // Used as `minBlock`, this also releases the body from an older head that its burst was bound to.
   const newest = isConfirmed ? await deps.devNodeOverride.waitForDevNodeHead(toReplicas, limits) : 0
-  const options = routeOptions(
-    newest > limits.minBlock ? { ...limits, minBlock: newest } : limits,
-    toReplicas.every((call) => call.repeatable),
-    toReplicas.map(({ method }) => requirementsOf(method)).reduce(mergeRequirements),
-  )
+  const options = optionsFor(toReplicas, newest > limits.minBlock ? { ...limits, minBlock: newest } : limits)
   if (toReplicas.length < calls.items.length)
     return dispatchEach(deps, calls, {
       limits,
@@ -135,6 +131,14 @@ async function withLogCalls(
   const items = await mapInChunks(calls.items, (item) => (readsFilterLogs(item) ? logCallOf(item) : item))
   const open = items.filter((item): item is Call => !isSettled(item))
   return { ...calls, items, body: open.length === 0 ? calls.body : bodyOf(open, calls.batch) }
+}
+
+function optionsFor(toReplicas: readonly Call[], limits: RequestLimits) {
+  return routeOptions(
+    limits,
+    toReplicas.every((call) => call.repeatable),
+    toReplicas.map(({ method }) => requirementsOf(method)).reduce(mergeRequirements),
+  )
 }
 
 function routeOptions(
@@ -186,7 +190,27 @@ async function dispatchEach(
   },
 ): Promise<DispatchResult> {
   const execution = new BatchExecution(deps, limits, bound, toReplicas)
-  const settled = await mapInChunks(calls.items, (item) => (isSettled(item) ? item : execution.settle(item)))
+  const settled = calls.items.map((item): Settled => (isSettled(item) ? item : {}))
+  const settle = async (...roles: readonly Call['where'][]): Promise<void> => {
+    const open = calls.items.flatMap((call, i) =>
+      !isSettled(call) && roles.includes(call.where) ? { call, i } : [],
+    )
+    await mapInChunks(open, async ({ call, i }) => (settled[i] = await execution.settle(call)))
+  }
+  await settle('replica', 'gateway', 'master')
+  if (execution.staleHead !== undefined)
+    await deps.staleReads.hold(execution.staleHead, limits, async () => {
+      // A caller without a burst, which would bind the body to the same head again.
+      const { signal, client, explain, traceparent } = limits.caller
+      const options = optionsFor(toReplicas, { ...limits, caller: { signal, client, explain, traceparent } })
+      const routed = await deps.router.route(bodyOf(toReplicas, calls.batch), options)
+      if (routed.kind !== 'response') return execution.staleHead
+      execution.rebind(routed)
+      await settle('replica', 'gateway')
+      return execution.staleHead
+    })
+  // A poll advances its filter, so it runs once, at the final head.
+  await settle('filter')
   const responses = settled.filter((one) => one.json !== undefined)
   const withSentCallback = settled.filter(({ sent }) => sent !== undefined)
   const { head, verifiedNumber } = await execution.boundTo()

@@ -30,6 +30,7 @@ import { CHUNK_BYTES } from '#link/codec/response.ts'
 import { createAdmission } from './routing/admission.ts'
 import { createForwarder } from './forward/forward.ts'
 import { createDevNodeOverride } from './forward/dev-node-override.ts'
+import { createStaleReads } from './forward/stale-reads.ts'
 import { createMasterSelector } from './forward/master-selector.ts'
 import { ResponseCache } from './cache/cache.ts'
 import { coalesceForwards } from './cache/coalesce-forwards.ts'
@@ -310,7 +311,8 @@ function startForwarding(
     scope,
   )
   const pendingObjects = createPendingTransactionFetcher({ masters, clock })
-  return { forward, devNodeOverride, transactions, pendingObjects }
+  const staleReads = createStaleReads({ head, masters, clock, metrics })
+  return { forward, staleReads, devNodeOverride, transactions, pendingObjects }
 }
 
 /** Creates admission control, and the counters of requests. */
@@ -345,6 +347,7 @@ function createDispatch(options: GatewaySettings, components: Components) {
     filters,
     router,
     forward,
+    staleReads: components.staleReads,
     devNodeOverride,
     transactions,
     links,

@@ -129,6 +129,10 @@ export function createGatewayMetrics(meter: Meter) {
       'drover_gateway_hedged_requests_total',
       'Hedged requests: cheap reads that were slow and were also sent to a second replica.',
     ),
+    heldRequests: meter.counter(
+      'drover_gateway_held_requests_total',
+      'Held requests: those that waited for a new served head, because the execution client had left their block.',
+    ),
     reroutedRequests: meter.counter(
       'drover_gateway_rerouted_requests_total',
       'Rerouted requests: attempts on a replica that stores data which the first one lacked.',

@@ -13,6 +13,7 @@ import { createProblemLog } from '#io/logger.ts'
 import type { Heartbeat } from '#feed/records/records.ts'
 import type { BlockTime } from './block-time.ts'
 import { isTimeout } from './client/calls.ts'
+import type { ExecutionClient } from './client/client.ts'
 import { fetchHead, fetchRef } from './client/fetch.ts'
 import { FOLLOW_FAILURE_TIMEOUT_MS } from './limits.ts'
 import type { Publisher } from './publish/publisher.ts'
@@ -85,7 +86,9 @@ export async function followHeads(
         continue // the next poll tries again
       }
       const known = await lastSupportedBlock(session, latest)
-      const reached = await walker.advance(known, signal)
+      const reached = await walker
+        .advance(known, signal)
+        .catch((error) => leftIfReorged(error, known, client))
       const outcome = reached === 'reached' && known !== latest ? 'rejected' : reached
       if (outcome === 'left' || outcome === 'gap') retries.failed(latest)
       else retries.succeeded()
@@ -142,6 +145,21 @@ function createRetrySchedule(walker: Pick<Walker, 'head'>, clock: Clock) {
       last = undefined
     },
   }
+}
+
+/**
+ * reth drops a block as soon as a reorg removes it, so any of the calls for a block may fail halfway. That is
+ * no fault of the client, and the next head follows at once.
+ *
+ * @throws `error` unless the client has replaced `target` with another block, or no longer reaches its number
+ */
+async function leftIfReorged(error: unknown, target: BlockRef, client: ExecutionClient): Promise<'left'> {
+  const code = faultCode(error)
+  if (code !== 'master/client-error' && code !== 'master/client-bad-response') throw error
+  const outcome = await client.request('eth_getBlockByNumber', [`0x${target.number.toString(16)}`, false])
+  if ('error' in outcome || (outcome.result as { readonly hash?: unknown } | null)?.hash === target.hash)
+    throw error
+  return 'left'
 }
 
 /** Sends heartbeats at the configured interval, or every half block time if that is shorter. */

@@ -29,6 +29,13 @@ export interface Call {
   readonly requestText: string
   /** The call has no id and gets no response. */
   readonly notification: boolean
+  /** A replica that lacks state for this call fetches it and executes the call, instead of forwarding it. */
+  readonly waitsForState?: boolean
+}
+
+/** Returns the text of a call with the member that sets `waitsForState`. Gateways send it to replicas. */
+export function waitingForState({ requestText }: Call): string {
+  return `${requestText.slice(0, -1)},"waitForState":true}`
 }
 
 export type BodyItem =
@@ -142,7 +149,7 @@ function readCall(text: string): BodyItem | undefined {
 function callOf(value: unknown, text: string): BodyItem {
   if (typeof value !== 'object' || value === null || Array.isArray(value))
     return { kind: 'rejected', json: errorText('null', INVALID) }
-  const { jsonrpc, id, method, params } = value as Record<string, unknown>
+  const { jsonrpc, id, method, params, waitForState } = value as Record<string, unknown>
   const hasId = id !== undefined
   const idText = hasId ? textOfId(id, text) : 'null'
   if (idText === undefined || jsonrpc !== '2.0' || typeof method !== 'string' || method === '') {
@@ -152,7 +159,8 @@ function callOf(value: unknown, text: string): BodyItem {
     const message = `method name too long: ${method.length} > ${METHOD_LENGTH_MAX}`
     return { kind: 'rejected', json: errorText(idText, { code: CODE.invalidRequest, message }) }
   }
-  return { kind: 'call', call: { idText, method, params, requestText: text, notification: !hasId } }
+  const call = { idText, method, params, requestText: text, notification: !hasId }
+  return { kind: 'call', call: waitForState === true ? { ...call, waitsForState: true } : call }
 }
 
 /** Returns the original JSON text of the id, or undefined if the id is an object or array. */

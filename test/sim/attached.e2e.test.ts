@@ -12,3 +12,9 @@ test('clusters attach to running nodes and fetch missing state on demand', async
     new RegExp(`^${SEEDS} seeds from 1, 0 failed, \\d+ answers checked, [1-9]\\d{2,} cold reads`, 'm'),
   )
 })
+
+test('no read at `latest` fails beside clients that drop side chains and prove only their head', async () => {
+  const seeds = sized(3, 20)
+  const output = await simulate('--seeds', `${seeds}`, '--from', '1', '--scenario', 'dropped-blocks')
+  assert.match(output, new RegExp(`^${seeds} seeds from 1, 0 failed`, 'm'))
+})

@@ -13,6 +13,7 @@ import type { HttpClient } from '#io/net/http.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { routingLimits } from '#gateway/routing/limits.ts'
 import { toGethError } from '#rpc/dialect/client-errors.ts'
+import { toGethResult } from '#rpc/dialect/client-results.ts'
 import { CODE } from '#rpc/errors.ts'
 import {
   encodeCall,
@@ -151,5 +152,5 @@ function parseResponse(
   if (THROTTLED.includes(error?.code) && error?.data === undefined) throw wrong('with a rate limit error')
   if (isError && error !== undefined) return { error }
   if (result === undefined || error != null) throw wrong('with neither a result nor an error')
-  return { result }
+  return { result: toGethResult(method, result) }
 }

@@ -11,19 +11,31 @@ import type { Clock, Timer } from '#io/clock.ts'
 import type { Link } from '#link/client.ts'
 import type { Caller } from '#link/requests.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
+import { CODE } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { FORWARD_HEDGE_MS } from '#gateway/limits.ts'
-import { requestMaster, encodeCall, type ForwardResponse, type ForwardRequest } from './master-request.ts'
+import {
+  requestMaster,
+  encodeCall,
+  ON_OTHER_CHAIN,
+  toForwardResponse,
+  type ForwardResponse,
+  type ForwardRequest,
+} from './master-request.ts'
 import type { CallLimits } from './endpoint.ts'
 import { type MasterSelector, masterStatus } from './master-selector.ts'
 import { isAbsent, needsMasterToConfirmAbsence } from './transaction-lookup.ts'
 import type { QueryUpstreams } from './upstreams.ts'
 
+const UNKNOWN_BLOCK = toForwardResponse({
+  error: { code: CODE.server, message: 'header for hash not found' },
+})
+
 export interface Forwarder {
   /**
-   * Forwards a call and returns the first response, or undefined if no master is available. A read of
-   * `pending` never goes to an execution client that is behind the served head.
+   * Forwards a call and returns the first response, or undefined if no master is available. A call with `at`
+   * may get `ON_OTHER_CHAIN` instead. A read of `pending` never goes to an execution client that is behind the served head.
    */
   request(
     call: ForwardRequest,
@@ -50,6 +62,8 @@ export function createForwarder(deps: {
     async request(call, { untilMs, caller }) {
       const { method, params, at } = call
       const isPending = readsPending(method, params)
+      /** The result if no server decides the call. */
+      let undecided: ForwardResponse | undefined
       const chosen = await masters.wait(isPending ? masters.atHead : masters.ordered, untilMs, caller.signal)
       const body = encodeCall(method, params, at)
       const strategy = call.isForAllPools ? searchAll : hedged
@@ -58,23 +72,25 @@ export function createForwarder(deps: {
         caller.explain?.(`forwarded ${method} to the execution client of ${link.member.name}`)
         const response = await requestMaster(link, body, { untilMs, caller: each, clock })
         const { number = Infinity } = masterStatus(link.lastStatus()?.status)?.client ?? {}
-        if (response === undefined || (isAbsent(response) && number + 1 < (call.chainFrom ?? 0)))
-          return undefined
+        if (response === ON_OTHER_CHAIN) undecided = response
+        if (response === undefined || response === ON_OTHER_CHAIN) return undefined
+        if (isAbsent(response) && number + 1 < (call.chainFrom ?? 0)) return undefined
         responses++
-        return response
+        // The block exists, so null only means that this client lacks it. reth and Besu respond in this way.
+        return call.held === true && response.json === 'null' ? UNKNOWN_BLOCK : response
       })
       if (reply !== undefined) metrics.forwardedCalls.add(1)
       if (isPending || (reply !== undefined && isConclusive(reply))) return reply
       if (deps.isShort?.()) return undefined
       const outside = await deps.upstreams(call, { untilMs, caller })
-      if (outside !== undefined) return outside === 'unreachable' ? undefined : outside
+      if (outside !== undefined) return outside === 'unreachable' ? undecided : outside
       // The execution client of a master that did not respond may have the transaction or the block.
       const needed = needsMasterToConfirmAbsence(method)
         ? masters.count()
         : isMissingData(reply?.errorKind)
           ? chosen.length
           : 0
-      return responses < needed ? undefined : reply
+      return responses < needed ? undecided : (reply ?? undecided)
     },
     async requestAll({ method, params }, { untilMs, caller }) {
       const chosen = await masters.wait(masters.atHead, untilMs, caller.signal)

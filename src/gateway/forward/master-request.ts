@@ -10,13 +10,13 @@ import { CODE, type RpcError } from '#rpc/errors.ts'
 import { classifyError } from '#rpc/dialect/client-errors.ts'
 import type { ErrorKind } from '#rpc/dialect/error-table.ts'
 import { type LinkResponse, responseText } from '#link/codec/response.ts'
-import { RESULT_PREFIX } from '#link/codec/master-status.ts'
+import { OTHER_CHAIN, RESULT_PREFIX } from '#link/codec/master-status.ts'
 
 export interface ForwardRequest {
   readonly method: string
   readonly params?: unknown
   /**
-   * A block that must be on the execution client's chain, because the call refers to blocks by number only.
+   * A block that must be on the execution client's chain, because no block hash in the call ensures that.
    */
   readonly at?: { readonly number: string; readonly hash: string }
   /** Set if the replica has the block that the call refers to. */
@@ -61,6 +61,9 @@ export async function requestMaster(
   return outcome.kind === 'response' ? readResponse(outcome.response) : undefined
 }
 
+/** The response if the block `at` is not on the execution client's chain. It is never sent to a caller. */
+export const ON_OTHER_CHAIN = gatewayError({ code: CODE.limit, message: OTHER_CHAIN })
+
 /**
  * Encodes a call as a JSON-RPC request body.
  *
@@ -85,6 +88,8 @@ export function wellFormed(json: string): string {
  * maintenance.
  */
 function readResponse(response: LinkResponse): ForwardResponse | undefined {
+  const [item] = response.items
+  if (item?.kind === 'retry' && item.json.includes(OTHER_CHAIN)) return ON_OTHER_CHAIN
   const text = responseText(response)
   if (text === undefined) return undefined
   if (text.startsWith(RESULT_PREFIX)) return { kind: 'result', json: text.slice(RESULT_PREFIX.length, -1) }

@@ -18,7 +18,8 @@ import { methodOf } from '#rpc/method-table.ts'
 const REFERRALS_MAX = 3
 /** Replicas with the same history window prune at slightly different times. */
 const PRUNING_SKEW_BLOCKS = 8
-const WITH_TRIE: ReadonlySet<string> = new Set(['eth_getProof', 'eth_simulateV1'])
+/** Methods that only a replica with a state trie serves. */
+export const WITH_TRIE: ReadonlySet<string> = new Set(['eth_getProof', 'eth_simulateV1'])
 
 export interface ReplicaResponse {
   readonly response: RpcResponse
@@ -140,7 +141,7 @@ function coverageOf({ member: { holds = 'all', keepsTrie = false }, lastStatus }
  * Returns the oldest block that a call reads, or undefined if it specifies a block hash or a transaction hash
  * instead of a number.
  */
-function oldestBlockOf({ method, params }: Call): number | 'pending' | undefined {
+export function oldestBlockOf({ method, params }: Call): number | 'pending' | undefined {
   const blockParam = methodOf(method)?.block
   if (blockParam === undefined || !Array.isArray(params) || method === 'eth_feeHistory') return undefined
   const given = params[blockParam.index] ?? 'latest'

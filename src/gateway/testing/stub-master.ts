@@ -11,7 +11,7 @@ import { createPrng } from '#lib/prng.ts'
 import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'
 import type { Transport } from '#io/net/transport.ts'
-import type { ClientStatus } from '#link/codec/master-status.ts'
+import { type ClientStatus, OTHER_CHAIN } from '#link/codec/master-status.ts'
 import { block, SECRET } from './stub-replica.ts'
 
 export type StubResponse =
@@ -80,7 +80,8 @@ export async function startStubMaster(
         master.callers.add(client)
         const response = await master.respond(method, params)
         const json = JSON.stringify({ jsonrpc: '2.0', id: 1, ...response })
-        return { batch: false, items: [{ kind: response === undefined ? 'retry' : 'responded', json }] }
+        const isRetry = response === undefined || json.includes(OTHER_CHAIN)
+        return { batch: false, items: [{ kind: isRetry ? 'retry' : 'responded', json }] }
       },
       status: () => ({
         kind: 'masterStatus',

@@ -148,3 +148,6 @@ export function readPending(reader: LinkReader): readonly PendingTransaction[] {
  * it.
  */
 export const RESULT_PREFIX = '{"jsonrpc":"2.0","id":1,"result":'
+
+/** The message of a master's `retry` response if the block that a call is pinned to is not canonical. */
+export const OTHER_CHAIN = "the served head is not on the execution client's canonical chain"

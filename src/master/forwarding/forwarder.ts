@@ -1,9 +1,9 @@
 /**
  * Forwards JSON-RPC calls from gateways to the execution client. The client has no protection of its own, so
- * the forwarder accepts only methods that the method table allows, and limits concurrency. Errors are
- * translated into geth's.
+ * the forwarder accepts only methods that the method table allows, and limits concurrency. Errors and
+ * results are translated into geth's.
  *
- * A call that selects blocks only by number carries the served head (`at`). That block must be canonical on
+ * A call that cannot be pinned by a block hash carries a block of the served chain (`at`). That block must be canonical on
  * the client before and after the call, or the gateway retries on another master.
  */
 import { fromUtf8 } from '#lib/bytes.ts'
@@ -12,11 +12,12 @@ import type { LinkHandler } from '#link/server-deps.ts'
 import type { RpcResponse } from '#rpc/response.ts'
 import { CODE } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
-import { RESULT_PREFIX, type ClientState } from '#link/codec/master-status.ts'
+import { OTHER_CHAIN, RESULT_PREFIX, type ClientState } from '#link/codec/master-status.ts'
 import type { CancellableRequest } from '#master/client/cancellable-calls.ts'
 import { isResponseTooLarge, type RpcError } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { classifyError, methodNotFound, toGethError } from '#rpc/dialect/client-errors.ts'
+import { toGethResult } from '#rpc/dialect/client-results.ts'
 import { Semaphore } from '#lib/semaphore.ts'
 import { FORWARDED_IN_FLIGHT_MAX } from '#master/client-limits.ts'
 import { masterLimits } from '#master/limits.ts'
@@ -82,7 +83,10 @@ export function createForwarder(deps: {
       const outcome = await requestAdapted(request, deps.profile?.(), [method, list])
       if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
       if ('result' in outcome)
-        return toResponse('responded', `${RESULT_PREFIX}${JSON.stringify(outcome.result ?? null)}}`)
+        return toResponse(
+          'responded',
+          `${RESULT_PREFIX}${JSON.stringify(toGethResult(method, outcome.result) ?? null)}}`,
+        )
       const error = toGethError(method, outcome.error, list)
       return classifyError(error) === 'unavailable' ? retryLater(error.message) : failure(error)
     } catch (error) {
@@ -97,7 +101,6 @@ export function createForwarder(deps: {
 }
 
 const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
-const OTHER_CHAIN = "the served head is not on the execution client's canonical chain"
 
 /** On a dedicated connection, an oversized response can only belong to the one call. */
 function rejectIfTooLarge(error: unknown): never {

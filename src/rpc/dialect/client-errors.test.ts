@@ -1,7 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import type { RpcError } from '#rpc/errors.ts'
 import { classifyError, toGethError } from './client-errors.ts'
+import { toGethResult } from './client-results.ts'
 import { ERROR_TABLE, type ErrorKind } from './error-table.ts'
 
 const HASH = `0x${'ab'.repeat(32)}`
@@ -252,4 +255,40 @@ test('toGethError words an error as geth does for the method and its block param
     ],
   ] as const)
     assert.deepEqual(toGethError(method, errorOf(own), params), errorOf(geth))
+})
+
+test("toGethResult gives an absent account geth's zero hashes, but not an empty account that exists", () => {
+  const zero = `0x${'00'.repeat(32)}`
+  const empty = { nonce: '0x0', balance: '0x0', codeHash: EMPTY_CODE_HASH, storageHash: EMPTY_TRIE_ROOT }
+  const leaf = `0xf869a020${'11'.repeat(31)}b846f8448080a0${EMPTY_TRIE_ROOT.slice(2)}a0${EMPTY_CODE_HASH.slice(2)}`
+  for (const [account, changes] of [
+    [
+      { ...empty, accountProof: ['0xc0'] },
+      { codeHash: zero, storageHash: zero },
+    ],
+    [{ ...empty, accountProof: [leaf] }, {}],
+    [{ ...empty, accountProof: ['0xc0'], balance: '0x1' }, {}],
+  ])
+    assert.deepEqual(
+      toGethResult('eth_getProof', { ...account, storageProof: [{ key: '0x1', proof: ['0x80'] }] }),
+      {
+        ...account,
+        ...changes,
+        storageProof: [{ key: '0x1', proof: [] }],
+      },
+    )
+})
+
+test('toGethResult translates the errors inside results, and passes other shapes through', () => {
+  const list = (error: string) => toGethResult('eth_createAccessList', { error })
+  assert.deepEqual(list('execution reverted: balance'), { error: 'execution reverted' })
+  assert.deepEqual(list('EVM error: InvalidJump'), { error: 'invalid jump destination' })
+  const blocks = (message: string) => [{ calls: [{ status: '0x1' }, { error: { message, code: -32015 } }] }]
+  assert.deepEqual(
+    toGethResult('eth_simulateV1', blocks('out of gas: gas required exceeds: 9')),
+    blocks('out of gas'),
+  )
+  for (const method of ['eth_getProof', 'eth_createAccessList', 'eth_simulateV1'])
+    for (const odd of [null, 7, [null], [{ calls: 7 }], { error: 7 }])
+      assert.deepEqual(toGethResult(method, odd), odd)
 })

@@ -6,7 +6,7 @@
 import type { Prng } from '#lib/prng.ts'
 import type { ConnectionEnd, Network } from '#sim/net/network.ts'
 import type { Incarnation, Program } from '#sim/world/incarnation.ts'
-import { ancestor, type ClientView, type Consensus, describe } from './consensus.ts'
+import { ancestor, ancestorAt, type ClientView, type Consensus, describe } from './consensus.ts'
 import type { BuiltBlock } from './block-builder.ts'
 import { handleRpc, type TxPool } from './rpc-handler.ts'
 
@@ -25,6 +25,8 @@ export interface SimClientDeps {
   readonly network: Network
   readonly random: Prng
   readonly retainedStates: number
+  /** See `StateHistory`. */
+  readonly dropsBlocks: boolean
 }
 
 const BLOCKS_LOST_MAX = 8
@@ -111,7 +113,7 @@ export class SimClient {
   }
 
   #serve(incarnation: Incarnation, subscribers: Set<ConnectionEnd<string>>): void {
-    const { consensus, network, random, retainedStates } = this.#deps
+    const { consensus, network, random, retainedStates, dropsBlocks } = this.#deps
     // The transaction pool belongs to this incarnation, so a restart empties it.
     const pending = new Set<string>()
     const pool: TxPool = {
@@ -121,10 +123,18 @@ export class SimClient {
         this.#received.add(hash)
       },
     }
-    const known = (hash: string): BuiltBlock | undefined =>
-      this.#known.has(hash) ? consensus.block(hash) : undefined
+    const known = (hash: string): BuiltBlock | undefined => {
+      const block = this.#known.has(hash) ? consensus.block(hash) : undefined
+      return dropsBlocks && block && ancestorAt(this.#view.head, block.number) !== block ? undefined : block
+    }
     const respond = (end: ConnectionEnd<string>, text: string): void => {
-      const { response, subscribes } = handleRpc(text, { view: this.#view, retainedStates, pool, known })
+      const { response, subscribes } = handleRpc(text, {
+        view: this.#view,
+        retainedStates,
+        dropsBlocks,
+        pool,
+        known,
+      })
       if (subscribes) subscribers.add(end)
       end.send(response, response.length)
       if (this.#onBlockResponse === undefined || !isFullBlockRequest(text)) return

@@ -22,6 +22,8 @@ export interface StateHistory {
   readonly view: ClientView
   /** Infinity for an archive node. */
   readonly retainedStates: number
+  /** Like reth, the client forgets side chains and serves proofs only at its head. */
+  readonly dropsBlocks: boolean
 }
 
 /** Handles a JSON-RPC method that reads state. Returns undefined for any other method. */
@@ -53,6 +55,8 @@ export function handleStateMethod(
         ({ model }) => `"${toHex(bigintTo(model.slots.get(Number(params[1])) ?? 0n, 32))}"`,
       )
     case 'eth_getProof':
+      if (history.dropsBlocks && (find(params[2]) ?? history.view.head) !== history.view.head)
+        return { errorMessage: 'distance to target block exceeds maximum proof window' }
       return readAt(params[2], (block) => proofText(address, params[1] as string[], block))
     case 'debug_executionWitness':
       return witnessOf(find({ blockHash: params[0] }), history)

@@ -76,6 +76,8 @@ export interface ClusterOptions {
   readonly horizonBlocks: number
   /** True if the feed starts at a block of already running nodes, and no process has the genesis. */
   readonly isAttached: boolean
+  /** Like reth, the execution clients forget side chains and serve proofs only at their head. */
+  readonly dropsBlocks: boolean
 }
 
 export interface ClusterDeps {
@@ -96,6 +98,7 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
       consensus,
       network,
       retainedStates,
+      dropsBlocks: options.dropsBlocks,
       random: world.random.child(`client ${i}`),
     })
     return { client, process: new SimProcess(`client-${i}`, world, client.program) }

@@ -32,6 +32,7 @@ export const SCENARIOS = [
   'attached',
   'dishonest-master',
   'gateways',
+  'dropped-blocks',
 ] as const
 export type ScenarioName = (typeof SCENARIOS)[number]
 
@@ -93,6 +94,7 @@ const SCENARIO_FAULTS: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways
     ...(['kill', 'stop', 'killAtCommit', 'powerLoss', 'pause', 'breakConnection', 'partition'] as const),
     ...(['replicaLags', 'clientRestart', 'clientSlow', 'clientSilent', 'reorg', 'split'] as const),
   ],
+  'dropped-blocks': ['reorg'],
   'deep-reorgs': ['reorg', 'killInSwitch', 'kill', 'killAtCommit', 'replicaLags', 'clientRestart'],
 }
 

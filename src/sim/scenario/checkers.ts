@@ -4,6 +4,7 @@
  */
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { checkResponseLatency } from '#sim/checker/response-latency.ts'
+import { createLatestReadsCheck } from '#sim/checker/latest-reads.ts'
 import { createAtomicChecker } from '#sim/checker/atomic.ts'
 import { createBoundedChecker } from '#sim/checker/bounded.ts'
 import type { Checker, CheckerDeps } from '#sim/checker/checker.ts'
@@ -65,13 +66,15 @@ export function createCheckers(deps: CheckerDeps, genesis: Genesis, scenario: Sc
     })
   }
   const availability = stateAvailabilityOf(deps)
+  const checkLatestReads = createLatestReadsCheck(world)
   let responses = 0
   let requiredFromMs = Number.POSITIVE_INFINITY
   return {
     onExchange(exchange) {
       const { outcome } = exchange
       if (scenario === 'faulty-replicas') checkResponseLatency(exchange, world)
-      if (exchange.sentMs >= requiredFromMs && !exchange.isInBurst)
+      if (scenario === 'dropped-blocks') checkLatestReads(exchange)
+      else if (exchange.sentMs >= requiredFromMs && !exchange.isInBurst)
         checkLiveness(exchange, deps, availability)
       if (outcome.kind !== 'responded' || outcome.head === undefined) return
       const block = consensus.block(outcome.head.hash)

@@ -64,6 +64,7 @@ export function drawTries(
 /** Share of the runs that attach to running nodes. These prune the states that a reorg of depth 64 needs. */
 const ATTACHED_CHANCE: Partial<Record<ScenarioName, number>> = {
   attached: 1,
+  'dropped-blocks': 1,
   'dishonest-master': 0.3,
   'deep-reorgs': 0,
 }
@@ -88,6 +89,7 @@ const FAULTS_MS_MIN: Partial<Record<ScenarioName, number>> = {
   'paused-masters': 5_000,
   'dishonest-master': 4_000,
   'faulty-replicas': 6_000,
+  'dropped-blocks': 6_000,
 }
 
 /**

@@ -150,6 +150,7 @@ function createSimulation(options: ScenarioOptions, world: World) {
       tries,
       horizonBlocks,
       isAttached,
+      dropsBlocks: options.scenario === 'dropped-blocks',
       dishonesty,
       gateways: options.scenario === 'gateways' ? 3 : 1,
     },

@@ -438,10 +438,18 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a transaction that the execution client already knows is rejected',
     file: 'src/gateway/transactions/submit.ts',
-    find: "const isKnown = typeof message === 'string' && ALREADY_KNOWN.test(message)",
-    replace: "const isKnown = typeof message !== 'string' && ALREADY_KNOWN.test('')",
+    find: "reply.errorKind === 'alreadyKnown'",
+    replace: 'false',
     caughtBy: ['P4'],
     scenario: 'calm',
+  },
+  {
+    name: 'a read of a block that the execution client has dropped is not held',
+    file: 'src/gateway/dispatcher.ts',
+    find: 'if (execution.staleHead !== undefined)',
+    replace: 'if (false)',
+    caughtBy: ['live'],
+    scenario: 'dropped-blocks',
   },
   {
     name: 'a maintenance lease is granted while another is open',

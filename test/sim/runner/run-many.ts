@@ -23,6 +23,7 @@ const ALL = SCENARIOS.filter(
       'maintenance',
       'paused-masters',
       'faulty-replicas',
+      'dropped-blocks',
       'dishonest-master',
       'gateways',
     ].includes(name),

@@ -323,8 +323,17 @@ export class BatchExecution implements RpcContext {
       this.#length > RESPONSE_LENGTH_MAX ? TOO_LARGE : startMs > this.#endsMs ? TIMED_OUT : undefined
     const outcome = rejection === undefined ? runCall(call, this, methods, log) : failure(call, rejection)
     this.#nowMs = clock.nowMs()
-    if (!(outcome instanceof BlockNotYetServed || outcome instanceof OffloadRequired))
-      metrics.count(call.method, (this.#nowMs - startMs) / 1_000, outcome.errorCode)
+    if (outcome instanceof BlockNotYetServed || outcome instanceof OffloadRequired) return outcome
+    // Only the compute queue can wait for missing state.
+    if (
+      call.waitsForState &&
+      outcome.item.kind === 'forward' &&
+      offload !== undefined &&
+      this.missed !== undefined &&
+      this.snapshot.hasPartialState
+    )
+      return new OffloadRequired()
+    metrics.count(call.method, (this.#nowMs - startMs) / 1_000, outcome.errorCode)
     return outcome
   }
 

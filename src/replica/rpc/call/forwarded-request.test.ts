@@ -13,6 +13,8 @@ const head = { position: 1, head: ref(20), safe: ref(15), finalized: ref(10) }
 const snapshot = {
   hashAt: (number: number) => (number < 8 ? undefined : ref(number).hash),
   numberOf: (hash: BlockHash) => (Number(hash.slice(2)) < 8 ? undefined : Number(hash.slice(2))),
+  transaction: (hash: Uint8Array) =>
+    hash[31] === 0 ? undefined : { number: Number(hash[31]?.toString(16)) },
 } as Snapshot
 const AT = { number: '0x14', hash: ref(20).hash }
 
@@ -77,4 +79,15 @@ test('forwardedRequest keeps the criteria of a trace filter, whose range starts 
     params: [{ ...criteria, fromBlock: '0x0', toBlock: '0x14' }],
     at: AT,
   })
+})
+
+test('forwardedRequest pins the unfinalized block that a bare hash of a block or transaction names', () => {
+  const at = { number: '0xc', hash: ref(12).hash }
+  for (const method of ['debug_traceTransaction', 'trace_transaction', 'debug_traceBlockByHash']) {
+    assert.deepEqual(forwarded(method, ref(12).hash), { params: [ref(12).hash], at }, method)
+    for (const { hash } of [ref(0), ref(10), ref(21)])
+      assert.deepEqual(forwarded(method, hash), { params: [hash] })
+  }
+  const filter = { BlockHash: ref(12).hash }
+  assert.deepEqual(forwarded('eth_getLogs', filter), { params: [filter], at })
 })

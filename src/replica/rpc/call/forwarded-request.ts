@@ -4,18 +4,22 @@
  *
  * The client has its own head, so each tag is replaced with the block that it resolves to here, by hash if
  * the method accepts one. A method that takes only numbers gets the field `at`, the served head, which the
- * master checks against the client's chain before and after the call. The field `held` means that this
+ * master checks against the client's chain before and after the call. A call that names a served block
+ * through a bare hash gets that block as `at`. The field `held` means that this
  * replica has the block: a client without it is behind, so its "not found" is not authoritative.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Call } from '#rpc/envelope.ts'
 import { rawFilter } from '#rpc/decode/filter.ts'
 import { isPlainObject } from '#rpc/decode/go-struct.ts'
-import { blockSelector, LATEST, type Tag } from '#rpc/decode/params.ts'
+import { blockSelector, hash32, LATEST, type Tag } from '#rpc/decode/params.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { type Method, methodOf } from '#rpc/method-table.ts'
 import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
+
+export const BY_TRANSACTION = /^(debug_traceTransaction|trace_(transaction|get|replayTransaction))$/
+export const BY_BLOCK_HASH = /^debug_(traceBlockByHash|intermediateRoots)$/
 
 type View = Pick<RpcContext, 'head' | 'snapshot'>
 
@@ -31,6 +35,8 @@ export function plainRequest({ idText, method, params }: Call): string {
 export function forwardedRequest(call: Call, view: View): string {
   const { idText, method, params } = call
   const block = methodOf(method)?.block
+  const own = Array.isArray(params) ? blockNamedBy(method, params[0], view) : undefined
+  if (own !== undefined) return JSON.stringify({ ...JSON.parse(plainRequest(call)), at: own })
   if (block === undefined || (params !== undefined && !Array.isArray(params))) return plainRequest(call)
   const given = (params ?? []) as unknown[]
   const value = given[block.index]
@@ -48,6 +54,24 @@ export function forwardedRequest(call: Call, view: View): string {
   const isByHash = block.by === 'hash' && typeof pinnedBlock === 'object'
   const pin = isByHash ? { held: true } : { at: { number: quantityText(head.number), hash: head.hash } }
   return JSON.stringify({ ...called, params: pinnedParams, ...pin })
+}
+
+/**
+ * Returns the unfinalized block that a call names through a bare hash of a block or transaction. After a reorg
+ * the execution client may lack that block, or have the transaction in another one.
+ */
+function blockNamedBy(method: string, first: unknown, { snapshot, head }: View) {
+  const isFilter = method === 'eth_getLogs' && isPlainObject(first)
+  const given = isFilter ? rawFilter(first)['blockHash'] : first
+  if (typeof given !== 'string' || !/^0x[\da-f]{64}$/i.test(given)) return undefined
+  const number =
+    isFilter || BY_BLOCK_HASH.test(method)
+      ? snapshot.numberOf(given.toLowerCase() as BlockHash)
+      : BY_TRANSACTION.test(method) && snapshot.holds !== 'state'
+        ? snapshot.transaction(hash32(given, 0))?.number
+        : undefined
+  if (number === undefined || number <= head.finalized.number || number > head.head.number) return undefined
+  return { number: quantityText(number), hash: snapshot.hashAt(number) }
 }
 
 /** True if the caller selected a canonical block by hash. */

@@ -23,7 +23,7 @@ import {
   OffloadRequired,
   findNumber,
 } from '#replica/rpc/view/rpc-context.ts'
-import { forwardedRequest, plainRequest } from './forwarded-request.ts'
+import { BY_BLOCK_HASH, BY_TRANSACTION, forwardedRequest, plainRequest } from './forwarded-request.ts'
 import type { Handler, Methods } from './handler.ts'
 import { type Cursor, type Paging, ResultPage } from '#replica/rpc/view/result-page.ts'
 import { SpooledResult } from '#replica/rpc/view/trace-output.ts'
@@ -31,9 +31,7 @@ import type { StateNeed } from '#replica/rpc/state-fetch/state-need.ts'
 import { rawFilter } from '#rpc/decode/filter.ts'
 import { blockSelector, hash32 } from '#rpc/decode/params.ts'
 
-const BY_TRANSACTION = /^(debug_traceTransaction|trace_(transaction|get|replayTransaction))$/
 const NULL_IF_UNKNOWN = /^trace_(transaction|get|replayBlockTransactions)$/
-const BY_BLOCK_HASH = /^debug_(traceBlockByHash|intermediateRoots)$/
 
 export interface CallOptions {
   /** The result of web3_clientVersion. */

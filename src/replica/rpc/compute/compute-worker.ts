@@ -94,7 +94,8 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         cache: cacheAt(view.snapshot),
         gasMax,
         timeMaxMs,
-        supplied,
+        supplied:
+          call.waitsForState || methods.get(call.method)?.costClass === 'compute' ? supplied : undefined,
         missed: deps.missed,
         paging: call.notification ? undefined : call.paging,
         spools: deps.spools,

@@ -11,6 +11,7 @@ import { environmentOf } from '#evm/environment.ts'
 import { toHex } from '#lib/bytes.ts'
 import type { Pace } from '#lib/pace.ts'
 import type { HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
+import type { BlockSelector } from '#rpc/decode/params.ts'
 import { revertMessage } from '#rpc/encode/revert.ts'
 import { failed, type RpcFailure } from '#rpc/errors.ts'
 import {
@@ -20,13 +21,27 @@ import {
   needsExecutionClient,
   type BlockState,
   DeadlineExceeded,
+  stateAt,
 } from '#replica/rpc/view/rpc-context.ts'
+import { stateOfCalls } from '#replica/rpc/trace-state/traced-state.ts'
 
 export interface CallOverrides {
   readonly state: StateOverrides
   readonly block: HeaderOverrides
   /** Whether a block counts as post-merge. */
   readonly isMerged: (header: Header) => boolean
+}
+
+/**
+ * Returns the state for a method whose parameters are a call, a block and overrides. If the call may wait
+ * for missing state, the view requests it as that of a trace does.
+ */
+export function stateForCall(context: RpcContext, where: BlockSelector, params: unknown): BlockState {
+  const state = stateAt(context, where)
+  if (context.supplied === undefined) return state
+  const [call, , stateOverrides, blockOverrides] = params as readonly unknown[]
+  const view = stateOfCalls(context, state.header.number, [{ call, stateOverrides, blockOverrides }])
+  return view === undefined ? state : { ...state, view }
 }
 
 /** Returns eth_call's rule: a block is post-merge if its difficulty is zero or `prevRandao` is overridden. */

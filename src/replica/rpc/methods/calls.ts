@@ -17,8 +17,8 @@ import {
 import { quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
-import { type RpcContext, stateAt } from '#replica/rpc/view/rpc-context.ts'
-import { callContext, callFailure, callMergeRule, checkBlobFeeCap } from './call-context.ts'
+import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
+import { callContext, callFailure, callMergeRule, checkBlobFeeCap, stateForCall } from './call-context.ts'
 
 const CALL = [
   required(callObject),
@@ -33,7 +33,7 @@ export function callMethods(runner: CallRunner) {
       const [call, where, state, block] = readParams(params, ...CALL)
       checkBlobFeeCap(call)
       const isMerged = callMergeRule(block)
-      const at = callContext(context, stateAt(context, where), { state, block, isMerged })
+      const at = callContext(context, stateForCall(context, where, params), { state, block, isMerged })
       const outcome = runner.call(call, at)
       if (outcome.kind === 'returned') return toHex(outcome.output)
       throw callFailure(outcome, context)
@@ -44,7 +44,7 @@ export function callMethods(runner: CallRunner) {
       // geth builds a header from the overrides here, and treats a block with zero difficulty as post-merge.
       const isMerged = ({ difficulty }: Header): boolean =>
         (difficulty === 0n ? 0n : (block.difficulty ?? difficulty)) === 0n
-      const at = callContext(context, stateAt(context, where), { state, block, isMerged })
+      const at = callContext(context, stateForCall(context, where, params), { state, block, isMerged })
       return quantityText(estimatedGas(runner, { call, at: withDefaultPrecompiles(at) }, context))
     },
   } satisfies Handlers

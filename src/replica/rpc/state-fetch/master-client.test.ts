@@ -10,28 +10,41 @@ import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createMasterClient } from './master-client.ts'
 
-test('the master client fails over when an execution client does not respond, and stays with the next master', async () => {
+test('the master client fails over when an execution client is down or lacks the data, and stays with the next master', async () => {
   const clock = createVirtualClock()
   const deps = { clock, random: createPrng(1), transport: createMemoryTransport(clock), log: silent }
   const chain = { cluster: 'c', chainId: 1, generation: 1, genesisHash: `0x${'00'.repeat(32)}` as BlockHash }
-  for (const kind of ['retry', 'responded'] as const)
+  const responses = {
+    down: { kind: 'retry', json: '{}' },
+    pruned: {
+      kind: 'responded',
+      json: '{"error":{"code":-32000,"message":"historical state is not available"}}',
+    },
+    archive: { kind: 'responded', json: '{"result":7}' },
+  } as const
+  const received: string[] = []
+  for (const [name, item] of Object.entries(responses))
     await startLinkServer(
       {
-        address: `unix:${kind}`,
+        address: `unix:${name}`,
         secret: undefined,
-        member: { ...chain, role: 'master', name: kind, streams: 1, headOptions: {} },
+        member: { ...chain, role: 'master', name, streams: 1, headOptions: {} },
       },
       {
         ...deps,
         status: () => undefined,
         onChange: () => () => {},
-        forward: () => ({ batch: false, items: [{ kind, json: '{"result":7}' }] }),
+        forward() {
+          received.push(name)
+          return { batch: false, items: [item] }
+        },
       },
     )
   const request = createMasterClient(
-    { name: 'r1', masters: ['unix:retry', 'unix:responded'], secret: undefined },
+    { name: 'r1', masters: ['unix:down', 'unix:pruned', 'unix:archive'], secret: undefined },
     { ...deps, chunks: createBufferPool(1_024, 1), signal: new AbortController().signal },
   )
   const next = async () => (await Promise.all([request('eth_getProof', []), clock.advance(100)]))[0]
-  assert.deepEqual([await next(), await next(), await next()], [undefined, 7, 7])
+  assert.deepEqual([await next(), await next()], [7, 7])
+  assert.deepEqual(received, ['down', 'pruned', 'archive', 'archive'])
 })

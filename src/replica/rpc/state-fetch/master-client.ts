@@ -1,7 +1,7 @@
 /**
  * A replica's client for querying execution clients through the masters, used to read data that predates the
- * feed. It connects on the first request, and fails over to the next master if the connection is lost or
- * returns no response. A failed request is not retried, since a later call requests the data again.
+ * feed. It connects to a master when it first needs it, and stays with the one that last had a result. If a
+ * master does not respond, or its client lacks the method or the data, the request goes to the next one.
  */
 import { utf8 } from '#lib/bytes.ts'
 import type { BufferPool } from '#lib/buffer-pool.ts'
@@ -12,6 +12,8 @@ import type { Logger } from '#io/logger.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { Random } from '#io/random.ts'
 import { responseText } from '#link/codec/response.ts'
+import { classifyError, isMissingData } from '#rpc/dialect/client-errors.ts'
+import type { RpcError } from '#rpc/errors.ts'
 import type { ExecutionClientRpc } from './state-fetcher.ts'
 
 /** Timeout of one fetch of missing state. */
@@ -39,18 +41,16 @@ export function createMasterClient(
   },
   deps: MasterClientDeps,
 ): ExecutionClientRpc {
-  let currentLink: Promise<Link | undefined> | undefined
-  let turn = 0
+  const links = new Map<string, Promise<Link | undefined>>()
+  let preferred = 0
   const reported = new Set<string>()
 
-  const forget = (close: () => void): void => {
-    deps.signal.removeEventListener('abort', close)
-    currentLink = undefined
-  }
-  const open = async (): Promise<Link | undefined> => {
-    const address = options.masters[turn++ % options.masters.length]
-    if (address === undefined || deps.signal.aborted) return undefined
+  const open = async (address: string): Promise<Link | undefined> => {
     let close = (): void => {}
+    const forget = (): void => {
+      deps.signal.removeEventListener('abort', close)
+      links.delete(address)
+    }
     try {
       const connection = await deps.transport.connect(address, { timeoutMs: DEADLINE_MS })
       close = () => connection.close()
@@ -62,7 +62,7 @@ export function createMasterClient(
         { address, group: address, name, secret },
         { ...deps, onOpen: () => {}, onStatus: () => {}, onFeedEnd: () => {} },
       )
-      void link.ended.then(() => forget(close))
+      void link.ended.then(forget)
       return link
     } catch (error) {
       if (!(error instanceof Fault)) throw error
@@ -73,18 +73,39 @@ export function createMasterClient(
         address,
         reason: messageOf(error),
       })
-      forget(close)
+      forget()
       return undefined
     }
   }
-  return async (method, params) => {
-    const link = await (currentLink ??= open())
-    if (link === undefined) return undefined
-    const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
-    const outcome = await link.request({ body, deadlineMs: DEADLINE_MS }, { signal: deps.signal })
-    const text = outcome.kind === 'response' ? responseText(outcome.response) : undefined
-    // This master's client is down or slow. The next master's client may be healthy.
-    if (text === undefined && options.masters.length > 1) link.close()
-    return text === undefined ? undefined : (JSON.parse(text) as { readonly result?: unknown }).result
+  const send = async (address: string, body: Uint8Array): Promise<ClientResponse | undefined> => {
+    const opening = links.get(address) ?? open(address)
+    links.set(address, opening)
+    const link = await opening
+    const outcome = await link?.request({ body, deadlineMs: DEADLINE_MS }, { signal: deps.signal })
+    if (outcome?.kind === 'late') link?.close() // the connection may be dead
+    const text = outcome?.kind === 'response' ? responseText(outcome.response) : undefined
+    return text === undefined ? undefined : (JSON.parse(text) as ClientResponse)
   }
+  return async (method, params) => {
+    const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
+    const { masters } = options
+    const [first, untilMs] = [preferred, deps.clock.nowMs() + DEADLINE_MS]
+    for (let i = 0; i < masters.length && !deps.signal.aborted; i++) {
+      const index = (first + i) % masters.length
+      const response = await send(masters[index] as string, body)
+      const kind = response?.error && classifyError(response.error)
+      if (response !== undefined && kind !== 'unsupported' && !isMissingData(kind)) {
+        preferred = index
+        return response.result
+      }
+      if (response === undefined && preferred === index) preferred = (index + 1) % masters.length
+      if (deps.clock.nowMs() >= untilMs) break
+    }
+    return undefined
+  }
+}
+
+interface ClientResponse {
+  readonly result?: unknown
+  readonly error?: RpcError
 }

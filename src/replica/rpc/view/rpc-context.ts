@@ -165,7 +165,7 @@ export interface RpcContext {
   readonly config: ChainConfig
   /** Reports state that this replica lacks. Present if the replica fetches missing state. */
   readonly missed?: ((missing: MissingKeys) => void) | undefined
-  /** Present if a trace may wait for missing state. */
+  /** Present if the call may wait for missing state. */
   readonly supplied?: SuppliedState | undefined
   /** Present if a large trace may be spooled to disk. */
   readonly spools?: Spools | undefined
@@ -378,7 +378,6 @@ function stateNumber(context: RpcContext, selector: BlockSelector): number {
   const { snapshot, head } = context
   if (number < snapshot.historyFrom) {
     if (selector.kind === 'tag' && selector.tag !== 'earliest') throw new TaggedStatePruned(number)
-    if (number < snapshot.headersFrom) throw notSynced() // a backfilled block has no local state
     const range = `${snapshot.historyFrom} to ${head.head.number}`
     const reason =
       snapshot.historyFrom > head.head.number

@@ -1,0 +1,64 @@
+/**
+ * Gives an EVM call the same response whether or not a replica had its state.
+ *
+ * A replica that lacks state forwards the call, and serves later ones itself. An execution client's error
+ * cannot always be translated into the replica's, because it lacks the opcode, the address or the amounts. So
+ * if the client's response may differ, the call goes back to a replica, which fetches the state and executes
+ * it. Outputs and reverts, which are nearly all responses, are exact and need no second run.
+ */
+import { sameBlock } from '#chain/block/block-ref.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
+import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
+import type { Clock } from '#io/clock.ts'
+import { waitingForState } from '#rpc/envelope.ts'
+import { requirementsOf } from '#gateway/routing/requirements.ts'
+import type { Router } from '#gateway/routing/router.ts'
+import type { Call } from './calls.ts'
+import type { CallLimits } from './endpoint.ts'
+import type { ForwardResponse } from './master-request.ts'
+
+const FEE_FIELD = /^(gasPrice|maxFeePerGas|maxPriorityFeePerGas|maxFeePerBlobGas)$/i
+
+/** Returns true if a replica with the state may respond differently from the execution client. */
+export function mayDifferWhenWarm({ method, params }: Call, { kind, errorKind }: ForwardResponse): boolean {
+  if (errorKind === 'unknownBlock' || errorKind === 'timeout' || errorKind === 'tooLarge') return false
+  // Clients differ in the order of the list and in the gas that they report.
+  if (method === 'eth_createAccessList') return true
+  const isExact = kind === 'result' || errorKind === 'reverted'
+  if (method === 'eth_estimateGas') return !isExact
+  // If the sender cannot pay for the gas, geth rejects the call, and reth runs it with less gas.
+  return method === 'eth_call' && (!isExact || setsFees(params))
+}
+
+function setsFees(params: unknown): boolean {
+  const call: unknown = Array.isArray(params) ? params[0] : undefined
+  return Object.entries(call ?? {}).some(([name, value]) => FEE_FIELD.test(name) && Number(value) > 0)
+}
+
+/**
+ * Executes a call on a replica at `head`, after the replica has fetched the state that the call reads.
+ *
+ * @returns the JSON text of the response, or undefined if the state cannot be fetched in time
+ */
+export async function executeOnReplica(
+  call: Call,
+  { head, untilMs, caller }: CallLimits & { readonly head: HeadContext },
+  { router, clock }: { readonly router: Router; readonly clock: Clock },
+): Promise<string | undefined> {
+  const { signal, client, explain, traceparent } = caller
+  explain?.(`executed ${call.method} again on a replica, which fetched the state`)
+  const routed = await router.route(utf8(waitingForState(call)), {
+    minBlock: 0,
+    untilMs: (clock.nowMs() + untilMs) / 2, // the other half is for the rest of the body
+    caller: { signal, client, explain, traceparent, burst: { head } },
+    repeatable: true,
+    needs: requirementsOf(call.method),
+  })
+  if (routed.kind !== 'response' || routed.response.block === undefined) return undefined
+  const [item] = routed.response.items
+  if (!(['head', 'safe', 'finalized'] as const).every((tag) => sameBlock(routed.head[tag], head[tag])))
+    return undefined
+  if (item?.kind === 'streamed') item.stream.cancel()
+  if (item?.kind === 'encoded') return fromUtf8(joinParts(item.parts))
+  return item?.kind === 'responded' ? item.json : undefined
+}

@@ -1,0 +1,101 @@
+import '#test/support/wasm.ts'
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { fromUtf8 } from '#lib/bytes.ts'
+import { OTHER_CHAIN } from '#link/codec/master-status.ts'
+import type { ResponseItem } from '#rpc/response.ts'
+import { openHarness, rpc, type StubHandler } from '#gateway/testing/harness.ts'
+import type { StubResponse } from '#gateway/testing/stub-master.ts'
+import { block, headAt, type StubReplica } from '#gateway/testing/stub-replica.ts'
+
+const OLD = headAt(5)
+const NEW = headAt(6, block(105, 1))
+const failure = (message: string, code = -32000): StubResponse => ({ error: { code, message } })
+
+/**
+ * Starts a gateway whose replica lacks all state. The replica pins each call by putting its head's hash first,
+ * and executes only the calls that wait for state.
+ */
+async function withColdReplica(client: StubHandler, canFetch = true) {
+  const stage = await openHarness({ replicas: [{ respond: () => undefined }], masters: [client] })
+  const replica = stage.replicas[0] as StubReplica
+  replica.respond = async (body, { head: { head } }) => {
+    const calls = JSON.parse(fromUtf8(body))
+    const items = [calls].flat().map(({ id, method, waitForState }): ResponseItem => {
+      const text = (response: StubResponse): string => JSON.stringify({ jsonrpc: '2.0', id, ...response })
+      if (waitForState && canFetch) return { kind: 'responded', json: text(failure('from the replica')) }
+      const pin = method === 'eth_getLogs' ? { at: head } : { held: true }
+      const request = JSON.stringify({ method, params: [head.hash], ...pin })
+      return { kind: 'forward', request, otherwise: text(failure('not synced', -32005)) }
+    })
+    return { batch: Array.isArray(calls), items, block: head }
+  }
+  return { ...stage, replica }
+}
+
+for (const [method, gone] of [
+  ['eth_getBalance', failure('header for hash not found')],
+  ['eth_getProof', failure('historical state is not available')],
+  ['eth_getBlockReceipts', { result: null }],
+  ['eth_getLogs', failure(OTHER_CHAIN, -32005)],
+] as const)
+  test(`${method} at a block that the client has left is repeated with its whole batch at the next head`, async () => {
+    await using stage = await withColdReplica((called, [hash]) =>
+      called === method && hash === OLD.head.hash ? gone : { result: hash ?? 'pool' },
+    )
+    const response = stage.begin([rpc('eth_getCode'), rpc('txpool_status'), rpc(method)])
+    await stage.clock.advance(300)
+    stage.replica.apply(NEW)
+    await stage.clock.advance(50)
+    const { json, headers } = await response
+    assert.deepEqual(
+      json.map(({ result }: { result: string }) => result),
+      [NEW.head.hash, 'pool', NEW.head.hash],
+    )
+    assert.ok(Object.values(headers).includes(NEW.head.hash))
+    assert.equal(stage.masters[0]?.received.filter((called) => called === 'txpool_status').length, 1)
+  })
+
+test('a held read fails as retryable before its deadline, and is not held if no new head can help', async () => {
+  await using stage = await withColdReplica(() => failure('header for hash not found'))
+  const read = async (at: string) => {
+    const response = stage.begin(rpc('eth_getBalance', ['0x', at]))
+    await stage.clock.advance(5_000)
+    const { json, ms } = await response
+    return [json.error.code, ms > 3_000]
+  }
+  assert.deepEqual(await read('latest'), [-32005, true])
+  assert.deepEqual(await read('0x50'), [-32005, false], 'a finalized block')
+  for (const master of stage.masters) master.client = { state: 'connected', number: 79, behind: 26 }
+  await stage.clock.advance(200)
+  assert.deepEqual(await read('latest'), [-32005, false], 'a client that is syncing')
+})
+
+test("a cold call gets the replica's response wherever the client's may differ from it", async () => {
+  let response: StubResponse = { result: '0x' }
+  await using stage = await withColdReplica(() => response)
+  const reverted = failure('execution reverted', 3)
+  for (const [method, call, own, isReplicas] of [
+    ['eth_call', {}, { result: '0x' }, false],
+    ['eth_call', { gasPrice: '0x0' }, reverted, false],
+    ['eth_call', { maxFeePerGas: '0x1' }, { result: '0x' }, true],
+    ['eth_call', {}, failure('stack underflow'), true],
+    ['eth_call', {}, failure('in words that no table has'), true],
+    ['eth_call', {}, failure('execution aborted (timeout = 5s)'), false],
+    ['eth_estimateGas', {}, reverted, false],
+    ['eth_estimateGas', {}, failure('intrinsic gas too low'), true],
+    ['eth_createAccessList', {}, { result: {} }, true],
+  ] as const) {
+    response = own
+    const { json } = await stage.post(rpc(method, [call]))
+    assert.deepEqual(json, { jsonrpc: '2.0', id: 1, ...(isReplicas ? failure('from the replica') : own) })
+  }
+})
+
+test("a cold call gets the client's error if the replica cannot fetch the state", async () => {
+  await using stage = await withColdReplica(() => failure('stack underflow'), false)
+  for (const master of stage.masters) master.client = { state: 'connected', number: 105, behind: 0 }
+  await stage.clock.advance(200)
+  const { json, ms } = await stage.post(rpc('eth_call', [{}]))
+  assert.deepEqual([json.error.message, ms < 100], ['stack underflow', true])
+})
