@@ -45,11 +45,11 @@ export function createMasterClient(
   let preferred = 0
   const reported = new Set<string>()
 
-  const open = async (address: string): Promise<Link | undefined> => {
+  const open = async (address: string, onEnded: () => void): Promise<Link | undefined> => {
     let close = (): void => {}
     const forget = (): void => {
       deps.signal.removeEventListener('abort', close)
-      links.delete(address)
+      onEnded()
     }
     try {
       const connection = await deps.transport.connect(address, { timeoutMs: DEADLINE_MS })
@@ -78,7 +78,8 @@ export function createMasterClient(
     }
   }
   const send = async (address: string, body: Uint8Array): Promise<ClientResponse | undefined> => {
-    const opening = links.get(address) ?? open(address)
+    const opening: Promise<Link | undefined> =
+      links.get(address) ?? open(address, () => links.get(address) === opening && links.delete(address))
     links.set(address, opening)
     const link = await opening
     const outcome = await link?.request({ body, deadlineMs: DEADLINE_MS }, { signal: deps.signal })
@@ -86,7 +87,7 @@ export function createMasterClient(
     const text = outcome?.kind === 'response' ? responseText(outcome.response) : undefined
     return text === undefined ? undefined : (JSON.parse(text) as ClientResponse)
   }
-  return async (method, params) => {
+  const request: ExecutionClientRpc = async (method, params) => {
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
     const { masters } = options
     const [first, untilMs] = [preferred, deps.clock.nowMs() + DEADLINE_MS]
@@ -102,6 +103,21 @@ export function createMasterClient(
       if (deps.clock.nowMs() >= untilMs) break
     }
     return undefined
+  }
+  let inFlight = 0
+  return async (method, params) => {
+    inFlight++
+    try {
+      return await request(method, params)
+    } finally {
+      // An idle replica keeps only its link to the preferred master.
+      if (--inFlight === 0)
+        for (const [address, opened] of links) {
+          if (address === options.masters[preferred]) continue
+          links.delete(address)
+          void opened.then((link) => link?.close())
+        }
+    }
   }
 }
 
