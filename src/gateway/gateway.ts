@@ -24,6 +24,7 @@ import type { GroupHead } from '#gateway/head/leases/messages.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { Tracer } from '#telemetry/tracing/tracer.ts'
 import type { Transport } from '#io/net/transport.ts'
+import { canonicalBody } from '#rpc/dialect/lenient-params.ts'
 import { createGate } from '#rpc/gate.ts'
 import type { Link, Status } from '#link/client.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
@@ -116,10 +117,18 @@ export interface Gateway {
 export interface GatewaySettings
   extends Omit<
     GatewayOptions,
-    'host' | 'port' | 'memoryMaxBytes' | 'replicas' | 'masters' | 'membersPath' | 'trustedProxies'
+    | 'host'
+    | 'port'
+    | 'memoryMaxBytes'
+    | 'replicas'
+    | 'masters'
+    | 'membersPath'
+    | 'trustedProxies'
+    | 'lenientParams'
   > {
   /** Size of the response cache. Undefined disables it. */
   readonly cacheBytes?: number
+  readonly lenientParams?: boolean
   readonly trustedProxies?: readonly string[]
   /** The cluster's secret; undefined if all members are on this machine. */
   readonly secret: string | undefined
@@ -376,8 +385,10 @@ function createHandlers(
       traffic.failures.count()
     },
   })
+  const rewrite = options.lenientParams ? canonicalBody : undefined
   const rpcHandler = createRpcHandler(options, {
     ...traffic,
+    rewrite,
     pins: createFreshnessChecker(components),
     condition: components.publicCondition.now,
     dispatcher,
@@ -392,6 +403,7 @@ function createHandlers(
     sockets: {
       isCurrent: gatewayGroup && (async (signal) => (await router.head(0, { signal })) !== undefined),
       handle: rpcHandler.socket,
+      rewrite,
       pending: createPendingEvents({ pending, objects: pendingObjects, clock, metrics }),
       events,
       gate,

@@ -30,6 +30,12 @@ export const gatewayOptions = {
     group: 'JSON-RPC',
     help: 'Listen port; 0 picks a free port',
   },
+  lenientParams: {
+    flag: 'lenient-params',
+    type: 'switch',
+    group: 'JSON-RPC',
+    help: 'Also accept the input that reth accepts and geth rejects, such as 0x01, decimal values and named parameters',
+  },
   replicas: {
     flag: 'replicas',
     type: 'list',

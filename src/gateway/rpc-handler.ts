@@ -39,6 +39,8 @@ const OVERLOADED = { outcome: 'overloaded' } as const
 const EXPLANATION_CHARACTERS_MAX = 2_000
 
 export interface RpcHandlerDeps {
+  /** Rewrites the body of an HTTP request before it is read. A WebSocket's session does so itself. */
+  readonly rewrite?: ((body: Uint8Array) => Uint8Array) | undefined
   readonly pins: FreshnessChecker
   readonly dispatcher: Dispatcher
   readonly admission: Admission
@@ -156,7 +158,8 @@ function createPostHandler(dispatch: Dispatch, deps: RpcHandlerDeps): Endpoints<
   }
   return (request, minBlock) => {
     deps.rate.count()
-    const input = scanMethods(request.body) ?? readCalls(request.body)
+    const body = deps.rewrite?.(request.body) ?? request.body
+    const input = scanMethods(body) ?? readCalls(body)
     if (typeof input === 'string') return json(200, input)
     const pin = parsePin(request.headers['x-session'], request.headers['x-max-lag'])
     if (typeof pin === 'string')

@@ -31,6 +31,7 @@ import type { Logger } from '#io/logger.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { masterOptions } from '#master/options.ts'
+import { gatewayOptions } from '#gateway/options.ts'
 import { stateSyncOptions } from '#replica/state-sync/options.ts'
 import { parseEnode } from '#replica/state-sync/snap/enode.ts'
 import { parseBackfillBlocks, backfillOptions } from '#replica/sync/backfill/options.ts'
@@ -124,6 +125,7 @@ const options = {
     type: 'switch',
     help: 'Print only one line of JSON, with the URLs of the gateways, replicas and dashboard, once they all respond',
   },
+  lenientParams: gatewayOptions.lenientParams,
   ...backfillOptions,
   syncDutyCyclePercent: stateSyncOptions.syncDutyCyclePercent,
   freeDiskBytesMin: stateSyncOptions.freeDiskBytesMin,
@@ -275,6 +277,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       ...['--block-history', values.history, '--sync-duty-cycle', `${values.syncDutyCyclePercent}`],
       ...['--min-free-disk', `${values.freeDiskBytesMin}`],
     ],
+    gatewayArgs: values.lenientParams ? ['--lenient-params'] : [],
     syncsState: values.state === 'sync',
     stateSyncEnodes: values.stateSyncEnodes,
     // A dev node can change its state without a block, which a replica that stores fetched state would miss.

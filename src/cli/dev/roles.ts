@@ -28,6 +28,7 @@ export interface RolesPlan {
   readonly stateSyncEnodes: readonly string[]
   /** Arguments that configure each replica's state sync and backfill. */
   readonly syncArgs: readonly string[]
+  readonly gatewayArgs: readonly string[]
 }
 
 /** A running role process and its HTTP URL. */
@@ -108,7 +109,7 @@ export async function startRoles(
     )
     replicas.push({ id, url: `http://127.0.0.1:${port}`, child })
   }
-  const gateways = await startGateways(plan.ports, { sockets, start, member })
+  const gateways = await startGateways(plan, { sockets, start, member })
   await Promise.all(
     [...gateways, ...[...masters, ...replicas].map(({ child }) => child)].map(({ ready }) => ready),
   )
@@ -120,7 +121,7 @@ export async function startRoles(
  * head record and is therefore temporary.
  */
 async function startGateways(
-  ports: readonly number[],
+  { ports, gatewayArgs }: Pick<RolesPlan, 'ports' | 'gatewayArgs'>,
   {
     sockets,
     start,
@@ -128,7 +129,7 @@ async function startGateways(
   }: { sockets: string; start(name: string, ...args: string[]): Child; member(name: string): string[] },
 ): Promise<Child[]> {
   const gateway = (name: string, port: number, ...more: string[]): Child =>
-    start(name, 'gateway', '--port', String(port), ...member(name), ...more)
+    start(name, 'gateway', '--port', String(port), ...member(name), ...gatewayArgs, ...more)
   if (ports.length === 1) return ports.map((port) => gateway('gateway', port))
   const control = `unix:${join(sockets, 'control')}`
   const memberArgs = ['--control-id', '1', '--control-initial-cluster', `1=${control}`]

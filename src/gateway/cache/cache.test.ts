@@ -167,3 +167,16 @@ test('ResponseCache is cleared under memory pressure', async () => {
   await stage.post(call)
   assert.equal(stage.replicas[0]?.received.length, 3)
 })
+
+test('a lenient request shares the cache entry of the canonical one, and is unchanged without the option', async () => {
+  for (const [lenientParams, expected] of [
+    [true, ['0x1']],
+    [false, ['0x01']],
+  ] as const) {
+    const respond: StubHandler = (_method, params) => ({ result: params })
+    await using stage = await openHarness({ replicas: [{ respond }], cacheBytes: 1_000_000, lenientParams })
+    for (let i = 0; i < 2; i++) await stage.post(rpc('eth_getHeaderByNumber', ['0x1']))
+    assert.deepEqual((await stage.post(rpc('eth_getHeaderByNumber', ['0x01']))).json.result, expected)
+    assert.equal(stage.replicas[0]?.received.length, lenientParams ? 2 : 3)
+  }
+})

@@ -27,6 +27,7 @@ interface HarnessOptions {
   readonly upstream?: readonly StubHandler[]
   readonly relay?: readonly StubHandler[]
   readonly cacheBytes?: number
+  readonly lenientParams?: boolean
   readonly isShort?: () => boolean
 }
 
@@ -80,7 +81,13 @@ export async function openHarness(config: HarnessOptions) {
     memory: { isShort: config.isShort ?? (() => false) },
   }
   const gateway = startGateway(
-    { id: 'test', secret: SECRET, ...LIMITS, cacheBytes: config.cacheBytes ?? 0 },
+    {
+      id: 'test',
+      secret: SECRET,
+      ...LIMITS,
+      cacheBytes: config.cacheBytes ?? 0,
+      lenientParams: config.lenientParams ?? false,
+    },
     { ...deps, ...own },
     scope,
   )

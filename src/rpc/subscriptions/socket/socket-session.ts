@@ -49,6 +49,8 @@ const CLOSE_FRAMES = {
 
 export interface SocketDeps {
   readonly handle: BodyHandler
+  /** Rewrites each message before it is read. */
+  readonly rewrite?: ((body: Uint8Array) => Uint8Array) | undefined
   /**
    * Charges the caller for a call that a subscription makes on its behalf. Returns an error to reject the
    * call.
@@ -146,8 +148,9 @@ export class SocketSession {
     })
   }
 
-  async #onMessage(bytes: Uint8Array): Promise<void> {
+  async #onMessage(message: Uint8Array): Promise<void> {
     this.#confirm()
+    const bytes = this.#deps.rewrite?.(message) ?? message
     const body = readBody(bytes)
     if (body.kind === 'rejected') {
       this.#send([body.json])
