@@ -60,6 +60,31 @@ for (const failure of ['hangs', 'refuses every call', 'syncs anew'])
     assert.deepEqual(phases, ['serving', 'syncing', 'serving'])
   })
 
+test('followHeads rejects a block that cannot be decoded, but not one that a reorg has removed halfway', async () => {
+  for (const isRemoved of [false, true]) {
+    const clock = createVirtualClock()
+    let hash = HASH
+    const client = { request: async () => ({ result: { number: '0x2', timestamp: '0x1', hash } }) }
+    const conditions = new Map()
+    const session = {
+      deps: { client, clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
+      headChanged: createNotify(),
+      conditions,
+      phase: 'syncing',
+      statusChanged() {},
+    } as unknown as Session
+    const advance = async (): Promise<never> => {
+      if (isRemoved) hash = GENESIS
+      throw new Fault('master/client-bad-response', 'a part of the block is null')
+    }
+    const blockTime = { recordHead() {} } as never
+    void followHeads(session, { advance, head: () => LOCAL_HEAD }, blockTime, new AbortController().signal)
+    session.headChanged.notify()
+    await clock.advance(100)
+    assert.equal(conditions.has('master/block-rejected'), !isRemoved)
+  }
+})
+
 test('followHeads backs off while the client refuses every block, however often its head changes', async () => {
   const clock = createVirtualClock()
   const latest = () => ({

@@ -58,8 +58,6 @@ test('canonicalBody changes nothing that reth rejects too, or that would change 
     ['eth_getBalance', [ADDRESS.slice(4), '26']],
     ['eth_getBalance', [ADDRESS, `0x${'1'.padStart(64, '0')}`]],
     ['eth_call', [{ value: -1, gas: 1.5, nonce: 1e30, data: '123', gasPrice: 'ff' }]],
-    ['eth_getBalance', { address: ADDRESS, state_overrides: {} }],
-    ['trace_call', [{}, [], 'latest', null, null, {}]],
     ['eth_subscribe', ['newHeads', { cursor: true }]],
     ['eth_unknown', { a: '0x01' }],
   ] as const)

@@ -26,11 +26,11 @@ const RETH_NAMES: Readonly<Record<string, readonly string[]>> = {
   filter: ['params'],
   full: ['kind', 'params'],
   hash: ['block', 'block_hash', 'tx_hash', 'transaction'],
+  index: ['indices'],
   newest: ['newest_block'],
   number: ['block', 'hash'],
   options: ['opts'],
   overrides: ['state_overrides', 'state_override'],
-  path: ['indices'],
   percentiles: ['reward_percentiles'],
   receipts: ['params'],
   rlp: ['rlp_block'],
@@ -102,9 +102,6 @@ function canonicalParams(method: string, given: object): unknown {
     PARAMS.get(`${method} ${typeof subscription === 'string' ? subscription : ''}`) ?? PARAMS.get(method)
   if (params === undefined) return given
   const list = Array.isArray(given) ? given : positional(given, params)
-  // reth's `trace_call` also takes overrides. To drop them would give the result of another call.
-  if (list === undefined || (method === 'trace_call' && list.slice(params.length).some(isPlainObject)))
-    return given
   const values = params.slice(0, list.length).map((param, i) => rewriteOf(param)(list[i]))
   // geth requires these two, although both may be empty.
   if (method === 'eth_feeHistory' && values.length >= 2) values[2] ??= []
@@ -120,11 +117,8 @@ function rewriteOf({ name, type, isList }: Params[number]) {
   return isList ? listOf(rewrite) : rewrite
 }
 
-/**
- * Puts named parameters in order. Like reth, it takes names in snake case or camel case, and ignores unknown
- * ones. Returns undefined if that would drop an override.
- */
-function positional(given: object, params: Params): unknown[] | undefined {
+/** Puts named parameters in order. Like reth, it takes snake case and camel case, and ignores unknown names. */
+function positional(given: object, params: Params): unknown[] {
   const keyOf = (name: string): string => name.replaceAll('_', '').toLowerCase()
   const left = new Map(Object.entries(given).map(([name, value]) => [keyOf(name), value]))
   const list = params.map(({ name }) => {
@@ -133,7 +127,6 @@ function positional(given: object, params: Params): unknown[] | undefined {
     left.delete(key)
     return value
   })
-  if ([...left].some(([key, value]) => key.includes('override') && value !== null)) return undefined
   return list.slice(0, list.findLastIndex((value) => value !== null) + 1)
 }
 
