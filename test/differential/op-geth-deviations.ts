@@ -44,6 +44,27 @@ export const OP_GETH_DEVIATIONS = {
       errorMatches(ours, /^blob transaction of type create$|^EIP-7702 transaction cannot be used/)),
   'memory-address': ({ geth, ours }) =>
     [geth, ours].every((one) => errorMatches(one, /empty withdrawals operation list/)),
+  'newer-checks': ({ request, geth, ours }) =>
+    errorMatches(
+      ours,
+      /^maxFeePerBlobGas specified without|'yParity' field must|are not valid before London/,
+    ) ||
+    (request.method === 'eth_simulateV1' &&
+      errorMatches(ours, /^invalid argument 0: (unknown field|keys) "/)) ||
+    (request.method === 'eth_simulateV1' &&
+      errorMatches(geth, /^invalid argument 0: /) &&
+      errorMatches(ours, /^invalid argument 0: .* simOpts\.BlockStateCalls/)),
+  'override-code': ({ geth, ours }) =>
+    errorMatches(ours, /^block override "\w+" is not supported/) &&
+    geth.error?.message === ours.error?.message,
+  'priced-access-list': (responses) => {
+    const { request, geth, ours } = responses
+    const withoutHash = ({ error }: RpcReply): unknown => error?.message?.replace(/0x[\da-f]{64}/, '')
+    if (request.method === 'eth_createAccessList')
+      return errorMatches(ours, /^failed to apply transaction/) && withoutHash(geth) === withoutHash(ours)
+    const typeOf = ({ result }: RpcReply): unknown => (result as { tx?: Node } | undefined)?.tx?.['type']
+    return request.method === 'eth_fillTransaction' && typeOf(geth) === '0x0' && typeOf(ours) === '0x1'
+  },
   'trace-form': (responses) => isSameTrace(responses, [inOlderForm]),
   'failed-deposit': (responses) => isSameTrace(responses, [inOlderForm, withoutFailedDeposit]),
 } satisfies Record<string, (responses: ResponsePair) => boolean>
@@ -76,12 +97,23 @@ function isSameTrace({ request, geth, ours }: ResponsePair, edits: readonly Edit
     const lengths = stepsIn(own).map(({ length }) => length)
     for (const [i, steps] of stepsIn(theirs).entries()) if (steps.length - 1 === lengths[i]) steps.pop()
   }
+  for (const [i, steps] of stepsIn(own).entries()) alignHalts(stepsIn(theirs)[i] ?? [], steps)
   return isDeepStrictEqual(theirs, own)
 }
 
-function stepsIn({ result }: RpcReply): unknown[][] {
+/**
+ * Gives op-geth's halting steps the newer form. op-geth reports their cost and storage, and has an error only if
+ * the instruction failed before it started to execute.
+ */
+function alignHalts(theirs: Node[], own: readonly Node[]): void {
+  for (const [i, { error }] of own.entries())
+    if (error !== undefined && theirs[i] !== undefined)
+      theirs[i] = { error, ...theirs[i], gasCost: 0, storage: null }
+}
+
+function stepsIn({ result }: RpcReply): Node[][] {
   const traces = Array.isArray(result) ? result.map((one: Node) => one['result']) : [result]
-  return traces.map((trace) => ((trace as Node | undefined)?.['structLogs'] ?? []) as unknown[])
+  return traces.map((trace) => ((trace as Node | undefined)?.['structLogs'] ?? []) as Node[])
 }
 
 const NO_CODE = /^0x(0{64}|c5d2460186f7233c927e7db2dcc703c0e500b653ca82273b7bfad8045d85a470)$/
