@@ -3,7 +3,6 @@
  * left. This is needed for receipts with intermediate state roots (before Byzantium), and for state changes
  * outside transactions (the DAO fork).
  */
-import { makeDelta } from '#chain/delta/delta-builder.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import type { Block } from '#chain/block/frame.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'

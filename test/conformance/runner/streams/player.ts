@@ -30,12 +30,12 @@ interface Exchange {
 
 export class Player {
   readonly #server: Server
-  readonly #client: Pick<GethNode, 'engine'>
+  readonly #client: Pick<GethNode, 'engine' | 'http'>
   readonly #sockets = new Map<string, WebSocket>()
   #inbox: [on: string, text: string][] = []
   readonly #ids: string[] = []
 
-  constructor(server: Server, client: Pick<GethNode, 'engine'>) {
+  constructor(server: Server, client: Pick<GethNode, 'engine' | 'http'>) {
     this.#server = server
     this.#client = client
   }
