@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { refOf } from '#chain/block/frame.ts'
+import { precompilesOf } from '#chain/fork/reported-rules.ts'
 import type { Header } from '#chain/header/header.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { fromHex, toHex } from '#lib/bytes.ts'
@@ -144,6 +145,20 @@ test('newFeed starts 64 blocks below the head if nothing is finalized or the fin
   const young = await newFeed(runningNode({ head: 20 }))
   assert.equal(young.base.number, 0)
   assert.equal(young.startBlock?.hashesBelow.length, 0)
+})
+
+test('newFeed starts no earlier than the current fork if the rules come from eth_config alone', async () => {
+  const current = { chainId: '0x7a69', precompiles: precompilesOf({ fork: 'shanghai' }) }
+  const client: ReturnType<typeof runningNode> = runningNode(
+    { head: 200 },
+    {
+      admin_nodeInfo: noMethod,
+      eth_config: () => ({
+        result: { current: { ...current, activationTime: client.headers[190]?.timestamp } },
+      }),
+    },
+  )
+  assert.equal((await newFeed(client)).base.number, 190)
 })
 
 test('newFeed leaves a margin if the client retains few states', async () => {

@@ -19,11 +19,7 @@ import { waitFor } from '#test/support/wait.ts'
 const WAIT_MS = 120_000
 const word = (value: number): string => `0x${value.toString(16).padStart(64, '0')}`
 const CLZ = [{ data: '0x60011e5f5260205ff3' }, 'latest']
-/** Calls that need Osaka, with their results. */
-const OSAKA_CALLS = [
-  [CLZ, word(255)],
-  [[{ to: `0x${'100'.padStart(40, '0')}`, data: p256Input() }, 'latest'], word(1)],
-] as const
+const P256 = `0x${'100'.padStart(40, '0')}`
 
 test(
   'a cluster completes an incomplete config, and forwards calls while the client has other rules',
@@ -159,8 +155,7 @@ test(
       WAIT_MS,
       async () => Number(await result(url, 'eth_blockNumber')) > 0 || undefined,
     )
-    for (const [params, expected] of OSAKA_CALLS)
-      assert.equal(await result(url, 'eth_call', params), expected)
+    assert.equal(await result(url, 'eth_call', CLZ), word(255))
     const genesisFile = join(dir, 'chain-id.json') // an attached test cluster reads only the chain ID from it
     writeFileSync(genesisFile, JSON.stringify({ config: { chainId: 1_337 } }))
     const cluster = await startCluster({
@@ -175,16 +170,17 @@ test(
   },
 )
 
-/** Waits until a replica runs each call itself, and checks its result. */
-async function waitForOsakaCalls({ gateway }: Cluster): Promise<void> {
-  for (const [params, expected] of OSAKA_CALLS) {
-    const body = await waitFor('a result from a replica', WAIT_MS, async () => {
+/** Waits until the replica has the state for two calls that need Osaka, and checks its own results. */
+async function waitForOsakaCalls({ gateway, replicas }: Cluster): Promise<void> {
+  for (const params of [CLZ, [{ to: P256 }, 'latest']])
+    await waitFor('a result from a replica', WAIT_MS, async () => {
       const response = await send(gateway.url, params)
-      const json = (await response.json()) as { result?: string; error?: { code: number } }
-      return response.headers.has('x-drover-forwarded') || json.error?.code === -32005 ? undefined : json
+      const { error } = (await response.json()) as { error?: { code: number } }
+      return (!response.headers.has('x-drover-forwarded') && error?.code !== -32005) || undefined
     })
-    assert.equal(body.result, expected, JSON.stringify(body))
-  }
+  const { url } = replicas[0] ?? assert.fail()
+  assert.equal(await result(url, 'eth_call', CLZ), word(255))
+  assert.equal(await result(url, 'eth_call', [{ to: P256, data: p256Input() }, 'latest']), word(1))
 }
 
 function send(url: string, params: readonly unknown[] = CLZ): Promise<Response> {
