@@ -122,7 +122,7 @@ function checkCount(entries: number): void {
   if (entries <= value) return
   throw new Fault(
     'chain/malformed',
-    `alloc has more than ${value} accounts and slots: start without --genesis, which attaches to the running node`,
+    `alloc has more than ${value} accounts and slots: omit --genesis to attach to the running node, and give --chain only the file's config if that is needed`,
   )
 }
 

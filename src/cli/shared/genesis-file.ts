@@ -8,9 +8,12 @@ import { parseConfigText, parseGenesis, parseGenesisConfig } from '#chain/fork/g
 import { genesisLimits } from '#chain/fork/limits.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
 import { PRESET_NAMES } from '#chain/fork/presets.ts'
+import { collectGarbage } from '#io/node/memory/memory.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 
 const TEXT_CACHE_MS = 5_000
+/** Parsing a larger file leaves hundreds of megabytes of garbage, which an idle thread would keep for hours. */
+const COLLECT_ABOVE_BYTES = 8 << 20
 
 /** What a thread knows of `--genesis`. Both fields are set, or neither. */
 export interface GenesisSettings {
@@ -97,9 +100,10 @@ function readFile(path: string): Buffer {
   }
   if (file === undefined)
     throw refuse(
-      `genesis file ${path} is larger than ${bytesMax >> 20} MiB: start without --genesis, which attaches to the running node`,
+      `genesis file ${path} is larger than ${bytesMax >> 20} MiB: omit --genesis to attach to the running node, and give --chain only the file's config if that is needed`,
     )
   if (file.every((byte) => byte <= 0x20))
     throw refuse(`genesis file ${path} is empty: use the chain's genesis.json in geth's format`)
+  if (file.length > COLLECT_ABOVE_BYTES) setTimeout(collectGarbage, 2 * TEXT_CACHE_MS).unref()
   return file
 }
