@@ -51,6 +51,16 @@ export function parseGenesisConfig(file: Uint8Array): ChainConfig {
 }
 
 /**
+ * Returns whether a file is a whole genesis, and not only its `config`.
+ *
+ * @throws Fault chain/genesis if it is not a JSON object
+ */
+export function isGenesisFile(file: Uint8Array): boolean {
+  const document = new JsonDocument(file)
+  return explained('genesis or chain config', () => document.struct(document.root, 'the file').has('config'))
+}
+
+/**
  * Parses the JSON text of a genesis `config` in geth's format.
  *
  * @throws Fault chain/genesis, chain/unsupported-rules

@@ -1,7 +1,7 @@
 /** Reads `--chain`: the name of a public network, a chain ID, or a config or genesis file. */
 import { existsSync } from 'node:fs'
 import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
-import { parseConfigText, parseGenesis } from '#chain/fork/genesis-file.ts'
+import { isGenesisFile, parseConfigText, parseGenesis } from '#chain/fork/genesis-file.ts'
 import { PRESET_NAMES, presetConfig, presetGenesisHash } from '#chain/fork/presets.ts'
 import { Fault } from '#lib/fault.ts'
 import type { ExpectedChain } from '#master/source/chain-check.ts'
@@ -33,8 +33,7 @@ export function readExpectedChain(options: {
       "--chain FILE and --genesis both set the chain's rules: use --chain to start at a recent block, or --genesis to execute from block 0",
     )
   return parseFile(name, (file) => {
-    const isGenesis = file.includes('"config"') || file.includes('"Config"')
-    const { config, header } = isGenesis
+    const { config, header } = isGenesisFile(file)
       ? parseGenesis(file)
       : { config: parseConfigText(file.toString()), header: undefined }
     return { name, chainId: config.chainId, config, ...(header && { genesis: header }) }
