@@ -23,7 +23,7 @@ import {
 import { clusterCapabilities } from './forward/capabilities.ts'
 import type { Forwarder } from './forward/forward.ts'
 import type { DevNodeOverride } from './forward/dev-node-override.ts'
-import { executeOnReplica, mayDifferWhenWarm } from './forward/cold-calls.ts'
+import { executeOnReplica, hasClientLeft, mayDifferWhenWarm } from './forward/cold-calls.ts'
 import type { StaleReads } from './forward/stale-reads.ts'
 import { oldestBlockOf, WITH_TRIE } from './routing/referral.ts'
 import type { Links } from './routing/links.ts'
@@ -42,6 +42,8 @@ import type { RouteResult, Router } from './routing/router.ts'
 import { gatewayLimits } from './limits.ts'
 
 const FORWARDED_BYTES_MAX = gatewayLimits.forwardedBytesMax.value
+/** How often a body is repeated so that a replica can fetch the state of a call that the client has failed. */
+const REFETCHES_MAX = 3
 const RETRY_LATER = -32005
 const TIMED_OUT = { code: -32002, message: 'request timed out' }
 const NO_MASTER = { code: RETRY_LATER, message: 'no master is available for this request, try again' }
@@ -81,6 +83,7 @@ export class BatchExecution {
   readonly #toReplicas: readonly Call[]
   #head: Promise<HeadContext | undefined> | undefined
   #forwardedBytes = 0
+  #rebinds = 0
   #filterCalls: ReturnType<typeof createFilterCallHandler> | undefined
 
   constructor(
@@ -121,6 +124,7 @@ export class BatchExecution {
     this.#bound = Promise.resolve(routed)
     this.#head = undefined
     this.#forwardedBytes = 0
+    this.#rebinds++
     this.staleHead = undefined
   }
 
@@ -218,7 +222,8 @@ export class BatchExecution {
         const json = await executeOnReplica(call, { ...this.#limits, head }, this.#deps)
         if (json !== undefined) return { json }
         // A client that proves only its own head can supply the state at the next served head.
-        if (this.#deps.staleReads.isClientAhead(head)) this.staleHead = head
+        if (this.#rebinds < REFETCHES_MAX && (await hasClientLeft(head, this.#limits, this.#deps)))
+          this.staleHead = head
       } else if (response.errorKind === 'prunedState' && WITH_TRIE.has(call.method) && !request.isAtReplica)
         return success(call, response) // no fetched state lets the replica serve it later
     }

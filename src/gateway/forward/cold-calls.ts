@@ -15,6 +15,7 @@ import { requirementsOf } from '#gateway/routing/requirements.ts'
 import type { Router } from '#gateway/routing/router.ts'
 import type { Call } from './calls.ts'
 import type { CallLimits } from './endpoint.ts'
+import type { Forwarder } from './forward.ts'
 import type { ForwardResponse } from './master-request.ts'
 
 const FEE_FIELD = /^(gasPrice|maxFeePerGas|maxPriorityFeePerGas|maxFeePerBlobGas)$/i
@@ -61,4 +62,14 @@ export async function executeOnReplica(
   if (item?.kind === 'streamed') item.stream.cancel()
   if (item?.kind === 'encoded') return fromUtf8(joinParts(item.parts))
   return item?.kind === 'responded' ? item.json : undefined
+}
+
+/** Asks the execution client whether its own head is another block. A master's status would be too late. */
+export async function hasClientLeft(
+  { head }: HeadContext,
+  limits: CallLimits,
+  { forward }: { readonly forward: Forwarder },
+): Promise<boolean> {
+  const latest = await forward.request({ method: 'eth_getBlockByNumber', params: ['latest', false] }, limits)
+  return latest?.kind === 'result' && JSON.parse(latest.json)?.hash !== head.hash
 }

@@ -16,14 +16,15 @@ const failure = (message: string, code = -32000): StubResponse => ({ error: { co
  * Starts a gateway whose replica lacks all state. The replica pins each call by putting its head's hash first,
  * and executes only the calls that wait for state.
  */
-async function withColdReplica(client: StubHandler, canFetch = true) {
+async function withColdReplica(client: StubHandler, canFetchAt = (_hash: string): boolean => true) {
   const stage = await openHarness({ replicas: [{ respond: () => undefined }], masters: [client] })
   const replica = stage.replicas[0] as StubReplica
   replica.respond = async (body, { head: { head } }) => {
     const calls = JSON.parse(fromUtf8(body))
     const items = [calls].flat().map(({ id, method, waitForState }): ResponseItem => {
       const text = (response: StubResponse): string => JSON.stringify({ jsonrpc: '2.0', id, ...response })
-      if (waitForState && canFetch) return { kind: 'responded', json: text(failure('from the replica')) }
+      if (waitForState && canFetchAt(head.hash))
+        return { kind: 'responded', json: text(failure('from the replica')) }
       const pin = method === 'eth_getLogs' ? { at: head } : { held: true }
       const request = JSON.stringify({ method, params: [head.hash], ...pin })
       return { kind: 'forward', request, otherwise: text(failure('not synced', -32005)) }
@@ -92,10 +93,19 @@ test("a cold call gets the replica's response wherever the client's may differ f
   }
 })
 
-test("a cold call gets the client's error if the replica cannot fetch the state", async () => {
-  await using stage = await withColdReplica(() => failure('stack underflow'), false)
-  for (const master of stage.masters) master.client = { state: 'connected', number: 105, behind: 0 }
-  await stage.clock.advance(200)
+test("a cold call gets the client's error if the replica cannot fetch the state at the client's own head", async () => {
+  let { hash } = OLD.head
+  await using stage = await withColdReplica(
+    (method) => (method === 'eth_call' ? failure('stack underflow') : { result: { hash } }),
+    (head) => head === NEW.head.hash,
+  )
   const { json, ms } = await stage.post(rpc('eth_call', [{}]))
   assert.deepEqual([json.error.message, ms < 100], ['stack underflow', true])
+
+  hash = NEW.head.hash
+  const response = stage.begin(rpc('eth_call', [{}]))
+  await stage.clock.advance(300)
+  stage.replica.apply(NEW)
+  await stage.clock.advance(50)
+  assert.equal((await response).json.error.message, 'from the replica')
 })

@@ -24,8 +24,6 @@ const REBIND_MS = 50
 const HOLD_SHARE = 0.75
 
 export interface StaleReads {
-  /** Returns true if an execution client has a later block than this head. */
-  isClientAhead(head: HeadContext): boolean
   /**
    * Repeats a body until it has no stale reads, or until the time for holding it is up.
    *
@@ -46,7 +44,6 @@ export function createStaleReads(deps: {
     masters.ordered().some((link) => (masterStatus(link.lastStatus()?.status)?.client.number ?? -1) >= number)
 
   return {
-    isClientAhead: (at) => hasClientAt(at.head.number + 1),
     async hold(first, { untilMs, caller }, repeat) {
       // No reorg goes below the finalized block. Such a client is syncing, which takes longer than a request.
       if (!hasClientAt(first.finalized.number) || !held.admits(caller.client)) return
