@@ -57,7 +57,7 @@ export type SideChains = (typeof SIDE_CHAINS)[number]
 export interface ClientSummary {
   /** `web3_clientVersion`, or an empty string. */
   readonly version: string
-  /** The source of the state on which the master executes blocks, such as `witness`. */
+  /** The source of the state on which the master executes blocks, such as `witness`, or `none`. */
   readonly source: string
   readonly sideChains: SideChains
   /** The oldest block for which the client has each resource. A resource that it does not serve is absent. */

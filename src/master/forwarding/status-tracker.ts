@@ -90,5 +90,10 @@ function summarizeClient({ profile, source }: Session, head: number): ClientSumm
   const oldest: Partial<Record<Resource, number>> = {}
   for (const resource of RESOURCES)
     if (now[resource].kind === 'offered') oldest[resource] = oldestAt(now[resource], head)
-  return { version: now.version ?? '', source: source(), sideChains: profile.sideChains(), oldest }
+  return {
+    version: now.version ?? '',
+    source: profile.isSufficient() ? source() : 'none',
+    sideChains: profile.sideChains(),
+    oldest,
+  }
 }

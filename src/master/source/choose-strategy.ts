@@ -48,6 +48,7 @@ export async function chooseStrategy(
   const witnesses = witnessStrategy(client, { ...deps, proofs })
   let logged: StateStrategy | undefined
   const current = (): StateStrategy => {
+    if (logged !== undefined && !profile.isSufficient()) return logged
     const strategy = usesProofs() ? proofs : witnesses
     if (strategy !== logged) logChoice(strategy, profile.now(), log)
     logged = strategy
