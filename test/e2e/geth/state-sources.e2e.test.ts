@@ -35,7 +35,7 @@ import { type AttachedRig, startAttachedRig } from './attached/rig.ts'
 
 const WAIT_MS = 180_000
 const FINALITY_LAG = 9
-/** reth writes a block to its database when it has 7 newer ones in memory. */
+/** reth keeps up to 7 blocks only in memory. */
 const UNPERSISTED_BLOCKS = 8
 
 test(

@@ -1,6 +1,7 @@
 /** Stages drawn state dumps in memory: intact, split, interrupted and damaged ones, and one that reth wrote. */
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { concatBytes, fromHex, toHex } from '#lib/bytes.ts'
@@ -193,4 +194,13 @@ test('a dump may hold the largest nonce, plain code and a delegation', async () 
   const code = concatBytes(fromHex('0xef0100'), address)
   for (const value of [toHex(code), { Eip7702: { delegated_address: toHex(address) } }])
     assert.deepEqual(decodeCodeRow(keccak256(code), value), code)
+})
+
+test('a dump that reth 2.5.1 wrote has the state root of its block', async () => {
+  // Block 39 of `reth node --dev`. It has a delegation, a nonce of 2^64 - 2 and code that ends inside a PUSH.
+  const folder = new URL('../../../src/replica/state-sync/testdata/reth-dump/', import.meta.url)
+  const dump = dumpOf(byTable((name) => readFileSync(new URL(`${name}.json`, folder), 'utf8')))
+  const steps = { pieceBytes: 500, rangeEntries: 50 }
+  const { root } = await stageDump(dump, { staging: memoryKeyValue(), onProgress() {}, steps })
+  assert.equal(toHex(root), '0x385807e8e695c1a5a0a3618fdbf0af078ddb5106f950c769e0b865199e6acaa5')
 })
