@@ -123,8 +123,10 @@ test('parseOptions states the bounds of durations and sizes with their units', (
   const bounded = {
     waitMs: { flag: 'wait', type: 'duration', min: 50, help: 'Wait' },
     sizeBytes: { flag: 'size', type: 'bytes', max: 2048, help: 'Size' },
+    history: { flag: 'history', type: 'horizon', min: 128, help: 'History' },
   } as const satisfies OptionTable
   const parseFlags = (...args: string[]) => parseOptions(bounded, { args, environment: {} })
   assert.throws(() => parseFlags('--wait', '0s'), /at least 50ms, not "0s"/)
   assert.throws(() => parseFlags('--size', '1MiB'), /at most 2KiB, not "1MiB"/)
+  assert.throws(() => parseFlags('--history', '16'), /at least 128, not "16"/)
 })

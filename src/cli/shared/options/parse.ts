@@ -86,7 +86,8 @@ function valueOf(spec: OptionSpec, text: string, origin: Origin): unknown {
   const invalid = (expected: string): Fault =>
     new Fault('options/invalid', `--${spec.flag} (from ${origin}) must be ${expected}, not "${text}"`)
   // Without the space before the unit, so that the bound is itself a valid value.
-  const bound = (value: number): string => formatValue(spec, value).replace(' ', '')
+  const bound = (value: number): string =>
+    spec.type === 'horizon' ? String(value) : formatValue(spec, value).replace(' ', '')
   const bounded = (value: number | undefined, expected: string): number => {
     if (value === undefined || !Number.isSafeInteger(value)) throw invalid(expected)
     if (spec.min !== undefined && value < spec.min) throw invalid(`at least ${bound(spec.min)}`)
