@@ -8,7 +8,7 @@ use crate::{
     tracer::{EventBuffer, ACCOUNT},
 };
 use revm::{
-    context_interface::transaction::AuthorizationTr,
+    context_interface::{context::ContextError, transaction::AuthorizationTr},
     interpreter::{interpreter_types::InputsTr, Interpreter},
     primitives::{hardfork::SpecId, Address, HashMap, U256},
     state::{Account, AccountInfo, Bytecode, TransactionId},
@@ -167,11 +167,16 @@ fn is_absent(account: &Account, spec: SpecId) -> bool {
     }
 }
 
-/// Returns the code that a loaded account had before the transaction.
+/// Returns the code that a loaded account had before the transaction. A failed read ends the execution.
 pub fn original_code<DB: Database>(context: &mut Ctx<DB>, address: Address) -> Option<Bytecode> {
     let before = context.journaled_state.inner.state.get(&address).map(Account::original_info).unwrap_or_default();
-    // If this read fails, the execution's own read of the code fails too, and ends it.
-    before.code.or_else(|| context.journaled_state.database.code_by_hash(before.code_hash).ok())
+    before.code.or_else(|| match context.journaled_state.database.code_by_hash(before.code_hash) {
+        Ok(code) => Some(code),
+        Err(error) => {
+            context.error = Err(ContextError::Db(error));
+            None
+        }
+    })
 }
 
 fn write_info<DB: Database>(

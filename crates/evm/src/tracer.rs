@@ -119,13 +119,12 @@ impl Tracer {
             self.emit_unstarted_frame(context);
         }
         self.flush_vm_trace(1);
-        let written = if self.kinds & TOUCHED != 0 {
-            self.touched.write(context, &mut self.events, self.kinds & CODES != 0)
-        } else {
-            Ok(())
-        };
+        if self.kinds & TOUCHED != 0 {
+            // A failed read leaves half an event in the buffer, which must not reach the host.
+            self.touched.write(context, &mut self.events, self.kinds & CODES != 0)?;
+        }
         self.events.flush();
-        written
+        Ok(())
     }
 
     /// Emits the outermost frame of a transaction that failed before that frame started, as geth does. This happens to

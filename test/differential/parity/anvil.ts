@@ -68,15 +68,25 @@ export async function compareWithAnvil(
 }
 
 interface Trace {
-  readonly action: { readonly callType?: string; readonly to?: Hex; readonly value?: string }
+  readonly action: { readonly address?: Hex; readonly to?: Hex; readonly value?: string }
   readonly traceAddress: readonly number[]
 }
 
 /** Where anvil 1.7.1 and reth differ, Drover follows reth. docs/conformance.md lists these differences. */
-const withoutDeviations: Adjust = (call, theirs, ours) =>
-  call[0] === 'trace_replayBlockTransactions'
-    ? withMovedSubtraces(call, withoutCodes(theirs), ours)
-    : [withoutPrecompiles(theirs), ours]
+const withoutDeviations: Adjust = (call, theirs: readonly unknown[], ours: readonly unknown[]) => {
+  const isReplay = call[0] === 'trace_replayBlockTransactions'
+  const [expected, got] = isReplay
+    ? withMovedSubtraces(call, withoutCodes(theirs as never), ours as never)
+    : [withoutPrecompiles(theirs as Trace[]), ours]
+  const tracesIn = (list: unknown): Trace[] =>
+    isReplay ? (list as { readonly trace: Trace[] }[]).flatMap(({ trace }) => trace) : (list as Trace[])
+  // For a SELFDESTRUCT without effect, anvil reports the preceding transfer, if there is one.
+  const own = tracesIn(got)
+  for (const [i, trace] of tracesIn(expected).entries())
+    if (Number(own[i]?.action.address) === 0 && 'refundAddress' in trace.action)
+      Object.assign(trace.action, own[i]?.action)
+  return [expected, got]
+}
 
 /** In the replay of a block, anvil fills in the `code` of each vmTrace, and reth does not. */
 function withoutCodes(results: never): never {

@@ -49,7 +49,7 @@ test(
 test(
   'a cluster traces blocks and calls beyond its state history',
   { ...needs('geth'), ...FULL_SIZE_ONLY, ...TIMEOUT },
-  () => assertEqualsFullReplica({ horizon: 16, linksReplicas: true }),
+  () => assertEqualsFullReplica({ linksReplicas: true }, { emptyBlocks: 200 }),
 )
 
 test('traces of adversarial blocks and calls equal those of reth', {
@@ -61,23 +61,49 @@ test('traces of adversarial blocks and calls equal those of reth', {
   const calls = callsAt(programs, [quantity(2), 'latest'])
   for (let number = 0; number <= BLOCKS; number++) calls.push(...(await callsOfBlock(full, number)))
   for (let i = 0; i < 10 * BLOCKS; i++) calls.push(['trace_call', programs.call(), ALL_TYPES, 'latest'])
+  calls.push(...singleInstructions())
   const theirs = overHttp(net.nodes[1]?.http ?? assert.fail())
   assert.deepEqual((await compareCalls(calls, { theirs, ours: full }, withMovedSubtraces)).differences, [])
 })
 
-async function assertEqualsFullReplica(options: Partial<Parameters<typeof startCluster>[0]>): Promise<void> {
+test(
+  'a cluster attached to reth traces as a replica with the whole chain does',
+  { ...needs('geth', 'reth-binary'), ...TIMEOUT },
+  () => assertEqualsFullReplica({ isAttached: true }, { hasReth: true }),
+)
+
+interface ChainOptions {
+  /** Adds reth as the last node. */
+  readonly hasReth?: boolean
+  /** Finalized blocks at the end, which push the others out of the state history. */
+  readonly emptyBlocks?: number
+}
+
+async function assertEqualsFullReplica(
+  options: Partial<Parameters<typeof startCluster>[0]>,
+  chain: ChainOptions = {},
+): Promise<void> {
   await using stack = new AsyncDisposableStack()
-  const { net, programs, full } = await buildChain(stack)
-  const client = net.nodes[0]?.webSocket ?? assert.fail()
+  const { net, programs, full } = await buildChain(stack, chain)
+  const node = net.nodes.at(-1) ?? assert.fail()
+  const client = chain.hasReth ? `ipc:${node.ipc}` : node.webSocket
   const cluster = await startCluster({ client, genesisFile: net.genesisFile, replicas: 1, ...options })
   stack.defer(() => cluster.stop())
   const { url } = cluster.gateway
   await waitFor(
     'the head',
     HEAD_WAIT_MS,
-    async () => Number(await result(url, 'eth_blockNumber')) === BLOCKS || undefined,
+    async () =>
+      Number(await result(url, 'eth_blockNumber')) === BLOCKS + (chain.emptyBlocks ?? 0) || undefined,
   )
   await untilLinked(url)
+  const replica = overHttp(cluster.replicas[0]?.url ?? assert.fail())
+  if (chain.emptyBlocks !== undefined)
+    await waitFor(
+      'the state to be pruned',
+      HEAD_WAIT_MS,
+      async () => (await replica('eth_call', [{}, '0x2'])).error,
+    )
 
   const calls = callsAt(programs, [quantity(2), 'latest'])
   for (let number = 0; number <= BLOCKS; number++)
@@ -92,7 +118,7 @@ async function assertEqualsFullReplica(options: Partial<Parameters<typeof startC
 }
 
 /** Builds a chain of adversarial vectors and random programs on geth. `full` is a replica that has executed it. */
-async function buildChain(stack: AsyncDisposableStack, { hasReth = false } = {}) {
+async function buildChain(stack: AsyncDisposableStack, { hasReth, emptyBlocks = 0 }: ChainOptions) {
   const [programs, mixed] = [createPrograms('test', sized(8, 16)), createMixedChain('test')]
   const net = await Devnet.start({ alloc: { ...mixed.alloc, ...programs.alloc } })
   stack.defer(() => net.stop())
@@ -104,10 +130,12 @@ async function buildChain(stack: AsyncDisposableStack, { hasReth = false } = {})
       nodes: net.nodes,
       produce: (block) => net.produce({ ...block, txs: [...((block.txs ?? []) as Hex[]), ...more] }),
     })
-    chain.add(
-      decodeRlp(fromHex((await net.nodes[0]?.rpc('debug_getRawBlock', quantity(number))) as Hex)),
-      false,
-    )
+  }
+  let parent = mixed.chain.at(-1)?.hash
+  for (let i = 0; i < emptyBlocks; i++) parent = (await net.produce({ safe: parent, finalized: parent })).hash
+  for (let number = 1; number <= BLOCKS + emptyBlocks; number++) {
+    const raw = await net.nodes[0]?.rpc('debug_getRawBlock', quantity(number))
+    chain.add(decodeRlp(fromHex(raw as Hex)), false)
   }
   return { net, programs, full: senderTo(chain.rpcHandler()) }
 }
@@ -121,7 +149,7 @@ function callsAt(programs: Programs, blocks: readonly string[]): Call[] {
   return [
     ...blocks.flatMap((at): Call[] => [
       ['trace_call', { input }, ALL_TYPES, at],
-      ['trace_call', { from, to, gasPrice: '0x2540be400' }, ALL_TYPES, at],
+      ['trace_call', { from, to, gasPrice: '0x2540be400' }, ALL_TYPES, at, {}, { gasLimit: '0x100000' }],
       ['trace_call', { to, gas: '0x10000', gasPrice: '0x1', value: '0x1' }, ALL_TYPES, at],
       ['trace_call', { to }, ALL_TYPES, at, { [to]: { code: '0x435f55' } }, { number: '0x999' }],
       ['trace_callMany', Array.from({ length: 6 }, () => [programs.call(), ALL_TYPES]), at],
@@ -131,4 +159,16 @@ function callsAt(programs: Programs, blocks: readonly string[]): Call[] {
     ['trace_transaction', UNKNOWN],
     ['trace_replayBlockTransactions', UNKNOWN, ALL_TYPES],
   ]
+}
+
+/** Runs each opcode with too few and with enough operands, in an ordinary and in a static call. */
+function singleInstructions(): Call[] {
+  const [outer, inner] = [`0x${'c0'.repeat(20)}`, `0x${'c1'.repeat(20)}`]
+  const caller = `0x5f5f5f5f5f73${inner.slice(2)}61fffff15f5f5f5f73${inner.slice(2)}61fffffa`
+  return Array.from({ length: 256 }, (_, opcode) => opcode.toString(16).padStart(2, '0')).flatMap((opcode) =>
+    [0, 3, 7].map((depth): Call => {
+      const overrides = { [outer]: { code: caller }, [inner]: { code: `0x${'6001'.repeat(depth)}${opcode}` } }
+      return ['trace_call', { to: outer }, ALL_TYPES, 'latest', overrides]
+    }),
+  )
 }

@@ -3,8 +3,12 @@ import test from 'node:test'
 import '#test/support/wasm.ts'
 import type { TouchedAccount } from '#wasm/run-watcher.ts'
 import { deltaOfTouched } from '#evm/trace/touched-delta.ts'
-import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
-import { bigintTo, fromHex } from '#lib/bytes.ts'
+import { createCallRunner } from '#evm/call/call.ts'
+import { code } from '#evm/testing/bytecode.ts'
+import { address, createWorld } from '#evm/testing/world.ts'
+import { unpaced } from '#lib/pace.ts'
+import { EMPTY_CODE_HASH, type StateView } from '#chain/state-view.ts'
+import { bigintTo, fromHex, toHex } from '#lib/bytes.ts'
 import { SPEC } from '#wasm/evm-values.ts'
 import { JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { createTraceBudget } from '#replica/rpc/view/trace-output.ts'
@@ -68,4 +72,21 @@ test('return data and touched accounts count towards the trace size limit', () =
   )
   const account = touched(1n, { before: values(0n), after: values(5n) })
   assert.throws(() => watcher.touched?.account(account), /trace too large/)
+})
+
+test('a stateDiff reports missing code that the call itself did not need', () => {
+  const { view: whole, header, rules } = createWorld({ 3: { code: code('1 2 3') } })
+  const view: StateView = {
+    account: (who, out) => whole.account(who, out),
+    slot: (who, slot, out) => whole.slot(who, slot, out),
+    blockHash: (number, out) => whole.blockHash(number, out),
+    code: () => undefined,
+  }
+  const deps = { traced: { gas: 0n, spec: SPEC.osaka }, out: new JsonBytes(), budget: createTraceBudget() }
+  const { watcher } = createReplayTracer({ types: ['stateDiff'] }, deps)
+  const context = { view, header, rules, gasMax: 100_000n, pace: unpaced, watcher }
+  assert.equal(
+    createCallRunner().call({ from: address(1), input: code(`${toHex(address(3))} BALANCE`) }, context).kind,
+    'missing',
+  )
 })
