@@ -16,6 +16,7 @@ import type { RpcOutcome } from '#master/client/calls.ts'
 import { sized } from '#test/support/size.ts'
 import { fetchRules, requireAgreement, trackRules } from './chain-config.ts'
 import type { ClientChain } from './choose-rules.ts'
+import { rememberRefusals } from './rules-evidence.ts'
 
 const CUSTOM = { hash: `0x${'ab'.repeat(32)}` as BlockHash, timestamp: 50 }
 const HOODI = { hash: presetGenesisHash('hoodi') as BlockHash, timestamp: 1_742_212_800 }
@@ -332,4 +333,22 @@ test('on the OP Stack, a fork that only eth_config shows is unknown', async () =
     [config.json['optimism'], config.unknownForks],
     [own['optimism'], [{ key: 'unnamedTime', at: 900 }]],
   )
+})
+
+test('rememberRefusals rarely repeats a refused config call until the client reconnects', async () => {
+  let [calls, id] = [0, 1]
+  let outcome: RpcOutcome = NO_METHOD
+  const client = rememberRefusals({
+    async request() {
+      calls++
+      return outcome
+    },
+    connection: () => ({ id, heads: 'polling' }),
+  })
+  for (let block = 0; block < 100; block++)
+    assert.equal(await client.request('admin_nodeInfo', []), NO_METHOD)
+  assert.equal(calls, 4)
+  outcome = { result: {} }
+  id++
+  assert.equal(await client.request('admin_nodeInfo', []), outcome)
 })

@@ -20,9 +20,14 @@ import {
   isDecidedByReport,
   type RulesVerdict,
 } from './choose-rules.ts'
-import { fetchRulesEvidence, type RulesEvidence, unlessMalformed } from './rules-evidence.ts'
+import {
+  fetchRulesEvidence,
+  rememberRefusals,
+  type RulesEvidence,
+  unlessMalformed,
+} from './rules-evidence.ts'
 
-type Client = Pick<ExecutionClient, 'request'>
+type Client = Pick<ExecutionClient, 'request' | 'connection'>
 
 export interface ClientRules extends RulesVerdict {
   /** The config as JSON, for the executor. */
@@ -104,6 +109,7 @@ export function trackRules(
     message: 'cannot read fork schedule from execution client; a new fork would activate without warning',
     resolved: 'fork schedule of execution client is readable again',
   })
+  const evidenceClient = rememberRefusals(client)
   const activated = new Set<string>()
   const feedText = configText(feed.config.json)
   const rulesOf = (verdict: RulesVerdict, evidence?: RulesEvidence): ClientRules => {
@@ -142,7 +148,7 @@ export function trackRules(
       if (last !== undefined && (chain.isDev || (timestamp ?? Number.POSITIVE_INFINITY) <= last.timestamp))
         return rules
       const round = ++rounds
-      const evidence = await fetchRulesEvidence(client, chain.chainId)
+      const evidence = await fetchRulesEvidence(evidenceClient, chain.chainId)
       const { head, report, ownConfig } = evidence
       if (chain.isDev || (report ?? ownConfig)) problem.resolved()
       else problem.report({ reason: 'the client serves neither eth_config nor its chain config' })

@@ -7,9 +7,10 @@ import { parseReport, type Report } from '#chain/fork/reported-rules.ts'
 import { systemTypeOf } from '#chain/transaction/system-types.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
 import { toJsonInteger } from '#lib/json-integer.ts'
+import type { RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 
-type Client = Pick<ExecutionClient, 'request'>
+type Client = Pick<ExecutionClient, 'request' | 'connection'>
 
 export interface RulesEvidence {
   /** The latest block. `json` is its JSON-RPC form. */
@@ -29,6 +30,9 @@ const COUNT_ZEROS = '0x60011e60005260206000f3'
 const IS_ZERO = '0x60011560005260206000f3'
 /** The length of `0x` plus Ethereum's maximum of 32 bytes of extra data. */
 const EXTRA_DIGITS_MAX = 66
+const CONFIG_METHODS = ['eth_config', 'admin_nodeInfo', 'debug_chainConfig']
+/** A refused method is tried this many more times at once, and after that once in `every` calls. */
+const REFUSED_RETRIES = { atOnce: 2, every: 64 }
 
 /**
  * Fetches the evidence. Its functions make further calls, and only when they are used.
@@ -65,6 +69,28 @@ export async function fetchRulesEvidence(client: Client, chainId: bigint): Promi
       if (full === undefined)
         throw new Fault('master/client-error', 'the execution client has dropped its latest block')
       return !systemTypeOf(Number((full['transactions'] as JsonObject[] | undefined)?.[0]?.['type']))
+    },
+  }
+}
+
+/**
+ * Wraps a client whose evidence is fetched for every block. A config method that it keeps refusing is rarely
+ * called again until it reconnects, and the last refusal is returned instead.
+ */
+export function rememberRefusals(client: Client): Client {
+  const refusals = new Map<string, { outcome: RpcOutcome; connection: number | undefined; calls: number }>()
+  return {
+    async request(method, params) {
+      if (!CONFIG_METHODS.includes(method)) return client.request(method, params)
+      const connection = client.connection?.().id
+      if (refusals.get(method)?.connection !== connection) refusals.delete(method)
+      const known = refusals.get(method)
+      if (known && ++known.calls > REFUSED_RETRIES.atOnce && known.calls % REFUSED_RETRIES.every !== 0)
+        return known.outcome
+      const outcome = await client.request(method, params)
+      if ('result' in outcome && outcome.result !== null) refusals.delete(method)
+      else if (!refusals.has(method)) refusals.set(method, { outcome, connection, calls: 0 })
+      return outcome
     },
   }
 }
