@@ -90,6 +90,8 @@ function fakeClient(given: Partial<Behaviour>, beforeCall?: (method: string) => 
         return block(numberOf(first))
       case 'eth_getBlockReceipts':
         return []
+      case 'eth_getCode':
+        return '0x'
       case 'eth_getBalance':
         return within(is.stateWindow, numberOf(second)) && '0x0'
       case 'eth_getProof':

@@ -142,9 +142,10 @@ async function probeData(client: ExecutionClient, { heavy, head, claims }: Conte
     probeSelector(client, 'debug_getRawBlock', head, (raw) => isRlpOf(raw, head)),
     measure((block) => probeState(client, block), claims.state),
     measure((block) => probeProof(client, block), claims.stateproofs ?? claims.state, PROOF_DEPTH_MAX),
-    measure(async () => ({ kind: 'offered', value: true }), claims.blocks),
+    measure((block) => probeBlock(client, block), claims.blocks),
     measure((block) => probeReceipts(client, block), claims.receipts),
   ])
+  const noCode = witness.kind === 'refused' && proofs.kind === 'offered' ? await probeCode(client) : undefined
   const oldestState = oldestAt(state, head.number)
   const lacksParentState =
     witness.kind !== 'offered' &&
@@ -165,13 +166,15 @@ async function probeData(client: ExecutionClient, { heavy, head, claims }: Conte
     rawReceipts: await probeSelector(client, 'debug_getRawReceipts', sample, Array.isArray),
     state: asWindow(state, head.number, claims.state),
     // A claim explains missing proofs only if the state is missing too.
-    stateproofs: asWindow(
-      proofs,
-      head.number,
-      oldestAt(proofs, head.number) <= oldestState || isAsClaimed(proofs, claims.stateproofs)
-        ? (claims.stateproofs ?? claims.state)
-        : undefined,
-    ),
+    stateproofs:
+      noCode ??
+      asWindow(
+        proofs,
+        head.number,
+        oldestAt(proofs, head.number) <= oldestState || isAsClaimed(proofs, claims.stateproofs)
+          ? (claims.stateproofs ?? claims.state)
+          : undefined,
+      ),
     blocks,
     receipts,
     // No single call shows where an index ends.
@@ -236,6 +239,20 @@ async function measureRetention(
   if (claim !== undefined && oldestClaimed >= head.number) return claim
   const oldest = await findOldest(head.number, deepest < head.number ? deepest : oldestClaimed - 1, isServed)
   return { kind: 'offered', oldest, window: claim?.window }
+}
+
+function probeBlock(client: ExecutionClient, { hash }: ProbedBlock): Promise<Attempt<unknown>> {
+  return attempt(client, ['eth_getBlockByHash', [hash, false]], (block) => probedBlock(block).hash === hash)
+}
+
+/** Returns a refusal if the client serves no code. A proof has only its hash, and is then of no use to a master. */
+async function probeCode(client: ExecutionClient): Promise<Refusal | undefined> {
+  const found = await attempt(client, ['eth_getCode', [ZERO_ADDRESS, 'latest']], (code) =>
+    jsonBytes(code, 'code'),
+  )
+  return found.kind === 'refused'
+    ? refusal(`it is of no use without eth_getCode: ${found.reason}`)
+    : undefined
 }
 
 function probeState(client: ExecutionClient, { hash }: ProbedBlock): Promise<Attempt<unknown>> {

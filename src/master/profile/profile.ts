@@ -46,8 +46,8 @@ export type WitnessSupport =
 export type Selector = 'hash' | 'number' | 'none'
 
 /**
- * The smallest proof window with which a master starts if it has no witnesses. A smaller one does not cover an
- * ordinary reorg or a restart of the master.
+ * The smallest window of blocks with which a master starts, and of proofs if it has no witnesses. A smaller one
+ * does not cover an ordinary reorg or a restart of the master.
  */
 export const PROOF_WINDOW_BLOCKS_MIN = 16
 
@@ -73,9 +73,18 @@ export function stateSourceOf(profile: ClientProfile): 'unproven' | 'witness' | 
  * only if the client has older state, because a client that has just restarted may lack both.
  */
 export function canStart(profile: ClientProfile): boolean {
+  if (lacksRecentBlocks(profile)) return false
   const source = stateSourceOf(profile)
   if (source !== 'proofs') return source !== undefined
   const later = profile.head + PROOF_WINDOW_BLOCKS_MIN
   const oldestProof = oldestAt(profile.stateproofs, later)
   return oldestProof <= profile.head || oldestProof <= oldestAt(profile.state, later)
+}
+
+/** Returns whether the client serves too few blocks below its head for a master to follow a reorg. */
+export function lacksRecentBlocks({ blocks, head }: ClientProfile): boolean {
+  if (blocks.kind === 'refused') return true
+  const isShort = (blocks.window ?? Number.POSITIVE_INFINITY) < PROOF_WINDOW_BLOCKS_MIN
+  // A client that has not started to sync may already report a cutoff above its head.
+  return isShort || (blocks.oldest <= head && blocks.oldest > Math.max(1, head - PROOF_WINDOW_BLOCKS_MIN))
 }

@@ -2,7 +2,7 @@
  * Remedies: how to make each execution client offer what it lacks. This is the only place where anything depends
  * on a client's name, and it yields only text. `npm run check` enforces that.
  */
-import { type ClientProfile, PROOF_WINDOW_BLOCKS_MIN, oldestAt } from './profile.ts'
+import { type ClientProfile, lacksRecentBlocks, PROOF_WINDOW_BLOCKS_MIN, oldestAt } from './profile.ts'
 
 type Feature = 'witness' | 'debug' | 'proofs' | 'state' | 'subscription' | 'admin' | 'snap'
 
@@ -93,7 +93,15 @@ export function explainNoState(profile: ClientProfile): {
   readonly problem: string
   readonly remedy: string
 } {
-  const { witness, stateproofs, head } = profile
+  const { witness, stateproofs, blocks, head } = profile
+  if (lacksRecentBlocks(profile))
+    return {
+      problem:
+        blocks.kind === 'refused'
+          ? `the execution client serves no eth_getBlockByHash (${blocks.reason})`
+          : `the execution client keeps blocks only for ${describeDepth(blocks.window ?? head - blocks.oldest)} (a master needs ${PROOF_WINDOW_BLOCKS_MIN} blocks below the head)`,
+      remedy: 'make the client, and any proxy in front of it, serve its newest 256 blocks by hash',
+    }
   const depth = Math.max(0, head - oldestAt(stateproofs, head))
   const proofs =
     stateproofs.kind === 'refused'

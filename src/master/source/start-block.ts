@@ -16,6 +16,7 @@ import { devStartBlock } from './dev-node.ts'
 import { fetchWitness } from '#master/client/fetch-witness.ts'
 import { isTimeout } from '#master/client/calls.ts'
 import { CODE } from '#rpc/errors.ts'
+import { oldestAt } from '#master/profile/profile.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
 import type { StateRetention } from './state-retention.ts'
 
@@ -76,7 +77,13 @@ export async function newAttachedFeed(
         proposed: await numbersOf(client, proposed),
       })
   const base = await firstHeaderSince(client, isDev ? 0 : rulesSince, { from: number, to: head.number })
-  const hashesBelow = await fetchHashesBelow(client, base, isDev ? 1 : HASHES_BELOW)
+  // A client refuses the blocks that it has pruned. The oldest one that it keeps has the hash of one more.
+  const known = base.number + 1 - oldestAt(profile.now().blocks, head.number + SPARE_BLOCKS)
+  const hashesBelow = await fetchHashesBelow(
+    client,
+    base,
+    isDev ? 1 : Math.max(1, Math.min(known, HASHES_BELOW)),
+  )
   log.info('chose start block for the feed', {
     block: base.number,
     hash: base.hash,
@@ -105,8 +112,10 @@ async function chooseExecutableStart(
   numbers: Omit<Parameters<typeof chooseStartBlock>[0], 'oldest'>,
 ): Promise<ReturnType<typeof chooseStartBlock>> {
   const { head } = numbers
-  const { witness } = profile.now()
-  const { withValues, withProofs } = await retention.oldest()
+  const { witness, blocks } = profile.now()
+  const states = await retention.oldest()
+  const withValues = Math.max(states.withValues, oldestAt(blocks, head))
+  const withProofs = Math.max(states.withProofs, oldestAt(blocks, head))
   if (witness.kind === 'refused') return chooseStartBlock({ ...numbers, oldest: Math.min(withProofs, head) })
   for (let oldest = Math.min(withValues, head); ; ) {
     const chosen = chooseStartBlock({ ...numbers, oldest })

@@ -73,6 +73,7 @@ function runningNode({ head, finalized }: { head: number; finalized?: number }, 
             },
           }
         : NO_STATE,
+    eth_getCode: () => ({ result: '0x' }),
     eth_getBalance: ([, at]) => (isKept(at) ? { result: '0x0' } : NO_STATE),
     eth_getProof: ([, , at]) => (isKept(at) ? { result: PROOF } : NO_STATE),
     ...other,
