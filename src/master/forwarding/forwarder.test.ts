@@ -205,3 +205,8 @@ test('an oversized response is reported only to the call that has the connection
     assert.deepEqual((await dedicated(call(method))).error, { code: -32003, message: 'response too large' })
   assert.equal((await forwarderTo(closed, 'connected', echo)(call('eth_getBalance'))).kind, 'retry')
 })
+
+test('the forwarder writes the prefix of hex values in lower case', async () => {
+  const { result } = await forwarderTo(echo)(call('eth_call', [{ to: '0XAb', data: '0X' }, '0Xyz']))
+  assert.deepEqual(result, ['eth_call', { to: '0xAb', data: '0x' }, '0Xyz'])
+})

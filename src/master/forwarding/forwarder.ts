@@ -115,7 +115,8 @@ async function isOnChain(client: Pick<ExecutionClient, 'request'>, at: Call['at'
 
 function parse(body: Uint8Array): Call | undefined {
   try {
-    const value: unknown = JSON.parse(fromUtf8(body))
+    // geth and replicas accept the prefix 0X, but reth does not.
+    const value: unknown = JSON.parse(fromUtf8(body).replace(/"0X(?=[\da-fA-F]*")/g, '"0x'))
     return typeof value === 'object' && value !== null ? value : undefined
   } catch {
     return undefined // reported as an invalid request

@@ -292,3 +292,9 @@ test('toGethResult translates the errors inside results, and passes other shapes
     for (const odd of [null, 7, [null], [{ calls: 7 }], { error: 7 }])
       assert.deepEqual(toGethResult(method, odd), odd)
 })
+
+test("toGethResult gives empty rewards and an unknown raw transaction geth's form", () => {
+  const history = (reward: unknown) => JSON.stringify(toGethResult('eth_feeHistory', { reward }))
+  assert.deepEqual([history([[], []]), history([['0x1']])], ['{}', '{"reward":[["0x1"]]}'])
+  assert.equal(toGethResult('eth_getRawTransactionByHash', null), '0x')
+})

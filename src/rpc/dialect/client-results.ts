@@ -23,6 +23,10 @@ export function toGethResult(method: string, result: unknown): unknown {
       return rewrite(result, accessList)
     case 'eth_simulateV1':
       return rewriteEach(result, ({ calls }) => ({ calls: rewriteEach(calls, simulatedCall) }))
+    case 'eth_feeHistory':
+      return rewrite(result, feeHistory)
+    case 'eth_getRawTransactionByHash':
+      return result ?? '0x'
     default:
       return result
   }
@@ -47,6 +51,11 @@ function accessList({ error: message }: Fields): Fields {
   const error = { code: CODE.server, message }
   const isRevert = classifyError(error) === 'reverted'
   return { error: isRevert ? 'execution reverted' : toGethError('eth_createAccessList', error).message }
+}
+
+/** geth omits the rewards if no percentiles were requested. */
+function feeHistory({ reward }: Fields): Fields {
+  return Array.isArray(reward) && reward.flat().length === 0 ? { reward: undefined } : {}
 }
 
 function simulatedCall({ error }: Fields): Fields {

@@ -79,7 +79,7 @@ const MISSING_DATA: readonly Row[] = [
   [/^state at block #\d+ is pruned|^distance to target block exceeds/, 'prunedState', NO_STATE], // reth
   [/^world state unavailable|^no state available for block/i, 'prunedState', NO_STATE], // Besu, Nethermind
   [/^([\w ]+: )?old data not available due to pruning/, 'prunedState', NO_STATE], // Erigon
-  [/^eth_\w+ requires commitment history/, 'prunedState', NO_STATE], // Erigon
+  [/^eth_\w+ requires commitment history|^proofs are available only/, 'prunedState', NO_STATE], // Erigon
   [/^(block \w+ )?pruned history|^block #\d+ is not available, history has/i, 'prunedHistory', NO_HISTORY],
   [/^transaction indexing is in progress/, 'prunedHistory'],
 ]
