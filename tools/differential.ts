@@ -17,6 +17,7 @@
  *     --finality N      blocks between the client's finalized block and its head
  *     --older N         blocks below the cluster's first head that are asked for too
  *     --subject WHO     attached; state-sync, which also syncs the full state; genesis, for a cluster that reads the whole chain; client, for geth itself
+ *     --client NAME     geth; or reth, which is the binary in DROVER_RETH, or else geth behind the reth profile
  *     --reorg-every N   blocks between reorganisations of depth 1 to 8; 0: none
  *     --kill-every N    blocks between kills of a master or replica, or restarts of the client; 0: none
  */
@@ -61,6 +62,7 @@ const values = readFlags('differential', {
   finality: { type: 'string', default: '32' },
   older: { type: 'string', default: '0' },
   subject: { type: 'string', default: 'attached' },
+  client: { type: 'string', default: 'geth' },
   'reorg-every': { type: 'string', default: '20' },
   'kill-every': { type: 'string', default: '0' },
 })
@@ -87,6 +89,7 @@ if (values.attached) {
   const code = await runAttached({
     requests,
     subject,
+    client: choiceFlag(values, 'client', ['geth', 'reth'] as const) ?? 'geth',
     seed: values.seed,
     accounts: integerFlag(values, 'accounts', 2_000),
     history: integerFlag(values, 'history', 150),

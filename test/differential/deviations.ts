@@ -13,6 +13,8 @@ export interface ResponsePair {
   readonly by: 'replica' | 'gateway'
   /** Hashes of blocks that were reorged out. */
   readonly sides: readonly string[]
+  /** Whether an execution client produced the response, if that is known. */
+  readonly isForwarded?: boolean
 }
 export interface RpcReply {
   readonly result?: unknown

@@ -4,6 +4,8 @@
  * arrive and some are reorged out.
  */
 import { type AttachedRig, startAttachedRig } from '#test/e2e/geth/attached/rig.ts'
+import { RETH_OR_STAND_IN, startRethRig } from '#test/e2e/execution-clients/reth-rig.ts'
+import { RETH_DEVIATIONS } from '#test/differential/reth-deviations.ts'
 import { startAttached } from '#test/support/attached-cluster.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { createAttachedRunner, type AttachedReport } from './run.ts'
@@ -25,6 +27,8 @@ export interface AttachedCommand extends DisruptionOptions {
   readonly finality: number
   readonly older: number
   readonly subject: Subject
+  /** The cluster's execution client. The reference is always geth. */
+  readonly client: 'geth' | 'reth'
 }
 
 const SLOTS_PER_ACCOUNT = 3
@@ -35,14 +39,24 @@ export async function runAttached(options: AttachedCommand): Promise<number> {
   const { accounts, seed, history, finality: finalityLag } = options
   const log = (line: string): void => console.error(line)
   const slots = SLOTS_PER_ACCOUNT * accounts
-  const rig = await startAttachedRig({ accounts, slots, seed, history, finalityLag, log })
+  const isReth = options.client === 'reth'
+  if (isReth) log(`the execution client is ${RETH_OR_STAND_IN}`)
+  const rig = await (isReth ? startRethRig : startAttachedRig)({
+    accounts,
+    slots,
+    seed,
+    history,
+    finalityLag,
+    log,
+  })
   const stops: (() => unknown)[] = [() => rig.stop()]
   try {
     rig.network.begin()
     const subject = await startSubject(options.subject, rig, log)
     stops.unshift(subject.stop)
-    const judge = await createAttachedRunner({ rig, url: subject.url, older: options.older }, (line) =>
-      console.log(`${line}\n`),
+    const judge = await createAttachedRunner(
+      { rig, url: subject.url, older: options.older, ...(isReth && { deviations: RETH_DEVIATIONS }) },
+      (line) => console.log(`${line}\n`),
     )
     const stopDisruptions = startDisruptions(rig, options, subject.kill, log)
     stops.unshift(stopDisruptions)

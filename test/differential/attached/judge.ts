@@ -7,7 +7,7 @@ import type { Hex } from '#lib/bytes.ts'
 import type { BlockId } from '#test/e2e/geth/attached/rig.ts'
 import { post } from '#test/support/json-rpc.ts'
 import { firstDifference, parseExactly, shown } from '#test/conformance/runner/compare.ts'
-import { type RpcReply, type Deviation, deviationOf } from '#test/differential/deviations.ts'
+import { type RpcReply, type Deviation, type Deviations, deviationOf } from '#test/differential/deviations.ts'
 import { batchText, type Request, requestText } from '#test/differential/requests.ts'
 import { queryCluster, type ClusterResponse, finalityTagsOf } from './query-cluster.ts'
 import { asSent, asPinned, type BlockSelector, type Query } from './query.ts'
@@ -35,6 +35,8 @@ export interface JudgeContext {
   finalityAt(head: BlockId, tag: 'safe' | 'finalized'): BlockId | undefined
   /** Returns the latest block of the chain. */
   tip(): BlockId
+  /** Intended differences of a cluster whose execution client is not geth. */
+  readonly deviations?: Deviations
 }
 
 const TRIES = 20
@@ -66,7 +68,7 @@ export async function judge(query: Query, sides: JudgeContext): Promise<Judged> 
     const pinned = asPinned(query, (selector) => resolveSelector(selector, head, own, sides))
     const theirs = await queryArchive(sides.twin, pinned, query.about, head)
     if (theirs !== undefined && !isAbove(theirs, head))
-      return { own, pinned, verdict: compared(request, theirs, own.answer) }
+      return { own, pinned, verdict: compared(request, theirs, own, sides.deviations) }
     if (tries === TRIES) return { own, pinned, verdict: { kind: 'moved' } }
     await sleep(TRY_AGAIN_MS)
   }
@@ -135,10 +137,18 @@ function isAbove({ result }: RpcReply, head: BlockId): boolean {
   return typeof number === 'string' && Number(number) > head.number
 }
 
-function compared(request: Request, theirs: RpcReply, own: RpcReply): Verdict {
+function compared(
+  request: Request,
+  theirs: RpcReply,
+  { answer: own, isForwarded }: ClusterResponse,
+  more?: Deviations,
+): Verdict {
   const what = firstDifference(theirs, own, { words: 'count' })
   if (what === undefined) return { kind: 'equal' }
-  const deviation = deviationOf({ request, geth: theirs, ours: own, by: 'gateway', sides: [] })
+  const deviation = deviationOf(
+    { request, geth: theirs, ours: own, by: 'gateway', sides: [], isForwarded },
+    more,
+  )
   return deviation === undefined
     ? { kind: 'different', what, ours: shown(own), twins: shown(theirs) }
     : { kind: 'allowed', deviation }

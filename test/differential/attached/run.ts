@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict'
 import { createPrng } from '#lib/prng.ts'
 import type { AttachedRig } from '#test/e2e/geth/attached/rig.ts'
+import type { Deviations } from '#test/differential/deviations.ts'
 import { requestText } from '#test/differential/requests.ts'
 import { queryCluster } from './query-cluster.ts'
 import { type Judged, judge } from './judge.ts'
@@ -47,7 +48,17 @@ const FIRST: Query = { method: 'eth_getBlockByNumber', params: ['latest', false]
  * requested too
  */
 export async function createAttachedRunner(
-  { rig, url, older = 0 }: { readonly rig: AttachedRig; readonly url: string; readonly older?: number },
+  {
+    rig,
+    url,
+    older = 0,
+    deviations = {},
+  }: {
+    readonly rig: AttachedRig
+    readonly url: string
+    readonly older?: number
+    readonly deviations?: Deviations
+  },
   log: (line: string) => void,
 ): Promise<AttachedRunner> {
   const { head: first } = await queryCluster(url, FIRST)
@@ -56,7 +67,7 @@ export async function createAttachedRunner(
   const known = createCorpus({ world, twin, first, older, branches: rig })
   await known.learn(first)
   const tip = () => rig.network.chain.at(-1) ?? assert.fail('the chain has no blocks')
-  const sides = { cluster: url, twin, ancestor: rig.ancestor, finalityAt: rig.finalityAt, tip }
+  const sides = { cluster: url, twin, ancestor: rig.ancestor, finalityAt: rig.finalityAt, tip, deviations }
   return {
     async run({ requests, seed, atOnce = CONCURRENCY, isLeftOut }) {
       const tally = createTally(log, sides)

@@ -35,7 +35,10 @@ export interface Profile {
 export const CONFIG_FORMS = ['complete', 'untilPrague', 'noForks', 'noMerge', 'chainParameters'] as const
 export type ConfigForm = (typeof CONFIG_FORMS)[number]
 
-/** A client's refusals. `$method`, `$namespace`, `$block` and `$number` in a message are filled in. */
+/**
+ * A client's refusals. `$method`, `$namespace`, `$block` and `$number` in a message are filled in, and
+ * `$label` is `hash ` if the block was named by its hash.
+ */
 export interface Dialect {
   readonly namespaceOff: Reply
   readonly unknownMethod: Reply
@@ -106,7 +109,7 @@ const reth: Profile = {
     namespaceOff: failure(-32601, 'Method not found'),
     unknownMethod: failure(-32601, 'Method not found'),
     invalidParams: failure(-32602, 'Invalid params'),
-    unknownBlock: failure(-32001, 'block not found: $block'),
+    unknownBlock: failure(-32001, 'block not found: $label$block'),
     beyondProofWindow: failure(-32602, 'distance to target block exceeds maximum proof window'),
     prunedState: failure(-32603, 'state at block #$number is pruned'),
     prunedHistory: failure(4444, 'pruned history unavailable'),

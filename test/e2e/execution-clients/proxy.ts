@@ -74,6 +74,8 @@ class ProfiledClient {
   readonly #profile: Profile
   /** An enode, or a port on which nothing listens. */
   readonly #peerWithoutSnap: string | number
+  /** Block numbers by hash. */
+  readonly #numbers = new Map<string, number>()
 
   constructor(url: string, profile: Profile, peerWithoutSnap: string | number) {
     this.#url = url
@@ -85,14 +87,18 @@ class ProfiledClient {
   async withhold({ block, needs, isNullIfUnknown }: BlockUse): Promise<Reply | undefined> {
     const { windows, keepsSideChains, dialect } = this.#profile
     if (block === 'latest' || block === 'pending') return undefined
-    const found = await this.#header(block)
-    const words = { block: isHash(block) ? `hash ${block}` : block, number: found?.number }
+    const needsDepth = needs === 'body' ? Number.isFinite(windows.history) : needs !== 'header'
+    const [found, head] = await Promise.all([
+      this.#header(block),
+      needsDepth ? this.#header('latest') : undefined,
+    ])
+    const words = { block, label: isHash(block) ? 'hash ' : '', number: found?.number }
     const unknown = isNullIfUnknown ? { result: null } : fillIn(dialect.unknownBlock, words)
     if (found === undefined) return unknown
     if (!keepsSideChains && isHash(block) && (await this.#header(toHex(found.number)))?.hash !== block)
       return unknown
-    if (needs === 'header') return undefined
-    const depth = ((await this.#header('latest'))?.number ?? 0) - found.number
+    if (head === undefined) return undefined
+    const depth = head.number - found.number
     // Clients keep the genesis block when they prune history.
     if (needs === 'body')
       return depth > windows.history && found.number > 0 ? fillIn(dialect.prunedHistory, words) : undefined
@@ -149,9 +155,14 @@ class ProfiledClient {
   }
 
   async #header(block: string): Promise<BlockId | undefined> {
+    const known = this.#numbers.get(block)
+    if (known !== undefined) return { number: known, hash: block }
     const method = isHash(block) ? 'eth_getHeaderByHash' : 'eth_getHeaderByNumber'
     const header = (await rpcCall(this.#url, method, [block])).result as Json | null | undefined
-    return header ? { number: Number(header['number']), hash: String(header['hash']) } : undefined
+    if (!header) return undefined
+    const [number, hash] = [Number(header['number']), String(header['hash'])]
+    this.#numbers.set(hash, number)
+    return { number, hash }
   }
 }
 

@@ -1,0 +1,80 @@
+/**
+ * Two masters with `--master-quorum 2`, one on geth and one on reth, must derive the same state changes from their
+ * clients' witnesses for every block of an adversarial chain.
+ */
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { compareChains } from '#test/e2e/geth/compare.ts'
+import { bodiesOf } from '#test/e2e/master/feed.ts'
+import { type Cluster, startCluster } from '#test/support/cluster.ts'
+import { needs } from '#test/support/prerequisites.ts'
+import { sized } from '#test/support/size.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
+import { servesTip } from './follow.ts'
+import { RETH_NEEDS, RETH_OR_STAND_IN, startRethRig } from './reth-rig.ts'
+
+const BLOCKS = sized(30, 1_000)
+/** After this many blocks the chain waits for the cluster, and then reorgs. */
+const BATCH_BLOCKS = sized(12, 25)
+const REORG_DEPTH_MAX = 4
+const HEAD_MS = 120_000
+
+test(`masters on geth and on ${RETH_OR_STAND_IN} agree on ${BLOCKS} adversarial blocks`, {
+  ...needs(...RETH_NEEDS),
+  timeout: scaled(sized(400_000, 2_300_000)),
+}, async (t) => {
+  await using stack = new AsyncDisposableStack()
+  const rig = await startRethRig({ accounts: 200, slots: 1_200, seed: 'agree', history: 1, payments: 0 })
+  stack.defer(rig.stop)
+  const { network } = rig
+  const cluster = await startCluster({
+    client: [network.builder.webSocket, `ipc:${rig.socket}`],
+    genesisFile: rig.genesisFile,
+    isAttached: true,
+    masters: 2,
+    replicas: 1,
+    masterOptions: () => ['--master-quorum', '2'],
+    replicaOptions: ['--rpc-threads', '1'],
+  })
+  stack.defer(cluster.stop)
+  const untilServed = (): Promise<unknown> =>
+    waitFor(`block ${network.chain.length}`, HEAD_MS, () => servesTip(cluster.gateway.url, rig)).catch(
+      (cause: unknown) => {
+        throw new Error(cluster.masters.map(({ log }) => log.slice(-3_000)).join('\n'), { cause })
+      },
+    )
+
+  await untilServed()
+  let reorgs = 0
+  while (network.chain.length < BLOCKS) {
+    await network.block()
+    if (network.chain.length % BATCH_BLOCKS !== 0) continue
+    await untilServed()
+    await network.reorg(1 + (reorgs++ % REORG_DEPTH_MAX))
+  }
+  await untilServed()
+
+  const derived = await deltaHashesByClient(cluster)
+  const [first, second] = derived.values()
+  assert.equal(derived.size, 2)
+  for (const { number, hash } of network.chain) {
+    assert.ok(first?.has(hash), `both masters derived block ${number}`)
+    assert.equal(second?.get(hash), first?.get(hash), `the state changes of block ${number}`)
+  }
+  assert.deepEqual(rig.client.rejected, [])
+  await compareChains(network.builder, cluster.gateway.url, BLOCKS - 5, BLOCKS)
+  t.diagnostic(`${network.chain.length} blocks and ${reorgs} reorgs`)
+})
+
+/** Reads from the feed which state changes each client's master derived itself, by block hash. */
+async function deltaHashesByClient(cluster: Cluster): Promise<Map<string | undefined, Map<string, string>>> {
+  const feed = await cluster.openFeed()
+  const events = await bodiesOf(feed, 'headEvent')
+  await feed.close()
+  return new Map(
+    [...Map.groupBy(events, ({ client }) => client)].map(([client, own]) => [
+      client,
+      new Map(own.flatMap(({ checked }) => checked.map(({ block, deltaHash }) => [block.hash, deltaHash]))),
+    ]),
+  )
+}
