@@ -14,9 +14,9 @@ import { CODE } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import { OTHER_CHAIN, RESULT_PREFIX, type ClientState } from '#link/codec/master-status.ts'
 import type { CancellableRequest } from '#master/client/cancellable-calls.ts'
-import { isResponseTooLarge, type RpcError } from '#master/client/calls.ts'
+import { isResponseTooLarge, type RpcError, type RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { classifyError, methodNotFound, toGethError } from '#rpc/dialect/client-errors.ts'
+import { classifyError, isMissingData, methodNotFound, toGethError } from '#rpc/dialect/client-errors.ts'
 import { toGethResult } from '#rpc/dialect/client-results.ts'
 import { Semaphore } from '#lib/semaphore.ts'
 import { FORWARDED_IN_FLIGHT_MAX } from '#master/client-limits.ts'
@@ -36,6 +36,9 @@ const FOR_REPLICAS = ['debug_executionWitness', 'eth_capabilities']
 const UNBOUNDED_RESPONSE =
   /^(debug_trace|trace_|(debug_executionWitness|eth_getLogs|eth_simulateV1|txpool_content|txpool_inspect)$)/
 
+/** A replica requests a proof for every cold read. A client that serves none gets one in this many. */
+const REFUSED_PROOFS_PER_RETRY = 256
+
 interface Call {
   readonly method?: unknown
   readonly params?: unknown
@@ -53,6 +56,8 @@ export function createForwarder(deps: {
   const { client, cancellableRequest, clientState, metrics } = deps
   const semaphore = new Semaphore(FORWARDED_IN_FLIGHT_MAX)
   const limiters = { reads: new CallLimiter(), transactions: new CallLimiter() }
+  /** The proofs requested since the client last refused one, while its profile has none. */
+  let sinceRefusedProof: number | undefined
   return async (body, work) => {
     const call = body.length > BODY_BYTES_MAX ? undefined : parse(body)
     if (call === undefined) return failure({ code: -32600, message: 'invalid request' })
@@ -65,6 +70,9 @@ export function createForwarder(deps: {
     if (!Array.isArray(list)) return failure({ code: -32602, message: 'non-array args' })
     const state = clientState()
     if (state !== 'connected') return retryLater(`the execution client is unavailable (${state})`)
+    const isDoubtedProof = method === 'eth_getProof' && deps.profile?.()?.stateproofs.kind === 'refused'
+    if (isDoubtedProof && sinceRefusedProof !== undefined && ++sinceRefusedProof < REFUSED_PROOFS_PER_RETRY)
+      return failure(methodNotFound(method))
     const isTransaction = method.startsWith('eth_send')
     const limiter = isTransaction ? limiters.transactions : limiters.reads
     if (!limiter.admits(work.client)) return { kind: 'overloaded' }
@@ -81,6 +89,7 @@ export function createForwarder(deps: {
           ? cancellableRequest(name, values, work.signal).catch(rejectIfTooLarge)
           : client.request(name, values)
       const outcome = await requestAdapted(request, deps.profile?.(), [method, list])
+      if (isDoubtedProof) sinceRefusedProof = isRefusal(outcome) ? 0 : undefined
       if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
       if ('result' in outcome)
         return toResponse(
@@ -98,6 +107,11 @@ export function createForwarder(deps: {
       limiter.release(work.client)
     }
   }
+}
+
+/** A client that only lacks the block or its state does offer the method. */
+function isRefusal(outcome: RpcOutcome): boolean {
+  return 'error' in outcome ? !isMissingData(classifyError(outcome.error)) : outcome.result === null
 }
 
 const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }

@@ -284,3 +284,16 @@ test("requestAdapted uses the client's name for a witness, and a number where it
     client.request(method, method === 'eth_getBlockByHash' ? [hashOf(900)] : params)
   assert('error' in (await requestAdapted(sideBlock, profile, ['debug_getRawReceipts', [hashOf(5)]])))
 })
+
+test('canStart requires 16 blocks and their state below the head, even with witnesses', async () => {
+  for (const [given, problem] of [
+    [{ stateWindow: 15 }, /keeps state only for the head and 15 blocks/],
+    [{ stateWindow: 5, claims: 'none' }, /keeps state only for the head and 5 blocks/],
+    [{ oldestBlock: 990 }, /keeps blocks only for the head and 10 blocks/],
+  ] as const) {
+    const profile = await fakeClient(given).probe()
+    assert.equal(canStart(profile), false)
+    assert.match(explainNoState(profile).problem, problem)
+  }
+  assert.equal(canStart(await fakeClient({ stateWindow: 16, oldestBlock: 984 }).probe()), true)
+})

@@ -46,7 +46,7 @@ export type WitnessSupport =
 export type Selector = 'hash' | 'number' | 'none'
 
 /**
- * The smallest window of blocks with which a master starts, and of proofs if it has no witnesses. A smaller one
+ * The smallest window of blocks and state with which a master starts, and of proofs if it has no witnesses. A smaller one
  * does not cover an ordinary reorg or a restart of the master.
  */
 export const PROOF_WINDOW_BLOCKS_MIN = 16
@@ -73,7 +73,7 @@ export function stateSourceOf(profile: ClientProfile): 'unproven' | 'witness' | 
  * only if the client has older state, because a client that has just restarted may lack both.
  */
 export function canStart(profile: ClientProfile): boolean {
-  if (lacksRecentBlocks(profile)) return false
+  if (lacksRecentBlocks(profile) || lacksRecentState(profile)) return false
   const source = stateSourceOf(profile)
   if (source !== 'proofs') return source !== undefined
   const later = profile.head + PROOF_WINDOW_BLOCKS_MIN
@@ -87,4 +87,10 @@ export function lacksRecentBlocks({ blocks, head }: ClientProfile): boolean {
   const isShort = (blocks.window ?? Number.POSITIVE_INFINITY) < PROOF_WINDOW_BLOCKS_MIN
   // A client that has not started to sync may already report a cutoff above its head.
   return isShort || (blocks.oldest <= head && blocks.oldest > Math.max(1, head - PROOF_WINDOW_BLOCKS_MIN))
+}
+
+/** Returns whether the client deletes state so soon that a reorg would go below it. */
+export function lacksRecentState({ state, notReadyReason }: ClientProfile): boolean {
+  if (notReadyReason !== undefined) return false
+  return state.kind === 'refused' || (state.window ?? Number.POSITIVE_INFINITY) < PROOF_WINDOW_BLOCKS_MIN
 }

@@ -2,7 +2,13 @@
  * Remedies: how to make each execution client offer what it lacks. This is the only place where anything depends
  * on a client's name, and it yields only text. `npm run check` enforces that.
  */
-import { type ClientProfile, lacksRecentBlocks, PROOF_WINDOW_BLOCKS_MIN, oldestAt } from './profile.ts'
+import {
+  type ClientProfile,
+  lacksRecentBlocks,
+  lacksRecentState,
+  PROOF_WINDOW_BLOCKS_MIN,
+  oldestAt,
+} from './profile.ts'
 
 type Feature = 'witness' | 'debug' | 'proofs' | 'state' | 'subscription' | 'admin' | 'snap'
 
@@ -93,7 +99,7 @@ export function explainNoState(profile: ClientProfile): {
   readonly problem: string
   readonly remedy: string
 } {
-  const { witness, stateproofs, blocks, head } = profile
+  const { witness, stateproofs, blocks, state, head } = profile
   if (lacksRecentBlocks(profile))
     return {
       problem:
@@ -101,6 +107,14 @@ export function explainNoState(profile: ClientProfile): {
           ? `the execution client serves no eth_getBlockByHash (${blocks.reason})`
           : `the execution client keeps blocks only for ${describeDepth(blocks.window ?? head - blocks.oldest)} (a master needs ${PROOF_WINDOW_BLOCKS_MIN} blocks below the head)`,
       remedy: 'make the client, and any proxy in front of it, serve its newest 256 blocks by hash',
+    }
+  if (lacksRecentState(profile))
+    return {
+      problem:
+        state.kind === 'refused'
+          ? `the execution client serves no eth_getBalance (${state.reason})`
+          : `the execution client keeps state only for ${describeDepth(state.window ?? 0)} (a master needs ${PROOF_WINDOW_BLOCKS_MIN} blocks below the head)`,
+      remedy: String(remedyFor('state', profile)),
     }
   const depth = Math.max(0, head - oldestAt(stateproofs, head))
   const proofs =

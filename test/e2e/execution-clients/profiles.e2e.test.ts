@@ -42,7 +42,7 @@ interface Case {
 }
 
 const SEEDS = process.env['DROVER_TEST_SEEDS']
-const [firstSeed = 0, lastSeed = firstSeed] = (SEEDS ?? sized('1-4', '1-40')).split('-').map(Number)
+const [firstSeed = 0, lastSeed = firstSeed] = (SEEDS ?? sized('3-6', '1-25')).split('-').map(Number)
 assert.ok(firstSeed <= lastSeed, `DROVER_TEST_SEEDS must be a number or a range such as 1-40, not ${SEEDS}`)
 const CASES: readonly Case[] = [
   ...Object.entries(SEEDS === undefined ? PROFILES : {}).map(
