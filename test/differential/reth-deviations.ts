@@ -25,12 +25,25 @@ export const RETH_DEVIATIONS = {
       ours.error?.message === 'historical state is not available' &&
       !jsonText(request.params).includes('"latest"'),
   ),
+  /** reth drops a block that has left the chain, so a request for its hash fails. */
+  'side-chain': fromReth(
+    /./,
+    ({ request, ours, sides }) =>
+      /^(header for hash|block 0x\w+) not found$/.test(ours.error?.message ?? '') &&
+      sides.some((hash) => jsonText(request.params).includes(hash)),
+  ),
   /** The calls have the same results, gas and logs, but the blocks around them differ. */
   'simulated-blocks': fromReth(/^eth_simulateV1$/, (responses) =>
     areEqualWithout(SIMULATED_FIELDS, responses),
   ),
-  /** Both reject the simulation. reth checks in another order, and its messages lack geth's details. */
-  'simulation-errors': fromReth(/^eth_simulateV1$/, ({ geth, ours }) => Boolean(geth.error && ours.error)),
+  /** Both reject the simulation or the traced call. reth checks in another order, and its messages lack geth's details. */
+  'validation-errors': fromReth(/^(eth_simulateV1|debug_traceCall)$/, ({ geth, ours }) =>
+    Boolean(geth.error && ours.error),
+  ),
+  /** reth simulates a call from an account with the highest nonce. */
+  'highest-nonce': fromReth(/^eth_simulateV1$/, ({ geth }) =>
+    (geth.error?.message ?? '').startsWith('nonce has max value'),
+  ),
   /** reth lets a simulated block override its difficulty. */
   'difficulty-override': fromReth(/^eth_simulateV1$/, ({ geth }) =>
     (geth.error?.message ?? '').endsWith('difficulty override is not allowed after the merge'),

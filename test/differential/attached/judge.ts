@@ -37,6 +37,8 @@ export interface JudgeContext {
   tip(): BlockId
   /** Intended differences of a cluster whose execution client is not geth. */
   readonly deviations?: Deviations
+  /** Returns the hashes of the blocks that have been reorged out. */
+  readonly sideBlocks?: () => readonly Hex[]
 }
 
 const TRIES = 20
@@ -68,7 +70,7 @@ export async function judge(query: Query, sides: JudgeContext): Promise<Judged> 
     const pinned = asPinned(query, (selector) => resolveSelector(selector, head, own, sides))
     const theirs = await queryArchive(sides.twin, pinned, query.about, head)
     if (theirs !== undefined && !isAbove(theirs, head))
-      return { own, pinned, verdict: compared(request, theirs, own, sides.deviations) }
+      return { own, pinned, verdict: compared(request, theirs, own, sides) }
     if (tries === TRIES) return { own, pinned, verdict: { kind: 'moved' } }
     await sleep(TRY_AGAIN_MS)
   }
@@ -141,13 +143,13 @@ function compared(
   request: Request,
   theirs: RpcReply,
   { answer: own, isForwarded }: ClusterResponse,
-  more?: Deviations,
+  { deviations, sideBlocks }: JudgeContext,
 ): Verdict {
   const what = firstDifference(theirs, own, { words: 'count' })
   if (what === undefined) return { kind: 'equal' }
   const deviation = deviationOf(
-    { request, geth: theirs, ours: own, by: 'gateway', sides: [], isForwarded },
-    more,
+    { request, geth: theirs, ours: own, by: 'gateway', sides: sideBlocks?.() ?? [], isForwarded },
+    deviations,
   )
   return deviation === undefined
     ? { kind: 'different', what, ours: shown(own), twins: shown(theirs) }

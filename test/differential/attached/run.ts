@@ -67,7 +67,19 @@ export async function createAttachedRunner(
   const known = createCorpus({ world, twin, first, older, branches: rig })
   await known.learn(first)
   const tip = () => rig.network.chain.at(-1) ?? assert.fail('the chain has no blocks')
-  const sides = { cluster: url, twin, ancestor: rig.ancestor, finalityAt: rig.finalityAt, tip, deviations }
+  const sideBlocks = () =>
+    [...rig.network.blocks.values()]
+      .filter((block) => !rig.network.chain.includes(block))
+      .map(({ hash }) => hash)
+  const sides = {
+    cluster: url,
+    twin,
+    ancestor: rig.ancestor,
+    finalityAt: rig.finalityAt,
+    tip,
+    deviations,
+    sideBlocks,
+  }
   return {
     async run({ requests, seed, atOnce = CONCURRENCY, isLeftOut }) {
       const tally = createTally(log, sides)
