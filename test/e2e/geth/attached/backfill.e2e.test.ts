@@ -115,8 +115,8 @@ test(
     assert.ok(calls.length > 300, `only ${calls.length} requests`)
     const [ours, theirs] = [await resultsOf(url, calls, 50), await resultsOf(rig.twin, calls, 50)]
     for (const [i, call] of calls.entries()) assert.deepEqual(ours[i], theirs[i], JSON.stringify(call))
-    assert.equal((await rpcCall(url, 'debug_traceBlockByNumber', ['0x2'])).error?.code, -32005)
-    assert.equal((await rpcCall(url, 'eth_getBalance', [rig.world.token, '0x2'])).error?.code, -32005)
+    assert.equal((await rpcCall(url, 'debug_traceBlockByNumber', ['0x2'])).error?.code, -32000)
+    assert.equal((await rpcCall(url, 'eth_getBalance', [rig.world.token, '0x2'])).error?.code, -32000)
   },
 )
 
