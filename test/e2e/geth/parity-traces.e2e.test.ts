@@ -9,6 +9,7 @@ import { decodeRlp } from '#chain/codec/rlp.ts'
 import { fromHex } from '#lib/bytes.ts'
 import { createExecutedChain, senderTo } from '#test/conformance/executed-chain.ts'
 import { compareWithAnvil } from '#test/differential/parity/anvil.ts'
+import { compareWithCallTracer } from '#test/differential/parity/call-tracer.ts'
 import {
   ALL_TYPES,
   type Call,
@@ -27,6 +28,7 @@ import { scaled, waitFor } from '#test/support/wait.ts'
 import { untilLinked } from '#test/support/wait-for-links.ts'
 import { Devnet, type Hex } from './devnet.ts'
 import { createMixedChain } from './mixed-chain.ts'
+import { Wallet } from './wallet.ts'
 
 const TIMEOUT = { timeout: scaled(400_000) }
 const HEAD_WAIT_MS = 120_000
@@ -52,6 +54,30 @@ test(
   () => assertEqualsFullReplica({ linksReplicas: true }, { emptyBlocks: 200 }),
 )
 
+test("traces on Amsterdam agree with geth's receipts and callTracer", {
+  ...needs('geth'),
+  ...TIMEOUT,
+}, async () => {
+  await using stack = new AsyncDisposableStack()
+  const { net, full } = await buildChain(stack, { fork: 'amsterdam' })
+  const sides = { geth: overHttp(net.nodes[0]?.http ?? assert.fail()), ours: full }
+  const blocks = await Promise.all(
+    Array.from({ length: BLOCKS }, (_, i) => compareWithCallTracer(i + 1, sides)),
+  )
+  assert.deepEqual(
+    blocks.flatMap(({ differences }) => differences),
+    [],
+  )
+  const frames = blocks.reduce((sum, block) => sum + block.frames, 0)
+  assert.ok(frames > 20 * BLOCKS, `only ${frames} frames were compared`)
+})
+
+test(
+  'an attached cluster traces Amsterdam blocks and calls before and after the start of its feed',
+  { ...needs('geth'), ...FULL_SIZE_ONLY, ...TIMEOUT },
+  () => assertEqualsFullReplica({ isAttached: true }, { fork: 'amsterdam' }),
+)
+
 test('traces of adversarial blocks and calls equal those of reth', {
   ...needs('geth', 'reth-binary'),
   ...TIMEOUT,
@@ -73,6 +99,7 @@ test(
 )
 
 interface ChainOptions {
+  readonly fork?: 'osaka' | 'amsterdam'
   /** Adds reth as the last node. */
   readonly hasReth?: boolean
   /** Finalized blocks at the end, which push the others out of the state history. */
@@ -118,9 +145,14 @@ async function assertEqualsFullReplica(
 }
 
 /** Builds a chain of adversarial vectors and random programs on geth. `full` is a replica that has executed it. */
-async function buildChain(stack: AsyncDisposableStack, { hasReth, emptyBlocks = 0 }: ChainOptions) {
+async function buildChain(
+  stack: AsyncDisposableStack,
+  { fork = 'osaka', hasReth, emptyBlocks = 0 }: ChainOptions,
+) {
+  Wallet.gasScale = fork === 'amsterdam' ? 5n : 1n
+  stack.defer(() => void (Wallet.gasScale = 1n))
   const [programs, mixed] = [createPrograms('test', sized(8, 16)), createMixedChain('test')]
-  const net = await Devnet.start({ alloc: { ...mixed.alloc, ...programs.alloc } })
+  const net = await Devnet.start({ alloc: { ...mixed.alloc, ...programs.alloc }, fork })
   stack.defer(() => net.stop())
   if (hasReth) await net.addNode({ kind: 'reth', args: ['--http.api', 'eth,trace'] })
   const chain = createExecutedChain(readFileSync(net.genesisFile, 'utf8'))
