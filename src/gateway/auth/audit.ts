@@ -5,6 +5,7 @@
  */
 import type { Clock } from '#io/clock.ts'
 import { transactionHash } from '#gateway/transactions/raw-transaction.ts'
+import { canonicalParams } from '#rpc/dialect/lenient-params.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import type { KeyChange } from './accounts.ts'
 import type { Costs } from '#gateway/rate-limit/costs.ts'
@@ -40,8 +41,10 @@ export function createAudit(
       const sent = rejection === undefined ? calls.filter(({ method }) => isSubmission(method)) : []
       if (level !== 'all' && rejection === undefined && sent.length === 0) return
       const methods = [...new Set(calls.map(({ method }) => (costs.has(method) ? method : 'other')))]
-      const transactions =
-        sent.length === 0 ? undefined : sent.flatMap(({ params }) => transactionHash(params) ?? [])
+      // These are the calls as they arrived, before `--lenient-params` has rewritten them.
+      const hashes = sent.flatMap(
+        ({ method, params }) => transactionHash(canonicalParams(method, params)) ?? [],
+      )
       write({
         event: 'request',
         ...audited,
@@ -49,7 +52,7 @@ export function createAudit(
         calls: calls.length,
         units,
         rejected: rejection?.reason,
-        transactions,
+        transactions: sent.length === 0 ? undefined : hashes,
       })
     },
   }

@@ -150,6 +150,15 @@ test('the audit log records transactions and rejections by request id, and never
   assert.ok(!edge.lines.join().includes(KEY))
 })
 
+test('the audit log records the hash of a transaction in every form that --lenient-params accepts', async () => {
+  await using edge = await rig({})
+  const forms = [['0x01'], ['01'], [[1]], { bytes: '0x01' }]
+  for (const params of forms) await edge.send({ ...rpc('eth_sendRawTransaction'), params })
+  const [first, ...others] = edge.lines.map((line) => JSON.parse(line).transactions)
+  assert.equal(first.length, 1)
+  assert.deepEqual(others, [first, first, first])
+})
+
 test('Guard serves a health check without delay from a flooding address', async () => {
   const { begin, clock } = await rig({})
   const responded: string[] = []

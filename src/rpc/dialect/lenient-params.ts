@@ -12,7 +12,7 @@ import { isPlainObject } from '#rpc/decode/go-struct.ts'
 import { type Call, readBody } from '#rpc/envelope.ts'
 import { type Method, METHODS } from '#rpc/method-table.ts'
 import { type Signature, signatureOf } from '#rpc/signature.ts'
-import { BY_NAME, BY_TYPE, listOf, unchanged } from './lenient-values.ts'
+import { rewriteOf } from './lenient-values.ts'
 
 type Params = Signature['params']
 
@@ -96,7 +96,9 @@ function canonicalCall({
   return `{"jsonrpc":"2.0",${id}"method":${JSON.stringify(method)},"params":${params}}`
 }
 
-function canonicalParams(method: string, given: object): unknown {
+/** Returns the parameters of a call in geth's form. */
+export function canonicalParams(method: string, given: unknown): unknown {
+  if (typeof given !== 'object' || given === null) return given
   const { 0: first, kind = first, subscription = kind } = given as Readonly<Record<string, unknown>>
   const params =
     PARAMS.get(`${method} ${typeof subscription === 'string' ? subscription : ''}`) ?? PARAMS.get(method)
@@ -109,12 +111,6 @@ function canonicalParams(method: string, given: object): unknown {
   // Drover's own option is not surplus.
   if (method === 'eth_subscribe' && isPlainObject(list[1]) && 'cursor' in list[1]) values[1] ??= list[1]
   return values
-}
-
-function rewriteOf({ name, type, isList }: Params[number]) {
-  // A filter's id is opaque, so a leading zero is part of it.
-  const rewrite = (type === 'object' ? BY_NAME[name] : name === 'id' ? undefined : BY_TYPE[type]) ?? unchanged
-  return isList ? listOf(rewrite) : rewrite
 }
 
 /** Puts named parameters in order. Like reth, it takes snake case and camel case, and ignores unknown names. */

@@ -3,15 +3,11 @@
  * ruint 1.20. A value that is invalid for both clients is returned unchanged, so that it gets geth's error.
  */
 import { isPlainObject } from '#rpc/decode/go-struct.ts'
-import type { TypeName } from '#rpc/signature.ts'
-
-export type Rewrite = (value: unknown) => unknown
+import { createParamRewrites, type Rewrite, unchanged } from './param-shapes.ts'
 
 /** A 256-bit number in binary. `BigInt` takes quadratic time on longer text. */
 const NUMBER_CHARACTERS_MAX = 258
 const TAG = /^(latest|safe|finalized|earliest|pending)$/i
-
-export const unchanged: Rewrite = (value) => value
 
 /** Accepts a JSON number, or a string in hex with leading zeros, in decimal, in octal or in binary. */
 const quantity: Rewrite = (value) => {
@@ -61,147 +57,28 @@ const blockNumber: Rewrite = (value) => {
   return /^0x[\da-f]+$/i.test(value) ? quantity(value) : value
 }
 
-const eip1898 = struct({ blockNumber, blockHash: hash })
-const block: Rewrite = (value) => {
-  if (typeof value !== 'string') return eip1898(value)
-  return value.length === 66 ? value : blockNumber(value)
-}
-
-const call = struct({
-  from: address,
-  to: address,
-  gas: quantity,
-  gasPrice: quantity,
-  maxFeePerGas: quantity,
-  maxPriorityFeePerGas: quantity,
-  maxFeePerBlobGas: quantity,
-  value: quantity,
-  nonce: quantity,
-  chainId: quantity,
-  type: quantity,
-  data: bytes,
-  input: bytes,
-  accessList: listOf(struct({ address, storageKeys: listOf(hash) })),
-  blobVersionedHashes: listOf(hash),
-  blobs: listOf(bytes),
-  commitments: listOf(bytes),
-  proofs: listOf(bytes),
-  authorizationList: listOf(
-    struct(
-      { chainId: quantity, address, nonce: quantity, yParity: quantity, r: quantity, s: quantity },
-      { v: 'yParity' },
-    ),
-  ),
-})
-
-const stateOverrides = mapOf(
-  address,
-  struct({
-    nonce: quantity,
-    balance: quantity,
-    code: bytes,
-    state: mapOf(hash, hash),
-    stateDiff: mapOf(hash, hash),
-    movePrecompileToAddress: address,
-  }),
-)
-
-/** geth ignores reth's names of these fields, and would execute the call without the override. */
-const blockOverrides = struct(
-  {
-    number: quantity,
-    difficulty: quantity,
-    time: quantity,
-    gasLimit: quantity,
-    feeRecipient: address,
-    prevRandao: hash,
-    baseFeePerGas: quantity,
-    blobBaseFee: quantity,
-    beaconRoot: hash,
-  },
-  {
-    blockNumber: 'number',
-    timestamp: 'time',
-    coinbase: 'feeRecipient',
-    random: 'prevRandao',
-    baseFee: 'baseFeePerGas',
-    parentBeaconBlockRoot: 'beaconRoot',
-  },
-)
-
-const filter = struct({
-  blockHash: hash,
-  fromBlock: blockNumber,
-  toBlock: blockNumber,
-  address: oneOrMany(address),
-  topics: listOf(oneOrMany(hash)),
-})
-
-const traceBound: Rewrite = (value) => quantity(blockNumber(value))
-
-/** The rewrite of each type in the method table's signatures. */
-export const BY_TYPE: Readonly<Partial<Record<TypeName, Rewrite>>> = {
-  address,
-  block,
-  bytes,
-  call,
-  filter,
-  hash,
-  number: blockNumber,
+/** Returns the rewrite of a parameter. */
+export const rewriteOf = createParamRewrites({
   quantity,
+  bytes,
+  address,
+  hash,
   slot,
-  traceFilter: struct({
-    fromBlock: traceBound,
-    toBlock: traceBound,
-    fromAddress: listOf(address),
-    toAddress: listOf(address),
-  }),
-}
-
-/** The rewrites of the parameters whose type is only `object`, by name. */
-export const BY_NAME: Readonly<Record<string, Rewrite>> = {
-  overrides: stateOverrides,
-  blockOverrides,
-  options: struct({ stateOverrides, blockOverrides, txIndex: quantity }),
-  simulation: struct({
-    blockStateCalls: listOf(struct({ blockOverrides, stateOverrides, calls: listOf(call) })),
-  }),
-  slots: mapOf(address, listOf(paddedSlot)),
-  /** Each element is a call and its trace types. */
-  calls: (pair) => (Array.isArray(pair) && pair.length > 0 ? pair.with(0, call(pair[0])) : pair),
-  receipts: struct({ transactionHashes: listOf(hash) }),
-}
-
-/** Returns the rewrite of a list of values. */
-export function listOf(rewrite: Rewrite): Rewrite {
-  return (value) => (Array.isArray(value) ? value.map((each) => rewrite(each)) : value)
-}
-
-function oneOrMany(rewrite: Rewrite): Rewrite {
-  return (value) => {
-    const one = rewrite(value)
-    return one === value ? listOf(rewrite)(value) : one
-  }
-}
-
-function mapOf(key: Rewrite, rewrite: Rewrite): Rewrite {
-  return (value) =>
-    isPlainObject(value)
-      ? Object.fromEntries(Object.entries(value).map(([name, each]) => [key(name), rewrite(each)]))
-      : value
-}
+  paddedSlot,
+  blockNumber,
+  struct,
+})
 
 /**
- * Returns the rewrite of an object. Names match in any case, as in geth.
- *
- * @param aliases geth's name for each name that only reth knows. If an object has both, geth's applies.
+ * Returns the rewrite of an object. Names match in any case, as in geth. A name that only reth knows becomes
+ * geth's, unless the object has both.
  */
 function struct(
   fields: Readonly<Record<string, Rewrite>>,
-  aliases: Readonly<Record<string, string>> = {},
+  rethOnly: Readonly<Record<string, string | undefined>> = {},
 ): Rewrite {
   const rewrites = new Map(Object.entries(fields).map(([name, rewrite]) => [name.toLowerCase(), rewrite]))
-  const renamed = new Map(Object.entries(aliases))
+  const renamed = new Map(Object.entries(rethOnly))
   return (value) => {
     if (!isPlainObject(value)) return value
     const entries = Object.entries(value).map(([given, each]) => {
