@@ -10,7 +10,8 @@ import type { ResponseItem } from '#rpc/response.ts'
 import { type Call, failure, type Settled, success } from './forward/calls.ts'
 import { CODE, type RpcError, RpcFailure } from '#rpc/errors.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
-import { readParams } from '#rpc/decode/params.ts'
+import { anyBytes } from '#rpc/decode/geth-hex.ts'
+import { address, type Param, readParams, required } from '#rpc/decode/params.ts'
 import type { Filters } from './filters/filters.ts'
 import { createFilterCallHandler } from './filters/filter-methods.ts'
 import {
@@ -51,6 +52,14 @@ const NO_REPLICA = { code: RETRY_LATER, message: 'no replica is available at the
 const BELOW_MIN = { code: RETRY_LATER, message: 'the served head is below X-Min-Block, try again' }
 const OVERLOADED = { code: RETRY_LATER, message: 'too many requests, try again' }
 const OUT_OF_MEMORY = gatewayError(OVERLOADED)
+/** No replica decodes these calls, and clients differ in the parameters that they accept. */
+const POOL_PARAMS: Readonly<Record<string, readonly Param<unknown>[]>> = {
+  eth_sendRawTransaction: [required((value, index) => anyBytes(value, { index, type: 'hexutil.Bytes' }))],
+  txpool_content: [],
+  txpool_contentFrom: [required(address)],
+  txpool_inspect: [],
+  txpool_status: [],
+}
 
 export interface RequestLimits {
   readonly minBlock: number
@@ -106,6 +115,9 @@ export class BatchExecution {
       this.#filterCalls ??= createFilterCallHandler({ ...this.#limits, filters: this.#deps.filters, bound })
       return this.#filterCalls(call)
     }
+    const shape = POOL_PARAMS[call.method]
+    const rejected = shape && paramsError(call.params, shape)
+    if (rejected !== undefined) return failure(call, rejected)
     const { transactions } = this.#deps
     switch (call.method) {
       case 'eth_sendRawTransaction':
@@ -349,14 +361,14 @@ export function validateLocalCall(
 ): Settled | undefined {
   metrics.localCalls.add(1, LOCAL_CALL_LABELS[call.method] as { method: string })
   caller.explain?.(`the gateway served ${call.method} itself`)
-  const rejected = rejectAnyParams(call.params)
+  const rejected = paramsError(call.params, [])
   return rejected && failure(call, rejected)
 }
 
-/** Returns the error for a method that takes no parameters, if any were passed. */
-function rejectAnyParams(params: unknown): RpcError | undefined {
+/** Returns geth's error if the parameters do not have this shape. */
+function paramsError(params: unknown, shape: readonly Param<unknown>[]): RpcError | undefined {
   try {
-    readParams(params)
+    readParams(params, ...shape)
     return undefined
   } catch (error) {
     if (error instanceof RpcFailure) return error.error

@@ -4,12 +4,14 @@
  * A replica that lacks state forwards the call, and serves later ones itself. An execution client's error
  * cannot always be translated into the replica's, because it lacks the opcode, the address or the amounts. So
  * if the client's response may differ, the call goes back to a replica, which fetches the state and executes
- * it. Outputs and reverts, which are nearly all responses, are exact and need no second run.
+ * it. Outputs and reverts, which are nearly all responses, are exact and need no second run, unless the call has
+ * fees or overrides that clients apply differently.
  */
 import { sameBlock } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
+import { isPlainObject } from '#rpc/decode/go-struct.ts'
 import { waitingForState } from '#rpc/envelope.ts'
 import { requirementsOf } from '#gateway/routing/requirements.ts'
 import type { Router } from '#gateway/routing/router.ts'
@@ -18,22 +20,42 @@ import type { CallLimits } from './endpoint.ts'
 import type { Forwarder } from './forward.ts'
 import type { ForwardResponse } from './master-request.ts'
 
-const FEE_FIELD = /^(gasPrice|maxFeePerGas|maxPriorityFeePerGas|maxFeePerBlobGas)$/i
+const FEE_FIELDS = ['gasprice', 'maxfeepergas', 'maxpriorityfeepergas']
+/** The addresses that EIP-1352 reserves. */
+const PRECOMPILE_RANGE = /^0x0{36}/
 
 /** Returns true if a replica with the state may respond differently from the execution client. */
 export function mayDifferWhenWarm({ method, params }: Call, { kind, errorKind }: ForwardResponse): boolean {
   if (errorKind === 'unknownBlock' || errorKind === 'timeout' || errorKind === 'tooLarge') return false
   // Clients differ in the order of the list and in the gas that they report.
   if (method === 'eth_createAccessList') return true
-  const isExact = kind === 'result' || errorKind === 'reverted'
-  if (method === 'eth_estimateGas') return !isExact
-  // If the sender cannot pay for the gas, geth rejects the call, and reth runs it with less gas.
-  return method === 'eth_call' && (!isExact || setsFees(params))
+  if (method !== 'eth_call' && method !== 'eth_estimateGas') return false
+  const [call, , state, block] = Array.isArray(params) ? (params as readonly unknown[]) : []
+  const isOutput = kind === 'result' || errorKind === 'reverted'
+  // Each client estimates in its own way, so a second run for the fees would not make estimates equal.
+  const hasFees = method === 'eth_call' && setsFees(call)
+  return !isOutput || hasFees || overridesPrecompile(state) || fieldsOf(block).length > 0
 }
 
-function setsFees(params: unknown): boolean {
-  const call: unknown = Array.isArray(params) ? params[0] : undefined
-  return Object.entries(call ?? {}).some(([name, value]) => FEE_FIELD.test(name) && Number(value) > 0)
+/**
+ * If the sender cannot pay for the gas, geth rejects the call, and reth runs it with less gas. reth also charges
+ * the base fee if there is a tip but no fee cap, and shows a call with blobs the real blob base fee.
+ */
+function setsFees(call: unknown): boolean {
+  const fields = new Map(fieldsOf(call))
+  if (fields.has('maxpriorityfeepergas') && !fields.has('maxfeepergas')) return true
+  return fields.has('blobversionedhashes') || FEE_FIELDS.some((name) => Number(fields.get(name)) > 0)
+}
+
+/** In geth, any override of a precompile's address disables the precompile. In reth, none does. */
+function overridesPrecompile(state: unknown): boolean {
+  return fieldsOf(state).some(([address]) => PRECOMPILE_RANGE.test(address))
+}
+
+/** Lists the fields that are set, with their names in lower case. */
+function fieldsOf(value: unknown): [name: string, value: unknown][] {
+  if (!isPlainObject(value)) return []
+  return Object.entries(value).flatMap(([name, each]) => (each === null ? [] : [[name.toLowerCase(), each]]))
 }
 
 /**

@@ -76,10 +76,17 @@ test("a cold call gets the replica's response wherever the client's may differ f
   let response: StubResponse = { result: '0x' }
   await using stage = await withColdReplica(() => response)
   const reverted = failure('execution reverted', 3)
-  for (const [method, call, own, isReplicas] of [
+  const precompile = `0x${'4'.padStart(40, '0')}`
+  for (const [method, call, own, isReplicas, ...overrides] of [
     ['eth_call', {}, { result: '0x' }, false],
     ['eth_call', { gasPrice: '0x0' }, reverted, false],
     ['eth_call', { maxFeePerGas: '0x1' }, { result: '0x' }, true],
+    ['eth_call', { maxPriorityFeePerGas: '0x0' }, { result: '0x' }, true],
+    ['eth_call', { maxFeePerGas: '0x0', maxPriorityFeePerGas: '0x0' }, { result: '0x' }, false],
+    ['eth_call', { blobVersionedHashes: [] }, { result: '0x' }, true],
+    ['eth_call', {}, { result: '0x' }, false, { [`0x${'ab'.repeat(20)}`]: {} }, {}],
+    ['eth_call', {}, { result: '0x' }, true, { [precompile]: { code: '0x' } }],
+    ['eth_estimateGas', {}, reverted, true, {}, { number: '0x1' }],
     ['eth_call', {}, failure('stack underflow'), true],
     ['eth_call', {}, failure('in words that no table has'), true],
     ['eth_call', {}, failure('execution aborted (timeout = 5s)'), false],
@@ -88,7 +95,7 @@ test("a cold call gets the replica's response wherever the client's may differ f
     ['eth_createAccessList', {}, { result: {} }, true],
   ] as const) {
     response = own
-    const { json } = await stage.post(rpc(method, [call]))
+    const { json } = await stage.post(rpc(method, [call, 'latest', ...overrides]))
     assert.deepEqual(json, { jsonrpc: '2.0', id: 1, ...(isReplicas ? failure('from the replica') : own) })
   }
 })

@@ -376,3 +376,18 @@ test('a lookup skips an execution client that is still indexing transactions', a
   assert.equal((await lookUp([forgetful([]), indexing])).result, null)
   assert.match((await lookUp([indexing])).error.message, /indexing/)
 })
+
+test("a pool method with invalid parameters gets geth's error, even if the execution client would accept them", async () => {
+  await using stage = await rig([() => ({ result: '0x1' })])
+  for (const [method, params, message] of [
+    ['eth_sendRawTransaction', ['01'], /without 0x prefix/],
+    ['eth_sendRawTransaction', [[1]], /non-string/],
+    ['eth_sendRawTransaction', ['0x01', 1], /too many arguments/],
+    ['txpool_contentFrom', ['12'.repeat(20)], /without 0x prefix/],
+    ['txpool_status', [1], /too many arguments/],
+  ] as const) {
+    const { json } = await stage.post(rpc(method, [...params]))
+    assert.equal(json.error?.code, -32602, method)
+    assert.match(json.error.message, message)
+  }
+})

@@ -25,7 +25,13 @@ export function toGethResult(method: string, result: unknown): unknown {
       return rewriteEach(result, ({ calls }) => ({ calls: rewriteEach(calls, simulatedCall) }))
     case 'eth_feeHistory':
       return rewrite(result, feeHistory)
+    case 'eth_getHeaderByHash':
+    case 'eth_getHeaderByNumber':
+      return rewrite(result, () => ({ size: undefined }))
     case 'eth_getRawTransactionByHash':
+    case 'eth_getRawTransactionByBlockHashAndIndex':
+    case 'eth_getRawTransactionByBlockNumberAndIndex':
+    case 'debug_getRawTransaction':
       return result ?? '0x'
     default:
       return result

@@ -7,6 +7,9 @@ import { once } from 'node:events'
 import test from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
 import { WebSocket } from 'ws'
+import { toClientParams } from '#rpc/dialect/client-params.ts'
+import { canonicalParams } from '#rpc/dialect/lenient-params.ts'
+import { ambiguousRequests, environmentCode } from '#rpc/dialect/testing/ambiguous-requests.ts'
 import { lenientRequests } from '#rpc/dialect/testing/lenient-requests.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import type { AttachedRig } from '#test/e2e/geth/attached/rig.ts'
@@ -62,6 +65,9 @@ test(`a cluster beside ${RETH_OR_STAND_IN} responds in geth's dialect`, {
     try {
       await t.test("cold and warm calls fail with geth's error", () => compareFailures(rig, cluster.url))
       await t.test("the proof of an absent account is geth's", () => compareProofs(rig, cluster.url))
+      await t.test("calls that clients read differently get geth's result", () =>
+        compareAmbiguous(rig, cluster.url),
+      )
       await t.test('lenient requests get the canonical response', () => compareLenient(rig, cluster.url))
       await t.test('a WebSocket accepts lenient requests', () => subscribeLeniently(rig, cluster.url))
     } finally {
@@ -98,6 +104,35 @@ async function compareProofs({ world, twin }: AttachedRig, url: string): Promise
     const params = [address, ['0x1'], 'latest']
     assert.deepEqual(await rpcCall(url, 'eth_getProof', params), await rpcCall(twin, 'eth_getProof', params))
   }
+}
+
+async function compareAmbiguous({ world, twin, client }: AttachedRig, url: string): Promise<void> {
+  let unused = world.holders
+  const cold = (): string => world.holder(--unused)
+  const { hash } = (await result(twin, 'eth_getBlockByNumber', ['latest', false])) as { hash: string }
+  const requests = ambiguousRequests(cold, hash)
+  for (const [method, given] of requests.filter(([name]) => /^eth_(call|get(StorageAt|Logs))$/.test(name)))
+    assert.deepEqual(
+      await rpcCall(client.node.http, method, toClientParams(method, given) as unknown[]),
+      await rpcCall(twin, method, given),
+      `the client's own response to ${JSON.stringify(given)}`,
+    )
+  const identity = `0x${'4'.padStart(40, '0')}`
+  const gasPrice = `0x73${cold().slice(2)}313a5f5260205ff3`
+  for (const [method, given] of [
+    ...requests,
+    ['eth_call', [{ from: cold(), input: gasPrice, maxPriorityFeePerGas: '0x0' }]],
+    ['eth_call', [{ to: identity }, 'latest', { [identity]: { code: environmentCode(cold()) } }]],
+    ['eth_getHeaderByNumber', ['0x1']],
+    ['eth_getRawTransactionByBlockNumberAndIndex', ['0x1', '0xffff']],
+    ['debug_getRawTransaction', [hash]],
+    ['txpool_contentFrom', ['0x1']],
+  ] as const)
+    assert.deepEqual(
+      await rpcCall(url, method, given),
+      await rpcCall(twin, method, canonicalParams(method, given) as unknown[]),
+      `${method} ${JSON.stringify(given)}`,
+    )
 }
 
 async function compareLenient({ world, twin }: AttachedRig, url: string): Promise<void> {

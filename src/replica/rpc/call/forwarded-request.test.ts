@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { toClientParams } from '#rpc/dialect/client-params.ts'
+import { ambiguousRequests } from '#rpc/dialect/testing/ambiguous-requests.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { forwardedRequest } from './forwarded-request.ts'
 
@@ -88,6 +90,21 @@ test('forwardedRequest pins the unfinalized block that a bare hash of a block or
     for (const { hash } of [ref(0), ref(10), ref(21)])
       assert.deepEqual(forwarded(method, hash), { params: [hash] })
   }
-  const filter = { BlockHash: ref(12).hash }
-  assert.deepEqual(forwarded('eth_getLogs', filter), { params: [filter], at })
+  const blockHash = ref(12).hash
+  assert.deepEqual(forwarded('eth_getLogs', { BlockHash: blockHash }), { params: [{ blockHash }], at })
+})
+
+test('forwardedRequest rewrites what reth would read differently from geth', () => {
+  for (const [method, given, unambiguous] of ambiguousRequests(() => `0x${'ab'.repeat(20)}`, ref(9).hash)) {
+    assert.deepEqual(toClientParams(method, given), unambiguous, method)
+    assert.deepEqual(forwarded(method, ...given), forwarded(method, ...unambiguous), method)
+  }
+})
+
+test('forwardedRequest keeps unknown fields, the options of a tracer and invalid values', () => {
+  for (const [method, ...params] of [
+    ['debug_traceCall', { newField: '0X1' }, 'pending', { tracerConfig: { Tracer: '0X', type: 1 } }],
+    ['eth_getStorageAt', 7, '1_0', 'pending'],
+  ] as const)
+    assert.deepEqual(forwarded(method, ...params), { params })
 })

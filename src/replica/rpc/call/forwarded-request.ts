@@ -14,6 +14,7 @@ import type { Call } from '#rpc/envelope.ts'
 import { rawFilter } from '#rpc/decode/filter.ts'
 import { isPlainObject } from '#rpc/decode/go-struct.ts'
 import { blockSelector, hash32, LATEST, type Tag } from '#rpc/decode/params.ts'
+import { toClientParams } from '#rpc/dialect/client-params.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { type Method, methodOf } from '#rpc/method-table.ts'
 import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
@@ -31,8 +32,9 @@ export function plainRequest({ idText, method, params }: Call): string {
   return JSON.stringify({ jsonrpc: '2.0', id: JSON.parse(idText) as unknown, method, params })
 }
 
-/** Serializes a call with its block parameter pinned to the served chain. */
-export function forwardedRequest(call: Call, view: View): string {
+/** Serializes a call in a form that all clients read alike, with its block parameter pinned to the served chain. */
+export function forwardedRequest(original: Call, view: View): string {
+  const call = { ...original, params: toClientParams(original.method, original.params) }
   const { idText, method, params } = call
   const block = methodOf(method)?.block
   const own = Array.isArray(params) ? blockNamedBy(method, params[0], view) : undefined

@@ -1,0 +1,60 @@
+/**
+ * Rewrites the parameters of a forwarded call so that every execution client reads them as geth and a replica
+ * do. Otherwise a result would depend on who served it: reth ignores `To` where geth takes it for `to`, reads
+ * the storage key `"10"` as decimal, and applies block overrides under names that geth ignores.
+ *
+ * The rewrite never changes what a request means to geth. Fields that neither client knows are kept, because a
+ * fork that this release does not implement may have added them.
+ */
+import { fieldNames, isPlainObject, nameOf } from '#rpc/decode/go-struct.ts'
+import { type Method, METHODS } from '#rpc/method-table.ts'
+import { signatureOf } from '#rpc/signature.ts'
+import { createParamRewrites, type Rewrite, unchanged, type ValueRewrites } from './param-shapes.ts'
+
+/** Returns the parameters of a call in a form that all clients read alike. */
+export function toClientParams(method: string, params: unknown): unknown {
+  const rewrites = REWRITES.get(method)
+  if (rewrites === undefined || !Array.isArray(params)) return params
+  return params.map((value, i) => (rewrites[i] ?? unchanged)(value))
+}
+
+const hex: Rewrite = (value) =>
+  typeof value === 'string' && value.startsWith('0X') ? `0x${value.slice(2)}` : value
+
+/** In `eth_getProof`, geth reports a key of 63 or 64 digits as a hash, and a shorter one as a quantity. */
+const slot: Rewrite = (value) => {
+  const [, digits] = (typeof value === 'string' && /^(?:0x)?([\da-f]{0,64})$/i.exec(value)) || []
+  return digits === undefined ? value : `0x${digits.padStart(digits.length > 62 ? 64 : 1, '0')}`
+}
+
+const struct: ValueRewrites['struct'] = (fields, rethOnly = {}) => {
+  const names = fieldNames(...Object.keys(fields))
+  return (value) => {
+    if (!isPlainObject(value)) return value
+    const entries = Object.entries(value).flatMap(([given, each]) => {
+      const name = nameOf(names, given)
+      if (name !== undefined) return [[name, (fields[name] as Rewrite)(each)]]
+      return Object.hasOwn(rethOnly, given) ? [] : [[given, each]]
+    })
+    return Object.fromEntries(entries)
+  }
+}
+
+const rewriteOf = createParamRewrites({
+  quantity: hex,
+  bytes: hex,
+  address: hex,
+  hash: hex,
+  slot,
+  paddedSlot: hex,
+  blockNumber: hex,
+  struct,
+})
+
+/** geth has no trace filter, and a replica matches its names exactly. */
+const REWRITES: ReadonlyMap<string, readonly Rewrite[]> = new Map(
+  Object.entries<Method>(METHODS).map(([name, method]) => [
+    name,
+    signatureOf(method).params.map((param) => (param.type === 'traceFilter' ? unchanged : rewriteOf(param))),
+  ]),
+)
