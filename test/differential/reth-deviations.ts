@@ -52,6 +52,13 @@ export const RETH_DEVIATIONS = {
   'data-and-input': fromReth(/./, ({ ours }) =>
     (ours.error?.message ?? '').startsWith('both "data" and "input" are set and not equal'),
   ),
+  /** reth rejects `gasPrice` together with blob fields, which geth accepts. */
+  'blob-gas-price': fromReth(
+    /./,
+    ({ request, ours }) =>
+      (ours.error?.message ?? '').startsWith('both gasPrice and') &&
+      /"(maxFeePerBlobGas|blobVersionedHashes)"/.test(jsonText(request.params)),
+  ),
   /** reth reads a fee into 128 bits, and geth into 256. */
   'wide-fee': fromReth(/./, ({ ours }) => String(ours.error?.data).includes('expected a 16 byte hex string')),
   /** reth's struct logger reports a refund of 0, which geth omits. */
