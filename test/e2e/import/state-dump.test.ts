@@ -168,12 +168,15 @@ test('a dump of a block that the replica cannot use is refused with a remedy', a
     [7, undefined, /newer than block 6, let the replica catch up/],
     [0, 0, /block 0 is too old.*Take a new dump/],
     [7, 7, /block 7 is not on the feed yet/],
-    [6, 3, /not the state of block 3.*Omit --block/],
+    [6, 3, /state of block 6, not of block 3.*without --block/],
+    [0, 3, /not the state of block 3.*incomplete or damaged/],
   ]
   for (const [dumped, named, message] of cases) {
     const state = await stateAt(dumped)
     assert.throws(() => findDumpBlock(store, state, named), { message })
   }
+  const intact = await stateAt(6)
+  assert.throws(() => findDumpBlock(store, intact, 3), { code: 'state-import/unknown-block' })
   assert.equal(findDumpBlock(store, await stateAt(2), undefined).number, 2)
 })
 

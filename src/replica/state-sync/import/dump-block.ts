@@ -24,17 +24,8 @@ export function findDumpBlock(
   { root, accounts, slots }: StateRoot,
   number: number | undefined,
 ): Header {
-  const content = `its ${accounts} accounts and ${slots} slots have the state root ${toHex(root)}`
-  const remedy =
-    'write all three tables again from one copy of the database, with a --len that exceeds their number of rows'
-  if (number !== undefined) {
-    const header = requireDumpBlock(store, number)
-    if (equalBytes(header.stateRoot, root)) return header
-    throw new Fault(
-      'state-import/mismatch',
-      `the dump is not the state of block ${number}: ${content}, but the header has ${toHex(header.stateRoot)}. Omit --block to search for the block, or ${remedy}`,
-    )
-  }
+  const named = number === undefined ? undefined : requireDumpBlock(store, number)
+  if (named !== undefined && equalBytes(named.stateRoot, root)) return named
   const { oldest, head, settled } = inSnapshot(store, usableBlocks)
   let found: Header | undefined
   for (let at = head; at >= oldest && (found === undefined || found.number > settled); )
@@ -44,10 +35,21 @@ export function findDumpBlock(
         if (header !== undefined && equalBytes(header.stateRoot, root)) found = header
       }
     })
-  if (found !== undefined) return found
+  if (found !== undefined && named === undefined) return found
+  // Not a mismatch, because that discards the staged dump, which has taken hours and is intact.
+  if (found !== undefined)
+    throw new Fault(
+      'state-import/unknown-block',
+      `the dump is the state of block ${found.number}, not of block ${number}: run the command again without --block. It will not read the dump a second time`,
+    )
+  const content = `its ${accounts} accounts and ${slots} slots have the state root ${toHex(root)}`
+  const remedy =
+    'write all three tables again from one copy of the database, with a --len that exceeds their number of rows'
   throw new Fault(
     'state-import/mismatch',
-    `the dump matches none of this replica's blocks, ${oldest} to ${head}: ${content}. If the dump is older than block ${oldest}, take a new one. If it is newer than block ${head}, let the replica catch up. Otherwise it is incomplete, damaged or from another chain: ${remedy}`,
+    named === undefined
+      ? `the dump matches none of this replica's blocks, ${oldest} to ${head}: ${content}. If the dump is older than block ${oldest}, take a new one. If it is newer than block ${head}, let the replica catch up. Otherwise it is incomplete, damaged or from another chain: ${remedy}`
+      : `the dump is not the state of block ${number}: ${content}, but the header has ${toHex(named.stateRoot)}. If it was taken at that block, it is incomplete or damaged: ${remedy}`,
   )
 }
 
