@@ -29,6 +29,8 @@ import { senderTo } from './executed-chain.ts'
 import { SUITE, suiteRpcHandler } from './suite-handler.ts'
 
 const HEAD = 54
+/** Stands for a call to which no master responds. */
+const NO_RESPONSE = Symbol('no response')
 type Client = (method: string, result: unknown) => unknown
 
 /** Each turns the full replica's result into that of one kind of execution client. Undefined is an error. */
@@ -58,6 +60,33 @@ test('a replica without state traces through its execution client', needs('execu
   await t.test('a client with trace_* but without debug_*', () =>
     assertEqual(callTraces, (method, result) => (method.startsWith('debug_') ? undefined : result)),
   )
+  await t.test('a trace fails with a retryable error if any one of its calls gets no response', async () => {
+    const at = quantity(HEAD - 1)
+    const { transactions } = (await full('eth_getBlockByNumber', [at, false])).result as {
+      transactions: string[]
+    }
+    for (const [method, ...params] of [
+      ['trace_block', at],
+      ['trace_filter', { fromBlock: at, toBlock: at }],
+      ['trace_replayTransaction', transactions[0], ['trace']],
+      ['trace_call', {}, ['trace'], at],
+    ] as const) {
+      let [calls, lost] = [0, 0]
+      const ours = await statelessReplica(full, (name, result) =>
+        calls++ === lost ? NO_RESPONSE : CLIENTS['without trace_*'](name, result),
+      )
+      for (; ; lost++, calls = 0) {
+        const { error } = await ours(method, params)
+        assert.equal(
+          error?.code,
+          calls > lost ? -32005 : undefined,
+          `${method}, call ${lost}: ${error?.message}`,
+        )
+        if (calls <= lost) break
+      }
+      assert.ok(lost > 1, method)
+    }
+  })
   await t.test('a replay that contradicts a receipt is rejected', async () => {
     const ours = await statelessReplica(full, (method, result) =>
       method === 'eth_getBlockReceipts'
@@ -78,11 +107,14 @@ async function statelessReplica(full: Send, client: Client): Promise<Send> {
   const snapshot = store.snapshot()
   const context = {
     ...{ snapshot, config, head: { ...snapshot.heads, position: 0 }, announcedNumber: HEAD, pace: unpaced },
-    ...{ cache: createResultCache(0, createMeterRegistry()), gasMax: 0n, timeMaxMs: 0, nowMs: () => 0 },
+    ...{ cache: createResultCache(0, createMeterRegistry()), gasMax: 100_000n, timeMaxMs: 0, nowMs: () => 0 },
   }
   const methods = createMethods('test')
   const createSupplier = createStateSupplierFactory({
-    request: async (method, params) => client(method, (await full(method, params)).result),
+    async request(method, params, onUnavailable) {
+      const result = client(method, (await full(method, params)).result)
+      return result === NO_RESPONSE ? onUnavailable?.() : result
+    },
     clock: createVirtualClock(),
     fetcher: { store: () => assert.fail('nothing is stored'), fetch: () => assert.fail('nothing is proven') },
   })

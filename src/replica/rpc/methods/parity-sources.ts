@@ -1,7 +1,7 @@
 /**
  * The two sources of the blocks and state that trace_* runs on: the store, and the execution client for what
- * the store lacks. From the client, a replica takes only the block and the state that each transaction reads.
- * It then runs its own tracers, so the result does not depend on the source or on the kind of client.
+ * the store lacks. Call traces come from the client's own trace_* if it has them. Otherwise a replica takes the
+ * block and the state that each transaction reads from the client, and runs its own tracers.
  *
  * If both fail, the call is forwarded, and a client or upstream with its own trace_* may still serve it.
  */

@@ -40,11 +40,20 @@ test('the master client fails over when an execution client is down or lacks the
         },
       },
     )
-  const request = createMasterClient(
-    { name: 'r1', masters: ['unix:down', 'unix:pruned', 'unix:archive'], secret: undefined },
-    { ...deps, chunks: createBufferPool(1_024, 1), signal: new AbortController().signal },
-  )
+  const clientOf = (...masters: string[]) =>
+    createMasterClient(
+      { name: 'r1', masters, secret: undefined },
+      { ...deps, chunks: createBufferPool(1_024, 1), signal: new AbortController().signal },
+    )
+  const request = clientOf('unix:down', 'unix:pruned', 'unix:archive')
   const next = async () => (await Promise.all([request('eth_getProof', []), clock.advance(100)]))[0]
   assert.deepEqual([await next(), await next()], [7, 7])
   assert.deepEqual(received, ['down', 'pruned', 'archive', 'archive'])
+
+  const unavailable: string[] = []
+  for (const second of ['unix:pruned', 'unix:absent']) {
+    const failing = clientOf('unix:down', second)('eth_getProof', [], () => unavailable.push(second))
+    assert.equal((await Promise.all([failing, clock.advance(100)]))[0], undefined)
+  }
+  assert.deepEqual(unavailable, ['unix:absent'], 'a refusal is a response')
 })

@@ -87,10 +87,11 @@ export function createMasterClient(
     const text = outcome?.kind === 'response' ? responseText(outcome.response) : undefined
     return text === undefined ? undefined : (JSON.parse(text) as ClientResponse)
   }
-  const request: ExecutionClientRpc = async (method, params) => {
+  const request: ExecutionClientRpc = async (method, params, onUnavailable) => {
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
     const { masters } = options
     const [first, untilMs] = [preferred, deps.clock.nowMs() + DEADLINE_MS]
+    let hasResponse = false
     for (let i = 0; i < masters.length && !deps.signal.aborted; i++) {
       const index = (first + i) % masters.length
       const response = await send(masters[index] as string, body)
@@ -99,16 +100,18 @@ export function createMasterClient(
         preferred = index
         return response.result
       }
+      hasResponse ||= response !== undefined
       if (response === undefined && preferred === index) preferred = (index + 1) % masters.length
       if (deps.clock.nowMs() >= untilMs) break
     }
+    if (!hasResponse) onUnavailable?.()
     return undefined
   }
   let inFlight = 0
-  return async (method, params) => {
+  return async (...call) => {
     inFlight++
     try {
-      return await request(method, params)
+      return await request(...call)
     } finally {
       // An idle replica keeps only its link to the preferred master.
       if (--inFlight === 0)

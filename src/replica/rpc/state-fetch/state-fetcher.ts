@@ -21,8 +21,16 @@ const FETCHES_MAX = 8
 /** geth's limit on the slots in one eth_getProof. */
 const SLOTS_MAX = 1_024
 
-/** Calls a JSON-RPC method on an execution client. Resolves to undefined if no result is available. */
-export type ExecutionClientRpc = (method: string, params: readonly unknown[]) => Promise<unknown>
+/**
+ * Calls a JSON-RPC method on an execution client. Resolves to undefined if no result is available.
+ *
+ * @param onUnavailable called first if that is because no client has responded, so that a retry may succeed
+ */
+export type ExecutionClientRpc = (
+  method: string,
+  params: readonly unknown[],
+  onUnavailable?: () => void,
+) => Promise<unknown>
 
 export interface StateFetcher {
   /**

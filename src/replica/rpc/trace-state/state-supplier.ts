@@ -104,11 +104,16 @@ function createNeedHandler({ request, fetcher }: SupplierDeps) {
       }
       case 'responses': {
         const calls = need.calls.values()
+        let isUnavailable = false
+        const onUnavailable = (): void => void (isUnavailable = true)
         const requestNext = async (): Promise<void> => {
-          for (const call of calls) if (isWanted()) responses.set(callKey(call), await request(...call))
+          for (const call of calls)
+            if (!isUnavailable && isWanted())
+              responses.set(callKey(call), await request(...call, onUnavailable))
         }
         await Promise.all(Array.from({ length: CALLS_IN_FLIGHT_MAX }, requestNext))
-        return { kind: 'responses', responses }
+        // The trace would take a missing response for pruned data, and fail with an error that nobody retries.
+        return isUnavailable ? undefined : { kind: 'responses', responses }
       }
       case 'keys':
         return (await fetcher.fetch(need.cold, isWanted)) ? NOTHING : undefined
