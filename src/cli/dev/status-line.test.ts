@@ -15,6 +15,7 @@ test('renderLine says when state sync is stalled or has no source', () => {
       verified: null,
       requestsPerSecond: 0,
       replicas,
+      masters: [],
     } as never)
   }
   assert.match(
@@ -25,4 +26,17 @@ test('renderLine says when state sync is stalled or has no source', () => {
     line({ conditions: ['state-sync/no-source'] }),
     /r1 at head, state on demand .* drover state import/,
   )
+})
+
+test('renderLine says when the execution client is unreachable', () => {
+  const line = (client: string): string =>
+    renderLine({
+      head: { number: 9 },
+      verified: 9,
+      requestsPerSecond: 0,
+      replicas: [{ id: 'r1', lag: 0, conditions: [] }],
+      masters: [{ client }],
+    } as never)
+  assert.equal(line('connected'), 'head 9  verified 9  r1 at head  0 req/s')
+  assert.equal(line('unreachable'), 'head 9  verified 9  execution client unreachable  r1 at head  0 req/s')
 })

@@ -14,7 +14,7 @@ import { createClock } from '#io/node/clock/clock.ts'
 import { createHttpClient } from '#io/node/http/client.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
-import { fetchGenesisHeader } from '#master/client/fetch.ts'
+import { fetchGenesisHeader, fetchHead } from '#master/client/fetch.ts'
 import { identify } from '#master/client/identify.ts'
 import { type Finding, findingsOf } from '#master/profile/findings.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
@@ -23,6 +23,7 @@ import { checkExpectedChain, type ExpectedChain } from '#master/source/chain-che
 import { fetchRules, requireAgreement, requireSupported } from '#master/source/chain-config.ts'
 import { describeRejections } from '#master/source/choose-rules.ts'
 import { isTransientClientError } from '#master/session/session.ts'
+import { checkHeadAge } from './head-age.ts'
 import { checkPeerPort } from './peer-port.ts'
 import { requireClient } from './require-client.ts'
 
@@ -70,8 +71,11 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     const [client, heavy] = await Promise.all([connect(), genesis === undefined ? connect() : undefined])
     const profile = (await ProfileTracker.open(client, { heavy, clock, log: silent })).now()
     const needsPeer = options.checksPeerPort && genesis === undefined && !profile.isDev
+    const rules = await checkRules(client, profile, options)
+    const isUsable = rules.status === 'ok' || rules.status === 'limited'
     const findings = [
-      await checkRules(client, profile, options),
+      rules,
+      ...(isUsable && !profile.isDev ? await checkHead(client, clock.wallMs()) : []),
       ...findingsOf(profile, { hasStore: genesis !== undefined }).map((finding) =>
         finding.status === 'failed' ? { ...finding, code: 'master/no-state' } : finding,
       ),
@@ -81,6 +85,12 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
   } finally {
     await scope.close()
   }
+}
+
+async function checkHead(client: ExecutionClient, wallMs: number): Promise<Finding[]> {
+  const [genesis, head] = await Promise.all([fetchGenesisHeader(client), fetchHead(client)])
+  const finding = head && checkHeadAge({ genesisHash: genesis.hash, head }, wallMs)
+  return finding ? [finding] : []
 }
 
 /** Checks the client's chain, and that a new feed could be created under rules that agree with the client's. */

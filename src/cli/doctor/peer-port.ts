@@ -34,7 +34,10 @@ export async function checkPeerPort(
     const enode = 'result' in info ? (info.result as { readonly enode?: unknown } | null)?.enode : undefined
     // Its address is of no use if the client cannot serve snap anyway.
     if (typeof enode !== 'string')
-      return onDemand('the client does not name its P2P port', enableSnap && remedyFor('admin', profile))
+      return onDemand(
+        'the client serves no admin_nodeInfo, which has its P2P address',
+        enableSnap && remedyFor('admin', profile),
+      )
     const [nearest, advertised] = dialCandidates(parseEnode(enode), `${clientHostOf(url)}:0`)
     const greet = (address: typeof nearest) =>
       readPeerHello(address as NonNullable<typeof nearest>, { dialer, clock }, signal)

@@ -25,7 +25,7 @@ export function readExpectedChain(options: {
   if (!existsSync(name))
     throw new Fault(
       'options/invalid',
-      `--chain ${name} is neither a known chain (${PRESET_NAMES.join(', ')}), a chain ID nor a file`,
+      `--chain ${name} is neither a known chain (${PRESET_NAMES.join(', ')}), a chain ID nor a file: for any other chain, pass its chain ID or genesis file`,
     )
   if (genesisPath !== undefined)
     throw new Fault(

@@ -93,9 +93,8 @@ function unreachable(path: string, cause: NodeJS.ErrnoException): Fault {
 }
 
 const REASONS: Readonly<Record<string, string>> = {
-  ENOENT: 'no such file. Start the execution client and use the path that it logs ("IPC endpoint opened")',
-  EACCES:
-    "permission denied. Run this process as the execution client's user, because geth creates its socket with mode 0600",
+  ENOENT: 'no such file. Start the execution client and use the IPC path that it logs',
+  EACCES: "permission denied. Run this process as the execution client's user, which owns the socket",
   ECONNREFUSED: 'no process is listening. The execution client has exited or is still starting',
   ENOTSOCK: 'not a socket',
 }
