@@ -16,6 +16,7 @@ import { createRandom } from '#io/node/random/random.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
 import { fetchGenesisHeader, fetchHead } from '#master/client/fetch.ts'
 import { identify } from '#master/client/identify.ts'
+import { retryingClient } from '#master/client/retrying-client.ts'
 import { type Finding, findingsOf } from '#master/profile/findings.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
 import { ProfileTracker } from '#master/profile/tracker.ts'
@@ -61,7 +62,7 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
       const connected = new AbortController()
       scope.spawn('client', (signal) => client.run(() => connected.abort(), signal))
       await aborted(anySignal(connected.signal, scope.signal, AbortSignal.timeout(timeoutMs)))
-      if (client.connected()) return client
+      if (client.connected()) return retryingClient(client, clock)
       throw new Fault(
         'master/client-lost',
         client.disconnectReason?.() ?? 'cannot connect to the execution client',

@@ -69,6 +69,10 @@ function explain(outcome: Outcome): string | undefined {
         return "requires authentication (HTTP 401), as the Engine API on port 8551 does: use the client's IPC socket or JSON-RPC port (8545 or 8546), or check the credentials in the URL"
       if (outcome.status === 403)
         return 'denies access (HTTP 403): allow this host name in the client (--http.vhosts of geth and Erigon, --host-allowlist of Besu), or check the credentials in the URL'
+      if (outcome.status === 429)
+        return 'is rate-limited (HTTP 429): a master makes many calls, so exempt it from the limit'
+      if (outcome.status !== undefined && [502, 503, 504].includes(outcome.status))
+        return `is a proxy that cannot reach its backend (HTTP ${outcome.status}): start the client, or connect to it directly`
       return `does not serve JSON-RPC${outcome.status === undefined ? '' : ` (HTTP ${outcome.status})`}: use the client's IPC socket or JSON-RPC port`
   }
 }
@@ -78,7 +82,9 @@ async function requestChainId(url: string, timeoutMs: number): Promise<Outcome> 
   try {
     if (!url.startsWith('http')) return outcomeOf(await requestOverSocket(url, timeoutMs), undefined)
     const { status, text } = await httpRequest(url, { body: REQUEST, timeoutMs })
-    return status === 401 || status === 403 ? { kind: 'notJsonRpc', status } : outcomeOf(text, status)
+    return status === 401 || status === 403 || status === 429
+      ? { kind: 'notJsonRpc', status }
+      : outcomeOf(text, status)
   } catch (error) {
     // Timers may fire a little early.
     if (performance.now() - startedMs > 0.9 * timeoutMs) return { kind: 'timeout' }

@@ -6,6 +6,7 @@ import { Fault, faultCode } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import { CALLS_IN_FLIGHT_MAX, CALLS_QUEUED_MAX } from '#master/client-limits.ts'
 import { Semaphore } from '#lib/semaphore.ts'
+import { classifyError } from '#rpc/dialect/client-errors.ts'
 
 export interface RpcError {
   readonly code: number
@@ -90,6 +91,19 @@ export function createCallTracker(
       for (const call of pending.values()) call.fail(fault)
     },
   }
+}
+
+/** Creates the fault for a JSON-RPC error: master/client-busy for a rate limit, or else master/client-error. */
+export function rejectionFault(method: string, error: RpcError): Fault {
+  return new Fault(
+    isOverloaded(error) ? 'master/client-busy' : 'master/client-error',
+    `the execution client rejected ${method}: ${error.message}`,
+    { method, code: error.code },
+  )
+}
+
+export function isOverloaded(error: RpcError): boolean {
+  return classifyError(error) === 'overloaded'
 }
 
 export function isTimeout(error: unknown): boolean {

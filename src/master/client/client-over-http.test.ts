@@ -18,6 +18,7 @@ class HttpOnly implements AsyncDisposable {
   readonly stop = new AbortController()
   isUp = true
   proxyPage: string | undefined
+  proxyStatus = 502
   socket: 'none' | 'heads' | 'no subscriptions'
   /** Virtual times of the head notifications. */
   readonly headTimesMs: number[] = []
@@ -37,7 +38,7 @@ class HttpOnly implements AsyncDisposable {
           if (method === 'eth_blockNumber') this.pollsMs.push(this.clock.nowMs())
           if (!this.isUp) throw new Fault('net/unreachable', 'nobody there')
           if (this.proxyPage !== undefined)
-            return { status: 502, headers: {}, body: new TextEncoder().encode(this.proxyPage) }
+            return { status: this.proxyStatus, headers: {}, body: new TextEncoder().encode(this.proxyPage) }
           const result = `0x${Math.floor(this.clock.nowMs() / BLOCK_MS).toString(16)}`
           return {
             status: 200,
@@ -150,6 +151,19 @@ test('ExecutionClient closes a connection that opens after shutdown', async () =
   assert.ok(!fixture.client.connected())
 })
 
+test('ExecutionClient keeps its connection and polls more slowly under a rate limit', async () => {
+  await using rig = new HttpOnly('none')
+  await rig.clock.advance(1_000)
+  const [connection, polls] = [rig.client.connection?.(), rig.pollsMs.length]
+  Object.assign(rig, { proxyPage: 'slow down', proxyStatus: 429 })
+  await assert.rejects(rig.client.call('eth_chainId', []), { code: 'master/client-busy' })
+  await rig.clock.advance(3_000)
+  assert.ok(rig.client.connected() && rig.pollsMs.length - polls <= 3)
+  rig.proxyPage = undefined
+  await rig.clock.advance(2_000)
+  assert.deepEqual(rig.client.connection?.(), connection)
+})
+
 test("ExecutionClient treats a proxy's error page as a lost connection and does not quote it", async () => {
   await using rig = new HttpOnly('heads')
   for (const page of ['<h1>/v1/KEY is down</h1>', '{"message":"KEY is over its quota"}']) {
@@ -157,6 +171,7 @@ test("ExecutionClient treats a proxy's error page as a lost connection and does 
     await assert.rejects(rig.client.call('eth_chainId', []), {
       code: 'master/client-lost',
       message: /: HTTP status 502$/,
+      detail: { url: 'http://client', status: 502 },
     })
   }
 })

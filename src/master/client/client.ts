@@ -22,6 +22,7 @@ import {
   isResponseTooLarge,
   type RpcOutcome,
   parseNotification,
+  rejectionFault,
 } from './calls.ts'
 import { pollHeads } from './poll-heads.ts'
 import { assertIpcMethod } from './ipc-allowlist.ts'
@@ -133,11 +134,7 @@ class ReconnectingClient implements ExecutionClient {
   async call(method: string, params: readonly unknown[]): Promise<unknown> {
     const outcome = await this.request(method, params)
     if ('result' in outcome) return outcome.result
-    const { code, message } = outcome.error
-    throw new Fault('master/client-error', `the execution client rejected ${method}: ${message}`, {
-      method,
-      code,
-    })
+    throw rejectionFault(method, outcome.error)
   }
 
   async request(method: string, params: readonly unknown[]): Promise<RpcOutcome> {
@@ -360,18 +357,24 @@ async function post(http: HttpClient, options: ClientOptions, text: string): Pro
     responseBytesMax: limits.RESPONSE_BYTES_MAX,
   })
   const body = new TextDecoder().decode(response.body)
+  const { status } = response
+  if (status === 429)
+    throw new Fault(
+      'master/client-busy',
+      'the execution client limits the rate of requests (HTTP status 429)',
+    )
   // A proxy's error page says nothing about a block. Do not quote it: it may echo an API key from the URL.
-  if (response.status !== 200 && !body.includes('"jsonrpc"'))
-    throw lost(redactUrl(options.url), `HTTP status ${response.status}`)
+  if (status !== 200 && !body.includes('"jsonrpc"'))
+    throw lost(redactUrl(options.url), `HTTP status ${status}`, { status })
   return body
 }
 
-function lost(url: string, cause?: unknown): Fault {
+function lost(url: string, cause?: unknown, detail: { readonly status?: number } = {}): Fault {
   const reason = cause === undefined ? '' : `: ${messageOf(cause)}`
   return new Fault(
     'master/client-lost',
     `no connection to the execution client at ${url}${reason}`,
-    { url },
+    { url, ...detail },
     { cause },
   )
 }

@@ -3,7 +3,7 @@
  * block time, which is estimated from the responses. A reorg to the same height leaves the number unchanged;
  * the follower's own poll of the head hash detects it.
  */
-import { Fault } from '#lib/fault.ts'
+import { Fault, faultCode } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import { createBlockTime } from '#master/block-time.ts'
 
@@ -38,7 +38,15 @@ export async function pollHeads(
   const blockTime = createBlockTime()
   let last: number | undefined
   while (!signal.aborted) {
-    const number = blockNumber(await call('eth_blockNumber', []))
+    let number: number
+    try {
+      number = blockNumber(await call('eth_blockNumber', []))
+    } catch (error) {
+      // A rate limit must not count as a lost connection, because each new one makes the master probe the client.
+      if (faultCode(error) !== 'master/client-busy' || last === undefined) throw error
+      await clock.sleep(HEAD_POLL_MS_MAX, signal)
+      continue
+    }
     onResponse()
     if (number !== last) {
       blockTime.recordHead(clock.nowMs(), { number })

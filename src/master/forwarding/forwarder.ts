@@ -97,7 +97,8 @@ export function createForwarder(deps: {
           `${RESULT_PREFIX}${JSON.stringify(toGethResult(method, outcome.result) ?? null)}}`,
         )
       const error = toGethError(method, outcome.error, list)
-      return classifyError(error) === 'unavailable' ? retryLater(error.message) : failure(error)
+      const kind = classifyError(error)
+      return kind === 'overloaded' || kind === 'unavailable' ? retryLater(error.message) : failure(error)
     } catch (error) {
       if (faultCode(error) === undefined) throw error
       if (faultCode(error) === 'net/response-too-large') return failure(TOO_LARGE)

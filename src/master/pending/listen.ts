@@ -63,7 +63,7 @@ export function createPendingListener(options: ClientOptions, deps: ListenDeps):
     const connect = (): Promise<void> =>
       listen().catch(async (error: unknown) => {
         const code = faultCode(error)
-        if (code === 'master/no-pending' || code === 'master/client-error') {
+        if (code === 'master/no-pending' || code === 'master/client-error' || code === 'master/client-busy') {
           onLost(messageOf(error))
           await deps.clock.sleep(backoff.nextMs(), signal)
         } else backoff.reset()

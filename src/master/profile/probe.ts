@@ -3,8 +3,9 @@
  * builds the client's profile from the results.
  *
  * A call counts as offered only if its result has the right content. An error with any code, a `null` and a
- * malformed result all count as a refusal. A probe costs the client one witness and about 25 small calls, and up
- * to 16 more for each resource whose range `eth_capabilities` does not state correctly.
+ * malformed result all count as a refusal, but a rate limit fails the whole probe (retrying-client.ts). A probe
+ * costs the client one witness and about 25 small calls, and up to 16 more for each resource whose range
+ * `eth_capabilities` does not state correctly.
  */
 import { blockFromRlp } from '#chain/block/block-rlp.ts'
 import { witnessFromJson } from '#chain/block/witness.ts'
@@ -136,8 +137,8 @@ interface Context {
 async function probeData(client: ExecutionClient, { heavy, head, claims }: Context): Promise<DataProfile> {
   const measure = (probe: BlockProbe, claim: Retention | undefined, depthMax = head.number) =>
     measureRetention(client, probe, { head, claim, depthMax })
-  const [syncTarget, witness, rawBlocks, state, proofs, blocks, receipts] = await Promise.all([
-    fetchSyncTarget(client, head.number),
+  const [syncing, witness, rawBlocks, state, proofs, blocks, receipts] = await Promise.all([
+    describeSync(client, head.number),
     heavy === undefined ? refusal('not needed with --genesis') : probeWitness(client, heavy, head),
     probeSelector(client, 'debug_getRawBlock', head, (raw) => isRlpOf(raw, head)),
     measure((block) => probeState(client, block), claims.state),
@@ -152,11 +153,7 @@ async function probeData(client: ExecutionClient, { heavy, head, claims }: Conte
     Math.min(oldestState, oldestAt(proofs, head.number)) >= head.number &&
     oldestAt(claims.state ?? state, head.number) < head.number
   const notReadyReason =
-    syncTarget !== undefined
-      ? `it is syncing, at block ${head.number} of ${syncTarget}`
-      : lacksParentState
-        ? 'it does not have the state of its newest blocks yet'
-        : undefined
+    syncing ?? (lacksParentState ? 'it does not have the state of its newest blocks yet' : undefined)
   // The oldest receipts tend to be the smallest.
   const sample = (await blockAt(client, Math.min(head.number, oldestAt(receipts, head.number) + 1))) ?? head
   return {
@@ -184,11 +181,13 @@ async function probeData(client: ExecutionClient, { heavy, head, claims }: Conte
 }
 
 /**
- * Returns the block that the client is syncing to, or undefined if it is near it or does not say. Clients also
- * report progress while they build an index or await their first block, and those that sync in stages show their
- * target only in a stage.
+ * Describes the progress of the client's sync, or returns undefined if it is near its target or does not say.
+ * Clients also report progress while they build an index or await their first block, and those that sync in stages
+ * show their target only in a stage.
+ *
+ * @throws the errors of ExecutionClient.request if it stops responding
  */
-async function fetchSyncTarget(client: ExecutionClient, head: number): Promise<number | undefined> {
+export async function describeSync(client: ExecutionClient, head: number): Promise<string | undefined> {
   const found = await attempt(client, ['eth_syncing', []], (progress) => {
     const { highestBlock, stages } = jsonObject(progress, 'progress')
     const reached = (Array.isArray(stages) ? stages : []).map((stage) => stage?.block ?? stage?.block_number)
@@ -196,7 +195,7 @@ async function fetchSyncTarget(client: ExecutionClient, head: number): Promise<n
       .map(Number)
       .filter(Number.isSafeInteger)
       .reduce((a, b) => Math.max(a, b), 0)
-    return target > head + SYNCED_WITHIN_BLOCKS && target
+    return target > head + SYNCED_WITHIN_BLOCKS && `it is syncing, at block ${head} of ${target}`
   })
   return valueOf(found)
 }
@@ -319,7 +318,10 @@ function isRlpOf(raw: unknown, { hash }: ProbedBlock): boolean {
   return blockFromRlp(decodeRlp(jsonBytes(raw, 'a raw block'))).header.hash === hash
 }
 
-/** Runs a probe at the head. A refusal counts only if that block is still the head afterwards. */
+/**
+ * Runs a probe at the head. A refusal counts only if that block is still the head afterwards, and the client knew
+ * it. Behind a load balancer, the call may have reached a node that is a block behind.
+ */
 async function atHead(
   client: ExecutionClient,
   head: ProbedBlock,
@@ -329,7 +331,7 @@ async function atHead(
     const found = await probe(block)
     if (found.kind === 'offered' || found.cause !== undefined || attempts === HEAD_ATTEMPTS_MAX) return found
     const latest = await latestBlock(client)
-    if (latest.hash === block.hash) return found
+    if (latest.hash === block.hash && found.error !== 'unknownBlock') return found
     block = latest
   }
 }
@@ -348,8 +350,8 @@ async function attempt<T>(
   try {
     outcome = await client.request(method, params)
   } catch (cause) {
-    if (!(cause instanceof Fault)) throw cause
-    // A proxy may block a single method with an HTTP error, or never respond to it.
+    if (!(cause instanceof Fault) || cause.code === 'master/client-busy') throw cause
+    // A proxy may block a single method by closing the connection, or never respond to it.
     if (!isResponseTooLarge(cause)) await fetchRef(client, 'latest')
     return { ...refusal(messageOf(cause)), cause }
   }

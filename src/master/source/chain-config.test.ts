@@ -304,6 +304,38 @@ test('without eth_config, a fork that only the header or the EVM shows refuses a
   }
 })
 
+test('no single failed call makes a replica use the incomplete config of a client without eth_config', async () => {
+  const config = { ...PRAGUE, osakaTime: 0 }
+  const node = { config, now: 60, own: PRAGUE, report: () => undefined }
+  const failures = ['internal error', 'header not found', 'request timed out']
+  for (const failure of [
+    { result: null },
+    ...failures.map((message) => ({ error: { code: -32000, message } })),
+  ])
+    for (let failAt = 1; failAt <= 6; failAt++) {
+      let calls = 0
+      const request = async (method: string, params: readonly unknown[]) =>
+        ++calls === failAt ? failure : clientOf(node).request(method, params)
+      const chosen = await fetchRules({ request }, chainOf(node, config)).then(
+        (verdict) => describe(verdict.config, 60),
+        faultCode,
+      )
+      assert.match(chosen ?? '', /^(osaka 9|master\/client-error)$/, JSON.stringify([failure, failAt]))
+    }
+})
+
+test('a mismatch that eth_config has shown lasts while that method fails', async () => {
+  const hoodi = presetConfig('hoodi')
+  const osaka = hoodi['osakaTime'] as number
+  const node: Node = { config: { ...hoodi, osakaTime: osaka + 1 }, genesis: HOODI, now: 1_770_000_000 }
+  const refresh = follow(node, hoodi)
+  assert.equal(describe((await refresh()).replica, node.now), 'forwarded')
+  node.report = () => undefined
+  assert.notEqual((await refresh()).mismatch, undefined)
+  Object.assign(node, { config: hoodi, report: undefined })
+  assert.equal(describe((await refresh()).replica, node.now), 'osaka 21')
+})
+
 test('a file is refused if it has a fork that the client lacks, or another deposit contract', async () => {
   const node = { config: { ...PRAGUE, depositContractAddress: `0x${'11'.repeat(20)}` }, now: 60 }
   const check = async (file: JsonObject) =>

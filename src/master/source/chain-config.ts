@@ -53,6 +53,16 @@ export interface RulesTracker {
   onChange(listener: () => void): void
 }
 
+/** What a tracker remembers of its last check. */
+interface Check {
+  readonly round: number
+  /** `eth_config` and the client's own config, as text. */
+  readonly responses: string
+  readonly hasReport: boolean
+  /** The timestamp of the client's head. */
+  readonly timestamp: number
+}
+
 /**
  * Returns the verdict on a client's rules, with the block at which it was reached.
  *
@@ -128,7 +138,7 @@ export function trackRules(
     return { ...verdict, text, isChanged: text !== feedText, forks, mismatch }
   }
   let rules = rulesOf({ ...feed, confirmedBy: 'latest block', rejected: [], missingAtClient: [] })
-  let last: { readonly round: number; readonly responses: string; readonly timestamp: number } | undefined
+  let last: Check | undefined
   let rounds = 0
   let listener = (): void => {}
 
@@ -154,12 +164,14 @@ export function trackRules(
       else problem.report({ reason: 'the client serves neither eth_config nor its chain config' })
       // A client that syncs again reports forks from before the time that the config describes.
       if (!chain.isDev && head.timestamp < (reportedSince(rules.config) ?? 0)) return rules
+      // Headers cannot show what `eth_config` has shown, so only that method can end a mismatch that it caused.
+      if (report === undefined && last?.hasReport && rules.confirmedBy === 'nothing') return rules
       const responses = configText({ report, ownConfig })
       const isSame = responses === last?.responses && (await stillHolds(evidence))
       const verdict = isSame ? undefined : await chooseRules(evidence, chain, rules)
       if (round < (last?.round ?? 0)) return rules // a later call has finished first
       const before = last && rules
-      last = { round, responses, timestamp: head.timestamp }
+      last = { round, responses, hasReport: report !== undefined, timestamp: head.timestamp }
       if (verdict !== undefined) rules = rulesOf(verdict, evidence)
       for (const fork of rules.forks) if (isNamed(fork) && hasReached(head, fork)) activated.add(fork.key)
       if (before !== undefined && summaryOf(before) === summaryOf(rules)) return rules

@@ -10,6 +10,7 @@ import { toHex } from '#lib/bytes.ts'
 import type { Generation } from '#feed/records/records.ts'
 import { fetchBlock } from '#master/client/fetch.ts'
 import { executeComplete } from '#master/execute/messages.ts'
+import { retryingClient } from '#master/client/retrying-client.ts'
 import { identify } from '#master/client/identify.ts'
 import { applyFromFeed } from '#master/feed/from-feed.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
@@ -28,7 +29,8 @@ export function executeSource(
   deps: Omit<RoundDeps, 'executor'> & { readonly expected?: ExpectedChain | undefined },
 ): Source {
   return {
-    async identify(client) {
+    async identify(connection) {
+      const client = retryingClient(connection, deps.clock)
       const profile = await ProfileTracker.open(client, { ...deps, heavy: undefined })
       const { isDev } = profile.now()
       const baseHeader = await identify(client, genesis, { isDev })

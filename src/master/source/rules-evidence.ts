@@ -8,6 +8,8 @@ import { systemTypeOf } from '#chain/transaction/system-types.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
 import { toJsonInteger } from '#lib/json-integer.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
+import { classifyError } from '#rpc/dialect/client-errors.ts'
+import { rejectionFault } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 
 type Client = Pick<ExecutionClient, 'request' | 'connection'>
@@ -120,14 +122,22 @@ async function fetchOwnConfig(client: Client, chainId: bigint): Promise<JsonObje
   return ofChain(info?.protocols?.eth?.config) ?? ofChain(await objectFrom(client, 'debug_chainConfig'))
 }
 
-/** Clients word an invalid opcode differently, so a failure counts only if the call succeeds without CLZ. */
+/**
+ * Clients word an invalid opcode differently, so a failure counts only if it repeats and the same call succeeds
+ * without CLZ.
+ *
+ * @throws Fault master/client-error if the client has dropped the block or timed out
+ */
 async function probeClz(client: Client, number: number): Promise<boolean | undefined> {
-  const call = async (data: string): Promise<number | undefined> => {
+  const returns = async (data: string, expected: number): Promise<boolean> => {
     const outcome = await client.request('eth_call', [{ data }, `0x${number.toString(16)}`])
-    return 'result' in outcome ? Number(outcome.result) : undefined
+    if ('result' in outcome) return typeof outcome.result === 'string' && Number(outcome.result) === expected
+    const kind = classifyError(outcome.error)
+    if (kind === 'unknownBlock' || kind === 'timeout') throw rejectionFault('eth_call', outcome.error)
+    return false
   }
-  const [zeros, isZero] = await Promise.all([call(COUNT_ZEROS), call(IS_ZERO)])
-  return zeros === 255 ? true : isZero === 0 ? false : undefined
+  if (await returns(COUNT_ZEROS, 255)) return true
+  return (await returns(IS_ZERO, 0)) ? returns(COUNT_ZEROS, 255) : undefined
 }
 
 async function objectFrom(client: Client, method: string, params: readonly unknown[] = []) {

@@ -17,6 +17,7 @@ import { fetchWitness } from '#master/client/fetch-witness.ts'
 import { isTimeout } from '#master/client/calls.ts'
 import { CODE } from '#rpc/errors.ts'
 import { oldestAt } from '#master/profile/profile.ts'
+import { describeSync } from '#master/profile/probe.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
 import type { StateRetention } from './state-retention.ts'
 
@@ -62,13 +63,15 @@ export async function newAttachedFeed(
   proposed: readonly BlockHash[] = [],
 ): Promise<Generation> {
   const { log, profile } = deps
-  const { notReadyReason } =
-    profile.now().notReadyReason === undefined ? profile.now() : await profile.refresh()
-  if (notReadyReason !== undefined)
-    throw new Fault('master/client-error', `the execution client is not ready: ${notReadyReason}`)
   const tags = isDev ? ['latest'] : ['latest', 'safe', 'finalized']
   const [head, safe, finalized] = await Promise.all(tags.map((tag) => fetchRef(client, tag)))
   if (head === undefined) throw changed('it has no latest block')
+  // A sync may take days, and a probe costs a witness, so the client is probed again only afterwards.
+  const notReadyReason =
+    (await describeSync(client, head.number)) ??
+    (profile.now().notReadyReason && (await profile.refresh()).notReadyReason)
+  if (notReadyReason !== undefined)
+    throw new Fault('master/client-error', `the execution client is not ready: ${notReadyReason}`)
   const { number, reason } = isDev
     ? { number: await devStartBlock(client, head.number), reason: 'the client is a dev node' }
     : await chooseExecutableStart(client, deps, {

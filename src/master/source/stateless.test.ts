@@ -300,10 +300,12 @@ test('newFeed waits for a client that is syncing', async () => {
   const client = runningNode({ head: 0 }, { eth_syncing: () => ({ result: { highestBlock: '0x1000' } }) })
   client.responses['debug_executionWitness'] = () => NO_STATE
   const chain = await client.identify()
+  const probed = chain.profile.now()
   await assert.rejects(chain.newFeed(), {
     code: 'master/client-error',
     message: /syncing, at block 0 of 4096/,
   })
+  assert.equal(chain.profile.now(), probed, 'a syncing client is not probed again')
   client.responses['eth_syncing'] = () => ({ result: false })
   assert.equal((await chain.newFeed()).base.number, 0)
 })
@@ -329,6 +331,55 @@ test('fetch reports no gap if the client has stopped serving witnesses altogethe
   await client.clock.advance(15_000)
   await assert.rejects(client.settled(chain.fetch(hash)), { code: 'master/client-error' })
   await assert.rejects(chain.fetch(hash), { code: 'master/no-state' })
+})
+
+const httpError = (status: number) => (): RpcOutcome => {
+  throw new Fault('master/client-lost', `HTTP status ${status}`, { status })
+}
+const rateLimited = (): RpcOutcome => ({ error: { code: -32005, message: 'Too many requests' } })
+
+test('a rate limit or a broken backend at any single call changes neither the profile nor the feed', async () => {
+  const start = async (failAt: number, fail: () => RpcOutcome) => {
+    const node = runningNode({ head: 6, finalized: 4 })
+    let calls = 0
+    for (const [method, respond] of Object.entries(node.responses))
+      node.responses[method] = (params) => (++calls === failAt ? fail() : respond(params))
+    const chain = await node.identify()
+    const { base, startBlock, networkId } = await node.settled(chain.newFeed())
+    return { calls, outcome: [chain.profile.now(), base, startBlock, networkId] }
+  }
+  const { calls, outcome } = await start(0, rateLimited)
+  for (let at = 1; at <= calls; at++)
+    for (const fail of [rateLimited, httpError(502)])
+      assert.deepEqual((await start(at, fail)).outcome, outcome, `call ${at}`)
+})
+
+test('a master starts behind a proxy that blocks its optional methods with an HTTP status', async () => {
+  for (const status of [403, 503]) {
+    const blocked = ['eth_config', 'eth_call', 'net_version', 'debug_executionWitness']
+    const node = runningNode({ head: 5 }, Object.fromEntries(blocked.map((one) => [one, httpError(status)])))
+    assert.equal((await opened(node)).source(), 'proofs')
+    node.responses['eth_chainId'] = httpError(status)
+    await assert.rejects(node.identify(), { code: 'master/client-lost' })
+  }
+})
+
+test('fetch reports no gap and keeps the profile, however long the client limits the rate', async () => {
+  const client = runningNode({ head: 100 }, PROOFS_AT_HEAD)
+  const [chain, hash] = [await opened(client), client.headers[99]?.hash ?? assert.fail()]
+  const [profile, witness] = [
+    chain.profile.now(),
+    client.responses['debug_executionWitness'] ?? assert.fail(),
+  ]
+  client.responses['debug_executionWitness'] = (params) =>
+    params[0] === hash ? rateLimited() : witness(params)
+  const isBusy = (work: Promise<unknown>) =>
+    Promise.all([assert.rejects(work, { code: 'master/client-busy' }), client.clock.advance(16_000)])
+  await isBusy(chain.fetch(hash))
+  await isBusy(chain.fetch(hash))
+  client.responses['eth_getProof'] = rateLimited
+  await isBusy(chain.profile.refresh())
+  assert.equal(chain.profile.now(), profile)
 })
 
 test('fetch changes between witnesses and proofs when the client does', async () => {

@@ -8,6 +8,7 @@ import { Fault } from '#lib/fault.ts'
 import type { Generation } from '#feed/records/records.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchGenesisHeader, fetchHead, fetchRef } from '#master/client/fetch.ts'
+import { retryingClient } from '#master/client/retrying-client.ts'
 import type { ExecutorClient } from '#master/execute/messages.ts'
 import { masterLimits } from '#master/limits.ts'
 import {
@@ -46,16 +47,18 @@ export function statelessSource(
     readonly expected?: ExpectedChain | undefined
   },
 ): Source {
-  const { log, fetchReplicaState, expected } = deps
+  const { clock, log, fetchReplicaState, expected } = deps
+  const heavy = retryingClient(deps.heavy, clock)
   return {
-    async identify(client) {
+    async identify(connection) {
+      const client = retryingClient(connection, clock)
       const chainId = BigInt(String(await client.call('eth_chainId', [])))
       const genesis = await fetchGenesisHeader(client)
       checkExpectedChain(expected, { chainId, genesis })
-      const profile = await ProfileTracker.open(client, deps)
+      const profile = await ProfileTracker.open(client, { heavy, clock, log })
       const { isDev } = profile.now()
-      const retention = new StateRetention(client, profile, deps.clock)
-      const own = await chooseStrategy(client, { ...deps, profile, retention })
+      const retention = new StateRetention(client, profile, clock)
+      const own = await chooseStrategy(client, { ...deps, heavy, profile, retention })
       let opened: OpenFeed | undefined
       const revision = (): number => opened?.readBack.trust().revision() ?? 0
       const strategy =
@@ -81,7 +84,7 @@ export function statelessSource(
             await newAttachedFeed(
               client,
               { ...chain, ...(await firstRules(client, chain, followed)) },
-              { log, heavy: deps.heavy, profile, retention },
+              { log, heavy, profile, retention },
               proposed,
             ),
             client,

@@ -5,7 +5,7 @@
  * is absent. If the client has no proofs at the parent either, the block becomes a gap.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
-import { Fault } from '#lib/fault.ts'
+import { Fault, faultCode } from '#lib/fault.ts'
 import { Semaphore } from '#lib/semaphore.ts'
 import type { Clock } from '#io/clock.ts'
 import { type Logger, createProblemLog } from '#io/logger.ts'
@@ -56,7 +56,7 @@ export function witnessStrategy(
       return await fetchWitness(heavy, hash, 'method' in witness ? witness.method : undefined)
     } catch (error) {
       if (isTimeout(error)) return TIMED_OUT
-      profile.doubt()
+      if (faultCode(error) !== 'master/client-busy') profile.doubt()
       throw error
     } finally {
       if (takesTurns) turn.release()

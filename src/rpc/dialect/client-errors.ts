@@ -59,6 +59,7 @@ export function toGethError(method: string, error: RpcError, params?: unknown): 
         message,
         ...dataOf(error),
       }
+    case 'overloaded':
     case 'unavailable':
       return { code: CODE.limit, message }
     case 'tooLarge':

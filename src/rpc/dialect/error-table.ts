@@ -23,7 +23,9 @@ export type ErrorKind =
   | 'prunedState'
   /** The client lacks old bodies, receipts or its transaction index. */
   | 'prunedHistory'
-  /** The client is overloaded or still syncing. */
+  /** The client, or a proxy in front of it, is busy or limits the rate of requests. */
+  | 'overloaded'
+  /** The client is still syncing, or has no transaction pool. */
   | 'unavailable'
   | 'timeout'
   | 'tooLarge'
@@ -61,7 +63,9 @@ const SERVER: readonly Row[] = [
   [/^response (too large|is too big)$/i, 'tooLarge', 'response too large'],
   [/^(request timed out|timeout expired)$/i, 'timeout', 'request timed out'],
   [/^execution aborted \(timeout/, 'timeout'],
-  [/^server is busy|^too many requests|^node is syncing|^syncing$/i, 'unavailable'],
+  [/^server is busy|^too many requests|^(request )?limit exceeded$/i, 'overloaded'],
+  [/^[\w ,/]{0,40}\brate.?(limit|exceeded)/i, 'overloaded'], // proxies
+  [/^node is syncing|^syncing$/i, 'unavailable'],
   [/^initial sync is still in progress|^transaction pool not enabled/i, 'unavailable'], // Besu
   [/^(logs )?filter not found$/i, 'rejected', 'filter not found'],
   [/^transaction not found$/i, 'rejected'],

@@ -1,0 +1,68 @@
+/**
+ * Separates an execution client's refusals from failures that say nothing about the call. A master draws lasting
+ * conclusions from a refusal: that a method is missing, that a fork is not active, or that a state is pruned.
+ *
+ * A call that hits a rate limit is repeated after a pause, and never returned as an error. An HTTP error status
+ * counts as the call's error only if other calls succeed, as behind a proxy that allows some methods.
+ */
+import { Fault, faultCode } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import { CODE } from '#rpc/errors.ts'
+import { isOverloaded, rejectionFault, type RpcOutcome } from './calls.ts'
+import type { ExecutionClient } from './client.ts'
+
+/** The pause before each further attempt of a call that the client was too busy for. */
+const PAUSES_MS = [100, 400, 1_600]
+/** Attempts of a call that fails with HTTP 5xx. A load balancer may have a single broken backend. */
+const SERVER_ERROR_ATTEMPTS_MAX = 3
+const GATEWAY_TIMEOUT = 504
+
+/**
+ * Wraps a client for a master's own calls. `call` and `request` throw Fault master/client-busy if the client stays
+ * overloaded. Forwarded calls do not use it, because the gateway retries them on another client.
+ */
+export function retryingClient(client: ExecutionClient, clock: Clock): ExecutionClient {
+  const request: ExecutionClient['request'] = async (method, params) => {
+    for (let attempt = 0; ; attempt++) {
+      try {
+        const outcome = await requestThroughProxy(client, method, params)
+        if ('error' in outcome && isOverloaded(outcome.error)) throw rejectionFault(method, outcome.error)
+        return outcome
+      } catch (error) {
+        const pauseMs = PAUSES_MS[attempt]
+        if (faultCode(error) !== 'master/client-busy' || pauseMs === undefined) throw error
+        await clock.sleep(pauseMs)
+      }
+    }
+  }
+  return {
+    ...client,
+    request,
+    async call(method, params) {
+      const outcome = await request(method, params)
+      if ('error' in outcome) throw rejectionFault(method, outcome.error)
+      return outcome.result
+    },
+  }
+}
+
+async function requestThroughProxy(
+  client: ExecutionClient,
+  method: string,
+  params: readonly unknown[],
+): Promise<RpcOutcome> {
+  for (let attempts = 1; ; attempts++) {
+    try {
+      return await client.request(method, params)
+    } catch (error) {
+      const status = faultCode(error) === 'master/client-lost' && (error as Fault).detail['status']
+      if (typeof status !== 'number') throw error
+      const message = `HTTP status ${status}`
+      if (status === GATEWAY_TIMEOUT)
+        throw new Fault('master/client-timeout', `${method} timed out with ${message}`, { method })
+      await client.request('eth_chainId', []) // throws if the whole endpoint is down
+      if (status < 500 || attempts === SERVER_ERROR_ATTEMPTS_MAX)
+        return { error: { code: CODE.server, message } }
+    }
+  }
+}
