@@ -116,7 +116,12 @@ async function newFeed(client: ReturnType<typeof runningNode>): Promise<Generati
 /** Returns the chain after its master has created a feed. */
 async function opened(client: ReturnType<typeof runningNode>) {
   const [chain, body] = [await client.identify(), await newFeed(client)]
-  const readBack = { canonical: () => [body.base], base: () => body, generation: () => ({ body }) }
+  const readBack = {
+    canonical: () => [body.base],
+    heads: () => ({ head: body.base }),
+    base: () => body,
+    generation: () => ({ body }),
+  }
   await chain.open(
     { readBack } as unknown as OpenFeed,
     { request: async () => body.base } as unknown as ExecutorClient,
@@ -308,6 +313,15 @@ test('newFeed waits for a client that is syncing', async () => {
   assert.equal(chain.profile.now(), probed, 'a syncing client is not probed again')
   client.responses['eth_syncing'] = () => ({ result: false })
   assert.equal((await chain.newFeed()).base.number, 0)
+})
+
+test('fetch requests no witness for a feed that was created before the client synced', async () => {
+  const client = runningNode({ head: 5 })
+  const [chain, hash] = [await opened(client), client.headers[1]?.hash ?? assert.fail()]
+  assert.equal(typeof (await chain.fetch(hash)), 'object')
+  client.responses['eth_getBlockByNumber'] = () => ({ result: { number: '0x16e3600', hash } })
+  client.responses['debug_executionWitness'] = () => assert.fail('it is 24 million blocks deep')
+  assert.equal(await chain.fetch(hash), 'gap')
 })
 
 test('fetch names the remedy for an oversized witness without proofs, and then reports a gap', async () => {

@@ -36,6 +36,8 @@ import { headerFromRlp } from '#chain/header/header-rlp.ts'
 
 /** Block hashes passed to the executor: as deep as the chain walker goes. */
 const CHAIN_BLOCKS_MAX = masterLimits.reorgDepthMax.value
+/** A client whose head has jumped this far from block 0 has synced an existing chain. */
+const INITIAL_SYNC_BLOCKS_MIN = 100_000
 
 /**
  * Creates the source of a master without a store. It chooses a state strategy when it identifies the client.
@@ -93,6 +95,7 @@ export function statelessSource(
         accept: (feed) => accept(feed, chain, client),
         open: async (feed, executor) => open((opened = feed), executor, await rules()),
         async fetch(hash) {
+          if (!isDev && opened !== undefined && (await hasSyncedSinceGenesis(client, opened))) return 'gap'
           const [fetched, chainConfig] = await Promise.all([strategy.fetch(hash), rules()])
           return typeof fetched === 'object' ? { ...fetched, chainConfig } : fetched
         },
@@ -105,6 +108,16 @@ export function statelessSource(
       }
     },
   }
+}
+
+/**
+ * Returns whether the feed is still at block 0, and the client has synced since. A new node does not report its
+ * sync at first, so a feed may be created too early. That feed must skip ahead: an archive node would try to
+ * build the witness of block 1, and some do so by reverting every newer block.
+ */
+async function hasSyncedSinceGenesis(client: ExecutionClient, { readBack }: OpenFeed): Promise<boolean> {
+  if (readBack.heads()?.head.number !== 0) return false
+  return ((await fetchRef(client, 'latest'))?.number ?? 0) >= INITIAL_SYNC_BLOCKS_MIN
 }
 
 /**

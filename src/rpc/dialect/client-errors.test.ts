@@ -67,7 +67,10 @@ const CASES: Readonly<Record<Exclude<ErrorKind, 'reverted'>, readonly (readonly 
     ['-32005 server is busy, try again later', '-32009 Server is busy, try again later'],
     ['-32005 over rate limit', '-32016 over rate limit'],
   ],
-  unavailable: [['-32005 initial sync is still in progress', '-32008 Initial sync is still in progress']],
+  unavailable: [
+    ['-32005 node is syncing', 'Node is syncing'],
+    ['-32005 initial sync is still in progress', '-32008 Initial sync is still in progress'],
+  ],
   timeout: [
     ['-32002 request timed out', '-32603 Timeout expired', '-32016 Request was canceled'],
     ['execution aborted (timeout = 5s)'],
