@@ -207,6 +207,26 @@ test('probeClient tells a syncing client from one that only reports progress', a
   assert.equal(await reasonOf({ highestBlock: '0x0', stages: [null, { block: '0x0' }] }), undefined)
 })
 
+test('probeClient waits for a client that has its head block, but no state yet', async () => {
+  const reasonOf = async (message: string) => {
+    const refusal = { error: { code: -32000, message } }
+    return (await fakeClient({ stateWindow: -1, claims: 'none', refusal }).probe()).notReadyReason
+  }
+  for (const message of ['World state unavailable', 'Initial sync is still in progress'])
+    assert.match((await reasonOf(message)) ?? '', /does not have the state of its newest blocks yet/)
+  assert.equal(await reasonOf('forbidden'), undefined)
+})
+
+test('probeClient repeats a call at the head that reached a node without that block', async () => {
+  const { client } = fakeClient({})
+  let witnesses = 0
+  const request: ExecutionClient['request'] = async (method, params) =>
+    method === RETH.witness && ++witnesses === 1
+      ? { error: { code: -32001, message: 'block not found: hash 0x01' } }
+      : client.request(method, params)
+  assert.equal((await probeClient(client, { ...client, request })).witness.kind, 'offered')
+})
+
 test('probeClient repeats a call at the head if the head has moved meanwhile', async () => {
   let isMoved = false
   const { is, probe } = fakeClient({}, (method) => {

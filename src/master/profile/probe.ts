@@ -152,8 +152,9 @@ async function probeData(client: ExecutionClient, { heavy, head, claims }: Conte
     witness.kind !== 'offered' &&
     Math.min(oldestState, oldestAt(proofs, head.number)) >= head.number &&
     oldestAt(claims.state ?? state, head.number) < head.number
+  const isStateComing = lacksParentState || (state.kind === 'refused' && (await lacksHeadState(client, head)))
   const notReadyReason =
-    syncing ?? (lacksParentState ? 'it does not have the state of its newest blocks yet' : undefined)
+    syncing ?? (isStateComing ? 'it does not have the state of its newest blocks yet' : undefined)
   // The oldest receipts tend to be the smallest.
   const sample = (await blockAt(client, Math.min(head.number, oldestAt(receipts, head.number) + 1))) ?? head
   return {
@@ -198,6 +199,12 @@ export async function describeSync(client: ExecutionClient, head: number): Promi
     return target > head + SYNCED_WITHIN_BLOCKS && `it is syncing, at block ${head} of ${target}`
   })
   return valueOf(found)
+}
+
+/** Returns whether the client offers reads of state, but says that it has none yet, as during a snap sync. */
+async function lacksHeadState(client: ExecutionClient, head: ProbedBlock): Promise<boolean> {
+  const found = await probeState(client, head)
+  return found.kind === 'refused' && (found.error === 'prunedState' || found.error === 'unavailable')
 }
 
 function isAsClaimed(found: Retention | Refusal, claim: Retention | undefined): boolean {

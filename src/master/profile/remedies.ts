@@ -114,7 +114,10 @@ export function explainNoState(profile: ClientProfile): {
         state.kind === 'refused'
           ? `the execution client serves no eth_getBalance (${state.reason})`
           : `the execution client keeps state only for ${describeDepth(state.window ?? 0)} (a master needs ${PROOF_WINDOW_BLOCKS_MIN} blocks below the head)`,
-      remedy: String(remedyFor('state', profile)),
+      remedy:
+        state.kind === 'refused'
+          ? 'let any proxy in front of the client pass eth_getBalance'
+          : `if the client has just synced or restarted, wait for ${PROOF_WINDOW_BLOCKS_MIN} more blocks; or ${remedyFor('state', profile)}`,
     }
   const depth = Math.max(0, head - oldestAt(stateproofs, head))
   const proofs =
