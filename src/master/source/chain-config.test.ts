@@ -336,6 +336,18 @@ test('a mismatch that eth_config has shown lasts while that method fails', async
   assert.equal(describe((await refresh()).replica, node.now), 'osaka 21')
 })
 
+test('eth_config confirms no fork whose header field the latest block lacks, as with geth --dev', async () => {
+  const config = { ...PRAGUE, osakaTime: 0 }
+  const node = {
+    config,
+    now: 60,
+    report: () => ethConfig({ config: { ...config, amsterdamTime: 0 }, now: 60 }),
+  }
+  const verdict = await fetchRules(clientOf(node), chainOf(node))
+  assert.throws(() => requireAgreement(verdict), { message: /at amsterdam .* lacks blockAccessListHash/ })
+  assert.equal(describe((await follow(node, config)()).replica, 60), 'forwarded')
+})
+
 test('a file is refused if it has a fork that the client lacks, or another deposit contract', async () => {
   const node = { config: { ...PRAGUE, depositContractAddress: `0x${'11'.repeat(20)}` }, now: 60 }
   const check = async (file: JsonObject) =>

@@ -1,8 +1,9 @@
 /**
  * Chooses the chain's rules by agreement. The candidates are, in order: the operator's file, the preset of a
  * known genesis, the client's own config, and the config in use. The first that agrees with `eth_config` wins
- * (`chain/fork/agreement.ts`). Where `eth_config` cannot decide, a candidate must match the client's latest
- * header and its EVM instead. A chain without a file or a preset may also run on `eth_config` alone.
+ * (`chain/fork/agreement.ts`), if it also matches the client's latest header. Where `eth_config` cannot decide,
+ * a candidate must match that header and the client's EVM. A chain without a file or a preset may also run on
+ * `eth_config` alone.
  */
 import type { JsonObject } from '#chain/codec/json-fields.ts'
 import { type Agreement, agreeWithReport } from '#chain/fork/agreement.ts'
@@ -17,7 +18,14 @@ import {
 } from '#chain/fork/later-forks.ts'
 import { presetOf } from '#chain/fork/presets.ts'
 import { configAtFork, reportedConfig } from '#chain/fork/reported-rules.ts'
-import { type ChainConfig, hasReached, isActive, isTimeFork, type ScheduledFork } from '#chain/fork/rules.ts'
+import {
+  type ChainConfig,
+  hasReached,
+  isActive,
+  isTimeFork,
+  type Rules,
+  type ScheduledFork,
+} from '#chain/fork/rules.ts'
 import { ethereumFamily } from '#chain/ethereum/schedule.ts'
 import type { Header } from '#chain/header/header.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
@@ -179,13 +187,13 @@ async function check(
     if (report !== undefined && isDecidedByReport(config, evidence, chain)) {
       const agree = (one: ChainConfig) => agreeWithReport(one, report, { genesis: chain.genesis, history })
       const outcome = hasIncompleteForks(merged) ? undefined : agree(merged)
-      if (outcome !== undefined && 'config' in outcome) return outcome
-      return agree(
-        withForks(
-          config,
-          ownForks.filter(({ key }) => !ethereumFamily.forkKeys.includes(key)),
-        ),
-      )
+      const unknown = ownForks.filter(({ key }) => !ethereumFamily.forkKeys.includes(key))
+      const agreed =
+        outcome !== undefined && 'config' in outcome ? outcome : agree(withForks(config, unknown))
+      if ('difference' in agreed || head.timestamp < report.current.at) return agreed
+      // `geth --dev` skips Amsterdam for a later fork, and still reports Amsterdam's system contracts.
+      const difference = differenceInHeader(agreed.config, head)
+      return difference === undefined ? agreed : { difference }
     }
     // On other chains `eth_config` still shows when there is a fork.
     const entries = report === undefined || chain.isDev ? [] : [report.current, ...report.upcoming]
@@ -231,22 +239,34 @@ export async function differenceAtHead(
   { head, hasClz }: RulesEvidence,
   { isDev }: ClientChain,
 ): Promise<string | undefined> {
-  let rules: ReturnType<ChainConfig['rulesAt']>
-  try {
-    rules = config.rulesAt(head.number, head.timestamp)
-  } catch (error) {
-    if (faultCode(error) !== 'chain/unknown-fork') throw error
-    return undefined // no call runs under these rules
-  }
-  const stated = `it is at ${rules.fork} in block ${head.number}`
-  for (const [fork, field] of isDev || !isEthereumConfig(config.json) ? [] : HEADER_FIELDS) {
-    const isPresent = (head.json[field] ?? undefined) !== undefined
-    if (isPresent !== isActive(rules, fork))
-      return `${stated}, but that block ${isPresent ? 'has' : 'lacks'} ${field}`
-  }
+  const rules = rulesOf(config, head)
+  if (rules === undefined) return undefined
+  const difference = isDev ? undefined : differenceInHeader(config, head)
+  if (difference !== undefined) return difference
   const clz = await hasClz()
   if (clz === undefined || clz === isActive(rules, 'osaka')) return undefined
-  return `${stated}, but the client's EVM ${clz ? 'has' : 'lacks'} Osaka's CLZ opcode`
+  return `it is at ${rules.fork} in block ${head.number}, but the client's EVM ${clz ? 'has' : 'lacks'} Osaka's CLZ opcode`
+}
+
+function differenceInHeader(config: ChainConfig, head: RulesEvidence['head']): string | undefined {
+  const rules = rulesOf(config, head)
+  if (rules === undefined || !isEthereumConfig(config.json)) return undefined
+  for (const [fork, field] of HEADER_FIELDS) {
+    const isPresent = (head.json[field] ?? undefined) !== undefined
+    if (isPresent !== isActive(rules, fork))
+      return `it is at ${rules.fork} in block ${head.number}, but that block ${isPresent ? 'has' : 'lacks'} ${field}`
+  }
+  return undefined
+}
+
+/** Returns the rules of a block, or undefined after an unknown fork, under which no call runs. */
+function rulesOf(config: ChainConfig, { number, timestamp }: RulesEvidence['head']): Rules | undefined {
+  try {
+    return config.rulesAt(number, timestamp)
+  } catch (error) {
+    if (faultCode(error) !== 'chain/unknown-fork') throw error
+    return undefined
+  }
 }
 
 /** Builds configs from `eth_config` alone and, for a dev node without that method, from its latest block. */
