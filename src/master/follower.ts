@@ -49,6 +49,7 @@ import {
 } from './session/session.ts'
 import { AnnouncedHeads } from './announced-heads.ts'
 import { ChainWalker } from './client/chain-walker.ts'
+import { retryingClient } from './client/retrying-client.ts'
 import { type PublishFence, createFencePublisher } from './disputes/fence-endpoint.ts'
 import { rewindToTrusted, executionCeiling, enforceFences } from './disputes/enforce.ts'
 import { watchAgreement } from './disputes/watch.ts'
@@ -217,6 +218,7 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   })
   const walker = new ChainWalker(start, {
     ...deps,
+    client: retryingClient(deps.client, deps.clock),
     announced,
     onReorg: (dropped) => chain.profile.observeReorg(dropped),
     onFrame: (frame, role) => publisher.frame(frame, role),

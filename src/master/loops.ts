@@ -15,6 +15,7 @@ import type { BlockTime } from './block-time.ts'
 import { isTimeout } from './client/calls.ts'
 import type { ExecutionClient } from './client/client.ts'
 import { fetchHead, fetchRef } from './client/fetch.ts'
+import { retryingClient } from './client/retrying-client.ts'
 import { FOLLOW_FAILURE_TIMEOUT_MS } from './limits.ts'
 import type { Publisher } from './publish/publisher.ts'
 import { isRefusal, isTransientClientError, type Session, setPhase } from './session/session.ts'
@@ -42,7 +43,8 @@ export async function followHeads(
   blockTime: BlockTime,
   signal: AbortSignal,
 ): Promise<void> {
-  const { client, clock, log, metrics } = session.deps
+  const { clock, log, metrics } = session.deps
+  const client = retryingClient(session.deps.client, clock)
   const problem = createProblemLog(log, {
     message: 'cannot follow new head of execution client; retrying',
     resolved: 'following heads of execution client again',
