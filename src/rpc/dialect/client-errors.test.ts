@@ -302,3 +302,18 @@ test("toGethResult gives empty rewards and an unknown raw transaction geth's for
   assert.deepEqual([history([[], []]), history([['0x1']])], ['{}', '{"reward":[["0x1"]]}'])
   assert.equal(toGethResult('eth_getRawTransactionByHash', null), '0x')
 })
+
+test('toGethResult omits the empty fields of a struct log, as geth does', () => {
+  const full = { op: 'STOP', stack: [], refund: 1, memory: ['0x00'], returnData: '0x00' }
+  const reth = {
+    gas: 1,
+    structLogs: [{ op: 'STOP', stack: [], refund: 0, memory: [], returnData: '0x' }, full],
+  }
+  const geth = { gas: 1, structLogs: [{ op: 'STOP', stack: [] }, full] }
+  assert.equal(JSON.stringify(toGethResult('debug_traceCall', reth)), JSON.stringify(geth))
+  assert.equal(
+    JSON.stringify(toGethResult('debug_traceBlockByHash', [{ result: reth }, { error: 'timeout' }])),
+    JSON.stringify([{ result: geth }, { error: 'timeout' }]),
+  )
+  assert.equal(toGethResult('debug_traceTransaction', geth), geth)
+})

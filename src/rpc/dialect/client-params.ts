@@ -40,7 +40,19 @@ const struct: ValueRewrites['struct'] = (fields, rethOnly = {}) => {
   }
 }
 
-const rewriteOf = createParamRewrites({
+/** In a call, geth prefers `input` to `data`, and reth rejects it if the two differ. */
+const structWithOneInput: ValueRewrites['struct'] = (fields, rethOnly) => {
+  const rewrite = struct(fields, rethOnly)
+  if (!('input' in fields)) return rewrite
+  return (value) => {
+    const call = rewrite(value)
+    if (!isPlainObject(call)) return call
+    const { data: _, ...rest } = call as Readonly<Record<string, unknown>>
+    return typeof rest['input'] === 'string' ? rest : call
+  }
+}
+
+const VALUES: ValueRewrites = {
   quantity: hex,
   bytes: hex,
   address: hex,
@@ -49,12 +61,16 @@ const rewriteOf = createParamRewrites({
   paddedSlot: hex,
   blockNumber: hex,
   struct,
-})
+}
+const rewriteOfRead = createParamRewrites({ ...VALUES, struct: structWithOneInput })
+/** A method that builds a transaction rejects differing `input` and `data` in geth too. */
+const rewriteOfTransaction = createParamRewrites(VALUES)
 
 /** geth has no trace filter, and a replica matches its names exactly. */
 const REWRITES: ReadonlyMap<string, readonly Rewrite[]> = new Map(
-  Object.entries<Method>(METHODS).map(([name, method]) => [
-    name,
-    signatureOf(method).params.map((param) => (param.type === 'traceFilter' ? unchanged : rewriteOf(param))),
-  ]),
+  Object.entries<Method>(METHODS).map(([name, method]) => {
+    const rewriteOf = name.endsWith('Transaction') ? rewriteOfTransaction : rewriteOfRead
+    const { params } = signatureOf(method)
+    return [name, params.map((param) => (param.type === 'traceFilter' ? unchanged : rewriteOf(param)))]
+  }),
 )

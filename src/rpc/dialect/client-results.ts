@@ -23,6 +23,13 @@ export function toGethResult(method: string, result: unknown): unknown {
       return rewrite(result, accessList)
     case 'eth_simulateV1':
       return rewriteEach(result, ({ calls }) => ({ calls: rewriteEach(calls, simulatedCall) }))
+    case 'debug_traceCall':
+    case 'debug_traceTransaction':
+      return structLogs(result)
+    case 'debug_traceBlock':
+    case 'debug_traceBlockByHash':
+    case 'debug_traceBlockByNumber':
+      return rewriteEach(result, (traced) => ({ result: structLogs(traced['result']) }))
     case 'eth_feeHistory':
       return rewrite(result, feeHistory)
     case 'eth_getHeaderByHash':
@@ -62,6 +69,28 @@ function accessList({ error: message }: Fields): Fields {
 /** geth omits the rewards if no percentiles were requested. */
 function feeHistory({ reward }: Fields): Fields {
   return Array.isArray(reward) && reward.flat().length === 0 ? { reward: undefined } : {}
+}
+
+/** geth omits the empty fields of a step. Its own traces, which may be large, are not copied. */
+function structLogs(trace: unknown): unknown {
+  const steps = isPlainObject(trace) ? (trace as Fields)['structLogs'] : undefined
+  if (!Array.isArray(steps) || !steps.some((step) => isPlainObject(step) && hasEmptyField(step as Fields)))
+    return trace
+  return rewrite(trace, () => ({
+    structLogs: rewriteEach(steps, ({ refund, memory, returnData }) => ({
+      refund: refund === 0 ? undefined : refund,
+      memory: isEmptyList(memory) ? undefined : memory,
+      returnData: returnData === '0x' ? undefined : returnData,
+    })),
+  }))
+}
+
+function hasEmptyField({ refund, memory, returnData }: Fields): boolean {
+  return refund === 0 || isEmptyList(memory) || returnData === '0x'
+}
+
+function isEmptyList(value: unknown): boolean {
+  return Array.isArray(value) && value.length === 0
 }
 
 function simulatedCall({ error }: Fields): Fields {

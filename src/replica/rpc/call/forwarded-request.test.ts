@@ -105,6 +105,8 @@ test('forwardedRequest keeps unknown fields, the options of a tracer and invalid
   for (const [method, ...params] of [
     ['debug_traceCall', { newField: '0X1' }, 'pending', { tracerConfig: { Tracer: '0X', type: 1 } }],
     ['eth_getStorageAt', 7, '1_0', 'pending'],
+    ['eth_call', { data: '0x01', input: null }, 'pending'],
+    ['eth_fillTransaction', { data: '0x01', input: '0x02' }],
   ] as const)
     assert.deepEqual(forwarded(method, ...params), { params })
 })

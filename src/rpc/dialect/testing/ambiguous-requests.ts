@@ -25,6 +25,7 @@ export function ambiguousRequests(nextAddress: () => string, blockHash: string):
       each((from, input) => [method, [{ From: from, DATA: input }], [{ from, data: input }]]),
     ),
     each((from, input) => ['eth_call', [{ from, input: upper(input), type: 'any' }], [{ from, input }]]),
+    each((from, input) => ['eth_call', [{ from, data: '0xfe', input }], [{ from, input }]]),
     each((to, code) => [
       'eth_call',
       [{ to }, 'latest', { [upper(to)]: { Code: code } }],
