@@ -24,7 +24,12 @@ import {
 import { clusterCapabilities } from './forward/capabilities.ts'
 import type { Forwarder } from './forward/forward.ts'
 import type { DevNodeOverride } from './forward/dev-node-override.ts'
-import { executeOnReplica, hasClientLeft, mayDifferWhenWarm } from './forward/cold-calls.ts'
+import {
+  executeOnReplica,
+  hasClientLeft,
+  mayDifferWhenWarm,
+  mayTraceAtNextHead,
+} from './forward/cold-calls.ts'
 import type { StaleReads } from './forward/stale-reads.ts'
 import { oldestBlockOf, WITH_TRIE } from './routing/referral.ts'
 import type { Links } from './routing/links.ts'
@@ -83,7 +88,6 @@ export interface DispatcherDeps {
 }
 
 export class BatchExecution {
-  forwarded: boolean | 'upstream' = false
   /** The body's head, if a read failed because the execution clients have left it. See stale-reads.ts. */
   staleHead: HeadContext | undefined
   readonly #deps: DispatcherDeps
@@ -91,6 +95,9 @@ export class BatchExecution {
   #bound: Promise<RouteResult> | undefined
   readonly #toReplicas: readonly Call[]
   #head: Promise<HeadContext | undefined> | undefined
+  /** Who else produced a response to a read. A response that a replica's has replaced does not count. */
+  #forwardedReads: boolean | 'upstream' = false
+  #hasMasterResponse = false
   #forwardedBytes = 0
   #rebinds = 0
   #filterCalls: ReturnType<typeof createFilterCallHandler> | undefined
@@ -131,10 +138,16 @@ export class BatchExecution {
     }
   }
 
+  /** Whether an execution client or an upstream produced one of the responses. */
+  get forwarded(): boolean | 'upstream' {
+    return this.#forwardedReads || this.#hasMasterResponse
+  }
+
   /** Binds the body to the head of new responses from a replica. Its reads must then be settled again. */
   rebind(routed: RouteResult & { kind: 'response' }): void {
     this.#bound = Promise.resolve(routed)
     this.#head = undefined
+    this.#forwardedReads = false
     this.#forwardedBytes = 0
     this.#rebinds++
     this.staleHead = undefined
@@ -186,8 +199,11 @@ export class BatchExecution {
     const own = typeof json === 'string' ? json : fromUtf8(joinParts(json))
     this.#limits.caller.explain?.('checked the state read against the dev node')
     const response = await devNodeOverride.compare(own, call, { ...this.#limits, head })
-    if (response === undefined) return { json }
-    this.forwarded ||= true
+    return response === undefined ? { json } : this.#forwardedResponse(call, response)
+  }
+
+  #forwardedResponse(call: Call, response: ForwardResponse): Settled {
+    this.#forwardedReads = response.isUpstream ? 'upstream' : this.#forwardedReads || true
     return success(call, response)
   }
 
@@ -233,11 +249,11 @@ export class BatchExecution {
       else if (fallback.retryLater && mayDifferWhenWarm(call, response)) {
         const json = await executeOnReplica(call, { ...this.#limits, head }, this.#deps)
         if (json !== undefined) return { json }
-        // A client that proves only its own head can supply the state at the next served head.
-        if (this.#rebinds < REFETCHES_MAX && (await hasClientLeft(head, this.#limits, this.#deps)))
-          this.staleHead = head
-      } else if (response.errorKind === 'prunedState' && WITH_TRIE.has(call.method) && !request.isAtReplica)
-        return success(call, response) // no fetched state lets the replica serve it later
+        await this.#repeatIfClientLeft(head)
+      } else if (fallback.retryLater && mayTraceAtNextHead(call, this.#deps.links.all('master')))
+        await this.#repeatIfClientLeft(head)
+      else if (response.errorKind === 'prunedState' && WITH_TRIE.has(call.method) && !request.isAtReplica)
+        return this.#forwardedResponse(call, response) // no fetched state lets the replica serve it later
     }
     // If no execution client has a block that the replica has, the gap is temporary: a client will import the
     // block, or the replica will fetch the state.
@@ -248,7 +264,13 @@ export class BatchExecution {
       mayBeFalseNegative(request, response)
     )
       return fallback
-    return success(call, atServedHead(call.method, response, searched))
+    return this.#forwardedResponse(call, atServedHead(call.method, response, searched))
+  }
+
+  /** A client that proves only its own head can supply the state at the next served head. */
+  async #repeatIfClientLeft(head: HeadContext): Promise<void> {
+    if (this.#rebinds < REFETCHES_MAX && (await hasClientLeft(head, this.#limits, this.#deps)))
+      this.staleHead = head
   }
 
   async #fromMaster(call: Call, send?: Transactions['send']): Promise<Settled> {
@@ -256,18 +278,16 @@ export class BatchExecution {
     if (response === undefined) return failure(call, NO_MASTER)
     if (response.isOwn && response.kind === 'error')
       return failure(call, JSON.parse(response.json) as RpcError)
-    if (!response.isOwn) this.forwarded ||= true
+    if (!response.isOwn) this.#hasMasterResponse = true
     return success(call, response)
   }
 
-  async #forwardRead(call: ForwardRequest): Promise<ForwardResponse | undefined> {
+  #forwardRead(call: ForwardRequest): Promise<ForwardResponse | undefined> {
     const isForAllPools = this.#deps.transactions.searchesAllPools(call, this.#limits.caller.client)
     const nonceRequest = nonceRequestOf(call)
-    const response = await (nonceRequest === undefined
+    return nonceRequest === undefined
       ? this.#forward({ ...call, isForAllPools })
-      : this.#withNextNonce(nonceRequest))
-    if (response !== undefined) this.forwarded = response.isUpstream ? 'upstream' : this.forwarded || true
-    return response
+      : this.#withNextNonce(nonceRequest)
   }
 
   async #withNextNonce({ address, withNonce }: NonceRequest): Promise<ForwardResponse | undefined> {

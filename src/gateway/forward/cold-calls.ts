@@ -11,6 +11,7 @@ import { sameBlock } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
+import type { Link } from '#link/client.ts'
 import { isPlainObject } from '#rpc/decode/go-struct.ts'
 import { waitingForState } from '#rpc/envelope.ts'
 import { requirementsOf } from '#gateway/routing/requirements.ts'
@@ -19,6 +20,7 @@ import type { Call } from './calls.ts'
 import type { CallLimits } from './endpoint.ts'
 import type { Forwarder } from './forward.ts'
 import type { ForwardResponse } from './master-request.ts'
+import { masterStatus } from './master-selector.ts'
 
 const FEE_FIELDS = ['gasprice', 'maxfeepergas', 'maxpriorityfeepergas']
 /** The addresses that EIP-1352 reserves. */
@@ -84,6 +86,20 @@ export async function executeOnReplica(
   if (item?.kind === 'streamed') item.stream.cancel()
   if (item?.kind === 'encoded') return fromUtf8(joinParts(item.parts))
   return item?.kind === 'responded' ? item.json : undefined
+}
+
+/**
+ * Returns true for a traced call that a replica has probably forwarded only because a client that proves just
+ * its own head had moved on. Beside other clients, the fetch took too long, and would do so again.
+ */
+export function mayTraceAtNextHead({ method }: Call, masters: readonly Link[]): boolean {
+  return (
+    method === 'debug_traceCall' &&
+    masters.some((link) => {
+      const client = masterStatus(link.lastStatus()?.status)?.client
+      return client !== undefined && (client.profile?.oldest.stateproofs ?? -1) >= client.number
+    })
+  )
 }
 
 /** Asks the execution client whether its own head is another block. A master's status would be too late. */

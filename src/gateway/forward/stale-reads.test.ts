@@ -14,7 +14,7 @@ const failure = (message: string, code = -32000): StubResponse => ({ error: { co
 
 /**
  * Starts a gateway whose replica lacks all state. The replica pins each call by putting its head's hash first,
- * and executes only the calls that wait for state.
+ * and executes only the calls that wait for state, which traces always do.
  */
 async function withColdReplica(client: StubHandler, canFetchAt = (_hash: string): boolean => true) {
   const stage = await openHarness({ replicas: [{ respond: () => undefined }], masters: [client] })
@@ -23,7 +23,7 @@ async function withColdReplica(client: StubHandler, canFetchAt = (_hash: string)
     const calls = JSON.parse(fromUtf8(body))
     const items = [calls].flat().map(({ id, method, waitForState }): ResponseItem => {
       const text = (response: StubResponse): string => JSON.stringify({ jsonrpc: '2.0', id, ...response })
-      if (waitForState && canFetchAt(head.hash))
+      if ((waitForState || method === 'debug_traceCall') && canFetchAt(head.hash))
         return { kind: 'responded', json: text(failure('from the replica')) }
       const pin = method === 'eth_getLogs' ? { at: head } : { held: true }
       const request = JSON.stringify({ method, params: [head.hash], ...pin })
@@ -95,7 +95,8 @@ test("a cold call gets the replica's response wherever the client's may differ f
     ['eth_createAccessList', {}, { result: {} }, true],
   ] as const) {
     response = own
-    const { json } = await stage.post(rpc(method, [call, 'latest', ...overrides]))
+    const { json, headers } = await stage.post(rpc(method, [call, 'latest', ...overrides]))
+    assert.equal(headers['x-drover-forwarded'], isReplicas ? undefined : '1')
     assert.deepEqual(json, { jsonrpc: '2.0', id: 1, ...(isReplicas ? failure('from the replica') : own) })
   }
 })
@@ -115,4 +116,31 @@ test("a cold call gets the client's error if the replica cannot fetch the state 
   stage.replica.apply(NEW)
   await stage.clock.advance(50)
   assert.equal((await response).json.error.message, 'from the replica')
+})
+
+test('a cold traced call is repeated at the next head only beside a client that proves just its own', async () => {
+  for (const [stateproofs, expected] of [
+    [100, { error: { code: -32000, message: 'from the replica' }, forwarded: undefined }],
+    [36, { error: undefined, forwarded: '1' }],
+  ] as const) {
+    await using stage = await withColdReplica(
+      () => ({ result: { hash: NEW.head.hash } }),
+      (head) => head === NEW.head.hash,
+    )
+    const profile = {
+      version: '',
+      source: 'witness',
+      sideChains: 'unknown',
+      oldest: { stateproofs },
+    } as const
+    for (const master of stage.masters)
+      master.client = { state: 'connected', number: 100, behind: 0, profile }
+    await stage.clock.advance(200)
+    const response = stage.begin(rpc('debug_traceCall', [{}]))
+    await stage.clock.advance(300)
+    stage.replica.apply(NEW)
+    await stage.clock.advance(50)
+    const { json, headers } = await response
+    assert.deepEqual({ error: json.error, forwarded: headers['x-drover-forwarded'] }, expected)
+  }
 })

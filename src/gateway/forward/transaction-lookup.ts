@@ -56,8 +56,8 @@ export function atServedHead(
   const { blockNumber } = found ?? {}
   if (found === null || typeof blockNumber !== 'string') return response
   if (Number(blockNumber) < Math.min(chainFrom, head.head.number + 1)) return response
-  if (method === 'eth_getTransactionReceipt') return { kind: 'result', json: 'null' }
-  return { kind: 'result', json: JSON.stringify(pendingObject(found)) }
+  if (method === 'eth_getTransactionReceipt') return { ...response, json: 'null' }
+  return { ...response, json: JSON.stringify(pendingObject(found)) }
 }
 /** Methods whose result includes the block of a transaction. */
 const WITH_BLOCK_POSITION: ReadonlySet<string> = new Set([
