@@ -15,6 +15,8 @@ export interface ResponsePair {
   readonly sides: readonly string[]
   /** Whether an execution client produced the response, if that is known. */
   readonly isForwarded?: boolean
+  /** Whether the chain had moved past the served head by the time of the comparison, if that is known. */
+  readonly isBehind?: boolean
 }
 export interface RpcReply {
   readonly result?: unknown

@@ -3,7 +3,9 @@
  * Each applies only to a response that reth produced. What a replica serves must still equal geth's.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { Deviations, ResponsePair } from './deviations.ts'
+import { classifyError } from '#rpc/dialect/client-errors.ts'
+import { CODE, type RpcError } from '#rpc/errors.ts'
+import type { Deviations, ResponsePair, RpcReply } from './deviations.ts'
 import { jsonText } from './json-text.ts'
 
 type Applies = (responses: ResponsePair) => boolean
@@ -11,6 +13,34 @@ type Applies = (responses: ResponsePair) => boolean
 /** The fields of a simulated block that follow from reth's timestamps, its zero state root and its chain IDs. */
 const SIMULATED_FIELDS =
   /^(hash|(parent|block|transaction)Hash|(state|transactions)Root|timestamp|blockTimestamp|size|chainId|v)$/
+/** Further fields that differ if the request matches a pattern. */
+const SIMULATED_FIELDS_BY_REQUEST: readonly (readonly [request: RegExp, fields: RegExp])[] = [
+  // reth ignores an override of the withdrawals.
+  [/"withdrawals":\[\{/, /^withdrawals(Root)?$/],
+  // It puts the logs of ether transfers into the receipts.
+  [/"traceTransfers":true/, /^(logsBloom|receiptsRoot)$/],
+  // It reports the base fee as the price of a transaction that offers less.
+  [/"baseFeePerGas"/, /^gasPrice$/],
+]
+const FEE_FIELD = /"(gasPrice|max(Priority)?FeePer(Blob)?Gas)"/
+const BLOB_FIELD = /"(maxFeePerBlobGas|blobVersionedHashes)"/
+
+const messageOf = ({ error }: RpcReply): string => error?.message ?? ''
+const isRevert = ({ error }: RpcReply): boolean => error?.code === CODE.reverted
+
+/** Returns true for a halt or an invalid request, as opposed to a revert or a failure to serve the request. */
+const isRejection = ({ error }: RpcReply): boolean =>
+  error !== undefined &&
+  error.code !== CODE.limit &&
+  error.code !== CODE.timeout &&
+  /^(rejected|nonceTooLow|poolPolicy|other)$/.test(classifyError(error as RpcError))
+
+const namesSideBlock = ({ request, sides }: ResponsePair): boolean =>
+  sides.some((hash) => jsonText(request.params).includes(hash))
+
+/** reth proves nothing once it has moved past the served head, and a restarted replica lacks side chains. */
+const mayLackState = (responses: ResponsePair): boolean =>
+  responses.isBehind === true || namesSideBlock(responses)
 
 const fromReth =
   (methods: RegExp, applies: Applies): Applies =>
@@ -28,53 +58,99 @@ export const RETH_DEVIATIONS = {
   /** reth drops a block that has left the chain, so a request for its hash fails. */
   'side-chain': fromReth(
     /./,
-    ({ request, ours, sides }) =>
-      /^(header for hash|block 0x\w+) not found$/.test(ours.error?.message ?? '') &&
-      sides.some((hash) => jsonText(request.params).includes(hash)),
+    (responses) =>
+      /^(header for hash|block 0x\w+) not found$/.test(messageOf(responses.ours)) &&
+      namesSideBlock(responses),
   ),
-  /** The calls have the same results, gas and logs, but the blocks around them differ. */
-  'simulated-blocks': fromReth(/^eth_simulateV1$/, (responses) =>
-    areEqualWithout(SIMULATED_FIELDS, responses),
-  ),
-  /** Both reject the simulation or the traced call. reth checks in another order, and its messages lack geth's details. */
-  'validation-errors': fromReth(/^(eth_simulateV1|debug_traceCall)$/, ({ geth, ours }) =>
-    Boolean(geth.error && ours.error),
+  /** The calls have the same status, output, gas and logs, but the blocks around them differ. */
+  'simulated-blocks': fromReth(/^eth_simulateV1$/, areEqualSimulations),
+  /** Both reject the simulation. reth checks in another order, and its messages lack geth's details. */
+  'validation-errors': fromReth(
+    /^eth_simulateV1$/,
+    ({ geth, ours }) => isRejection(geth) && isRejection(ours),
   ),
   /** reth simulates a call from an account with the highest nonce. */
-  'highest-nonce': fromReth(/^eth_simulateV1$/, ({ geth }) =>
-    (geth.error?.message ?? '').startsWith('nonce has max value'),
+  'highest-nonce': fromReth(
+    /^eth_simulateV1$/,
+    ({ geth, ours }) => !ours.error && messageOf(geth).startsWith('nonce has max value'),
   ),
   /** reth lets a simulated block override its difficulty. */
-  'difficulty-override': fromReth(/^eth_simulateV1$/, ({ geth }) =>
-    (geth.error?.message ?? '').endsWith('difficulty override is not allowed after the merge'),
+  'difficulty-override': fromReth(
+    /^eth_simulateV1$/,
+    ({ geth, ours }) => !ours.error && messageOf(geth).endsWith('is not allowed after the merge'),
   ),
-  /** geth prefers `input` to `data`, and reth rejects a call in which they differ. */
-  'data-and-input': fromReth(/./, ({ ours }) =>
-    (ours.error?.message ?? '').startsWith('both "data" and "input" are set and not equal'),
+  /** reth rejects a simulated block whose gas limit is above its gas cap. */
+  'simulated-gas-limit': fromReth(
+    /^eth_simulateV1$/,
+    ({ request, ours }) =>
+      messageOf(ours) === 'Client adjustable limit reached' &&
+      jsonText(request.params).includes('"gasLimit"'),
+  ),
+  /** reth cannot build a transaction from a simulated call that has only some of the blob fields. */
+  'simulated-blob-fields': fromReth(
+    /^eth_simulateV1$/,
+    ({ request, ours }) =>
+      messageOf(ours).startsWith('Failed to convert transaction') &&
+      BLOB_FIELD.test(jsonText(request.params)),
+  ),
+  /**
+   * The replica could not get the state of a call that geth rejects, or whose fees or gas reth rejects. Two
+   * outputs, estimates or reverts must still be equal.
+   */
+  'unfetched-state': fromReth(/^(eth_(call|estimateGas|createAccessList)|debug_traceCall)$/, (responses) => {
+    const { request, geth, ours } = responses
+    if (!mayLackState(responses)) return false
+    if (isRejection(geth)) return isRejection(ours) || isRevert(ours) || !ours.error
+    // geth ignores a gas limit below 21,000 when it estimates.
+    const allowance = Number(/^gas required exceeds allowance \((\d+)/.exec(messageOf(ours))?.[1])
+    return isRejection(ours) && (FEE_FIELD.test(jsonText(request.params)) || allowance < 21_000)
+  }),
+  /** The replica could not get the state, so reth's own tracer produced the trace or access list of a call. */
+  'unfetched-trace': fromReth(
+    /^(eth_createAccessList|debug_traceCall)$/,
+    (responses) => mayLackState(responses) && !responses.geth.error && !responses.ours.error,
+  ),
+  /** reth's own tracer traced the same transactions, as it does for the first block of the feed. */
+  'block-trace': fromReth(/^debug_traceBlock/, (responses) =>
+    areEqualWithout((name) => name === 'result', responses),
   ),
   /** reth rejects `gasPrice` together with blob fields, which geth accepts. */
   'blob-gas-price': fromReth(
     /./,
     ({ request, ours }) =>
-      (ours.error?.message ?? '').startsWith('both gasPrice and') &&
-      /"(maxFeePerBlobGas|blobVersionedHashes)"/.test(jsonText(request.params)),
+      messageOf(ours).startsWith('both gasPrice and') && BLOB_FIELD.test(jsonText(request.params)),
   ),
   /** reth reads a fee into 128 bits, and geth into 256. */
   'wide-fee': fromReth(/./, ({ ours }) => String(ours.error?.data).includes('expected a 16 byte hex string')),
-  /** reth's struct logger reports a refund of 0, which geth omits. */
-  'zero-refund': fromReth(/^debug_trace/, (responses) => areEqualWithout(/^refund$/, responses)),
   /** geth ignores the config of a tracer that takes none. */
   'tracer-config': fromReth(/^debug_trace/, ({ ours }) =>
-    (ours.error?.message ?? '').startsWith('unexpected config for tracer'),
+    messageOf(ours).startsWith('unexpected config for tracer'),
   ),
 } satisfies Deviations
 
+function areEqualSimulations(responses: ResponsePair): boolean {
+  const text = jsonText(responses.request.params)
+  const more = SIMULATED_FIELDS_BY_REQUEST.flatMap(([request, fields]) =>
+    request.test(text) ? [fields] : [],
+  )
+  return areEqualWithout(
+    (name, parent) =>
+      [SIMULATED_FIELDS, ...more].some((fields) => fields.test(name)) ||
+      // reth's reason for a halt lacks geth's details.
+      (name === 'message' && parent['code'] === CODE.simulatedFailure),
+    responses,
+  )
+}
+
 /** Returns true if both responses are results, and are equal apart from some fields and lists of hashes. */
-function areEqualWithout(fields: RegExp, { geth, ours }: ResponsePair): boolean {
+function areEqualWithout(
+  isIgnored: (name: string, parent: Record<string, unknown>) => boolean,
+  { geth, ours }: ResponsePair,
+): boolean {
   const strip = (value: unknown, key = ''): unknown => {
     if (Array.isArray(value)) return value.map((item) => strip(item, key))
     if (typeof value !== 'object' || value === null) return key === 'transactions' ? 'a hash' : value
-    const kept = Object.entries(value).filter(([name]) => !fields.test(name))
+    const kept = Object.entries(value).filter(([name]) => !isIgnored(name, value as Record<string, unknown>))
     return Object.fromEntries(kept.map(([name, field]) => [name, strip(field, name)]))
   }
   return !geth.error && !ours.error && isDeepStrictEqual(strip(geth.result), strip(ours.result))

@@ -142,13 +142,14 @@ function isAbove({ result }: RpcReply, head: BlockId): boolean {
 function compared(
   request: Request,
   theirs: RpcReply,
-  { answer: own, isForwarded }: ClusterResponse,
-  { deviations, sideBlocks }: JudgeContext,
+  { answer: own, isForwarded, head }: ClusterResponse,
+  { deviations, sideBlocks, tip }: JudgeContext,
 ): Verdict {
   const what = firstDifference(theirs, own, { words: 'count' })
   if (what === undefined) return { kind: 'equal' }
+  const isBehind = head?.hash !== tip().hash
   const deviation = deviationOf(
-    { request, geth: theirs, ours: own, by: 'gateway', sides: sideBlocks?.() ?? [], isForwarded },
+    { request, geth: theirs, ours: own, by: 'gateway', sides: sideBlocks?.() ?? [], isForwarded, isBehind },
     deviations,
   )
   return deviation === undefined
