@@ -220,6 +220,7 @@ export class BatchExecution {
     const request: ForwardRequest = {
       ...(JSON.parse(item.request) as ForwardRequest),
       chainFrom: searched.chainFrom,
+      hasFallback: !needsMasterToConfirmAbsence(call.method) && 'result' in JSON.parse(item.otherwise),
     }
     if (call.method === 'drover_transactionStatus')
       return this.#fromMaster(call, async (params, limits) => {

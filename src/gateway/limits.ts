@@ -12,16 +12,16 @@ export const gatewayLimits = {
     what: 'time that a request waits for a head, for a replica that has it, or for a block that is not served yet',
     over: 'rejected with -32005 and 503',
   },
-  staleReadWaitMaxMs: {
-    value: 8_000, // viem's default timeout is 10 s
-    unit: 'ms',
-    what: 'time that a forwarded read waits for a new served head, after the execution client has left its block',
-    over: 'rejected with -32005',
-  },
   staleReadsMax: {
     value: 512,
     unit: 'requests',
-    what: 'requests waiting for a new served head in this way; one caller may use 80 %',
+    what: 'requests waiting for a new served head, after the execution client has left their block; one caller may use 80 %',
+    over: 'rejected with -32005',
+  },
+  stalledReadsMax: {
+    value: 256,
+    unit: 'calls',
+    what: 'forwarded reads waiting for a stalled master or execution client; one caller may use 80 %',
     over: 'rejected with -32005',
   },
   statusTimeoutMs: {

@@ -32,7 +32,7 @@ export const masterLimits = {
     value: 1_000,
     unit: 'ms',
     what: 'time without any response from the execution client while a call is pending',
-    over: 'gateways are notified, and their calls are rejected with -32005 until it responds',
+    over: 'gateways use other masters until it responds; if there is none, reads wait and transactions are rejected with -32005',
   },
   reorgDepthMax: {
     value: 4_096, // deeper than any reorg that a store can undo

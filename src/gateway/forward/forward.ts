@@ -4,7 +4,8 @@
  *
  * Requests are hedged: the first master is tried, then the next one after 250 ms or as soon as the first
  * fails, and the first response wins. A lookup in all transaction pools goes to all masters at once.
- * Upstreams are tried only for chain reads that no master could serve.
+ * Upstreams are tried only for chain reads that no master could serve. If nobody responds, but a master or its
+ * execution client has only stalled, the read waits for it until its deadline.
  */
 import { anySignal } from '#lib/abort.ts'
 import type { Clock, Timer } from '#io/clock.ts'
@@ -58,50 +59,93 @@ export function createForwarder(deps: {
 }): Forwarder {
   const { masters, clock, metrics } = deps
 
+  /** Sends a call to the chosen masters, and then to the upstreams. */
+  const attempt = async (
+    call: ForwardRequest,
+    { chosen, send }: Round,
+    { untilMs, caller }: CallLimits,
+  ): Promise<ForwardResponse | undefined> => {
+    const { method, params } = call
+    /** The result if no server decides the call. */
+    let undecided: ForwardResponse | undefined
+    const strategy = call.isForAllPools ? searchAll : hedged
+    let responses = 0
+    const reply = await strategy(chosen, { caller, clock }, async (link, each) => {
+      caller.explain?.(`forwarded ${method} to the execution client of ${link.member.name}`)
+      const response = await send(link, each)
+      const { number = Infinity } = masterStatus(link.lastStatus()?.status)?.client ?? {}
+      if (response === ON_OTHER_CHAIN) undecided = response
+      if (response === undefined || response === ON_OTHER_CHAIN) return undefined
+      if (isAbsent(response) && number + 1 < (call.chainFrom ?? 0)) return undefined
+      responses++
+      // The block exists, so null only means that this client lacks it. reth and Besu respond in this way.
+      return call.held === true && response.json === 'null' ? UNKNOWN_BLOCK : response
+    })
+    if (reply !== undefined) metrics.forwardedCalls.add(1)
+    if (readsPending(method, params) || (reply !== undefined && isConclusive(reply))) return reply
+    if (deps.isShort?.()) return undefined
+    const outside = await deps.upstreams(call, { untilMs, caller })
+    if (outside !== undefined) return outside === 'unreachable' ? undecided : outside
+    // The execution client of a master that did not respond may have the transaction or the block.
+    const needed = needsMasterToConfirmAbsence(method)
+      ? masters.count()
+      : isMissingData(reply?.errorKind)
+        ? chosen.length
+        : 0
+    return responses < needed ? undecided : (reply ?? undecided)
+  }
+
+  /**
+   * Runs `round` with the available masters. If none responds and another has only stalled, runs it again once
+   * that one is back.
+   */
+  const withMasters = async <T>(
+    { method, params, at, hasFallback }: ForwardRequest,
+    { choose, untilMs, caller }: CallLimits & { readonly choose: () => readonly Link[] },
+    round: (masters: Round) => Promise<T | undefined>,
+  ): Promise<T | undefined> => {
+    const body = encodeCall(method, params, at)
+    const tried = new Set<Link>()
+    let hasResponse = false
+    const send: Round['send'] = async (link, each) => {
+      tried.add(link)
+      const onStalled = (): void => void tried.delete(link)
+      const response = await requestMaster(link, body, { untilMs, caller: each, clock, onStalled })
+      hasResponse ||= response !== undefined
+      return response
+    }
+    const untried = (): Link[] => choose().filter((link) => !tried.has(link))
+    let chosen = await masters.wait(choose, untilMs, caller.signal)
+    do {
+      const result = await round({ chosen, send })
+      if (result !== undefined || hasResponse || hasFallback) return result
+      chosen = await masters.waitWhileStalled(untried, { untilMs, caller })
+    } while (chosen.length > 0)
+    return undefined
+  }
+
   return {
-    async request(call, { untilMs, caller }) {
-      const { method, params, at } = call
-      const isPending = readsPending(method, params)
-      /** The result if no server decides the call. */
-      let undecided: ForwardResponse | undefined
-      const chosen = await masters.wait(isPending ? masters.atHead : masters.ordered, untilMs, caller.signal)
-      const body = encodeCall(method, params, at)
-      const strategy = call.isForAllPools ? searchAll : hedged
-      let responses = 0
-      const reply = await strategy(chosen, { caller, clock }, async (link, each) => {
-        caller.explain?.(`forwarded ${method} to the execution client of ${link.member.name}`)
-        const response = await requestMaster(link, body, { untilMs, caller: each, clock })
-        const { number = Infinity } = masterStatus(link.lastStatus()?.status)?.client ?? {}
-        if (response === ON_OTHER_CHAIN) undecided = response
-        if (response === undefined || response === ON_OTHER_CHAIN) return undefined
-        if (isAbsent(response) && number + 1 < (call.chainFrom ?? 0)) return undefined
-        responses++
-        // The block exists, so null only means that this client lacks it. reth and Besu respond in this way.
-        return call.held === true && response.json === 'null' ? UNKNOWN_BLOCK : response
-      })
-      if (reply !== undefined) metrics.forwardedCalls.add(1)
-      if (isPending || (reply !== undefined && isConclusive(reply))) return reply
-      if (deps.isShort?.()) return undefined
-      const outside = await deps.upstreams(call, { untilMs, caller })
-      if (outside !== undefined) return outside === 'unreachable' ? undecided : outside
-      // The execution client of a master that did not respond may have the transaction or the block.
-      const needed = needsMasterToConfirmAbsence(method)
-        ? masters.count()
-        : isMissingData(reply?.errorKind)
-          ? chosen.length
-          : 0
-      return responses < needed ? undecided : (reply ?? undecided)
+    request(call, limits) {
+      const choose = readsPending(call.method, call.params) ? masters.atHead : masters.ordered
+      return withMasters(call, { ...limits, choose }, (round) => attempt(call, round, limits))
     },
     async requestAll({ method, params }, { untilMs, caller }) {
-      const chosen = await masters.wait(masters.atHead, untilMs, caller.signal)
-      caller.explain?.(`queried the transaction pools of ${chosen.length} masters`)
-      const responses = await gather(chosen, { caller, clock }, (link, each) =>
-        requestMaster(link, encodeCall(method, params), { untilMs, caller: each, clock }),
-      )
-      if (responses.length > 0) metrics.forwardedCalls.add(1)
-      return responses
+      const limits = { untilMs, caller, choose: masters.atHead }
+      const responses = await withMasters({ method, params }, limits, async ({ chosen, send }) => {
+        caller.explain?.(`queried the transaction pools of ${chosen.length} masters`)
+        const found = await gather(chosen, { caller, clock }, send)
+        return found.length > 0 ? found : undefined
+      })
+      if (responses !== undefined) metrics.forwardedCalls.add(1)
+      return responses ?? []
     },
   }
+}
+
+/** The masters to try, and the function that sends the call to one of them. */
+interface Round {
+  readonly chosen: readonly Link[]
+  readonly send: Parameters<typeof hedged>[2]
 }
 
 /**

@@ -10,7 +10,7 @@ import { CODE, type RpcError } from '#rpc/errors.ts'
 import { classifyError } from '#rpc/dialect/client-errors.ts'
 import type { ErrorKind } from '#rpc/dialect/error-table.ts'
 import { type LinkResponse, responseText } from '#link/codec/response.ts'
-import { OTHER_CHAIN, RESULT_PREFIX } from '#link/codec/master-status.ts'
+import { clientUnavailable, OTHER_CHAIN, RESULT_PREFIX } from '#link/codec/master-status.ts'
 
 export interface ForwardRequest {
   readonly method: string
@@ -30,6 +30,8 @@ export interface ForwardRequest {
    * blocks.
    */
   readonly chainFrom?: number
+  /** Set if the replica's own result will do, so that the call does not wait for a stalled master. */
+  readonly hasFallback?: boolean
 }
 
 /**
@@ -49,15 +51,33 @@ export interface ForwardResponse {
 /**
  * Sends a body to one master. Returns undefined after a timeout, or after a failure that another master may
  * not have.
+ *
+ * @param options.onStalled called if the failure was only a stall of the master or its client
  */
 export async function requestMaster(
   link: Link,
   body: Uint8Array,
-  { untilMs, caller, clock }: { readonly untilMs: number; readonly caller: Caller; readonly clock: Clock },
+  {
+    untilMs,
+    caller,
+    clock,
+    onStalled,
+  }: {
+    readonly untilMs: number
+    readonly caller: Caller
+    readonly clock: Clock
+    readonly onStalled?: () => void
+  },
 ): Promise<ForwardResponse | undefined> {
   const deadlineMs = untilMs - clock.nowMs()
   if (deadlineMs <= 0) return undefined
   const outcome = await link.request({ body, deadlineMs }, caller)
+  const [item] = outcome.kind === 'response' ? outcome.response.items : []
+  if (
+    outcome.kind === 'silent' ||
+    (item?.kind === 'retry' && item.json.includes(clientUnavailable('silent')))
+  )
+    onStalled?.()
   return outcome.kind === 'response' ? readResponse(outcome.response) : undefined
 }
 

@@ -4,16 +4,20 @@
  * `pending` stick to one execution client while it is available, because a client that was down lacks
  * transactions in its pool and would return the same nonce twice.
  */
+import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 import type { Link, Status } from '#link/client.ts'
 import type { Clock } from '#io/clock.ts'
 import type { MasterStatus } from '#link/codec/master-status.ts'
 import { FORWARD_HEDGE_MS, gatewayLimits } from '#gateway/limits.ts'
 import type { Links } from '#gateway/routing/links.ts'
+import type { CallLimits } from './endpoint.ts'
 
 const SILENT_MS = gatewayLimits.statusTimeoutMs.value
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 /** Polling interval while waiting for an eligible master. */
 const POLL_INTERVAL_MS = 20
+/** Polling interval while waiting for a stalled master, which sends its status this often. */
+const STALL_POLL_MS = 100
 
 export interface MasterSelector {
   /** Returns the number of masters in the directory, connected or not. */
@@ -33,6 +37,13 @@ export interface MasterSelector {
    * right after a new head.
    */
   wait(choose: () => readonly Link[], untilMs: number, signal?: AbortSignal): Promise<readonly Link[]>
+  /** Returns the masters that are still connected, but whose status or whose execution client is overdue. */
+  stalled(): readonly Link[]
+  /**
+   * Waits until `choose` returns a master, for as long as one is stalled. Returns none at the deadline, or if too
+   * many calls are waiting already.
+   */
+  waitWhileStalled(choose: () => readonly Link[], limits: CallLimits): Promise<readonly Link[]>
 }
 
 export function createMasterSelector(deps: {
@@ -52,6 +63,15 @@ export function createMasterSelector(deps: {
       const status = statusOf(link)
       return status?.phase === 'ready' && status.client.state === 'connected'
     })
+  const stalled = (): Link[] => {
+    const available = eligible()
+    return links.all('master').filter((link) => {
+      const status = statusOf(link)
+      const isUp = status?.phase === 'ready' && ['connected', 'silent'].includes(status.client.state)
+      return isUp && !available.includes(link)
+    })
+  }
+  const waiting = new FairShareQuota(gatewayLimits.stalledReadsMax.value)
   const isAtHead = (link: Link): boolean => (statusOf(link)?.client.number ?? -1) >= served()
   /** The master that serves reads of `pending`, and since when its execution client has been lagging. */
   let first: string | undefined
@@ -82,6 +102,22 @@ export function createMasterSelector(deps: {
         const isOver = clock.nowMs() >= giveUpMs || signal?.aborted === true
         if (chosen.length > 0 || isOver || links.members('master').length === 0) return chosen
         await clock.sleep(POLL_INTERVAL_MS)
+      }
+    },
+    stalled,
+    async waitWhileStalled(choose, { untilMs, caller }) {
+      if ((choose().length === 0 && stalled().length === 0) || !waiting.admits(caller.client)) return []
+      waiting.acquire(caller.client)
+      try {
+        // The first pause lets the status of a master that has just rejected the call arrive.
+        while (clock.nowMs() + STALL_POLL_MS < untilMs && !caller.signal.aborted) {
+          await clock.sleep(STALL_POLL_MS)
+          const chosen = choose()
+          if (chosen.length > 0 || stalled().length === 0) return chosen
+        }
+        return []
+      } finally {
+        waiting.release(caller.client)
       }
     },
   }

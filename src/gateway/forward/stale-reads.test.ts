@@ -2,10 +2,10 @@ import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fromUtf8 } from '#lib/bytes.ts'
-import { OTHER_CHAIN } from '#link/codec/master-status.ts'
+import { type ClientState, clientUnavailable, OTHER_CHAIN } from '#link/codec/master-status.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import { openHarness, rpc, type StubHandler } from '#gateway/testing/harness.ts'
-import type { StubResponse } from '#gateway/testing/stub-master.ts'
+import type { StubMaster, StubResponse } from '#gateway/testing/stub-master.ts'
 import { block, headAt, type StubReplica } from '#gateway/testing/stub-replica.ts'
 
 const OLD = headAt(5)
@@ -143,4 +143,33 @@ test('a cold traced call is repeated at the next head only beside a client that 
     const { json, headers } = await response
     assert.deepEqual({ error: json.error, forwarded: headers['x-drover-forwarded'] }, expected)
   }
+})
+
+test('a read waits for the only master while its client is stalled, but not while it is down', async () => {
+  await using stage = await withColdReplica(() => ({ result: '0x1' }))
+  const master = stage.masters[0] as StubMaster
+  const report = (state: ClientState): void => {
+    master.client = { ...master.client, state }
+    master.changed()
+  }
+  const { respond } = master
+  for (const method of ['eth_getBalance', 'txpool_status'])
+    for (const [state, isReportedFirst] of [
+      ['silent', true],
+      ['silent', false],
+      ['unreachable', true],
+    ] as const) {
+      master.respond = () => failure(clientUnavailable(state), -32005)
+      if (isReportedFirst) report(state)
+      await stage.clock.advance(10)
+      const response = stage.begin(rpc(method))
+      await stage.clock.advance(50)
+      report(state)
+      await stage.clock.advance(2_000)
+      master.respond = respond
+      report('connected')
+      await stage.clock.advance(200)
+      const { json } = await response
+      assert.equal(json.result ?? json.error.code, state === 'silent' ? '0x1' : -32005, `${method}, ${state}`)
+    }
 })

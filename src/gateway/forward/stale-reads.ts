@@ -7,6 +7,7 @@
  * that a new request would get, so it still reads one block and never steps back.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
+import { Backoff } from '#lib/backoff.ts'
 import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Head } from '#gateway/head/head.ts'
@@ -15,17 +16,19 @@ import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { CallLimits } from './endpoint.ts'
 import { type MasterSelector, masterStatus } from './master-selector.ts'
 
-const HOLD_MS_MAX = gatewayLimits.staleReadWaitMaxMs.value
-/** A client may also import the block again, as after a restart, and the served head then stays. */
-const RETRY_MS = 1_000
+/**
+ * A client may also import the block again, as after a restart, and the served head then stays. These retries back
+ * off, because they compete with the master's calls for the new branch.
+ */
+const RETRY = { minMs: 1_000, maxMs: 8_000 }
 /** The delay before a body is repeated if no replica had the new head. */
 const REBIND_MS = 50
-/** The share of the remaining request timeout that a body may be held for. The rest is for its last attempt. */
-const HOLD_SHARE = 0.75
+/** The part of the remaining request timeout that is reserved for a body's last attempt. */
+const LAST_ATTEMPT = { share: 0.25, maxMs: 2_000 }
 
 export interface StaleReads {
   /**
-   * Repeats a body until it has no stale reads, or until the time for holding it is up.
+   * Repeats a body until it has no stale reads, or until its deadline is near.
    *
    * @param repeat reads the body again, and returns its head if it has stale reads there too
    */
@@ -34,29 +37,32 @@ export interface StaleReads {
 
 export function createStaleReads(deps: {
   readonly head: Pick<Head, 'served' | 'wait'>
-  readonly masters: Pick<MasterSelector, 'ordered'>
+  readonly masters: Pick<MasterSelector, 'ordered' | 'stalled'>
   readonly clock: Clock
   readonly metrics: GatewayMetrics
 }): StaleReads {
   const { head, masters, clock, metrics } = deps
   const held = new FairShareQuota(gatewayLimits.staleReadsMax.value)
   const hasClientAt = (number: number): boolean =>
-    masters.ordered().some((link) => (masterStatus(link.lastStatus()?.status)?.client.number ?? -1) >= number)
+    [...masters.ordered(), ...masters.stalled()].some(
+      (link) => (masterStatus(link.lastStatus()?.status)?.client.number ?? -1) >= number,
+    )
 
   return {
     async hold(first, { untilMs, caller }, repeat) {
       // No reorg goes below the finalized block. Such a client is syncing, which takes longer than a request.
       if (!hasClientAt(first.finalized.number) || !held.admits(caller.client)) return
-      const endMs = clock.nowMs() + Math.min(HOLD_MS_MAX, HOLD_SHARE * (untilMs - clock.nowMs()))
+      const endMs = untilMs - Math.min(LAST_ATTEMPT.maxMs, LAST_ATTEMPT.share * (untilMs - clock.nowMs()))
       metrics.heldRequests.add(1)
       held.acquire(caller.client)
       try {
+        const retry = new Backoff(RETRY)
         let stale: HeadContext | undefined = first
         while (stale !== undefined && clock.nowMs() < endMs) {
           const position: number = stale.position
           caller.explain?.(`the execution client has left block ${stale.head.number}: waited for a new head`)
           const hasMoved = () => head.served()?.position !== position || undefined
-          await head.wait(hasMoved, Math.min(endMs, clock.nowMs() + RETRY_MS), caller.signal)
+          await head.wait(hasMoved, Math.min(endMs, clock.nowMs() + retry.nextMs()), caller.signal)
           if (caller.signal.aborted) return
           stale = await repeat()
           if (stale?.position === position && hasMoved()) await clock.sleep(REBIND_MS)

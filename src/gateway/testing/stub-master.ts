@@ -11,7 +11,12 @@ import { createPrng } from '#lib/prng.ts'
 import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'
 import type { Transport } from '#io/net/transport.ts'
-import { type ClientStatus, OTHER_CHAIN } from '#link/codec/master-status.ts'
+import {
+  CLIENT_STATES,
+  type ClientStatus,
+  clientUnavailable,
+  OTHER_CHAIN,
+} from '#link/codec/master-status.ts'
 import { block, SECRET } from './stub-replica.ts'
 
 export type StubResponse =
@@ -80,7 +85,9 @@ export async function startStubMaster(
         master.callers.add(client)
         const response = await master.respond(method, params)
         const json = JSON.stringify({ jsonrpc: '2.0', id: 1, ...response })
-        const isRetry = response === undefined || json.includes(OTHER_CHAIN)
+        const isRetry =
+          response === undefined ||
+          [OTHER_CHAIN, ...CLIENT_STATES.map(clientUnavailable)].some((text) => json.includes(text))
         return { batch: false, items: [{ kind: isRetry ? 'retry' : 'responded', json }] }
       },
       status: () => ({

@@ -151,3 +151,8 @@ export const RESULT_PREFIX = '{"jsonrpc":"2.0","id":1,"result":'
 
 /** The message of a master's `retry` response if the block that a call is pinned to is not canonical. */
 export const OTHER_CHAIN = "the served head is not on the execution client's canonical chain"
+
+/** Returns the message of a master's `retry` response if it has not passed a call to its execution client. */
+export function clientUnavailable(state: ClientState): string {
+  return `the execution client is unavailable (${state})`
+}
