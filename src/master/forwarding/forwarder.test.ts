@@ -210,3 +210,37 @@ test('the forwarder writes the prefix of hex values in lower case', async () => 
   const { result } = await forwarderTo(echo)(call('eth_call', [{ to: '0XAb', data: '0X' }, '0Xyz']))
   assert.deepEqual(result, ['eth_call', { to: '0xAb', data: '0x' }, '0Xyz'])
 })
+
+test('the forwarder explains an unknown error by what the client has of the block', async () => {
+  const blockHash = `0x${'ab'.repeat(32)}`
+  for (const code of [-32000, -32601, -32005, 3, 4444])
+    for (const [block, hasState, expected] of [
+      ['dropped', false, 'header for hash not found'],
+      ['side', false, 'header for hash not found'],
+      ['canonical', false, 'historical state is not available'],
+      ['side', true, undefined],
+      ['canonical', true, undefined],
+    ] as const) {
+      const error = { code, message: 'in words that no table has' }
+      const forward = forwarderTo(async (method, params) => {
+        if (method === 'eth_getBlockByHash') return { result: block === 'dropped' ? null : { number: '0x5' } }
+        if (method === 'eth_getBlockByNumber')
+          return { result: { hash: block === 'canonical' ? blockHash : '0x' } }
+        return method === 'eth_getBalance' && (hasState || params[1] === 'latest')
+          ? { result: '0x0' }
+          : { error }
+      })
+      const unchanged = async (method: string, params: unknown[]) =>
+        (await forwarderTo(async () => ({ error }))(call(method, params))).error
+      const pinned = [{}, { blockHash }]
+      assert.deepEqual(
+        (await forward(call('eth_call', pinned))).error,
+        expected === undefined ? await unchanged('eth_call', pinned) : { code: -32000, message: expected },
+      )
+      assert.deepEqual(
+        (await forward(call('debug_traceTransaction', [blockHash]))).error,
+        await unchanged('debug_traceTransaction', [blockHash]),
+        'the hash of a transaction',
+      )
+    }
+})

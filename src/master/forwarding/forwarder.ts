@@ -12,7 +12,7 @@ import type { LinkHandler } from '#link/server-deps.ts'
 import type { RpcResponse } from '#rpc/response.ts'
 import { CODE } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
-import { OTHER_CHAIN, RESULT_PREFIX, type ClientState } from '#link/codec/master-status.ts'
+import { clientUnavailable, OTHER_CHAIN, RESULT_PREFIX, type ClientState } from '#link/codec/master-status.ts'
 import type { CancellableRequest } from '#master/client/cancellable-calls.ts'
 import { isResponseTooLarge, type RpcError, type RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
@@ -25,6 +25,7 @@ import type { MasterMetrics } from '#master/metrics.ts'
 import { requestAdapted } from '#master/profile/adapt-calls.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
 import { CallLimiter } from './call-limiter.ts'
+import { diagnoseError } from './diagnose-error.ts'
 
 const BODY_BYTES_MAX = masterLimits.forwardBodyBytesMax.value
 /** Methods that replicas need to trace blocks. Gateways do not forward them for callers. */
@@ -69,7 +70,7 @@ export function createForwarder(deps: {
     // Use geth's message, because other clients word this error differently.
     if (!Array.isArray(list)) return failure({ code: -32602, message: 'non-array args' })
     const state = clientState()
-    if (state !== 'connected') return retryLater(`the execution client is unavailable (${state})`)
+    if (state !== 'connected') return retryLater(clientUnavailable(state))
     const isDoubtedProof = method === 'eth_getProof' && deps.profile?.()?.stateproofs.kind === 'refused'
     if (isDoubtedProof && sinceRefusedProof !== undefined && ++sinceRefusedProof < REFUSED_PROOFS_PER_RETRY)
       return failure(methodNotFound(method))
@@ -88,7 +89,8 @@ export function createForwarder(deps: {
         isDedicated
           ? cancellableRequest(name, values, work.signal).catch(rejectIfTooLarge)
           : client.request(name, values)
-      const outcome = await requestAdapted(request, deps.profile?.(), [method, list])
+      const own = await requestAdapted(request, deps.profile?.(), [method, list])
+      const outcome = await diagnoseError(client, own, { method, params: list, hasProofs: !isDoubtedProof })
       if (isDoubtedProof) sinceRefusedProof = isRefusal(outcome) ? 0 : undefined
       if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
       if ('result' in outcome)

@@ -26,13 +26,20 @@ export function requestAdapted(
 
 /** Calls a method by the number of a block, which must be canonical before and after the call. */
 async function requestByNumber(request: Request, method: string, hash: string): Promise<RpcOutcome> {
-  const fieldsOf = async (lookup: string, selector: unknown) => {
-    const outcome = await request(lookup, [selector, false])
-    return 'result' in outcome ? (outcome.result as { number?: unknown; hash?: unknown } | null) : null
-  }
-  const number = (await fieldsOf('eth_getBlockByHash', hash))?.number
-  const isCanonical = async () => (await fieldsOf('eth_getBlockByNumber', number))?.hash === hash
-  if (number === undefined || !(await isCanonical())) return NOT_FOUND
+  const number = await canonicalNumberOf(request, hash)
+  if (number === undefined) return NOT_FOUND
   const outcome = await request(method, [number])
-  return (await isCanonical()) ? outcome : NOT_FOUND
+  return (await blockOf(request, 'eth_getBlockByNumber', number))?.hash === hash ? outcome : NOT_FOUND
+}
+
+/** Returns the number of a block as the client writes it, or undefined if the block is not on its chain. */
+export async function canonicalNumberOf(request: Request, hash: string): Promise<unknown> {
+  const number = (await blockOf(request, 'eth_getBlockByHash', hash))?.number
+  if (number === undefined) return undefined
+  return (await blockOf(request, 'eth_getBlockByNumber', number))?.hash === hash ? number : undefined
+}
+
+async function blockOf(request: Request, lookup: string, selector: unknown) {
+  const outcome = await request(lookup, [selector, false])
+  return 'result' in outcome ? (outcome.result as { number?: unknown; hash?: unknown } | null) : null
 }

@@ -17,6 +17,7 @@ const POOL_PREFIX =
   /^(?:(?:ALREADY_EXISTS|FEE_TOO_LOW|STALE|INVALID|INTERNAL_ERROR): |(?:transaction i|I)nvalid, )/
 const GETH_UNKNOWN_BLOCK =
   /^(header (for hash )?not found|unknown block|block (#\d+|0x[\da-f]{64}) not found)$/
+const REVERTED = /^(execution reverted|revert(ed)?\b)/i
 /** Patterns see only the start of a message, which may be megabytes long. */
 const MATCHED_CHARACTERS_MAX = 512
 /** The kinds that a code determines if the message is not in the table. */
@@ -31,6 +32,11 @@ const KINDS_BY_CODE: ReadonlyMap<number, ErrorKind> = new Map([
 /** Classifies an execution client's error, in its own words or translated by {@link toGethError}. */
 export function classifyError(error: RpcError): ErrorKind {
   return revertOf(error) === undefined ? lookUp(error).kind : 'reverted'
+}
+
+/** Returns true if an error's message is not in the table. Its code alone is weak evidence of its meaning. */
+export function hasUnknownMessage(error: RpcError): boolean {
+  return !REVERTED.test(messageIn(error)) && lookUp({ ...error, code: CODE.server }).kind === 'other'
 }
 
 /** Returns true if the client lacks the block, its state or its history. Another client may have them. */
@@ -102,7 +108,7 @@ function messageIn({ message, data }: RpcError): string {
  */
 function revertOf(error: RpcError): RpcError | undefined {
   const message = messageIn(error)
-  if (error.code !== CODE.reverted && !/^(execution reverted|revert(ed)?\b)/i.test(message)) return undefined
+  if (error.code !== CODE.reverted && !REVERTED.test(message)) return undefined
   const hasReason = /^execution reverted: /.test(message)
   const given = typeof error.data === 'string' ? error.data.replace(/^revert(ed)? ?/i, '') : error.data
   const data = given || (hasReason ? undefined : '0x')
