@@ -242,6 +242,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the execution client is behind the cluster's head"
           description: Check its consensus client and its peers; --engine and --peer-clients help it catch up.
+      - alert: DroverMasterReorgTooDeep
+        expr: drover_master_condition{code="master/reorg-too-deep"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the execution client's branch forks below the oldest block that can be undone: this master publishes no blocks"
+          description: If the client is on a stale branch, check its consensus client; if the chain has reorged below the feed's start block or finalized block, start a new feed.
       - alert: DroverForkAhead
         expr: drover_replica_condition{code="fork/ahead"} == 1 or drover_master_condition{code="fork/ahead"} == 1
         for: 5m

@@ -49,6 +49,8 @@ import {
 } from './session/session.ts'
 import { AnnouncedHeads } from './announced-heads.ts'
 import { ChainWalker } from './client/chain-walker.ts'
+import { requireMethods } from './client/required-methods.ts'
+import type { ChainSource } from './source/source.ts'
 import { retryingClient } from './client/retrying-client.ts'
 import { type PublishFence, createFencePublisher } from './disputes/fence-endpoint.ts'
 import { rewindToTrusted, executionCeiling, enforceFences } from './disputes/enforce.ts'
@@ -66,7 +68,7 @@ export interface Follower {
    *
    * @throws Fault master/foreign-client, master/foreign-generation, master/foreign-cluster,
    *   master/duplicate-id, master/foreign-chain, master/fenced, master/quorum-mismatch, master/no-state,
-   *   store/foreign, feed/replaced
+   *   master/missing-method, store/foreign, feed/replaced
    */
   run(signal: AbortSignal): Promise<void>
   phase(): Phase
@@ -155,7 +157,7 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   const { maintenance, statusSource, announced } = given
   const { options, deps } = session
   await session.headChanged.wait(signal)
-  const chain = await retryForever(session, () => deps.source.identify(deps.client), signal)
+  const chain = await retryForever(session, () => identifyClient(deps), signal)
   session.source = chain.source
   session.profile = chain.profile
   session.isDevNode = chain.profile.now().isDev
@@ -236,6 +238,16 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     blockTime,
     signal,
   )
+}
+
+async function identifyClient({ source, client, clock }: FollowerDeps): Promise<ChainSource> {
+  try {
+    return await source.identify(client)
+  } catch (error) {
+    if (isTransientClientError(error) && isRefusal(error))
+      await requireMethods(retryingClient(client, clock), clock)
+    throw error
+  }
 }
 
 /** Creates the master's view of the feed. `onRecord` applies a record to it, and notifies `work`. */

@@ -105,6 +105,7 @@ export async function followHeads(
       session.processedHead = latest
       problem.resolved()
       session.conditions.set('master/block-rejected', outcome === 'rejected')
+      session.conditions.set('master/reorg-too-deep', outcome === 'tooDeep')
       setPhase(session, outcome === 'reached' ? 'serving' : 'syncing')
     } catch (error) {
       if (signal.aborted) return

@@ -11,6 +11,7 @@ export const MASTER_CONDITIONS = [
   'master/client-unsupported',
   'master/client-behind',
   'master/block-rejected',
+  'master/reorg-too-deep',
   'fork/stopped',
   'fork/mismatch',
   'fork/ahead',

@@ -181,6 +181,15 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'warn',
   },
+  'master/reorg-too-deep': {
+    message:
+      "the execution client's branch forks below the oldest block that can be undone: this master publishes no blocks",
+    resolved: 'the execution client is on a branch that this master can follow',
+    remedy:
+      "if the client is on a stale branch, check its consensus client; if the chain has reorged below the feed's start block or finalized block, start a new feed",
+    ready: 'ready',
+    level: 'warn',
+  },
   'fork/ahead': {
     message: 'the chain has scheduled a fork that this release does not support',
     resolved: 'no unsupported fork is scheduled',

@@ -14,8 +14,9 @@ import { createClock } from '#io/node/clock/clock.ts'
 import { createHttpClient } from '#io/node/http/client.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
-import { fetchGenesisHeader, fetchHead } from '#master/client/fetch.ts'
+import { fetchChainId, fetchGenesisHeader, fetchHead } from '#master/client/fetch.ts'
 import { identify } from '#master/client/identify.ts'
+import { requireMethods } from '#master/client/required-methods.ts'
 import { retryingClient } from '#master/client/retrying-client.ts'
 import { type Finding, findingsOf } from '#master/profile/findings.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
@@ -47,7 +48,7 @@ export interface Examination {
 /**
  * Connects to an execution client and examines it.
  *
- * @throws Fault options/invalid if no client responds at the address, and the errors of ExecutionClient.call
+ * @throws Fault options/invalid if no client responds at the address, master/missing-method, and the errors of ExecutionClient.call
  */
 export async function examineClient(options: ExamineOptions): Promise<Examination> {
   const { clientUrl: url, clientHeadsUrl: headsUrl, clientTimeoutMs: timeoutMs, genesis } = options
@@ -63,6 +64,7 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
       scope.spawn('client', (signal) => client.run(() => connected.abort(), signal))
       await aborted(anySignal(connected.signal, scope.signal, AbortSignal.timeout(timeoutMs)))
       if (client.connected()) return retryingClient(client, clock)
+      await requireMethods(retryingClient(client, clock), clock)
       throw new Fault(
         'master/client-lost',
         client.disconnectReason?.() ?? 'cannot connect to the execution client',
@@ -70,6 +72,7 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     }
     // An oversized witness closes its connection, so it gets its own, as in a master.
     const [client, heavy] = await Promise.all([connect(), genesis === undefined ? connect() : undefined])
+    await requireMethods(client, clock)
     const profile = (await ProfileTracker.open(client, { heavy, clock, log: silent })).now()
     const needsPeer = options.checksPeerPort && genesis === undefined && !profile.isDev
     const rules = await checkRules(client, profile, options)
@@ -102,7 +105,7 @@ async function checkRules(
 ): Promise<Examination['findings'][number]> {
   const topic = 'rules'
   try {
-    const chainId = BigInt(String(await client.call('eth_chainId', [])))
+    const chainId = await fetchChainId(client)
     const genesis = await (file === undefined
       ? fetchGenesisHeader(client)
       : identify(client, file, { isDev }))

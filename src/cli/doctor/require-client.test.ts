@@ -48,7 +48,8 @@ const socket = ipc('geth.ipc', CHAIN_ID)
 writeFileSync(join(dir, 'file'), '')
 
 test('requireClient accepts a client over HTTP, WebSocket and IPC', async () => {
-  for (const url of [`http://${http}`, `ws://${webSocket}`, socket]) await requireClient(url, 60_000)
+  for (const url of [`http://${http}`, `ws://${webSocket}`, socket, ipc('no-eth.sock', NO_METHOD)])
+    await requireClient(url, 60_000)
 })
 
 const MISTAKES: Record<string, readonly [url: string, message: RegExp]> = {
@@ -67,10 +68,6 @@ const MISTAKES: Record<string, readonly [url: string, message: RegExp]> = {
     /does not serve JSON-RPC \(HTTP 404\)/,
   ],
   'another WebSocket protocol': [`ws://${await listen(webSocketServer('hello'))}`, /does not serve JSON-RPC/],
-  'a client without the eth API': [
-    `http://${await listen(httpServer(200, NO_METHOD))}`,
-    /enable the client's eth API/,
-  ],
   'a missing socket': [`ipc:${join(dir, 'none')}`, /does not exist/],
   'a regular file': [`ipc:${join(dir, 'file')}`, /is not a socket: start the client/],
   "geth's data directory": [`ipc:${dir}`, /is not a socket: use .*geth\.ipc$/],

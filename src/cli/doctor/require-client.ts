@@ -15,7 +15,6 @@ const REQUEST = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_chainId', p
 
 type Outcome =
   | { readonly kind: 'ok' }
-  | { readonly kind: 'rpcError'; readonly message: string }
   | { readonly kind: 'notJsonRpc'; readonly status: number | undefined }
   | { readonly kind: 'timeout' }
   | { readonly kind: 'failed'; readonly reason: string }
@@ -48,7 +47,7 @@ async function checkPort(url: string, timeoutMs: number): Promise<string | undef
   const isWebSocket = url.startsWith('ws')
   const otherUrl = isWebSocket ? url.replace(/^ws/, 'http') : url.replace(/^http/, 'ws')
   const other = await requestChainId(otherUrl, timeoutMs)
-  if (other.kind === 'ok' || other.kind === 'rpcError')
+  if (other.kind === 'ok')
     return `serves only ${isWebSocket ? 'HTTP' : 'WebSocket'}: use ${redactUrl(otherUrl)}`
   // An HTTP status says more than a failed upgrade does.
   return explain(isWebSocket && other.kind === 'notJsonRpc' ? other : outcome)
@@ -58,8 +57,6 @@ function explain(outcome: Outcome): string | undefined {
   switch (outcome.kind) {
     case 'ok':
       return undefined
-    case 'rpcError':
-      return `rejects eth_chainId (${outcome.message}): enable the client's eth API`
     case 'timeout':
       return 'timed out on eth_chainId: check the address, and that the client is responsive'
     case 'failed':
@@ -119,8 +116,7 @@ function outcomeOf(text: string, status: number | undefined): Outcome {
     return { kind: 'notJsonRpc', status }
   }
   if (typeof response?.result === 'string' && /^0x[\da-f]+$/i.test(response.result)) return { kind: 'ok' }
-  const message = response?.error?.message
-  return typeof message === 'string'
-    ? { kind: 'rpcError', message: message.slice(0, 200) }
-    : { kind: 'notJsonRpc', status }
+  // requireMethods finds out whether such a client lacks the method or is still starting.
+  const isRefusal = typeof response?.error?.message === 'string' || response?.result === null
+  return isRefusal ? { kind: 'ok' } : { kind: 'notJsonRpc', status }
 }

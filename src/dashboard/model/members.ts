@@ -161,7 +161,8 @@ function master(line: GatewayReport['masters'][number], facts: MemberInputs, dep
   const state = ((): MemberState => {
     if (!isUp) return unreachableState(facts, deps.statuses.lastMs(line.address))
     const reportedState = masterState(phase)
-    if (conditions.includes('master/block-rejected')) return 'stalled'
+    if (conditions.includes('master/block-rejected') || conditions.includes('master/reorg-too-deep'))
+      return 'stalled'
     if (reportedState !== 'at head' || feedHead === undefined) return reportedState
     if (isMasterStalled(facts, deps, own?.sinceMs ?? 0)) return 'stalled'
     return isFarBehind(behind, blockTimeMs) ? 'catching up' : reportedState

@@ -107,7 +107,7 @@ test('ChainWalker rejects a nearby head whose branch forks below the retained ch
   })
   assert.equal(
     await walk.advance(refOf(headers[4] ?? assert.fail()), new AbortController().signal),
-    'rejected',
+    'tooDeep',
   )
 })
 

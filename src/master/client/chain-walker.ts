@@ -47,11 +47,12 @@ const REJECTED_RETRY_MS = 30_000
  * The result of advancing to a head:
  * - `reached`: the head is on the local chain.
  * - `left`: the client no longer has that branch, or is far behind. Its next head shows where it went.
- * - `rejected`: a block is invalid, or the branch forks below the oldest block that can be undone.
+ * - `rejected`: a block is invalid.
+ * - `tooDeep`: the branch forks below the oldest block that can be undone.
  * - `gap`: the client no longer has the parent state of the next block.
  * - `held`: the next block is above the ceiling.
  */
-export type AdvanceResult = 'reached' | 'left' | 'rejected' | 'gap' | 'held'
+export type AdvanceResult = 'reached' | 'left' | 'rejected' | 'tooDeep' | 'gap' | 'held'
 
 export interface ChainWalkerDeps {
   readonly client: ExecutionClient
@@ -272,7 +273,7 @@ export class ChainWalker {
   }
 }
 
-type BranchSearchResult = Branch | 'left' | 'rejected'
+type BranchSearchResult = Branch | 'left' | 'tooDeep'
 
 interface Branch {
   readonly ancestor: BlockRef
@@ -329,7 +330,7 @@ class BranchFinder {
       // A restarted client may be on a stale branch. It counts as a foreign chain only if it grows far ahead.
       if (await this.isBelowRetained(cursor)) {
         this.#deepFork.report({ head: describeBlock(target), own: describeBlock(this.#head()) })
-        return 'rejected'
+        return 'tooDeep'
       }
       if (cursor.number === 0 || hashes.length >= WALK_BLOCKS_MAX) throw foreignChain(target, this.#head())
       const header = await fetchHeader(this.#deps.client, cursor.hash)

@@ -17,6 +17,7 @@ class HttpOnly implements AsyncDisposable {
   readonly clock = createVirtualClock()
   readonly stop = new AbortController()
   isUp = true
+  hasBlockNumber = true
   proxyPage: string | undefined
   proxyStatus = 502
   socket: 'none' | 'heads' | 'no subscriptions'
@@ -39,7 +40,8 @@ class HttpOnly implements AsyncDisposable {
           if (!this.isUp) throw new Fault('net/unreachable', 'nobody there')
           if (this.proxyPage !== undefined)
             return { status: this.proxyStatus, headers: {}, body: new TextEncoder().encode(this.proxyPage) }
-          const result = `0x${Math.floor(this.clock.nowMs() / BLOCK_MS).toString(16)}`
+          const number = `0x${Math.floor(this.clock.nowMs() / BLOCK_MS).toString(16)}`
+          const result = method !== 'eth_blockNumber' ? { number } : this.hasBlockNumber ? number : null
           return {
             status: 200,
             headers: {},
@@ -113,6 +115,17 @@ test('ExecutionClient falls back to polling if the WebSocket has no subscription
   await using fixture = new HttpOnly('no subscriptions')
   await fixture.clock.advance(5 * BLOCK_MS)
   assert.ok(fixture.client.connected())
+  assert.ok(fixture.headTimesMs.length >= 4)
+  const connection = fixture.client.connection?.()
+  await fixture.clock.advance(WEB_SOCKET_RETRY_MS)
+  assert.deepEqual([fixture.dials, fixture.client.connection?.()], [2, connection], 'a retry is no reconnect')
+})
+
+test('ExecutionClient polls for the latest block if the client lacks eth_blockNumber', async () => {
+  await using fixture = new HttpOnly('none')
+  fixture.hasBlockNumber = false
+  await fixture.clock.advance(5 * BLOCK_MS)
+  assert.deepEqual([fixture.client.connected(), fixture.pollsMs.length], [true, 1])
   assert.ok(fixture.headTimesMs.length >= 4)
 })
 

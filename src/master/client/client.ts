@@ -24,7 +24,7 @@ import {
   parseNotification,
   rejectionFault,
 } from './calls.ts'
-import { pollHeads } from './poll-heads.ts'
+import { isRefusedPoll, pollHeads } from './poll-heads.ts'
 import { assertIpcMethod } from './ipc-allowlist.ts'
 
 /** Called when the head may have changed. `announced` is the new head's hash, if the client sent it. */
@@ -175,9 +175,8 @@ class ReconnectingClient implements ExecutionClient {
     try {
       if (signal.aborted) return
       this.#socket = connection
-      this.#polled = false
-      this.#connections++
-      this.#deps.log.info('connected to the execution client', { client: this.#redactedHeadsUrl })
+      // Polling stays in charge until the subscription works, so that a refused one interrupts nothing.
+      if (!this.#mayPoll()) this.#onConnected()
       const calls = this.#overHttp ? headCalls(connection, this.#options, this.#deps) : this.#calls
       const onSubscribed = (refusal: string | undefined): void => this.#onSubscribed(refusal)
       await listen(connection, calls, { url: this.#redactedHeadsUrl, onHead, onSubscribed, signal })
@@ -196,6 +195,12 @@ class ReconnectingClient implements ExecutionClient {
     }
   }
 
+  #onConnected(): void {
+    this.#polled = false
+    this.#connections++
+    this.#deps.log.info('connected to the execution client', { client: this.#redactedHeadsUrl })
+  }
+
   /**
    * Without a subscription, the connection stays open for calls, and the follower's own poll finds new heads.
    *
@@ -203,6 +208,7 @@ class ReconnectingClient implements ExecutionClient {
    */
   #onSubscribed(refusal: string | undefined): void {
     this.#isSubscribed = refusal === undefined
+    if (refusal === undefined && this.#mayPoll()) this.#onConnected()
     if (refusal === undefined) return
     const client = this.#redactedHeadsUrl
     if (this.#mayPoll())
@@ -239,6 +245,8 @@ class ReconnectingClient implements ExecutionClient {
       const shouldContinue = (): boolean => clock.nowMs() < this.#redialAtMs
       await pollHeads({ call, onResponse, onHead, shouldContinue }, clock, signal)
     } catch (error) {
+      // A client that responds with refusals never gets connected, so the follower must find out why.
+      if (this.#connections === 0 && isRefusedPoll(error)) onHead()
       this.#polled = false
       throw error
     }

@@ -13,6 +13,17 @@ import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { ExecutionClient } from './client.ts'
 
 /**
+ * Fetches the client's chain ID.
+ *
+ * @throws Fault master/client-bad-response, and the errors of ExecutionClient.call
+ */
+export async function fetchChainId(client: ExecutionClient): Promise<bigint> {
+  const id = String(await client.call('eth_chainId', []))
+  if (/^(0x[\da-f]+|\d+)$/i.test(id)) return BigInt(id)
+  throw new Fault('master/client-bad-response', 'the execution client returned no chain ID')
+}
+
+/**
  * Fetches a full block, or returns undefined if the client does not have it.
  *
  * @throws Fault master/client-bad-response, and the errors of ExecutionClient.call

@@ -6,7 +6,7 @@ import { Fault } from '#lib/fault.ts'
 import type { GenesisBlock } from '#chain/fork/genesis.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { ExecutionClient } from './client.ts'
-import { fetchGenesisHeader } from './fetch.ts'
+import { fetchChainId, fetchGenesisHeader } from './fetch.ts'
 
 /** The root of an empty trie. */
 const EMPTY_ROOT = '0x56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc001622fb5e363b421'
@@ -21,7 +21,7 @@ export async function identify(
   genesis: GenesisBlock,
   { isDev }: { readonly isDev: boolean },
 ): Promise<Header> {
-  const chainId = BigInt(String(await client.call('eth_chainId', [])))
+  const chainId = await fetchChainId(client)
   const baseHeader = await fetchGenesisHeader(client)
   if (chainId !== genesis.config.chainId || !matchesGenesis(baseHeader, genesis.header, isDev))
     throw new Fault(

@@ -1,7 +1,7 @@
 /**
  * Polls `eth_blockNumber` on an execution client that has no WebSocket. The interval is a fraction of the
  * block time, which is estimated from the responses. A reorg to the same height leaves the number unchanged;
- * the follower's own poll of the head hash detects it.
+ * the follower's own poll of the head hash detects it. A client without that method is polled for its latest block.
  */
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
@@ -36,11 +36,22 @@ export async function pollHeads(
   signal: AbortSignal,
 ): Promise<void> {
   const blockTime = createBlockTime()
+  let hasBlockNumber = true
+  const fetchNumber = async (): Promise<number> => {
+    try {
+      if (hasBlockNumber) return blockNumber(await call('eth_blockNumber', []))
+    } catch (error) {
+      if (!isRefusedPoll(error)) throw error
+      hasBlockNumber = false
+    }
+    const block = await call('eth_getBlockByNumber', ['latest', false])
+    return blockNumber((block as { readonly number?: unknown } | null)?.number)
+  }
   let last: number | undefined
   while (!signal.aborted) {
     let number: number
     try {
-      number = blockNumber(await call('eth_blockNumber', []))
+      number = await fetchNumber()
     } catch (error) {
       // A rate limit must not count as a lost connection, because each new one makes the master probe the client.
       if (faultCode(error) !== 'master/client-busy' || last === undefined) throw error
@@ -56,6 +67,11 @@ export async function pollHeads(
     if (!shouldContinue()) return
     await clock.sleep(pauseMs(blockTime.ms()), signal)
   }
+}
+
+/** Returns whether the client responded to a poll, but without a block number. */
+export function isRefusedPoll(error: unknown): boolean {
+  return faultCode(error) === 'master/client-error' || faultCode(error) === 'master/client-bad-response'
 }
 
 function pauseMs(blockTimeMs: number | undefined): number {

@@ -30,6 +30,8 @@ function masterAfter(...commands: readonly string[]) {
   const lines: string[] = []
   const done: string[] = []
   const offered: string[] = []
+  const start = { base: refNamed('400') }
+  let offers = 0
   let own: BlockRef = refNamed('14')
   const walk: Walker = {
     head: () => own,
@@ -42,7 +44,8 @@ function masterAfter(...commands: readonly string[]) {
     chain: {
       async newFeed(proposed: readonly string[]) {
         offered.push(...proposed)
-        return { base: refNamed('400'), baseHeader: new Uint8Array(), startBlock } as unknown as Generation
+        offers++
+        return { ...start, baseHeader: new Uint8Array(), startBlock } as unknown as Generation
       },
       open: async () => (done.push('opened'), readBack.base().base),
     },
@@ -57,7 +60,7 @@ function masterAfter(...commands: readonly string[]) {
     readBack,
     clock,
   } as unknown as CrossGapDeps)
-  const once = () => advance(refNamed('420'), signal)
+  const once = (head = '420') => advance(refNamed(head), signal)
   /**
    * Advances, and again after `waitMs` if there is a gap. The default is the time that a master waits for its
    * peers.
@@ -68,7 +71,18 @@ function masterAfter(...commands: readonly string[]) {
     await clock.advance(waitMs)
     return once()
   }
-  return { read, published, lines, done, offered, walk, once, advance: advanceWithRetry }
+  return {
+    read,
+    published,
+    lines,
+    done,
+    offered,
+    offers: () => offers,
+    start,
+    walk,
+    once,
+    advance: advanceWithRetry,
+  }
 }
 
 test('crossGaps writes a rebase and logs why if no master can fill the gap', async () => {
@@ -166,5 +180,20 @@ test("crossGaps passes a peer's proposal to the choice of the start block", asyn
 test('crossGaps does not wait if there is no peer', async () => {
   const { published, once } = master('heartbeat m2 syncing', 'heartbeat m2 syncing', 'heartbeat m2 syncing')
   await once()
+  assert.equal(published.length, 1)
+})
+
+test("crossGaps reports once that the start block is below the feed's end, and tries again at the next head", async () => {
+  const { lines, published, offers, start, once } = master(
+    'heartbeat m2 syncing',
+    'heartbeat m2 syncing',
+    'heartbeat m2 syncing',
+  )
+  start.base = refNamed('12')
+  for (const head of ['420', '420', '421', '421']) assert.equal(await once(head), 'gap')
+  assert.match(lines.join('\n'), /^.*as after a deep reorg.*"blocksNeeded":3}$/)
+  assert.deepEqual([offers(), published.length], [2, 0])
+  start.base = refNamed('15')
+  await once('422')
   assert.equal(published.length, 1)
 })

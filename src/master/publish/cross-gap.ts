@@ -41,6 +41,13 @@ export function crossGaps(
     message: 'execution client lacks the state for the next blocks; waiting for frames from another master',
     resolved: 'executing blocks again',
   })
+  const tooEarly = createProblemLog(log, {
+    message:
+      "execution client lacks the state for the next blocks, as after a deep reorg; the feed resumes once the client's chain has grown enough for a start block above its end",
+    resolved: 'the feed has resumed',
+  })
+  /** The heads of the client and the feed at which the start block was too low. Nothing changes until one moves. */
+  let tooEarlyAt: { readonly client: BlockHash; readonly feed: BlockHash } | undefined
 
   /** The peers' progress counter, and when this master encountered the gap or last saw the counter rise. */
   let lastProgress: { readonly progress: number; readonly sinceMs: number } | undefined
@@ -56,10 +63,14 @@ export function crossGaps(
   }
 
   /** Publishes a rebase. If the record is not accepted or not read back yet, the next head retries. */
-  const writeRebase = async (after: BlockRef, signal: AbortSignal): Promise<void> => {
+  const writeRebase = async (after: BlockRef, target: BlockRef, signal: AbortSignal): Promise<void> => {
     const { base, baseHeader, startBlock } = await chain.newFeed(readBack.proposedBases())
     assert(startBlock !== undefined, 'only an attached feed has gaps')
-    if (base.number <= after.number || base.hash === readBack.proposedBase()) return
+    if (base.number <= after.number) {
+      tooEarlyAt = { client: target.hash, feed: after.hash }
+      return tooEarly.report({ feedEnd: describeBlock(after), blocksNeeded: after.number + 1 - base.number })
+    }
+    if (base.hash === readBack.proposedBase()) return
     log.warn('no master has the state to execute the next blocks; skipping the feed ahead to a newer block', {
       feedEnd: describeBlock(after),
       resumesAt: describeBlock(base),
@@ -77,15 +88,19 @@ export function crossGaps(
         walk.restart(await chain.open(deps, executor))
         openedAt = base.hash
       }
+      const isUnchanged =
+        tooEarlyAt?.client === target.hash && tooEarlyAt.feed === readBack.heads()?.head.hash
+      if (isUnchanged && !readBack.isRebaseVoteNeeded()) return 'gap'
       const outcome = await walk.advance(target, signal)
       const head = readBack.heads()?.head
       assert(head !== undefined, 'a joined feed has a head')
       if (readBack.isRebaseVoteNeeded()) {
-        await writeRebase(head, signal)
+        await writeRebase(head, target, signal)
         return 'gap'
       }
       if (outcome !== 'gap') {
         if (outcome === 'reached') lastProgress = undefined
+        if (outcome === 'reached') tooEarly.resolved()
         waiting.resolved()
         return outcome
       }
@@ -98,7 +113,7 @@ export function crossGaps(
         gapBelow = head.hash
         return outcome
       }
-      if (!mayPeerFill() && readBack.mayRebase()) await writeRebase(head, signal)
+      if (!mayPeerFill() && readBack.mayRebase()) await writeRebase(head, target, signal)
       else waiting.report({ feedEnd: describeBlock(head) })
       return outcome
     },

@@ -53,14 +53,14 @@ interface StartDeps {
 /**
  * Chooses a start block and builds the generation record of an attached feed.
  *
- * @throws Fault master/client-error if the client is still syncing, master/client-bad-response if its chain
- *   changes meanwhile, and the errors of ExecutionClient.call
+ * @throws Fault master/client-error if the client is still syncing or its chain changes meanwhile,
+ *   and the errors of ExecutionClient.call
  */
 export async function newAttachedFeed(
   client: ExecutionClient,
   { chainId, genesisHash, chainConfig, rulesSince = 0, isDev }: AttachedChain,
   deps: StartDeps,
-  proposed: readonly BlockHash[] = [],
+  proposed?: readonly BlockHash[],
 ): Promise<Generation> {
   const { log, profile } = deps
   const tags = isDev ? ['latest'] : ['latest', 'safe', 'finalized']
@@ -77,7 +77,7 @@ export async function newAttachedFeed(
     : await chooseExecutableStart(client, deps, {
         head: head.number,
         finalized: finalized?.number,
-        proposed: await numbersOf(client, proposed),
+        proposed: await numbersOf(client, proposed ?? []),
       })
   const base = await firstHeaderSince(client, isDev ? 0 : rulesSince, { from: number, to: head.number })
   // A client refuses the blocks that it has pruned. The oldest one that it keeps has the hash of one more.
@@ -87,7 +87,8 @@ export async function newAttachedFeed(
     base,
     isDev ? 1 : Math.max(1, Math.min(known, HASHES_BELOW)),
   )
-  log.info('chose start block for the feed', {
+  // At a gap this is only a candidate, and crossGaps logs the outcome.
+  log[proposed === undefined ? 'info' : 'debug']('chose start block for the feed', {
     block: base.number,
     hash: base.hash,
     reason: base.number === number ? reason : 'the rules of earlier blocks are not known',
@@ -215,8 +216,5 @@ async function fetchHashesBelow(client: ExecutionClient, base: Header, max: numb
 
 /** Creates a fault that makes the caller retry. */
 function changed(what: string): Fault {
-  return new Fault(
-    'master/client-bad-response',
-    `the execution client's chain is temporarily inconsistent: ${what}`,
-  )
+  return new Fault('master/client-error', `the execution client's chain is temporarily inconsistent: ${what}`)
 }

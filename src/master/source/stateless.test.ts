@@ -13,6 +13,7 @@ import type { Generation } from '#feed/records/records.ts'
 import { blockJson } from '#rpc/encode/encode.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
+import { requireMethods } from '#master/client/required-methods.ts'
 import type { ExecutorClient, StatelessStart } from '#master/execute/messages.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
@@ -179,7 +180,7 @@ test('newFeed fails with a retryable error if the chain changes while its hashes
   const client = runningNode({ head: 100 })
   const { newFeed: begin } = await client.identify()
   client.headers[20] = createChainBuilder({ number: 20 }).genesis.header
-  await assert.rejects(begin(), { code: 'master/client-bad-response', message: /block 20 is not the parent/ })
+  await assert.rejects(begin(), { code: 'master/client-error', message: /block 20 is not the parent/ })
 })
 
 test('identify names the remedy if the client serves no state or no chain config', async () => {
@@ -496,4 +497,26 @@ test("the executor opens at the end of the cluster's chain, and reopens where ot
   assert.deepEqual(await chain.applyFromFeed(generation.base, 200, deps, signal), generation.base)
   canonical.push(...client.headers.slice(137, 190).map(refOf))
   assert.equal((await chain.applyFromFeed(generation.base, 180, deps, signal)).number, 180)
+})
+
+test('requireMethods rejects a client that is up without a basic method, and waits for one that is starting', async () => {
+  const check = (other: Handlers) => {
+    const { client, clock, settled } = runningNode(
+      { head: 3 },
+      { eth_blockNumber: () => ({ result: '0x3' }), eth_getBalance: () => ({ result: '0x0' }), ...other },
+    )
+    return settled(requireMethods(client, clock))
+  }
+  const refusals = [{ result: null }, { error: { code: -32603, message: 'Internal error' } }]
+  for (const method of ['eth_chainId', 'eth_getBlockByNumber'])
+    for (const outcome of refusals) {
+      const refuse = (): RpcOutcome => outcome
+      const missing = { code: 'master/missing-method', message: new RegExp(`pass ${method}$`) }
+      await assert.rejects(check({ [method]: refuse }), missing)
+      await assert.rejects(check({ [method]: refuse, eth_blockNumber: refuse }), missing)
+      await check({ [method]: refuse, eth_syncing: () => ({ result: { highestBlock: '0x100' } }) })
+      const rest = { eth_getBlockByNumber: refuse, eth_getBalance: refuse }
+      await check({ [method]: refuse, ...rest, eth_blockNumber: refuse })
+      await check({ [method]: refuse, ...rest, eth_blockNumber: () => ({ result: '0x0' }) })
+    }
 })

@@ -7,7 +7,7 @@ import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block
 import { Fault } from '#lib/fault.ts'
 import type { Generation } from '#feed/records/records.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { fetchGenesisHeader, fetchHead, fetchRef } from '#master/client/fetch.ts'
+import { fetchChainId, fetchGenesisHeader, fetchHead, fetchRef } from '#master/client/fetch.ts'
 import { retryingClient } from '#master/client/retrying-client.ts'
 import type { ExecutorClient } from '#master/execute/messages.ts'
 import { masterLimits } from '#master/limits.ts'
@@ -54,7 +54,7 @@ export function statelessSource(
   return {
     async identify(connection) {
       const client = retryingClient(connection, clock)
-      const chainId = BigInt(String(await client.call('eth_chainId', [])))
+      const chainId = await fetchChainId(client)
       const genesis = await fetchGenesisHeader(client)
       checkExpectedChain(expected, { chainId, genesis })
       const profile = await ProfileTracker.open(client, { heavy, clock, log })
