@@ -8,7 +8,7 @@ import type { AttachedRig } from '#test/e2e/geth/attached/rig.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { sized } from '#test/support/size.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { untilLinked } from '#test/support/wait-for-links.ts'
 import { Reader, type Reads } from './reads.ts'
 
@@ -17,6 +17,7 @@ export const RIG = { accounts: 2_000, slots: 2_100, history: 30, finalityLag: 12
 /** The depth of each change of head; 0 is a new block. */
 export const MOVES = sized([0, 1, 5], [0, 0, 1, 0, 3, 0, 0, 5, 1, 1, 0, 2, 0, 4, 0, 0])
 const HEAD_MS = 60_000
+const REQUEST_TIMEOUT_MS_MAX = 300_000
 
 export interface Subject {
   /** The value of `--client`. */
@@ -73,6 +74,8 @@ class Run {
         genesisFile: this.#rig.genesisFile,
         isAttached: true,
         replicas: 1,
+        // A read may be held for as long as this test waits for the head.
+        gatewayOptions: ['--request-timeout', `${Math.min(scaled(HEAD_MS), REQUEST_TIMEOUT_MS_MAX)}ms`],
         replicaOptions: ['--rpc-threads', '1', '--min-free-disk', '0', ...replicaOptions],
       })
       await this.#waitForHead()

@@ -42,7 +42,7 @@ interface Case {
 }
 
 const SEEDS = process.env['DROVER_TEST_SEEDS']
-const [firstSeed = 0, lastSeed = firstSeed] = (SEEDS ?? sized('3-6', '1-25')).split('-').map(Number)
+const [firstSeed = 0, lastSeed = firstSeed] = (SEEDS ?? sized('25-29', '1-30')).split('-').map(Number)
 assert.ok(firstSeed <= lastSeed, `DROVER_TEST_SEEDS must be a number or a range such as 1-40, not ${SEEDS}`)
 const CASES: readonly Case[] = [
   ...Object.entries(SEEDS === undefined ? PROFILES : {}).map(
@@ -136,11 +136,7 @@ async function describing({ profile, expected }: Case, check: () => unknown): Pr
     await check()
   } catch (error) {
     if (expected !== undefined) throw error
-    const { namespaceOff, unknownMethod } = profile.dialect
-    const shown = inspect(
-      { ...profile, dialect: { namespaceOff, unknownMethod } },
-      { depth: 4, breakLength: 400 },
-    )
+    const shown = inspect(profile, { depth: 4, breakLength: 400 })
     throw new Error(`${String(error)}\n${shown}`)
   }
 }

@@ -22,11 +22,11 @@ const OPTIONAL = [
   ],
   ...['eth_getHeaderByNumber', 'eth_getHeaderByHash', 'eth_getBlockReceipts', 'eth_getStorageValues'],
 ]
-/**
- * Methods that every client has, but a provider's filter may not. `eth_chainId`, `eth_blockNumber` and
- * `eth_getBlockByNumber` always stay: a master takes a node without them for one that is still starting.
- */
-const BASIC = ['eth_getBlockByHash', 'eth_getCode', 'eth_getBalance', 'eth_getStorageAt', 'eth_call']
+/** Methods that every client has, but a provider's filter may not. */
+const BASIC = [
+  ...['eth_chainId', 'eth_blockNumber', 'eth_getBlockByNumber', 'eth_getBlockByHash'],
+  ...['eth_getCode', 'eth_getBalance', 'eth_getStorageAt', 'eth_call'],
+]
 /** Among them are the codes to which Drover or geth give a meaning: too large, try again, reverted, pruned. */
 const CODES = [
   -32601, -32600, -32602, -32603, -32604, -32000, -32001, -32002, -32003, -32005, 3, 4444, 0, 403,
@@ -39,6 +39,8 @@ const MESSAGES = [
   'Internal error',
   '',
 ]
+/** Messages for a missing block or state that no known client has. */
+const NO_DATA_MESSAGES = ['cannot resolve $block', 'no such entry', 'Internal error', '']
 const WINDOWS = [0, 1, 2, 5, 16, 31, 63, 64, 127, 256, Number.POSITIVE_INFINITY]
 
 export function randomProfile(seed: number): Profile {
@@ -48,6 +50,7 @@ export function randomProfile(seed: number): Profile {
   const notOffered = [...some(OPTIONAL, 0.25), ...some(BASIC, 0.05)]
   const stubs = some(notOffered, 0.3)
   const window = (): number => (prng.chance(0.4) ? Number.POSITIVE_INFINITY : prng.pick(WINDOWS))
+  const reworded = (reply: Reply): Reply => (prng.chance(0.6) ? anyError(prng, NO_DATA_MESSAGES) : reply)
   return {
     version: prng.chance(0.5) ? known.version : 'unheard-of/v0.1.0',
     transport: prng.pick(['ipc', 'ws', 'http', 'http+ws']),
@@ -63,10 +66,17 @@ export function randomProfile(seed: number): Profile {
     configs: { nodeInfo: prng.pick(CONFIG_FORMS), debug: prng.pick(CONFIG_FORMS) },
     capabilities: prng.chance(0.75) ? 'accurate' : 'stateDisabled',
     servesSnap: prng.chance(0.5),
-    dialect: { ...known.dialect, namespaceOff: anyError(prng), unknownMethod: anyError(prng) },
+    dialect: {
+      ...known.dialect,
+      namespaceOff: anyError(prng),
+      unknownMethod: anyError(prng),
+      unknownBlock: reworded(known.dialect.unknownBlock),
+      beyondProofWindow: reworded(known.dialect.beyondProofWindow),
+      prunedState: reworded(known.dialect.prunedState),
+    },
   }
 }
 
-function anyError(prng: Prng): Reply {
-  return failure(prng.chance(0.8) ? prng.pick(CODES) : prng.between(-40_000, 1_000), prng.pick(MESSAGES))
+function anyError(prng: Prng, messages = MESSAGES): Reply {
+  return failure(prng.chance(0.8) ? prng.pick(CODES) : prng.between(-40_000, 1_000), prng.pick(messages))
 }

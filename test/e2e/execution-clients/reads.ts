@@ -1,13 +1,9 @@
 /**
  * Reads at `latest` while the chain moves. Each response is compared with the archive geth's at the block that the gateway
- * reports. Any error counts as a failure, even one that asks the caller to try again. The one exception keeps
- * the machine's speed out of the verdict: a read that the gateway held for its full limit, while the cluster was
- * still working on the new head, is counted separately.
+ * reports. Any error counts as a failure, even one that asks the caller to try again.
  */
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { gatewayLimits } from '#gateway/limits.ts'
-import { CODE } from '#rpc/errors.ts'
 import { firstDifference } from '#test/conformance/runner/compare.ts'
 import type { AttachedRig } from '#test/e2e/geth/attached/rig.ts'
 import type { World } from '#test/e2e/geth/attached/world.ts'
@@ -15,8 +11,6 @@ import { callData } from '#test/e2e/geth/wallet.ts'
 import { type JsonRpcResponse, post, rpcCall } from '#test/support/json-rpc.ts'
 
 const FIRST_PAUSE_MS = 30
-/** A little below the gateway's limit, because the new head is only noticed by polling. */
-const HELD_MS = 0.9 * gatewayLimits.staleReadWaitMaxMs.value
 /** Returns CLZ of 1. The opcode is new in Osaka, so the call fails under the rules of an incomplete config. */
 const OSAKA_CODE = '0x60011e5f5260205ff3'
 
@@ -48,9 +42,7 @@ export class Reader {
   /** A line for each read that failed or differed. */
   readonly #failures: string[] = []
   #count = 0
-  /** The reads of the current move that were rejected after a full hold. */
-  readonly #held: { readonly startedMs: number; readonly failure: string }[] = []
-  #expired = 0
+  #slowestMs = 0
   readonly #gateway: string
   readonly #reference: Pick<AttachedRig, 'world' | 'twin'>
   readonly #reads: typeof READS
@@ -68,15 +60,8 @@ export class Reader {
 
   /** Reads while the client takes a new head, and with new intensity from then until the gateway serves it. */
   async readThrough(atClient: Promise<unknown>, untilServed: () => Promise<unknown>): Promise<void> {
-    const served = atClient.then(untilServed).then(() => performance.now())
-    const [servedMs] = await Promise.all([
-      served,
-      this.#readUntil(atClient),
-      atClient.then(() => this.#readUntil(served)),
-    ])
-    for (const { startedMs, failure } of this.#held.splice(0))
-      if (servedMs - startedMs > HELD_MS) this.#expired++
-      else this.#failures.push(failure)
+    const served = atClient.then(untilServed)
+    await Promise.all([served, this.#readUntil(atClient), atClient.then(() => this.#readUntil(served))])
   }
 
   /** Asserts that every read so far was correct, and returns their number with a summary. */
@@ -86,9 +71,10 @@ export class Reader {
       this.#failures.length === 0,
       `${this.#failures.length} of ${this.#count} reads failed:\n${examples}`,
     )
-    const expired =
-      this.#expired === 0 ? '' : ` (${this.#expired} expired, because the new head came too late)`
-    return { count: this.#count, summary: `${this.#count} reads${expired}` }
+    return {
+      count: this.#count,
+      summary: `${this.#count} reads, the slowest in ${this.#slowestMs.toFixed(0)} ms`,
+    }
   }
 
   /**
@@ -127,8 +113,7 @@ export class Reader {
     })
     const own = (await response.json()) as JsonRpcResponse
     const [number, hash] = ['number', 'hash'].map((name) => response.headers.get(`x-block-${name}`))
-    if (own.error?.code === CODE.limit && performance.now() - startedMs > HELD_MS)
-      return void this.#held.push({ startedMs, failure: `${method}: held in vain at block ${number}` })
+    this.#slowestMs = Math.max(this.#slowestMs, performance.now() - startedMs)
     if (own.error !== undefined) return `at block ${number}: ${JSON.stringify(own.error)}`
     const expected = await rpcCall(twin, method.replace('ByNumber', 'ByHash'), params(world, i, hash))
     const difference = firstDifference(expected, own, { words: 'count' })
