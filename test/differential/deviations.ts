@@ -17,6 +17,8 @@ export interface ResponsePair {
   readonly isForwarded?: boolean
   /** Whether the chain had moved past the served head by the time of the comparison, if that is known. */
   readonly isBehind?: boolean
+  /** Whether the request selects a block that may predate the feed, if that is known. */
+  readonly isBeforeFeed?: boolean
 }
 export interface RpcReply {
   readonly result?: unknown

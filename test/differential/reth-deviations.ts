@@ -38,9 +38,9 @@ const isRejection = ({ error }: RpcReply): boolean =>
 const namesSideBlock = ({ request, sides }: ResponsePair): boolean =>
   sides.some((hash) => jsonText(request.params).includes(hash))
 
-/** reth proves nothing once it has moved past the served head, and a restarted replica lacks side chains. */
-const mayLackState = (responses: ResponsePair): boolean =>
-  responses.isBehind === true || namesSideBlock(responses)
+/** reth proves nothing once it has moved past the served head, and a replica executes nothing before the feed. */
+const mayLackState = ({ isBehind, isBeforeFeed }: ResponsePair): boolean =>
+  isBehind === true || isBeforeFeed === true
 
 const fromReth =
   (methods: RegExp, applies: Applies): Applies =>
@@ -110,9 +110,10 @@ export const RETH_DEVIATIONS = {
     /^(eth_createAccessList|debug_traceCall)$/,
     (responses) => mayLackState(responses) && !responses.geth.error && !responses.ours.error,
   ),
-  /** reth's own tracer traced the same transactions, as it does for the first block of the feed. */
-  'block-trace': fromReth(/^debug_traceBlock/, (responses) =>
-    areEqualWithout((name) => name === 'result', responses),
+  /** The same for a block. Both must have traced the same transactions. */
+  'block-trace': fromReth(
+    /^debug_traceBlock/,
+    (responses) => mayLackState(responses) && areEqualWithout((name) => name === 'result', responses),
   ),
   /** reth rejects `gasPrice` together with blob fields, which geth accepts. */
   'blob-gas-price': fromReth(

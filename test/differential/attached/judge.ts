@@ -39,6 +39,8 @@ export interface JudgeContext {
   readonly deviations?: Deviations
   /** Returns the hashes of the blocks that have been reorged out. */
   readonly sideBlocks?: () => readonly Hex[]
+  /** Returns true for a block up to the cluster's first head, which may be the one after which the feed starts. */
+  readonly isBeforeFeed?: (hash: Hex) => boolean
 }
 
 const TRIES = 20
@@ -67,10 +69,15 @@ export async function judge(query: Query, sides: JudgeContext): Promise<Judged> 
     )
     if (late !== undefined) return wrong(`${late} is ${own.finality.get(late)?.number} at ${head.number}`)
 
-    const pinned = asPinned(query, (selector) => resolveSelector(selector, head, own, sides))
+    let isBeforeFeed = false
+    const pinned = asPinned(query, (selector) => {
+      const block = resolveSelector(selector, head, own, sides)
+      if (block !== undefined && sides.isBeforeFeed?.(block.hash)) isBeforeFeed = true
+      return block
+    })
     const theirs = await queryArchive(sides.twin, pinned, query.about, head)
     if (theirs !== undefined && !isAbove(theirs, head))
-      return { own, pinned, verdict: compared(request, theirs, own, sides) }
+      return { own, pinned, verdict: compared({ request, isBeforeFeed }, theirs, own, sides) }
     if (tries === TRIES) return { own, pinned, verdict: { kind: 'moved' } }
     await sleep(TRY_AGAIN_MS)
   }
@@ -140,7 +147,7 @@ function isAbove({ result }: RpcReply, head: BlockId): boolean {
 }
 
 function compared(
-  request: Request,
+  asked: { readonly request: Request; readonly isBeforeFeed: boolean },
   theirs: RpcReply,
   { answer: own, isForwarded, head }: ClusterResponse,
   { deviations, sideBlocks, tip }: JudgeContext,
@@ -149,7 +156,7 @@ function compared(
   if (what === undefined) return { kind: 'equal' }
   const isBehind = head?.hash !== tip().hash
   const deviation = deviationOf(
-    { request, geth: theirs, ours: own, by: 'gateway', sides: sideBlocks?.() ?? [], isForwarded, isBehind },
+    { ...asked, geth: theirs, ours: own, by: 'gateway', sides: sideBlocks?.() ?? [], isForwarded, isBehind },
     deviations,
   )
   return deviation === undefined

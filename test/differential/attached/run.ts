@@ -3,6 +3,7 @@
  * different, or forwarded to an execution client.
  */
 import assert from 'node:assert/strict'
+import type { Hex } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
 import type { AttachedRig } from '#test/e2e/geth/attached/rig.ts'
 import type { Deviations } from '#test/differential/deviations.ts'
@@ -79,6 +80,7 @@ export async function createAttachedRunner(
     tip,
     deviations,
     sideBlocks,
+    isBeforeFeed: (hash: Hex) => (rig.network.blocks.get(hash)?.number ?? Number.NaN) <= first.number,
   }
   return {
     async run({ requests, seed, atOnce = CONCURRENCY, isLeftOut }) {
