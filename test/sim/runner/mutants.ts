@@ -315,7 +315,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a transaction is shown in its block regardless of the served head',
     file: 'src/gateway/forward/transaction-lookup.ts',
-    find: "return { kind: 'result', json: JSON.stringify(pendingObject(found)) }",
+    find: 'return { ...response, json: JSON.stringify(pendingObject(found)) }',
     replace: 'return response',
     caughtBy: ['P4'],
     scenario: 'reorgs',
