@@ -4,11 +4,12 @@ import { readExpectedChain } from '#cli/shared/expected-chain.ts'
 import { readGenesisBlock } from '#cli/shared/genesis-file.ts'
 import { wrap } from '#cli/shared/options/help.ts'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
+import { Fault } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { redactUrl } from '#lib/url-format.ts'
 import { masterOptions } from '#master/options.ts'
 import type { Finding } from '#master/profile/findings.ts'
-import { examineClient } from './examine.ts'
+import { type Examination, examineClient } from './examine.ts'
 
 const { clientUrl, clientHeadsUrl, clientTimeoutMs, chain, genesisPath } = masterOptions
 const options = {
@@ -43,16 +44,17 @@ export const doctorCommand = defineCommand({
   options,
   async run({ values }) {
     installCommittedWasm()
-    const { profile, findings } = await examineClient({
+    const examining = examineClient({
       ...values,
       genesis: values.genesisPath === undefined ? undefined : readGenesisBlock(values.genesisPath),
       expected: readExpectedChain(values),
       checksPeerPort: true,
     })
+    const { profile, findings } = await (values.json ? examining.catch(toFailedFinding) : examining)
     const { status, exitCode, text } =
       VERDICTS.find((one) => findings.some(({ status }) => status === one.status)) ?? VERDICTS[3]
     const client = redactUrl(values.clientUrl)
-    const title = `${profile.version ?? 'Unnamed client'} at ${client}, block ${profile.head}`
+    const title = `${profile?.version ?? 'Unnamed client'} at ${client}, block ${profile?.head}`
     process.stdout.write(
       values.json
         ? `${JSON.stringify({ status, client, findings, profile }, null, 2)}\n`
@@ -61,6 +63,13 @@ export const doctorCommand = defineCommand({
     process.exitCode = exitCode
   },
 })
+
+/** Reports a client that cannot be examined at all as a finding, so that a script always gets JSON. */
+function toFailedFinding(error: unknown): { profile: null; findings: Examination['findings'] } {
+  if (!(error instanceof Fault)) throw error
+  const { message: text, code } = error
+  return { profile: null, findings: [{ topic: 'connection', status: 'failed', text, code }] }
+}
 
 /** Renders findings as a table. A remedy is never wrapped, so that its flags can be copied. */
 export function renderFindings(findings: readonly Finding[]): string {

@@ -26,6 +26,8 @@ test('doctor finds nothing wrong with geth over IPC, except another chain', need
   const foreign = await DroverProcess.run('doctor', '--client', ipc, '--chain', 'mainnet')
   assert.equal(foreign.code, 1)
   assert.match(foreign.output, /^failed +rules +--chain mainnet expects chain ID 1\b/m)
+  const absent = await DroverProcess.run('doctor', '--client', `${ipc}.absent`, '--json')
+  assert.deepEqual([absent.code, JSON.parse(absent.output).findings[0].topic], [1, 'connection'])
 })
 
 test(

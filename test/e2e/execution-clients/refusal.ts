@@ -64,9 +64,6 @@ export async function assertRefused(
 
 /** Returns what `drover doctor` advised for each failure. A finding without a separate remedy has it in its text. */
 function predictedTexts({ output }: ExitResult): string[] {
-  // Without a basic method there is no profile, and the command fails with an error instead of findings.
-  const [basic] = /enable the client's eth API, .*? pass eth_\w+/.exec(output.replaceAll(/\s+/g, ' ')) ?? []
-  if (basic !== undefined) return [basic]
   const { findings } = JSON.parse(output) as { findings: { status: string; text: string; remedy?: string }[] }
   return findings
     .filter(({ status }) => status === 'failed')
