@@ -130,6 +130,7 @@ for (const fork of ['osaka', 'amsterdam'] as const)
       }
       const readBack = {
         canonical: () => [generation.base],
+        heads: () => undefined,
         base: () => generation,
         generation: () => ({ body: generation }),
       } as unknown as ReadBack
