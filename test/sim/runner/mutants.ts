@@ -90,8 +90,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     file: 'src/feed/fork-choice/head-selection.ts',
     find: 'event.head.number < state.head.number) return []',
     replace: 'path.blocks.length === 0) return []',
-    caughtBy: ['P3'],
-    scenario: 'dishonest-master',
+    test: ['src/feed/fork-choice/machine.test.ts', 'agrees with the reference implementation'],
   },
   {
     name: 'trust: a replica keeps a void block that is published again',
