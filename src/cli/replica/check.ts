@@ -26,15 +26,10 @@ import { openStore } from '#store/open-store.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { type CheckDeps, checkState, type CheckResult } from '#store/trie/check.ts'
 import { defineCommand } from '#cli/shared/command.ts'
+import { datadirOption } from '#cli/shared/options/datadir.ts'
 
 const options = {
-  dataPath: {
-    flag: 'datadir',
-    type: 'text',
-    required: true,
-    value: 'dir',
-    help: 'Data directory of a stopped master, replica or import',
-  },
+  dataPath: datadirOption('Data directory of a stopped master, replica or import'),
 } as const satisfies OptionTable
 
 export const checkCommand = defineCommand({

@@ -2,15 +2,10 @@
 import { sendAdminCommand } from './admin-commands.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
+import { datadirOption } from '#cli/shared/options/datadir.ts'
 
 const options = {
-  dataPath: {
-    flag: 'datadir',
-    type: 'text',
-    required: true,
-    value: 'dir',
-    help: 'Data directory of the running replica',
-  },
+  dataPath: datadirOption('Data directory of the running replica'),
   threadsOnly: {
     flag: 'threads-only',
     type: 'switch',

@@ -13,18 +13,13 @@ import { readFileBlocks, decodeFileHeader } from '#master/import/chain-file.ts'
 import { openStore } from '#store/open-store.ts'
 import type { Store } from '#store/store.ts'
 import { defineCommand } from '#cli/shared/command.ts'
+import { datadirOption } from '#cli/shared/options/datadir.ts'
 
 /** Number of blocks that are read from one store snapshot and written together. */
 const BATCH_BLOCKS = 64
 
 const options = {
-  dataPath: {
-    flag: 'datadir',
-    type: 'text',
-    required: true,
-    value: 'dir',
-    help: 'Data directory of a master, replica or import, which may be running',
-  },
+  dataPath: datadirOption('Data directory of a master, replica or import, which may be running'),
   to: { flag: 'to', type: 'integer', value: 'block', help: 'Last block to export (default: the head)' },
 } as const satisfies OptionTable
 

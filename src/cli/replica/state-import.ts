@@ -20,6 +20,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { describeBlock } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
 import { defineCommand } from '#cli/shared/command.ts'
+import { datadirOption } from '#cli/shared/options/datadir.ts'
 import { progressBar, startProgress, timeLeft } from '#cli/shared/progress.ts'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { printLine } from '#cli/snapshot/support/progress.ts'
@@ -45,19 +46,13 @@ import { inSnapshot, type Store } from '#store/store.ts'
 import { importPaths, openSyncedStateReader, requireFreeSpace, syncedStatePath } from './synced-state.ts'
 
 const POLL_INTERVAL_MS = 250
-/** Longer than loading the largest contract takes, during which the share stands still. */
+/** Longer than loading the largest contract takes, during which the loaded share does not grow. */
 const LOADING_STALL_MS = 30 * 60_000
 /** Lists the files from which a staging database was made, so that only the same dump resumes it. */
 const ORIGIN_FILE = 'origin.json'
 
 const options = {
-  dataPath: {
-    flag: 'datadir',
-    type: 'text',
-    required: true,
-    value: 'dir',
-    help: 'Data directory of the replica, which may be running',
-  },
+  dataPath: datadirOption('Data directory of the replica, which may be running'),
   block: {
     flag: 'block',
     type: 'integer',

@@ -7,6 +7,7 @@ import { readFile } from 'node:fs/promises'
 import { getPriority, setPriority } from 'node:os'
 import { join } from 'node:path'
 import { defineCommand } from '#cli/shared/command.ts'
+import { datadirOption } from '#cli/shared/options/datadir.ts'
 import { anyFreePort } from '#cli/dev/free-port.ts'
 import { toEnvironment, startRole, waitUntilSynced } from '#cli/snapshot/support/children.ts'
 import { holdReplica } from '#cli/snapshot/support/hold.ts'
@@ -44,13 +45,7 @@ const LOWEST_PRIORITY = 19
 const REBASE_PAUSE_MS = 1_500
 
 const options = {
-  dataPath: {
-    flag: 'datadir',
-    type: 'text',
-    required: true,
-    value: 'dir',
-    help: 'Data directory of a replica with the full state',
-  },
+  dataPath: datadirOption('Data directory of a replica with the full state'),
   ...feedAndScheduleOptions,
   keep: { ...keepOption, help: 'Prune afterwards, keeping this many snapshots (default: do not prune)' },
   loadPercent: {

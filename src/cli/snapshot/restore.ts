@@ -4,6 +4,7 @@
  */
 import { join } from 'node:path'
 import { defineCommand } from '#cli/shared/command.ts'
+import { datadirOption } from '#cli/shared/options/datadir.ts'
 import { lockLocalChunks, FREE_BYTES_MIN, openLocalChunks } from '#cli/snapshot/support/locations.ts'
 import { printLine } from '#cli/snapshot/support/progress.ts'
 import { Fault } from '#lib/fault.ts'
@@ -26,13 +27,7 @@ export const restoreCommand = defineCommand({
   operands: '[id]',
   examples: ['drover snapshot restore --snapshots ./snapshots --datadir ./r3'],
   options: {
-    dataPath: {
-      flag: 'datadir',
-      type: 'text',
-      required: true,
-      value: 'dir',
-      help: 'Data directory of the new replica',
-    },
+    dataPath: datadirOption('Data directory of the new replica'),
     basePath: baseOptions.basePath,
     trie: { flag: 'trie', type: 'switch', help: 'Build a state trie, for a replica that runs with --trie' },
     ...commonOptions,

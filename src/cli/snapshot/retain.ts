@@ -5,6 +5,7 @@
  */
 import { join } from 'node:path'
 import { defineCommand } from '#cli/shared/command.ts'
+import { datadirOption } from '#cli/shared/options/datadir.ts'
 import { requireTrimSecret } from '#cli/shared/feed.ts'
 import { trimSecretOptions } from '#cli/shared/secret.ts'
 import { replayAsMaster } from '#cli/snapshot/support/master.ts'
@@ -51,13 +52,7 @@ const CLIENT_MARGIN_MS = 600_000
 const options = {
   ...feedAndScheduleOptions,
   feed: { ...feedAndScheduleOptions.feed, required: true },
-  dataPath: {
-    flag: 'datadir',
-    type: 'text',
-    required: true,
-    value: 'dir',
-    help: 'Scratch directory for the test restore, with space for one replica',
-  },
+  dataPath: datadirOption('Scratch directory for the test restore, with space for one replica'),
   retainAgeMs: {
     flag: 'retention-time',
     type: 'duration',
