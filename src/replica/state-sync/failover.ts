@@ -1,14 +1,15 @@
 /**
  * Failover between the sources of state sync. Each source backs off on its own, so one that keeps failing
- * neither delays the others nor receives many requests. The failures also explain why state sync stands still.
+ * neither delays the others nor receives many requests. The failures also explain why state sync is stalled.
  */
+import { Backoff } from '#lib/backoff.ts'
 import type { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import { SYNC_BACKOFF_MAX_MS } from './limits.ts'
 import type { SourceCandidate } from './source.ts'
 
-const RETRY_MS_MIN = 250
+const RETRY = { minMs: 250, maxMs: SYNC_BACKOFF_MAX_MS }
 /** Members start in any order, so failures are reported only after they have lasted this long. */
 const STALL_GRACE_MS = 15_000
 /** Pause after a source had nothing new. */
@@ -34,8 +35,8 @@ export interface SyncProblem {
 
 interface SourceRecord {
   readonly retryAtMs: number
-  /** Consecutive failures. */
-  readonly failures: number
+  /** Present after a failure. */
+  readonly backoff?: Backoff
   readonly fault?: Fault
 }
 
@@ -82,7 +83,7 @@ export class Failover {
 
   /** Records that `source` works but has nothing new, like a replica that is still syncing. */
   hadNothingNew({ name }: SourceCandidate): void {
-    this.#records.set(name, { retryAtMs: this.#deps.clock.nowMs() + POLL_INTERVAL_MS, failures: 0 })
+    this.#records.set(name, { retryAtMs: this.#deps.clock.nowMs() + POLL_INTERVAL_MS })
     if (this.#hasNoSource) this.succeeded()
   }
 
@@ -104,9 +105,10 @@ export class Failover {
   #backOff(source: string, fault: Fault): void {
     const { clock, log } = this.#deps
     const { code, message: reason } = fault
-    const { failures = 0, fault: last } = this.#records.get(source) ?? {}
-    const pauseMs = UNUSABLE_RETRY_MS[code] ?? Math.min(SYNC_BACKOFF_MAX_MS, RETRY_MS_MIN * 2 ** failures)
-    this.#records.set(source, { retryAtMs: clock.nowMs() + pauseMs, failures: failures + 1, fault })
+    const { backoff = new Backoff(RETRY), fault: last } = this.#records.get(source) ?? {}
+    const backoffMs = backoff.nextMs()
+    const pauseMs = UNUSABLE_RETRY_MS[code] ?? backoffMs
+    this.#records.set(source, { retryAtMs: clock.nowMs() + pauseMs, backoff, fault })
     const level = last?.code === code ? 'debug' : WARNED.test(code) ? 'warn' : 'info'
     log[level]('skipping state sync source', { source, code, reason })
   }
