@@ -4,7 +4,7 @@
  * that callers retry.
  */
 import type { BodyHandler } from '#rpc/subscriptions/response-texts.ts'
-import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { Clock } from '#io/clock.ts'
 import type { HttpHandler, HttpRequest } from '#io/net/http.ts'
 import type { ScrapableMeter } from '#io/meter.ts'

@@ -2,7 +2,7 @@
  * Context of one request on a link server. Its abort signal and deadline timer are created lazily, because
  * most requests complete synchronously and need neither.
  */
-import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 
 /** @typeParam Head the head at which a replica serves the request; undefined on a master */

@@ -6,7 +6,7 @@
  */
 import type { Burst } from '#chain/block/head-context.ts'
 import type { BufferPool } from '#lib/buffer-pool.ts'
-import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import { TransientMap } from '#lib/transient-map.ts'
 import type { Clock } from '#io/clock.ts'
 import type { MemoryGuard } from '#io/memory-guard.ts'

@@ -1,6 +1,6 @@
 /** Options and dependencies that a replica or master passes to its link server. */
 import type { HeadMove } from '#chain/block/head-move.ts'
-import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { Exchange } from '#net/exchange.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'

@@ -7,7 +7,7 @@
  */
 import { createCallerResolver } from '#lib/fairness/caller-address.ts'
 import { Fault } from '#lib/fault.ts'
-import { type CallerKey, toCallerKey } from '#lib/fairness/fair-share-quota.ts'
+import { type CallerKey, toCallerKey } from '#lib/fairness/caller-key.ts'
 import { CODE, errorText, type RpcError } from './errors.ts'
 import { json, RETRY_AFTER, type RpcHttpRequest, type RpcHttpResponse } from './http.ts'
 import { rpcLimits } from './limits.ts'

@@ -5,7 +5,8 @@
  * per caller, and queued callers are served round-robin.
  */
 import { RoundRobinQueue } from '#lib/fairness/round-robin-queue.ts'
-import { type CallerKey, FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
+import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 import { TransientMap } from '#lib/transient-map.ts'
 import type { Caller } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'

@@ -4,7 +4,7 @@
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
-import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import { type LinkServer, startLinkServer } from '#link/server.ts'
 import type { PendingSource } from '#link/server-deps.ts'
 import { createPrng } from '#lib/prng.ts'

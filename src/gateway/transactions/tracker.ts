@@ -3,7 +3,7 @@
  * replaced or dropped ones. Their count, size and age are bounded. A private transaction is visible only to
  * the caller that sent it.
  */
-import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { Clock } from '#io/clock.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { SenderNonce } from './raw-transaction.ts'

@@ -3,7 +3,7 @@
  * then another reads it once.
  */
 import type { ByteStream } from '#lib/byte-stream.ts'
-import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
 
 export interface Spools {
   /** Creates an empty spool that counts against this caller's quota, and returns its name. */

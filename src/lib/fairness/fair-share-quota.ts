@@ -8,12 +8,7 @@
  *
  * A single caller can use four fifths. The last slot is always reserved for a caller that holds nothing.
  */
-
-/**
- * Identifies a caller, also across processes: the 32-bit result of `toCallerKey`. Undefined for a process's
- * own work.
- */
-export type CallerKey = number | undefined
+import type { CallerKey } from './caller-key.ts'
 
 const HELD_PER_FREE_MAX = 4
 
@@ -45,11 +40,4 @@ export class FairShareQuota {
   release(caller: CallerKey, amount = 1): void {
     this.acquire(caller, -amount)
   }
-}
-
-/** Hashes a caller's address with 32-bit FNV-1a. Callers whose keys collide merely share one quota. */
-export function toCallerKey(address: string): number {
-  let hash = 0x811c9dc5
-  for (let i = 0; i < address.length; i++) hash = Math.imul(hash ^ address.charCodeAt(i), 0x01000193)
-  return hash >>> 0
 }

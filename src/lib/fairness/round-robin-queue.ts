@@ -1,5 +1,5 @@
 /** Fair queueing between callers. */
-import type { CallerKey } from './fair-share-quota.ts'
+import type { CallerKey } from './caller-key.ts'
 
 /**
  * Queues items per caller and serves the callers round-robin, so that one caller's backlog does not delay

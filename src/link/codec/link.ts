@@ -69,7 +69,7 @@ export interface LinkRequest {
   readonly body: Uint8Array
   /** The caller's span (W3C Trace Context), if the request is traced. */
   readonly traceparent?: string | undefined
-  /** Identifies the end user, for fair-share quotas (lib/fairness/fair-share-quota.ts). */
+  /** Identifies the end user, for fair-share quotas (lib/fairness/caller-key.ts). */
   readonly client?: number | undefined
 }
 

@@ -4,7 +4,8 @@
  * permits, and queued callers are served round-robin.
  */
 import { RoundRobinQueue } from '#lib/fairness/round-robin-queue.ts'
-import { type CallerKey, FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
+import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 import { masterLimits } from '#master/limits.ts'
 
 /** Forwarded reads, or transactions, in flight. Below FORWARDED_IN_FLIGHT_MAX, so neither starves the other. */

@@ -4,7 +4,7 @@
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
-import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { Clock } from '#io/clock.ts'
 import { collectBody } from '#io/net/http.ts'
 import type { BlockPart } from '#rpc/subscriptions/machine/event-queue.ts'

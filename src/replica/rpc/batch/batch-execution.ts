@@ -7,7 +7,7 @@
  */
 import { assert } from '#lib/assert.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
-import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Meter } from '#io/meter.ts'

@@ -5,7 +5,8 @@
  * Without it, many long requests would each advance a little while holding their partial results, and none
  * would finish. A small request would wait for one time slice of each.
  */
-import { type CallerKey, FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
+import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 
 export interface LongRequestLimiter {
   /**

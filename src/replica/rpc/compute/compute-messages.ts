@@ -3,7 +3,7 @@
  * head of its request, so that it reads the same block wherever it runs.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { Call } from '#rpc/envelope.ts'

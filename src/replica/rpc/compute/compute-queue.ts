@@ -7,7 +7,8 @@
  * retried once. A cancelled call is dequeued or signalled to stop, and a worker that overruns its deadline is
  * killed. A trace that misses state keeps its queue slot while the state is fetched, then runs again.
  */
-import { type CallerKey, FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
+import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Mailbox } from '#io/mailbox.ts'

@@ -2,7 +2,7 @@
  * Offloads heavy calls from an RPC thread to the compute workers. A call that exceeds its time on the RPC
  * thread is rerun on a worker, at the same head.
  */
-import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { Mailbox } from '#io/mailbox.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { type ByteStream, concatStreams } from '#lib/byte-stream.ts'

@@ -3,7 +3,8 @@
  * (link/filter-records.ts). Filters that are not polled expire, least recently polled first.
  */
 import { fromUtf8 } from '#lib/bytes.ts'
-import { type CallerKey, FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
+import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 import type { FilterRequest, FilterRecord, FilterStatus } from '#link/filter-records.ts'
 import type { LinkHandler } from '#link/server-deps.ts'
 import type { Clock } from '#io/clock.ts'

@@ -1,7 +1,7 @@
 /** The replica's HTTP handler: serves JSON-RPC and the health and metrics endpoints. */
 import { assert } from '#lib/assert.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
-import type { CallerKey } from '#lib/fairness/fair-share-quota.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { HttpHandler, HttpRequest } from '#io/net/http.ts'
 import type { Logger } from '#io/logger.ts'
 import type { RpcResponse, ResponseItem, ResponseText } from '#rpc/response.ts'
