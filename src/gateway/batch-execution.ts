@@ -46,17 +46,18 @@ import type { Transactions } from './transactions/transactions.ts'
 import type { Caller } from '#link/requests.ts'
 import type { RouteResult, Router } from './routing/router.ts'
 import { gatewayLimits } from './limits.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 
 const FORWARDED_BYTES_MAX = gatewayLimits.forwardedBytesMax.value
 /** How often a body is repeated so that a replica can fetch the state of a call that the client has failed. */
 const REFETCHES_MAX = 3
-const RETRY_LATER = -32005
 const TIMED_OUT = { code: -32002, message: 'request timed out' }
-const NO_MASTER = { code: RETRY_LATER, message: 'no master is available for this request, try again' }
-const NO_REPLICA = { code: RETRY_LATER, message: 'no replica is available at the current head, try again' }
-const BELOW_MIN = { code: RETRY_LATER, message: 'the served head is below X-Min-Block, try again' }
-const OVERLOADED = { code: RETRY_LATER, message: 'too many requests, try again' }
-const OUT_OF_MEMORY = gatewayError(OVERLOADED)
+const NO_MASTER = retryError('no_master')
+const NO_REPLICA = retryError('no_replica')
+const BELOW_MIN = retryError('below_min_block')
+const OVERLOADED = retryError('gateway_busy')
+const LOW_MEMORY = retryError('low_memory')
+const OUT_OF_MEMORY = gatewayError(LOW_MEMORY)
 /** No replica decodes these calls, and clients differ in the parameters that they accept. */
 const POOL_PARAMS: Readonly<Record<string, readonly Param<unknown>[]>> = {
   eth_sendRawTransaction: [required((value, index) => anyBytes(value, { index, type: 'hexutil.Bytes' }))],
@@ -228,7 +229,7 @@ export class BatchExecution {
         return request.isAtReplica === true && response === UNKNOWN ? undefined : response // see mayBeFalseNegative
       })
     let response = await this.#forwardRead(request)
-    if (response === OUT_OF_MEMORY) return failure(call, OVERLOADED)
+    if (response === OUT_OF_MEMORY) return failure(call, LOW_MEMORY)
     if (response === ON_OTHER_CHAIN) {
       this.staleHead = head
       response = undefined

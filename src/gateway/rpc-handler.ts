@@ -8,14 +8,14 @@ import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { Clock } from '#io/clock.ts'
 import type { HttpHandler, HttpRequest } from '#io/net/http.ts'
 import type { ScrapableMeter } from '#io/meter.ts'
-import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
+import { CODE, errorText } from '#rpc/errors.ts'
 import type { Span, Tracer } from '#telemetry/tracing/tracer.ts'
 import {
   handleHttp,
   createResponseRenderer,
   json,
   type Endpoints,
-  RETRY_AFTER,
+  retryResponse,
   type RpcHttpResponse,
   withHeader,
 } from '#rpc/http.ts'
@@ -32,6 +32,7 @@ import type { RequestLimits } from './batch-execution.ts'
 import type { DispatchResult, Dispatcher } from './dispatcher.ts'
 import { spanNameOf } from '#link/traced.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 
 const SERVED = { outcome: 'served' } as const
 const UNAVAILABLE = { outcome: 'unavailable' } as const
@@ -57,12 +58,8 @@ export interface RpcHandlerDeps {
   readonly tracer: Tracer | undefined
 }
 
-const TOO_MANY: RpcError = { code: CODE.limit, message: 'too many requests, try again' }
-
-const TOO_OLD: RpcError = {
-  code: CODE.limit,
-  message: 'the served head is older than X-Session or X-Max-Lag allows, try again',
-}
+const TOO_MANY = retryError('gateway_busy')
+const TOO_OLD = retryError('head_too_old')
 
 export interface RpcHandler {
   readonly http: HttpHandler
@@ -182,7 +179,7 @@ function createPostHandler(dispatch: Dispatch, deps: RpcHandlerDeps): Endpoints<
 function createRenderer(deps: RpcHandlerDeps): Finish<RpcHttpResponse> {
   const renderResponse = createResponseRenderer(deps.condition)
   return (result, caller) => {
-    if (result === undefined) return json(503, errorText('null', TOO_MANY), RETRY_AFTER)
+    if (result === undefined) return retryResponse(TOO_MANY)
     if (typeof result === 'string') return json(200, result)
     const { batch, head, verifiedNumber, retryLater, forwarded, jsons, free, sent } = result
     const block = head?.head

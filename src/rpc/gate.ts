@@ -8,9 +8,10 @@
 import { createCallerResolver } from '#lib/fairness/caller-address.ts'
 import { Fault } from '#lib/fault.ts'
 import { type CallerKey, toCallerKey } from '#lib/fairness/caller-key.ts'
-import { CODE, errorText, type RpcError } from './errors.ts'
-import { json, RETRY_AFTER, type RpcHttpRequest, type RpcHttpResponse } from './http.ts'
+import type { RpcError } from './errors.ts'
+import { retryResponse, type RpcHttpRequest, type RpcHttpResponse } from './http.ts'
 import { rpcLimits } from './limits.ts'
+import { retryError } from './retry-reasons.ts'
 
 type Head = Pick<RpcHttpRequest, 'method' | 'headers'> & { readonly remote: string }
 
@@ -62,7 +63,7 @@ export interface MessageGate {
 export type GateReason = 'memory' | 'caller_limit' | 'body_limit'
 
 /** Counts a rejection, and returns its error. */
-type Reject = (reason: GateReason, message: string) => RpcError
+type Reject = (reason: GateReason, error: RpcError) => RpcError
 
 interface Usage {
   requests: number
@@ -105,16 +106,16 @@ export function createGate(
       'options/invalid',
       `--trusted-proxies is "${trustedProxies.join()}", but must be a list of IP addresses and CIDR networks, such as 127.0.0.1,10.0.0.0/8`,
     )
-  const reject: Reject = (reason, message) => {
+  const reject: Reject = (reason, error) => {
     parts.onRejected(reason)
-    return { code: CODE.limit, message }
+    return error
   }
   const requests = new RequestQuota(options.callerRequestsMax, { isShort: parts.isShort, reject })
   const subscriptions = new SubscriptionQuota(reject)
   /** The bytes counted for each large body in flight. */
   const counted = new Map<Head, number>()
   const asResponse = (error: RpcError | undefined): RpcHttpResponse<string> | undefined =>
-    error && json(503, errorText('null', error), RETRY_AFTER)
+    error && retryResponse(error)
   return {
     enter(head) {
       if (head.method !== 'POST') return undefined
@@ -172,14 +173,11 @@ class RequestQuota {
   }
 
   enter(name: string, length: number): RpcError | undefined {
-    if (this.#isShort()) return this.#reject('memory', 'server is low on memory, try again')
+    if (this.#isShort()) return this.#reject('memory', retryError('low_memory'))
     const known = this.#callers.get(name)
     const usage = known ?? { requests: 0, bytes: 0 }
     if (usage.requests >= this.#callerRequestsMax)
-      return this.#reject(
-        'caller_limit',
-        `too many requests from this caller (max ${this.#callerRequestsMax}), try again`,
-      )
+      return this.#reject('caller_limit', retryError('caller_limit', `max ${this.#callerRequestsMax}`))
     const rejection = this.reserveBytes(usage, length)
     if (rejection !== undefined) return rejection
     usage.requests++
@@ -196,9 +194,9 @@ class RequestQuota {
     const more = largeBytes(length) - before
     if (more <= 0) return undefined
     if (usage.bytes > before && usage.bytes + more > CLIENT_BODIES_BYTES_MAX)
-      return this.#reject('body_limit', 'too many large requests from this caller, try again')
+      return this.#reject('body_limit', retryError('large_requests', 'from this caller'))
     if (this.#bytes + more > LARGE_BODIES_BYTES_MAX)
-      return this.#reject('body_limit', 'too many large requests, try again')
+      return this.#reject('body_limit', retryError('large_requests'))
     usage.bytes += more
     this.#bytes += more
     return undefined
@@ -231,10 +229,10 @@ class SubscriptionQuota {
     if (own > CLIENT_SUBSCRIPTIONS_BYTES_MAX)
       return this.#reject(
         'caller_limit',
-        'too many subscriptions from this caller, or their filters are too large',
+        retryError('subscription_limit', 'from this caller, or their filters are too large'),
       )
     if (this.#bytes + bytes > SUBSCRIPTIONS_BYTES_MAX)
-      return this.#reject('caller_limit', 'too many subscriptions, try again')
+      return this.#reject('caller_limit', retryError('subscription_limit'))
     this.#bytesByCaller.set(name, own)
     this.#bytes += bytes
     return undefined

@@ -28,6 +28,7 @@ import {
 import type { CachedFilter, FilterCache, FilterCursor } from './filter-cache.ts'
 import type { FilterRecords } from './records.ts'
 import type { LogCriteria } from './read-logs.ts'
+import { retryFailure } from '#rpc/retry-reasons.ts'
 
 /** Margin for gateways that receive the same transaction at different times. */
 const LATE_MS_MAX = 1_000
@@ -67,11 +68,12 @@ export class Filters {
     try {
       await pending.whenStarted()
       const at = await bound()
-      if (at === undefined) throw tryAgain()
+      if (at === undefined) throw retryFailure('no_replica')
       const from = { position: at.position, head: at.head }
       const filter = { ...wanted, reads: 0, cursor: this.#cursorNow(from, this.#deps.clock.nowMs()) }
       const id = randomId(random)
-      if (typeof (await records.keep(id, this.#record(filter), caller)) !== 'object') throw tryAgain()
+      if (typeof (await records.keep(id, this.#record(filter), caller)) !== 'object')
+        throw retryFailure('filter_store')
       known.put(id, filter)
       return id
     } finally {
@@ -84,7 +86,7 @@ export class Filters {
     const [id] = readParams(params, subscriptionId)
     this.#deps.known.drop(id)
     const ended = ID.test(id) && (await this.#deps.records.end(id, caller))
-    if (ended === 'unknown') throw tryAgain()
+    if (ended === 'unknown') throw retryFailure('filter_store')
     return ended
   }
 
@@ -105,9 +107,9 @@ export class Filters {
     const filter = await this.#find(id, limits.caller)
     // Without a read lease, a gateway cannot be sure that nothing has changed.
     const at = await limits.bound()
-    if (at === undefined) throw tryAgain()
+    if (at === undefined) throw retryFailure('no_replica')
     const held = await records.keep(id, this.#record(filter), limits.caller)
-    if (held === 'unknown') throw tryAgain()
+    if (held === 'unknown') throw retryFailure('filter_store')
     // Another gateway has served a poll in the meantime.
     if (held !== 'ended' && held.reads > filter.reads)
       Object.assign(filter, { reads: held.reads, cursor: this.#cursorOf(held) })
@@ -139,7 +141,7 @@ export class Filters {
     const own = known.get(id)
     if (own !== undefined) return own
     const record = ID.test(id) ? await records.find(id, caller) : null
-    if (record === 'unknown') throw tryAgain()
+    if (record === 'unknown') throw retryFailure('filter_store')
     if (record === null || record === 'ended') throw notFound()
     const { kind, param, reads } = record
     const found = known.get(id) ?? { kind, param, reads, cursor: this.#cursorOf(record) }
@@ -156,8 +158,7 @@ export class Filters {
   async #unreadable(id: string, { cursor }: CachedFilter, caller: Caller): Promise<Error> {
     const { known, records, clock } = this.#deps
     cursor.stuckAtMs ??= clock.nowMs()
-    if (clock.nowMs() - cursor.stuckAtMs < STALLED_TIMEOUT_MS)
-      return failed('limit', 'a block that this filter needs is not available from any replica, try again')
+    if (clock.nowMs() - cursor.stuckAtMs < STALLED_TIMEOUT_MS) return retryFailure('filter_block')
     known.drop(id)
     await records.end(id, caller)
     return notFound()
@@ -187,7 +188,7 @@ export class Filters {
       param === true
         ? await pendingObjects(recent, limits, RESPONSE_CHARACTERS_MAX)
         : recent.map(({ hash }) => JSON.stringify(hash))
-    if (texts.some((json) => json === null)) throw tryAgain()
+    if (texts.some((json) => json === null)) throw retryFailure('no_master')
     const next = recent[texts.length]
     const left = next === undefined ? [] : all.slice(all.indexOf(next))
     return { texts: texts.filter((json) => typeof json === 'string'), end: from, left }
@@ -223,8 +224,4 @@ function wantedBy(method: string, params: unknown): Pick<FilterRecord, 'kind' | 
 
 function notFound(): Error {
   return failed('server', 'filter not found')
-}
-
-function tryAgain(): Error {
-  return failed('limit', 'too few replicas are reachable to look up or store this filter, try again')
 }

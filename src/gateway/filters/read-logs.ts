@@ -9,6 +9,7 @@ import type { BlockChange } from '#rpc/subscriptions/machine/served-move.ts'
 import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
 import { rawFilter } from '#rpc/decode/filter.ts'
 import { CODE, failed, type RpcError, RpcFailure } from '#rpc/errors.ts'
+import { retryFailure } from '#rpc/retry-reasons.ts'
 
 /** A replica that started after a reorg lacks the removed blocks, but another replica may have them. */
 const ATTEMPTS_MAX = 4
@@ -63,7 +64,7 @@ async function listsIn(
   response: RpcResponse | undefined,
   blocks: readonly BlockChange[],
 ): Promise<readonly string[]> {
-  if (response === undefined) throw tryAgain()
+  if (response === undefined) throw retryFailure('no_replica')
   try {
     // A single error for the whole batch means that it exceeded a limit, as with criteria of thousands of
     // values.
@@ -84,14 +85,10 @@ async function listsIn(
 async function listIn(item: ResponseItem): Promise<string> {
   // A replica that lacks the oldest blocks refers an unknown hash to an execution client.
   if (item.kind === 'forward') throw failed('server', UNKNOWN_BLOCK)
-  if (item.kind === 'retry' || item.kind === 'silent') throw tryAgain()
+  if (item.kind === 'retry' || item.kind === 'silent') throw retryFailure('no_replica')
   const body = item.kind === 'responded' ? item.json : item.kind === 'encoded' ? item.parts : item.stream
   const text = fromUtf8(await collectBody({ body }))
   if (text.startsWith(BEFORE)) return text.slice(BEFORE.length, -1)
   throw new RpcFailure((JSON.parse(text) as { readonly error: RpcError }).error)
 }
 const BEFORE = '{"jsonrpc":"2.0","id":1,"result":'
-
-function tryAgain(): RpcFailure {
-  return failed('limit', 'no replica is available at the current head, try again')
-}

@@ -3,7 +3,7 @@
  * methods get their error response at once.
  */
 import { type BodyItem, type Call as RpcCall, readBody } from '#rpc/envelope.ts'
-import { errorText, type RpcError } from '#rpc/errors.ts'
+import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
 import { unknownMethod } from '#rpc/unknown-method.ts'
 import type { ResponseText } from '#rpc/response.ts'
 import { type Method, methodOf } from '#rpc/method-table.ts'
@@ -28,8 +28,6 @@ export interface Calls {
   readonly items: readonly (Call | Settled)[]
 }
 
-const RETRY_LATER = -32005
-
 /** Parses and classifies the calls of a body. For an invalid body, returns the error response instead. */
 export function readCalls(body: Uint8Array): Calls | string {
   const read = readBody(body)
@@ -48,7 +46,7 @@ export function success(call: RpcCall, { kind, json }: ForwardResponse): Settled
 }
 
 export function failure(call: RpcCall, error: RpcError): Settled {
-  const retryLater = error.code === RETRY_LATER
+  const retryLater = error.code === CODE.limit
   return call.notification ? {} : { json: errorText(call.idText, error), ...(retryLater && { retryLater }) }
 }
 

@@ -11,6 +11,7 @@ import { classifyError } from '#rpc/dialect/client-errors.ts'
 import type { ErrorKind } from '#rpc/dialect/error-table.ts'
 import { type LinkResponse, responseText } from '#link/codec/response.ts'
 import { clientUnavailable, OTHER_CHAIN, RESULT_PREFIX } from '#link/codec/master-status.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 
 export interface ForwardRequest {
   readonly method: string
@@ -82,7 +83,7 @@ export async function requestMaster(
 }
 
 /** The response if the block `at` is not on the execution client's chain. It is never sent to a caller. */
-export const ON_OTHER_CHAIN = gatewayError({ code: CODE.limit, message: OTHER_CHAIN })
+export const ON_OTHER_CHAIN = gatewayError(retryError('client_on_other_chain'))
 
 /**
  * Encodes a call as a JSON-RPC request body.

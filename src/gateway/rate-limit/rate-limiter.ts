@@ -8,6 +8,7 @@ import { type Body, type Call, readBody } from '#rpc/envelope.ts'
 import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
 import type { Account } from './token-bucket.ts'
 import type { Costs } from './costs.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 
 /** Every `UNIT_BYTES` bytes of a body cost one extra unit. */
 const UNIT_BYTES = 4_096
@@ -39,7 +40,7 @@ export const NO_SOCKET: Rejection = {
   reason: 'sockets',
   status: 429,
   waitMs: 1_000,
-  error: { code: CODE.limit, message: 'too many WebSocket connections for this API key' },
+  error: retryError('key_connections'),
 }
 
 interface ChargeOptions {
@@ -91,8 +92,8 @@ function forbidden(calls: readonly Call[], account: Account): Rejection | undefi
 export function checkRateLimit(units: number, account: Account, nowMs: number): Rejection | undefined {
   const waitMs = account.waitMs(units, nowMs)
   if (waitMs === 0) return undefined
-  const message = `rate limit exceeded: this API key is limited to ${account.terms.rate} units per second, try again`
-  return { reason: 'rate', status: 429, waitMs, error: { code: CODE.limit, message } }
+  const error = retryError('key_rate', `this API key is limited to ${account.terms.rate} units per second`)
+  return { reason: 'rate', status: 429, waitMs, error }
 }
 
 /** Encodes the error response for each call of a body, with the call's id. Notifications get none. */

@@ -10,9 +10,10 @@ import { utf8 } from '#lib/bytes.ts'
 import type { Link } from '#link/client.ts'
 import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
 import { type Call, readBody } from '#rpc/envelope.ts'
-import { CODE, errorText } from '#rpc/errors.ts'
+import { errorText } from '#rpc/errors.ts'
 import { partReadBy } from '#rpc/method-parts.ts'
 import { methodOf } from '#rpc/method-table.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 
 /** Further replicas tried for calls that the first cannot serve, before a master or upstream is used. */
 const REFERRALS_MAX = 3
@@ -84,7 +85,7 @@ type Referred = ResponseItem & { kind: 'forward' }
  * block, the caller must retry instead of concluding that the block was pruned.
  */
 function toRetry({ request }: Referred, { idText }: Call): Referred {
-  const error = { code: CODE.limit, message: 'the replica that has this data is unavailable, try again' }
+  const error = retryError('no_replica_with_data')
   return {
     kind: 'forward',
     request: JSON.stringify({ ...JSON.parse(request), isAtReplica: true }),

@@ -9,7 +9,7 @@ import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 import type { Clock } from '#io/clock.ts'
 import { anyBytes, cannotUnmarshal, goKind } from '#rpc/decode/geth-hex.ts'
 import { optional, readParams, required } from '#rpc/decode/params.ts'
-import { CODE, type RpcError, RpcFailure } from '#rpc/errors.ts'
+import { type RpcError, RpcFailure } from '#rpc/errors.ts'
 import type { Caller } from '#link/requests.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
@@ -18,6 +18,7 @@ import { type ForwardResponse, gatewayError } from '#gateway/forward/master-requ
 import type { Visibility, TransactionTracker } from './tracker.ts'
 import { senderNonceOf } from './raw-transaction.ts'
 import type { Submit } from './submit.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 
 /** geth's default timeout for `eth_sendRawTransactionSync`. */
 const TIMEOUT_MS = 20_000
@@ -101,11 +102,7 @@ export function createTransactionSender(deps: {
     async sendSync(params, { untilMs, caller }) {
       const wanted = timeoutIn(params)
       if (typeof wanted === 'object') return gatewayError(wanted)
-      if (!waiting.admits(caller.client))
-        return gatewayError({
-          code: CODE.limit,
-          message: 'too many requests are waiting for transaction receipts, try again',
-        })
+      if (!waiting.admits(caller.client)) return gatewayError(retryError('receipt_waits'))
       waiting.acquire(caller.client)
       try {
         const response = await send((params as unknown[]).slice(0, 1), { untilMs, caller })

@@ -16,13 +16,11 @@ import type { MasterSelector } from '#gateway/forward/master-selector.ts'
 import type { Endpoint } from '#gateway/forward/endpoint.ts'
 import { CODE } from '#rpc/errors.ts'
 import { senderNonceOf, transactionHash } from './raw-transaction.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 
 /** Rejections that reflect one execution client's pool or settings rather than the transaction itself. */
 const CLIENT_SPECIFIC: readonly ForwardResponse['errorKind'][] = ['poolPolicy', 'unsupported']
-export const RELAYS_UNREACHABLE = gatewayError({
-  code: CODE.limit,
-  message: 'no private relay responded, try again',
-})
+export const RELAYS_UNREACHABLE = gatewayError(retryError('no_relay'))
 const UNSIGNED = gatewayError({ code: CODE.invalidParams, message: 'not a signed transaction' })
 const NO_RELAY = gatewayError({
   code: CODE.server,

@@ -6,6 +6,7 @@
 import { fromHex, type Hex } from '#lib/bytes.ts'
 import { type LinkReader, type LinkWriter, malformed } from './bytes.ts'
 import { type LinkHead, readHead, readPassedHeads, writeHead, writePassedHeads } from './head.ts'
+import { RETRY_REASONS } from '#rpc/retry-reasons.ts'
 
 export interface MasterStatus {
   readonly kind: 'masterStatus'
@@ -149,10 +150,10 @@ export function readPending(reader: LinkReader): readonly PendingTransaction[] {
  */
 export const RESULT_PREFIX = '{"jsonrpc":"2.0","id":1,"result":'
 
-/** The message of a master's `retry` response if the block that a call is pinned to is not canonical. */
-export const OTHER_CHAIN = "the served head is not on the execution client's canonical chain"
+/** Part of a master's `retry` response if the block that a call is pinned to is not canonical. */
+export const OTHER_CHAIN = RETRY_REASONS.client_on_other_chain.message
 
-/** Returns the message of a master's `retry` response if it has not passed a call to its execution client. */
+/** Returns part of a master's `retry` response if it has not passed a call to its execution client. */
 export function clientUnavailable(state: ClientState): string {
-  return `the execution client is unavailable (${state})`
+  return `${RETRY_REASONS.client_unavailable.message} (${state})`
 }

@@ -12,7 +12,7 @@ import type { LinkHandler } from '#link/server-deps.ts'
 import type { RpcResponse } from '#rpc/response.ts'
 import { CODE } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
-import { clientUnavailable, OTHER_CHAIN, RESULT_PREFIX, type ClientState } from '#link/codec/master-status.ts'
+import { RESULT_PREFIX, type ClientState } from '#link/codec/master-status.ts'
 import type { CancellableRequest } from '#master/client/cancellable-calls.ts'
 import { isResponseTooLarge, type RpcError, type RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
@@ -26,6 +26,7 @@ import { requestAdapted } from '#master/profile/adapt-calls.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
 import { CallLimiter } from './call-limiter.ts'
 import { diagnoseError } from './diagnose-error.ts'
+import { retryError, type RetryReason } from '#rpc/retry-reasons.ts'
 
 const BODY_BYTES_MAX = masterLimits.forwardBodyBytesMax.value
 /** Methods that replicas need to trace blocks. Gateways do not forward them for callers. */
@@ -70,7 +71,7 @@ export function createForwarder(deps: {
     // Use geth's message, because other clients word this error differently.
     if (!Array.isArray(list)) return failure({ code: -32602, message: 'non-array args' })
     const state = clientState()
-    if (state !== 'connected') return retryLater(clientUnavailable(state))
+    if (state !== 'connected') return retryLater('client_unavailable', state)
     const isDoubtedProof = method === 'eth_getProof' && deps.profile?.()?.stateproofs.kind === 'refused'
     if (isDoubtedProof && sinceRefusedProof !== undefined && ++sinceRefusedProof < REFUSED_PROOFS_PER_RETRY)
       return failure(methodNotFound(method))
@@ -82,8 +83,9 @@ export function createForwarder(deps: {
     await semaphore.acquire()
     try {
       // A transaction is still sent to this client if another master has responded first.
-      if (work.signal.aborted && !isTransaction) return retryLater('the call was cancelled')
-      if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
+      if (work.signal.aborted && !isTransaction)
+        return retryLater('client_unavailable', 'the call was cancelled')
+      if (!(await isOnChain(client, at))) return retryLater('client_on_other_chain')
       const isDedicated = cancellableRequest !== undefined && UNBOUNDED_RESPONSE.test(method)
       const request: ExecutionClient['request'] = (name, values) =>
         isDedicated
@@ -92,7 +94,7 @@ export function createForwarder(deps: {
       const own = await requestAdapted(request, deps.profile?.(), [method, list])
       const outcome = await diagnoseError(client, own, { method, params: list, hasProofs: !isDoubtedProof })
       if (isDoubtedProof) sinceRefusedProof = isRefusal(outcome) ? 0 : undefined
-      if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
+      if (!(await isOnChain(client, at))) return retryLater('client_on_other_chain')
       if ('result' in outcome)
         return toResponse(
           'responded',
@@ -100,11 +102,13 @@ export function createForwarder(deps: {
         )
       const error = toGethError(method, outcome.error, list)
       const kind = classifyError(error)
-      return kind === 'overloaded' || kind === 'unavailable' ? retryLater(error.message) : failure(error)
+      return kind === 'overloaded' || kind === 'unavailable'
+        ? retryLater('client_unavailable', error.message)
+        : failure(error)
     } catch (error) {
       if (faultCode(error) === undefined) throw error
       if (faultCode(error) === 'net/response-too-large') return failure(TOO_LARGE)
-      return retryLater(messageOf(error)) // the client is unreachable or slow
+      return retryLater('client_unavailable', messageOf(error)) // the client is unreachable or slow
     } finally {
       semaphore.release()
       limiter.release(work.client)
@@ -149,8 +153,8 @@ function failure(error: RpcError): RpcResponse {
 }
 
 /** Builds a response that makes the gateway retry on another master. */
-function retryLater(message: string): RpcResponse {
-  return toResponse('retry', errorResponse({ code: -32005, message }))
+function retryLater(reason: RetryReason, detail?: string): RpcResponse {
+  return toResponse('retry', errorResponse(retryError(reason, detail)))
 }
 
 function errorResponse(error: RpcError): string {

@@ -11,14 +11,12 @@ import type { ResponseText } from '#rpc/response.ts'
 import type { BodyItem, Call } from '#rpc/envelope.ts'
 import { CODE, errorText, type RpcError, RpcFailure } from '#rpc/errors.ts'
 import { subscriptionLimits } from './limits.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 
 const RESPONSE_BYTES_MAX = subscriptionLimits.webSocketResponseBytesMax.value
 const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
-const QUOTA_EXCEEDED: RpcError = {
-  code: CODE.limit,
-  message: 'too many large responses in flight, try again',
-}
-const INTERRUPTED: RpcError = { code: CODE.limit, message: 'response was interrupted, try again' }
+const QUOTA_EXCEEDED = retryError('large_responses')
+const INTERRUPTED = retryError('response_interrupted')
 
 /** Response objects in call order, without notifications, or one error that applies to every call. */
 export type SocketResponse =

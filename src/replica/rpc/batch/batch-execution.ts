@@ -43,6 +43,7 @@ import type { Cursor } from '#replica/rpc/view/result-page.ts'
 import { streamPages } from '#replica/rpc/compute/streamed-pages.ts'
 import type { ResultCache } from '#replica/rpc/view/result-cache.ts'
 import type { SharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 
 /** A batch yields to the event loop after this time slice. */
 const SLICE_MS_MAX = 20
@@ -59,7 +60,7 @@ const HEAVY_WAIT_MS_MAX = replicaRpcLimits.computeQueueTimeoutMs.value
 export const INLINE_CALL_MS_MAX = 3
 /** Longest single pause that is treated as preemption and not charged to the call. */
 export const PAUSE_MS_MAX = 20
-const TOO_MANY = 'too many heavy calls are queued, try again'
+const TOO_MANY = retryError('replica_busy')
 const FAILED: RpcError = { code: CODE.internal, message: 'internal error' }
 
 export interface BatchDeps {
@@ -241,7 +242,7 @@ export class BatchExecution implements RpcContext {
         this.#add(outcome.item)
         if (outcome.free !== undefined) this.#releasers.push(outcome.free)
       } else if (this.#mayWait) return { kind: 'tooLow', number: outcome.number }
-      else this.#add(retryLater(item.call, notYetServedMessage(outcome.number)).item)
+      else this.#add(retryLater(item.call, notYetServed(outcome.number)).item)
     }
     const block = this.head.head
     const verifiedNumber = Math.min(this.snapshot.heads.verified.number, block.number)
@@ -398,7 +399,7 @@ function offloadError(
 ): CallResponse {
   switch (outcome.kind) {
     case 'tooLow':
-      return retryLater(call, notYetServedMessage(outcome.number))
+      return retryLater(call, notYetServed(outcome.number))
     case 'full':
       return retryLater(call, TOO_MANY)
     case 'failed':
@@ -406,6 +407,6 @@ function offloadError(
   }
 }
 
-export function notYetServedMessage(number: number): string {
-  return `block ${number} is not available on this replica yet, try again`
+export function notYetServed(number: number): RpcError {
+  return retryError('block_not_applied', `block ${number}`)
 }

@@ -219,7 +219,7 @@ test('during a large reorg, gateway requests are rejected and direct requests wa
   await clock.advance(replicaRpcLimits.blockWaitMaxMs.value)
   const { code, message } = error((await late)[0])
   assert.equal(code, -32005)
-  assert.match(message, /large reorg/)
+  assert.match(message, /reorg in progress/)
   const waiting = items(call('eth_blockNumber'))
   write((writer) => writer.setCatchingUpTo(undefined))
   commit(grow())
@@ -308,7 +308,7 @@ test('a call whose block arrives too late gets a retryable error while the rest 
   assert.equal(late?.kind, 'retry')
   assert.deepEqual(error(late), {
     code: -32005,
-    message: 'block 2 is not available on this replica yet, try again',
+    message: 'the block is not available on this replica yet (block 2), try again',
   })
   assert.equal(result(early), '0x1')
 })
@@ -360,7 +360,7 @@ test('requests fail as not ready until the replica reaches the end of the feed',
   const body = utf8(JSON.stringify([call('eth_blockNumber'), 5]))
   const response = await handler.handle(body, { signal: new AbortController().signal })
   assert.ok('items' in response)
-  const message = 'not ready: catching up, at feed position 7 of 9'
+  const message = 'not ready: catching up (at feed position 7 of 9), try again'
   assert.deepEqual(error(response.items[0]), { code: -32005, message })
   assert.equal(response.items[0]?.kind, 'retry')
   assert.equal(error(response.items[1]).code, -32600)
@@ -416,7 +416,7 @@ test('a head whose state is pruned yields notHeld instead of being forwarded at 
   assert.equal(item?.kind, 'retry')
   assert.deepEqual(error(item), {
     code: -32005,
-    message: 'the state of block 2 has been pruned on this replica, try again',
+    message: 'the state of the safe or finalized block has been pruned on this replica (block 2), try again',
   })
 })
 

@@ -10,12 +10,7 @@ import type { HeadContext } from '#chain/block/head-context.ts'
 import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
 import { type Body, readBody } from '#rpc/envelope.ts'
 import type { Snapshot } from '#store/snapshot.ts'
-import {
-  type BatchDeps,
-  type BatchOutcome,
-  notYetServedMessage,
-  type RequestContext,
-} from './batch-execution.ts'
+import { type BatchDeps, type BatchOutcome, notYetServed, type RequestContext } from './batch-execution.ts'
 import { type BatchOptions, type BatchExecutor, createBatchExecutor } from './batch-executor.ts'
 import { retryLater } from '#replica/rpc/call/run-call.ts'
 import { createServedHeads } from '#replica/rpc/view/served-heads.ts'
@@ -23,6 +18,8 @@ import { finalizedHeadFor } from './finalized-reads.ts'
 import { inSnapshot } from '#store/store.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
+import type { RpcError } from '#rpc/errors.ts'
 
 /** How long a request waits for a block that is announced but not served yet. */
 export const WAIT_MS_MAX = replicaRpcLimits.blockWaitMaxMs.value
@@ -139,12 +136,12 @@ async function handleAsync(
     if (outcome.kind === 'responded') return outcome.response
     if (outcome.kind === 'busy')
       // A gateway can try other replicas. Retry items would make it query this one again at the next head.
-      return request.head === undefined ? retryAll(body, 'too many long requests, try again') : OVERLOADED
+      return request.head === undefined ? retryAll(body, retryError('replica_busy')) : OVERLOADED
     const leftMs = untilMs - clock.nowMs()
     if (outcome.kind === 'notHeld') {
       if (request.head !== undefined) return outcome
-      if (attempts++ === REORG_RESTARTS_MAX) return retryAll(body, 'chain reorg in progress, try again')
-    } else if (!mayWait) return retryAll(body, notReadyMessage(outcome))
+      if (attempts++ === REORG_RESTARTS_MAX) return retryAll(body, retryError('reorg'))
+    } else if (!mayWait) return retryAll(body, notReadyError(outcome))
     else if (changed === undefined)
       changed = waitForChange(deps, leftMs) // check once more: the head may have changed before we subscribed
     else {
@@ -156,23 +153,21 @@ async function handleAsync(
   }
 }
 
-function retryAll({ batch, items }: Calls, message: string): RpcResponse {
+function retryAll({ batch, items }: Calls, error: RpcError): RpcResponse {
   return {
     batch,
     items: items.map((item) =>
-      item.kind === 'call' ? retryLater(item.call, message).item : { kind: 'responded', json: item.json },
+      item.kind === 'call' ? retryLater(item.call, error).item : { kind: 'responded', json: item.json },
     ),
   }
 }
 
-function notReadyMessage(outcome: Extract<BatchOutcome, { kind: 'tooLow' | 'switching' }>): string {
-  return outcome.kind === 'tooLow'
-    ? notYetServedMessage(outcome.number)
-    : 'not ready: applying a large reorg, try again'
+function notReadyError(outcome: Extract<BatchOutcome, { kind: 'tooLow' | 'switching' }>): RpcError {
+  return outcome.kind === 'tooLow' ? notYetServed(outcome.number) : retryError('reorg')
 }
 
-function catchingUp(sharedStatus: SharedStatus): string {
-  return `not ready: catching up, at feed position ${sharedStatus.applied()} of ${sharedStatus.feedEnd()}`
+function catchingUp(sharedStatus: SharedStatus): RpcError {
+  return retryError('catching_up', `at feed position ${sharedStatus.applied()} of ${sharedStatus.feedEnd()}`)
 }
 
 function waitForChange({ onceChanged, clock }: RpcHandlerDeps, withinMs: number): Promise<void> {

@@ -30,6 +30,7 @@ import { SpooledResult } from '#replica/rpc/view/trace-output.ts'
 import type { StateNeed } from '#replica/rpc/state-fetch/state-need.ts'
 import { rawFilter } from '#rpc/decode/filter.ts'
 import { blockSelector, hash32 } from '#rpc/decode/params.ts'
+import { retryError, retryFailure } from '#rpc/retry-reasons.ts'
 
 const NULL_IF_UNKNOWN = /^trace_(transaction|get|replayBlockTransactions)$/
 
@@ -95,7 +96,8 @@ export function runCall(call: Call, context: RpcContext, methods: Methods, log: 
       }
     }
     if (error instanceof BlockNotYetServed || error instanceof OffloadRequired) return error
-    if (error instanceof TaggedStatePruned) return retryLater(call, error.message)
+    if (error instanceof TaggedStatePruned)
+      return retryLater(call, retryError('tagged_state_pruned', `block ${error.number}`))
     if (error instanceof DeadlineExceeded) return failure(call, TIMED_OUT)
     if (error instanceof HeadUnavailable) throw error
     log.error('a call failed', {
@@ -123,10 +125,9 @@ function forwardUnstored(call: Call, context: RpcContext): CallResponse {
   const unknown = part === 'all' ? precheckTrace(call, context) : undefined
   if (unknown !== undefined && NULL_IF_UNKNOWN.test(call.method)) return success(call, null)
   if (unknown !== undefined) throw failed('server', unknown)
-  const message = `${call.method} needs a replica with --serve ${part}, and none has responded`
   return forward(
     call,
-    { error: { code: CODE.limit, message } },
+    { error: retryError('no_replica_with_data', `${call.method} needs --serve ${part}`) },
     part === 'all' ? forwardedRequest(call, context) : plainRequest(call),
   )
 }
@@ -187,12 +188,12 @@ export function failure(call: Call, error: RpcError): CallResponse {
   return { item, errorCode: error.code }
 }
 
-/** Builds a retryable error response (-32005). */
-export function retryLater(call: Call, message: string): CallResponse {
+/** Builds the response for an error from `retryError`. A gateway tries another replica or the next head. */
+export function retryLater(call: Call, error: RpcError): CallResponse {
   const item: ResponseItem = call.notification
     ? SILENT
-    : { kind: 'retry', json: errorText(call.idText, { code: CODE.limit, message }) }
-  return { item, errorCode: CODE.limit }
+    : { kind: 'retry', json: errorText(call.idText, error) }
+  return { item, errorCode: error.code }
 }
 
 const SILENT: ResponseItem = { kind: 'silent' }
@@ -233,7 +234,7 @@ function precheckTrace({ method, params }: Call, context: RpcContext): string | 
 
 function isUnknownTransaction(hash: Uint8Array, { snapshot, head }: RpcContext): boolean {
   if (snapshot.holds === 'state')
-    throw failed('limit', 'no replica with --serve index has responded, try again')
+    throw retryFailure('no_replica_with_data', 'a lookup by transaction needs --serve index')
   const number = snapshot.transaction(hash)?.number
   // On an attached cluster, an unknown transaction may be older than the store.
   return number === undefined ? snapshot.chainFrom === 0 : number > head.head.number

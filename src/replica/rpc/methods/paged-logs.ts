@@ -37,6 +37,7 @@ import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { LOG_BLOCKS_MAX, LOGS_MAX, visitCandidates } from './logs.ts'
 import { type RpcContext, findNumber, headerAt } from '#replica/rpc/view/rpc-context.ts'
 import { branchTo } from '#replica/rpc/view/side-chain.ts'
+import { retryFailure } from '#rpc/retry-reasons.ts'
 
 const PAGE_BYTES_MAX = replicaRpcLimits.logPageBytesMax.value
 const SHAPE = [
@@ -113,8 +114,7 @@ function pathToCanonical(
   context: RpcContext,
   { from, to, block, isRemoved, logIndex }: Cursor,
 ): { readonly segments: readonly Segment[]; readonly reached: number } {
-  if (to.position > context.head.position)
-    throw failed('limit', 'this cursor cannot be served now, try again')
+  if (to.position > context.head.position) throw retryFailure('cursor_ahead')
   const left = isRemoved ? from.head : block
   const snapshot = chainOf(context, left)
   if (snapshot.hashAt(block.number) !== block.hash || block.number > left.number)
@@ -140,9 +140,7 @@ function chainOf(context: RpcContext, block: BlockRef): Snapshot {
   if (!isAbove && snapshot.hashAt(block.number) === block.hash) return snapshot
   const branch = branchTo(block.hash, head.head, context)
   if (branch?.head.number === block.number) return branch.snapshot
-  throw isAbove
-    ? failed('limit', 'this cursor cannot be served now, try again')
-    : unknownCursor(head.finalized)
+  throw isAbove ? retryFailure('cursor_ahead') : unknownCursor(head.finalized)
 }
 
 /**

@@ -33,7 +33,7 @@ import {
 } from '#rpc/decode/trace-filter.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { JsonBytes } from '#rpc/encode/json-bytes.ts'
-import { CODE, failed } from '#rpc/errors.ts'
+import { failed } from '#rpc/errors.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { FilterProgress } from '#replica/rpc/state-fetch/state-need.ts'
@@ -45,6 +45,7 @@ import { type RpcContext, ForwardRequired } from '#replica/rpc/view/rpc-context.
 import { callContext, callMergeRule } from './call-context.ts'
 import { type Replayable, type TraceSource, withSource } from './parity-sources.ts'
 import { createLocatedTracer, createReplayTracer, type FlatTrace } from './parity-tracer.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 
 const BLOCKS_MAX = replicaRpcLimits.traceFilterBlocksMax.value
 const AT = optional<BlockSelector>(blockSelector, LATEST)
@@ -261,9 +262,11 @@ function filterTraces(context: RpcContext, filter: TraceFilter): Json {
       }
   } catch (error) {
     if (!(error instanceof ForwardRequired) || error.need === undefined) throw error
-    const message = `the state for block ${next} was not fetched in time: try again, or request a shorter range`
     const need = { ...error.need, progress: { next, last, toSkip, found, bytes } }
-    throw new ForwardRequired({ error: { code: CODE.limit, message } }, need)
+    throw new ForwardRequired(
+      { error: retryError('trace_state', `block ${next}; a shorter range needs less`) },
+      need,
+    )
   }
   return found as Json
 }

@@ -27,6 +27,7 @@ import type { StateNeed, SuppliedState } from '#replica/rpc/state-fetch/state-ne
 import { type Branch, branchTo } from './side-chain.ts'
 import type { ResultCache } from './result-cache.ts'
 import type { Paging } from './result-page.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 
 const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
 /** History seeks per key allowed on an RPC thread. `finalized` on a 200 ms chain needs about 400. */
@@ -70,9 +71,7 @@ export function prunedHistory({ snapshot }: Pick<RpcContext, 'snapshot'>): Forwa
  * start block, or the start block itself. The fallback error is retryable.
  */
 export function notSynced(): ForwardRequired {
-  const message =
-    'data not available: not synced to this replica, and no execution client has responded, try again'
-  return new ForwardRequired({ error: { code: CODE.limit, message } })
+  return new ForwardRequired({ error: retryError('not_synced') })
 }
 
 /**
@@ -129,9 +128,11 @@ export class DeadlineExceeded extends Error {
  */
 export class TaggedStatePruned extends Error {
   override name = 'TaggedStatePruned'
+  readonly number: number
 
   constructor(number: number) {
-    super(`the state of block ${number} has been pruned on this replica, try again`)
+    super(`the state of block ${number} has been pruned on this replica`)
+    this.number = number
   }
 }
 

@@ -10,6 +10,7 @@ import { failed } from '#rpc/errors.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { RpcContext } from './rpc-context.ts'
 import { ResultPage } from './result-page.ts'
+import { retryFailure } from '#rpc/retry-reasons.ts'
 
 const HELD_BYTES_MAX = replicaRpcLimits.traceBytesMax.value
 const STEPS_BYTES_MAX = replicaRpcLimits.traceStepsBytesMax.value
@@ -63,8 +64,7 @@ export function writeTrace(
   const spill = (): void => {
     spooled.reserve(out.length)
     name ??= spools.create(client)
-    if (!spools.append(name, out.view()))
-      throw failed('limit', 'not enough disk space on this replica for a large trace, try again')
+    if (!spools.append(name, out.view())) throw retryFailure('trace_disk')
     out.reset()
   }
   try {

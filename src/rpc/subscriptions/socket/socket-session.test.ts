@@ -321,7 +321,7 @@ test("SocketSession counts long criteria towards the caller's quota until it uns
   second.emitMessage(wide)
   await settle()
   assert.equal(first.received.filter((one) => 'result' in (one as object)).length, fitting)
-  assert.match(JSON.stringify(second.received), /-32005.*too many subscriptions from this caller/)
+  assert.match(JSON.stringify(second.received), /-32005.*too many subscriptions \(from this caller/)
   first.disconnect()
   second.emitMessage(wide)
   await settle()

@@ -30,6 +30,7 @@ import {
   type TraceChainDeps,
   type TraceReader,
 } from '#rpc/subscriptions/trace/trace-chain.ts'
+import { retryFailure } from '#rpc/retry-reasons.ts'
 
 const SUBSCRIPTIONS_MAX = subscriptionLimits.subscriptionsMax.value
 /** Notifications held until eth_subscribe has responded. A full replay with cursors fits twice. */
@@ -128,7 +129,7 @@ export class SocketSubscriptions {
         'pending transactions are not available on a replica: subscribe at a gateway',
       )
     if (canStart !== undefined && request.kind !== 'newPendingTransactions' && !(await canStart()))
-      throw failed('limit', 'gateway cannot confirm the current head, try again')
+      throw retryFailure('no_read_lease')
     this.#checkLimits(request)
     const callBytes = requestText.length // retaining the text itself would keep its whole message in memory
     const rejection = gate.subscribe(callBytes)
@@ -150,11 +151,11 @@ export class SocketSubscriptions {
 
   #checkLimits(request: SubscriptionRequest | TraceChainRequest): void {
     if (this.#open.size >= SUBSCRIPTIONS_MAX)
-      throw failed('limit', `too many subscriptions on this connection (max ${SUBSCRIPTIONS_MAX})`)
+      throw retryFailure('subscription_limit', `max ${SUBSCRIPTIONS_MAX} on a connection`)
     if (request.kind === 'traceChain' && this.#tracing.size >= TRACE_CHAINS_MAX)
-      throw failed(
-        'limit',
-        'a traceChain subscription is already running on this connection: wait for it to finish, or unsubscribe',
+      throw retryFailure(
+        'subscription_limit',
+        'a traceChain subscription is already running on this connection',
       )
   }
 
@@ -217,8 +218,7 @@ export class SocketSubscriptions {
     if (outcome === 'resumed' && !isOverflowed) return
     this.#end(id)
     const finalized = this.#deps.events.finalized()
-    if (outcome === 'later' || isOverflowed || finalized === undefined)
-      throw failed('limit', 'this cursor cannot be served now, try again')
+    if (outcome === 'later' || isOverflowed || finalized === undefined) throw retryFailure('cursor_ahead')
     throw unknownCursor(finalized)
   }
 

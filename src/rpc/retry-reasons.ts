@@ -1,0 +1,187 @@
+/**
+ * The reasons for which a request is rejected with -32005 or HTTP 503. Client libraries repeat such a request and
+ * load balancers count it against the server, so a reason belongs here only if the same request can succeed later
+ * without a change of configuration. Any other failure is a final error with HTTP 200.
+ *
+ * A reason's key is its metric label, and its message identifies it between processes. docs/retry-reasons.md is
+ * generated from this table.
+ */
+import { CODE, type RpcError, RpcFailure } from './errors.ts'
+
+interface Reason {
+  /** The start of the error message. It must not contain parentheses, which enclose the details. */
+  readonly message: string
+  readonly cause: string
+  /** What an operator can do if the error persists. */
+  readonly remedy: string
+}
+
+export const RETRY_REASONS = {
+  no_replica: {
+    message: 'no replica is available at the current head',
+    cause: 'No replica that has the served head responded, or the gateway has no head to serve yet.',
+    remedy: 'Check the replicas in `drover status`.',
+  },
+  no_replica_with_data: {
+    message: 'the replica that has this data is unavailable',
+    cause:
+      'Only some replicas store the block or the part of the chain that the call reads, and none of those responded.',
+    remedy: 'Restart that replica, and run two of each kind.',
+  },
+  no_master: {
+    message: 'no master is available for this request',
+    cause: 'The call needs an execution client, and no master with a working client responded.',
+    remedy: 'Check the masters and their clients in `drover status`.',
+  },
+  no_relay: {
+    message: 'no private relay responded',
+    cause: 'All private relays failed or timed out. The transaction may have reached one of them.',
+    remedy: "Check the gateway's log for the failing relays.",
+  },
+  no_read_lease: {
+    message: 'gateway cannot confirm the current head',
+    cause:
+      'The gateway has lost contact with its group or with the replicas, so it cannot start a subscription.',
+    remedy: 'Check the control store and the network between the gateways.',
+  },
+  below_min_block: {
+    message: 'the served head is below X-Min-Block',
+    cause: 'The caller requires a block that is not served yet.',
+    remedy: 'Check the lag in `drover status`.',
+  },
+  head_too_old: {
+    message: 'the served head is older than X-Session or X-Max-Lag allows',
+    cause: 'The caller requires a newer head than this gateway serves.',
+    remedy: 'Check the lag in `drover status`.',
+  },
+  cursor_ahead: {
+    message: 'this cursor cannot be served now',
+    cause: 'The cursor is ahead of the served head, or the blocks after it could not be read.',
+    remedy: 'Check the lag and the replicas in `drover status`.',
+  },
+  filter_store: {
+    message: 'too few replicas are reachable to look up or store this filter',
+    cause: 'Filters are stored on several replicas, and too few of them responded or have room.',
+    remedy: 'Check the replicas in `drover status`.',
+  },
+  filter_block: {
+    message: 'a block that this filter needs is not available from any replica',
+    cause: 'The replica that has the block is down. If it stays down, the filter is removed.',
+    remedy: 'Check the replicas in `drover status`.',
+  },
+  block_not_applied: {
+    message: 'the block is not available on this replica yet',
+    cause: 'A master has announced the block, but the replica has not applied it.',
+    remedy: "Check the replica's lag in `drover status`.",
+  },
+  catching_up: {
+    message: 'not ready: catching up',
+    cause: 'The replica is too far behind the feed to serve direct requests.',
+    remedy: 'Wait, or send requests to a gateway.',
+  },
+  reorg: {
+    message: 'chain reorg in progress',
+    cause: 'The replica is switching to another branch.',
+    remedy: 'Nothing: it ends with the reorg.',
+  },
+  not_synced: {
+    message: 'data not available: not synced to this replica, and no execution client has responded',
+    cause: 'The call reads state or blocks from before the feed, and no execution client could supply them.',
+    remedy: 'Check the masters in `drover status`. After state sync, replicas need no client for state.',
+  },
+  tagged_state_pruned: {
+    message: 'the state of the safe or finalized block has been pruned on this replica',
+    cause: 'Finality lags by more blocks than the replica keeps state for.',
+    remedy: 'Check the consensus client, or keep more state history.',
+  },
+  trace_state: {
+    message: 'the state for a trace was not fetched in time',
+    cause:
+      'A range of traces needs state from an execution client. What was fetched is kept for the next attempt.',
+    remedy: 'Request a shorter range, or run state sync.',
+  },
+  trace_disk: {
+    message: 'not enough disk space on this replica for a large trace',
+    cause: 'Large traces are buffered on disk, and those in flight fill their quota or the disk.',
+    remedy: 'Free disk space, or add replicas.',
+  },
+  client_unavailable: {
+    message: 'the execution client is unavailable',
+    cause:
+      "The master's execution client is down, overloaded or under maintenance. Gateways try another master.",
+    remedy: "Check the execution client and the master's log.",
+  },
+  client_on_other_chain: {
+    message: "the served head is not on the execution client's canonical chain",
+    cause: 'The execution client has reorged or is behind. Gateways try another master, or the next head.',
+    remedy: 'Check that the execution client is synced.',
+  },
+  response_interrupted: {
+    message: 'response was interrupted',
+    cause: 'The replica failed while it was sending a long response.',
+    remedy: "Check the replica's log.",
+  },
+  low_memory: {
+    message: 'server is low on memory',
+    cause: 'The process is close to its memory limit.',
+    remedy: 'Give it more memory, or add processes.',
+  },
+  gateway_busy: {
+    message: 'too many requests',
+    cause: 'The queue of the gateway, or those of all replicas, are full.',
+    remedy: 'Add replicas or gateways.',
+  },
+  replica_busy: {
+    message: 'too many heavy calls are queued',
+    cause: "The replica's queue of long calls is full.",
+    remedy: 'Add replicas.',
+  },
+  caller_limit: {
+    message: 'too many requests from this caller',
+    cause: 'One address has reached its limit of requests in flight.',
+    remedy: 'Behind a proxy, set `--trusted-proxies`.',
+  },
+  large_requests: {
+    message: 'too many large requests',
+    cause: 'The request bodies in flight have reached their memory limit.',
+    remedy: 'Send fewer large requests at once, or add processes.',
+  },
+  large_responses: {
+    message: 'too many large responses in flight',
+    cause: 'The responses that are buffered for WebSockets have reached their memory limit.',
+    remedy: 'Request large responses over HTTP, which streams them.',
+  },
+  receipt_waits: {
+    message: 'too many requests are waiting for transaction receipts',
+    cause: 'Too many calls of `eth_sendRawTransactionSync` are open. The transaction was not sent.',
+    remedy: 'Add gateways, or use `eth_sendRawTransaction`.',
+  },
+  subscription_limit: {
+    message: 'too many subscriptions',
+    cause: 'The connection, the caller or the process has reached its limit of open subscriptions.',
+    remedy: 'Unsubscribe from some, or add gateways.',
+  },
+  key_rate: {
+    message: 'rate limit exceeded',
+    cause: 'The API key has used up its rate. The HTTP status is 429.',
+    remedy: "Raise the key's rate.",
+  },
+  key_connections: {
+    message: 'too many WebSocket connections for this API key',
+    cause: 'The API key has reached its limit of connections. The HTTP status is 429.',
+    remedy: "Raise the key's limit.",
+  },
+} as const satisfies Record<string, Reason>
+
+export type RetryReason = keyof typeof RETRY_REASONS
+
+/** Builds the -32005 error for a reason. Its message is `MESSAGE (DETAIL), try again`. */
+export function retryError(reason: RetryReason, detail?: string): RpcError {
+  const { message } = RETRY_REASONS[reason]
+  return { code: CODE.limit, message: `${message}${detail === undefined ? '' : ` (${detail})`}, try again` }
+}
+
+/** Builds {@link retryError} in the form that a method throws. */
+export function retryFailure(reason: RetryReason, detail?: string): RpcFailure {
+  return new RpcFailure(retryError(reason, detail))
+}
