@@ -1,16 +1,23 @@
 /**
  * `npm run differential -- --requests N [--seed N]`: sends random valid and invalid requests to geth and
- * Drover at the same block, after a list of odd envelopes. It prints every difference in results, error codes, messages and data, with a
- * command that repeats the request (docs/conformance.md).
- *   --blocks N          length of the generated chain
- *   --moves N           changes of head under subscriptions and filters; default: one for 1,000 requests
- *   --fork FORK         osaka or amsterdam; op-stack: op-geth, on a chain with all forks from Bedrock to Jovian
- *   --young             the chain was never told what is safe or final
- *   --suite DIR         uses the chain of a conformance suite instead, which covers all forks
- *   --from N            number of the first request of the seed
+ * Drover at the same block. It prints every difference in results, error codes, messages and data, with a
+ * command that repeats the request (docs/conformance.md). By default it attaches clusters to geth, and goes
+ * through a matrix of their options and geth's flags.
+ *   --node NAME         only this set of geth's flags: default or provider
+ *   --setup NAME        only this set of Drover's options (test/differential/matrix/setups.ts)
+ *   --sequences N       sequences of sends, filters and lookups in each cell; default: one for 250 requests
+ *   --fork FORK         osaka or amsterdam
  *   --only TEXT         only methods whose name contains it
  *   --keep              leaves the nodes running until ctrl-C, to inspect differences
- *   --url GETH --replica URL [--gateway URL]   compares running nodes
+ *   --from-genesis      instead compares a replica that has executed the whole chain, directly and through a
+ *                       gateway, and adds envelopes, single instructions and events. These flags imply it:
+ *     --blocks N        length of the generated chain
+ *     --moves N         changes of head under subscriptions and filters; default: one for 1,000 requests
+ *     --fork op-stack   op-geth, on a chain with all forks from Bedrock to Jovian
+ *     --young           the chain was never told what is safe or final
+ *     --suite DIR       uses the chain of a conformance suite instead, which covers all forks
+ *     --from N          number of the first request of the seed
+ *     --url GETH --replica URL [--gateway URL]   compares running nodes
  *   --attached          judges a cluster that is attached to a geth with a history, while blocks come:
  *     --accounts N      accounts at genesis, with three slots each
  *     --history N       blocks before the cluster starts
@@ -36,6 +43,8 @@ import {
 import { compareEnvelopes } from '#test/differential/envelopes.ts'
 import { readFacts } from '#test/differential/facts.ts'
 import { runAttached, SUBJECTS } from '#test/differential/attached/command.ts'
+import { runMatrix } from '#test/differential/matrix/run.ts'
+import { type NodeName, NODES, type SetupName, SETUPS } from '#test/differential/matrix/setups.ts'
 import { compareWithAnvil } from '#test/differential/parity/anvil.ts'
 import { runDifferential } from '#test/differential/run.ts'
 import { compareStackEdges } from '#test/differential/stack-edges.ts'
@@ -45,9 +54,13 @@ import { readFlags, exitWithError, integerFlag, choiceFlag } from './flags.ts'
 const values = readFlags('differential', {
   requests: { type: 'string', default: '2000' },
   seed: { type: 'string', default: '1' },
-  from: { type: 'string', default: '0' },
+  node: { type: 'string' },
+  setup: { type: 'string' },
+  sequences: { type: 'string' },
+  'from-genesis': { type: 'boolean', default: false },
+  from: { type: 'string' },
   only: { type: 'string', default: '' },
-  blocks: { type: 'string', default: '60' },
+  blocks: { type: 'string' },
   moves: { type: 'string' },
   fork: { type: 'string', default: 'osaka' },
   suite: { type: 'string' },
@@ -102,6 +115,10 @@ if (values.attached) {
 }
 
 const started = performance.now()
+const ofGenesisRun = [values.blocks, values.moves, values.suite, values.from, values.url]
+const isFromGenesis = values['from-genesis'] || values.young || values.fork === 'op-stack'
+if (!isFromGenesis && ofGenesisRun.every((flag) => flag === undefined)) process.exit(await compareMatrix())
+
 const cluster = await openCluster()
 try {
   const ready = performance.now()
@@ -123,7 +140,7 @@ try {
   for (const [name, count] of allowed) console.log(`${count} differ on purpose: ${name}`)
   const seconds = (ms: number): string => `${(ms / 1_000).toFixed(1)} s`
   console.log(
-    `${requested} requests of seed ${values.seed} from ${values.from}, ${different} differences (${seconds(performance.now() - ready)} after ${seconds(ready - started)} of preparation)`,
+    `${requested} requests of seed ${values.seed} from ${from}, ${different} differences (${seconds(performance.now() - ready)} after ${seconds(ready - started)} of preparation)`,
   )
   if (envelopes > 0) console.log(`${envelopes} envelopes differ`)
   process.exitCode = different + envelopes > 0 ? 1 : 0
@@ -148,6 +165,35 @@ if (isFullRun && values.fork === 'osaka')
 if (moves > 0) {
   const outcome = await compareEvents(values.seed, moves)
   report([outcome], `about subscriptions and filters, ${outcome.events} events of ${moves} changes of head`)
+}
+
+/** Runs the matrix, or the cells that the flags select. Returns the exit code. */
+async function compareMatrix(): Promise<number> {
+  const selected = <N extends string>(flag: string, names: readonly N[]): readonly N[] => {
+    const name = choiceFlag(values, flag, names)
+    return name === undefined ? names : [name]
+  }
+  const inspect = (urls: object): Promise<unknown> => {
+    console.log(JSON.stringify(urls))
+    return once(process, 'SIGINT')
+  }
+  const { requested, different, allowed } = await runMatrix(
+    {
+      requests,
+      seed: values.seed,
+      only: values.only,
+      fork: choiceFlag(values, 'fork', ['osaka', 'amsterdam'] as const) ?? 'osaka',
+      nodes: selected('node', Object.keys(NODES) as NodeName[]),
+      setups: selected('setup', Object.keys(SETUPS) as SetupName[]),
+      ...(values.sequences !== undefined && { sequences: integerFlag(values, 'sequences', 0, 0) }),
+      ...(values.keep && { inspect }),
+    },
+    console.log,
+  )
+  for (const [name, count] of allowed) console.log(`${count} differ on purpose: ${name}`)
+  const seconds = ((performance.now() - started) / 1_000).toFixed(1)
+  console.log(`${requested} requests of seed ${values.seed}, ${different} differences (${seconds} s)`)
+  return different > 0 ? 1 : 0
 }
 
 /** Compares `drover_getStorageRange` at the newest blocks, using one block per 500 requests. */

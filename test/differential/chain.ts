@@ -114,7 +114,7 @@ const LOG_CHARACTERS = 3_000
 const PAGE = 256
 
 /** Lists all accounts in the head's state. On a devnet, geth keeps the preimages of their hashes. */
-async function accountsAtHead(node: GethNode): Promise<Hex[]> {
+export async function accountsAtHead(node: GethNode): Promise<Hex[]> {
   type Page = { accounts: Record<string, unknown>; next?: string }
   const out: string[] = []
   for (let next: string | undefined = `0x${'00'.repeat(32)}`; next !== undefined; ) {

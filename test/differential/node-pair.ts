@@ -28,7 +28,22 @@ export interface NodePair {
   compareBatch(requests: readonly Request[], by: By): Promise<Outcome>
 }
 
-export function createNodePair(urls: Urls, sides: readonly string[], more?: Deviations): NodePair {
+export interface PairOptions {
+  /** Additional intended differences. */
+  readonly deviations?: Deviations
+  /**
+   * Set for a cluster that is attached to geth, on a chain that stands still. No request is repeated, because
+   * neither a refusal nor a response that is only right the second time is acceptable. Where geth has pruned what
+   * the cluster still has, the response must equal that of `archive`.
+   */
+  readonly attached?: { readonly archive: string } | undefined
+}
+
+export function createNodePair(
+  urls: Urls,
+  sides: readonly string[],
+  { deviations: more, attached }: PairOptions = {},
+): NodePair {
   const endpoints = {
     geth: httpEndpoint(urls.geth),
     replica: httpEndpoint(urls.replica),
@@ -50,18 +65,38 @@ export function createNodePair(urls: Urls, sides: readonly string[], more?: Devi
       endpoints.geth.send(text).then(parsed, orNoResponse),
       sendWithRetry(by, text),
     ])
-    if (!Array.isArray(theirs) || !Array.isArray(own) || theirs.length !== own.length)
-      return judge(requests[0] as Request, [theirs, own], by)
-    const outcomes = requests.map((request, i) => judge(request, [theirs[i], own[i]], by))
+    const isBatch = Array.isArray(theirs) && Array.isArray(own) && theirs.length === own.length
+    const pairs = isBatch ? theirs.map((reply, i) => [reply, own[i]] as const) : [[theirs, own] as const]
+    const outcomes: Outcome[] = []
+    for (const [i, replies] of pairs.entries()) {
+      const request = requests[i] as Request
+      const outcome = judge(request, replies, by)
+      outcomes.push(outcome.kind === 'different' ? await judgeByArchive(request, replies, outcome) : outcome)
+    }
     const worst = (kind: Outcome['kind']): Outcome | undefined => outcomes.find((one) => one.kind === kind)
     return worst('different') ?? worst('allowed') ?? { kind: 'same' }
+  }
+  const judgeByArchive = async (
+    request: Request,
+    [theirs, own]: readonly [unknown, unknown],
+    different: Outcome,
+  ): Promise<Outcome> => {
+    const { error, result } = theirs as RpcReply
+    const isPruned = error !== undefined || result === null || result === '0x'
+    if (attached === undefined || !isPruned) return different
+    const archived = await httpEndpoint(attached.archive)
+      .send(requestText(request))
+      .then(parsed, orNoResponse)
+    const outcome = judge(request, [archived, own], 'gateway')
+    if (outcome.kind === 'different') return different
+    return outcome.kind === 'same' ? { kind: 'allowed', deviation: 'retained' } : outcome
   }
   /** Retries while the node responds that it is overloaded. */
   const sendWithRetry = async (by: By, text: string): Promise<unknown> => {
     for (let tries = 0; ; tries++) {
       const response = parsed(await endpoints[by].send(text))
       const isBusy = ([response].flat() as RpcReply[]).some(({ error }) => error?.code === TRY_AGAIN)
-      if (!isBusy || tries >= RETRIES_MAX) return response
+      if (!isBusy || attached !== undefined || tries >= RETRIES_MAX) return response
       await sleep(RETRY_DELAY_MS)
     }
   }
@@ -74,7 +109,7 @@ export function createNodePair(urls: Urls, sides: readonly string[], more?: Devi
   }
   const steady = async (requests: readonly Request[], text: string, by: By): Promise<Outcome> => {
     let outcome = await once(requests, text, by)
-    for (let tries = 1; outcome.kind === 'different' && tries < TRIES; tries++) {
+    for (let tries = 1; outcome.kind === 'different' && attached === undefined && tries < TRIES; tries++) {
       const before = await heads()
       outcome = await once(requests, text, by)
       if (before !== '' && before === (await heads())) break

@@ -3,14 +3,21 @@
  * difference, and reports it with a command that reproduces it.
  */
 import { createPrng } from '#lib/prng.ts'
-import { createNodePair, type By, type Outcome, type NodePair, type Urls } from './node-pair.ts'
+import {
+  createNodePair,
+  type By,
+  type Outcome,
+  type NodePair,
+  type PairOptions,
+  type Urls,
+} from './node-pair.ts'
 import type { Deviation } from './deviations.ts'
 import type { Facts } from './facts.ts'
 import { batchText, randomRequest, type Request, requestText } from './requests.ts'
 import { shrinkRequest } from './shrink.ts'
 import { OP_GETH_DEVIATIONS } from './op-geth-deviations.ts'
 
-export interface DifferentialOptions {
+export interface DifferentialOptions extends Pick<PairOptions, 'attached'> {
   readonly requests: number
   readonly seed: number | string
   /** Number of the first request. It allows a single request to be repeated. */
@@ -35,19 +42,23 @@ const BATCH_SHARE = 0.03
 const BATCH_MAX = 6
 
 export async function runDifferential(
-  { requests, seed, from = 0, only, urls, facts }: DifferentialOptions,
+  { requests, seed, from = 0, only, urls, facts, attached }: DifferentialOptions,
   log: (line: string) => void,
 ): Promise<DifferentialReport> {
-  const pair = createNodePair(urls, facts.sides, facts.isOpGeth ? OP_GETH_DEVIATIONS : {})
+  const pair = createNodePair(urls, facts.sides, {
+    deviations: facts.isOpGeth ? OP_GETH_DEVIATIONS : {},
+    attached,
+  })
   const allowed = new Map<Deviation, number>()
   const shown = new Map<string, number>()
+  const gatewayShare = attached !== undefined ? 1 : urls.gateway === urls.replica ? 0 : GATEWAY_SHARE
   let different = 0
   let next = from
   const worker = async (): Promise<void> => {
     while (next < from + requests) {
       const number = next++
       const prng = createPrng(`${seed}/${number}`)
-      const by: By = prng.chance(urls.gateway === urls.replica ? 0 : GATEWAY_SHARE) ? 'gateway' : 'replica'
+      const by: By = prng.chance(gatewayShare) ? 'gateway' : 'replica'
       const batched = prng.chance(BATCH_SHARE) ? prng.between(1, BATCH_MAX) : undefined
       const drawn = Array.from({ length: batched ?? 1 }, () => randomRequest({ prng, facts }, only))
       const request = drawn[0] as Request

@@ -76,8 +76,8 @@ export async function startCluster(options: {
   /** The address at which the gateway finds a master that listens at `link`. */
   readonly masterAddress?: (link: string) => string
   readonly gatewayOptions?: readonly string[]
-  /** Extra options for each replica. */
-  readonly replicaOptions?: readonly string[]
+  /** Extra options for each replica, or a function of its index that returns them. */
+  readonly replicaOptions?: readonly string[] | ((index: number) => readonly string[])
   /** Options for the last replica only. */
   readonly lastReplica?: readonly string[]
   /** An existing directory for the cluster. Its subdirectories may be mount points. */
@@ -115,6 +115,7 @@ export async function startCluster(options: {
   for (let i = 1; i <= (options.replicas ?? 2); i++) {
     const port = await freePort()
     const link = `unix:${join(dir, `r${i}.sock`)}`
+    const { replicaOptions = [] } = options
     const process = new DroverProcess(
       'replica',
       ...['--id', `r${i}`, ...fromGenesis, '--feed', feedAddress, '--datadir', join(dir, `r${i}`)],
@@ -128,7 +129,7 @@ export async function startCluster(options: {
         ...common,
       ],
       ...(options.isAttached || options.linksReplicas ? ['--masters', masterLinks.join(',')] : []),
-      ...(options.replicaOptions ?? []),
+      ...(typeof replicaOptions === 'function' ? replicaOptions(i - 1) : replicaOptions),
       ...(i === (options.replicas ?? 2) ? (options.lastReplica ?? []) : []),
     )
     replicas.push({ process, link, url: `http://127.0.0.1:${port}` })

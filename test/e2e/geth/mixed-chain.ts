@@ -13,6 +13,8 @@ export interface MixedChain {
   readonly chain: readonly BuiltBlock[]
   /** Adds a block to the head of the devnet. */
   block(net: BlockProducer): Promise<void>
+  /** Adds a block that has only these transactions. */
+  blockOf(net: BlockProducer, txs: readonly Hex[]): Promise<void>
   /** Replaces the last `depth` blocks with `depth + 1` others, in a single head change. */
   reorg(net: BlockProducer, depth: number): Promise<void>
 }
@@ -54,13 +56,13 @@ export function createMixedChain(
     for (const name of mixture(names, prng.child(`block ${++made}`))) drawn.push(await vectors.make(name))
     return [...drawn, await users.traffic()]
   }
-  const add = async (): Promise<void> => {
+  const add = async (txs?: readonly Hex[]): Promise<void> => {
     base ??= ((await rpc('eth_getBlockByNumber', 'latest', false)) as { hash: Hex }).hash
     const undo = [vectors.saveNonces(), users.mark()]
     before.push(() => undo.forEach((each) => each()))
     const parent = chain.at(-1)?.hash ?? base
     if (net === undefined) throw new Error('no devnet to build the block on')
-    const block = combineVectors(await parts(chain.length === 0))
+    const block = txs === undefined ? combineVectors(await parts(chain.length === 0)) : { txs }
     const marks = { safe: chain.at(-SAFE_BEHIND)?.hash, finalized: chain.at(-FINALIZED_BEHIND)?.hash }
     chain.push(await net.produce({ ...block, ...(!isYoung && marks), parent }))
   }
@@ -70,6 +72,10 @@ export function createMixedChain(
     async block(on) {
       net = on
       await add()
+    },
+    async blockOf(on, txs) {
+      net = on
+      await add(txs)
     },
     async reorg(on, depth) {
       net = on
