@@ -33,6 +33,7 @@ const SUITES: Suites = {
   gossip: tool(`sim.ts gossip --seeds 20 --seed ${Date.now()}`),
   adversarial: tool('adversarial.ts --blocks 1000'),
   differential: tool('differential.ts --requests 100000'),
+  'differential-from-genesis': tool('differential.ts --from-genesis --requests 100000'),
   'differential-attached': tool('differential.ts --attached --requests 10000'),
   ...seeds('all', 5_000),
   ...seeds('deep-reorgs', 500),
