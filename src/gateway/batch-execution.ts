@@ -18,6 +18,7 @@ import {
   type ForwardResponse,
   gatewayError,
   ON_OTHER_CHAIN,
+  readForwardRequest,
   TOO_LARGE,
   type ForwardRequest,
 } from './forward/master-request.ts'
@@ -43,7 +44,7 @@ import type { ResponseCache } from './cache/cache.ts'
 import { UNKNOWN } from './transactions/pending-queries.ts'
 import { type NonceRequest, nonceRequestOf } from './transactions/next-nonce.ts'
 import type { Transactions } from './transactions/transactions.ts'
-import type { Caller } from '#link/requests.ts'
+import type { Caller, ForwardLists } from '#link/requests.ts'
 import type { RouteResult, Router } from './routing/router.ts'
 import { gatewayLimits } from './limits.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
@@ -77,6 +78,7 @@ export interface DispatcherDeps {
   readonly filters: Filters
   readonly router: Router
   readonly forward: Forwarder
+  readonly forwardLists: ForwardLists
   readonly staleReads: StaleReads
   readonly devNodeOverride: DevNodeOverride
   readonly transactions: Transactions
@@ -219,7 +221,7 @@ export class BatchExecution {
     const status = from.lastStatus()?.status
     const searched = { head, chainFrom: status?.kind === 'status' ? status.chainFrom : 0 }
     const request: ForwardRequest = {
-      ...(JSON.parse(item.request) as ForwardRequest),
+      ...readForwardRequest(item.request),
       chainFrom: searched.chainFrom,
       hasFallback: !needsMasterToConfirmAbsence(call.method) && 'result' in JSON.parse(item.otherwise),
     }

@@ -9,7 +9,7 @@
 import { bodyOf } from '#rpc/subscriptions/response-texts.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { ResponseText } from '#rpc/response.ts'
-import { type Call, type Calls, isSettled, readCalls, type Settled } from './forward/calls.ts'
+import { applyPolicy, type Call, type Calls, isSettled, readCalls, type Settled } from './forward/calls.ts'
 import { createFilterLogsRewriter, readsFilterLogs } from './filters/filter-methods.ts'
 import type { MethodScan } from './forward/method-scan.ts'
 import { mergeRequirements, type Requirements, requirementsOf } from './routing/requirements.ts'
@@ -99,9 +99,10 @@ interface DispatchOptions {
 
 async function dispatchCalls(
   deps: DispatcherDeps,
-  calls: Calls,
+  given: Calls,
   { limits, early }: DispatchOptions,
 ): Promise<DispatchResult> {
+  const calls = applyPolicy(given, [deps.forwardLists, limits.caller.forwardLists ?? {}])
   if (calls.items.some(readsFilterLogs))
     return dispatchCalls(deps, await withLogCalls(deps, calls, limits), { limits })
   const toReplicas = calls.items.filter((item): item is Call => !isSettled(item) && item.where === 'replica')

@@ -26,6 +26,7 @@ import type { Tracer } from '#telemetry/tracing/tracer.ts'
 import type { Transport } from '#io/net/transport.ts'
 import { canonicalBody } from '#rpc/dialect/lenient-params.ts'
 import { createGate } from '#rpc/gate.ts'
+import type { ForwardLists } from '#link/requests.ts'
 import type { Link, Status } from '#link/client.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
 import { createAdmission } from './routing/admission.ts'
@@ -116,16 +117,17 @@ export interface Gateway {
 
 export interface GatewaySettings
   extends Omit<
-    GatewayOptions,
-    | 'host'
-    | 'port'
-    | 'memoryMaxBytes'
-    | 'replicas'
-    | 'masters'
-    | 'membersPath'
-    | 'trustedProxies'
-    | 'lenientParams'
-  > {
+      GatewayOptions,
+      | 'host'
+      | 'port'
+      | 'memoryMaxBytes'
+      | 'replicas'
+      | 'masters'
+      | 'membersPath'
+      | 'trustedProxies'
+      | 'lenientParams'
+    >,
+    ForwardLists {
   /** Size of the response cache. Undefined disables it. */
   readonly cacheBytes?: number
   readonly lenientParams?: boolean
@@ -356,6 +358,7 @@ function createDispatch(options: GatewaySettings, components: Components) {
     filters,
     router,
     forward,
+    forwardLists: options,
     staleReads: components.staleReads,
     devNodeOverride,
     transactions,

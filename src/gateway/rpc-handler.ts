@@ -237,6 +237,10 @@ class HttpCaller implements Caller {
     return this.#request instanceof AdmittedRequest && this.#request.isPrivate
   }
 
+  get forwardLists(): Caller['forwardLists'] {
+    return this.#request instanceof AdmittedRequest ? this.#request.forwardLists : undefined
+  }
+
   /** A getter, because the signal is expensive to create. */
   get signal(): AbortSignal {
     return this.#request.signal

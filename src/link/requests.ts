@@ -55,8 +55,16 @@ export interface Caller {
   readonly explain?: ((step: string) => void) | undefined
   /** If true, this caller's transactions go only to private relays. */
   readonly isPrivate?: boolean | undefined
+  /** The lists of the caller's API key. */
+  readonly forwardLists?: ForwardLists | undefined
   /** Marks a read on behalf of all subscribers. Its response is buffered even under memory pressure. */
   readonly isShared?: boolean | undefined
+}
+
+/** The values of `--forward-methods` and `--deny-methods`. */
+export interface ForwardLists {
+  readonly forwardMethods?: readonly string[] | undefined
+  readonly denyMethods?: readonly string[] | undefined
 }
 
 export interface OutgoingRequest {

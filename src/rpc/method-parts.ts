@@ -4,6 +4,7 @@
  */
 import type { NeededPart } from '#chain/part.ts'
 import { METHODS } from './method-table.ts'
+import { PASS_THROUGH } from './pass-through/table.ts'
 
 const NAMES: readonly (readonly [NeededPart, RegExp])[] = [
   ['headers', /^(web3_|net_|rpc[_.]|drover_status$|debug_(getRawHeader|traceBadBlock)$|eth_getHeaderBy)/],
@@ -23,5 +24,5 @@ const BY_METHOD: ReadonlyMap<string, NeededPart | undefined> = new Map(
  * Returns the part of the chain that a method reads. An unlisted method needs a replica that stores `all`.
  */
 export function partReadBy(method: string): NeededPart {
-  return BY_METHOD.get(method) ?? 'all'
+  return BY_METHOD.get(method) ?? (PASS_THROUGH.has(method) ? 'headers' : 'all')
 }

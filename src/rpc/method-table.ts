@@ -3,7 +3,10 @@
  *
  * Gateways, replicas, masters, metrics, the docs and `rpc.discover` all read this table. To add a method, add
  * a line here and a handler in `replica/rpc/methods`.
+ * The methods that only execution clients have are in `pass-through/table.ts`.
  */
+import { PASS_THROUGH } from './pass-through/table.ts'
+
 export interface Method {
   /**
    * The role that serves the call first. A `master` forwards it to its execution client, and a `gateway`
@@ -222,14 +225,13 @@ export const METHODS = {
   },
   debug_traceBlock: {
     ...compute,
-    forwarded: false,
     about:
       'rlp:bytes, options:object? → object[]: trace of each transaction in an RLP block whose parent is known',
   },
   debug_traceBadBlock: {
-    ...own,
+    ...light,
     about:
-      'hash, options:object? → object[]: always fails with "not found", because no invalid block reaches a replica',
+      'hash, options:object? → object[]: trace of each transaction in a block that an execution client has rejected',
   },
   debug_intermediateRoots: {
     ...light,
@@ -301,30 +303,6 @@ export const METHODS = {
   txpool_content: { ...pool, about: '→ object: all transactions in the pool, by sender and nonce' },
   txpool_contentFrom: { ...pool, about: 'address → object: transactions of one sender in the pool' },
   txpool_inspect: { ...pool, about: '→ object: one-line summary of each transaction in the pool' },
-  eth_getRootHash: { ...pool, about: 'first:decimal, last:decimal → text: root of a checkpoint, on Polygon' },
-  eth_getBorBlockReceipt: { ...pool, about: "hash → Receipt?: receipt of a block's state sync, on Polygon" },
-  bor_getBlockReceiptsByBlockHash: {
-    ...pool,
-    about: 'hash → Receipt[]?: all receipts of a block, on Polygon',
-  },
-  bor_getHeaderByHash: { ...pool, about: 'hash → Header?: header by block hash, on Polygon' },
-  bor_getHeaderByNumber: { ...pool, about: 'number → Header?: header by block number, on Polygon' },
-  bor_getAuthor: { ...pool, about: 'block? → address: producer of a block, on Polygon' },
-  bor_getCurrentProposer: { ...pool, about: '→ address: producer of the current sprint, on Polygon' },
-  bor_getCurrentValidators: { ...pool, about: '→ object[]: current validators, on Polygon' },
-  bor_getRootHash: { ...pool, about: 'first:decimal, last:decimal → text: root of a checkpoint, on Polygon' },
-  bor_getSigners: { ...pool, about: 'number? → address[]: validators at a block, on Polygon' },
-  bor_getSignersAtHash: { ...pool, about: 'hash → address[]: validators by block hash, on Polygon' },
-  bor_getSnapshot: { ...pool, about: 'number? → object: validators at a block with their power, on Polygon' },
-  bor_getSnapshotAtHash: {
-    ...pool,
-    about: 'hash → object: validators with their power by block hash, on Polygon',
-  },
-  bor_getSnapshotProposer: { ...pool, about: 'block? → address: in-turn producer of a block, on Polygon' },
-  bor_getSnapshotProposerSequence: {
-    ...pool,
-    about: 'block? → object: all producers in their order for a block, on Polygon',
-  },
   drover_status: {
     ...own,
     about:
@@ -362,9 +340,15 @@ export const METHODS = {
   'rpc.discover': { ...own, about: '→ object: this list as an OpenRPC document' },
 } as const satisfies Record<string, Method>
 
-const BY_NAME: ReadonlyMap<string, Method> = new Map(Object.entries(METHODS))
+/** A replica only pins such a call, and then has it forwarded. */
+const passedThrough: Method = { ...light, about: '→ object: served by an execution client' }
 
-/** Looks up a method by name. Returns undefined if it does not exist. */
+const BY_NAME: ReadonlyMap<string, Method> = new Map([
+  ...[...PASS_THROUGH.keys()].map((name) => [name, passedThrough] as const),
+  ...Object.entries<Method>(METHODS),
+])
+
+/** Looks up a method by name, here and in the pass-through table. Returns undefined if neither has it. */
 export function methodOf(name: string): Method | undefined {
   return BY_NAME.get(name)
 }

@@ -52,17 +52,11 @@ for (const name of SCENARIOS)
       if (send === undefined || expected === undefined || !mine.has(send.method)) continue
       await t.test(`${send.method} ${JSON.stringify(send.params)}`.slice(0, 200), async () => {
         const response = await responseTo(rpcHandler, send)
-        if (response === undefined || isScript(response)) return
+        if (response === undefined) return
         assert.equal(firstDifference(expected, response, { words: 'count' }), undefined)
       })
     }
   })
-
-/** Detects a JavaScript tracer. geth treats any unknown tracer name as JavaScript, which Drover rejects. */
-function isScript(response: unknown): boolean {
-  const { error } = response as { readonly error?: { readonly message: string } }
-  return error?.message.startsWith('tracers in JavaScript are not supported') === true
-}
 
 /** Returns the replica's response, or undefined if the request would be forwarded to an execution client. */
 async function responseTo({ handle }: RpcHandler, request: object): Promise<unknown> {

@@ -73,11 +73,15 @@ export const DEVIATIONS = {
     /^eth_(resend|signTransaction)$/.test(request.method) &&
     geth.error !== undefined &&
     ours.error?.message === 'unknown account',
-  /** geth runs an unknown tracer name as JavaScript. Drover rejects it before any other check. */
-  'javascript-tracer': ({ ours }) =>
-    /^(tracers in JavaScript are not supported|ReferenceError: |SyntaxError: )/.test(
+  /**
+   * JavaScript tracers are off by default, and a standalone replica has no client to run them or geth's other
+   * tracers. geth runs an unknown name as JavaScript too, but may reject the call for another reason first.
+   */
+  'javascript-tracer': ({ ours, by }) =>
+    /^(JavaScript tracers are off by default|ReferenceError: |SyntaxError: )/.test(
       ours.error?.message ?? '',
-    ),
+    ) ||
+    (by === 'replica' && /^[\w ]+racer\w* needs an execution client/.test(ours.error?.message ?? '')),
   /**
    * A call cannot override the block number or time with 2^53 or more, or a fee with more bits than its type
    * has.

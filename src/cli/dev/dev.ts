@@ -31,6 +31,8 @@ import type { Logger } from '#io/logger.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { masterOptions } from '#master/options.ts'
+import { routeOptions } from '#gateway/forward/options.ts'
+import { checkForwardLists } from '#gateway/forward/policy.ts'
 import { gatewayOptions } from '#gateway/options.ts'
 import { stateSyncOptions } from '#replica/state-sync/options.ts'
 import { parseEnode } from '#replica/state-sync/snap/enode.ts'
@@ -126,6 +128,8 @@ const options = {
     help: 'Print only one line of JSON, with the URLs of the gateways, replicas and dashboard, once they all respond',
   },
   lenientParams: gatewayOptions.lenientParams,
+  forwardMethods: { ...routeOptions.forwardMethods, group: 'JSON-RPC' },
+  denyMethods: { ...routeOptions.denyMethods, group: 'JSON-RPC' },
   ...backfillOptions,
   syncDutyCyclePercent: stateSyncOptions.syncDutyCyclePercent,
   freeDiskBytesMin: stateSyncOptions.freeDiskBytesMin,
@@ -178,6 +182,7 @@ export const devCommand = defineCommand({
   ],
   options,
   async run({ values }) {
+    checkForwardLists(values)
     const log = loggerFor('dev', values)
     const scope = openScope('dev')
     stopWithNpm(scope)
@@ -277,7 +282,11 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       ...['--block-history', values.history, '--sync-duty-cycle', `${values.syncDutyCyclePercent}`],
       ...['--min-free-disk', `${values.freeDiskBytesMin}`],
     ],
-    gatewayArgs: values.lenientParams ? ['--lenient-params'] : [],
+    gatewayArgs: [
+      ...(values.lenientParams ? ['--lenient-params'] : []),
+      ...(values.forwardMethods.length > 0 ? ['--forward-methods', values.forwardMethods.join()] : []),
+      ...(values.denyMethods.length > 0 ? ['--deny-methods', values.denyMethods.join()] : []),
+    ],
     syncsState: values.state === 'sync',
     stateSyncEnodes: values.stateSyncEnodes,
     // A dev node can change its state without a block, which a replica that stores fetched state would miss.

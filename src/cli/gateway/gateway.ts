@@ -26,6 +26,7 @@ import { gatewayLimits } from '#gateway/limits.ts'
 import { gatewayOptions } from '#gateway/options.ts'
 import { accessLimits } from '#gateway/auth/limits.ts'
 import { routeOptions } from '#gateway/forward/options.ts'
+import { checkForwardLists } from '#gateway/forward/policy.ts'
 import { routingLimits } from '#gateway/routing/limits.ts'
 import { unlistedReplicas } from '#gossip/membership/discovery.ts'
 import { gossipLimits } from '#gossip/limits.ts'
@@ -90,6 +91,7 @@ export const gatewayCommand = defineCommand({
     ...accessLimits,
   },
   async run({ values }) {
+    checkForwardLists(values)
     const runtime = createRuntime(values.id, values)
     const { log, clock, meter, scope } = runtime
     const join = prepareJoin(values, runtime)

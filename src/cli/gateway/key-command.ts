@@ -43,6 +43,18 @@ const options = {
     value: 'method,...',
     help: 'Reject these methods, even if --allow lists them',
   },
+  forwardMethods: {
+    flag: 'forward-methods',
+    type: 'list',
+    value: 'method,...',
+    help: "Add to the gateway's --forward-methods for this key. jsTracers allows JavaScript tracers",
+  },
+  denyMethods: {
+    flag: 'deny-methods',
+    type: 'list',
+    value: 'method,...',
+    help: "Add to the gateway's --deny-methods for this key",
+  },
   sockets: {
     flag: 'sockets',
     type: 'text',

@@ -16,7 +16,8 @@ import {
 } from '#control/client/api-keys.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { hashApiKey } from '#gateway/auth/accounts.ts'
-import { methodsMatching } from '#gateway/rate-limit/costs.ts'
+import { checkForwardLists } from '#gateway/forward/policy.ts'
+import { matches, methodsMatching } from '#gateway/rate-limit/costs.ts'
 import { watchFiles } from './watch-files.ts'
 
 const EXAMPLE = '{"shop": {"key": "…", "rate": 1000}}'
@@ -102,10 +103,15 @@ function parseKey(name: string, row: unknown): ApiKey {
  * Verifies that each `allow` and `deny` pattern matches a known method. Otherwise a typo in `deny` would
  * silently leave the method allowed.
  *
- * @throws Fault options/keys
+ * @throws Fault options/keys, or as `checkForwardLists` does
  */
-export function checkMethods({ allow = [], deny = [] }: ApiKey): void {
-  const unknown = [...allow, ...deny].find((pattern) => methodsMatching(pattern).length === 0)
+export function checkMethods(key: ApiKey): void {
+  checkForwardLists(key)
+  const { allow = [], deny = [], forwardMethods = [] } = key
+  const unknown = [...allow, ...deny].find(
+    (pattern) =>
+      methodsMatching(pattern).length === 0 && !forwardMethods.some((name) => matches(pattern, name)),
+  )
   if (unknown !== undefined) throw keysOptionError(`"${unknown}" matches no method: see docs/rpc.md`)
 }
 

@@ -11,6 +11,7 @@ import { createProblemLog } from '#io/logger.ts'
 import { type HttpListener, offersUpgrade, type ServerCertificate } from '#io/net/http.ts'
 import { Accounts } from '#gateway/auth/accounts.ts'
 import { type Audit, createAudit } from '#gateway/auth/audit.ts'
+import type { ForwardLists } from '#link/requests.ts'
 import { type Costs, parseCosts } from '#gateway/rate-limit/costs.ts'
 import { Guard } from '#gateway/auth/guard.ts'
 import { accessLimits } from '#gateway/auth/limits.ts'
@@ -21,7 +22,7 @@ import { watchFiles } from './watch-files.ts'
 import { followKeys } from './key-sources.ts'
 import type { EdgeOptions } from './options.ts'
 
-type Values = EdgeOptions & GatewayOptions
+type Values = EdgeOptions & GatewayOptions & ForwardLists
 
 /**
  * Starts listening on the public port, and on the admin port if one is set.
@@ -63,7 +64,7 @@ export async function openPorts(
 
 async function createGuard(values: Values, gateway: Gateway, runtime: Runtime) {
   const { keys, adminPort, trustedProxies } = values
-  const costs = parseCosts(values.costs)
+  const costs = parseCosts(values.costs, values.forwardMethods)
   const audit = await openAuditLog({ ...values, costs }, gateway, runtime)
   const accounts = keys === undefined ? undefined : new Accounts()
   if (keys !== undefined)

@@ -26,6 +26,9 @@ export interface KeyPolicy {
   /** Method names. A trailing `*` matches any suffix. */
   readonly allow?: readonly string[] | undefined
   readonly deny?: readonly string[] | undefined
+  /** Methods and tracers of the execution client, in addition to the gateway's lists of the same names. */
+  readonly forwardMethods?: readonly string[] | undefined
+  readonly denyMethods?: readonly string[] | undefined
   /** Maximum number of open WebSockets at each gateway. */
   readonly sockets?: number | undefined
   /** Where the transactions of `eth_sendRawTransaction` go. */
@@ -49,6 +52,8 @@ const policyFields = {
   sockets: v.optional(integer()),
   allow: methods,
   deny: methods,
+  forwardMethods: methods,
+  denyMethods: methods,
   lane: v.optional(v.picklist(['public', 'private'])),
 }
 const policyShape = v.strictObject(policyFields)

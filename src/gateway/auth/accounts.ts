@@ -81,7 +81,8 @@ export class Accounts {
       this.#byName.get(name) ?? [],
       name === ANONYMOUS ? [...this.#byAddress.values()] : [],
     ].flat()
-    const rights = (key?: ApiKey) => JSON.stringify(key && [key.digest, key.allow, key.deny])
+    const rights = (key?: ApiKey) =>
+      JSON.stringify(key && [key.digest, key.allow, key.deny, key.forwardMethods, key.denyMethods])
     if (rights(before) !== rights(after))
       for (const { sockets } of accounts) for (const close of sockets) close()
     if (before !== undefined && after !== undefined && before.digest === after.digest) {

@@ -4,6 +4,7 @@
  */
 import { ANONYMOUS, API_KEY_PATTERN } from '#control/client/api-keys.ts'
 import type { HttpHead, HttpRequest } from '#io/net/http.ts'
+import type { ForwardLists } from '#link/requests.ts'
 import type { Account } from '#gateway/rate-limit/token-bucket.ts'
 
 const REQUEST_ID = /^[\w.:=/+-]{1,128}$/
@@ -70,6 +71,9 @@ export class AdmittedRequest implements HttpRequest {
 
   get signal(): AbortSignal {
     return this.#request.signal
+  }
+  get forwardLists(): ForwardLists | undefined {
+    return this.caller.account?.terms
   }
   get isPrivate(): boolean {
     return this.caller.account?.terms.lane === 'private'

@@ -182,7 +182,10 @@ export class Guard {
         }),
     }
     const handleMessage: SocketDeps['handle'] = (body, caller) =>
-      deps.handle(body, Object.assign(caller, { isPrivate: request.isPrivate }))
+      deps.handle(
+        body,
+        Object.assign(caller, { isPrivate: request.isPrivate, forwardLists: request.forwardLists }),
+      )
     return [
       guarded,
       {

@@ -1,13 +1,14 @@
 /**
- * Parses a JSON-RPC body and classifies each call by the role that serves it. Invalid calls and unknown
- * methods get their error response at once.
+ * Parses a JSON-RPC body and classifies each call by the role that serves it. Invalid calls get their error
+ * response at once.
  */
 import { type BodyItem, type Call as RpcCall, readBody } from '#rpc/envelope.ts'
 import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
-import { unknownMethod } from '#rpc/unknown-method.ts'
 import type { ResponseText } from '#rpc/response.ts'
 import { type Method, methodOf } from '#rpc/method-table.ts'
+import type { ForwardLists } from '#link/requests.ts'
 import type { ForwardResponse } from './master-request.ts'
+import { forwardingError } from './policy.ts'
 
 export type Call = RpcCall & Pick<Method, 'where' | 'repeatable'>
 
@@ -50,10 +51,20 @@ export function failure(call: RpcCall, error: RpcError): Settled {
   return call.notification ? {} : { json: errorText(call.idText, error), ...(retryLater && { retryLater }) }
 }
 
+/** Replaces the calls that the forwarding policy rejects with their errors. */
+export function applyPolicy(calls: Calls, lists: readonly ForwardLists[]): Calls {
+  const errors = calls.items.map((item) => (isSettled(item) ? undefined : forwardingError(item, lists)))
+  if (errors.every((error) => error === undefined)) return calls
+  const items = calls.items.map((item, i) => (errors[i] ? failure(item as Call, errors[i]) : item))
+  return { ...calls, items }
+}
+
+/** The policy rejects such a call unless the operator has named its method. It may have side effects. */
+const UNLISTED = { where: 'master', repeatable: false } as const
+
 function classify(item: BodyItem): Call | Settled {
   if (item.kind === 'rejected') return { json: item.json }
-  const method = methodOf(item.call.method)
-  if (method === undefined) return failure(item.call, unknownMethod(item.call))
+  const method = methodOf(item.call.method) ?? UNLISTED
   // Copy the fields explicitly: a spread with extra fields costs as much as parsing the call.
   const { idText, params, requestText, notification } = item.call
   const { where, repeatable } = method

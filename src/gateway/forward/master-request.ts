@@ -36,6 +36,15 @@ export interface ForwardRequest {
 }
 
 /**
+ * Parses the request that a replica has prepared. `tracerParams` takes the place of `params` if the call has a
+ * tracer that the forwarding policy must have accepted.
+ */
+export function readForwardRequest(text: string): ForwardRequest {
+  const { tracerParams, ...request } = JSON.parse(text) as ForwardRequest & { tracerParams?: unknown }
+  return tracerParams === undefined ? request : { ...request, params: tracerParams }
+}
+
+/**
  * The response to a forwarded call. `json` is the text of the result or of the error object, without the id.
  */
 export interface ForwardResponse {

@@ -1,4 +1,4 @@
-/** Routing options of a gateway: upstreams, private relays and the response cache. */
+/** Routing options of a gateway: upstreams, private relays, forwarded methods and the response cache. */
 import type { OptionTable } from '#lib/options.ts'
 
 export const routeOptions = {
@@ -21,6 +21,22 @@ export const routeOptions = {
     value: 'url,...',
     group: 'Routing',
     help: 'Relays that accept eth_sendRawTransaction and keep transactions out of the public mempool',
+  },
+  forwardMethods: {
+    flag: 'forward-methods',
+    type: 'list',
+    default: '',
+    value: 'method,...',
+    group: 'Routing',
+    help: 'Also forward these methods of the execution client: patterns such as debug_* for those that are off by default, exact names for unlisted ones, and jsTracers for JavaScript tracers',
+  },
+  denyMethods: {
+    flag: 'deny-methods',
+    type: 'list',
+    default: '',
+    value: 'method,...',
+    group: 'Routing',
+    help: 'Reject these methods and tracers that only the execution client has, such as ots_* or erc7562Tracer. Does not affect what replicas serve',
   },
   cacheBytes: {
     flag: 'cache-size',

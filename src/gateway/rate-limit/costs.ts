@@ -1,14 +1,21 @@
 /** The cost of each JSON-RPC method in rate-limit units, and wildcard patterns for method names. */
 import { Fault } from '#lib/fault.ts'
 import { type Method, METHODS } from '#rpc/method-table.ts'
+import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 
 const BY_LANE = { light: 1, scan: 5, compute: 50 } satisfies Record<Method['costClass'], number>
 /** Cost of a call that is forwarded to an execution client. */
-const FORWARDED_COST = 10
+export const FORWARDED_COST = 10
+/** Costs of the pass-through methods that execute transactions, and of those that are off by default. */
+const PASS_THROUGH_COSTS = { executes: 100, off: 500 }
 const DEFAULTS: ReadonlyMap<string, number> = new Map([
   ...Object.entries(METHODS).map(
     ([name, { where, costClass }]) =>
       [name, where === 'master' ? FORWARDED_COST : BY_LANE[costClass]] as const,
+  ),
+  ...[...PASS_THROUGH].map(
+    ([name, { off, executes }]) =>
+      [name, off ? PASS_THROUGH_COSTS.off : executes ? PASS_THROUGH_COSTS.executes : FORWARDED_COST] as const,
   ),
   ...Object.entries({
     eth_getLogs: 20,
@@ -33,13 +40,15 @@ export type Costs = ReadonlyMap<string, number>
  * Parses `--costs` and applies it to the default costs.
  *
  * @param entries `PATTERN=UNITS`; later entries override earlier ones
+ * @param forwardMethods `--forward-methods`, whose unlisted methods get a cost too
  * @throws Fault options/invalid if an entry is malformed or matches no method
  */
-export function parseCosts(entries: readonly string[]): Costs {
-  const costs = new Map(DEFAULTS)
+export function parseCosts(entries: readonly string[], forwardMethods: readonly string[] = []): Costs {
+  const unlisted = forwardMethods.filter((name) => /^\w+_\w+$/.test(name))
+  const costs = new Map([...unlisted.map((name) => [name, FORWARDED_COST] as const), ...DEFAULTS])
   for (const entry of entries) {
     const [, pattern = '', units] = /^(.+)=([1-9]\d{0,8})$/.exec(entry) ?? []
-    const names = methodsMatching(pattern)
+    const names = [...costs.keys()].filter((name) => matches(pattern, name))
     if (names.length === 0)
       throw new Fault(
         'options/invalid',

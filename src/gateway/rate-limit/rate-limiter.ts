@@ -7,7 +7,7 @@ import { asMessage, callsIn, rejectionTexts } from '#rpc/subscriptions/response-
 import { type Body, type Call, readBody } from '#rpc/envelope.ts'
 import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
 import type { Account } from './token-bucket.ts'
-import type { Costs } from './costs.ts'
+import { type Costs, FORWARDED_COST } from './costs.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 
 /** Every `UNIT_BYTES` bytes of a body cost one extra unit. */
@@ -66,7 +66,8 @@ export function charge(
   const calls = callsIn(items).map(withCanonicalName)
   const ofBytes = Math.floor(bytes.length / UNIT_BYTES)
   let units = ofBytes + Math.max(1, items.length)
-  for (const { method } of calls) units += (costs.get(method) ?? 1) - 1
+  for (const { method } of calls)
+    units += (costs.get(method) ?? (account?.terms.forwardMethods?.includes(method) ? FORWARDED_COST : 1)) - 1
   const rejection =
     account && (forbidden(calls, account) ?? checkRateLimit(units, account, nowMs) ?? rejected)
   // Parsing is always charged. Otherwise large refused bodies would cost nothing.

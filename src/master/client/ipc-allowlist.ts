@@ -1,10 +1,10 @@
 /**
  * Allowlist of the methods that a master may call over IPC. The IPC socket exposes every namespace, including
- * methods that can destroy the node. Calling any other method is a bug, and crashes the process before the
- * call is sent.
+ * methods that can destroy the node. The forwarder rejects a caller's forbidden method with an error, so one that
+ * gets here is a bug in the master, and crashes the process before the call is sent.
  */
 import { assert } from '#lib/assert.ts'
-import { methodOf } from '#rpc/method-table.ts'
+import { forbiddenBecause } from '#rpc/pass-through/forbidden.ts'
 
 const MASTER_METHODS: ReadonlySet<string> = new Set([
   'web3_clientVersion',
@@ -35,10 +35,10 @@ const MASTER_METHODS: ReadonlySet<string> = new Set([
   'admin_removePeer',
 ])
 
-/** Asserts that `method` is allowlisted here or marked as forwarded in the method table. */
+/** Asserts that `method` is allowlisted here, or is one that may be forwarded. */
 export function assertIpcMethod(method: string): void {
   assert(
-    MASTER_METHODS.has(method) || methodOf(method)?.forwarded === true,
+    MASTER_METHODS.has(method) || forbiddenBecause(method) === undefined,
     'a master calls only allowlisted methods over IPC',
   )
 }

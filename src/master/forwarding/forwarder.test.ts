@@ -49,12 +49,16 @@ function forwarderTo(
 const echo: SendRequest = async (method, params) => ({ result: [method, ...params] })
 const call = (method: string, params: unknown = []) => ({ jsonrpc: '2.0', id: 1, method, params })
 
-test('the forwarder passes only methods that the method table marks as forwarded', async () => {
+test('the forwarder rejects the calls that sign, control the node or write files', async () => {
   const { result } = await forwarderTo(echo)(call('eth_getBalance', ['0x1', 'pending']))
   assert.deepEqual(result, ['eth_getBalance', '0x1', 'pending'])
   const nothing = forwarderTo(() => assert.fail('it was passed on'))
-  for (const method of ['admin_peers', 'debug_setHead', 'engine_newPayloadV4', 'evm_mine', 'eth_sign'])
+  for (const method of ['admin_addPeer', 'debug_setHead', 'engine_newPayloadV4', 'evm_mine', 'eth_sign'])
     assert.equal((await nothing(call(method))).error?.code, -32601)
+  assert.equal(
+    (await nothing({ ...call('debug_getBadBlocks'), params: ['blocks.json'] })).error?.code,
+    -32602,
+  )
   for (const text of ['{', '7', '[]', '{"method":5}', 'x'.repeat(masterLimits.forwardBodyBytesMax.value + 1)])
     assert.equal((await nothing(text)).error?.code, -32600)
 })

@@ -1,6 +1,6 @@
 /**
  * Forwards JSON-RPC calls from gateways to the execution client. The client has no protection of its own, so
- * the forwarder accepts only methods that the method table allows, and limits concurrency. Errors and
+ * the forwarder rejects the methods that sign, control the node or write files, and limits concurrency. Errors and
  * results are translated into geth's.
  *
  * A call that cannot be pinned by a block hash carries a block of the served chain (`at`). That block must be canonical on
@@ -11,7 +11,8 @@ import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { LinkHandler } from '#link/server-deps.ts'
 import type { RpcResponse } from '#rpc/response.ts'
 import { CODE } from '#rpc/errors.ts'
-import { methodOf } from '#rpc/method-table.ts'
+import { METHODS } from '#rpc/method-table.ts'
+import { forbiddenBecause, hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
 import { RESULT_PREFIX, type ClientState } from '#link/codec/master-status.ts'
 import type { CancellableRequest } from '#master/client/cancellable-calls.ts'
 import { isResponseTooLarge, type RpcError, type RpcOutcome } from '#master/client/calls.ts'
@@ -29,14 +30,13 @@ import { diagnoseError } from './diagnose-error.ts'
 import { retryError, type RetryReason } from '#rpc/retry-reasons.ts'
 
 const BODY_BYTES_MAX = masterLimits.forwardBodyBytesMax.value
-/** Methods that replicas need to trace blocks. Gateways do not forward them for callers. */
-const FOR_REPLICAS = ['debug_executionWitness', 'eth_capabilities']
+/** Replicas call it to trace blocks. Gateways do not forward it for callers. */
+const FOR_REPLICAS = 'eth_capabilities'
 /**
- * Methods whose response a caller can make arbitrarily large. They get a dedicated connection, because an
+ * Methods whose response a caller can make arbitrarily large. Like all pass-through methods, they get a dedicated connection, because an
  * oversized response closes a WebSocket, and the shared one also follows the chain.
  */
-const UNBOUNDED_RESPONSE =
-  /^(debug_trace|trace_|(debug_executionWitness|eth_getLogs|eth_simulateV1|txpool_content|txpool_inspect)$)/
+const UNBOUNDED_RESPONSE = /^(debug_trace|trace_|(eth_getLogs|eth_simulateV1|txpool_content|txpool_inspect)$)/
 
 /** A replica requests a proof for every cold read. A client that serves none gets one in this many. */
 const REFUSED_PROOFS_PER_RETRY = 256
@@ -65,11 +65,12 @@ export function createForwarder(deps: {
     if (call === undefined) return failure({ code: -32600, message: 'invalid request' })
     const { method, params, at } = call
     if (typeof method !== 'string') return failure({ code: -32600, message: 'invalid request' })
-    if (methodOf(method)?.forwarded !== true && !FOR_REPLICAS.includes(method))
+    if (forbiddenBecause(method) !== undefined && method !== FOR_REPLICAS)
       return failure(methodNotFound(method))
     const list = params ?? []
     // Use geth's message, because other clients word this error differently.
     if (!Array.isArray(list)) return failure({ code: -32602, message: 'non-array args' })
+    if (hasForbiddenParams(method, list)) return failure({ code: -32602, message: 'too many arguments' })
     const state = clientState()
     if (state !== 'connected') return retryLater('client_unavailable', state)
     const isDoubtedProof = method === 'eth_getProof' && deps.profile?.()?.stateproofs.kind === 'refused'
@@ -86,7 +87,9 @@ export function createForwarder(deps: {
       if (work.signal.aborted && !isTransaction)
         return retryLater('client_unavailable', 'the call was cancelled')
       if (!(await isOnChain(client, at))) return retryLater('client_on_other_chain')
-      const isDedicated = cancellableRequest !== undefined && UNBOUNDED_RESPONSE.test(method)
+      const isDedicated =
+        cancellableRequest !== undefined &&
+        (UNBOUNDED_RESPONSE.test(method) || !Object.hasOwn(METHODS, method))
       const request: ExecutionClient['request'] = (name, values) =>
         isDedicated
           ? cancellableRequest(name, values, work.signal).catch(rejectIfTooLarge)

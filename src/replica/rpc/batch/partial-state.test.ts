@@ -74,7 +74,8 @@ function replica({ isFurther = false, first = FIRST } = {}) {
     const [item] = items
     if (item?.kind === 'responded') return JSON.parse(item.json)
     assert.equal(item?.kind, 'forward', JSON.stringify(item))
-    return { requested: JSON.parse(item.request).params, otherwise: JSON.parse(item.otherwise) }
+    const { params: requested, tracerParams } = JSON.parse(item.request)
+    return { requested, ...(tracerParams && { tracerParams }), otherwise: JSON.parse(item.otherwise) }
   }
   return { request, missed, head: (isFurther ? further : frame).block.header.hash }
 }
@@ -101,7 +102,7 @@ test('state written since the start block is served locally, and other state is 
   }
 })
 
-test('a JavaScript tracer is rejected instead of being forwarded', async () => {
+test('a tracer that replicas lack is forwarded in a form that only a gateway with a policy reads', async () => {
   const { request } = replica()
   const known = await request('debug_traceCall', { to: MISSING }, 'latest', { tracer: 'callTracer' })
   assert.equal(known.otherwise.error.code, -32005, 'an execution client has the state')
@@ -110,11 +111,12 @@ test('a JavaScript tracer is rejected instead of being forwarded', async () => {
       ['debug_traceBlockByNumber', '0x65', config],
       ['debug_traceCall', { to: MISSING }, 'latest', config],
     ]
-    for (const question of questions)
-      assert.match((await request(...question)).error?.message, /JavaScript are not supported/)
+    for (const question of questions) {
+      const { requested, tracerParams, otherwise } = await request(...question)
+      assert.deepEqual([requested, tracerParams.slice(-2)], [undefined, ['0x65', config]])
+      assert.match(otherwise.error.message, /^a JavaScript tracer needs an execution client/)
+    }
   }
-  const native = await request('debug_traceBlockByNumber', '0x65', { tracer: 'erc7562Tracer' })
-  assert.match(native.error?.message, /^erc7562Tracer is not supported: use one of/)
 })
 
 test('state missing at an old block is fetched at the head, which execution clients have not pruned', async () => {

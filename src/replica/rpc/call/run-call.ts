@@ -25,6 +25,11 @@ import {
 } from '#replica/rpc/view/rpc-context.ts'
 import { BY_BLOCK_HASH, BY_TRANSACTION, forwardedRequest, plainRequest } from './forwarded-request.ts'
 import type { Handler, Methods } from './handler.ts'
+import { passThroughRequest } from './pass-through.ts'
+import { ClientTracerRequired } from '#replica/rpc/tracers/create-tracer.ts'
+import { methodNotFound } from '#rpc/dialect/client-errors.ts'
+import { PASS_THROUGH, type PassThroughMethod, WITH_CLIENT_TRACER } from '#rpc/pass-through/table.ts'
+import { clientTracersOf } from '#rpc/pass-through/tracers.ts'
 import { type Cursor, type Paging, ResultPage } from '#replica/rpc/view/result-page.ts'
 import { SpooledResult } from '#replica/rpc/view/trace-output.ts'
 import type { StateNeed } from '#replica/rpc/state-fetch/state-need.ts'
@@ -74,6 +79,8 @@ const FILTERS_UNSUPPORTED: RpcError = {
  */
 export function runCall(call: Call, context: RpcContext, methods: Methods, log: Logger): CallAttempt {
   const handler = methods.get(call.method)?.handler
+  const passed = handler === undefined ? PASS_THROUGH.get(call.method) : undefined
+  if (passed !== undefined) return passThrough(call, passed, methodNotFound(call.method), context)
   if (handler === undefined) return handleNonLocal(call)
   try {
     const { holds } = context.snapshot
@@ -84,6 +91,8 @@ export function runCall(call: Call, context: RpcContext, methods: Methods, log: 
   } catch (caught) {
     const error = faultCode(caught) === 'chain/unknown-fork' ? unknownRules(caught) : caught
     if (error instanceof RpcFailure) return failure(call, error.error)
+    if (error instanceof ClientTracerRequired)
+      return passThrough(call, WITH_CLIENT_TRACER.get(call.method) as PassThroughMethod, error.error, context)
     if (error instanceof ForwardRequired) {
       const isOwn = methodOf(call.method)?.forwarded === false
       const { fallback, need } = error
@@ -109,6 +118,19 @@ export function runCall(call: Call, context: RpcContext, methods: Methods, log: 
   }
 }
 
+/** Forwards a call that only an execution client can serve. `error` is the response if none does. */
+function passThrough(
+  call: Call,
+  method: PassThroughMethod,
+  error: RpcError,
+  context: RpcContext,
+): CallAttempt {
+  const request = passThroughRequest(call, method, context)
+  if (request instanceof BlockNotYetServed) return request
+  if (typeof request === 'string') return forward(call, { error }, request)
+  return 'error' in request ? failure(call, request.error) : success(call, request.result)
+}
+
 /** Forwards a call on a fork that this release does not implement, since the execution client does. */
 function unknownRules(fault: unknown): ForwardRequired {
   return new ForwardRequired({ error: { code: CODE.server, message: messageOf(fault) } })
@@ -118,9 +140,11 @@ function unknownRules(fault: unknown): ForwardRequired {
  * Forwards a call that reads data which this replica does not store (`--serve`). A gateway then tries a
  * replica that does.
  *
- * @throws as `precheckTrace` does
+ * @throws ClientTracerRequired, and as `precheckTrace` does
  */
 function forwardUnstored(call: Call, context: RpcContext): CallResponse {
+  const [tracer] = clientTracersOf(call)
+  if (tracer !== undefined) throw new ClientTracerRequired(tracer)
   const part = partReadBy(call.method)
   const unknown = part === 'all' ? precheckTrace(call, context) : undefined
   if (unknown !== undefined && NULL_IF_UNKNOWN.test(call.method)) return success(call, null)

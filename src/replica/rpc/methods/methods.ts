@@ -97,7 +97,7 @@ function createHandlers(clientVersion: string): Record<LocalMethod, Handler> {
 /** The namespaces common to all chains, with the version that geth reports for all of its own. */
 const MODULES = Object.fromEntries(
   Object.keys(METHODS)
-    .filter((name) => name.includes('_') && !name.startsWith('bor_'))
+    .filter((name) => name.includes('_'))
     .map((name) => [name.split('_')[0], '1.0']),
 )
 

@@ -25,9 +25,10 @@ import {
   type TraceConfig,
   traceConfig,
 } from '#rpc/decode/trace-config.ts'
-import { failed } from '#rpc/errors.ts'
+import { CODE, failed } from '#rpc/errors.ts'
+import { clientTracersIn } from '#rpc/pass-through/tracers.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
-import { createTracer, rejectJavaScript } from '#replica/rpc/tracers/create-tracer.ts'
+import { ClientTracerRequired, createTracer } from '#replica/rpc/tracers/create-tracer.ts'
 import { createDeadline } from '#replica/rpc/tracers/deadline.ts'
 import { type TracedRange, traceTransactions } from '#replica/rpc/tracers/trace-block.ts'
 import {
@@ -60,7 +61,10 @@ export function traceMethods() {
     },
     debug_traceBadBlock: (params) => {
       const [hash] = readParams(params, required(hash32), CONFIG)
-      throw failed('server', `bad block ${toHex(hash)} not found`)
+      // No invalid block reaches a replica.
+      throw new ForwardRequired({
+        error: { code: CODE.server, message: `bad block ${toHex(hash)} not found` },
+      })
     },
     debug_intermediateRoots: (params, context) => {
       const [where] = readParams(params, HASH, CONFIG)
@@ -111,7 +115,8 @@ export function traceMethods() {
 function withKnownTracer<C extends TraceConfig>(read: (value: unknown, index: number) => C): typeof read {
   return (value, index) => {
     const config = read(value, index)
-    rejectJavaScript(config)
+    const [missing] = clientTracersIn(value)
+    if (missing !== undefined) throw new ClientTracerRequired(missing)
     return config
   }
 }

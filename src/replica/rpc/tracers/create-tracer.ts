@@ -2,7 +2,9 @@
  * Creates the tracer that a request selects. Its configuration is parsed as Go would parse it, with geth's
  * errors.
  */
-import { failed, type RpcFailure } from '#rpc/errors.ts'
+import { CODE, failed, type RpcError, type RpcFailure } from '#rpc/errors.ts'
+import { CLIENT_TRACERS, REPLICA_TRACERS } from '#rpc/pass-through/table.ts'
+import { unknownTracerError } from '#rpc/pass-through/tracers.ts'
 import type { TraceConfig } from '#rpc/decode/trace-config.ts'
 import { goKind } from '#rpc/decode/geth-hex.ts'
 import { fieldNames, isPlainObject, structFields } from '#rpc/decode/go-struct.ts'
@@ -15,7 +17,7 @@ import type { Tracer, TracerDeps } from './tracer.ts'
 
 type Create = (config: unknown, deps: TracerDeps) => Tracer
 
-const TRACERS: Readonly<Record<string, Create>> = {
+const TRACERS: Readonly<Record<(typeof REPLICA_TRACERS)[number], Create>> = {
   callTracer: (config, deps) =>
     createCallTracer(flags(config, 'callTracerConfig', ['onlyTopCall', 'withLog']), deps),
   flatCallTracer: (config, deps) =>
@@ -44,7 +46,7 @@ const TRACERS: Readonly<Record<string, Create>> = {
 /**
  * Creates the named tracer, or the struct logger if the config names none.
  *
- * @throws RpcFailure if the tracer is not supported or its configuration is invalid
+ * @throws RpcFailure if its configuration is invalid; ClientTracerRequired
  */
 export function createTracer({ tracer, tracerConfig, ...options }: TraceConfig, deps: TracerDeps): Tracer {
   return tracer === undefined
@@ -53,38 +55,22 @@ export function createTracer({ tracer, tracerConfig, ...options }: TraceConfig, 
 }
 
 function createNamed(name: string, config: unknown, deps: TracerDeps): Tracer {
-  rejectUnsupported(name)
-  return (TRACERS[name] as Create)(config, deps)
+  if (!Object.hasOwn(TRACERS, name)) throw new ClientTracerRequired(name)
+  return TRACERS[name as keyof typeof TRACERS](config, deps)
 }
 
-/**
- * Rejects every tracer that is not built in. Call it before a request can be forwarded, because an execution
- * client would run such a tracer as JavaScript.
- *
- * @throws RpcFailure
- */
-export function rejectJavaScript({ tracer, tracerConfig }: TraceConfig): void {
-  if (tracer === undefined) return
-  rejectUnsupported(tracer)
-  if (tracer === 'muxTracer' && isPlainObject(tracerConfig))
-    for (const [name, own] of Object.entries(tracerConfig))
-      rejectJavaScript({ tracer: name, tracerConfig: own as unknown })
-}
+/** Thrown by a handler for a tracer that replicas lack. The call is then passed through to an execution client. */
+export class ClientTracerRequired extends Error {
+  override name = 'ClientTracerRequired'
+  /** The response if there is no client. */
+  readonly error: RpcError
 
-const GETH_NATIVE = /^(erc7562|keccak256Preimage)Tracer$/
-/** Tracers that geth has and Drover lacks. */
-const GETH_ONLY = /^(unigram|bigram|trigram|evmdis|opcount|erc7562|keccak256Preimage)Tracer$|TracerLegacy$/
-
-function rejectUnsupported(name: string): void {
-  if (Object.hasOwn(TRACERS, name)) return
-  // A mistyped or empty name is not a script. geth's messages for these come from its JavaScript engine.
-  if (/^[a-z]\w{0,63}$/i.test(name) && !GETH_ONLY.test(name))
-    throw failed('server', `ReferenceError: ${name} is not defined at <eval>:1:2(0)`)
-  if (name === '')
-    throw failed('server', 'SyntaxError: SyntaxError: (anonymous): Line 1:3 Unexpected token )')
-  const known = Object.keys(TRACERS).join(', ')
-  const what = GETH_NATIVE.test(name) ? `${name} is` : 'tracers in JavaScript are'
-  throw failed('server', `${what} not supported: use one of ${known}, or none`)
+  constructor(tracer: string) {
+    super('only an execution client has this tracer')
+    const what = CLIENT_TRACERS.has(tracer) ? tracer : 'a JavaScript tracer'
+    const message = `${what} needs an execution client: use a gateway that is linked to a master, or one of ${REPLICA_TRACERS.join(', ')}`
+    this.error = unknownTracerError(tracer) ?? { code: CODE.server, message }
+  }
 }
 
 /** Parses a Go struct of booleans. Unknown fields are ignored, and the first invalid field is reported. */

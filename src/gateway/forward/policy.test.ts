@@ -1,0 +1,112 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import fc from 'fast-check'
+import type { ForwardLists } from '#link/requests.ts'
+import { PASS_THROUGH, TRACER_OPTIONS, WITH_CLIENT_TRACER } from '#rpc/pass-through/table.ts'
+import { METHODS } from '#rpc/method-table.ts'
+import { checkForwardLists, forwardingError } from './policy.ts'
+
+const SCRIPT = '{fault(){},result(){return 1}}'
+const errorOf = (method: string, params: unknown[], ...lists: ForwardLists[]) =>
+  forwardingError({ method, params }, lists)
+const tracing = (tracer: string, ...lists: ForwardLists[]) =>
+  errorOf('debug_traceCall', [{}, 'latest', { tracer }], ...lists)?.message
+
+test('a listed method is on unless the table says otherwise, and then its error names the option', () => {
+  for (const [method, { off }] of PASS_THROUGH) {
+    assert.ok(!Object.hasOwn(METHODS, method), method)
+    const error = errorOf(method, [])
+    assert.equal(error?.code, off && -32601, method)
+    if (off)
+      assert.match(
+        error?.message ?? '',
+        /^the method \w+ does not exist\/is not available: .*--forward-methods/,
+      )
+    assert.equal(errorOf(method, [], {}, { forwardMethods: [`${method.slice(0, 4)}*`] }), undefined)
+    assert.equal(errorOf(method, [], { denyMethods: ['*'] }, { forwardMethods: [method] })?.code, -32601)
+  }
+})
+
+test('the lists do not affect what replicas serve, or transactions', () => {
+  for (const method of ['eth_call', 'debug_traceCall', 'eth_sendRawTransaction'])
+    assert.equal(errorOf(method, [], { denyMethods: ['*'] }), undefined)
+  assert.equal(errorOf('txpool_content', [], { denyMethods: ['txpool_*'] })?.code, -32601)
+})
+
+test('an unlisted method needs its exact name, which does not help a forbidden one', () => {
+  const message = 'the method optimism_outputAtBlock does not exist/is not available'
+  assert.deepEqual(errorOf('optimism_outputAtBlock', [], { forwardMethods: ['*'] }), {
+    code: -32601,
+    message,
+  })
+  assert.equal(
+    errorOf('optimism_outputAtBlock', [], { forwardMethods: ['optimism_outputAtBlock'] }),
+    undefined,
+  )
+  assert.equal(errorOf('debug_setHead', [], { forwardMethods: ['debug_setHead'] })?.code, -32601)
+  assert.equal(errorOf('debug_getBadBlocks', ['blocks.json'], { forwardMethods: ['*'] })?.code, -32602)
+})
+
+test('native tracers are on, and JavaScript needs its name in a list', () => {
+  assert.equal(tracing('erc7562Tracer'), undefined)
+  assert.match(tracing('erc7562Tracer', { denyMethods: ['erc7562Tracer'] }) ?? '', /denied/)
+  for (const tracer of [SCRIPT, 'opcountTracer']) {
+    assert.match(tracing(tracer, { forwardMethods: ['*'] }) ?? '', /--forward-methods jsTracers/)
+    assert.equal(tracing(tracer, {}, { forwardMethods: ['jsTracers'] }), undefined)
+    assert.match(
+      tracing(tracer, { forwardMethods: ['jsTracers'] }, { denyMethods: ['jsTracers'] }) ?? '',
+      /denied/,
+    )
+  }
+  assert.equal(tracing('opcountTracer', { forwardMethods: ['opcountTracer'] }), undefined)
+  assert.match(tracing('stylusTracer') ?? '', /^ReferenceError: stylusTracer is not defined/)
+  assert.equal(tracing('stylusTracer', { forwardMethods: ['stylusTracer'] }), undefined)
+})
+
+test('a script is found in every method, at any depth and under any spelling of its keys', () => {
+  const tracer = fc.constantFrom('tracer', 'Tracer', 'TRACER')
+  const config = fc.constantFrom('tracerConfig', 'TracerConfig', 'tracerconfig')
+  const beside = fc.constantFrom({}, { tRacer: 'callTracer' }, { tRacer: null }, { tracerCONFIG: {} })
+  const method = fc.constantFrom(...TRACER_OPTIONS, ['l2_traceBundle', 1] as [string, number])
+  const drawn = fc.tuple(method, tracer, config, fc.nat(4), beside, beside)
+  fc.assert(
+    fc.property(drawn, ([[name, index], tracerKey, configKey, depth, before, after]) => {
+      let muxed: object = { callTracer: {}, [SCRIPT]: {} }
+      for (let i = 1; i < depth; i++) muxed = { noopTracer: {}, muxTracer: muxed }
+      const own = depth === 0 ? { [tracerKey]: SCRIPT } : { [tracerKey]: 'muxTracer', [configKey]: muxed }
+      const params = [...Array(index).fill(null), { ...before, ...own, ...after }]
+      assert.match(
+        errorOf(name, params, { forwardMethods: [name] })?.message ?? '',
+        /^JavaScript tracers are off/,
+      )
+    }),
+  )
+})
+
+test('every method of a replica that takes trace options is in the tables of tracers', () => {
+  const tracing = Object.entries(METHODS).filter(([, { about }]) => about.includes('options:'))
+  assert.deepEqual(tracing.map(([name]) => name).sort(), [...WITH_CLIENT_TRACER.keys()])
+  for (const [name, { about }] of tracing)
+    assert.equal(
+      TRACER_OPTIONS.get(name),
+      about.split(', ').findIndex((param) => param.startsWith('options:')),
+    )
+})
+
+test('checkForwardLists rejects an entry that is forbidden or would have no effect', () => {
+  checkForwardLists({
+    forwardMethods: ['*', 'jsTracers', 'admin_peers', 'l2_a'],
+    denyMethods: ['ots_*', 'l2_a'],
+  })
+  for (const [lists, message] of [
+    [{ forwardMethods: ['debug_setHead'] }, /controls the node, so it is never forwarded/],
+    [{ forwardMethods: ['personal_sign'] }, /signs/],
+    [{ forwardMethods: ['debug_standardTraceBlockToFile'] }, /files/],
+    [{ forwardMethods: ['debug_getbadblocks'] }, /only in case/],
+    [{ forwardMethods: ['admin_*'] }, /exact name/],
+    [{ denyMethods: ['debug_traceCall'] }, /Drover serves it/],
+    [{ denyMethods: ['eth_accounts'] }, /Drover serves it/],
+    [{ denyMethods: ['debug_dbget1'] }, /not in docs/],
+  ] as const)
+    assert.throws(() => checkForwardLists(lists), message)
+})

@@ -1,0 +1,131 @@
+/**
+ * The forwarding policy: which of the methods and tracers that only execution clients have a caller may use.
+ *
+ * The pass-through table sets the defaults. The gateway's lists and those of the caller's API key add to them, and
+ * a denial in either wins. Wildcards select only from the table, and never enable JavaScript.
+ */
+import { Fault } from '#lib/fault.ts'
+import type { ForwardLists } from '#link/requests.ts'
+import type { Call } from '#rpc/envelope.ts'
+import { methodNotFound } from '#rpc/dialect/client-errors.ts'
+import { CODE, type RpcError } from '#rpc/errors.ts'
+import { METHODS, methodOf } from '#rpc/method-table.ts'
+import { forbiddenBecause, hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
+import { CLIENT_TRACERS, PASS_THROUGH, REPLICA_TRACERS } from '#rpc/pass-through/table.ts'
+import { clientTracersOf, unknownTracerError } from '#rpc/pass-through/tracers.ts'
+import { unknownMethod } from '#rpc/unknown-method.ts'
+import { matches } from '#gateway/rate-limit/costs.ts'
+
+/** The name that stands for all JavaScript tracers in the lists. */
+const JS_TRACERS = 'jsTracers'
+/** The name of a tracer that a client may have built in. */
+const TRACER_NAME = /^[a-z\d]{1,58}Tracer$/i
+
+/** The methods that the lists select from: those that only read, and that no replica serves. */
+const SELECTABLE: ReadonlySet<string> = new Set([
+  ...PASS_THROUGH.keys(),
+  ...Object.entries(METHODS).flatMap(([name, { where, repeatable }]) =>
+    where === 'master' && repeatable ? name : [],
+  ),
+])
+
+/**
+ * Returns the error for a call that the caller may not make, or undefined.
+ *
+ * @param lists those of the gateway, and of the caller's API key
+ */
+export function forwardingError(
+  call: Pick<Call, 'method' | 'params'>,
+  lists: readonly ForwardLists[],
+): RpcError | undefined {
+  const error = methodError(call, lists)
+  if (error !== undefined) return error
+  for (const name of clientTracersOf(call)) {
+    const rejection = tracerError(name, lists)
+    if (rejection !== undefined) return rejection
+  }
+  return undefined
+}
+
+function methodError(
+  call: Pick<Call, 'method' | 'params'>,
+  lists: readonly ForwardLists[],
+): RpcError | undefined {
+  const { method, params } = call
+  const isUnlisted = methodOf(method) === undefined
+  if (!isUnlisted && !SELECTABLE.has(method)) return undefined
+  if (isUnlisted && forbiddenBecause(method) !== undefined) return unknownMethod(call)
+  // geth's wording comes first, because programs match on it.
+  const unavailable = (why: string) => ({
+    ...methodNotFound(method),
+    message: `${methodNotFound(method).message}: ${why}`,
+  })
+  if (isDenied(method, lists)) return unavailable('it is denied by --deny-methods')
+  // Most unlisted names exist nowhere, so they get geth's error to the letter.
+  if (isUnlisted) return isNamed(method, lists) ? undefined : methodNotFound(method)
+  if (PASS_THROUGH.get(method)?.off !== undefined && !isSelected(method, lists))
+    return unavailable(`it is off by default, enable it with --forward-methods ${method}`)
+  if (!Array.isArray(params) || !hasForbiddenParams(method, params)) return undefined
+  return {
+    code: CODE.invalidParams,
+    message: `too many arguments: ${method} may not write a file on the node`,
+  }
+}
+
+function tracerError(name: string, lists: readonly ForwardLists[]): RpcError | undefined {
+  const builtIn = CLIENT_TRACERS.get(name)
+  const isNative =
+    builtIn === undefined ? TRACER_NAME.test(name) && isNamed(name, lists) : !builtIn.isJavaScript
+  const hasName = isNative || builtIn !== undefined
+  const denied = (what: string) => ({ code: CODE.server, message: `${what} denied by --deny-methods` })
+  if (hasName && isDenied(name, lists)) return denied(`the tracer ${name} is`)
+  if (isNative) return undefined
+  if (isDenied(JS_TRACERS, lists)) return unknownTracerError(name) ?? denied('JavaScript tracers are')
+  if (isNamed(JS_TRACERS, lists) || (hasName && isNamed(name, lists))) return undefined
+  const message = `JavaScript tracers are off by default: enable them with --forward-methods ${JS_TRACERS}, for the gateway or an API key`
+  return unknownTracerError(name) ?? { code: CODE.server, message }
+}
+
+function isNamed(name: string, lists: readonly ForwardLists[]): boolean {
+  return lists.some(({ forwardMethods }) => forwardMethods?.includes(name))
+}
+
+function isSelected(name: string, lists: readonly ForwardLists[]): boolean {
+  return lists.some(({ forwardMethods }) => forwardMethods?.some((pattern) => matches(pattern, name)))
+}
+
+function isDenied(name: string, lists: readonly ForwardLists[]): boolean {
+  return lists.some(({ denyMethods }) => denyMethods?.some((pattern) => matches(pattern, name)))
+}
+
+/**
+ * Checks the lists of a gateway or an API key.
+ *
+ * @throws Fault options/invalid if an entry would have no effect, or names a method that is never forwarded
+ */
+export function checkForwardLists({ forwardMethods = [], denyMethods = [] }: ForwardLists): void {
+  for (const [flag, entries] of [
+    ['--forward-methods', forwardMethods],
+    ['--deny-methods', denyMethods],
+  ] as const)
+    for (const entry of entries) {
+      const problem = problemOf(entry, flag, forwardMethods)
+      if (problem !== undefined)
+        throw new Fault('options/invalid', `invalid ${flag} entry "${entry}": ${problem}`)
+    }
+}
+
+function problemOf(entry: string, flag: string, forwarded: readonly string[]): string | undefined {
+  const names = [...SELECTABLE, ...CLIENT_TRACERS.keys(), JS_TRACERS]
+  if (names.some((name) => matches(entry, name))) return undefined
+  const reason = TRACER_NAME.test(entry) ? undefined : forbiddenBecause(entry)
+  const isSigning = flag === '--forward-methods' && reason?.startsWith('signs')
+  if ((methodOf(entry) !== undefined && !isSigning) || (REPLICA_TRACERS as readonly string[]).includes(entry))
+    return 'Drover serves it by itself. To restrict callers, use `allow` or `deny` of an API key (docs/edge.md)'
+  const isUnknownDenial = flag === '--deny-methods' && !forwarded.includes(entry)
+  if (entry.includes('*'))
+    return 'it matches nothing in docs/pass-through.md. Other methods are forwarded only by their exact name'
+  // Denying what is forbidden anyway does no harm. Any other unknown name is probably a typo.
+  if (isUnknownDenial) return reason === undefined ? 'it is not in docs/pass-through.md' : undefined
+  return reason && `it ${reason}, so it is never forwarded`
+}

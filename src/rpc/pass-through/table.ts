@@ -1,0 +1,254 @@
+/**
+ * The pass-through table: the read-only methods and built-in tracers of execution clients that replicas lack,
+ * and that a gateway forwards instead (docs/pass-through.md).
+ *
+ * Replicas pin a call with this table, gateways decide from it what a caller may use, and the docs list it. To
+ * add a method, read its handler in each client that has it, and look for parameters that name a file.
+ */
+
+export interface PassThroughMethod {
+  /** The clients that have it. Only the docs use this, because a client that lacks a method says so itself. */
+  readonly clients: string
+  /** The parameters that select a block. */
+  readonly blocks: readonly BlockParam[]
+  /** Set if the result depends on the client's own head whatever the parameters are. */
+  readonly readsHead?: true
+  /** Set if the method is off by default, because one call can occupy the client for a long time. */
+  readonly off?: 'database' | 'range' | 'witness'
+  /** Set if a call executes transactions. */
+  readonly executes?: true
+  /** Set if clients return null for an unknown block or transaction, instead of an error. */
+  readonly isNullable?: true
+  /** The number of parameters that are safe to pass on, if a further one is not. */
+  readonly paramsMax?: number
+}
+
+export interface BlockParam {
+  readonly index: number
+  /** The field that selects the block, if the parameter is an object. */
+  readonly field?: string
+  /** `block` is a tag, number or hash, and `transaction` is the hash of a transaction in the block. */
+  readonly by: 'block' | 'transaction'
+  /** Whether clients read a missing value as `latest`. */
+  readonly defaultsToLatest: boolean
+}
+
+const block = (index: number, field?: string): BlockParam => ({
+  index,
+  ...(field !== undefined && { field }),
+  by: 'block',
+  defaultsToLatest: false,
+})
+const latest = (index: number, field?: string): BlockParam => ({
+  ...block(index, field),
+  defaultsToLatest: true,
+})
+const TRANSACTION: BlockParam = { index: 0, by: 'transaction', defaultsToLatest: false }
+const FILTER = [block(0, 'fromBlock'), latest(0, 'toBlock'), block(0, 'blockHash')]
+
+const read = (clients: string, ...blocks: BlockParam[]): PassThroughMethod => ({ clients, blocks })
+const find = (...args: Parameters<typeof read>): PassThroughMethod => ({ ...read(...args), isNullable: true })
+const execute = (...args: Parameters<typeof read>): PassThroughMethod => ({
+  ...read(...args),
+  executes: true,
+})
+const atHead = (clients: string): PassThroughMethod => ({ ...read(clients), readsHead: true })
+const range = (...args: Parameters<typeof read>): PassThroughMethod => ({ ...read(...args), off: 'range' })
+const witness = (...args: Parameters<typeof read>): PassThroughMethod => ({
+  ...read(...args),
+  off: 'witness',
+})
+const database = (clients: string): PassThroughMethod => ({ ...atHead(clients), off: 'database' })
+
+const TABLE: Readonly<Record<string, PassThroughMethod>> = {
+  eth_coinbase: read('reth, Erigon, Nethermind, bor'),
+  eth_hashrate: read('reth, Erigon, bor'),
+  eth_mining: read('reth, Erigon, bor'),
+  eth_protocolVersion: read('reth, Erigon, Nethermind, Besu'),
+  // reth takes one object, and Erigon a list of transaction hashes and a block.
+  eth_callBundle: execute('reth, Erigon', block(0, 'stateBlockNumber'), block(1)),
+  eth_callMany: execute('reth, Erigon', latest(1, 'blockNumber')),
+  eth_getAccount: read('reth, Nethermind', latest(1)),
+  eth_getAccountInfo: read('reth, Nethermind', latest(1)),
+  eth_getBlockAccessList: find('reth, Erigon, Nethermind, Besu', block(0)),
+  eth_getBlockAccessListByBlockHash: find('reth', block(0)),
+  eth_getBlockAccessListByBlockNumber: find('reth', block(0)),
+  eth_getBlockAccessListRaw: find('reth', block(0)),
+  eth_getBorBlockLogs: range('bor', latest(0, 'fromBlock'), ...FILTER.slice(1)),
+  eth_getBorBlockReceipt: find('bor', block(0)),
+  eth_getMultiProof: read('reth', latest(1)),
+  eth_getRootHash: read('bor', block(0), block(1)),
+  eth_getTransactionBySenderAndNonce: atHead('reth, Besu'),
+  eth_getTransactionReceiptsByBlock: read('bor', block(0)),
+  eth_getTxWitness: witness('Erigon', block(0)),
+  eth_getWitness: witness('Erigon', block(0)),
+
+  debug_accountAt: execute('reth, Erigon, Besu', block(0)),
+  debug_accountInfoAt: execute('reth', block(0)),
+  debug_accountRange: range('geth, Erigon, Besu, bor', block(0)),
+  debug_chainConfig: read('reth'),
+  debug_chaindbProperty: database('geth, bor'),
+  debug_codeByHash: read('reth', latest(1)),
+  debug_dbAncient: database('geth, bor'),
+  debug_dbAncients: database('geth, bor'),
+  debug_dbGet: database('geth, reth, bor'),
+  debug_dumpBlock: range('geth, bor', block(0)),
+  debug_executionWitness: witness('geth, reth, Erigon, Nethermind, bor', block(0)),
+  debug_executionWitnessByBlockHash: witness('reth', block(0)),
+  debug_getAccessibleState: range('geth, bor', block(0), block(1)),
+  // geth and Nethermind take the name of a file to write.
+  debug_getBadBlocks: { ...read('geth, reth, Erigon, Nethermind, Besu, bor'), paramsMax: 0 },
+  debug_getChainLevel: { ...database('Nethermind'), blocks: [block(0)] },
+  debug_getModifiedAccountsByHash: range('geth, Erigon, bor', block(0), block(1)),
+  debug_getModifiedAccountsByNumber: range('geth, Erigon, bor', block(0), block(1)),
+  debug_getRawBlockAccessList: read('reth, Erigon, Nethermind, Besu', block(0)),
+  debug_getRawTransactions: read('reth', block(0)),
+  debug_preimage: database('geth, bor'),
+  debug_printBlock: read('geth, bor', block(0)),
+  debug_replayBadBlock: execute('geth'),
+  debug_simulateV1: execute('Nethermind', latest(1)),
+  debug_stateRootWithUpdates: witness('reth', latest(1)),
+  debug_storageRangeAt: range('geth, Erigon, Nethermind, Besu, bor', block(0)),
+  debug_traceCallMany: execute('reth, Erigon, Nethermind', latest(1, 'blockNumber')),
+  debug_traceTransactionByBlockAndIndex: execute('Nethermind', block(0)),
+  debug_traceTransactionByBlockhashAndIndex: execute('Nethermind', block(0)),
+  debug_traceTransactionInBlockByHash: { ...execute('Nethermind'), readsHead: true },
+  debug_traceTransactionInBlockByIndex: { ...execute('Nethermind'), readsHead: true },
+
+  trace_blockOpcodeGas: { ...execute('reth', block(0)), isNullable: true },
+  // Only reth takes a block, so the others would reject one that was filled in.
+  trace_rawTransaction: execute('reth, Erigon, Nethermind, Besu', block(2)),
+  trace_simulateV1: execute('Nethermind', latest(1)),
+  trace_transactionOpcodeGas: { ...execute('reth', TRANSACTION), isNullable: true },
+
+  ots_getApiLevel: read('reth, Erigon'),
+  ots_getBlockDetails: read('reth, Erigon', block(0)),
+  ots_getBlockDetailsByHash: read('reth, Erigon', block(0)),
+  ots_getBlockTransactions: read('reth, Erigon', block(0)),
+  ots_getContractCreator: { ...atHead('reth, Erigon'), executes: true },
+  ots_getHeaderByNumber: find('reth', block(0)),
+  ots_getInternalOperations: execute('reth, Erigon', TRANSACTION),
+  ots_getTransactionBySenderAndNonce: atHead('reth, Erigon'),
+  ots_getTransactionError: execute('reth, Erigon', TRANSACTION),
+  ots_hasCode: read('reth, Erigon', latest(1)),
+  ots_searchTransactionsAfter: { ...range('Erigon'), readsHead: true },
+  ots_searchTransactionsBefore: { ...range('Erigon'), readsHead: true },
+  ots_traceTransaction: execute('reth, Erigon', TRANSACTION),
+
+  mev_simBundle: execute('reth', latest(1, 'parentBlock')),
+  reth_getBalanceChangesInBlock: read('reth', block(0)),
+  // The second parameter is a number of blocks, which may reach beyond the served head.
+  reth_getBlockExecutionOutcome: { ...range('reth', block(0)), readsHead: true, isNullable: true },
+
+  erigon_blockNumber: atHead('Erigon'),
+  erigon_forks: read('Erigon'),
+  erigon_getBalanceChangesInBlock: read('Erigon', block(0)),
+  erigon_getBlockByTimestamp: atHead('Erigon'),
+  erigon_getBlockReceiptsByBlockHash: read('Erigon', block(0)),
+  erigon_getHeaderByHash: read('Erigon', block(0)),
+  erigon_getHeaderByNumber: find('reth, Erigon', block(0)),
+  erigon_getLatestLogs: range('Erigon', ...FILTER),
+  erigon_getLogs: range('Erigon', ...FILTER),
+  erigon_getLogsByHash: find('Erigon', block(0)),
+
+  parity_getBlockReceipts: read('Nethermind', latest(0)),
+  parity_listStorageKeys: { ...range('Erigon', latest(3)), readsHead: true },
+  parity_pendingTransactions: atHead('Nethermind'),
+  proof_call: witness('Nethermind', latest(1)),
+  proof_getProofWithMeta: read('Nethermind', latest(2)),
+  proof_getTransactionByHash: read('Nethermind', TRANSACTION),
+  proof_getTransactionReceipt: execute('Nethermind', TRANSACTION),
+
+  txpool_besuPendingTransactions: atHead('Besu'),
+  txpool_besuStatistics: atHead('Besu'),
+  txpool_besuTransactions: atHead('Besu'),
+
+  bor_getAuthor: read('bor', latest(0)),
+  bor_getBlockReceiptsByBlockHash: read('bor', block(0)),
+  bor_getCurrentProposer: atHead('bor'),
+  bor_getCurrentValidators: atHead('bor'),
+  bor_getHeaderByHash: read('bor', block(0)),
+  bor_getHeaderByNumber: read('bor', block(0)),
+  bor_getLatestLogs: range('bor', ...FILTER),
+  bor_getLogs: range('bor', ...FILTER),
+  bor_getRootHash: read('bor', block(0), block(1)),
+  bor_getSigners: read('bor', latest(0)),
+  bor_getSignersAtHash: read('bor', block(0)),
+  bor_getSnapshot: read('bor', latest(0)),
+  bor_getSnapshotAtHash: read('bor', block(0)),
+  bor_getSnapshotProposer: read('bor', latest(0)),
+  bor_getSnapshotProposerSequence: read('bor', latest(0)),
+  bor_getWitnessByBlockNumberOrHash: witness('bor', block(0)),
+  bor_getWitnessByHash: witness('bor', block(0)),
+  bor_getWitnessByNumber: witness('bor', block(0)),
+}
+
+export const PASS_THROUGH: ReadonlyMap<string, PassThroughMethod> = new Map(Object.entries(TABLE))
+
+/** The methods that replicas serve with their own tracers, and that are passed through with any other. */
+export const WITH_CLIENT_TRACER: ReadonlyMap<string, PassThroughMethod> = new Map(
+  Object.entries({
+    debug_intermediateRoots: execute('', block(0)),
+    debug_traceBadBlock: execute(''),
+    debug_traceBlock: { ...execute(''), readsHead: true },
+    debug_traceBlockByHash: execute('', block(0)),
+    debug_traceBlockByNumber: execute('', block(0)),
+    debug_traceCall: execute('', latest(1)),
+    debug_traceTransaction: execute('', TRANSACTION),
+  } satisfies Record<string, PassThroughMethod>),
+)
+
+/** The position of the tracer's options in each method that has them. */
+export const TRACER_OPTIONS: ReadonlyMap<string, number> = new Map(
+  Object.entries({
+    debug_intermediateRoots: 1,
+    debug_simulateV1: 2,
+    debug_traceBadBlock: 1,
+    debug_traceBlock: 1,
+    debug_traceBlockByHash: 1,
+    debug_traceBlockByNumber: 1,
+    debug_traceCall: 2,
+    debug_traceCallMany: 2,
+    debug_traceTransaction: 1,
+    debug_traceTransactionByBlockAndIndex: 2,
+    debug_traceTransactionByBlockhashAndIndex: 2,
+    debug_traceTransactionInBlockByHash: 2,
+    debug_traceTransactionInBlockByIndex: 2,
+  }),
+)
+
+/** The tracers that replicas implement. */
+export const REPLICA_TRACERS = [
+  'callTracer',
+  'flatCallTracer',
+  'prestateTracer',
+  '4byteTracer',
+  'noopTracer',
+  'muxTracer',
+] as const
+
+export interface ClientTracer {
+  readonly clients: string
+  /** Set if the client runs it in its JavaScript engine. */
+  readonly isJavaScript?: true
+}
+
+const script: ClientTracer = { clients: 'geth, Erigon, bor', isJavaScript: true }
+
+/** The built-in tracers that only clients have. A client evaluates any name that it lacks as JavaScript. */
+export const CLIENT_TRACERS: ReadonlyMap<string, ClientTracer> = new Map(
+  Object.entries({
+    erc7562Tracer: { clients: 'geth, reth, bor' },
+    keccak256PreimageTracer: { clients: 'geth, bor' },
+    stateGasTracer: { clients: 'reth' },
+    '4byteTracerLegacy': script,
+    bigramTracer: script,
+    callTracerLegacy: script,
+    evmdisTracer: script,
+    noopTracerLegacy: script,
+    opcountTracer: script,
+    prestateTracerLegacy: script,
+    trigramTracer: script,
+    unigramTracer: script,
+  }),
+)
