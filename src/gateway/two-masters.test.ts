@@ -102,7 +102,7 @@ async function rig() {
       }
     })
     startMasterLink(
-      { id: address, link: address, secret: SECRET },
+      { id: address, link: address, secret: SECRET, forwardedCallsMax: 32 },
       {
         statusSource: { joined: Promise.resolve(identity), now, onChange: () => () => {} },
         client,

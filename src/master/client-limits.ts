@@ -1,9 +1,9 @@
 /** Limits of a master's calls to its execution client. */
 
-/** Calls in flight to the execution client; further ones are queued. */
+/** The master's own calls in flight to the execution client; further ones are queued. */
 export const CALLS_IN_FLIGHT_MAX = 32
-/** The share of those that forwarded calls may use. The rest is reserved for following the chain. */
-export const FORWARDED_IN_FLIGHT_MAX = 24
+/** The longest --request-timeout. A forwarded call that has no response by then is given up for lost. */
+export const FORWARDED_CALL_MS_MAX = 300_000
 /** Queued calls. More are rejected, so that a stalled client cannot exhaust memory. */
 export const CALLS_QUEUED_MAX = 1_024
 /** Size of one message or HTTP response. The largest valid block is under 32 MB as JSON. */

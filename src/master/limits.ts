@@ -7,7 +7,7 @@ export const masterLimits = {
   clientCallsQueuedMax: {
     value: client.CALLS_QUEUED_MAX,
     unit: 'calls',
-    what: 'calls queued for the execution client',
+    what: "the master's own calls that are queued for the execution client",
     over: 'rejected (`master/client-busy`)',
   },
   clientResponseBytesMax: {
@@ -22,17 +22,11 @@ export const masterLimits = {
     what: 'size of a call forwarded to the execution client',
     over: 'rejected with -32600',
   },
-  forwardRequestsMax: {
-    value: 256,
-    unit: 'calls',
-    what: 'concurrent forwarded reads from all gateways, and as many transactions; one caller may use 80 %',
-    over: 'rejected as overloaded, and the gateway tries another master',
-  },
   clientStallTimeoutMs: {
     value: 1_000,
     unit: 'ms',
     what: 'time without any response from the execution client while a call is pending',
-    over: 'gateways use other masters until it responds; if there is none, reads wait and transactions are rejected with -32005',
+    over: 'gateways use other masters until it responds; if there is none, requests wait',
   },
   reorgDepthMax: {
     value: 4_096, // deeper than any reorg that a store can undo

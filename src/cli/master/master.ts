@@ -39,6 +39,7 @@ import { silent } from '#io/logger.ts'
 import { createCancellableRequest, createBestEffortCalls } from '#master/client/cancellable-calls.ts'
 import { createEngineClient, type EngineClient } from '#master/client/engine-client.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
+import { FORWARDED_CALL_MS_MAX } from '#master/client-limits.ts'
 import { createFollower, type Follower } from '#master/follower.ts'
 import type { FollowerOptions } from '#master/session/session.ts'
 import { startMasterLink } from '#master/forwarding/master-link.ts'
@@ -119,10 +120,7 @@ export const masterCommand = defineCommand({
     const member = join && createMasterMember(values, join, runtime)
     await runService(runtime, async () => {
       const metrics = createMasterMetrics(runtime.meter)
-      const { client, heavy, bestEffortCalls, cancellableRequest, engine, listenForPending } = connectClient(
-        values,
-        runtime,
-      )
+      const { client, heavy, bestEffortCalls, engine, listenForPending } = connectClient(values, runtime)
       const fetchReplicaState = createReplicaStateFetcher(
         { ...values, secret, findStateServers: member?.findStateServers },
         runtime,
@@ -199,11 +197,11 @@ export const masterCommand = defineCommand({
         scope.spawn('receive pending transactions', task),
       )
       startMasterLink(
-        { id: values.id, link: values.link, secret },
+        { id: values.id, link: values.link, secret, forwardedCallsMax: values.forwardedCallsMax },
         {
           statusSource: follower.statusSource,
           client,
-          cancellableRequest,
+          ...connectForForwarding(values, runtime),
           transport,
           clock,
           random,
@@ -239,13 +237,27 @@ function connectClient(values: MasterOptions, { clock, random, log, scope }: Run
   const heavy = values.genesisPath === undefined && !isHttp ? connect() : undefined
   const connectBestEffort = (): ExecutionClient => connect(ACCESS_LIST_TIMEOUT_MS, silent)
   const bestEffortCalls = createBestEffortCalls(connectBestEffort, { isPersistent: !isHttp, clock })
-  const cancellableRequest = isHttp
-    ? undefined
-    : createCancellableRequest(() => connect(undefined, silent), values.clientTimeoutMs, clock)
   const engine = openEngineClient(values, { http, clock })
   const listenForPending = () =>
     createPendingListener({ ...clientUrls, timeoutMs: values.clientTimeoutMs }, { ...clientDeps, client })
-  return { client, heavy, bestEffortCalls, cancellableRequest, engine, listenForPending }
+  return { client, heavy, bestEffortCalls, engine, listenForPending }
+}
+
+/** Creates the clients for forwarded calls. They share no connection, queue or timeout with the master's own. */
+function connectForForwarding(values: MasterOptions, { clock, random, scope }: Runtime) {
+  const http = createHttpClient()
+  scope.defer(() => http.close())
+  const deps = { clock, random, http, webSocket: createSocketClient(), log: silent }
+  const limits = { timeoutMs: FORWARDED_CALL_MS_MAX, inFlightMax: values.forwardedCallsMax }
+  const connect = (): ExecutionClient => createExecutionClient({ url: values.clientUrl, ...limits }, deps)
+  const forwardClient = connect()
+  if (values.clientUrl.startsWith('http'))
+    return { forwardClient: { ...forwardClient, connected: () => true } }
+  scope.spawn('forward calls', (signal) => forwardClient.run(() => {}, signal))
+  return {
+    forwardClient,
+    cancellableRequest: createCancellableRequest(connect, FORWARDED_CALL_MS_MAX, clock),
+  }
 }
 
 function startExecutorThread(

@@ -59,7 +59,7 @@ async function rig() {
       conditions: [],
     }
     startMasterLink(
-      { id: address, link: address, secret: SECRET },
+      { id: address, link: address, secret: SECRET, forwardedCallsMax: 32 },
       {
         statusSource: { joined: Promise.resolve(identity), now: () => facts, onChange: () => () => {} },
         client: {

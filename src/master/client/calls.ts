@@ -4,6 +4,7 @@
  */
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
+import { afterGrace } from '#io/pause-aware-timer.ts'
 import { CALLS_IN_FLIGHT_MAX, CALLS_QUEUED_MAX } from '#master/client-limits.ts'
 import { Semaphore } from '#lib/semaphore.ts'
 import { classifyError } from '#rpc/dialect/client-errors.ts'
@@ -33,13 +34,19 @@ interface Pending {
   fail(fault: unknown): void
 }
 
+export interface CallLimits {
+  readonly timeoutMs: number
+  /** Default: `CALLS_IN_FLIGHT_MAX`. */
+  readonly inFlightMax?: number | undefined
+}
+
 export function createCallTracker(
-  timeoutMs: number,
+  { timeoutMs, inFlightMax = CALLS_IN_FLIGHT_MAX }: CallLimits,
   clock: Clock,
   send: (text: string, id: number) => Promise<void>,
 ): CallTracker {
   const pending = new Map<number, Pending>()
-  const semaphore = new Semaphore(CALLS_IN_FLIGHT_MAX)
+  const semaphore = new Semaphore(inFlightMax)
   let lastId = 0
 
   return {
@@ -63,7 +70,7 @@ export function createCallTracker(
             },
           ),
         )
-      const timer = clock.after(timeoutMs, onTimeout)
+      const timer = afterGrace(clock, timeoutMs, onTimeout)
       send(JSON.stringify({ jsonrpc: '2.0', id, method, params }), id).catch(reject)
       try {
         return await promise

@@ -17,6 +17,7 @@ import type { Random } from '#io/random.ts'
 import type { WebSocketClient, WebSocketConnection } from '#io/net/web-socket.ts'
 import * as limits from '#master/client-limits.ts'
 import {
+  type CallLimits,
   type CallTracker,
   createCallTracker,
   isResponseTooLarge,
@@ -52,12 +53,11 @@ export interface ExecutionClient {
   run(onHead: OnHead, signal: AbortSignal): Promise<void>
 }
 
-export interface ClientOptions {
+export interface ClientOptions extends CallLimits {
   /** ws(s)://, http(s):// or ipc:PATH. */
   readonly url: string
   /** ws(s):// or ipc:PATH, if `url` is http(s):// and heads come from a different endpoint. */
   readonly headsUrl?: string | undefined
-  readonly timeoutMs: number
 }
 
 export interface ExecutionClientDeps {
@@ -124,7 +124,7 @@ class ReconnectingClient implements ExecutionClient {
         `invalid execution client URL ${this.#redactedUrl}: use ipc:PATH, ws://… or http://… for calls, and ipc:PATH or ws://… for heads`,
         { client: this.#redactedUrl, heads: this.#redactedHeadsUrl },
       )
-    this.#calls = createCallTracker(options.timeoutMs, deps.clock, async (text, id) => {
+    this.#calls = createCallTracker(options, deps.clock, async (text, id) => {
       if (this.#overHttp) this.#calls.receive(await post(deps.http, options, text), id)
       else if (this.#socket === undefined) throw lost(this.#redactedUrl, this.#oversized)
       else this.#socket.send(text)
@@ -353,7 +353,7 @@ function headCalls(
   options: ClientOptions,
   deps: ExecutionClientDeps,
 ): CallTracker {
-  return createCallTracker(options.timeoutMs, deps.clock, async (text) => connection.send(text))
+  return createCallTracker(options, deps.clock, async (text) => connection.send(text))
 }
 
 async function post(http: HttpClient, options: ClientOptions, text: string): Promise<string> {

@@ -7,7 +7,7 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { ClientState } from '#link/codec/master-status.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { type CancellableRequest, createCancellableRequest } from '#master/client/cancellable-calls.ts'
-import { createCallTracker, type RpcOutcome } from '#master/client/calls.ts'
+import type { RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { masterLimits } from '#master/limits.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
@@ -20,6 +20,8 @@ interface ForwardResult {
 }
 type SendRequest = (method: string, params: readonly unknown[]) => Promise<RpcOutcome>
 
+const CALLS_MAX = 16
+
 function forwarderTo(
   request: SendRequest,
   state: ClientState = 'connected',
@@ -28,6 +30,7 @@ function forwarderTo(
   const metrics = createMasterMetrics(createMeterRegistry())
   const forwarder = createForwarder({
     client: { request },
+    callsMax: CALLS_MAX,
     cancellableRequest,
     clientState: () => state,
     metrics,
@@ -94,16 +97,25 @@ test('the forwarder treats null params as empty and rejects non-array params as 
     })
 })
 
-test('the forwarder rejects calls over the limit and admits them again when others complete', async () => {
-  const gate = Promise.withResolvers<void>()
-  const request = forwarderTo(() => gate.promise.then(() => ({ result: 1 })))
-  const running = Array.from({ length: masterLimits.forwardRequestsMax.value }, (_, user) =>
-    request(call('eth_call'), undefined, user),
-  )
-  assert.equal((await request(call('eth_call'))).kind, 'overloaded')
-  gate.resolve()
-  await Promise.all(running)
-  assert.equal((await request(call('eth_call'))).result, 1)
+test('the forwarder answers a burst of all kinds of calls, and reaches the cap without exceeding it', async () => {
+  const clock = createVirtualClock()
+  let [inFlight, peak] = [0, 0]
+  const request = forwarderTo(async (_, [ms]) => {
+    peak = Math.max(peak, ++inFlight)
+    await clock.sleep(ms as number)
+    inFlight--
+    return { result: ms }
+  })
+  const methods = ['eth_getTransactionReceipt', 'eth_getProof', 'eth_sendRawTransaction']
+  for (let round = 0; round < 2; round++) {
+    peak = 0
+    const all = Array.from({ length: 300 }, (_, i) =>
+      request(call(methods[i % 3] ?? '', [i % 2]), undefined, i % 50),
+    )
+    await clock.advance(50)
+    assert.ok((await Promise.all(all)).every(({ result }, i) => result === i % 2))
+    assert.equal(peak, CALLS_MAX)
+  }
 })
 
 test('the forwarder serves a call by block number only while the client has the served head', async () => {
@@ -133,26 +145,23 @@ test('the forwarder fetches missing state for a replica at a block hash', async 
     assert.deepEqual((await forward(call(`eth_${method}`, [block]))).result, [`eth_${method}`, block])
 })
 
-test("slow forwarded calls leave capacity for the master's own calls", async () => {
+test('a cancelled call leaves the queue, but keeps its permit while the client works on it', async () => {
   const clock = createVirtualClock()
-  const sent: string[] = []
-  const calls = createCallTracker(10_000, clock, async (text) => void sent.push(text))
-  const request = forwarderTo((method, params) => calls.request(method, params))
-  for (let i = 0; i < 200; i++) void request(call('eth_call'))
+  let reached = 0
+  const forward = forwarderTo(() => (reached++, clock.sleep(100).then(() => ({ result: 1 }))))
+  const user = new AbortController()
+  for (let i = 0; i < 50; i++) void forward(call('eth_call'), user.signal, i)
   await clock.advance(1)
-  void calls.request('eth_getBlockByHash', [])
-  await clock.advance(1)
-  assert.match(sent.at(-1) ?? '', /eth_getBlockByHash/)
+  const running = reached
+  user.abort()
+  void forward(call('eth_call'))
+  await clock.advance(50)
+  assert.equal(reached, running)
+  await clock.advance(200)
+  assert.equal(reached, running + 1)
 })
 
-test('the forwarder still sends a cancelled transaction, but not a cancelled read', async () => {
-  const forward = forwarderTo(echo)
-  const sent = await forward(call('eth_sendRawTransaction', ['0x']), AbortSignal.abort())
-  assert.deepEqual(sent.result, ['eth_sendRawTransaction', '0x'])
-  assert.equal((await forward(call('eth_call'), AbortSignal.abort())).kind, 'retry')
-})
-
-test("one caller's slow reads do not starve other callers, and reads do not starve transactions", async () => {
+test("one caller's slow reads do not starve other callers, and reads starve neither transactions nor proofs", async () => {
   const reached: string[] = []
   const clock = createVirtualClock()
   const forward = forwarderTo((method) => {
@@ -167,7 +176,9 @@ test("one caller's slow reads do not starve other callers, and reads do not star
   for (let i = 0; i < 256; i++) void forward(call('eth_call'), undefined, 1)
   assert(await reaches('eth_getTransactionCount'))
   for (let user = 2; user < 256; user++) void forward(call('eth_call'), undefined, user)
+  assert(!(await reaches('eth_getBalance')))
   assert(await reaches('eth_sendRawTransaction'))
+  assert(await reaches('eth_getProof'))
 })
 
 test('a log range query uses its own connection, which closes on response, cancellation or timeout', async () => {

@@ -3,6 +3,9 @@
  * the forwarder rejects the methods that sign, control the node or write files, and limits concurrency. Errors and
  * results are translated into geth's.
  *
+ * A call has its caller's time. If the caller gives up, the call keeps its permit for as long as the client still
+ * works on it, so the cap also holds for calls that have timed out.
+ *
  * A call that cannot be pinned by a block hash carries a block of the served chain (`at`). That block must be canonical on
  * the client before and after the call, or the gateway retries on another master.
  */
@@ -19,24 +22,24 @@ import { isResponseTooLarge, type RpcError, type RpcOutcome } from '#master/clie
 import type { ExecutionClient } from '#master/client/client.ts'
 import { classifyError, isMissingData, methodNotFound, toGethError } from '#rpc/dialect/client-errors.ts'
 import { toGethResult } from '#rpc/dialect/client-results.ts'
-import { Semaphore } from '#lib/semaphore.ts'
-import { FORWARDED_IN_FLIGHT_MAX } from '#master/client-limits.ts'
 import { masterLimits } from '#master/limits.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import { requestAdapted } from '#master/profile/adapt-calls.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
-import { CallLimiter } from './call-limiter.ts'
 import { diagnoseError } from './diagnose-error.ts'
+import { ForwardPermits } from './forward-permits.ts'
 import { retryError, type RetryReason } from '#rpc/retry-reasons.ts'
 
 const BODY_BYTES_MAX = masterLimits.forwardBodyBytesMax.value
-/** Replicas call it to trace blocks. Gateways do not forward it for callers. */
-const FOR_REPLICAS = 'eth_capabilities'
+/** Replicas call the first to trace blocks, and a gateway the others while it has no replica. */
+const FOR_THE_CLUSTER = ['eth_capabilities', 'net_version', 'web3_clientVersion']
 /**
- * Methods whose response a caller can make arbitrarily large. Like all pass-through methods, they get a dedicated connection, because an
- * oversized response closes a WebSocket, and the shared one also follows the chain.
+ * Methods whose response or run time a caller can make arbitrarily large. Like all pass-through methods, they get a
+ * dedicated connection: closing it cancels the call, and an oversized response, which closes a WebSocket, fails no
+ * other call.
  */
-const UNBOUNDED_RESPONSE = /^(debug_trace|trace_|(eth_getLogs|eth_simulateV1|txpool_content|txpool_inspect)$)/
+const UNBOUNDED_RESPONSE =
+  /^(debug_trace|trace_|(eth_createAccessList|eth_getLogs|eth_simulateV1|txpool_content|txpool_inspect)$)/
 
 /** A replica requests a proof for every cold read. A client that serves none gets one in this many. */
 const REFUSED_PROOFS_PER_RETRY = 256
@@ -49,6 +52,7 @@ interface Call {
 
 export function createForwarder(deps: {
   readonly client: Pick<ExecutionClient, 'request'>
+  readonly callsMax: number
   /** Sends a call on a dedicated connection. Closing that connection is also the only way to cancel a log search in geth. */
   readonly cancellableRequest?: CancellableRequest | undefined
   readonly clientState: () => ClientState
@@ -56,8 +60,7 @@ export function createForwarder(deps: {
   readonly metrics: MasterMetrics
 }): LinkHandler<undefined> {
   const { client, cancellableRequest, clientState, metrics } = deps
-  const semaphore = new Semaphore(FORWARDED_IN_FLIGHT_MAX)
-  const limiters = { reads: new CallLimiter(), transactions: new CallLimiter() }
+  const permits = new ForwardPermits(deps.callsMax)
   /** The proofs requested since the client last refused one, while its profile has none. */
   let sinceRefusedProof: number | undefined
   return async (body, work) => {
@@ -65,7 +68,7 @@ export function createForwarder(deps: {
     if (call === undefined) return failure({ code: -32600, message: 'invalid request' })
     const { method, params, at } = call
     if (typeof method !== 'string') return failure({ code: -32600, message: 'invalid request' })
-    if (forbiddenBecause(method) !== undefined && method !== FOR_REPLICAS)
+    if (forbiddenBecause(method) !== undefined && !FOR_THE_CLUSTER.includes(method))
       return failure(methodNotFound(method))
     const list = params ?? []
     // Use geth's message, because other clients word this error differently.
@@ -76,16 +79,13 @@ export function createForwarder(deps: {
     const isDoubtedProof = method === 'eth_getProof' && deps.profile?.()?.stateproofs.kind === 'refused'
     if (isDoubtedProof && sinceRefusedProof !== undefined && ++sinceRefusedProof < REFUSED_PROOFS_PER_RETRY)
       return failure(methodNotFound(method))
-    const isTransaction = method.startsWith('eth_send')
-    const limiter = isTransaction ? limiters.transactions : limiters.reads
-    if (!limiter.admits(work.client)) return { kind: 'overloaded' }
-    metrics.forwardedCalls.add(1)
-    await limiter.acquire(work.client)
-    await semaphore.acquire()
+    const release = await permits.acquire(method, work.client, work.signal)
+    if (release === undefined) return retryLater('client_unavailable', 'the call was cancelled')
     try {
-      // A transaction is still sent to this client if another master has responded first.
-      if (work.signal.aborted && !isTransaction)
-        return retryLater('client_unavailable', 'the call was cancelled')
+      // The client may have stalled while the call was queued. Another master can still take it.
+      const stateNow = clientState()
+      if (stateNow !== 'connected') return retryLater('client_unavailable', stateNow)
+      metrics.forwardedCalls.add(1)
       if (!(await isOnChain(client, at))) return retryLater('client_on_other_chain')
       const isDedicated =
         cancellableRequest !== undefined &&
@@ -113,8 +113,7 @@ export function createForwarder(deps: {
       if (faultCode(error) === 'net/response-too-large') return failure(TOO_LARGE)
       return retryLater('client_unavailable', messageOf(error)) // the client is unreachable or slow
     } finally {
-      semaphore.release()
-      limiter.release(work.client)
+      release()
     }
   }
 }

@@ -32,11 +32,17 @@ export interface MasterLinkOptions {
   /** `host:port` or `unix:PATH`. */
   readonly link: string
   readonly secret: string | undefined
+  readonly forwardedCallsMax: number
 }
 
 export interface MasterLinkDeps {
   readonly statusSource: MasterStatusSource
   readonly client: WatchedClient
+  /**
+   * The connection for forwarded calls, whose responses would otherwise queue ahead of the master's own. While it
+   * is down, or without one, they use `client`.
+   */
+  readonly forwardClient?: Pick<ExecutionClient, 'request' | 'connected'> | undefined
   readonly cancellableRequest?: CancellableRequest | undefined
   readonly transport: Transport
   readonly clock: Clock
@@ -54,7 +60,9 @@ export interface MasterLinkDeps {
  */
 export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps, scope: Scope): void {
   requireSecretUnlessLocal(options.link, options.secret, 'link')
-  const { statusSource, client } = deps
+  const { statusSource, client, forwardClient } = deps
+  const request: ExecutionClient['request'] = (method, params) =>
+    (forwardClient?.connected() ? forwardClient : client).request(method, params)
   const clientState = (): ClientState => {
     if (statusSource.now()?.isMaintained === true) return 'maintenance'
     if (!client.connected()) return 'unreachable'
@@ -97,7 +105,13 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
       },
       {
         ...deps,
-        forward: createForwarder({ ...deps, clientState, profile: () => statusSource.now()?.profile }),
+        forward: createForwarder({
+          ...deps,
+          client: { request },
+          callsMax: options.forwardedCallsMax,
+          clientState,
+          profile: () => statusSource.now()?.profile,
+        }),
         state: serveClientEnode(client, deps.log),
         status,
         onChange: statusSource.onChange,

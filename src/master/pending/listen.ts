@@ -95,7 +95,7 @@ async function subscribe(
     connection.onLost((cause) =>
       fail(new Fault('master/client-lost', `lost connection to ${shown}: ${messageOf(cause)}`)),
     )
-    const calls = createCallTracker(timeoutMs, clock, async (text) => connection.send(text))
+    const calls = createCallTracker({ timeoutMs }, clock, async (text) => connection.send(text))
     connection.onMessage((text) => {
       const hash = parseAnnouncement(text)
       if (hash === undefined) calls.receive(text)

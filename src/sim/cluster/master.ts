@@ -51,6 +51,8 @@ export interface MasterDeps {
 }
 
 const CLIENT_TIMEOUT_MS = 3_000
+/** Small enough that the simulated users reach it. */
+const FORWARDED_CALLS_MAX = 8
 
 export function masterProgram(deps: MasterDeps): Program {
   const { genesis, network } = deps
@@ -112,7 +114,7 @@ export function masterProgram(deps: MasterDeps): Program {
     const master = genesis === undefined ? attached() : fromGenesis(genesis)
     started = master
     startMasterLink(
-      { id, link: masterLinkAddress(id), secret: SECRET },
+      { id, link: masterLinkAddress(id), secret: SECRET, forwardedCallsMax: FORWARDED_CALLS_MAX },
       {
         statusSource: master.statusSource,
         client,

@@ -1,0 +1,20 @@
+/**
+ * A timeout for peers that allows for a pause of this process: CPU throttling, a signal, a migrating virtual
+ * machine. After a pause, overdue timers fire before any socket is read, and the peers may have been paused too.
+ */
+import type { Clock, Timer } from './clock.ts'
+
+/** A timer that fires this late shows that the process was not running. */
+const PAUSE_MS_MIN = 50
+/** Enough for a peer that resumes at the same moment to send a heartbeat. */
+const GRACE_MS = 150
+
+/** Runs `callback` after `delayMs`. If the process was paused at that moment, peers get a grace period, once. */
+export function afterGrace(clock: Clock, delayMs: number, callback: () => void): Timer {
+  const dueMs = clock.nowMs() + delayMs
+  let timer = clock.after(delayMs, () => {
+    if (clock.nowMs() - dueMs < PAUSE_MS_MIN) callback()
+    else timer = clock.after(GRACE_MS, callback)
+  })
+  return { cancel: () => timer.cancel() }
+}

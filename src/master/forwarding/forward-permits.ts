@@ -1,0 +1,52 @@
+/**
+ * The concurrency cap on the calls that a master forwards to its execution client, for all gateways and replicas
+ * together. An eighth of it is reserved for transactions and another for proofs, so that slow reads delay neither.
+ * The rest is open to every call. Callers take turns, and one caller cannot hold all open permits.
+ */
+import { anySignal } from '#lib/abort.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
+import { Semaphore } from '#lib/semaphore.ts'
+
+const RESERVED_SHARE = 1 / 8
+const PROOFS = /^(eth_getProof|debug_executionWitness)$/
+
+/** Hands out the permits for forwarded calls. The links bound how many calls can wait. */
+export class ForwardPermits {
+  readonly #open: Semaphore
+  readonly #transactions: Semaphore
+  readonly #proofs: Semaphore
+
+  /** @param callsMax at least 3 */
+  constructor(callsMax: number) {
+    const reserved = Math.ceil(RESERVED_SHARE * callsMax)
+    this.#open = new Semaphore(callsMax - 2 * reserved, { fairShare: true })
+    this.#transactions = new Semaphore(reserved)
+    this.#proofs = new Semaphore(reserved)
+  }
+
+  /** Waits for a permit, and returns the function that releases it. Returns undefined if the signal ends the wait. */
+  async acquire(method: string, caller: CallerKey, signal: AbortSignal): Promise<(() => void) | undefined> {
+    const pools = this.#poolsFor(method)
+    const pool = pools.find((each) => each.tryAcquire(caller)) ?? (await acquireAny(pools, caller, signal))
+    return pool && (() => pool.release(caller))
+  }
+
+  #poolsFor(method: string): readonly Semaphore[] {
+    if (method.startsWith('eth_send')) return [this.#transactions, this.#open]
+    return PROOFS.test(method) ? [this.#proofs, this.#open] : [this.#open]
+  }
+}
+
+/** Queues at every pool, and keeps the first permit. */
+async function acquireAny(
+  pools: readonly Semaphore[],
+  caller: CallerKey,
+  signal: AbortSignal,
+): Promise<Semaphore | undefined> {
+  const granted = new AbortController()
+  const claim = { caller, signal: anySignal(signal, granted.signal) }
+  const outcomes = await Promise.all(pools.map((pool) => pool.acquire(claim).finally(() => granted.abort())))
+  const [first, ...surplus] = pools.filter((_, i) => outcomes[i] === 'acquired')
+  for (const pool of surplus) pool.release(caller)
+  return first
+}
