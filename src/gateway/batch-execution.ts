@@ -34,7 +34,7 @@ import {
 import type { StaleReads } from './forward/stale-reads.ts'
 import { oldestBlockOf, WITH_TRIE } from './routing/referral.ts'
 import type { Links } from './routing/links.ts'
-import { type GatewayMetrics, LOCAL_CALL_LABELS } from './metrics.ts'
+import type { GatewayMetrics } from './metrics.ts'
 import {
   atServedHead,
   needsMasterToConfirmAbsence,
@@ -48,6 +48,7 @@ import type { Caller, ForwardLists } from '#link/requests.ts'
 import type { RouteResult, Router } from './routing/router.ts'
 import { gatewayLimits } from './limits.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
+import { type Origin, originAtMaster, originOfForward, originOfItem, reasonOf } from './forward/origin.ts'
 
 const FORWARDED_BYTES_MAX = gatewayLimits.forwardedBytesMax.value
 /** How often a body is repeated so that a replica can fetch the state of a call that the client has failed. */
@@ -103,6 +104,8 @@ export class BatchExecution {
   #hasMasterResponse = false
   #forwardedBytes = 0
   #rebinds = 0
+  /** The calls that needed an execution client. They still count as such if a replica answers after a rebind. */
+  readonly #forwards = new Map<Call, Origin>()
   #filterCalls: ReturnType<typeof createFilterCallHandler> | undefined
 
   constructor(
@@ -117,7 +120,24 @@ export class BatchExecution {
     this.#toReplicas = toReplicas
   }
 
-  settle(call: Call): Promise<Settled> | Settled {
+  async settle(call: Call): Promise<Settled> {
+    const settled = await this.#settle(call)
+    const forward = this.#forwards.get(call)
+    return {
+      ...settled,
+      origin: forward ?? (await this.#replicaOrigin(call)),
+      atMs: this.#deps.clock.nowMs(),
+    }
+  }
+
+  async #replicaOrigin(call: Call): Promise<Origin | undefined> {
+    const routed = call.where === 'replica' ? await this.#bound : undefined
+    if (routed?.kind !== 'response') return undefined
+    const item = routed.response.items[this.#toReplicas.indexOf(call)]
+    return item && originOfItem(item, routed)
+  }
+
+  #settle(call: Call): Promise<Settled> | Settled {
     if (call.where === 'replica') return this.#fromReplica(call)
     if (call.where === 'gateway') return this.#serveLocally(call)
     if (call.where === 'filter') {
@@ -200,6 +220,7 @@ export class BatchExecution {
     const json = item.kind === 'responded' ? item.json : item.parts
     if (!devNodeOverride.isActive(call)) return { json }
     const own = typeof json === 'string' ? json : fromUtf8(joinParts(json))
+    this.#forwards.set(call, originOfForward('dev_node'))
     this.#limits.caller.explain?.('checked the state read against the dev node')
     const response = await devNodeOverride.compare(own, call, { ...this.#limits, head })
     return response === undefined ? { json } : this.#forwardedResponse(call, response)
@@ -231,6 +252,8 @@ export class BatchExecution {
         return request.isAtReplica === true && response === UNKNOWN ? undefined : response // see mayBeFalseNegative
       })
     let response = await this.#forwardRead(request)
+    if (response !== undefined || !request.hasFallback)
+      this.#forwards.set(call, originOfForward(reasonOf(request), response))
     if (response === OUT_OF_MEMORY) return failure(call, LOW_MEMORY)
     if (response === ON_OTHER_CHAIN) {
       this.staleHead = head
@@ -251,6 +274,7 @@ export class BatchExecution {
     } else if (response !== undefined && request.held === true) {
       if (isStale({ call, request }, response, head)) this.staleHead = head
       else if (fallback.retryLater && mayDifferWhenWarm(call, response)) {
+        this.#forwards.set(call, originOfForward(reasonOf(request)))
         const json = await executeOnReplica(call, { ...this.#limits, head }, this.#deps)
         if (json !== undefined) return { json }
         await this.#repeatIfClientLeft(head)
@@ -278,6 +302,7 @@ export class BatchExecution {
   }
 
   async #fromMaster(call: Call, send?: Transactions['send']): Promise<Settled> {
+    this.#forwards.set(call, originAtMaster(call, this.#limits.caller))
     const response = await (send?.(call.params, this.#limits) ?? this.#forward(call))
     if (response === undefined) return failure(call, NO_MASTER)
     if (response.isOwn && response.kind === 'error')
@@ -317,7 +342,7 @@ export class BatchExecution {
 
   /** Serves a call in the gateway as a replica would, at the same head as the rest of the body. */
   async #serveLocally(call: Call): Promise<Settled> {
-    const rejected = validateLocalCall(this.#deps, call, this.#limits)
+    const rejected = validateLocalCall(call, this.#limits)
     if (rejected !== undefined) return rejected
     const identity = this.#deps.links.identity()
     if (identity === undefined) return failure(call, NO_REPLICA)
@@ -374,16 +399,8 @@ function isRetryable(response: string): boolean {
   return error?.code === CODE.limit && error.data === undefined
 }
 
-/**
- * Counts and validates a call that the gateway serves itself. Returns its error response, or undefined if it
- * is valid.
- */
-export function validateLocalCall(
-  { metrics }: DispatcherDeps,
-  call: Call,
-  { caller }: RequestLimits,
-): Settled | undefined {
-  metrics.localCalls.add(1, LOCAL_CALL_LABELS[call.method] as { method: string })
+/** Validates a call that the gateway serves itself. Returns its error response, or undefined if it is valid. */
+export function validateLocalCall(call: Call, { caller }: RequestLimits): Settled | undefined {
   caller.explain?.(`the gateway served ${call.method} itself`)
   const rejected = paramsError(call.params, [])
   return rejected && failure(call, rejected)

@@ -8,7 +8,7 @@
  */
 import { bodyOf } from '#rpc/subscriptions/response-texts.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { ResponseText } from '#rpc/response.ts'
+import type { ResponseItem, ResponseText } from '#rpc/response.ts'
 import { applyPolicy, type Call, type Calls, isSettled, readCalls, type Settled } from './forward/calls.ts'
 import { createFilterLogsRewriter, readsFilterLogs } from './filters/filter-methods.ts'
 import type { MethodScan } from './forward/method-scan.ts'
@@ -22,11 +22,14 @@ import {
   BatchExecution,
 } from './batch-execution.ts'
 import { FORWARD_CONCURRENCY } from './limits.ts'
+import { originOfItem } from './forward/origin.ts'
 
 /** The response objects in the order of the calls, without the notifications. */
 export interface DispatchResult {
   readonly batch: boolean
   readonly jsons: readonly ResponseText[]
+  /** The outcome of each item, for metrics. If absent, the gateway answered all of them like the first. */
+  readonly outcomes?: readonly Settled[]
   /** True if every call failed with an error that callers should retry. */
   readonly retryLater: boolean
   readonly forwarded: BatchExecution['forwarded']
@@ -76,7 +79,7 @@ function serveBlockNumber(
   if (batch || call === undefined || isSettled(call) || call.method !== 'eth_blockNumber') return undefined
   const head = deps.links.identity() && deps.router.boundNow(limits)
   if (head === undefined) return undefined
-  const rejected = validateLocalCall(deps, call, limits)
+  const rejected = validateLocalCall(call, limits)
   const { json, retryLater = false } = rejected ?? result(call, head.head.number)
   const jsons = json === undefined ? [] : [json]
   return { batch, jsons, retryLater, forwarded: false, head: rejected ? undefined : head }
@@ -157,23 +160,32 @@ function passThrough(
 ): DispatchResult | undefined {
   if (routed.kind !== 'response' || routed.response.items.length !== count) return undefined
   const jsons: ResponseText[] = []
+  const outcomes: Settled[] = []
   let retryLater = true
   for (const item of routed.response.items) {
     if (item.kind === 'forward') return undefined
-    if (item.kind === 'silent') continue
+    const json = textOf(item)
+    outcomes.push({ json, origin: originOfItem(item, routed) })
+    if (json === undefined) continue
     retryLater &&= item.kind === 'retry'
-    jsons.push(item.kind === 'encoded' ? item.parts : item.kind === 'streamed' ? item.stream : item.json)
+    jsons.push(json)
   }
   const { verifiedNumber, free } = routed.response
   return {
     batch,
     jsons,
+    outcomes,
     retryLater: retryLater && jsons.length > 0,
     forwarded: false,
     head: routed.head,
     verifiedNumber,
     free,
   }
+}
+
+function textOf(item: Exclude<ResponseItem, { kind: 'forward' }>): ResponseText | undefined {
+  if (item.kind === 'silent') return undefined
+  return item.kind === 'encoded' ? item.parts : item.kind === 'streamed' ? item.stream : item.json
 }
 
 /** Sends each call to the role that serves it, and merges the responses. */
@@ -218,6 +230,7 @@ async function dispatchEach(
   return {
     batch: calls.batch,
     jsons: responses.map((one) => one.json as ResponseText),
+    outcomes: settled,
     retryLater: responses.length > 0 && responses.every((one) => one.retryLater === true),
     forwarded: execution.forwarded,
     head,

@@ -65,6 +65,7 @@ import { describeGateway, type GatewayStatus } from '#gateway/status/status.ts'
 import { createStatusPush, type StatusPush } from '#gateway/status/status-push.ts'
 import { createStatusTimestamps } from '#gateway/status/status-timestamps.ts'
 import { createPublicCondition } from '#telemetry/condition-table.ts'
+import { CallMetrics } from './call-metrics.ts'
 
 /** Response buffers of 32 KiB kept for reuse (16 MiB). */
 const POOLED_CHUNKS_MAX = 512
@@ -314,8 +315,8 @@ function startForwarding(
       (url, index) => new Endpoint(url, { kind, index }, { http: outside.http, clock, log, metrics }),
     ) ?? []
   const upstreams = createUpstreams(endpoints('upstream'), { links, clock, log, metrics })
-  const direct = createForwarder({ masters, upstreams, clock, metrics, isShort })
-  const forward = options.cacheBytes ? coalesceForwards(direct, metrics) : direct
+  const direct = createForwarder({ masters, upstreams, clock, isShort })
+  const forward = options.cacheBytes ? coalesceForwards(direct) : direct
   const devNodeOverride = createDevNodeOverride({ forward, head, clock, conditions })
   const transactions = startTransactions(
     { masters, relays: endpoints('relay'), forward, router, clock, metrics },
@@ -327,10 +328,11 @@ function startForwarding(
 }
 
 /** Creates admission control, and the counters of requests. */
-function createTraffic(options: GatewaySettings, { clock, random }: GatewayDeps) {
+function createTraffic(options: GatewaySettings, { clock, random, meter }: GatewayDeps) {
   const limits = { inFlightMax: options.requestsInFlightMax, queuedMax: options.requestsQueuedMax }
   return {
     admission: createAdmission(limits, clock),
+    calls: new CallMetrics(meter),
     rate: createRate(clock),
     failures: createRate(clock),
     topics: new UsageSampler(random),
@@ -353,7 +355,7 @@ function createDispatch(options: GatewaySettings, components: Components) {
     random,
     records,
   })
-  const cache = new ResponseCache(options.cacheBytes ?? 0, { router, head, metrics })
+  const cache = new ResponseCache(options.cacheBytes ?? 0, { router, head })
   const dispatcher = createDispatcher({
     filters,
     router,
@@ -449,7 +451,7 @@ function logErrors(handle: HttpHandler, log: Logger): HttpHandler {
   }
 }
 
-function statusOf(components: Components, { rate, admission, failures }: Traffic): GatewayStatus {
+function statusOf(components: Components, { rate, admission, failures, calls }: Traffic): GatewayStatus {
   const { head, gatewayGroup, links, times, conditions, transactions, unlisted, isShort } = components
   const feed = gatewayGroup?.served()?.feed
   return describeGateway({
@@ -465,6 +467,7 @@ function statusOf(components: Components, { rate, admission, failures }: Traffic
       inFlight: admission.inFlight(),
       requestsPerSecond: rate.perSecond(),
       failedInLastMinute: failures.inLastMinute(),
+      readsInLastMinute: calls.recentReads(components.clock.nowMs()),
       pendingTransactions: transactions.waitingCount(),
     },
   })

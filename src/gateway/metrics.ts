@@ -3,14 +3,6 @@ import type { ConditionCode } from '#telemetry/condition-table.ts'
 import type { Conditions } from '#telemetry/conditions.ts'
 import { LATENCY_BUCKETS } from '#telemetry/metrics/latency-buckets.ts'
 import type { Meter } from '#io/meter.ts'
-import { METHODS } from '#rpc/method-table.ts'
-
-/** Labels of the methods that a gateway serves itself. Reusing the objects keeps the series lookup cheap. */
-export const LOCAL_CALL_LABELS = Object.fromEntries(
-  Object.entries(METHODS).flatMap(([method, { where }]) =>
-    where === 'gateway' ? [[method, { method }]] : [],
-  ),
-)
 
 /** Labels of `drover_gateway_attempts_failed_total`, by the outcome of the attempt. */
 export const FAILED_ATTEMPT_LABELS = {
@@ -58,12 +50,6 @@ export function createGatewayMetrics(meter: Meter) {
     responsesAborted: meter.counter(
       'drover_gateway_responses_aborted_total',
       'Aborted responses: streamed responses that failed before they were complete.',
-    ),
-    calls: meter.counter('drover_gateway_calls_total', 'JSON-RPC calls, counting each call of a batch.'),
-    localCalls: meter.counter(
-      'drover_gateway_local_calls_total',
-      'Calls served by the gateway itself, by method.',
-      { method: Object.keys(LOCAL_CALL_LABELS) },
     ),
     requestDuration: meter.histogram(
       'drover_gateway_request_duration_seconds',
@@ -115,11 +101,6 @@ export function createGatewayMetrics(meter: Meter) {
       'Failed attempts to query a replica, by reason. The request is retried on another replica if that is safe.',
       { reason: ['head_unavailable', 'rejected', 'connection_lost', 'unresponsive'] },
     ),
-    cacheHits: meter.counter(
-      'drover_gateway_cache_hits_total',
-      'Cache hits: calls served from the response cache, or by an identical call in flight.',
-      { source: ['cache', 'in_flight'] },
-    ),
     externalCalls: meter.counter(
       'drover_gateway_external_calls_total',
       'Calls sent to external endpoints, by target.',
@@ -150,7 +131,6 @@ export function createGatewayMetrics(meter: Meter) {
       'drover_gateway_link_evictions_total',
       'Link evictions: replica RPC threads removed from routing because they were unresponsive.',
     ),
-    forwardedCalls: meter.counter('drover_gateway_forwarded_calls_total', 'Calls forwarded to a master.'),
     transactionsSent: meter.counter(
       'drover_gateway_transactions_total',
       'Submitted raw transactions, by outcome.',

@@ -21,7 +21,7 @@ import {
 } from '#rpc/http.ts'
 import { AdmittedRequest } from './auth/caller.ts'
 import type { Admission } from './routing/admission.ts'
-import { type Calls, failure, isSettled, readCalls } from './forward/calls.ts'
+import { type Calls, failure, isSettled, readCalls, type Settled } from './forward/calls.ts'
 import { type MethodScan, scanMethods } from './forward/method-scan.ts'
 import { type Pin, parsePin, type FreshnessChecker } from './group/freshness.ts'
 import type { GatewayMetrics } from './metrics.ts'
@@ -33,6 +33,7 @@ import type { DispatchResult, Dispatcher } from './dispatcher.ts'
 import { spanNameOf } from '#link/traced.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
+import type { CallMetrics } from './call-metrics.ts'
 
 const SERVED = { outcome: 'served' } as const
 const UNAVAILABLE = { outcome: 'unavailable' } as const
@@ -47,6 +48,7 @@ export interface RpcHandlerDeps {
   readonly admission: Admission
   readonly clock: Clock
   readonly metrics: GatewayMetrics
+  readonly calls: CallMetrics
   readonly meter: ScrapableMeter
   readonly rate: Rate
   readonly failures: Rate
@@ -111,7 +113,6 @@ function createDispatch(timeMaxMs: number, deps: RpcHandlerDeps): Dispatch {
   const { clock, metrics } = deps
   return async (input, { minBlock, caller }, finish) => {
     const startMs = clock.nowMs()
-    metrics.calls.add(input.count)
     deps.topics.observe(input.body)
     const limits = {
       minBlock,
@@ -129,12 +130,20 @@ function createDispatch(timeMaxMs: number, deps: RpcHandlerDeps): Dispatch {
       } finally {
         deps.admission.release(limits)
       }
-    metrics.requestDuration.observe((clock.nowMs() - startMs) / 1_000)
+    const endMs = clock.nowMs()
+    metrics.requestDuration.observe((endMs - startMs) / 1_000)
+    const outcomes = typeof result === 'object' ? result.outcomes : undefined
+    for (let i = 0; i < (outcomes ?? input.methods).length; i++)
+      deps.calls.record(input.methods[i] ?? '', outcomes?.[i] ?? ownOutcome(result), startMs, endMs)
     if (result === undefined) metrics.requests.add(1, OVERLOADED)
     else if (typeof result !== 'string') metrics.requests.add(1, result.retryLater ? UNAVAILABLE : SERVED)
     if (result === undefined || (typeof result !== 'string' && result.retryLater)) deps.failures.count()
     return finish(result, caller)
   }
+}
+
+function ownOutcome(result: DispatchResult | string | undefined): Settled {
+  return { json: typeof result === 'object' ? result.jsons[0] : (result ?? errorText('null', TOO_MANY)) }
 }
 
 /** Creates the handler of JSON-RPC over HTTP, which also reads the freshness, tracing and explain headers. */

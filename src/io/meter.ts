@@ -5,7 +5,10 @@
  * of the metric's Grafana panel. On a hot path, reuse the labels object: the series is cached by its identity.
  */
 export interface Meter {
-  /** Declares a counter. It starts at 0 for every label value, so that Prometheus sees its first increase. */
+  /**
+   * Declares a counter. It starts at 0 for every label value, so that Prometheus sees its first increase. With
+   * several labels, a series appears with its first increase.
+   */
   counter(name: string, help: string): Counter
   counter<const S extends LabelSets>(name: string, help: string, labels: S): LabelledCounter<S>
   /** Declares a gauge. It appears when it is first set. If several threads set it, the maximum is reported. */

@@ -13,7 +13,7 @@ export interface Versions {
 /** The newest version of each format. The rolling upgrade test raises these numbers in a copy of the source. */
 const NEWEST = {
   handshake: 1,
-  link: 1,
+  link: 2,
   state: 1,
   control: 1,
   gossip: 1,

@@ -7,7 +7,12 @@ import type { ByteStream } from '#lib/byte-stream.ts'
 import type { ByteParts } from '#lib/bytes.ts'
 
 /** One call's outcome: the JSON text of its response object, or a request to forward it to a master. */
-export type ResponseItem =
+export type ResponseItem = ItemContent & {
+  /** Set if the replica queried an execution client to produce the response. */
+  readonly usedClient?: true
+}
+
+type ItemContent =
   | { readonly kind: 'responded'; readonly json: string }
   /** The response object in parts, because its result is already encoded as bytes. */
   | { readonly kind: 'encoded'; readonly parts: ByteParts }

@@ -48,7 +48,7 @@ export const DEVIATIONS = {
   /** A standalone replica has no transaction pool. A gateway forwards to a master's execution client. */
   'client-only': ({ ours, by }) =>
     by === 'replica' &&
-    ours.error?.message === 'this request needs an execution client, and none is reachable',
+    ours.error?.message === 'this request needs an execution client: send it to a gateway that has --masters',
   /**
    * The chain's rule set delegates the method to an execution client, which a standalone replica does not
    * have.

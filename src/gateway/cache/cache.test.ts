@@ -1,8 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/wasm.ts'
-import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import { createGatewayMetrics } from '#gateway/metrics.ts'
 import { openHarness, requestOf, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import { block, echoHead } from '#gateway/testing/stub-replica.ts'
 import { coalesceForwards } from './coalesce-forwards.ts'
@@ -132,10 +130,10 @@ test('ResponseCache does not store a response that arrives after the head has mo
 
 test('identical forwarded calls are coalesced only if they are pinned to the same block', async () => {
   let requests = 0
-  const forward = coalesceForwards(
-    { request: async () => ({ kind: 'result', json: String(++requests) }), requestAll: async () => [] },
-    createGatewayMetrics(createMeterRegistry()),
-  )
+  const forward = coalesceForwards({
+    request: async () => ({ kind: 'result', json: String(++requests) }),
+    requestAll: async () => [],
+  })
   const limits = { untilMs: 1_000, caller: new AbortController() }
   const responses = await Promise.all(
     [block(105), block(105), block(105, 1), block(106)].map(({ number, hash }) =>

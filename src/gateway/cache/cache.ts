@@ -11,7 +11,6 @@
 import { sameBlock } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { MethodScan } from '#gateway/forward/method-scan.ts'
-import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { RouteOptions, RouteResult, Router } from '#gateway/routing/router.ts'
 import { SingleFlight } from './single-flight.ts'
 import {
@@ -28,8 +27,6 @@ const FINGERPRINTS = 16_384
 const FINGERPRINT_BYTES_MAX = 512
 /** Memory overhead of one entry. */
 const ENTRY_BYTES = 256
-const HIT = { source: 'cache' } as const
-const JOINED = { source: 'in_flight' } as const
 
 interface InFlightCall {
   readonly print: number
@@ -42,7 +39,6 @@ interface InFlightCall {
 export interface CacheDeps {
   readonly router: Pick<Router, 'route' | 'boundNow'>
   readonly head: { holders(): readonly string[] }
-  readonly metrics: GatewayMetrics
 }
 
 export class ResponseCache {
@@ -93,7 +89,6 @@ export class ResponseCache {
     if (call === undefined) return router.route(scan.body, options)
     const cached = this.#find(call.key)
     if (cached !== undefined) {
-      this.#deps.metrics.cacheHits.add(1, HIT)
       options.caller.explain?.(`from the cache, served by ${cached.from.member.name} at this head`)
       return responseFor(call, cached, head)
     }
@@ -131,7 +126,6 @@ export class ResponseCache {
     const shared = await flight.join(options.caller)
     if (shared === 'left') return { kind: 'late' }
     if (shared === undefined || !isSameHead(shared.head, head)) return this.#deps.router.route(body, options)
-    this.#deps.metrics.cacheHits.add(1, JOINED)
     options.caller.explain?.(`joined an identical call in flight at ${shared.from.member.name}`)
     return responseFor(call, shared, head)
   }

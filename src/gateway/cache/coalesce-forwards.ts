@@ -4,10 +4,9 @@
  */
 import type { ForwardResponse } from '#gateway/forward/master-request.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'
-import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { SingleFlight } from './single-flight.ts'
 
-export function coalesceForwards(forward: Forwarder, metrics: GatewayMetrics): Forwarder {
+export function coalesceForwards(forward: Forwarder): Forwarder {
   const flights = new Map<string, SingleFlight<ForwardResponse>>()
   return {
     requestAll: forward.requestAll,
@@ -23,9 +22,8 @@ export function coalesceForwards(forward: Forwarder, metrics: GatewayMetrics): F
         const shared = await running.join(limits.caller)
         if (shared === 'left') return undefined
         if (shared === undefined) return forward.request(call, limits)
-        metrics.cacheHits.add(1, { source: 'in_flight' })
         limits.caller.explain?.('joined an identical forwarded call in flight')
-        return shared
+        return shared.isOwn ? shared : { ...shared, isShared: true }
       }
       const flight = new SingleFlight<ForwardResponse>(limits.caller)
       flights.set(key, flight)

@@ -105,7 +105,7 @@ export function responseFor(
     verifiedNumber === undefined
       ? { batch: false, items, block }
       : { batch: false, items, block, verifiedNumber }
-  return { kind: 'response', response, head, from }
+  return { kind: 'response', response, head, from, isCached: true }
 }
 
 export function verifiedAt(link: Link): number | undefined {

@@ -9,16 +9,21 @@ import { type Method, methodOf } from '#rpc/method-table.ts'
 import type { ForwardLists } from '#link/requests.ts'
 import type { ForwardResponse } from './master-request.ts'
 import { forwardingError } from './policy.ts'
+import type { Origin } from './origin.ts'
 
 export type Call = RpcCall & Pick<Method, 'where' | 'repeatable'>
 
 /** A completed call: its response object as JSON text or bytes, or none for a notification. */
 export interface Settled {
-  readonly json?: ResponseText
+  readonly json?: ResponseText | undefined
   /** The call failed with an error that callers should retry. */
   readonly retryLater?: boolean
   /** Must be called once, after the whole response was written to the caller's connection. */
   readonly sent?: () => void
+  /** Who answered. Default: the gateway. */
+  readonly origin?: Origin | undefined
+  /** When the response was ready, if that was before the end of its request. */
+  readonly atMs?: number
 }
 
 export interface Calls {
@@ -26,6 +31,8 @@ export interface Calls {
   readonly body: Uint8Array
   readonly batch: boolean
   readonly count: number
+  /** The method of each item, or an empty string if it is invalid. */
+  readonly methods: readonly string[]
   readonly items: readonly (Call | Settled)[]
 }
 
@@ -34,7 +41,8 @@ export function readCalls(body: Uint8Array): Calls | string {
   const read = readBody(body)
   if (read.kind === 'rejected') return read.json
   const { batch, items } = read
-  return { kind: 'calls', body, batch, count: items.length, items: items.map(classify) }
+  const methods = items.map((item) => (item.kind === 'call' ? item.call.method : ''))
+  return { kind: 'calls', body, batch, count: items.length, methods, items: items.map(classify) }
 }
 
 export function isSettled(item: Call | Settled): item is Settled {

@@ -14,7 +14,6 @@ import type { Caller } from '#link/requests.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { CODE } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
-import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { FORWARD_HEDGE_MS } from '#gateway/limits.ts'
 import {
   requestMaster,
@@ -53,11 +52,10 @@ export function createForwarder(deps: {
   readonly masters: MasterSelector
   readonly upstreams: QueryUpstreams
   readonly clock: Clock
-  readonly metrics: GatewayMetrics
   /** Reports memory pressure, during which no upstream is queried. */
   readonly isShort?: () => boolean
 }): Forwarder {
-  const { masters, clock, metrics } = deps
+  const { masters, clock } = deps
 
   /** Sends a call to the chosen masters, and then to the upstreams. */
   const attempt = async (
@@ -81,7 +79,6 @@ export function createForwarder(deps: {
       // The block exists, so null only means that this client lacks it. reth and Besu respond in this way.
       return call.held === true && response.json === 'null' ? UNKNOWN_BLOCK : response
     })
-    if (reply !== undefined) metrics.forwardedCalls.add(1)
     if (readsPending(method, params) || (reply !== undefined && isConclusive(reply))) return reply
     if (deps.isShort?.()) return undefined
     const outside = await deps.upstreams(call, { untilMs, caller })
@@ -136,7 +133,6 @@ export function createForwarder(deps: {
         const found = await gather(chosen, { caller, clock }, send)
         return found.length > 0 ? found : undefined
       })
-      if (responses !== undefined) metrics.forwardedCalls.add(1)
       return responses ?? []
     },
   }

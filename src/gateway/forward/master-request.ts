@@ -31,6 +31,8 @@ export interface ForwardRequest {
    * blocks.
    */
   readonly chainFrom?: number
+  /** Why the replica cannot serve the call. See `toForwardReason`. */
+  readonly reason?: unknown
   /** Set if the replica's own result will do, so that the call does not wait for a stalled master. */
   readonly hasFallback?: boolean
 }
@@ -54,6 +56,8 @@ export interface ForwardResponse {
   readonly errorKind?: ErrorKind
   /** The response comes from outside the cluster. */
   readonly isUpstream?: true
+  /** The response is that of an identical call in flight, so this call was not sent. */
+  readonly isShared?: true
   /** The gateway generated the response itself. */
   readonly isOwn?: true
 }

@@ -19,6 +19,7 @@ export interface MethodScan {
   readonly body: Uint8Array
   readonly batch: boolean
   readonly count: number
+  readonly methods: readonly string[]
   readonly needs: Requirements
   /** Hash of the last method's name. */
   readonly nameHash: number
@@ -35,18 +36,18 @@ export function scanMethods(body: Uint8Array): MethodScan | undefined {
   const first = body[0]
   const batch = first === BRACKET
   if (!batch && first !== BRACE) return undefined
-  let count = 0
+  const methods: string[] = []
   let hash = 0
   let needs: Requirements | undefined
   for (let at = nextName(body, 0); at < body.length; at = nextName(body, at)) {
     for (hash = 0; at < body.length && body[at] !== QUOTE; at++) hash = hashWith(hash, body[at] as number)
     const own = REPLICA_METHODS.get(hash)
     if (own === undefined) return undefined
-    needs = mergeRequirements(needs ?? own, own)
-    count++
+    needs = mergeRequirements(needs ?? own.needs, own.needs)
+    methods.push(own.name)
     if (!batch) break // the replica checks the rest
   }
-  return needs && { kind: 'scan', body, batch, count, needs, nameHash: hash }
+  return needs && { kind: 'scan', body, batch, count: methods.length, methods, needs, nameHash: hash }
 }
 
 const QUOTE = '"'.charCodeAt(0)
@@ -78,10 +79,10 @@ function isKey(body: Uint8Array, at: number): boolean {
 }
 
 /** Replica methods by name hash. A collision only sends a body to a replica unnecessarily. */
-const REPLICA_METHODS: ReadonlyMap<number, Requirements> = new Map(
+const REPLICA_METHODS: ReadonlyMap<number, { readonly name: string; readonly needs: Requirements }> = new Map(
   Object.entries(METHODS).flatMap(([name, { where, repeatable }]) =>
     where === 'replica' && repeatable
-      ? [[utf8(name).reduce(hashWith, 0), requirementsOf(name)] as const]
+      ? [[utf8(name).reduce(hashWith, 0), { name, needs: requirementsOf(name) }] as const]
       : [],
   ),
 )

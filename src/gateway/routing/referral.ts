@@ -88,7 +88,7 @@ function toRetry({ request }: Referred, { idText }: Call): Referred {
   const error = retryError('no_replica_with_data')
   return {
     kind: 'forward',
-    request: JSON.stringify({ ...JSON.parse(request), isAtReplica: true }),
+    request: JSON.stringify({ ...JSON.parse(request), isAtReplica: true, reason: 'replica_down' }),
     otherwise: errorText(idText, error),
   }
 }

@@ -33,7 +33,7 @@ const NEAR_BLOCKS = 2
 const NONE: readonly Link[] = []
 
 export type RouteResult =
-  | (ReplicaResponse & { readonly kind: 'response'; readonly head: HeadContext })
+  | (ReplicaResponse & { readonly kind: 'response'; readonly head: HeadContext; readonly isCached?: true })
   /** No head is served, the head is below `minBlock`, or no holder was available in time. */
   | { readonly kind: 'unavailable' }
   | { readonly kind: 'overloaded' }

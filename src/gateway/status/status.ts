@@ -13,6 +13,7 @@ import type { GroupStatus } from '#gateway/group/gateway-group.ts'
 import { masterStatus } from '#gateway/forward/master-selector.ts'
 import type { Identity, LinksView } from '#gateway/routing/links.ts'
 import type { ServedHead, StatusTimestamps } from './status-timestamps.ts'
+import type { ReadsSummary } from './recent-reads.ts'
 
 export interface GatewayStatus {
   /** Time since the gateway started. */
@@ -51,6 +52,8 @@ export interface GatewayStatus {
   readonly requestsPerSecond: number
   /** Requests that were rejected or could not be served. */
   readonly failedInLastMinute: number
+  /** Who served the reads. Absent in the status of an older release. */
+  readonly readsInLastMinute?: ReadsSummary
   /** Transactions that the gateway tracks until a block includes them. */
   readonly pendingTransactions: number
 }
@@ -116,7 +119,12 @@ export interface StatusInputs extends Pick<GatewayStatus, 'unlisted' | 'group'> 
   readonly conditions: readonly string[]
   readonly traffic: Pick<
     GatewayStatus,
-    'requests' | 'inFlight' | 'requestsPerSecond' | 'failedInLastMinute' | 'pendingTransactions'
+    | 'requests'
+    | 'inFlight'
+    | 'requestsPerSecond'
+    | 'failedInLastMinute'
+    | 'readsInLastMinute'
+    | 'pendingTransactions'
   >
 }
 

@@ -52,7 +52,9 @@ export function responseText({ items: [item], free }: LinkResponse): string | un
   return text
 }
 
-export type LinkItem =
+export type LinkItem = ItemContent & { readonly usedClient?: true }
+
+type ItemContent =
   | { readonly kind: 'responded'; readonly json: string }
   | { readonly kind: 'encoded'; readonly parts: ByteParts }
   /** Always the only item of its response. */
@@ -62,14 +64,23 @@ export type LinkItem =
   | { readonly kind: 'retry'; readonly json: string }
 
 const KINDS = ['responded', 'silent', 'forward', 'retry', 'streamed'] as const
+/** The bit of an item's kind that stands for `usedClient`, and the link version that introduced it. */
+const USED_CLIENT = 0x80
+const USED_CLIENT_VERSION = 2
 /** A replica's single item is buffered up to this length. The gateway streams longer ones as they arrive. */
 export const UNSTREAMED_BYTES_MAX = 1024 * 1024
 
 /**
  * Encodes a response as consecutive byte arrays, without copying long encoded items. The bytes of a streamed
  * item follow these arrays, up to the last piece.
+ *
+ * @param version the link version of the receiver
  */
-export function encodeResponse(response: LinkResponse, memo?: BlockMemo): Uint8Array[] {
+export function encodeResponse(
+  response: LinkResponse,
+  memo?: BlockMemo,
+  version = USED_CLIENT_VERSION,
+): Uint8Array[] {
   const done: Uint8Array[] = []
   let out = new LinkWriter(expectedBytes(response))
   out.u8(response.batch ? 1 : 0)
@@ -79,7 +90,8 @@ export function encodeResponse(response: LinkResponse, memo?: BlockMemo): Uint8A
   out.u32(response.items.length)
   for (const item of response.items) {
     // Encoded and text items have the same wire format.
-    out.u8(KINDS.indexOf(item.kind === 'encoded' ? 'responded' : item.kind))
+    const flag = item.usedClient && version >= USED_CLIENT_VERSION ? USED_CLIENT : 0
+    out.u8(KINDS.indexOf(item.kind === 'encoded' ? 'responded' : item.kind) | flag)
     if (item.kind === 'forward') out.text(item.request).text(item.otherwise)
     else if (item.kind === 'encoded') {
       const parts = item.parts.map((part) => (typeof part === 'string' ? utf8(part) : part))
@@ -141,7 +153,25 @@ function readHead(reader: LinkReader, memo: BlockMemo | undefined): Omit<LinkRes
 }
 
 function decodeItem(reader: LinkReader, keep = withoutCopy): LinkItem {
-  const kind = reader.oneOf(KINDS)
+  const tag = reader.u8()
+  return withFlag(tag, decodeContent(kindOf(tag), reader, keep))
+}
+
+function kindOf(tag: number): (typeof KINDS)[number] {
+  const kind = KINDS[tag & ~USED_CLIENT]
+  if (kind === undefined) throw malformed(`unknown kind of item (${tag})`)
+  return kind
+}
+
+function withFlag<T extends object>(tag: number, item: T): T & Pick<LinkItem, 'usedClient'> {
+  return tag & USED_CLIENT ? { ...item, usedClient: true } : item
+}
+
+function decodeContent(
+  kind: (typeof KINDS)[number],
+  reader: LinkReader,
+  keep: typeof withoutCopy,
+): ItemContent {
   if (kind === 'silent') return { kind }
   if (kind === 'streamed') throw malformed('streamed item in a buffered response')
   if (kind === 'forward') return { kind, request: reader.text(), otherwise: reader.text() }
@@ -152,7 +182,7 @@ function decodeItem(reader: LinkReader, keep = withoutCopy): LinkItem {
 const withoutCopy = (bytes: Uint8Array): ByteParts => [bytes]
 
 /** The start of a response that is too long to buffer. */
-export interface StreamStart {
+export interface StreamStart extends Pick<LinkItem, 'usedClient'> {
   readonly head: Omit<LinkResponse, 'items'>
   /** The first bytes of its only item, as a view into the piece. */
   readonly bytes: Uint8Array
@@ -168,9 +198,10 @@ export function readStreamStart(bytes: Uint8Array, memo: BlockMemo): StreamStart
   const reader = new LinkReader(bytes)
   const head = readHead(reader, memo)
   if (reader.u32() !== 1) return undefined
-  const kind = reader.oneOf(KINDS)
+  const tag = reader.u8()
+  const kind = kindOf(tag)
   const isLong = kind === 'streamed' || (kind === 'responded' && reader.u32() > UNSTREAMED_BYTES_MAX)
-  return isLong ? { head, bytes: bytes.subarray(reader.at()) } : undefined
+  return isLong ? withFlag(tag, { head, bytes: bytes.subarray(reader.at()) }) : undefined
 }
 
 /** A received piece. */
@@ -327,11 +358,13 @@ function decodeSingle(
   if (first === undefined) return undefined
   const reader = new LinkReader(first)
   const head = readHead(reader, memo)
-  if (reader.u32() !== 1 || reader.oneOf(KINDS) !== 'responded') return undefined
+  if (reader.u32() !== 1) return undefined
+  const tag = reader.u8()
+  if (kindOf(tag) !== 'responded') return undefined
   const itemBytes = reader.u32()
   const at = reader.at()
   if (itemBytes !== length - at) return undefined
   return Object.assign(head, {
-    items: [{ kind: 'encoded', parts: [first.subarray(at), ...others] } as const],
+    items: [withFlag(tag, { kind: 'encoded', parts: [first.subarray(at), ...others] } as const)],
   })
 }

@@ -41,7 +41,10 @@ export function createIncomingStreams(
       })
       open.set(id, stream)
       stream.push(start.bytes, false)
-      return { ...start.head, items: [{ kind: 'streamed', stream }] }
+      return {
+        ...start.head,
+        items: [{ kind: 'streamed', stream, ...(start.usedClient && { usedClient: true }) }],
+      }
     },
     deliver(message) {
       const stream = open.get(message.id)

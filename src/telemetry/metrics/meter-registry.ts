@@ -29,6 +29,8 @@ interface Descriptor {
   readonly aggregator: 'sum' | 'max'
   /** Upper bounds of a histogram's buckets, without +Inf. */
   readonly buckets?: readonly number[]
+  /** The number of combinations of its declared label values. */
+  readonly combinations?: number
 }
 
 interface Series {
@@ -39,7 +41,7 @@ interface Series {
   readonly counts: number[]
 }
 
-/** Label combinations of one metric. Labels come from closed sets, so more than this is a bug. */
+/** Series of one metric, unless its label sets allow more. Labels come from closed sets, so more is a bug. */
 const SERIES_MAX = 1_000
 /**
  * Snapshots round cumulative values to a multiple of 2^-20, so that adding them is exact in any order. Otherwise a
@@ -65,14 +67,27 @@ export function createMeterRegistry(): MeterRegistry {
 
   return {
     counter(name: string, help: string, labelSets: LabelSets = {}) {
-      const metric = declare({ name, help, type: 'counter', aggregator: 'sum' })
-      for (const labels of combinations(labelSets)) metric.series(labels)
+      const metric = declare({
+        name,
+        help,
+        type: 'counter',
+        aggregator: 'sum',
+        combinations: combinationsOf(labelSets),
+      })
+      for (const labels of initialLabels(labelSets)) metric.series(labels)
       return { add: (n: number, labels?: Labels) => void (metric.series(labels).value += n) }
     },
     gauge: (name: string, help: string) => gauge(name, help, 'max'),
     additiveGauge: (name, help) => gauge(name, help, 'sum'),
-    histogram(name: string, help: string, buckets: readonly number[]) {
-      const metric = declare({ name, help, type: 'histogram', aggregator: 'sum', buckets })
+    histogram(name: string, help: string, buckets: readonly number[], labelSets: LabelSets = {}) {
+      const metric = declare({
+        name,
+        help,
+        type: 'histogram',
+        aggregator: 'sum',
+        buckets,
+        combinations: combinationsOf(labelSets),
+      })
       const bounds = Float64Array.from(buckets)
       return {
         observe(value: number, labels?: Labels) {
@@ -155,8 +170,8 @@ class Metric {
     const key = JSON.stringify(labels)
     let series = this.#byKey.get(key)
     if (series === undefined) {
-      assert(this.#byKey.size < SERIES_MAX, 'labels come from closed sets')
-      const { buckets } = this.descriptor
+      const { buckets, combinations = 0 } = this.descriptor
+      assert(this.#byKey.size < Math.max(SERIES_MAX, combinations), 'labels come from closed sets')
       series = { labels, value: 0, counts: buckets === undefined ? [] : [...buckets, Infinity].map(() => 0) }
       this.#byKey.set(key, series)
     }
@@ -177,11 +192,15 @@ function bucketOf(bounds: Float64Array, value: number): number {
   return low
 }
 
-function combinations(sets: LabelSets): readonly Labels[] {
-  let all: readonly Labels[] = [NO_LABELS]
-  for (const [label, values] of Object.entries(sets))
-    all = all.flatMap((labels) => values.map((value) => ({ ...labels, [label]: value })))
-  return all
+function combinationsOf(sets: LabelSets): number {
+  return Object.values(sets).reduce((product, { length }) => product * length, 1)
+}
+
+/** Lists the series that start at 0. With several labels there are none, because most combinations never occur. */
+function initialLabels(sets: LabelSets): readonly Labels[] {
+  const [first, second] = Object.entries(sets)
+  if (first === undefined) return [NO_LABELS]
+  return second === undefined ? first[1].map((value) => ({ [first[0]]: value })) : []
 }
 
 function sampleLine({ metricName, labels, value }: Sample): string {

@@ -308,7 +308,8 @@ export class BatchExecution implements RpcContext {
     const { client } = this.#request
     const more = (from: Cursor, signal: AbortSignal) =>
       offload({ ...call, paging: { from } }, head, { signal, client })
-    return { kind: 'streamed', stream: streamPages({ parts: item.parts, next }, more) }
+    const stream = streamPages({ parts: item.parts, next }, more)
+    return { kind: 'streamed', stream, ...(item.usedClient && { usedClient: true }) }
   }
 
   #timed(call: Call): CallAttempt {

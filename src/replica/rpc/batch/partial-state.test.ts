@@ -22,7 +22,7 @@ const MISSING = toHex(makeAddress(2))
 /**
  * A partial-state store that starts at block 100. Block 101 pays one account, and an empty block may follow.
  */
-function replica({ isFurther = false, first = FIRST } = {}) {
+function replica({ isFurther = false, hasMasters = true, first = FIRST } = {}) {
   const chain = createChainBuilder({ number: first })
   const store = openStore(memoryKeyValue(), { compress: stored })
   store.initialise(chain.identity, { header: chain.genesis.header, hashesBelow: new Uint8Array(0) })
@@ -62,7 +62,7 @@ function replica({ isFurther = false, first = FIRST } = {}) {
       log: silent,
       meter: createMeterRegistry(),
       onceChanged: () => () => {},
-      missed: (cold) => missed.push(cold),
+      missed: hasMasters ? (cold) => missed.push(cold) : undefined,
     },
   )
   const request = async (method: string, ...params: unknown[]) => {
@@ -128,16 +128,39 @@ test('state missing at an old block is fetched at the head, which execution clie
   )
 })
 
-test('data older than the store falls back to a retryable error, not to pruned or unknown', async () => {
+test('data older than the store falls back to a final error that names --masters, not to pruned or unknown', async () => {
   const { request } = replica()
-  const { requested, otherwise } = await request('eth_getBlockByNumber', 'finalized', false)
-  assert.deepEqual([requested, otherwise.error.code], [['0x64', false], -32005])
-  for (const selector of ['0x64', '0x1'])
-    assert.equal((await request('eth_getBlockByNumber', selector, false)).otherwise.error.code, -32005)
+  assert.deepEqual((await request('eth_getBlockByNumber', 'finalized', false)).requested, ['0x64', false])
   const unknown = `0x${'55'.repeat(32)}`
-  assert.equal((await request('eth_getBlockByHash', unknown, false)).otherwise.error.code, -32005)
-  assert.equal((await request('eth_getTransactionReceipt', unknown)).otherwise.error.code, -32005)
-  assert.equal((await request('eth_getProof', MISSING, [])).otherwise.error.code, -32005)
+  const questions: [string, ...unknown[]][] = [
+    ...['finalized', '0x64', '0x1'].map((block): [string, ...unknown[]] => [
+      'eth_getBlockByNumber',
+      block,
+      false,
+    ]),
+    ['eth_getBlockByHash', unknown, false],
+    ['eth_getTransactionReceipt', unknown],
+    ['eth_getProof', MISSING, []],
+  ]
+  for (const question of questions) {
+    const { error } = (await request(...question)).otherwise
+    assert.equal(error.code, -32000, question[0])
+    assert.match(error.message, /a gateway that has --masters/)
+  }
+})
+
+test('a replica without --masters names that option when it lacks state, instead of asking for a retry', async () => {
+  const { request } = replica({ hasMasters: false })
+  const questions: [string, ...unknown[]][] = [
+    ['eth_getBalance', MISSING],
+    ['eth_call', { to: MISSING }],
+    ['debug_traceCall', { to: MISSING }, 'latest'],
+  ]
+  for (const question of questions) {
+    const { error } = (await request(...question)).otherwise
+    assert.equal(error.code, -32000, question[0])
+    assert.match(error.message, /start the replica with --masters$/)
+  }
 })
 
 test('data older than the store is forwarded, including unknown hashes', async () => {

@@ -28,6 +28,7 @@ import {
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { LONG_BODIES_MAX } from './batch-executor.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
+import { toForwardReason } from '#rpc/forward-reasons.ts'
 
 const ALICE = makeAddress(0xa11ce)
 const alice = toHex(ALICE)
@@ -386,14 +387,16 @@ test('calls that need an execution client are forwarded with a fallback response
     ],
     [
       call('eth_sendRawTransaction', '0x00'),
-      serverError('this request needs an execution client, and none is reachable'),
+      serverError('this request needs an execution client: send it to a gateway that has --masters'),
     ],
   ]
   const responses = await items(expected.map(([question]) => question))
   for (const [i, [question, otherwise, pending = question]] of expected.entries()) {
     const item = responses[i]
     assert.equal(item?.kind, 'forward', JSON.stringify(question))
-    assert.deepEqual(JSON.parse(item.request), pending)
+    const { reason, ...request } = JSON.parse(item.request)
+    assert.deepEqual(request, pending)
+    assert.notEqual(toForwardReason(reason), 'other', request.method)
     assert.deepEqual(JSON.parse(item.otherwise), { jsonrpc: '2.0', id: 1, ...(otherwise as object) })
   }
   function serverError(message: string) {

@@ -70,6 +70,14 @@ const FILTERS_UNSUPPORTED: RpcError = {
   code: CODE.methodNotFound,
   message: 'replicas do not support filters: send this request to a gateway',
 }
+const NO_MASTERS: Fallback = {
+  reason: 'missing_state',
+  error: {
+    code: CODE.server,
+    message:
+      'this replica lacks state that the request reads, and cannot fetch it: start the replica with --masters',
+  },
+}
 
 /**
  * Runs one call in the given context.
@@ -95,7 +103,8 @@ export function runCall(call: Call, context: RpcContext, methods: Methods, log: 
       return passThrough(call, WITH_CLIENT_TRACER.get(call.method) as PassThroughMethod, error.error, context)
     if (error instanceof ForwardRequired) {
       const isOwn = methodOf(call.method)?.forwarded === false
-      const { fallback, need } = error
+      const { need } = error
+      const fallback = isUnfetchable(error, context) ? NO_MASTERS : error.fallback
       if (isOwn && 'error' in fallback) return { ...failure(call, fallback.error), need }
       const isBelowHorizon = error instanceof StatePruned
       return {
@@ -127,13 +136,20 @@ function passThrough(
 ): CallAttempt {
   const request = passThroughRequest(call, method, context)
   if (request instanceof BlockNotYetServed) return request
-  if (typeof request === 'string') return forward(call, { error }, request)
+  if (typeof request === 'string') return forward(call, { reason: 'pass_through', error }, request)
   return 'error' in request ? failure(call, request.error) : success(call, request.result)
+}
+
+function isUnfetchable({ fallback }: ForwardRequired, { missed, supplied }: RpcContext): boolean {
+  return fallback.reason === 'missing_state' && missed === undefined && supplied === undefined
 }
 
 /** Forwards a call on a fork that this release does not implement, since the execution client does. */
 function unknownRules(fault: unknown): ForwardRequired {
-  return new ForwardRequired({ error: { code: CODE.server, message: messageOf(fault) } })
+  return new ForwardRequired({
+    reason: 'client_only',
+    error: { code: CODE.server, message: messageOf(fault) },
+  })
 }
 
 /**
@@ -151,7 +167,10 @@ function forwardUnstored(call: Call, context: RpcContext): CallResponse {
   if (unknown !== undefined) throw failed('server', unknown)
   return forward(
     call,
-    { error: retryError('no_replica_with_data', `${call.method} needs --serve ${part}`) },
+    {
+      reason: 'not_stored',
+      error: retryError('no_replica_with_data', `${call.method} needs --serve ${part}`),
+    },
     part === 'all' ? forwardedRequest(call, context) : plainRequest(call),
   )
 }
@@ -161,7 +180,7 @@ function handleNonLocal(call: Call): CallResponse {
   if (method === undefined) return failure(call, unknownMethod(call))
   if (method.where === 'filter') return failure(call, FILTERS_UNSUPPORTED)
   // All other methods in the table need an execution client, which the gateway may reach through a master.
-  return forward(call, { error: NO_CLIENT }, plainRequest(call))
+  return forward(call, { reason: 'pending', error: NO_CLIENT }, plainRequest(call))
 }
 
 /**
@@ -228,7 +247,8 @@ function forward(call: Call, otherwise: Fallback, request: string): CallResponse
     'error' in otherwise
       ? errorText(call.idText, otherwise.error)
       : resultText(call.idText, JSON.stringify(otherwise.result))
-  return { item: { kind: 'forward', request, otherwise: text } }
+  const withReason = `${request.slice(0, -1)},"reason":"${otherwise.reason ?? 'other'}"}`
+  return { item: { kind: 'forward', request: withReason, otherwise: text } }
 }
 
 /**

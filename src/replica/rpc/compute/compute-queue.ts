@@ -150,7 +150,8 @@ class Scheduler implements ComputeQueue {
   #end(job: Job, outcome: OffloadOutcome): void {
     job.timer?.cancel()
     this.#metrics.calls.add(1, OUTCOME_LABELS[outcome.kind])
-    job.settle(outcome)
+    const usedClient = job.supply !== undefined && outcome.kind === 'responded'
+    job.settle(usedClient ? { ...outcome, item: { ...outcome.item, usedClient } } : outcome)
   }
 
   #dequeue(job: Job): void {

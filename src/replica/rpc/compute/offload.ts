@@ -40,7 +40,7 @@ export function createOffload(queue: Mailbox<ComputeRequest, ComputeReply>, spoo
     try {
       const outcome = await promise
       return 'spool' in outcome && spools
-        ? { kind: 'responded', item: spooledItem(call, spools.read(outcome.spool)) }
+        ? { kind: 'responded', item: { ...outcome.item, ...spooledItem(call, spools.read(outcome.spool)) } }
         : outcome
     } finally {
       waiting.delete(id)

@@ -23,7 +23,8 @@ export function fillTransaction(runner: CallRunner, suggestedTip: (context: RpcC
   return (params, context) => {
     const [call] = readParams(params, required(callObject))
     const { nonce } = call
-    if (nonce === undefined || call.blobs) throw new ForwardRequired({ error: NO_CLIENT })
+    if (nonce === undefined || call.blobs)
+      throw new ForwardRequired({ reason: nonce === undefined ? 'pending' : 'client_only', error: NO_CLIENT })
     const { view, header, rules } = stateAt(context, LATEST)
     const priced = fillFees(call, { header, rules, suggestedTip: () => suggestedTip(context) })
     if ('kind' in priced) throw failed('server', priced.reason)

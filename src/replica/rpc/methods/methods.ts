@@ -60,7 +60,7 @@ function createHandlers(clientVersion: string): Record<LocalMethod, Handler> {
     ),
     net_listening: withoutParams(() => true),
     net_peerCount: withoutParams(() => {
-      throw new ForwardRequired({ result: '0x0' })
+      throw new ForwardRequired({ reason: 'client_only', result: '0x0' })
     }),
     eth_chainId: withoutParams(({ config }) => quantityText(config.chainId)),
     eth_blockNumber: withoutParams(({ head }) => quantityText(head.head.number)),
@@ -118,6 +118,7 @@ function capabilities({ head, snapshot }: RpcContext): never {
   const chain = from(Math.min(snapshot.chainFrom, head.head.number))
   const hasAllState = !snapshot.hasPartialState || snapshot.baseMarker() !== undefined || isSynced(snapshot)
   throw new ForwardRequired({
+    reason: 'client_only',
     result: {
       head: { number: quantityText(head.head.number), hash: head.head.hash },
       state: hasAllState ? from(snapshot.historyFrom) : { disabled: true },

@@ -264,7 +264,10 @@ function filterTraces(context: RpcContext, filter: TraceFilter): Json {
     if (!(error instanceof ForwardRequired) || error.need === undefined) throw error
     const need = { ...error.need, progress: { next, last, toSkip, found, bytes } }
     throw new ForwardRequired(
-      { error: retryError('trace_state', `block ${next}; a shorter range needs less`) },
+      {
+        reason: 'missing_state',
+        error: retryError('trace_state', `block ${next}; a shorter range needs less`),
+      },
       need,
     )
   }

@@ -92,7 +92,7 @@ export function withSource<T>(context: RpcContext, of: Subject, trace: (source: 
 function untraceable({ snapshot, head }: RpcContext, reason: string): ForwardRequired {
   const range = `${snapshot.historyFrom + 1} to ${head.head.number}`
   const message = `cannot trace: this replica has state history for blocks ${range}, and ${reason}`
-  return new ForwardRequired({ error: { code: CODE.server, message } })
+  return new ForwardRequired({ reason: 'old_state', error: { code: CODE.server, message } })
 }
 
 function storeSource(context: RpcContext): TraceSource {
@@ -108,7 +108,7 @@ function storeSource(context: RpcContext): TraceSource {
     readyTraces: () => undefined,
     replay(number, index) {
       // A backfilled block (`--block-history`) is stored without its parent's state.
-      if (snapshot.hasPartialState && number <= snapshot.headersFrom) throw notSynced()
+      if (snapshot.hasPartialState && number <= snapshot.headersFrom) throw prunedHistory(context)
       const replay = replayOf(context, number)
       const range = { first: index ?? 0, last: index ?? replay.block.transactions.length - 1 }
       return {

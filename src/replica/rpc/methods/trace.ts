@@ -69,7 +69,7 @@ export function traceMethods() {
     debug_intermediateRoots: (params, context) => {
       const [where] = readParams(params, HASH, CONFIG)
       numberOf(context, where)
-      throw new ForwardRequired({ error: NO_CLIENT })
+      throw new ForwardRequired({ reason: 'client_only', error: NO_CLIENT })
     },
     debug_traceTransaction: (params, context) => {
       const [hash, config] = readParams(params, required(hash32), CONFIG)

@@ -34,7 +34,7 @@ export const transactionMethods = {
     const [hash] = readParams(params, TRANSACTION)
     const found = findTransaction(context, hash)
     // It may be in a transaction pool or in a block that is not here yet, so only an execution client knows.
-    if (found === undefined) throw new ForwardRequired({ result: null })
+    if (found === undefined) throw new ForwardRequired({ reason: 'unknown_transaction', result: null })
     return transactionResult(found, context, hash)
   },
   eth_getRawTransactionByHash: (params, context) =>
@@ -50,7 +50,8 @@ export const transactionMethods = {
   },
   drover_transactionStatus: (params, { snapshot, head }) => {
     const { number = Infinity } = snapshot.transaction(...readParams(params, TRANSACTION)) ?? {}
-    if (number > head.head.number) throw new ForwardRequired({ error: NO_CLIENT })
+    if (number > head.head.number)
+      throw new ForwardRequired({ reason: 'unknown_transaction', error: NO_CLIENT })
     const block = { blockNumber: quantityText(number), blockHash: headerAt({ snapshot }, number).hash }
     return { status: 'included', ...block, finalized: number <= head.finalized.number }
   },
@@ -65,7 +66,7 @@ export const transactionMethods = {
 
 export function rawTransaction(context: RpcContext, hash: Uint8Array): Json {
   const found = findTransaction(context, hash)
-  if (found === undefined) throw new ForwardRequired({ result: '0x' })
+  if (found === undefined) throw new ForwardRequired({ reason: 'unknown_transaction', result: '0x' })
   return raw(found)
 }
 

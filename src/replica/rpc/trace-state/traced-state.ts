@@ -57,7 +57,7 @@ export function stateOfBlock(context: RpcContext, replay: Omit<Replay, 'pace'>):
   if (supplied.of === of && supplied.kind === 'noWitness' && of <= supplied.oldestState) {
     const range = `${supplied.oldestState + 1} to ${context.head.head.number}`
     const message = `block ${of} cannot be traced: this replica lacks state that it reads, and the execution client has witnesses of blocks ${range}`
-    throw new ForwardRequired({ error: { code: CODE.server, message } })
+    throw new ForwardRequired({ reason: 'old_state', error: { code: CODE.server, message } })
   }
   return new PartialStateView(view, target, (missing) => {
     throw requireState(

@@ -28,12 +28,17 @@ import { type Branch, branchTo } from './side-chain.ts'
 import type { ResultCache } from './result-cache.ts'
 import type { Paging } from './result-page.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
+import type { ForwardReason } from '#rpc/forward-reasons.ts'
 
 const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
 /** History seeks per key allowed on an RPC thread. `finalized` on a 200 ms chain needs about 400. */
 export const SEEKS_MAX = 512
 
-export type Fallback = { readonly result: Json } | { readonly error: RpcError }
+/** Why a call is forwarded, and the response if that fails. An error must be final unless a retry can succeed here. */
+export type Fallback = { readonly reason?: ForwardReason } & (
+  | { readonly result: Json }
+  | { readonly error: RpcError }
+)
 
 /**
  * Thrown by a handler to forward the call to a master's execution client. `fallback` is the response if none
@@ -57,21 +62,23 @@ export class StatePruned extends ForwardRequired {}
 
 export const NO_CLIENT: RpcError = {
   code: CODE.server,
-  message: 'this request needs an execution client, and none is reachable',
+  message: 'this request needs an execution client: send it to a gateway that has --masters',
 }
 
-/** Forwards a call for a block below the oldest stored one, with geth's error as the fallback (EIP-4444). */
+/** Forwards a call for a block below the oldest stored one. If it was pruned, the fallback is geth's error (EIP-4444). */
 export function prunedHistory({ snapshot }: Pick<RpcContext, 'snapshot'>): ForwardRequired {
-  if (snapshot.hasPartialState) return notSynced() // an execution client has the block
-  return new ForwardRequired({ error: { code: CODE.pruned, message: 'pruned history unavailable' } })
+  const error = snapshot.hasPartialState
+    ? NO_CLIENT
+    : { code: CODE.pruned, message: 'pruned history unavailable' }
+  return new ForwardRequired({ reason: 'old_block', error })
 }
 
 /**
- * Forwards a call that needs data which a partial-state store lacks: state that has not changed since the
- * start block, or the start block itself. The fallback error is retryable.
+ * Forwards a call that needs state which a partial-state store lacks, because it has not changed since the start
+ * block. The fallback error is retryable, since the replica fetches that state.
  */
 export function notSynced(): ForwardRequired {
-  return new ForwardRequired({ error: retryError('not_synced') })
+  return new ForwardRequired({ reason: 'missing_state', error: retryError('not_synced') })
 }
 
 /**
@@ -93,9 +100,9 @@ export function noTrie(
   { snapshot }: Pick<RpcContext, 'snapshot'>,
   needed: 'proofs' | 'state roots',
 ): ForwardRequired {
-  if (snapshot.hasPartialState) return notSynced()
-  const message = `${needed} require the state trie, which this replica does not store (see --trie)`
-  return new ForwardRequired({ error: { code: CODE.server, message } })
+  const remedy = snapshot.hasPartialState ? 'send the request to a gateway that has --masters' : 'see --trie'
+  const message = `${needed} require the state trie, which this replica does not store (${remedy})`
+  return new ForwardRequired({ reason: 'no_trie', error: { code: CODE.server, message } })
 }
 
 /** Thrown by a handler if a master has announced the block but this replica does not serve it yet. */
@@ -209,7 +216,8 @@ export function findNumber(context: RpcContext, selector: BlockSelector): number
       const number = snapshot.numberOf(selector.hash)
       if (number !== undefined) return number <= head.number ? requireStored(context, number) : undefined
       const branch = branchTo(selector.hash, head, context)
-      if (branch === undefined && snapshot.hasPartialState && snapshot.chainFrom > 0) throw notSynced() // it may predate all stored blocks
+      if (branch === undefined && snapshot.hasPartialState && snapshot.chainFrom > 0)
+        throw prunedHistory(context) // it may predate all stored blocks
       if (branch === undefined) return undefined
       if (selector.requireCanonical) throw failed('server', 'hash is not currently canonical')
       throw new NonCanonicalBlock(inBranch(context, branch))
@@ -272,7 +280,10 @@ function tagNumber({ head, snapshot }: RpcContext, tag: Tag): number {
       return head[tag].number
     }
     case 'pending':
-      throw new ForwardRequired({ error: { code: -32000, message: 'pending block is not available' } })
+      throw new ForwardRequired({
+        reason: 'pending',
+        error: { code: -32000, message: 'pending block is not available' },
+      })
   }
 }
 
@@ -302,7 +313,7 @@ export function headerAt({ snapshot }: Pick<RpcContext, 'snapshot'>, number: num
 /** Forwards a call for something that only an execution client can provide on this chain. */
 export function needsExecutionClient(what: string): ForwardRequired {
   const message = `on this chain only an execution client has ${what}: use a gateway that is linked to a master`
-  return new ForwardRequired({ error: { code: CODE.server, message } })
+  return new ForwardRequired({ reason: 'client_only', error: { code: CODE.server, message } })
 }
 
 /**
@@ -370,7 +381,10 @@ export function fetchTarget(context: RpcContext): Omit<MissingKeys, 'keys'> | un
 
 function stateNumber(context: RpcContext, selector: BlockSelector): number {
   if (selector.kind === 'tag' && selector.tag === 'pending') {
-    throw new ForwardRequired({ error: { code: -32000, message: 'pending state is not available' } })
+    throw new ForwardRequired({
+      reason: 'pending',
+      error: { code: -32000, message: 'pending state is not available' },
+    })
   }
   const number = restoredNumber(context, selector) ?? findNumber(context, selector)
   if (number === undefined) {
@@ -385,7 +399,7 @@ function stateNumber(context: RpcContext, selector: BlockSelector): number {
         ? 'its branch forks off before the retained state history'
         : `this replica holds the state of blocks ${range}`
     const message = `historical state of block ${number} is not available: ${reason}`
-    throw new StatePruned({ error: { code: -32000, message } })
+    throw new StatePruned({ reason: 'old_state', error: { code: -32000, message } })
   }
   return number
 }

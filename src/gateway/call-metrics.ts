@@ -1,0 +1,100 @@
+/**
+ * Per-call metrics of a gateway: calls, latency and errors by method and by who answered, and the reason for each
+ * forwarded call. Every call counts once, however many replicas and masters it was sent to.
+ */
+import type { Meter } from '#io/meter.ts'
+import { CODE } from '#rpc/errors.ts'
+import { FORWARD_REASONS, type ForwardReason } from '#rpc/forward-reasons.ts'
+import { METHODS } from '#rpc/method-table.ts'
+import { errorCodeIn } from '#rpc/response-error.ts'
+import { COARSE_LATENCY_BUCKETS } from '#telemetry/metrics/latency-buckets.ts'
+import { type ReadKind, type ReadsSummary, RecentReads, SOURCES } from '#gateway/status/recent-reads.ts'
+import type { Settled } from './forward/calls.ts'
+import { SENDS_TRANSACTION } from './forward/origin.ts'
+import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
+
+/** Callers can send any name, and execution clients any code. */
+const OTHER = 'other'
+const METHOD_LABELS: ReadonlySet<string> = new Set([...Object.keys(METHODS), ...PASS_THROUGH.keys(), OTHER])
+const CODE_LABELS: ReadonlySet<string> = new Set([...Object.values(CODE).map(String), OTHER])
+/** A read that failed with one of these codes was not served by anyone. */
+const UNSERVED: readonly unknown[] = [CODE.limit, CODE.timeout, CODE.internal]
+
+/** The labels of one method, source and reason. Reusing the objects keeps the series lookup cheap. */
+interface CallKind extends ReadKind {
+  readonly isRead: boolean
+  readonly labels: Pick<ReadKind, 'method' | 'source'>
+  readonly forwardLabels: { readonly method: string; readonly reason: ForwardReason } | undefined
+}
+
+export class CallMetrics {
+  readonly #metrics: ReturnType<typeof declareMetrics>
+  readonly #kinds = new Map<string, CallKind[]>([...METHOD_LABELS].map((method) => [method, []]))
+  readonly #reads = new RecentReads()
+
+  constructor(meter: Meter) {
+    this.#metrics = declareMetrics(meter)
+  }
+
+  /** Records one call of a request that arrived at `startMs` and ended at `endMs`. */
+  record(method: string, outcome: Settled, startMs: number, endMs: number): void {
+    const { calls, duration, errors, forwarded } = this.#metrics
+    const kind = this.#kindOf(method, outcome)
+    calls.add(1, kind.labels)
+    duration.observe(((outcome.atMs ?? endMs) - startMs) / 1_000, kind.labels)
+    if (kind.forwardLabels !== undefined) forwarded.add(1, kind.forwardLabels)
+    const code = outcome.json === undefined ? undefined : errorCodeIn(outcome.json)
+    if (code !== undefined)
+      errors.add(1, { ...kind.labels, code: CODE_LABELS.has(String(code)) ? String(code) : OTHER })
+    if (kind.isRead && (code === undefined || !UNSERVED.includes(code))) this.#reads.count(kind, endMs)
+  }
+
+  recentReads(nowMs: number): ReadsSummary {
+    return this.#reads.summary(nowMs)
+  }
+
+  #kindOf(name: string, { origin }: Settled): CallKind {
+    const source = origin?.source ?? 'gateway'
+    const reason = origin?.reason
+    const kinds = this.#kinds.get(name) ?? (this.#kinds.get(OTHER) as CallKind[])
+    for (const kind of kinds) if (kind.source === source && kind.reason === reason) return kind
+    const method = METHOD_LABELS.has(name) ? name : OTHER
+    const kind = {
+      method,
+      source,
+      reason,
+      isRead: !SENDS_TRANSACTION.test(method),
+      labels: { method, source },
+      forwardLabels: reason && { method, reason },
+    }
+    kinds.push(kind)
+    return kind
+  }
+}
+
+function declareMetrics(meter: Meter) {
+  const methods = [...METHOD_LABELS]
+  return {
+    calls: meter.counter(
+      'drover_gateway_calls_total',
+      'JSON-RPC calls, by method and by who answered. Each call of a batch counts.',
+      { method: methods, source: SOURCES },
+    ),
+    duration: meter.histogram(
+      'drover_gateway_call_duration_seconds',
+      'Call latency, from the arrival of the request until the response to that call is ready.',
+      COARSE_LATENCY_BUCKETS,
+      { method: methods, source: SOURCES },
+    ),
+    errors: meter.counter(
+      'drover_gateway_call_errors_total',
+      'Failed JSON-RPC calls, by method, by who answered and by error code. Reverts have code 3.',
+      { method: methods, source: SOURCES, code: [...CODE_LABELS] },
+    ),
+    forwarded: meter.counter(
+      'drover_gateway_forwarded_calls_total',
+      'Forwarded calls: those that needed an execution client or an upstream, by method and reason.',
+      { method: methods, reason: Object.keys(FORWARD_REASONS) },
+    ),
+  }
+}

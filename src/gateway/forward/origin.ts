@@ -1,0 +1,47 @@
+/** Determines who answered a call, and why it was forwarded if it was. Only metrics use this. */
+import { type ForwardReason, toForwardReason } from '#rpc/forward-reasons.ts'
+import type { ResponseItem } from '#rpc/response.ts'
+import type { Source } from '#gateway/status/recent-reads.ts'
+import type { Caller } from '#link/requests.ts'
+import type { ForwardRequest, ForwardResponse } from './master-request.ts'
+import { needsMasterToConfirmAbsence } from './transaction-lookup.ts'
+import { methodOf } from '#rpc/method-table.ts'
+
+export interface Origin {
+  readonly source: Source
+  /** Present if the source is `node` or `upstream`. */
+  readonly reason?: ForwardReason
+}
+
+/** Matches the methods that are not reads. */
+export const SENDS_TRANSACTION = /_send\w*Transaction/
+
+const CACHE: Origin = { source: 'cache' }
+const REPLICA: Origin = { source: 'replica' }
+const FETCHED: Origin = { source: 'node', reason: 'fetched' }
+
+/** Returns the origin of an item that came from routing. */
+export function originOfItem(item: ResponseItem, { isCached }: { readonly isCached?: true }): Origin {
+  return isCached ? CACHE : item.usedClient ? FETCHED : REPLICA
+}
+
+/** Returns the origin of a forwarded call. Without a response, the call still counts as one for the node. */
+export function originOfForward(reason: ForwardReason, response?: ForwardResponse): Origin {
+  return response?.isShared ? CACHE : { source: response?.isUpstream ? 'upstream' : 'node', reason }
+}
+
+/** Returns the origin of a call that goes straight to a master. A private relay counts as an upstream. */
+export function originAtMaster({ method }: ForwardRequest, { isPrivate }: Caller): Origin {
+  if (methodOf(method) === undefined) return { source: 'node', reason: 'pass_through' }
+  if (!SENDS_TRANSACTION.test(method)) return { source: 'node', reason: 'pending' }
+  const isRelayed = isPrivate === true || method === 'drover_sendPrivateRawTransaction'
+  return { source: isRelayed ? 'upstream' : 'node', reason: 'transaction' }
+}
+
+/** Returns why a replica has passed on a call. */
+export function reasonOf({ method, reason }: ForwardRequest): ForwardReason {
+  // To a replica, the hash of a pending transaction could also be from an old block.
+  return reason === 'old_block' && needsMasterToConfirmAbsence(method)
+    ? 'unknown_transaction'
+    : toForwardReason(reason)
+}

@@ -1,0 +1,62 @@
+/**
+ * Counts the reads of the last minute by their source, for `/status`. `drover status` and the dashboard compute the
+ * share of reads that were served without the node from it. Monitoring should use the metrics instead.
+ */
+import type { ForwardReason } from '#rpc/forward-reasons.ts'
+
+/** Who answered a call. A call that reached an execution client counts as `node`, even if a replica answered it. */
+export const SOURCES = ['gateway', 'cache', 'replica', 'node', 'upstream'] as const
+export type Source = (typeof SOURCES)[number]
+
+export interface ReadsSummary {
+  readonly bySource: Readonly<Record<Source, number>>
+  /** The reads that most often needed the node or an upstream, most frequent first. */
+  readonly forwarded: readonly {
+    readonly method: string
+    readonly reason: ForwardReason
+    readonly count: number
+  }[]
+}
+
+/** Reads are counted by the identity of this object. */
+export interface ReadKind {
+  readonly method: string
+  readonly source: Source
+  readonly reason: ForwardReason | undefined
+}
+
+const SLOT_MS = 5_000
+const SLOTS = 12
+const FORWARDED_MAX = 5
+
+export class RecentReads {
+  /** Oldest first. */
+  #slots: { readonly endMs: number; readonly counts: Map<ReadKind, { value: number }> }[] = []
+
+  count(kind: ReadKind, nowMs: number): void {
+    let slot = this.#slots.at(-1)
+    if (slot === undefined || nowMs >= slot.endMs) {
+      slot = { endMs: nowMs + SLOT_MS, counts: new Map() }
+      this.#slots = [...this.#slots.slice(1 - SLOTS), slot]
+    }
+    const count = slot.counts.get(kind)
+    if (count === undefined) slot.counts.set(kind, { value: 1 })
+    else count.value++
+  }
+
+  summary(nowMs: number): ReadsSummary {
+    const bySource = { gateway: 0, cache: 0, replica: 0, node: 0, upstream: 0 }
+    const forwarded = new Map<string, { method: string; reason: ForwardReason; count: number }>()
+    for (const { endMs, counts } of this.#slots) {
+      if (nowMs - endMs >= (SLOTS - 1) * SLOT_MS) continue
+      for (const [{ method, source, reason }, { value }] of counts) {
+        bySource[source] += value
+        if (reason === undefined) continue
+        const key = `${method} ${reason}`
+        forwarded.set(key, { method, reason, count: value + (forwarded.get(key)?.count ?? 0) })
+      }
+    }
+    const sorted = [...forwarded.values()].sort((a, b) => b.count - a.count)
+    return { bySource, forwarded: sorted.slice(0, FORWARDED_MAX) }
+  }
+}

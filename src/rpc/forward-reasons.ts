@@ -1,0 +1,30 @@
+/**
+ * The reasons for which a call needs an execution client or an upstream. Each key is a metric label, and its text
+ * is shown in `drover status`, on the dashboard and in docs/metrics.md.
+ */
+export const FORWARD_REASONS = {
+  transaction: 'sends a transaction',
+  pending: 'reads the pool or pending state',
+  unknown_transaction: 'transaction is in no stored block',
+  old_block: 'block is older than the stored ones',
+  old_state: 'state is older than the state history',
+  missing_state: 'state is not synced yet',
+  fetched: 'replica fetched data for it',
+  no_trie: 'needs the state trie',
+  not_stored: 'no replica stores that part of the chain',
+  replica_down: 'the replica that has the data is down',
+  client_only: 'only a client can compute it',
+  pass_through: 'replicas lack the method or tracer',
+  stand_in: 'no replica is available',
+  dev_node: 'compared with the dev node',
+  other: 'reason not reported',
+} as const
+
+export type ForwardReason = keyof typeof FORWARD_REASONS
+
+/** Validates a reason from another process, whose release may have others or send none. */
+export function toForwardReason(value: unknown): ForwardReason {
+  return typeof value === 'string' && Object.hasOwn(FORWARD_REASONS, value)
+    ? (value as ForwardReason)
+    : 'other'
+}

@@ -1,0 +1,35 @@
+/**
+ * Reads the error of a response object without parsing it, for metrics. It relies on the order in which Drover
+ * writes the members: `jsonrpc`, `id`, and then `result` or `error`.
+ */
+import type { ResponseText } from './response.ts'
+
+const ID_AT = '{"jsonrpc":"2.0","id":'.length
+const ERROR = ',"error":'
+const CODE = /"code":(-?\d+)/
+const BRACE = '}'.charCodeAt(0)
+/** How much of a response in bytes is read. One with a longer id counts as a result. */
+const START_BYTES = 128
+
+/** Returns the error code of a response, or undefined if it has a result. Only results are streamed. */
+export function errorCodeIn(response: ResponseText): number | undefined {
+  if (typeof response === 'string')
+    return response.charCodeAt(response.length - 2) === BRACE ? codeAfterId(response) : undefined
+  if ('next' in response) return undefined
+  let start = ''
+  for (const part of response) {
+    if (start.length >= START_BYTES) break
+    start +=
+      typeof part === 'string'
+        ? part
+        : Reflect.apply(String.fromCharCode, null, part.subarray(0, START_BYTES))
+  }
+  return codeAfterId(start)
+}
+
+function codeAfterId(text: string): number | undefined {
+  let at = text.indexOf(',"', ID_AT)
+  if (text[at + 2] === ',') at += 2 // the id is a string that ends with a comma
+  if (!text.startsWith(ERROR, at)) return undefined
+  return Number(CODE.exec(text.slice(at))?.[1] ?? 0)
+}
