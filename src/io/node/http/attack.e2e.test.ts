@@ -15,7 +15,7 @@ const POST = 'POST / HTTP/1.1\r\nHost: x\r\n'
 const TWO = 'Content-Length: 2\r\n\r\nhi'
 const CHUNKED = `${POST}Transfer-Encoding: chunked\r\n\r\n`
 const PROBE = 'GET /probe HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n'
-const LIMITS = { headersMax: 64 }
+const LIMITS = { headersMax: 64, headBytesMax: 16_384 }
 /** Only for requests that never end. On a busy machine, others may take this long too. */
 const SHORT_TIMEOUTS = { ...LIMITS, headTimeMaxMs: 1_000, requestTimeMaxMs: 1_000 }
 const LATE = '408 closed'
@@ -107,7 +107,7 @@ const cases: readonly Case[] = [
   ['HTTP/1.0 that stays', `POST / HTTP/1.0\r\nConnection: keep-alive\r\n${TWO}`, '200[2] open'],
   ['HTTP/2.0', 'POST / HTTP/2.0\r\nHost: x\r\n\r\n', '505 closed', '200[0] closed'],
   ['HTTP/1.2', `POST / HTTP/1.2\r\nHost: x\r\n${TWO}`, '505 closed', '400 closed'],
-  ['the preface of HTTP/2', 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n', '505 closed', '400 closed'],
+  ['a wrong preface of HTTP/2', 'PRI /a HTTP/2.0\r\n\r\nSM\r\n\r\n', '505 closed', '400 closed'],
   ['a TLS hello', `\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03${'a'.repeat(50)}`, '400 closed'],
   ['a method nobody knows', `BREW / HTTP/1.1\r\nHost: x\r\n\r\n`, '501 closed', '400 closed'],
   ['a space in the target', 'POST /a b HTTP/1.1\r\nHost: x\r\n\r\n', '400 closed'],

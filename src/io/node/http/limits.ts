@@ -14,20 +14,26 @@ export const httpLimits = {
     what: 'connections of a caller that has sent no request on any of them for about a second',
     over: 'its new connections are rate-limited',
   },
+  streamsMax: {
+    value: 250, // as in geth
+    unit: 'requests',
+    what: 'concurrent requests on one HTTP/2 connection',
+    over: 'the client waits, or opens another connection',
+  },
   headBytesMax: {
-    value: 16_384,
+    value: 65_536,
     unit: 'bytes',
     what: 'size of the request line and headers',
     over: 'rejected with 431',
   },
   headersMax: {
-    value: 100,
+    value: 1_000,
     unit: 'headers',
     what: 'headers in a request',
     over: 'rejected with 431',
   },
   headTimeMaxMs: {
-    value: 10_000,
+    value: 30_000, // as in geth
     unit: 'ms',
     what: 'time to receive the request line and headers',
     over: 'rejected with 408, and the connection is closed',
@@ -39,7 +45,7 @@ export const httpLimits = {
     over: 'rejected with 408, and the connection is closed',
   },
   idleTimeMaxMs: {
-    value: 65_000,
+    value: 120_000, // as in geth
     unit: 'ms',
     what: 'time that a connection neither sends nor reads',
     over: 'the connection is closed',

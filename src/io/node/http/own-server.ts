@@ -23,6 +23,8 @@ const SWEEP_MS = 500
 const REFILL_SWEEPS = 60
 /** A socket with more unsent bytes than this gets no further response. */
 const UNSENT_BYTES_MAX = 16_384
+/** Offered in the TLS handshake. Whichever the client picks, its first bytes select the protocol. */
+const PROTOCOLS = ['h2', 'http/1.1', 'http/1.0']
 
 /**
  * Creates Drover's own HttpServer.
@@ -57,7 +59,7 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
         onUnread(changeBytes) {
           unreadBytes += changeBytes
           if (changeBytes > 0 && unreadBytes > all.unreadBytesMax)
-            largestHolder(connections, 'unreadBytes')?.cut()
+            largestHolder(connections, 'unreadBytes')?.dropUnread()
         },
       }
       const blockList = new SilentClients(connections, newConnections, all)
@@ -122,7 +124,7 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
  * has the same timeout as a request head.
  */
 function wrapInTls(socket: Socket, secureContext: SecureContext): TLSSocket {
-  const options = { isServer: true, secureContext, highWaterMark: UNSENT_BYTES_MAX }
+  const options = { isServer: true, secureContext, highWaterMark: UNSENT_BYTES_MAX, ALPNProtocols: PROTOCOLS }
   return new TLSSocket(socket, options)
 }
 

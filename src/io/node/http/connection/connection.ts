@@ -5,7 +5,7 @@
  * The socket of a pipelining client is paused while its requests wait, so the client cannot queue unbounded
  * work. Responses that are ready together are sent in one write. After a rejection the connection reads and
  * discards input for a while (lingering close), because a reset could destroy the error response before the
- * client reads it.
+ * client reads it. A connection that starts with the preface of HTTP/2 counts as upgraded.
  *
  *   head ──▶ body ──▶ handling ───▶ head …          ended ──▶ closed
  *     │        │          ├───────▶ upgraded ─────────▶│
@@ -17,11 +17,18 @@ import type { ByteParts } from '#lib/bytes.ts'
 import { viewOf } from '#io/node/http/message/retained-bytes.ts'
 import type { Request } from '#io/node/http/message/request.ts'
 import type { RequestHead } from '#io/node/http/message/request-head.ts'
-import { Rejection, RequestReader } from '#io/node/http/message/request-reader.ts'
+import {
+  OVERLOADED,
+  REQUEST_TIMEOUT,
+  type Rejection,
+  RequestReader,
+} from '#io/node/http/message/request-reader.ts'
 import type { BatchedConnection } from '#io/node/http/message/request-batcher.ts'
 import { type HttpResponse, type HttpUpgrade, isStream, type BufferedBody } from '#io/net/http.ts'
 import type { StreamPump } from '#io/net/stream-pump.ts'
 import { UpgradedConnection } from '#io/net/upgraded-connection.ts'
+import type { SocketOwner, UpgradedSocket } from '#io/net/upgraded-socket.ts'
+import { Http2Connection } from '#io/node/http/http2/connection.ts'
 import { ResponseWriter, INTERNAL_ERROR } from './response-writer.ts'
 import { Deadline } from './deadline.ts'
 import type { ConnectionHost, HttpResult } from './host.ts'
@@ -35,8 +42,6 @@ type Phase = 'head' | 'body' | 'handling' | 'upgraded' | 'ended' | 'closed'
 
 /** Larger reads are processed immediately, because bytes that wait for a batch are not counted as held. */
 const TURN_BYTES_MAX = 4_096
-const REQUEST_TIMEOUT = new Rejection(408, 'request timed out')
-const OVERLOADED = new Rejection(503, 'too much request data in flight, try again')
 
 export class HttpConnection implements BatchedConnection {
   readonly openedMs: number
@@ -50,6 +55,8 @@ export class HttpConnection implements BatchedConnection {
   readonly #writer: ResponseWriter
   #streamed: StreamPump | undefined
   #upgraded: UpgradedConnection | undefined
+  #http2: Http2Connection | undefined
+  readonly #onFirstRequest: () => void
   #remote: string | undefined
   #pumping = false
   /** True once the client has half-closed the connection. */
@@ -63,6 +70,7 @@ export class HttpConnection implements BatchedConnection {
   constructor(socket: Socket, host: ConnectionHost, onFirstRequest: () => void) {
     this.#socket = socket
     this.#host = host
+    this.#onFirstRequest = onFirstRequest
     this.#reader = new RequestReader(host.limits, host.readHead)
     this.#ahead = new ReadAhead(socket, this.#reader, host)
     this.#outbox = new ResponseSender(socket, (changeBytes) => {
@@ -92,15 +100,15 @@ export class HttpConnection implements BatchedConnection {
     return this.#remote
   }
   get heldBytes(): number {
-    return this.#ahead.heldBytes
+    return this.#ahead.heldBytes + (this.#http2?.heldBytes ?? 0)
   }
   /** Response bytes that the client has not read yet. */
   get unreadBytes(): number {
-    return this.#outbox.unreadBytes
+    return this.#outbox.unreadBytes + (this.#http2?.unreadBytes ?? 0)
   }
   /** The time of the last bytes from the client, or Infinity while a request is being handled. */
   get idleSinceMs(): number {
-    return this.#phase === 'handling' ? Number.POSITIVE_INFINITY : this.#lastReadMs
+    return this.#phase === 'handling' || this.#http2?.isBusy ? Number.POSITIVE_INFINITY : this.#lastReadMs
   }
   /** True if no request has started and the client has read its responses. */
   get idle(): boolean {
@@ -113,6 +121,7 @@ export class HttpConnection implements BatchedConnection {
    */
   sweep(): void {
     if (this.#socket.isPaused()) this.#ahead.count() // the socket may have buffered more on its own
+    this.#http2?.sweep()
     if (!this.#deadline.isExpired) return
     const isReceiving = this.#phase === 'body' || (this.#phase === 'head' && this.#reader.unparsedBytes > 0)
     if (isReceiving && !this.#outbox.blocked) this.#reject(REQUEST_TIMEOUT)
@@ -121,11 +130,18 @@ export class HttpConnection implements BatchedConnection {
 
   /** Frees this connection's buffers, because all connections together use too much memory. */
   drop(): void {
+    if (this.#http2 !== undefined) return this.#http2.shed('heldBytes')
     if (this.#phase === 'upgraded') return this.cut()
     if (this.#phase !== 'handling') return void this.#reject(OVERLOADED)
     // The response announces that it is the last, so the client can retry the rest elsewhere (RFC 9112 §9.6).
     this.#droppedRest = true
     this.#ahead.drop()
+  }
+
+  /** Gives up unread responses, because all connections together have too many. */
+  dropUnread(): void {
+    if (this.#http2 === undefined) this.cut()
+    else this.#http2.shed('unreadBytes')
   }
 
   /**
@@ -194,6 +210,10 @@ export class HttpConnection implements BatchedConnection {
     if (this.#phase !== 'head' && this.#phase !== 'body') return false
     const taken = this.#phase === 'head' ? this.#intake.takeHead() : this.#intake.takeBody()
     if (taken === 'rejected') return this.#endUnread()
+    if (taken === 'http2')
+      this.#handOver(
+        (socket) => (this.#http2 = new Http2Connection(socket, this.#host, this.#onFirstRequest)),
+      )
     if (taken === 'head') this.#phase = 'body'
     if (taken === 'body') this.#dispatch(this.#intake.request as Request)
     return taken !== 'nothing'
@@ -270,6 +290,10 @@ export class HttpConnection implements BatchedConnection {
     const text = upgradeHead(response, head, this.#writer)
     if (text === undefined) return this.#respond(INTERNAL_ERROR)
     this.#outbox.putText(text)
+    this.#handOver(response.upgrade)
+  }
+
+  #handOver(createOwner: (socket: UpgradedSocket) => SocketOwner): void {
     this.#finish()
     this.#phase = 'upgraded'
     this.#deadline.clear()
@@ -277,7 +301,7 @@ export class HttpConnection implements BatchedConnection {
     this.#socket.resume()
     const socket = upgradedSocket(this.#socket, this, this.#sendUpgraded.bind(this))
     this.#upgraded = new UpgradedConnection(socket, (cause) => this.#host.onBroken(cause))
-    this.#upgraded.start(response.upgrade)
+    this.#upgraded.start(createOwner)
     this.#flush()
     if (early.length > 0) this.#socket.unshift(early)
     if (this.#host.draining) this.drain()

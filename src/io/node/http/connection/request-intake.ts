@@ -15,9 +15,9 @@ const CONTINUE = 'HTTP/1.1 100 Continue\r\n\r\n'
 
 /**
  * `nothing`: more bytes are needed. `skipped`: the next request may follow. `rejected`: the connection must
- * end.
+ * end. `http2`: the client has chosen that protocol.
  */
-type IntakeStep = 'head' | 'body' | 'nothing' | 'skipped' | 'rejected'
+type IntakeStep = 'head' | 'body' | 'nothing' | 'skipped' | 'rejected' | 'http2'
 
 interface IntakeDeps {
   readonly host: ConnectionHost
@@ -52,6 +52,7 @@ export class RequestIntake {
       if (!wasInHead && reader.isInHead) deadline.forHead()
       return 'nothing'
     }
+    if (head === 'http2') return head
     if (head instanceof Rejection) return this.#reject(head)
     const request = new Request(head, this.#client)
     const gateResponse = this.#admitted.enter(request)

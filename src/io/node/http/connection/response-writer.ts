@@ -84,7 +84,7 @@ export class ResponseWriter {
   }
 }
 
-export function isBodiless(status: number, { method }: RequestHead): boolean {
+export function isBodiless(status: number, { method }: Pick<RequestHead, 'method'>): boolean {
   return method === 'HEAD' || status === 204 || status === 304
 }
 

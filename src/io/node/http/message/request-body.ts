@@ -138,9 +138,16 @@ export function createChunkedBody({ bodyBytesMax, chunksMax, chunkTextBytesMax }
 }
 
 /** A buffer that grows by doubling, so that a declared length costs no memory before the bytes arrive. */
-class GrowingBuffer {
+export class GrowingBuffer {
   #held: Uint8Array = EMPTY
   length = 0
+
+  get bytes(): Uint8Array {
+    return this.#held.subarray(0, this.length)
+  }
+  get heldBytes(): number {
+    return this.#held.length
+  }
 
   add(bytes: Buffer, from: number, to: number, lengthMax: number): void {
     const needed = this.length + to - from
@@ -154,8 +161,8 @@ class GrowingBuffer {
   }
 
   publishTo(reader: MutableReader): void {
-    reader.body = this.#held.subarray(0, this.length)
+    reader.body = this.bytes
     reader.length = this.length
-    reader.heldBytes = this.#held.length
+    reader.heldBytes = this.heldBytes
   }
 }

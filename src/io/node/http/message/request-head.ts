@@ -35,7 +35,7 @@ const classes = Uint8Array.from({ length: 256 }, (_, byte) => {
 })
 
 /** Other methods are rejected here. The handler decides which of these a target supports. */
-const METHODS = ['POST', 'GET', 'OPTIONS', 'HEAD', 'PUT', 'DELETE', 'PATCH']
+export const METHODS = ['POST', 'GET', 'OPTIONS', 'HEAD', 'PUT', 'DELETE', 'PATCH']
 
 /** Fields that determine routing and framing. A duplicate is rejected. */
 const FRAMING: ReadonlySet<string> = new Set(['host', 'content-length', 'transfer-encoding', 'expect'])

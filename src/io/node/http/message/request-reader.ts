@@ -23,10 +23,15 @@ export class Rejection {
   }
 }
 
+export const REQUEST_TIMEOUT = new Rejection(408, 'request timed out')
+export const OVERLOADED = new Rejection(503, 'too much request data in flight, try again')
+
 export type ReaderLimits = HttpLimits & { readonly bodyBytesMax: number }
 
 const EMPTY = Buffer.alloc(0)
 const HEAD_END = Buffer.from('\r\n\r\n')
+/** The start of HTTP/2's connection preface (RFC 9113 §3.4), which has the form of a request head. */
+const HTTP2_PREFACE = 'PRI * HTTP/2.0'
 const CR = 13
 const LF = 10
 const SPACE = 32
@@ -39,6 +44,7 @@ export class RequestReader {
   #searchedBytes = 0
   /** The reader of a body that did not arrive together with its head. */
   #body: BodyReader | undefined
+  #isFirstHead = true
 
   constructor(limits: ReaderLimits, readHead: HeadReader) {
     this.#limits = limits
@@ -79,8 +85,8 @@ export class RequestReader {
     return left
   }
 
-  /** Parses the next head. Returns undefined if more bytes are needed. */
-  takeHead(): RequestHead | Rejection | undefined {
+  /** Parses the next head. Returns undefined if more bytes are needed. The preface of HTTP/2 stays unparsed. */
+  takeHead(): RequestHead | Rejection | 'http2' | undefined {
     const bytes = this.#unparsed
     const { headBytesMax, bodyBytesMax } = this.#limits
     const from = leadingEmptyLine(bytes)
@@ -94,6 +100,9 @@ export class RequestReader {
       return undefined
     }
     const head = this.#readHead(bytes, from, end)
+    if (head === 505 && this.#isFirstHead && bytes.toString('latin1', 0, end) === HTTP2_PREFACE)
+      return 'http2'
+    this.#isFirstHead = false
     if (typeof head === 'number') return new Rejection(head, phraseOf(head))
     this.#advance(end + HEAD_END.length)
     this.#searchedBytes = 0
@@ -152,6 +161,9 @@ function leadingEmptyLine(bytes: Buffer): number | undefined {
 }
 
 /** Uses geth's wording. */
-function tooLarge({ chunked, length }: RequestHead, bytesMax: number): Rejection {
+export function tooLarge(
+  { chunked, length }: Pick<RequestHead, 'chunked' | 'length'>,
+  bytesMax: number,
+): Rejection {
   return new Rejection(413, `content length too large (${chunked ? 'chunked' : length}>${bytesMax})`)
 }

@@ -5,15 +5,17 @@ import type { RequestHead } from './request-head.ts'
 
 const NOTHING = new Uint8Array(0)
 
+type Head = Pick<RequestHead, 'method' | 'target' | 'headers'>
+
 export class Request implements HttpRequest {
-  readonly #head: RequestHead
+  readonly #head: Head
   readonly #peer: Peer
   /** Set when the body has arrived. A gate sees the request before that. */
   body: Uint8Array = NOTHING
   #controller: AbortController | undefined
   #aborted = false
 
-  constructor(head: RequestHead, peer: Peer) {
+  constructor(head: Head, peer: Peer) {
     this.#head = head
     this.#peer = peer
   }
