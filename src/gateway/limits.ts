@@ -75,14 +75,8 @@ export const gatewayLimits = {
   pendingTransactionsMax: {
     value: 16_384,
     unit: 'transactions',
-    what: 'recent pending transactions buffered for filters',
-    over: 'the oldest is dropped, and a filter that has not been polled misses it',
-  },
-  pendingLookupsMax: {
-    value: 4_096,
-    unit: 'transactions',
-    what: 'pending transactions waiting to be fetched for full-transaction subscriptions',
-    over: 'the newest are skipped and counted',
+    what: 'recent pending transactions buffered for filters, or waiting for a lookup',
+    over: 'a filter that has not been polled misses the oldest, and a subscription the newest',
   },
   filterChangesBytesMax: {
     value: 4 * 1024 * 1024, // viem 2.57 drops a response above 10 MiB, and the filter has advanced by then

@@ -22,7 +22,14 @@ import { BlockMemo } from '#link/codec/bytes.ts'
 import { createHeadMemo } from '#link/codec/head.ts'
 import { createMoveSender, type MoveSender } from './moves.ts'
 import { createOutbox, type Outbox } from './outbox.ts'
-import type { LinkHandlerResult, LinkHandler, LinkServerDeps, PendingReader } from './server-deps.ts'
+import type { PendingForm } from '#link/codec/master-status.ts'
+import type {
+  LinkHandlerResult,
+  LinkHandler,
+  LinkServerDeps,
+  PendingFollower,
+  PendingReader,
+} from './server-deps.ts'
 import { traced } from './traced.ts'
 import { InFlightRequest } from './in-flight-request.ts'
 
@@ -32,7 +39,7 @@ export const REQUESTS_PER_LINK_MAX = 1_024
 export const OUTBOX_BYTES_MAX = 48 * 1024 * 1024
 /** Unread bytes at which a link is closed. More than all head changes that a replica keeps. */
 export const UNREAD_BYTES_MAX = 8 * 1024 * 1024
-/** Unread bytes at which a link stops receiving pending transactions. */
+/** Unread bytes at which pending transactions wait for a link. */
 const PENDING_UNREAD_BYTES_MAX = 1024 * 1024
 
 type CallerDeps = LinkServerDeps & {
@@ -52,7 +59,7 @@ export class LinkCaller {
   readonly #moves: MoveSender
   readonly #memo = createHeadMemo()
   readonly #blockMemo = new BlockMemo()
-  #endPending = (): void => {}
+  #pending: PendingFollower | undefined
 
   /** @param name the caller's name, for the log */
   constructor(connection: Connection, name: string, deps: CallerDeps) {
@@ -108,7 +115,7 @@ export class LinkCaller {
       case 'wantMoves':
         return this.#moves.start()
       case 'wantPending':
-        return this.#followPending(message.isWanted)
+        return this.#followPending(message.form)
       case 'requestFeedEnd':
         return void this.#sendFeedEnd(message.nonce)
     }
@@ -197,14 +204,18 @@ export class LinkCaller {
     this.#sendMessage({ kind: 'rejected', id, reason: 'failed' })
   }
 
-  #followPending(isWanted: boolean): void {
+  #followPending(form: PendingForm | 'none'): void {
     const onTransactions: PendingReader['onTransactions'] = (transactions) => {
       if (this.#connection.queuedBytes() > PENDING_UNREAD_BYTES_MAX) return false
       this.#sendMessage({ kind: 'pending', transactions })
       return true
     }
-    this.#endPending()
-    this.#endPending = (isWanted && this.#deps.pending?.follow({ onTransactions })) || (() => {})
+    if (form === 'none') {
+      this.#pending?.stop()
+      this.#pending = undefined
+    } else if (this.#pending === undefined)
+      this.#pending = this.#deps.pending?.follow({ onTransactions }, form)
+    else this.#pending.want(form)
   }
 
   async #sendFeedEnd(nonce: number): Promise<void> {
@@ -226,7 +237,7 @@ export class LinkCaller {
     this.#outbox.clear()
     for (const request of this.#running.values()) request.abort('caller disconnected')
     this.#running.clear()
-    this.#endPending()
+    this.#pending?.stop()
     this.#deps.onClose()
   }
 }

@@ -11,7 +11,7 @@ import type { Connection } from '#io/net/transport.ts'
 import type { Random } from '#io/random.ts'
 import { decodeMember, type Member } from '#link/codec/hello.ts'
 import { decodeToCaller, encodeToServer, type ReplicaStatus } from '#link/codec/link.ts'
-import type { MasterStatus, PendingTransaction } from '#link/codec/master-status.ts'
+import type { MasterStatus, PendingForm, PendingTransaction } from '#link/codec/master-status.ts'
 import { LINK_VERSIONS } from '#net/versions.ts'
 import { type SendRequest, PendingRequests, type RequestDeps } from './requests.ts'
 
@@ -27,8 +27,8 @@ export interface Link {
   inFlight(): number
   readonly request: SendRequest
   requestFeedEnd(nonce: number): void
-  /** Subscribes to a master's pending transactions, or unsubscribes. */
-  wantPending(isWanted: boolean): void
+  /** Subscribes to a master's pending transactions, changes their form, or unsubscribes. */
+  wantPending(form: PendingForm | 'none'): void
   /** Resolves all pending requests as `silent`. Responses that arrive later are dropped. */
   abortRequests(): void
   /** Resolves when the connection has closed. */
@@ -96,7 +96,7 @@ function createLink(
     inFlight: () => requests.count(),
     request: (request, caller) => requests.send(request, caller),
     requestFeedEnd: (nonce) => connection.send(encodeToServer({ kind: 'requestFeedEnd', nonce })),
-    wantPending: (isWanted) => connection.send(encodeToServer({ kind: 'wantPending', isWanted })),
+    wantPending: (form) => connection.send(encodeToServer({ kind: 'wantPending', form })),
     abortRequests: () => requests.endAll('silent'),
     ended: ended.promise,
     close: () => connection.close(),

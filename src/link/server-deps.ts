@@ -11,7 +11,7 @@ import type { RpcResponse } from '#rpc/response.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Member } from '#link/codec/hello.ts'
 import type { ReplicaStatus } from '#link/codec/link.ts'
-import type { MasterStatus, PendingTransaction } from '#link/codec/master-status.ts'
+import type { MasterStatus, PendingForm, PendingTransaction } from '#link/codec/master-status.ts'
 
 export interface LinkServerOptions {
   /** `host:port` or `unix:PATH`. */
@@ -35,16 +35,22 @@ export type LinkHandler<Head> = (
 
 export interface PendingSource {
   /**
-   * Reports the recent transactions, then each new one, until the returned function is called. The first
-   * batch may be empty; it confirms that the master is listening to its client.
+   * Reports the recent transactions, then each new one. An empty batch confirms that the master is listening
+   * to its client for this form.
    */
-  follow(reader: PendingReader): () => void
+  follow(reader: PendingReader, form: PendingForm): PendingFollower
+}
+
+export interface PendingFollower {
+  /** Changes the form, which is confirmed again. */
+  want(form: PendingForm): void
+  stop(): void
 }
 
 export interface PendingReader {
   /**
    * Receives at most PENDING_BATCH_MAX transactions. Returns false if they were not sent because the caller
-   * reads too slowly.
+   * reads too slowly; they are then offered again.
    */
   onTransactions(transactions: readonly PendingTransaction[]): boolean
 }

@@ -64,11 +64,11 @@ export const masterLimits = {
     what: 'time that a master waits for another known master to fill part of a gap in the feed',
     over: 'the feed continues at a newer block, and replicas reset their stores',
   },
-  pendingWindowMs: {
-    value: 10,
-    unit: 'ms',
-    what: 'window in which at most 1,024 pending transactions are sent to gateways',
-    over: 'the others are skipped and counted',
+  recentPendingTransactionsMax: {
+    value: 16_384,
+    unit: 'transactions',
+    what: 'recent pending transactions buffered for gateways that read slowly or reconnect',
+    over: 'the oldest are skipped and counted',
   },
   ...linkServerLimits,
 } as const satisfies LimitTable

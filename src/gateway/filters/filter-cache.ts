@@ -63,7 +63,10 @@ export class FilterCache {
   }
 
   put(id: string, filter: CachedFilter): void {
-    const leave = filter.kind === 'transactions' ? this.#pending.subscribe() : () => {}
+    const leave =
+      filter.kind === 'transactions'
+        ? this.#pending.subscribe(filter.param === true ? 'full' : 'hash')
+        : () => {}
     this.#filters.set(id, { filter, readMs: this.#clock.nowMs(), leave })
     this.sweep()
   }

@@ -64,7 +64,8 @@ export class Filters {
   async install(method: string, params: unknown, { bound, caller }: FilterLimits): Promise<string> {
     const { known, records, pending, random } = this.#deps
     const wanted = wantedBy(method, params)
-    const unsubscribe = wanted.kind === 'transactions' ? pending.subscribe() : () => {}
+    const unsubscribe =
+      wanted.kind === 'transactions' ? pending.subscribe(wanted.param === true ? 'full' : 'hash') : () => {}
     try {
       await pending.whenStarted()
       const at = await bound()

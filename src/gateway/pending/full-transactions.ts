@@ -1,5 +1,5 @@
 /**
- * Fetches full pending transactions for callers that want more than hashes: first from the execution client
+ * Fetches full pending transactions that a master has announced only by hash: first from the execution client
  * that announced each one, then from the others.
  */
 import type { Link } from '#link/client.ts'
@@ -29,7 +29,8 @@ export function createPendingTransactionFetcher(deps: {
 }): FetchPendingTransactions {
   const { masters, clock } = deps
   return async (announced, limits, charactersMax) => {
-    const lookUp = async ({ hash, by }: Announced): Promise<string | null | undefined> => {
+    const lookUp = async ({ hash, by, json }: Announced): Promise<string | null | undefined> => {
+      if (json !== undefined) return json
       let hasResponse = false
       const body = encodeCall('eth_getTransactionByHash', [hash])
       for (const link of new Set<Link>([by, ...masters.ordered()])) {

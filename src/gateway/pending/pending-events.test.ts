@@ -19,7 +19,7 @@ async function rig() {
   const listeners = new Set<(announced: readonly Announced[]) => void>()
   const events = createPendingEvents({
     pending: {
-      subscribe(onAnnounced = () => {}) {
+      subscribe(_form, onAnnounced = () => {}) {
         listeners.add(onAnnounced)
         return () => listeners.delete(onAnnounced)
       },
@@ -34,7 +34,7 @@ async function rig() {
   })
   const open = (form: 'hash' | 'full', owner = {}) => {
     const received: string[] = []
-    const notify = (result: Uint8Array): void => void received.push(fromUtf8(result))
+    const notify = (result: Uint8Array): undefined => void received.push(fromUtf8(result))
     return { received, close: events.open(form, { notify, onLost: assert.fail, owner }) }
   }
   const announce = async (hashes: readonly Hex[], atMs = clock.nowMs()): Promise<void> => {
@@ -60,7 +60,7 @@ test('subscriptions receive hashes or full transactions in order, from subscribe
 test('a flood of full transactions is dropped over the limit and counted', async () => {
   const { open, announce, meter } = await rig()
   const { received } = open('full')
-  const most = gatewayLimits.pendingLookupsMax.value
+  const most = gatewayLimits.pendingTransactionsMax.value
   await announce(Array.from({ length: most + 7 }, (_, n): Hex => `0x1${n.toString(16)}`))
   assert.equal(received.length, most)
   assert.match(meter.render(), /^drover_gateway_pending_transactions_dropped_total 7$/m)

@@ -1,23 +1,24 @@
 /**
- * `newPendingTransactions` subscriptions. Hashes are sent as they arrive. Full transactions are fetched
- * first, in order and with bounded concurrency; in a flood, the excess is dropped and counted.
+ * `newPendingTransactions` subscriptions. Transactions are sent in order, as they arrive. Full ones that a
+ * master did not supply are fetched first, with bounded concurrency; in a flood, the excess is dropped and counted.
  */
 import { Broadcast, type OwnerQueue } from '#rpc/subscriptions/broadcast.ts'
 import type { PendingEvents, PendingReader } from '#rpc/subscriptions/pending-events.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
+import type { PendingForm } from '#link/codec/master-status.ts'
 import { FORWARD_CONCURRENCY, gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { FetchPendingTransactions } from './full-transactions.ts'
 import type { Announced, Pending } from './pending.ts'
 
-const WAITING_MAX = gatewayLimits.pendingLookupsMax.value
+const WAITING_MAX = gatewayLimits.pendingTransactionsMax.value
 const LOOK_UP_MS_MAX = gatewayLimits.headWaitMaxMs.value
 
 interface Reader extends PendingReader {
   readonly sinceMs: number
   /** Undefined once the reader is closed. */
-  line: OwnerQueue<Reader, undefined> | undefined
+  line: OwnerQueue<Reader, number> | undefined
 }
 
 export function createPendingEvents(deps: {
@@ -28,22 +29,30 @@ export function createPendingEvents(deps: {
 }): PendingEvents {
   const { pending, objects, clock, metrics } = deps
   const readers = { hash: new Set<Reader>(), full: new Set<Reader>() }
-  let waiting: Announced[] = []
+  const waiting: Announced[] = []
   let isLookingUp = false
-  let unsubscribe = (): void => {}
+  const unsubscribe = { hash: (): void => {}, full: (): void => {} }
 
-  const broadcast = new Broadcast<Reader, undefined>(clock, {
+  const broadcast = new Broadcast<Reader, number>(clock, {
     queueOf: ({ line }) => line,
     deliver: ({ notify }, result) => notify(result),
-    onOverflow: ({ onLost }) => onLost('behind'),
+    onOverflow: ({ onLost }) => onLost('slow'),
   })
-  /**
-   * Notifies the readers of one transaction. A master first replays older transactions, which new readers
-   * must not receive.
-   */
-  const notifyAll = (form: keyof typeof readers, { atMs }: Announced, json: string): void => {
-    const due = [...readers[form]].filter(({ sinceMs }) => atMs >= sinceMs)
-    broadcast.publish(due, utf8(json), undefined)
+  /** Notifies the readers of one form. A master first replays older transactions, which new readers must not receive. */
+  const notifyAll = (form: PendingForm, transactions: readonly { atMs: number; json: string }[]): void => {
+    const events = transactions.map(({ atMs, json }) => ({ result: utf8(json), at: atMs }))
+    const oldestMs = Math.min(...events.map(({ at }) => at))
+    const all = [...readers[form]]
+    broadcast.publish(
+      all.filter(({ sinceMs }) => sinceMs <= oldestMs),
+      events,
+    )
+    for (const reader of all)
+      if (reader.sinceMs > oldestMs)
+        broadcast.publish(
+          [reader],
+          events.filter(({ at }) => at >= reader.sinceMs),
+        )
   }
   const lookUp = async (): Promise<void> => {
     if (isLookingUp) return
@@ -57,28 +66,39 @@ export function createPendingEvents(deps: {
       const found = readers.full.size === 0 ? [] : await objects(some, limits)
       for (const [i, json] of found.entries())
         if (json === null) metrics.pendingTransactionsDropped.add(1)
-        else if (json !== undefined) notifyAll('full', some[i] as Announced, json)
+        else if (json !== undefined) notifyAll('full', [{ atMs: (some[i] as Announced).atMs, json }])
     }
     isLookingUp = false
   }
-  const onAnnounced = (announced: readonly Announced[]): void => {
-    if (readers.hash.size > 0) for (const one of announced) notifyAll('hash', one, JSON.stringify(one.hash))
-    if (readers.full.size === 0) return
-    waiting.push(...announced)
-    metrics.pendingTransactionsDropped.add(waiting.splice(WAITING_MAX).length)
-    void lookUp()
+  const onAnnounced = {
+    hash: (announced: readonly Announced[]): void =>
+      notifyAll(
+        'hash',
+        announced.map(({ hash, atMs }) => ({ atMs, json: `"${hash}"` })),
+      ),
+    full(announced: readonly Announced[]): void {
+      // Replayed transactions are not worth a lookup, and would delay the new ones.
+      let firstMs = Number.POSITIVE_INFINITY
+      for (const { sinceMs } of readers.full) firstMs = Math.min(firstMs, sinceMs)
+      const due = announced.filter(({ atMs }) => atMs >= firstMs)
+      const supplied = due.flatMap(({ atMs, json }) => (json === undefined ? [] : { atMs, json }))
+      if (!isLookingUp && supplied.length === due.length) return notifyAll('full', supplied)
+      for (const one of due) waiting.push(one)
+      metrics.pendingTransactionsDropped.add(waiting.splice(WAITING_MAX).length)
+      void lookUp()
+    },
   }
   return {
     whenActive: pending.whenStarted,
     open(form, consumer) {
       const line = broadcast.queueOf(consumer.owner ?? consumer)
       const reader: Reader = { ...consumer, sinceMs: clock.nowMs(), line }
-      if (readers.hash.size + readers.full.size === 0) unsubscribe = pending.subscribe(onAnnounced)
+      if (readers[form].size === 0) unsubscribe[form] = pending.subscribe(form, onAnnounced[form])
       readers[form].add(reader)
       return () => {
         reader.line = undefined
         readers[form].delete(reader)
-        if (readers.hash.size + readers.full.size === 0) unsubscribe()
+        if (readers[form].size === 0) unsubscribe[form]()
       }
     },
   }

@@ -80,7 +80,6 @@ async function rig() {
     )
     return {
       address,
-      meter,
       isListening: () => onHash !== undefined,
       announce(...numbers: readonly number[]) {
         for (const n of numbers) onHash?.(hashOf(n))
@@ -109,7 +108,7 @@ async function rig() {
     await clock.advance(150)
     const received: number[] = []
     const want = (): (() => void) =>
-      pending.subscribe((some) => received.push(...some.map(({ hash }) => Number(hash))))
+      pending.subscribe('hash', (some) => received.push(...some.map(({ hash }) => Number(hash))))
     return { life, pending, received, want }
   }
 }
@@ -156,14 +155,13 @@ test('a restarted gateway receives the transactions that it missed, with their a
   await scope.close()
 })
 
-test('a flood of announcements is dropped and counted, never queued', async () => {
+test('a burst of announcements that exceeds one batch arrives whole', async () => {
   const { clock, scope, masters, startGateway } = await rig()
   const { want, received } = await startGateway()
   want()
   await clock.advance(20)
   masters[0]?.announce(...Array.from({ length: PENDING_BATCH_MAX + 500 }, (_, n) => n))
   await clock.advance(20)
-  assert.equal(received.length, PENDING_BATCH_MAX)
-  assert.match(masters[0]?.meter.render() ?? '', /^drover_master_pending_transactions_dropped_total 500$/m)
+  assert.equal(received.length, PENDING_BATCH_MAX + 500)
   await scope.close()
 })

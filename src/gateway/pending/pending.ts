@@ -1,19 +1,21 @@
 /**
  * The cluster's stream of pending transactions: the announcements of all masters' execution clients,
  * deduplicated. The gateway subscribes at the masters only while a subscription or a filter needs them. Links
- * carry only hashes; `full-transactions.ts` fetches the rest on demand.
+ * carry full transactions only while one of those wants them; `full-transactions.ts` fetches any that are missing.
  */
 import type { Hex } from '#lib/bytes.ts'
 import type { Link } from '#link/client.ts'
 import type { Clock } from '#io/clock.ts'
-import type { PendingTransaction } from '#link/codec/master-status.ts'
+import type { PendingForm, PendingTransaction } from '#link/codec/master-status.ts'
+import { RecentTransactions } from '#link/recent-transactions.ts'
+import { pendingObject } from '#gateway/forward/transaction-lookup.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { createAnnouncements } from './announcements.ts'
 
 const KEPT_MAX = gatewayLimits.pendingTransactionsMax.value
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
-/** Polling interval while waiting for the first message from each master. */
+/** Polling interval while waiting for each master to confirm the subscription. */
 const POLL_INTERVAL_MS = 5
 
 export interface Announced {
@@ -22,11 +24,13 @@ export interface Announced {
   readonly atMs: number
   /** The master of that execution client. */
   readonly by: Link
+  /** The full transaction, if the master has sent it and it is still buffered. */
+  json?: string | undefined
 }
 
 export interface Pending {
   /** Subscribes to pending transactions until the returned function is called. */
-  subscribe(onAnnounced?: (announced: readonly Announced[]) => void): () => void
+  subscribe(form: PendingForm, onAnnounced?: (announced: readonly Announced[]) => void): () => void
   /**
    * Resolves when every master has started reporting, or after half a second. Returns undefined if all have
    * started already, or if there are no subscribers.
@@ -51,13 +55,17 @@ export function createPending(deps: { readonly clock: Clock; readonly metrics: G
   const masters = new Map<Link, boolean>()
   const subscribers = new Set<(announced: readonly Announced[]) => void>()
   let announcements = createAnnouncements<Link>(KEPT_MAX)
-  let kept: Announced[] = []
-  let end = 0
+  const kept = new RecentTransactions<Announced>(KEPT_MAX)
+  let fullSubscribers = 0
+  let wanted: PendingForm | 'none' = 'none'
 
-  const setSubscribed = (isWanted: boolean): void => {
+  const updateWanted = (): void => {
+    const form = fullSubscribers > 0 ? 'full' : subscribers.size > 0 ? 'hash' : 'none'
+    if (form === wanted) return
+    wanted = form
     for (const link of masters.keys()) {
       masters.set(link, false)
-      link.wantPending(isWanted)
+      link.wantPending(form)
     }
   }
   const isBeginning = (): boolean => subscribers.size > 0 && [...masters.values()].includes(false)
@@ -66,39 +74,45 @@ export function createPending(deps: { readonly clock: Clock; readonly metrics: G
     while (isBeginning() && clock.nowMs() < untilMs) await clock.sleep(POLL_INTERVAL_MS)
   }
   return {
-    subscribe(onAnnounced = () => {}) {
+    subscribe(form, onAnnounced = () => {}) {
       const one = (announced: readonly Announced[]): void => onAnnounced(announced)
       subscribers.add(one)
-      if (subscribers.size === 1) setSubscribed(true)
+      if (form === 'full') fullSubscribers++
+      updateWanted()
       return () => {
-        if (!subscribers.delete(one) || subscribers.size > 0) return
-        setSubscribed(false)
+        if (!subscribers.delete(one)) return
+        if (form === 'full') fullSubscribers--
+        updateWanted()
+        if (subscribers.size > 0) return
         // Masters replay the newest transactions on the next subscription.
         announcements = createAnnouncements(KEPT_MAX)
-        kept = []
+        kept.clear()
       }
     },
     whenStarted: () => (isBeginning() ? begin() : undefined),
-    end: () => end,
-    from: (cursor) => kept.slice(Math.max(0, kept.length - (end - cursor))),
+    end: () => kept.end,
+    from: (cursor) => kept.from(cursor),
     receive(by, transactions) {
       if (subscribers.size === 0) return // sent before the master received the unsubscribe
-      masters.set(by, true)
+      if (transactions.length === 0) masters.set(by, true)
       const nowMs = clock.nowMs()
       const announced = transactions
         .filter(({ hash, ageMs }) => announcements.isNew(by, hash, { nowMs, ageMs }))
-        .map(({ hash, ageMs }) => ({ hash, atMs: nowMs - ageMs, by }))
+        .map(({ hash, ageMs, json }) => ({
+          hash,
+          atMs: nowMs - ageMs,
+          by,
+          json: json && JSON.stringify(pendingObject(JSON.parse(json))),
+        }))
       if (announced.length === 0) return
       metrics.pendingTransactions.add(announced.length)
-      kept.push(...announced)
-      end += announced.length
-      if (kept.length > 2 * KEPT_MAX) kept = kept.slice(-KEPT_MAX) // trim rarely, because it copies the array
+      for (const one of announced) kept.add(one)
       for (const onAnnounced of subscribers) onAnnounced(announced)
     },
     linked(link) {
       if (masters.has(link)) return
       masters.set(link, false)
-      if (subscribers.size > 0) link.wantPending(true)
+      if (wanted !== 'none') link.wantPending(wanted)
     },
     lost(link) {
       masters.delete(link)

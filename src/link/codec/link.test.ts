@@ -110,7 +110,7 @@ const toServer: fc.Arbitrary<ToServer> = fc.oneof(
   record({ kind: fc.constant('requestFeedEnd'), nonce: u32 }),
   record({ kind: fc.constant('consumed'), id: u32, bytes: u32 }),
   record({ kind: fc.constant('wantMoves') }),
-  record({ kind: fc.constant('wantPending'), isWanted: fc.boolean() }),
+  record({ kind: fc.constant('wantPending'), form: fc.constantFrom('none', 'hash', 'full') }),
 )
 const toCaller: fc.Arbitrary<ToCaller> = fc.oneof(
   record({
@@ -169,7 +169,12 @@ const toCaller: fc.Arbitrary<ToCaller> = fc.oneof(
     position: u64,
     change: fc.oneof(fc.constant('cut' as const), change),
   }),
-  record({ kind: fc.constant('pending'), transactions: fc.array(record({ hash, ageMs: u32 })) }),
+  record({
+    kind: fc.constant('pending'),
+    transactions: fc.array(
+      fc.oneof(record({ hash, ageMs: u32 }), record({ hash, ageMs: u32, json: fc.json() })),
+    ),
+  }),
 )
 
 test('every message to a server round-trips', () => {

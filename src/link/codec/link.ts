@@ -23,6 +23,7 @@ import {
 } from './head.ts'
 import {
   type MasterStatus,
+  type PendingForm,
   type PendingTransaction,
   readMasterStatus,
   readPending,
@@ -50,10 +51,10 @@ export type ToServer =
   /** Subscribes to the moves of the cluster's head. The recent moves are sent first. */
   | { readonly kind: 'wantMoves' }
   /**
-   * While `isWanted` is true, a master sends its client's pending transactions, starting with the recent
+   * Unless `form` is `none`, a master sends its client's pending transactions, starting with the recent
    * ones.
    */
-  | { readonly kind: 'wantPending'; readonly isWanted: boolean }
+  | { readonly kind: 'wantPending'; readonly form: PendingForm | 'none' }
 
 export interface LinkRequest {
   readonly kind: 'request'
@@ -183,6 +184,7 @@ const HAS_CLIENT = 4
 /** Capacity for all fields except the body. A request contains three block references. */
 const ENVELOPE_BYTES = 160
 
+const PENDING_FORMS = ['none', 'hash', 'full'] as const
 const TO_SERVER = ['request', 'cancel', 'requestFeedEnd', 'consumed', 'wantMoves', 'wantPending'] as const
 const TO_CALLER = [
   'status',
@@ -221,7 +223,7 @@ export function encodeToServer(message: ToServer, memo?: HeadMemo): Uint8Array {
     case 'wantMoves':
       return out.done()
     case 'wantPending':
-      return out.u8(message.isWanted ? 1 : 0).done()
+      return out.u8(PENDING_FORMS.indexOf(message.form)).done()
   }
 }
 
@@ -259,7 +261,7 @@ function readToServer(reader: LinkReader, memo: HeadMemo | undefined): ToServer 
     case 'wantMoves':
       return { kind }
     case 'wantPending':
-      return { kind, isWanted: reader.flag() }
+      return { kind, form: reader.oneOf(PENDING_FORMS) }
   }
 }
 

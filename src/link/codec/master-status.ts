@@ -124,24 +124,39 @@ function readClientSummary(reader: LinkReader): ClientSummary {
 export const PENDING_BATCH_MAX = 1_024
 /** Hash and age. */
 const ENTRY_BYTES = 32 + 4
+/** Added to the count of pending transactions if their texts follow. */
+const HAS_TEXTS = 0x1_0000
+
+/** What a subscriber receives of a pending transaction. `full` is the object of `eth_getTransactionByHash`. */
+export type PendingForm = 'hash' | 'full'
 
 export interface PendingTransaction {
   readonly hash: Hex
   /** Time since the client announced the transaction. */
   readonly ageMs: number
+  /** The full transaction, if the gateway wants it and the client has sent it. */
+  readonly json?: string
 }
 
+/** Writes the hashes and ages. If any transaction is full, a text for each follows, which may be empty. */
 export function writePending(out: LinkWriter, transactions: readonly PendingTransaction[]): Uint8Array {
-  out.u32(transactions.length)
+  const hasTexts = transactions.some(({ json }) => json)
+  out.u32(transactions.length + (hasTexts ? HAS_TEXTS : 0))
   for (const { hash, ageMs } of transactions) out.raw(fromHex(hash)).u32(ageMs)
+  if (hasTexts) for (const { json = '' } of transactions) out.text(json)
   return out.done()
 }
 
 export function readPending(reader: LinkReader): readonly PendingTransaction[] {
-  const count = reader.u32()
+  const field = reader.u32()
+  const count = field < HAS_TEXTS ? field : field - HAS_TEXTS
   if (count > PENDING_BATCH_MAX || count * ENTRY_BYTES > reader.remaining())
     throw malformed(`invalid number of pending transactions (${count})`)
-  return Array.from({ length: count }, () => ({ hash: reader.hash(), ageMs: reader.u32() }))
+  const hashes = Array.from({ length: count }, () => ({ hash: reader.hash(), ageMs: reader.u32() }))
+  if (field < HAS_TEXTS) return hashes
+  const texts = hashes.map(() => reader.text())
+  if (texts.every((json) => json === '')) throw malformed('pending transactions have only empty objects')
+  return hashes.map((one, i) => (texts[i] ? { ...one, json: texts[i] } : one))
 }
 
 /**

@@ -1,13 +1,15 @@
 /**
  * Subscribes to an execution client's pending transactions. It uses a dedicated connection, so that a flood
  * of transactions delays neither heads nor calls. For an HTTP client without WebSocket subscriptions it polls
- * a filter instead.
+ * a filter instead. A client that cannot report full transactions is asked for hashes.
  */
 import { Backoff } from '#lib/backoff.ts'
 import type { Hex } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { redactUrl } from '#lib/url-format.ts'
 import { orAborted } from '#lib/abort.ts'
+import type { PendingForm } from '#link/codec/master-status.ts'
+import { toGethResult } from '#rpc/dialect/client-results.ts'
 import { createCallTracker, parseNotification } from '#master/client/calls.ts'
 import {
   type ExecutionClientDeps,
@@ -24,9 +26,11 @@ const REFUSED = { minMs: 1_000, maxMs: 60_000 }
 const HASH = /^0x[0-9a-f]{64}$/
 
 export interface PendingEvents {
+  readonly form: PendingForm
   /** Called when the subscription starts, and again after each reconnect. */
   readonly onSubscribed: () => void
-  readonly onTransaction: (hash: Hex) => void
+  /** @param json the full transaction, if the client has sent it */
+  readonly onTransaction: (hash: Hex, json?: string) => void
 }
 
 /** Listens for pending transactions until the signal is aborted. */
@@ -38,7 +42,7 @@ export interface ListenDeps extends Pick<ExecutionClientDeps, 'clock' | 'random'
 }
 
 /**
- * Creates a listener for the hashes of pending transactions. It reconnects with backoff, and logs a failure
+ * Creates a listener for pending transactions. It reconnects with backoff, and logs a failure
  * only when its reason changes.
  */
 export function createPendingListener(options: ClientOptions, deps: ListenDeps): ListenPending {
@@ -97,12 +101,12 @@ async function subscribe(
     )
     const calls = createCallTracker({ timeoutMs }, clock, async (text) => connection.send(text))
     connection.onMessage((text) => {
-      const hash = parseAnnouncement(text)
-      if (hash === undefined) calls.receive(text)
-      else events.onTransaction(hash)
+      if (!report(parseNotification(text)?.result, events)) calls.receive(text)
     })
-    const subscribing = calls.request('eth_subscribe', ['newPendingTransactions'])
-    const subscribed = await orAborted(Promise.race([ended, subscribing]), signal)
+    const request = (...params: unknown[]) =>
+      orAborted(Promise.race([ended, calls.request('eth_subscribe', params)]), signal)
+    const full = events.form === 'full' ? await request('newPendingTransactions', true) : undefined
+    const subscribed = full !== undefined && 'result' in full ? full : await request('newPendingTransactions')
     if (subscribed !== undefined && 'error' in subscribed)
       throw new Fault(
         'master/no-pending',
@@ -115,10 +119,14 @@ async function subscribe(
   }
 }
 
-/** Returns the transaction hash in a notification, or undefined for any other message. */
-function parseAnnouncement(text: string): Hex | undefined {
-  const result = parseNotification(text)?.result
-  return isHash(result) ? result : undefined
+/** Reports a transaction or its hash. Returns false for any other value. */
+function report(announced: unknown, { onTransaction }: PendingEvents): boolean {
+  const hash = (announced as { readonly hash?: unknown } | null | undefined)?.hash
+  if (isHash(announced)) onTransaction(announced)
+  else if (isHash(hash))
+    onTransaction(hash, JSON.stringify(toGethResult('eth_getTransactionByHash', announced)))
+  else return false
+  return true
 }
 
 /**
@@ -131,11 +139,17 @@ async function poll(
   events: PendingEvents,
   signal: AbortSignal,
 ): Promise<void> {
-  const filter = await client.call('eth_newPendingTransactionFilter', [])
+  const install = (...params: unknown[]) => client.call('eth_newPendingTransactionFilter', params)
+  const filter = await (events.form === 'hash'
+    ? install()
+    : install(true).catch((error: unknown) => {
+        if (faultCode(error) !== 'master/client-error') throw error
+        return install()
+      }))
   events.onSubscribed()
   while (!signal.aborted) {
-    const hashes = await client.call('eth_getFilterChanges', [filter])
-    if (Array.isArray(hashes)) for (const hash of hashes) if (isHash(hash)) events.onTransaction(hash)
+    const changes = await client.call('eth_getFilterChanges', [filter])
+    if (Array.isArray(changes)) for (const announced of changes) report(announced, events)
     await clock.sleep(POLL_MS, signal).catch(() => {}) // aborted: the loop ends
   }
   await client.call('eth_uninstallFilter', [filter])

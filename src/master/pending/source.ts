@@ -1,98 +1,211 @@
 /**
- * Relays the execution client's pending transactions to subscribed gateways. The master listens while any
- * gateway is subscribed and for a few minutes afterwards, and buffers the newest hashes so that a restarted
- * gateway misses none. Hashes are sent in batches of limited size; during a flood the excess is dropped and
- * counted.
+ * Relays the execution client's pending transactions to subscribed gateways, each at its own pace.
+ *
+ * The master listens while any gateway is subscribed and for a few minutes afterwards, and buffers the newest
+ * transactions so that a slow or restarted gateway misses none. It asks for full transactions only while a
+ * gateway wants them, with the same delay. A later lookup would not find one that has been replaced.
  */
 import type { Hex } from '#lib/bytes.ts'
-import type { PendingReader, PendingSource } from '#link/server-deps.ts'
+import type { PendingFollower, PendingReader, PendingSource } from '#link/server-deps.ts'
 import { anySignal } from '#lib/abort.ts'
 import type { Clock, Timer } from '#io/clock.ts'
-import { PENDING_BATCH_MAX } from '#link/codec/master-status.ts'
+import { PENDING_BATCH_MAX, type PendingForm, type PendingTransaction } from '#link/codec/master-status.ts'
+import { RecentTransactions } from '#link/recent-transactions.ts'
 import { masterLimits } from '#master/limits.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import type { ListenPending } from './listen.ts'
 
-const BATCH_INTERVAL_MS = masterLimits.pendingWindowMs.value
-/** Recent pending transactions kept for gateways that connect later. */
-const KEPT_MAX = 16_384
+const KEPT_MAX = masterLimits.recentPendingTransactionsMax.value
+const BATCH_INTERVAL_MS = 10
+/** A batch ends with the transaction that takes it over this size. */
+const BATCH_CHARACTERS_MAX = 256 * 1024
 /** How long pending transactions and an unused subscription are kept: the lifetime of an unpolled filter. */
 export const PENDING_TTL_MS = 10 * 60_000
+/** How long a replaced subscription stays open, for the notifications that are still on their way. */
+const OVERLAP_MS = 1_000
 
 interface Announced {
   readonly hash: Hex
   readonly atMs: number
+  json?: string | undefined
 }
+
+interface Follower {
+  readonly reader: PendingReader
+  form: PendingForm
+  cursor: number
+  isConfirmed: boolean
+}
+
+interface Subscription {
+  readonly form: PendingForm
+  readonly stop: AbortController
+  isActive: boolean
+}
+
+/** The change from one subscription to another. Both run for a moment, and neither may cause a duplicate. */
+interface Overlap {
+  readonly old: Subscription
+  readonly reported: Set<Hex>
+  /** What the old subscription delivered after the new one began. It counts if the new one does not have it. */
+  readonly late: Announced[]
+}
+
+interface SourceDeps {
+  readonly clock: Clock
+  readonly metrics: MasterMetrics
+}
+
+type Spawn = (task: (signal: AbortSignal) => Promise<void>) => void
 
 /**
  * Creates the source of pending transactions that gateways subscribe to. It starts `listen` on demand.
  *
  * @param spawn runs a task until its signal is aborted
  */
-export function createPendingSource(
-  listen: ListenPending,
-  { clock, metrics }: { readonly clock: Clock; readonly metrics: MasterMetrics },
-  spawn: (task: (signal: AbortSignal) => Promise<void>) => void,
-): PendingSource {
-  const readers = new Set<PendingReader>()
-  let buffered: Announced[] = []
-  /** The current batch, not sent yet. */
-  let batch: Announced[] = []
-  let batchTimer: Timer | undefined
-  let listening: AbortController | undefined
-  let isSubscribed = false
-  let idleTimer: Timer | undefined
+export function createPendingSource(listen: ListenPending, deps: SourceDeps, spawn: Spawn): PendingSource {
+  return new Relay(listen, deps, spawn)
+}
 
-  const send = (reader: PendingReader, announced: readonly Announced[]): void => {
-    const nowMs = clock.nowMs()
-    const isSent = reader.onTransactions(
-      announced.map(({ hash, atMs }) => ({ hash, ageMs: Math.floor(nowMs - atMs) })),
-    )
-    if (!isSent) metrics.pendingTransactionsDropped.add(announced.length)
+class Relay implements PendingSource {
+  readonly #listen: ListenPending
+  readonly #deps: SourceDeps
+  readonly #spawn: Spawn
+  readonly #followers = new Set<Follower>()
+  readonly #recent = new RecentTransactions<Announced>(KEPT_MAX)
+  /** The forms in demand. One that no follower wants any more has the timer that removes it. */
+  readonly #demand = new Map<PendingForm, Timer | undefined>()
+  #subscription: Subscription | undefined
+  #overlap: Overlap | undefined
+  #batchTimer: Timer | undefined
+
+  constructor(listen: ListenPending, deps: SourceDeps, spawn: Spawn) {
+    this.#listen = listen
+    this.#deps = deps
+    this.#spawn = spawn
   }
-  const flushBatch = (): void => {
-    batchTimer = undefined
-    for (const reader of readers) send(reader, batch)
-    buffered.push(...batch)
-    batch = []
-    if (buffered.length > 2 * KEPT_MAX) buffered = buffered.slice(-KEPT_MAX) // trim rarely, because it copies the buffer
+
+  follow(reader: PendingReader, form: PendingForm): PendingFollower {
+    const sinceMs = this.#deps.clock.nowMs() - PENDING_TTL_MS
+    const recent = this.#recent.from(this.#recent.end - KEPT_MAX).filter(({ atMs }) => atMs >= sinceMs)
+    const follower = { reader, form, cursor: this.#recent.end - recent.length, isConfirmed: false }
+    const want = (wanted: PendingForm): void => {
+      follower.form = wanted
+      follower.isConfirmed = false
+      this.#updateDemand()
+      this.#flush()
+    }
+    this.#followers.add(follower)
+    want(form)
+    return { want, stop: () => void (this.#followers.delete(follower) && this.#updateDemand()) }
   }
-  const begun = (): void => {
-    isSubscribed = true
-    for (const reader of readers) send(reader, [])
-  }
-  const announced = (hash: Hex): void => {
-    if (batch.length >= PENDING_BATCH_MAX) return metrics.pendingTransactionsDropped.add(1)
-    metrics.pendingTransactions.add(1)
-    batch.push({ hash, atMs: clock.nowMs() })
-    batchTimer ??= clock.after(BATCH_INTERVAL_MS, flushBatch)
-  }
-  const begin = (): void => {
-    idleTimer?.cancel()
-    if (listening !== undefined) return
-    const over = new AbortController()
-    listening = over
-    spawn((signal) =>
-      listen({ onSubscribed: begun, onTransaction: announced }, anySignal(signal, over.signal)),
-    )
-  }
-  const end = (): void => {
-    listening?.abort()
-    listening = undefined
-    isSubscribed = false
-    buffered = []
-  }
-  return {
-    follow(reader) {
-      begin()
-      const sinceMs = clock.nowMs() - PENDING_TTL_MS
-      const recent = buffered.slice(-KEPT_MAX).filter(({ atMs }) => atMs >= sinceMs)
-      for (let at = 0; at < recent.length || (at === 0 && isSubscribed); at += PENDING_BATCH_MAX)
-        send(reader, recent.slice(at, at + PENDING_BATCH_MAX))
-      readers.add(reader)
-      return () => {
-        if (readers.delete(reader) && readers.size === 0) idleTimer = clock.after(PENDING_TTL_MS, end)
+
+  #updateDemand(): void {
+    for (const form of ['hash', 'full'] as const) {
+      const timer = this.#demand.get(form)
+      if ([...this.#followers].some((follower) => follower.form === form)) {
+        timer?.cancel()
+        this.#demand.set(form, undefined)
+      } else if (this.#demand.has(form) && timer === undefined) {
+        const expire = (): void => {
+          this.#demand.delete(form)
+          this.#resubscribe()
+        }
+        this.#demand.set(form, this.#deps.clock.after(PENDING_TTL_MS, expire))
       }
-    },
+    }
+    this.#resubscribe()
+  }
+
+  /** Makes the subscription at the execution client match the demand. */
+  #resubscribe(): void {
+    const form = this.#demand.has('full') ? 'full' : this.#demand.has('hash') ? 'hash' : undefined
+    const old = this.#subscription
+    if (form === old?.form) return
+    this.#endOverlap()
+    if (form === undefined) {
+      old?.stop.abort()
+      this.#subscription = undefined
+      return this.#recent.clear()
+    }
+    const subscription: Subscription = { form, stop: new AbortController(), isActive: false }
+    const overlap = old && { old, reported: new Set<Hex>(), late: [] }
+    this.#subscription = subscription
+    this.#overlap = overlap
+    const onSubscribed = (): void => {
+      subscription.isActive = true
+      if (overlap) this.#deps.clock.after(OVERLAP_MS, () => this.#overlap === overlap && this.#endOverlap())
+      this.#flush()
+    }
+    const onTransaction = (hash: Hex, json?: string): void =>
+      this.#receive(subscription, { hash, json, atMs: this.#deps.clock.nowMs() })
+    this.#spawn((signal) =>
+      this.#listen({ form, onSubscribed, onTransaction }, anySignal(signal, subscription.stop.signal)),
+    )
+  }
+
+  #receive(from: Subscription, announced: Announced): void {
+    const overlap = this.#overlap
+    if (from.stop.signal.aborted || overlap?.reported.has(announced.hash)) return
+    if (from === overlap?.old && this.#subscription?.isActive) return void overlap.late.push(announced)
+    // The new subscription may take long to begin, and can repeat only the last few.
+    if (overlap?.reported.size === KEPT_MAX && !this.#subscription?.isActive) overlap.reported.clear()
+    overlap?.reported.add(announced.hash)
+    this.#add(announced)
+  }
+
+  #endOverlap(): void {
+    const overlap = this.#overlap
+    this.#overlap = undefined
+    if (overlap === undefined) return
+    overlap.old.stop.abort()
+    for (const announced of overlap.late) if (!overlap.reported.has(announced.hash)) this.#add(announced)
+  }
+
+  #add(announced: Announced): void {
+    this.#deps.metrics.pendingTransactions.add(1)
+    this.#recent.add(announced)
+    if (this.#recent.end % PENDING_BATCH_MAX === 0) this.#flush()
+    else this.#flushLater()
+  }
+
+  #flushLater(): void {
+    this.#batchTimer ??= this.#deps.clock.after(BATCH_INTERVAL_MS, () => {
+      this.#batchTimer = undefined
+      this.#flush()
+    })
+  }
+
+  #flush(): void {
+    for (const follower of this.#followers) if (!this.#send(follower)) this.#flushLater()
+  }
+
+  /** Sends a follower what it lacks. Returns false if it cannot take all of it now. */
+  #send(follower: Follower): boolean {
+    const missed = Math.max(0, this.#recent.start - follower.cursor)
+    if (missed > 0) this.#deps.metrics.pendingTransactionsDropped.add(missed)
+    follower.cursor += missed
+    while (follower.cursor < this.#recent.end) {
+      const batch = this.#batchFor(follower)
+      if (!follower.reader.onTransactions(batch)) return false
+      follower.cursor += batch.length
+    }
+    const isActive = this.#subscription?.isActive || (follower.form === 'hash' && this.#overlap?.old.isActive)
+    if (follower.isConfirmed || !isActive) return true
+    follower.isConfirmed = follower.reader.onTransactions([])
+    return follower.isConfirmed
+  }
+
+  #batchFor({ cursor, form }: Follower): PendingTransaction[] {
+    const nowMs = this.#deps.clock.nowMs()
+    const batch: PendingTransaction[] = []
+    let characters = 0
+    for (const { hash, atMs, json } of this.#recent.from(cursor, PENDING_BATCH_MAX)) {
+      const ageMs = Math.floor(nowMs - atMs)
+      const isFull = form === 'full' && json !== undefined
+      batch.push(isFull ? { hash, ageMs, json } : { hash, ageMs })
+      if (isFull && (characters += json.length) > BATCH_CHARACTERS_MAX) break
+    }
+    return batch
   }
 }

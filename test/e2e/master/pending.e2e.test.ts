@@ -32,7 +32,11 @@ async function listenTo(url: string, webSocket = createSocketClient()) {
   const stop = new AbortController()
   const begun = Promise.withResolvers<void>()
   const ended = createPendingListener({ url, timeoutMs: 5_000 }, { ...deps, client })(
-    { onSubscribed: begun.resolve, onTransaction: (hash) => received.push(hash) },
+    {
+      form: 'full',
+      onSubscribed: begun.resolve,
+      onTransaction: (hash) => received.push(hash),
+    },
     stop.signal,
   )
   await begun.promise
