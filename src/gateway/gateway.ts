@@ -127,6 +127,7 @@ export interface GatewaySettings
       | 'membersPath'
       | 'trustedProxies'
       | 'lenientParams'
+      | 'messageBytesMax'
     >,
     ForwardLists {
   /** Size of the response cache. Undefined disables it. */

@@ -35,9 +35,9 @@ export async function openPorts(
   gateway: Gateway,
   runtime: Runtime,
 ): Promise<Record<string, string>> {
-  const { bodyBytesMax, adminHost, adminPort } = values
+  const { bodyBytesMax, messageBytesMax, adminHost, adminPort } = values
   const { guard, accounts } = await createGuard(values, gateway, runtime)
-  const sockets = createWebSocketServer({ messageBytesMax: bodyBytesMax, sender: loadAddon() })
+  const sockets = createWebSocketServer({ messageBytesMax, sender: loadAddon() })
   const rpc = withSockets(gateway.handle, gateway.sockets, sockets, (...opened) => guard.socket(...opened))
   const handle: typeof rpc = (request) =>
     request.target === '/status' && offersUpgrade(request, 'websocket')

@@ -7,6 +7,8 @@ function readerOf(push: StatusPush, unreadBytes = 0) {
   const reader = { messages: 0, closeCode: 0, leave() {} }
   push.add({
     send: () => void reader.messages++,
+    sendStream: () => assert.fail('a status is short'),
+    flushed: () => undefined,
     unreadBytes: () => unreadBytes,
     onMessage() {},
     onDraining() {},

@@ -1,4 +1,5 @@
 /** WebSocket interfaces: a client for connections to execution clients, and a server for JSON-RPC callers. */
+import type { ByteStream } from '#lib/byte-stream.ts'
 import type { ByteParts } from '#lib/bytes.ts'
 import type { HttpHead, HttpResponse, HttpUpgrade, BufferedBody } from './http.ts'
 
@@ -41,8 +42,18 @@ export interface WebSocketServer {
 
 /** The server side of a caller's connection. */
 export interface ServedWebSocket {
-  /** Sends text messages in one write. Their bytes must not be modified afterwards. */
+  /** Sends text messages in order, at the client's pace. Their bytes must not be modified afterwards. */
   send(...messages: readonly ByteParts[]): void
+  /**
+   * Sends one text message as it is produced. The stream is cancelled if the connection ends, and its failure
+   * closes the connection with code 1011.
+   */
+  sendStream(message: ByteStream): void
+  /**
+   * Returns undefined if the client keeps up. Otherwise returns a promise that resolves when it has accepted the
+   * messages sent so far, or when the connection ends.
+   */
+  flushed(): Promise<void> | undefined
   /** Returns the bytes that were written but not yet accepted by the client. */
   unreadBytes(): number
   /** Sets the handler for complete messages, text or binary. */

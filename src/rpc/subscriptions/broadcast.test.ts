@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { TOTAL_QUEUED_MAX, Broadcast } from './broadcast.ts'
+import { Broadcast } from './broadcast.ts'
 import { subscriptionLimits } from './limits.ts'
 
 /** The owner of a consumer is the first letter of its id. */
@@ -11,33 +11,41 @@ function rig() {
   const delivered = new Map<string, string>()
   const order: string[] = []
   const dropped = new Set<string>()
+  /** Owners that take nothing more until their promise resolves. */
+  const stalled = new Map<string, Promise<void>>()
   const owners: Record<string, object> = {}
   const made: Broadcast<string, number> = new Broadcast(clock, {
     queueOf: ([owner = '']) => (dropped.has(owner) ? undefined : made.queueOf((owners[owner] ??= {}))),
     deliver(id, result) {
       order.push(id)
-      delivered.set(id, (delivered.get(id) ?? '') + fromUtf8(result))
+      delivered.set(id, (delivered.get(id) ?? '') + fromUtf8(result.subarray(0, 1)))
+      return stalled.get(id.charAt(0))
     },
     onOverflow: ([owner]) => void dropped.add(owner as string),
   })
-  return { clock, delivered, order, dropped, broadcast: made.publish.bind(made) }
+  const broadcast = (ids: readonly string[], result: Uint8Array, count = 1): void =>
+    made.publish(
+      ids,
+      Array.from({ length: count }, (_, at) => ({ result, at })),
+    )
+  return { clock, delivered, order, dropped, stalled, broadcast }
 }
 const idsOf = (owner: string, count: number) => Array.from({ length: count }, (_, i) => `${owner}${i}`)
 
 test('Broadcast delivers each event in order to thousands of consumers, a few per turn', async () => {
   const { clock, delivered, order, broadcast } = rig()
-  for (const event of ['a', 'b', 'c']) broadcast(idsOf('x', 2_000), utf8(event), 0)
+  for (const event of ['a', 'b', 'c']) broadcast(idsOf('x', 2_000), utf8(event))
   assert.equal(order.length, 100)
   await clock.advance(1)
   assert.deepEqual([...new Set(delivered.values())], ['abc'])
   assert.equal(order.length, 6_000)
-  broadcast(['x0'], utf8('d'), 0)
+  broadcast(['x0'], utf8('d'))
   assert.equal(delivered.get('x0'), 'abcd')
 })
 
 test('Broadcast does not let an owner with thousands of subscriptions delay the others', async () => {
   const { clock, delivered, order, broadcast } = rig()
-  for (const event of ['a', 'b', 'c']) broadcast([...idsOf('x', 4_000), 'y'], utf8(event), 0)
+  for (const event of ['a', 'b', 'c']) broadcast([...idsOf('x', 4_000), 'y'], utf8(event))
   await clock.advance(1)
   assert.equal(delivered.get('y'), 'abc')
   assert.ok(order.lastIndexOf('y') < 400, `after ${order.lastIndexOf('y')} others`)
@@ -45,41 +53,49 @@ test('Broadcast does not let an owner with thousands of subscriptions delay the 
 
 test("Broadcast delivers an owner's queued events together, so that they need one write", async () => {
   const { clock, order, broadcast } = rig()
-  broadcast(idsOf('w', 100), utf8('fills the first turn'), 0)
-  for (const event of ['a', 'b']) broadcast(['x', 'y'], utf8(event), 0)
+  broadcast(idsOf('w', 100), utf8('fills the first turn'))
+  for (const event of ['a', 'b']) broadcast(['x', 'y'], utf8(event))
   await clock.advance(1)
   assert.deepEqual(order.slice(100), ['x', 'x', 'y', 'y'])
 })
 
-test('Broadcast drops only the owner whose queue overflows', async () => {
-  const { clock, delivered, order, dropped, broadcast } = rig()
-  const events = Math.ceil(subscriptionLimits.queuedNotificationsMax.value / 4_000) + 2
-  for (let i = 0; i < events; i++) broadcast([...idsOf('x', 4_000), 'y'], utf8('.'), 0)
-  await clock.advance(1)
-  assert.deepEqual([...dropped], ['x'])
-  assert.equal(delivered.get('y')?.length, events)
-  assert.ok(order.length < subscriptionLimits.queuedNotificationsMax.value / 10, 'the rest is dropped')
-})
-
-test('Broadcast drops the owners with the longest queues when the total limit is reached', async () => {
-  const { clock, delivered, dropped, broadcast } = rig()
-  const owners = Array.from({ length: 40 }, (_, i) => String.fromCharCode(0x100 + i))
-  const ids = [...owners.flatMap((owner) => idsOf(owner, 1_000)), 'y']
-  const events = Math.ceil((1.2 * TOTAL_QUEUED_MAX) / ids.length)
-  for (let i = 0; i < events; i++) broadcast(ids, utf8('.'), 0)
-  await clock.advance(1)
-  assert.ok(dropped.size > 0 && dropped.size < 10, `${dropped.size} owners were dropped`)
-  assert.equal(delivered.get('y')?.length, events)
-})
-
-test('Broadcast delivers a whole block of logs to each of thousands of owners', async () => {
-  const { clock, delivered, dropped, broadcast } = rig()
+test('Broadcast keeps a large block for thousands of stalled readers, and does not delay the others', async () => {
+  const { clock, delivered, dropped, stalled, broadcast } = rig()
   const ids = Array.from({ length: 5_000 }, (_, i) => String.fromCharCode(0x100 + i))
-  const events = Math.ceil((1.1 * TOTAL_QUEUED_MAX) / ids.length)
-  for (let i = 0; i < events; i++) broadcast(ids, utf8('.'), 0)
+  const reader = Promise.withResolvers<void>()
+  for (const id of ids) stalled.set(id, new Promise(() => {}))
+  stalled.set('x', reader.promise)
+  broadcast([...ids, 'x', 'y'], utf8('.'.repeat(550)), 24_000)
+  await clock.advance(6_000)
+  assert.deepEqual([delivered.get('x')?.length, delivered.get('y')?.length], [1, 24_000])
+  stalled.delete('x')
+  reader.resolve()
+  await clock.advance(1)
+  assert.deepEqual([delivered.get('x')?.length, dropped.size], [24_000, 0])
+})
+
+test('Broadcast drops only the owner that is too many seconds behind', async () => {
+  const { clock, delivered, dropped, stalled, broadcast } = rig()
+  stalled.set('x', new Promise(() => {}))
+  for (let block = 0; block <= 10; block++) {
+    broadcast(['x', 'y'], utf8('.'), 2)
+    await clock.advance(subscriptionLimits.notificationLagMaxMs.value / 10)
+  }
+  assert.equal(dropped.size, 0)
+  broadcast(['x', 'y'], utf8('.'), 2)
+  assert.deepEqual([[...dropped], delivered.get('y')?.length], [['x'], 24])
+})
+
+test('Broadcast drops the owner that is furthest behind at the memory limit', async () => {
+  const { clock, dropped, stalled, broadcast } = rig()
+  const [result, count] = [new Uint8Array(subscriptionLimits.queuedNotificationsBytesMax.value / 1_000), 300]
+  for (const id of ['x', 'y']) stalled.set(id, new Promise(() => {}))
+  for (const ids of [['x'], ['x'], ['x', 'y', 'z']]) broadcast(ids, result, count)
   await clock.advance(1)
   assert.equal(dropped.size, 0)
-  assert.deepEqual(new Set(delivered.values()), new Set(['.'.repeat(events)]))
+  broadcast(['x', 'y', 'z'], result, count)
+  await clock.advance(1)
+  assert.deepEqual([...dropped], ['x'])
 })
 
 test('Broadcast skips no owner when a consumer publishes during delivery', async () => {
@@ -90,11 +106,12 @@ test('Broadcast skips no owner when a consumer publishes during delivery', async
     queueOf: (id) => made.queueOf(owners[id] as object),
     deliver(id, result) {
       delivered.add(id)
-      if (id === 150) made.publish([], result, undefined)
+      if (id === 150) made.publish([0], [{ result, at: undefined }])
+      return undefined
     },
     onOverflow: () => assert.fail('no line is long'),
   })
-  made.publish([...owners.keys()], utf8('a'), undefined)
+  made.publish([...owners.keys()], [{ result: utf8('a'), at: undefined }])
   await clock.advance(1)
   assert.equal(delivered.size, owners.length)
 })

@@ -1,9 +1,11 @@
 /**
- * Fans events out to their consumers, a limited number per event loop turn. A socket write takes about 10 µs,
- * so one event for thousands of subscribers would otherwise delay every request.
+ * Fans events out to their consumers, at each reader's pace and a limited number per event loop turn. A socket
+ * write takes about 10 µs, so one event for thousands of subscribers would otherwise delay every request.
  *
- * Each owner, such as a connection, has a queue from which its consumers receive events in order. Queues are
- * served round-robin, so an owner with thousands of subscriptions does not delay the others.
+ * Events are published in batches, such as the matching logs of a block, which all consumers share. Each
+ * owner, such as a connection, has a queue of positions in those batches, so a slow reader costs a few bytes
+ * per block however large the block is. Queues are served round-robin, so an owner with thousands of
+ * subscriptions does not delay the others. An owner is dropped only for falling behind.
  */
 import type { Clock } from '#io/clock.ts'
 import { subscriptionLimits } from './limits.ts'
@@ -14,72 +16,81 @@ const PER_TURN_MAX = 1_000
  * should share its writes.
  */
 const FIRST_TURN_MAX = 100
-/** Limit of notifications added to their owners' queues in one turn. */
+/** Limit of positions added to their owners' queues in one turn. */
 const ENQUEUED_PER_TURN_MAX = 20_000
 /** Notifications delivered to one owner before the next is served. A connection sends them in one write. */
 const SHARE_MAX = 25
-const QUEUE_LENGTH_MAX = subscriptionLimits.queuedNotificationsMax.value
-/** Events waiting for fan-out; above it the WebSockets with the longest queues are closed. */
-const DEFERRED_EVENTS_MAX = 8_192
-/**
- * When the total limit is reached, a queue longer than this is dropped. Ten thousand callers may each
- * legitimately await 1,000 logs.
- */
-const LONG_QUEUE = 2_048
-/** Notifications queued for all WebSockets. Above it, events wait before they are fanned out. */
-export const TOTAL_QUEUED_MAX = 2 ** 21
+const LAG_MS_MAX = subscriptionLimits.notificationLagMaxMs.value
+const QUEUED_BYTES_MAX = subscriptionLimits.queuedNotificationsBytesMax.value
+/** Estimated memory of a position, of an event besides its result, and of a reference to an event. */
+const POSITION_BYTES = 64
+const EVENT_BYTES = 256
+const REFERENCE_BYTES = 8
+
+/** A promise if the reader cannot take more notifications until it resolves. It never rejects. */
+export type Backpressure = Promise<void> | undefined
+
+export interface BroadcastEvent<At> {
+  readonly result: Uint8Array
+  readonly at: At
+}
 
 export interface BroadcastEvents<Id, At> {
   /** Returns the queue of a consumer, or undefined if the consumer is closed. */
   readonly queueOf: (id: Id) => OwnerQueue<Id, At> | undefined
   /** Delivers one event: synchronously for the first consumers, and in later turns for the rest. */
-  readonly deliver: (id: Id, result: Uint8Array, at: At) => void
-  /** Called when the queue of this consumer's owner has overflowed and its events were dropped. */
+  readonly deliver: (id: Id, result: Uint8Array, at: At) => Backpressure
+  /** Called when this consumer's owner has fallen too far behind and its events were dropped. */
   readonly onOverflow: (id: Id) => void
 }
 
-interface PendingEvent<Id, At> {
+interface Batch<Id, At> {
   readonly ids: readonly Id[]
-  readonly result: Uint8Array
-  readonly at: At
+  readonly events: readonly BroadcastEvent<At>[]
+  readonly bytes: number
+  readonly publishedMs: number
   /** The number of `ids` that are already queued. */
   enqueued: number
+  /** The positions in this batch, plus one while it is in the backlog. */
+  holders: number
 }
 
-/** The notifications of one owner, as a linked list. */
+/** The undelivered events of one owner, as a linked list. */
 export interface OwnerQueue<Id, At> {
-  first: Notification<Id, At> | undefined
-  last: Notification<Id, At> | undefined
-  length: number
-  /** Whether the queue is in the round-robin list. It may have been emptied since it was added. */
-  isDue: boolean
+  first: Position<Id, At> | undefined
+  last: Position<Id, At> | undefined
+  /** The size of the batches in this queue, whether or not other queues share them. */
+  bytes: number
+  /** A queue that is `due` is in the round-robin list. It may have been emptied since it was added. */
+  state: 'idle' | 'due' | 'paused'
 }
 
-interface Notification<Id, At> {
+interface Position<Id, At> {
   readonly id: Id
-  readonly event: PendingEvent<Id, At>
-  next: Notification<Id, At> | undefined
+  readonly batch: Batch<Id, At>
+  /** The next event to deliver. */
+  index: number
+  next: Position<Id, At> | undefined
 }
 
 /** Delivers published events to their consumers, fairly among owners and within a budget per turn. */
 export class Broadcast<Id, At> {
   readonly #clock: Clock
   readonly #events: BroadcastEvents<Id, At>
-  /** Events that are not yet in the queues of all their consumers. */
-  readonly #backlog: PendingEvent<Id, At>[] = []
+  /** Batches that are not yet in the queues of all their consumers. */
+  readonly #backlog: Batch<Id, At>[] = []
   readonly #queues = new WeakMap<object, OwnerQueue<Id, At>>()
   /** Round-robin list of queues. The one that has waited longest is first. */
   readonly #due: OwnerQueue<Id, At>[] = []
-  /**
-   * Number of queues in `due` that the running `send` has served. A consumer may re-enter `send` during
-   * delivery.
-   */
-  #served = 0
+  readonly #paused = new Set<OwnerQueue<Id, At>>()
+  /** The number of batches that hold each event. */
+  readonly #batchCounts = new Map<BroadcastEvent<At>, number>()
   #perTurn = FIRST_TURN_MAX
   #budget = FIRST_TURN_MAX
   #enqueueBudget = ENQUEUED_PER_TURN_MAX
   #isScheduled = false
-  #totalQueued = 0
+  #isSending = false
+  #queuedBytes = 0
 
   constructor(clock: Clock, events: BroadcastEvents<Id, At>) {
     this.#clock = clock
@@ -91,37 +102,40 @@ export class Broadcast<Id, At> {
    * the CPU cache.
    */
   queueOf(owner: object): OwnerQueue<Id, At> {
-    const ownerQueue = this.#queues.get(owner) ?? {
-      first: undefined,
-      last: undefined,
-      length: 0,
-      isDue: false,
-    }
-    this.#queues.set(owner, ownerQueue)
-    return ownerQueue
+    const queue = this.#queues.get(owner) ?? { first: undefined, last: undefined, bytes: 0, state: 'idle' }
+    this.#queues.set(owner, queue)
+    return queue
   }
 
-  publish(ids: readonly Id[], result: Uint8Array, at: At): void {
-    this.#backlog.push({ ids, result, at, enqueued: 0 })
+  /** Sends all of `events`, in order, to each of `ids`. Batches may share events. */
+  publish(ids: readonly Id[], events: readonly BroadcastEvent<At>[]): void {
+    if (ids.length === 0 || events.length === 0) return
+    const bytes = events.reduce((sum, { result }) => sum + result.length, POSITION_BYTES)
+    this.#count(events, 1)
+    this.#backlog.push({ ids, events, bytes, publishedMs: this.#clock.nowMs(), enqueued: 0, holders: 1 })
     this.#send()
   }
 
   #send(): void {
-    this.#fanOut()
-    // Not `shift`, which moves the whole of a long array each time.
-    while (this.#budget > 0 && this.#served < this.#due.length)
-      this.#deliverShare(this.#due[this.#served++] as OwnerQueue<Id, At>)
-    if (this.#served > 0) this.#due.splice(0, this.#served)
-    this.#served = 0
-    if (this.#isScheduled) return
+    if (!this.#isScheduled) this.#clock.after(0, () => this.#nextTurn())
     this.#isScheduled = true
-    this.#clock.after(0, () => this.#nextTurn())
+    if (this.#isSending) return // a consumer has published during delivery
+    this.#isSending = true
+    try {
+      this.#fanOut()
+      // Not `shift`, which moves the whole of a long array each time.
+      let served = 0
+      while (this.#budget > 0 && served < this.#due.length)
+        this.#deliverShare(this.#due[served++] as OwnerQueue<Id, At>)
+      if (served > 0) this.#due.splice(0, served)
+    } finally {
+      this.#isSending = false
+    }
   }
 
   #nextTurn(): void {
     this.#isScheduled = false
-    this.#shedLoad()
-    const isDone = this.#backlog.length === 0 && this.#due.length === 0
+    const isDone = !this.#shedLoad() && this.#backlog.length === 0 && this.#due.length === 0
     this.#budget = this.#perTurn = isDone ? FIRST_TURN_MAX : Math.min(2 * this.#perTurn, PER_TURN_MAX)
     this.#enqueueBudget = ENQUEUED_PER_TURN_MAX
     if (!isDone) this.#send()
@@ -129,59 +143,97 @@ export class Broadcast<Id, At> {
 
   #fanOut(): void {
     for (
-      let event = this.#backlog[0];
-      event && this.#enqueueBudget > 0 && this.#totalQueued < TOTAL_QUEUED_MAX;
-      event = this.#backlog[0], this.#enqueueBudget--
+      let batch = this.#backlog[0];
+      batch && this.#enqueueBudget > 0;
+      batch = this.#backlog[0], this.#enqueueBudget--
     )
-      if (event.enqueued < event.ids.length) this.#enqueue(event.ids[event.enqueued++] as Id, event)
-      else this.#backlog.shift()
+      if (batch.enqueued < batch.ids.length) this.#enqueue(batch.ids[batch.enqueued++] as Id, batch)
+      else this.#release(this.#backlog.shift() as Batch<Id, At>)
   }
 
-  #enqueue(id: Id, event: PendingEvent<Id, At>): void {
-    const ownerQueue = this.#events.queueOf(id)
-    if (ownerQueue === undefined) return
-    const last = { id, event, next: undefined }
-    if (ownerQueue.last === undefined) ownerQueue.first = last
-    else ownerQueue.last.next = last
-    ownerQueue.last = last
-    if (!ownerQueue.isDue) this.#due.push(ownerQueue)
-    ownerQueue.isDue = true
-    this.#totalQueued++
-    if (++ownerQueue.length > QUEUE_LENGTH_MAX) this.#dropQueue(ownerQueue)
+  #enqueue(id: Id, batch: Batch<Id, At>): void {
+    const queue = this.#events.queueOf(id)
+    if (queue === undefined) return
+    const last = { id, batch, index: 0, next: undefined }
+    if (queue.last === undefined) queue.first = last
+    else queue.last.next = last
+    queue.last = last
+    queue.bytes += batch.bytes
+    batch.holders++
+    this.#queuedBytes += POSITION_BYTES
+    if (queue.state === 'idle') this.#schedule(queue)
+    else if (batch.publishedMs - (queue.first ?? last).batch.publishedMs > LAG_MS_MAX) this.#drop(queue)
   }
 
-  #deliverShare(ownerQueue: OwnerQueue<Id, At>): void {
-    for (
-      let delivered = 0;
-      ownerQueue.first !== undefined && delivered < SHARE_MAX && this.#budget > 0;
-      delivered++, this.#budget--
-    ) {
-      const { id, event, next } = ownerQueue.first
-      ownerQueue.first = next
-      if (--ownerQueue.length === 0) ownerQueue.last = undefined
-      this.#totalQueued--
-      if (this.#events.queueOf(id) !== undefined) this.#events.deliver(id, event.result, event.at)
+  #schedule(queue: OwnerQueue<Id, At>): void {
+    queue.state = queue.first === undefined ? 'idle' : 'due'
+    if (queue.state === 'due') this.#due.push(queue)
+  }
+
+  #deliverShare(queue: OwnerQueue<Id, At>): void {
+    for (let left = SHARE_MAX; queue.first !== undefined && left > 0 && this.#budget > 0; left--) {
+      const { id, batch } = queue.first
+      const { result, at } = batch.events[queue.first.index++] as BroadcastEvent<At>
+      const isOpen = this.#events.queueOf(id) !== undefined
+      if (!isOpen || queue.first.index === batch.events.length) this.#shift(queue)
+      this.#budget--
+      const backpressure = isOpen ? this.#events.deliver(id, result, at) : undefined
+      if (backpressure !== undefined) return this.#pause(queue, backpressure)
     }
-    if (ownerQueue.length > 0) this.#due.push(ownerQueue)
-    else ownerQueue.isDue = false
+    this.#schedule(queue)
+  }
+
+  #pause(queue: OwnerQueue<Id, At>, until: Promise<void>): void {
+    queue.state = 'paused'
+    this.#paused.add(queue)
+    void until.then(() => {
+      this.#paused.delete(queue)
+      this.#schedule(queue)
+      this.#send()
+    })
+  }
+
+  #shift(queue: OwnerQueue<Id, At>): void {
+    const { batch, next } = queue.first as Position<Id, At>
+    queue.first = next
+    if (next === undefined) queue.last = undefined
+    queue.bytes -= batch.bytes
+    this.#queuedBytes -= POSITION_BYTES
+    this.#release(batch)
+  }
+
+  #release(batch: Batch<Id, At>): void {
+    if (--batch.holders === 0) this.#count(batch.events, -1)
+  }
+
+  /** Counts the memory of a batch that is added or removed. An event counts once for all its batches. */
+  #count(events: readonly BroadcastEvent<At>[], change: 1 | -1): void {
+    this.#queuedBytes += change * REFERENCE_BYTES * events.length
+    for (const event of events) {
+      const before = this.#batchCounts.get(event) ?? 0
+      const after = before + change
+      if (after === 0) this.#batchCounts.delete(event)
+      else this.#batchCounts.set(event, after)
+      if (before === 0 || after === 0) this.#queuedBytes += change * (EVENT_BYTES + event.result.length)
+    }
   }
 
   /**
-   * Drops the longest queue if the total limit is reached. Runs once per turn, because it scans all queues.
+   * Drops the largest queue if the memory limit is exceeded, and returns whether it did. Runs once per turn,
+   * because it scans all queues.
    */
-  #shedLoad(): void {
-    if (this.#totalQueued < TOTAL_QUEUED_MAX - PER_TURN_MAX) return
-    const longest = this.#due.reduce((a, b) => (b.length > a.length ? b : a))
-    if (longest.length > LONG_QUEUE || this.#backlog.length > DEFERRED_EVENTS_MAX) this.#dropQueue(longest)
+  #shedLoad(): boolean {
+    if (this.#queuedBytes <= QUEUED_BYTES_MAX) return false
+    let largest: OwnerQueue<Id, At> | undefined
+    for (const queues of [this.#due, this.#paused])
+      for (const queue of queues) if (queue.bytes > (largest?.bytes ?? 0)) largest = queue
+    if (largest !== undefined) this.#drop(largest)
+    return largest !== undefined
   }
 
-  #dropQueue(ownerQueue: OwnerQueue<Id, At>): void {
-    const { first } = ownerQueue
-    this.#totalQueued -= ownerQueue.length
-    ownerQueue.first = ownerQueue.last = undefined
-    ownerQueue.length = 0
-    // Find a consumer that is still open: some may be closed while others are waiting.
-    for (let one = first; one !== undefined; one = one.next)
-      if (this.#events.queueOf(one.id) !== undefined) return this.#events.onOverflow(one.id)
+  #drop(queue: OwnerQueue<Id, At>): void {
+    const ids = new Set<Id>()
+    for (; queue.first !== undefined; this.#shift(queue)) ids.add(queue.first.id)
+    for (const id of ids) if (this.#events.queueOf(id) !== undefined) this.#events.onOverflow(id)
   }
 }

@@ -67,7 +67,7 @@ function rig(...heads: readonly string[]) {
     open(id: string, then = (_event: string): void => {}) {
       const mine: string[] = []
       received.set(id, mine)
-      const notify = (result: Uint8Array): void => {
+      const notify = (result: Uint8Array): undefined => {
         const event = JSON.parse(fromUtf8(result)).hash
         mine.push(event)
         then(event)

@@ -9,12 +9,14 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
+import { orAborted } from '#lib/abort.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Scope } from '#lib/scope.ts'
+import type { EventResult } from '#rpc/subscriptions/machine/event-queue.ts'
 import type { ServedMove, ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
 import {
   createSubscriptions,
@@ -23,7 +25,7 @@ import {
   type LossReason,
   type SubscriptionInput,
 } from '#rpc/subscriptions/machine/subscriptions.ts'
-import { Broadcast, type OwnerQueue } from './broadcast.ts'
+import { type Backpressure, Broadcast, type BroadcastEvent, type OwnerQueue } from './broadcast.ts'
 import { type Cursor, cursorAt, NO_EVENT } from './resume/cursor.ts'
 import { subscriptionLimits } from './limits.ts'
 import { createMachine } from './machine.ts'
@@ -34,13 +36,14 @@ import { shareReads } from './resume/shared-reads.ts'
 import { createHeadPaths, type HeadPaths } from './head-paths.ts'
 
 const RESUMING_MAX = subscriptionLimits.resumingMax.value
+const LAG_MS_MAX = subscriptionLimits.notificationLagMaxMs.value
 /** Blocks without an event after which a subscription receives a fresh cursor. */
 export const CURSOR_AGE_BLOCKS_MAX = 64
 
 /** A subscription or a polled filter. */
 export interface Consumer {
   /** Receives one event as JSON. The bytes are shared among all consumers of the event. */
-  readonly notify: (result: Uint8Array, at: Cursor) => void
+  readonly notify: (result: Uint8Array, at: Cursor) => Backpressure
   /** Called when the consumer is closed because it would miss an event. Its user must be notified. */
   readonly onLost: (reason: LossReason) => void
   /** The connection that the consumer shares with others. */
@@ -67,9 +70,10 @@ export interface ChainEvents {
   open(id: string, filter: SubscriptionFilter, consumer: Consumer): void
   /**
    * Registers a consumer and first replays the events after `cursor`, which may come from another gateway.
+   * Resolves when the replay ends or first has to wait for the consumer, whose `onLost` reports later failures.
    *
    * @returns `later` if the cursor's head is not served here yet, too many consumers are resuming, or no
-   *   member responds; `unknown` if the missed events are too many or no longer available. In both cases the
+   *   member responds; `unknown` if the missed blocks are too many or no longer available. In both cases the
    *   consumer is not registered.
    */
   resume(
@@ -135,8 +139,8 @@ class EventSystem implements ChainEvents {
   #isFinding = false
   #renewedAtNumber = Number.NEGATIVE_INFINITY
   readonly #resuming = new FairShareQuota(RESUMING_MAX)
-  /** Caches the entries for a list of ids, because the logs of a block share such lists. */
-  readonly #entriesOf = new WeakMap<readonly string[], readonly (Entry | undefined)[]>()
+  /** Encodes a result once for all the deliveries that share it. */
+  readonly #encoded = new WeakMap<EventResult, BroadcastEvent<Cursor>>()
   readonly #broadcast: Broadcast<Entry | undefined, Cursor>
   readonly #dispatch: (input: SubscriptionInput) => void
 
@@ -152,7 +156,7 @@ class EventSystem implements ChainEvents {
       onOverflow: (entry) => {
         const { id, onLost } = entry as Entry
         this.close(id)
-        onLost('behind')
+        onLost('slow')
       },
     })
     this.#dispatch = createMachine(
@@ -176,7 +180,7 @@ class EventSystem implements ChainEvents {
     this.#consumers.set(id, { id, notify, onLost, wantsCursors, queue: this.#broadcast.queueOf(owner) })
     this.#deps.metrics.subscriptions.set(this.#consumers.size)
     const onStart = (at: ServedPosition | undefined): void => {
-      if (at !== undefined && wantsCursors && this.#consumers.has(id)) notify(NO_EVENT, cursorAt(at))
+      if (at !== undefined && wantsCursors && this.#consumers.has(id)) void notify(NO_EVENT, cursorAt(at))
       resolve(at)
     }
     this.#inbox.push({ kind: 'opened', id, filter, onStart })
@@ -249,30 +253,53 @@ class EventSystem implements ChainEvents {
   ): Promise<'resumed' | 'later' | 'unknown'> {
     if (!this.#resuming.admits(consumer.client)) return 'later'
     this.#resuming.acquire(consumer.client)
-    /** Live events that arrived during the replay. */
-    let held: Parameters<Consumer['notify']>[] | undefined = []
-    const notify: Consumer['notify'] = (...event) => {
-      if (held === undefined) consumer.notify(...event)
-      else held.push(event)
-    }
-    const now = await this.#register(id, filter, { ...consumer, notify })
+    const replayed = Promise.withResolvers<void>()
+    let live: Consumer['notify'] = (...event) => replayed.promise.then(() => live(...event))
+    const now = await this.#register(id, filter, { ...consumer, notify: (result, at) => live(result, at) })
     const isEarly = now === undefined || now.position < cursor.to.position
-    const missed = { filter, cursor, until: now ?? cursor.to }
     const timeouts = this.#blocks.timeouts()
-    // If the consumer is closed during the replay, stop at the next block and release its quota.
+    const outcome = Promise.withResolvers<'resumed' | 'later' | 'unknown'>()
+    let hasWaited = false
+    const onWait = (): void => {
+      hasWaited = true
+      outcome.resolve('resumed')
+    }
+    this.#scope.spawn('replay missed events', async (signal) => {
+      const isReplayed =
+        !isEarly &&
+        (await orAborted(this.#replay(id, { filter, cursor, until: now }, { ...consumer, onWait }), signal))
+      this.#resuming.release(consumer.client)
+      if (!isReplayed && hasWaited && this.#consumers.has(id)) consumer.onLost('unreadable')
+      if (!isReplayed) this.close(id)
+      live = this.#consumers.has(id) ? consumer.notify : () => undefined
+      replayed.resolve()
+      if (isReplayed) outcome.resolve('resumed')
+      else outcome.resolve(isEarly || this.#blocks.timeouts() > timeouts ? 'later' : 'unknown')
+    })
+    return outcome.promise
+  }
+
+  /** Replays missed events for as long as the consumer is open and keeps up. Returns whether it got all. */
+  #replay(
+    id: string,
+    missed: Parameters<typeof replay>[0],
+    { notify, onLost, onWait }: Consumer & { readonly onWait: () => void },
+  ): Promise<boolean> {
+    const { clock } = this.#deps
+    const untilMs = clock.nowMs() + LAG_MS_MAX
     const part: BlockReader['part'] = async (...of) =>
       this.#consumers.has(id) ? this.#missedBlocks.part(...of) : undefined
-    const isReplayed =
-      !isEarly &&
-      (await replay(missed, consumer.notify, { blocks: { part }, paths: this.#paths, scope: this.#scope }))
-    this.#resuming.release(consumer.client)
-    if (!isReplayed) {
+    const notifyOpen: Consumer['notify'] = (result, at) => {
+      const backpressure = this.#consumers.has(id) ? notify(result, at) : undefined
+      if (backpressure === undefined) return undefined
+      onWait()
+      if (clock.nowMs() < untilMs) return backpressure
+      // The consumer can resume again from its new cursor, and meanwhile others get its share of the quota.
       this.close(id)
-      return isEarly || this.#blocks.timeouts() > timeouts ? 'later' : 'unknown'
+      onLost('slow')
+      return undefined
     }
-    for (const event of held) consumer.notify(...event)
-    held = undefined
-    return 'resumed'
+    return replay(missed, notifyOpen, { blocks: { part }, paths: this.#paths, scope: this.#scope })
   }
 
   close(id: string): void {
@@ -281,11 +308,20 @@ class EventSystem implements ChainEvents {
     this.#processInbox()
   }
 
-  #notify({ ids, result, event, logIndex = 0 }: SubscriptionEffect & { readonly kind: 'notify' }): void {
-    this.#deps.metrics.notifications.add(ids.length)
-    const entries = this.#entriesOf.get(ids) ?? ids.map((id) => this.#consumers.get(id))
-    this.#entriesOf.set(ids, entries)
-    this.#broadcast.publish(entries, utf8(result), { ...event, logIndex })
+  #notify({ ids, results, event }: SubscriptionEffect & { readonly kind: 'notify' }): void {
+    this.#deps.metrics.notifications.add(ids.length * results.length)
+    const events = results.map((one) => {
+      const encoded = this.#encoded.get(one) ?? {
+        result: utf8(one.json),
+        at: { ...event, logIndex: one.logIndex ?? 0 },
+      }
+      this.#encoded.set(one, encoded)
+      return encoded
+    })
+    this.#broadcast.publish(
+      ids.map((id) => this.#consumers.get(id)),
+      events,
+    )
   }
 
   #lose({ ids, reason }: SubscriptionEffect & { readonly kind: 'lose' }): void {
@@ -309,6 +345,6 @@ class EventSystem implements ChainEvents {
     if (this.#last.head.number < this.#renewedAtNumber + CURSOR_AGE_BLOCKS_MAX) return
     this.#renewedAtNumber = this.#last.head.number
     const recipients = [...this.#consumers.values()].filter(({ wantsCursors }) => wantsCursors)
-    if (recipients.length > 0) this.#broadcast.publish(recipients, NO_EVENT, cursorAt(this.#last))
+    this.#broadcast.publish(recipients, [{ result: NO_EVENT, at: cursorAt(this.#last) }])
   }
 }

@@ -14,35 +14,29 @@ export const subscriptionLimits = {
     what: 'concurrent traceChain subscriptions per WebSocket',
     over: 'a further one is rejected with -32005',
   },
-  unreadNotificationsBytesMax: {
-    value: 4 * 1024 * 1024,
+  notificationLagMaxMs: {
+    value: 120_000,
+    unit: 'ms',
+    what: 'time that a WebSocket may be behind its newest notification',
+    over: 'it is closed with code 1013',
+  },
+  queuedNotificationsBytesMax: {
+    value: 256 * 1024 * 1024,
     unit: 'bytes',
-    what: 'notifications that a WebSocket has not read',
-    over: 'it is closed with code 1013',
+    what: 'block events that wait for slow WebSockets, and likewise pending transactions; shared bytes count once',
+    over: 'the WebSocket that is furthest behind is closed with code 1013',
   },
-  queuedNotificationsMax: {
-    value: 131_072, // all logs of a block for 200 subscriptions
-    unit: 'records',
-    what: 'notifications queued for one WebSocket',
-    over: 'it is closed with code 1013',
-  },
-  webSocketResponseBytesMax: {
+  traceChainBlockBytesMax: {
     value: 64 * 1024 * 1024,
     unit: 'bytes',
-    what: 'size of one response over a WebSocket',
-    over: 'rejected with -32003',
+    what: 'size of the traces of one block in a traceChain subscription',
+    over: "the block's first trace is an error",
   },
   resumingMax: {
     value: 20,
     unit: 'subscriptions',
     what: 'subscriptions that replay missed notifications at the same time; one caller may use 80 %',
     over: 'a further one is rejected with -32005',
-  },
-  replayBytesMax: {
-    value: 4 * 1024 * 1024,
-    unit: 'bytes',
-    what: 'missed notifications that a resumed subscription replays',
-    over: 'rejected with -32000; fetch the logs by range instead',
   },
   replayBlocksMax: {
     value: 1_024,

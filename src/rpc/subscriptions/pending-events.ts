@@ -1,4 +1,5 @@
 /** Interface to the source of pending transactions for subscriptions. */
+import type { Backpressure } from './broadcast.ts'
 import type { Consumer } from './chain-events.ts'
 
 /** Streams pending transactions. A gateway receives them from its masters, whereas a replica has none. */
@@ -18,5 +19,5 @@ export interface PendingEvents {
 }
 
 export interface PendingReader extends Pick<Consumer, 'onLost' | 'owner'> {
-  readonly notify: (result: Uint8Array) => void
+  readonly notify: (result: Uint8Array) => Backpressure
 }

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { sizeOf } from '#lib/bytes.ts'
 import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
+import { collectBody } from '#io/net/http.ts'
 import type { Call } from '#rpc/envelope.ts'
 import { textsOf } from './response-texts.ts'
 
@@ -15,18 +15,22 @@ async function outcomeOf(quota: FairShareQuota, signal = new AbortController().s
   }
   const {
     texts: [text = []],
+    release,
   } = await textsOf({ jsons: [stream] }, [{ idText: '1' } as Call], {
     quota,
     signal,
     client: 7,
   })
-  return isCancelled ? `error ${JSON.parse(String(text[0])).error.code}` : `${sizeOf(text)} bytes`
+  const bytes = await collectBody({ body: text })
+  release?.()
+  if (isCancelled) return `error ${JSON.parse(String.fromCharCode(...bytes)).error.code}`
+  return `${bytes.length} bytes${'next' in text ? ', streamed' : ''}`
 }
 
-test('textsOf rejects some concurrent long responses over the shared quota, and then releases it', async () => {
+test('textsOf streams concurrent long responses over the shared quota, and then releases it', async () => {
   const quota = new FairShareQuota(1_000)
   const crowd = await Promise.all([1, 2, 3].map(() => outcomeOf(quota)))
-  assert.deepEqual(crowd.sort(), ['600 bytes', 'error -32005', 'error -32005'])
+  assert.deepEqual(crowd, Array(3).fill('600 bytes, streamed'))
   assert.equal(await outcomeOf(quota), '600 bytes')
 })
 

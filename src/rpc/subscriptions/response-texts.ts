@@ -1,10 +1,13 @@
 /**
- * Builds the JSON-RPC response objects for the calls of one WebSocket message, buffering streamed responses
- * within a shared memory quota.
+ * Builds the JSON-RPC response objects for the calls of one WebSocket message.
+ *
+ * The start of a streamed response is buffered, within a shared memory quota: until its first byte is sent, a
+ * failure can still become an error response, and other messages can overtake it. The rest is read at the
+ * caller's pace.
  */
 import type { Burst } from '#chain/block/head-context.ts'
 import { joinParts, type ByteParts, utf8 } from '#lib/bytes.ts'
-import type { ByteStream } from '#lib/byte-stream.ts'
+import { type ByteStream, concatStreams } from '#lib/byte-stream.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 import type { ResponseText } from '#rpc/response.ts'
@@ -13,7 +16,8 @@ import { CODE, errorText, type RpcError, RpcFailure } from '#rpc/errors.ts'
 import { subscriptionLimits } from './limits.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 
-const RESPONSE_BYTES_MAX = subscriptionLimits.webSocketResponseBytesMax.value
+const BUFFERED_BYTES_MAX = 16 * 1024 * 1024
+const WHOLE_BYTES_MAX = subscriptionLimits.traceChainBlockBytesMax.value
 const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
 const QUOTA_EXCEEDED = retryError('large_responses')
 const INTERRUPTED = retryError('response_interrupted')
@@ -42,55 +46,84 @@ export interface BufferContext {
   readonly signal: AbortSignal
   readonly client: CallerKey
   readonly quota: FairShareQuota
+  /** Rejects a response that cannot be buffered whole, instead of streaming it. */
+  readonly isWhole?: boolean
 }
 
-/**
- * Buffers each response object into bytes that stay valid. If that fails, every call gets an error instead,
- * and `sent` is omitted.
- */
+/** A response object or a message, whose bytes stay valid unless it is a stream. */
+export type MessageText = ByteParts | ByteStream
+
+export interface BufferedTexts {
+  readonly texts: MessageText[]
+  readonly sent?: (() => void) | undefined
+  /** Set if the texts hold memory of the quota. Call it once they have been written or discarded. */
+  readonly release?: (() => void) | undefined
+}
+
+/** Buffers each response object. If that fails, every call gets an error instead, and `sent` is omitted. */
 export async function textsOf(
   response: SocketResponse,
   calls: readonly Call[],
   context: BufferContext,
-): Promise<{ readonly texts: ByteParts[]; readonly sent?: (() => void) | undefined }> {
+): Promise<BufferedTexts> {
   if ('error' in response) return { texts: errorTexts(calls, response.error) }
-  const bufferText = async (json: ResponseText): Promise<ByteParts> => {
-    if (typeof json === 'string') return [json]
-    if ('next' in json) return collect(json, context)
-    return response.free === undefined ? json : [joinParts(json)]
+  const { jsons, free, sent } = response
+  const copy = (json: string | ByteParts): ByteParts =>
+    typeof json === 'string' ? [json] : free === undefined ? json : [joinParts(json)]
+  if (jsons.every(isBuffered)) {
+    const texts = jsons.map(copy)
+    free?.()
+    return { texts, sent }
   }
-  try {
-    return { texts: await Promise.all(response.jsons.map(bufferText)), sent: response.sent }
-  } catch (error) {
-    return { texts: errorTexts(calls, error instanceof RpcFailure ? error.error : INTERRUPTED) }
-  } finally {
-    response.free?.()
+  const held = { bytes: 0 }
+  const release = (): void => {
+    context.quota.release(context.client, held.bytes)
+    free?.()
+  }
+  const outcomes = await Promise.allSettled(
+    jsons.map(async (json) => (isBuffered(json) ? copy(json) : buffer(json, held, context))),
+  )
+  const texts = outcomes.flatMap((outcome) => (outcome.status === 'fulfilled' ? [outcome.value] : []))
+  const failure = outcomes.find((outcome) => outcome.status === 'rejected')
+  if (failure === undefined) return { texts, sent, release }
+  for (const text of texts) if ('next' in text) text.cancel()
+  release()
+  return {
+    texts: errorTexts(calls, failure.reason instanceof RpcFailure ? failure.reason.error : INTERRUPTED),
   }
 }
 
+function isBuffered(text: ResponseText): text is string | ByteParts {
+  return typeof text === 'string' || !('next' in text)
+}
+
 /**
- * Reads a stream into one buffer, within the size limit and the shared quota.
+ * Reads as much of a stream as the size limit and the shared quota allow.
  *
+ * @param held the bytes that the whole message has acquired from the quota
+ * @returns the whole text, or else a stream of it
  * @throws RpcFailure, and whatever the stream throws
  */
-async function collect(stream: ByteStream, { signal, client, quota }: BufferContext): Promise<ByteParts> {
+async function buffer(
+  stream: ByteStream,
+  held: { bytes: number },
+  { signal, client, quota, isWhole = false }: BufferContext,
+): Promise<MessageText> {
   const pieces: Uint8Array[] = []
-  let bytes = 0
-  try {
-    for (let parts = await stream.next(); parts !== undefined; parts = await stream.next()) {
-      const piece = joinParts(parts)
-      const isTooLarge = bytes + piece.length > RESPONSE_BYTES_MAX
-      if (isTooLarge || signal.aborted || !quota.admits(client, piece.length)) {
-        stream.cancel()
-        throw new RpcFailure(isTooLarge ? TOO_LARGE : QUOTA_EXCEEDED)
-      }
-      quota.acquire(client, piece.length)
-      bytes += piece.length
-      pieces.push(piece)
+  for (;;) {
+    const isTooLarge = held.bytes >= (isWhole ? WHOLE_BYTES_MAX : BUFFERED_BYTES_MAX)
+    const isFull = isTooLarge || !quota.admits(client)
+    if (signal.aborted || (isFull && isWhole)) {
+      stream.cancel()
+      throw new RpcFailure(isTooLarge ? TOO_LARGE : QUOTA_EXCEEDED)
     }
-    return [joinParts(pieces)]
-  } finally {
-    quota.release(client, bytes)
+    if (isFull) return concatStreams([...pieces.map((piece) => [piece]), stream])
+    const parts = await stream.next()
+    if (parts === undefined) return pieces
+    const piece = joinParts(parts)
+    quota.acquire(client, piece.length)
+    held.bytes += piece.length
+    pieces.push(piece)
   }
 }
 
@@ -125,7 +158,10 @@ export function bodyOf(calls: readonly Call[], batch: boolean): Uint8Array {
  * Joins response objects into one WebSocket message, as an array if `batch` is set. The result is empty if
  * there are none.
  */
-export function asMessage(texts: readonly ByteParts[], batch: boolean): ByteParts {
-  if (!batch || texts.length === 0) return texts.flat()
-  return [...texts.flatMap((text, i) => [i === 0 ? '[' : ',', ...text]), ']']
+export function asMessage(texts: readonly MessageText[], batch: boolean): MessageText {
+  const all =
+    !batch || texts.length === 0
+      ? texts
+      : [...texts.flatMap((text, i) => [[i === 0 ? '[' : ','], text]), [']']]
+  return all.every((text): text is ByteParts => !('next' in text)) ? all.flat() : concatStreams(all)
 }

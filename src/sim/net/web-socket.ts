@@ -3,7 +3,7 @@
  * no framing is needed.
  */
 import { joinParts } from '#lib/bytes.ts'
-import { offersUpgrade } from '#io/net/http.ts'
+import { collectBody, offersUpgrade } from '#io/net/http.ts'
 import type { WebSocketClient, WebSocketServer } from '#io/net/web-socket.ts'
 import type { Incarnation } from '#sim/world/incarnation.ts'
 import type { Network } from './network.ts'
@@ -41,6 +41,12 @@ export function createWebSocketServer(): WebSocketServer {
           let onDraining = (): void => socket.end()
           onConnection({
             send: (message) => void socket.write([joinParts(message)]),
+            sendStream: (body) =>
+              void collectBody({ body }).then(
+                (message) => socket.write([message]),
+                () => socket.end(),
+              ),
+            flushed: () => undefined,
             unreadBytes: () => socket.unreadBytes(),
             onMessage: (handler) => void (onMessage = handler),
             onLost: (handler) => void (onLost = handler),

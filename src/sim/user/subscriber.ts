@@ -39,12 +39,12 @@ export function createSubscriptionChecker({ world, consensus, cluster }: Checker
         world.violate('P3', `a subscriber was notified of ${describe(block)} before it was served`)
       if (violation !== undefined) world.violate('P5', violation)
     }
-    const onLog = (result: Uint8Array): void => {
+    const onLog = (result: Uint8Array): undefined => {
       const log = JSON.parse(fromUtf8(result)) as Log
       const block = consensus.block(log.blockHash) as BuiltBlock
       check(log.removed ? undefined : block, subscriber.receiveLog(block, log))
     }
-    const onHead = (result: Uint8Array): void => {
+    const onHead = (result: Uint8Array): undefined => {
       const block = consensus.block((JSON.parse(fromUtf8(result)) as { hash: BlockHash }).hash) as BuiltBlock
       check(block, subscriber.receiveHead(block))
     }

@@ -174,7 +174,7 @@ type Close = HttpListener['close']
  * finish.
  */
 async function listen(service: RpcService, scope: Scope): Promise<Close> {
-  const { host, port, bodyBytesMax } = options
+  const { host, port, bodyBytesMax, messageBytesMax } = options
   const shared = data.sharesPort ? { shared: 'reusePort' as const } : {}
   const listener = await httpServerFor().listen(
     {
@@ -190,7 +190,7 @@ async function listen(service: RpcService, scope: Scope): Promise<Close> {
     withSockets(
       service.handle,
       service.sockets,
-      createWebSocketServer({ messageBytesMax: bodyBytesMax, sender: loadAddon() }),
+      createWebSocketServer({ messageBytesMax, sender: loadAddon() }),
     ),
   )
   let closing: Promise<void> | undefined

@@ -3,16 +3,16 @@ import { test } from 'node:test'
 import { checkIdle, type MonitoredClient } from './idle-clients.ts'
 
 /** Returns the events of one client over 100 s, with a check every second. */
-function eventsOf(unreadAt: (second: number) => number): string[] {
+function eventsOf(acceptedAt: (second: number) => number): string[] {
   const events: string[] = []
   let second = 0
   const client: MonitoredClient = {
     ping: () => void events.push(`ping after ${second} s`),
     cut: () => void events.push(`cut after ${second} s`),
-    unreadBytes: () => unreadAt(second),
+    acceptedBytes: () => acceptedAt(second),
     lastActiveMs: 0,
     isPinged: false,
-    unreadBefore: 0,
+    acceptedBefore: 0,
   }
   for (; second <= 100 && !events.at(-1)?.startsWith('cut'); second++) checkIdle(client, second * 1_000)
   return events
@@ -25,9 +25,9 @@ test('checkIdle pings an idle client and disconnects it if it stays silent', () 
   )
 })
 
-test('checkIdle treats a client that reads a large response as active', () => {
+test('checkIdle does not ping a client that accepts a message every 12 s', () => {
   assert.deepEqual(
-    eventsOf((second) => 1_000 - second),
+    eventsOf((second) => Math.floor(second / 12)),
     [],
   )
 })

@@ -7,23 +7,23 @@ export interface MonitoredClient {
   readonly ping: () => void
   readonly cut: () => void
   /**
-   * Returns the bytes sent but not yet read. A decrease counts as activity, because a ping may be queued
-   * behind a large response.
+   * Returns the bytes of messages that the system has accepted for the client. An increase counts as activity:
+   * as in geth, a client that keeps receiving messages is not pinged, and need not send anything.
    */
-  readonly unreadBytes: () => number
+  readonly acceptedBytes: () => number
   /** The time of the last activity, or of the last ping. */
   lastActiveMs: number
   isPinged: boolean
-  unreadBefore: number
+  acceptedBefore: number
 }
 
 /**
  * Pings an idle client, or disconnects it if the previous ping got no reaction. Call it about once a second.
  */
 export function checkIdle(client: MonitoredClient, nowMs: number): void {
-  const unread = client.unreadBytes()
-  if (unread < client.unreadBefore) markActive(client, nowMs)
-  client.unreadBefore = unread
+  const accepted = client.acceptedBytes()
+  if (accepted > client.acceptedBefore) markActive(client, nowMs)
+  client.acceptedBefore = accepted
   if (nowMs < client.lastActiveMs + IDLE_MS_MAX) return
   if (client.isPinged) return client.cut()
   client.isPinged = true

@@ -1,6 +1,9 @@
 import assert from 'node:assert/strict'
-import { after, before, test } from 'node:test'
+import { after, before, test, type TestContext } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { once } from 'node:events'
+import { WebSocket } from 'ws'
+import type { ServedWebSocket } from '#io/net/web-socket.ts'
 import { createOwnHttpServer } from '#io/node/http/own-server.ts'
 import type { HttpListener } from '#io/net/http.ts'
 import type { UpgradedSocket } from '#io/net/upgraded-socket.ts'
@@ -94,6 +97,70 @@ test('the connection with the most incomplete message data is closed at the memo
   assert.match(Buffer.from((await other.read()) ?? []).toString('latin1'), /whole/)
   other.disconnect()
   await own.close({ graceMs: 0 })
+})
+
+/** Opens connections whose clients read nothing until they are resumed. */
+async function openStalled(t: TestContext, count: number, unsentBytesMax: number) {
+  const own = createWebSocketServer({ messageBytesMax: 1, unsentBytesMax })
+  let served: ServedWebSocket | undefined
+  // The HTTP server would close a connection that was handed a whole message at once.
+  const http = await createOwnHttpServer({ unreadBytesMax: 500_000 }).listen(
+    { host: '127.0.0.1', port: 0, bodyBytesMax: 1 },
+    (request) => own.accept(request, (connection) => (served = connection)),
+  )
+  t.after(() => http.close({ graceMs: 0 }))
+  const all = []
+  while (all.length < count) {
+    const reader = new WebSocket(`ws://127.0.0.1:${http.port}`)
+    const events: unknown[] = []
+    reader.on('message', ({ length }: Buffer) => events.push(length)).on('pong', () => events.push('pong'))
+    await once(reader, 'open')
+    reader.pause()
+    const read = async (): Promise<unknown[]> => {
+      reader.resume()
+      const [code] = await once(reader, 'close')
+      return [...events, code]
+    }
+    all.push({ served: served as ServedWebSocket, reader, read })
+  }
+  return all
+}
+/** More than the system buffers for a connection. */
+const LONG = 12_000_000
+
+test('slow clients share one large message, which neither a pong nor a close frame splits', async (t) => {
+  const all = await openStalled(t, 3, 1.5 * LONG)
+  const message = new Uint8Array(LONG)
+  for (const { served, reader } of all) {
+    served.send([message], ['end'])
+    assert.ok(served.flushed())
+    served.close(1001, '')
+    reader.ping()
+  }
+  for (const { read } of all)
+    assert.deepEqual(
+      (await read()).filter((one) => one !== 'pong'),
+      [LONG, 3, 1001],
+    )
+})
+
+test('the client with the largest backlog is disconnected at the limit of unsent messages', async (t) => {
+  const all = await openStalled(t, 2, 2.5 * LONG)
+  all.forEach(({ served }, i) => {
+    served.send([new Uint8Array((i + 1) * LONG)])
+    served.close(1001, '')
+  })
+  assert.deepEqual(await Promise.all(all.map(({ read }) => read())), [[LONG, 1001], [1006]])
+})
+
+test('a streamed message is sent in order, and its failure closes the connection', async (t) => {
+  const [{ served, read } = assert.fail()] = await openStalled(t, 1, LONG)
+  for (const last of [() => undefined, () => Promise.reject(new Error('lost'))]) {
+    let left = 3
+    served.sendStream({ next: () => (left-- > 0 ? ['x'.repeat(50_000)] : last()), cancel: assert.fail })
+    served.send(['after'])
+  }
+  assert.deepEqual(await read(), [150_000, 5, 1011])
 })
 
 test('a fragmented message is charged the overhead of each fragment', async (t) => {

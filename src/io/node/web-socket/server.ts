@@ -1,7 +1,7 @@
 /**
  * The WebSocket server (RFC 6455). The HTTP server hands over the upgraded connection, and `ws` parses
  * incoming frames. Messages are buffered up to a limit and never compressed. Outgoing messages are framed
- * here, so that many clients can share the same bytes.
+ * by `message-sender.ts`, so that many clients can share the same bytes.
  */
 import { createHash } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
@@ -14,6 +14,8 @@ import { type BatchSender, batchShortWrites } from '#io/node/net/direct/short-wr
 import { type HttpResponse, offersUpgrade, type BufferedBody } from '#io/net/http.ts'
 import type { SocketOwner, UpgradedSocket } from '#io/net/upgraded-socket.ts'
 import type { ServedWebSocket, WebSocketServer } from '#io/net/web-socket.ts'
+import { webSocketLimits } from './limits.ts'
+import { MessageSender } from './message-sender.ts'
 import { ReadThrottle } from './read-throttle.ts'
 import { checkIdle, markActive, type MonitoredClient } from './idle-clients.ts'
 
@@ -22,6 +24,13 @@ const PARTIAL_MESSAGES_BYTES_MAX = 128 * 1024 * 1024
 /** RFC 6455 §1.3. */
 const ACCEPT_SUFFIX = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11'
 const CLOSE_GOING_AWAY = 1001
+const CLOSE_INTERNAL_ERROR = 1011
+/** geth's client sends fragments of 1 KiB, so the default of `ws` would reject a message above 16 MiB. */
+const FRAGMENTS_MAX = 256 * 1024
+/** Waiting parts of at least this size are counted once, however many clients share them. */
+const SHARED_PART_BYTES_MIN = 4_096
+/** The first byte of a close frame. */
+const CLOSE_FRAME = 0x88
 const SWEEP_MS = 1_000
 /** With this many WebSockets or more, they take up most of the heap. */
 const MANY_SOCKETS = 2_000
@@ -34,25 +43,28 @@ const FRAME_BYTES = 6
 const PIECE_BYTES = 256
 
 /**
- * Creates a WebSocket server. It pings idle clients, and limits the total memory of incomplete messages by
- * disconnecting the largest holder.
+ * Creates a WebSocket server. It pings idle clients, and limits the total memory of incomplete and of unsent
+ * messages by disconnecting the largest holder.
  */
 export function createWebSocketServer(options: {
   readonly messageBytesMax: number
   /** Without it, messages to many clients are written one by one. */
   readonly sender?: BatchSender | undefined
-  /** Overrides the default limit, for tests. */
+  /** Override the default limits, for tests. */
   readonly unfinishedBytesMax?: number
+  readonly unsentBytesMax?: number
 }): WebSocketServer {
   const { sender, unfinishedBytesMax = PARTIAL_MESSAGES_BYTES_MAX } = options
+  const { unsentBytesMax = webSocketLimits.unsentMessagesBytesMax.value } = options
+  const limits = { maxPayload: options.messageBytesMax, maxFragments: FRAGMENTS_MAX }
   const framing = new Framing({
     noServer: true,
     clientTracking: false,
-    maxPayload: options.messageBytesMax,
+    ...limits,
     perMessageDeflate: false,
     autoPong: false,
   })
-  const open = new OpenSockets(unfinishedBytesMax)
+  const open = new OpenSockets(unfinishedBytesMax, unsentBytesMax)
   return {
     batchWrites: (run) => (sender === undefined ? run() : batchShortWrites(sender, run)),
     accept(head, onConnection) {
@@ -77,13 +89,18 @@ export function createWebSocketServer(options: {
   }
 }
 
-/** The open WebSockets of a server. Pings the idle ones, and bounds the memory of their incomplete messages. */
+/** The open WebSockets of a server. Pings the idle ones, and bounds the memory of their messages. */
 class OpenSockets {
   readonly #unfinishedBytesMax: number
   readonly #sockets = new Set<TrackedSocket>()
   #unfinishedBytes = 0
+  readonly #unsentBytesMax: number
+  #unsentBytes = 0
+  /** The number of waiting messages that contain each large part. */
+  readonly #sharedParts = new Map<Uint8Array, number>()
 
-  constructor(unfinishedBytesMax: number) {
+  constructor(unfinishedBytesMax: number, unsentBytesMax: number) {
+    this.#unsentBytesMax = unsentBytesMax
     this.#unfinishedBytesMax = unfinishedBytesMax
     const sweep = createSweeper(this.#sockets, (one) => checkIdle(one, performance.now()))
     setInterval(sweep, SWEEP_MS).unref()
@@ -99,7 +116,31 @@ class OpenSockets {
     one.unfinishedBytes += changeBytes
     this.#unfinishedBytes += changeBytes
     if (changeBytes > 0 && this.#unfinishedBytes > this.#unfinishedBytesMax)
-      largestHolder(this.#sockets)?.framed.terminate()
+      largest(this.#sockets, (each) => each.unfinishedBytes)?.cut()
+  }
+
+  /** Counts parts that start or stop waiting for a client. Above the limit, the largest backlog is dropped. */
+  holdUnsent(parts: ByteParts, change: 1 | -1): void {
+    for (const part of parts) {
+      if (typeof part !== 'string' && part.length >= SHARED_PART_BYTES_MIN) {
+        const before = this.#sharedParts.get(part) ?? 0
+        if (before + change === 0) this.#sharedParts.delete(part)
+        else this.#sharedParts.set(part, before + change)
+        if (before > 0 && before + change > 0) continue
+      }
+      this.#unsentBytes += change * (PIECE_BYTES + part.length)
+    }
+    // Later, because dropping a backlog in the middle of its own write would corrupt it.
+    if (change > 0 && this.#unsentBytes > this.#unsentBytesMax) queueMicrotask(() => this.#shedUnsent())
+  }
+
+  #shedUnsent(): void {
+    while (this.#unsentBytes > this.#unsentBytesMax) {
+      const slowest = largest(this.#sockets, ({ sender }) => sender.queuedBytes)
+      if (slowest === undefined) return
+      slowest.sender.stop()
+      slowest.cut()
+    }
   }
 
   delete(one: TrackedSocket): void {
@@ -126,7 +167,11 @@ function frame(socket: UpgradedSocket, key: string, { framing, open, onConnectio
     }
     return stream.push(bytes)
   })
-  const stream: Duplex = streamOver(socket, throttle)
+  const sender = new MessageSender(socket.write, {
+    onHeld: (parts, change) => open.holdUnsent(parts, change),
+    onBroken: () => framed?.close(CLOSE_INTERNAL_ERROR, 'a response was interrupted'),
+  })
+  const stream: Duplex = streamOver(socket, throttle, sender)
   // Pass `ws` only the headers it needs. It would reject a list of protocols, or select a subprotocol that
   // is never reported to the client.
   const headers = { upgrade: 'websocket', 'sec-websocket-key': key, 'sec-websocket-version': '13' }
@@ -137,13 +182,13 @@ function frame(socket: UpgradedSocket, key: string, { framing, open, onConnectio
   framing.handleUpgrade(request, stream, Buffer.alloc(0), (made) => {
     framed = made
     const one: TrackedSocket = {
-      framed: made,
+      sender,
       ping: () => made.readyState === WebSocket.OPEN && made.ping(),
       cut: () => made.terminate(),
-      unreadBytes: socket.unreadBytes,
+      acceptedBytes: () => sender.writtenBytes - socket.unreadBytes(),
       lastActiveMs: performance.now(),
       isPinged: false,
-      unreadBefore: 0,
+      acceptedBefore: 0,
       unfinishedBytes: 0,
     }
     watched = one
@@ -162,15 +207,16 @@ function frame(socket: UpgradedSocket, key: string, { framing, open, onConnectio
     }
     made.on('ping', onControl).on('pong', onControl)
     replyToPings(made)
-    const served = servedSocket(made, socket, (handler) => (leave = handler))
+    const served = servedSocket(made, { socket, sender }, (handler) => (leave = handler))
     onConnection({ ...served, pauseReads: (delayMs) => throttle.pauseFor(delayMs) })
   })
   return {
     onBytes: (bytes) => throttle.push(bytes),
-    onWritable() {},
+    onWritable: () => sender.onWritable(),
     onDraining: () => leave(),
     onClosed() {
       throttle.close()
+      sender.stop()
       if (watched !== undefined) open.delete(watched)
       stream.push(null)
       stream.destroy()
@@ -192,77 +238,71 @@ function replyToPings(framed: WebSocket): void {
 }
 
 interface TrackedSocket extends MonitoredClient {
-  readonly framed: WebSocket
+  readonly sender: MessageSender
   /** The memory used by data received since the last complete message. */
   unfinishedBytes: number
 }
 
-function largestHolder(open: Iterable<TrackedSocket>): TrackedSocket | undefined {
+function largest(
+  open: Iterable<TrackedSocket>,
+  bytesOf: (one: TrackedSocket) => number,
+): TrackedSocket | undefined {
   let found: TrackedSocket | undefined
-  for (const one of open) if (one.unfinishedBytes > (found?.unfinishedBytes ?? 0)) found = one
+  for (const one of open) if (bytesOf(one) > (found === undefined ? 0 : bytesOf(found))) found = one
   return found
 }
 
 function servedSocket(
   framed: WebSocket,
-  { write, unreadBytes }: UpgradedSocket,
+  { socket, sender }: { readonly socket: UpgradedSocket; readonly sender: MessageSender },
   onDraining: ServedWebSocket['onDraining'],
 ): ServedWebSocket {
   framed.on('error', () => {}) // `close` follows
+  let isClosing = false
+  const isOpen = (): boolean => !isClosing && framed.readyState === WebSocket.OPEN
   return {
-    send(...messages) {
-      if (framed.readyState !== WebSocket.OPEN) return
-      // In one write, so that no control frame of `ws` comes between the parts of a message.
-      const frames: ByteParts[number][] = []
-      for (const message of messages) {
-        frames.push(frameHead(message))
-        for (const part of message) frames.push(part)
-      }
-      write(frames)
-    },
-    unreadBytes,
+    send: (...messages) => (isOpen() ? sender.send(messages) : undefined),
+    sendStream: (message) => (isOpen() ? sender.sendStream(message) : message.cancel()),
+    flushed: () => sender.flushed(),
+    unreadBytes: () => sender.queuedBytes + socket.unreadBytes(),
     onMessage(handler) {
       framed.on('message', (data) => handler(data as Buffer)) // `ws` delivers a Buffer with its default `nodebuffer` type
     },
     onLost: (handler) => void framed.once('close', handler),
     onDraining,
-    close: (code, reason) => framed.close(code, reason),
+    close(code, reason) {
+      isClosing = true
+      if (sender.queuedBytes === 0) framed.close(code, reason)
+      else void sender.flushed()?.then(() => framed.close(code, reason))
+    },
   }
 }
 
-/** Encodes the header of an unmasked text frame (RFC 6455 §5.2). */
-function frameHead(message: ByteParts): Uint8Array {
-  const length = message.reduce(
-    (sum, part) => sum + (typeof part === 'string' ? Buffer.byteLength(part) : part.length),
-    0,
-  )
-  const head = new Uint8Array(length < 126 ? 2 : length < 65_536 ? 4 : 10)
-  head[0] = 0x81
-  head[1] = length < 126 ? length : length < 65_536 ? 126 : 127
-  for (let at = head.length - 1, left = length; at > 1; at--, left >>>= 8) head[at] = left
-  return head
-}
-
 /**
- * Adapts the socket to a Duplex for `ws`. Writes complete immediately: the HTTP server counts unread bytes,
+ * Adapts the socket to a Duplex for `ws`, which writes only control frames. Writes complete immediately: the HTTP server counts unread bytes,
  * and closes a connection that has too many.
  */
-function streamOver(socket: UpgradedSocket, throttle: ReadThrottle): Duplex {
+function streamOver(socket: UpgradedSocket, throttle: ReadThrottle, sender: MessageSender): Duplex {
   let begun = false
+  const write = (frame: readonly Uint8Array[]): void =>
+    sender.betweenFrames(() => {
+      socket.write(frame)
+      if (frame[0]?.[0] === CLOSE_FRAME) sender.stop() // no message may follow (RFC 6455 §5.5.1)
+    })
   return new Duplex({
     read: () => throttle.resume(),
     write(bytes: Uint8Array, _encoding, done) {
       // The first write of `ws` is the 101 response head, which the client has already received.
-      if (begun) socket.write([bytes])
+      if (begun) write([bytes])
       begun = true
       done()
     },
     writev(chunks, done) {
-      socket.write(chunks.map(({ chunk }) => chunk as Uint8Array))
+      write(chunks.map(({ chunk }) => chunk as Uint8Array))
       done()
     },
     final(done) {
-      socket.end()
+      sender.betweenFrames(() => socket.end())
       done()
     },
     destroy(error, done) {

@@ -14,13 +14,17 @@ export interface BlockEvent extends BlockChange {
   readonly to: ServedPosition
 }
 
-/** One result and the consumers that should receive it. */
-export interface Delivery {
-  readonly ids: readonly string[]
-  /** JSON text: the `result` of a notification, or one element of a filter's changes. */
-  readonly result: string
+export interface EventResult {
+  /** JSON text: the `result` of a notification. */
+  readonly json: string
   /** For a log, its index in the block. */
   readonly logIndex?: number
+}
+
+/** The results of one block for the consumers that receive all of them. Deliveries may share results. */
+export interface Delivery {
+  readonly ids: readonly string[]
+  readonly results: readonly EventResult[]
 }
 
 /** Indexes the consumers of one kind by their criteria, and matches events against them. */

@@ -4,7 +4,7 @@
  * Consumers with equal criteria form a group. Each log is compared only with the groups that filter by its
  * address or by no address, so many subscribers to a few contracts are cheap.
  */
-import type { Matcher, Delivery } from './event-queue.ts'
+import type { EventResult, Matcher } from './event-queue.ts'
 
 /** The filter of a log consumer. Hex is in lower case. */
 export interface LogCriteria {
@@ -60,7 +60,7 @@ export function createLogMatcher(): Matcher<LogCriteria> {
   }
   return {
     add(id, { addresses, topics, fromBlock, toBlock }) {
-      const criteria = { addresses, topics, fromBlock, toBlock }
+      const criteria = { addresses: [...new Set(addresses)], topics, fromBlock, toBlock }
       const key = JSON.stringify(criteria)
       const group = groups.get(key) ?? createGroup(criteria)
       group.ids.add(id)
@@ -77,25 +77,42 @@ export function createLogMatcher(): Matcher<LogCriteria> {
       removeGroup(group)
     },
     match({ block, isRemoved }, json, isDue) {
-      const deliveries: Delivery[] = []
-      // A thousand logs may each go to ten thousand consumers, so logs with the same groups share their list.
-      const lists = new Map<string, readonly string[]>()
-      for (const log of logsIn(json)) {
-        const candidates = [...(byAddress.get(log.address) ?? []), ...(byAddress.get(ANY_ADDRESS) ?? [])]
-        const matching = candidates.filter((group) => matches(group, log, block.number))
-        if (matching.length === 0) continue
-        const key = matching.map((group) => group.ids.values().next().value).join()
-        const ids = lists.get(key) ?? matching.flatMap((group) => [...group.ids].filter(isDue))
-        lists.set(key, ids)
-        deliveries.push({
-          ids,
-          result: JSON.stringify({ ...log, removed: isRemoved }),
-          logIndex: Number(log.logIndex),
+      const logs = logsIn(json)
+      const indexesAt = Map.groupBy(logs.keys(), (i) => (logs[i] as Log).address)
+      if (logs.length > 0) indexesAt.set(ANY_ADDRESS, [...logs.keys()])
+      const candidates = new Set([...indexesAt.keys()].flatMap((at) => [...(byAddress.get(at) ?? [])]))
+      const encoded: EventResult[] = []
+      const resultAt = (i: number): EventResult =>
+        (encoded[i] ??= {
+          json: JSON.stringify({ ...logs[i], removed: isRemoved }),
+          logIndex: Number(logs[i]?.logIndex),
         })
+      // Thousands of groups may match the same thousands of logs, so they share one list.
+      const deliveries = new Map<string, { readonly ids: string[]; readonly results: EventResult[] }>()
+      for (const group of candidates) {
+        const matching = addressesOf(group.criteria)
+          .flatMap((address) => indexesAt.get(address) ?? [])
+          .filter((i) => matches(group, logs[i] as Log, block.number))
+          .sort((a, b) => a - b)
+        if (matching.length === 0) continue
+        const key = rangesOf(matching)
+        const delivery = deliveries.get(key) ?? { ids: [], results: matching.map(resultAt) }
+        deliveries.set(key, delivery)
+        for (const id of group.ids) if (isDue(id)) delivery.ids.push(id)
       }
-      return deliveries
+      return [...deliveries.values()]
     },
   }
+}
+
+/** Formats ascending numbers by their ranges, such as `0-7,9`. */
+function rangesOf(numbers: readonly number[]): string {
+  let text = ''
+  numbers.forEach((number, i) => {
+    if (numbers[i - 1] !== number - 1) text += `,${number}`
+    else if (numbers[i + 1] !== number + 1) text += `-${number}`
+  })
+  return text
 }
 
 function logsIn(receipts: string): readonly Log[] {

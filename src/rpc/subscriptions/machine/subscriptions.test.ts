@@ -74,7 +74,8 @@ function createRig(consumers: Readonly<Record<string, SubscriptionFilter>> = {})
     for (const effect of step(view, input)) {
       if (effect.kind === 'read') reads.push(effect)
       else if (effect.kind === 'lose') lost.push(effect)
-      else for (const id of effect.ids) received.get(id)?.push(short(effect.result))
+      else
+        for (const id of effect.ids) received.get(id)?.push(...effect.results.map(({ json }) => short(json)))
     }
   }
   const rig = {
@@ -178,7 +179,7 @@ test('step emits a removed log that differs from the original only in `removed`'
   const results: unknown[] = []
   const take = (input: SubscriptionInput): void => {
     for (const effect of step(view, input))
-      if (effect.kind === 'notify') results.push(JSON.parse(effect.result))
+      if (effect.kind === 'notify') results.push(...effect.results.map(({ json }) => JSON.parse(json)))
       else if (effect.kind === 'read')
         take({
           kind: 'read',

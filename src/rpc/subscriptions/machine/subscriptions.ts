@@ -43,9 +43,9 @@ export type SubscriptionEffect =
 
 /**
  * Why a consumer was closed: the path to the new head is unknown (`jumped`), a block cannot be read
- * (`unreadable`), or too many events are queued (`behind`).
+ * (`unreadable`), too many events wait for their blocks (`behind`), or its reader does not keep up (`slow`).
  */
-export type LossReason = 'jumped' | 'unreadable' | 'behind'
+export type LossReason = 'jumped' | 'unreadable' | 'behind' | 'slow'
 
 export interface Subscriptions {
   readonly queues: {
@@ -155,7 +155,7 @@ function createHeaderMatcher(): Matcher<unknown> {
   return {
     add: (id) => void all.add(id),
     delete: (id) => void all.delete(id),
-    match: (_event, json, isDue) => [{ ids: [...all].filter(isDue), result: json }],
+    match: (_event, json, isDue) => [{ ids: [...all].filter(isDue), results: [{ json }] }],
   }
 }
 
@@ -182,12 +182,13 @@ function createReceiptMatcher(): Matcher<ReceiptCriteria> {
     },
     match(_, json, isDue) {
       if (json === '[]') return []
-      const deliveries: Delivery[] = [{ ids: [...all].filter(isDue), result: json }]
+      const deliveries: Delivery[] = [{ ids: [...all].filter(isDue), results: [{ json }] }]
       if (filtered.size === 0) return deliveries
       const receipts = JSON.parse(json) as readonly { readonly transactionHash: string }[]
       for (const [id, wanted] of filtered) {
         const chosen = receipts.filter(({ transactionHash }) => wanted.has(transactionHash))
-        if (chosen.length > 0 && isDue(id)) deliveries.push({ ids: [id], result: JSON.stringify(chosen) })
+        if (chosen.length > 0 && isDue(id))
+          deliveries.push({ ids: [id], results: [{ json: JSON.stringify(chosen) }] })
       }
       return deliveries
     },

@@ -1,4 +1,8 @@
-/** Replays the events that a resuming consumer has missed: those after its cursor, up to a served head. */
+/**
+ * Replays the events that a resuming consumer has missed: those after its cursor, up to a served head. A block
+ * is read only when the consumer has taken the events of the previous one.
+ */
+import type { Backpressure } from '#rpc/subscriptions/broadcast.ts'
 import { createMachine } from '#rpc/subscriptions/machine.ts'
 import type { BlockReader } from '#rpc/subscriptions/read-block.ts'
 import type { HeadPaths } from '#rpc/subscriptions/head-paths.ts'
@@ -21,11 +25,11 @@ const ID = ''
 /**
  * Passes each missed event to `notify`, in order.
  *
- * @returns false if the path or one of its blocks is no longer available, or the replay exceeds its limits
+ * @returns false if the path or one of its blocks is no longer available, or there are too many blocks
  */
 export async function replay(
   missed: { readonly filter: SubscriptionFilter; readonly cursor: Cursor; readonly until: ServedPosition },
-  notify: (result: Uint8Array, at: Cursor) => void,
+  notify: (result: Uint8Array, at: Cursor) => Backpressure,
   { blocks, paths, scope }: ReplayDeps,
 ): Promise<boolean> {
   const { filter, cursor, until } = missed
@@ -36,23 +40,26 @@ export async function replay(
   if (changed.length > subscriptionLimits.replayBlocksMax.value) return false
 
   const { promise, resolve } = Promise.withResolvers<boolean>()
-  let bytesLeft = subscriptionLimits.replayBytesMax.value
   let isQueued = false
+  let sending = Promise.resolve()
+  const part: BlockReader['part'] = async (...of) => {
+    await sending
+    return blocks.part(...of)
+  }
   const dispatch = createMachine(
     createSubscriptions(0),
-    { blocks, scope },
+    { blocks: { part }, scope },
     {
-      notify({ event, result, logIndex = 0 }) {
-        const at = { ...event, logIndex }
-        if (bytesLeft < 0 || (event.to === first.to && !isAfter(at, cursor))) return
-        const bytes = utf8(result)
-        bytesLeft -= bytes.length
-        if (bytesLeft >= 0) return notify(bytes, at)
-        resolve(false)
-        dispatch({ kind: 'closed', id: ID })
+      notify({ event, results }) {
+        sending = sending.then(async () => {
+          for (const { json, logIndex = 0 } of results) {
+            const at = { ...event, logIndex }
+            if (event.to !== first.to || isAfter(at, cursor)) await notify(utf8(json), at)
+          }
+        })
       },
       lose: () => resolve(false),
-      idle: () => isQueued && resolve(true),
+      idle: () => isQueued && resolve(sending.then(() => true)),
     },
   )
   dispatch({ kind: 'opened', id: ID, filter })

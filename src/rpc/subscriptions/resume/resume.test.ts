@@ -216,7 +216,7 @@ test('resume returns later for a future cursor and unknown for one from another 
   await scope.close()
 })
 
-test('resume limits the size of the missed events', async () => {
+test("resume reads the missed blocks at the consumer's pace, and live events follow them", async () => {
   const scope = openScope('test')
   const block = (number: number): BlockRef => ({
     number,
@@ -224,7 +224,7 @@ test('resume limits the size of the missed events', async () => {
   })
   const chain = [0, 1, 2, 3].map(block)
   const chains = [chain.slice(0, 2), chain.slice(0, 3), chain]
-  const gateway = gatewayOf(chains, scope, '0'.repeat(subscriptionLimits.replayBytesMax.value / 2))
+  const gateway = gatewayOf([...chains, [...chain, block(4)]], scope)
   for (const position of chains.keys()) gateway.serve(position)
   const cursor = {
     from: { position: 0, head: block(1) },
@@ -233,7 +233,23 @@ test('resume limits the size of the missed events', async () => {
     isRemoved: false,
     logIndex: 1,
   }
-  assert.equal(await gateway.resume('a', LOGS, { notify() {}, onLost: assert.fail }, cursor), 'unknown')
+  const received: string[] = []
+  const reader = Promise.withResolvers<void>()
+  const notify = (_result: Uint8Array, at: Cursor): Promise<void> => {
+    received.push(`${at.block.number}.${at.logIndex}`)
+    return reader.promise
+  }
+  assert.equal(
+    await gateway.resume('a', LOGS, { notify, onLost: assert.fail }, { ...cursor, logIndex: 0 }),
+    'resumed',
+  )
+  await settle()
+  assert.deepEqual([received, gateway.replicas.reads], [['2.1'], 1])
+  gateway.serve(3)
+  await settle()
+  reader.resolve()
+  await settle()
+  assert.deepEqual(received, ['2.1', '3.0', '3.1', '4.0', '4.1'])
   await scope.close()
 })
 
@@ -329,7 +345,7 @@ test('a subscription also receives cursors without events, and none overtakes an
   )
   const received: string[] = []
   const cursors: Cursor[] = []
-  const notify = (result: Uint8Array, at: Cursor): void => {
+  const notify = (result: Uint8Array, at: Cursor): undefined => {
     received.push(`${result === NO_EVENT ? 'cursor' : 'head'} ${at.block.number}`)
     if (result === NO_EVENT) cursors.push(at)
   }

@@ -18,7 +18,6 @@ import { createEventMetrics } from '#rpc/subscriptions/metrics.ts'
 import { sessionDeps, SocketSession } from './socket-session.ts'
 import { createTestSocket, UPGRADE } from '#rpc/subscriptions/testing/test-socket.ts'
 
-const MAX = subscriptionLimits.unreadNotificationsBytesMax.value
 const block = (number: number): BlockRef => ({
   number,
   hash: `0x${String(number).padStart(64, '0')}` as BlockHash,
@@ -215,52 +214,55 @@ test('SocketSession sends events but no response for eth_subscribe without an id
   await scope.close()
 })
 
-test('SocketSession closes and counts a caller with too many unread events, but not for a long response', async () => {
-  const { open, grow, scope, meter } = rig({ extraData: `0x${'00'.repeat(MAX / 4)}` })
-  const socket = open()
-  socket.emitMessage(call(1, 'eth_subscribe', 'newHeads'))
+const LARGE = { extraData: '0'.repeat(HELD_BYTES_MAX / 2) }
+
+test("SocketSession sends events at the caller's pace, and closes one that is too far behind", async () => {
+  const { open, grow, clock, scope, meter } = rig(LARGE)
+  const [slow, stuck] = [open(), open()]
+  for (const socket of [slow, stuck]) socket.emitMessage(call(1, 'eth_subscribe', 'newHeads'))
   await settle()
-  socket.unread = 2 * MAX
+  const [resume] = [slow.stall(), stuck.stall()]
+  for (let i = 0; i < 10; i++) await grow()
+  assert.equal(slow.received.length, 2)
+  resume()
+  await clock.advance(subscriptionLimits.notificationLagMaxMs.value + 1)
   await grow()
-  assert.deepEqual(socket.closed, []) // half of these bytes are events; the rest may be a long response
-  socket.emitMessage(call(2, 'an answer is no sign that the client reads'))
-  await settle()
-  await grow()
-  assert.deepEqual(socket.closed, [[1013, 'notifications are not read fast enough']])
+  assert.deepEqual([slow.received.length, slow.closed], [12, []])
+  assert.deepEqual(stuck.closed, [[1013, 'notifications are not read fast enough']])
   assert.match(meter.render(), /drover_websocket_disconnects_total\{reason="slow"\} 1/)
-  const { length } = socket.received
-  await grow()
-  assert.equal(socket.received.length, length)
   await scope.close()
 })
 
-test('SocketSession sends a whole replay at once without closing the caller as slow', async () => {
-  const { open, grow, scope } = rig({ extraData: `0x${'00'.repeat(MAX / 4 - 260)}` })
+test("SocketSession answers a resume before a long replay ends, and sends the rest at the caller's pace", async () => {
+  const { open, grow, scope } = rig(LARGE)
   const [first, second] = [open(), open()]
   first.emitMessage(call(1, 'eth_subscribe', 'newHeads', { cursor: true }))
   await settle()
-  for (let i = 0; i < 3; i++) await grow()
+  for (let i = 0; i < 10; i++) await grow()
   const { params } = first.received[2] as { params: { cursor: string } }
-  second.unread = 2 * MAX
+  const resume = second.stall()
   second.emitMessage(call(2, 'eth_subscribe', 'newHeads', { cursor: params.cursor }))
   await settle()
-  assert.equal(notificationsOf(second.received, (second.received[0] as { result: string }).result).length, 3)
+  assert.ok(second.received.length <= 4, `${second.received.length} messages`)
+  resume()
+  await settle()
+  assert.equal(notificationsOf(second.received, (second.received[0] as { result: string }).result).length, 10)
   assert.deepEqual(second.closed, [])
   await scope.close()
 })
 
-test('SocketSession limits the events held back for a slow batch', async () => {
+test('SocketSession loses no event while a slow batch delays the id of its subscription', async () => {
+  const slow = Promise.withResolvers<void>()
   const { open, grow, scope } = rig({
-    response: () => new Promise(() => {}),
-    extraData: `0x${'00'.repeat(MAX / 4)}`,
+    ...LARGE,
+    response: (...given) => slow.promise.then(() => echo(...given)),
   })
   const socket = open()
-  const most = HELD_BYTES_MAX / (MAX / 2)
   socket.emitMessage([call(1, 'slow'), call(2, 'eth_subscribe', 'newHeads')])
-  for (let i = 1; i < most; i++) await grow()
-  assert.deepEqual(socket.closed, [])
-  await grow()
-  assert.deepEqual(socket.closed, [[1013, 'notifications were missed, subscribe again']])
+  for (let i = 0; i < 6; i++) await grow()
+  slow.resolve()
+  await settle()
+  assert.deepEqual([socket.received.length, socket.closed], [7, []])
   await scope.close()
 })
 

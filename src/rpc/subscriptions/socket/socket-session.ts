@@ -2,8 +2,8 @@
  * JSON-RPC session on one WebSocket.
  *
  * A message is handled like an HTTP body, with the same limits and errors, and may also subscribe. Messages
- * are processed concurrently. A caller that does not read its notifications is disconnected, so that its
- * buffer stays bounded.
+ * are processed concurrently. Notifications and long responses are produced at the caller's pace, so that
+ * little waits in the socket.
  */
 import type { Burst } from '#chain/block/head-context.ts'
 import { type ByteParts, sizeOf } from '#lib/bytes.ts'
@@ -21,18 +21,22 @@ import {
   asMessage,
   bodyOf,
   callsIn,
+  type MessageText,
   rejectionTexts,
   textsOf,
 } from '#rpc/subscriptions/response-texts.ts'
+import type { Backpressure } from '#rpc/subscriptions/broadcast.ts'
 import type { ChainEvents } from '#rpc/subscriptions/chain-events.ts'
-import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
 import type { CloseReason, EventMetrics } from '#rpc/subscriptions/metrics.ts'
 import type { PendingEvents } from '#rpc/subscriptions/pending-events.ts'
 import { SocketSubscriptions, isSubscriptionCall, type SubscriptionResponse } from './socket-subscriptions.ts'
 
-/** Incomplete large responses across all WebSockets; more are rejected with -32005. */
+/** The buffered starts of long responses, across all WebSockets; above it they are streamed without a buffer. */
 const BUFFERED_BYTES_MAX = 128 * 1024 * 1024
-const UNREAD_BYTES_MAX = subscriptionLimits.unreadNotificationsBytesMax.value
+/** Notifications that are written before the caller has to accept them. */
+const NOTIFIED_BYTES_MAX = 32 * 1024
+/** While more than this waits for the caller, a request stays in flight until its response is written. */
+const UNREAD_BYTES_MAX = 4 * 1024 * 1024
 const PARSE_ERROR = errorText('null', { code: CODE.parse, message: 'parse error' })
 
 /**
@@ -103,13 +107,9 @@ export class SocketSession {
   #inFlight = 0
   #isDraining = false
   #isClosed = false
-  /**
-   * Bytes of notifications, minus all bytes that the caller has read since. Other unread bytes belong to
-   * responses.
-   */
+  /** Bytes of notifications since the caller last accepted everything. */
   #notifiedBytes = 0
-  /** The socket's unread bytes after the last write. */
-  #unreadBytes = 0
+  #backpressure: Backpressure
   /** Notifications of this turn. They are sent together, because a write has a high fixed cost. */
   #unsent: ByteParts[] | undefined
 
@@ -125,7 +125,7 @@ export class SocketSession {
       canStart:
         deps.isCurrent &&
         (async () => (await deps.isCurrent?.(this.#disconnected.signal)) === true && !this.#isClosed),
-      onLost: () => this.#close('missed'),
+      onLost: (reason) => this.#close(reason === 'slow' ? 'slow' : 'missed'),
       traces: {
         clock: deps.clock,
         request: (call, signal) => this.#requestFor(call, signal),
@@ -192,17 +192,23 @@ export class SocketSession {
     const body = others.length === items.length ? bytes : bodyOf(others, batch)
     const caller = { signal: this.#disconnected.signal, client: this.#gate.client, burst }
     const response = others.length === 0 ? { jsons: [] } : await this.#deps.handle(body, caller)
-    const { texts, sent } = await textsOf(response, others, { ...caller, quota: this.#deps.bufferQuota })
-    const joined = items.flatMap((item, i): readonly ByteParts[] => {
+    const { texts, sent, release } = await textsOf(response, others, {
+      ...caller,
+      quota: this.#deps.bufferQuota,
+    })
+    const joined = items.flatMap((item, i): readonly MessageText[] => {
       const mine = own[i]
       if (mine !== undefined) return mine.json === undefined ? [] : [[mine.json]]
       return item.kind === 'call' && item.call.notification ? [] : texts.splice(0, 1)
     })
     this.#send(asMessage(joined, batch))
-    // These notifications count as part of the response, because resuming from a cursor may produce many.
-    for (const notification of this.#subscriptions.release(newIds)) this.#send(notification)
+    const flushed = this.#socket.flushed()
+    for (const notification of this.#subscriptions.release(newIds)) void this.#notify(notification)
     if (sent !== undefined) this.#sent.push(sent)
     this.#confirm()
+    if (flushed !== undefined && (release !== undefined || this.#socket.unreadBytes() > UNREAD_BYTES_MAX))
+      await flushed
+    release?.()
   }
 
   /**
@@ -216,8 +222,10 @@ export class SocketSession {
     try {
       const caller = { signal, client: this.#gate.client }
       const response = await this.#deps.handle(body, caller)
-      const { texts } = await textsOf(response, [call], { ...caller, quota: this.#deps.bufferQuota })
-      return asMessage(texts, false)
+      const context = { ...caller, quota: this.#deps.bufferQuota, isWhole: true }
+      const { texts, release } = await textsOf(response, [call], context)
+      release?.()
+      return asMessage(texts, false) as ByteParts
     } finally {
       this.#gate.left(body.length)
     }
@@ -237,56 +245,46 @@ export class SocketSession {
     for (const sent of this.#sent.splice(0)) sent()
   }
 
-  #send(message: ByteParts): void {
-    if (message.length === 0 || this.#isClosed) return
-    this.#flush()
-    this.#write([message])
-    this.#countUnread()
+  #send(message: MessageText): void {
+    this.#writeUnsent()
+    if (!('next' in message)) {
+      if (message.length > 0 && !this.#isClosed) this.#socket.send(message)
+    } else if (this.#isClosed) message.cancel()
+    else this.#socket.sendStream(message)
   }
 
-  #write(messages: readonly ByteParts[]): void {
-    const readBytes = this.#unreadBytes && Math.max(0, this.#unreadBytes - this.#socket.unreadBytes())
-    this.#notifiedBytes = Math.max(0, this.#notifiedBytes - readBytes)
-    this.#socket.send(...messages)
-  }
-
-  /** Updates the unread byte counts. Call it after each write. */
-  #countUnread(): void {
-    this.#unreadBytes = this.#socket.unreadBytes()
-    this.#notifiedBytes = Math.min(this.#notifiedBytes, this.#unreadBytes)
-  }
-
-  #notify(notification: ByteParts): void {
-    if (this.#isClosed) return
+  #notify(notification: ByteParts): Backpressure {
+    if (this.#isClosed) return undefined
     this.#notifiedBytes += sizeOf(notification)
-    if (this.#unsent !== undefined) return void this.#unsent.push(notification)
-    this.#unsent = [notification]
-    if (this.#deps.notified.push(this) === 1) void Promise.resolve().then(() => this.#flushAll())
+    if (this.#unsent !== undefined) this.#unsent.push(notification)
+    else {
+      this.#unsent = [notification]
+      if (this.#deps.notified.push(this) === 1) void Promise.resolve().then(() => this.#flushAll())
+    }
+    if (this.#notifiedBytes > NOTIFIED_BYTES_MAX) this.#backpressure ??= this.#whenAccepted()
+    return this.#backpressure
+  }
+
+  async #whenAccepted(): Promise<void> {
+    await Promise.resolve() // `flushAll` runs first
+    this.#writeUnsent()
+    await this.#socket.flushed()
+    this.#notifiedBytes = 0
+    this.#backpressure = undefined
   }
 
   #flushAll(): void {
-    const sessions = this.#deps.notified.splice(0).filter((session) => session.#unsent !== undefined)
+    const sessions = this.#deps.notified.splice(0)
     this.#deps.together(() => {
       for (const session of sessions) session.#writeUnsent()
     })
-    for (const session of sessions) session.#closeIfSlow()
-  }
-
-  #flush(): void {
-    if (this.#unsent === undefined) return
-    this.#writeUnsent()
-    this.#closeIfSlow()
+    for (const session of sessions) if (session.#socket.flushed() === undefined) session.#notifiedBytes = 0
   }
 
   #writeUnsent(): void {
     const unsent = this.#unsent
     this.#unsent = undefined
-    if (unsent !== undefined) this.#write(unsent)
-  }
-
-  #closeIfSlow(): void {
-    this.#countUnread()
-    if (this.#notifiedBytes > UNREAD_BYTES_MAX) this.#close('slow')
+    if (unsent !== undefined) this.#socket.send(...unsent)
   }
 
   #endIfDrained(): void {
@@ -296,7 +294,7 @@ export class SocketSession {
   #close(reason: CloseReason): void {
     if (this.#isClosed) return
     this.#isClosed = true
-    this.#flush()
+    this.#writeUnsent()
     this.#deps.metrics.disconnects.add(1, { reason })
     this.#subscriptions.closeAll()
     const [code, text] = CLOSE_FRAMES[reason]

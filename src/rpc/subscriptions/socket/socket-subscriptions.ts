@@ -15,6 +15,7 @@ import {
 import type { Call } from '#rpc/envelope.ts'
 import type { MessageGate } from '#rpc/gate.ts'
 import { errorText, failed, resultText, RpcFailure } from '#rpc/errors.ts'
+import type { Backpressure } from '#rpc/subscriptions/broadcast.ts'
 import type { ChainEvents, Consumer } from '#rpc/subscriptions/chain-events.ts'
 import {
   type Cursor,
@@ -33,8 +34,8 @@ import {
 import { retryFailure } from '#rpc/retry-reasons.ts'
 
 const SUBSCRIPTIONS_MAX = subscriptionLimits.subscriptionsMax.value
-/** Notifications held until eth_subscribe has responded. A full replay with cursors fits twice. */
-export const HELD_BYTES_MAX = 16 * 1024 * 1024
+/** Notifications held until eth_subscribe has responded; above it, further events wait in their queue. */
+export const HELD_BYTES_MAX = 1024 * 1024
 const TRACE_CHAINS_MAX = subscriptionLimits.traceChainsMax.value
 const ID_BYTES = 16
 const START = utf8(startOf('eth_subscription', '').slice(0, -1))
@@ -58,7 +59,7 @@ interface SubscriptionResult {
 }
 
 /** Also accepts pending transactions, which have no cursor. */
-type SocketConsumer = Consumer & { notify(result: Uint8Array): void }
+type SocketConsumer = Consumer & { notify(result: Uint8Array): Backpressure }
 
 export interface SocketSubscriptionsDeps {
   readonly events: ChainEvents
@@ -70,7 +71,7 @@ export interface SocketSubscriptionsDeps {
   readonly canStart?: (() => Promise<boolean>) | undefined
   readonly random: Random
   readonly gate: Pick<MessageGate, 'client' | 'subscribe' | 'ended'>
-  readonly send: (notification: ByteParts) => void
+  readonly send: (notification: ByteParts) => Backpressure
   readonly onLost: Consumer['onLost']
   /** Used by `traceChain`, whose notifications are as large as responses. */
   readonly traces: Omit<TraceChainDeps, 'signal'> & TraceReader
@@ -81,13 +82,12 @@ export class SocketSubscriptions {
   readonly #deps: SocketSubscriptionsDeps
   /** The function that ends each subscription, by id. */
   readonly #open = new Map<string, () => void>()
-  readonly #held: HeldNotifications
+  readonly #held = new HeldNotifications()
   /** Ids of the `traceChain` subscriptions that have not yet sent their last block. */
   readonly #tracing = new Set<string>()
 
   constructor(deps: SocketSubscriptionsDeps) {
     this.#deps = deps
-    this.#held = new HeldNotifications(() => deps.onLost('behind'))
   }
 
   /**
@@ -165,13 +165,12 @@ export class SocketSubscriptions {
     // A copy this short lives on V8's heap, which halves its memory use.
     const own = utf8(`${id}","result":`).slice()
     let mayBeHeld = true
-    const notify = (result: Uint8Array, at?: Cursor): void => {
+    const notify = (result: Uint8Array, at?: Cursor): Backpressure => {
       const after = !wantsCursors || at === undefined ? END : `,"cursor":"${cursorText(at)}"}}`
       const notification =
         result === NO_EVENT ? [startOf('drover_cursor', id), after] : [START, own, result, after]
       mayBeHeld &&= this.#held.has(id)
-      if (mayBeHeld) this.#held.add(id, notification)
-      else send(notification)
+      return mayBeHeld ? this.#held.add(id, notification) : send(notification)
     }
     return { notify, onLost, owner: this.#open, client: gate.client, wantsCursors }
   }
@@ -212,13 +211,11 @@ export class SocketSubscriptions {
   }
 
   async #resume(id: string, request: ChainSubscription, consumer: Consumer, cursor: Cursor): Promise<void> {
-    this.#held.beginReplay(id)
     const outcome = await this.#deps.events.resume(id, filterOf(request), consumer, cursor)
-    const isOverflowed = this.#held.endReplay(id) === 'overflowed'
-    if (outcome === 'resumed' && !isOverflowed) return
+    if (outcome === 'resumed') return
     this.#end(id)
     const finalized = this.#deps.events.finalized()
-    if (outcome === 'later' || isOverflowed || finalized === undefined) throw retryFailure('cursor_ahead')
+    if (outcome === 'later' || finalized === undefined) throw retryFailure('cursor_ahead')
     throw unknownCursor(finalized)
   }
 
@@ -236,56 +233,32 @@ export class SocketSubscriptions {
 
 /** Buffers the notifications of subscriptions whose ids have not been sent to the caller yet. */
 class HeldNotifications {
-  readonly #onOverflow: () => void
-  readonly #byId = new Map<string, ByteParts[]>()
+  readonly #byId = new Map<string, { readonly waiting: ByteParts[]; taken?: PromiseWithResolvers<void> }>()
   #bytes = 0
-  /**
-   * Subscriptions that are resuming. One is `overflowed` if its replay did not fit into the buffer with the
-   * others.
-   */
-  readonly #replays = new Map<string, 'running' | 'overflowed'>()
-
-  /** @param onOverflow called when a notification that is not part of a replay exceeds HELD_BYTES_MAX */
-  constructor(onOverflow: () => void) {
-    this.#onOverflow = onOverflow
-  }
 
   /** Starts holding a subscription's notifications, until `take` is called. */
   begin(id: string): void {
-    this.#byId.set(id, [])
+    this.#byId.set(id, { waiting: [] })
   }
 
   has(id: string): boolean {
     return this.#byId.has(id)
   }
 
-  add(id: string, notification: ByteParts): void {
-    if (this.#replays.get(id) === 'overflowed') return
-    this.#byId.get(id)?.push(notification)
+  add(id: string, notification: ByteParts): Backpressure {
+    const held = this.#byId.get(id)
+    if (held === undefined) return undefined
+    held.waiting.push(notification)
     this.#bytes += sizeOf(notification)
-    if (this.#bytes <= HELD_BYTES_MAX) return
-    if (!this.#replays.has(id)) return this.#onOverflow()
-    // Closing the connection would not help: the caller would resume all its subscriptions together again.
-    this.#replays.set(id, 'overflowed')
-    this.take(id)
-    this.begin(id)
+    return this.#bytes <= HELD_BYTES_MAX ? undefined : (held.taken ??= Promise.withResolvers()).promise
   }
 
   take(id: string): readonly ByteParts[] {
-    const waiting = this.#byId.get(id) ?? []
+    const { waiting = [], taken } = this.#byId.get(id) ?? {}
     this.#byId.delete(id)
     this.#bytes -= waiting.reduce((sum, notification) => sum + sizeOf(notification), 0)
+    taken?.resolve()
     return waiting
-  }
-
-  beginReplay(id: string): void {
-    this.#replays.set(id, 'running')
-  }
-
-  endReplay(id: string): 'complete' | 'overflowed' {
-    const isOverflowed = this.#replays.get(id) === 'overflowed'
-    this.#replays.delete(id)
-    return isOverflowed ? 'overflowed' : 'complete'
   }
 }
 

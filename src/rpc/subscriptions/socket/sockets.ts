@@ -28,7 +28,8 @@ export function withSockets(
   const shared = sessionDeps(deps, server.batchWrites)
   let open = 0
   return (request) => {
-    if (request.target !== '/' || !offersUpgrade(request, 'websocket')) return http(request)
+    const isRoot = request.target === '/' || request.target.startsWith('/?')
+    if (!isRoot || !offersUpgrade(request, 'websocket')) return http(request)
     return server.accept(request, (socket) => {
       connections.set(++open)
       const gate = deps.gate.messagesOf(request)

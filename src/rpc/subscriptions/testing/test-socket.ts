@@ -1,5 +1,6 @@
 /** Fake WebSocket for tests, which records the messages and close frames that the server sends. */
 import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
+import { collectBody } from '#io/net/http.ts'
 import type { ServedWebSocket } from '#io/net/web-socket.ts'
 
 export interface TestSocket extends ServedWebSocket {
@@ -8,6 +9,8 @@ export interface TestSocket extends ServedWebSocket {
   readonly closed: (readonly [code: number, reason: string])[]
   /** Number of bytes that the caller has not read. */
   unread: number
+  /** Makes the caller stop reading until the returned function is called. */
+  stall(): () => void
   emitMessage(message: unknown): void
   drain(): void
   disconnect(): void
@@ -20,12 +23,23 @@ export function createTestSocket(): TestSocket {
   let onMessage = (_message: Uint8Array): void => {}
   let onLost = (): void => {}
   let onDraining = (): void => {}
+  let stalled: Promise<void> | undefined
   const socket: TestSocket = {
     received: [],
     closed: [],
     unread: 0,
     send: (...messages) =>
       void socket.received.push(...messages.map((one) => JSON.parse(fromUtf8(joinParts(one))))),
+    sendStream: (body) => void collectBody({ body }).then((message) => socket.send([message])),
+    flushed: () => stalled,
+    stall() {
+      const { promise, resolve } = Promise.withResolvers<void>()
+      stalled = promise
+      return () => {
+        stalled = undefined
+        resolve()
+      }
+    },
     unreadBytes: () => socket.unread,
     onMessage: (handler) => void (onMessage = handler),
     onLost: (handler) => void (onLost = handler),
