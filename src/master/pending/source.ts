@@ -170,7 +170,8 @@ class Relay implements PendingSource {
   }
 
   #flushLater(): void {
-    this.#batchTimer ??= this.#deps.clock.after(BATCH_INTERVAL_MS, () => {
+    if (this.#batchTimer !== undefined) return
+    this.#batchTimer = this.#deps.clock.after(BATCH_INTERVAL_MS, () => {
       this.#batchTimer = undefined
       this.#flush()
     })

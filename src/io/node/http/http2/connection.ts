@@ -68,7 +68,7 @@ export class Http2Connection implements SocketOwner, ExchangeOwner {
 
   /** True while a handler works on one of the streams. */
   get isBusy(): boolean {
-    return this.#exchanges.values().some(({ isHandling }) => isHandling)
+    return [...this.#exchanges].some(({ isHandling }) => isHandling)
   }
 
   /** Enforces the deadlines of the streams, and closes a connection that has had none for too long. */
