@@ -31,7 +31,8 @@ import {
   mayDifferWhenWarm,
   mayTraceAtNextHead,
 } from './forward/cold-calls.ts'
-import type { StaleReads } from './forward/stale-reads.ts'
+import type { Holds } from './forward/hold.ts'
+import { derivedFrom } from './forward/read-ahead.ts'
 import { oldestBlockOf, WITH_TRIE } from './routing/referral.ts'
 import type { Links } from './routing/links.ts'
 import type { GatewayMetrics } from './metrics.ts'
@@ -80,7 +81,7 @@ export interface DispatcherDeps {
   readonly router: Router
   readonly forward: Forwarder
   readonly forwardLists: ForwardLists
-  readonly staleReads: StaleReads
+  readonly holds: Holds
   readonly devNodeOverride: DevNodeOverride
   readonly transactions: Transactions
   readonly cache: ResponseCache
@@ -92,32 +93,27 @@ export interface DispatcherDeps {
 }
 
 export class BatchExecution {
-  /** The body's head, if a read failed because the execution clients have left it. See stale-reads.ts. */
+  /** The body's head, if a read failed because the execution clients have left it. See hold.ts. */
   staleHead: HeadContext | undefined
   readonly #deps: DispatcherDeps
   readonly #limits: RequestLimits
   #bound: Promise<RouteResult> | undefined
-  readonly #toReplicas: readonly Call[]
+  #toReplicas: readonly Call[] = []
   #head: Promise<HeadContext | undefined> | undefined
   /** Who else produced a response to a read. A response that a replica's has replaced does not count. */
   #forwardedReads: boolean | 'upstream' = false
   #hasMasterResponse = false
   #forwardedBytes = 0
+  /** What was forwarded before the last `bind`. */
+  #beforeBind: { readonly reads: boolean | 'upstream'; readonly bytes: number } = { reads: false, bytes: 0 }
   #rebinds = 0
   /** The calls that needed an execution client. They still count as such if a replica answers after a rebind. */
   readonly #forwards = new Map<Call, Origin>()
   #filterCalls: ReturnType<typeof createFilterCallHandler> | undefined
 
-  constructor(
-    deps: DispatcherDeps,
-    limits: RequestLimits,
-    bound: Promise<RouteResult> | undefined,
-    toReplicas: readonly Call[],
-  ) {
+  constructor(deps: DispatcherDeps, limits: RequestLimits) {
     this.#deps = deps
     this.#limits = limits
-    this.#bound = bound
-    this.#toReplicas = toReplicas
   }
 
   async settle(call: Call): Promise<Settled> {
@@ -166,14 +162,21 @@ export class BatchExecution {
     return this.#forwardedReads || this.#hasMasterResponse
   }
 
-  /** Binds the body to the head of new responses from a replica. Its reads must then be settled again. */
-  rebind(routed: RouteResult & { kind: 'response' }): void {
-    this.#bound = Promise.resolve(routed)
+  /** Binds the following calls to the head of a replica's responses or, without those, to the head at their first use. */
+  bind(routed: RouteResult | undefined, toReplicas: readonly Call[]): void {
+    this.#bound = routed && Promise.resolve(routed)
+    this.#toReplicas = toReplicas
     this.#head = undefined
-    this.#forwardedReads = false
-    this.#forwardedBytes = 0
-    this.#rebinds++
+    this.#beforeBind = { reads: this.#forwardedReads, bytes: this.#forwardedBytes }
     this.staleHead = undefined
+  }
+
+  /** Binds the body to the head of new responses from a replica. Its reads must then be settled again. */
+  rebind(routed: RouteResult | undefined): void {
+    this.#forwardedReads = this.#beforeBind.reads
+    this.#forwardedBytes = this.#beforeBind.bytes
+    this.#rebinds++
+    this.bind(routed, this.#toReplicas)
   }
 
   /** Returns the head that the whole body was bound to, for the response headers. */
@@ -228,6 +231,7 @@ export class BatchExecution {
 
   #forwardedResponse(call: Call, response: ForwardResponse): Settled {
     this.#forwardedReads = response.isUpstream ? 'upstream' : this.#forwardedReads || true
+    if (response.clientHead !== undefined) this.#hasMasterResponse = true // it may outlast a `rebind`
     return success(call, response)
   }
 
@@ -322,7 +326,8 @@ export class BatchExecution {
   async #withNextNonce({ address, withNonce }: NonceRequest): Promise<ForwardResponse | undefined> {
     const nonce = await this.#deps.transactions.pendingNonce(address, this.#limits)
     if (withNonce === undefined || nonce?.kind !== 'result') return nonce
-    return this.#forward(withNonce(JSON.parse(nonce.json) as string))
+    const response = await this.#forward(withNonce(JSON.parse(nonce.json) as string))
+    return response?.isOwn || response === TOO_LARGE ? response : response && derivedFrom(nonce, response)
   }
 
   /**
@@ -331,9 +336,9 @@ export class BatchExecution {
    */
   async #forward(call: ForwardRequest): Promise<ForwardResponse | undefined> {
     if (this.#forwardedBytes > FORWARDED_BYTES_MAX) return TOO_LARGE
-    const { forward, isShort } = this.#deps
+    const { forward, holds, isShort } = this.#deps
     if (isShort()) return OUT_OF_MEMORY
-    const response = await forward.request(call, this.#limits)
+    const response = await forward.request(holds.watch(call), this.#limits)
     // A response that was dropped under memory pressure must not look as if no execution client had it.
     if (isShort(response?.json.length) && response === undefined) return OUT_OF_MEMORY
     this.#forwardedBytes += response?.json.length ?? 0

@@ -1,7 +1,7 @@
 /**
  * JSON-RPC dispatcher: splits a body by the role that serves each call, and merges the responses in call
  * order. Calls for replicas are sent as one sub-batch that is bound to one served head, calls for masters are
- * forwarded one by one, and the gateway serves a few itself.
+ * forwarded one by one, and the gateway serves a few itself. batch-order.ts decides when each call runs.
  *
  * A batch is read at one block (P8 in docs/promises.md), ids are returned exactly as written, and an object
  * whose existence is unknown is never reported as absent (P4).
@@ -21,8 +21,8 @@ import {
   result,
   BatchExecution,
 } from './batch-execution.ts'
-import { FORWARD_CONCURRENCY } from './limits.ts'
 import { originOfItem } from './forward/origin.ts'
+import { mapInChunks, runInOrder } from './batch-order.ts'
 
 /** The response objects in the order of the calls, without the notifications. */
 export interface DispatchResult {
@@ -109,21 +109,25 @@ async function dispatchCalls(
   if (calls.items.some(readsFilterLogs))
     return dispatchCalls(deps, await withLogCalls(deps, calls, limits), { limits })
   const toReplicas = calls.items.filter((item): item is Call => !isSettled(item) && item.where === 'replica')
-  if (toReplicas.length === 0)
-    return await dispatchEach(deps, calls, { limits, bound: undefined, toReplicas })
+  if (toReplicas.length < calls.items.length) return dispatchEach(deps, calls, { limits })
   const isConfirmed = toReplicas.some(deps.devNodeOverride.isActive)
-  // Used as `minBlock`, this also releases the body from an older head that its burst was bound to.
-  const newest = isConfirmed ? await deps.devNodeOverride.waitForDevNodeHead(toReplicas, limits) : 0
-  const options = optionsFor(toReplicas, newest > limits.minBlock ? { ...limits, minBlock: newest } : limits)
-  if (toReplicas.length < calls.items.length)
-    return dispatchEach(deps, calls, {
-      limits,
-      bound: deps.router.route(bodyOf(toReplicas, calls.batch), options),
-      toReplicas,
-    })
-  const routed = early ?? (await deps.router.route(calls.body, options))
+  const routed = early ?? (await routeCalls(deps, { ...calls, toReplicas }, limits))
   const passed = isConfirmed ? undefined : passThrough(calls, routed)
-  return passed ?? dispatchEach(deps, calls, { limits, bound: Promise.resolve(routed), toReplicas })
+  return passed ?? dispatchEach(deps, calls, { limits, early: routed })
+}
+
+async function routeCalls(
+  { router, devNodeOverride }: DispatcherDeps,
+  { body, toReplicas }: { readonly body: Uint8Array; readonly toReplicas: readonly Call[] },
+  limits: RequestLimits,
+): Promise<RouteResult> {
+  const isConfirmed = toReplicas.some(devNodeOverride.isActive)
+  // Used as `minBlock`, this also releases the body from an older head that its burst was bound to.
+  const newest = isConfirmed ? await devNodeOverride.waitForDevNodeHead(toReplicas, limits) : 0
+  return router.route(
+    body,
+    optionsFor(toReplicas, newest > limits.minBlock ? { ...limits, minBlock: newest } : limits),
+  )
 }
 
 async function withLogCalls(
@@ -132,7 +136,7 @@ async function withLogCalls(
   limits: RequestLimits,
 ): Promise<Calls> {
   const logCallOf = createFilterLogsRewriter({ ...limits, filters })
-  const items = await mapInChunks(calls.items, (item) => (readsFilterLogs(item) ? logCallOf(item) : item))
+  const items = await mapInChunks(calls.items, logCallOf)
   const open = items.filter((item): item is Call => !isSettled(item))
   return { ...calls, items, body: open.length === 0 ? calls.body : bodyOf(open, calls.batch) }
 }
@@ -192,38 +196,23 @@ function textOf(item: Exclude<ResponseItem, { kind: 'forward' }>): ResponseText 
 async function dispatchEach(
   deps: DispatcherDeps,
   calls: Calls,
-  {
-    limits,
-    bound,
-    toReplicas,
-  }: {
-    readonly limits: RequestLimits
-    readonly bound: Promise<RouteResult> | undefined
-    readonly toReplicas: readonly Call[]
-  },
+  { limits, early }: DispatchOptions,
 ): Promise<DispatchResult> {
-  const execution = new BatchExecution(deps, limits, bound, toReplicas)
-  const settled = calls.items.map((item): Settled => (isSettled(item) ? item : {}))
-  const settle = async (...roles: readonly Call['where'][]): Promise<void> => {
-    const open = calls.items.flatMap((call, i) =>
-      !isSettled(call) && roles.includes(call.where) ? { call, i } : [],
-    )
-    await mapInChunks(open, async ({ call, i }) => (settled[i] = await execution.settle(call)))
+  const execution = new BatchExecution(deps, limits)
+  let unused = early
+  const route = async (toReplicas: readonly Call[]): Promise<RouteResult> => {
+    const routed = unused
+    unused = undefined
+    return routed ?? routeCalls(deps, { body: bodyOf(toReplicas, calls.batch), toReplicas }, limits)
   }
-  await settle('replica', 'gateway', 'master')
-  if (execution.staleHead !== undefined)
-    await deps.staleReads.hold(execution.staleHead, limits, async () => {
-      // A caller without a burst, which would bind the body to the same head again.
-      const { signal, client, explain, traceparent } = limits.caller
-      const options = optionsFor(toReplicas, { ...limits, caller: { signal, client, explain, traceparent } })
-      const routed = await deps.router.route(bodyOf(toReplicas, calls.batch), options)
-      if (routed.kind !== 'response') return execution.staleHead
-      execution.rebind(routed)
-      await settle('replica', 'gateway')
-      return execution.staleHead
-    })
-  // A poll advances its filter, so it runs once, at the final head.
-  await settle('filter')
+  const { holds, devNodeOverride } = deps
+  const { settled, head: released } = await runInOrder(calls.items, {
+    execution,
+    limits,
+    route,
+    holds,
+    devNodeOverride,
+  })
   const responses = settled.filter((one) => one.json !== undefined)
   const withSentCallback = settled.filter(({ sent }) => sent !== undefined)
   const { head, verifiedNumber } = await execution.boundTo()
@@ -233,17 +222,8 @@ async function dispatchEach(
     outcomes: settled,
     retryLater: responses.length > 0 && responses.every((one) => one.retryLater === true),
     forwarded: execution.forwarded,
-    head,
+    head: released ?? head,
     verifiedNumber,
     sent: withSentCallback.length === 0 ? undefined : () => withSentCallback.forEach(({ sent }) => sent?.()),
   }
-}
-
-/** Maps the items in order, at most `FORWARD_CONCURRENCY` at a time. */
-async function mapInChunks<T, U>(items: readonly T[], work: (item: T) => Promise<U> | U): Promise<U[]> {
-  if (items.length === 1) return [await work(items[0] as T)]
-  const out: U[] = []
-  for (let at = 0; at < items.length; at += FORWARD_CONCURRENCY)
-    out.push(...(await Promise.all(items.slice(at, at + FORWARD_CONCURRENCY).map(work))))
-  return out
 }

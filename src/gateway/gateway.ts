@@ -32,7 +32,7 @@ import { CHUNK_BYTES } from '#link/codec/response.ts'
 import { createAdmission } from './routing/admission.ts'
 import { createForwarder } from './forward/forward.ts'
 import { createDevNodeOverride } from './forward/dev-node-override.ts'
-import { createStaleReads } from './forward/stale-reads.ts'
+import { createHolds } from './forward/hold.ts'
 import { createMasterSelector } from './forward/master-selector.ts'
 import { ResponseCache } from './cache/cache.ts'
 import { coalesceForwards } from './cache/coalesce-forwards.ts'
@@ -147,7 +147,7 @@ export function startGateway(options: GatewaySettings, given: GatewayDeps, scope
   // The served head and the links notify the components that are built on top of them.
   const cluster: ClusterView = connectCluster(options, { ...deps, listeners: () => components }, scope)
   const reads = startReads(options, { ...deps, ...cluster }, scope)
-  const forwarding = startForwarding(options, { ...deps, ...cluster, router: reads.router }, scope)
+  const forwarding = startForwarding(options, { ...deps, ...cluster, ...reads }, scope)
   const components: Components = { ...deps, ...cluster, ...reads, ...forwarding }
   scope.defer(() => cluster.head.close())
   const traffic = createTraffic(options, deps)
@@ -306,7 +306,7 @@ function startReads(options: GatewaySettings, deps: MonitoredDeps & ClusterView,
 /** Starts the forwarding of transactions, and of other calls that replicas cannot serve. */
 function startForwarding(
   options: GatewaySettings,
-  deps: MonitoredDeps & ClusterView & Pick<Reads, 'router'>,
+  deps: MonitoredDeps & ClusterView & Pick<Reads, 'router' | 'read'>,
   scope: Scope,
 ) {
   const { head, links, router, outside, clock, log, metrics, conditions, isShort } = deps
@@ -324,8 +324,8 @@ function startForwarding(
     scope,
   )
   const pendingObjects = createPendingTransactionFetcher({ masters, clock })
-  const staleReads = createStaleReads({ head, masters, clock, metrics })
-  return { forward, staleReads, devNodeOverride, transactions, pendingObjects }
+  const holds = createHolds({ head, masters, read: deps.read, clock, metrics })
+  return { forward, holds, devNodeOverride, transactions, pendingObjects }
 }
 
 /** Creates admission control, and the counters of requests. */
@@ -362,7 +362,7 @@ function createDispatch(options: GatewaySettings, components: Components) {
     router,
     forward,
     forwardLists: options,
-    staleReads: components.staleReads,
+    holds: components.holds,
     devNodeOverride,
     transactions,
     links,

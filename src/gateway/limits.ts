@@ -12,11 +12,11 @@ export const gatewayLimits = {
     what: 'time that a request waits for a head, for a replica that has it, or for a block that is not served yet',
     over: 'rejected with -32005 and 503',
   },
-  staleReadsMax: {
+  heldRequestsMax: {
     value: 512,
     unit: 'requests',
-    what: 'requests waiting for a new served head, after the execution client has left their block; one caller may use 80 %',
-    over: 'rejected with -32005',
+    what: 'requests that are held until the served head has followed the execution client; one caller may use 80 %',
+    over: 'further ones wait at most 5 s',
   },
   stalledReadsMax: {
     value: 256,

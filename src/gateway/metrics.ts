@@ -112,7 +112,7 @@ export function createGatewayMetrics(meter: Meter) {
     ),
     heldRequests: meter.counter(
       'drover_gateway_held_requests_total',
-      'Held requests: those that waited for a new served head, because the execution client had left their block.',
+      'Held requests: those that waited for a new served head, because the execution client was ahead of it.',
     ),
     reroutedRequests: meter.counter(
       'drover_gateway_rerouted_requests_total',

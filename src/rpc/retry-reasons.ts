@@ -116,6 +116,12 @@ export const RETRY_REASONS = {
     cause: 'The execution client has reorged or is behind. Gateways try another master, or the next head.',
     remedy: 'Check that the execution client is synced.',
   },
+  client_ahead: {
+    message: 'the execution client is ahead of the served head',
+    cause:
+      'The response depends on a block that was not served before the deadline, or that a reorg has removed.',
+    remedy: 'Check the lag in `drover status`.',
+  },
   response_interrupted: {
     message: 'response was interrupted',
     cause: 'The replica failed while it was sending a long response.',

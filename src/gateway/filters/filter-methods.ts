@@ -5,7 +5,7 @@
 import { gatewayLimits } from '#gateway/limits.ts'
 import { CODE, resultText, RpcFailure } from '#rpc/errors.ts'
 import { type Call, failure, isSettled, type Settled } from '#gateway/forward/calls.ts'
-import type { FilterLimits, Filters } from './filters.ts'
+import type { FilterLimits, Filters, Poll } from './filters.ts'
 
 /** Total length of the filter criteria in one batch; further calls are rejected with -32003. */
 const CRITERIA_CHARACTERS_MAX = 1024 * 1024
@@ -13,6 +13,8 @@ const TOO_LARGE = {
   code: CODE.tooLarge,
   message: 'the filters in this batch have too many criteria: split the batch',
 }
+
+const NOT_FOUND = { code: CODE.server, message: 'filter not found' }
 
 type Deps = FilterLimits & { readonly filters: Filters }
 
@@ -22,15 +24,20 @@ export function readsFilterLogs(item: Call | Settled): item is Call {
 
 /**
  * Returns a function that rewrites each `eth_getFilterLogs` of one body as an `eth_getLogs` with the filter's
- * criteria, so that these calls share the body's head and limits.
+ * criteria, so that these calls share the body's head and limits. Call it with every item, in order.
  */
 export function createFilterLogsRewriter({
   filters,
   ...limits
-}: Omit<Deps, 'bound'>): (call: Call) => Promise<Call | Settled> {
+}: Omit<Deps, 'bound'>): (item: Call | Settled) => Promise<Call | Settled> {
   let characters = 0
+  const uninstalled = new Set<string | undefined>()
   return async (call) => {
+    if (!isSettled(call) && call.method === 'eth_uninstallFilter') uninstalled.add(filterIdOf(call))
+    if (!readsFilterLogs(call)) return call
     if (call.notification) return {}
+    const id = filterIdOf(call)
+    if (id !== undefined && uninstalled.has(id)) return failure(call, NOT_FOUND)
     try {
       const params = [await filters.criteria(call.params, limits)]
       if (characters > CRITERIA_CHARACTERS_MAX) return failure(call, TOO_LARGE)
@@ -46,26 +53,38 @@ export function createFilterLogsRewriter({
 
 /**
  * Returns the handler for the other filter calls of one body. Their responses stay in memory until the last
- * one is ready, and a filter's cursor advances only when they are sent.
+ * one is ready, and a filter's cursor advances only when they are sent. Call it with one call at a time.
  */
 export function createFilterCallHandler(deps: Deps): (call: Call) => Promise<Settled> {
-  const polls = new Map<string, Promise<Settled>>()
+  const { filters, ...limits } = deps
+  /** The last poll of each filter. The next one continues where it ended. */
+  const polls = new Map<string | undefined, Poll>()
   let bytes = 0
-  const changes = async (call: Call): Promise<Settled> => {
-    const settled = bytes > BODY_BYTES_MAX ? undefined : await handleCall(call, deps)
-    if (settled === undefined || bytes > BODY_BYTES_MAX) return failure(call, TOO_MANY_CHANGES)
-    bytes += typeof settled.json === 'string' ? settled.json.length : 0
-    return settled
+  const poll = async (call: Call): Promise<Settled> => {
+    if (bytes > BODY_BYTES_MAX) return failure(call, TOO_MANY_CHANGES)
+    const id = filterIdOf(call)
+    const changes = await filters.changes(call.params, limits, polls.get(id))
+    polls.set(id, changes)
+    bytes += changes.json.length
+    return { ...success(call, changes.json), sent: changes.sent }
   }
-  return (call) => {
-    if (call.method !== 'eth_getFilterChanges') return handleCall(call, deps)
-    const id = JSON.stringify(call.params ?? null)
-    const settled =
-      polls.get(id)?.then((first) => (first.sent ? { ...success(call, '[]'), sent() {} } : changes(call))) ??
-      changes(call)
-    polls.set(id, settled)
-    return settled
+  return async (call) => {
+    const { method, params } = call
+    try {
+      if (method === 'eth_getFilterChanges') return await poll(call)
+      if (method === 'eth_uninstallFilter')
+        return success(call, String(await filters.uninstall(params, limits)))
+      return success(call, JSON.stringify(await filters.install(method, params, limits)))
+    } catch (error) {
+      if (error instanceof RpcFailure) return failure(call, error.error)
+      throw error
+    }
   }
+}
+
+/** Returns the id in a call on an existing filter, or undefined if its parameters are invalid. */
+function filterIdOf({ params }: Call): string | undefined {
+  return Array.isArray(params) && params.length === 1 && typeof params[0] === 'string' ? params[0] : undefined
 }
 
 const BODY_BYTES_MAX = gatewayLimits.forwardedBytesMax.value
@@ -73,23 +92,4 @@ const TOO_MANY_CHANGES = { code: CODE.tooLarge, message: 'response too large' }
 
 function success({ notification, idText }: Call, result: string): Settled {
   return notification ? {} : { json: resultText(idText, result) }
-}
-
-async function handleCall(call: Call, { filters, ...limits }: Deps): Promise<Settled> {
-  const { method, params } = call
-  try {
-    switch (method) {
-      case 'eth_getFilterChanges': {
-        const { json, sent } = await filters.changes(params, limits)
-        return { ...success(call, json), sent }
-      }
-      case 'eth_uninstallFilter':
-        return success(call, String(await filters.uninstall(params, limits)))
-      default:
-        return success(call, JSON.stringify(await filters.install(method, params, limits)))
-    }
-  } catch (error) {
-    if (error instanceof RpcFailure) return failure(call, error.error)
-    throw error
-  }
 }

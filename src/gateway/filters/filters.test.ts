@@ -214,6 +214,28 @@ test('a batch that polls one filter twice returns each change once', async () =>
   await user.close()
 })
 
+test('a filter that a batch uninstalls exists for the calls before that, and not for those after it', async () => {
+  const { open, grow } = await rig()
+  const user = await open()
+  const id = (await user.call('eth_newFilter', [{}])).result
+  await grow()
+  const methods = [
+    'getFilterChanges',
+    'uninstallFilter',
+    'getFilterChanges',
+    'getFilterLogs',
+    'uninstallFilter',
+  ]
+  const responses = await user.post<Response[]>(
+    methods.map((name, i) => ({ jsonrpc: '2.0', id: i, method: `eth_${name}`, params: [id] })),
+  )
+  assert.deepEqual(
+    responses.map(({ result, error }) => error?.message ?? (Array.isArray(result) ? result.length : result)),
+    [1, true, 'filter not found', 'filter not found', false],
+  )
+  await user.close()
+})
+
 test('a filter repeats its changes only if the response was never sent', async () => {
   const { open, grow } = await rig()
   const user = await open()

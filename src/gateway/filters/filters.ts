@@ -52,6 +52,13 @@ export interface FiltersDeps extends ChangesDeps {
   readonly random: Random
 }
 
+export interface Poll {
+  readonly json: string
+  /** The filter as it will be once the response is sent. */
+  readonly end: CachedFilter
+  readonly sent: () => void
+}
+
 /** Installs, polls and uninstalls filters. Every method may throw RpcFailure. */
 export class Filters {
   readonly #deps: FiltersDeps
@@ -101,8 +108,10 @@ export class Filters {
   /**
    * Returns the changes since the last poll as JSON. Call `sent` once they were written to the caller's
    * connection.
+   *
+   * @param earlier a poll of the same filter whose response is sent together with this one
    */
-  async changes(params: unknown, limits: FilterLimits): Promise<{ json: string; sent: () => void }> {
+  async changes(params: unknown, limits: FilterLimits, earlier?: Poll): Promise<Poll> {
     const { known, records } = this.#deps
     const [id] = readParams(params, subscriptionId)
     const filter = await this.#find(id, limits.caller)
@@ -114,23 +123,26 @@ export class Filters {
     // Another gateway has served a poll in the meantime.
     if (held !== 'ended' && held.reads > filter.reads)
       Object.assign(filter, { reads: held.reads, cursor: this.#cursorOf(held) })
-    const cursor = this.#cursorNow(filter.cursor.from, filter.cursor.sinceMs)
+    const start = earlier?.end ?? { ...filter }
+    const cursor = this.#cursorNow(start.cursor.from, start.cursor.sinceMs)
     if (held === 'ended') {
       known.drop(id)
       throw notFound()
     }
-    const changes = await this.#read(filter, at, limits)
+    const changes = await this.#read(start, at, limits)
     if (changes === undefined) throw await this.#unreadable(id, filter, limits.caller)
-    const reads = filter.reads + 1
+    const reads = (earlier?.end ?? filter).reads + 1
+    const { left = [] } = changes
+    const transaction = cursor.transaction - left.length
+    // Other gateways can locate this cursor only by its time.
+    const atMs = left.reduce((first, each) => Math.min(first, each.atMs), cursor.atMs)
+    const end = { ...filter, reads, cursor: { ...cursor, from: changes.end, transaction, atMs } }
     return {
       json: `[${changes.texts.join(',')}]`,
+      end,
       sent: () => {
         if (reads <= filter.reads) return // two concurrent polls returned the same changes
-        const { left = [] } = changes
-        const transaction = cursor.transaction - left.length
-        // Other gateways can locate this cursor only by its time.
-        const atMs = left.reduce((first, each) => Math.min(first, each.atMs), cursor.atMs)
-        Object.assign(filter, { reads, cursor: { ...cursor, from: changes.end, transaction, atMs } })
+        Object.assign(filter, end)
         // Use a fresh signal, so that the replicas are updated even if the caller has disconnected.
         void records.keep(id, this.#record(filter), new AbortController())
       },

@@ -2,6 +2,7 @@
  * Parses a JSON-RPC body and classifies each call by the role that serves it. Invalid calls get their error
  * response at once.
  */
+import type { BlockRef } from '#chain/block/block-ref.ts'
 import { type BodyItem, type Call as RpcCall, readBody } from '#rpc/envelope.ts'
 import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
 import type { ResponseText } from '#rpc/response.ts'
@@ -24,6 +25,8 @@ export interface Settled {
   readonly origin?: Origin | undefined
   /** When the response was ready, if that was before the end of its request. */
   readonly atMs?: number
+  /** The response must not be sent before this block is served. See hold.ts. */
+  readonly clientHead?: BlockRef | undefined
 }
 
 export interface Calls {
@@ -50,8 +53,10 @@ export function isSettled(item: Call | Settled): item is Settled {
 }
 
 /** Builds the response to a forwarded call from the master's result and the caller's id. */
-export function success(call: RpcCall, { kind, json }: ForwardResponse): Settled {
-  return call.notification ? {} : { json: `{"jsonrpc":"2.0","id":${call.idText},"${kind}":${json}}` }
+export function success(call: RpcCall, { kind, json, clientHead }: ForwardResponse): Settled {
+  return call.notification
+    ? {}
+    : { json: `{"jsonrpc":"2.0","id":${call.idText},"${kind}":${json}}`, clientHead }
 }
 
 export function failure(call: RpcCall, error: RpcError): Settled {

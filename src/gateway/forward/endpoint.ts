@@ -13,6 +13,7 @@ import type { HttpClient } from '#io/net/http.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { routingLimits } from '#gateway/routing/limits.ts'
 import { toGethError } from '#rpc/dialect/client-errors.ts'
+import { mayRevealBlock, requestHead } from '#rpc/revealed-head.ts'
 import { toGethResult } from '#rpc/dialect/client-results.ts'
 import { CODE } from '#rpc/errors.ts'
 import {
@@ -100,6 +101,25 @@ export class Endpoint {
     } finally {
       this.#quota.release(client)
     }
+  }
+
+  /**
+   * Adds the server's head to a response that may depend on a block from number `from` on. Returns undefined if the
+   * server does not report its head.
+   */
+  async withHead(
+    call: Parameters<typeof mayRevealBlock>[0],
+    response: ForwardResponse,
+    limits: CallLimits,
+  ): Promise<ForwardResponse | undefined> {
+    const parse = ({ kind, json }: ForwardResponse): ClientResponse => ({ [kind]: JSON.parse(json) })
+    const request = async (method: string, params: unknown) => {
+      const further = await this.request(method, params, limits)
+      return further && parse(further)
+    }
+    if (!(await mayRevealBlock(call, parse(response), request))) return response
+    const clientHead = await requestHead(request)
+    return clientHead && { ...response, clientHead }
   }
 
   /**

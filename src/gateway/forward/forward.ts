@@ -97,11 +97,11 @@ export function createForwarder(deps: {
    * that one is back.
    */
   const withMasters = async <T>(
-    { method, params, at, hasFallback }: ForwardRequest,
+    { method, params, hasFallback, ...forMaster }: ForwardRequest,
     { choose, untilMs, caller }: CallLimits & { readonly choose: () => readonly Link[] },
     round: (masters: Round) => Promise<T | undefined>,
   ): Promise<T | undefined> => {
-    const body = encodeCall(method, params, at)
+    const body = encodeCall(method, params, forMaster)
     const tried = new Set<Link>()
     let hasResponse = false
     const send: Round['send'] = async (link, each) => {
@@ -126,9 +126,9 @@ export function createForwarder(deps: {
       const choose = readsPending(call.method, call.params) ? masters.atHead : masters.ordered
       return withMasters(call, { ...limits, choose }, (round) => attempt(call, round, limits))
     },
-    async requestAll({ method, params }, { untilMs, caller }) {
+    async requestAll(call, { untilMs, caller }) {
       const limits = { untilMs, caller, choose: masters.atHead }
-      const responses = await withMasters({ method, params }, limits, async ({ chosen, send }) => {
+      const responses = await withMasters(call, limits, async ({ chosen, send }) => {
         caller.explain?.(`queried the transaction pools of ${chosen.length} masters`)
         const found = await gather(chosen, { caller, clock }, send)
         return found.length > 0 ? found : undefined
@@ -195,7 +195,7 @@ async function gather(
  * Returns true if a call reads the transaction pool or any state at `pending`. No other parameter contains
  * that string.
  */
-function readsPending(method: string, params: unknown): boolean {
+export function readsPending(method: string, params: unknown): boolean {
   return methodOf(method)?.where === 'master' || (JSON.stringify(params) ?? '').includes('"pending"')
 }
 

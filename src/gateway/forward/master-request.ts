@@ -2,6 +2,7 @@
  * Sends one JSON-RPC call to one master, which forwards it to its execution client, and classifies the
  * response.
  */
+import type { BlockRef } from '#chain/block/block-ref.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Link } from '#link/client.ts'
@@ -35,6 +36,8 @@ export interface ForwardRequest {
   readonly reason?: unknown
   /** Set if the replica's own result will do, so that the call does not wait for a stalled master. */
   readonly hasFallback?: boolean
+  /** Asks for the server's head with a response that may depend on a block from this number on. */
+  readonly reportHeadFrom?: number | undefined
 }
 
 /**
@@ -60,6 +63,8 @@ export interface ForwardResponse {
   readonly isShared?: true
   /** The gateway generated the response itself. */
   readonly isOwn?: true
+  /** The server's head after it had responded. See `ForwardRequest.reportHeadFrom`. */
+  readonly clientHead?: BlockRef | undefined
 }
 
 /**
@@ -92,7 +97,10 @@ export async function requestMaster(
     (item?.kind === 'retry' && item.json.includes(clientUnavailable('silent')))
   )
     onStalled?.()
-  return outcome.kind === 'response' ? readResponse(outcome.response) : undefined
+  if (outcome.kind !== 'response') return undefined
+  const response = readResponse(outcome.response)
+  const clientHead = outcome.response.block
+  return response && clientHead ? { ...response, clientHead } : response
 }
 
 /** The response if the block `at` is not on the execution client's chain. It is never sent to a caller. */
@@ -101,10 +109,15 @@ export const ON_OTHER_CHAIN = gatewayError(retryError('client_on_other_chain'))
 /**
  * Encodes a call as a JSON-RPC request body.
  *
- * @param at see `ForwardRequest.at`
+ * @param forMaster the fields that only a master reads. One of an earlier release ignores those that it lacks.
  */
-export function encodeCall(method: string, params: unknown, at?: unknown): Uint8Array {
-  return utf8(wellFormed(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params, at })))
+export function encodeCall(
+  method: string,
+  params: unknown,
+  forMaster: Pick<ForwardRequest, 'at' | 'reportHeadFrom'> = {},
+): Uint8Array {
+  const { at, reportHeadFrom } = forMaster
+  return utf8(wellFormed(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params, at, reportHeadFrom })))
 }
 
 /**

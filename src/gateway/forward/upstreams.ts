@@ -81,7 +81,7 @@ class Upstream {
 
   /** Sends a call to this upstream. Returns its response, or a string with the reason why there is none. */
   async request(
-    { method, params, at }: ForwardRequest,
+    { method, params, at, reportHeadFrom: from }: ForwardRequest,
     limits: CallLimits,
   ): Promise<ForwardResponse | string> {
     if (!this.endpoint.hasCapacityFor(limits.caller)) return 'too many calls'
@@ -100,7 +100,9 @@ class Upstream {
     const isAbsent =
       response.json === 'null' || (response.json === '"0x"' && method.includes('RawTransaction'))
     if (isMissingData(response.errorKind) || isAbsent) return 'lacks the data'
-    return (await this.#has(at, limits)) ? response : 'lacks the served head'
+    if (!(await this.#has(at, limits))) return 'lacks the served head'
+    if (from === undefined) return response
+    return (await this.endpoint.withHead({ method, params, from }, response, limits)) ?? 'no response'
   }
 
   async #call(...call: Parameters<Endpoint['request']>): Promise<ForwardResponse | undefined> {

@@ -10,6 +10,7 @@ import { fromHex, toHex } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
+import { block } from './stub-replica.ts'
 
 const TIMEOUT_MS = 10_000
 const BLOCK_TRANSACTIONS_MAX = 200
@@ -82,6 +83,8 @@ export function createPoolClient(chain: PoolChain, clock: Clock): PoolClient {
   }
   const response = (method: string, [param]: readonly unknown[]): RpcOutcome => {
     if (method === 'eth_sendRawTransaction') return send(String(param))
+    if (method === 'eth_getBlockByNumber')
+      return { result: { ...block(client.head()), number: `0x${client.head().toString(16)}` } }
     let nonce = chain.nonceAt(client.head())
     while (pool.has(nonce)) nonce++
     return { result: `0x${nonce.toString(16)}` }

@@ -6,7 +6,7 @@ import type { HeadContext } from '#chain/block/head-context.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import { type LinkServer, startLinkServer } from '#link/server.ts'
-import type { PendingSource } from '#link/server-deps.ts'
+import type { LinkHandler, PendingSource } from '#link/server-deps.ts'
 import { createPrng } from '#lib/prng.ts'
 import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'
@@ -37,6 +37,8 @@ export interface StubMaster {
     method: string,
     params: readonly unknown[],
   ) => StubResponse | undefined | Promise<StubResponse | undefined>
+  /** Replaces the stub's own handling of calls, as with a master's real forwarder. */
+  forward?: LinkHandler<undefined>
   changed(): void
 }
 
@@ -79,10 +81,11 @@ export async function startStubMaster(
       ...deps,
       random: createPrng(address),
       log: silent,
-      async forward(lent, { client }) {
+      async forward(lent, work) {
+        if (master.forward !== undefined) return master.forward(lent, work)
         const { method, params } = JSON.parse(fromUtf8(lent)) as { method: string; params: unknown[] }
         master.received.push(method)
-        master.callers.add(client)
+        master.callers.add(work.client)
         const response = await master.respond(method, params)
         const json = JSON.stringify({ jsonrpc: '2.0', id: 1, ...response })
         const isRetry =

@@ -2,6 +2,7 @@
  * Queries about pending transactions: the next nonce of an account, and the status of a transaction. Both
  * combine the pools of all masters' execution clients with the gateway's own transaction tracker.
  */
+import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Hex } from '#lib/bytes.ts'
 import type { ForwardResponse } from '#gateway/forward/master-request.ts'
 import type { CallLimits } from '#gateway/forward/endpoint.ts'
@@ -30,15 +31,15 @@ export async function pendingNonce(
   { forward, tracker }: Deps,
 ): Promise<ForwardResponse | undefined> {
   const responses = await forward.requestAll(
-    { method: 'eth_getTransactionCount', params: [address, 'pending'] },
+    { method: 'eth_getTransactionCount', params: [address, 'pending'], reportHeadFrom: 0 },
     limits,
   )
   const nonces = responses.flatMap(({ kind, json }) => (kind === 'result' ? Number(JSON.parse(json)) : []))
   const nonce = Math.max(...nonces)
   if (!Number.isSafeInteger(nonce)) return responses[0]
-  return result(
-    quantityText(tracker.nextNonce({ from: address.toLowerCase() as Hex, nonce }, limits.caller.client)),
-  )
+  const next = tracker.nextNonce({ from: address.toLowerCase() as Hex, nonce }, limits.caller.client)
+  const source = responses.find(({ kind, json }) => kind === 'result' && Number(JSON.parse(json)) === nonce)
+  return { ...result(quantityText(next)), clientHead: source?.clientHead }
 }
 
 /**
@@ -50,8 +51,24 @@ export async function transactionStatus(
   { searched, ...limits }: CallLimits & { readonly searched: SearchedRange },
   { forward, tracker }: Deps,
 ): Promise<ForwardResponse | undefined> {
+  const responses = await forward.requestAll({ method: 'eth_getTransactionByHash', params: [hash] }, limits)
+  const status = statusFrom(responses, {
+    searched,
+    own: tracker.find(hash.toLowerCase(), limits.caller.client),
+  })
+  // A rejected rebroadcast may be the first sign of a block, and so may the replacement that is inferred from it.
+  if (status === undefined || !/"(refusal|replaced)"/.test(status.json)) return status
+  return { ...status, clientHead: await requestClientHead(forward, limits) }
+}
+
+function statusFrom(
+  responses: readonly ForwardResponse[],
+  {
+    searched,
+    own,
+  }: { readonly searched: SearchedRange; readonly own: ReturnType<TransactionTracker['find']> },
+): ForwardResponse | undefined {
   const method = 'eth_getTransactionByHash'
-  const responses = await forward.requestAll({ method, params: [hash] }, limits)
   const results = responses.filter(({ kind }) => kind === 'result')
   const found = results.flatMap((response) => JSON.parse(atServedHead(method, response, searched).json) ?? [])
   const older = found.find(({ blockHash }) => blockHash != null)
@@ -60,11 +77,20 @@ export async function transactionStatus(
     const finalized = Number(blockNumber) <= searched.head.finalized.number
     return result({ status: 'included', blockNumber, blockHash, finalized })
   }
-  const own = tracker.find(hash.toLowerCase(), limits.caller.client)
   if (own?.status === 'pending') return result({ status: own.status, lane: own.lane, refusal: own.rejection })
   if (found.length > 0 && own?.replacedBy === undefined) return result({ status: 'pending', lane: 'public' })
   if (own !== undefined) return result({ status: own.status, lane: own.lane, replacedBy: own.replacedBy })
   return results.length > 0 ? UNKNOWN : responses[0]
+}
+
+/** Returns the highest head of the execution clients. A master's status would be too late. */
+export async function requestClientHead(
+  forward: Forwarder,
+  limits: CallLimits,
+): Promise<BlockRef | undefined> {
+  const call = { method: 'eth_getBlockTransactionCountByNumber', params: ['latest'], reportHeadFrom: 0 }
+  const heads = (await forward.requestAll(call, limits)).flatMap(({ clientHead }) => clientHead ?? [])
+  return heads.sort((a, b) => b.number - a.number)[0]
 }
 
 export const UNKNOWN = result({ status: 'unknown' })

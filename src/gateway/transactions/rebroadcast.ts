@@ -82,17 +82,14 @@ async function settle({ tracker, router, clock }: Deps, signal: AbortSignal): Pr
 
 async function resend(open: readonly PendingEntry[], deps: Deps, signal: AbortSignal): Promise<void> {
   const { tracker, clock } = deps
-  const due = open
-    .filter(({ lane, sentMs }) => lane === 'public' || clock.nowMs() - sentMs >= PRIVATE_EVERY_MS)
-    .sort((a, b) => a.sentMs - b.sentMs)
-    .slice(0, RESENT_MAX)
+  const due = chooseDue(open, clock.nowMs())
   for (const one of due) {
     if (signal.aborted) return
     // Its sender or a block may have replaced it during this round.
     if (tracker.find(one.hash, one.client) !== one) continue
     one.sentMs = clock.nowMs()
     deps.metrics.transactionsRebroadcast.add(1)
-    const sending = resendOne(one, deps)
+    const sending = resendOne(one, due, deps)
     if (one.lane === 'public') await sending
     else await Promise.race([sending, clock.sleep(RELAY_WAIT_MS)])
   }
@@ -100,8 +97,25 @@ async function resend(open: readonly PendingEntry[], deps: Deps, signal: AbortSi
 /** A hung relay must not delay the public transactions. */
 const RELAY_WAIT_MS = 50
 
-async function resendOne(one: PendingEntry, { lanes, clock }: Deps): Promise<void> {
-  const response = await lanes[one.lane]([one.raw], clock.nowMs() + ROUND_MS)
+/**
+ * Chooses the transactions of one round, in the order of their acceptance. Senders take turns, and each starts at
+ * its lowest nonce, because a client that has lost its pool rejects a blob transaction after a gap.
+ */
+function chooseDue(open: readonly PendingEntry[], nowMs: number): PendingEntry[] {
+  const due = open.filter(({ lane, sentMs }) => lane === 'public' || nowMs - sentMs >= PRIVATE_EVERY_MS)
+  const bySender = Map.groupBy(due, ({ hash, senderNonce }) => senderNonce?.from ?? hash)
+  const chosen = new Set(
+    [...bySender.values()]
+      .map((own) => own.sort((a, b) => (a.senderNonce?.nonce ?? 0) - (b.senderNonce?.nonce ?? 0)))
+      .sort(([a], [b]) => (a?.sentMs ?? 0) - (b?.sentMs ?? 0))
+      .flat()
+      .slice(0, RESENT_MAX),
+  )
+  return due.filter((one) => chosen.has(one))
+}
+
+async function resendOne(one: PendingEntry, batch: object, { lanes, clock }: Deps): Promise<void> {
+  const response = await lanes[one.lane]([one.raw], clock.nowMs() + ROUND_MS, { batch })
   if (response !== undefined && response !== RELAYS_UNREACHABLE)
     one.rejection = errorMessageOf(response)?.slice(0, REJECTION_CHARACTERS_MAX)
 }

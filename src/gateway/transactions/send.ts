@@ -15,8 +15,10 @@ import { gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { Router } from '#gateway/routing/router.ts'
 import { type ForwardResponse, gatewayError } from '#gateway/forward/master-request.ts'
+import type { Forwarder } from '#gateway/forward/forward.ts'
+import { atServedHead, isAbsent } from '#gateway/forward/transaction-lookup.ts'
 import type { Visibility, TransactionTracker } from './tracker.ts'
-import { senderNonceOf } from './raw-transaction.ts'
+import { senderNonceOf, transactionHash } from './raw-transaction.ts'
 import type { Submit } from './submit.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 
@@ -33,10 +35,13 @@ interface Limits {
   readonly caller: Caller
 }
 
+/** The response to a submission, with the client's receipt if the transaction was already in a block. */
+type Sent = ForwardResponse & { readonly receipt?: ForwardResponse }
+
 export interface TransactionSender {
   /**
    * Submits a transaction and returns its hash, or an execution client's rejection. Returns undefined if no
-   * master is available.
+   * master is available. A transaction that a client already has in a block counts as accepted.
    */
   send(params: unknown, limits: Limits): Promise<ForwardResponse | undefined>
   /**
@@ -54,40 +59,61 @@ export function createTransactionSender(deps: {
   readonly lanes: Readonly<Record<Visibility, Submit>>
   readonly tracker: TransactionTracker
   readonly router: Router
+  readonly forward: Forwarder
   readonly clock: Clock
   readonly metrics: GatewayMetrics
 }): TransactionSender {
   const { clock, router } = deps
   const waiting = new FairShareQuota(WAITING_MAX)
 
-  const sendIn = async (lane: Visibility, params: unknown, { untilMs, caller }: Limits) => {
-    const { client } = caller
-    const response = await deps.lanes[lane](params, untilMs, caller)
+  /** Returns the hash and the receipt of a transaction whose nonce is used, if it has used that nonce itself. */
+  const findIncluded = async (params: unknown, limits: Limits): Promise<Sent | undefined> => {
+    const hash = transactionHash(params)
+    const call = { method: 'eth_getTransactionReceipt', params: [hash], isForAllPools: true }
+    const receipt = hash && (await deps.forward.request(call, limits))
+    if (!receipt || receipt.kind !== 'result' || isAbsent(receipt)) return undefined
+    return { kind: 'result', json: JSON.stringify(hash), receipt }
+  }
+
+  const sendIn = async (lane: Visibility, params: unknown, limits: Limits): Promise<Sent | undefined> => {
+    const { untilMs, caller } = limits
+    const { client, explain } = caller
+    // A WebSocket may pass one batch on in several parts, which share their burst.
+    const sender = { client, explain, batch: caller.burst ?? caller, reportHeadFrom: 0 }
+    const reply = await deps.lanes[lane](params, untilMs, sender)
+    const included = reply?.errorKind === 'nonceTooLow' ? await findIncluded(params, limits) : undefined
+    const response = included ?? reply
     const outcome =
       response === undefined ? 'unavailable' : response.kind === 'result' ? 'accepted' : 'rejected'
     deps.metrics.transactionsSent.add(1, { outcome })
     const raw: unknown = Array.isArray(params) ? params[0] : undefined
-    if (response?.kind === 'result' && typeof raw === 'string')
+    if (included === undefined && response?.kind === 'result' && typeof raw === 'string')
       deps.tracker.accept(
         { hash: JSON.parse(response.json), senderNonce: senderNonceOf(params), lane, client },
         raw,
       )
     return response
   }
-  const send: TransactionSender['send'] = (params, limits) =>
+  const send = (params: unknown, limits: Limits): Promise<Sent | undefined> =>
     sendIn(limits.caller.isPrivate ? 'private' : 'public', params, limits)
 
   /**
    * Polls for a receipt and returns its JSON, or undefined if no served block includes the transaction in
    * time.
    */
-  const receiptOf = async (hash: string, limits: Limits): Promise<string | undefined> => {
-    const call = { jsonrpc: '2.0', id: 1, method: 'eth_getTransactionReceipt', params: [hash] }
+  const receiptOf = async ({ json, receipt }: Sent, limits: Limits): Promise<string | undefined> => {
+    const call = { jsonrpc: '2.0', id: 1, method: 'eth_getTransactionReceipt', params: [JSON.parse(json)] }
     const body = utf8(JSON.stringify(call))
     while (clock.nowMs() < limits.untilMs && !limits.caller.signal.aborted) {
       const routed = await router.route(body, { ...limits, minBlock: 0, repeatable: true })
       const found = routed.kind === 'response' ? await resultOf(routed.response) : undefined
       if (found !== undefined && found !== 'null') return found
+      if (receipt !== undefined && routed.kind === 'response') {
+        const status = routed.from.lastStatus()?.status
+        const searched = { head: routed.head, chainFrom: status?.kind === 'status' ? status.chainFrom : 0 }
+        // No replica has the receipts from before its feed.
+        if (!isAbsent(atServedHead(call.method, receipt, searched))) return receipt.json
+      }
       // Wait for the next block, but at most half a second: after a reorg, the next block may have the same
       // number.
       const next = routed.kind === 'response' ? routed.head.head.number + 1 : Number.MAX_SAFE_INTEGER
@@ -110,7 +136,7 @@ export function createTransactionSender(deps: {
         const startMs = clock.nowMs()
         const timeoutMs = Math.max(0, Math.min(wanted, untilMs - SPARE_MS - startMs))
         const hash = JSON.parse(response.json) as string
-        const receipt = await receiptOf(hash, { untilMs: startMs + timeoutMs, caller })
+        const receipt = await receiptOf(response, { untilMs: startMs + timeoutMs, caller })
         if (receipt !== undefined) return { kind: 'result', json: receipt }
         const message = `The transaction was added to the transaction pool but wasn't processed in ${timeoutMs / 1_000}s`
         return gatewayError({ code: NOT_IN_TIME, message, data: hash })

@@ -3,7 +3,9 @@
  * the next block. The clients at the head determine the response. A lagging client accepts nonces that are
  * already used, so its acceptance counts only if no client at the head responds.
  */
+import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Clock } from '#io/clock.ts'
+import type { Link } from '#link/client.ts'
 import type { Caller } from '#link/requests.ts'
 import { FORWARD_HEDGE_MS } from '#gateway/limits.ts'
 import {
@@ -13,8 +15,9 @@ import {
   gatewayError,
 } from '#gateway/forward/master-request.ts'
 import type { MasterSelector } from '#gateway/forward/master-selector.ts'
-import type { Endpoint } from '#gateway/forward/endpoint.ts'
+import type { CallLimits, Endpoint } from '#gateway/forward/endpoint.ts'
 import { CODE } from '#rpc/errors.ts'
+import { DeliveryOrder } from './delivery-order.ts'
 import { senderNonceOf, transactionHash } from './raw-transaction.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 
@@ -34,8 +37,15 @@ const NO_RELAY = gatewayError({
 export type Submit = (
   params: unknown,
   untilMs: number,
-  user?: Pick<Caller, 'client' | 'explain'>,
+  sender: Sender,
 ) => Promise<ForwardResponse | undefined>
+
+export interface Sender extends Pick<Caller, 'client' | 'explain'> {
+  /** Identifies the transactions that each server must receive in order. */
+  readonly batch: object
+  /** Set to 0 if a caller will see a rejection. See `ForwardRequest.reportHeadFrom`. */
+  readonly reportHeadFrom?: number
+}
 
 export function createSubmit({
   masters,
@@ -44,11 +54,12 @@ export function createSubmit({
   readonly masters: MasterSelector
   readonly clock: Clock
 }): Submit {
-  return async (params, untilMs, { client, explain } = {}) => {
+  const order = new DeliveryOrder<Link>()
+  return async (params, untilMs, { client, explain, batch, reportHeadFrom }) => {
     const leading = await masters.wait(masters.atHead, untilMs)
     const [first] = leading
     const links = [...leading, ...masters.alive().filter((link) => !leading.includes(link))]
-    const body = encodeCall('eth_sendRawTransaction', params)
+    const body = encodeCall('eth_sendRawTransaction', params, { reportHeadFrom })
     for (const { member } of links) explain?.(`sent to the execution client of ${member.name}`)
     const responses = links.map((): ForwardResponse | undefined => undefined)
     const changed = new Set<() => void>()
@@ -56,23 +67,32 @@ export function createSubmit({
     let leadingOpen = leading.length
     // Use a fresh signal, so that every master receives the transaction even if the caller disconnects.
     const caller: Caller = { signal: new AbortController().signal, client }
-    for (const [i, link] of links.entries())
-      void requestMaster(link, body, { untilMs, caller, clock }).then((reply) => {
+    const unfinished = new Map<Link, Promise<void>>()
+    for (const [i, link] of links.entries()) {
+      const request = order.send(batch, link, () => requestMaster(link, body, { untilMs, caller, clock }))
+      const finish = (reply: ForwardResponse | undefined): void => {
+        unfinished.delete(link)
         responses[i] = reply && knownIsAccepted(reply, params)
         open--
         if (i < leading.length) leadingOpen--
         for (const check of changed) check()
-      })
+      }
+      unfinished.set(link, request.then(finish))
+    }
 
     /** Returns the best response of the execution clients at the head: an acceptance if there is one. */
     const ofLeading = (): ForwardResponse | undefined => best(responses.slice(0, leading.length))
     // Reads of `pending` go to the first master, so wait for it: a caller that has the hash must find the
-    // transaction counted there.
-    await until(() => open === 0 || (first !== undefined && responses[0]?.kind === 'result'), {
-      changed,
-      clock,
-      timeMs: FORWARD_HEDGE_MS,
-    })
+    // transaction counted there. A batch waits for a slow master only once.
+    const isFirstBehind = first !== undefined && order.isBehind(batch, first)
+    await until(
+      () => open === 0 || isFirstBehind || (first !== undefined && responses[0]?.kind === 'result'),
+      {
+        changed,
+        clock,
+        timeMs: FORWARD_HEDGE_MS,
+      },
+    )
     // A rejection waits for the other clients at the head: a caller that receives it must not find the
     // transaction in a block later.
     const isDecided = (): boolean => {
@@ -81,6 +101,7 @@ export function createSubmit({
       return response.kind === 'result' || leadingOpen === 0 || isNonceUsed(response)
     }
     await until(isDecided, { changed, clock, timeMs: Math.max(0, untilMs - clock.nowMs()) })
+    for (const [link, request] of unfinished) order.precede(batch, link, request)
     const response = ofLeading() ?? best(responses)
     // A client at the head whose response was lost may have accepted it, and a caller that receives a
     // rejection may sign another transaction.
@@ -93,28 +114,38 @@ export function createSubmit({
  * Returns a `Submit` that sends a raw transaction to all private relays and never to a master. The first
  * acceptance is the response.
  */
-export function createPrivateSubmit(relays: readonly Endpoint[]): Submit {
-  return async (params, untilMs, { client, explain } = {}) => {
+export function createPrivateSubmit(
+  relays: readonly Endpoint[],
+  clientHead: (limits: CallLimits) => Promise<BlockRef | undefined>,
+): Submit {
+  const order = new DeliveryOrder<Endpoint>()
+  return async (params, untilMs, { client, explain, batch, reportHeadFrom: from }) => {
     if (relays.length === 0) return NO_RELAY
     if (senderNonceOf(params) === undefined) return UNSIGNED
     explain?.(`sent to ${relays.length} private relays`)
     const accepted = Promise.withResolvers<ForwardResponse>()
     const hash = JSON.stringify(transactionHash(params))
-    const responses = relays.map(async (relay) => {
-      const response = await relay.request('eth_sendRawTransaction', params, {
-        untilMs,
-        caller: { signal: new AbortController().signal, client },
-      })
+    const method = 'eth_sendRawTransaction'
+    const limits = { untilMs, caller: { signal: new AbortController().signal, client } }
+    const requests = relays.map((relay) =>
+      order.send(batch, relay, () => relay.request(method, params, limits)),
+    )
+    const responses = requests.map(async (request) => {
+      const response = await request
       const reply = response && knownIsAccepted(response, params)
       if (reply?.kind !== 'result') return reply
       if (reply.json.toLowerCase() !== hash) return undefined
       accepted.resolve(reply)
       return reply
     })
-    return Promise.race([
-      accepted.promise,
-      Promise.all(responses).then((all) => best(all) ?? RELAYS_UNREACHABLE),
-    ])
+    const all = await Promise.race([accepted.promise.then((reply) => [reply]), Promise.all(responses)])
+    for (const [i, relay] of relays.entries()) order.precede(batch, relay, requests[i] as Promise<unknown>)
+    const response = best(all) ?? RELAYS_UNREACHABLE
+    const relay = relays[all.indexOf(response)]
+    if (response.kind === 'result' || relay === undefined || from === undefined) return response
+    // Many relays serve no blocks. The head of the cluster's own clients is then the best estimate of theirs.
+    const withHead = await relay.withHead({ method, params, from }, response, limits)
+    return withHead ?? { ...response, clientHead: await clientHead(limits) }
   }
 }
 

@@ -13,7 +13,7 @@ import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { ForwardRequest } from '#gateway/forward/master-request.ts'
 import { searchesPool } from '#gateway/forward/transaction-lookup.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import { pendingNonce, type SearchedRange, transactionStatus } from './pending-queries.ts'
+import { pendingNonce, requestClientHead, type SearchedRange, transactionStatus } from './pending-queries.ts'
 import { TransactionTracker } from './tracker.ts'
 import { createRebroadcast } from './rebroadcast.ts'
 import { createTransactionSender } from './send.ts'
@@ -35,7 +35,8 @@ export function startTransactions(
   scope: Scope,
 ) {
   const tracker = new TransactionTracker(deps.clock)
-  const lanes = { public: createSubmit(deps), private: createPrivateSubmit(deps.relays) }
+  const clientHead = (limits: CallLimits) => requestClientHead(deps.forward, limits)
+  const lanes = { public: createSubmit(deps), private: createPrivateSubmit(deps.relays, clientHead) }
   const all = { ...deps, tracker, lanes }
   return {
     ...createTransactionSender(all),

@@ -7,7 +7,8 @@
  * works on it, so the cap also holds for calls that have timed out.
  *
  * A call that cannot be pinned by a block hash carries a block of the served chain (`at`). That block must be canonical on
- * the client before and after the call, or the gateway retries on another master.
+ * the client before and after the call, or the gateway retries on another master. A call that is not pinned at all
+ * asks for the client's head (`reportHeadFrom`), which becomes the block of the response.
  */
 import { fromUtf8 } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
@@ -16,6 +17,7 @@ import type { RpcResponse } from '#rpc/response.ts'
 import { CODE } from '#rpc/errors.ts'
 import { METHODS } from '#rpc/method-table.ts'
 import { forbiddenBecause, hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
+import { mayRevealBlock, type Outcome } from '#rpc/revealed-head.ts'
 import { RESULT_PREFIX, type ClientState } from '#link/codec/master-status.ts'
 import type { CancellableRequest } from '#master/client/cancellable-calls.ts'
 import { isResponseTooLarge, type RpcError, type RpcOutcome } from '#master/client/calls.ts'
@@ -27,6 +29,7 @@ import type { MasterMetrics } from '#master/metrics.ts'
 import { requestAdapted } from '#master/profile/adapt-calls.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
 import { diagnoseError } from './diagnose-error.ts'
+import { createHeadReader } from './head-reader.ts'
 import { ForwardPermits } from './forward-permits.ts'
 import { retryError, type RetryReason } from '#rpc/retry-reasons.ts'
 
@@ -48,6 +51,7 @@ interface Call {
   readonly method?: unknown
   readonly params?: unknown
   readonly at?: { readonly number?: unknown; readonly hash?: unknown }
+  readonly reportHeadFrom?: unknown
 }
 
 export function createForwarder(deps: {
@@ -63,6 +67,15 @@ export function createForwarder(deps: {
   const permits = new ForwardPermits(deps.callsMax)
   /** The proofs requested since the client last refused one, while its profile has none. */
   let sinceRefusedProof: number | undefined
+  const readHead = createHeadReader(client)
+  const withHead = async (response: RpcResponse, call: Call, outcome: Outcome): Promise<RpcResponse> => {
+    const { method, params, reportHeadFrom: from } = call
+    if (typeof from !== 'number') return response
+    const request: ExecutionClient['request'] = (name, values) => client.request(name, values)
+    if (!(await mayRevealBlock({ method: String(method), params, from }, outcome, request))) return response
+    const block = await readHead()
+    return block ? { ...response, block } : retryLater('client_unavailable', 'it reports no head')
+  }
   return async (body, work) => {
     const call = body.length > BODY_BYTES_MAX ? undefined : parse(body)
     if (call === undefined) return failure({ code: -32600, message: 'invalid request' })
@@ -98,16 +111,16 @@ export function createForwarder(deps: {
       const outcome = await diagnoseError(client, own, { method, params: list, hasProofs: !isDoubtedProof })
       if (isDoubtedProof) sinceRefusedProof = isRefusal(outcome) ? 0 : undefined
       if (!(await isOnChain(client, at))) return retryLater('client_on_other_chain')
-      if ('result' in outcome)
-        return toResponse(
-          'responded',
-          `${RESULT_PREFIX}${JSON.stringify(toGethResult(method, outcome.result) ?? null)}}`,
-        )
+      if ('result' in outcome) {
+        const result = toGethResult(method, outcome.result) ?? null
+        const response = toResponse('responded', `${RESULT_PREFIX}${JSON.stringify(result)}}`)
+        return await withHead(response, call, { result })
+      }
       const error = toGethError(method, outcome.error, list)
       const kind = classifyError(error)
       return kind === 'overloaded' || kind === 'unavailable'
         ? retryLater('client_unavailable', error.message)
-        : failure(error)
+        : await withHead(failure(error), call, { error })
     } catch (error) {
       if (faultCode(error) === undefined) throw error
       if (faultCode(error) === 'net/response-too-large') return failure(TOO_LARGE)

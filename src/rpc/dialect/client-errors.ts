@@ -10,7 +10,7 @@ import { fromHex } from '#lib/bytes.ts'
 import { revertMessage } from '#rpc/encode/revert.ts'
 import { CODE, type RpcError } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
-import { ERROR_TABLE, type ErrorKind } from './error-table.ts'
+import { ERROR_TABLE, HEAD_INDEPENDENT, type ErrorKind } from './error-table.ts'
 
 /** Erigon and Nethermind put a category before the reason why their pool rejects a transaction. */
 const POOL_PREFIX =
@@ -42,6 +42,12 @@ export function hasUnknownMessage(error: RpcError): boolean {
 /** Returns true if the client lacks the block, its state or its history. Another client may have them. */
 export function isMissingData(kind: ErrorKind | undefined): boolean {
   return kind === 'unknownBlock' || kind === 'prunedState' || kind === 'prunedHistory'
+}
+
+/** Returns true if an error, in geth's words, says nothing about the client's recent blocks. */
+export function isIndependentOfHead(error: RpcError): boolean {
+  if (['unsupported', 'timeout', 'tooLarge', 'alreadyKnown'].includes(classifyError(error))) return true
+  return HEAD_INDEPENDENT.some((pattern) => pattern.test(messageIn(error)))
 }
 
 /**

@@ -444,9 +444,9 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'a read of a block that the execution client has dropped is not held',
-    file: 'src/gateway/dispatcher.ts',
-    find: 'if (execution.staleHead !== undefined)',
-    replace: 'if (false)',
+    file: 'src/gateway/batch-order.ts',
+    find: 'if (execution.staleHead === undefined) return',
+    replace: 'return',
     caughtBy: ['live'],
     scenario: 'dropped-blocks',
   },

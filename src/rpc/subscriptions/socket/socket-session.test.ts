@@ -132,7 +132,7 @@ test("SocketSession starts a batch's subscriptions before its reads, and respond
   const socket = open()
   const invalid = { jsonrpc: '1.0', id: 7 }
   socket.emitMessage([
-    call(1, 'a'),
+    call(1, 'eth_blockNumber'),
     call(2, 'eth_subscribe', 'newHeads'),
     invalid,
     call(3, 'eth_subscribe', 'x'),
@@ -147,8 +147,36 @@ test("SocketSession starts a batch's subscriptions before its reads, and respond
     responses.map(({ id }) => id),
     [1, 2, 7, 3, 4],
   )
-  assert.deepEqual([responses[0]?.result, responses[4]?.result], ['a', 'b'])
+  assert.deepEqual([responses[0]?.result, responses[4]?.result], ['eth_blockNumber', 'b'])
   assert.equal(notificationsOf(events, responses[1]?.result ?? '').length, 1)
+  await scope.close()
+})
+
+test("SocketSession starts and ends a batch's subscriptions only after the side effects before them", async () => {
+  let sending = Promise.withResolvers<void>()
+  const { open, grow, scope } = rig({
+    response: async (body, caller) => {
+      await sending.promise
+      return echo(body, caller)
+    },
+  })
+  const socket = open()
+  const notification = { jsonrpc: '2.0', method: 'eth_sendRawTransaction' }
+  socket.emitMessage([notification, call(1, 'eth_subscribe', 'newHeads'), call(2, 'eth_chainId')])
+  await grow()
+  sending.resolve()
+  await settle()
+  const [[{ result: id }, last]] = socket.received as [[{ result: string }, unknown]]
+  assert.deepEqual([last, socket.received.length], [result(2, 'eth_chainId'), 1])
+
+  sending = Promise.withResolvers()
+  socket.emitMessage([call(3, 'eth_sendRawTransactionSync'), call(4, 'eth_unsubscribe', id)])
+  await grow()
+  sending.resolve()
+  await settle()
+  await grow()
+  assert.equal(notificationsOf(socket.received, id).length, 1)
+  assert.deepEqual(socket.received.at(-1), [result(3, 'eth_sendRawTransactionSync'), result(4, true)])
   await scope.close()
 })
 
@@ -258,7 +286,7 @@ test('SocketSession loses no event while a slow batch delays the id of its subsc
     response: (...given) => slow.promise.then(() => echo(...given)),
   })
   const socket = open()
-  socket.emitMessage([call(1, 'slow'), call(2, 'eth_subscribe', 'newHeads')])
+  socket.emitMessage([call(1, 'eth_call'), call(2, 'eth_subscribe', 'newHeads')])
   for (let i = 0; i < 6; i++) await grow()
   slow.resolve()
   await settle()

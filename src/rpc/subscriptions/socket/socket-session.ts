@@ -20,7 +20,6 @@ import {
   type BodyHandler,
   asMessage,
   bodyOf,
-  callsIn,
   type MessageText,
   rejectionTexts,
   textsOf,
@@ -29,7 +28,8 @@ import type { Backpressure } from '#rpc/subscriptions/broadcast.ts'
 import type { ChainEvents } from '#rpc/subscriptions/chain-events.ts'
 import type { CloseReason, EventMetrics } from '#rpc/subscriptions/metrics.ts'
 import type { PendingEvents } from '#rpc/subscriptions/pending-events.ts'
-import { SocketSubscriptions, isSubscriptionCall, type SubscriptionResponse } from './socket-subscriptions.ts'
+import { runMessage } from './message-order.ts'
+import { SocketSubscriptions } from './socket-subscriptions.ts'
 
 /** The buffered starts of long responses, across all WebSockets; above it they are streamed without a buffer. */
 const BUFFERED_BYTES_MAX = 128 * 1024 * 1024
@@ -91,8 +91,6 @@ export function sessionDeps(
 }
 
 type Calls = Extract<Body, { kind: 'calls' }>
-/** A response that the session produces itself, or undefined for a call that goes to the handler. */
-type LocalResponse = SubscriptionResponse | undefined
 
 export class SocketSession {
   readonly #socket: ServedWebSocket
@@ -176,22 +174,18 @@ export class SocketSession {
     }
   }
 
-  /**
-   * Handles one message. Its subscriptions start before its other calls are executed, so that no block falls
-   * between them.
-   */
   async #handle({ batch, items }: Calls, bytes: Uint8Array): Promise<void> {
-    const started = items.map(async (item): Promise<LocalResponse> => {
-      if (item.kind === 'rejected') return { json: item.json, newId: undefined }
-      return isSubscriptionCall(item.call) ? this.#subscriptions.handle(item.call) : undefined
+    const caller = {
+      signal: this.#disconnected.signal,
+      client: this.#gate.client,
+      burst: this.#currentBurst(),
+    }
+    const { own, others, response } = await runMessage(items, {
+      subscription: (call) => this.#subscriptions.handle(call),
+      others: (calls) =>
+        this.#deps.handle(calls.length === items.length ? bytes : bodyOf(calls, batch), caller),
     })
-    const burst = this.#currentBurst()
-    const own = await Promise.all(started)
     const newIds = own.flatMap((response) => response?.newId ?? [])
-    const others = callsIn(items.filter((_, i) => own[i] === undefined))
-    const body = others.length === items.length ? bytes : bodyOf(others, batch)
-    const caller = { signal: this.#disconnected.signal, client: this.#gate.client, burst }
-    const response = others.length === 0 ? { jsons: [] } : await this.#deps.handle(body, caller)
     const { texts, sent, release } = await textsOf(response, others, {
       ...caller,
       quota: this.#deps.bufferQuota,

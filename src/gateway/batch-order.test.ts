@@ -1,0 +1,422 @@
+/** A gateway and the masters' real forwarders, in front of execution clients that are ahead of the served head. */
+import '#test/support/wasm.ts'
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { fromUtf8 } from '#lib/bytes.ts'
+import { createForwarder } from '#master/forwarding/forwarder.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
+import type { ResponseItem } from '#rpc/response.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { Wallet } from '#test/e2e/geth/wallet.ts'
+import { openHarness, rpc, type StubHandler } from './testing/harness.ts'
+import type { StubResponse } from './testing/stub-master.ts'
+import { block, headAt, type StubReplica } from './testing/stub-replica.ts'
+import { transactionHash } from './transactions/raw-transaction.ts'
+
+const FEED_FROM = 100
+/** The served head is block 105 at first. */
+const [OLD, NEXT, SIBLING] = [block(95), block(106), block(106, 1)]
+const ADDRESS = `0x${'11'.repeat(20)}`
+const RAW = '0x02c0'
+const SEND = 'eth_sendRawTransaction'
+const RECEIPT = 'eth_getTransactionReceipt'
+/** A call that the stub replica answers itself, with the number of its head. */
+const READ = rpc('eth_getBalance', [ADDRESS, 'latest'])
+const PENDING_NONCE = rpc('eth_getTransactionCount', [ADDRESS, 'pending'])
+
+const failure = (message: string, code = -32000): StubResponse => ({ error: { code, message } })
+const headerOf = ({ number, hash }: BlockRef) => ({ number: quantityText(number), hash })
+const accepted = (raw: unknown): StubResponse => ({ result: transactionHash([raw]) })
+const numberOf = (hash: unknown): string => quantityText(Math.floor(Number(hash) / 16))
+
+/** An execution client. A block's hash also stands for the hash of a transaction in it. */
+class Client {
+  head = NEXT
+  delayMs = (_method: string): number => 1
+  answer: StubHandler = () => ({ result: '0x1' })
+  /** The calls in the order in which they took effect. */
+  readonly calls: [method: string, first: unknown][] = []
+  receipt: unknown = null
+
+  handle(method: string, params: readonly unknown[]): ReturnType<StubHandler> {
+    const [first] = params
+    this.calls.push([method, first])
+    if (method === 'eth_getBlockByNumber' && first !== 'pending')
+      return { result: headerOf(first === 'latest' ? this.head : block(Number(first))) }
+    if (method === 'eth_getBlockByHash') return { result: { number: numberOf(first) } }
+    if (method === 'eth_getTransactionByHash') return { result: { blockNumber: numberOf(first) } }
+    return method === RECEIPT ? { result: this.receipt } : this.answer(method, params)
+  }
+
+  received(method: string): unknown[] {
+    return this.calls.filter(([name]) => name === method).map(([, first]) => first)
+  }
+}
+
+async function rig({ masters = 1, outside }: { masters?: number; outside?: 'upstream' | 'relay' } = {}) {
+  const server = new Client()
+  const stage = await openHarness({
+    replicas: [{ respond: () => undefined, chainFrom: FEED_FROM }],
+    masters: Array(masters).fill(() => undefined),
+    ...(outside && {
+      [outside]: [
+        (method: string, params: readonly unknown[]) =>
+          method === 'eth_chainId' ? { result: '0x539' } : server.handle(method, params),
+      ],
+    }),
+  })
+  const clients = stage.masters.map((master) => {
+    const client = new Client()
+    const request = async (method: string, params: readonly unknown[]) => {
+      await stage.clock.sleep(client.delayMs(method))
+      return (await client.handle(method, params)) as StubResponse
+    }
+    const metrics = createMasterMetrics(createMeterRegistry())
+    master.forward = createForwarder({
+      client: { request },
+      callsMax: 64,
+      clientState: () => 'connected',
+      metrics,
+    })
+    return client
+  })
+  const replica = stage.replicas[0] as StubReplica
+  /** The block that includes the transaction `RAW`. */
+  const chain = { includedIn: Infinity }
+  replica.respond = async (body, { head: { head } }) => {
+    const calls = JSON.parse(fromUtf8(body))
+    const items = [calls].flat().map(({ id, method, params }): ResponseItem => {
+      const text = (result: unknown): string => JSON.stringify({ jsonrpc: '2.0', id, result })
+      const responded = (result: unknown): ResponseItem => ({ kind: 'responded', json: text(result) })
+      if (params[1] === 'latest') return responded(head.number)
+      if (method === 'eth_getHeaderByNumber') return responded(headerOf(block(Number(params[0]))))
+      if (method === RECEIPT && chain.includedIn <= head.number) return responded({ block: chain.includedIn })
+      const at = params[0]?.toBlock && headerOf(head)
+      return { kind: 'forward', request: JSON.stringify({ method, params, at }), otherwise: text(null) }
+    })
+    return { batch: Array.isArray(calls), items, block: head }
+  }
+  /** Sends a body, and returns a function that reports its results or messages, or `held` if it is still waiting. */
+  const start = (body: unknown) => {
+    let outcome: unknown = 'held'
+    void stage.begin(body).then(({ json }) => {
+      const all = [json].flat().map(({ result, error }) => error?.message ?? result)
+      outcome = Array.isArray(json) ? all : all[0]
+    })
+    return async (afterMs = 100): Promise<unknown> => {
+      await stage.clock.advance(afterMs)
+      return outcome
+    }
+  }
+  return { ...stage, clients, client: clients[0] as Client, server, replica, chain, start }
+}
+
+const POOL_ERRORS = [
+  'nonce too low: next nonce 1, tx nonce 0',
+  'nonce too high',
+  'insufficient funds for gas * price + value: balance 0, tx cost 1, overshot 1',
+  'replacement transaction underpriced',
+  'transaction underpriced',
+  'max fee per gas less than block base fee',
+  'exceeds block gas limit',
+  'txpool is full',
+  'in-flight transaction limit reached for delegated accounts',
+  'a reason that no table has',
+]
+
+type Case = readonly [call: ReturnType<typeof rpc>, answer?: StubResponse]
+const byHash = ({ hash }: BlockRef): Case[] => [
+  [rpc('eth_getBlockByHash', [hash, true])],
+  [rpc('eth_getBlockReceipts', [hash]), { result: [{ blockNumber: numberOf(hash) }] }],
+  [rpc('eth_getBlockReceipts', [hash]), { result: [] }],
+  [rpc('eth_getBlockTransactionCountByHash', [hash])],
+  [rpc('eth_getLogs', [{ blockHash: hash }]), { result: [] }],
+  [rpc('eth_getStorageAt', [ADDRESS, OLD.hash, { blockHash: hash }])],
+  [rpc('eth_call', [{}, hash]), failure('execution reverted')],
+  [rpc('debug_getRawBlock', [hash])],
+  [rpc('debug_traceBlockByHash', [hash])],
+  [rpc('debug_traceTransaction', [hash])],
+  [rpc('trace_replayTransaction', [hash, []])],
+  [rpc('eth_getBorBlockReceipt', [hash])],
+]
+const logsUpTo = (toBlock: number) =>
+  rpc('eth_getLogs', [{ fromBlock: '0x1', toBlock: quantityText(toBlock) }])
+
+const REVEALING: readonly Case[] = [
+  ...POOL_ERRORS.flatMap((message): Case[] => [
+    [rpc(SEND, [RAW]), failure(message)],
+    [rpc('eth_sendRawTransactionSync', [RAW]), failure(message)],
+  ]),
+  [PENDING_NONCE],
+  [rpc('eth_getBlockByNumber', ['pending', false])],
+  [rpc('eth_getBalance', [ADDRESS, 'pending'])],
+  [rpc('eth_call', [{}, 'pending'])],
+  [rpc('eth_estimateGas', [{}, { blockNumber: 'pending' }]), failure('insufficient funds for transfer')],
+  [rpc('eth_feeHistory', ['0x1', 'pending', []])],
+  [rpc('eth_fillTransaction', [{ from: ADDRESS }])],
+  [rpc('eth_gasPrice')],
+  ...['status', 'content', 'inspect'].map((name): Case => [rpc(`txpool_${name}`)]),
+  [rpc('txpool_contentFrom', [ADDRESS])],
+  [rpc('eth_getTransactionBySenderAndNonce', [ADDRESS, '0x0'])],
+  [logsUpTo(106), { result: [] }],
+  [logsUpTo(200), failure('block range extends beyond current head block: requested 200, head 106', -32602)],
+  ...byHash(NEXT),
+]
+
+const HARMLESS: readonly Case[] = [
+  [rpc(SEND, [RAW]), accepted(RAW)],
+  [rpc(SEND, [RAW]), failure('already known')],
+  ...['rlp: too short', 'invalid sender', 'intrinsic gas too low', 'oversized data'].map(
+    (message): Case => [rpc(SEND, [RAW]), failure(message)],
+  ),
+  [rpc('net_peerCount')],
+  [rpc(RECEIPT, [NEXT.hash])],
+  [rpc('eth_getTransactionByHash', [NEXT.hash])],
+  [rpc('eth_getRawTransactionByHash', [NEXT.hash])],
+  [rpc('eth_getBlockTransactionCountByHash', [NEXT.hash]), { result: null }],
+  [rpc('eth_getCode', [ADDRESS, 'earliest'])],
+  [rpc('debug_getRawHeader', ['0x1'])],
+  [logsUpTo(105), { result: [] }],
+  ...byHash(OLD),
+]
+
+test('a response that may reveal a block is held until that block is served', async () => {
+  await using stage = await rig()
+  const outcomes = []
+  for (const [call, answer = { result: '0x1' }] of REVEALING) {
+    stage.client.answer = () => answer
+    const outcome = stage.start(call)
+    assert.equal(await outcome(20), 'held', JSON.stringify([call, answer]))
+    outcomes.push({ call, answer, outcome })
+  }
+  await stage.grow()
+  for (const { call, answer, outcome } of outcomes) {
+    const released = await outcome(0)
+    if ('error' in answer) assert.equal(released, answer.error.message)
+    else assert(typeof released === 'object' || released === '0x1', `${call.method}: ${released}`)
+  }
+})
+
+test("a response that reveals no block is not held, and costs no read of the client's head", async () => {
+  await using stage = await rig()
+  for (const [call, answer = { result: '0x1' }] of HARMLESS) {
+    stage.client.answer = () => answer
+    assert.notEqual(await stage.start(call)(), 'held', JSON.stringify([call, answer]))
+  }
+  assert(!stage.client.received('eth_getBlockByNumber').includes('latest'))
+})
+
+test('a held response becomes a retryable error before its deadline', async () => {
+  await using stage = await rig()
+  const { status, json, ms } = await stage.post(PENDING_NONCE)
+  assert.deepEqual([status, json.error.code], [503, -32005])
+  assert.match(json.error.message, /ahead of the served head/)
+  assert(ms > 3_000 && ms < 5_000, `${ms} ms`)
+})
+
+test("calls that finish together share a read of the client's head, which starts after their responses", async () => {
+  await using stage = await rig()
+  const { client } = stage
+  client.head = block(105)
+  client.delayMs = (method) => (method === 'txpool_status' ? 1 : 10)
+  await stage.post(Array(16).fill(rpc('txpool_status')))
+  assert(client.received('eth_getBlockByNumber').length <= 2)
+
+  // The first read has seen block 105, and its response is still on its way.
+  const handle = client.handle.bind(client)
+  client.delayMs = () => 1
+  client.handle = async (...call) => {
+    const response = await handle(...call)
+    if (call[0] === 'eth_getBlockByNumber') await stage.clock.sleep(50)
+    return response
+  }
+  const first = stage.start(rpc('txpool_status'))
+  await stage.clock.advance(20)
+  client.head = NEXT
+  assert.deepEqual([await stage.start(rpc('txpool_status'))(200), await first()], ['held', '0x1'])
+})
+
+test("a call is sent again if the client's head is replaced, but not if the served head only passes it", async () => {
+  for (const [served, nodeHead, expected] of [
+    [SIBLING, SIBLING, transactionHash([RAW])],
+    [block(108), block(108), 'nonce too low'],
+  ] as const) {
+    await using stage = await rig()
+    stage.client.answer = () => (stage.client.head === NEXT ? failure('nonce too low') : accepted(RAW))
+    const outcome = stage.start(rpc(SEND, [RAW]))
+    assert.equal(await outcome(), 'held')
+    stage.client.head = nodeHead
+    stage.replica.apply(headAt(6, served))
+    assert.equal(await outcome(), expected)
+  }
+})
+
+test('a response from a branch that is not served yet waits for the reorg, also below the served head', async () => {
+  await using stage = await rig()
+  stage.client.head = block(104, 1)
+  const outcome = stage.start(PENDING_NONCE)
+  assert.equal(await outcome(500), 'held')
+  stage.replica.apply(headAt(6, stage.client.head))
+  assert.equal(await outcome(), '0x1')
+  assert.equal(stage.client.received(PENDING_NONCE.method).length, 2)
+})
+
+test('a resent transaction that the client has in a block gets its hash at once, or its receipt when it is served', async () => {
+  await using stage = await rig()
+  stage.client.answer = () => failure('nonce too low')
+  stage.client.receipt = { blockNumber: quantityText(NEXT.number) }
+  stage.chain.includedIn = NEXT.number
+  assert.equal(await stage.start(rpc(SEND, [RAW]))(), transactionHash([RAW]))
+  const outcome = stage.start(rpc('eth_sendRawTransactionSync', [RAW]))
+  assert.equal(await outcome(), 'held')
+  await stage.grow()
+  assert.deepEqual(await outcome(), { block: NEXT.number })
+
+  stage.chain.includedIn = Infinity
+  stage.client.receipt = { blockNumber: quantityText(OLD.number) }
+  assert.deepEqual(await stage.start(rpc('eth_sendRawTransactionSync', [RAW]))(), stage.client.receipt)
+  assert.equal(stage.gateway.status().pendingTransactions, 0)
+})
+
+test('the responses of an upstream and of a relay are held until their head is served', async () => {
+  const raw = await new Wallet('sender').sign({})
+  for (const [outside, call, expected] of [
+    ['upstream', rpc('debug_traceTransaction', [NEXT.hash]), 'from outside'],
+    ['relay', rpc('drover_sendPrivateRawTransaction', [raw]), 'nonce too low'],
+  ] as const) {
+    await using stage = await rig({ outside })
+    stage.client.head = block(105)
+    stage.client.answer = () => failure('method not found', -32601)
+    stage.server.answer = () => (outside === 'relay' ? failure(expected) : { result: expected })
+    const outcome = stage.start(call)
+    assert.equal(await outcome(), 'held', outside)
+    await stage.grow()
+    assert.equal(await outcome(), expected)
+  }
+})
+
+test('the reads of a batch move to the block that it reveals, unless they would see a later transaction', async () => {
+  const [rejected, sent] = [rpc(SEND, ['0x01']), rpc(SEND, [RAW])]
+  const hash = transactionHash([RAW])
+  for (const [batch, expected] of [
+    [
+      [READ, PENDING_NONCE, rpc('eth_blockNumber')],
+      [106, '0x1', '0x6a'],
+    ],
+    [
+      [READ, rejected, READ],
+      [106, 'nonce too low', 106],
+    ],
+    [
+      [sent, rejected, READ],
+      [hash, 'nonce too low', 106],
+    ],
+    [
+      [READ, PENDING_NONCE, sent, READ],
+      [105, '0x1', hash, 105],
+    ],
+  ] as const) {
+    await using stage = await rig()
+    stage.client.answer = (method, [raw]) =>
+      method !== SEND ? { result: '0x1' } : raw === RAW ? accepted(raw) : failure('nonce too low')
+    const outcome = stage.start(batch)
+    assert.equal(await outcome(), 'held')
+    assert.equal(stage.client.received(SEND).length, batch.filter(({ method }) => method === SEND).length)
+    await stage.grow()
+    assert.deepEqual(await outcome(), expected)
+    assert(stage.client.received(PENDING_NONCE.method).length <= 1)
+  }
+})
+
+test('a read whose block is replaced is not repeated after a later transaction of its batch', async () => {
+  await using stage = await rig()
+  stage.client.answer = (method, [raw]) => (method === SEND ? accepted(raw) : { result: '0x1' })
+  const outcome = stage.start([PENDING_NONCE, rpc(SEND, [RAW])])
+  await outcome()
+  stage.client.head = SIBLING
+  stage.replica.apply(headAt(6, SIBLING))
+  assert.match(String(await outcome()), /^the execution client is ahead .*,0x/)
+})
+
+test('each side effect of a batch runs between its neighbours, and its reads run concurrently', async () => {
+  await using stage = await rig()
+  const { client } = stage
+  client.head = block(105)
+  let delayMs = 60
+  client.delayMs = (method) => (method === 'eth_getBlockByNumber' ? 0 : (delayMs -= 5))
+  client.answer = (method, [raw]) =>
+    method === SEND ? accepted(raw) : { result: quantityText(client.received(SEND).length) }
+  const reads = [PENDING_NONCE, rpc('txpool_status'), rpc('eth_getRawTransactionByHash', [NEXT.hash])]
+  const { id: _, ...notification } = rpc(SEND, ['0x02'])
+  const { json, ms } = await stage.post([
+    ...reads,
+    rpc(SEND, ['0x01']),
+    notification,
+    ...reads,
+    rpc(SEND, ['0x04']),
+  ])
+  assert.deepEqual(client.received(SEND), ['0x01', '0x02', '0x04'])
+  assert.deepEqual(
+    json.map(({ result }: { result: string }) => result).filter(({ length }: string) => length < 66),
+    ['0x0', '0x0', '0x0', '0x2', '0x2', '0x2'],
+  )
+  assert(ms < 200, `${ms} ms`)
+})
+
+test('only a call that waits for inclusion moves the rest of its batch to a later block', async () => {
+  await using stage = await rig()
+  stage.client.answer = (_, [raw]) => accepted(raw)
+  stage.client.delayMs = () => 100
+  stage.chain.includedIn = 107
+  const outcome = stage.start([
+    READ,
+    rpc(SEND, ['0x01']),
+    READ,
+    rpc('eth_sendRawTransactionSync', [RAW]),
+    READ,
+  ])
+  await stage.grow(20)
+  await stage.grow(300)
+  assert.deepEqual(await outcome(), [105, transactionHash(['0x01']), 105, { block: 107 }, 107])
+})
+
+test('each client receives 200 transactions of a batch in order, and a slow one delays the batch only once', async () => {
+  const raws = Array.from({ length: 200 }, (_, i) => `0x01${(256 + i).toString(16).slice(1)}`)
+  for (const slow of [0, 1]) {
+    await using stage = await rig({ masters: 2 })
+    for (const [i, client] of stage.clients.entries()) {
+      let count = 0
+      client.answer = (_, [raw]) => accepted(raw)
+      client.delayMs = () => (i === slow && count++ % 64 === 0 ? 400 : 1)
+    }
+    const outcome = stage.start(raws.map((raw) => rpc(SEND, [raw])))
+    assert.deepEqual(
+      await outcome(700),
+      raws.map((raw) => transactionHash([raw])),
+    )
+    await stage.clock.advance(2_000)
+    for (const client of stage.clients) assert.deepEqual(client.received(SEND), raws)
+
+    for (const client of stage.clients) client.calls.length = 0
+    await stage.grow()
+    await stage.clock.advance(2_000)
+    for (const client of stage.clients)
+      assert.deepEqual(client.received(SEND), raws.slice(0, 64), 'rebroadcast')
+  }
+})
+
+test('the waits of many rejections in one batch overlap', async () => {
+  await using stage = await rig()
+  const { client } = stage
+  client.answer = () => {
+    client.head = block(client.head.number + 1)
+    return failure('nonce too high')
+  }
+  const outcome = stage.start(Array(20).fill(rpc(SEND, [RAW])))
+  await outcome(200)
+  assert.equal(client.received(SEND).length, 20)
+  stage.replica.apply(headAt(6, client.head))
+  assert.deepEqual(await outcome(), Array(20).fill('nonce too high'))
+})

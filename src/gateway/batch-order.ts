@@ -1,0 +1,231 @@
+/**
+ * Runs the calls of a body in geth's order, and at one block (P8 in docs/promises.md).
+ *
+ * A call with a side effect runs after the calls before it and before those after it. The reads between two such
+ * calls run concurrently. A read that depends only on the body's head cannot observe the order, so all of those run
+ * together as soon as one call needs that head. Only a call that waits for inclusion ends this section of the body,
+ * and the next one is bound to a new head.
+ *
+ * Responses that are ahead of the served head are held at the end of their section (forward/hold.ts), so that their
+ * waits overlap and no transaction is delayed. The reads are then repeated at the new head, unless they would see the
+ * effect of a later call there.
+ */
+import type { HeadContext } from '#chain/block/head-context.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
+import type { BatchExecution, DispatcherDeps, RequestLimits } from './batch-execution.ts'
+import { type Call, failure, isSettled, type Settled } from './forward/calls.ts'
+import { readsPending } from './forward/forward.ts'
+import type { Hold } from './forward/hold.ts'
+import { searchesPool } from './forward/transaction-lookup.ts'
+import { FORWARD_CONCURRENCY } from './limits.ts'
+import type { RouteResult } from './routing/router.ts'
+
+const CLIENT_AHEAD = retryError('client_ahead')
+const WAITS_FOR_INCLUSION = /^eth_send\w*Sync$/
+const SENDS_TRANSACTION = /^(eth_send|drover_sendPrivate)/
+
+export interface BatchContext extends Pick<DispatcherDeps, 'holds' | 'devNodeOverride'> {
+  readonly execution: BatchExecution
+  readonly limits: RequestLimits
+  /** Sends calls to a replica at the head that a new request would get. */
+  readonly route: (calls: readonly Call[]) => Promise<RouteResult>
+}
+
+/**
+ * Settles each item of a body.
+ *
+ * @returns the responses in the order of the items and, if none was read at the body's head, the head that they waited for
+ */
+export async function runInOrder(
+  items: readonly (Call | Settled)[],
+  context: BatchContext,
+): Promise<{ readonly settled: readonly Settled[]; readonly head: HeadContext | undefined }> {
+  const calls = items.filter((item): item is Call => !isSettled(item))
+  const responses = new Map<Call, Settled>()
+  const hold = context.holds.open(context.limits)
+  let head: HeadContext | undefined
+  try {
+    for (const section of splitWhere(calls, ({ method }) => WAITS_FOR_INCLUSION.test(method))) {
+      if (responses.size > 0) leaveBurst(context.limits)
+      head = await new Section(section, responses, { ...context, hold }).run()
+    }
+  } finally {
+    hold.close()
+  }
+  return { settled: items.map((item) => (isSettled(item) ? item : (responses.get(item) as Settled))), head }
+}
+
+/** Consecutive calls that are read at one block. */
+class Section {
+  readonly #calls: readonly Call[]
+  readonly #toReplicas: readonly Call[]
+  readonly #responses: Map<Call, Settled>
+  readonly #context: BatchContext & { readonly hold: Hold }
+
+  constructor(
+    calls: readonly Call[],
+    responses: Map<Call, Settled>,
+    context: BatchContext & { readonly hold: Hold },
+  ) {
+    this.#calls = calls
+    this.#toReplicas = calls.filter(({ where }) => where === 'replica')
+    this.#responses = responses
+    this.#context = context
+  }
+
+  /** Settles the calls. If all their responses were held, returns the head at which they were released. */
+  async run(): Promise<HeadContext | undefined> {
+    const steps = splitWhere(this.#calls, (call, next) => hasSideEffect(call) || hasSideEffect(next))
+    let isBound = false
+    for (const step of steps) {
+      if (!isBound && step.some(({ where }) => where !== 'master')) {
+        isBound = true
+        await this.#bind(step)
+      }
+      await this.#settle(step.filter((call) => !this.#responses.has(call)))
+    }
+    if (!this.#calls.some((call) => this.#clientHeadOf(call)) || !(await this.#holdResponses()))
+      return undefined
+    if (this.#calls.every((call) => this.#clientHeadOf(call))) return this.#context.hold.releasedAt
+    if (await this.#mayAdvance()) {
+      await this.#readAgain()
+      await this.#holdStaleReads()
+      await this.#holdResponses()
+    }
+    return undefined
+  }
+
+  /** Fixes the head before any further side effect, by running the reads that may still move it. */
+  async #bind(step: readonly Call[]): Promise<void> {
+    const { execution, route, devNodeOverride } = this.#context
+    execution.bind(
+      this.#toReplicas.length === 0 ? undefined : await route(this.#toReplicas),
+      this.#toReplicas,
+    )
+    const isDue = new Set(step)
+    const isPinned = (call: Call): boolean => !readsPool(call) && !devNodeOverride.isActive(call)
+    await this.#settle(
+      this.#calls.filter((call) => !hasSideEffect(call) && (isDue.has(call) || isPinned(call))),
+    )
+    await this.#holdStaleReads()
+  }
+
+  async #holdStaleReads(): Promise<void> {
+    const { execution, hold } = this.#context
+    if (execution.staleHead === undefined) return
+    await hold.whileStale(execution.staleHead, async () => {
+      await this.#readAgain()
+      return execution.staleHead
+    })
+  }
+
+  /** Waits until no response reveals a block that is not served. Returns false if one had to be replaced by an error. */
+  async #holdResponses(): Promise<boolean> {
+    const { execution, hold } = this.#context
+    let lastEffect = this.#lastEffect()
+    let isComplete = true
+    for (const [i, call] of this.#calls.entries()) {
+      if (this.#clientHeadOf(call) === undefined) continue
+      // A second read must not see the effect of a later call, and a second effect must not happen.
+      const mayRepeat = hasSideEffect(call) ? !this.#tookEffect(call) : i > lastEffect
+      const askAgain = () => (mayRepeat ? execution.settle(call) : undefined)
+      const released = await hold.untilServed(this.#responses.get(call) as Settled, askAgain)
+      this.#responses.set(call, released ?? failure(call, CLIENT_AHEAD))
+      isComplete &&= released !== undefined
+      if (this.#tookEffect(call)) lastEffect = Math.max(lastEffect, i)
+    }
+    return isComplete
+  }
+
+  /** Returns true if a response has revealed a block after the section's head, and no side effect depends on that head. */
+  async #mayAdvance(): Promise<boolean> {
+    const at = (await this.#context.execution.boundTo()).head?.head
+    const isAhead = (call: Call): boolean => {
+      const block = this.#clientHeadOf(call)
+      return at !== undefined && block !== undefined && block.number >= at.number && block.hash !== at.hash
+    }
+    const firstRead = this.#calls.findIndex((call) => !hasSideEffect(call) || call.where !== 'master')
+    return this.#calls.some(isAhead) && this.#lastEffect() < firstRead
+  }
+
+  /** Binds the section to the current head, and repeats the reads since the last side effect that depend on a head. */
+  async #readAgain(): Promise<void> {
+    const { execution, route, limits } = this.#context
+    leaveBurst(limits)
+    const routed = this.#toReplicas.length === 0 ? undefined : await route(this.#toReplicas)
+    if (routed !== undefined && routed.kind !== 'response') return
+    execution.rebind(routed)
+    const reads = this.#calls.slice(this.#lastEffect() + 1).filter((call) => {
+      if (hasSideEffect(call) || !this.#responses.has(call)) return false
+      const block = this.#clientHeadOf(call)
+      return block === undefined ? call.where !== 'master' : block.hash !== routed?.head.head.hash
+    })
+    for (const call of reads) {
+      const { json } = this.#responses.get(call) as Settled
+      if (typeof json === 'object' && 'cancel' in json) json.cancel()
+    }
+    await this.#settle(reads)
+  }
+
+  async #settle(calls: readonly Call[]): Promise<void> {
+    await mapInChunks(calls, async (call) =>
+      this.#responses.set(call, await this.#context.execution.settle(call)),
+    )
+  }
+
+  #clientHeadOf(call: Call): Settled['clientHead'] {
+    return this.#responses.get(call)?.clientHead
+  }
+
+  #lastEffect(): number {
+    return this.#calls.findLastIndex((call) => this.#tookEffect(call))
+  }
+
+  /** Of the responses to a transaction, only a rejection comes with the client's head. */
+  #tookEffect(call: Call): boolean {
+    const isRejected = SENDS_TRANSACTION.test(call.method) && this.#clientHeadOf(call) !== undefined
+    return hasSideEffect(call) && this.#responses.has(call) && !isRejected
+  }
+}
+
+function hasSideEffect({ repeatable }: Call): boolean {
+  return !repeatable
+}
+
+/** Returns true if the result of a read may change when a transaction is sent. */
+function readsPool({ method, params, where }: Call): boolean {
+  return (
+    where === 'master' ||
+    searchesPool(method) ||
+    /^(txpool_|eth_fillTransaction$|drover_transactionStatus$)|BySenderAndNonce$|pending/i.test(method) ||
+    readsPending(method, params)
+  )
+}
+
+/** Lets the body be bound to a later head than the WebSocket messages that arrived with it. */
+function leaveBurst({ caller }: RequestLimits): void {
+  if (caller.burst !== undefined) caller.burst.head = undefined
+}
+
+/** Splits calls into runs, between each two neighbours for which `isBoundary` is true. */
+function splitWhere(calls: readonly Call[], isBoundary: (call: Call, next: Call) => boolean): Call[][] {
+  const runs: Call[][] = []
+  for (const call of calls) {
+    const run = runs.at(-1)
+    if (run === undefined || isBoundary(run.at(-1) as Call, call)) runs.push([call])
+    else run.push(call)
+  }
+  return runs
+}
+
+/** Maps the items in order, at most `FORWARD_CONCURRENCY` at a time. */
+export async function mapInChunks<T, U>(
+  items: readonly T[],
+  work: (item: T) => Promise<U> | U,
+): Promise<U[]> {
+  if (items.length === 1) return [await work(items[0] as T)]
+  const out: U[] = []
+  for (let at = 0; at < items.length; at += FORWARD_CONCURRENCY)
+    out.push(...(await Promise.all(items.slice(at, at + FORWARD_CONCURRENCY).map(work))))
+  return out
+}
