@@ -20,6 +20,7 @@ import {
   ON_OTHER_CHAIN,
   readForwardRequest,
   TOO_LARGE,
+  UPSTREAM_DOWN,
   type ForwardRequest,
 } from './forward/master-request.ts'
 import { clusterCapabilities } from './forward/capabilities.ts'
@@ -33,14 +34,10 @@ import {
 } from './forward/cold-calls.ts'
 import type { Holds } from './forward/hold.ts'
 import { derivedFrom } from './forward/read-ahead.ts'
-import { oldestBlockOf, WITH_TRIE } from './routing/referral.ts'
+import { oldestBlockOf } from './routing/referral.ts'
 import type { Links } from './routing/links.ts'
 import type { GatewayMetrics } from './metrics.ts'
-import {
-  atServedHead,
-  needsMasterToConfirmAbsence,
-  mayBeFalseNegative,
-} from './forward/transaction-lookup.ts'
+import { atServedHead, needsMasterToConfirmAbsence } from './forward/transaction-lookup.ts'
 import type { ResponseCache } from './cache/cache.ts'
 import { UNKNOWN } from './transactions/pending-queries.ts'
 import { type NonceRequest, nonceRequestOf } from './transactions/next-nonce.ts'
@@ -50,12 +47,13 @@ import type { RouteResult, Router } from './routing/router.ts'
 import { gatewayLimits } from './limits.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import { type Origin, originAtMaster, originOfForward, originOfItem, reasonOf } from './forward/origin.ts'
+import { prefersFallback } from './forward/fallback.ts'
+import type { Coverage } from './routing/coverage.ts'
 
 const FORWARDED_BYTES_MAX = gatewayLimits.forwardedBytesMax.value
 /** How often a body is repeated so that a replica can fetch the state of a call that the client has failed. */
 const REFETCHES_MAX = 3
 const TIMED_OUT = { code: -32002, message: 'request timed out' }
-const NO_MASTER = retryError('no_master')
 const NO_REPLICA = retryError('no_replica')
 const BELOW_MIN = retryError('below_min_block')
 const OVERLOADED = retryError('gateway_busy')
@@ -86,6 +84,7 @@ export interface DispatcherDeps {
   readonly transactions: Transactions
   readonly cache: ResponseCache
   readonly links: Links
+  readonly coverage: Coverage
   readonly clock: Clock
   readonly metrics: GatewayMetrics
   /** Reports memory pressure. See MemoryGuard. */
@@ -259,42 +258,41 @@ export class BatchExecution {
     if (response !== undefined || !request.hasFallback)
       this.#forwards.set(call, originOfForward(reasonOf(request), response))
     if (response === OUT_OF_MEMORY) return failure(call, LOW_MEMORY)
+    if (response === UPSTREAM_DOWN) return failure(call, retryError('no_upstream'))
     if (response === ON_OTHER_CHAIN) {
       this.staleHead = head
-      response = undefined
+      return request.hasFallback
+        ? { json: item.otherwise }
+        : failure(call, retryError('client_on_other_chain'))
     }
+    const { coverage, links } = this.#deps
     // A master that is down now is expected to return, so the replica's error is not final.
-    const isTransient = () => this.#deps.links.members('master').length > 0 && isFinalError(item.otherwise)
+    const isTransient = () => coverage.expectsMaster() && isFinalError(item.otherwise)
     if (
       response === undefined &&
       (needsMasterToConfirmAbsence(call.method) || nonceRequestOf(request) || isTransient())
     )
-      return failure(call, NO_MASTER)
+      return failure(call, coverage.masterError())
     const isHeld = request.held === true || request.isAtReplica === true
     const fallback = { json: item.otherwise, retryLater: isRetryable(item.otherwise) }
     if (this.#deps.devNodeOverride.isActive(call)) {
       // A dev node may have reverted to a block before the served head.
       if (isMissingData(response?.errorKind) && isHeld) response = await this.#forwardRead(call)
     } else if (response !== undefined && request.held === true) {
-      if (isStale({ call, request }, response, head)) this.staleHead = head
-      else if (fallback.retryLater && mayDifferWhenWarm(call, response)) {
+      if (isStale({ call, request }, response, head)) {
+        this.staleHead = head
+        return fallback.retryLater ? fallback : failure(call, retryError('client_left_block'))
+      }
+      if (fallback.retryLater && mayDifferWhenWarm(call, response)) {
         this.#forwards.set(call, originOfForward(reasonOf(request)))
         const json = await executeOnReplica(call, { ...this.#limits, head }, this.#deps)
         if (json !== undefined) return { json }
         await this.#repeatIfClientLeft(head)
       } else if (fallback.retryLater && mayTraceAtNextHead(call, this.#deps.links.all('master')))
         await this.#repeatIfClientLeft(head)
-      else if (response.errorKind === 'prunedState' && WITH_TRIE.has(call.method) && !request.isAtReplica)
-        return this.#forwardedResponse(call, response) // no fetched state lets the replica serve it later
     }
-    // If no execution client has a block that the replica has, the gap is temporary: a client will import the
-    // block, or the replica will fetch the state.
-    if (
-      response === undefined ||
-      response.errorKind === 'unsupported' ||
-      (isMissingData(response.errorKind) && isHeld) ||
-      mayBeFalseNegative(request, response)
-    )
+    const masters = links.all('master')
+    if (response === undefined || prefersFallback(request, response, { ...fallback, masters }))
       return fallback
     return this.#forwardedResponse(call, atServedHead(call.method, response, searched))
   }
@@ -308,7 +306,7 @@ export class BatchExecution {
   async #fromMaster(call: Call, send?: Transactions['send']): Promise<Settled> {
     this.#forwards.set(call, originAtMaster(call, this.#limits.caller))
     const response = await (send?.(call.params, this.#limits) ?? this.#forward(call))
-    if (response === undefined) return failure(call, NO_MASTER)
+    if (response === undefined) return failure(call, this.#deps.coverage.masterError())
     if (response.isOwn && response.kind === 'error')
       return failure(call, JSON.parse(response.json) as RpcError)
     if (!response.isOwn) this.#hasMasterResponse = true

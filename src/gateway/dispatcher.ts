@@ -54,7 +54,8 @@ export function createDispatcher(deps: DispatcherDeps): Dispatcher {
     dispatch(input, limits) {
       if (input.kind === 'calls')
         return serveBlockNumber(deps, input, limits) ?? dispatchCalls(deps, input, { limits })
-      if (deps.devNodeOverride.isActive()) return parseAndDispatch(deps, input, { limits })
+      if (deps.devNodeOverride.isActive() || deps.coverage.lacksPart)
+        return parseAndDispatch(deps, input, { limits })
       const finish = (routed: RouteResult): DispatchResult | string | Promise<DispatchResult> => {
         // A response without a block means that the body had no calls.
         const isRead = routed.kind === 'response' && routed.response.block !== undefined
@@ -105,7 +106,7 @@ async function dispatchCalls(
   given: Calls,
   { limits, early }: DispatchOptions,
 ): Promise<DispatchResult> {
-  const calls = applyPolicy(given, [deps.forwardLists, limits.caller.forwardLists ?? {}])
+  const calls = applyPolicy(given, [deps.forwardLists, limits.caller.forwardLists ?? {}], deps.coverage)
   if (calls.items.some(readsFilterLogs))
     return dispatchCalls(deps, await withLogCalls(deps, calls, limits), { limits })
   const toReplicas = calls.items.filter((item): item is Call => !isSettled(item) && item.where === 'replica')

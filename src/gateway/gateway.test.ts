@@ -272,7 +272,8 @@ test('a lookup of a transaction in no block goes to a master, and never returns 
     await scope.close()
     return response
   }
-  assert.equal((await request({})).error.code, -32005)
+  assert.match((await request({})).error.message, /--masters/)
+  assert.equal((await request({ 'a:1': () => undefined })).error.code, -32005)
   assert.equal((await request({ 'a:1': () => ({ result: null }) })).result, null)
   const ahead = { hash: HASH, blockNumber: '0x70', blockHash: `0x${'1'.repeat(64)}`, transactionIndex: '0x0' }
   assert.equal(

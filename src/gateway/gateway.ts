@@ -66,6 +66,7 @@ import { createStatusPush, type StatusPush } from '#gateway/status/status-push.t
 import { createStatusTimestamps } from '#gateway/status/status-timestamps.ts'
 import { createPublicCondition } from '#telemetry/condition-table.ts'
 import { CallMetrics } from './call-metrics.ts'
+import { Coverage } from './routing/coverage.ts'
 
 /** Response buffers of 32 KiB kept for reuse (16 MiB). */
 const POOLED_CHUNKS_MAX = 512
@@ -245,7 +246,8 @@ function openLinks(
       ...deps,
       chunks: createBufferPool(CHUNK_BYTES, POOLED_CHUNKS_MAX),
       onStatus(link, status) {
-        const { devNodeOverride, pending } = listeners()
+        const { devNodeOverride, pending, coverage } = listeners()
+        coverage.check()
         times.recordMemberState(link.group, status.kind === 'status' ? status.phase : status.client.state)
         devNodeOverride.onStatus(link, status)
         if (status.kind === 'status') publicCondition.update(link.address, status.conditions)
@@ -300,7 +302,8 @@ function startReads(options: GatewaySettings, deps: MonitoredDeps & ClusterView,
   const read = createReader(false)
   const eventMetrics = createEventMetrics(deps.meter)
   const events = createChainEvents({ request: createReader(true), clock, log, metrics: eventMetrics }, scope)
-  return { pending, filterCache, heads, router, read, eventMetrics, events }
+  const coverage = new Coverage({ ...deps, usesGossip: deps.unlisted !== undefined })
+  return { coverage, pending, filterCache, heads, router, read, eventMetrics, events }
 }
 
 /** Starts the forwarding of transactions, and of other calls that replicas cannot serve. */
@@ -366,6 +369,7 @@ function createDispatch(options: GatewaySettings, components: Components) {
     devNodeOverride,
     transactions,
     links,
+    coverage: components.coverage,
     clock,
     metrics,
     isShort,

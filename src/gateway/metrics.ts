@@ -17,6 +17,8 @@ export const GATEWAY_CONDITIONS = [
   'gateway/head-stalled',
   'gateway/no-lease',
   'gateway/feed-missing',
+  'gateway/no-masters',
+  'gateway/part-missing',
   'client/state-changed',
 ] as const satisfies readonly ConditionCode[]
 export type GatewayConditions = Conditions<(typeof GATEWAY_CONDITIONS)[number]>

@@ -33,6 +33,11 @@ export const RETRY_REASONS = {
     cause: 'The call needs an execution client, and no master with a working client responded.',
     remedy: 'Check the masters and their clients in `drover status`.',
   },
+  no_upstream: {
+    message: 'no upstream is available for this request',
+    cause: 'No replica or execution client has the data, and an upstream that may have it did not respond.',
+    remedy: "Check the gateway's log for the failing upstreams.",
+  },
   no_relay: {
     message: 'no private relay responded',
     cause: 'All private relays failed or timed out. The transaction may have reached one of them.',
@@ -86,13 +91,13 @@ export const RETRY_REASONS = {
   },
   not_synced: {
     message: 'data not available: not synced to this replica, and no execution client has responded',
-    cause: 'The call reads state or blocks from before the feed, and no execution client could supply them.',
+    cause: 'The call reads state that has not changed since the feed began. The replica is fetching it.',
     remedy: 'Check the masters in `drover status`. After state sync, replicas need no client for state.',
   },
   tagged_state_pruned: {
     message: 'the state of the safe or finalized block has been pruned on this replica',
-    cause: 'Finality lags by more blocks than the replica keeps state for.',
-    remedy: 'Check the consensus client, or keep more state history.',
+    cause: "The replica has finalized a later block than the gateway's, and has pruned the state below it.",
+    remedy: 'Check whether the served head is stalled.',
   },
   trace_state: {
     message: 'the state for a trace was not fetched in time',
@@ -120,6 +125,12 @@ export const RETRY_REASONS = {
     message: 'the execution client is ahead of the served head',
     cause:
       'The response depends on a block that was not served before the deadline, or that a reorg has removed.',
+    remedy: 'Check the lag in `drover status`.',
+  },
+  client_left_block: {
+    message: "the execution client no longer has the served head's block or state",
+    cause:
+      'The client has reorged, or has pruned that state, and the served head did not follow before the deadline.',
     remedy: 'Check the lag in `drover status`.',
   },
   response_interrupted: {

@@ -4,6 +4,8 @@
  * This table is the only source of their texts. `/ready`, the gauge `drover_<role>_condition`, the log and
  * `drover status` all read it, so an operator sees the same name everywhere.
  */
+import { assert } from '#lib/assert.ts'
+
 export interface Condition {
   /** The log message when the condition starts, and the text that `/ready` returns. */
   readonly message: string
@@ -38,6 +40,14 @@ export const CONDITIONS = {
       "see the log for the reason; fence the master that published the frame, or install a fixed release and remove the store's directory",
     ready: 'unready',
     level: 'error',
+  },
+  'replica/no-masters': {
+    message:
+      'the replica cannot fetch state from before its feed: reads of that state need an execution client',
+    resolved: 'the replica can fetch missing state',
+    remedy: 'start the replica with --masters',
+    ready: 'ready',
+    level: 'warn',
   },
   'store/disk-low': {
     message: 'the disk is full: block writes are paused',
@@ -136,6 +146,21 @@ export const CONDITIONS = {
       'check the quorum of the control store, and that each gateway can reach the --group-listen address of the others',
     ready: 'unready',
     level: 'error',
+  },
+  'gateway/no-masters': {
+    message: 'the gateway has no masters: transactions and the reads that need an execution client fail',
+    resolved: 'the gateway has a master',
+    remedy:
+      'list the link addresses of the masters in --masters or --members-file, or start a master with --join',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'gateway/part-missing': {
+    message: 'no replica stores one part of the chain: the calls that read it fail',
+    resolved: 'the replicas store all parts of the chain',
+    remedy: 'add a replica with --serve all, or one each with --serve state and --serve index',
+    ready: 'ready',
+    level: 'warn',
   },
   'maintenance/overdue': {
     message: 'maintenance of an execution client is taking longer than announced',
@@ -269,13 +294,14 @@ export function conditionText(code: string): string {
 }
 
 /** Encodes conditions as a bit set in table order, for memory that threads share. */
-export function conditionBits(codes: readonly ConditionCode[]): number {
-  return codes.reduce((bits, code) => bits | (1 << CODES.indexOf(code)), 0)
+export function conditionBits(codes: readonly ConditionCode[]): bigint {
+  assert(CODES.length < 64, 'a bit set fits into a signed 64-bit cell')
+  return codes.reduce((bits, code) => bits | (1n << BigInt(CODES.indexOf(code))), 0n)
 }
 
 /** Decodes a bit set from {@link conditionBits}. */
-export function conditionsIn(bits: number): readonly ConditionCode[] {
-  return CODES.filter((_, at) => (bits & (1 << at)) !== 0)
+export function conditionsIn(bits: bigint): readonly ConditionCode[] {
+  return bits === 0n ? [] : CODES.filter((_, at) => (bits & (1n << BigInt(at))) !== 0n)
 }
 
 /**

@@ -11,6 +11,7 @@ import type { ForwardLists } from '#link/requests.ts'
 import type { ForwardResponse } from './master-request.ts'
 import { forwardingError } from './policy.ts'
 import type { Origin } from './origin.ts'
+import type { Coverage } from '#gateway/routing/coverage.ts'
 
 export type Call = RpcCall & Pick<Method, 'where' | 'repeatable'>
 
@@ -64,9 +65,11 @@ export function failure(call: RpcCall, error: RpcError): Settled {
   return call.notification ? {} : { json: errorText(call.idText, error), ...(retryLater && { retryLater }) }
 }
 
-/** Replaces the calls that the forwarding policy rejects with their errors. */
-export function applyPolicy(calls: Calls, lists: readonly ForwardLists[]): Calls {
-  const errors = calls.items.map((item) => (isSettled(item) ? undefined : forwardingError(item, lists)))
+/** Replaces the calls that the forwarding policy rejects, or that no replica is set up for, with their errors. */
+export function applyPolicy(calls: Calls, lists: readonly ForwardLists[], coverage?: Coverage): Calls {
+  const errors = calls.items.map((item) =>
+    isSettled(item) ? undefined : (forwardingError(item, lists) ?? coverage?.partError(item.method)),
+  )
   if (errors.every((error) => error === undefined)) return calls
   const items = calls.items.map((item, i) => (errors[i] ? failure(item as Call, errors[i]) : item))
   return { ...calls, items }

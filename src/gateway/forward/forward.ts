@@ -20,6 +20,7 @@ import {
   encodeCall,
   ON_OTHER_CHAIN,
   toForwardResponse,
+  UPSTREAM_DOWN,
   type ForwardResponse,
   type ForwardRequest,
 } from './master-request.ts'
@@ -82,7 +83,12 @@ export function createForwarder(deps: {
     if (readsPending(method, params) || (reply !== undefined && isConclusive(reply))) return reply
     if (deps.isShort?.()) return undefined
     const outside = await deps.upstreams(call, { untilMs, caller })
-    if (outside !== undefined) return outside === 'unreachable' ? undecided : outside
+    if (outside === 'unreachable') {
+      // Only a call that a replica has passed on has a reason. The gateway's own calls expect no such response.
+      const isLastResort = call.reason !== undefined && (reply !== undefined || masters.count() === 0)
+      return undecided ?? (isLastResort && !call.hasFallback ? UPSTREAM_DOWN : undefined)
+    }
+    if (outside !== undefined) return outside
     // The execution client of a master that did not respond may have the transaction or the block.
     const needed = needsMasterToConfirmAbsence(method)
       ? masters.count()

@@ -106,6 +106,9 @@ export async function requestMaster(
 /** The response if the block `at` is not on the execution client's chain. It is never sent to a caller. */
 export const ON_OTHER_CHAIN = gatewayError(retryError('client_on_other_chain'))
 
+/** The response if only an upstream may have the result, and it did not respond. */
+export const UPSTREAM_DOWN = gatewayError(retryError('no_upstream'))
+
 /**
  * Encodes a call as a JSON-RPC request body.
  *

@@ -122,6 +122,11 @@ export class Links {
     return this.#members[role]
   }
 
+  /** Returns how the member at this address described itself when it last connected. */
+  memberAt(address: string): Member | undefined {
+    return this.#knownMembers.get(address)
+  }
+
   /**
    * Returns the name that the member at this address had when it last connected, or the address if it never
    * has.

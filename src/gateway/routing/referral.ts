@@ -20,7 +20,7 @@ const REFERRALS_MAX = 3
 /** Replicas with the same history window prune at slightly different times. */
 const PRUNING_SKEW_BLOCKS = 8
 /** Methods that only a replica with a state trie serves. */
-export const WITH_TRIE: ReadonlySet<string> = new Set(['eth_getProof', 'eth_simulateV1'])
+const WITH_TRIE: ReadonlySet<string> = new Set(['eth_getProof', 'eth_simulateV1'])
 
 export interface ReplicaResponse {
   readonly response: RpcResponse
@@ -73,8 +73,10 @@ export async function referCalls(
   }
   // Do not forward these calls to a master: no replica has checked them against the served chain, and the
   // execution client would receive all reads.
-  for (const { index } of open.filter(lacksItsPart))
-    items[index] = { kind: 'retry', json: (items[index] as Referred).otherwise }
+  for (const { index, call, part } of open.filter(lacksItsPart)) {
+    const error = retryError('no_replica_with_data', `${call.method} needs --serve ${part}`)
+    items[index] = { kind: 'retry', json: errorText(call.idText, error) }
+  }
   return { response: { ...first.response, items }, from }
 }
 

@@ -102,7 +102,7 @@ test('replicas that each store one part share a batch at one head, and a missing
   await stage.replicas[1]?.port.close()
   assert.equal((await stage.post(rpc('eth_getLogs'))).status, 503)
   const { json } = await stage.post(batch)
-  assert.deepEqual([json[0].result, json[1].error.message], ['state', 'not here'])
+  assert.deepEqual([json[0].result, json[1].error.code], ['state', -32005])
 })
 
 test('a call that no execution client can serve goes to the first capable upstream, and the response is marked', async () => {
@@ -147,7 +147,7 @@ test('an upstream that leaves the served chain during a by-number call is ignore
       : { result: method === 'eth_getLogs' ? [] : { hash: hashes.shift() } }
   await using stage = await openHarness({ replicas: [cannot], upstream: [ofChain('0x539', respond)] })
   assert.deepEqual((await stage.post(rpc('eth_getLogs'))).json.result, [])
-  assert.equal((await stage.post(rpc('eth_getLogs'))).json.error.message, 'not here')
+  assert.match((await stage.post(rpc('eth_getLogs'))).json.error.message, /^no upstream is available/)
   assert.equal((await stage.post(OLD_BALANCE)).json.error.message, 'no plan for ••••')
 })
 

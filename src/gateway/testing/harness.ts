@@ -125,7 +125,7 @@ function asReplica(respond: StubHandler): StubReplica['respond'] {
     const at = call.method === 'eth_getLogs' ? { number: '0x69', hash: headAt(5).head.hash } : undefined
     return {
       kind: 'forward',
-      request: JSON.stringify({ ...call, at }),
+      request: JSON.stringify({ ...call, at, reason: 'old_block' }),
       otherwise: text({ error: { code: -32000, message: 'not here' } }),
     }
   }

@@ -27,7 +27,7 @@ export const RELAYS_UNREACHABLE = gatewayError(retryError('no_relay'))
 const UNSIGNED = gatewayError({ code: CODE.invalidParams, message: 'not a signed transaction' })
 const NO_RELAY = gatewayError({
   code: CODE.server,
-  message: 'this gateway has no private relay: the transaction was not sent',
+  message: 'this gateway has no private relay (--private-relays): the transaction was not sent',
 })
 
 /**

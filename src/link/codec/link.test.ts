@@ -8,6 +8,7 @@ import { concatBytes, joinParts, utf8 } from '#lib/bytes.ts'
 import { type BufferPool, createBufferPool } from '#lib/buffer-pool.ts'
 import { Fault } from '#lib/fault.ts'
 import {
+  encodeResponse,
   type ResponseCollector,
   CHUNK_BYTES,
   COLLECTED_BYTES_MAX,
@@ -247,6 +248,7 @@ test('decodeToCaller rejects a head move with too many blocks', () => {
 const json = fc.string({ unit: 'grapheme', maxLength: 300 })
 const item: fc.Arbitrary<LinkItem> = fc.oneof(
   record({ kind: fc.constant('responded'), json }),
+  record({ kind: fc.constant('responded'), json, usedClient: fc.constant(true) }),
   record({ kind: fc.constant('silent') }),
   record({ kind: fc.constant('forward'), request: json, otherwise: json }),
   record({ kind: fc.constant('retry'), json }),
@@ -326,6 +328,14 @@ test('ResponseCollector reuses the chunks of freed or dropped responses', () => 
       assert.equal(free.size, made.length, 'what was read')
     }
   assert(made.length > 8 && made.length < 20)
+})
+
+test('a caller with link version 1 receives no usedClient flag', () => {
+  const plain = { kind: 'responded', json: '1' } as const
+  const encode = (item: LinkItem, version?: number) =>
+    encodeResponse({ batch: false, items: [item] }, undefined, version)
+  assert.deepEqual(encode({ ...plain, usedClient: true }, 1), encode(plain))
+  assert.notDeepEqual(encode({ ...plain, usedClient: true }), encode(plain))
 })
 
 test('an encoded item has the same wire format as its JSON text', () => {

@@ -150,11 +150,12 @@ const RETENTION_SECONDS = 3
  */
 export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
   const numbers = new BigInt64Array(buffer)
-  const get = (field: keyof typeof FIELDS): number => Number(Atomics.load(numbers, FIELDS[field]))
-  const set = (field: keyof typeof FIELDS, value: number): void =>
+  const load = (field: keyof typeof FIELDS): bigint => Atomics.load(numbers, FIELDS[field])
+  const get = (field: keyof typeof FIELDS): number => Number(load(field))
+  const set = (field: keyof typeof FIELDS, value: number | bigint): void =>
     void Atomics.store(numbers, FIELDS[field], BigInt(value))
   const conditions = (): readonly ConditionCode[] =>
-    conditionsIn(get('conditions') | get('stateSyncConditions'))
+    conditionsIn(load('conditions') | load('stateSyncConditions'))
   const ahead = (): number => (get('applied') < get('aheadUntil') ? get('aheadNumber') : 0)
   return {
     sequence: () => get('sequence'),
@@ -175,8 +176,8 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     setReady: () => set('ready', 1),
     conditions,
     shownCondition() {
-      const bits = get('conditions') & SHOWN_BITS
-      return bits === 0 ? undefined : conditionsIn(bits)[0]
+      const bits = load('conditions') & SHOWN_BITS
+      return bits === 0n ? undefined : conditionsIn(bits)[0]
     },
     forksRevision: () => get('forks'),
     incrementForksRevision: () => set('forks', get('forks') + 1),

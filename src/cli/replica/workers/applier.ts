@@ -107,6 +107,8 @@ await runThread('applier', async ({ scope, onCommand }) => {
         sharedStatus: progress,
         onApplier: (next) => (applier = next),
         restore,
+        hasNoStateSource:
+          options.masters.length === 0 && stateSyncPort === undefined && restore === undefined,
         compress,
         clock,
         log,

@@ -396,7 +396,7 @@ test('calls that need an execution client are forwarded with a fallback response
     assert.equal(item?.kind, 'forward', JSON.stringify(question))
     const { reason, ...request } = JSON.parse(item.request)
     assert.deepEqual(request, pending)
-    assert.notEqual(toForwardReason(reason), 'other', request.method)
+    assert.notEqual(toForwardReason(reason), 'other', item.request)
     assert.deepEqual(JSON.parse(item.otherwise), { jsonrpc: '2.0', id: 1, ...(otherwise as object) })
   }
   function serverError(message: string) {
@@ -413,9 +413,12 @@ test('a head whose state is pruned yields notHeld instead of being forwarded at 
   assert.deepEqual(await request(latest, { head: second }), { kind: 'notHeld' })
   assert.equal(result((await items(latest, { head: third }))[0]), '0x3')
 
-  const [item] = await items(call('eth_getBalance', alice, 'finalized'), {
-    head: { ...third, finalized: second.head },
-  })
+  const atFinalized = () =>
+    items(call('eth_getBalance', alice, 'finalized'), { head: { ...third, finalized: second.head } })
+  // As on a replica whose feed began after the finalized block.
+  assert.equal((await atFinalized())[0]?.kind, 'forward')
+  write((writer) => writer.setFinality({ safe: third.head, finalized: third.head, verified: third.head }))
+  const [item] = await atFinalized()
   assert.equal(item?.kind, 'retry')
   assert.deepEqual(error(item), {
     code: -32005,

@@ -169,7 +169,7 @@ function forwardUnstored(call: Call, context: RpcContext): CallResponse {
     call,
     {
       reason: 'not_stored',
-      error: retryError('no_replica_with_data', `${call.method} needs --serve ${part}`),
+      error: { code: CODE.server, message: `${call.method} needs a replica with --serve ${part}` },
     },
     part === 'all' ? forwardedRequest(call, context) : plainRequest(call),
   )

@@ -100,7 +100,9 @@ export function noTrie(
   { snapshot }: Pick<RpcContext, 'snapshot'>,
   needed: 'proofs' | 'state roots',
 ): ForwardRequired {
-  const remedy = snapshot.hasPartialState ? 'send the request to a gateway that has --masters' : 'see --trie'
+  const remedy = snapshot.hasPartialState
+    ? 'they need a gateway that has --masters, and an execution client that serves them'
+    : 'see --trie'
   const message = `${needed} require the state trie, which this replica does not store (${remedy})`
   return new ForwardRequired({ reason: 'no_trie', error: { code: CODE.server, message } })
 }
@@ -130,8 +132,8 @@ export class DeadlineExceeded extends Error {
 }
 
 /**
- * Thrown by a handler if the state of the served safe or finalized block is pruned. The call is not
- * forwarded, because an execution client would resolve these tags to other blocks.
+ * Thrown by a handler if the state of the served safe or finalized block is pruned because this replica has
+ * finalized a later one. The next served head has that one.
  */
 export class TaggedStatePruned extends Error {
   override name = 'TaggedStatePruned'
@@ -392,7 +394,9 @@ function stateNumber(context: RpcContext, selector: BlockSelector): number {
   }
   const { snapshot, head } = context
   if (number < snapshot.historyFrom) {
-    if (selector.kind === 'tag' && selector.tag !== 'earliest') throw new TaggedStatePruned(number)
+    const isOutdated = snapshot.heads.finalized.number >= snapshot.historyFrom
+    if (selector.kind === 'tag' && selector.tag !== 'earliest' && isOutdated)
+      throw new TaggedStatePruned(number)
     const range = `${snapshot.historyFrom} to ${head.head.number}`
     const reason =
       snapshot.historyFrom > head.head.number

@@ -47,6 +47,8 @@ export interface FollowDeps extends Omit<ApplierDeps, 'moved'> {
   readonly openLog: () => Promise<RecordLog>
   /** Starts a thread that reads ahead while the store is far behind, if a CPU core is available for it. */
   readonly startReader?: StartReader
+  /** True if no option lets this replica get the state from before an attached feed. */
+  readonly hasNoStateSource?: boolean
   /** The memory usage of this process. */
   readonly memory?: Pick<Memory, 'read'>
   /** Called with each new applier, through which other tasks on this thread write to the store. */
@@ -113,6 +115,7 @@ export async function followFeed(
           signal,
         )
         forks.updateConditions()
+        conditions.set('replica/no-masters', deps.hasNoStateSource === true && store.hasPartialState())
         applier = new Applier(options, { ...deps, moved, forks }, start)
         sharedStatus.setSequence(start.sequence)
         deps.onApplier?.(applier)

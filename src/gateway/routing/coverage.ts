@@ -1,0 +1,83 @@
+/**
+ * Detects what the gateway's members cannot serve however long a caller waits: there is no master, or no replica
+ * stores a part of the chain. The calls that need it get a final error that names the option, and the gateway
+ * reports a condition.
+ *
+ * Members that are discovered by gossip can join at any time, so with gossip the errors stay retryable.
+ */
+import { covers } from '#chain/part.ts'
+import type { Clock } from '#io/clock.ts'
+import { CODE, type RpcError } from '#rpc/errors.ts'
+import { partReadBy } from '#rpc/method-parts.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
+import type { GatewayConditions } from '#gateway/metrics.ts'
+import type { Links } from './links.ts'
+
+const CHECK_INTERVAL_MS = 1_000
+/** The time that gossip gets to discover the members after a start. */
+const DISCOVERY_MS = 10_000
+/** Traces that must look up their transaction in the index before an execution client can serve them. */
+const BY_TRANSACTION = /^(debug_traceTransaction|trace_(transaction|get|replayTransaction))$/
+const MASTER_DOWN = retryError('no_master')
+const NO_MASTERS: RpcError = {
+  code: CODE.server,
+  message: 'this request needs an execution client, and the gateway has no masters: start it with --masters',
+}
+
+export class Coverage {
+  readonly #deps: CoverageDeps
+  #missingPart: 'state' | 'index' | undefined
+  #nextCheckMs: number
+
+  constructor(deps: CoverageDeps) {
+    this.#deps = deps
+    this.#nextCheckMs = deps.clock.nowMs() + (deps.usesGossip ? DISCOVERY_MS : 0)
+  }
+
+  /** Updates the conditions. Call it whenever a member sends its status. */
+  check(): void {
+    const { links, clock, conditions, usesGossip } = this.#deps
+    const nowMs = clock.nowMs()
+    if (nowMs < this.#nextCheckMs) return
+    this.#nextCheckMs = nowMs + CHECK_INTERVAL_MS
+    // A replica that has never connected may store anything.
+    const held = links.members('replica').map((address) => links.memberAt(address)?.holds ?? 'all')
+    const part = (['state', 'index'] as const).find(
+      (needed) => held.length > 0 && !held.some((own) => covers(own, needed)),
+    )
+    this.#missingPart = usesGossip ? undefined : part
+    conditions.set('gateway/part-missing', part !== undefined, { part })
+    conditions.set('gateway/no-masters', links.members('master').length === 0)
+  }
+
+  /** True if some methods have a `partError`. */
+  get lacksPart(): boolean {
+    return this.#missingPart !== undefined
+  }
+
+  /** Returns the error for a method that reads a part of the chain which no replica stores. */
+  partError(method: string): RpcError | undefined {
+    const part = this.#missingPart
+    if (part === undefined || part !== (BY_TRANSACTION.test(method) ? 'index' : partReadBy(method)))
+      return undefined
+    const message = `${method} needs a replica with --serve ${part} or --serve all, and the gateway has none`
+    return { code: CODE.server, message }
+  }
+
+  /** Returns false if no master can come without a change of the configuration. */
+  expectsMaster(): boolean {
+    return this.#deps.usesGossip || this.#deps.links.members('master').length > 0
+  }
+
+  /** Returns the error for a call that needs an execution client and has reached none. */
+  masterError(): RpcError {
+    return this.expectsMaster() ? MASTER_DOWN : NO_MASTERS
+  }
+}
+
+interface CoverageDeps {
+  readonly links: Pick<Links, 'members' | 'memberAt'>
+  readonly clock: Clock
+  readonly conditions: GatewayConditions
+  readonly usesGossip: boolean
+}
