@@ -16,6 +16,7 @@ import { SNAPSHOT_TIMEOUT_MS } from '#telemetry/metrics/thread-collector.ts'
 import { CONDITIONS } from '#telemetry/condition-table.ts'
 import { type Method, METHODS } from '#rpc/method-table.ts'
 import { type Signature, signatureOf, TYPES } from '#rpc/signature.ts'
+import { renderForwardedMethods } from './docs-pass-through.ts'
 import { alerts, SEVERITIES } from './monitoring/alerts.ts'
 import { declaredMetrics, type Metric, rolesWith } from './monitoring/metrics.ts'
 
@@ -183,7 +184,7 @@ This page lists the JSON-RPC methods that Drover supports. It is generated from 
 In the last column, "client" is a master's execution client. Where it is listed with "replica", it serves only what no
 replica has: pending state, its transaction pool, and data older than the feed. That requires a gateway that is linked
 to a master. Over a WebSocket, Drover also supports \`eth_subscribe\`, \`eth_unsubscribe\` and \`debug_subscribe\`
-([subscriptions](subscriptions.md)).
+([subscriptions](subscriptions.md)). A gateway also [passes through](pass-through.md) the client's other read-only methods.
 
 | method | parameters | result | description | served by |
 |---|---|---|---|---|
@@ -242,6 +243,7 @@ const GENERATED = {
   'docs/limits.md': renderLimits,
   'docs/metrics.md': renderMetrics,
   'docs/rpc.md': renderRpc,
+  'docs/forwarded-methods.md': renderForwardedMethods,
 }
 
 /** Reports stale generated pages and mismatched error codes, for `npm run check`. */

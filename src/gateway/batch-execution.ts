@@ -24,6 +24,7 @@ import {
   type ForwardRequest,
 } from './forward/master-request.ts'
 import { clusterCapabilities } from './forward/capabilities.ts'
+import { clusterModules } from './forward/modules.ts'
 import type { Forwarder } from './forward/forward.ts'
 import type { DevNodeOverride } from './forward/dev-node-override.ts'
 import {
@@ -242,6 +243,11 @@ export class BatchExecution {
   ): Promise<Settled> {
     if (call.method === 'eth_capabilities')
       return success(call, clusterCapabilities(item.otherwise, this.#deps.links.all('master')))
+    if (call.method === 'rpc_modules') {
+      const offered = await this.#forward({ method: call.method, hasFallback: true })
+      const lists = [this.#deps.forwardLists, this.#limits.caller.forwardLists ?? {}]
+      return success(call, clusterModules(item.otherwise, offered, lists))
+    }
     const status = from.lastStatus()?.status
     const searched = { head, chainFrom: status?.kind === 'status' ? status.chainFrom : 0 }
     const request: ForwardRequest = {

@@ -9,6 +9,7 @@ import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { classifyError, isIndependentOfHead, isMissingData } from '#rpc/dialect/client-errors.ts'
 import type { RpcError } from './errors.ts'
 import { methodOf } from './method-table.ts'
+import { PASS_THROUGH } from './pass-through/table.ts'
 
 /** A JSON-RPC response, with its error in geth's words. */
 export interface Outcome {
@@ -20,7 +21,7 @@ export interface Outcome {
 type Request = (method: string, params: readonly unknown[]) => Promise<Outcome | undefined>
 
 const HASH = /^0x[\da-f]{64}$/i
-const BY_TRANSACTION = /Transaction(Error)?$|^trace_get$/
+const BY_TRANSACTION = /Transaction$|^trace_get$/
 /** Methods whose result, or its first item, has the number of the requested block. */
 const NAMES_ITS_BLOCK = /^(eth_get(Block|Header|Transaction|Logs)|trace_)/
 
@@ -41,7 +42,11 @@ export async function mayRevealBlock(
   if (error === undefined ? result === null : isMissingData(classifyError(error))) return false
   const number =
     (NAMES_ITS_BLOCK.test(method) ? numberIn(result) : undefined) ??
-    (await lookUp(hash, BY_TRANSACTION.test(method) ? 'transaction' : 'block', request))
+    (await lookUp(
+      hash,
+      PASS_THROUGH.get(method)?.blocks[0]?.by ?? (BY_TRANSACTION.test(method) ? 'transaction' : 'block'),
+      request,
+    ))
   return number === undefined ? error === undefined : number >= from
 }
 
@@ -60,8 +65,13 @@ export async function requestHead(request: Request): Promise<BlockRef | undefine
 
 /** Returns the hash of the one block or transaction that a call reads. */
 function hashIn(method: string, params: unknown): string | undefined {
-  if (!Array.isArray(params)) return undefined
-  const index = methodOf(method)?.block?.index
+  const known = methodOf(method)
+  if (!Array.isArray(params) || known === undefined) return undefined
+  const passed = PASS_THROUGH.get(method)
+  const [only, ...more] = passed?.blocks ?? []
+  // Such a call may read other blocks than the one whose hash it has.
+  if (passed && (passed.readsHead || only === undefined || only.field || more.length > 0)) return undefined
+  const index = (only ?? known.block)?.index
   const hashes = (index === undefined ? params : [params[index]])
     .map((value): unknown => value?.blockHash ?? value)
     .filter((value) => typeof value === 'string' && HASH.test(value))

@@ -37,12 +37,9 @@ export const DEVIATIONS = {
   'client-version': ({ request }) => request.method === 'web3_clientVersion',
   /** The two support different block ranges, but report them in the same format. */
   capabilities: ({ request, ours }) => request.method === 'eth_capabilities' && ours.error === undefined,
-  /**
-   * A standalone replica reports that it has no pending block. A gateway forwards to a master, except for raw
-   * blocks.
-   */
+  /** A standalone replica reports that it has no pending block. A gateway forwards to a master. */
   pending: ({ request, ours, by }) =>
-    (by === 'replica' || request.method.startsWith('debug_')) &&
+    by === 'replica' &&
     jsonText(request.params).includes('"pending"') &&
     /^pending (block|state) is not available$/.test(ours.error?.message ?? ''),
   /** A standalone replica has no transaction pool. A gateway forwards to a master's execution client. */

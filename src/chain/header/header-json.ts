@@ -31,10 +31,20 @@ const KNOWN = new Set([
  */
 export function headerFromJson(value: unknown): Header {
   const json = jsonObject(value, 'a block')
-  const header = headerFromFields({ ...requiredFields(json), ...laterFields(json) })
+  const header = unverifiedHeaderFromJson(json)
   const claimed = jsonHash(json['hash'], 'hash')
   if (header.hash !== claimed) throw mismatch(json, header, claimed)
   return header
+}
+
+/**
+ * Decodes a header whatever its `hash` field says, as for a pending block, which has no hash.
+ *
+ * @throws Fault chain/malformed
+ */
+export function unverifiedHeaderFromJson(value: unknown): Header {
+  const json = jsonObject(value, 'a block')
+  return headerFromFields({ ...requiredFields(json), ...laterFields(json) })
 }
 
 function requiredFields(json: JsonObject): HeaderFields {

@@ -134,6 +134,25 @@ test('a WebSocket inherits the allowed methods, rate limit and lane of its key, 
   assert.equal(edge.socket.closed[0]?.[0], 1008)
 })
 
+test("a key's lists decide what is forwarded, over HTTP and WebSocket", async () => {
+  const script = rpc('l2_trace', [{ tracer: '{fault(){},result(){}}' }])
+  await using edge = await rig({ forwardMethods: ['l2_trace', 'jsTracers'], denyMethods: ['txpool_*'] })
+  assert.equal(await edge.status('', UPGRADE), 101)
+  for (const [call, expected] of [
+    [script, /"result":"0x1"/],
+    [rpc('txpool_status'), /-32601.*--deny-methods/],
+  ] as const) {
+    assert.match((await edge.send(call)).body, expected)
+    edge.socket.emitMessage(call)
+    await edge.clock.advance(1)
+    assert.match(JSON.stringify(edge.socket.received.at(-1)), expected)
+  }
+  edge.accounts.set(new Map([['shop', { forwardMethods: ['l2_trace'], digest: hashApiKey(KEY) }]]))
+  assert.equal(edge.socket.closed[0]?.[0], 1008)
+  assert.match((await edge.send(script)).body, /JavaScript tracers are off/)
+  assert.deepEqual(edge.masters[0]?.received, ['l2_trace', 'l2_trace'])
+})
+
 test('the audit log records transactions and rejections by request id, and never a key', async () => {
   await using edge = await rig({})
   await edge.send(BALANCE)

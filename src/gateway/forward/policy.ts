@@ -124,8 +124,8 @@ function problemOf(entry: string, flag: string, forwarded: readonly string[]): s
     return 'Drover serves it by itself. To restrict callers, use `allow` or `deny` of an API key (docs/edge.md)'
   const isUnknownDenial = flag === '--deny-methods' && !forwarded.includes(entry)
   if (entry.includes('*'))
-    return 'it matches nothing in docs/pass-through.md. Other methods are forwarded only by their exact name'
+    return 'it matches nothing in docs/forwarded-methods.md. Other methods are forwarded only by their exact name'
   // Denying what is forbidden anyway does no harm. Any other unknown name is probably a typo.
-  if (isUnknownDenial) return reason === undefined ? 'it is not in docs/pass-through.md' : undefined
+  if (isUnknownDenial) return reason === undefined ? 'it is not in docs/forwarded-methods.md' : undefined
   return reason && `it ${reason}, so it is never forwarded`
 }

@@ -64,6 +64,7 @@ export function methodsMatching(pattern: string): string[] {
   return [...DEFAULTS.keys()].filter((name) => matches(pattern, name))
 }
 
+/** Returns true if a name equals a pattern, or starts with what precedes its final `*`. */
 export function matches(pattern: string, method: string): boolean {
   return pattern.endsWith('*') ? method.startsWith(pattern.slice(0, -1)) : method === pattern
 }

@@ -14,7 +14,13 @@ export interface RpcError {
   readonly message: string
   readonly data?: unknown
 }
-export type RpcOutcome = { readonly result: unknown } | { readonly error: RpcError }
+export type RpcOutcome =
+  | {
+      readonly result: unknown
+      /** The result for JSON.stringify, if `result` has rounded an integer. */
+      readonly exact?: unknown
+    }
+  | { readonly error: RpcError }
 
 export interface CallTracker {
   /**
@@ -92,7 +98,10 @@ export function createCallTracker(
           ),
         )
       // Some proxies send `"error":null` alongside a result.
-      else pendingCall.settle(response.error ? { error: response.error } : { result: response.result })
+      else
+        pendingCall.settle(
+          response.error ? { error: response.error } : { result: response.result, ...exactResult(text) },
+        )
     },
     failAll(fault) {
       for (const call of pending.values()) call.fail(fault)
@@ -154,4 +163,16 @@ function parse(text: string): Message | undefined {
   } catch {
     return undefined // not JSON: the caller reports it if it belongs to a call
   }
+}
+
+/** Parsing with a reviver is slow. Configs, which are what has such integers, are far shorter. */
+const EXACT_CHARACTERS_MAX = 65_536
+
+/** Keeps the digits of integers above 2^53, such as mainnet's terminal total difficulty. */
+function exactResult(text: string): { readonly exact: unknown } | undefined {
+  if (text.length > EXACT_CHARACTERS_MAX || !/[:,[]\d{16,}[,}\]]/.test(text)) return undefined
+  const { rawJSON } = JSON as unknown as { rawJSON(text: string): unknown }
+  const revive = (_: string, value: unknown, { source }: { readonly source: string }): unknown =>
+    typeof value === 'number' && !Number.isSafeInteger(value) ? rawJSON(source) : value
+  return { exact: (JSON.parse(text, revive as never) as Message).result }
 }

@@ -109,6 +109,16 @@ test('ExecutionClient does not mistake a response for a notification, or a null 
   )
 })
 
+test('ExecutionClient keeps the digits of a large integer for forwarding', async () => {
+  await using incarnation = running(() => undefined)
+  await incarnation.waitForHeads(1)
+  const outcome = incarnation.client.request('debug_chainConfig', [])
+  await new Promise(setImmediate)
+  const config = '{"chainId":1,"terminalTotalDifficulty":58750000000000000000000}'
+  incarnation.sockets[0]?.deliver(`{"id":${incarnation.seen.at(-1)?.id},"result":${config}}`)
+  assert.equal(JSON.stringify(((await outcome) as { exact?: unknown }).exact), config)
+})
+
 test('ExecutionClient times out a call without a response and releases its permit', async () => {
   await using incarnation = running(({ method }) => (method === 'good' ? { result: 1 } : undefined), 20)
   const { client, waitForHeads } = incarnation

@@ -7,16 +7,10 @@ import { assert } from '#lib/assert.ts'
 import { forbiddenBecause } from '#rpc/pass-through/forbidden.ts'
 
 const MASTER_METHODS: ReadonlySet<string> = new Set([
-  'web3_clientVersion',
   'eth_chainId',
-  'net_version',
   'eth_blockNumber',
-  'eth_capabilities',
   'eth_subscribe',
   'eth_syncing',
-  'debug_executionWitness',
-  'debug_executionWitnessByBlockHash',
-  'eth_createAccessList',
   // Only dev nodes have these.
   'anvil_nodeInfo',
   'hardhat_metadata',
@@ -35,10 +29,18 @@ const MASTER_METHODS: ReadonlySet<string> = new Set([
   'admin_removePeer',
 ])
 
+/** Drover answers these for callers, but replicas and gateways build their answers from the client's. */
+const FOR_THE_CLUSTER = ['eth_capabilities', 'net_version', 'rpc_modules', 'web3_clientVersion']
+
+/** Returns true if a gateway or a replica may have the master call this method. */
+export function isForwardable(method: string): boolean {
+  return forbiddenBecause(method) === undefined || FOR_THE_CLUSTER.includes(method)
+}
+
 /** Asserts that `method` is allowlisted here, or is one that may be forwarded. */
 export function assertIpcMethod(method: string): void {
   assert(
-    MASTER_METHODS.has(method) || forbiddenBecause(method) === undefined,
+    MASTER_METHODS.has(method) || isForwardable(method),
     'a master calls only allowlisted methods over IPC',
   )
 }

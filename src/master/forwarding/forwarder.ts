@@ -15,8 +15,9 @@ import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { LinkHandler } from '#link/server-deps.ts'
 import type { RpcResponse } from '#rpc/response.ts'
 import { CODE } from '#rpc/errors.ts'
-import { METHODS } from '#rpc/method-table.ts'
-import { forbiddenBecause, hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
+import { methodOf } from '#rpc/method-table.ts'
+import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import { hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
 import { mayRevealBlock, type Outcome } from '#rpc/revealed-head.ts'
 import { RESULT_PREFIX, type ClientState } from '#link/codec/master-status.ts'
 import type { CancellableRequest } from '#master/client/cancellable-calls.ts'
@@ -24,6 +25,7 @@ import { isResponseTooLarge, type RpcError, type RpcOutcome } from '#master/clie
 import type { ExecutionClient } from '#master/client/client.ts'
 import { classifyError, isMissingData, methodNotFound, toGethError } from '#rpc/dialect/client-errors.ts'
 import { toGethResult } from '#rpc/dialect/client-results.ts'
+import { isForwardable } from '#master/client/ipc-allowlist.ts'
 import { masterLimits } from '#master/limits.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import { requestAdapted } from '#master/profile/adapt-calls.ts'
@@ -34,10 +36,8 @@ import { ForwardPermits } from './forward-permits.ts'
 import { retryError, type RetryReason } from '#rpc/retry-reasons.ts'
 
 const BODY_BYTES_MAX = masterLimits.forwardBodyBytesMax.value
-/** Replicas call the first to trace blocks, and a gateway the others while it has no replica. */
-const FOR_THE_CLUSTER = ['eth_capabilities', 'net_version', 'web3_clientVersion']
 /**
- * Methods whose response or run time a caller can make arbitrarily large. Like all pass-through methods, they get a
+ * Methods whose response or run time a caller can make arbitrarily large. Like heavy pass-through methods, they get a
  * dedicated connection: closing it cancels the call, and an oversized response, which closes a WebSocket, fails no
  * other call.
  */
@@ -81,8 +81,7 @@ export function createForwarder(deps: {
     if (call === undefined) return failure({ code: -32600, message: 'invalid request' })
     const { method, params, at } = call
     if (typeof method !== 'string') return failure({ code: -32600, message: 'invalid request' })
-    if (forbiddenBecause(method) !== undefined && !FOR_THE_CLUSTER.includes(method))
-      return failure(methodNotFound(method))
+    if (!isForwardable(method)) return failure(methodNotFound(method))
     const list = params ?? []
     // Use geth's message, because other clients word this error differently.
     if (!Array.isArray(list)) return failure({ code: -32602, message: 'non-array args' })
@@ -100,9 +99,7 @@ export function createForwarder(deps: {
       if (stateNow !== 'connected') return retryLater('client_unavailable', stateNow)
       metrics.forwardedCalls.add(1)
       if (!(await isOnChain(client, at))) return retryLater('client_on_other_chain')
-      const isDedicated =
-        cancellableRequest !== undefined &&
-        (UNBOUNDED_RESPONSE.test(method) || !Object.hasOwn(METHODS, method))
+      const isDedicated = cancellableRequest !== undefined && isUnbounded(method)
       const request: ExecutionClient['request'] = (name, values) =>
         isDedicated
           ? cancellableRequest(name, values, work.signal).catch(rejectIfTooLarge)
@@ -112,7 +109,7 @@ export function createForwarder(deps: {
       if (isDoubtedProof) sinceRefusedProof = isRefusal(outcome) ? 0 : undefined
       if (!(await isOnChain(client, at))) return retryLater('client_on_other_chain')
       if ('result' in outcome) {
-        const result = toGethResult(method, outcome.result) ?? null
+        const result = toGethResult(method, outcome.exact ?? outcome.result) ?? null
         const response = toResponse('responded', `${RESULT_PREFIX}${JSON.stringify(result)}}`)
         return await withHead(response, call, { result })
       }
@@ -129,6 +126,12 @@ export function createForwarder(deps: {
       release()
     }
   }
+}
+
+function isUnbounded(method: string): boolean {
+  const passed = PASS_THROUGH.get(method)
+  if (passed !== undefined) return passed.executes === true || passed.off !== undefined
+  return UNBOUNDED_RESPONSE.test(method) || methodOf(method) === undefined
 }
 
 /** A client that only lacks the block or its state does offer the method. */

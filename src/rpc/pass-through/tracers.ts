@@ -20,7 +20,7 @@ export function clientTracersOf({ method, params }: Pick<Call, 'method' | 'param
   return index !== undefined && Array.isArray(params) ? clientTracersIn(params[index]) : []
 }
 
-/** Like {@link clientTracersOf}, for the options of a trace. */
+/** Lists the same as {@link clientTracersOf}, given only the options of a trace. */
 export function clientTracersIn(options: unknown): readonly string[] {
   if (isJsonText(options)) return [options]
   if (!isPlainObject(options)) return []

@@ -95,7 +95,11 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         gasMax,
         timeMaxMs,
         supplied:
-          call.waitsForState || methods.get(call.method)?.costClass === 'compute' ? supplied : undefined,
+          call.waitsForState ||
+          call.method === 'drover_getLogs' ||
+          methods.get(call.method)?.costClass === 'compute'
+            ? supplied
+            : undefined,
         missed: deps.missed,
         paging: call.notification ? undefined : call.paging,
         spools: deps.spools,

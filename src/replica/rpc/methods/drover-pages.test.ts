@@ -173,7 +173,7 @@ test('drover_getStorageRange returns the slots of its block, including ones dele
   assert.throws(() => range(null, null, blocks.at(-1)?.hash), { name: 'ForwardRequired' })
 })
 
-test('drover_getLogs rejects a cursor inside the start block, and accepts one after it', () => {
+test('drover_getLogs without a client rejects a cursor inside the start block, and accepts one after it', () => {
   const whole = replica()
   whole.add(logs(3))
   const joined = replica(whole.chain[0])

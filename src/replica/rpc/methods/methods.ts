@@ -70,7 +70,9 @@ function createHandlers(clientVersion: string): Record<LocalMethod, Handler> {
     // In geth, this lists the pending transactions of the node's own accounts.
     eth_pendingTransactions: withoutParams(() => []),
     eth_capabilities: withoutParams(capabilities),
-    rpc_modules: withoutParams(() => MODULES),
+    rpc_modules: withoutParams(() => {
+      throw new ForwardRequired({ reason: 'client_only', result: MODULES }) // a gateway adds the client's
+    }),
     'rpc.discover': withoutParams(() => document),
   } satisfies Handlers
   const suggestedTip = createTipOracle()

@@ -16,6 +16,7 @@ import {
   cursorText,
   unknownCursor,
 } from '#rpc/subscriptions/resume/cursor.ts'
+import { utf8 } from '#lib/bytes.ts'
 import { assert } from '#lib/assert.ts'
 import type { EncodedResult } from '#rpc/response.ts'
 import { checkAlternatives, type LogFilter, logFilter, matches } from '#rpc/decode/filter.ts'
@@ -34,6 +35,7 @@ import { createLogContext, writeRawLog } from '#rpc/encode/receipt-bytes.ts'
 import { failed } from '#rpc/errors.ts'
 import type { LogContext, Snapshot } from '#store/snapshot.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import { olderLogPage } from './older-log-pages.ts'
 import { LOG_BLOCKS_MAX, LOGS_MAX, visitCandidates } from './logs.ts'
 import { type RpcContext, findNumber, headerAt } from '#replica/rpc/view/rpc-context.ts'
 import { branchTo } from '#replica/rpc/view/side-chain.ts'
@@ -75,15 +77,23 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
   const end = Math.min(numberAt(context, last), head.head.number)
   const highest = last.kind === 'number' ? last.number : Number.POSITIVE_INFINITY
   if (lowest > highest) throw failed('invalidParams', 'invalid block range params')
+  // A store has the hash of its first block, but not its logs.
+  const unread = Math.max(lowest, after ? after.block.number + Number(after.logIndex === AFTER_ALL_LOGS) : 0)
+  if (unread < snapshot.chainFrom && after?.isRemoved !== true) {
+    const [given] = params as [object]
+    const page = olderLogPage(context, {
+      filter: given,
+      after,
+      from: unread,
+      end,
+      limit,
+      bytesMax: PAGE_BYTES_MAX,
+    })
+    return encodedJson((out) => void out.raw(utf8(JSON.stringify(page))))
+  }
   const { segments, reached } = after ? pathToCanonical(context, after) : { segments: [], reached: 0 }
   const from = Math.max(lowest, reached + 1)
-  // A store has the hash of its first block, but not its logs.
-  const unfinished = after !== undefined && after.logIndex < AFTER_ALL_LOGS ? after.block.number : from
-  if (Math.min(from, Math.max(lowest, unfinished)) < snapshot.chainFrom)
-    throw failed(
-      'pruned',
-      `this replica has logs only from block ${snapshot.chainFrom}: use eth_getLogs for older blocks`,
-    )
+  if (Math.min(from, unread) < snapshot.chainFrom) throw unknownCursor(head.finalized)
   const to = Math.min(Math.max(from - 1, Math.min(end, from + LOG_BLOCKS_MAX - 1)), head.head.number)
   return encodedJson((out) => {
     out.text('{"logs":[')

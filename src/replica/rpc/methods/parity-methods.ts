@@ -43,6 +43,7 @@ import { executionResultOf } from '#replica/rpc/tracers/replayed-block.ts'
 import { createTraceBudget, type TraceOutput, writeTrace } from '#replica/rpc/view/trace-output.ts'
 import { type RpcContext, ForwardRequired } from '#replica/rpc/view/rpc-context.ts'
 import { callContext, callMergeRule } from './call-context.ts'
+import { withSourceAt } from './parity-pending.ts'
 import { type Replayable, type TraceSource, withSource } from './parity-sources.ts'
 import { createLocatedTracer, createReplayTracer, type FlatTrace } from './parity-tracer.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
@@ -73,7 +74,7 @@ export function parityMethods() {
   return {
     trace_block: (params, context) => {
       const [where] = readParams(params, required(blockSelector))
-      return withSource(context, 'request', (source) => tracesOf(source, requireBlock(source, where)))
+      return withSourceAt(context, where, (source) => tracesOf(source, requireBlock(source, where)))
     },
     trace_transaction: (params, context) =>
       transactionTraces(context, ...readParams(params, required(hash32))) ?? null,
@@ -98,7 +99,7 @@ export function parityMethods() {
     },
     trace_replayBlockTransactions: (params, context) => {
       const [where, types] = readParams(params, required(blockSelector), TYPES)
-      return withSource(context, 'request', (source) => {
+      return withSourceAt(context, where, (source) => {
         const number = source.findBlock(where)
         if (number === undefined) return null
         if (number === 0) return []
@@ -128,13 +129,13 @@ export function parityMethods() {
       const given = params as readonly unknown[]
       const raw = { call: given[0], stateOverrides: given[3], blockOverrides: given[4] }
       const traced = { calls: [{ call, types, raw }], where, state, block }
-      return withSource(context, 'request', (source) =>
+      return withSourceAt(context, where, (source) =>
         writeTrace(context, (output) => traceCalls(context, source, traced, output)),
       )
     },
     trace_callMany: (params, context) => {
       const [calls, where] = readParams(params, required(callsWithTypes), AT)
-      return withSource(context, 'request', (source) =>
+      return withSourceAt(context, where, (source) =>
         writeTrace(context, (output) => {
           output.out.text('[')
           traceCalls(context, source, { calls, where }, output)

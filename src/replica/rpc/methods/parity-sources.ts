@@ -132,6 +132,13 @@ function findCanonical(context: RpcContext, where: BlockSelector): number | unde
   }
 }
 
+/** Builds the calls that fetch the state which each of `calls` reads after a block. */
+export function prestateCalls(calls: readonly RawCall[], block: BlockHash): ClientCall[] {
+  return calls
+    .slice(0, CALLS_MAX)
+    .map(({ call, ...overrides }) => ['debug_traceCall', [call, block, { ...PRESTATE_TRACER, ...overrides }]])
+}
+
 /** Its methods throw a `chain/malformed` Fault if the client fails to trace, or its response is unusable. */
 class ClientSource implements TraceSource {
   readonly #context: RpcContext
@@ -234,16 +241,7 @@ class ClientSource implements TraceSource {
   withState(number: number, calls: readonly RawCall[], trace: (state: BlockState) => void): void {
     const hash = this.#hashAt(number)
     const header = checkedHeaderFromJson(this.#block(hash, false), hash)
-    const prestates = this.#client.results(
-      ...calls
-        .slice(0, CALLS_MAX)
-        .map(
-          ({ call, ...overrides }): ClientCall => [
-            'debug_traceCall',
-            [call, hash, { ...PRESTATE_TRACER, ...overrides }],
-          ],
-        ),
-    )
+    const prestates = this.#client.results(...prestateCalls(calls, hash))
     // A call may be valid only after the preceding ones. The view then reads its keys one by one.
     const known = prestates.filter((prestate) => prestate !== undefined)
     const view = new PrestateView(known, this.#positionOf(header), this.#client)

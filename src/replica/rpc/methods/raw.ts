@@ -2,9 +2,9 @@
 import { encodeBlock } from '#chain/block/block-rlp.ts'
 import { encodeReceipt } from '#chain/transaction/receipt-rlp.ts'
 import { fromHex, toHex } from '#lib/bytes.ts'
-import { failed, RpcFailure } from '#rpc/errors.ts'
+import { failed } from '#rpc/errors.ts'
 import { type BlockSelector, blockSelector, hash32, readParams, required } from '#rpc/decode/params.ts'
-import { type RpcContext, findNumber, ForwardRequired, headerAt } from '#replica/rpc/view/rpc-context.ts'
+import { type RpcContext, findNumber, headerAt } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { rawTransaction } from './transaction.ts'
 
@@ -43,17 +43,7 @@ function numberOf(what: string, context: RpcContext, selector: BlockSelector): n
   return number
 }
 
-/**
- * Resolves a block, forwarding the call to a master only if the store has partial state. As in geth,
- * `requireCanonical` is ignored for a hash.
- */
+/** As in geth, `requireCanonical` is ignored for a hash. */
 function findLocal(context: RpcContext, selector: BlockSelector): number | undefined {
-  try {
-    return findNumber(context, selector.kind === 'hash' ? { ...selector, requireCanonical: false } : selector)
-  } catch (error) {
-    if (context.snapshot.hasPartialState) throw error
-    if (error instanceof ForwardRequired && 'error' in error.fallback)
-      throw new RpcFailure(error.fallback.error)
-    throw error
-  }
+  return findNumber(context, selector.kind === 'hash' ? { ...selector, requireCanonical: false } : selector)
 }

@@ -63,6 +63,7 @@ export function traceMethods() {
       const [hash] = readParams(params, required(hash32), CONFIG)
       // No invalid block reaches a replica.
       throw new ForwardRequired({
+        reason: 'client_only',
         error: { code: CODE.server, message: `bad block ${toHex(hash)} not found` },
       })
     },

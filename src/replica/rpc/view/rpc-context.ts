@@ -218,8 +218,7 @@ export function findNumber(context: RpcContext, selector: BlockSelector): number
       const number = snapshot.numberOf(selector.hash)
       if (number !== undefined) return number <= head.number ? requireStored(context, number) : undefined
       const branch = branchTo(selector.hash, head, context)
-      if (branch === undefined && snapshot.hasPartialState && snapshot.chainFrom > 0)
-        throw prunedHistory(context) // it may predate all stored blocks
+      if (branch === undefined && snapshot.chainFrom > 0) throw prunedHistory(context) // it may predate all stored blocks
       if (branch === undefined) return undefined
       if (selector.requireCanonical) throw failed('server', 'hash is not currently canonical')
       throw new NonCanonicalBlock(inBranch(context, branch))

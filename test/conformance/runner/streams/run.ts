@@ -57,7 +57,7 @@ const INTENDED: Readonly<Record<string, { readonly ids: readonly number[]; reado
     ids: [5],
     reason: 'a gateway accepts a transaction that the execution client already has',
   },
-  'trace-tracer-config': { ids: [19, 20, 21], reason: 'JavaScript tracers are rejected' },
+  'trace-tracer-config': { ids: [19, 20, 21], reason: 'JavaScript tracers are off by default' },
 }
 
 export interface StreamsVerdict {

@@ -1,0 +1,27 @@
+/**
+ * `rpc_modules` of the cluster. Proxies read it to learn what a backend serves, so the gateway adds those
+ * namespaces of the execution client in which the caller can use a pass-through method.
+ */
+import type { ForwardLists } from '#link/requests.ts'
+import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import type { ForwardResponse } from './master-request.ts'
+import { forwardingError } from './policy.ts'
+
+/**
+ * Merges a replica's namespaces with a client's.
+ *
+ * @param own the replica's JSON-RPC response
+ */
+export function clusterModules(
+  own: string,
+  client: ForwardResponse | undefined,
+  lists: readonly ForwardLists[],
+): ForwardResponse {
+  const usable = [...PASS_THROUGH.keys(), ...lists.flatMap(({ forwardMethods = [] }) => forwardMethods)]
+    .filter((method) => forwardingError({ method, params: [] }, lists) === undefined)
+    .map((method) => method.split('_')[0])
+  const offered = Object.entries((client?.kind === 'result' && JSON.parse(client.json)) || {})
+  const added = Object.fromEntries(offered.filter(([name]) => usable.includes(name)))
+  const { result } = JSON.parse(own) as { readonly result: object }
+  return { kind: 'result', json: JSON.stringify({ ...added, ...result }), isOwn: true }
+}

@@ -1,0 +1,83 @@
+/**
+ * The pages of drover_getLogs for blocks that are older than the store. They are cut from the execution client's
+ * eth_getLogs. Such blocks are final, so a page never has removed logs.
+ */
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { rawFilter } from '#rpc/decode/filter.ts'
+import { type Json, quantityText } from '#rpc/encode/encode.ts'
+import { failed } from '#rpc/errors.ts'
+import { type Cursor, cursorAt, cursorText, unknownCursor } from '#rpc/subscriptions/resume/cursor.ts'
+import { ClientCalls } from '#replica/rpc/trace-state/client-calls.ts'
+import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
+
+/** The blocks that one page covers. A narrower range is tried if the client rejects one, or its response is too large. */
+const PAGE_BLOCKS = [1_024, 32, 1]
+
+export interface OlderPage {
+  /** The filter as the caller sent it. */
+  readonly filter: object
+  readonly after: Cursor | undefined
+  /** The page starts in this block, which the cursor may point into. */
+  readonly from: number
+  /** The last block of the whole range. */
+  readonly end: number
+  readonly limit: number
+  readonly bytesMax: number
+}
+
+type ClientLog = Readonly<Record<'blockNumber' | 'blockHash' | 'logIndex', string>>
+
+/**
+ * Returns `{ logs, cursor, more }`.
+ *
+ * @throws OffloadRequired and ForwardRequired, to call the client; RpcFailure if no client has the blocks
+ */
+export function olderLogPage(
+  context: RpcContext,
+  { filter, after, from, end, limit, bytesMax }: OlderPage,
+): Json {
+  const { snapshot, head } = context
+  const unavailable = () =>
+    failed(
+      'pruned',
+      `this replica has logs only from block ${snapshot.chainFrom}, and no execution client has served older ones: use eth_getLogs`,
+    )
+  context.offloadNow?.()
+  if (context.supplied === undefined) throw unavailable()
+  const client = new ClientCalls(context, 'request')
+  const blockAt = (number: number): BlockRef => {
+    const [json] = client.results(['eth_getBlockByNumber', [quantityText(number), false]])
+    if (json == null) throw unavailable()
+    return { number, hash: (json as { readonly hash: BlockHash }).hash }
+  }
+  if (after !== undefined && blockAt(after.block.number).hash !== after.block.hash)
+    throw unknownCursor(head.finalized)
+  const cursorAfter = (block: BlockRef): Cursor => cursorAt({ position: head.position, head: block })
+  if (from > end)
+    return { logs: [], cursor: cursorText(after ?? cursorAfter(blockAt(from - 1))), more: false }
+  const { address, topics } = rawFilter(filter)
+  // Without an address, a filter may match hundreds of logs in each block.
+  for (const blocks of PAGE_BLOCKS.slice([address ?? []].flat().length > 0 ? 0 : 1)) {
+    const to = Math.min(end, snapshot.chainFrom - 1, from + blocks - 1)
+    const last = blockAt(to)
+    const range = { fromBlock: quantityText(from), toBlock: quantityText(to) }
+    const [found] = client.results(['eth_getLogs', [{ address, topics, ...range }]])
+    if (!Array.isArray(found)) continue
+    const rest = (found as ClientLog[]).filter(
+      (log) => Number(log.blockNumber) !== after?.block.number || Number(log.logIndex) > after.logIndex,
+    )
+    let bytes = 0
+    const full = rest.findIndex(
+      (log, i) => (bytes += JSON.stringify(log).length) >= bytesMax || i + 1 === limit,
+    )
+    const log = rest[full]
+    const block = log ? { number: Number(log.blockNumber), hash: log.blockHash as BlockHash } : last
+    const cursor = { ...cursorAfter(block), ...(log && { logIndex: Number(log.logIndex) }) }
+    return {
+      logs: log ? rest.slice(0, full + 1) : rest,
+      cursor: cursorText(cursor),
+      more: log !== undefined || to < end,
+    }
+  }
+  throw unavailable()
+}

@@ -1,0 +1,132 @@
+/**
+ * The source of trace_* at `pending`, beside an execution client that has no trace_* of its own. It fetches the
+ * client's pending block once, and replays it on the served head, so all reads see one version of that block.
+ */
+import { blockFromJson } from '#chain/block/block-json.ts'
+import { jsonList, jsonObject } from '#chain/codec/json-fields.ts'
+import { unverifiedHeaderFromJson } from '#chain/header/header-json.ts'
+import type { StateView } from '#chain/state-view.ts'
+import { type ReplayedBlock, stateBeforeTransaction } from '#evm/trace/block-session.ts'
+import { faultCode } from '#lib/fault.ts'
+import type { BlockSelector } from '#rpc/decode/params.ts'
+import { CODE } from '#rpc/errors.ts'
+import type { ClientCall } from '#replica/rpc/state-fetch/state-need.ts'
+import { ClientCalls } from '#replica/rpc/trace-state/client-calls.ts'
+import { PRESTATE_TRACER, PrestateView } from '#replica/rpc/trace-state/prestate-view.ts'
+import type { RawCall } from '#replica/rpc/trace-state/traced-state.ts'
+import { traceTransactions } from '#replica/rpc/tracers/trace-block.ts'
+import {
+  BlockNotYetServed,
+  ForwardRequired,
+  missingState,
+  notSynced,
+  type RpcContext,
+} from '#replica/rpc/view/rpc-context.ts'
+import { prestateCalls, type TraceSource, withSource } from './parity-sources.ts'
+
+const zeros = (bytes: number): string => `0x${'00'.repeat(bytes)}`
+/** A client that has trace_* returns null. */
+const PROBE: ClientCall = ['trace_transaction', [zeros(32)]]
+
+/**
+ * Like `withSource`, for a request that selects one block, which may be `pending`.
+ *
+ * @throws BlockNotYetServed if the pending block follows one that is not served yet; and as `withSource` does
+ */
+export function withSourceAt<T>(
+  context: RpcContext,
+  where: BlockSelector,
+  trace: (source: TraceSource) => T,
+): T {
+  if (where.kind !== 'tag' || where.tag !== 'pending') return withSource(context, 'request', trace)
+  const client = new ClientCalls(context, 'request')
+  if (context.supplied === undefined || client.results(PROBE)[0] !== undefined) throw forwarded()
+  try {
+    return client.speculate(() => trace(pendingSource(context, client)))
+  } catch (error) {
+    throw faultCode(error)?.startsWith('chain/') ? forwarded() : error
+  }
+}
+
+function forwarded(): ForwardRequired {
+  return new ForwardRequired({
+    reason: 'pending',
+    error: { code: CODE.server, message: 'pending block is not available' },
+  })
+}
+
+function pendingSource(context: RpcContext, client: ClientCalls): TraceSource {
+  const block = pendingBlock(context, client)
+  const { header, transactions } = block
+  const rules = context.config.rulesAt(header.number, header.timestamp)
+  return {
+    findBlock: () => header.number,
+    findTransaction: () => undefined,
+    readyTraces: () => undefined,
+    replay() {
+      const replay = { block, rules, view: parentState(context, client, block, []) }
+      const range = { first: 0, last: transactions.length - 1 }
+      return {
+        header,
+        rules,
+        ommers: () => [],
+        trace: (tracing, output) =>
+          client.speculate(() => traceTransactions(context, replay, { ...tracing, ...range }, output)),
+      }
+    },
+    withState(_, calls, trace) {
+      const replay = { block, rules, view: parentState(context, client, block, calls), pace: context.pace }
+      client.speculate(() => {
+        const view = stateBeforeTransaction(replay, transactions.length)
+        if ('reason' in view) throw missingState(context)
+        trace({ view, header, rules })
+      })
+    },
+  }
+}
+
+function pendingBlock({ head: { head } }: RpcContext, client: ClientCalls): ReplayedBlock {
+  const [found] = client.results(['eth_getBlockByNumber', ['pending', true]])
+  const given = jsonObject(found, 'the pending block')
+  // geth leaves out what it does not know until the block is proposed.
+  const json = {
+    ...given,
+    miner: given['miner'] ?? zeros(20),
+    nonce: given['nonce'] ?? zeros(8),
+    parentBeaconBlockRoot: given['parentBeaconBlockRoot'] ?? (given['excessBlobGas'] && zeros(32)),
+  }
+  const { number, parentHash, hash } = unverifiedHeaderFromJson(json)
+  if (number - 1 > head.number) throw new BlockNotYetServed(number - 1)
+  if (parentHash !== head.hash) throw notSynced()
+  return blockFromJson({ ...json, hash }, hash)
+}
+
+/**
+ * Returns the state of the served head. If the store is incomplete, the client's prestates stand in for it: the
+ * first transaction of any pending block that reads a key sees the value that it has in the parent.
+ */
+function parentState(
+  { snapshot, head: { head } }: RpcContext,
+  client: ClientCalls,
+  { transactions }: ReplayedBlock,
+  calls: readonly RawCall[],
+): StateView {
+  if (!snapshot.hasPartialState) return snapshot.stateAt(head.number)
+  const prestates: unknown[] = client
+    .results(...prestateCalls(calls, head.hash))
+    .filter((json) => json !== undefined)
+  if (transactions.length > 0) {
+    const [traces = []] = client.results(['debug_traceBlockByNumber', ['pending', PRESTATE_TRACER]])
+    const [latest] = client.results(['eth_getBlockByNumber', ['latest', false]])
+    if (jsonObject(latest, 'a block')['hash'] !== head.hash) throw notSynced() // the traces may be of a later block
+    prestates.unshift(...jsonList(traces, 'prestates').map((trace) => jsonObject(trace, 'a trace')['result']))
+  }
+  const hashAt = (number: number) => {
+    const stored = snapshot.hashAt(number)
+    const older = stored
+      ? undefined
+      : client.peek(['eth_getBlockByNumber', [`0x${number.toString(16)}`, false]])
+    return stored ?? (older && unverifiedHeaderFromJson(older.result).hash)
+  }
+  return new PrestateView(prestates, { blockHash: head.hash, hashAt }, client)
+}

@@ -1,0 +1,38 @@
+/** Renders docs/forwarded-methods.md from the pass-through table. */
+import { parseCosts } from '#gateway/rate-limit/costs.ts'
+import { type BlockParam, CLIENT_TRACERS, PASS_THROUGH } from '#rpc/pass-through/table.ts'
+
+export function renderForwardedMethods(): string {
+  const costs = parseCosts([])
+  const methods = [...PASS_THROUGH].map(([name, { clients, blocks, readsHead, off }]) => {
+    const pins = [...blocks.map(blockText), ...(readsHead ? ["the node's head"] : [])].join('; ')
+    return `| \`${name}\` | ${clients} | ${pins} | ${off ? `off: ${off}` : 'on'} | ${costs.get(name)} |`
+  })
+  const tracers = [...CLIENT_TRACERS].map(
+    ([name, { clients, isJavaScript }]) =>
+      `| \`${name}\` | ${clients} | ${isJavaScript ? 'off: JavaScript' : 'on'} |`,
+  )
+  return `# Forwarded methods and tracers
+
+This page lists the methods and tracers that only execution clients have, and that a gateway
+[passes through](pass-through.md). It is generated from the pass-through table by \`node tools/docs.ts\`.
+
+"Block" gives the positions of the parameters that select a block, counted from 0. With \`?\`, a missing value means the
+served head. "Cost" is in [cost units](edge.md#cost-units). The entries for Erigon, Nethermind, Besu and bor were read from
+their sources, and what a node offers also depends on its version and flags.
+
+| method | clients | block | default | cost |
+|---|---|---|---|---|
+${methods.join('\n')}
+
+| tracer | clients | default |
+|---|---|---|
+${tracers.join('\n')}
+| any script (\`jsTracers\`) | geth, reth, Erigon, Nethermind, bor | off: JavaScript |
+`
+}
+
+function blockText({ index, field, by, defaultsToLatest }: BlockParam): string {
+  const position = `${index}${field === undefined ? '' : `.${field}`}${defaultsToLatest ? '?' : ''}`
+  return by === 'transaction' ? `the transaction at \`${position}\`` : `\`${position}\``
+}
