@@ -6,6 +6,7 @@
  * violations into the history, to prove that the checker detects them.
  *
  *   --control ADDRESSES   an empty control store for that cluster, such as etcd://127.0.0.1:2379/history
+ *   --cycles N            instead: N cycles of send, resend and receipt, attached to geth with a delayed feed
  *   --url A,B [--ws C,D]  existing endpoints, queried round-robin; --ws '' uses HTTP only
  *   --reference URL       the node that is the source of truth (default: the first endpoint)
  *   --record FILE         writes the history, one JSON entry per line
@@ -24,7 +25,8 @@ import { waitFor } from '#test/support/wait.ts'
 import { readFlags, exitWithError, integerFlag } from './flags.ts'
 import { type Entry, HistoryChecker, type Verdict } from '#test/consistency/checker.ts'
 import { Clients } from '#test/consistency/clients.ts'
-import { injectViolations } from '#test/consistency/injected-violations.ts'
+import { openAttachedGeth, runCycles } from '#test/consistency/cycles.ts'
+import { injectViolations, TRANSACTION_INJECTIONS } from '#test/consistency/injected-violations.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
 
 const TOOL = 'consistency'
@@ -32,9 +34,11 @@ const TOOL = 'consistency'
 const INJECTION_ENTRIES_MAX = 20_000
 
 const BLOCKS_AFTER_KILL = 8
+const SENDERS = 200
 
 const flags = readFlags(TOOL, {
   control: { type: 'string' },
+  cycles: { type: 'string' },
   url: { type: 'string' },
   ws: { type: 'string' },
   reference: { type: 'string' },
@@ -51,7 +55,8 @@ const common = {
   clients: integerFlag(flags, 'clients', 64),
   account: flags.account,
   record(entry: Entry): void {
-    if (kept.length < INJECTION_ENTRIES_MAX || entry.kind === 'truth') kept.push(entry)
+    if (kept.length < INJECTION_ENTRIES_MAX || entry.kind === 'truth' || entry.kind === 'included')
+      kept.push(entry)
     if (file !== undefined) writeSync(file, `${JSON.stringify(entry)}\n`)
   },
 }
@@ -60,7 +65,9 @@ const { counts, violations } = await (flags.file
   ? checkFile(flags.file)
   : flags.url
     ? checkEndpoints(flags.url)
-    : checkOwnCluster())
+    : flags.cycles
+      ? checkCycles(integerFlag(flags, 'cycles', 0))
+      : checkOwnCluster())
 const wrong = counts.answers === 0 ? ['no request received a response'] : violations
 for (const line of wrong) console.log(`violated: ${line}`)
 console.log(JSON.stringify({ ok: wrong.length === 0, ...counts }))
@@ -121,8 +128,22 @@ async function checkOwnCluster(): Promise<Verdict> {
     60_000,
     () => (clients.checker.head()?.number ?? 0) >= wanted || undefined,
   )
-  const verdict = await clients.stop()
-  const injected = injectViolations(kept)
+  return withInjections(await clients.stop(), injectViolations(kept))
+}
+
+async function checkCycles(cycles: number): Promise<Verdict> {
+  const { skip } = needs('geth')
+  if (skip !== undefined) exitWithError(TOOL, skip)
+  await startProcessesFromBundle()
+  await using stack = new AsyncDisposableStack()
+  const senders = Math.min(SENDERS, Math.ceil(cycles / 5))
+  const rig = await openAttachedGeth(senders, stack)
+  const { urls } = stack.use(await startGatewayGroup([rig.cluster], { store: flags.control }))
+  const verdict = await runCycles(rig, { cycles, senders, urls, record: common.record })
+  return withInjections(verdict, injectViolations(kept, TRANSACTION_INJECTIONS))
+}
+
+function withInjections(verdict: Verdict, injected: ReturnType<typeof injectViolations>): Verdict {
   for (const { name, isFound } of injected) console.log(`injected ${name}: ${isFound ? 'found' : 'MISSED'}`)
   const missed = injected.flatMap(({ name, isFound }) => (isFound ? [] : `the checker missed ${name}`))
   return { ...verdict, violations: [...verdict.violations, ...missed] }

@@ -22,6 +22,12 @@ const exchange = (...observations: Observation[]): Entry[] => [
 ]
 const notified = (block: Block): Entry => ({ kind: 'notified', client: 1, block })
 const denial = exchange({ of: 'byHash', requested: six, block: null })
+const transaction = { hash: 't', sender: 's', nonce: 0 }
+const send = (error: string | null): Observation => ({ of: 'send', transaction, error })
+const receipt = (includedIn: Block | null): Observation => ({ of: 'receipt', transaction, includedIn })
+const nonce = (of: 'latestNonce' | 'pendingNonce', nonce: number): Observation => ({ of, sender: 's', nonce })
+const tooLow = send('nonce too low')
+const included: Entry = { kind: 'included', hash: transaction.hash, block: six.hash }
 
 const CASES: readonly (readonly [string, Violation | undefined, ...(Entry | Entry[])[]])[] = [
   ['a lower head', 'stepsBack', exchange(latest(six)), exchange(latest(five))],
@@ -99,6 +105,60 @@ const CASES: readonly (readonly [string, Violation | undefined, ...(Entry | Entr
     'invented',
     exchange(latest(six), balance('0x0')),
     { kind: 'truth', hash: six.hash, fact: 'balance', value: '0x1' },
+  ],
+  [
+    'no receipt after `nonce too low`',
+    'revealedButDenied',
+    exchange(tooLow),
+    exchange(receipt(null)),
+    included,
+  ],
+  [
+    'no receipt after `nonce too low` in one batch',
+    'revealedButDenied',
+    exchange(tooLow, receipt(null)),
+    included,
+  ],
+  ['no receipt before `nonce too low` in one batch', undefined, exchange(receipt(null), tooLow), included],
+  ['no receipt of a replaced transaction', undefined, exchange(tooLow), exchange(receipt(null))],
+  ['no receipt after a hash', undefined, exchange(send(null)), exchange(receipt(null)), included],
+  ['no receipt after a receipt', 'revealedButDenied', exchange(receipt(six)), exchange(receipt(null))],
+  ['a receipt in another block', 'invented', exchange(receipt(five)), included],
+  ['a head below a receipt', 'revealedButDenied', exchange(receipt(six)), exchange(latest(five))],
+  [
+    'an old nonce after `nonce too low`',
+    'revealedButDenied',
+    exchange(tooLow),
+    exchange(nonce('latestNonce', 0)),
+  ],
+  [
+    'an old nonce for an earlier request',
+    undefined,
+    { kind: 'sent', client: 1 },
+    exchange(tooLow),
+    { kind: 'answered', client: 1, observations: [nonce('latestNonce', 0)] },
+  ],
+  [
+    'a pending nonce below the latest',
+    'revealedButDenied',
+    exchange(nonce('latestNonce', 2), nonce('pendingNonce', 1)),
+  ],
+  [
+    'a pending nonce without a sent transaction',
+    'revealedButDenied',
+    exchange(send(null), nonce('pendingNonce', 0)),
+  ],
+  [
+    "a head below the pending block's parent",
+    'revealedButDenied',
+    exchange({ of: 'revealed', by: 'pending', number: 6 }),
+    exchange(latest(five)),
+  ],
+  [
+    'a head below the one in an error',
+    'revealedButDenied',
+    exchange({ of: 'error', message: 'request beyond head block: requested 9, head 6' }),
+    exchange(latest(five)),
   ],
   ['another block than the asked one', 'invented', exchange({ of: 'byNumber', requested: six, block: five })],
 ]

@@ -6,6 +6,8 @@
  * before the request was sent. The checker assumes that the chain never reorgs to a shorter branch, or back
  * to a head that it has left.
  */
+import { NonceChecker, type NonceObservation } from './nonce-checker.ts'
+
 export interface Block {
   readonly number: number
   readonly hash: string
@@ -16,6 +18,14 @@ export interface Block {
  * clients do not retry.
  */
 export type Observation =
+  | ChainObservation
+  | NonceObservation
+  /** A result that presupposes block `number`: the `pending` block on top of it, or data from it. */
+  | { readonly of: 'revealed'; readonly by: 'pending' | 'hash' | 'range'; readonly number: number }
+  /** A final error, whose message may name the head. */
+  | { readonly of: 'error'; readonly message: string }
+
+type ChainObservation =
   | { readonly of: 'number'; readonly number: number }
   | { readonly of: 'latest' | 'finalized'; readonly block: Block | null }
   | { readonly of: 'byNumber' | 'byHash'; readonly requested: Block; readonly block: Block | null }
@@ -34,12 +44,20 @@ export type Entry =
   | { readonly kind: 'notified'; readonly client: number; readonly block: Block }
   /** A fact about a block, according to the reference node. */
   | { readonly kind: 'truth'; readonly hash: string; readonly fact: Fact; readonly value: string }
+  /** The block of a transaction, according to the reference node. */
+  | { readonly kind: 'included'; readonly hash: string; readonly block: string }
   /** At the end of the run, the reference node has another block at that height. */
   | { readonly kind: 'removed'; readonly hash: string }
 
 export type Fact = 'number' | 'balance' | 'logs'
 
-export const VIOLATIONS = ['stepsBack', 'shownButUnknown', 'tornBatches', 'invented'] as const
+export const VIOLATIONS = [
+  'stepsBack',
+  'shownButUnknown',
+  'revealedButDenied',
+  'tornBatches',
+  'invented',
+] as const
 export type Violation = (typeof VIOLATIONS)[number]
 
 export interface Verdict {
@@ -50,10 +68,15 @@ export interface Verdict {
   readonly violations: readonly string[]
 }
 
+/** How geth, reth and anvil name their head in an error. */
+const HEAD_IN_ERROR = /\b(?:head|block height is) (\d+)/
+
 /** What the clients have observed up to some point in the history. */
 interface Known {
   readonly entry: number
   readonly number: number
+  /** The highest block that a response has implied, without being read at it. */
+  readonly revealed: number
   readonly finalized: number
   readonly head: Block | undefined
 }
@@ -68,12 +91,14 @@ export class HistoryChecker {
     notifications: 0,
     stepsBack: 0,
     shownButUnknown: 0,
+    revealedButDenied: 0,
     tornBatches: 0,
     invented: 0,
   }
   readonly #now: { -readonly [K in keyof Known]: Known[K] } = {
     entry: 0,
     number: -1,
+    revealed: -1,
     finalized: -1,
     head: undefined,
   }
@@ -89,6 +114,7 @@ export class HistoryChecker {
   readonly #denied = new Map<string, number[]>()
   /** The observed balances, by requested block number. */
   readonly #balances = new Map<number, Set<string>>()
+  readonly #nonces = new NonceChecker((kind, text) => this.#violate(kind, text))
   readonly #first = new Map<Violation, string>()
 
   /** Returns the latest head that any client has seen. */
@@ -113,6 +139,8 @@ export class HistoryChecker {
         if (entry.fact === 'number' && !this.blocks.has(entry.hash))
           this.blocks.set(entry.hash, { number: Number(entry.value), hash: entry.hash })
         return this.#fact(entry.hash, entry.fact, entry.value)
+      case 'included':
+        return this.#nonces.included(entry.hash, entry.block)
       case 'removed':
         return void this.#denied.delete(entry.hash)
     }
@@ -122,6 +150,7 @@ export class HistoryChecker {
   verdict(): Verdict {
     for (const hash of this.#denied.keys()) this.#blameDenials(hash, Infinity)
     this.#checkBalances()
+    this.#nonces.end()
     const violations = Array.from(
       this.#first,
       ([kind, text]) => `${this.counts[kind]} ${kind}, first: ${text}`,
@@ -158,8 +187,34 @@ export class HistoryChecker {
       !this.#leftAt.has(before.head.hash)
     )
       this.#leftAt.set(before.head.hash, this.#now.entry)
+    if (Math.min(...numbers) < before.revealed)
+      this.#violate(
+        'revealedButDenied',
+        `block ${Math.min(...numbers)} after block ${before.revealed} was revealed`,
+      )
     this.#now.number = Math.max(this.#now.number, ...numbers)
     for (const one of observations) this.#read(one, before)
+  }
+
+  #read(observation: Observation, before: Known): void {
+    switch (observation.of) {
+      case 'revealed':
+        return this.#reveal(observation.number)
+      case 'error':
+        return this.#reveal(Number(HEAD_IN_ERROR.exec(observation.message)?.[1] ?? -1))
+      case 'receipt':
+      case 'send':
+      case 'latestNonce':
+      case 'pendingNonce':
+        if (observation.of === 'receipt') this.#reveal(observation.includedIn?.number ?? -1)
+        return this.#nonces.read(observation, before.entry, this.#now.entry)
+      default:
+        return this.#readChain(observation, before)
+    }
+  }
+
+  #reveal(number: number): void {
+    this.#now.revealed = Math.max(this.#now.revealed, number)
   }
 
   /**
@@ -180,7 +235,7 @@ export class HistoryChecker {
     this.#show(block)
   }
 
-  #read(observation: Observation, before: Known): void {
+  #readChain(observation: ChainObservation, before: Known): void {
     if (observation.of === 'number') return
     if ('block' in observation && observation.of !== 'byHash' && observation.block)
       this.#onChain(observation.block, observation.of, before)

@@ -2,6 +2,7 @@
  * Checker for P3 (one head). It treats all users of the gateway as a single caller, and checks that:
  * - the head of a response is never at an earlier feed position than the head of any response received before
  *   the request was sent, even across gateway restarts;
+ * - a `pending` block reveals only a block that was served before any later request;
  * - the finalized block never decreases;
  * - a replica moves to a lower head only after a hold period;
  * - a replica's head is always the one that fork choice selects from the feed's records.
@@ -10,7 +11,7 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { describe } from '#sim/client/consensus.ts'
-import type { ResponseItem } from '#sim/user/exchange.ts'
+import type { Query, ResponseItem } from '#sim/user/exchange.ts'
 import type { ResponseAtBlock, Checker, CheckerDeps } from './checker.ts'
 import { type Decision, type Decisions, isOnChain } from '#sim/expected/decisions.ts'
 
@@ -26,6 +27,8 @@ interface Observation {
   readonly block: BuiltBlock
   readonly finalized: number | undefined
   readonly safe: BuiltBlock | undefined
+  /** The simulated clients return their head as the `pending` block. */
+  readonly revealed: BuiltBlock | undefined
   readonly user: string
 }
 
@@ -49,8 +52,9 @@ export function createOneHeadChecker({ world, consensus, cluster }: CheckerDeps)
       const { sentMs, receivedMs, user, minBlock } = response.exchange
       if (response.block.number < minBlock)
         fail(`${user} requested block ${minBlock} or higher but was served at block ${response.block.number}`)
-      const finalized = taggedBlockOf(response, 'finalized')
-      const safe = taggedBlockOf(response, 'safe')
+      const finalized = blockIn(response, (query) => query.kind === 'blockTag' && query.tag === 'finalized')
+      const safe = blockIn(response, (query) => query.kind === 'blockTag' && query.tag === 'safe')
+      const pending = blockIn(response, ({ kind }) => kind === 'pending')
       observations.push({
         sentMs,
         receivedMs,
@@ -58,6 +62,7 @@ export function createOneHeadChecker({ world, consensus, cluster }: CheckerDeps)
         block: response.block,
         finalized: finalized?.number,
         safe: safe && consensus.block(safe.hash),
+        revealed: pending && consensus.block(pending.hash),
       })
     },
     onCommit(replica, { heads, position }) {
@@ -78,17 +83,18 @@ export function createOneHeadChecker({ world, consensus, cluster }: CheckerDeps)
       const { readableMs } = cluster.monitor
       checkHolds(commits, decisions, readableMs, fail)
       const positions = checkHistory(observations, decisions, fail)
+      checkRevealed(observations, decisions, fail)
       checkFinalized(observations, fail)
       checkSafe(observations, positions, decisions, readableMs, fail)
     },
   }
 }
 
-function taggedBlockOf(
+function blockIn(
   { exchange, items }: ResponseAtBlock,
-  tag: 'safe' | 'finalized',
+  isWanted: (query: Query) => boolean,
 ): { readonly number: number; readonly hash: string } | undefined {
-  const i = exchange.queries.findIndex((query) => query.kind === 'blockTag' && query.tag === tag)
+  const i = exchange.queries.findIndex(isWanted)
   const item: ResponseItem | undefined = items[i]
   if (item === undefined || 'error' in item || item.result === null) return undefined
   const { number, hash } = item.result as { number: string; hash: string }
@@ -135,6 +141,23 @@ function checkHolds(
     if (since !== undefined && commit.atMs - since < HOLD_MS_MIN)
       fail(
         `${commit.replica} steps down from block ${before.head.number} to ${commit.head.number} only ${(commit.atMs - since).toFixed(0)} ms after it was decided`,
+      )
+  }
+}
+
+/** Checks that no request is served at a head from before the first decision that includes a revealed block. */
+function checkRevealed(observations: readonly Observation[], decisions: Decisions, fail: Fail): void {
+  const ranges = headRangesOf(decisions)
+  for (const { revealed, receivedMs, user } of observations) {
+    if (revealed === undefined || revealed.number <= decisions.after(0).head.number) continue
+    const from =
+      decisions.changes.find((position) => isOnChain(decisions.after(position).head, revealed)) ?? Infinity
+    const denial = observations.find(
+      ({ sentMs, block }) => sentMs > receivedMs && !ranges.get(block)?.some(({ until }) => until >= from),
+    )
+    if (denial !== undefined)
+      fail(
+        `${user} learned of block ${describe(revealed)} from the pending block, and then ${denial.user} was served block ${describe(denial.block)}`,
       )
   }
 }

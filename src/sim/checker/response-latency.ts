@@ -12,7 +12,12 @@ import type { World } from '#sim/world/world.ts'
  */
 const LATENCY_MS_MAX = 1_200
 
-export function checkResponseLatency({ user, sentMs, receivedMs }: Exchange, { violate }: World): void {
+export function checkResponseLatency(
+  { user, sentMs, receivedMs, queries }: Exchange,
+  { violate }: World,
+): void {
+  // A read of `pending` also waits for the served head to reach the execution client's.
+  if (queries.some(({ kind }) => kind === 'pending')) return
   const latencyMs = receivedMs - sentMs
   if (latencyMs > LATENCY_MS_MAX)
     violate(

@@ -24,7 +24,7 @@ export type Query =
   | { readonly kind: 'byNumber'; readonly number: number }
   | { readonly kind: 'receipt' | 'transaction'; readonly transaction: string }
   | { readonly kind: 'logs'; readonly hash: string }
-  | { readonly kind: 'pending'; readonly address: string }
+  | { readonly kind: 'pending' }
   | { readonly kind: 'send'; readonly raw: string; readonly transaction: string }
 
 export type ResponseItem =
@@ -96,7 +96,7 @@ function callOf(query: Query): [method: string, params: readonly unknown[]] {
     case 'logs':
       return ['eth_getLogs', [{ blockHash: query.hash }]]
     case 'pending':
-      return ['eth_getBalance', [query.address, 'pending']]
+      return ['eth_getBlockByNumber', ['pending', false]]
     case 'send':
       return ['eth_sendRawTransaction', [query.raw]]
   }

@@ -94,7 +94,7 @@ function drawQueries(random: Prng, seen: readonly BuiltBlock[], newest: BuiltBlo
   const [sent] = newest.block.transactions
   if (sent !== undefined && random.chance(0.2))
     queries.push({ kind: random.pick(['receipt', 'transaction'] as const), transaction: toHex(sent.hash) })
-  if (random.chance(0.05)) queries.push({ kind: 'pending', address: account() })
+  if (random.chance(0.05)) queries.push({ kind: 'pending' })
   // This transaction is already in a block. The gateway either finds it there or keeps rebroadcasting it to
   // every execution client.
   if (sent !== undefined && random.chance(0.08))
