@@ -51,12 +51,15 @@ const flags = readFlags(TOOL, {
 const runMs = 1_000 * integerFlag(flags, 'seconds', 10)
 const file = flags.record === undefined ? undefined : openSync(flags.record, 'w')
 const kept: Entry[] = []
+const failures = new Map<string, number>()
 const common = {
   clients: integerFlag(flags, 'clients', 64),
   account: flags.account,
   record(entry: Entry): void {
     if (kept.length < INJECTION_ENTRIES_MAX || entry.kind === 'truth' || entry.kind === 'included')
       kept.push(entry)
+    if (entry.kind === 'failed' && entry.reason)
+      failures.set(entry.reason, (failures.get(entry.reason) ?? 0) + 1)
     if (file !== undefined) writeSync(file, `${JSON.stringify(entry)}\n`)
   },
 }
@@ -69,6 +72,7 @@ const { counts, violations } = await (flags.file
       ? checkCycles(integerFlag(flags, 'cycles', 0))
       : checkOwnCluster())
 const wrong = counts.answers === 0 ? ['no request received a response'] : violations
+for (const [reason, count] of failures) console.log(`retried ${count} times: ${reason}`)
 for (const line of wrong) console.log(`violated: ${line}`)
 console.log(JSON.stringify({ ok: wrong.length === 0, ...counts }))
 process.exit(wrong.length === 0 ? 0 : 1)

@@ -30,6 +30,7 @@ const SUITES: Suites = {
   raft: tool('conformance.ts --raft', testData('etcd-raft')),
   linearizability: tool('linearizability.ts', testData('porcupine')),
   consistency: tool('consistency.ts'),
+  cycles: tool('consistency.ts --cycles 10000'),
   gossip: tool(`sim.ts gossip --seeds 20 --seed ${Date.now()}`),
   adversarial: tool('adversarial.ts --blocks 1000'),
   differential: tool('differential.ts --requests 100000'),

@@ -39,7 +39,8 @@ type ChainObservation =
  * flight.
  */
 export type Entry =
-  | { readonly kind: 'sent' | 'failed' | 'subscribing'; readonly client: number }
+  | { readonly kind: 'sent' | 'subscribing'; readonly client: number }
+  | { readonly kind: 'failed'; readonly client: number; readonly reason?: string }
   | { readonly kind: 'answered'; readonly client: number; readonly observations: readonly Observation[] }
   | { readonly kind: 'notified'; readonly client: number; readonly block: Block }
   /** A fact about a block, according to the reference node. */

@@ -237,7 +237,8 @@ async function ask(
   const response = await transport.send(JSON.stringify(calls.length === 1 ? calls[0] : calls))
   const responses = [response ?? []].flat() as JsonRpcResponse[]
   if (responses.length !== calls.length || responses.some(({ error }) => RETRIED.includes(error?.code))) {
-    take({ kind: 'failed', client })
+    const reason = responses.find(({ error }) => RETRIED.includes(error?.code))?.error?.message
+    take({ kind: 'failed', client, reason: reason ?? 'no response' })
     await sleep(PAUSE_MS[0])
     return []
   }

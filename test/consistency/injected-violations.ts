@@ -1,5 +1,5 @@
 /**
- * Tests the consistency checker itself: corrupts one response near the end of a clean history at a time, and
+ * Tests the consistency checker itself: corrupts one response of a clean history at a time, and
  * expects the checker to report it.
  */
 import { type Entry, HistoryChecker, type Observation, type Violation } from './checker.ts'
@@ -119,7 +119,8 @@ export function injectViolations(
   injections = INJECTIONS,
 ): { readonly name: string; readonly isFound: boolean }[] {
   return injections.map(([name, violation, where, corrupt]) => {
-    const victim = history.findLast(
+    // The contradiction of a revealed block comes in a later response, so those victims must not be the last.
+    const victim = (violation === 'revealedButDenied' ? history.toReversed() : history).findLast(
       (entry) =>
         entry.kind === 'answered' &&
         entry.observations.length > 1 === (where === 'batch') &&
