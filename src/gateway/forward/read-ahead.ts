@@ -7,7 +7,7 @@ import type { ForwardRequest, ForwardResponse } from './master-request.ts'
 import { needsMasterToConfirmAbsence } from './transaction-lookup.ts'
 
 /** Methods about the node itself. `eth_syncing` is how a caller learns that the served head lags. */
-const ABOUT_THE_NODE = /^(net_|web3_|admin_|eth_(syncing|chainId)$)/
+const ABOUT_THE_NODE = /^(net_|web3_|admin_|rpc_|eth_(syncing|chainId)$)/
 /** Methods that select a block first, although the method table gives no position. */
 const BLOCK_FIRST = /^debug_getRaw(Block|Header|Receipts)$/
 const QUANTITY = /^0x[\da-f]{1,16}$/i
