@@ -20,7 +20,7 @@ services:
     volumes:
       - kafka1:/var/lib/kafka/data
     restart: always
-    stop_grace_period: 30s
+    stop_grace_period: 40s
   kafka2:
     image: apache/kafka:4.1.0
     environment:
@@ -41,7 +41,7 @@ services:
     volumes:
       - kafka2:/var/lib/kafka/data
     restart: always
-    stop_grace_period: 30s
+    stop_grace_period: 40s
   kafka3:
     image: apache/kafka:4.1.0
     environment:
@@ -62,7 +62,7 @@ services:
     volumes:
       - kafka3:/var/lib/kafka/data
     restart: always
-    stop_grace_period: 30s
+    stop_grace_period: 40s
   master1:
     build:
       context: ..
@@ -90,7 +90,7 @@ services:
       - ./genesis.json:/etc/drover/genesis.json:ro
       - master1:/data
     restart: always
-    stop_grace_period: 30s
+    stop_grace_period: 40s
     healthcheck:
       test:
         - CMD
@@ -132,7 +132,7 @@ services:
       - ./genesis.json:/etc/drover/genesis.json:ro
       - master2:/data
     restart: always
-    stop_grace_period: 30s
+    stop_grace_period: 40s
     healthcheck:
       test:
         - CMD
@@ -171,7 +171,7 @@ services:
       - ./genesis.json:/etc/drover/genesis.json:ro
       - replica1:/data
     restart: always
-    stop_grace_period: 30s
+    stop_grace_period: 40s
     healthcheck:
       test:
         - CMD
@@ -208,7 +208,7 @@ services:
       - ./genesis.json:/etc/drover/genesis.json:ro
       - replica2:/data
     restart: always
-    stop_grace_period: 30s
+    stop_grace_period: 40s
     healthcheck:
       test:
         - CMD
@@ -235,9 +235,13 @@ services:
       - replica1:8556,replica2:8556
       - --masters
       - master1:8641,master2:8641
+      - --drain-delay
+      - 5s
+      - --drain-timeout
+      - 15s
     volumes: []
     restart: always
-    stop_grace_period: 30s
+    stop_grace_period: 40s
     healthcheck:
       test:
         - CMD

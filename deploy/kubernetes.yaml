@@ -524,6 +524,10 @@ spec:
             - drover-control-1.drover-control:8670,drover-control-2.drover-control:8670,drover-control-3.drover-control:8670
             - --control-cache-dir
             - /data/own
+            - --drain-delay
+            - 5s
+            - --drain-timeout
+            - 15s
           envFrom:
             - secretRef:
                 name: drover
@@ -558,10 +562,6 @@ spec:
               port: 8545
             periodSeconds: 2
             failureThreshold: 2
-          lifecycle:
-            preStop:
-              sleep:
-                seconds: 5
           resources:
             requests:
               memory: 512Mi

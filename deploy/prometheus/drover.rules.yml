@@ -17,7 +17,7 @@ groups:
           severity: warning
         annotations:
           summary: Waiting for the first block
-          description: Requests are served as soon as one replica has it.
+          description: "Requests are served as soon as one replica has it. If this lasts, check the master’s log: it begins a feed only after its execution client has synced."
       - alert: DroverNoRoutableReplicas
         expr: drover_gateway_routable_replicas == 0
         for: 15s
@@ -82,6 +82,22 @@ groups:
         annotations:
           summary: Masters are catching up
           description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, and the execution client is {{ $value }} blocks ahead. If attached to a running node: State that no replica has stays readable until the execution client prunes it. Wait. If the lag grows, the masters’ machine is too slow.'
+      - alert: DroverServedHeadBehind
+        expr: drover_gateway_condition{code="gateway/head-behind"} == 1 or on (cluster) max by (cluster) (drover_master_client_head_block) - on (cluster) max by (cluster) (drover_gateway_head_block) > 10
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Served head is behind the execution client
+          description: Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, and eth_syncing reports the lag. Check the feed, the masters and the replicas, in this order.
+      - alert: DroverServedHeadOld
+        expr: min by (cluster) (drover_replica_condition{code="head/stale"}) == 1 unless on (cluster) max by (cluster) (drover_replica_condition{code="chain/stalled"}) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Served head is old
+          description: Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which is older than five block times. Check that the execution client is synced and has a consensus client, and that the clocks are right.
       - alert: DroverReplicaDown
         expr: up{job="drover-replica"} == 0
         for: 30s
@@ -122,6 +138,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: sync has stopped at a bad frame"
           description: See the log for the reason; fence the master that published the frame, or install a fixed release and remove the store's directory.
+      - alert: DroverReplicaNoMasters
+        expr: drover_replica_condition{code="replica/no-masters"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the replica cannot fetch state from before its feed: reads of that state need an execution client"
+          description: Start the replica with --masters.
       - alert: DroverStoreDiskLow
         expr: drover_replica_condition{code="store/disk-low"} == 1 or drover_master_condition{code="store/disk-low"} == 1
         for: 15s
@@ -194,6 +218,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the served head is stalled although a newer head exists"
           description: Compare the releases and options of the replicas; see the gateway log for the reason.
+      - alert: DroverGatewayDuplicateId
+        expr: drover_gateway_condition{code="gateway/duplicate-id"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: two members have the same id"
+          description: The gateway's log has their addresses; give each its own --id, or delete the file `id` from a copied data directory.
       - alert: DroverGatewayFeedMissing
         expr: drover_gateway_condition{code="gateway/feed-missing"} == 1
         for: 15s
@@ -210,6 +242,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the gateway cannot obtain a read lease, so it cannot serve the head of its group"
           description: Check the quorum of the control store, and that each gateway can reach the --group-listen address of the others.
+      - alert: DroverGatewayNoMasters
+        expr: drover_gateway_condition{code="gateway/no-masters"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the gateway has no masters: transactions and the reads that need an execution client fail"
+          description: List the link addresses of the masters in --masters or --members-file, or start a master with --join.
+      - alert: DroverGatewayPartMissing
+        expr: drover_gateway_condition{code="gateway/part-missing"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: no replica stores one part of the chain: the calls that read it fail"
+          description: Add a replica with --serve all, or one each with --serve state and --serve index.
       - alert: DroverMaintenanceOverdue
         expr: drover_master_condition{code="maintenance/overdue"} == 1
         for: 5m
@@ -218,6 +266,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: maintenance of an execution client is taking longer than announced"
           description: Drover maintain --status shows which execution client is affected.
+      - alert: DroverMasterIdInUse
+        expr: drover_master_condition{code="master/id-in-use"} == 1
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: another master is running with this id: this one waits until it stops"
+          description: Give each master its own --id, or delete the file `id` from a copied data directory.
+      - alert: DroverMasterClientSyncing
+        expr: drover_master_condition{code="master/client-syncing"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the execution client is syncing: a new feed begins only after it has synced"
+          description: Wait; if the master's log shows no progress, check the client's peers and its consensus client.
       - alert: DroverMasterClientUnreachable
         expr: drover_master_condition{code="master/client-unreachable"} == 1
         for: 5m
@@ -306,14 +370,6 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a dev node has changed its state without a block: it serves the reads that differ"
           description: "No action needed: replicas receive the new state with the next block that changes it."
-      - alert: DroverServedHeadBehind
-        expr: max by (cluster) (drover_master_client_head_block) - on (cluster) max by (cluster) (drover_gateway_head_block) > 10
-        for: 2m
-        labels:
-          severity: critical
-        annotations:
-          summary: The served head is {{ $value }} blocks behind the execution client
-          description: Check the other firing alerts for the cause, then the gateway and replica logs.
       - alert: DroverSingleReplicaLeft
         expr: drover_gateway_routable_replicas == 1 and on (cluster) count by (cluster) (up{job="drover-replica"}) > 1
         for: 1m

@@ -53,6 +53,14 @@ test('statusFromGateway computes a verdict from the gateway report alone', () =>
   const rejecting = master('m1', { conditions: ['master/block-rejected'] })
   assert.equal(title(report({ masters: [rejecting] })), 'Master stalled')
   assert.match(title(report({ masters: [rejecting, master('m2')] })), /^m1: a block .* was rejected$/)
+  assert.equal(
+    title(report({ conditions: ['gateway/head-behind'] })),
+    'Served head is behind the execution client',
+  )
+  assert.equal(
+    title(report({ replicas: [replica('r1', { conditions: ['head/stale'] })] })),
+    'Served head is old',
+  )
   const stalled = replica('r1', { conditions: ['chain/stalled'] })
   assert.equal(title(report({ replicas: [stalled] })), 'Chain stalled')
 })

@@ -54,7 +54,8 @@ export const PROBLEMS = {
     level: 'warning',
     title: 'Waiting for the first block',
     effect: 'Requests are served as soon as one replica has it.',
-    advice: null,
+    advice:
+      'If this lasts, check the master’s log: it begins a feed only after its execution client has synced.',
   }),
   noReplica: () => ({
     level: 'critical',
@@ -118,6 +119,19 @@ export const PROBLEMS = {
       missingState,
     ),
     advice: 'Wait. If the lag grows, the masters’ machine is too slow.',
+  }),
+  headBehind: ({ head }) => ({
+    level: 'critical',
+    title: 'Served head is behind the execution client',
+    effect: `Reads are served at ${head}, and eth_syncing reports the lag.`,
+    advice: 'Check the feed, the masters and the replicas, in this order.',
+  }),
+  headStale: ({ head }) => ({
+    level: 'critical',
+    title: 'Served head is old',
+    effect: `Reads are served at ${head}, which is older than five block times.`,
+    advice:
+      'Check that the execution client is synced and has a consensus client, and that the clocks are right.',
   }),
   impaired: ({ who, failures, condition: { message, detail, remedy } }) => ({
     level: 'warning',

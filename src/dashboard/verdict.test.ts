@@ -76,7 +76,7 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   [
     'a cluster before its first block',
     cluster({}, { served: null }),
-    'warning: Waiting for the first block. Requests are served as soon as one replica has it.',
+    'warning: Waiting for the first block. Requests are served as soon as one replica has it. → If this lasts, check the master’s log: it begins a feed only after its execution client has synced.',
   ],
   [
     'a cluster without replicas',

@@ -77,6 +77,9 @@ const RULES = {
       : undefined,
   mastersCatchUp: ({ masters }) =>
     nonEmpty(masters.filter(({ active, state }) => active && state === 'catching up').slice(0, 1)),
+  headBehind: ({ gateway }) => (gateway?.conditions.includes('gateway/head-behind') ? [gateway] : undefined),
+  headStale: ({ serving }) =>
+    serving.every(({ conditions }) => conditions.includes('head/stale')) ? serving : undefined,
   impaired({ members }) {
     const running = notDown(members)
     const worst =
@@ -110,12 +113,21 @@ const BY_CONDITION: readonly Problem[] = [
   'mastersDiffer',
   'feedStalled',
   'allImpaired',
+  'headBehind',
+  'headStale',
   'impaired',
   'noStateSource',
 ]
 
 /** Conditions that a dedicated problem describes better. */
-const COVERED_CONDITIONS = ['replica/catching-up', 'replica/behind', 'chain/stalled', 'state-sync/no-source']
+const COVERED_CONDITIONS = [
+  'replica/catching-up',
+  'replica/behind',
+  'chain/stalled',
+  'head/stale',
+  'gateway/head-behind',
+  'state-sync/no-source',
+]
 
 /** Returns the member's most severe condition that an operator should see. */
 function worstOf({ conditions }: MemberSummary): Condition | undefined {

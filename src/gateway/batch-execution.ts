@@ -9,6 +9,7 @@ import type { HeadContext } from '#chain/block/head-context.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import { type Call, failure, type Settled, success } from './forward/calls.ts'
 import { CODE, type RpcError, RpcFailure } from '#rpc/errors.ts'
+import { encodeSyncing, type SyncStatus } from '#rpc/sync-status.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { anyBytes } from '#rpc/decode/geth-hex.ts'
 import { address, type Param, readParams, required } from '#rpc/decode/params.ts'
@@ -84,6 +85,7 @@ export interface DispatcherDeps {
   readonly devNodeOverride: DevNodeOverride
   readonly transactions: Transactions
   readonly cache: ResponseCache
+  readonly syncStatus: () => SyncStatus | undefined
   readonly links: Links
   readonly coverage: Coverage
   readonly clock: Clock
@@ -353,6 +355,8 @@ export class BatchExecution {
   async #serveLocally(call: Call): Promise<Settled> {
     const rejected = validateLocalCall(call, this.#limits)
     if (rejected !== undefined) return rejected
+    if (call.method === 'eth_syncing')
+      return success(call, { kind: 'result', json: JSON.stringify(encodeSyncing(this.#deps.syncStatus())) })
     const identity = this.#deps.links.identity()
     if (identity === undefined) return failure(call, NO_REPLICA)
     if (call.method === 'eth_chainId') return result(call, BigInt(identity.chainId))

@@ -44,7 +44,7 @@ import { createFilterRecords } from './filters/records.ts'
 import { createServedHeads } from './filters/served-heads.ts'
 import { GatewayGroup } from './group/gateway-group.ts'
 import type { GroupSettings } from './group/options.ts'
-import { FreshnessChecker } from './group/freshness.ts'
+import { FreshnessChecker, type MaxLag } from './group/freshness.ts'
 import { readHash } from './group/read-hash.ts'
 import { createHead, type Head, type HeadDeps } from '#gateway/head/head.ts'
 import type { FeedInput } from '#gateway/head/feed-view.ts'
@@ -52,6 +52,8 @@ import { createRpcHandler } from './rpc-handler.ts'
 import { feedOf, type Identity, Links } from './routing/links.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS, type GatewayMetrics } from './metrics.ts'
 import type { GatewayOptions } from './options.ts'
+import { Shutdown } from './shutdown.ts'
+import { Health } from '#gateway/status/health.ts'
 import { createRate } from '#gateway/status/rate.ts'
 import { startTransactions } from './transactions/transactions.ts'
 import { createPendingEvents } from './pending/pending-events.ts'
@@ -115,11 +117,16 @@ export interface Gateway {
   readonly pushStatus: StatusPush['add']
   /** True while a replica holds the served head. */
   isReady(): boolean
+  /** Makes `/ready` fail from now on. Requests are still served. */
+  failReadiness(): void
+  /** Answers every request that is still waiting, before the process exits. */
+  answerWaiting(): Promise<void>
 }
 
 export interface GatewaySettings
   extends Omit<
       GatewayOptions,
+      | 'id'
       | 'host'
       | 'port'
       | 'memoryMaxBytes'
@@ -131,8 +138,11 @@ export interface GatewaySettings
       | 'messageBytesMax'
     >,
     ForwardLists {
+  readonly id: string
   /** Size of the response cache. Undefined disables it. */
   readonly cacheBytes?: number
+  /** The lag beyond which `/ready` fails. */
+  readonly maxLag?: MaxLag | undefined
   readonly lenientParams?: boolean
   readonly trustedProxies?: readonly string[]
   /** The cluster's secret; undefined if all members are on this machine. */
@@ -149,14 +159,17 @@ export function startGateway(options: GatewaySettings, given: GatewayDeps, scope
   const cluster: ClusterView = connectCluster(options, { ...deps, listeners: () => components }, scope)
   const reads = startReads(options, { ...deps, ...cluster }, scope)
   const forwarding = startForwarding(options, { ...deps, ...cluster, ...reads }, scope)
-  const components: Components = { ...deps, ...cluster, ...reads, ...forwarding }
+  const isReady = (): boolean => cluster.head.isReady()
+  const checks = startHealthChecks(options, { ...deps, ...cluster, ...reads, isReady }, scope)
+  const components: Components = { ...deps, ...cluster, ...reads, ...forwarding, ...checks }
   scope.defer(() => cluster.head.close())
   const traffic = createTraffic(options, deps)
   const status = (): GatewayStatus => statusOf(components, traffic)
-  const isReady = (): boolean => cluster.head.isReady()
   return {
-    ...createHandlers(options, components, { ...traffic, status, isReady }),
+    ...createHandlers(options, components, { ...traffic, status }),
     isReady,
+    failReadiness: () => checks.health.drain(),
+    answerWaiting: () => deps.shutdown.answerAll(),
     status,
     metrics: deps.metrics,
     takeUsageSamples: () => traffic.topics.take(),
@@ -168,7 +181,7 @@ type MonitoredDeps = GatewayDeps & ReturnType<typeof createMonitoring>
 type Reads = ReturnType<typeof startReads>
 type Forwarding = ReturnType<typeof startForwarding>
 type Traffic = ReturnType<typeof createTraffic>
-type Components = MonitoredDeps & ClusterView & Reads & Forwarding
+type Components = MonitoredDeps & ClusterView & Reads & Forwarding & ReturnType<typeof startHealthChecks>
 
 interface ClusterView {
   readonly head: Head
@@ -188,7 +201,8 @@ function createMonitoring({ meter, clock, log, memory }: GatewayDeps, status: ()
     changed: push.changed,
   })
   const isShort = (wantedBytes?: number): boolean => memory?.isShort(wantedBytes) === true
-  return { metrics, times, push, conditions, publicCondition: createPublicCondition(), isShort }
+  const shutdown = new Shutdown(clock)
+  return { metrics, times, push, conditions, publicCondition: createPublicCondition(), isShort, shutdown }
 }
 
 /** `listeners` is first called when a member or the gateway group sends something. */
@@ -323,7 +337,7 @@ function startForwarding(
   const forward = options.cacheBytes ? coalesceForwards(direct) : direct
   const devNodeOverride = createDevNodeOverride({ forward, head, clock, conditions })
   const transactions = startTransactions(
-    { masters, relays: endpoints('relay'), forward, router, clock, metrics },
+    { masters, relays: endpoints('relay'), forward, router, clock, metrics, stopping: deps.shutdown.signal },
     scope,
   )
   const pendingObjects = createPendingTransactionFetcher({ masters, clock })
@@ -374,6 +388,7 @@ function createDispatch(options: GatewaySettings, components: Components) {
     metrics,
     isShort,
     cache,
+    syncStatus: () => components.health.syncStatus(),
   })
   return { dispatcher, cache }
 }
@@ -382,9 +397,10 @@ function createDispatch(options: GatewaySettings, components: Components) {
 function createHandlers(
   options: GatewaySettings,
   components: Components,
-  traffic: Traffic & Pick<Gateway, 'status' | 'isReady'>,
+  traffic: Traffic & Pick<Gateway, 'status'>,
 ): Pick<Gateway, 'handle' | 'sockets' | 'gate' | 'onBroken'> {
-  const { gatewayGroup, router, events, pending, pendingObjects, eventMetrics } = components
+  const { pins, health, shutdown, gatewayGroup, router, events, pending, pendingObjects, eventMetrics } =
+    components
   const { clock, random, log, meter, metrics, tracer, isShort } = components
   const { dispatcher, cache } = createDispatch(options, components)
   const gate = createGate(options, {
@@ -399,7 +415,9 @@ function createHandlers(
   const rpcHandler = createRpcHandler(options, {
     ...traffic,
     rewrite,
-    pins: createFreshnessChecker(components),
+    pins,
+    health,
+    shutdown,
     condition: components.publicCondition.now,
     dispatcher,
     clientOf: gate.clientOf,
@@ -415,6 +433,7 @@ function createHandlers(
       handle: rpcHandler.socket,
       rewrite,
       pending: createPendingEvents({ pending, objects: pendingObjects, clock, metrics }),
+      watchSyncStatus: health.watch,
       events,
       gate,
       clock,
@@ -430,14 +449,28 @@ function createHandlers(
   }
 }
 
-function createFreshnessChecker({ head, gatewayGroup, links, read, clock }: Components): FreshnessChecker {
-  return new FreshnessChecker({
+/** Starts the checks of the served head against the execution clients and the clock. */
+function startHealthChecks(
+  { maxLag }: GatewaySettings,
+  deps: MonitoredDeps & ClusterView & Reads & Pick<Gateway, 'isReady'>,
+  scope: Scope,
+) {
+  const { head, gatewayGroup, links, read, clock } = deps
+  const pins = new FreshnessChecker({
     head,
     request: read,
     clock,
     members: () => [...links.all('replica'), ...links.all('master')],
     feedOf: (at) => (gatewayGroup ? (at as GroupHead).feed : feedOf(links.identity() as Identity)),
   })
+  const health = new Health(maxLag, {
+    ...deps,
+    pins,
+    canServe: deps.isReady,
+    condition: deps.publicCondition.now,
+  })
+  scope.spawn('check health', (signal) => health.run(signal))
+  return { pins, health }
 }
 
 /** Logs a handler's unexpected errors and rethrows them. The HTTP server responds with 500, but has no logger. */
@@ -463,6 +496,7 @@ function statusOf(components: Components, { rate, admission, failures, calls }: 
     links: feed === undefined ? links : links.within(feed),
     group: gatewayGroup?.status(),
     served: head.served(),
+    syncing: components.health.syncStatus(),
     times,
     holders: head.holders(),
     unlisted: unlisted?.(),

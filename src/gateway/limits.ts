@@ -24,6 +24,12 @@ export const gatewayLimits = {
     what: 'forwarded reads waiting for a stalled master or execution client; one caller may use 80 %',
     over: 'rejected with -32005',
   },
+  headLagTimeoutMs: {
+    value: 12_000,
+    unit: 'ms',
+    what: 'time within which a block of the execution client must be served; 3s if four blocks are waiting',
+    over: 'the gateway enters the condition `gateway/head-behind`, and `eth_syncing` reports the lag',
+  },
   statusTimeoutMs: {
     value: SILENT_MS, // three link heartbeats
     unit: 'ms',

@@ -15,6 +15,8 @@ export const FAILED_ATTEMPT_LABELS = {
 /** The conditions that a gateway can be in. */
 export const GATEWAY_CONDITIONS = [
   'gateway/head-stalled',
+  'gateway/head-behind',
+  'gateway/duplicate-id',
   'gateway/no-lease',
   'gateway/feed-missing',
   'gateway/no-masters',

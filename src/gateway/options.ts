@@ -7,10 +7,9 @@ export const gatewayOptions = {
   id: {
     flag: 'id',
     type: 'text',
-    default: 'gateway-1',
     value: 'name',
     group: 'Cluster',
-    help: 'Name of this gateway in logs and gossip',
+    help: 'Name of this gateway in logs and gossip (default: the host name and a random suffix)',
   },
   host: {
     flag: 'host',

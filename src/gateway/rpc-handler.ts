@@ -30,6 +30,8 @@ import type { UsageSampler } from './routing/usage-sampler.ts'
 import type { Caller } from '#link/requests.ts'
 import type { RequestLimits } from './batch-execution.ts'
 import type { DispatchResult, Dispatcher } from './dispatcher.ts'
+import type { Shutdown } from './shutdown.ts'
+import type { Health } from '#gateway/status/health.ts'
 import { spanNameOf } from '#link/traced.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
@@ -55,7 +57,8 @@ export interface RpcHandlerDeps {
   readonly topics: UsageSampler
   readonly clientOf: (request: HttpRequest) => CallerKey
   readonly condition?: () => string | undefined
-  readonly isReady: () => boolean
+  readonly health: Pick<Health, 'ready'>
+  readonly shutdown: Shutdown
   readonly status: () => GatewayStatus
   readonly tracer: Tracer | undefined
 }
@@ -72,12 +75,12 @@ export function createRpcHandler(
   options: { readonly bodyBytesMax: number; readonly requestTimeMaxMs: number },
   deps: RpcHandlerDeps,
 ): RpcHandler {
-  const dispatch = createDispatch(options.requestTimeMaxMs, deps)
+  const run = createDispatch(options.requestTimeMaxMs, deps)
+  const dispatch: Dispatch = (input, request, finish) =>
+    deps.shutdown.track(run(input, request, finish), input.body, (result) => finish(result, request.caller))
   const pages: Endpoints<HttpRequest> = {
     post: createPostHandler(dispatch, deps),
-    isReady: deps.isReady,
-    condition: deps.condition,
-    notReady: 'no replica has a head to serve, or the gateway has no read lease',
+    ready: (request) => deps.health.ready(request),
     metrics: () => deps.meter.render(),
     more: { '/status': () => json(200, JSON.stringify(deps.status())) },
   }
@@ -120,9 +123,12 @@ function createDispatch(timeMaxMs: number, deps: RpcHandlerDeps): Dispatch {
       caller,
       bodyBytes: input.body.length,
     }
-    const entered = deps.admission.acquire(limits)
     let result: DispatchResult | string | undefined
-    if (entered === true || (await entered))
+    // Proxies judge a backend by this call, so it waits neither in the queue nor for a fresher head.
+    const isHealthCheck = input.kind === 'calls' && input.count === 1 && input.methods[0] === 'eth_syncing'
+    const entered = !isHealthCheck && deps.admission.acquire(limits)
+    if (isHealthCheck) result = await deps.dispatcher.dispatch(input, limits)
+    else if (entered === true || (await entered))
       try {
         result = await (caller.pin === undefined
           ? deps.dispatcher.dispatch(input, limits)

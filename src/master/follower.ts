@@ -20,6 +20,8 @@ import { aborted } from '#lib/abort.ts'
 import { createNotify } from './notify.ts'
 import { type BlockTime, createBlockTime } from './block-time.ts'
 import { createMasterConditions } from './metrics.ts'
+import { ClientSync } from './session/client-sync.ts'
+import { waitForId } from './publish/wait-for-id.ts'
 import { reportProfile, watchHealth } from './session/health.ts'
 import { runEngineCatchUp } from './client-care/engine-catch-up.ts'
 import { createFrameReader, type FrameReader } from './feed/feed-frames.ts'
@@ -157,6 +159,8 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   const { maintenance, statusSource, announced } = given
   const { options, deps } = session
   await session.headChanged.wait(signal)
+  const clientSync = new ClientSync(session)
+  scope.spawn('watch client sync', (until) => clientSync.watch(until))
   const chain = await retryForever(session, () => identifyClient(deps), signal)
   session.source = chain.source
   session.profile = chain.profile
@@ -173,13 +177,14 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     from,
   )
   scope.defer(() => link.close())
+  await waitForId(session, { link, readBack }, signal)
   readBack.claimEpoch()
   const identity = await joinFeed(options, {
     link,
     readBack,
     random: deps.random,
     chain: {
-      newFeed: () => retryForever(session, chain.newFeed, signal),
+      newFeed: () => retryForever(session, () => clientSync.wait(signal).then(() => chain.newFeed()), signal),
       accept: (found) => retryForever(session, () => chain.accept(found), signal),
     },
   })
@@ -260,6 +265,7 @@ function createFeedReader(session: Session, { maintenance, statusSource }: Follo
         details: JSON.stringify(facts),
       }),
     onLease: (effect) => maintenance.apply(effect),
+    datadirKey: options.datadirKey,
   })
   const work = createNotify()
   const onRecord = (record: LogRecord): void => {

@@ -76,6 +76,7 @@ export async function followHeads(
       blockTime.recordHead(clock.nowMs(), latest)
       metrics.clientHead.set(latest.number)
       session.clientHead = latest
+      session.polledNumber = undefined
       session.clientHeadAtMs = Math.floor(clock.wallMs())
       session.statusChanged()
       if (session.conditions.has('master/client-unsupported')) {
@@ -216,9 +217,11 @@ export async function pollClient(
   const { client, clock, executor, log } = session.deps
   while (!signal.aborted) {
     try {
+      const known = session.clientHead
       const [head, safe, finalized] = await Promise.all(
         ['latest', 'safe', 'finalized'].map((tag) => fetchRef(client, tag)),
       )
+      if (known === session.clientHead) session.polledNumber = head?.number
       if (
         head === undefined ||
         session.processedHead === undefined ||

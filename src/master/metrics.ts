@@ -7,7 +7,9 @@ import type { Meter } from '#io/meter.ts'
 
 /** The health conditions that a master can enter. `/ready` reports the first active one. */
 export const MASTER_CONDITIONS = [
+  'master/id-in-use',
   'master/client-unreachable',
+  'master/client-syncing',
   'master/client-unsupported',
   'master/client-behind',
   'master/block-rejected',

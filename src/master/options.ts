@@ -5,10 +5,9 @@ export const masterOptions = {
   id: {
     flag: 'id',
     type: 'text',
-    default: 'master-1',
     value: 'name',
     group: 'Cluster',
-    help: 'Name of this master, unique in the cluster',
+    help: 'Name of this master, unique in the cluster (default: the host name and a random suffix, kept in --datadir)',
   },
   clientUrl: {
     flag: 'client',
@@ -201,4 +200,5 @@ export const masterOptions = {
   },
 } as const satisfies OptionTable
 
-export type MasterOptions = OptionValues<typeof masterOptions>
+/** The options with `id` resolved. */
+export type MasterOptions = OptionValues<typeof masterOptions> & { readonly id: string }

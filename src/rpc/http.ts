@@ -55,10 +55,8 @@ export type PublicCondition = () => string | undefined
 export interface Endpoints<R extends RpcHttpRequest> {
   /** Handles a POST to `/`. `minBlock` is the minimum block number, or 0 for any. */
   post(request: R, minBlock: number): RpcHttpResponse | Promise<RpcHttpResponse>
-  readonly isReady: () => boolean
-  /** The reason why the process is not ready. */
-  readonly notReady: string
-  readonly condition?: PublicCondition | undefined
+  /** Handles `GET /ready`. See {@link readyResponse}. */
+  ready(request: RpcHttpRequest): RpcHttpResponse | Promise<RpcHttpResponse>
   readonly metrics: RenderMetrics
   /** Additional GET endpoints by path. */
   readonly more?: Readonly<Record<string, () => RpcHttpResponse>>
@@ -80,7 +78,7 @@ export function handleHttp<R extends RpcHttpRequest>(
   if (request.method === 'POST' && path === '/') return handlePost(request, bodyBytesMax, endpoints)
   if (request.method === 'OPTIONS') return preflight(request)
   if (request.method !== 'GET' && request.method !== 'HEAD') return text(405, 'method not allowed')
-  return handleGet(path, endpoints)
+  return path === '/ready' ? endpoints.ready(request) : handleGet(path, endpoints)
 }
 
 /**
@@ -96,15 +94,13 @@ type GetEndpoints = Omit<Endpoints<RpcHttpRequest>, 'post'>
 
 function handleGet(
   path: string,
-  { isReady, notReady, condition, metrics, more }: GetEndpoints,
+  { metrics, more }: GetEndpoints,
 ): RpcHttpResponse | Promise<RpcHttpResponse> {
   switch (path) {
     case '/': // health checks of load balancers
       return text(200, '')
     case '/live':
       return text(200, 'live')
-    case '/ready':
-      return isReady() ? ready(condition?.()) : text(503, notReady, RETRY_AFTER)
     case '/metrics':
       return metricsResponse(metrics)
     default:
@@ -114,7 +110,14 @@ function handleGet(
   }
 }
 
-function ready(code: string | undefined): RpcHttpResponse {
+/**
+ * Builds the response of `/ready`.
+ *
+ * @param notReady why the process should get no traffic, if so
+ * @param code a condition that callers should see although the process keeps serving
+ */
+export function readyResponse(notReady: string | undefined, code: string | undefined): RpcHttpResponse {
+  if (notReady !== undefined) return text(503, notReady, RETRY_AFTER)
   if (code === undefined) return text(200, 'ready')
   return text(200, `ready, but ${conditionText(code)}`, { 'x-drover-condition': code })
 }
@@ -259,7 +262,12 @@ export function retryResponse(error: RpcError): RpcHttpResponse<string> {
   return json(503, errorText('null', error), RETRY_AFTER)
 }
 
-function text(status: number, body: string, headers: Readonly<Record<string, string>> = {}): RpcHttpResponse {
+/** Creates a plain-text HTTP response with CORS headers. */
+export function text(
+  status: number,
+  body: string,
+  headers: Readonly<Record<string, string>> = {},
+): RpcHttpResponse {
   return { status, headers: { 'content-type': 'text/plain; charset=utf-8', ...CORS, ...headers }, body }
 }
 

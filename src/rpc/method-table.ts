@@ -65,7 +65,10 @@ export const METHODS = {
   },
   eth_chainId: { ...gateway, about: '→ quantity: chain id' },
   eth_blockNumber: { ...gateway, about: '→ quantity: number of the served head' },
-  eth_syncing: { ...own, about: '→ boolean: always false' },
+  eth_syncing: {
+    ...gateway,
+    about: '→ object: `false`, or the served and the highest known block if the head lags or has stopped',
+  },
   eth_accounts: { ...own, about: '→ address[]: always empty, because the cluster holds no keys' },
   eth_pendingTransactions: {
     ...own,

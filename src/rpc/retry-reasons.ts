@@ -138,6 +138,12 @@ export const RETRY_REASONS = {
     cause: 'The replica failed while it was sending a long response.',
     remedy: "Check the replica's log.",
   },
+  shutting_down: {
+    message: 'server is shutting down',
+    cause:
+      'The process is draining, and the call did not finish in time or arrived on a WebSocket that is closing.',
+    remedy: 'Retry at another gateway. If long calls are cut, raise `--drain-timeout`.',
+  },
   low_memory: {
     message: 'server is low on memory',
     cause: 'The process is close to its memory limit.',

@@ -1,6 +1,12 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { notReadyReason } from './condition-table.ts'
+import {
+  type ConditionCode,
+  conditionBits,
+  CONDITIONS,
+  conditionsIn,
+  notReadyReason,
+} from './condition-table.ts'
 
 test('notReadyReason lists the blocking conditions first, then those that may be their cause', () => {
   const text = notReadyReason(['feed/unreachable', 'replica/catching-up', 'replica/catching-up']) ?? ''
@@ -9,4 +15,9 @@ test('notReadyReason lists the blocking conditions first, then those that may be
 
 test('notReadyReason is undefined under a non-blocking condition', () => {
   assert.equal(notReadyReason(['feed/unreachable']), undefined)
+})
+
+test('every condition has a bit of its own in a 64-bit word', () => {
+  for (const code of Object.keys(CONDITIONS) as ConditionCode[])
+    assert.deepEqual(conditionsIn(BigInt.asIntN(64, conditionBits([code]))), [code])
 })

@@ -131,6 +131,21 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'error',
   },
+  'gateway/head-behind': {
+    message: 'the served head lags behind the execution client',
+    resolved: 'the served head has caught up with the execution client',
+    remedy: 'check the feed, the masters and the replicas; reads continue at the served head',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'gateway/duplicate-id': {
+    message: 'two members have the same id',
+    resolved: 'all members have different ids again',
+    remedy:
+      "the gateway's log has their addresses; give each its own --id, or delete the file `id` from a copied data directory",
+    ready: 'ready',
+    level: 'warn',
+  },
   'gateway/feed-missing': {
     message: 'the linked replicas do not have the head that the gateways serve',
     resolved: 'the linked replicas are no longer missing the served head',
@@ -174,6 +189,28 @@ export const CONDITIONS = {
     resolved: 'the chain is no longer reported as stalled',
     remedy: 'check the execution clients and their consensus clients',
     ready: 'ready',
+    level: 'warn',
+  },
+  'head/stale': {
+    message: "the head is too old for the chain's block time",
+    resolved: 'the head is recent again',
+    remedy:
+      "check the execution clients and their consensus clients, the masters, the feed, and this machine's clock",
+    ready: 'ready',
+    level: 'warn',
+  },
+  'master/id-in-use': {
+    message: 'another master is running with this id: this one waits until it stops',
+    resolved: 'the other master with this id has stopped',
+    remedy: 'give each master its own --id, or delete the file `id` from a copied data directory',
+    ready: 'unready',
+    level: 'error',
+  },
+  'master/client-syncing': {
+    message: 'the execution client is syncing: a new feed begins only after it has synced',
+    resolved: 'the execution client has synced',
+    remedy: "wait; if the master's log shows no progress, check the client's peers and its consensus client",
+    ready: 'unready',
     level: 'warn',
   },
   'master/client-unreachable': {

@@ -136,7 +136,8 @@ export class DroverProcess {
   /** Stops the process gracefully. Sends SIGKILL if that takes too long. */
   async stop(): Promise<void> {
     const force = setTimeout(() => this.#child?.kill('SIGKILL'), STOP_MS)
-    await this.kill('SIGTERM')
+    // After SIGTERM a gateway would wait for load balancers.
+    await this.kill(this.args[0] === 'gateway' ? 'SIGINT' : 'SIGTERM')
     clearTimeout(force)
   }
 

@@ -9,6 +9,11 @@ import { parseOptions } from '#cli/shared/options/parse.ts'
 const commands = await loadCommands(registry)
 
 export const CLUSTER = 'mainnet'
+/**
+ * The delay outlasts two failed readiness probes, and the timeout lets a call that waits for its receipt see the next
+ * block. Each deployment's grace period is longer than their sum.
+ */
+export const GATEWAY_DRAIN = { 'drain-delay': '5s', 'drain-timeout': '15s' }
 
 /**
  * Builds the arguments `NAME --flag value …` of a command.

@@ -1,9 +1,9 @@
 /** Generates the Docker Compose file for a cluster on one machine. */
 import { renderYaml } from '#tools/yaml.ts'
-import { CLUSTER, commandOf } from './command.ts'
+import { CLUSTER, commandOf, GATEWAY_DRAIN } from './command.ts'
 
 const KAFKA_IMAGE = 'apache/kafka:4.1.0'
-const STOP_GRACE = '30s'
+const STOP_GRACE = '40s'
 /** The directory that the image's user can write to. A volume elsewhere would belong to root. */
 const KAFKA_DATA = '/var/lib/kafka/data'
 /** Any 16 bytes in base64url, the same for all brokers. */
@@ -77,6 +77,7 @@ export function compose(): string {
       port: '8545',
       replicas: 'replica1:8556,replica2:8556',
       masters: 'master1:8641,master2:8641',
+      ...GATEWAY_DRAIN,
     }),
     { environment: secret, ports: ['8545:8545'], mem_limit: '512m' },
   )

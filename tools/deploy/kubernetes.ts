@@ -5,7 +5,7 @@
  */
 import { ownRelease } from '#cli/shared/release.ts'
 import { renderYaml } from '#tools/yaml.ts'
-import { commandOf } from './command.ts'
+import { commandOf, GATEWAY_DRAIN } from './command.ts'
 
 export interface Workload {
   readonly role: string
@@ -95,9 +95,8 @@ export const WORKLOADS: readonly Workload[] = [
       'group-listen': '$(POD_IP):8610',
       control: CONTROL.join(),
       'control-cache-dir': DATA,
+      ...GATEWAY_DRAIN,
     }),
-    // The Service keeps routing new connections to a terminating pod for a moment.
-    preStop: { sleep: { seconds: 5 } },
     probePort: 8545,
     memory: '512Mi',
   },

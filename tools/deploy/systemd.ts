@@ -1,5 +1,5 @@
 /** Generates a systemd unit and an environment file for each role. */
-import { CLUSTER, commandOf } from './command.ts'
+import { CLUSTER, commandOf, GATEWAY_DRAIN } from './command.ts'
 
 type Values = Readonly<Record<string, string>>
 
@@ -62,7 +62,7 @@ const SERVICES: readonly Service[] = [
     role: 'gateway',
     description: 'gateway',
     command: 'gateway',
-    options: { ...HTTP, replicas: '${REPLICAS}', masters: '${MASTERS}' },
+    options: { ...HTTP, replicas: '${REPLICAS}', masters: '${MASTERS}', ...GATEWAY_DRAIN },
     settings: {
       HTTP_HOST: '0.0.0.0',
       HTTP_PORT: '8545',
@@ -140,7 +140,7 @@ ${files.map((file) => `EnvironmentFile=${file}`).join('\n')}
 ExecStart=${drover} ${command.join(' ')}
 ${stop === undefined ? '' : `# Drains traffic from gateways and load balancers before shutdown. Fails harmlessly if the process has already exited.\nExecStop=-${drover} ${stop.join(' ')}\n`}Restart=always
 RestartSec=1
-TimeoutStopSec=30
+TimeoutStopSec=40
 LimitNOFILE=65536
 MemoryMax=${service.memoryMax}
 # systemd makes User= the owner of this directory at each start. Other paths are read-only unless listed in ReadWritePaths=.

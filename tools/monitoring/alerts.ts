@@ -96,6 +96,17 @@ const RULES = {
     expression: `${clientHead} - ${mastersHead} > 3 and on (cluster) ${published} > 0`,
     for: '1m',
   },
+  headBehind: {
+    name: 'DroverServedHeadBehind',
+    // The second part also covers a gateway that has no link to a master.
+    expression: `${condition('gateway', 'gateway/head-behind')} == 1 or on (cluster) ${clientHead} - on (cluster) ${byCluster('max', 'drover_gateway_head_block')} > 10`,
+    for: '1m',
+  },
+  headStale: {
+    name: 'DroverServedHeadOld',
+    expression: `${byCluster('min', condition('replica', 'head/stale'))} == 1 unless on (cluster) ${byCluster('max', condition('replica', 'chain/stalled'))} == 1`,
+    for: '1m',
+  },
   replicaDown: {
     name: 'DroverReplicaDown',
     expression: `${up('replica')} == 0`,
@@ -123,6 +134,8 @@ const COVERED: readonly ConditionCode[] = [
   'replica/catching-up',
   'replica/behind',
   'chain/stalled',
+  'head/stale',
+  'gateway/head-behind',
   'state-sync/no-source',
   'master/block-rejected',
   'feed/disputed',
@@ -179,16 +192,8 @@ function conditionAlerts(who: string): readonly Alert[] {
   })
 }
 
-function otherAlerts({ who, ahead }: ProblemValues): readonly Alert[] {
+function otherAlerts({ who }: ProblemValues): readonly Alert[] {
   return [
-    {
-      name: 'DroverServedHeadBehind',
-      expression: `${clientHead} - on (cluster) ${byCluster('max', 'drover_gateway_head_block')} > 10`,
-      for: '2m',
-      level: 'critical',
-      title: `The served head is ${ahead} behind the execution client`,
-      text: 'Check the other firing alerts for the cause, then the gateway and replica logs.',
-    },
     {
       name: 'DroverSingleReplicaLeft',
       expression: `drover_gateway_routable_replicas == 1 and on (cluster) ${byCluster('count', up('replica'))} > 1`,

@@ -9,7 +9,7 @@ import { statusFromGateway } from '#dashboard/model/view-model.ts'
 import { Fault } from '#lib/fault.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { repositoryOptions } from '#snapshot/options.ts'
-import { fetchNextForks, fetchStatus, renderMasters, renderStatus } from './status.ts'
+import { fetchNextForks, fetchStatus, fetchTimestamp, renderMasters, renderStatus } from './status.ts'
 import { watchCluster, watchOptions } from './watch.ts'
 
 const options = {
@@ -65,11 +65,14 @@ async function printStatus(values: OptionValues<typeof options>): Promise<void> 
   const status = await fetchStatus(values.gatewayUrl)
   const positions = values.masters && (await fetchMasterPositions(values.masters, resolveSecret(values)))
   const snapshots = values.snapshots.length > 0 ? await snapshotStatusLines(values) : undefined
-  const nextForks = await fetchNextForks(values.gatewayUrl)
+  const [nextForks, headTimestamp] = await Promise.all([
+    fetchNextForks(values.gatewayUrl),
+    status.head === null ? undefined : fetchTimestamp(values.gatewayUrl, status.head.hash),
+  ])
   process.stdout.write(
     values.json
-      ? `${JSON.stringify({ ...statusFromGateway(status, Date.now()), ...(positions && { masterPositions: positions }), ...(nextForks.length > 0 && { nextForks }), snapshots }, null, 2)}\n`
-      : `${renderStatus(status, nextForks)}${positions === undefined ? '' : `\n${renderMasters(positions)}`}`,
+      ? `${JSON.stringify({ ...statusFromGateway(status, Date.now()), headTimestamp, syncing: status.syncing, ...(positions && { masterPositions: positions }), ...(nextForks.length > 0 && { nextForks }), snapshots }, null, 2)}\n`
+      : `${renderStatus(status, nextForks, headTimestamp)}${positions === undefined ? '' : `\n${renderMasters(positions)}`}`,
   )
   if (snapshots && !values.json) process.stdout.write(`\n${snapshots.join('\n')}\n`)
 }

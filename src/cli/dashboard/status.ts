@@ -8,6 +8,7 @@ import type { GatewayStatus, MasterSummary, ReplicaSummary } from '#gateway/stat
 import { httpRequest, jsonOf } from '#cli/shared/http-request.ts'
 import { renderSyncProgress } from './status-view.ts'
 import { type MasterPosition, findMissingMasters } from '#cli/feed/master-positions.ts'
+import type { SyncStatus } from '#rpc/sync-status.ts'
 import type { ScheduledFork } from '#chain/fork/rules.ts'
 
 const TIMEOUT_MS = 5_000
@@ -43,6 +44,27 @@ export async function fetchNextForks(url: string): Promise<readonly ScheduledFor
   return reply?.result?.nextForks ?? []
 }
 
+/** Fetches the timestamp of a block through the gateway. Returns undefined if that fails. */
+export async function fetchTimestamp(url: string, hash: string): Promise<number | undefined> {
+  const body = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_getHeaderByHash', params: [hash] })
+  const reply = await httpRequest(url, { body, timeoutMs: FORKS_TIMEOUT_MS })
+    .then((response) => jsonOf(response) as { result?: { timestamp?: string } | null })
+    .catch(() => undefined)
+  return reply?.result?.timestamp === undefined ? undefined : Number(reply.result.timestamp)
+}
+
+function timestampLine(seconds: number): string {
+  const age = Math.floor(Date.now() / 1_000) - seconds
+  const date = new Date(seconds * 1_000).toUTCString()
+  return `timestamp  ${date}, ${age < 0 ? 'ahead of this clock' : `${durationText(age)} ago`}`
+}
+
+function syncingLine({ currentBlock, highestBlock }: SyncStatus): string {
+  return highestBlock > currentBlock
+    ? `syncing    at block ${currentBlock} of ${highestBlock}`
+    : 'syncing    the head is not current, and no newer block is known'
+}
+
 function forkLine({ key, at }: ScheduledFork): string {
   const days = Math.floor((at - Date.now() / 1_000) / 86_400)
   const date = `${new Date(at * 1_000).toUTCString()}${days > 1 ? `, in ${days} days` : ''}`
@@ -50,7 +72,11 @@ function forkLine({ key, at }: ScheduledFork): string {
 }
 
 /** Renders a gateway's status as text: the verdict, the served head, and tables of replicas and masters. */
-export function renderStatus(status: GatewayStatus, nextForks: readonly ScheduledFork[] = []): string {
+export function renderStatus(
+  status: GatewayStatus,
+  nextForks: readonly ScheduledFork[] = [],
+  headTimestamp?: number,
+): string {
   const first = Math.max(0, ...status.replicas.map(({ feedFirst }) => feedFirst ?? 0))
   const head =
     status.head === null
@@ -61,6 +87,8 @@ export function renderStatus(status: GatewayStatus, nextForks: readonly Schedule
     '',
     `cluster    ${status.cluster ?? 'unknown'}`,
     `head       ${head}`,
+    ...(headTimestamp === undefined ? [] : [timestampLine(headTimestamp)]),
+    ...(status.syncing === undefined ? [] : [syncingLine(status.syncing)]),
     `safe       ${status.safe ?? '–'}`,
     `finalized  ${status.finalized ?? '–'}`,
     `verified   ${status.verified ?? '–'}`,
@@ -99,7 +127,9 @@ export function renderStatus(status: GatewayStatus, nextForks: readonly Schedule
     ...status.masters.flatMap(({ id, conditions }) =>
       conditionLines(
         id,
-        conditions.filter((code) => code.startsWith('fork/') || code === 'master/client-unsupported'),
+        conditions.filter(
+          (code) => code.startsWith('fork/') || /^master\/client-(unsupported|syncing)$/.test(code),
+        ),
       ),
     ),
     ...profileLines(status.masters),
@@ -180,11 +210,12 @@ export function renderMasters(masters: readonly MasterPosition[]): string {
 /** Formats how long a replica can be down before the feed deletes records that it needs. */
 function retentionText({ feedFirst, feedCoverSeconds }: ReplicaSummary): string {
   if (feedFirst === 0) return 'complete'
-  if (feedCoverSeconds === null) return '–'
-  const unit = UNITS.find(({ seconds }) => feedCoverSeconds >= 2 * seconds)
-  return unit === undefined
-    ? `${feedCoverSeconds} s`
-    : `${Math.floor(feedCoverSeconds / unit.seconds)} ${unit.name}`
+  return feedCoverSeconds === null ? '–' : durationText(feedCoverSeconds)
+}
+
+function durationText(total: number): string {
+  const unit = UNITS.find(({ seconds }) => total >= 2 * seconds)
+  return unit === undefined ? `${total} s` : `${Math.floor(total / unit.seconds)} ${unit.name}`
 }
 
 /** A unit is used once the value reaches two of it, so that 36 hours are not rounded down to one day. */

@@ -6,6 +6,9 @@ import type { Scope } from '#lib/scope.ts'
 import { anyFreePort } from './free-port.ts'
 import type { Child } from './supervisor.ts'
 
+/** No load balancer watches a dev cluster, and a service manager may send SIGTERM to all of its processes. */
+const NO_DRAIN = ['--drain-delay=0s', '--drain-timeout=500ms']
+
 export interface RolesPlan {
   readonly masters: number
   readonly replicas: number
@@ -129,22 +132,24 @@ async function startGateways(
   }: { sockets: string; start(name: string, ...args: string[]): Child; member(name: string): string[] },
 ): Promise<Child[]> {
   const gateway = (name: string, port: number, ...more: string[]): Child =>
-    start(name, 'gateway', '--port', String(port), ...member(name), ...gatewayArgs, ...more)
+    start(
+      name,
+      'gateway',
+      '--id',
+      name,
+      '--port',
+      String(port),
+      ...member(name),
+      ...NO_DRAIN,
+      ...gatewayArgs,
+      ...more,
+    )
   if (ports.length === 1) return ports.map((port) => gateway('gateway', port))
   const control = `unix:${join(sockets, 'control')}`
   const memberArgs = ['--control-id', '1', '--control-initial-cluster', `1=${control}`]
   await start('control store', 'control', 'serve', ...memberArgs, '--control-datadir', join(sockets, 'c1'))
     .ready
   return ports.map((port, i) =>
-    gateway(
-      `gateway-${i + 1}`,
-      port,
-      '--id',
-      `gateway-${i + 1}`,
-      '--control',
-      control,
-      '--control-cache-dir',
-      sockets,
-    ),
+    gateway(`gateway-${i + 1}`, port, '--control', control, '--control-cache-dir', sockets),
   )
 }

@@ -16,11 +16,13 @@ export function checkHeadAge(
   const network = presetNameOf(genesisHash)
   if (network === undefined || wallMs - head.timestamp * 1_000 <= HEAD_AGE_MS_MAX) return undefined
   const minute = (): string => new Date(head.timestamp * 1_000).toISOString().slice(0, 16).replace('T', ' ')
-  const where = head.number === 0 ? 'still at its genesis' : `at block ${head.number}, from ${minute()} UTC`
   return {
     topic: 'head',
-    status: 'limited',
-    text: `the client is behind ${network}: it is ${where}, so a cluster may serve that block as latest`,
+    status: head.number === 0 ? 'waiting' : 'limited',
+    text:
+      head.number === 0
+        ? `the client is behind ${network}: it is still at its genesis, so a master waits for it`
+        : `the client is behind ${network}: it is at block ${head.number}, from ${minute()} UTC, so a cluster may serve that block as latest`,
     remedy: 'check its consensus client and its peers, and let it sync before you attach',
   }
 }

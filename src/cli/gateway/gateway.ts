@@ -32,6 +32,10 @@ import { unlistedReplicas } from '#gossip/membership/discovery.ts'
 import { gossipLimits } from '#gossip/limits.ts'
 import { gossipOptions } from '#gossip/options.ts'
 import { rpcLimits } from '#rpc/limits.ts'
+import { Fault } from '#lib/fault.ts'
+import { generateId } from '#cli/shared/member-id.ts'
+import { type MaxLag, MAX_LAG_FORMS, parseMaxLag } from '#gateway/group/freshness.ts'
+import { drainGateway } from './drain.ts'
 import { edgeOptions } from './options.ts'
 import { openExternalEndpoints } from './external-endpoints.ts'
 import { openPorts } from './ports.ts'
@@ -61,10 +65,10 @@ export const gatewayCommand = defineCommand({
     'host',
     'port',
     'https-cert',
-    'https-key',
     'upstreams',
     'keys',
     'admin-port',
+    'max-lag',
     'control',
     'group',
   ],
@@ -90,13 +94,15 @@ export const gatewayCommand = defineCommand({
     ...routingLimits,
     ...accessLimits,
   },
-  async run({ values }) {
+  async run({ values: given }) {
+    const values = { ...given, id: given.id ?? generateId(), maxLag: readMaxLag(given.maxLagText) }
     checkForwardLists(values)
     const runtime = createRuntime(values.id, values)
     const { log, clock, meter, scope } = runtime
     const join = prepareJoin(values, runtime)
     const outside = openExternalEndpoints(values, scope)
     let started: Gateway | undefined
+    let drain: ((reason: string) => Promise<void>) | undefined
     let reloadMembers: (() => void) | undefined
     const onHangup = values.membersPath === undefined ? undefined : () => reloadMembers?.()
     const start = async (): Promise<Readonly<Record<string, unknown>>> => {
@@ -138,10 +144,21 @@ export const gatewayCommand = defineCommand({
       )
       started = gateway
       if (member !== undefined) publishTrends(member, gateway, runtime)
-      const urls = await openPorts(values, gateway, runtime)
+      const { urls, listeners } = await openPorts(values, gateway, runtime)
+      drain = (reason) => drainGateway(reason, values, { gateway, listeners, clock, log })
       log.info('JSON-RPC server started', urls)
       return urls
     }
-    await runService(runtime, start, { onHangup })
+    await runService(runtime, start, {
+      onHangup,
+      drain: async (reason) => drain?.(reason),
+    })
   },
 })
+
+/** @throws Fault options/invalid */
+function readMaxLag(text: string | undefined): MaxLag | undefined {
+  const maxLag = text === undefined ? undefined : parseMaxLag(text)
+  if (text === undefined || maxLag !== undefined) return maxLag
+  throw new Fault('options/invalid', `--max-lag must be ${MAX_LAG_FORMS}, not "${text}"`)
+}

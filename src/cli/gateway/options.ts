@@ -1,4 +1,4 @@
-/** Options of a gateway's public and admin ports: API keys, HTTPS and the audit log (docs/edge.md). */
+/** Options of a gateway's public and admin ports: API keys, HTTPS, the audit log and health checks. */
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
 export const edgeOptions = {
@@ -30,6 +30,31 @@ export const edgeOptions = {
     value: 'file',
     group: 'JSON-RPC',
     help: 'Private key of --https-cert, in PEM',
+  },
+  maxLagText: {
+    flag: 'max-lag',
+    type: 'text',
+    value: 'blocks|seconds',
+    group: 'JSON-RPC',
+    help: 'Fail /ready if the served head is more than this many blocks behind the execution client, as in 2, or older than this by its timestamp, as in 30s',
+  },
+  drainDelayMs: {
+    flag: 'drain-delay',
+    type: 'duration',
+    default: '5s',
+    min: 0,
+    max: 300_000,
+    group: 'JSON-RPC',
+    help: 'How long the gateway keeps accepting requests after SIGTERM, so that load balancers can see /ready fail',
+  },
+  drainTimeoutMs: {
+    flag: 'drain-timeout',
+    type: 'duration',
+    default: '3s',
+    min: 0,
+    max: 300_000,
+    group: 'JSON-RPC',
+    help: 'How long requests may take to finish after --drain-delay. Those that still wait are answered with an error',
   },
   adminPort: {
     flag: 'admin-port',

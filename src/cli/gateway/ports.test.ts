@@ -30,7 +30,9 @@ test('openPorts sends WebSocket notifications through the native addon', { skip 
     open: (_id, _interest, one) => consumers.push(one),
   }
   await using _ = runtime.scope
-  const { http } = await openPorts(values, { ...gateway, sockets: { ...gateway.sockets, events } }, runtime)
+  const {
+    urls: { http },
+  } = await openPorts(values, { ...gateway, sockets: { ...gateway.sockets, events } }, runtime)
   const user = new WebSocket(String(http))
   await once(user, 'open')
   user.send(JSON.stringify(rpc('eth_subscribe', ['newHeads'])))

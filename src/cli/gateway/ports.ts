@@ -27,14 +27,14 @@ type Values = EdgeOptions & GatewayOptions & ForwardLists
 /**
  * Starts listening on the public port, and on the admin port if one is set.
  *
- * @returns their URLs, as `http` and `admin`
+ * @returns the listeners, and their URLs as `http` and `admin`
  * @throws Fault options/*, disk/failed, net/port-in-use, net/listen-failed
  */
 export async function openPorts(
   values: Values,
   gateway: Gateway,
   runtime: Runtime,
-): Promise<Record<string, string>> {
+): Promise<{ urls: Record<string, string>; listeners: readonly HttpListener[] }> {
   const { bodyBytesMax, messageBytesMax, adminHost, adminPort } = values
   const { guard, accounts } = await createGuard(values, gateway, runtime)
   const sockets = createWebSocketServer({ messageBytesMax, sender: loadAddon() })
@@ -53,13 +53,13 @@ export async function openPorts(
     guard.handler(handle),
   )
   const http = urlOf(listener, certificate === undefined ? 'http' : 'https')
-  if (adminPort === undefined) return { http }
+  if (adminPort === undefined) return { urls: { http }, listeners: [listener] }
   const admin = await runtime.listen(
     { ...common, kind: 'gateway-admin', host: adminHost, port: adminPort },
     (request) =>
       request.target === '/keys' ? json(200, JSON.stringify(accounts?.usage() ?? {})) : handle(request),
   )
-  return { http, admin: urlOf(admin) }
+  return { urls: { http, admin: urlOf(admin) }, listeners: [listener, admin] }
 }
 
 async function createGuard(values: Values, gateway: Gateway, runtime: Runtime) {

@@ -18,6 +18,8 @@ import {
   resolveGeneration,
 } from '#cli/shared/feed.ts'
 import { createRuntime, type Runtime } from '#cli/shared/runtime.ts'
+import { directoryKey, resolveId } from '#cli/shared/member-id.ts'
+import { lockDirectory } from '#io/node/disk/directory-lock.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
 import { checkLinkAddress } from '#cli/shared/members.ts'
@@ -99,7 +101,8 @@ export const masterCommand = defineCommand({
     ...genesisLimits,
     ...gossipLimits,
   },
-  async run({ values }) {
+  async run({ values: given }) {
+    const values = { ...given, id: await resolveId('master', given) }
     const runtime = createRuntime(values.id, values)
     const { log, clock, random, transport, secret, scope } = runtime
     const genesis = values.genesisPath === undefined ? undefined : readGenesisBlock(values.genesisPath)
@@ -160,6 +163,8 @@ export const masterCommand = defineCommand({
       await checkLinkIsFree(values.link, transport)
       await restoreExecutionClient(values, runtime)
       scope.defer(() => channel.port1.close())
+      const folder = createDisk(values.dataPath)
+      scope.defer(lockDirectory(values.dataPath, { code: 'store/locked', what: "master's data" }))
       const follower = createFollower(followerOptions(values), {
         client,
         // Only a master with a store can build all payloads for a lagging client.
@@ -186,7 +191,7 @@ export const masterCommand = defineCommand({
           }
           return openLog()
         },
-        folder: createDisk(values.dataPath),
+        folder,
         clock,
         random,
         log,
@@ -277,6 +282,7 @@ function startExecutorThread(
 function followerOptions(values: MasterOptions & FeedSettings): FollowerOptions {
   return {
     id: values.id,
+    datadirKey: directoryKey(values.dataPath),
     cluster: resolveCluster(values),
     generation: resolveGeneration(values),
     agree: values.agree,

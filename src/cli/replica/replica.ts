@@ -7,6 +7,7 @@ import { genesisLimits } from '#chain/fork/limits.ts'
 import { configText } from '#chain/fork/later-forks.ts'
 import { resolveChainId, feedOpener, feedOptions, type FeedSettings } from '#cli/shared/feed.ts'
 import { createRuntime } from '#cli/shared/runtime.ts'
+import { resolveId } from '#cli/shared/member-id.ts'
 import { ownRelease } from '#cli/shared/release.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
@@ -100,7 +101,8 @@ export const replicaCommand = defineCommand({
     ...memoryLimits,
     ...traceLimits,
   },
-  async run({ values }) {
+  async run({ values: given }) {
+    const values = { ...given, id: await resolveId('replica', given) }
     checkServeMode(values)
     const sharedStatus = new SharedArrayBuffer(SHARED_STATUS_BYTES)
     const runtime = createRuntime(values.id, values)

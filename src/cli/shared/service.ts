@@ -25,6 +25,7 @@ const SIGNAL_DEBOUNCE_MS = 1_000
  * Starts a service, runs it until it is signalled or fails, and then closes its scope.
  *
  * @param onHangup handles SIGHUP, which then no longer stops the service
+ * @param drain runs before the scope closes, with the signal or another reason. It must bound its own time.
  * @param stopMs the shutdown timeout, after which the process is killed
  * @param report when to print a failure. `atOnce` suits a shutdown that may hang. `afterStop` suits a service
  *   that owns the screen, or whose child processes write to the same output.
@@ -35,10 +36,12 @@ export async function runService(
   start: () => Promise<Readonly<Record<string, unknown>>>,
   {
     onHangup,
+    drain,
     stopMs = STOP_MS,
     report = 'atOnce',
   }: {
     readonly onHangup?: (() => void) | undefined
+    readonly drain?: (reason: string) => Promise<void>
     readonly stopMs?: number
     readonly report?: 'atOnce' | 'afterStop'
   } = {},
@@ -69,6 +72,7 @@ export async function runService(
     if (info !== undefined) process.send?.({ kind: 'ready', ...info }, undefined, undefined, () => {})
     const reason = await Promise.race([stop.promise, scope.failed.then(() => 'closed')])
     log.info('stopping', { reason })
+    if (drain !== undefined) await Promise.race([drain(reason), scope.failed])
   } catch (error) {
     failure = error
     if (report === 'atOnce') reportFatal(error)

@@ -19,9 +19,6 @@ const START_MS = 5_000
  * shown.
  */
 const ROUTABLE_GRACE_MS = 1_500
-/** The chain counts as stalled after this many block times, but not before `STALL_MS_MIN`. */
-const STALL_BLOCKS = 5
-const STALL_MS_MIN = 2_000
 /**
  * A master counts as stalled once a block has been unpublished for this many block times, but not before
  * `UNPUBLISHED_MS_MIN`.
@@ -94,23 +91,15 @@ function client(facts: MemberInputs, { timelines, statuses }: MemberDeps): Membe
     facts.isClientConnected === false && !phases.includes('connected')
       ? unreachableState(facts, undefined)
       : clientState(phases, report !== undefined && isStalled(report))
-  const newest = newestOf(timelines, report)
-  const shown = {
-    ...({ id: 'client', role: 'client', head: clientHead(facts, { timelines, statuses }) } as const),
-    knownSince: sinceOf(longest(report?.masters ?? []), facts),
+  return {
+    id: 'client',
+    role: 'client',
+    state,
+    head: clientHead(facts, { timelines, statuses }),
     version: facts.clientVersion,
-  } as const
-  if (facts.isClientConnected === true && newest !== undefined && state === 'at head') {
-    const blockTimeMs = Math.max(
-      facts.blockTimeMs ?? BLOCK_TIME_MS_DEFAULT,
-      timelines.headerBlockTimeMs() ?? 0,
-    )
-    const hasStalled = at - newest.firstSeenAt > Math.max(STALL_MS_MIN, STALL_BLOCKS * blockTimeMs)
-    return hasStalled
-      ? { ...shown, state: 'stalled', began: newest.firstSeenAt }
-      : { ...shown, state: 'at head' }
+    knownSince: sinceOf(longest(report?.masters ?? []), facts),
+    began: state === 'stalled' ? newestOf(timelines, report)?.firstSeenAt : undefined,
   }
-  return { ...shown, state }
 }
 
 /**

@@ -20,6 +20,8 @@ const headOf = (hash: string) => ({
 
 /** A fake cluster of one master and two replicas that reports its events to a view model. */
 class Cluster {
+  /** The conditions of each replica in the gateway's report. */
+  conditions: readonly string[] = []
   readonly model: ViewModel = new ViewModel(() => null, 0)
   at = 0
   listed: readonly string[] = REPLICAS
@@ -103,7 +105,7 @@ class Cluster {
           phaseSeconds: 9,
           lag: 0,
           routable: isUp,
-          conditions: [],
+          conditions: this.conditions,
         } as const
       }),
     }
@@ -199,6 +201,9 @@ test('the verdict distinguishes a stalled chain from an execution client that is
   cluster.at += 11_000
   cluster.master({ state: 'connected', number: 5, behind: 0 })
   cluster.gateway(REPLICAS)
+  assert.equal(cluster.document().verdict.title, 'Healthy', 'an idle chain may mine on demand')
+  cluster.conditions = ['chain/stalled']
+  cluster.gateway(REPLICAS)
   const { verdict } = cluster.document()
   assert.deepEqual([verdict.title, verdict.since], ['Chain stalled', 5_000])
   cluster.model.setClientConnected(false)
@@ -206,7 +211,7 @@ test('the verdict distinguishes a stalled chain from an execution client that is
   assert.equal(cluster.document().verdict.title, 'Execution client is down')
 })
 
-test('a slow chain is not reported as stalled after its node imports many blocks at once', () => {
+test('the block time comes from the timestamps after the node imports many blocks at once', () => {
   const cluster = running()
   for (let n = 6; n <= 40; n++) {
     cluster.block(`a${n}`, `a${n - 1}`)
@@ -219,18 +224,7 @@ test('a slow chain is not reported as stalled after its node imports many blocks
     cluster.at,
   )
   cluster.at += 20_000
-  const { members, chain } = cluster.document()
-  assert.deepEqual([members[0]?.state, chain.blockTimeMs], ['at head', 12_000])
-})
-
-test('a slow chain is not reported as stalled when only one block has been seen', () => {
-  const cluster = new Cluster()
-  cluster.block('a1', 'a0')
-  cluster.at += 11_000
-  for (const id of REPLICAS) cluster.model.onMemberStatus(id, cluster.replica('a1'), cluster.at)
-  cluster.master({ state: 'connected', number: 1, behind: 0 })
-  cluster.gateway(REPLICAS)
-  assert.equal(cluster.document().verdict.title, 'Healthy')
+  assert.equal(cluster.document().chain.blockTimeMs, 12_000)
 })
 
 test('masters are reported as stalled when they do not publish a block that the execution client has', () => {

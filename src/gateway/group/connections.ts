@@ -76,6 +76,15 @@ export class GroupConnections {
       logger: deps.log,
       take: (connection, { name }) => {
         this.#inbound.get(name)?.close()
+        // A name is the id and a suffix for this run.
+        const idOf = (full: string): string => full.slice(0, full.lastIndexOf('/'))
+        if ([id, ...this.#inbound.keys()].some((other) => other !== name && idOf(other) === idOf(name)))
+          deps.log.warn(
+            'two gateways have the same id, unless one has just restarted: give each its own --id',
+            {
+              id: idOf(name),
+            },
+          )
         this.#inbound.set(name, connection)
         connection.onMessage(
           (bytes) => deps.fromGateway(name, decodeFromGateway(bytes)),

@@ -15,10 +15,27 @@ import { gatewayLimits } from '#gateway/limits.ts'
 const SESSION = /^(?:new|(\d{1,15})-(\d{1,15})-(\S{1,800}))$/
 const LAG = /^(\d{1,9})(s?)$/
 
-export interface Pin {
-  readonly session: { readonly number: number; readonly position: number; readonly feed: string } | undefined
+export const MAX_LAG_FORMS = 'a number of blocks, such as 2, or of seconds, such as 30s'
+
+/** The oldest acceptable head. A bound that is not set is infinite. */
+export interface MaxLag {
+  /** Blocks behind the highest block of the execution clients. */
   readonly lagBlocks: number
+  /** Age by the head's timestamp. */
   readonly lagSeconds: number
+}
+
+/** Parses `2` or `30s`. Returns undefined for any other form. */
+export function parseMaxLag(text: string): MaxLag | undefined {
+  const [isLag, amount, unit] = LAG.exec(text) ?? []
+  if (!isLag) return undefined
+  return unit === ''
+    ? { lagBlocks: Number(amount), lagSeconds: Infinity }
+    : { lagBlocks: Infinity, lagSeconds: Number(amount) }
+}
+
+export interface Pin extends MaxLag {
+  readonly session: { readonly number: number; readonly position: number; readonly feed: string } | undefined
 }
 
 /**
@@ -29,14 +46,12 @@ export interface Pin {
 export function parsePin(session: string | undefined, lag: string | undefined): Pin | string | undefined {
   if (session === undefined && lag === undefined) return undefined
   const [isSession, number, position, feed] = SESSION.exec(session ?? 'new') ?? []
-  const [isLag, amount, unit] = LAG.exec(lag ?? '') ?? []
+  const maxLag = lag === undefined ? { lagBlocks: Infinity, lagSeconds: Infinity } : parseMaxLag(lag)
   if (!isSession) return 'X-Session must be "new" or the X-Session of an earlier response'
-  if (!isLag && lag !== undefined)
-    return 'X-Max-Lag must be a number of blocks, such as 2, or of seconds, such as 30s'
+  if (maxLag === undefined) return `X-Max-Lag must be ${MAX_LAG_FORMS}`
   return {
     session: feed === undefined ? undefined : { number: Number(number), position: Number(position), feed },
-    lagBlocks: unit === '' ? Number(amount) : Infinity,
-    lagSeconds: unit === 's' ? Number(amount) : Infinity,
+    ...maxLag,
   }
 }
 
@@ -61,7 +76,7 @@ export class FreshnessChecker {
   async waitFor({ session, lagBlocks, lagSeconds }: Pin, signal: AbortSignal): Promise<boolean> {
     const { head, clock } = this.#deps
     const untilMs = clock.nowMs() + gatewayLimits.headWaitMaxMs.value
-    let minBlock = lagBlocks === Infinity ? 0 : this.#highest() - lagBlocks
+    let minBlock = lagBlocks === Infinity ? 0 : this.highest() - lagBlocks
     const accepted = (): HeadContext | undefined => {
       const at = head.served()
       return at && at.head.number >= minBlock && this.#continues(at, session) ? at : undefined
@@ -70,7 +85,7 @@ export class FreshnessChecker {
       const at = await head.wait(accepted, untilMs, signal)
       if (at === undefined) return false
       if (lagSeconds === Infinity) return true
-      const seconds = await this.#timestampOf(at)
+      const seconds = await this.timestampOf(at)
       if (seconds !== undefined && Math.floor(clock.wallMs() / 1_000) - seconds <= lagSeconds) return true
       minBlock = at.head.number + 1
     } while (clock.nowMs() < untilMs)
@@ -97,7 +112,7 @@ export class FreshnessChecker {
    * Returns the highest block of any execution client. Replicas count only if there is no master, because a
    * replica may be wrong.
    */
-  #highest(): number {
+  highest(): number {
     const statuses = this.#deps.members().flatMap((link) => link.lastStatus()?.status ?? [])
     const clients = statuses.flatMap((one) => (one.kind === 'masterStatus' ? one.client.number : []))
     const replicas = statuses.flatMap((one) => (one.kind === 'masterStatus' ? [] : one.head.head.number))
@@ -105,7 +120,7 @@ export class FreshnessChecker {
   }
 
   /** Reads the timestamp of a head, once per head for all requests. */
-  async #timestampOf({ head: { hash } }: HeadContext): Promise<number | undefined> {
+  async timestampOf({ head: { hash } }: HeadContext): Promise<number | undefined> {
     const read = async (): Promise<number | undefined> => {
       const body = utf8(
         JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_getHeaderByHash', params: [hash] }),

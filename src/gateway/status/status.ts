@@ -12,6 +12,7 @@ import { feedPositionOf } from '#gateway/head/leases/messages.ts'
 import type { GroupStatus } from '#gateway/group/gateway-group.ts'
 import { masterStatus } from '#gateway/forward/master-selector.ts'
 import type { Identity, LinksView } from '#gateway/routing/links.ts'
+import type { SyncStatus } from '#rpc/sync-status.ts'
 import type { ServedHead, StatusTimestamps } from './status-timestamps.ts'
 import type { ReadsSummary } from './recent-reads.ts'
 
@@ -30,6 +31,8 @@ export interface GatewayStatus {
     /** Time since this gateway started serving this head. */
     readonly ageSeconds: number
   } | null
+  /** Present while the head lags or has stopped, as in `eth_syncing`. */
+  readonly syncing?: SyncStatus | undefined
   /** The most recently served heads, newest first. */
   readonly heads: readonly ServedHead[]
   readonly safe: number | null
@@ -111,7 +114,7 @@ export interface MasterSummary {
   readonly profile?: ClientSummary
 }
 
-export interface StatusInputs extends Pick<GatewayStatus, 'unlisted' | 'group'> {
+export interface StatusInputs extends Pick<GatewayStatus, 'unlisted' | 'group' | 'syncing'> {
   readonly links: LinksView
   readonly served: HeadContext | undefined
   readonly times: StatusTimestamps
@@ -153,6 +156,7 @@ export function describeGateway(inputs: StatusInputs): GatewayStatus {
             ageSeconds: Math.floor((heads[0]?.ageMs ?? 0) / 1_000),
           },
     ...(inputs.group && { group: inputs.group }),
+    ...(inputs.syncing && { syncing: inputs.syncing }),
     heads,
     safe: served?.safe.number ?? null,
     finalized: served?.finalized.number ?? null,

@@ -8,7 +8,7 @@ import { type HttpClient, type HttpRequest, bodyToBytes } from '#io/net/http.ts'
 import { openScope } from '#lib/scope.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { startGateway } from '#gateway/gateway.ts'
+import { type GatewaySettings, startGateway } from '#gateway/gateway.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import { type StubResponse, type StubMaster, startStubMaster } from './stub-master.ts'
 import { headAt, SECRET, type StubReplica, startStubReplica } from './stub-replica.ts'
@@ -28,6 +28,7 @@ interface HarnessOptions {
   readonly relay?: readonly StubHandler[]
   readonly cacheBytes?: number
   readonly lenientParams?: boolean
+  readonly maxLag?: GatewaySettings['maxLag']
   readonly isShort?: () => boolean
 }
 
@@ -86,6 +87,7 @@ export async function openHarness(config: HarnessOptions) {
       secret: SECRET,
       ...LIMITS,
       cacheBytes: config.cacheBytes ?? 0,
+      maxLag: config.maxLag,
       lenientParams: config.lenientParams ?? false,
     },
     { ...deps, ...own },

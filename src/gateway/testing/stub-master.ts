@@ -30,6 +30,7 @@ export interface StubMaster {
   /** The callers of those methods. */
   readonly callers: Set<CallerKey>
   client: ClientStatus
+  conditions?: readonly string[]
   /** The newest head that the feed has decided; undefined until the master has read it. */
   head: HeadContext | undefined
   /** Handles a forwarded call. Returning undefined simulates an execution client that is down. */
@@ -100,6 +101,7 @@ export async function startStubMaster(
         head: master.head,
         passed: [],
         client: master.client,
+        conditions: master.conditions,
       }),
       onChange(changed) {
         listeners.add(changed)

@@ -37,6 +37,7 @@ export interface StubReplica {
   /** Head moves to send before the next status. */
   readonly moves: HeadMove[]
   phase: 'ready' | 'catchingUp'
+  conditions?: readonly string[]
   respond: NonNullable<LinkServerDeps['handle']>
 }
 
@@ -58,6 +59,7 @@ export function echoHead(body: Uint8Array, head: HeadContext): RpcResponse {
 export async function startStubReplica(
   options: {
     readonly address: string
+    readonly name?: string
     readonly at: HeadContext
     readonly feedEnd?: number
     readonly chainId?: number
@@ -94,7 +96,7 @@ export async function startStubReplica(
         genesisHash: block(0).hash,
         generation: options.generation ?? 1,
         role: 'replica',
-        name: `replica at ${options.address}`,
+        name: options.name ?? `replica at ${options.address}`,
         holds: options.holds,
         keepsTrie: options.keepsTrie,
         streams: options.streams ?? 1,
@@ -120,6 +122,7 @@ export async function startStubReplica(
         historyFrom: options.historyFrom ?? 0,
         chainFrom: options.chainFrom ?? 0,
         passed: [],
+        conditions: replica.conditions,
       }),
       onChange(changed) {
         listeners.add(changed)

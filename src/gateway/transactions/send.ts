@@ -4,6 +4,7 @@
  * head, so the caller's next request sees the block too.
  */
 import { resultOf } from '#rpc/subscriptions/read-block.ts'
+import { orAborted } from '#lib/abort.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 import type { Clock } from '#io/clock.ts'
@@ -62,6 +63,8 @@ export function createTransactionSender(deps: {
   readonly forward: Forwarder
   readonly clock: Clock
   readonly metrics: GatewayMetrics
+  /** Ends all waits for receipts. */
+  readonly stopping: AbortSignal
 }): TransactionSender {
   const { clock, router } = deps
   const waiting = new FairShareQuota(WAITING_MAX)
@@ -136,9 +139,13 @@ export function createTransactionSender(deps: {
         const startMs = clock.nowMs()
         const timeoutMs = Math.max(0, Math.min(wanted, untilMs - SPARE_MS - startMs))
         const hash = JSON.parse(response.json) as string
-        const receipt = await receiptOf(response, { untilMs: startMs + timeoutMs, caller })
+        const receipt = await orAborted(
+          receiptOf(response, { untilMs: startMs + timeoutMs, caller }),
+          deps.stopping,
+        )
         if (receipt !== undefined) return { kind: 'result', json: receipt }
-        const message = `The transaction was added to the transaction pool but wasn't processed in ${timeoutMs / 1_000}s`
+        const waitedMs = Math.min(timeoutMs, Math.ceil(clock.nowMs() - startMs))
+        const message = `The transaction was added to the transaction pool but wasn't processed in ${waitedMs / 1_000}s`
         return gatewayError({ code: NOT_IN_TIME, message, data: hash })
       } finally {
         waiting.release(caller.client)

@@ -31,6 +31,7 @@ export function startTransactions(
     readonly router: Router
     readonly clock: Clock
     readonly metrics: GatewayMetrics
+    readonly stopping: AbortSignal
   },
   scope: Scope,
 ) {

@@ -74,6 +74,8 @@ export interface ReadBackCallbacks {
   readonly onAlarm: (alarm: Alarm) => void
   /** Receives changes to maintenance leases. */
   readonly onLease: (effect: LeaseEffect) => void
+  /** Becomes the upper half of the incarnation, so that runs in one data directory recognise each other. */
+  readonly datadirKey?: number | undefined
 }
 
 /** One master's view of the feed. It starts empty. */
@@ -94,6 +96,8 @@ export class ReadBack {
   #sequence = 0
   #progress = 0
   #redo: Redo | undefined
+  /** True if the last heartbeat under this master's id announced a shutdown. */
+  #isIdReleased = false
   readonly leases: LeaseView = {
     open: () => this.#leases.open(),
     statuses: () => this.#leases.clientStatuses(this.#headNumber()),
@@ -105,7 +109,7 @@ export class ReadBack {
   constructor(id: string, random: Random, callbacks: ReadBackCallbacks) {
     this.#id = id
     this.#callbacks = callbacks
-    this.#incarnation = bigintFrom(random.bytes(8))
+    this.#incarnation = (BigInt(callbacks.datadirKey ?? 0) << 32n) | (bigintFrom(random.bytes(8)) >> 32n)
   }
 
   /** Returns the state for a checkpoint, or undefined until the feed has a generation. */
@@ -163,6 +167,17 @@ export class ReadBack {
     this.#recordHeads(position, record, effects)
     // A schema raise comes from an operator.
     if (record.body.kind !== 'schemaRaise') this.#applyMasterRecord(position, record)
+  }
+
+  /**
+   * Returns a value that changes with each record that another process writes under this master's id. Returns
+   * undefined if the id is unused or released, or was last used from this data directory.
+   */
+  otherHolder(): string | undefined {
+    const holder = this.#frames.incarnationOf(this.#id)
+    if (holder === undefined || this.#isIdReleased || this.#machine.isFenced(this.#id)) return undefined
+    if (holder.incarnation >> 32n === this.#incarnation >> 32n) return undefined
+    return `${holder.epoch}/${holder.sequence}`
   }
 
   /**
@@ -376,6 +391,8 @@ export class ReadBack {
     if (this.#machine.isFenced(record.producer)) return
     if (!this.#frames.step(record)) return
     if (this.#isFromDuplicate(record)) throw duplicateId(record)
+    if (record.producer === this.#id && record.body.kind === 'heartbeat')
+      this.#isIdReleased = record.body.phase === 'draining'
     const heads = this.#machine.heads()
     if (heads === undefined) return
     this.#frames.setHeads(heads)

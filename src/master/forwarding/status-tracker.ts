@@ -63,8 +63,8 @@ export function createStatusTracker(session: () => Session): StatusTracker {
     },
     now() {
       if (readBack === undefined) return undefined
-      const { phase, maintaining, clientHead, options, isDevNode, conditions } = session()
-      const clientNumber = clientHead?.number ?? 0
+      const { phase, maintaining, clientHead, polledNumber, options, isDevNode, conditions } = session()
+      const clientNumber = Math.max(clientHead?.number ?? 0, polledNumber ?? 0)
       const highest = readBack.heads()?.head.number ?? 0
       return {
         isDraining: phase === 'draining',

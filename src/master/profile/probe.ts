@@ -190,13 +190,15 @@ async function probeData(client: ExecutionClient, { heavy, head, claims }: Conte
  */
 export async function describeSync(client: ExecutionClient, head: number): Promise<string | undefined> {
   const found = await attempt(client, ['eth_syncing', []], (progress) => {
-    const { highestBlock, stages } = jsonObject(progress, 'progress')
+    const { currentBlock, highestBlock, stages } = jsonObject(progress, 'progress')
     const reached = (Array.isArray(stages) ? stages : []).map((stage) => stage?.block ?? stage?.block_number)
     const target = [highestBlock, ...reached]
       .map(Number)
       .filter(Number.isSafeInteger)
       .reduce((a, b) => Math.max(a, b), 0)
-    return target > head + SYNCED_WITHIN_BLOCKS && `it is syncing, at block ${head} of ${target}`
+    // During a snap sync the head stays at 0.
+    const fetched = Number(currentBlock) > head ? `, and has downloaded ${Number(currentBlock)}` : ''
+    return target > head + SYNCED_WITHIN_BLOCKS && `it is syncing, at block ${head} of ${target}${fetched}`
   })
   return valueOf(found)
 }

@@ -25,6 +25,8 @@ import type { RulesTracker } from '#master/source/chain-config.ts'
 
 export interface FollowerOptions {
   readonly id: string
+  /** A 32-bit number that identifies the locked data directory, by which a master recognises its earlier runs. */
+  readonly datadirKey?: number
   /** The cluster id. Defaults to the feed's, or to a random one for an empty feed. */
   readonly cluster: string | undefined
   /** How many masters must derive each block. Defaults to the feed's setting, or to 1 for an empty feed. */
@@ -92,6 +94,8 @@ export interface Session {
   isDevNode: boolean
   /** The client's head as last seen. */
   clientHead?: BlockRef
+  /** The client's head number from a poll after `clientHead`, which lags while a long branch is processed. */
+  polledNumber?: number | undefined
   /** When `clientHead` was received, in Unix milliseconds. */
   clientHeadAtMs?: number
   /** The enode at which other clients reach this one, once it is known. */

@@ -8,10 +8,9 @@ export const replicaOptions = {
   id: {
     flag: 'id',
     type: 'text',
-    default: 'replica-1',
     value: 'name',
     group: 'Cluster',
-    help: 'Name of this replica, unique in the cluster',
+    help: 'Name of this replica, unique in the cluster (default: the host name and a random suffix, kept in --datadir)',
   },
   genesisPath: {
     flag: 'genesis',
@@ -216,7 +215,8 @@ export const replicaOptions = {
   ...memoryOptions,
 } as const satisfies OptionTable
 
-export type ReplicaOptions = OptionValues<typeof replicaOptions>
+/** The options with `id` resolved. */
+export type ReplicaOptions = OptionValues<typeof replicaOptions> & { readonly id: string }
 
 /**
  * Splits `--serve` into its two settings: whether only verified blocks are served, and which data the replica

@@ -14,6 +14,12 @@ export const syncLimits = {
     what: 'time without a feed record',
     over: 'the replica enters the condition `feed/silent`',
   },
+  headStaleMinMs: {
+    value: 15_000,
+    unit: 'ms',
+    what: 'age of the head: five block times, but at least this',
+    over: 'the replica enters the condition `head/stale`, and `eth_syncing` reports it',
+  },
   chainStalledMinMs: {
     value: 5_000,
     unit: 'ms',

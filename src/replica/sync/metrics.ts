@@ -20,6 +20,7 @@ export const REPLICA_CONDITIONS = [
   'fork/ahead',
   'fork/schedules-differ',
   'chain/stalled',
+  'head/stale',
   'replica/no-masters',
   'state-sync/stalled',
   'state-sync/no-source',

@@ -96,7 +96,7 @@ test(
       'new +replica +left',
       'feed +feed host',
       'm1 +master',
-      'gateway-1 +gateway',
+      '\\S+-[0-9a-f]{6} +gateway',
       'dashboard +dashboard',
     ])
       assert.match(output, new RegExp(line))

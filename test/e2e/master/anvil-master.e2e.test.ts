@@ -329,7 +329,23 @@ test('a master does not rewind when its client loses its newest blocks', skip, a
   snapshot.release()
 })
 
-test('the older of two masters with the same id exits with master/duplicate-id', skip, async () => {
+test('a master with the id of a running one waits until that one has stopped', skip, async () => {
+  await using world = await World.open()
+  const heartbeats = { heartbeatMs: 400 } // a pause of 2 s would count as a failure
+  const first = world.startMaster({ more: heartbeats })
+  await world.anvil.mine()
+  await world.followed()
+  const second = world.startMaster({ kv: memoryKeyValue(), more: { ...heartbeats, datadirKey: 7 } })
+  const reasonOf = () => second.follower.maintenance.notReadyReason() ?? 'ready'
+  await waitFor('the conflict', 30_000, () => reasonOf().includes('master/id-in-use') || undefined)
+  await world.anvil.mine()
+  await world.followed()
+  assert.equal(first.follower.phase(), 'serving')
+  await first.stop()
+  await waitFor('the takeover', 30_000, () => reasonOf() === 'ready' || undefined)
+})
+
+test('a master exits if a later run in its data directory claims its id', skip, async () => {
   await using world = await World.open()
   const first = world.startMaster()
   await world.anvil.mine()

@@ -21,6 +21,7 @@ const deploy = join(import.meta.dirname, '..', '..', '..', 'deploy')
 const HEALTHY: Readonly<Record<string, string>> = {
   ...gauge('up{job="drover-gateway",instance="g"', '1'),
   ...gauge('drover_gateway_head_block{instance="g"', '1000+1x200'),
+  ...gauge('drover_gateway_condition{code="gateway/head-behind",instance="g"', '0'),
   ...gauge('drover_gateway_routable_replicas{instance="g"', '3'),
   ...gauge('drover_gateway_requests_total{outcome="unavailable",instance="g"', '0'),
   ...each(['m1', 'm2'], (id) => ({
@@ -34,7 +35,7 @@ const HEALTHY: Readonly<Record<string, string>> = {
   })),
   ...each(['r1', 'r2', 'r3'], (id) => ({
     ...gauge(`up{job="drover-replica",instance="${id}"`, '1'),
-    ...each(['chain/stalled', 'replica/behind', 'store/disk-low', 'feed/disputed'], (code) =>
+    ...each(['chain/stalled', 'head/stale', 'replica/behind', 'store/disk-low', 'feed/disputed'], (code) =>
       gauge(`drover_replica_condition{code="${code}",instance="${id}"`, '0'),
     ),
   })),
@@ -102,6 +103,8 @@ const CASES: readonly (readonly [what: string, changes: readonly Change[], firin
     [withValues('drover_master_head_block', '1000'), withValues('frames_published', '5'), headStalled],
     'MastersStalled ServedHeadBehind',
   ],
+  ['the gateway reports a lag', [withValues('gateway/head-behind', '1')], 'ServedHeadBehind'],
+  ['the head is old by the clock', [withValues('head/stale', '1')], 'ServedHeadOld'],
   ['the masters catch up', [withValues('drover_master_head_block', '0+1')], 'MastersBehind'],
   ['a replica catches up', [withValues('replica/behind",instance="r1"', '1')], 'ReplicaBehind'],
   ['two masters differ', [withValues('feed/disputed', '1')], 'MastersDisagree'],

@@ -182,6 +182,10 @@ export class BatchExecution implements RpcContext {
     return this.#deps.cacheAt(this.snapshot)
   }
 
+  get isHeadStale(): boolean {
+    return this.#deps.sharedStatus.conditions().includes('head/stale')
+  }
+
   get announcedNumber(): number {
     return this.#deps.sharedStatus.announcedNumber()
   }

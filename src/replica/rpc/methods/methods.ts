@@ -2,6 +2,7 @@
  * The table of all JSON-RPC method handlers of a replica. A method that the shared method table assigns to
  * replicas fails to compile without a handler here.
  */
+import { encodeSyncing } from '#rpc/sync-status.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { equalBytes, toHex } from '#lib/bytes.ts'
 import { anyBytes } from '#rpc/decode/geth-hex.ts'
@@ -64,8 +65,12 @@ function createHandlers(clientVersion: string): Record<LocalMethod, Handler> {
     }),
     eth_chainId: withoutParams(({ config }) => quantityText(config.chainId)),
     eth_blockNumber: withoutParams(({ head }) => quantityText(head.head.number)),
-    // A replica that serves requests at all is in sync with its served head.
-    eth_syncing: withoutParams(() => false),
+    eth_syncing: withoutParams(({ head: { head }, announcedNumber, isHeadStale }) => {
+      const [currentBlock, highestBlock] = [head.number, Math.max(head.number, announcedNumber)]
+      return encodeSyncing(
+        isHeadStale ? { startingBlock: currentBlock, currentBlock, highestBlock } : undefined,
+      )
+    }),
     eth_accounts: withoutParams(() => []),
     // In geth, this lists the pending transactions of the node's own accounts.
     eth_pendingTransactions: withoutParams(() => []),

@@ -8,6 +8,7 @@ import type { RpcResponse, ResponseItem, ResponseText } from '#rpc/response.ts'
 import { CODE, errorText } from '#rpc/errors.ts'
 import {
   handleHttp,
+  readyResponse,
   type ResponseRenderer,
   createResponseRenderer,
   json,
@@ -48,12 +49,8 @@ export function createReplicaHttpHandler({
         log,
         renderResponse,
       }),
-    isReady: () => notReadyReason() === undefined,
-    get notReady() {
-      return notReadyReason() ?? ''
-    },
+    ready: () => readyResponse(notReadyReason(), condition?.()),
     metrics,
-    condition,
   }
   return (request) => handleHttp(request, undefined, endpoints)
 }

@@ -172,6 +172,8 @@ export interface RpcContext {
   readonly snapshot: Snapshot
   readonly head: HeadContext
   readonly announcedNumber: number
+  /** True in the condition `head/stale`. */
+  readonly isHeadStale?: boolean
   readonly config: ChainConfig
   /** Reports state that this replica lacks. Present if the replica fetches missing state. */
   readonly missed?: ((missing: MissingKeys) => void) | undefined

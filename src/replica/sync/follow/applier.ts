@@ -132,6 +132,9 @@ export class Applier {
     const { floor, head } = this.#decidedHeads()
     return this.#halted.number <= sideBlocksRetainedAbove(floor.number, head.number)
   }
+  followsDevNode(): boolean {
+    return this.#machine.allowRewind()
+  }
   dispute(): Dispute | undefined {
     return this.#machine.dispute()
   }

@@ -9,12 +9,18 @@ import { createApplierMetrics, REPLICA_CONDITIONS } from '#replica/sync/metrics.
 import { heartbeatAt } from '#replica/sync/testing/feed.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { encodeRecord } from '#feed/codec/record.ts'
+import type { ChainPace } from './chain-watch.ts'
 import { createFeedHealth } from './feed-health.ts'
 
 const NO_BLOCKS = 0
 
 /** Creates a health monitor on a feed that the test controls. */
-function replica({ staleAfterMs = 60_000, stampedBlockMs = undefined as number | undefined } = {}) {
+function replica({
+  staleAfterMs = 60_000,
+  stampedBlockMs = undefined as number | undefined,
+  kind = 'private' as ChainPace['kind'],
+  headAgeMs = 0,
+} = {}) {
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   const clock = createVirtualClock()
   const meter = createMeterRegistry()
@@ -41,7 +47,8 @@ function replica({ staleAfterMs = 60_000, stampedBlockMs = undefined as number |
       metrics,
       conditions,
       head: () => head,
-      headerBlockTimeMs: () => stampedBlockMs,
+      pace: () =>
+        ({ kind, blockTimeMs: stampedBlockMs, headTimestampMs: clock.wallMs() - headAgeMs }) as ChainPace,
       position: () => feed.read,
       feed: () => ({ bounds: async () => ({ first: 0, next: feed.next }), read: async () => feed.last }),
     },
@@ -145,6 +152,48 @@ test('a stalled chain is detected in block times and distinguished from a silent
   assert.equal(value('chain_stalled'), 0)
   await clock.advance(30_000)
   assert.equal(value('chain_stalled'), 0, "without heartbeats the chain's status is unknown")
+  end()
+})
+
+const YEAR_MS = 365 * 86_400_000
+const STEADY = Array<number>(20).fill(2_000)
+const UNEVEN = STEADY.map((_, i) => 1_000 + ((i * 7_000) % 11_000))
+
+test('the head becomes stale only on a chain that has a known block time', async () => {
+  const cases = [
+    ['a public chain', { kind: 'public', stampedBlockMs: 12_000 }, [], true],
+    ['a private chain, by its headers', { stampedBlockMs: 12_000 }, [], true],
+    ['a private chain, by its pace', { headAgeMs: YEAR_MS }, STEADY, true],
+    ['a recorded chain', { stampedBlockMs: 12_000, headAgeMs: YEAR_MS }, [], false],
+    ['a dev chain on a timer', { kind: 'dev' }, STEADY, true],
+    ['a dev chain that is mined by hand', { kind: 'dev' }, UNEVEN, false],
+    ['a dev chain after a burst', { kind: 'dev' }, STEADY.map(() => 500), false],
+    ['a dev chain that mines on demand', { kind: 'onDemand' }, STEADY, false],
+  ] as const
+  for (const [name, chain, intervalsMs, isStale] of cases) {
+    const { sharedStatus, conditions, live, apply, end } = replica(chain)
+    for (const [i, ms] of [...intervalsMs, 10_000].entries()) {
+      sharedStatus.announce(i + 1)
+      apply(i + 1)
+      await live(ms, NO_BLOCKS)
+    }
+    assert.equal(conditions.has('head/stale'), false, name)
+    await live(55_000, NO_BLOCKS)
+    assert.equal(conditions.has('head/stale'), isStale, name)
+    if (name.includes('dev')) assert.equal(conditions.has('chain/stalled'), isStale, name)
+    end()
+  }
+})
+
+test('on a public chain, a head with an old timestamp is stale even while it advances', async () => {
+  const { conditions, live, apply, end } = replica({
+    kind: 'public',
+    stampedBlockMs: 12_000,
+    headAgeMs: 61_000,
+  })
+  apply(1)
+  await live(1_000, 500)
+  assert.deepEqual([conditions.has('head/stale'), conditions.has('chain/stalled')], [true, false])
   end()
 })
 

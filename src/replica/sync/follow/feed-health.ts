@@ -7,13 +7,10 @@
  * If the feed is silent for too long, the replica signals gateways and load balancers to route elsewhere. To
  * avoid flapping, it returns only after it has been at the feed's end for a while.
  */
-import type { Clock } from '#io/clock.ts'
-import type { Conditions } from '#telemetry/conditions.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
-import type { ApplierMetrics, ReplicaCondition } from '#replica/sync/metrics.ts'
-import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
+import { type ChainWatchDeps, createChainWatch } from './chain-watch.ts'
 
 /** How often the replica's conditions are evaluated. */
 const CHECK_INTERVAL_MS = 500
@@ -23,11 +20,7 @@ const BEHIND_MS_MAX = syncLimits.replicaLagTimeoutMs.value
 const SILENT_MS_MAX = syncLimits.feedSilenceTimeoutMs.value
 /** The replica must receive records for this long before it serves again. */
 const RECOVERY_MS = 3_000
-/** The chain has stalled if heartbeats arrive, but no master has a new block for this many block times. */
-const STALLED_BLOCK_TIMES = 5
 const STALLED_MS_MIN = syncLimits.chainStalledMinMs.value
-/** Weight of the newest block in the moving average of the block time. */
-const NEWEST_WEIGHT = 0.2
 
 export interface FeedHealth {
   /** Notes that records have arrived. */
@@ -36,15 +29,7 @@ export interface FeedHealth {
   watch(signal: AbortSignal): Promise<void>
 }
 
-export interface FeedHealthDeps {
-  readonly sharedStatus: SharedStatus
-  readonly clock: Clock
-  readonly metrics: ApplierMetrics
-  readonly conditions: Conditions<ReplicaCondition>
-  /** Number of the store's head. */
-  readonly head: () => number
-  /** Returns the block time from the stored headers, if their timestamps are usable. */
-  readonly headerBlockTimeMs: () => number | undefined
+export interface FeedHealthDeps extends ChainWatchDeps {
   /** Returns the next position that the applier reads, or undefined before it starts. */
   readonly position: () => number | undefined
   /** Returns the feed, or undefined while it is unreachable. */
@@ -97,48 +82,11 @@ export function createFeedHealth(
       while (!signal.aborted) {
         const nowMs = clock.nowMs()
         checkEnd(nowMs)
-        checkChain(nowMs, nowMs - receivedMs < STALLED_MS_MIN)
+        checkChain(nowMs - receivedMs < STALLED_MS_MIN)
         checkFeed(nowMs)
         await clock.sleep(CHECK_INTERVAL_MS, signal).catch(() => {}) // aborted: the loop ends
       }
     },
-  }
-}
-
-/** Distinguishes a stalled chain from a stalled feed, measured in block times. */
-function createChainWatch({
-  sharedStatus,
-  clock,
-  metrics,
-  conditions,
-  head,
-  headerBlockTimeMs,
-}: FeedHealthDeps) {
-  let announced = sharedStatus.announcedNumber()
-  let announcedMs = clock.nowMs()
-  let blockMs: number | undefined
-  return (nowMs: number, isReceiving: boolean): void => {
-    const number = sharedStatus.announcedNumber()
-    if (number > announced) {
-      const eachMs = (nowMs - announcedMs) / (number - announced)
-      // The first interval starts with this process, not at a block.
-      blockMs =
-        announced === 0
-          ? undefined
-          : blockMs === undefined
-            ? eachMs
-            : blockMs + NEWEST_WEIGHT * (eachMs - blockMs)
-    }
-    if (number !== announced) announcedMs = nowMs
-    announced = number
-    const unchangedMs = nowMs - announcedMs
-    // Prefer the headers: the measured time is too short after a client or this replica has caught up.
-    const limitMs = (): number =>
-      STALLED_BLOCK_TIMES * (headerBlockTimeMs() ?? blockMs ?? Number.POSITIVE_INFINITY)
-    const isStalled = isReceiving && announced > 0 && unchangedMs > STALLED_MS_MIN && unchangedMs > limitMs()
-    conditions.set('chain/stalled', isStalled, { number: announced })
-    metrics.chainStalled.set(isStalled ? 1 : 0)
-    metrics.headLag.set(Math.max(0, announced - head()))
   }
 }
 

@@ -201,7 +201,9 @@ test('a replica reconnects to a lost feed and resumes at its position', async ()
 test('a replica that has received no new block detects a stalled chain from its stored headers', async () => {
   const feed = new Feed()
   await feed.begin()
-  const chain = feed.branch(undefined, '', 4) // with timestamps 12 s apart
+  // Empty blocks, 12 s apart. On this dev chain, one transaction in each would mean that it mines on demand.
+  const chain = [feed.chain.next({ parent: feed.chain.genesis })]
+  while (chain.length < 4) chain.push(feed.chain.next({ parent: last(chain) }))
   await publish(feed, chain)
   const { clock, value, close } = follow(feed)
   const heartbeat = async (seconds: number): Promise<void> => {

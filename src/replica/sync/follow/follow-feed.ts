@@ -18,7 +18,7 @@ import { REPLICA_CONDITIONS, type ReplicaCondition } from '#replica/sync/metrics
 import type { RpcThreadRequest, ApplierNotification } from '#store/progress/shared-status.ts'
 import { watchRetentionMargin } from './retention-margin.ts'
 import { createFeedHealth } from './feed-health.ts'
-import { headerBlockTimeMs } from './state-history.ts'
+import { readChainPace } from './chain-watch.ts'
 import { catchUp } from './catch-up.ts'
 import type { StartReader } from '#replica/sync/read-ahead/prepared-frame.ts'
 import { joinTrimmedFeed, matchFeed, prepareStore } from './starting-point.ts'
@@ -85,7 +85,11 @@ export async function followFeed(
   const health = createFeedHealth(options, {
     ...deps,
     head: () => (applier === undefined ? 0 : headNumber(store)),
-    headerBlockTimeMs: () => applier && inSnapshot(store, headerBlockTimeMs),
+    pace() {
+      const isDevNode = applier?.followsDevNode()
+      if (isDevNode === undefined) return undefined
+      return inSnapshot(store, (snapshot) => readChainPace(snapshot, { isDevNode }))
+    },
     position: () => applier?.position(),
     feed: () => current,
   })

@@ -386,7 +386,11 @@ test('SocketSession completes in-flight requests on drain and then closes', asyn
   assert.deepEqual([busy.closed, idle.closed], [[], [[1001, 'server is shutting down']]])
   slow.resolve()
   await settle()
-  assert.deepEqual([busy.received, busy.closed], [[result(1, 'a')], [[1001, 'server is shutting down']]])
+  assert.match(JSON.stringify(busy.received[0]), /"id\\?":2,.*server is shutting down, try again/)
+  assert.deepEqual(
+    [busy.received.slice(1), busy.closed],
+    [[result(1, 'a')], [[1001, 'server is shutting down']]],
+  )
   for (const socket of [busy, idle]) socket.disconnect()
   assert.equal(ended(), 2)
   await scope.close()

@@ -16,6 +16,8 @@ import type { Random } from '#io/random.ts'
 import { type Body, type Call, readBody } from '#rpc/envelope.ts'
 import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
 import type { MessageGate, RpcGate } from '#rpc/gate.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
+import type { WatchSyncStatus } from '#rpc/sync-status.ts'
 import {
   type BodyHandler,
   asMessage,
@@ -63,6 +65,8 @@ export interface SocketDeps {
   readonly events: ChainEvents
   /** Undefined on a replica, which receives no pending transactions. */
   readonly pending?: PendingEvents | undefined
+  /** Undefined on a replica, where a `syncing` subscription gets no notifications. */
+  readonly watchSyncStatus?: WatchSyncStatus | undefined
   /**
    * Set on a gateway that shares its head with a group. Resolves with whether it obtains a read lease in
    * time.
@@ -132,7 +136,7 @@ export class SocketSession {
       },
     })
     socket.onMessage((bytes) => {
-      if (!this.#isDraining && !this.#isClosed) void this.#onMessage(bytes)
+      if (!this.#isClosed) void this.#onMessage(bytes)
     })
     socket.onDraining(() => {
       this.#isDraining = true
@@ -155,7 +159,7 @@ export class SocketSession {
       if (body.json === PARSE_ERROR) this.#close('malformed')
       return
     }
-    const rejection = this.#gate.enter(bytes.length)
+    const rejection = this.#isDraining ? retryError('shutting_down') : this.#gate.enter(bytes.length)
     if (rejection !== undefined)
       return this.#send(asMessage(rejectionTexts(body.items, rejection), body.batch))
     this.#inFlight++

@@ -16,6 +16,7 @@ import type { Call } from '#rpc/envelope.ts'
 import type { MessageGate } from '#rpc/gate.ts'
 import { errorText, failed, resultText, RpcFailure } from '#rpc/errors.ts'
 import type { Backpressure } from '#rpc/subscriptions/broadcast.ts'
+import { encodeSyncingEvent, type WatchSyncStatus } from '#rpc/sync-status.ts'
 import type { ChainEvents, Consumer } from '#rpc/subscriptions/chain-events.ts'
 import {
   type Cursor,
@@ -64,6 +65,7 @@ type SocketConsumer = Consumer & { notify(result: Uint8Array): Backpressure }
 export interface SocketSubscriptionsDeps {
   readonly events: ChainEvents
   readonly pending?: PendingEvents | undefined
+  readonly watchSyncStatus?: WatchSyncStatus | undefined
   /**
    * Resolves with false if other gateways may have served later heads, in which case the first events would
    * go backwards.
@@ -128,8 +130,8 @@ export class SocketSubscriptions {
         'methodNotFound',
         'pending transactions are not available on a replica: subscribe at a gateway',
       )
-    if (canStart !== undefined && request.kind !== 'newPendingTransactions' && !(await canStart()))
-      throw retryFailure('no_read_lease')
+    const needsHead = request.kind !== 'newPendingTransactions' && request.kind !== 'syncing'
+    if (canStart !== undefined && needsHead && !(await canStart())) throw retryFailure('no_read_lease')
     this.#checkLimits(request)
     const callBytes = requestText.length // retaining the text itself would keep its whole message in memory
     const rejection = gate.subscribe(callBytes)
@@ -201,9 +203,12 @@ export class SocketSubscriptions {
   }
 
   #start(id: string, request: SubscriptionRequest, consumer: SocketConsumer): () => void {
-    const { pending, events } = this.#deps
-    // Accepted but never notified, as on a geth that is driven by the Engine API.
-    if (request.kind === 'syncing') return () => {}
+    const { pending, events, watchSyncStatus } = this.#deps
+    if (request.kind === 'syncing')
+      return (
+        watchSyncStatus?.((status) => consumer.notify(utf8(JSON.stringify(encodeSyncingEvent(status))))) ??
+        (() => {})
+      )
     if (request.kind === 'newPendingTransactions')
       return (pending as PendingEvents).open(request.full ? 'full' : 'hash', consumer)
     events.open(id, filterOf(request), consumer)

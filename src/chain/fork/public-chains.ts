@@ -1,0 +1,23 @@
+/** The block times of well-known public chains. On these, the clock shows whether a head is current. */
+import { presetNameOf } from './presets.ts'
+
+const SLOT_MS = 12_000
+
+/** By chain ID. Ethereum's networks are recognised by their genesis, because devnets often reuse their IDs. */
+const BLOCK_TIMES_MS: Readonly<Record<string, number>> = {
+  10: 2_000, // OP Mainnet
+  100: 5_000, // Gnosis
+  137: 2_000, // Polygon PoS
+  8453: 2_000, // Base
+  80002: 2_000, // Polygon Amoy
+  84532: 2_000, // Base Sepolia
+  11155420: 2_000, // OP Sepolia
+}
+
+/** Returns the block time of a public chain, or undefined for any other chain. */
+export function publicBlockTimeMs(chain: {
+  readonly chainId: bigint | number | string
+  readonly genesisHash: string
+}): number | undefined {
+  return presetNameOf(chain.genesisHash) === undefined ? BLOCK_TIMES_MS[String(chain.chainId)] : SLOT_MS
+}

@@ -1,0 +1,44 @@
+/**
+ * Drains a gateway before it exits (docs/health.md):
+ *
+ * 1. `/ready` fails for `--drain-delay`, while all requests are still served.
+ * 2. The listeners close. Each connection ends after its last response, and each WebSocket with code 1001.
+ * 3. After `--drain-timeout`, the requests that still wait are answered with an error.
+ *
+ * Only SIGTERM comes from something that manages traffic. After Ctrl-C there is no delay and a short timeout.
+ */
+import type { Runtime } from '#cli/shared/runtime.ts'
+import type { Gateway } from '#gateway/gateway.ts'
+import type { HttpListener } from '#io/net/http.ts'
+import type { EdgeOptions } from './options.ts'
+
+/** Time for a request that is already in transit on an idle connection. */
+const IDLE_GRACE_MS = 500
+const INTERRUPT_TIMEOUT_MS = 500
+/** Time for callers to read the last responses. */
+const FLUSH_MS = 1_500
+
+/** @param reason the signal, or another reason for the shutdown */
+export async function drainGateway(
+  reason: string,
+  { drainDelayMs, drainTimeoutMs }: Pick<EdgeOptions, 'drainDelayMs' | 'drainTimeoutMs'>,
+  deps: Pick<Runtime, 'clock' | 'log'> & {
+    readonly gateway: Gateway
+    readonly listeners: readonly HttpListener[]
+  },
+): Promise<void> {
+  const { gateway, listeners, clock, log } = deps
+  const isManaged = reason === 'SIGTERM'
+  // A gateway that has never had a head has never been ready.
+  const delayMs = isManaged && gateway.status().head !== null ? drainDelayMs : 0
+  const timeoutMs = isManaged ? drainTimeoutMs : Math.min(drainTimeoutMs, INTERRUPT_TIMEOUT_MS)
+  gateway.failReadiness()
+  if (delayMs > 0) {
+    log.info('draining: /ready fails, and requests are still served', { delayMs })
+    await clock.sleep(delayMs)
+  }
+  const grace = { graceMs: timeoutMs + FLUSH_MS, idleGraceMs: delayMs > 0 ? IDLE_GRACE_MS : 0 }
+  const timeout = clock.after(timeoutMs, () => void gateway.answerWaiting())
+  await Promise.all(listeners.map((listener) => listener.close(grace)))
+  timeout.cancel()
+}

@@ -1,0 +1,54 @@
+/**
+ * Default ids of masters, replicas and gateways: the host name and a random suffix. A role with a data directory keeps
+ * its id there, because the host name of a container changes with every start.
+ */
+import { createHash, randomBytes } from 'node:crypto'
+import { existsSync, readFileSync, statSync } from 'node:fs'
+import { hostname } from 'node:os'
+import { createDisk } from '#io/node/disk/disk.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
+
+const ID_FILE = 'id'
+/** Every master that has joined a feed has written this file. */
+const CHECKPOINT_FILE = 'feed-checkpoint'
+const HOST_CHARACTERS_MAX = 32
+const SUFFIX_BYTES = 3
+/** The default of earlier builds. The feed knows a master by its id, so a directory that they used keeps it. */
+const FORMER_MASTER_ID = 'master-1'
+
+/** Generates an id such as `node7-3fa91c`. */
+export function generateId(): string {
+  const host = hostname()
+    .replace(/\..*/, '')
+    .replaceAll(/[^\w-]/g, '')
+    .slice(0, HOST_CHARACTERS_MAX)
+  return `${host || 'host'}-${randomBytes(SUFFIX_BYTES).toString('hex')}`
+}
+
+/**
+ * Returns `--id`, or else the id in the data directory, which is created on first use.
+ *
+ * @throws Fault disk/not-writable, disk/full, disk/failed
+ */
+export async function resolveId(
+  role: 'master' | 'replica',
+  { id, dataPath }: { readonly id: string | undefined; readonly dataPath: string },
+): Promise<string> {
+  if (id !== undefined) return id
+  const disk = createDisk(dataPath)
+  const stored = decodeUtf8Lossy((await disk.readAll(ID_FILE)) ?? new Uint8Array()).trim()
+  if (stored !== '') return stored
+  const isFormer = role === 'master' && (await disk.list()).includes(CHECKPOINT_FILE)
+  const created = isFormer ? FORMER_MASTER_ID : generateId()
+  await disk.replace(ID_FILE, utf8(`${created}\n`))
+  return created
+}
+
+/** Computes a 32-bit number that identifies a directory on this machine until it reboots. A copy gets another one. */
+export function directoryKey(path: string): number {
+  const { dev, ino } = statSync(path)
+  const bootIdPath = '/proc/sys/kernel/random/boot_id'
+  const machine = existsSync(bootIdPath) ? readFileSync(bootIdPath, 'utf8') : hostname()
+  return createHash('sha256').update(`${machine} ${dev} ${ino}`).digest().readUInt32BE()
+}

@@ -1,0 +1,69 @@
+/**
+ * The end of a gateway's drain: gives an answer to every request that is still waiting, whatever it waits for.
+ *
+ * First, calls that wait for a receipt return their transaction's hash. A moment later the remaining requests fail.
+ * A call that may have had an effect gets geth's timeout error, because "try again" would imply that it had none.
+ */
+import type { Clock } from '#io/clock.ts'
+import { CODE } from '#rpc/errors.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
+import type { DispatchResult } from './dispatcher.ts'
+import { failure, isSettled, readCalls } from './forward/calls.ts'
+
+/** Time for a batch to finish after its wait for a receipt has ended. */
+const FINISH_MS = 250
+const TIMED_OUT = { code: CODE.timeout, message: 'request timed out' }
+
+export class Shutdown {
+  readonly #clock: Clock
+  readonly #stopping = new AbortController()
+  readonly #waiting = new Set<() => void>()
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Aborted when calls must stop waiting for blocks. */
+  get signal(): AbortSignal {
+    return this.#stopping.signal
+  }
+
+  /** Resolves like `work`, unless the shutdown comes first and `finish` renders a rejection of the calls in `body`. */
+  track<T>(
+    work: Promise<T>,
+    body: Uint8Array,
+    finish: (rejection: DispatchResult | string) => T,
+  ): Promise<T> {
+    return new Promise((resolve, reject) => {
+      const answer = (): void => resolve(finish(rejectionOf(body)))
+      this.#waiting.add(answer)
+      work.then(
+        (result) => (this.#waiting.delete(answer), resolve(result)),
+        (error: unknown) => (this.#waiting.delete(answer), reject(error)),
+      )
+    })
+  }
+
+  /** Answers all waiting requests. Call it once the listeners accept no more. */
+  async answerAll(): Promise<void> {
+    this.#stopping.abort()
+    if (this.#waiting.size > 0) await this.#clock.sleep(FINISH_MS)
+    for (const answer of this.#waiting) answer()
+    this.#waiting.clear()
+  }
+}
+
+function rejectionOf(body: Uint8Array): DispatchResult | string {
+  const calls = readCalls(body)
+  if (typeof calls === 'string') return calls
+  const error = retryError('shutting_down')
+  const responses = calls.items
+    .map((item) => (isSettled(item) ? item : failure(item, item.repeatable ? error : TIMED_OUT)))
+    .filter(({ json }) => json !== undefined)
+  return {
+    batch: calls.batch,
+    jsons: responses.map(({ json }) => json as string),
+    retryLater: responses.length > 0 && responses.every(({ retryLater }) => retryLater),
+    forwarded: false,
+  }
+}

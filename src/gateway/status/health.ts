@@ -1,0 +1,199 @@
+/**
+ * The gateway's health, as `/ready`, `eth_syncing` and `/status` report it (docs/health.md).
+ *
+ * Two questions are kept apart. *Can this gateway serve?* decides `/ready`. *Is its head current?* decides
+ * `eth_syncing` and the alerts, and affects `/ready` only through a maximum lag that the operator sets. Otherwise an
+ * outage of the execution client would take all gateways out of service at once.
+ */
+import { publicBlockTimeMs } from '#chain/fork/public-chains.ts'
+import { type FreshnessChecker, type MaxLag, MAX_LAG_FORMS, parseMaxLag } from '#gateway/group/freshness.ts'
+import type { Head } from '#gateway/head/head.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import type { GatewayConditions } from '#gateway/metrics.ts'
+import type { LinksView } from '#gateway/routing/links.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Link } from '#link/client.ts'
+import {
+  type PublicCondition,
+  readyResponse,
+  type RpcHttpRequest,
+  type RpcHttpResponse,
+  text,
+} from '#rpc/http.ts'
+import type { SyncStatus, WatchSyncStatus } from '#rpc/sync-status.ts'
+import type { StatusTimestamps } from './status-timestamps.ts'
+
+const CHECK_INTERVAL_MS = 500
+const LAG_MS_MAX = gatewayLimits.headLagTimeoutMs.value
+/** The head is also behind if this many blocks have all been waiting for this shorter time. */
+const LAG_BLOCKS = { count: 4, waitMs: 3_000 }
+/** Bounds the record of unserved blocks. It spans more than `LAG_MS_MAX`. */
+const SIGHTINGS_MAX = 128
+/** How long `/ready` waits for the head's timestamp before it uses that of an earlier head. */
+const TIMESTAMP_WAIT_MS = 500
+
+export interface HealthDeps {
+  readonly head: Pick<Head, 'served'>
+  readonly canServe: () => boolean
+  readonly links: LinksView
+  readonly pins: Pick<FreshnessChecker, 'highest' | 'timestampOf'>
+  readonly times: Pick<StatusTimestamps, 'isResponsive'>
+  readonly conditions: GatewayConditions
+  readonly condition: PublicCondition
+  readonly clock: Clock
+}
+
+export class Health {
+  readonly #maxLag: MaxLag | undefined
+  readonly #deps: HealthDeps
+  readonly #watchers = new Set<Parameters<WatchSyncStatus>[0]>()
+  /** The heads of the execution clients that are not served yet, in ascending order, and when each was first seen. */
+  #unserved: { readonly number: number; readonly atMs: number }[] = []
+  /** The timestamp of the newest head for which it was read. */
+  #timestamp: number | undefined
+  #isReadingTimestamp = false
+  #status: SyncStatus | undefined
+  #isDraining = false
+
+  constructor(maxLag: MaxLag | undefined, deps: HealthDeps) {
+    this.#maxLag = maxLag
+    this.#deps = deps
+  }
+
+  /** Keeps the conditions and the subscribers up to date until the signal is aborted. */
+  async run(signal: AbortSignal): Promise<void> {
+    while (!signal.aborted) {
+      if (Number.isFinite(this.#maxLag?.lagSeconds) && !this.#isReadingTimestamp) void this.#readTimestamp()
+      this.syncStatus()
+      this.#reportDuplicateIds()
+      await this.#deps.clock.sleep(CHECK_INTERVAL_MS, signal).catch(() => {}) // aborted: the loop ends
+    }
+  }
+
+  /** Makes `/ready` fail from now on. Requests are still served. */
+  drain(): void {
+    this.#isDraining = true
+  }
+
+  /** Handles `GET /ready`. A maximum lag in the query, or else in `X-Max-Lag`, replaces `--max-lag`. */
+  async ready({ target, headers }: RpcHttpRequest): Promise<RpcHttpResponse> {
+    const given = /[?&]max-lag(?:=([^&]*))?(?:&|$)/.exec(target)
+    const lagText = given === null ? headers['x-max-lag'] : (given[1] ?? '')
+    const maxLag = lagText === undefined ? this.#maxLag : parseMaxLag(lagText)
+    if (lagText !== undefined && maxLag === undefined) return text(400, `max-lag must be ${MAX_LAG_FORMS}`)
+    if (Number.isFinite(maxLag?.lagSeconds))
+      await Promise.race([this.#readTimestamp(), this.#deps.clock.sleep(TIMESTAMP_WAIT_MS)])
+    return readyResponse(this.#whyUnableToServe() ?? this.#whyTooOld(maxLag), this.#deps.condition())
+  }
+
+  /** Returns the status for `eth_syncing`, or undefined if the served head is current. It never waits. */
+  syncStatus(): SyncStatus | undefined {
+    const { head, pins, conditions } = this.#deps
+    const served = head.served()?.head.number
+    const currentBlock = served ?? 0
+    const highestBlock = Math.max(currentBlock, pins.highest())
+    const isOverLimit = this.#whyTooOld(this.#maxLag) !== undefined
+    const isBehind = served !== undefined && this.#isLagging(currentBlock, highestBlock)
+    conditions.set('gateway/head-behind', isBehind, { served, highest: highestBlock })
+    const isCurrent = served !== undefined && !isBehind && !isOverLimit && !this.#isReportedStale(served)
+    const before = this.#status
+    const startingBlock = Math.min(before?.startingBlock ?? currentBlock, currentBlock)
+    this.#status = isCurrent ? undefined : { startingBlock, currentBlock, highestBlock }
+    if (
+      before?.currentBlock !== this.#status?.currentBlock ||
+      before?.highestBlock !== this.#status?.highestBlock
+    )
+      for (const changed of this.#watchers) changed(this.#status)
+    return this.#status
+  }
+
+  /** A subscriber that arrives while the head is not current is told so at once. */
+  readonly watch: WatchSyncStatus = (changed) => {
+    const status = this.syncStatus()
+    if (status !== undefined) changed(status)
+    this.#watchers.add(changed)
+    return () => void this.#watchers.delete(changed)
+  }
+
+  #whyUnableToServe(): string | undefined {
+    const { head, links, canServe } = this.#deps
+    const [served, identity] = [head.served(), links.identity()]
+    if (this.#isDraining) return 'this gateway is draining: it will exit after serving its pending requests'
+    if (served === undefined)
+      return 'there is no head to serve yet: the cluster is starting, or its masters are waiting for the execution client to sync'
+    if (served.head.number === 0 && identity !== undefined && publicBlockTimeMs(identity) !== undefined)
+      return 'the head is the genesis block of a public chain: the execution client has not synced yet'
+    return canServe() ? undefined : 'no member can serve the current head, or the gateway has no read lease'
+  }
+
+  #whyTooOld(maxLag: MaxLag | undefined): string | undefined {
+    const { head, pins, clock } = this.#deps
+    const served = head.served()?.head.number
+    if (maxLag === undefined || served === undefined) return undefined
+    const { lagBlocks, lagSeconds } = maxLag
+    const blocks = pins.highest() - served
+    if (blocks > lagBlocks)
+      return `the served head is ${blocks} behind the execution client's block ${served + blocks}, and max-lag is ${lagBlocks}`
+    if (lagSeconds === Infinity) return undefined
+    if (this.#timestamp === undefined) return "the served head's timestamp is not known yet"
+    const seconds = Math.floor(clock.wallMs() / 1_000) - this.#timestamp
+    return seconds > lagSeconds
+      ? `the served head is ${seconds}s old, and max-lag is ${lagSeconds}s`
+      : undefined
+  }
+
+  /** Every block takes a moment to reach the replicas, so lag is judged by how long blocks have been waiting. */
+  #isLagging(served: number, highest: number): boolean {
+    const nowMs = this.#deps.clock.nowMs()
+    const unserved = this.#unserved.filter(({ number }) => number > served && number <= highest)
+    const last = unserved.at(-1)
+    if (highest > (last?.number ?? served)) {
+      const isMerged = last !== undefined && (unserved.length === SIGHTINGS_MAX || nowMs - last.atMs < 250)
+      unserved[unserved.length - Number(isMerged)] = { number: highest, atMs: isMerged ? last.atMs : nowMs }
+    }
+    this.#unserved = unserved
+    if (highest - served > (this.#maxLag?.lagBlocks ?? Infinity)) return true
+    return unserved.some(
+      ({ number, atMs }) =>
+        nowMs - atMs >= (number - served >= LAG_BLOCKS.count ? LAG_BLOCKS.waitMs : LAG_MS_MAX),
+    )
+  }
+
+  /** Returns true if the served head is too old for the chain's block time, or all execution clients are syncing. */
+  #isReportedStale(served: number): boolean {
+    const statusesOf = (role: 'replica' | 'master') =>
+      this.#responsive(role).flatMap((link) => link.lastStatus()?.status ?? [])
+    const areAllIn = (code: string, statuses: ReturnType<typeof statusesOf>): boolean =>
+      statuses.length > 0 && statuses.every(({ conditions }) => conditions?.includes(code))
+    const holders = statusesOf('replica').filter(
+      ({ head }) => head !== undefined && head.head.number >= served,
+    )
+    return areAllIn('head/stale', holders) || areAllIn('master/client-syncing', statusesOf('master'))
+  }
+
+  #reportDuplicateIds(): void {
+    const members = [...this.#responsive('replica'), ...this.#responsive('master')]
+    const byName = Map.groupBy(
+      members.filter(({ address, group }) => address === group),
+      ({ member }) => `${member.role} ${member.cluster}/${member.generation} ${member.name}`,
+    )
+    const same = [...byName.values()].find((links) => links.length > 1)
+    this.#deps.conditions.set(
+      'gateway/duplicate-id',
+      same !== undefined,
+      same && { id: same[0]?.member.name, addresses: same.map(({ address }) => address).join(', ') },
+    )
+  }
+
+  #responsive(role: 'replica' | 'master'): Link[] {
+    return this.#deps.links.all(role).filter(({ group }) => this.#deps.times.isResponsive(group))
+  }
+
+  async #readTimestamp(): Promise<void> {
+    const served = this.#deps.head.served()
+    if (served === undefined) return
+    this.#isReadingTimestamp = true
+    this.#timestamp = (await this.#deps.pins.timestampOf(served)) ?? this.#timestamp
+    this.#isReadingTimestamp = false
+  }
+}

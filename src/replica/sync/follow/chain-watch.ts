@@ -1,0 +1,151 @@
+/**
+ * Decides whether the next block is overdue. `head/stale` says that this replica's head is too old, whatever the
+ * cause. `chain/stalled` names one cause: masters send heartbeats, but none has a new block.
+ *
+ * A block is overdue after five block times. On a public chain that is measured by the clock against the head's
+ * timestamp, so it also catches a node that is still far behind. Other chains may have artificial timestamps, so the
+ * time since the head last moved is used. A dev chain that mines on demand has no block time and is never overdue.
+ */
+import { publicBlockTimeMs } from '#chain/fork/public-chains.ts'
+import { medianMs } from '#chain/header/timestamps.ts'
+import type { Clock } from '#io/clock.ts'
+import { syncLimits } from '#replica/sync/limits.ts'
+import type { ApplierMetrics, ReplicaCondition } from '#replica/sync/metrics.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import type { Conditions } from '#telemetry/conditions.ts'
+import { headerBlockTimeMs } from './state-history.ts'
+
+const OVERDUE_BLOCK_TIMES = 5
+const STALLED_MS_MIN = syncLimits.chainStalledMinMs.value
+const STALE_MS_MIN = syncLimits.headStaleMinMs.value
+/** The chain IDs of geth, reth and Besu in dev mode, and of anvil and Hardhat. */
+const DEV_CHAIN_IDS: readonly bigint[] = [1_337n, 31_337n]
+/** A script that waits for each receipt makes a dev chain mine faster than this. */
+const DEV_BLOCK_TIME_MS_MIN = 900
+const RECENT_BLOCKS = 16
+/** Arrivals are sampled, so two equal intervals may seem to differ by this much. */
+const SAMPLING_ERROR_MS = 500
+/** A private chain whose head is older than this has artificial timestamps. */
+const REAL_TIMESTAMP_AGE_MS_MAX = 30 * 86_400_000
+
+/** What the stored blocks show about the pace of the chain. */
+export type ChainPace = { readonly headTimestampMs: number } & (
+  | { readonly kind: 'public'; readonly blockTimeMs: number }
+  | { readonly kind: 'private' | 'dev'; readonly blockTimeMs: number | undefined }
+  | { readonly kind: 'onDemand' }
+)
+
+export interface ChainWatchDeps {
+  readonly sharedStatus: SharedStatus
+  readonly clock: Clock
+  readonly metrics: ApplierMetrics
+  readonly conditions: Conditions<ReplicaCondition>
+  /** Number of the store's head. */
+  readonly head: () => number
+  /** Returns undefined until the store is open. */
+  readonly pace: () => ChainPace | undefined
+}
+
+/** Creates the function that updates both conditions. Call it twice per second. */
+export function createChainWatch({ sharedStatus, clock, metrics, conditions, head, pace }: ChainWatchDeps) {
+  const announced = new Arrivals(clock)
+  const applied = new Arrivals(clock)
+  let chain: ChainPace | undefined
+  /** @param isReceiving whether the feed delivers records */
+  return (isReceiving: boolean): void => {
+    const [number, own] = [sharedStatus.announcedNumber(), head()]
+    announced.observe(number)
+    if (applied.observe(own) || chain === undefined) chain = pace()
+    const ageMs = chain === undefined ? 0 : clock.wallMs() - chain.headTimestampMs
+    const observedMs = announced.steadyBlockTimeMs()
+    const limitMs = OVERDUE_BLOCK_TIMES * (blockTimeOf(chain, observedMs) ?? Number.POSITIVE_INFINITY)
+    const isStalled = isReceiving && number > 0 && announced.idleMs() > Math.max(STALLED_MS_MIN, limitMs)
+    conditions.set('chain/stalled', isStalled, { number })
+    const isLive = observedMs !== undefined || ageMs < REAL_TIMESTAMP_AGE_MS_MAX
+    const waitedMs = chain?.kind === 'public' ? ageMs : isLive ? Math.min(ageMs, applied.idleMs()) : 0
+    conditions.set('head/stale', waitedMs > Math.max(STALE_MS_MIN, limitMs), {
+      number: own,
+      ageSeconds: Math.floor(ageMs / 1_000),
+    })
+    metrics.chainStalled.set(isStalled ? 1 : 0)
+    metrics.headLag.set(Math.max(0, number - own))
+  }
+}
+
+function blockTimeOf(chain: ChainPace | undefined, observedMs: number | undefined): number | undefined {
+  switch (chain?.kind) {
+    case 'public':
+    case 'private':
+      // Prefer the headers: the observed time is too short while a client or this replica catches up.
+      return chain.blockTimeMs ?? observedMs
+    case 'dev':
+      return chain.blockTimeMs ?? ((observedMs ?? 0) >= DEV_BLOCK_TIME_MS_MIN ? observedMs : undefined)
+    default:
+      return undefined
+  }
+}
+
+/** @param isDevNode true if the feed comes from anvil or Hardhat, which may have forked a public chain */
+export function readChainPace(
+  snapshot: Snapshot,
+  { isDevNode }: { isDevNode: boolean },
+): ChainPace | undefined {
+  const { number } = snapshot.heads.head
+  const timestamp = snapshot.header(number)?.timestamp
+  if (timestamp === undefined) return undefined
+  const headTimestampMs = 1_000 * timestamp
+  const identity = snapshot.identity()
+  if (isDevNode || DEV_CHAIN_IDS.includes(identity.chainId)) {
+    const recent = Array.from({ length: Math.min(number, RECENT_BLOCKS) }, (_, i) => number - i)
+    // Mining on demand puts each transaction in a block of its own.
+    const singles = recent.filter((each) => snapshot.transactionHashes(each)?.length === 1)
+    if (2 * singles.length >= recent.length) return { headTimestampMs, kind: 'onDemand' }
+    // Only a timer spaces all blocks exactly alike.
+    const times = recent.flatMap((each) => snapshot.header(each)?.timestamp ?? [])
+    const gaps = new Set(times.slice(1).map((time, i) => (times[i] as number) - time))
+    const isTimed = times.length > 3 && gaps.size === 1
+    return { headTimestampMs, kind: 'dev', blockTimeMs: isTimed ? headerBlockTimeMs(snapshot) : undefined }
+  }
+  const blockTimeMs = publicBlockTimeMs(identity)
+  return blockTimeMs === undefined
+    ? { headTimestampMs, kind: 'private', blockTimeMs: headerBlockTimeMs(snapshot) }
+    : { headTimestampMs, kind: 'public', blockTimeMs }
+}
+
+/** Records when a block number changes. */
+class Arrivals {
+  readonly #clock: Clock
+  /** The time per block of the latest increases. */
+  readonly #intervalsMs: number[] = []
+  #number = 0
+  #sinceMs: number
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+    this.#sinceMs = clock.nowMs()
+  }
+
+  /** Returns whether the number has changed. */
+  observe(number: number): boolean {
+    if (number === this.#number) return false
+    // The first interval starts with this process, not at a block.
+    if (number > this.#number && this.#number > 0)
+      this.#intervalsMs.push(this.idleMs() / (number - this.#number))
+    if (this.#intervalsMs.length > RECENT_BLOCKS) this.#intervalsMs.shift()
+    this.#number = number
+    this.#sinceMs = this.#clock.nowMs()
+    return true
+  }
+
+  idleMs(): number {
+    return this.#clock.nowMs() - this.#sinceMs
+  }
+
+  /** Returns the median interval, if enough of the recent ones are close to it. */
+  steadyBlockTimeMs(): number | undefined {
+    const median = medianMs(this.#intervalsMs) ?? 0
+    const close = this.#intervalsMs.filter((ms) => Math.abs(ms - median) <= SAMPLING_ERROR_MS + median / 10)
+    return close.length >= Math.max(RECENT_BLOCKS / 2, 0.75 * this.#intervalsMs.length) ? median : undefined
+  }
+}
