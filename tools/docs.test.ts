@@ -1,5 +1,8 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { registry } from '#cli/commands.ts'
+import { listLimits } from '#cli/config.ts'
+import { loadCommands } from '#cli/shared/command.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createGatewayMetrics } from '#gateway/metrics.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
@@ -15,4 +18,65 @@ test('renderMetrics lists every metric that a process serves', () => {
     served.filter((name) => !page.includes(`| \`${name}\` |`)),
     [],
   )
+})
+
+/**
+ * The limits of gateways and replicas that can fail a request or close a connection although a later attempt might
+ * succeed, by the reason why they do not make it wait instead (docs/decisions/0049-backpressure.md).
+ */
+const JUSTIFIED = {
+  'the memory or the file descriptors for waiting are used up, far beyond any ordinary burst': [
+    'connectionsMax',
+    'newConnectionsMax',
+    'heldBytesMax',
+    'receivedMessagesBytesMax',
+    'requestsQueuedMax',
+  ],
+  'the caller is the one that is slow, and its data cannot be kept forever': [
+    'headTimeMaxMs',
+    'requestTimeMaxMs',
+    'idleTimeMaxMs',
+    'webSocketIdleTimeoutMs',
+    'unreadBytesMax',
+    'unsentMessagesBytesMax',
+    'notificationLagMaxMs',
+    'queuedNotificationsBytesMax',
+    'spoolTtlMs',
+  ],
+  'callers hold the resource for as long as they like, so a wait would not free it': [
+    'callerSubscriptionsBytesMax',
+    'subscriptionsBytesMax',
+    'traceChainsMax',
+    'filterRecordsBytesMax',
+    'spoolsBytesMax',
+    'callerSpoolsBytesMax',
+    'spoolFreeBytesMin',
+  ],
+  'the request has waited, for something that is missing rather than busy': [
+    'headWaitMaxMs',
+    'blockWaitMaxMs',
+    'stalledReadsMax',
+    'traceStateFetchTimeoutMs',
+  ],
+  "no caller's request fails": [
+    'replicaLagTimeoutMs',
+    'linksMax',
+    'membersMax',
+    'sizeBytesMax',
+    'trackedTransactionsMax',
+    'trackedTransactionsBytesMax',
+  ],
+}
+const FAILS = /-3\d{4}|\b[45]\d\d\b|reject|closed|loses|abort/
+/** The request's own timeout, and errors that depend on the request alone and not on the load. */
+const IS_FINAL = /-3200[023]|-3260[02]|-38026|\b(413|431|1009)\b|smaller range/
+
+test('every limit of a gateway or replica makes a request wait, gives a final error, or is justified', async () => {
+  const commands = await loadCommands(registry)
+  const failing = commands
+    .filter(({ name }) => name === 'gateway' || name === 'replica')
+    .flatMap((command) => listLimits(command, {}))
+    .filter(({ over }) => FAILS.test(over) && !IS_FINAL.test(over))
+    .map(({ name }) => name)
+  assert.deepEqual(new Set(failing), new Set(Object.values(JUSTIFIED).flat()))
 })

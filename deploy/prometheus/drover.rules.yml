@@ -208,7 +208,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: memory is low: rejecting new requests"
+          summary: "{{ $labels.instance }}: memory is low: delaying new requests"
           description: Give the process more memory, or add replicas.
       - alert: DroverGatewayHeadStalled
         expr: drover_gateway_condition{code="gateway/head-stalled"} == 1

@@ -5,10 +5,11 @@
  */
 import { fromUtf8, joinParts } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
+import { MEMORY_POLL_INTERVAL_MS } from '#io/memory-guard.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import { type Call, failure, type Settled, success } from './forward/calls.ts'
-import { CODE, type RpcError, RpcFailure } from '#rpc/errors.ts'
+import { CODE, type RpcError, RpcFailure, TIMED_OUT } from '#rpc/errors.ts'
 import { encodeSyncing, type SyncStatus } from '#rpc/sync-status.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { anyBytes } from '#rpc/decode/geth-hex.ts'
@@ -52,13 +53,13 @@ import { type Origin, originAtMaster, originOfForward, originOfItem, reasonOf } 
 import { prefersFallback } from './forward/fallback.ts'
 import type { Coverage } from './routing/coverage.ts'
 
+/** Forwarded responses that a batch may hold while it waits for memory. */
+const WAITING_BYTES_MAX = 1024 * 1024
 const FORWARDED_BYTES_MAX = gatewayLimits.forwardedBytesMax.value
 /** How often a body is repeated so that a replica can fetch the state of a call that the client has failed. */
 const REFETCHES_MAX = 3
-const TIMED_OUT = { code: -32002, message: 'request timed out' }
 const NO_REPLICA = retryError('no_replica')
 const BELOW_MIN = retryError('below_min_block')
-const OVERLOADED = retryError('gateway_busy')
 const LOW_MEMORY = retryError('low_memory')
 const OUT_OF_MEMORY = gatewayError(LOW_MEMORY)
 /** No replica decodes these calls, and clients differ in the parameters that they accept. */
@@ -195,7 +196,6 @@ export class BatchExecution {
   async #fromReplica(call: Call): Promise<Settled> {
     const routed = (await this.#bound) as RouteResult
     if (routed.kind === 'late') return failure(call, TIMED_OUT)
-    if (routed.kind === 'overloaded') return failure(call, OVERLOADED)
     if (routed.kind === 'unavailable') return this.#unavailable(call)
     const item = routed.response.items[this.#toReplicas.indexOf(call)]
     switch (item?.kind) {
@@ -342,8 +342,13 @@ export class BatchExecution {
    */
   async #forward(call: ForwardRequest): Promise<ForwardResponse | undefined> {
     if (this.#forwardedBytes > FORWARDED_BYTES_MAX) return TOO_LARGE
-    const { forward, holds, isShort } = this.#deps
-    if (isShort()) return OUT_OF_MEMORY
+    const { forward, holds, isShort, clock } = this.#deps
+    while (isShort()) {
+      // A batch that holds responses gives up, which frees their memory.
+      if (this.#forwardedBytes > WAITING_BYTES_MAX) return OUT_OF_MEMORY
+      if (clock.nowMs() >= this.#limits.untilMs || this.#limits.caller.signal.aborted) return OUT_OF_MEMORY
+      await clock.sleep(MEMORY_POLL_INTERVAL_MS)
+    }
     const response = await forward.request(holds.watch(call), this.#limits)
     // A response that was dropped under memory pressure must not look as if no execution client had it.
     if (isShort(response?.json.length) && response === undefined) return OUT_OF_MEMORY

@@ -234,7 +234,7 @@ test('eth_sendRawTransactionSync waits until a served block includes the transac
   await scope.close()
 })
 
-test('one caller cannot use up the receipt wait quota, and replicas can distinguish callers', async () => {
+test('many calls can wait for their receipts at once, and replicas can distinguish callers', async () => {
   const masters = { 'a:1': () => ({ result: HASH }) }
   const { post, replicas, scope } = await rig({ masters, inFlightMax: 1_000 })
   const clients = new Set<unknown>()
@@ -247,9 +247,8 @@ test('one caller cannot use up the receipt wait quota, and replicas can distingu
   const codeOf = async (client: string, ms: number): Promise<number> =>
     JSON.parse(textOf(await post(body, { 'x-forwarded-for': client }, ms))).error.code
   const flood = Array.from({ length: 400 }, () => codeOf('198.51.100.1', 0))
-  await flood.at(-1)
   assert.equal(await codeOf('198.51.100.2', 2_000), 4, 'it waited until its timeout')
-  assert.equal((await Promise.all(flood)).filter((code) => code === 4).length, 256)
+  assert.equal((await Promise.all(flood)).filter((code) => code === 4).length, 400)
   assert.equal(clients.size, 2)
   await scope.close()
 })
@@ -324,6 +323,18 @@ test('the gateway rejects requests and keeps running with oversized bodies, too 
   const rejected = await post(body, {}, 1_000)
   assert.equal(rejected.status, 503)
   assert.equal(gateway.status().head?.number, 105, 'the head stays while nobody can answer at it')
+  await scope.close()
+})
+
+test("a request that outwaits its deadline in the queue gets geth's timeout error", async () => {
+  const { post, replicas, clock, scope } = await rig({ inFlightMax: 1 })
+  for (const replica of replicas) replica.respond = () => new Promise(() => {})
+  const body = '[{"jsonrpc":"2.0","id":7,"method":"eth_getBalance","params":[]}]'
+  const all = Promise.all([1, 2, 3].map(() => post(body, {}, 0)))
+  await clock.advance(30_000)
+  const timedOut = [{ jsonrpc: '2.0', id: 7, error: { code: -32002, message: 'request timed out' } }]
+  for (const response of await all)
+    assert.deepEqual([response.status, JSON.parse(textOf(response))], [200, timedOut])
   await scope.close()
 })
 

@@ -29,7 +29,7 @@ import { createGate } from '#rpc/gate.ts'
 import type { ForwardLists } from '#link/requests.ts'
 import type { Link, Status } from '#link/client.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
-import { createAdmission } from './routing/admission.ts'
+import { Admission } from './routing/admission.ts'
 import { createForwarder } from './forward/forward.ts'
 import { createDevNodeOverride } from './forward/dev-node-override.ts'
 import { createHolds } from './forward/hold.ts'
@@ -349,7 +349,7 @@ function startForwarding(
 function createTraffic(options: GatewaySettings, { clock, random, meter }: GatewayDeps) {
   const limits = { inFlightMax: options.requestsInFlightMax, queuedMax: options.requestsQueuedMax }
   return {
-    admission: createAdmission(limits, clock),
+    admission: new Admission(limits, clock),
     calls: new CallMetrics(meter),
     rate: createRate(clock),
     failures: createRate(clock),
@@ -405,10 +405,10 @@ function createHandlers(
   const { dispatcher, cache } = createDispatch(options, components)
   const gate = createGate(options, {
     isShort,
-    onRejected(reason) {
-      metrics.requestsRejected.add(1, { reason })
-      if (isShort()) cache.clear()
-      traffic.failures.count()
+    clock,
+    onWait(reason) {
+      metrics.requestsDelayed.add(1, { reason })
+      if (reason === 'memory') cache.clear()
     },
   })
   const rewrite = options.lenientParams ? canonicalBody : undefined

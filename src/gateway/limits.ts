@@ -22,7 +22,7 @@ export const gatewayLimits = {
     value: 256,
     unit: 'calls',
     what: 'forwarded reads waiting for a stalled master or execution client; one caller may use 80 %',
-    over: 'rejected with -32005',
+    over: 'a further one waits for five seconds, and is then rejected with -32005',
   },
   headLagTimeoutMs: {
     value: 12_000,
@@ -53,12 +53,6 @@ export const gatewayLimits = {
     unit: 'transactions',
     what: 'transaction lookups per second that query all masters, except for transactions that this gateway is still rebroadcasting',
     over: "only one master is queried, so a transaction that is only in another node's pool returns `null`",
-  },
-  syncSendsMax: {
-    value: 320,
-    unit: 'calls',
-    what: 'eth_sendRawTransactionSync calls waiting for a block; one caller may use 80 %',
-    over: 'rejected with -32005, and the transaction is not sent',
   },
   trackedTransactionsMax: {
     value: 1_024,
@@ -98,3 +92,8 @@ export const gatewayLimits = {
 export const FORWARD_CONCURRENCY = 16
 /** Delay after which a forwarded call is also sent to the next master; the first response wins. */
 export const FORWARD_HEDGE_MS = 250
+/**
+ * How long a request waits for a place among those that wait for an execution client. A client that stays away
+ * must not take all request slots from the reads that replicas can serve.
+ */
+export const CLIENT_QUEUE_WAIT_MS = 5_000

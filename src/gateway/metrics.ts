@@ -37,9 +37,9 @@ export function createGatewayMetrics(meter: Meter) {
         outcome: ['served', 'unavailable', 'overloaded'],
       },
     ),
-    requestsRejected: meter.counter(
-      'drover_gateway_requests_rejected_total',
-      'Rejected requests: those that exceeded a resource limit before they were processed, by reason.',
+    requestsDelayed: meter.counter(
+      'drover_gateway_requests_delayed_total',
+      'Delayed requests: those that had to wait at a resource limit before they were processed, by reason.',
       { reason: ['memory', 'caller_limit', 'body_limit'] },
     ),
     requestsDenied: meter.counter(

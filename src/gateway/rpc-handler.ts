@@ -1,14 +1,14 @@
 /**
  * The gateway's JSON-RPC entry point for HTTP and WebSockets. Each request is subject to a timeout, a size
- * limit and admission control before it is dispatched. A request over a limit is rejected with an error code
- * that callers retry.
+ * limit and admission control before it is dispatched. The time that it waits in queues counts towards
+ * its timeout.
  */
 import type { BodyHandler } from '#rpc/subscriptions/response-texts.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { Clock } from '#io/clock.ts'
 import type { HttpHandler, HttpRequest } from '#io/net/http.ts'
 import type { ScrapableMeter } from '#io/meter.ts'
-import { CODE, errorText } from '#rpc/errors.ts'
+import { CODE, errorText, type RpcError, TIMED_OUT } from '#rpc/errors.ts'
 import type { Span, Tracer } from '#telemetry/tracing/tracer.ts'
 import {
   handleHttp,
@@ -97,7 +97,7 @@ export function createRpcHandler(
   }
 }
 
-type PinnedCaller = Caller & { readonly pin?: Pin | undefined }
+type PinnedCaller = Caller & { readonly pin?: Pin | undefined; readonly waitedMs?: number | undefined }
 
 /** Converts the result of a dispatch, which is undefined if the gateway is at capacity. */
 type Finish<T> = (result: DispatchResult | string | undefined, caller: PinnedCaller) => T
@@ -115,7 +115,8 @@ type Dispatch = <T>(
 function createDispatch(timeMaxMs: number, deps: RpcHandlerDeps): Dispatch {
   const { clock, metrics } = deps
   return async (input, { minBlock, caller }, finish) => {
-    const startMs = clock.nowMs()
+    const { waitedMs = 0 } = caller
+    const startMs = clock.nowMs() - waitedMs
     deps.topics.observe(input.body)
     const limits = {
       minBlock,
@@ -126,9 +127,11 @@ function createDispatch(timeMaxMs: number, deps: RpcHandlerDeps): Dispatch {
     let result: DispatchResult | string | undefined
     // Proxies judge a backend by this call, so it waits neither in the queue nor for a fresher head.
     const isHealthCheck = input.kind === 'calls' && input.count === 1 && input.methods[0] === 'eth_syncing'
-    const entered = !isHealthCheck && deps.admission.acquire(limits)
+    const entry = isHealthCheck ? 'admitted' : waitedMs < timeMaxMs ? deps.admission.acquire(limits) : 'late'
+    const admission = typeof entry === 'string' ? entry : await entry
     if (isHealthCheck) result = await deps.dispatcher.dispatch(input, limits)
-    else if (entered === true || (await entered))
+    else if (admission === 'late') result = failAll(input, TIMED_OUT)
+    else if (admission === 'admitted')
       try {
         result = await (caller.pin === undefined
           ? deps.dispatcher.dispatch(input, limits)
@@ -141,9 +144,9 @@ function createDispatch(timeMaxMs: number, deps: RpcHandlerDeps): Dispatch {
     const outcomes = typeof result === 'object' ? result.outcomes : undefined
     for (let i = 0; i < (outcomes ?? input.methods).length; i++)
       deps.calls.record(input.methods[i] ?? '', outcomes?.[i] ?? ownOutcome(result), startMs, endMs)
-    if (result === undefined) metrics.requests.add(1, OVERLOADED)
-    else if (typeof result !== 'string') metrics.requests.add(1, result.retryLater ? UNAVAILABLE : SERVED)
-    if (result === undefined || (typeof result !== 'string' && result.retryLater)) deps.failures.count()
+    if (admission !== 'admitted') metrics.requests.add(1, OVERLOADED)
+    else if (typeof result === 'object') metrics.requests.add(1, result.retryLater ? UNAVAILABLE : SERVED)
+    if (admission !== 'admitted' || (typeof result === 'object' && result.retryLater)) deps.failures.count()
     return finish(result, caller)
   }
 }
@@ -222,15 +225,19 @@ async function dispatchPinned(
     input.kind === 'calls' && input.items.every((item) => isSettled(item) || item.where === 'master')
   if (isPoolOnly || (await pins.waitFor(limits.pin, limits.caller.signal)))
     return dispatcher.dispatch(input, limits)
-  const calls = readCalls(input.body)
-  if (typeof calls === 'string') return calls
   // A transaction in a batch of reads is rejected too: ethers requests the head in the same batch, and would
   // report a failure.
-  const rejections = calls.items.map((item) => (isSettled(item) ? item : failure(item, TOO_OLD)).json)
+  return failAll(input, TOO_OLD)
+}
+
+function failAll(input: MethodScan | Calls, error: RpcError): DispatchResult | string {
+  const calls = readCalls(input.body)
+  if (typeof calls === 'string') return calls
+  const rejections = calls.items.map((item) => (isSettled(item) ? item : failure(item, error)).json)
   return {
     batch: calls.batch,
     jsons: rejections.filter((text) => text !== undefined),
-    retryLater: true,
+    retryLater: error.code === CODE.limit,
     forwarded: false,
   }
 }
@@ -246,6 +253,10 @@ class HttpCaller implements Caller {
     this.#request = request
     this.client = client
     this.traceparent = traceparent
+  }
+
+  get waitedMs(): number | undefined {
+    return this.#request.waitedMs
   }
 
   get isPrivate(): boolean {

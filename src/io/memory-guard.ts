@@ -1,7 +1,7 @@
 /**
  * Memory guard: sheds load before the kernel or V8 kills the process.
  *
- * Memory is low when the headroom under any limit falls below the reserve. New requests are then rejected,
+ * Memory is low when the headroom under any limit falls below the reserve. New requests then wait,
  * caches are dropped and garbage is collected. To avoid flapping, the shortage lasts until 1.5 times the
  * reserve is free.
  */
@@ -20,7 +20,7 @@ export const memoryOptions = {
     type: 'bytes',
     min: 134_217_728,
     group: 'Limits',
-    help: 'Memory limit of this process, in addition to the cgroup and system limits. New requests are rejected close to it',
+    help: 'Memory limit of this process, in addition to the cgroup and system limits. Close to it, new requests wait',
   },
 } as const satisfies OptionTable
 
@@ -29,7 +29,7 @@ export const memoryLimits = {
     value: 15,
     unit: 'percent',
     what: 'share of each memory limit (--max-memory, cgroup, system, V8 heap) that is kept free',
-    over: 'new requests are rejected with -32005 and 503 and caches are dropped, until 1.5 times the reserve is free',
+    over: 'new requests wait and caches are dropped, until 1.5 times the reserve is free',
   },
   memoryReserveBytesMax: {
     value: 512 * 1024 * 1024,
@@ -53,7 +53,7 @@ const LOG_EVERY_MS = 10_000
 
 export interface MemoryGuard {
   /**
-   * Returns true while memory is low and new work must be rejected.
+   * Returns true while memory is low and new work must wait.
    *
    * @param wantedBytes what the caller is about to allocate. A fast link can exhaust the reserve between two
    *   periodic samples, so large amounts trigger an early one.
@@ -108,7 +108,7 @@ export function startMemoryGuard(
     isShortageLogged = short
     loggedMs = nowMs
     const fields = { source: tight.source, usedBytes: tight.usedBytes, limitBytes: tight.limitBytes }
-    if (short) log.warn('memory is low: rejecting new requests', fields)
+    if (short) log.warn('memory is low: delaying new requests', fields)
     else log.info('memory has recovered', fields)
   }
   metrics.pressure.set(0)
@@ -134,7 +134,7 @@ function reserveOf({ limitBytes }: MemoryUse): number {
 }
 
 /**
- * Returns the bytes left until the first limit reaches its reserve and the guard starts to reject work. The
+ * Returns the bytes left until the first limit reaches its reserve and the guard starts to delay work. The
  * result is negative if a limit already has.
  */
 export function freeBytes(uses: readonly MemoryUse[]): number {
@@ -164,11 +164,11 @@ function declareMetrics(meter: Meter) {
     }),
     pressure: meter.gauge(
       'drover_memory_pressure',
-      'Memory pressure: 1 while new requests are rejected because memory is low, otherwise 0.',
+      'Memory pressure: 1 while new requests wait because memory is low, otherwise 0.',
     ),
     pressureEvents: meter.counter(
       'drover_memory_pressure_events_total',
-      'Memory pressure events: times that the process began to reject requests.',
+      'Memory pressure events: times that the process began to delay requests.',
     ),
   }
 }

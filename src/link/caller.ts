@@ -126,7 +126,7 @@ export class LinkCaller {
     const reason = handler === undefined ? 'failed' : this.#rejectReason(id)
     if (reason !== undefined || handler === undefined)
       return this.#sendMessage({ kind: 'rejected', id, reason: reason ?? 'failed' })
-    const request = new InFlightRequest(head, message.client)
+    const request = new InFlightRequest(head, message.client, this.#deps.clock.nowMs() + deadlineMs)
     try {
       const response = traced(handler, message, this.#deps.tracer)(body, request)
       if (!(response instanceof Promise)) return this.#send(id, response)

@@ -9,12 +9,15 @@ import type { Clock, Timer } from '#io/clock.ts'
 export class InFlightRequest<Head> {
   readonly head: Head
   readonly client: CallerKey
+  /** The caller's deadline, on this member's clock. */
+  readonly untilMs: number
   isAborted = false
   #controller: AbortController | undefined
   #deadline: Timer | undefined
   #release: (() => void) | undefined
 
-  constructor(head: Head, client: CallerKey) {
+  constructor(head: Head, client: CallerKey, untilMs: number) {
+    this.untilMs = untilMs
     this.client = client
     this.head = head
   }

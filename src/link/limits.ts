@@ -12,3 +12,6 @@ export const linkServerLimits = {
 
 /** Flow-control window: bytes of one response that are sent but not yet acknowledged. */
 export const WINDOW_BYTES = 1024 * 1024
+
+/** Delays before work is offered again to a replica that had no room for it. */
+export const BUSY_BACKOFF = { minMs: 10, maxMs: 250 }

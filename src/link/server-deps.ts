@@ -29,6 +29,8 @@ export type LinkHandler<Head> = (
     readonly head: Head
     readonly client?: CallerKey
     readonly signal: AbortSignal
+    /** The caller's deadline, on this member's clock. */
+    readonly untilMs?: number
     holdPermit(release: () => void): void
   },
 ) => LinkHandlerResult | Promise<LinkHandlerResult>

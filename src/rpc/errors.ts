@@ -42,6 +42,9 @@ export const CODE = {
   initCodeSize: -38025,
 } as const
 
+/** geth's error for a request that has outlasted its timeout. */
+export const TIMED_OUT: RpcError = { code: CODE.timeout, message: 'request timed out' }
+
 /** Carries a JSON-RPC error from a method to its response. It signals an expected outcome, not a bug. */
 export class RpcFailure extends Error {
   override name = 'RpcFailure'

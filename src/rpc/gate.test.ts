@@ -1,146 +1,144 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import { createGate, type GateReason } from './gate.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createGate } from './gate.ts'
 import { rpcLimits } from './limits.ts'
 
 const MIB = 1_024 * 1_024
+const TIMEOUT_MS = 1_000
 
-function gate(callerRequestsMax: number) {
-  const refused: GateReason[] = []
-  let short = false
-  const made = createGate(
-    { callerRequestsMax, bodyBytesMax: 5 * MIB },
-    { isShort: () => short, onRejected: (reason) => refused.push(reason) },
+function rig(callerRequestsMax: number, trustedProxies: readonly string[] = []) {
+  const clock = createVirtualClock()
+  const waits: string[] = []
+  const memory = { isShort: false }
+  const gate = createGate(
+    { callerRequestsMax, bodyBytesMax: 5 * MIB, requestTimeMaxMs: TIMEOUT_MS, trustedProxies },
+    { clock, isShort: () => memory.isShort, onWait: (reason) => waits.push(reason) },
   )
-  const head = (remote: string, method: string, length: number | undefined) => ({
-    method,
-    remote,
-    headers: length === undefined ? {} : { 'content-length': String(length) },
-  })
-  const inside: ReturnType<typeof head>[] = []
-  const enter = (remote: string, method = 'POST', length: number | undefined = 100) => {
-    const entering = head(remote, method, length)
-    const refused = made.enter(entering)
-    if (refused === undefined) inside.push(entering)
-    return refused
+  /** Sends a request, whose `state` becomes the time that it has waited or the response that rejects it. */
+  const enter = (remote: string, headers: Record<string, string> = {}, method = 'POST') => {
+    const head = { method, remote, headers }
+    const follow = (wait: ReturnType<typeof gate.enter>): void => {
+      if (wait === undefined) return
+      request.state = 'waits'
+      void wait.then((result) => {
+        request.state = typeof result === 'number' ? result : `${result.status} ${result.body}`
+      })
+    }
+    const request = {
+      state: 0 as number | string,
+      leave: () => gate.left(head),
+      grow: (bytes: number) => follow(gate.grown(head, bytes)),
+    }
+    follow(gate.enter(head))
+    return request
   }
-  const leave = (remote: string, method = 'POST') => {
-    const at = inside.findIndex((each) => each.remote === remote && each.method === method)
-    const [leaving] = inside.splice(at, 1)
-    if (leaving !== undefined) made.left(leaving)
+  const states = async (...requests: { readonly state: number | string }[]) => {
+    await clock.advance(0)
+    return requests.map(({ state }) => state)
   }
-  return { enter, leave, onRejected: refused, setShort: (is: boolean) => (short = is) }
+  return { gate, clock, enter, states, waits, memory }
 }
 
-test('the gate limits in-flight requests per caller without affecting other callers', () => {
-  const { enter, leave, onRejected: refused } = gate(2)
-  assert.equal(enter('192.0.2.1'), undefined)
-  assert.equal(enter('192.0.2.1'), undefined)
-  const response = enter('192.0.2.1')
-  assert.equal(response?.status, 503)
-  assert.equal(response?.headers['retry-after'], '1')
-  assert.deepEqual(JSON.parse(String(response?.body)), {
-    jsonrpc: '2.0',
-    id: null,
-    error: { code: -32005, message: 'too many requests from this caller (max 2), try again' },
-  })
-  assert.equal(enter('192.0.2.2'), undefined)
-  leave('192.0.2.1')
-  assert.equal(enter('192.0.2.1'), undefined)
-  assert.deepEqual(refused, ['caller_limit'])
+const sized = (bytes: number) => ({ 'content-length': String(bytes) })
+
+test("a request over its caller's limit waits for a slot, and other callers do not", async () => {
+  const { clock, enter, states, waits } = rig(2)
+  const [first, second, third, other] = [enter('a'), enter('a'), enter('a'), enter('b')]
+  assert.deepEqual(await states(first, second, third, other), [0, 0, 'waits', 0])
+  await clock.advance(300)
+  first.leave()
+  assert.deepEqual([await states(third), waits], [[300], ['caller_limit']])
 })
 
-test('the gate admits only operator endpoints under memory pressure', () => {
-  const { enter, leave, onRejected: refused, setShort } = gate(1)
-  setShort(true)
-  assert.equal(enter('192.0.2.1')?.status, 503)
-  assert.equal(enter('192.0.2.1', 'GET'), undefined)
-  leave('192.0.2.1', 'GET')
-  setShort(false)
-  assert.equal(enter('192.0.2.1'), undefined)
-  assert.deepEqual(refused, ['memory'])
+test('after the timeout a small body goes to the handler, and a large one is answered unread', async () => {
+  const { clock, enter, states } = rig(1)
+  const [first, small, large] = [enter('a'), enter('a'), enter('a', sized(MIB))]
+  await clock.advance(TIMEOUT_MS)
+  assert.deepEqual(await states(small, large), [
+    TIMEOUT_MS,
+    '200 {"jsonrpc":"2.0","id":null,"error":{"code":-32002,"message":"request timed out"}}',
+  ])
+  for (const request of [first, small, large]) request.leave()
+  assert.deepEqual(await states(enter('a'), enter('a')), [0, 'waits'])
 })
 
-test('the gate admits a caller exactly while it is below its limit, in any order of requests', () => {
-  const steps = fc.array(fc.record({ remote: fc.constantFrom('a', 'b', 'c'), come: fc.boolean() }))
-  fc.assert(
-    fc.property(steps, fc.integer({ min: 1, max: 3 }), (all, max) => {
-      const { enter, leave } = gate(max)
-      const counts: Record<string, number> = {}
-      for (const { remote, come } of all) {
-        const count = counts[remote] ?? 0
-        if (come) {
-          assert.equal(enter(remote) === undefined, count < max)
-          counts[remote] = Math.min(max, count + 1)
-        } else if (count > 0) {
-          leave(remote)
-          counts[remote] = count - 1
-        }
+test('under memory pressure only operator endpoints pass, and calls wait until it ends or they time out', async () => {
+  const { clock, enter, states, memory } = rig(9)
+  memory.isShort = true
+  const early = [enter('a'), enter('a')]
+  await clock.advance(TIMEOUT_MS / 2)
+  const [late, page] = [enter('b'), enter('a', {}, 'GET')]
+  await clock.advance(TIMEOUT_MS / 2)
+  assert.deepEqual(await states(...early, late, page), [TIMEOUT_MS, TIMEOUT_MS, 'waits', 0])
+  memory.isShort = false
+  await clock.advance(100)
+  assert.deepEqual(await states(late), [TIMEOUT_MS / 2 + 100])
+})
+
+test('the gate admits as many requests of a caller as its limit allows, in any order of arrivals and disconnects', async () => {
+  const step = {
+    remote: fc.constantFrom('a', 'b'),
+    length: fc.constantFrom(1, MIB),
+    leaver: fc.option(fc.nat(), { freq: 2 }),
+  }
+  await fc.assert(
+    fc.asyncProperty(fc.array(fc.record(step)), fc.integer({ min: 1, max: 3 }), async (steps, max) => {
+      const { enter, states } = rig(max)
+      const open: Record<string, ReturnType<typeof enter>[]> = {}
+      for (const { remote, length, leaver } of steps) {
+        const own = (open[remote] ??= [])
+        if (leaver === null) own.push(enter(remote, sized(length)))
+        else own.splice(leaver % own.length, 1)[0]?.leave()
+        const admitted = (await states(...own)).filter((state) => state === 0)
+        assert.equal(admitted.length, Math.min(max, own.length))
       }
     }),
+    { numRuns: 50 },
   )
 })
 
-test('the gate distinguishes callers behind a trusted proxy', () => {
-  const made = createGate(
-    { callerRequestsMax: 1, bodyBytesMax: MIB, trustedProxies: ['10.0.0.0/8'] },
-    { isShort: () => false, onRejected: () => {} },
-  )
-  const enter = (user: string) =>
-    made.enter({ method: 'POST', remote: '10.0.0.1', headers: { 'x-forwarded-for': user } })
-  assert.equal(enter('192.0.2.1'), undefined)
-  assert.equal(enter('192.0.2.2'), undefined)
-  assert.equal(enter('192.0.2.2')?.status, 503)
-  assert.throws(
-    () => createGate({ callerRequestsMax: 1, bodyBytesMax: 1, trustedProxies: ['nginx'] }, never),
-    /--trusted-proxies is "nginx"/,
-  )
+test('the gate distinguishes callers behind a trusted proxy', async () => {
+  const { enter, states } = rig(1, ['10.0.0.0/8'])
+  const requests = [1, 2, 2].map((user) => enter('10.0.0.1', { 'x-forwarded-for': `192.0.2.${user}` }))
+  assert.deepEqual(await states(...requests), [0, 0, 'waits'])
+  assert.throws(() => rig(1, ['nginx']), /--trusted-proxies is "nginx"/)
 })
-const never = { isShort: () => false, onRejected: () => {} }
 
-test('the gate limits large bodies in total and per caller, and always admits small ones', () => {
-  const { enter, leave, onRejected: refused } = gate(100)
-  const large = 4 * MIB
-  for (const client of ['a', 'b', 'c', 'd']) {
-    for (let i = 0; i < 4; i++) assert.equal(enter(client, 'POST', large), undefined)
-    assert.equal(enter(client, 'POST', large)?.status, 503)
+test('large bodies wait at the limits for one caller and for all, and small ones pass', async () => {
+  const { enter, states } = rig(100)
+  const large = sized(4 * MIB)
+  const inside = []
+  for (const caller of ['a', 'b', 'c', 'd']) {
+    const own = Array.from({ length: 5 }, () => enter(caller, large))
+    assert.deepEqual(await states(...own), [0, 0, 0, 0, 'waits'])
+    inside.push(...own)
   }
-  assert.match(String(enter('e', 'POST', large)?.body), /-32005.*too many large requests, try again/)
-  assert.equal(enter('e', 'POST', 60_000), undefined)
-  assert.equal(enter('a', 'POST', 60_000), undefined)
-  leave('a')
-  assert.equal(enter('e', 'POST', large), undefined)
-  assert.ok(refused.every((reason) => reason === 'body_limit'))
+  const newcomer = enter('e', large)
+  assert.deepEqual(await states(newcomer, enter('e', sized(60_000)), enter('a', sized(60_000))), [
+    'waits',
+    0,
+    0,
+  ])
+  inside[0]?.leave()
+  assert.deepEqual(await states(newcomer), [0])
 })
 
-test('the gate counts the received bytes of a body without Content-Length', () => {
-  const made = createGate(
-    { callerRequestsMax: 100, bodyBytesMax: 5 * MIB },
-    { isShort: () => false, onRejected: () => {} },
-  )
-  const heads = Array.from({ length: 100 }, () => ({ method: 'POST', remote: 'a', headers: {} }))
-  const grow = (bodyBytes: number): number =>
-    heads.filter((head) => made.grown(head, bodyBytes) === undefined).length
-  for (const head of heads) assert.equal(made.enter(head), undefined)
-  assert.equal(grow(60_000), 100)
-  assert.equal(grow(4 * MIB), 4)
-  const more = { method: 'POST', remote: 'b', headers: {} }
-  assert.equal(made.enter(more), undefined)
-  assert.equal(made.grown(more, 5 * MIB), undefined, 'another caller has its own quota')
-  for (const head of heads) made.left(head)
-  const page = { ...more, method: 'GET' }
-  assert.equal(made.enter(page) ?? made.grown(page, 5 * MIB), undefined, 'what is not counted does not stay')
-  made.left(page)
-  for (const head of heads) made.enter(head)
-  assert.equal(grow(4 * MIB), 4)
+test('a body without Content-Length counts with the maximum size once it is large', async () => {
+  const { enter, states } = rig(5)
+  for (let round = 0; round < 2; round++) {
+    const requests = Array.from({ length: 5 }, () => enter('a'))
+    for (const request of requests) request.grow(60_000)
+    assert.deepEqual(await states(...requests), [0, 0, 0, 0, 0])
+    for (const bytes of [70_000, MIB]) for (const request of requests) request.grow(bytes)
+    assert.deepEqual(await states(...requests), [0, 0, 0, 'waits', 'waits'])
+    for (const request of requests) request.leave()
+  }
 })
 
 test('the gate limits subscriptions per caller and in total', () => {
-  const { messagesOf } = createGate(
-    { callerRequestsMax: 1, bodyBytesMax: MIB },
-    { isShort: () => false, onRejected() {} },
-  )
+  const { messagesOf } = rig(1).gate
   const open = (n: number) => messagesOf({ method: 'GET', headers: {}, remote: `192.0.2.${n}` })
   const most = rpcLimits.callerSubscriptionsBytesMax.value - 512
   const first = open(1)

@@ -1,22 +1,39 @@
 /**
- * Admission control for replicas and gateways: limits requests before their bodies are read.
+ * Backpressure for replicas and gateways: limits requests before their bodies are read.
  *
- * A request is rejected under memory pressure, or when one caller or all callers together have too many
- * requests or bytes in flight. The rejection is a 503 with code -32005, which client libraries retry.
- * Operator endpoints are always admitted.
+ * A request waits under memory pressure, when its caller has too many requests in flight, or when too many bytes
+ * of large bodies are. The server reads little from its connection meanwhile. If the request timeout passes first,
+ * its calls fail with -32002. Operator endpoints are always admitted.
  */
 import { createCallerResolver } from '#lib/fairness/caller-address.ts'
 import { Fault } from '#lib/fault.ts'
 import { type CallerKey, toCallerKey } from '#lib/fairness/caller-key.ts'
-import type { RpcError } from './errors.ts'
-import { retryResponse, type RpcHttpRequest, type RpcHttpResponse } from './http.ts'
+import { errorText, type RpcError, TIMED_OUT } from './errors.ts'
+import { json, type RpcHttpRequest, type RpcHttpResponse } from './http.ts'
 import { rpcLimits } from './limits.ts'
+import {
+  LARGE_BODY_BYTES,
+  RequestSlots,
+  type Reservation,
+  type SlotDeps,
+  type SlotOptions,
+} from './request-slots.ts'
 import { retryError } from './retry-reasons.ts'
 
 type Head = Pick<RpcHttpRequest, 'method' | 'headers'> & { readonly remote: string }
 
 /** Options of every role that has a gate. */
 export const gateOptions = {
+  requestTimeMaxMs: {
+    flag: 'request-timeout',
+    type: 'duration',
+    default: '30s',
+    min: 100,
+    max: 300_000,
+    group: 'Limits',
+    help: 'Timeout of a request, including the time that it waits in queues',
+    over: 'unfinished calls fail with -32002',
+  },
   callerRequestsMax: {
     flag: 'max-in-flight-per-caller',
     type: 'integer',
@@ -25,7 +42,7 @@ export const gateOptions = {
     max: 100_000,
     group: 'Limits',
     help: 'Maximum number of concurrent requests per caller (an IPv4 address or an IPv6 /64). Behind a proxy, set --trusted-proxies',
-    over: 'requests are rejected with -32005 and HTTP 503',
+    over: 'further requests wait',
   },
   trustedProxies: {
     flag: 'trusted-proxies',
@@ -37,21 +54,30 @@ export const gateOptions = {
   },
 } as const
 
+/** A wait at the gate. See `HttpGate`. */
+type Wait = Promise<number | RpcHttpResponse<string>>
+
 /** Implements `HttpGate` (io/net/http.ts) for JSON-RPC. */
 export interface RpcGate {
-  enter(head: Head): RpcHttpResponse<string> | undefined
-  grown(head: Head, bodyBytes: number): RpcHttpResponse<string> | undefined
+  enter(head: Head): Wait | undefined
+  grown(head: Head, bodyBytes: number): Wait | undefined
   left(head: Head): void
   clientOf(head: Head): CallerKey
   /** Returns the gate for the messages of a WebSocket that was opened by this request. */
   messagesOf(head: Head): MessageGate
 }
 
+/** An admitted message. */
+export interface GateEntry {
+  readonly waitedMs: number
+  /** Call it once, when the message has been handled. */
+  leave(): void
+}
+
 export interface MessageGate {
   readonly client: CallerKey
-  /** Returns undefined if the message is admitted, in which case `left` must be called when it is done. */
-  enter(bytes: number): RpcError | undefined
-  left(bytes: number): void
+  /** Admits a message. A wait resolves to undefined if it times out or is aborted. */
+  enter(bytes: number, signal: AbortSignal): GateEntry | Promise<GateEntry | undefined>
   /**
    * Counts a subscription, whose call is `callBytes` long, until `ended` is called. Returns undefined if it
    * is admitted.
@@ -60,22 +86,9 @@ export interface MessageGate {
   ended(callBytes: number): void
 }
 
-export type GateReason = 'memory' | 'caller_limit' | 'body_limit'
-
-/** Counts a rejection, and returns its error. */
-type Reject = (reason: GateReason, error: RpcError) => RpcError
-
-interface Usage {
-  requests: number
-  /** Total length of the caller's large bodies. */
-  bytes: number
-}
-
-/** Size above which a body counts towards the limits for large bodies. */
-const LARGE_BODY_BYTES = 64 * 1024
 const LARGE_BODY_DIGITS = String(LARGE_BODY_BYTES).length
-const LARGE_BODIES_BYTES_MAX = rpcLimits.largeBodiesBytesMax.value
-const CLIENT_BODIES_BYTES_MAX = rpcLimits.callerLargeBodiesBytesMax.value
+/** The response for a large body that was never read, so that the ids of its calls are unknown. */
+const UNREAD_TIMED_OUT = json(200, errorText('null', TIMED_OUT))
 const SUBSCRIPTIONS_BYTES_MAX = rpcLimits.subscriptionsBytesMax.value
 const CLIENT_SUBSCRIPTIONS_BYTES_MAX = rpcLimits.callerSubscriptionsBytesMax.value
 const SUBSCRIPTION_BYTES = 512
@@ -87,17 +100,12 @@ const SUBSCRIPTION_BYTES = 512
  * @throws Fault options/invalid if `trustedProxies` is malformed
  */
 export function createGate(
-  options: {
-    readonly callerRequestsMax: number
+  options: SlotOptions & {
     readonly bodyBytesMax: number
     /** Default: none. */
     readonly trustedProxies?: readonly string[]
   },
-  parts: {
-    /** Returns true under memory pressure. */
-    readonly isShort: () => boolean
-    readonly onRejected: (reason: GateReason) => void
-  },
+  deps: SlotDeps,
 ): RpcGate {
   const { trustedProxies = [] } = options
   const nameOf = createCallerResolver(trustedProxies)
@@ -106,16 +114,17 @@ export function createGate(
       'options/invalid',
       `--trusted-proxies is "${trustedProxies.join()}", but must be a list of IP addresses and CIDR networks, such as 127.0.0.1,10.0.0.0/8`,
     )
-  const reject: Reject = (reason, error) => {
-    parts.onRejected(reason)
-    return error
+  const slots = new RequestSlots(options, deps)
+  const subscriptions = new SubscriptionQuota()
+  /** The requests that took the slow path. All others hold just a slot. */
+  const reservations = new Map<Head, Reservation>()
+  const reserve = (head: Head): Reservation => {
+    const reservation = reservations.get(head) ?? slots.reserve(nameOf(head))
+    reservations.set(head, reservation)
+    return reservation
   }
-  const requests = new RequestQuota(options.callerRequestsMax, { isShort: parts.isShort, reject })
-  const subscriptions = new SubscriptionQuota(reject)
-  /** The bytes counted for each large body in flight. */
-  const counted = new Map<Head, number>()
-  const asResponse = (error: RpcError | undefined): RpcHttpResponse<string> | undefined =>
-    error && retryResponse(error)
+  /** The requests of the fast path whose chunked body has become large. */
+  const outgrown = new WeakSet<Head>()
   return {
     enter(head) {
       if (head.method !== 'POST') return undefined
@@ -123,116 +132,77 @@ export function createGate(
       const declared = head.headers['content-length'] ?? ''
       const length =
         declared.length < LARGE_BODY_DIGITS ? 0 : Math.min(Number(declared), options.bodyBytesMax)
-      const rejection = requests.enter(nameOf(head), length)
-      if (rejection === undefined && largeBytes(length) > 0) counted.set(head, length)
-      return asResponse(rejection)
+      if (length <= LARGE_BODY_BYTES && slots.tryEnter(nameOf(head))) return undefined
+      const reservation = reserve(head)
+      // After a timeout a small body is still read, so that the handler can respond to each of its calls.
+      return reservation
+        .enter(length)
+        .then((hasEntered) =>
+          hasEntered || length <= LARGE_BODY_BYTES ? reservation.waitedMs : UNREAD_TIMED_OUT,
+        )
     },
     grown(head, bodyBytes) {
-      if (head.method !== 'POST') return undefined
-      const client = requests.usageOf(nameOf(head))
-      const before = counted.get(head) ?? 0
-      if (client === undefined) return undefined
-      const rejection = requests.reserveBytes(client, bodyBytes, before)
-      if (rejection === undefined) counted.set(head, Math.max(before, largeBytes(bodyBytes)))
-      return asResponse(rejection)
+      if (head.method !== 'POST' || bodyBytes <= LARGE_BODY_BYTES) return undefined
+      if (!reservations.has(head)) outgrown.add(head)
+      const reservation = reserve(head)
+      if (reservation.hasTimedOut) return Promise.resolve(UNREAD_TIMED_OUT)
+      if (reservation.bodyBytes > 0) return undefined
+      // Reserve the maximum at once. Bodies that waited for each piece could fill the limit without any finishing.
+      return reservation
+        .acquireBytes(options.bodyBytesMax)
+        .then((isAcquired) => (isAcquired ? reservation.waitedMs : UNREAD_TIMED_OUT))
     },
     left(head) {
       if (head.method !== 'POST') return
-      const length = counted.size === 0 ? undefined : counted.get(head)
-      if (length !== undefined) counted.delete(head)
-      requests.left(nameOf(head), length ?? 0)
+      const reservation = reservations.size === 0 ? undefined : reservations.get(head)
+      if (reservation === undefined || outgrown.delete(head)) slots.leave(nameOf(head))
+      if (reservation === undefined) return
+      reservations.delete(head)
+      reservation.end()
     },
     clientOf: (head) => toCallerKey(nameOf(head)),
-    messagesOf(head) {
-      const name = nameOf(head)
-      return {
-        client: toCallerKey(name),
-        enter: (length) => requests.enter(name, length),
-        left: (length) => requests.left(name, largeBytes(length)),
-        subscribe: (callBytes) => subscriptions.add(name, callBytes),
-        ended: (callBytes) => subscriptions.remove(name, callBytes),
-      }
-    },
+    messagesOf: (head) => messageGate(nameOf(head), slots, subscriptions),
   }
 }
 
-/** Counts the requests and large bodies in flight, by caller and in total. */
-class RequestQuota {
-  readonly #callerRequestsMax: number
-  readonly #isShort: () => boolean
-  readonly #reject: Reject
-  readonly #callers = new Map<string, Usage>()
-  /** The caller that finished last. It stays in the map because it often sends the next request. */
-  #idle = ''
-  #bytes = 0
-
-  constructor(callerRequestsMax: number, deps: { readonly isShort: () => boolean; readonly reject: Reject }) {
-    this.#callerRequestsMax = callerRequestsMax
-    this.#isShort = deps.isShort
-    this.#reject = deps.reject
+function messageGate(name: string, slots: RequestSlots, subscriptions: SubscriptionQuota): MessageGate {
+  const atOnce = { waitedMs: 0, leave: () => slots.leave(name) }
+  return {
+    client: toCallerKey(name),
+    enter: (bytes, signal) =>
+      bytes <= LARGE_BODY_BYTES && slots.tryEnter(name)
+        ? atOnce
+        : waitToEnter(slots.reserve(name), bytes, signal),
+    subscribe: (callBytes) => subscriptions.add(name, callBytes),
+    ended: (callBytes) => subscriptions.remove(name, callBytes),
   }
+}
 
-  enter(name: string, length: number): RpcError | undefined {
-    if (this.#isShort()) return this.#reject('memory', retryError('low_memory'))
-    const known = this.#callers.get(name)
-    const usage = known ?? { requests: 0, bytes: 0 }
-    if (usage.requests >= this.#callerRequestsMax)
-      return this.#reject('caller_limit', retryError('caller_limit', `max ${this.#callerRequestsMax}`))
-    const rejection = this.reserveBytes(usage, length)
-    if (rejection !== undefined) return rejection
-    usage.requests++
-    if (known === undefined) this.#callers.set(name, usage)
-    return undefined
-  }
-
-  usageOf(name: string): Usage | undefined {
-    return this.#callers.get(name)
-  }
-
-  /** Raises a body's counted size from `before` to `length`, if the limits allow it. */
-  reserveBytes(usage: Usage, length: number, before = 0): RpcError | undefined {
-    const more = largeBytes(length) - before
-    if (more <= 0) return undefined
-    if (usage.bytes > before && usage.bytes + more > CLIENT_BODIES_BYTES_MAX)
-      return this.#reject('body_limit', retryError('large_requests', 'from this caller'))
-    if (this.#bytes + more > LARGE_BODIES_BYTES_MAX)
-      return this.#reject('body_limit', retryError('large_requests'))
-    usage.bytes += more
-    this.#bytes += more
-    return undefined
-  }
-
-  left(name: string, length: number): void {
-    const usage = this.#callers.get(name)
-    if (usage === undefined) return
-    this.#bytes -= length
-    usage.bytes -= length
-    if (--usage.requests > 0 || name === this.#idle) return
-    if (this.#callers.get(this.#idle)?.requests === 0) this.#callers.delete(this.#idle)
-    this.#idle = name
-  }
+async function waitToEnter(
+  reservation: Reservation,
+  bytes: number,
+  signal: AbortSignal,
+): Promise<GateEntry | undefined> {
+  const leave = (): void => reservation.end()
+  signal.addEventListener('abort', leave)
+  const hasEntered = !signal.aborted && (await reservation.enter(bytes))
+  signal.removeEventListener('abort', leave)
+  if (hasEntered) return { waitedMs: reservation.waitedMs, leave }
+  leave()
+  return undefined
 }
 
 /** Counts the memory of open subscriptions, by caller and in total. */
 class SubscriptionQuota {
-  readonly #reject: Reject
   readonly #bytesByCaller = new Map<string, number>()
   #bytes = 0
-
-  constructor(reject: Reject) {
-    this.#reject = reject
-  }
 
   add(name: string, callBytes: number): RpcError | undefined {
     const bytes = SUBSCRIPTION_BYTES + callBytes
     const own = (this.#bytesByCaller.get(name) ?? 0) + bytes
     if (own > CLIENT_SUBSCRIPTIONS_BYTES_MAX)
-      return this.#reject(
-        'caller_limit',
-        retryError('subscription_limit', 'from this caller, or their filters are too large'),
-      )
-    if (this.#bytes + bytes > SUBSCRIPTIONS_BYTES_MAX)
-      return this.#reject('caller_limit', retryError('subscription_limit'))
+      return retryError('subscription_limit', 'from this caller, or their filters are too large')
+    if (this.#bytes + bytes > SUBSCRIPTIONS_BYTES_MAX) return retryError('subscription_limit')
     this.#bytesByCaller.set(name, own)
     this.#bytes += bytes
     return undefined
@@ -245,12 +215,4 @@ class SubscriptionQuota {
     if (own > 0) this.#bytesByCaller.set(name, own)
     else this.#bytesByCaller.delete(name)
   }
-}
-
-/**
- * Returns the bytes that a body counts towards the limits on large bodies: its length if it is large,
- * otherwise 0.
- */
-export function largeBytes(length: number): number {
-  return length > LARGE_BODY_BYTES ? length : 0
 }

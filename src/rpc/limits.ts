@@ -72,13 +72,13 @@ export const rpcLimits = {
     value: 64 * 1024 * 1024,
     unit: 'bytes',
     what: 'total size of the request bodies over 64 KiB that are in progress',
-    over: 'a further one is rejected with -32005 and 503',
+    over: 'a further one waits',
   },
   callerLargeBodiesBytesMax: {
     value: 16 * 1024 * 1024,
     unit: 'bytes',
     what: "total size of one caller's request bodies over 64 KiB that are in progress",
-    over: 'a further one is rejected with -32005 and 503',
+    over: 'a further one waits',
   },
   callerSubscriptionsBytesMax: {
     value: 16 * 1024 * 1024,

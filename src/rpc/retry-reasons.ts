@@ -151,33 +151,13 @@ export const RETRY_REASONS = {
   },
   gateway_busy: {
     message: 'too many requests',
-    cause: 'The queue of the gateway, or those of all replicas, are full.',
+    cause: 'The queue of the gateway, `--max-queued`, is full.',
     remedy: 'Add replicas or gateways.',
-  },
-  replica_busy: {
-    message: 'too many heavy calls are queued',
-    cause: "The replica's queue of long calls is full.",
-    remedy: 'Add replicas.',
-  },
-  caller_limit: {
-    message: 'too many requests from this caller',
-    cause: 'One address has reached its limit of requests in flight.',
-    remedy: 'Behind a proxy, set `--trusted-proxies`.',
-  },
-  large_requests: {
-    message: 'too many large requests',
-    cause: 'The request bodies in flight have reached their memory limit.',
-    remedy: 'Send fewer large requests at once, or add processes.',
   },
   large_responses: {
     message: 'too many large responses in flight',
     cause: 'The responses that are buffered for WebSockets have reached their memory limit.',
     remedy: 'Request large responses over HTTP, which streams them.',
-  },
-  receipt_waits: {
-    message: 'too many requests are waiting for transaction receipts',
-    cause: 'Too many calls of `eth_sendRawTransactionSync` are open. The transaction was not sent.',
-    remedy: 'Add gateways, or use `eth_sendRawTransaction`.',
   },
   subscription_limit: {
     message: 'too many subscriptions',

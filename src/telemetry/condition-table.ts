@@ -118,7 +118,7 @@ export const CONDITIONS = {
     level: 'error',
   },
   'memory/low': {
-    message: 'memory is low: rejecting new requests',
+    message: 'memory is low: delaying new requests',
     resolved: 'memory has recovered',
     remedy: 'give the process more memory, or add replicas',
     ready: 'ready',

@@ -8,8 +8,10 @@ import { setTimeout as sleep } from 'node:timers/promises'
 export interface FloodCounts {
   offered: number
   answered: number
-  /** Responses with HTTP 503 and code -32005. */
-  refused: number
+  /** Responses with the error -32002. */
+  timedOut: number
+  /** The source addresses that got a result. */
+  readonly served: Set<string>
   /** Refused or broken connections. */
   lost: number
   readonly wrong: string[]
@@ -20,7 +22,7 @@ export interface Flood {
   stop(): Promise<void>
 }
 
-/** Delay before a rejected caller retries. */
+/** Delay before a caller reconnects. */
 const RETRY_MS = 5
 const HEAD_END = '\r\n\r\n'
 const REJECTION_LENGTH_MAX = 500
@@ -36,7 +38,7 @@ export function startFlood(options: {
   readonly clients: number
   readonly connectionsEach: number
 }): Flood {
-  const counts: FloodCounts = { offered: 0, answered: 0, refused: 0, lost: 0, wrong: [] }
+  const counts: FloodCounts = { offered: 0, answered: 0, timedOut: 0, served: new Set(), lost: 0, wrong: [] }
   const state = { running: true }
   const { body } = options
   const bytes = `POST / HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`
@@ -75,11 +77,13 @@ async function requestLoop(
     }
     const done = (): void => {
       const status = head.slice(9, 12)
-      if (status === '200') counts.answered++
-      else if (status === '503' && head.includes('"code":-32005')) counts.refused++
+      if (status === '200' && head.includes('"result"')) {
+        counts.answered++
+        counts.served.add(localAddress)
+      } else if (status === '200' && head.includes('"code":-32002')) counts.timedOut++
       else counts.wrong.push(head.slice(0, REJECTION_LENGTH_MAX))
       if (!state.running) socket.destroy()
-      else setTimeout(() => (state.running ? request() : socket.destroy()), status === '200' ? 0 : RETRY_MS)
+      else setTimeout(() => (state.running ? request() : socket.destroy()), 0)
     }
     socket.on('data', (part: Buffer) => {
       if (bodyLeft < 0) {
@@ -89,7 +93,10 @@ async function requestLoop(
         const length = Number(/content-length: *(\d+)/i.exec(head)?.[1] ?? 0)
         bodyLeft = length - (head.length - end - HEAD_END.length)
         head = head.slice(0, end + REJECTION_LENGTH_MAX)
-      } else bodyLeft -= part.length
+      } else {
+        bodyLeft -= part.length
+        if (head.endsWith(HEAD_END)) head += part.toString('latin1', 0, REJECTION_LENGTH_MAX)
+      }
       if (bodyLeft <= 0) done()
     })
     const watch = setInterval(() => {

@@ -1,8 +1,8 @@
 /**
  * Chaos scenario: overload under a memory limit. A replica in a 512 MB cgroup and a gateway in a 256 MB
- * cgroup receive ten times the load that they can serve, with large responses. Excess requests must be
- * rejected with HTTP 503 and code -32005. No process may be OOM-killed, and both must be back to normal
- * within seconds after the load stops.
+ * cgroup are asked for more large responses at once than fit into their memory. Excess requests must wait, or
+ * time out with -32002, and every caller must be served. No process may be OOM-killed, and both must be back to
+ * normal within seconds after the load stops.
  */
 import { statfsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -23,12 +23,14 @@ const CODE_BYTES = 24_576
 const CALLS = 100
 const TMPFS = 0x01_02_19_94
 const RECOVERY_MS = 10_000
-const OVERLOAD_FACTOR = 10
+const CALLERS = 20
+/** Together they ask for about 1.5 GB at once. */
+const CONNECTIONS_EACH = 16
 
 export const scenario: ChaosScenario = {
   name: 'memory',
   summary:
-    'a replica in 512 MB and a gateway in 256 MB under ten times what they can serve (--seconds N each)',
+    'a replica in 512 MB and a gateway in 256 MB asked for more than fits into them (--seconds N each)',
   flags: ['seconds'],
   checkFlags: parseFlags,
   missing: () => (anvilPath() === undefined ? 'anvil has no package for this platform' : cgroupsMissing()),
@@ -74,7 +76,7 @@ export const scenario: ChaosScenario = {
       await rig.close()
       for (const group of groups) group.remove()
     }
-    const verdict = `replica: ${counts['replica_answered']} answered, ${counts['replica_refused']} refused; gateway: ${counts['gateway_answered']} answered, ${counts['gateway_refused']} refused; ${kills} killed`
+    const verdict = `replica: ${counts['replica_answered']} answered, ${counts['replica_timed_out']} timed out; gateway: ${counts['gateway_answered']} answered, ${counts['gateway_timed_out']} timed out; ${kills} killed`
     return { verdict, violations, counts, missing }
   },
 }
@@ -93,19 +95,17 @@ async function flood(
   const flooding = startFlood({
     port: Number(new URL(it.url).port),
     body: JSON.stringify(calls),
-    clients: 20,
-    connectionsEach: 8,
+    clients: CALLERS,
+    connectionsEach: CONNECTIONS_EACH,
   })
   await sleep(it.seconds * 1_000)
   await flooding.stop()
-  const { offered, answered, refused, lost, wrong } = flooding.counts
+  const { offered, answered, timedOut, served, lost, wrong } = flooding.counts
   const violate = (what: string): number => violations.push(`${it.name}: ${what}`)
   if (!it.process.isRunning) violate(`exited (${it.process.exitStatus}):\n${it.process.log.slice(-1_500)}`)
   if (it.group.kills() > 0) violate(`the kernel killed ${it.group.kills()} processes`)
-  for (const one of new Set(wrong)) violate(`neither a valid response nor a rejection: ${one}`)
-  if (answered === 0) violate('no request succeeded')
-  if (offered < OVERLOAD_FACTOR * answered)
-    violate(`the load was too low: ${offered} requests for ${answered} responses`)
+  for (const one of new Set(wrong)) violate(`neither a valid response nor a timeout: ${one}`)
+  if (served.size < CALLERS) violate(`only ${served.size} of ${CALLERS} callers were served`)
   const left = performance.now()
   try {
     await waitFor(`the ${it.name} to recover`, RECOVERY_MS, async () => {
@@ -122,7 +122,7 @@ async function flood(
   Object.assign(counts, {
     [`${it.name}_offered`]: offered,
     [`${it.name}_answered`]: answered,
-    [`${it.name}_refused`]: refused,
+    [`${it.name}_timed_out`]: timedOut,
     [`${it.name}_lost`]: lost,
     [`${it.name}_highest_bytes`]: it.group.peakBytes(),
     [`${it.name}_back_ms`]: Math.round(performance.now() - left),

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import type { HttpResponse } from '#io/net/http.ts'
 import { test, type TestContext } from 'node:test'
 import type { MemberSpec } from '#control/client/requests.ts'
 import { ControlCluster } from '#sim/control/cluster.ts'
@@ -114,8 +115,8 @@ test('HTTP rejects a wrong token, an Origin header and overload, and a data dire
     headers: { authorization: 'Bearer word', 'content-length': '1000000', ...headers },
   })
   for (const headers of [{ authorization: 'Bearer ward' }, { authorization: undefined }, { origin: 'null' }])
-    assert.equal(gate.enter(head(headers))?.status, 401)
-  assert.equal(Array.from({ length: 20 }, () => gate.enter(head())).at(-1)?.status, 503)
+    assert.equal((gate.enter(head(headers)) as HttpResponse).status, 401)
+  assert.equal(Array.from({ length: 20 }, () => gate.enter(head()) as HttpResponse).at(-1)?.status, 503)
   gate.left(head())
   assert.equal(gate.enter(head()), undefined)
   await close()

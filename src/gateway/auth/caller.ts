@@ -75,6 +75,9 @@ export class AdmittedRequest implements HttpRequest {
   get forwardLists(): ForwardLists | undefined {
     return this.caller.account?.terms
   }
+  get waitedMs(): number | undefined {
+    return this.#request.waitedMs
+  }
   get isPrivate(): boolean {
     return this.caller.account?.terms.lane === 'private'
   }

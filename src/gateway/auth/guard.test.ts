@@ -75,7 +75,9 @@ test('Guard accepts a key in the path or in either header, and serves only healt
     assert.equal(await edge.status(BALANCE, { ...KEYLESS, ...keyLocation }), 401)
   for (const [target, status] of Object.entries({ '/ready': 200, '/metrics': 404, '/status?a': 404 }))
     assert.equal(await edge.status('', { method: 'GET', target }), status)
-  assert.equal(edge.gate.enter(requestOf('', { headers: { 'content-length': '5000' } }))?.status, 401)
+  assert.partialDeepStrictEqual(edge.gate.enter(requestOf('', { headers: { 'content-length': '5000' } })), {
+    status: 401,
+  })
 })
 
 test('Guard keeps a forbidden method from the replicas, however it is encoded', async () => {

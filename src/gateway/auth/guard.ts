@@ -122,9 +122,9 @@ export class Guard {
           return undefined
         }
         const known = { method, target: '/', headers, remote: remoteOf(head, account) }
-        const rejected = inner.enter(known)
-        if (rejected === undefined) inside.set(head, known)
-        return rejected
+        const verdict = inner.enter(known)
+        if (verdict === undefined || verdict instanceof Promise) inside.set(head, known)
+        return verdict
       },
       grown(head, bodyBytes) {
         const known = inside.get(head)

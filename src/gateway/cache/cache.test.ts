@@ -160,8 +160,11 @@ test('ResponseCache is cleared under memory pressure', async () => {
   for (let i = 0; i < 3; i++) await stage.post(call)
   assert.equal(stage.replicas[0]?.received.length, 2)
   isShort = true
-  assert.equal(stage.gateway.gate.enter(requestOf(call))?.status, 503)
+  const wait = stage.gateway.gate.enter(requestOf(call))
+  await stage.clock.advance(1)
   isShort = false
+  await stage.clock.advance(100)
+  assert.equal(await wait, 100)
   await stage.post(call)
   assert.equal(stage.replicas[0]?.received.length, 3)
 })

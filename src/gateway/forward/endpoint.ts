@@ -2,7 +2,7 @@
  * HTTP client for a JSON-RPC server outside the cluster: an upstream or a private relay. Its URL may contain
  * an API key, so callers see only the endpoint's number, and logs only its host.
  */
-import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
+import { Semaphore } from '#lib/semaphore.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 import { REDACTED, redactUrl } from '#lib/url-format.ts'
@@ -48,7 +48,7 @@ export class Endpoint {
   readonly #url: string
   readonly #kind: Kind
   readonly #deps: EndpointDeps
-  readonly #quota = new FairShareQuota(routingLimits.upstreamCallsMax.value)
+  readonly #permits = new Semaphore(routingLimits.upstreamCallsMax.value, { fairShare: true })
   readonly #problem: ProblemLog
 
   constructor(url: string, { kind, index }: { kind: Kind; index: number }, deps: EndpointDeps) {
@@ -63,10 +63,10 @@ export class Endpoint {
   }
 
   hasCapacityFor({ client }: Caller): boolean {
-    return this.#quota.admits(client)
+    return this.#permits.isAvailable(client)
   }
 
-  /** Sends one call. Returns undefined if the server fails or the limit of concurrent calls is reached. */
+  /** Sends one call when its turn has come. Returns undefined if the server fails or the deadline passes. */
   async request(
     method: string,
     params: unknown,
@@ -74,11 +74,12 @@ export class Endpoint {
   ): Promise<ForwardResponse | undefined> {
     const { http, clock, metrics } = this.#deps
     const { client, signal } = caller
-    const timeoutMs = Math.min(TIME_MAX_MS, untilMs - clock.nowMs())
-    if (timeoutMs <= 0 || !this.hasCapacityFor(caller)) return undefined
-    this.#quota.acquire(client)
-    metrics.externalCalls.add(1, { target: this.#kind })
+    const turn = await this.#permits.acquire({ caller: client, signal, deadline: { clock, untilMs } })
+    if (turn !== 'acquired') return undefined
     try {
+      const timeoutMs = Math.min(TIME_MAX_MS, untilMs - clock.nowMs())
+      if (timeoutMs <= 0) return undefined
+      metrics.externalCalls.add(1, { target: this.#kind })
       const response = await http.request(this.#url, {
         method: 'POST',
         headers: { 'content-type': 'application/json' },
@@ -99,7 +100,7 @@ export class Endpoint {
       this.#problem.report({ error: messageOf(error) })
       return undefined
     } finally {
-      this.#quota.release(client)
+      this.#permits.release(client)
     }
   }
 

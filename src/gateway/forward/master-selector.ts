@@ -4,11 +4,11 @@
  * `pending` stick to one execution client while it is available, because a client that was down lacks
  * transactions in its pool and would return the same nonce twice.
  */
-import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
+import { Semaphore } from '#lib/semaphore.ts'
 import type { Link, Status } from '#link/client.ts'
 import type { Clock } from '#io/clock.ts'
 import type { MasterStatus } from '#link/codec/master-status.ts'
-import { FORWARD_HEDGE_MS, gatewayLimits } from '#gateway/limits.ts'
+import { CLIENT_QUEUE_WAIT_MS, FORWARD_HEDGE_MS, gatewayLimits } from '#gateway/limits.ts'
 import type { Links } from '#gateway/routing/links.ts'
 import type { CallLimits } from './endpoint.ts'
 
@@ -71,7 +71,7 @@ export function createMasterSelector(deps: {
       return isUp && !available.includes(link)
     })
   }
-  const waiting = new FairShareQuota(gatewayLimits.stalledReadsMax.value)
+  const waiting = new Semaphore(gatewayLimits.stalledReadsMax.value, { fairShare: true })
   const isAtHead = (link: Link): boolean => (statusOf(link)?.client.number ?? -1) >= served()
   /** The master that serves reads of `pending`, and since when its execution client has been lagging. */
   let first: string | undefined
@@ -106,8 +106,10 @@ export function createMasterSelector(deps: {
     },
     stalled,
     async waitWhileStalled(choose, { untilMs, caller }) {
-      if ((choose().length === 0 && stalled().length === 0) || !waiting.admits(caller.client)) return []
-      waiting.acquire(caller.client)
+      if (choose().length === 0 && stalled().length === 0) return []
+      const deadline = { clock, untilMs: Math.min(untilMs, clock.nowMs() + CLIENT_QUEUE_WAIT_MS) }
+      if ((await waiting.acquire({ caller: caller.client, signal: caller.signal, deadline })) !== 'acquired')
+        return []
       try {
         // The first pause lets the status of a master that has just rejected the call arrive.
         while (clock.nowMs() + STALL_POLL_MS < untilMs && !caller.signal.aborted) {

@@ -23,7 +23,7 @@ const PROBE_TIMEOUT_MS = 3_000
 const POLL_INTERVAL_MS = 250
 
 /** Failure reasons that may no longer apply at the next call. */
-const TRANSIENT_REASONS: readonly string[] = ['too many calls', 'no response', 'lacks the served head']
+const TRANSIENT_REASONS: readonly string[] = ['no response', 'lacks the served head']
 
 /**
  * Tries each upstream. Resolves to undefined if none has the result, or to `unreachable` if one that may have
@@ -52,7 +52,9 @@ export function createUpstreams(endpoints: readonly Endpoint[], deps: Deps): Que
   return async (call, limits) => {
     if (methodOf(call.method)?.forwarded !== true) return undefined
     let isUnreachable = false
-    for (const upstream of upstreams) {
+    // The call waits for a busy upstream only if no other has a response.
+    const isBusy = ({ endpoint }: Upstream): number => Number(!endpoint.hasCapacityFor(limits.caller))
+    for (const upstream of upstreams.toSorted((a, b) => isBusy(a) - isBusy(b))) {
       const response = await upstream.request(call, limits)
       limits.caller.explain?.(
         `${upstream.endpoint.name}: ${typeof response === 'string' ? response : 'responded'}`,
@@ -84,7 +86,6 @@ class Upstream {
     { method, params, at, reportHeadFrom: from }: ForwardRequest,
     limits: CallLimits,
   ): Promise<ForwardResponse | string> {
-    if (!this.endpoint.hasCapacityFor(limits.caller)) return 'too many calls'
     const info = await this.#probe(limits)
     if (info === undefined) return 'no response'
     if (!info.isOurChain) return 'wrong chain'

@@ -1,11 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { type AdmissionRequest, BODY_BYTES_MAX, createAdmission } from './admission.ts'
+import { rpcLimits } from '#rpc/limits.ts'
+import { Admission, type AdmissionRequest } from './admission.ts'
 
 function rig(inFlightMax: number, queuedMax: number) {
   const clock = createVirtualClock()
-  const admission = createAdmission({ inFlightMax, queuedMax }, clock)
+  const admission = new Admission({ inFlightMax, queuedMax }, clock)
   const running: AdmissionRequest[] = []
   const enter = (client: number, bodyBytes = 100) => {
     const request = {
@@ -13,20 +14,21 @@ function rig(inFlightMax: number, queuedMax: number) {
       untilMs: clock.nowMs() + 1_000,
       caller: { client, signal: new AbortController().signal },
     }
-    const entered = admission.acquire(request)
-    if (entered === true) running.push(request)
-    if (typeof entered === 'boolean') return entered ? 'runs' : 'rejected'
-    void entered.then((hasEntered) => hasEntered && running.push(request))
-    return 'waits'
+    const queued = admission.queued()
+    const outcome = admission.acquire(request)
+    if (outcome === 'admitted') running.push(request)
+    if (typeof outcome === 'string') return 'runs'
+    void outcome.then((late) => late === 'admitted' && running.push(request))
+    return admission.queued() > queued ? 'waits' : 'rejected'
   }
   const flood = (client: number, count: number) => Array.from({ length: count }, () => enter(client))
   return { clock, admission, running, enter, flood }
 }
 
 test('admission lets in a small body while large bodies use the whole byte budget', () => {
-  const { enter } = rig(1_024, 0)
+  const { enter } = rig(1_024, 10)
   for (let i = 0; i < 16; i++) assert.equal(enter(i % 4, 4 * 1024 * 1024), 'runs')
-  assert.deepEqual([enter(9, 100_000), enter(9)], ['rejected', 'runs'])
+  assert.deepEqual([enter(9, 100_000), enter(9)], ['waits', 'runs'])
 })
 
 test('admission keeps a slot for a third caller while two callers flood', () => {
@@ -60,9 +62,17 @@ test('admission releases all capacity of finished and abandoned requests', async
 })
 
 test('admission releases the bytes of a large body that is abandoned in the queue', async () => {
-  const { clock, enter } = rig(1, 10)
-  const allBytes = BODY_BYTES_MAX
-  assert.deepEqual([enter(1), enter(2, allBytes), enter(3, allBytes)], ['runs', 'waits', 'rejected'])
+  const { admission, clock, running, enter } = rig(1, 10)
+  const allBytes = rpcLimits.largeBodiesBytesMax.value
+  enter(1)
+  enter(2, allBytes)
   await clock.advance(1_000)
-  assert.equal(enter(3, allBytes), 'waits')
+  admission.release(running[0] as AdmissionRequest)
+  assert.equal(enter(3, allBytes), 'runs')
+})
+
+test('a longer body takes more places in the admission queue', () => {
+  const { enter } = rig(1, 10)
+  const outcomes = Array.from({ length: 4 }, () => enter(1, 64 * 1024))
+  assert.deepEqual(outcomes, ['runs', 'waits', 'waits', 'rejected'])
 })

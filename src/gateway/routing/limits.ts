@@ -19,7 +19,7 @@ export const routingLimits = {
     value: 32,
     unit: 'calls',
     what: 'calls in flight to one upstream or private relay; one caller may use 80 %',
-    over: 'it is skipped',
+    over: 'a further call goes to another upstream, or waits',
   },
   upstreamTimeoutMs: {
     value: 20_000,

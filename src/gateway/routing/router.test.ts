@@ -161,14 +161,24 @@ test('the router keeps waiting for the only replica while it is silent, because 
   await scope.close()
 })
 
-test('the router reports overload at once if all replicas are overloaded', async () => {
+test('the router offers a request to busy replicas until one has room', async () => {
+  const { request, replicas, clock, scope } = await rig([5, 5])
+  const freeMs = clock.nowMs() + 4_000
+  for (const replica of replicas)
+    replica.respond = (body, { head }) =>
+      clock.nowMs() < freeMs ? { kind: 'overloaded' } : echoHead(body, head)
+  assert.equal((await request({ ms: 4_500 })).kind, 'response')
+  assert.ok(
+    replicas.every(({ received }) => received.length < 30),
+    'it backs off',
+  )
+  await scope.close()
+})
+
+test('a request times out, and is not unavailable, if the replicas stay busy', async () => {
   const { request, replicas, scope } = await rig([5, 5])
   for (const replica of replicas) replica.respond = () => ({ kind: 'overloaded' })
-  assert.equal((await request({ ms: 5 })).kind, 'overloaded')
-  assert.deepEqual(
-    replicas.map((replica) => replica.received.length),
-    [1, 1],
-  )
+  assert.equal((await request({ ms: 31_000 })).kind, 'late')
   await scope.close()
 })
 

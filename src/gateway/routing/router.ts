@@ -5,10 +5,12 @@
  * After a failure, another replica is tried. If a replica goes silent while handling a request, the request
  * is retried once and then rejected, because it may have caused the hang. If a reorg removes the head, the
  * body is rebound to the new one. The timeout for waiting for a head or a replica is shorter than the request
- * timeout.
+ * timeout. A busy replica has not failed: the request is offered again until its deadline.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
+import { Backoff } from '#lib/backoff.ts'
+import { BUSY_BACKOFF } from '#link/limits.ts'
 import type { Head } from '#gateway/head/head.ts'
 import { feedOf, type Links } from './links.ts'
 import { type Attempt, type AttemptDeps, Attempts, type ReplicaRequest } from './attempts.ts'
@@ -36,8 +38,7 @@ export type RouteResult =
   | (ReplicaResponse & { readonly kind: 'response'; readonly head: HeadContext; readonly isCached?: true })
   /** No head is served, the head is below `minBlock`, or no holder was available in time. */
   | { readonly kind: 'unavailable' }
-  | { readonly kind: 'overloaded' }
-  /** The request's deadline has passed. */
+  /** The request's deadline has passed, for example because the replicas were busy until then. */
   | { readonly kind: 'late' }
 
 export interface RouteOptions {
@@ -102,7 +103,10 @@ class RoutingTask implements ReplicaRequest {
   /** The position of the bound head, and the holders that have failed at it. */
   #position: number | undefined
   #tried = NONE
-  #failure: 'unavailable' | 'overloaded' | 'late' = 'unavailable'
+  /** Those of `#tried` that had no room for the request. */
+  #busy = NONE
+  #backoff: Backoff | undefined
+  #failure: 'unavailable' | 'late' = 'unavailable'
   #silences = 0
 
   constructor(body: Uint8Array, limits: RouteOptions, deps: RoutingTaskDeps) {
@@ -121,9 +125,9 @@ class RoutingTask implements ReplicaRequest {
     let attempt: Attempt | undefined
     for (let count = 0; count < ATTEMPTS_MAX; count++) {
       if (attempt === undefined) {
-        // A later head does not help overloaded replicas, so fail at once and let the caller retry.
         const chosen =
-          this.#choose() ?? (this.#failure !== 'overloaded' && (await this.#wait(() => this.#choose())))
+          this.#choose() ??
+          (await (this.#busy === NONE ? this.#wait(() => this.#choose()) : this.#waitWhileBusy()))
         if (!chosen) break
         attempt = attempts.begin(this, chosen, this.#limits.repeatable && count === 0 ? 'hedged' : 'unhedged')
       }
@@ -133,6 +137,7 @@ class RoutingTask implements ReplicaRequest {
       if (outcome.kind === 'notHeld' || outcome.kind === 'response') this.#burst = undefined
       if (outcome.kind !== 'response') {
         if (!this.#shouldRetry(attempt, outcome)) break
+        if (isOverload(outcome) && count > 0) count-- // only the first counts, so that no later one is hedged
         attempt = attempt.hedge?.attempt
         continue
       }
@@ -174,6 +179,23 @@ class RoutingTask implements ReplicaRequest {
     return this.#deps.head.wait(ready, Math.min(this.untilMs, sinceMs + WAIT_MS), this.caller.signal)
   }
 
+  /** Chooses again after a pause, among the holders that were busy too. */
+  async #waitWhileBusy(): Promise<Chosen | undefined> {
+    await this.#pause()
+    this.#tried = this.#tried.filter((link) => !this.#busy.includes(link))
+    this.#busy = NONE
+    const nowMs = this.#deps.clock.nowMs()
+    if (nowMs < this.untilMs && !this.caller.signal.aborted) return this.#wait(() => this.#choose(), nowMs)
+    this.#failure = 'late'
+    return undefined
+  }
+
+  #pause(): Promise<void> {
+    const { clock } = this.#deps
+    const delayMs = (this.#backoff ??= new Backoff(BUSY_BACKOFF)).nextMs()
+    return clock.sleep(Math.max(0, Math.min(delayMs, this.untilMs - clock.nowMs())))
+  }
+
   /** Records a failed attempt, and returns whether to retry. */
   #shouldRetry({ holder, hedge }: Attempt, outcome: Exclude<Outcome, { kind: 'response' }>): boolean {
     const { metrics } = this.#deps
@@ -183,7 +205,7 @@ class RoutingTask implements ReplicaRequest {
       return false
     }
     this.#tried = [...this.#tried, holder.link]
-    this.#failure = isOverload(outcome) ? 'overloaded' : 'unavailable'
+    if (isOverload(outcome)) this.#busy = [...this.#busy, holder.link]
     metrics.attemptsFailed.add(1, FAILED_ATTEMPT_LABELS[outcome.kind])
     if (outcome.kind === 'silent' && ++this.#silences === UNRESPONSIVE_REPLICAS_MAX) {
       metrics.poisonRequests.add(1)
@@ -233,6 +255,9 @@ class RoutingTask implements ReplicaRequest {
         attempts.end(attempt, outcome)
         if (outcome.kind === 'response') return { response: outcome.response, from: holder.link }
         if (outcome.kind === 'late' || outcome.kind === 'silent' || caller.signal.aborted) break
+        if (!isOverload(outcome)) continue
+        await this.#pause()
+        tried.delete(holder.link)
       }
       return 'unreachable'
     }

@@ -6,13 +6,11 @@
 import { resultOf } from '#rpc/subscriptions/read-block.ts'
 import { orAborted } from '#lib/abort.ts'
 import { utf8 } from '#lib/bytes.ts'
-import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
 import type { Clock } from '#io/clock.ts'
 import { anyBytes, cannotUnmarshal, goKind } from '#rpc/decode/geth-hex.ts'
 import { optional, readParams, required } from '#rpc/decode/params.ts'
 import { type RpcError, RpcFailure } from '#rpc/errors.ts'
 import type { Caller } from '#link/requests.ts'
-import { gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { Router } from '#gateway/routing/router.ts'
 import { type ForwardResponse, gatewayError } from '#gateway/forward/master-request.ts'
@@ -21,13 +19,11 @@ import { atServedHead, isAbsent } from '#gateway/forward/transaction-lookup.ts'
 import type { Visibility, TransactionTracker } from './tracker.ts'
 import { senderNonceOf, transactionHash } from './raw-transaction.ts'
 import type { Submit } from './submit.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
 
 /** geth's default timeout for `eth_sendRawTransactionSync`. */
 const TIMEOUT_MS = 20_000
 /** The part of the request timeout that is reserved for sending the response. */
 const SPARE_MS = 1_000
-const WAITING_MAX = gatewayLimits.syncSendsMax.value
 /** geth's error code for a transaction that was not included in time. */
 const NOT_IN_TIME = 4
 
@@ -67,7 +63,6 @@ export function createTransactionSender(deps: {
   readonly stopping: AbortSignal
 }): TransactionSender {
   const { clock, router } = deps
-  const waiting = new FairShareQuota(WAITING_MAX)
 
   /** Returns the hash and the receipt of a transaction whose nonce is used, if it has used that nonce itself. */
   const findIncluded = async (params: unknown, limits: Limits): Promise<Sent | undefined> => {
@@ -131,25 +126,19 @@ export function createTransactionSender(deps: {
     async sendSync(params, { untilMs, caller }) {
       const wanted = timeoutIn(params)
       if (typeof wanted === 'object') return gatewayError(wanted)
-      if (!waiting.admits(caller.client)) return gatewayError(retryError('receipt_waits'))
-      waiting.acquire(caller.client)
-      try {
-        const response = await send((params as unknown[]).slice(0, 1), { untilMs, caller })
-        if (response?.kind !== 'result') return response
-        const startMs = clock.nowMs()
-        const timeoutMs = Math.max(0, Math.min(wanted, untilMs - SPARE_MS - startMs))
-        const hash = JSON.parse(response.json) as string
-        const receipt = await orAborted(
-          receiptOf(response, { untilMs: startMs + timeoutMs, caller }),
-          deps.stopping,
-        )
-        if (receipt !== undefined) return { kind: 'result', json: receipt }
-        const waitedMs = Math.min(timeoutMs, Math.ceil(clock.nowMs() - startMs))
-        const message = `The transaction was added to the transaction pool but wasn't processed in ${waitedMs / 1_000}s`
-        return gatewayError({ code: NOT_IN_TIME, message, data: hash })
-      } finally {
-        waiting.release(caller.client)
-      }
+      const response = await send((params as unknown[]).slice(0, 1), { untilMs, caller })
+      if (response?.kind !== 'result') return response
+      const startMs = clock.nowMs()
+      const timeoutMs = Math.max(0, Math.min(wanted, untilMs - SPARE_MS - startMs))
+      const hash = JSON.parse(response.json) as string
+      const receipt = await orAborted(
+        receiptOf(response, { untilMs: startMs + timeoutMs, caller }),
+        deps.stopping,
+      )
+      if (receipt !== undefined) return { kind: 'result', json: receipt }
+      const waitedMs = Math.min(timeoutMs, Math.ceil(clock.nowMs() - startMs))
+      const message = `The transaction was added to the transaction pool but wasn't processed in ${waitedMs / 1_000}s`
+      return gatewayError({ code: NOT_IN_TIME, message, data: hash })
     },
   }
 }

@@ -59,6 +59,56 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     assert.deepEqual(seen, ['/yes', 'left /yes', '/gone', 'left /gone'])
   })
 
+  test(`${name}: a request waits at the gate, and then proceeds, is rejected, or leaves with its client`, async () => {
+    const [entered, left] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+    const later = <T>(value: T) => new Promise<T>((resolve) => setTimeout(resolve, 5, value))
+    const gate: HttpGate = {
+      enter({ target }) {
+        if (target !== '/gone') return later(target === '/no' ? plain('too late', 503) : 7)
+        entered.resolve()
+        return new Promise(() => {})
+      },
+      left: ({ target }) => void (target === '/gone' && left.resolve()),
+    }
+    const options = { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000_000, gate }
+    const server = await create().listen(options, ({ body, waitedMs }) =>
+      plain(`${body.length} after ${waitedMs}`),
+    )
+    const post = (target: string, length: number): string =>
+      `POST ${target} HTTP/1.1\r\n${HOST}content-length: ${length}\r\n\r\n${'x'.repeat(length)}`
+    const [client, gone] = [connectRaw(server.port), connectRaw(server.port)]
+    client.send(post('/', 1) + post('/', 500_000) + post('/', 0) + post('/no', 1))
+    assert.deepEqual(
+      (await client.responses(4)).map(({ body }) => body),
+      ['1 after 7', '500000 after 7', '0 after 7', 'too late'],
+    )
+    gone.send(post('/gone', 1))
+    await entered.promise
+    for (const one of [client, gone]) one.close()
+    await left.promise
+    await server.close({ graceMs: 0 })
+  })
+
+  test(`${name}: the gate can delay a chunked body as it grows`, async () => {
+    const gate: HttpGate = {
+      enter: () => undefined,
+      grown: () => (waits-- > 0 ? Promise.resolve(1) : undefined),
+      left() {},
+    }
+    let waits = 0
+    const options = { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000_000, gate }
+    const server = await create().listen(options, ({ body }) => plain(String(body.length)))
+    const client = connectRaw(server.port)
+    for (const [i, chunks] of [1, 50].entries()) {
+      waits = 1
+      const body = `2710\r\n${'x'.repeat(10_000)}\r\n`.repeat(chunks)
+      client.send(`POST / HTTP/1.1\r\n${HOST}transfer-encoding: chunked\r\n\r\n${body}0\r\n\r\n`)
+      assert.equal((await client.responses(i + 1))[i]?.body, String(chunks * 10_000))
+    }
+    client.close()
+    await server.close({ graceMs: 0 })
+  })
+
   test(`${name}: the gate can reject a chunked body as it grows`, async () => {
     const requested: number[] = []
     const gate: HttpGate = {

@@ -55,10 +55,18 @@ export interface HttpRequest {
   readonly remote: string
   /** Aborted when the client disconnects. */
   readonly signal: AbortSignal
+  /** How long the request has waited at the gate. */
+  readonly waitedMs?: number | undefined
 }
 
 /** The fields of a request that are available before its body is read. */
 export type HttpHead = Pick<HttpRequest, 'method' | 'target' | 'headers' | 'remote'>
+
+/**
+ * A request's wait at the gate, during which the server reads little from its client. It resolves to the time
+ * waited, and the request proceeds, or to a response that rejects it. It never rejects.
+ */
+export type GateWait = Promise<number | HttpResponse<BufferedBody>>
 
 /**
  * Admission control for a server. It runs before the body is read, so a rejected request costs almost
@@ -69,19 +77,19 @@ export interface HttpGate {
    * Decides whether to admit a request.
    *
    * @returns undefined to admit it; the handler then receives this same object as its request. A response
-   *   rejects it: it is sent immediately and the body is not read.
+   *   rejects it: it is sent immediately and the body is not read. A wait delays the decision.
    */
-  enter(head: HttpHead): HttpResponse<BufferedBody> | undefined
+  enter(head: HttpHead): HttpResponse<BufferedBody> | GateWait | undefined
   /**
    * Called as a body without a Content-Length arrives.
    *
    * @param bodyBytes the bytes received so far
    * @returns a response to reject the request. It is sent immediately and the rest of the body is not read.
    */
-  grown?(head: HttpHead, bodyBytes: number): HttpResponse<BufferedBody> | undefined
+  grown?(head: HttpHead, bodyBytes: number): HttpResponse<BufferedBody> | GateWait | undefined
   /**
-   * Called once for each admitted request, with the same `head`, when its response has been sent or the
-   * client has disconnected.
+   * Called once for each request that was admitted or had to wait, with the same `head`, when its response has
+   * been sent or the client has disconnected. It ends a wait that is still open.
    */
   left(head: HttpHead): void
 }

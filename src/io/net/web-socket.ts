@@ -65,6 +65,11 @@ export interface ServedWebSocket {
    * handler the connection is closed with code 1001.
    */
   onDraining(handler: () => void): void
+  /**
+   * Reports the memory of the messages that were received but still wait to be handled. The server counts it
+   * towards its limit, and stops reading from the client while it is large.
+   */
+  setBacklog?(bytes: number): void
   /** Stops reading from the client for this time. A few messages may still arrive. */
   pauseReads?(delayMs: number): void
   /**

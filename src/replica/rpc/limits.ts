@@ -6,17 +6,11 @@ import { linkServerLimits } from '#link/limits.ts'
 import { REMOVED_BLOCKS_MAX, REMOVED_SECONDS_MAX } from '#store/progress/removed-blocks.ts'
 
 export const replicaRpcLimits = {
-  computeQueueMax: {
-    value: 80,
-    unit: 'calls',
-    what: 'calls waiting for a compute thread; one caller may use 80 %',
-    over: 'a gateway tries another replica; direct calls are rejected with -32005, and with 503 if the body has no other calls',
-  },
-  computeQueueTimeoutMs: {
-    value: 20_000, // a gateway allows 30 s per request, which leaves time to try another replica
-    unit: 'ms',
-    what: 'time that a call waits for a compute thread',
-    over: 'a gateway tries another replica; direct calls are rejected with -32005',
+  computeQueueBytesMax: {
+    value: 64 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'calls queued for a compute thread, each counted as at least 16 KiB; one caller may use 80 %',
+    over: 'a further one waits outside the queue, and a gateway tries other replicas meanwhile',
   },
   sideChainBlocksMax: {
     value: 64,
@@ -42,11 +36,17 @@ export const replicaRpcLimits = {
     what: 'total time for all calls of a batch, in multiples of --rpc-evm-timeout',
     over: 'the remaining calls are rejected with -32002',
   },
-  longBatchesQueuedMax: {
-    value: 20, // each holds the results of its first slice
+  longBatchesMax: {
+    value: 2, // a light request waits for one time slice of each
     unit: 'requests',
-    what: 'long-running request bodies queued after their first time slice; one caller may use 80 %',
-    over: 'rejected with -32005 and 503',
+    what: 'batches that an RPC thread runs at once after their first time slice',
+    over: 'a further one waits',
+  },
+  heavyBatchesMax: {
+    value: 32, // each holds its results until its last call has run
+    unit: 'requests',
+    what: 'batches of an RPC thread that have calls on compute threads; one caller may use 80 %',
+    over: 'a further one waits',
   },
   responseCharactersMax: {
     value: 25_000_000, // as in geth

@@ -12,7 +12,7 @@ import type { HeadMove } from '#chain/block/head-move.ts'
 import { orAborted } from '#lib/abort.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
+import { Semaphore } from '#lib/semaphore.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Scope } from '#lib/scope.ts'
@@ -138,7 +138,9 @@ class EventSystem implements ChainEvents {
   #inbox: Input[] = []
   #isFinding = false
   #renewedAtNumber = Number.NEGATIVE_INFINITY
-  readonly #resuming = new FairShareQuota(RESUMING_MAX)
+  readonly #resuming = new Semaphore(RESUMING_MAX, { fairShare: true })
+  /** Ends the wait of each consumer that is queued for a replay. */
+  readonly #queuedResumes = new Map<string, AbortController>()
   /** Encodes a result once for all the deliveries that share it. */
   readonly #encoded = new WeakMap<EventResult, BroadcastEvent<Cursor>>()
   readonly #broadcast: Broadcast<Entry | undefined, Cursor>
@@ -251,8 +253,8 @@ class EventSystem implements ChainEvents {
     consumer: Consumer,
     cursor: Cursor,
   ): Promise<'resumed' | 'later' | 'unknown'> {
-    if (!this.#resuming.admits(consumer.client)) return 'later'
-    this.#resuming.acquire(consumer.client)
+    if (!this.#resuming.tryAcquire(consumer.client) && !(await this.#waitToResume(id, consumer)))
+      return 'later'
     const replayed = Promise.withResolvers<void>()
     let live: Consumer['notify'] = (...event) => replayed.promise.then(() => live(...event))
     const now = await this.#register(id, filter, { ...consumer, notify: (result, at) => live(result, at) })
@@ -279,6 +281,16 @@ class EventSystem implements ChainEvents {
     return outcome.promise
   }
 
+  /** Waits for a permit to replay. Returns false if the consumer is closed first. */
+  async #waitToResume(id: string, { client }: Consumer): Promise<boolean> {
+    const closed = new AbortController()
+    this.#queuedResumes.set(id, closed)
+    const outcome = await this.#resuming.acquire({ caller: client, signal: closed.signal })
+    this.#queuedResumes.delete(id)
+    if (outcome === 'acquired' && closed.signal.aborted) this.#resuming.release(client)
+    return !closed.signal.aborted
+  }
+
   /** Replays missed events for as long as the consumer is open and keeps up. Returns whether it got all. */
   #replay(
     id: string,
@@ -303,6 +315,7 @@ class EventSystem implements ChainEvents {
   }
 
   close(id: string): void {
+    this.#queuedResumes.get(id)?.abort('the consumer was closed')
     if (!this.#remove(id)) return
     this.#inbox.push({ kind: 'closed', id })
     this.#processInbox()

@@ -2,12 +2,6 @@
 import type { LimitTable } from '#lib/limit.ts'
 
 export const subscriptionLimits = {
-  subscriptionsMax: {
-    value: 4_096,
-    unit: 'subscriptions',
-    what: 'subscriptions per WebSocket',
-    over: 'a further one is rejected with -32005',
-  },
   traceChainsMax: {
     value: 1,
     unit: 'subscriptions',
@@ -36,7 +30,7 @@ export const subscriptionLimits = {
     value: 20,
     unit: 'subscriptions',
     what: 'subscriptions that replay missed notifications at the same time; one caller may use 80 %',
-    over: 'a further one is rejected with -32005',
+    over: 'a further one waits',
   },
   replayBlocksMax: {
     value: 1_024,

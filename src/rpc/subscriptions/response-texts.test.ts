@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
+import { Semaphore } from '#lib/semaphore.ts'
 import { collectBody } from '#io/net/http.ts'
 import type { Call } from '#rpc/envelope.ts'
 import { textsOf } from './response-texts.ts'
 
 /** Buffers a response of 60 pieces of 10 bytes. */
-async function outcomeOf(quota: FairShareQuota, signal = new AbortController().signal): Promise<string> {
+async function outcomeOf(quota: Semaphore, signal = new AbortController().signal): Promise<string> {
   let left = 60
   let isCancelled = false
   const stream = {
@@ -28,14 +28,17 @@ async function outcomeOf(quota: FairShareQuota, signal = new AbortController().s
 }
 
 test('textsOf streams concurrent long responses over the shared quota, and then releases it', async () => {
-  const quota = new FairShareQuota(1_000)
+  const quota = new Semaphore(1_000, { fairShare: true })
   const crowd = await Promise.all([1, 2, 3].map(() => outcomeOf(quota)))
   assert.deepEqual(crowd, Array(3).fill('600 bytes, streamed'))
   assert.equal(await outcomeOf(quota), '600 bytes')
 })
 
 test('textsOf stops buffering a response once the connection is lost', async () => {
-  assert.equal(await outcomeOf(new FairShareQuota(1_000), AbortSignal.abort()), 'error -32005')
+  assert.equal(
+    await outcomeOf(new Semaphore(1_000, { fairShare: true }), AbortSignal.abort()),
+    'error -32005',
+  )
 })
 
 test('textsOf omits `sent` when errors replace a batch, so a filter does not advance', async () => {
@@ -43,7 +46,7 @@ test('textsOf omits `sent` when errors replace a batch, so a filter does not adv
   const collector = {
     signal: new AbortController().signal,
     client: 'a' as never,
-    quota: new FairShareQuota(1),
+    quota: new Semaphore(1, { fairShare: true }),
   }
   const { sent } = await textsOf({ jsons: ['[]', broken], sent: assert.fail }, [], collector)
   assert.equal(sent, undefined)

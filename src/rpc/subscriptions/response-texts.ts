@@ -9,7 +9,7 @@ import type { Burst } from '#chain/block/head-context.ts'
 import { joinParts, type ByteParts, utf8 } from '#lib/bytes.ts'
 import { type ByteStream, concatStreams } from '#lib/byte-stream.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import type { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
+import type { Semaphore } from '#lib/semaphore.ts'
 import type { ResponseText } from '#rpc/response.ts'
 import type { BodyItem, Call } from '#rpc/envelope.ts'
 import { CODE, errorText, type RpcError, RpcFailure } from '#rpc/errors.ts'
@@ -35,7 +35,13 @@ export type SocketResponse =
 /** Handles a JSON-RPC body in the same way as over HTTP. */
 export type BodyHandler = (
   body: Uint8Array,
-  caller: { readonly signal: AbortSignal; readonly client?: CallerKey; readonly burst?: Burst },
+  caller: {
+    readonly signal: AbortSignal
+    readonly client?: CallerKey
+    readonly burst?: Burst
+    /** How long the message has waited at the gate. */
+    readonly waitedMs?: number
+  },
 ) => Promise<SocketResponse> | SocketResponse
 
 /**
@@ -45,7 +51,7 @@ export type BodyHandler = (
 export interface BufferContext {
   readonly signal: AbortSignal
   readonly client: CallerKey
-  readonly quota: FairShareQuota
+  readonly quota: Semaphore
   /** Rejects a response that cannot be buffered whole, instead of streaming it. */
   readonly isWhole?: boolean
 }
@@ -112,7 +118,7 @@ async function buffer(
   const pieces: Uint8Array[] = []
   for (;;) {
     const isTooLarge = held.bytes >= (isWhole ? WHOLE_BYTES_MAX : BUFFERED_BYTES_MAX)
-    const isFull = isTooLarge || !quota.admits(client)
+    const isFull = isTooLarge || !quota.isAvailable(client)
     if (signal.aborted || (isFull && isWhole)) {
       stream.cancel()
       throw new RpcFailure(isTooLarge ? TOO_LARGE : QUOTA_EXCEEDED)
@@ -121,7 +127,7 @@ async function buffer(
     const parts = await stream.next()
     if (parts === undefined) return pieces
     const piece = joinParts(parts)
-    quota.acquire(client, piece.length)
+    quota.forceAcquire(client, piece.length)
     held.bytes += piece.length
     pieces.push(piece)
   }

@@ -112,6 +112,7 @@ export function replicaProgram(deps: ReplicaDeps): Program {
           cacheBytes: CACHE_BYTES,
           bodyBytesMax: BODY_BYTES_MAX,
           callerRequestsMax: CALLER_REQUESTS_MAX,
+          requestTimeMaxMs: 30_000,
         },
         {
           openStore: () => openStore(kv, { compress: noCompression, base: stateFetch?.base }),

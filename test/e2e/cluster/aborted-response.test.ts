@@ -122,6 +122,7 @@ test('a replica closes the connection and counts it when the next page of a resp
       callTimeMaxMs: 5_000,
       cacheBytes: 0,
       bodyBytesMax: BODY_BYTES_MAX,
+      requestTimeMaxMs: 30_000,
       callerRequestsMax: 10,
     },
     {

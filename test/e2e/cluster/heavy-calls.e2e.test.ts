@@ -1,6 +1,6 @@
 /**
- * Heavy calls run in compute workers. They use the block of their batch and do not delay light calls. If too
- * many are queued, the rest are rejected with an error.
+ * Heavy calls run in compute workers. They use the block of their batch and do not delay light calls. A caller
+ * with a long queue of them does not delay another.
  */
 import assert from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
@@ -25,7 +25,6 @@ const HEAVY = { data: countdown(1_850_000) }
 /** An infinite loop, which needs more gas than any call may use. */
 const ENDLESS = { data: '0x5b5f56' }
 const SERVED = { status: 200, value: RESULT }
-const REJECTED = { status: 503, value: -32005 }
 
 test('heavy calls run in compute workers', rigNeeds(), async (t) => {
   const rig = await openRig({
@@ -95,12 +94,17 @@ test('heavy calls run in compute workers', rigNeeds(), async (t) => {
       const outcomes = await burst.until(() => burst.outcomes.length >= 2)
       for (const outcome of outcomes) assert.deepEqual(outcome, SERVED)
     })
-    await t.test('a call is rejected with a clear error when too many are queued', async () => {
-      const burst = sendHeavy(replica.url, 100)
-      const has = (status: number): boolean => burst.outcomes.some((one) => one.status === status)
-      const outcomes = await burst.until(() => has(200) && has(503))
-      for (const outcome of outcomes) assert.deepEqual(outcome, outcome.status === 200 ? SERVED : REJECTED)
-    })
+    for (const [name, url] of Object.entries(endpoints))
+      await t.test(`a long queue at the ${name} rejects nothing, and another caller passes it`, async () => {
+        const burst = sendHeavy(url, 200)
+        await waitFor('a response', 2 * WAIT_MS, () => burst.outcomes.length > 0 || undefined)
+        const body = { jsonrpc: '2.0', id: 1, method: 'eth_call', params: [HEAVY, 'latest'] }
+        const other = await post(url, body, { 'x-forwarded-for': '192.0.2.1' })
+        assert.equal(((await other.json()) as JsonRpcResponse).result, RESULT)
+        const outcomes = await burst.until(() => true)
+        assert.ok(outcomes.length < 100, `it waited for ${outcomes.length} calls`)
+        for (const outcome of outcomes) assert.deepEqual(outcome, SERVED)
+      })
     await t.test('the metrics count heavy calls', async () => {
       const metrics = await (await fetch(`${replica.url}/metrics`)).text()
       const count = (outcome: string): number =>
@@ -110,14 +114,14 @@ test('heavy calls run in compute workers', rigNeeds(), async (t) => {
           )?.[1],
         )
       assert.ok(count('completed') >= 12) // four at each endpoint, the trace, and three of the concurrent calls
-      assert.ok(count('queue_full') > 0)
+      assert.ok(count('cancelled') > 0)
     })
   } finally {
     await rig.close()
   }
 })
 
-/** Sends many heavy calls at once. A busy machine cannot run them all within the queue timeout. */
+/** Sends many heavy calls at once. A busy machine cannot run them all within the request timeout. */
 function sendHeavy(url: string, count: number) {
   const body = { jsonrpc: '2.0', id: 1, method: 'eth_call', params: [HEAVY, 'latest'] }
   const outcomes: { readonly status: number; readonly value: unknown }[] = []

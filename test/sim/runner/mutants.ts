@@ -356,8 +356,8 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'the gateway does not limit requests in flight',
     file: 'src/gateway/routing/admission.ts',
-    find: 'const mustWait = open >= openMax && !hasShare(client)',
-    replace: 'const mustWait = open < 0',
+    find: 'new Semaphore(limits.inFlightMax, { fairShare: true })',
+    replace: 'new Semaphore(Number.POSITIVE_INFINITY)',
     caughtBy: ['P7'],
     scenario: 'network',
   },

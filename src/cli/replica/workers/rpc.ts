@@ -121,6 +121,7 @@ await runThread('rpc', async ({ scope, onCommand, emit, stop }) => {
       cacheBytes: options.cacheBytes,
       bodyBytesMax: options.bodyBytesMax,
       callerRequestsMax: options.callerRequestsMax,
+      requestTimeMaxMs: options.requestTimeMaxMs,
       trustedProxies: options.trustedProxies,
     },
     {

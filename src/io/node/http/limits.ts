@@ -8,10 +8,16 @@ export const httpLimits = {
     what: 'open HTTP connections, at most 90 % of the open file limit',
     over: 'the caller with the most connections loses one that has long been idle',
   },
+  newConnectionsMax: {
+    value: 10_000,
+    unit: 'connections',
+    what: 'connections that have not sent a request yet',
+    over: 'the caller with the most of them loses one',
+  },
   silentConnectionsMax: {
     value: 64,
     unit: 'connections',
-    what: 'connections of a caller that has sent no request on any of them for about a second',
+    what: 'connections of a caller that has sent no request on any of them for five seconds',
     over: 'its new connections are rate-limited',
   },
   streamsMax: {
@@ -66,8 +72,11 @@ export const httpLimits = {
 
 /** Internal parameters, which tests override together with the limits above. */
 const TUNING = {
-  /** Connections without an admitted request yet; on overflow, the caller with the most loses one. */
-  newConnectionsMax: 4_096,
+  /**
+   * Time after which a caller counts as silent. A program may open thousands of connections before it writes to
+   * the first, which takes seconds. Single bytes do not count, because Slowloris sends them.
+   */
+  silentTimeMinMs: 5_000,
   /** New connections per half second from a caller above `silentConnectionsMax`; more are closed. */
   silentOpeningsMax: 4,
   /** Chunks in one request body; more are rejected with 413. */

@@ -149,7 +149,7 @@ test('connections without a request evict each other, never one that has sent a 
 
 test('a silent client is throttled until a request arrives from its address, even on a short connection', () =>
   using(
-    { silentConnectionsMax: 2, silentOpeningsMax: 1, headTimeMaxMs: 600_000 },
+    { silentConnectionsMax: 2, silentOpeningsMax: 1, silentTimeMinMs: 750, headTimeMaxMs: 600_000 },
     small,
     async ({ port }) => {
       const opened = (length: number) => Array.from({ length }, () => connectRaw(port))
@@ -171,7 +171,7 @@ test('a silent client is throttled until a request arrives from its address, eve
   ))
 
 test('a client that trickles its heads byte by byte is throttled like a silent one', () =>
-  using({ silentConnectionsMax: 1, silentOpeningsMax: 0 }, small, async ({ port }) => {
+  using({ silentConnectionsMax: 1, silentOpeningsMax: 0, silentTimeMinMs: 750 }, small, async ({ port }) => {
     const loris = connectRaw(port)
     loris.send('POST / HTTP/1.1\r\nX-Slow: ')
     const drip = setInterval(() => loris.send('x'), 20)

@@ -11,15 +11,10 @@ import type { HttpLimits } from './limits.ts'
 import { unmapAddress } from './connection/connection.ts'
 import type { Connections } from './connection/connections.ts'
 
-/**
- * A pool that has just opened its connections is not silent yet. Single bytes do not count, because Slowloris
- * sends them.
- */
-const SILENT_MS = 750
 const EXEMPT_MS = 60_000
 
 type Counts = Pick<Connections, 'countOf' | 'openedMs'>
-type Limits = Pick<HttpLimits, 'silentConnectionsMax' | 'silentOpeningsMax'>
+type Limits = Pick<HttpLimits, 'silentConnectionsMax' | 'silentTimeMinMs' | 'silentOpeningsMax'>
 
 export class SilentClients extends BlockList {
   readonly #all: Counts
@@ -45,7 +40,7 @@ export class SilentClients extends BlockList {
     const silent = this.#newConnections.countOf(client)
     if (silent < this.#limits.silentConnectionsMax || silent < this.#all.countOf(client)) return false
     if (this.#exemptUntilMs.has(client)) return false
-    if (this.#nowMs - this.#newConnections.openedMs(client) < SILENT_MS) return false
+    if (this.#nowMs - this.#newConnections.openedMs(client) < this.#limits.silentTimeMinMs) return false
     const openings = (this.#openings.get(client) ?? 0) + 1
     this.#openings.set(client, openings)
     return openings > this.#limits.silentOpeningsMax

@@ -20,6 +20,7 @@ export class ReadThrottle {
   readonly #deliver: (bytes: Uint8Array) => boolean
   readonly #backlog: Uint8Array[] = []
   #pauseTimer: NodeJS.Timeout | undefined
+  #isSuspended = false
   #controlFrames = 0
   #countedSinceMs = 0
 
@@ -40,7 +41,15 @@ export class ReadThrottle {
   }
 
   resume(): void {
-    if (this.#pauseTimer === undefined) this.#socket.resume()
+    if (this.#pauseTimer === undefined && !this.#isSuspended) this.#socket.resume()
+  }
+
+  /** Stops reading until further notice. The bytes that were already read are still delivered. */
+  setSuspended(isSuspended: boolean): void {
+    if (isSuspended === this.#isSuspended) return
+    this.#isSuspended = isSuspended
+    if (isSuspended) this.#socket.pause()
+    else this.resume()
   }
 
   /**

@@ -59,6 +59,32 @@ test('a WebSocket client exchanges messages with a handler of the HTTP server', 
   assert.match(String(await lost.promise), /1013/)
 })
 
+test('a WebSocket with a large backlog is not read until the backlog has shrunk', async (t) => {
+  const first = Promise.withResolvers<ServedWebSocket>()
+  let received = 0
+  const own = await createOwnHttpServer().listen(
+    { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000 },
+    (request) =>
+      server.accept(request, (served) =>
+        served.onMessage((message) => {
+          if (received++ === 0) served.setBacklog?.(webSocketLimits.backlogBytesMax.value + 1)
+          first.resolve(served)
+          served.send([message])
+        }),
+      ),
+  )
+  t.after(() => own.close({ graceMs: 0 }))
+  const socket = new WebSocket(`ws://127.0.0.1:${own.port}`).on('error', () => {})
+  await once(socket, 'open')
+  socket.send('one')
+  await once(socket, 'message')
+  socket.send('two')
+  await sleep(30)
+  assert.equal(received, 1)
+  ;(await first.promise).setBacklog?.(0)
+  assert.equal(String((await once(socket, 'message'))[0]), 'two')
+})
+
 test('an oversized message closes only its own connection', async () => {
   const url = `ws://127.0.0.1:${listener.port}`
   const [greedy, other] = [await client.connect(url, limits), await client.connect(url, limits)]

@@ -19,8 +19,6 @@ import { MessageSender } from './message-sender.ts'
 import { ReadThrottle } from './read-throttle.ts'
 import { checkIdle, markActive, type MonitoredClient } from './idle-clients.ts'
 
-/** Partly received messages of all WebSockets; above it the one that holds the most is closed. */
-const PARTIAL_MESSAGES_BYTES_MAX = 128 * 1024 * 1024
 /** RFC 6455 §1.3. */
 const ACCEPT_SUFFIX = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11'
 const CLOSE_GOING_AWAY = 1001
@@ -54,7 +52,7 @@ export function createWebSocketServer(options: {
   readonly unfinishedBytesMax?: number
   readonly unsentBytesMax?: number
 }): WebSocketServer {
-  const { sender, unfinishedBytesMax = PARTIAL_MESSAGES_BYTES_MAX } = options
+  const { sender, unfinishedBytesMax = webSocketLimits.receivedMessagesBytesMax.value } = options
   const { unsentBytesMax = webSocketLimits.unsentMessagesBytesMax.value } = options
   const limits = { maxPayload: options.messageBytesMax, maxFragments: FRAGMENTS_MAX }
   const framing = new Framing({
@@ -102,7 +100,10 @@ class OpenSockets {
   constructor(unfinishedBytesMax: number, unsentBytesMax: number) {
     this.#unsentBytesMax = unsentBytesMax
     this.#unfinishedBytesMax = unfinishedBytesMax
-    const sweep = createSweeper(this.#sockets, (one) => checkIdle(one, performance.now()))
+    const sweep = createSweeper(this.#sockets, (one) => {
+      if (one.isSuspended) markActive(one, performance.now()) // its pong would not be read
+      checkIdle(one, performance.now())
+    })
     setInterval(sweep, SWEEP_MS).unref()
   }
 
@@ -116,7 +117,16 @@ class OpenSockets {
     one.unfinishedBytes += changeBytes
     this.#unfinishedBytes += changeBytes
     if (changeBytes > 0 && this.#unfinishedBytes > this.#unfinishedBytesMax)
-      largest(this.#sockets, (each) => each.unfinishedBytes)?.cut()
+      largest(this.#sockets, (each) => each.unfinishedBytes + each.backlogBytes)?.cut()
+  }
+
+  /** Counts the messages that wait for a socket's owner, and decides whether the socket is still read. */
+  setBacklog(one: TrackedSocket, bytes: number): void {
+    if (!this.#sockets.has(one)) return
+    this.#unfinishedBytes += bytes - one.backlogBytes
+    one.backlogBytes = bytes
+    const isTight = this.#unfinishedBytes > this.#unfinishedBytesMax / 2
+    one.isSuspended = bytes > (isTight ? 0 : webSocketLimits.backlogBytesMax.value)
   }
 
   /** Counts parts that start or stop waiting for a client. Above the limit, the largest backlog is dropped. */
@@ -145,6 +155,7 @@ class OpenSockets {
 
   delete(one: TrackedSocket): void {
     this.hold(one, -one.unfinishedBytes)
+    this.setBacklog(one, 0)
     this.#sockets.delete(one)
   }
 }
@@ -190,6 +201,8 @@ function frame(socket: UpgradedSocket, key: string, { framing, open, onConnectio
       isPinged: false,
       acceptedBefore: 0,
       unfinishedBytes: 0,
+      backlogBytes: 0,
+      isSuspended: false,
     }
     watched = one
     open.add(one)
@@ -208,7 +221,11 @@ function frame(socket: UpgradedSocket, key: string, { framing, open, onConnectio
     made.on('ping', onControl).on('pong', onControl)
     replyToPings(made)
     const served = servedSocket(made, { socket, sender }, (handler) => (leave = handler))
-    onConnection({ ...served, pauseReads: (delayMs) => throttle.pauseFor(delayMs) })
+    const setBacklog = (bytes: number): void => {
+      open.setBacklog(one, bytes)
+      throttle.setSuspended(one.isSuspended)
+    }
+    onConnection({ ...served, setBacklog, pauseReads: (delayMs) => throttle.pauseFor(delayMs) })
   })
   return {
     onBytes: (bytes) => throttle.push(bytes),
@@ -241,6 +258,10 @@ interface TrackedSocket extends MonitoredClient {
   readonly sender: MessageSender
   /** The memory used by data received since the last complete message. */
   unfinishedBytes: number
+  /** The memory used by complete messages that wait to be handled. */
+  backlogBytes: number
+  /** True while that backlog keeps the socket from being read. */
+  isSuspended: boolean
 }
 
 function largest(

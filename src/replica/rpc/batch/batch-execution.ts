@@ -4,17 +4,21 @@
  *
  * A long batch yields between calls, and replaces its store snapshot with a fresh one at the same head before
  * it gets too old. If the store can no longer serve that head, the outcome is `notHeld`.
+ *
+ * Only a few long batches run at once, and the others wait. Otherwise each would advance a little while holding
+ * its partial results, and none would finish.
  */
 import { assert } from '#lib/assert.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
+import type { Semaphore } from '#lib/semaphore.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Meter } from '#io/meter.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
 import type { Body, BodyItem, Call } from '#rpc/envelope.ts'
-import { CODE, type RpcError } from '#rpc/errors.ts'
+import { CODE, type RpcError, TIMED_OUT } from '#rpc/errors.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
 import {
@@ -23,7 +27,6 @@ import {
   type CallAttempt,
   retryLater,
   runCall,
-  TIMED_OUT,
 } from '#replica/rpc/call/run-call.ts'
 import {
   type RpcContext,
@@ -37,7 +40,6 @@ import type { OffloadOutcome } from '#replica/rpc/compute/compute-messages.ts'
 import type { CallMetrics } from '#replica/rpc/call/call-metrics.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Methods } from '#replica/rpc/call/handler.ts'
-import type { LongRequestLimiter } from './long-request-limiter.ts'
 import { replicaRpcLimits, CONTENDED_BATCH_CALLS_MAX, SNAPSHOT_MS_MAX } from '#replica/rpc/limits.ts'
 import type { Cursor } from '#replica/rpc/view/result-page.ts'
 import { streamPages } from '#replica/rpc/compute/streamed-pages.ts'
@@ -54,13 +56,15 @@ const BODY_TIME_FACTOR = replicaRpcLimits.batchTimeoutFactor.value
 /** Size limit of a batch response, as in geth. The remaining calls are rejected. */
 const RESPONSE_LENGTH_MAX = replicaRpcLimits.responseCharactersMax.value
 
+const LONG_BATCHES_MAX = replicaRpcLimits.longBatchesMax.value
+
 const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
-const HEAVY_WAIT_MS_MAX = replicaRpcLimits.computeQueueTimeoutMs.value
+/** Results that a batch may keep while it waits for a permit. With more, it drops them and starts over. */
+const WAITING_LENGTH_MAX = 16 * 1024
 /** Time budget of a call on an RPC thread; a slower call is rerun on a compute thread. */
 export const INLINE_CALL_MS_MAX = 3
 /** Longest single pause that is treated as preemption and not charged to the call. */
 export const PAUSE_MS_MAX = 20
-const TOO_MANY = retryError('replica_busy')
 const FAILED: RpcError = { code: CODE.internal, message: 'internal error' }
 
 export interface BatchDeps {
@@ -77,7 +81,7 @@ export interface BatchDeps {
   readonly offload?: Offload | undefined
   /** Overrides the handlers of the method table. */
   readonly methods?: Methods
-  /** True under memory pressure. Batches that need more than one time slice are then rejected. */
+  /** True under memory pressure. Batches that need more than one time slice then end as `busy`. */
   readonly isShort?: () => boolean
 }
 
@@ -92,8 +96,10 @@ export interface RequestContext {
   readonly minBlock?: number
   readonly client?: CallerKey
   readonly signal: AbortSignal
+  /** The request's deadline, on this thread's clock. Without one, it waits in queues until it is aborted. */
+  readonly untilMs?: number | undefined
   /**
-   * Takes over the limiter permit of a completed long batch, and releases it once the response is sent. This
+   * Takes over the permit of a completed long batch, and releases it once the response is sent. This
    * is backpressure: without it, responses that are produced faster than they are read would pile up. By
    * default the permit is released as soon as the response is ready.
    */
@@ -108,8 +114,10 @@ export type BatchOutcome =
   | { readonly kind: 'notHeld' }
   /** The store is in the middle of a reorg that spans several database transactions. */
   | { readonly kind: 'switching' }
-  /** The batch needs more than one time slice, and either the limiter is full or memory is low. */
+  /** The compute queue is full or memory is low. The batch should be run again shortly. */
   | { readonly kind: 'busy' }
+  /** The deadline passed while the batch waited for a permit. */
+  | { readonly kind: 'late' }
 
 export type Calls = Extract<Body, { kind: 'calls' }>
 
@@ -120,7 +128,15 @@ export interface ExecutionDeps extends BatchDeps {
   readonly cacheAt: (snapshot: Snapshot) => ResultCache
   readonly gasMax: bigint
   readonly timeMaxMs: number
-  readonly limiter: LongRequestLimiter
+  /** Permits to run for more than one time slice. */
+  readonly longPermits: Semaphore
+  /** Permits for a batch of several calls to use the compute threads. */
+  readonly heavyPermits: Semaphore
+  /**
+   * The batches that have outlasted a time slice. Those that wait without having had one do not count. Otherwise,
+   * after one pause of the thread, they would keep each other waiting for as long as new ones arrive.
+   */
+  readonly long: { count: number }
 }
 
 /** The execution state of one batch. It is also the context that its method handlers receive. */
@@ -144,7 +160,8 @@ export class BatchExecution implements RpcContext {
   #turnEndsLength = FIRST_SLICE_LENGTH_MAX
   #isBound = true
   #hasPermit = false
-  #untrackLong: (() => void) | undefined
+  #hasHeavyPermit = false
+  #isLong = false
   #nowMs: number
   #callEndsMs = 0
   #offloadAtMs = 0
@@ -153,7 +170,7 @@ export class BatchExecution implements RpcContext {
   #longestStepMs = 0
   #sliceEndsMs: number
   #snapshotEndsMs: number
-  readonly #endsMs: number
+  #endsMs: number
 
   constructor(
     snapshot: Snapshot,
@@ -208,31 +225,39 @@ export class BatchExecution implements RpcContext {
     if (this.snapshot.catchingUpTo !== undefined) return SWITCHING
     if (this.head.head.number < minBlock) return { kind: 'tooLow', number: minBlock }
     // If every batch of a burst got a first time slice, this thread would miss its heartbeats.
-    const waits = body.items.length > CONTENDED_BATCH_CALLS_MAX && this.#deps.limiter.isBusy()
+    const waits = body.items.length > CONTENDED_BATCH_CALLS_MAX && this.#deps.long.count >= LONG_BATCHES_MAX
     return waits ? this.#yieldAndResume(0, body) : this.#runFrom(0, body)
   }
 
   release(): void {
+    this.#leaveThread()
+    if (this.#hasHeavyPermit) this.#deps.heavyPermits.release(this.#request.client)
+    this.#hasHeavyPermit = false
+  }
+
+  /** Releases what the batch needs only while it reads on this thread. */
+  #leaveThread(): void {
     if (this.#isBound) this.snapshot.release()
-    if (this.#hasPermit) this.#deps.limiter.release()
-    this.#untrackLong?.()
+    if (this.#hasPermit) this.#deps.longPermits.release()
+    if (this.#isLong) this.#deps.long.count--
     this.#isBound = false
     this.#hasPermit = false
-    this.#untrackLong = undefined
+    this.#isLong = false
   }
 
   transferPermit(): void {
     const { holdPermit } = this.#request
     if (!this.#hasPermit || holdPermit === undefined) return
     this.#hasPermit = false
-    holdPermit.call(this.#request, () => this.#deps.limiter.release())
+    holdPermit.call(this.#request, () => this.#deps.longPermits.release())
   }
 
   #runFrom(first: number, body: Calls): BatchOutcome | Promise<BatchOutcome> {
     const { items } = body
     for (let i = first; i < items.length; i++) {
       if (this.#nowMs >= this.#sliceEndsMs || this.#length >= this.#turnEndsLength) {
-        this.#untrackLong ??= this.#deps.limiter.trackLong()
+        if (!this.#isLong) this.#deps.long.count++
+        this.#isLong = true
         return this.#yieldAndResume(i, body)
       }
       const item = items[i] as BodyItem
@@ -247,6 +272,10 @@ export class BatchExecution implements RpcContext {
         if (outcome.free !== undefined) this.#releasers.push(outcome.free)
       } else if (this.#mayWait) return { kind: 'tooLow', number: outcome.number }
       else this.#add(retryLater(item.call, notYetServed(outcome.number)).item)
+    }
+    if (this.#heavy.length > 0 && items.length > 1) {
+      this.#hasHeavyPermit ||= this.#deps.heavyPermits.tryAcquire(this.#request.client)
+      if (!this.#hasHeavyPermit) return this.#waitToOffload(body)
     }
     const block = this.head.head
     const verifiedNumber = Math.min(this.snapshot.heads.verified.number, block.number)
@@ -266,14 +295,21 @@ export class BatchExecution implements RpcContext {
     this.#items.push(failure(call, TIMED_OUT).item)
   }
 
+  async #waitToOffload(body: Calls): Promise<BatchOutcome> {
+    this.#leaveThread()
+    const next = this.#dropLargeResults() ? 0 : body.items.length
+    this.#hasHeavyPermit = await this.#wait(this.#deps.heavyPermits)
+    return this.#hasHeavyPermit ? this.#resume(next, body) : LATE
+  }
+
   /** Runs the offloaded calls sequentially, so that a batch occupies at most one slot in the queue. */
   async #runOffloaded(response: RpcResponse): Promise<BatchOutcome> {
     const { offload, clock, metrics, isShort } = this.#deps
     assert(offload !== undefined, 'calls are offloaded only if there is a compute worker')
-    this.release() // this thread reads nothing further
-    const endsMs = this.#endsMs + HEAVY_WAIT_MS_MAX
+    this.#leaveThread()
+    const { signal, client, untilMs = Number.POSITIVE_INFINITY } = this.#request
     for (const { at, call } of this.#heavy) {
-      if (clock.nowMs() > endsMs) break // the remaining calls keep their timeout error
+      if (clock.nowMs() >= untilMs) break // the remaining calls keep their timeout error
       if (this.#length > RESPONSE_LENGTH_MAX) {
         this.#items[at] = failure(call, TOO_LARGE).item
         continue
@@ -282,12 +318,15 @@ export class BatchExecution implements RpcContext {
       if (this.#length > FIRST_SLICE_LENGTH_MAX && isShort?.() === true) return BUSY
       // A batch response is sent in one piece, so its large results are not paged.
       const offloaded = response.batch ? call : { ...call, paging: {} }
-      const outcome = await offload(offloaded, this.head, this.#request)
-      this.#request.signal.throwIfAborted()
+      const outcome = await offload(offloaded, this.head, {
+        signal,
+        client,
+        timeoutMs: untilMs - clock.nowMs(),
+      })
+      signal.throwIfAborted()
       if (outcome.kind === 'notHeld') return NOT_HELD
       if (outcome.kind === 'tooLow' && this.#mayWait) return outcome
-      // A gateway can retry on another replica.
-      if (outcome.kind === 'full' && this.#request.head !== undefined) return BUSY
+      if (outcome.kind === 'full') return BUSY
       if (outcome.kind === 'responded') {
         this.#count(outcome.item)
         this.#items[at] =
@@ -353,15 +392,29 @@ export class BatchExecution implements RpcContext {
     else if (item.kind === 'encoded') for (const { length } of item.parts) this.#length += length
   }
 
-  /** Yields to the event loop, then continues if the store can still serve the head. */
+  /** Yields to the event loop. After its first time slice, a batch releases its snapshot and needs a permit. */
   async #yieldAndResume(next: number, body: Calls): Promise<BatchOutcome> {
-    const { clock } = this.#deps
-    if (!(await this.#acquirePermit())) return BUSY
+    const { clock, longPermits, isShort } = this.#deps
+    if (isShort?.() === true) return BUSY
+    let first = next
+    if (!this.#hasPermit) {
+      this.#isBound = false
+      this.snapshot.release()
+      if (!longPermits.isAvailable(this.#request.client) && this.#dropLargeResults()) first = 0
+      this.#hasPermit = await this.#wait(longPermits)
+      if (!this.#hasPermit) return LATE
+    }
     await clock.sleep(0)
+    return this.#resume(first, body)
+  }
+
+  /** Continues after a pause, if the store can still serve the head. */
+  #resume(next: number, body: Calls): BatchOutcome | Promise<BatchOutcome> {
+    const { clock } = this.#deps
     this.#request.signal.throwIfAborted()
     this.#nowMs = clock.nowMs()
     this.#sliceEndsMs = this.#nowMs + SLICE_MS_MAX
-    this.#turnEndsLength = Number.POSITIVE_INFINITY // the limiter bounds how many batches get this far
+    if (this.#hasPermit) this.#turnEndsLength = Number.POSITIVE_INFINITY // few batches get this far
     if (!this.#isBound || this.#nowMs >= this.#snapshotEndsMs) {
       this.#rebind()
       if (!canServeHead(this.snapshot, this.head.head)) return NOT_HELD
@@ -369,16 +422,27 @@ export class BatchExecution implements RpcContext {
     return this.#runFrom(next, body)
   }
 
-  /** After its first time slice, a batch releases its snapshot and waits for a limiter permit. */
-  async #acquirePermit(): Promise<boolean> {
-    const { limiter, isShort } = this.#deps
-    if (isShort?.() === true) return false
-    if (this.#hasPermit) return true
-    this.#isBound = false
-    this.snapshot.release()
-    this.#hasPermit = await limiter.acquire(this.#request.signal, this.#request.client)
-    this.#request.signal.throwIfAborted()
-    return this.#hasPermit
+  /** Waits for a permit, which does not use up the batch's own time limit. Returns false at the deadline. */
+  async #wait(permits: Semaphore): Promise<boolean> {
+    const { clock } = this.#deps
+    const { client, signal, untilMs } = this.#request
+    const startMs = clock.nowMs()
+    const deadline = untilMs === undefined ? undefined : { clock, untilMs }
+    const outcome = await permits.acquire({ caller: client, signal, deadline })
+    if (outcome === 'aborted') signal.throwIfAborted()
+    this.#endsMs += clock.nowMs() - startMs
+    return outcome === 'acquired'
+  }
+
+  /** Keeps a waiting batch small. Returns true if it has dropped its results, and must start over. */
+  #dropLargeResults(): boolean {
+    if (this.#length <= WAITING_LENGTH_MAX) return false
+    for (const free of this.#releasers.splice(0)) free()
+    this.#items.length = 0
+    this.#heavy.length = 0
+    this.#length = 0
+    this.#turnEndsLength = FIRST_SLICE_LENGTH_MAX
+    return true
   }
 
   #rebind(): void {
@@ -396,17 +460,18 @@ function throwOffloadRequired(): never {
 
 const NOT_HELD: BatchOutcome = { kind: 'notHeld' }
 const BUSY: BatchOutcome = { kind: 'busy' }
+const LATE: BatchOutcome = { kind: 'late' }
 const SWITCHING: BatchOutcome = { kind: 'switching' }
 
 function offloadError(
   call: Call,
-  outcome: Extract<OffloadOutcome, { kind: 'tooLow' | 'full' | 'failed' }>,
+  outcome: Extract<OffloadOutcome, { kind: 'tooLow' | 'late' | 'failed' }>,
 ): CallResponse {
   switch (outcome.kind) {
     case 'tooLow':
       return retryLater(call, notYetServed(outcome.number))
-    case 'full':
-      return retryLater(call, TOO_MANY)
+    case 'late':
+      return failure(call, TIMED_OUT)
     case 'failed':
       return failure(call, FAILED)
   }

@@ -1,10 +1,11 @@
 /**
  * Starts a `BatchExecution` for each request, and owns what the executions on one thread share: store
- * snapshots, the result cache and the long-request limiter.
+ * snapshots, the result cache and the permits for long batches.
  */
+import { Semaphore } from '#lib/semaphore.ts'
 import type { CallOptions } from '#replica/rpc/call/run-call.ts'
 import { declareCallMetrics } from '#replica/rpc/call/call-metrics.ts'
-import { replicaRpcLimits, CONTENDED_BATCH_CALLS_MAX } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { withInvalidation } from '#replica/rpc/view/fork-choice-state.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
@@ -17,10 +18,6 @@ import {
   BatchExecution,
   type ExecutionDeps,
 } from './batch-execution.ts'
-import { createLongRequestLimiter } from './long-request-limiter.ts'
-
-/** Long-running bodies that proceed concurrently. A light request waits for one time slice of each. */
-export const LONG_BODIES_MAX = 2
 
 export interface BatchOptions extends CallOptions {
   /** Size of the cache of encoded blocks and receipts. */
@@ -48,17 +45,13 @@ export function createBatchExecutor(options: BatchOptions, deps: BatchDeps): Bat
     cacheAt: withInvalidation(createResultCache(options.cacheBytes, deps.meter), deps.sharedStatus),
     gasMax: BigInt(options.callGasMax),
     timeMaxMs: options.callTimeMaxMs,
-    limiter: createLongRequestLimiter({
-      runningMax: LONG_BODIES_MAX,
-      waitingMax: replicaRpcLimits.longBatchesQueuedMax.value,
-    }),
+    longPermits: new Semaphore(replicaRpcLimits.longBatchesMax.value),
+    heavyPermits: new Semaphore(replicaRpcLimits.heavyBatchesMax.value, { fairShare: true }),
+    long: { count: 0 },
   }
   return {
     releaseIdleSnapshot: snapshots.releaseIdle,
     run(body, request, mayWait) {
-      const { limiter } = shared
-      if (body.items.length > CONTENDED_BATCH_CALLS_MAX && limiter.isBusy() && limiter.isFull(request.client))
-        return { kind: 'busy' }
       const snapshot = snapshots.acquire()
       let outcome: BatchOutcome | Promise<BatchOutcome> | undefined
       let run: BatchExecution | undefined

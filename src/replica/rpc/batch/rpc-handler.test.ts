@@ -26,7 +26,6 @@ import {
   WAIT_MS_MAX,
 } from './rpc-handler.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { LONG_BODIES_MAX } from './batch-executor.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { toForwardReason } from '#rpc/forward-reasons.ts'
 
@@ -530,24 +529,21 @@ test('a batch rejects its remaining calls once the response size limit is reache
   )
 })
 
-/** More batches than can run and queue together. */
+const LONG_BODIES_MAX = replicaRpcLimits.longBatchesMax.value
 const FLOOD_SIZE = 80
 
-test('long batches run up to a limit, then queue, then get a retryable error', async () => {
+test('long batches run up to a limit, and the others wait', async () => {
   const clock = createVirtualClock()
   const { add, items } = replica({ clock })
   add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(200_000) }]] })
   const body = Array.from({ length: 3 }, () => call('eth_getLogs', { fromBlock: '0x1' }))
   const crowd = Array.from({ length: FLOOD_SIZE }, () => items(body))
   await clock.advance(1_000)
-  const outcomes = (await Promise.all(crowd)).map((responses) => {
-    const kinds = new Set(responses.map(({ kind }) => kind))
-    assert.equal(kinds.size, 1, 'a batch succeeds or is rejected as a whole')
-    return [...kinds][0]
-  })
-  const admitted = LONG_BODIES_MAX + replicaRpcLimits.longBatchesQueuedMax.value * 0.8 // one caller's share
-  assert.equal(outcomes.filter((kind) => kind === 'encoded').length, admitted)
-  assert.equal(outcomes.filter((kind) => kind === 'retry').length, FLOOD_SIZE - admitted)
+  for (const responses of await Promise.all(crowd))
+    assert.deepEqual(
+      responses.map(({ kind }) => kind),
+      ['encoded', 'encoded', 'encoded'],
+    )
   const later = items(body)
   await clock.advance(100)
   assert.ok(
@@ -597,6 +593,17 @@ test('a long batch from a gateway holds its permit until the response is sent', 
   await clock.advance(1_000)
   await Promise.all(crowd)
   for (const leave of releases) leave()
+})
+
+test('a long batch that waits beyond its deadline times out', async () => {
+  const clock = createVirtualClock()
+  const { add, items } = replica({ clock })
+  const head = at(add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(200_000) }]] }))
+  const body = Array.from({ length: 3 }, () => call('eth_getLogs', { fromBlock: '0x1' }))
+  for (let i = 0; i < LONG_BODIES_MAX; i++) void items(body, { head, holdPermit() {} })
+  const waiting = items(body, { untilMs: clock.nowMs() + 20_000 })
+  await clock.advance(20_000)
+  for (const item of await waiting) assert.match('json' in item ? item.json : '', /-32002.*request timed out/)
 })
 
 test('a reorged block is served by hash, with its own state', async () => {

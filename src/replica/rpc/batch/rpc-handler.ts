@@ -12,14 +12,16 @@ import { type Body, readBody } from '#rpc/envelope.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { type BatchDeps, type BatchOutcome, notYetServed, type RequestContext } from './batch-execution.ts'
 import { type BatchOptions, type BatchExecutor, createBatchExecutor } from './batch-executor.ts'
-import { retryLater } from '#replica/rpc/call/run-call.ts'
+import { failure, retryLater } from '#replica/rpc/call/run-call.ts'
 import { createServedHeads } from '#replica/rpc/view/served-heads.ts'
 import { finalizedHeadFor } from './finalized-reads.ts'
 import { inSnapshot } from '#store/store.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
-import type { RpcError } from '#rpc/errors.ts'
+import { CODE, type RpcError, TIMED_OUT } from '#rpc/errors.ts'
+import { Backoff } from '#lib/backoff.ts'
+import { BUSY_BACKOFF } from '#link/limits.ts'
 
 /** How long a request waits for a block that is announced but not served yet. */
 export const WAIT_MS_MAX = replicaRpcLimits.blockWaitMaxMs.value
@@ -70,6 +72,7 @@ export function createRpcHandler(options: RpcHandlerOptions, deps: RpcHandlerDep
     handle(bytes, request) {
       const body = readBody(bytes)
       if (body.kind === 'rejected') return { batch: false, items: [{ kind: 'responded', json: body.json }] }
+      if (isLate(request, deps)) return failAll(body, TIMED_OUT)
       if (!sharedStatus.isReady()) return handleDuringCatchUp(body, request, { runner, served, deps })
       const first = runner.run(body, request, request.head === undefined)
       if (!(first instanceof Promise) && first.kind === 'responded') return first.response
@@ -94,10 +97,10 @@ function handleDuringCatchUp(
     request.head === undefined && deps.isOpen?.() === true
       ? inSnapshot(deps.store, (snapshot) => finalizedHeadFor(body, snapshot, served(snapshot).position))
       : undefined
-  const rejection = retryAll(body, catchingUp(deps.sharedStatus))
+  const rejection = failAll(body, catchingUp(deps.sharedStatus))
   if (head === undefined) return rejection
-  const { signal, minBlock, client } = request
-  const pinned = { head, signal, minBlock: minBlock ?? 0, ...(client !== undefined && { client }) }
+  const { signal, minBlock = 0, client, untilMs } = request
+  const pinned = { head, signal, minBlock, client, untilMs }
   return Promise.resolve(runner.run(body, pinned, false)).then((outcome) => {
     if (outcome.kind !== 'responded') return rejection
     const { block: _block, verifiedNumber: _verified, ...response } = outcome.response
@@ -132,16 +135,19 @@ async function handleAsync(
   let mayWait = request.head === undefined
   let outcome = await first
   let changed: Promise<void> | undefined
+  const backoff = new Backoff(BUSY_BACKOFF)
   for (let attempts = 1; ; ) {
     if (outcome.kind === 'responded') return outcome.response
-    if (outcome.kind === 'busy')
-      // A gateway can try other replicas. Retry items would make it query this one again at the next head.
-      return request.head === undefined ? retryAll(body, retryError('replica_busy')) : OVERLOADED
+    if (outcome.kind === 'late') return failAll(body, TIMED_OUT)
     const leftMs = untilMs - clock.nowMs()
-    if (outcome.kind === 'notHeld') {
+    if (outcome.kind === 'busy') {
+      if (request.head !== undefined) return OVERLOADED // the gateway waits, and tries other replicas meanwhile
+      await clock.sleep(backoff.nextMs(), request.signal)
+      if (isLate(request, deps)) return failAll(body, TIMED_OUT)
+    } else if (outcome.kind === 'notHeld') {
       if (request.head !== undefined) return outcome
-      if (attempts++ === REORG_RESTARTS_MAX) return retryAll(body, retryError('reorg'))
-    } else if (!mayWait) return retryAll(body, notReadyError(outcome))
+      if (attempts++ === REORG_RESTARTS_MAX) return failAll(body, retryError('reorg'))
+    } else if (!mayWait) return failAll(body, notReadyError(outcome))
     else if (changed === undefined)
       changed = waitForChange(deps, leftMs) // check once more: the head may have changed before we subscribed
     else {
@@ -153,11 +159,16 @@ async function handleAsync(
   }
 }
 
-function retryAll({ batch, items }: Calls, error: RpcError): RpcResponse {
+function isLate({ untilMs }: RequestContext, { clock }: RpcHandlerDeps): boolean {
+  return untilMs !== undefined && clock.nowMs() >= untilMs
+}
+
+function failAll({ batch, items }: Calls, error: RpcError): RpcResponse {
+  const respond = error.code === CODE.limit ? retryLater : failure
   return {
     batch,
     items: items.map((item) =>
-      item.kind === 'call' ? retryLater(item.call, error).item : { kind: 'responded', json: item.json },
+      item.kind === 'call' ? respond(item.call, error).item : { kind: 'responded', json: item.json },
     ),
   }
 }

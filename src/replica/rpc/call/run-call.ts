@@ -5,7 +5,16 @@ import type { Logger } from '#io/logger.ts'
 import { type ResponseItem, EncodedResult } from '#rpc/response.ts'
 import type { Json } from '#rpc/encode/encode.ts'
 import type { Call } from '#rpc/envelope.ts'
-import { CODE, errorText, resultParts, resultText, type RpcError, RpcFailure, failed } from '#rpc/errors.ts'
+import {
+  CODE,
+  errorText,
+  resultParts,
+  resultText,
+  type RpcError,
+  RpcFailure,
+  failed,
+  TIMED_OUT,
+} from '#rpc/errors.ts'
 import { unknownMethod } from '#rpc/unknown-method.ts'
 import { partReadBy } from '#rpc/method-parts.ts'
 import { methodOf } from '#rpc/method-table.ts'
@@ -65,7 +74,6 @@ export interface CallResponse {
 }
 export type CallAttempt = CallResponse | BlockNotYetServed | OffloadRequired
 
-export const TIMED_OUT: RpcError = { code: CODE.timeout, message: 'request timed out' }
 const FILTERS_UNSUPPORTED: RpcError = {
   code: CODE.methodNotFound,
   message: 'replicas do not support filters: send this request to a gateway',

@@ -26,8 +26,10 @@ export type OffloadOutcome =
   | { readonly kind: 'tooLow'; readonly number: number }
   /** A reorg has removed the call's head. */
   | { readonly kind: 'notHeld' }
-  /** The queue is full, or the call timed out in it. */
+  /** The queue has no room for the call. */
   | { readonly kind: 'full' }
+  /** The call could not start in time for its deadline. */
+  | { readonly kind: 'late' }
   /** The worker that ran the call exited, on both attempts. */
   | { readonly kind: 'failed' }
 
@@ -62,6 +64,8 @@ export type ComputeRequest =
       readonly call: HeavyCall
       readonly head: HeadContext
       readonly client: CallerKey
+      /** The time until the request's deadline. Each thread has its own clock. */
+      readonly timeoutMs: number
     }
   /** The caller has aborted the request. */
   | { readonly kind: 'cancel'; readonly id: number }

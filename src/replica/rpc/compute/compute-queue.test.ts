@@ -16,10 +16,11 @@ import {
   type ComputeReply,
   createCancelFlag,
 } from './compute-messages.ts'
-import { createComputeQueue, OVERRUN_MAX_MS } from './compute-queue.ts'
+import { createComputeQueue, JOB_BYTES_MIN, OVERRUN_MAX_MS } from './compute-queue.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
 const CALL_TIME_MS = 5_000
+const QUEUE_LENGTH = replicaRpcLimits.computeQueueBytesMax.value / JOB_BYTES_MIN
 const block = { number: 1, hash: `0x${'11'.repeat(32)}` as BlockHash }
 const HEAD: HeadContext = { position: 1, head: block, safe: block, finalized: block }
 
@@ -87,11 +88,11 @@ test('the compute queue runs calls in FIFO order, one at a time per worker', asy
   )
 })
 
-test('a full compute queue rejects immediately, and accepts again once it has capacity', async () => {
+test('a full compute queue says so at once, and accepts again once it has capacity', async () => {
   const { rpcThread, worker } = world()
   const [a, c] = [rpcThread(), worker()]
-  const max = replicaRpcLimits.computeQueueMax.value * 0.8 // one caller's share
-  const taken = Array.from({ length: max + 1 }, (_, i) => a.offload(call(i), HEAD, neverAborted))
+  const max = Math.ceil(QUEUE_LENGTH * 0.8) // one caller's share
+  const taken = Array.from({ length: max + 1 }, (_, i) => a.offload(call(i), HEAD, new AbortController()))
   assert.deepEqual(await a.offload(call(999), HEAD, neverAborted), { kind: 'full' })
   c.finish()
   const late = a.offload(call(1_000), HEAD, neverAborted)
@@ -103,7 +104,8 @@ test('a caller that floods the queue leaves another caller a slot and every seco
   const { rpcThread, worker } = world()
   const [a, c] = [rpcThread(), worker()]
   const { signal } = neverAborted
-  for (let i = 1; i <= 200; i++) void a.offload(call(i), HEAD, { signal, client: 1 })
+  for (let i = 1; i <= QUEUE_LENGTH; i++)
+    void a.offload(call(i), HEAD, { signal: new AbortController().signal, client: 1 })
   for (const id of [901, 902]) void a.offload(call(id), HEAD, { signal, client: 2 })
   for (let i = 0; i < 5; i++) c.finish()
   assert.deepEqual(c.ids(), ['1', '2', '901', '3', '902', '4'])
@@ -116,21 +118,35 @@ test('methods are scheduled round-robin, so a flood of one does not starve the o
   for (const id of [5, 6]) void a.offload(call(id, 'eth_feeHistory'), HEAD, neverAborted)
   void a.offload(call(7, 'eth_getLogs'), HEAD, neverAborted)
   for (let i = 1; i < 7; i++) c.finish()
-  assert.deepEqual(c.ids(), ['1', '5', '7', '2', '6', '3', '4'])
+  assert.deepEqual(c.ids(), ['1', '2', '5', '7', '3', '6', '4'])
 })
 
-test('a call may queue for longer than the call timeout, up to a limit', async () => {
+test('a call may queue for longer than the call timeout, until its deadline', async () => {
   const { clock, rpcThread, worker } = world()
   const [a, c] = [rpcThread(), worker()]
   const running = a.offload(call(1), HEAD, neverAborted)
-  const waiting = a.offload(call(2), HEAD, neverAborted)
+  const waiting = a.offload(call(2), HEAD, { signal: neverAborted.signal, timeoutMs: 30_000 })
   await clock.advance(CALL_TIME_MS + 1)
   assert.equal(await Promise.race([waiting, Promise.resolve('it waits')]), 'it waits')
-  await clock.advance(replicaRpcLimits.computeQueueTimeoutMs.value)
-  assert.deepEqual(await waiting, { kind: 'full' })
+  await clock.advance(25_000)
+  assert.deepEqual(await waiting, { kind: 'late' })
   c.finish()
   assert.equal((await running).kind, 'responded')
   assert.deepEqual(c.ids(), ['1'])
+})
+
+test("a call that cannot finish in time yields to its caller's next one, but not to another caller", async () => {
+  const { clock, rpcThread, worker } = world()
+  const [a, c] = [rpcThread(), worker()]
+  const { signal } = neverAborted
+  const send = (id: number, client: number, timeoutMs: number) =>
+    a.offload(call(id), HEAD, { signal, client, timeoutMs })
+  const [, doomed] = [send(1, 1, 30_000), send(2, 1, 1_100), send(3, 1, 30_000), send(4, 2, 2_100)]
+  for (let i = 0; i < 2; i++) {
+    await clock.advance(1_000)
+    c.finish()
+  }
+  assert.deepEqual([await doomed, c.ids()], [{ kind: 'late' }, ['1', '3', '4']])
 })
 
 test('an aborted call is dequeued, or cancelled if it is running', async () => {
@@ -195,9 +211,8 @@ test('an unresponsive compute worker is killed', async () => {
 test('a full queue still accepts the next page of a started response', async () => {
   const { rpcThread, worker } = world()
   const [a, c] = [rpcThread(), worker()]
-  for (let i = 0; i < replicaRpcLimits.computeQueueMax.value; i++) void a.offload(call(i), HEAD, neverAborted)
+  for (let i = 0; i < QUEUE_LENGTH; i++) void a.offload(call(i), HEAD, new AbortController())
   const page = a.offload({ ...call(999, 'eth_getLogs'), paging: { from: {} as never } }, HEAD, neverAborted)
-  c.finish()
-  c.finish()
+  for (let i = 0; i < 3; i++) c.finish()
   assert.equal((await page).kind, 'responded')
 })

@@ -3,12 +3,13 @@
  * at a time.
  *
  * Scheduling is round-robin over callers, then over each caller's methods, and FIFO within a method, so that
- * a flood of calls cannot starve others. Queue length and wait time are bounded. A call whose worker exits is
+ * a flood of calls cannot starve others. A call waits until its deadline. A call whose worker exits is
  * retried once. A cancelled call is dequeued or signalled to stop, and a worker that overruns its deadline is
  * killed. A trace that misses state keeps its queue slot while the state is fetched, then runs again.
  */
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
+import { FairQueue } from '#lib/fairness/fair-queue.ts'
+import { Semaphore } from '#lib/semaphore.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Mailbox } from '#io/mailbox.ts'
@@ -27,8 +28,11 @@ import {
 import type { StateNeed, SuppliedState, StateSupplier } from '#replica/rpc/state-fetch/state-need.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
-const WAITING_MAX = replicaRpcLimits.computeQueueMax.value
-const WAIT_MS_MAX = replicaRpcLimits.computeQueueTimeoutMs.value
+const QUEUE_BYTES_MAX = replicaRpcLimits.computeQueueBytesMax.value
+/** The least that a queued call counts for, since its request waits in memory too. */
+export const JOB_BYTES_MIN = 16 * 1024
+/** Calls that have started to fetch state. Each may hold a block's witness until it ends. */
+const SUPPLIED_JOBS_MAX = 64
 /** Attempts for a call whose compute thread dies; then it fails with -32603. */
 const RUNS_MAX = 2
 /** Grace period after the EVM timeout before the thread is replaced. Precompiles cannot be interrupted. */
@@ -55,8 +59,11 @@ interface Job {
   readonly head: HeadContext
   readonly client: CallerKey
   readonly settle: (outcome: OffloadOutcome) => void
-  readonly isOf: (rpcThread: object, id?: number) => boolean
+  readonly bytes: number
+  readonly untilMs: number
   runs: number
+  startedMs: number
+  /** Set while the job holds a permit to fetch state. */
   supply?: StateSupplier | undefined
   supplied?: SuppliedState
   timer: Timer | undefined
@@ -87,7 +94,10 @@ class Scheduler implements ComputeQueue {
   readonly #metrics: ReturnType<typeof declareMetrics>
   readonly #waiting = new WaitingJobs()
   /** Counts each caller's jobs that are waiting or fetching state. */
-  readonly #quota = new FairShareQuota(WAITING_MAX)
+  readonly #quota = new Semaphore(QUEUE_BYTES_MAX, { fairShare: true })
+  readonly #supplyPermits = new Semaphore(SUPPLIED_JOBS_MAX, { fairShare: true })
+  /** How long the last call of each method ran. */
+  readonly #lastRunMs = new Map<string, number>()
   readonly #running = new Map<ComputeWorkerHandle, Job>()
   readonly #fetching = new Map<Job, AbortController>()
   readonly #idle = new Set<ComputeWorkerHandle>()
@@ -100,28 +110,46 @@ class Scheduler implements ComputeQueue {
   }
 
   addRpcThread(rpcThread: Mailbox<ComputeReply, ComputeRequest>): () => void {
+    const jobs = new Map<number, Job>()
     rpcThread.onMessage((request) => {
       const { id } = request
-      if (request.kind === 'cancel') return this.#cancel((job) => job.isOf(rpcThread, id))
-      const settle = (outcome: OffloadOutcome): void => rpcThread.post({ id, outcome }, buffersOf(outcome))
+      if (request.kind === 'cancel') {
+        const job = jobs.get(id)
+        jobs.delete(id)
+        return job && this.#cancel(job)
+      }
+      const settle = (outcome: OffloadOutcome): void => {
+        jobs.delete(id)
+        rpcThread.post({ id, outcome }, buffersOf(outcome))
+      }
+      const { call, head, client } = request
+      const bytes = Math.max(JOB_BYTES_MIN, call.requestText.length)
       // Rejecting a later page would truncate a response that has already started.
-      if (request.call.paging?.from === undefined && !this.#quota.admits(request.client)) {
+      if (call.paging?.from === undefined && !this.#quota.isAvailable(client, bytes)) {
         this.#metrics.calls.add(1, OUTCOME_LABELS.full)
         return settle({ kind: 'full' })
       }
-      this.#lastJob = (this.#lastJob + 1) % JOBS
-      this.#enqueue({
-        number: this.#lastJob,
-        call: request.call,
-        head: request.head,
+      const number = (this.#lastJob = (this.#lastJob + 1) % JOBS)
+      const untilMs = this.#deps.clock.nowMs() + request.timeoutMs
+      const job = {
+        number,
+        call,
+        head,
+        client,
         settle,
+        bytes,
+        untilMs,
         runs: 0,
+        startedMs: 0,
         timer: undefined,
-        client: request.client,
-        isOf: (thread, which = id) => thread === rpcThread && which === id,
-      })
+      }
+      jobs.set(id, job)
+      this.#enqueue(job)
     })
-    return () => this.#cancel((job) => job.isOf(rpcThread))
+    return () => {
+      for (const job of jobs.values()) this.#cancel(job)
+      jobs.clear()
+    }
   }
 
   addWorker(worker: ComputeWorkerHandle): () => void {
@@ -130,6 +158,7 @@ class Scheduler implements ComputeQueue {
       if (job?.number !== number) return
       this.#running.delete(worker)
       this.#idle.add(worker)
+      this.#lastRunMs.set(job.call.method, this.#deps.clock.nowMs() - job.startedMs)
       if (need === undefined || worker.cancelled.is(number)) this.#end(job, outcome)
       else void this.#fetchAndRequeue(job, need, outcome)
       this.#dispatch()
@@ -149,36 +178,58 @@ class Scheduler implements ComputeQueue {
 
   #end(job: Job, outcome: OffloadOutcome): void {
     job.timer?.cancel()
+    this.#closeSupply(job)
     this.#metrics.calls.add(1, OUTCOME_LABELS[outcome.kind])
     const usedClient = job.supply !== undefined && outcome.kind === 'responded'
     job.settle(usedClient ? { ...outcome, item: { ...outcome.item, usedClient } } : outcome)
   }
 
-  #dequeue(job: Job): void {
-    this.#waiting.remove(job)
-    this.#quota.release(job.client)
+  /** Returns false if the job was not waiting. */
+  #dequeue(job: Job): boolean {
+    if (!this.#waiting.remove(job)) return false
+    job.timer?.cancel()
+    this.#quota.release(job.client, job.bytes)
+    this.#metrics.queued.set(this.#waiting.size)
+    return true
   }
 
   #enqueue(job: Job): void {
-    this.#quota.acquire(job.client)
+    const { clock } = this.#deps
+    this.#quota.forceAcquire(job.client, job.bytes)
     this.#waiting.add(job)
-    job.timer = this.#deps.clock.after(WAIT_MS_MAX, () => {
-      this.#dequeue(job)
-      this.#end(job, { kind: 'full' })
-    })
+    if (Number.isFinite(job.untilMs))
+      job.timer = clock.after(Math.max(0, job.untilMs - clock.nowMs()), () => {
+        this.#dequeue(job)
+        this.#end(job, { kind: 'late' })
+      })
     this.#dispatch()
+  }
+
+  /**
+   * Dequeues the job whose turn it is. Under sustained overload a caller's oldest call is always about to time
+   * out, and running such calls would complete none. So one that is unlikely to finish yields to a later one.
+   */
+  #takeNext(): Job | undefined {
+    const [line, nowMs] = [this.#waiting.nextTurn(), this.#deps.clock.nowMs()]
+    for (const job of line ?? []) {
+      const isDoomed = job.untilMs - nowMs < 2 * (this.#lastRunMs.get(job.call.method) ?? 0)
+      const yields = isDoomed && line?.size !== 1
+      this.#dequeue(job)
+      if (!yields) return job
+      this.#end(job, { kind: 'late' })
+    }
+    return undefined
   }
 
   #dispatch(): void {
     const { clock, log, supply } = this.#deps
     for (const worker of this.#idle) {
-      const job = this.#waiting.nextTurn()
+      const job = this.#takeNext()
       if (job === undefined) break
-      this.#dequeue(job)
       this.#idle.delete(worker)
       this.#running.set(worker, job)
       job.runs++
-      job.timer?.cancel()
+      job.startedMs = clock.nowMs()
       job.timer = clock.after(this.#options.callTimeMaxMs + OVERRUN_MAX_MS, () => {
         log.warn('heavy call overran its timeout, terminating compute worker', { method: job.call.method })
         worker.kill()
@@ -192,11 +243,11 @@ class Scheduler implements ComputeQueue {
   async #fetchAndRequeue(job: Job, need: StateNeed, fallback: OffloadOutcome): Promise<void> {
     const controller = new AbortController()
     job.timer?.cancel()
-    job.supply ??= this.#deps.supply?.()
     this.#fetching.set(job, controller)
-    this.#quota.acquire(job.client)
+    this.#quota.forceAcquire(job.client, job.bytes)
+    job.supply ??= await this.#openSupply(job, controller.signal)
     const supplied = await job.supply?.(need, controller.signal)
-    this.#quota.release(job.client)
+    this.#quota.release(job.client, job.bytes)
     this.#fetching.delete(job)
     if (supplied === undefined || controller.signal.aborted) return this.#end(job, fallback)
     job.supplied = supplied
@@ -204,54 +255,73 @@ class Scheduler implements ComputeQueue {
     this.#enqueue(job)
   }
 
-  #cancel(which: (job: Job) => boolean): void {
-    for (const [job, controller] of this.#fetching) if (which(job)) controller.abort()
-    for (const job of this.#waiting.filter(which)) {
-      this.#dequeue(job)
-      job.timer?.cancel()
+  /** A supplier's timeout starts when it is created, so the wait for the permit does not use it up. */
+  async #openSupply({ client, untilMs }: Job, signal: AbortSignal): Promise<StateSupplier | undefined> {
+    const { supply, clock } = this.#deps
+    if (supply === undefined) return undefined
+    const deadline = Number.isFinite(untilMs) ? { clock, untilMs } : undefined
+    const outcome = await this.#supplyPermits.acquire({ caller: client, signal, deadline })
+    return outcome === 'acquired' ? supply() : undefined
+  }
+
+  #closeSupply(job: Job): void {
+    if (job.supply !== undefined) this.#supplyPermits.release(job.client)
+    job.supply = undefined
+  }
+
+  #cancel(job: Job): void {
+    this.#fetching.get(job)?.abort()
+    if (this.#dequeue(job)) {
+      this.#closeSupply(job)
       this.#metrics.calls.add(1, { outcome: 'cancelled' })
     }
     // A running job stops by itself once it sees its number in the flag.
-    for (const [worker, job] of this.#running) if (which(job)) worker.cancelled.set(job.number)
-    this.#metrics.queued.set(this.#waiting.size)
+    for (const [worker, running] of this.#running) if (running === job) worker.cancelled.set(job.number)
   }
 }
 
 /** The jobs that wait for a worker: round-robin over callers, then over a caller's methods, then FIFO. */
 class WaitingJobs {
-  /** The caller of the first job has the next turn. */
-  #jobs: Job[] = []
-  /** When each method had its last turn. */
-  readonly #turns = new Map<string, number>()
-  #lastTurn = 0
-
-  get size(): number {
-    return this.#jobs.length
-  }
+  size = 0
+  /** One line for each caller and method. No line is empty. */
+  readonly #lines = new Map<string, Line>()
+  readonly #turns = new FairQueue<Line>()
 
   add(job: Job): void {
-    this.#jobs.push(job)
+    const key = lineKey(job)
+    const line = this.#lines.get(key) ?? { client: job.client, jobs: new Set() }
+    if (line.jobs.size === 0) this.#turns.add(job.client, line)
+    this.#lines.set(key, line)
+    line.jobs.add(job)
+    this.size++
   }
 
-  remove(job: Job): void {
-    this.#jobs.splice(this.#jobs.indexOf(job), 1)
+  /** Returns false if the job is not waiting. */
+  remove(job: Job): boolean {
+    const key = lineKey(job)
+    const line = this.#lines.get(key)
+    if (line?.jobs.delete(job) !== true) return false
+    this.size--
+    if (line.jobs.size > 0) return true
+    this.#lines.delete(key)
+    return this.#turns.delete(job.client, line)
   }
 
-  filter(which: (job: Job) => boolean): Job[] {
-    return this.#jobs.filter(which)
+  /** Returns the jobs of the line whose turn it is, oldest first, and moves its caller and method to the back. */
+  nextTurn(): ReadonlySet<Job> | undefined {
+    const line = this.#turns.take()
+    if (line !== undefined) this.#turns.add(line.client, line)
+    return line?.jobs
   }
+}
 
-  /** Returns the job whose turn it is, without removing it, and moves its caller and method to the back. */
-  nextTurn(): Job | undefined {
-    const turnOf = ({ call }: Job): number => this.#turns.get(call.method) ?? 0
-    const [first] = this.#jobs
-    if (first === undefined) return undefined
-    const own = this.#jobs.filter(({ client }) => client === first.client)
-    const next = own.reduce((best, job) => (turnOf(job) < turnOf(best) ? job : best))
-    this.#jobs = [...this.#jobs.filter(({ client }) => client !== first.client), ...own]
-    this.#turns.set(next.call.method, ++this.#lastTurn)
-    return next
-  }
+interface Line {
+  readonly client: CallerKey
+  readonly jobs: Set<Job>
+}
+
+function lineKey({ client, call }: Job): string {
+  return `${client} ${call.method}`
 }
 
 const OUTCOME_LABELS = {
@@ -259,6 +329,7 @@ const OUTCOME_LABELS = {
   notHeld: { outcome: 'head_unavailable' },
   tooLow: { outcome: 'block_unavailable' },
   full: { outcome: 'queue_full' },
+  late: { outcome: 'timeout' },
   failed: { outcome: 'failed' },
 } as const
 
@@ -268,7 +339,15 @@ function declareMetrics(meter: Meter) {
       'drover_replica_heavy_calls_total',
       'Heavy calls: those offloaded to compute threads, by outcome.',
       {
-        outcome: ['completed', 'head_unavailable', 'block_unavailable', 'queue_full', 'failed', 'cancelled'],
+        outcome: [
+          'completed',
+          'head_unavailable',
+          'block_unavailable',
+          'queue_full',
+          'timeout',
+          'failed',
+          'cancelled',
+        ],
       },
     ),
     queued: meter.gauge(

@@ -15,7 +15,7 @@ import type { OffloadOutcome, ComputeRequest, ComputeReply, HeavyCall } from './
 export type Offload = (
   call: HeavyCall,
   head: HeadContext,
-  caller: { readonly signal: AbortSignal; readonly client?: CallerKey },
+  caller: { readonly signal: AbortSignal; readonly client?: CallerKey; readonly timeoutMs?: number },
 ) => Promise<OffloadOutcome>
 
 export function createOffload(queue: Mailbox<ComputeRequest, ComputeReply>, spools?: Spools): Offload {
@@ -26,7 +26,7 @@ export function createOffload(queue: Mailbox<ComputeRequest, ComputeReply>, spoo
     if (settle !== undefined) settle(outcome)
     else if ('spool' in outcome) spools?.drop(outcome.spool)
   })
-  return async (call, head, { signal, client }) => {
+  return async (call, head, { signal, client, timeoutMs = Number.POSITIVE_INFINITY }) => {
     if (signal.aborted) return { kind: 'failed' }
     const id = ++lastId
     const { promise, resolve } = Promise.withResolvers<OffloadOutcome>()
@@ -36,7 +36,7 @@ export function createOffload(queue: Mailbox<ComputeRequest, ComputeReply>, spoo
     }
     waiting.set(id, resolve)
     signal.addEventListener('abort', onAbort)
-    queue.post({ kind: 'run', id, call, head, client })
+    queue.post({ kind: 'run', id, call, head, client, timeoutMs })
     try {
       const outcome = await promise
       return 'spool' in outcome && spools

@@ -46,5 +46,6 @@ const REASONS = {
   tooLow: 'its block is no longer served',
   notHeld: 'its block was removed by a reorg',
   full: 'too many heavy calls are queued',
+  late: 'too many heavy calls are queued',
   failed: 'its next page failed',
 } as const satisfies Record<OffloadOutcome['kind'], string>

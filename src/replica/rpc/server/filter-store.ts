@@ -4,7 +4,7 @@
  */
 import { fromUtf8 } from '#lib/bytes.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
+import { Semaphore } from '#lib/semaphore.ts'
 import type { FilterRequest, FilterRecord, FilterStatus } from '#link/filter-records.ts'
 import type { LinkHandler } from '#link/server-deps.ts'
 import type { Clock } from '#io/clock.ts'
@@ -34,7 +34,7 @@ interface Entry {
 export function createFilterStore(clock: Clock): LinkHandler<undefined> {
   /** In order of expiry. */
   const filters = new Map<string, Entry>()
-  const quota = new FairShareQuota(BYTES_MAX)
+  const quota = new Semaphore(BYTES_MAX, { fairShare: true })
 
   const drop = (id: string): void => {
     const entry = filters.get(id)
@@ -44,7 +44,7 @@ export function createFilterStore(clock: Clock): LinkHandler<undefined> {
   const put = (id: string, entry: Omit<Entry, 'dueMs'>): void => {
     drop(id)
     filters.set(id, { ...entry, dueMs: clock.nowMs() + UNREAD_MS_MAX })
-    quota.acquire(entry.client, entry.bytes)
+    quota.forceAcquire(entry.client, entry.bytes)
   }
   const sweep = (): void => {
     for (const [id, { dueMs }] of filters) {
@@ -72,7 +72,8 @@ export function createFilterStore(clock: Clock): LinkHandler<undefined> {
       const isNewer = known === undefined || (known.record !== undefined && known.record.reads < record.reads)
       const newest = isNewer ? fresh : known
       // An existing filter is always updated, even if its new position needs a few more bytes.
-      if (known === undefined && !quota.admits(caller.client, newest.bytes)) return { kind: 'overloaded' }
+      if (known === undefined && !quota.isAvailable(caller.client, newest.bytes))
+        return { kind: 'overloaded' }
       put(id, { ...newest, client: (known ?? caller).client })
     }
     const status = request.request === 'keep' ? statusOf(id) : before

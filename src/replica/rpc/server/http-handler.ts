@@ -25,6 +25,8 @@ export interface ReplicaHttpDeps {
   readonly log: Logger
   /** Identifies the caller. If absent, all requests count as coming from one caller. */
   readonly clientOf?: (request: HttpRequest) => CallerKey
+  /** Returns the deadline of a request that has waited at the gate for this long. If absent, there is none. */
+  readonly deadlineOf?: (waitedMs?: number) => number
   /** Returns why the replica is not ready, or undefined if it is. */
   readonly notReadyReason: () => string | undefined
   readonly condition?: PublicCondition
@@ -37,18 +39,21 @@ export function createReplicaHttpHandler({
   rpcHandler,
   log,
   clientOf,
+  deadlineOf,
   notReadyReason,
   condition,
   metrics,
 }: ReplicaHttpDeps): HttpHandler {
   const renderResponse = createResponseRenderer(condition)
+  const contextOf = (request: HttpRequest, minBlock: number): RequestContext =>
+    new HttpRequestContext(request, {
+      minBlock,
+      client: clientOf?.(request),
+      untilMs: deadlineOf?.(request.waitedMs),
+    })
   const endpoints: Endpoints<HttpRequest> = {
     post: (request, minBlock) =>
-      post(request, new HttpRequestContext(request, minBlock, clientOf?.(request)), {
-        rpcHandler,
-        log,
-        renderResponse,
-      }),
+      post(request, contextOf(request, minBlock), { rpcHandler, log, renderResponse }),
     ready: () => readyResponse(notReadyReason(), condition?.()),
     metrics,
   }
@@ -82,10 +87,15 @@ function post(
 class HttpRequestContext implements RequestContext {
   readonly minBlock: number
   readonly client: CallerKey
+  readonly untilMs: number | undefined
   readonly #request: HttpRequest
 
-  constructor(request: HttpRequest, minBlock: number, client: CallerKey) {
+  constructor(
+    request: HttpRequest,
+    { minBlock, client, untilMs }: Pick<HttpRequestContext, 'minBlock' | 'client' | 'untilMs'>,
+  ) {
     this.client = client
+    this.untilMs = untilMs
     this.#request = request
     this.minBlock = minBlock
   }

@@ -59,6 +59,7 @@ export interface RpcServiceOptions extends RpcHandlerOptions {
   readonly bodyBytesMax: number
   /** Limit on one caller's concurrent requests on this thread. */
   readonly callerRequestsMax: number
+  readonly requestTimeMaxMs: number
   readonly trustedProxies?: readonly string[]
 }
 
@@ -117,7 +118,7 @@ export async function startRpcService(
 ): Promise<RpcService> {
   const { sharedStatus } = deps
   const isShort = (): boolean => deps.memory?.isShort() === true
-  const { rejected, responsesAborted } = declareMetrics(deps.meter)
+  const { delayed, responsesAborted } = declareMetrics(deps.meter)
   const applier = new ApplierClient(deps.applier, {
     // With `--serve verified`, a head is reported only once it is proven, regardless of fork choice.
     reportsDecided: options.serve === 'eager',
@@ -148,8 +149,13 @@ export async function startRpcService(
     offload: deps.compute && createOffload(deps.compute, deps.spools),
     isShort,
   })
-  const gate = createGate(options, { isShort, onRejected: (reason) => rejected.add(1, { reason }) })
-  const sockets = createWebSocketHandler({ ...deps, rpcHandler, gate }, scope)
+  const gate = createGate(options, {
+    clock: deps.clock,
+    isShort,
+    onWait: (reason) => delayed.add(1, { reason }),
+  })
+  const deadlineOf = (waitedMs = 0): number => deps.clock.nowMs() + options.requestTimeMaxMs - waitedMs
+  const sockets = createWebSocketHandler({ ...deps, rpcHandler, gate, deadlineOf }, scope)
   scope.spawn('open the link', async (signal) => {
     await orAborted(applier.opened, signal)
     if (signal.aborted) return
@@ -168,6 +174,7 @@ export async function startRpcService(
       rpcHandler,
       log: deps.log,
       clientOf: gate.clientOf,
+      deadlineOf,
       condition: sharedStatus.shownCondition,
       notReadyReason: () => replicaNotReadyReason(sharedStatus, { draining, opened: store !== undefined }),
       metrics: deps.renderMetrics,
@@ -187,16 +194,16 @@ export async function startRpcService(
 }
 
 function declareMetrics(meter: Meter) {
-  const rejected = meter.counter(
-    'drover_replica_requests_rejected_total',
-    'Rejected requests: those that exceeded a resource limit before they were processed, by reason.',
+  const delayed = meter.counter(
+    'drover_replica_requests_delayed_total',
+    'Delayed requests: those that had to wait at a resource limit before they were processed, by reason.',
     { reason: ['memory', 'caller_limit', 'body_limit'] },
   )
   const responsesAborted = meter.counter(
     'drover_replica_responses_aborted_total',
     'Aborted responses: streamed responses that failed before they were complete.',
   )
-  return { rejected, responsesAborted }
+  return { delayed, responsesAborted }
 }
 
 /** Returns a store that delegates reads to `requireStore()`, so that it can exist before the real one. */

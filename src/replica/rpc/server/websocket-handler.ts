@@ -24,6 +24,8 @@ import { responseTexts } from './http-handler.ts'
 export interface WebSocketHandlerDeps {
   readonly rpcHandler: RpcHandler
   readonly gate: RpcGate
+  /** Returns the deadline of a request that has waited at the gate for this long. */
+  readonly deadlineOf: (waitedMs?: number) => number
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -37,7 +39,7 @@ export interface WebSocketHandler {
 }
 
 export function createWebSocketHandler(
-  { rpcHandler, gate, clock, random, log, meter }: WebSocketHandlerDeps,
+  { rpcHandler, gate, deadlineOf, clock, random, log, meter }: WebSocketHandlerDeps,
   scope: Scope,
 ): WebSocketHandler {
   const metrics = createEventMetrics(meter)
@@ -45,17 +47,18 @@ export function createWebSocketHandler(
     body: Uint8Array,
     signal: AbortSignal,
     client?: CallerKey,
+    waitedMs?: number,
   ): Promise<RpcResponse | undefined> => {
     try {
-      const response = await rpcHandler.handle(body, { signal, client })
+      const response = await rpcHandler.handle(body, { signal, client, untilMs: deadlineOf(waitedMs) })
       return 'kind' in response ? undefined : response
     } catch (error) {
       if (!signal.aborted) log.error('a request failed', { error: messageOf(error), code: faultCode(error) })
       return undefined
     }
   }
-  const response: BodyHandler = async (body, { signal, client }) => {
-    const responded = await request(body, signal, client)
+  const response: BodyHandler = async (body, { signal, client, waitedMs }) => {
+    const responded = await request(body, signal, client, waitedMs)
     if (responded === undefined) return { error: { code: CODE.internal, message: 'internal error' } }
     return { jsons: responseTexts(responded), free: responded.free }
   }

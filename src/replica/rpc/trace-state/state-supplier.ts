@@ -4,6 +4,7 @@
  * block share one witness.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
+import { Semaphore } from '#lib/semaphore.ts'
 import type { Clock } from '#io/clock.ts'
 import type { ExecutionClientRpc, StateFetcher } from '#replica/rpc/state-fetch/state-fetcher.ts'
 import {
@@ -36,7 +37,7 @@ export interface SupplierDeps {
  */
 export function createStateSupplierFactory(deps: SupplierDeps): () => StateSupplier {
   const handleNeed = createNeedHandler(deps)
-  const limit = createLimiter()
+  const fetches = new Semaphore(CONCURRENT_FETCHES_MAX) // the compute queue bounds how many wait
   return () => {
     const untilMs = deps.clock.nowMs() + TIME_MAX_MS
     let rounds = 0
@@ -46,26 +47,15 @@ export function createStateSupplierFactory(deps: SupplierDeps): () => StateSuppl
       if (need.of !== subject) [subject, rounds, responses] = [need.of, 0, new Map()]
       if ((need.kind === 'keys' || need.kind === 'responses') && ++rounds > FETCH_ROUNDS_MAX) return undefined
       const isWanted = (): boolean => !signal.aborted && deps.clock.nowMs() <= untilMs
-      // Always store proven state, so that the next attempt gets further.
-      const supplied = await limit(async () =>
-        need.kind === 'keep' || isWanted() ? handleNeed(need, isWanted, responses) : undefined,
-      )
-      return supplied && { ...supplied, of: need.of, ...(need.progress && { progress: need.progress }) }
-    }
-  }
-}
-
-/** Creates a FIFO concurrency limiter. The compute queue bounds how many tasks can wait. */
-function createLimiter() {
-  const waiting: (() => void)[] = []
-  let tasks = 0
-  return async <T>(task: () => Promise<T>): Promise<T> => {
-    if (++tasks > CONCURRENT_FETCHES_MAX) await new Promise<void>((resolve) => waiting.push(resolve))
-    try {
-      return await task()
-    } finally {
-      tasks--
-      waiting.shift()?.()
+      await fetches.acquire()
+      try {
+        // Always store proven state, so that the next attempt gets further.
+        if (need.kind !== 'keep' && !isWanted()) return undefined
+        const supplied = await handleNeed(need, isWanted, responses)
+        return supplied && { ...supplied, of: need.of, ...(need.progress && { progress: need.progress }) }
+      } finally {
+        fetches.release()
+      }
     }
   }
 }

@@ -276,7 +276,7 @@ test('resume limits the number of missed blocks', async () => {
   assert.equal(await resume('b'), 'unknown')
 })
 
-test('resume limits concurrent replays, and one caller cannot take the whole quota', async () => {
+test('resume queues replays over the limit, and drops a queued one that is closed', async () => {
   const scope = openScope('test')
   const block = (number: number): BlockRef => ({
     number,
@@ -296,11 +296,12 @@ test('resume limits concurrent replays, and one caller cannot take the whole quo
   const resume = (_: unknown, i: number) =>
     gateway.resume(String(i), LOGS, { notify() {}, onLost: assert.fail }, cursor)
   const flood = Promise.all(Array.from({ length: most + 3 }, resume))
+  gateway.close(String(most))
   assert.equal(
     await gateway.resume('other', LOGS, { notify() {}, onLost: assert.fail, client: 2 }, cursor),
     'resumed',
   )
-  assert.equal((await flood).filter((outcome) => outcome === 'resumed').length, most * 0.8)
+  assert.equal((await flood).filter((outcome) => outcome === 'resumed').length, most + 2)
   assert.equal(await resume(0, most), 'resumed')
   await scope.close()
 })

@@ -15,6 +15,7 @@ import { createChainEvents } from '#rpc/subscriptions/chain-events.ts'
 import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
 import { HELD_BYTES_MAX } from './socket-subscriptions.ts'
 import { createEventMetrics } from '#rpc/subscriptions/metrics.ts'
+import { WINDOW_INITIAL } from './inbox.ts'
 import { sessionDeps, SocketSession } from './socket-session.ts'
 import { createTestSocket, UPGRADE } from '#rpc/subscriptions/testing/test-socket.ts'
 
@@ -53,8 +54,8 @@ function rig({ response = echo, callerRequestsMax = 10_000, extraData = '0x' } =
     scope,
   )
   const gate = createGate(
-    { callerRequestsMax, bodyBytesMax: 1_000 },
-    { isShort: () => false, onRejected() {} },
+    { callerRequestsMax, bodyBytesMax: 1_000, requestTimeMaxMs: 30_000 },
+    { clock, isShort: () => false, onWait() {} },
   )
   const deps = { handle: response, events, gate, clock, random: createPrng('ids'), log: silent, metrics }
   const shared = sessionDeps(deps)
@@ -295,7 +296,7 @@ test('SocketSession loses no event while a slow batch delays the id of its subsc
 })
 
 test('SocketSession still responds to an invalid call when over a limit', async () => {
-  const { open, scope } = rig({ response: () => new Promise(() => {}), callerRequestsMax: 1 })
+  const { open, scope } = rig({ response: () => new Promise(() => {}), callerRequestsMax: 2 })
   const socket = open()
   socket.emitMessage(call(1, 'slow'))
   socket.emitMessage({ jsonrpc: '2.0', id: 2 })
@@ -306,36 +307,87 @@ test('SocketSession still responds to an invalid call when over a limit', async 
   await scope.close()
 })
 
-test('SocketSession rejects each call with its own id when over a limit', async () => {
-  const { open, scope } = rig({ response: () => new Promise(() => {}), callerRequestsMax: 1 })
+test('SocketSession times out each call with its own id after waiting at a limit', async () => {
+  const { open, clock, scope } = rig({ response: () => new Promise(() => {}), callerRequestsMax: 1 })
   const socket = open()
   socket.emitMessage(call(1, 'slow'))
   socket.emitMessage([call(2, 'a'), call(3, 'b')])
-  await settle()
+  await clock.advance(29_999)
+  assert.equal(socket.received.length, 0)
+  await clock.advance(1)
   assert.deepEqual(
     (socket.received[0] as { id: number; error: { code: number } }[]).map(({ id, error }) => [
       id,
       error.code,
     ]),
     [
-      [2, -32005],
-      [3, -32005],
+      [2, -32002],
+      [3, -32002],
     ],
   )
   await scope.close()
 })
 
-test('SocketSession limits the subscriptions per connection', async () => {
-  const { open, scope } = rig()
+/** Sends a burst of calls that each take this long, and returns how many of the second half ran at once. */
+async function concurrencyOf(
+  delayMs: number,
+  resultBytes: number,
+  callerRequestsMax: number,
+): Promise<number> {
+  const text = resultText('1', `"${'x'.repeat(resultBytes)}"`)
+  const started: unknown[] = []
+  let [running, most] = [0, 0]
+  const { open, clock, scope } = rig({
+    callerRequestsMax,
+    async response(body) {
+      running++
+      if (started.push(JSON.parse(fromUtf8(body)).id) > 200) most = Math.max(most, running)
+      await clock.sleep(delayMs)
+      running--
+      return { jsons: [text] }
+    },
+  })
+  const socket = Object.assign(open(), { send() {} })
+  const ids = Array.from({ length: 400 }, (_, id) => id)
+  for (const id of ids) socket.emitMessage(call(id, 'a'))
+  socket.drain()
+  await clock.advance(30 * delayMs)
+  assert.deepEqual([started, running, socket.closed.length], [ids, 0, 1])
+  await scope.close()
+  return most
+}
+
+test("SocketSession runs a burst in order, within the caller's limit and a window for large responses", async () => {
+  assert.equal(await concurrencyOf(100, 10, 100), 100)
+  assert.equal(await concurrencyOf(100, 1024 * 1024, 100), 32)
+})
+
+test('SocketSession opens its window if all calls in it are waiting', async () => {
+  const { open, clock, scope } = rig({
+    response: (body, caller) =>
+      fromUtf8(body).includes('slow') ? new Promise(() => {}) : echo(body, caller),
+  })
   const socket = open()
-  const max = subscriptionLimits.subscriptionsMax.value
-  for (let i = 0; i <= max; i++) socket.emitMessage(call(i, 'eth_subscribe', 'syncing'))
-  await settle()
-  assert.match(
-    JSON.stringify(socket.received),
-    /"id":4096,"error":{"code":-32005,"message":"too many subscriptions/,
+  for (let id = 0; id < WINDOW_INITIAL; id++) socket.emitMessage(call(id, 'slow'))
+  socket.emitMessage(call(999, 'a'))
+  await clock.advance(1_100)
+  assert.deepEqual(socket.received, [{ jsonrpc: '2.0', id: 999, result: 'a' }])
+  await scope.close()
+})
+
+test('SocketSession frees the place of a waiting message when its connection is lost', async () => {
+  const { open, clock, scope } = rig({
+    response: (body, caller) => clock.sleep(100).then(() => echo(body, caller)),
+    callerRequestsMax: 1,
+  })
+  const sockets = [open(), open(), open()]
+  for (const socket of sockets) socket.emitMessage(call(1, 'a'))
+  sockets[1]?.disconnect()
+  await clock.advance(200)
+  assert.deepEqual(
+    sockets.map(({ received }) => received.length),
+    [1, 0, 1],
   )
-  assert.equal(socket.received.filter((one) => 'result' in (one as object)).length, max)
   await scope.close()
 })
 
@@ -348,6 +400,7 @@ test("SocketSession counts long criteria towards the caller's quota until it uns
   )
   const [first, second] = [open(), open()]
   for (let i = 0; i < fitting; i++) first.emitMessage(wide)
+  await settle()
   second.emitMessage(wide)
   await settle()
   assert.equal(first.received.filter((one) => 'result' in (one as object)).length, fitting)

@@ -2,20 +2,20 @@
  * JSON-RPC session on one WebSocket.
  *
  * A message is handled like an HTTP body, with the same limits and errors, and may also subscribe. Messages
- * are processed concurrently. Notifications and long responses are produced at the caller's pace, so that
+ * are processed concurrently, as far as `inbox.ts` allows. Notifications and long responses are produced at the caller's pace, so that
  * little waits in the socket.
  */
 import type { Burst } from '#chain/block/head-context.ts'
 import { type ByteParts, sizeOf } from '#lib/bytes.ts'
-import { FairShareQuota } from '#lib/fairness/fair-share-quota.ts'
+import { Semaphore } from '#lib/semaphore.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { ServedWebSocket, WebSocketServer } from '#io/net/web-socket.ts'
 import type { Random } from '#io/random.ts'
 import { type Body, type Call, readBody } from '#rpc/envelope.ts'
-import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
-import type { MessageGate, RpcGate } from '#rpc/gate.ts'
+import { CODE, errorText, type RpcError, TIMED_OUT } from '#rpc/errors.ts'
+import type { GateEntry, MessageGate, RpcGate } from '#rpc/gate.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import type { WatchSyncStatus } from '#rpc/sync-status.ts'
 import {
@@ -30,6 +30,7 @@ import type { Backpressure } from '#rpc/subscriptions/broadcast.ts'
 import type { ChainEvents } from '#rpc/subscriptions/chain-events.ts'
 import type { CloseReason, EventMetrics } from '#rpc/subscriptions/metrics.ts'
 import type { PendingEvents } from '#rpc/subscriptions/pending-events.ts'
+import { Inbox } from './inbox.ts'
 import { runMessage } from './message-order.ts'
 import { SocketSubscriptions } from './socket-subscriptions.ts'
 
@@ -80,7 +81,7 @@ export interface SocketDeps {
 }
 
 interface SessionDeps extends SocketDeps {
-  readonly bufferQuota: FairShareQuota
+  readonly bufferQuota: Semaphore
   readonly together: WebSocketServer['batchWrites']
   /** Sessions that queued notifications in this event loop turn. */
   readonly notified: SocketSession[]
@@ -91,7 +92,12 @@ export function sessionDeps(
   deps: SocketDeps,
   together: SessionDeps['together'] = (run) => run(),
 ): SessionDeps {
-  return { ...deps, together, bufferQuota: new FairShareQuota(BUFFERED_BYTES_MAX), notified: [] }
+  return {
+    ...deps,
+    together,
+    bufferQuota: new Semaphore(BUFFERED_BYTES_MAX, { fairShare: true }),
+    notified: [],
+  }
 }
 
 type Calls = Extract<Body, { kind: 'calls' }>
@@ -101,12 +107,12 @@ export class SocketSession {
   readonly #gate: MessageGate
   readonly #deps: SessionDeps
   readonly #subscriptions: SocketSubscriptions
+  readonly #inbox: Inbox
   readonly #disconnected = new AbortController()
   /** The `sent` callbacks of responses that the operating system may not have accepted yet. */
   #sent: (() => void)[] = []
   /** Shared by the messages that arrive in this turn. */
   #burst: Burst | undefined
-  #inFlight = 0
   #isDraining = false
   #isClosed = false
   /** Bytes of notifications since the caller last accepted everything. */
@@ -135,8 +141,17 @@ export class SocketSession {
         notify: (notification) => this.#send(notification),
       },
     })
+    this.#inbox = new Inbox({
+      socket,
+      gate,
+      clock: deps.clock,
+      signal: this.#disconnected.signal,
+      handle: (message, entry) => this.#onMessage(message, entry ?? TIMED_OUT),
+      onIdle: () => this.#endIfDrained(),
+    })
     socket.onMessage((bytes) => {
-      if (!this.#isClosed) void this.#onMessage(bytes)
+      if (!this.#isDraining) this.#inbox.add(bytes)
+      else if (!this.#isClosed) void this.#onMessage(bytes, retryError('shutting_down'))
     })
     socket.onDraining(() => {
       this.#isDraining = true
@@ -144,42 +159,37 @@ export class SocketSession {
     })
     socket.onLost(() => {
       this.#isClosed = true
+      this.#inbox.close()
       this.#disconnected.abort('connection lost')
       this.#subscriptions.closeAll()
       onClose()
     })
   }
 
-  async #onMessage(message: Uint8Array): Promise<void> {
-    this.#confirm()
-    const bytes = this.#deps.rewrite?.(message) ?? message
-    const body = readBody(bytes)
-    if (body.kind === 'rejected') {
-      this.#send([body.json])
-      if (body.json === PARSE_ERROR) this.#close('malformed')
-      return
-    }
-    const rejection = this.#isDraining ? retryError('shutting_down') : this.#gate.enter(bytes.length)
-    if (rejection !== undefined)
-      return this.#send(asMessage(rejectionTexts(body.items, rejection), body.batch))
-    this.#inFlight++
+  /** Handles a message, or fails its calls with an error. Returns the size of the response. */
+  async #onMessage(message: Uint8Array, entry: GateEntry | RpcError): Promise<number> {
     try {
-      await this.#handle(body, bytes)
+      this.#confirm()
+      const bytes = this.#deps.rewrite?.(message) ?? message
+      const body = readBody(bytes)
+      if (body.kind === 'rejected') {
+        this.#send([body.json])
+        if (body.json === PARSE_ERROR) this.#close('malformed')
+      } else if ('code' in entry) this.#send(asMessage(rejectionTexts(body.items, entry), body.batch))
+      else return await this.#handle(body, bytes, entry)
     } catch (error) {
       this.#deps.log.error('a request over a WebSocket failed', {
         error: messageOf(error),
         code: faultCode(error),
       })
       this.#close('failed') // otherwise the caller would wait for a response forever
-    } finally {
-      this.#inFlight--
-      this.#gate.left(bytes.length)
-      this.#endIfDrained()
     }
+    return 0
   }
 
-  async #handle({ batch, items }: Calls, bytes: Uint8Array): Promise<void> {
+  async #handle({ batch, items }: Calls, bytes: Uint8Array, { waitedMs }: GateEntry): Promise<number> {
     const caller = {
+      waitedMs,
       signal: this.#disconnected.signal,
       client: this.#gate.client,
       burst: this.#currentBurst(),
@@ -199,7 +209,8 @@ export class SocketSession {
       if (mine !== undefined) return mine.json === undefined ? [] : [[mine.json]]
       return item.kind === 'call' && item.call.notification ? [] : texts.splice(0, 1)
     })
-    this.#send(asMessage(joined, batch))
+    const message = asMessage(joined, batch)
+    this.#send(message)
     const flushed = this.#socket.flushed()
     for (const notification of this.#subscriptions.release(newIds)) void this.#notify(notification)
     if (sent !== undefined) this.#sent.push(sent)
@@ -207,6 +218,7 @@ export class SocketSession {
     if (flushed !== undefined && (release !== undefined || this.#socket.unreadBytes() > UNREAD_BYTES_MAX))
       await flushed
     release?.()
+    return 'next' in message ? Number.POSITIVE_INFINITY : sizeOf(message)
   }
 
   /**
@@ -215,17 +227,19 @@ export class SocketSession {
    */
   async #requestFor(call: Call, signal: AbortSignal): Promise<ByteParts> {
     const body = bodyOf([call], false)
-    const error = this.#deps.charge?.(body) ?? this.#gate.enter(body.length)
+    const error = this.#deps.charge?.(body)
     if (error !== undefined) return [errorText(call.idText, error)]
+    const entry = await this.#gate.enter(body.length, signal)
+    if (entry === undefined) return [errorText(call.idText, TIMED_OUT)]
     try {
-      const caller = { signal, client: this.#gate.client }
+      const caller = { signal, client: this.#gate.client, waitedMs: entry.waitedMs }
       const response = await this.#deps.handle(body, caller)
       const context = { ...caller, quota: this.#deps.bufferQuota, isWhole: true }
       const { texts, release } = await textsOf(response, [call], context)
       release?.()
       return asMessage(texts, false) as ByteParts
     } finally {
-      this.#gate.left(body.length)
+      entry.leave()
     }
   }
 
@@ -286,12 +300,13 @@ export class SocketSession {
   }
 
   #endIfDrained(): void {
-    if (this.#isDraining && this.#inFlight === 0) this.#close('draining')
+    if (this.#isDraining && this.#inbox.isIdle) this.#close('draining')
   }
 
   #close(reason: CloseReason): void {
     if (this.#isClosed) return
     this.#isClosed = true
+    this.#inbox.close()
     this.#writeUnsent()
     this.#deps.metrics.disconnects.add(1, { reason })
     this.#subscriptions.closeAll()

@@ -34,7 +34,6 @@ import {
 } from '#rpc/subscriptions/trace/trace-chain.ts'
 import { retryFailure } from '#rpc/retry-reasons.ts'
 
-const SUBSCRIPTIONS_MAX = subscriptionLimits.subscriptionsMax.value
 /** Notifications held until eth_subscribe has responded; above it, further events wait in their queue. */
 export const HELD_BYTES_MAX = 1024 * 1024
 const TRACE_CHAINS_MAX = subscriptionLimits.traceChainsMax.value
@@ -152,8 +151,6 @@ export class SocketSubscriptions {
   }
 
   #checkLimits(request: SubscriptionRequest | TraceChainRequest): void {
-    if (this.#open.size >= SUBSCRIPTIONS_MAX)
-      throw retryFailure('subscription_limit', `max ${SUBSCRIPTIONS_MAX} on a connection`)
     if (request.kind === 'traceChain' && this.#tracing.size >= TRACE_CHAINS_MAX)
       throw retryFailure(
         'subscription_limit',

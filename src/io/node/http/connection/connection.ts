@@ -5,7 +5,8 @@
  * The socket of a pipelining client is paused while its requests wait, so the client cannot queue unbounded
  * work. Responses that are ready together are sent in one write. After a rejection the connection reads and
  * discards input for a while (lingering close), because a reset could destroy the error response before the
- * client reads it. A connection that starts with the preface of HTTP/2 counts as upgraded.
+ * client reads it. While the gate makes a request wait, the connection is in the phase `waiting`, and then
+ * continues with its body. A connection that starts with the preface of HTTP/2 counts as upgraded.
  *
  *   head ──▶ body ──▶ handling ───▶ head …          ended ──▶ closed
  *     │        │          ├───────▶ upgraded ─────────▶│
@@ -24,7 +25,13 @@ import {
   RequestReader,
 } from '#io/node/http/message/request-reader.ts'
 import type { BatchedConnection } from '#io/node/http/message/request-batcher.ts'
-import { type HttpResponse, type HttpUpgrade, isStream, type BufferedBody } from '#io/net/http.ts'
+import {
+  type GateWait,
+  type HttpResponse,
+  type HttpUpgrade,
+  isStream,
+  type BufferedBody,
+} from '#io/net/http.ts'
 import type { StreamPump } from '#io/net/stream-pump.ts'
 import { UpgradedConnection } from '#io/net/upgraded-connection.ts'
 import type { SocketOwner, UpgradedSocket } from '#io/net/upgraded-socket.ts'
@@ -38,7 +45,7 @@ import { ResponseSender } from './response-sender.ts'
 import { discardResponse, sendStreamed } from './streamed-response.ts'
 import { upgradedSocket, upgradeHead } from './upgrade.ts'
 
-type Phase = 'head' | 'body' | 'handling' | 'upgraded' | 'ended' | 'closed'
+type Phase = 'head' | 'waiting' | 'body' | 'handling' | 'upgraded' | 'ended' | 'closed'
 
 /** Larger reads are processed immediately, because bytes that wait for a batch are not counted as held. */
 const TURN_BYTES_MAX = 4_096
@@ -108,7 +115,11 @@ export class HttpConnection implements BatchedConnection {
   }
   /** The time of the last bytes from the client, or Infinity while a request is being handled. */
   get idleSinceMs(): number {
-    return this.#phase === 'handling' || this.#http2?.isBusy ? Number.POSITIVE_INFINITY : this.#lastReadMs
+    return this.#isClientWaiting || this.#http2?.isBusy ? Number.POSITIVE_INFINITY : this.#lastReadMs
+  }
+  /** True while it is the server's turn. */
+  get #isClientWaiting(): boolean {
+    return this.#phase === 'handling' || this.#phase === 'waiting'
   }
   /** True if no request has started and the client has read its responses. */
   get idle(): boolean {
@@ -180,7 +191,7 @@ export class HttpConnection implements BatchedConnection {
     if (this.#phase === 'upgraded') return this.#upgraded?.receive(viewOf(bytes))
     if (this.#droppedRest) return this.#ahead.count()
     this.#reader.add(bytes)
-    if (this.#phase === 'handling' || this.#outbox.blocked) this.#ahead.keep('response')
+    if (this.#isClientWaiting || this.#outbox.blocked) this.#ahead.keep('response')
     else if (this.#reader.unparsedBytes > TURN_BYTES_MAX) this.#pump()
     else this.#host.batcher.add(this)
   }
@@ -199,9 +210,11 @@ export class HttpConnection implements BatchedConnection {
   }
 
   send(): void {
-    this.#ahead.keep(this.#phase === 'handling' || this.#outbox.blocked ? 'response' : 'moreBytes')
+    this.#ahead.keep(this.#isClientWaiting || this.#outbox.blocked ? 'response' : 'moreBytes')
     if (this.#phase === 'closed' || this.#phase === 'ended') return
     if (this.#phase === 'handling') this.#outbox.flushSoon()
+    else if (this.#phase === 'waiting')
+      this.#flush() // earlier responses may hold the slots that it waits for
     else this.#settle()
   }
 
@@ -216,7 +229,19 @@ export class HttpConnection implements BatchedConnection {
       )
     if (taken === 'head') this.#phase = 'body'
     if (taken === 'body') this.#dispatch(this.#intake.request as Request)
+    if (typeof taken === 'object') this.#wait(taken)
     return taken !== 'nothing'
+  }
+
+  #wait(wait: GateWait): void {
+    this.#phase = 'waiting'
+    this.#deadline.clear()
+    void wait.then((result) => {
+      if (this.#phase !== 'waiting') return
+      if (!this.#intake.endWait(result)) return void this.#endUnread()
+      this.#phase = 'body'
+      this.#pump()
+    })
   }
 
   #dispatch(request: Request): void {
@@ -335,7 +360,7 @@ export class HttpConnection implements BatchedConnection {
    * produce more.
    */
   #onAllSent(): void {
-    if (this.#phase === 'handling' || this.#phase === 'upgraded') this.#deadline.clear()
+    if (this.#isClientWaiting || this.#phase === 'upgraded') this.#deadline.clear()
     this.#releaseGate()
   }
 
@@ -356,7 +381,7 @@ export class HttpConnection implements BatchedConnection {
     if (this.#phase === 'ended') {
       this.#deadline.forClose()
       this.#socket.end()
-    } else if (this.#phase === 'handling') this.#deadline.clear()
+    } else if (this.#isClientWaiting) this.#deadline.clear()
     else this.#pump()
   }
 
@@ -365,7 +390,7 @@ export class HttpConnection implements BatchedConnection {
     this.#isHalfClosed = true
     // A half-closed connection looks like a closed one. As with node:http, a client must keep its side open
     // while it waits for a response.
-    if (this.#phase === 'handling') this.cut()
+    if (this.#isClientWaiting) this.cut()
     else if (!this.#outbox.blocked) this.end()
   }
 

@@ -5,7 +5,7 @@
 import { Request } from '#io/node/http/message/request.ts'
 import type { RequestHead } from '#io/node/http/message/request-head.ts'
 import { Rejection, type RequestReader } from '#io/node/http/message/request-reader.ts'
-import type { HttpResponse, BufferedBody, HttpGate } from '#io/net/http.ts'
+import type { HttpResponse, BufferedBody, GateWait, HttpGate } from '#io/net/http.ts'
 import type { ResponseWriter } from './response-writer.ts'
 import type { Deadline } from './deadline.ts'
 import type { ConnectionHost } from './host.ts'
@@ -15,9 +15,9 @@ const CONTINUE = 'HTTP/1.1 100 Continue\r\n\r\n'
 
 /**
  * `nothing`: more bytes are needed. `skipped`: the next request may follow. `rejected`: the connection must
- * end. `http2`: the client has chosen that protocol.
+ * end. `http2`: the client has chosen that protocol. A wait: pass its result to `endWait`.
  */
-type IntakeStep = 'head' | 'body' | 'nothing' | 'skipped' | 'rejected' | 'http2'
+type IntakeStep = 'head' | 'body' | 'nothing' | 'skipped' | 'rejected' | 'http2' | GateWait
 
 interface IntakeDeps {
   readonly host: ConnectionHost
@@ -35,6 +35,8 @@ export class RequestIntake {
   readonly #deps: IntakeDeps
   readonly #admitted: AdmittedRequests
   #onFirstRequest: (() => void) | undefined
+  /** A chunked body that was complete when the gate made it wait. */
+  #waitingBody: Uint8Array | undefined
 
   constructor(client: { readonly remote: string }, onFirstRequest: () => void, deps: IntakeDeps) {
     this.#client = client
@@ -44,7 +46,7 @@ export class RequestIntake {
   }
 
   takeHead(): IntakeStep {
-    const { reader, deadline, outbox } = this.#deps
+    const { reader, deadline } = this.#deps
     const wasInHead = reader.isInHead
     const head = reader.takeHead()
     if (head === undefined) {
@@ -56,26 +58,50 @@ export class RequestIntake {
     if (head instanceof Rejection) return this.#reject(head)
     const request = new Request(head, this.#client)
     const gateResponse = this.#admitted.enter(request)
-    if (gateResponse !== undefined) return this.#rejectAtGate(head, gateResponse)
+    if (gateResponse !== undefined && !(gateResponse instanceof Promise))
+      return this.#rejectAtGate(head, gateResponse)
     this.#onFirstRequest?.()
     this.#onFirstRequest = undefined
     this.request = request
     this.head = head
-    if (reader.hasBody(head)) return 'head'
-    deadline.forBody()
-    if (head.expectsContinue && reader.unparsedBytes === 0) outbox.putText(CONTINUE)
+    if (gateResponse !== undefined) return gateResponse
+    if (!reader.hasBody(head)) this.#expectBody(head)
     return 'head'
+  }
+
+  /** Applies the result of a wait at the gate. Returns false if the connection must end. */
+  endWait(result: Awaited<GateWait>): boolean {
+    const head = this.head as RequestHead
+    if (typeof result !== 'number') {
+      this.#deps.writer.put(result, head, false)
+      return false
+    }
+    ;(this.request as Request).waitedMs = result
+    this.#expectBody(head)
+    return true
+  }
+
+  #expectBody(head: RequestHead): void {
+    const { reader, deadline, outbox } = this.#deps
+    const hasStarted = reader.unparsedBytes > 0 || reader.bodyBytes > 0 || this.#waitingBody !== undefined
+    deadline.forBody()
+    if (head.expectsContinue && !hasStarted) outbox.putText(CONTINUE)
   }
 
   takeBody(): IntakeStep {
     const { reader, writer } = this.#deps
     const request = this.request as Request
     const head = this.head as RequestHead
-    const body = reader.takeBody(head)
+    const body = this.#waitingBody ?? reader.takeBody(head)
+    this.#waitingBody = undefined
     if (body instanceof Rejection) return this.#reject(body)
     const gateResponse = head.chunked
       ? this.#admitted.grown(request, body?.length ?? reader.bodyBytes)
       : undefined
+    if (gateResponse instanceof Promise) {
+      this.#waitingBody = body
+      return gateResponse
+    }
     if (gateResponse !== undefined) {
       writer.put(gateResponse, head, false)
       return 'rejected'
@@ -122,14 +148,15 @@ class AdmittedRequests {
   }
 
   /** Submits a request to the gate. Returns the error response if the gate rejects it. */
-  enter(request: Request): HttpResponse<BufferedBody> | undefined {
-    const rejection = this.#gate?.enter(request)
-    if (rejection === undefined && this.#gate !== undefined) this.#admitted.push(request)
-    return rejection
+  enter(request: Request): ReturnType<HttpGate['enter']> {
+    if (this.#gate === undefined) return undefined
+    const verdict = this.#gate.enter(request)
+    if (verdict === undefined || verdict instanceof Promise) this.#admitted.push(request)
+    return verdict
   }
 
   /** Reports the growth of a chunked body. Returns the error response if the gate rejects it. */
-  grown(request: Request, bodyBytes: number): HttpResponse<BufferedBody> | undefined {
+  grown(request: Request, bodyBytes: number): ReturnType<HttpGate['enter']> {
     return this.#gate?.grown?.(request, bodyBytes)
   }
 

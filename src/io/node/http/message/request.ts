@@ -12,6 +12,7 @@ export class Request implements HttpRequest {
   readonly #peer: Peer
   /** Set when the body has arrived. A gate sees the request before that. */
   body: Uint8Array = NOTHING
+  waitedMs = 0
   #controller: AbortController | undefined
   #aborted = false
 

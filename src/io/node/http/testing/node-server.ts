@@ -99,13 +99,17 @@ function admit(
 ): void {
   const head = headOf(request)
   if (head === undefined) return send(response, plain(400, 'Bad Request'))
-  const rejection = gate?.enter(head)
-  if (rejection !== undefined) {
+  const verdict = gate?.enter(head)
+  const proceed = (result: Awaited<typeof verdict>): void => {
+    if (typeof result !== 'object')
+      return void serve(request, response, Object.assign(head, { waitedMs: result }), { ...context, gate })
     request.resume()
-    return send(response, rejection)
+    send(response, result)
   }
-  if (gate !== undefined) response.once('close', () => gate.left(head))
-  void serve(request, response, head, { ...context, gate })
+  const isKnown = verdict === undefined || verdict instanceof Promise
+  if (gate !== undefined && isKnown) response.once('close', () => gate.left(head))
+  if (verdict instanceof Promise) void verdict.then((result) => response.closed || proceed(result))
+  else proceed(verdict)
 }
 
 /** Returns undefined if the request target has no path. */
@@ -159,7 +163,7 @@ async function serve(
  */
 function readBody(
   request: IncomingMessage,
-  checkSize: (bodyBytes: number) => HttpResponse<BufferedBody> | undefined,
+  checkSize: (bodyBytes: number) => ReturnType<HttpGate['enter']>,
 ): Promise<Uint8Array | HttpResponse<BufferedBody>> {
   const { promise, resolve, reject } = Promise.withResolvers<Uint8Array | HttpResponse<BufferedBody>>()
   const parts: Uint8Array[] = []
@@ -168,7 +172,14 @@ function readBody(
   request.on('data', (part: Buffer) => {
     length += part.length
     rejection ??= checkSize(length)
-    if (rejection !== undefined) return resolve(rejection)
+    if (rejection instanceof Promise) {
+      request.pause()
+      void rejection.then((result) => {
+        rejection = typeof result === 'number' ? undefined : result
+        if (rejection !== undefined) resolve(rejection)
+        request.resume()
+      })
+    } else if (rejection !== undefined) return resolve(rejection)
     parts.push(part)
   })
   request.on('end', () =>
