@@ -13,6 +13,11 @@ export const registry: Registry = [
     load: async () => (await import('./doctor/doctor.ts')).doctorCommand,
   },
   {
+    name: 'compare',
+    summary: "Compare a gateway's responses with those of the node",
+    load: async () => (await import('./compare/compare.ts')).compareCommand,
+  },
+  {
     name: 'master',
     summary: "Run a master: verify a node's blocks and publish them",
     load: async () => asRole((await import('./master/master.ts')).masterCommand),

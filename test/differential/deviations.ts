@@ -2,6 +2,7 @@
  * Intended differences between Drover and geth, by name. docs/errors.md describes each. Any other difference
  * is a defect.
  */
+import { KNOWN_DIFFERENCES, type RpcReply } from '#rpc/dialect/known-differences.ts'
 import type { Request } from './requests.ts'
 import { Fields, jsonText, Raw } from './json-text.ts'
 
@@ -20,10 +21,7 @@ export interface ResponsePair {
   /** Whether the request selects a block that may predate the feed, if that is known. */
   readonly isBeforeFeed?: boolean
 }
-export interface RpcReply {
-  readonly result?: unknown
-  readonly error?: { readonly code?: unknown; readonly message?: string; readonly data?: unknown }
-}
+export type { RpcReply }
 
 /** Replaces geth's response if there was none. */
 export const NO_RESPONSE: RpcReply = { error: { message: 'no response within a minute' } }
@@ -33,10 +31,7 @@ const INVALID_ACCOUNT =
   /^invalid argument 0: .*( in state override for |BlockStateCalls(\.(nonce|code|balance|state|move)| of type override\.OverrideAccount)|has length \d+, want)/
 
 export const DEVIATIONS = {
-  /** Each node reports its own name. */
-  'client-version': ({ request }) => request.method === 'web3_clientVersion',
-  /** The two support different block ranges, but report them in the same format. */
-  capabilities: ({ request, ours }) => request.method === 'eth_capabilities' && ours.error === undefined,
+  ...KNOWN_DIFFERENCES,
   /** A standalone replica reports that it has no pending block. A gateway forwards to a master. */
   pending: ({ request, ours, by }) =>
     by === 'replica' &&
@@ -79,17 +74,6 @@ export const DEVIATIONS = {
       ours.error?.message ?? '',
     ) ||
     (by === 'replica' && /^[\w ]+racer\w* needs an execution client/.test(ours.error?.message ?? '')),
-  /**
-   * A call cannot override the block number or time with 2^53 or more, or a fee with more bits than its type
-   * has.
-   */
-  'large-block-override': ({ ours }) =>
-    /^block override "\w+" of 2\^\d+ and more is not supported$/.test(ours.error?.message ?? ''),
-  /** geth lets a sender without funds pay for blobs, and its balance falls below zero. */
-  'simulated-blobs': ({ request, ours }) =>
-    request.method === 'eth_simulateV1' &&
-    ours.error?.code === -38_014 &&
-    jsonText(request.params).includes('blobVersionedHashes'),
   /** Several accounts have invalid overrides. geth reports a random one of them, and Drover the first. */
   'override-order': ({ request, geth, ours }) =>
     request.method === 'eth_simulateV1' &&
@@ -100,40 +84,8 @@ export const DEVIATIONS = {
           /^stateOverrides$/i.test(key) && value instanceof Fields && value.entries.length > 1,
       ),
     ),
-  /** An override has replaced the code of a system contract. */
-  'system-contract': ({ request, geth }) =>
-    request.method === 'eth_simulateV1' &&
-    /^failed to (process [\w ]+ queue|parse deposit logs)/.test(geth.error?.message ?? ''),
-  /**
-   * The input has an invalid length and the gas is insufficient too. geth checks the gas first, while revm
-   * checks some lengths first.
-   */
-  'precompile-gas': ({ geth, ours }) => {
-    const own = messages(ours)
-    return messages(geth).some(
-      (message, i) =>
-        /^(out of gas$|gas required exceeds allowance)/.test(message) && own[i] === 'invalid input length',
-    )
-  },
   /** One side exceeds its time limit, or geth takes longer than a minute (its estimates have no limit). */
   'too-long': ({ geth, ours }) => [geth, ours].some(({ error }) => TOO_LONG.test(error?.message ?? '')),
-  /** Both reject the bytes passed to debug_traceBlock, each with its own decoder's message. */
-  'block-rlp': ({ geth, ours }) =>
-    [geth, ours].every(({ error }) => error?.message?.startsWith('could not decode block: ')),
-  /** geth's own handler panics. */
-  crash: ({ geth }) => geth.error?.code === -32_603 && geth.error.message === 'method handler crashed',
-  /**
-   * An instruction is invalid and the gas is insufficient too. geth checks the gas last, while revm checks it
-   * first.
-   */
-  'gas-first': ({ geth, ours }) => {
-    const own = messages(ours)
-    return messages(geth).some(
-      (message, i) =>
-        /^(stack (underflow|limit reached)|invalid opcode)/.test(message) &&
-        /^(out of gas$|gas required exceeds allowance)/.test(own[i] ?? ''),
-    )
-  },
   /** Drover accepts every JSON notation of a number; geth rejects `1e1` for `10`. */
   'number-form': ({ request: { method, params }, geth, ours }) =>
     (method === 'eth_feeHistory' && Array.isArray(params) && params[0] instanceof Raw) ||
@@ -156,13 +108,6 @@ export type Deviations = Readonly<Record<Deviation, (responses: ResponsePair) =>
  */
 export function deviationOf(responses: ResponsePair, more: Deviations = {}): Deviation | undefined {
   return Object.entries({ ...DEVIATIONS, ...more }).find(([, applies]) => applies(responses))?.[0]
-}
-
-/** Returns the error messages of the response and of the calls inside it. */
-function messages({ error, result }: RpcReply): readonly string[] {
-  if (error !== undefined) return [error.message ?? '']
-  const found = JSON.stringify(result)?.matchAll(/"(?:message|error)":"([^"]*)"/g) ?? []
-  return [...found].map(([, text]) => text ?? '')
 }
 
 function hasRepeatedKey({ entries }: Fields): boolean {

@@ -76,6 +76,7 @@ const CASES: Record<AddressKind, readonly [prefix: string, accepted: readonly Po
   master: ['http://', ['master'], "not a master's HTTP port"],
   replica: ['http://', ['replica'], "not a replica's HTTP port"],
   gateway: ['http://', ['gateway', 'gateway-admin'], "not a gateway's HTTP port"],
+  'gateway-rpc': ['http://', ['gateway', 'gateway-admin', 'replica'], "not a gateway's HTTP port"],
   dashboard: ['http://', ['dashboard'], "not a dashboard's HTTP port"],
   metrics: ['r1=http://', [...JSON_RPC, 'master', 'metrics'], 'not the HTTP port of a replica or master'],
   client: ['http://', [], 'not an execution client'],

@@ -45,6 +45,7 @@ const EXPECTATIONS: Readonly<Record<AddressKind, Expectation>> = {
   master: drover('master'),
   replica: drover('replica'),
   gateway: drover('gateway', 'gateway-admin'),
+  'gateway-rpc': drover('gateway', 'gateway-admin', 'replica'),
   dashboard: drover('dashboard'),
   metrics: {
     accepts: [...JSON_RPC_PORTS, 'master', 'metrics'],

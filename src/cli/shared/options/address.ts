@@ -18,6 +18,10 @@ const URL_KINDS: { readonly [Kind in AddressKind]?: typeof HTTP } = {
     forms: 'the path of an IPC socket, HOST:PORT, or a ws(s):// URL',
   },
   gateway: HTTP,
+  'gateway-rpc': {
+    schemes: ['http', 'https', 'ws', 'wss'],
+    forms: 'HOST:PORT, or an http(s):// or ws(s):// URL',
+  },
   master: HTTP,
   replica: HTTP,
   dashboard: HTTP,

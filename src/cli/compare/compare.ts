@@ -1,0 +1,187 @@
+/** `drover compare`: sends the same requests to a node and a gateway, and reports how their responses differ. */
+import { defineCommand } from '#cli/shared/command.ts'
+import { Fault } from '#lib/fault.ts'
+import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { createPrng } from '#lib/prng.ts'
+import { readCapturedRequests } from './captured-requests.ts'
+import { Comparison, type Pair } from './comparison.ts'
+import { Endpoint, type Request } from './endpoint.ts'
+import { generateRequests } from './generated-requests.ts'
+import { CLIENT_FAILED } from './judge.ts'
+import { renderSummary, Report } from './report.ts'
+
+/** The run stops after this many calls in a row that the client has failed, so that it does not add to an overload. */
+const CLIENT_FAILURES_MAX = 20
+
+const options = {
+  clientUrl: {
+    flag: 'client',
+    type: 'text',
+    address: 'client',
+    required: true,
+    secret: 'url',
+    value: 'url',
+    help: 'Execution client: ipc:PATH, ws:// or http://',
+  },
+  gatewayUrl: {
+    flag: 'gateway',
+    type: 'text',
+    address: 'gateway-rpc',
+    required: true,
+    secret: 'url',
+    value: 'url',
+    help: 'Gateway: ws:// or http://',
+  },
+  apiKey: { flag: 'api-key', type: 'text', secret: 'value', value: 'key', help: 'API key for the gateway' },
+  path: {
+    flag: 'file',
+    type: 'text',
+    value: 'file',
+    help: 'Replay the requests in this file, one JSON-RPC body per line; - reads standard input (default: generate requests from recent blocks)',
+  },
+  requestsMax: {
+    flag: 'requests',
+    type: 'integer',
+    default: '1000',
+    min: 1,
+    max: 1_000_000,
+    help: 'Stop after this many requests. A batch counts as one',
+  },
+  concurrency: {
+    flag: 'concurrency',
+    type: 'integer',
+    default: '4',
+    min: 1,
+    max: 64,
+    help: 'Requests in flight at each side',
+  },
+  timeoutMs: {
+    flag: 'timeout',
+    type: 'duration',
+    default: '60s',
+    min: 100,
+    max: 3_600_000,
+    help: 'Timeout of a request',
+  },
+  sendsTransactions: {
+    flag: 'send-transactions',
+    type: 'switch',
+    help: 'Also replay the signed transactions in --file, one request at a time. They are broadcast and may be mined',
+  },
+  json: { flag: 'json', type: 'switch', help: 'Print JSON' },
+} as const satisfies OptionTable
+
+export const compareCommand = defineCommand({
+  name: 'compare',
+  description:
+    'Sends the same requests to an execution client and a gateway at the same block, and prints differences, refusals and latency by method. Only reads are sent. Exits with 1 if the gateway differs or refuses, or if nothing could be compared.',
+  examples: [
+    'drover compare --client ipc:/tmp/geth.ipc --gateway http://127.0.0.1:8545',
+    'drover compare --client http://node:8545 --gateway http://gateway:8545 \\\n    --file requests.jsonl --requests 100000',
+  ],
+  featured: [
+    'client',
+    'gateway',
+    'api-key',
+    'file',
+    'requests',
+    'concurrency',
+    'timeout',
+    'send-transactions',
+    'json',
+  ],
+  options,
+  async run({ values }) {
+    const { summary, notes, ...run } = await runComparison(values)
+    const { same, different, refused, known } = summary.total
+    if (same + different + refused + known === 0) notes.push('No call could be compared.')
+    const ok = same + known > 0 && different + refused === 0 && !run.isAborted
+    const title = `Compared ${run.requests} requests, from block ${run.firstBlock} on.`
+    process.stdout.write(
+      values.json
+        ? `${JSON.stringify({ ok, requests: run.requests, firstBlock: run.firstBlock, notes, ...summary }, null, 2)}\n`
+        : `${[title, '', renderSummary(summary), ...notes].join('\n')}\n`,
+    )
+    process.exitCode = ok ? 0 : 1
+  },
+})
+
+/** @throws Fault compare/unreachable, compare/diverged or options/invalid, if the run cannot begin */
+async function runComparison(values: OptionValues<typeof options>) {
+  const { path, requestsMax, timeoutMs, apiKey } = values
+  const gatewayUrl = apiKey === undefined ? values.gatewayUrl : new URL(`/${apiKey}`, values.gatewayUrl).href
+  const connect = (): Pair => ({
+    client: new Endpoint(values.clientUrl, timeoutMs),
+    gateway: new Endpoint(gatewayUrl, timeoutMs),
+  })
+  // Transactions must keep their order.
+  const pairs = Array.from({ length: values.sendsTransactions ? 1 : values.concurrency }, connect)
+  const first = pairs[0] as Pair
+  const report = new Report()
+  const notes: string[] = []
+  const invalid = { count: 0, firstLine: 0 }
+  let [requests, clientFailures] = [0, 0]
+  let abortReason: string | undefined
+  const comparison = new Comparison(values, {
+    latency: (...sample) => report.latency(...sample),
+    verdict(call, verdict, request) {
+      report.verdict(call, verdict, request)
+      if (call !== request.calls[0]) return
+      clientFailures = verdict.kind === 'skipped' && verdict.reason === CLIENT_FAILED ? clientFailures + 1 : 0
+      if (clientFailures >= CLIENT_FAILURES_MAX)
+        abortReason ??= `the client failed ${clientFailures} requests in a row`
+    },
+  })
+  let source: AsyncGenerator<Request> | undefined
+  const work = async (pair: Pair): Promise<void> => {
+    while (requests < requestsMax && abortReason === undefined) {
+      requests++
+      const next = await source?.next()
+      if (next?.done !== false) return void requests--
+      await comparison.compare(next.value, pair).catch((error: unknown) => {
+        if (!(error instanceof Fault)) throw error
+        abortReason ??= error.message
+      })
+    }
+  }
+  try {
+    await requireSameChain(first)
+    const block = await comparison.commonBlock(first)
+    if (block.lag > 2) notes.push(`The gateway was ${block.lag} blocks behind the client.`)
+    source =
+      path === undefined
+        ? generateRequests(first.client, block.number, createPrng(block.hash))
+        : readCapturedRequests(path, (line) => invalid.count++ === 0 && (invalid.firstLine = line))
+    await Promise.all(pairs.map(work))
+    if (invalid.count > 0)
+      notes.push(
+        `Lines that are not JSON-RPC requests: ${invalid.count}, the first at line ${invalid.firstLine}.`,
+      )
+    if (path !== undefined && requests === requestsMax)
+      notes.push(`The limit of --requests ${requestsMax} was reached.`)
+    if (abortReason !== undefined) notes.push(`Stopped early: ${abortReason}.`)
+    return {
+      requests,
+      firstBlock: block.number,
+      summary: report.summary(),
+      notes,
+      isAborted: abortReason !== undefined,
+    }
+  } finally {
+    await source?.return(undefined)
+    for (const { client, gateway } of pairs) [client, gateway].forEach((side) => side.close())
+  }
+}
+
+/** @throws Fault compare/diverged */
+async function requireSameChain({ client, gateway }: Pair): Promise<void> {
+  const [theirs, ours] = (await Promise.all([client.call('eth_chainId'), gateway.call('eth_chainId')])).map(
+    ({ result }) => Number(result ?? Number.NaN),
+  )
+  // A side that does not answer is reported by the next step.
+  if (theirs !== ours && !Number.isNaN(theirs) && !Number.isNaN(ours))
+    throw new Fault(
+      'compare/diverged',
+      `the client is on chain ${theirs}, but the gateway is on chain ${ours}: check both addresses`,
+    )
+}

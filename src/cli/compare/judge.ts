@@ -1,0 +1,105 @@
+/** Classifies the two replies to one call. */
+import { classifyError, toGethError } from '#rpc/dialect/client-errors.ts'
+import { toGethResult } from '#rpc/dialect/client-results.ts'
+import type { ErrorKind } from '#rpc/dialect/error-table.ts'
+import { KNOWN_DIFFERENCES } from '#rpc/dialect/known-differences.ts'
+import { CODE, type RpcError } from '#rpc/errors.ts'
+import { isSubmission, isUnpinnable } from './calls.ts'
+import { type Call, NO_RESPONSE, type Reply } from './endpoint.ts'
+
+export interface Difference {
+  /** Where the replies first differ, such as `result.logs[2].data`. */
+  readonly path: string
+  readonly client: unknown
+  readonly gateway: unknown
+}
+
+export type Verdict =
+  | { readonly kind: 'same' }
+  | ({ readonly kind: 'different' } & Difference)
+  /** The gateway does not serve a call that the client serves. */
+  | { readonly kind: 'refused'; readonly reason: string }
+  /** A documented difference, by its name. */
+  | { readonly kind: 'known'; readonly reason: string }
+  /** The call was not sent, or its replies prove nothing. */
+  | { readonly kind: 'skipped'; readonly reason: string }
+
+export const CLIENT_FAILED = 'the client failed, timed out or was overloaded'
+const TRANSIENT: readonly ErrorKind[] = ['overloaded', 'unavailable', 'timeout']
+const PRUNED: readonly ErrorKind[] = ['prunedState', 'prunedHistory']
+const REFUSALS: readonly ErrorKind[] = [...TRANSIENT, ...PRUNED, 'unsupported', 'tooLarge']
+/** The gateway's errors for a policy or a missing option. */
+const POLICY = /--[a-z]+-?[a-z]|API key|needs an execution client/
+
+export function judge(call: Call, client: Reply, gateway: Reply): Verdict {
+  const theirs = kindOf(client.error)
+  if (theirs !== undefined && TRANSIENT.includes(theirs)) return { kind: 'skipped', reason: CLIENT_FAILED }
+  const difference = firstDifference(client, gateway)
+  if (difference === undefined) return { kind: 'same' }
+  const ours = kindOf(gateway.error)
+  const isRefusal = (kind: ErrorKind | undefined): boolean => kind !== undefined && REFUSALS.includes(kind)
+  if (theirs !== undefined && PRUNED.includes(theirs))
+    return { kind: 'skipped', reason: 'the client has pruned the data' }
+  if (isRefusal(theirs)) return { kind: 'skipped', reason: 'the client does not serve it' }
+  if (gateway.error !== undefined && (isRefusal(ours) || POLICY.test(gateway.error.message)))
+    return { kind: 'refused', reason: gateway.error.message }
+  const known = knownDifference(call, client, gateway)
+  if (known !== undefined) return { kind: 'known', reason: known }
+  if (isUnpinnable(call) && (ours === undefined || theirs !== undefined))
+    return { kind: 'skipped', reason: 'both answered, but the result cannot be pinned to a block' }
+  return { kind: 'different', ...difference }
+}
+
+function kindOf(error: RpcError | undefined): ErrorKind | undefined {
+  if (error === undefined) return undefined
+  if (error.code === NO_RESPONSE) return 'unavailable'
+  const kind = classifyError(error)
+  return kind === 'other' && error.code === CODE.limit ? 'overloaded' : kind
+}
+
+function knownDifference({ method, params }: Call, client: Reply, gateway: Reply): string | undefined {
+  const pair = { request: { method, params }, geth: client, ours: gateway }
+  const [name] = Object.entries(KNOWN_DIFFERENCES).find(([, applies]) => applies(pair)) ?? []
+  if (name !== undefined) return name
+  const { error, result } = client
+  if (
+    isSubmission(method) &&
+    gateway.error === undefined &&
+    /^(alreadyKnown|nonceTooLow)$/.test(kindOf(error) ?? '')
+  )
+    return 'resend'
+  // Replicas may keep what the client has dropped: an index, or a block that was reorged out.
+  if ((result === null || kindOf(error) === 'unknownBlock') && gateway.result != null) return 'retained'
+  // A gateway answers in geth's form, whatever its client is (docs/dialects.md).
+  const asGeth = error
+    ? { error: toGethError(method, error, params) }
+    : { result: toGethResult(method, result) }
+  if (firstDifference(asGeth, gateway) === undefined) return 'dialect'
+  // A translated message may lack the details that geth appends to it.
+  const isTranslated = asGeth.error !== undefined && asGeth.error.message !== error?.message
+  const hasDetails = isTranslated && gateway.error?.message.includes(asGeth.error.message) === true
+  return hasDetails && firstDifference(asGeth.error?.data, gateway.error?.data) === undefined
+    ? 'dialect'
+    : undefined
+}
+
+/** Finds the first place at which two JSON values differ. The order of an object's keys does not matter. */
+export function firstDifference(client: unknown, gateway: unknown): Difference | undefined {
+  const pending: Difference[] = [{ path: '', client, gateway }]
+  for (let next = pending.pop(); next !== undefined; next = pending.pop()) {
+    const { path, client: a, gateway: b } = next
+    if (a === b) continue
+    if (!isContainer(a) || !isContainer(b) || Array.isArray(a) !== Array.isArray(b)) return next
+    // If only one side failed, both whole replies say more than the missing half of one.
+    if (path === '' && 'error' in a !== 'error' in b) return { ...next, path: 'response' }
+    for (const key of [...new Set([...Object.keys(a), ...Object.keys(b)])].reverse()) {
+      const step = Array.isArray(a) ? `[${key}]` : path === '' ? key : `.${key}`
+      if (a[key] !== b[key]) pending.push({ path: path + step, client: a[key], gateway: b[key] })
+    }
+  }
+  return undefined
+}
+
+function isContainer(value: unknown): value is Readonly<Record<string, unknown>> {
+  return typeof value === 'object' && value !== null
+}

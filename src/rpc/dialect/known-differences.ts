@@ -1,0 +1,73 @@
+/**
+ * Intended differences between a gateway and geth, by their names in docs/errors.md. `drover compare` and the
+ * differential tests share them. The tests add those that concern standalone replicas or malformed input.
+ */
+
+export interface RpcReply {
+  readonly result?: unknown
+  readonly error?: { readonly code?: unknown; readonly message?: string; readonly data?: unknown }
+}
+
+interface Exchange {
+  readonly request: { readonly method: string; readonly params?: unknown }
+  readonly geth: RpcReply
+  readonly ours: RpcReply
+}
+
+/** Each function returns whether its difference explains two unequal replies. */
+export const KNOWN_DIFFERENCES = {
+  /** Each node reports its own name. */
+  'client-version': ({ request }) => request.method === 'web3_clientVersion',
+  /** The two support different block ranges, but report them in the same format. */
+  capabilities: ({ request, ours }) => request.method === 'eth_capabilities' && ours.error === undefined,
+  /**
+   * A call cannot override the block number or time with 2^53 or more, or a fee with more bits than its type
+   * has.
+   */
+  'large-block-override': ({ ours }) =>
+    /^block override "\w+" of 2\^\d+ and more is not supported$/.test(ours.error?.message ?? ''),
+  /** geth lets a sender without funds pay for blobs, and its balance falls below zero. */
+  'simulated-blobs': ({ request, ours }) =>
+    request.method === 'eth_simulateV1' &&
+    ours.error?.code === -38_014 &&
+    JSON.stringify(request.params ?? null).includes('blobVersionedHashes'),
+  /** An override has replaced the code of a system contract. */
+  'system-contract': ({ request, geth }) =>
+    request.method === 'eth_simulateV1' &&
+    /^failed to (process [\w ]+ queue|parse deposit logs)/.test(geth.error?.message ?? ''),
+  /**
+   * The input has an invalid length and the gas is insufficient too. geth checks the gas first, while revm
+   * checks some lengths first.
+   */
+  'precompile-gas': ({ geth, ours }) => {
+    const own = messages(ours)
+    return messages(geth).some(
+      (message, i) =>
+        /^(out of gas$|gas required exceeds allowance)/.test(message) && own[i] === 'invalid input length',
+    )
+  },
+  /** Both reject the bytes passed to debug_traceBlock, each with its own decoder's message. */
+  'block-rlp': ({ geth, ours }) =>
+    [geth, ours].every(({ error }) => error?.message?.startsWith('could not decode block: ')),
+  /** geth's own handler panics. */
+  crash: ({ geth }) => geth.error?.code === -32_603 && geth.error.message === 'method handler crashed',
+  /**
+   * An instruction is invalid and the gas is insufficient too. geth checks the gas last, while revm checks it
+   * first.
+   */
+  'gas-first': ({ geth, ours }) => {
+    const own = messages(ours)
+    return messages(geth).some(
+      (message, i) =>
+        /^(stack (underflow|limit reached)|invalid opcode)/.test(message) &&
+        /^(out of gas$|gas required exceeds allowance)/.test(own[i] ?? ''),
+    )
+  },
+} satisfies Record<string, (exchange: Exchange) => boolean>
+
+/** Returns the error messages of the response and of the calls inside it. */
+function messages({ error, result }: RpcReply): readonly string[] {
+  if (error !== undefined) return [error.message ?? '']
+  const found = JSON.stringify(result)?.matchAll(/"(?:message|error)":"([^"]*)"/g) ?? []
+  return [...found].map(([, text]) => text ?? '')
+}

@@ -1,0 +1,225 @@
+/**
+ * What a team relies on when it moves its traffic from geth to a gateway: `drover compare`, health checks that show a
+ * lag, and a drain on SIGTERM. All cases but the last share one cluster.
+ */
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'node:test'
+import type { Summary } from '#cli/compare/report.ts'
+import { type Cluster, startCluster } from '#test/support/cluster.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { freePort } from '#test/support/free-port.ts'
+import { result, rpcCall } from '#test/support/json-rpc.ts'
+import { GETH, needs } from '#test/support/prerequisites.ts'
+import { startRpcServer } from '#test/support/rpc-server.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
+import { Wallet } from './wallet.ts'
+import { type AttachedRig, startAttachedRig } from './attached/rig.ts'
+
+const WAIT_MS = 60_000
+const ADDRESS = `0x${'1a'.repeat(20)}` as const
+const OPTIONS = { ...needs('geth'), timeout: scaled(400_000) }
+
+test('a gateway beside geth can be compared, checked and drained', OPTIONS, async (t) => {
+  const rig = await startAttachedRig({ accounts: 50, slots: 100, seed: 'moving', history: 8, finalityLag: 6 })
+  t.after(() => rig.stop())
+  const cluster = await startCluster({
+    client: `ipc:${rig.socket}`,
+    genesisFile: rig.genesisFile,
+    isAttached: true,
+    replicas: 1,
+    replicaOptions: ['--rpc-threads', '1', '--skip-state-sync'],
+    gatewayOptions: ['--drain-delay', `${scaled(3_000)}ms`, '--drain-timeout', '200ms'],
+  })
+  t.after(() => cluster.stop())
+  const { url } = cluster.gateway
+  await waitFor('the head', WAIT_MS, async () => (await fetch(`${url}/ready?max-lag=0`)).ok || undefined)
+
+  await t.test('generated requests show no difference while the chain grows and reorgs', async () => {
+    const running = compare(`ipc:${rig.socket}`, url.replace('http', 'ws'), '--requests', '300')
+    const isOver = running.then(() => true)
+    for (let i = 0; !(await Promise.race([isOver, false])); i++) {
+      await (i % 3 === 2 ? rig.network.reorg(2) : rig.network.block())
+      await Promise.race([isOver, new Promise((resolve) => setTimeout(resolve, 300))])
+    }
+    const { code, total, findings, methods } = await running
+    assert.deepEqual([code, total.different, total.refused], [0, 0, 0], JSON.stringify(findings))
+    assert.ok(total.same > 250 && methods.length > 15, JSON.stringify(findings))
+  })
+  await t.test('a replay finds a planted difference and a refusal, and sends only reads', () =>
+    replay(rig, cluster),
+  )
+  await t.test('a paused feed shows in eth_syncing, the status and /ready?max-lag', () =>
+    pauseFeed(rig, cluster),
+  )
+  await t.test('on SIGTERM /ready fails first, and a call that waits for its receipt gets code 4', () =>
+    drain(rig, cluster),
+  )
+})
+
+async function compare(client: string, gateway: string, ...more: string[]) {
+  const { code, output } = await DroverProcess.run(
+    'compare',
+    '--client',
+    client,
+    '--gateway',
+    gateway,
+    '--json',
+    ...more,
+  )
+  assert.match(output, /^\{/)
+  return { code, ...(JSON.parse(output) as Summary & { notes: string[] }) }
+}
+
+async function replay(rig: AttachedRig, { gateway, dir }: Cluster): Promise<void> {
+  const received = new Set<string>()
+  const client = await startRpcServer('ws', ({ method, params }) => {
+    received.add(method)
+    return rpcCall(rig.twin, method, params)
+  })
+  const faulty = await startRpcServer('http', async ({ method, params }) => {
+    const reply = await rpcCall(gateway.url, method, params)
+    if (method === 'eth_getBlockReceipts')
+      Object.assign((reply.result as object[])[1] as object, { gasUsed: '0x1' })
+    return reply
+  })
+  const script = '{step(){},fault(){},result(){return 1}}'
+  const call = (method: string, ...params: unknown[]) => ({ jsonrpc: '2.0', id: 7, method, params })
+  const lines = [
+    [
+      call('eth_getBalance', ADDRESS),
+      call('eth_sendRawTransaction', '0x01'),
+      call('eth_getBlockReceipts', '0x8'),
+    ],
+    JSON.stringify(call('web3_clientVersion')),
+    call('debug_traceCall', { to: ADDRESS }, 'latest', { tracer: script }),
+    call('debug_setHead', '0x1'),
+    call('eth_newBlockFilter'),
+    'not a request',
+  ]
+  const file = join(dir, 'requests.jsonl')
+  writeFileSync(file, lines.map((line) => JSON.stringify(line)).join('\n'))
+  try {
+    const { code, total, findings, notes } = await compare(client.url, faulty.url, '--file', file)
+    assert.deepEqual(
+      [code, total],
+      [1, { same: 1, different: 1, refused: 1, known: 1, skipped: 3 }],
+      JSON.stringify(findings),
+    )
+    const [difference] = findings
+    assert.ok(difference?.kind === 'different')
+    assert.deepEqual([difference.path, difference.gateway], ['result[1].gasUsed', '"0x1"'])
+    assert.deepEqual(JSON.parse(difference.request ?? ''), { ...call('eth_getBlockReceipts', '0x8'), id: 1 })
+    assert.match(notes.join(), /first at line 6/)
+    assert.deepEqual(
+      [...received].filter((method) => /send|setHead|Filter/.test(method)),
+      [],
+    )
+  } finally {
+    client.stop()
+    faulty.stop()
+  }
+}
+
+async function pauseFeed(rig: AttachedRig, { feed, gateway: { url } }: Cluster): Promise<void> {
+  const statusOf = async (query: string) => (await fetch(`${url}/ready${query}`)).status
+  const syncing = () =>
+    result(url, 'eth_syncing') as Promise<false | { currentBlock: string; highestBlock: string }>
+  await rig.waitForSync()
+  const start = Number(await result(rig.twin, 'eth_blockNumber'))
+  await waitFor(
+    'the head',
+    WAIT_MS,
+    async () => Number(await result(url, 'eth_blockNumber')) === start || undefined,
+  )
+  feed.signal('SIGSTOP')
+  try {
+    for (let i = 0; i < 5; i++) await rig.network.block()
+    const lag = await waitFor('the lag', WAIT_MS, async () => {
+      const status = await syncing()
+      return status && Number(status.highestBlock) === start + 5 ? status : undefined
+    })
+    assert.equal(Number(lag.currentBlock), Number(await result(url, 'eth_blockNumber')))
+    assert.deepEqual(
+      [await statusOf(''), await statusOf('?max-lag=2'), await statusOf('?max-lag=x')],
+      [200, 503, 400],
+    )
+    const { output } = await DroverProcess.run('status', '--gateway', url)
+    assert.match(output, new RegExp(`syncing +at block ${start} of ${start + 5}`))
+    assert.doesNotMatch(output, /^Healthy/)
+  } finally {
+    feed.signal('SIGCONT')
+  }
+  await waitFor('the catch-up', WAIT_MS, async () => (await syncing()) === false || undefined)
+}
+
+async function drain(rig: AttachedRig, { gateway: { url, process: gateway } }: Cluster): Promise<void> {
+  const payer = new Wallet('payer')
+  const nonce = Number(await result(url, 'eth_getTransactionCount', [payer.account.address, 'pending']))
+  const raw = await payer.sign({ to: ADDRESS, value: 1n, nonce })
+  const waiting = rpcCall(url, 'eth_sendRawTransactionSync', [raw])
+  const socket = new WebSocket(url.replace('http', 'ws'))
+  const closed = once(socket, 'close')
+  await once(socket, 'open')
+  const pending = async () =>
+    ((await (await fetch(`${url}/status`)).json()) as { pendingTransactions: number }).pendingTransactions
+  await waitFor('the transaction', WAIT_MS, async () => (await pending()) === 1 || undefined)
+  const exited = gateway.kill('SIGTERM')
+  await waitFor(
+    '/ready to fail',
+    WAIT_MS,
+    async () => (await fetch(`${url}/ready`)).status === 503 || undefined,
+  )
+  assert.equal(await result(url, 'eth_getBalance', [ADDRESS, 'latest']), '0x0')
+  const { error } = await waiting
+  assert.deepEqual([error?.code, error?.data], [4, await result(rig.twin, 'web3_sha3', [raw])])
+  assert.deepEqual([(await closed)[0].code, await exited], [1001, 0])
+}
+
+test(
+  'a master beside a geth that has never synced begins no feed, and keeps its default id',
+  OPTIONS,
+  async (t) => {
+    const dir = mkdtempSync(join(tmpdir(), 'drover-unsynced-'))
+    const offline = ['--nodiscover', '--maxpeers', '0', '--nat', 'none', '--port', '0', '--authrpc.port', '0']
+    const geth = spawn(GETH, ['--hoodi', '--datadir', join(dir, 'geth'), '--cache', '64', ...offline], {
+      stdio: 'ignore',
+    })
+    const [ipc, address, port] = [
+      join(dir, 'geth', 'geth.ipc'),
+      `unix:${join(dir, 'feed.sock')}`,
+      await freePort(),
+    ]
+    const feed = new DroverProcess(
+      'feed',
+      'serve',
+      '--datadir',
+      join(dir, 'feed'),
+      '--listen',
+      address,
+      '--metrics-port',
+      '0',
+    )
+    const master = new DroverProcess(
+      ...['master', '--client', `ipc:${ipc}`, '--feed', address, '--datadir', join(dir, 'master')],
+      ...['--port', String(port), '--link', `unix:${join(dir, 'link')}`],
+    )
+    t.after(async () => {
+      await Promise.all([master.stop(), feed.stop(), geth.kill('SIGKILL') && once(geth, 'exit')])
+      rmSync(dir, { recursive: true, force: true })
+    })
+    await waitFor('geth', WAIT_MS, () => existsSync(ipc) || undefined)
+    await Promise.all([feed.start(), master.start()])
+    await master.waitForLog(/execution client is syncing.*genesis block of a public chain/)
+    const ready = await fetch(`http://127.0.0.1:${port}/ready`)
+    assert.deepEqual([ready.status, (await ready.text()).includes('master/client-syncing')], [503, true])
+    assert.doesNotMatch(master.log, /chose start block/)
+    const id = readFileSync(join(dir, 'master', 'id'), 'utf8').trim()
+    assert.match(id, /^[\w-]+-[\da-f]{6}$/)
+    assert.ok(master.log.includes(id))
+  },
+)
