@@ -18,6 +18,9 @@ interface Exchange {
 export const KNOWN_DIFFERENCES = {
   /** Each node reports its own name. */
   'client-version': ({ request }) => request.method === 'web3_clientVersion',
+  /** Drover reports a served head that lags or has stopped, although the node considers itself synced. */
+  syncing: ({ request, geth, ours }) =>
+    request.method === 'eth_syncing' && geth.result === false && typeof ours.result === 'object',
   /** The two support different block ranges, but report them in the same format. */
   capabilities: ({ request, ours }) => request.method === 'eth_capabilities' && ours.error === undefined,
   /**

@@ -27,7 +27,7 @@ const RECENT_BLOCKS = 16
 /** Arrivals are sampled, so two equal intervals may seem to differ by this much. */
 const SAMPLING_ERROR_MS = 500
 /** A private chain whose head is older than this has artificial timestamps. */
-const REAL_TIMESTAMP_AGE_MS_MAX = 30 * 86_400_000
+const REAL_TIMESTAMP_AGE_MS_MAX = 7 * 86_400_000
 
 /** What the stored blocks show about the pace of the chain. */
 export type ChainPace = { readonly headTimestampMs: number } & (
