@@ -33,3 +33,7 @@ export function formatBytes(bytes) {
   const value = bytes / 1_000 ** power
   return `${value < 10 && power > 0 ? value.toFixed(1) : Math.round(value)} ${BYTE_UNITS[power]}`
 }
+
+/** Formats a fraction as a percentage. Only exactly none or all is shown as 0 or 100. @param {number} share */
+export const formatShare = (share) =>
+  `${Number.isInteger(share) ? 100 * share : Math.min(99.9, Math.max(0.1, 100 * share)).toFixed(1)} %`

@@ -6,7 +6,7 @@ import { renderDevControls } from './dev-controls.js'
 import { setHtml } from './dom.js'
 import { formatApproxDuration, formatDuration, formatTime } from './format.js'
 import { renderEvents, renderResources, renderSyncProgress, renderTraffic } from './panels.js'
-import { renderStats, renderVerdict } from './summary.js'
+import { renderReads, renderStats, renderVerdict } from './summary.js'
 import { renderTimeline } from './timeline.js'
 
 /** @import { ClusterStatus, Verdict } from '../src/dashboard/contract.ts' */
@@ -47,6 +47,7 @@ function render() {
     chain.id === null ? 'no chain yet' : `chain ${chain.id}${blockTimeText(chain.blockTimeMs)}`,
   )
   renderVerdict(verdict)
+  renderReads(status.reads)
   renderStats(status)
   renderTimeline(status)
   renderSyncProgress(status.independence)

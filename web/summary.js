@@ -1,6 +1,6 @@
-/** Renders the top of the dashboard: the health verdict and the four headline stats. */
+/** Renders the top of the dashboard: the health verdict, who served the reads, and four key figures. */
 import { byId, escapeHtml, setHtml, statusIcon } from './dom.js'
-import { formatCount, formatDuration, formatTime, pluralize, UNKNOWN } from './format.js'
+import { formatCount, formatDuration, formatShare, formatTime, pluralize, UNKNOWN } from './format.js'
 
 /** @import { ClusterStatus, Verdict } from '../src/dashboard/contract.ts' */
 
@@ -13,6 +13,36 @@ export function renderVerdict({ level, title, effect, since, advice }) {
   const started =
     since === null ? '' : `since ${formatTime(since)} <span data-since="${since}" aria-hidden="true"></span>`
   setHtml('verdict', `${statusIcon(level)}${summary}${action}<p class="since">${started}</p>`)
+}
+
+/**
+ * Renders the share of reads served without the node, its split by source, and the top forwarded methods.
+ * @param {ClusterStatus['reads']} reads
+ */
+export function renderReads(reads) {
+  const title = '<h2>Reads served without the node <span>last 60 s</span></h2>'
+  if (reads === null || reads.withoutNode === null) {
+    const why = reads === null ? 'no data from the gateway' : 'no reads yet'
+    return setHtml('reads', `<div>${title}<p class="headline">${UNKNOWN} <small>${why}</small></p></div>`)
+  }
+  const headline = `<p class="headline">${formatShare(reads.withoutNode)} <small>of ${pluralize(reads.total, 'read')}</small></p>`
+  let left = 0
+  const segments = reads.sources.map(({ source, share }) => {
+    left += share
+    return `<rect class="${escapeHtml(source)}" x="${left - share}" width="${share}" height="1"/>`
+  })
+  const bar = `<svg viewBox="0 0 1 1" preserveAspectRatio="none" aria-hidden="true">${segments.join('')}</svg>`
+  const legend = reads.sources.map(
+    ({ source, share }) => `<li class="${escapeHtml(source)}">${escapeHtml(source)} ${formatShare(share)}</li>`,
+  )
+  const rows = reads.forwarded.map(
+    ({ method, reason, share }) =>
+      `<tr><td>${escapeHtml(method)}</td><td class="reason">${escapeHtml(reason)}</td><td>${formatShare(share)}</td></tr>`,
+  )
+  const header = '<tr><th>Top forwarded methods</th><th class="reason">Reason</th><th>Share</th></tr>'
+  const forwarded =
+    rows.length === 0 ? '<p class="muted">No read was forwarded.</p>' : `<table>${header}${rows.join('')}</table>`
+  setHtml('reads', `<div>${title}${headline}${bar}<ul>${legend.join('')}</ul></div><div>${forwarded}</div>`)
 }
 
 /** Renders the head, block propagation, request rate and latency. @param {ClusterStatus} status */

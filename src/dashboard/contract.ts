@@ -26,6 +26,8 @@ export interface ClusterStatus {
   /** Newest first. */
   readonly events: readonly ClusterEvent[]
   readonly traffic: Traffic
+  /** Null while the gateway is down. */
+  readonly reads: Reads | null
   /** Null unless the cluster is attached to a running node. */
   readonly independence: Independence | null
   /** The commands that the page may send. Null outside of a dev cluster. */
@@ -138,6 +140,17 @@ export interface ClusterEvent {
   readonly at: number
   readonly level: Level
   readonly text: string
+}
+
+/** Who served the gateway's reads in the last minute. Each share is a fraction of `total`, from 0 to 1. */
+export interface Reads {
+  readonly total: number
+  /** The share that reached no execution client and no upstream. Null if there were no reads. */
+  readonly withoutNode: number | null
+  /** Those of `gateway`, `cache`, `replica`, `node` and `upstream` that served any. */
+  readonly sources: readonly { readonly source: string; readonly share: number }[]
+  /** The methods that were forwarded most often, most frequent first. */
+  readonly forwarded: readonly { readonly method: string; readonly reason: string; readonly share: number }[]
 }
 
 export interface Traffic {

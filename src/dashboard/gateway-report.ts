@@ -20,6 +20,10 @@ export interface GatewayReport {
   readonly conditions: readonly string[]
   readonly requestsPerSecond: number
   readonly failedInLastMinute: number
+  readonly readsInLastMinute?: {
+    readonly bySource: Readonly<Record<string, number>>
+    readonly forwarded: readonly { readonly method: string; readonly text: string; readonly count: number }[]
+  }
   readonly leader: string | null
   readonly dispute?: DisputeReport | undefined
 }

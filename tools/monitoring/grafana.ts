@@ -9,6 +9,8 @@ const COLUMNS = 24
 const HEIGHT = 7
 const REQUESTS = 'drover_gateway_requests_total'
 const LATENCY = 'drover_gateway_request_duration_seconds'
+const CALLS = 'drover_gateway_calls_total'
+const CALL_ERRORS = 'drover_gateway_call_errors_total'
 const SOURCE = { type: 'prometheus', uid: '${datasource}' }
 /** Label matchers for the dashboard's variables. */
 const IN_CLUSTER = 'cluster=~"$cluster"'
@@ -17,6 +19,7 @@ const SELECTED = `${IN_CLUSTER}, instance=~"$instance"`
 /** The title of each row, and the names of the metrics that it shows. */
 const ROWS: readonly (readonly [title: string, names: RegExp])[] = [
   ['Gateways', /^drover_gateway_/],
+  ['Retryable errors', /^drover_rpc_/],
   ['Replicas', /^drover_replica_/],
   ['Masters', /^drover_master_/],
   ['Feed host', /^drover_feed_host_/],
@@ -55,7 +58,7 @@ export function grafanaDashboard(metrics: readonly Metric[]) {
     throw new Error(`no Grafana row shows ${orphan.name}: add it to ROWS in tools/monitoring/grafana.ts`)
   const overview = [
     ...layOut([firingAlerts()], 0, 1),
-    ...layOut(overviewStats(), HEIGHT, 4),
+    ...layOut(overviewStats(), HEIGHT, 6),
     ...layOut(overviewCharts(), 2 * HEIGHT, 2),
   ]
   const sections = ROWS.map(([title, names]) => ({
@@ -68,7 +71,7 @@ export function grafanaDashboard(metrics: readonly Metric[]) {
       title,
       collapsed: true,
       panels: layOut(panels, 0, 3),
-      gridPos: { x: 0, y: 4 * HEIGHT + i, w: COLUMNS, h: 1 },
+      gridPos: { x: 0, y: 6 * HEIGHT + i, w: COLUMNS, h: 1 },
     }),
   )
   return {
@@ -135,16 +138,38 @@ function overviewStats(): readonly Panel[] {
     type: 'stat',
   })
   return [
+    stat('Reads served without the node', `${servedReads(LOCAL_SOURCES)} / ${servedReads('')}`, 'percentunit'),
     stat('Served head', `max(drover_gateway_head_block{${IN_CLUSTER}})`, 'none'),
     stat('Routable replicas', `min(drover_gateway_routable_replicas{${IN_CLUSTER}})`, 'none'),
     stat('Request rate', `sum(rate(${REQUESTS}{${IN_CLUSTER}}[$__rate_interval]))`, 'reqps'),
+    stat('Forwarded call rate', `sum(rate(drover_gateway_forwarded_calls_total{${IN_CLUSTER}}[$__rate_interval]))`, 'cps'),
     stat('Latency (p99)', quantile(0.99, LATENCY, IN_CLUSTER), 's'),
   ]
 }
 
+const LOCAL_SOURCES = ', source=~"gateway|cache|replica"'
+
+/** Builds the rate of the reads that were served, by the definition in docs/dashboard.md. */
+function servedReads(matchers: string): string {
+  const reads = `${IN_CLUSTER}, method!~".*_send.*Transaction.*"${matchers}`
+  const unserved = `sum(rate(${CALL_ERRORS}{${reads}, code=~"-32005|-32002|-32603"}[$__rate_interval]))`
+  return `(sum(rate(${CALLS}{${reads}}[$__rate_interval])) - (${unserved} or vector(0)))`
+}
+
 function overviewCharts(): readonly Panel[] {
   const heads = ['drover_master_client_head_block', 'drover_master_head_block', 'drover_replica_head_block']
+  const rateBy = (labels: string, name: string): string =>
+    `sum by (${labels}) (rate(${name}{${SELECTED}}[$__rate_interval]))`
+  const p99BySource = `histogram_quantile(0.99, ${rateBy('source, le', 'drover_gateway_call_duration_seconds_bucket')})`
   return [
+    chart('Calls by who answered', [[rateBy('source', CALLS), '{{source}}']], 'cps'),
+    chart(
+      'Top forwarded methods',
+      [[`topk(10, ${rateBy('method, reason', 'drover_gateway_forwarded_calls_total')})`, '{{method}} {{reason}}']],
+      'cps',
+    ),
+    chart('Call latency by who answered (p99)', [[p99BySource, '{{source}}']], 's'),
+    chart('Retryable errors by reason', [[`${rateBy('reason', 'drover_rpc_retryable_errors_total')} > 0`, '{{reason}}']], 'cps'),
     chart(
       'Blocks behind the execution client',
       heads.map((head) => [`scalar(max(${heads[0]}{${IN_CLUSTER}})) - ${head}{${SELECTED}}`, '{{instance}}']),

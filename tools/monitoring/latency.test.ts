@@ -12,6 +12,7 @@ import { METHODS } from '#rpc/method-table.ts'
 import { createMeterRegistry, type MeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { loadPrometheusRenderer } from '#telemetry/node/prometheus.ts'
 import { declaredMetrics } from './metrics.ts'
+import { CallMetrics } from '#gateway/call-metrics.ts'
 
 const ERROR_MAX = 0.25
 const SECONDS_MIN = 11e-6
@@ -22,6 +23,7 @@ const REPLICA_SERIES_MAX = 5_000
 type Observe = (seconds: number) => void
 
 const HISTOGRAMS: Readonly<Record<string, (meter: MeterRegistry) => Observe>> = {
+  drover_gateway_call_duration_seconds: observeGatewayCalls,
   drover_gateway_head_switch_duration_seconds: (meter) =>
     observer(createGatewayMetrics(meter).headSwitchDuration),
   drover_gateway_request_duration_seconds: (meter) => observer(createGatewayMetrics(meter).requestDuration),
@@ -38,6 +40,13 @@ function observer(histogram: { observe(seconds: number): void }): Observe {
 function observeCalls(meter: MeterRegistry): Observe {
   const metrics = declareCallMetrics(meter)
   return (seconds) => metrics.count('eth_call', seconds, undefined)
+}
+
+function observeGatewayCalls(meter: MeterRegistry): Observe {
+  const metrics = new CallMetrics(meter)
+  let calls = 0
+  return (seconds) =>
+    metrics.record('eth_call', { origin: { source: calls++ % 2 ? 'cache' : 'replica' } }, 0, 1_000 * seconds)
 }
 
 /** Log-uniform latencies, in clusters of equal values: those are the worst case for interpolation. */
@@ -89,12 +98,8 @@ test('loadOf shows gateway and per-method latency within 25 %, from the real exp
     fc.asyncProperty(latencies, async (samples) => {
       const gateway = createMeterRegistry()
       samples.forEach(observer(createGatewayMetrics(gateway).requestDuration))
-      const threads = [0, 1].map((thread) => {
-        const meter = createMeterRegistry()
-        samples.filter((_, i) => i % 2 === thread).forEach(observeCalls(meter))
-        return meter.snapshot()
-      })
-      const load = loadOf(readingsOf(await render([gateway.snapshot()])), [readingsOf(await render(threads))])
+      samples.forEach(observeGatewayCalls(gateway))
+      const load = loadOf(readingsOf(await render([gateway.snapshot()])))
       for (const shown of [load, load.methods.find(({ method }) => method === 'eth_call')]) {
         assertClose(shown?.p50Ms, samples, 0.5)
         assertClose(shown?.p99Ms, samples, 0.99)

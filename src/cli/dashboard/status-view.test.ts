@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { ClusterStatus, Member } from '#dashboard/contract.ts'
 import { renderStatusView } from './status-view.ts'
+import { readsOf } from '#dashboard/model/reads.ts'
 
 const member = (id: string, role: Member['role'], more: Partial<Member> = {}): Member => ({
   id,
@@ -42,6 +43,7 @@ const STATUS: ClusterStatus = {
   blocks: [],
   events: [],
   independence: null,
+  reads: null,
   dev: null,
   traffic: { perSecond: [3, 20], methods: [], p50Ms: 0.84, p99Ms: 12.4, failed: 0 },
 }
@@ -71,4 +73,15 @@ test('renderStatusView labels no master as standby while the leader is unknown',
   const members = ['m1', 'm2'].map((id) => member(id, 'master', { active: false }))
   const lines = renderStatusView({ ...STATUS, members }).slice(-2)
   for (const line of lines) assert.match(line, /^● {2}m\d +at head /)
+})
+
+test('renderStatusView shows the share of reads served without the node, and never rounds it up to all', () => {
+  const bySource = { gateway: 0, cache: 2_500, replica: 7_498, node: 1, upstream: 1 }
+  const forwarded = [{ method: 'eth_getLogs', text: 'block is old', count: 2 }]
+  const lines = renderStatusView({ ...STATUS, reads: readsOf({ readsInLastMinute: { bySource, forwarded } }) })
+  assert.deepEqual(lines.slice(4, 7), [
+    'Reads served without the node: 99.9 % of 10,000 in the last minute (cache 25.0 %, replica 75.0 %, node 0.1 %, upstream 0.1 %)',
+    '  forwarded    share  reason',
+    '  eth_getLogs  0.1 %  block is old',
+  ])
 })

@@ -1,7 +1,7 @@
 /** Renders the dashboard's cluster status as text for `drover status --watch`. */
 import { formatColumns } from '#cli/shared/options/format.ts'
 import { progressBar } from '#cli/shared/progress.ts'
-import type { ClusterStatus, ResourceUsage, Independence, Level, Member } from '#dashboard/contract.ts'
+import type { ClusterStatus, ResourceUsage, Independence, Level, Member, Reads } from '#dashboard/contract.ts'
 
 /** A symbol for each health level. As on the dashboard, the shape conveys the level even without colour. */
 export const LEVEL_SYMBOLS = { ok: '●', warning: '▲', critical: '■' } as const satisfies Record<Level, string>
@@ -22,11 +22,29 @@ export function renderStatusView(status: ClusterStatus): readonly string[] {
     `  ${effect}`,
     ...(advice === null ? [] : [`  ${advice}`]),
     '',
+    ...renderReads(status.reads),
     ...formatColumns(keyFigures(status).map((cells) => ['', ...cells])),
     '',
     ...formatColumns([['', 'member', 'state', 'for', 'head', 'CPU', 'memory', 'disk'], ...rows]),
     ...renderSyncProgress(status.independence),
   ]
+}
+
+/** Renders who served the reads of the last minute, followed by an empty line. Returns no lines without reads. */
+export function renderReads(reads: Reads | null): readonly string[] {
+  if (reads?.withoutNode == null) return []
+  const sources = reads.sources.map(({ source, share }) => `${source} ${percent(share)}`).join(', ')
+  const rows = reads.forwarded.map(({ method, reason, share }) => ['', method, percent(share), reason])
+  return [
+    `Reads served without the node: ${percent(reads.withoutNode)} of ${count(reads.total)} in the last minute (${sources})`,
+    ...(rows.length > 0 ? formatColumns([['', 'forwarded', 'share', 'reason'], ...rows]) : []),
+    '',
+  ]
+}
+
+/** Formats a share. Only exactly none or all is shown as 0 or 100. */
+function percent(share: number): string {
+  return `${Number.isInteger(share) ? 100 * share : Math.min(99.9, Math.max(0.1, 100 * share)).toFixed(1)} %`
 }
 
 /**

@@ -6,10 +6,11 @@ import { statusFromGateway } from '#dashboard/model/view-model.ts'
 import { independenceOf } from '#dashboard/model/independence.ts'
 import type { GatewayStatus, MasterSummary, ReplicaSummary } from '#gateway/status/status.ts'
 import { httpRequest, jsonOf } from '#cli/shared/http-request.ts'
-import { renderSyncProgress } from './status-view.ts'
+import { renderReads, renderSyncProgress } from './status-view.ts'
 import { type MasterPosition, findMissingMasters } from '#cli/feed/master-positions.ts'
 import type { SyncStatus } from '#rpc/sync-status.ts'
 import type { ScheduledFork } from '#chain/fork/rules.ts'
+import { readsOf } from '#dashboard/model/reads.ts'
 
 const TIMEOUT_MS = 5_000
 const FORKS_TIMEOUT_MS = 2_000
@@ -85,6 +86,7 @@ export function renderStatus(
   const lines = [
     verdictOf(status),
     '',
+    ...renderReads(readsOf(status)),
     `cluster    ${status.cluster ?? 'unknown'}`,
     `head       ${head}`,
     ...(headTimestamp === undefined ? [] : [timestampLine(headTimestamp)]),

@@ -18,6 +18,7 @@ import { createBlockTimelines, type ObservedBlock, type BlockTimelines } from '.
 import { createLeaderTracker } from './leader.ts'
 import { describeMembers, type MemberInputs } from './members.ts'
 import type { Load } from './traffic.ts'
+import { readsOf } from './reads.ts'
 
 /** How long a member's history is kept after the gateway stops listing it. */
 const UNLISTED_RETENTION_MS = 900_000
@@ -157,6 +158,7 @@ export class ViewModel {
       at,
       ...input,
       verdict: { ...verdict, since: verdict.since ?? this.#currentVerdict.at },
+      reads: this.#report !== undefined && this.#isGatewayUp(at) ? readsOf(this.#report) : null,
       independence: this.#report === undefined ? null : independenceOf(this.#report),
       blocks: this.#timelines.list(),
       events: this.#eventLog.events(),

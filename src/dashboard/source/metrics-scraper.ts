@@ -68,16 +68,12 @@ async function read(url: string, { http }: MetricsSource, signal: AbortSignal): 
 
 function summarize(known: ReadonlyMap<string, MetricsWindow>): MetricsSummary {
   const gateway = known.get('gateway')
-  const others = [...known].flatMap(([id, metrics]) => (id === 'gateway' ? [] : [{ id, readings: metrics }]))
   const costs = [...known].flatMap(([id, metrics]): (readonly [string, ResourceUsage])[] => {
     const cost = costOf(metrics)
     return cost === null ? [] : [[id, cost]]
   })
   return {
-    load: loadOf(
-      gateway,
-      others.map(({ readings }) => readings),
-    ),
+    load: loadOf(gateway),
     costs: new Map(costs),
     rollbacks: gateway?.value('drover_gateway_head_rollbacks_total') ?? null,
   }

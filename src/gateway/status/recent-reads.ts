@@ -2,7 +2,7 @@
  * Counts the reads of the last minute by their source, for `/status`. `drover status` and the dashboard compute the
  * share of reads that were served without the node from it. Monitoring should use the metrics instead.
  */
-import type { ForwardReason } from '#rpc/forward-reasons.ts'
+import { FORWARD_REASONS, type ForwardReason } from '#rpc/forward-reasons.ts'
 
 /** Who answered a call. A call that reached an execution client counts as `node`, even if a replica answered it. */
 export const SOURCES = ['gateway', 'cache', 'replica', 'node', 'upstream'] as const
@@ -14,6 +14,8 @@ export interface ReadsSummary {
   readonly forwarded: readonly {
     readonly method: string
     readonly reason: ForwardReason
+    /** The reason in words. */
+    readonly text: string
     readonly count: number
   }[]
 }
@@ -46,14 +48,15 @@ export class RecentReads {
 
   summary(nowMs: number): ReadsSummary {
     const bySource = { gateway: 0, cache: 0, replica: 0, node: 0, upstream: 0 }
-    const forwarded = new Map<string, { method: string; reason: ForwardReason; count: number }>()
+    const forwarded = new Map<string, ReadsSummary['forwarded'][number]>()
     for (const { endMs, counts } of this.#slots) {
       if (nowMs - endMs >= (SLOTS - 1) * SLOT_MS) continue
       for (const [{ method, source, reason }, { value }] of counts) {
         bySource[source] += value
         if (reason === undefined) continue
         const key = `${method} ${reason}`
-        forwarded.set(key, { method, reason, count: value + (forwarded.get(key)?.count ?? 0) })
+        const count = value + (forwarded.get(key)?.count ?? 0)
+        forwarded.set(key, { method, reason, text: FORWARD_REASONS[reason], count })
       }
     }
     const sorted = [...forwarded.values()].sort((a, b) => b.count - a.count)
