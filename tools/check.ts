@@ -67,6 +67,7 @@ const verdicts = await Promise.all([
   runInProcess('folder cycles', async () => checkFolderCycles()),
   runInProcess('rule sets', async () => checkRuleSetBoundaries()),
   runInProcess('client names', async () => checkClientNames()),
+  runInProcess('retry reasons', async () => (await import('./retry-sources.ts')).checkRetrySources()),
   runInProcess('docstrings', async () => checkDocstrings()),
 ])
 

@@ -19,6 +19,9 @@ import { type Signature, signatureOf, TYPES } from '#rpc/signature.ts'
 import { renderForwardedMethods } from './docs-pass-through.ts'
 import { alerts, SEVERITIES } from './monitoring/alerts.ts'
 import { declaredMetrics, type Metric, rolesWith } from './monitoring/metrics.ts'
+import { SOURCES } from '#gateway/forward/origin.ts'
+import { FORWARD_REASONS } from '#rpc/forward-reasons.ts'
+import { RETRY_REASONS } from '#rpc/retry-reasons.ts'
 
 const commands = await loadCommands(registry)
 
@@ -123,20 +126,35 @@ export function renderMetrics(): string {
 This page lists Drover's metrics, health conditions and alerts. It is generated from their declarations by
 \`node tools/docs.ts\`.
 
-Each process serves its metrics at \`/metrics\`, in the Prometheus text format. Counters start at 0 for every label
-value, so \`increase()\` includes the first event. A gauge appears when it is first set.
+Each process serves its metrics at \`/metrics\`, in the Prometheus text format. A counter with one label starts at 0
+for every value, so \`increase()\` includes the first event. Other series appear when they are first used.
 
 Every process also exports the standard \`process_*\` and \`nodejs_*\` series of the Prometheus client for Node.js.
 The \`nodejs_*\` series describe the main thread, from the first scrape on; \`drover_thread_*\` covers the worker
 threads. A scrape waits at most ${SNAPSHOT_TIMEOUT_MS} ms for a busy thread, and then uses the values that it last reported.
 
 Latency histograms have 12 buckets per decade from 10 µs to 330 s, so \`histogram_quantile()\` is within 25 % of the
-true value. \`drover_replica_call_duration_seconds\` has only 6 per decade, up to 33 s, for each method that has been
-called. For that metric, \`histogram_quantile()\` is within 50 % in the worst case, and Drover's dashboard is within 25 %.
+true value. The two \`*_call_duration_seconds\` have only 6 per decade, up to 33 s, for each method that has been
+called. For those, \`histogram_quantile()\` is within 50 % in the worst case, and Drover's dashboard is within 25 %.
 
 | name | type | labels | description |
 |---|---|---|---|
 ${rows.join('\n')}
+
+## Calls
+
+A gateway counts each call once, with the label \`source\` for [who answered](dashboard.md#reads-served-without-the-node):
+${SOURCES.map((source) => `\`${source}\``).join(', ')}. A method that is neither in the [method table](rpc.md) nor in the
+pass-through table has the label \`other\`. The calls of the last two sources also count in
+\`drover_gateway_forwarded_calls_total\`, with one of these reasons:
+
+| reason | meaning |
+|---|---|
+${Object.entries(FORWARD_REASONS)
+  .map(([reason, text]) => `| \`${reason}\` | ${text} |`)
+  .join('\n')}
+
+[Retryable errors](retry-reasons.md) lists the reasons of \`drover_rpc_retryable_errors_total\`.
 
 ## Conditions
 
@@ -159,6 +177,45 @@ and N for the current value.
 | alert | severity | summary | description |
 |---|---|---|---|
 ${alertRows().join('\n')}
+`
+}
+
+function renderRetryReasons(): string {
+  const rows = Object.entries(RETRY_REASONS).map(
+    ([reason, { message, cause, remedy }]) => `| \`${reason}\` | ${message} | ${cause} | ${remedy} |`,
+  )
+  return `# Retryable errors
+
+Drover responds with \`-32005\` only if the same request can succeed later. This page lists every reason, and is
+generated from their table by \`node tools/docs.ts\`. [Clients](clients.md#errors-to-retry) describes how to retry.
+
+Each message ends with \`, try again\`, and may have details in parentheses before that. The HTTP status is usually 503 if all
+calls of a request failed in this way, and otherwise 200. Gateways and replicas count the errors in
+\`drover_rpc_retryable_errors_total\`, with the reason as its label.
+
+| reason | message | cause | if it persists |
+|---|---|---|---|
+${rows.join('\n')}
+
+## Final errors
+
+Where a retry cannot help, the HTTP status is 200, and the error is not one of the above:
+
+* An execution client's error, such as that for pruned state, reaches the caller as it is, [in geth's words](dialects.md).
+* A request that outlasts \`--request-timeout\` fails with geth's \`-32002\`.
+* A request that exceeds a size limit fails with a message that [states the limit](limits.md).
+* If an option is missing, the error has the code \`-32000\` and names the option:
+
+| missing | calls that fail | [condition](metrics.md#conditions) |
+|---|---|---|
+| a gateway's \`--masters\` | transactions, and reads that only an execution client can serve | \`gateway/no-masters\` |
+| a replica with \`--serve state\` or \`--serve index\`, where none stores everything | those that read the missing part | \`gateway/part-missing\` |
+| an attached replica's \`--masters\` | reads of state from before the feed, unless a gateway forwards them | \`replica/no-masters\` |
+| \`--trie\` | proofs and simulations, unless a gateway forwards them | |
+| \`--private-relays\` | private transactions | |
+
+With [gossip](gossip.md), a master or replica can join at any time. The first two cases then report their condition, but
+their errors are retryable.
 `
 }
 
@@ -243,6 +300,7 @@ const GENERATED = {
   'docs/options.md': renderOptions,
   'docs/limits.md': renderLimits,
   'docs/metrics.md': renderMetrics,
+  'docs/retry-reasons.md': renderRetryReasons,
   'docs/rpc.md': renderRpc,
   'docs/forwarded-methods.md': renderForwardedMethods,
 }

@@ -33,7 +33,8 @@ export function renderReads(reads) {
   })
   const bar = `<svg viewBox="0 0 1 1" preserveAspectRatio="none" aria-hidden="true">${segments.join('')}</svg>`
   const legend = reads.sources.map(
-    ({ source, share }) => `<li class="${escapeHtml(source)}">${escapeHtml(source)} ${formatShare(share)}</li>`,
+    ({ source, share }) =>
+      `<li class="${escapeHtml(source)}">${escapeHtml(source)} ${formatShare(share)}</li>`,
   )
   const rows = reads.forwarded.map(
     ({ method, reason, share }) =>
@@ -41,7 +42,9 @@ export function renderReads(reads) {
   )
   const header = '<tr><th>Top forwarded methods</th><th class="reason">Reason</th><th>Share</th></tr>'
   const forwarded =
-    rows.length === 0 ? '<p class="muted">No read was forwarded.</p>' : `<table>${header}${rows.join('')}</table>`
+    rows.length === 0
+      ? '<p class="muted">No read was forwarded.</p>'
+      : `<table>${header}${rows.join('')}</table>`
   setHtml('reads', `<div>${title}${headline}${bar}<ul>${legend.join('')}</ul></div><div>${forwarded}</div>`)
 }
 

@@ -385,7 +385,7 @@ groups:
           severity: warning
         annotations:
           summary: Requests are failing
-          description: A gateway was overloaded or found no available replica. Check the other firing alerts, or add replicas.
+          description: A gateway was overloaded, or could not reach the member that a request needed. The metric drover_rpc_retryable_errors_total shows the reason.
       - alert: DroverHeadMismatch
         expr: increase(drover_gateway_head_mismatches_total[10m]) > 0
         for: 0s

@@ -129,8 +129,14 @@ class Section {
       // A second read must not see the effect of a later call, and a second effect must not happen.
       const mayRepeat = hasSideEffect(call) ? !this.#tookEffect(call) : i > lastEffect
       const askAgain = () => (mayRepeat ? execution.settle(call) : undefined)
-      const released = await hold.untilServed(this.#responses.get(call) as Settled, askAgain)
-      this.#responses.set(call, released ?? failure(call, CLIENT_AHEAD))
+      const held = this.#responses.get(call) as Settled
+      const released = await hold.untilServed(held, askAgain)
+      // Without `atMs`, the time in the hold counts towards the call's latency.
+      this.#responses.set(call, {
+        ...(released ?? failure(call, CLIENT_AHEAD)),
+        origin: held.origin,
+        atMs: undefined,
+      })
       isComplete &&= released !== undefined
       if (this.#tookEffect(call)) lastEffect = Math.max(lastEffect, i)
     }

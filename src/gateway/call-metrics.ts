@@ -8,9 +8,9 @@ import { FORWARD_REASONS, type ForwardReason } from '#rpc/forward-reasons.ts'
 import { METHODS } from '#rpc/method-table.ts'
 import { errorCodeIn } from '#rpc/response-error.ts'
 import { COARSE_LATENCY_BUCKETS } from '#telemetry/metrics/latency-buckets.ts'
-import { type ReadKind, type ReadsSummary, RecentReads, SOURCES } from '#gateway/status/recent-reads.ts'
+import { type ReadKind, type ReadsSummary, RecentReads } from '#gateway/status/recent-reads.ts'
 import type { Settled } from './forward/calls.ts'
-import { SENDS_TRANSACTION } from './forward/origin.ts'
+import { SENDS_TRANSACTION, SOURCES } from './forward/origin.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 
 /** Callers can send any name, and execution clients any code. */

@@ -9,10 +9,12 @@ import { FORWARD_REASONS } from '#rpc/forward-reasons.ts'
 import { METHODS } from '#rpc/method-table.ts'
 import { partReadBy } from '#rpc/method-parts.ts'
 import { errorCodeIn } from '#rpc/response-error.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
+import { RETRY_REASONS, retryError, type RetryReason } from '#rpc/retry-reasons.ts'
 import { openHarness, requestOf, rpc } from '#gateway/testing/harness.ts'
 import type { StubMaster, StubResponse } from '#gateway/testing/stub-master.ts'
 import type { StubReplica } from '#gateway/testing/stub-replica.ts'
+import { createRetryCounter } from '#rpc/retry-metrics.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 
 type Stage = Awaited<ReturnType<typeof openHarness>>
 
@@ -159,11 +161,24 @@ test('each call counts once, by who answered it, alone, in a batch and on a WebS
     'eth_getBlockByNumber,old_block 1',
     'eth_sendRawTransaction,transaction 1',
   ])
+  assert.deepEqual(await samples(stage, 'drover_rpc_retryable_errors_total'), ['not_synced 1'])
   // Neither the transaction nor the call that nobody served is a served read.
   const { bySource } = stage.gateway.status().readsInLastMinute ?? assert.fail()
   assert.deepEqual(bySource, { gateway: 2, cache: 2, replica: 6, node: 1, upstream: 1 })
   await stage.clock.advance(61_000)
   assert.equal(stage.gateway.status().readsInLastMinute?.bySource.replica, 0)
+})
+
+test('createRetryCounter recognises every reason by its message, with and without details', () => {
+  for (const reason of Object.keys(RETRY_REASONS) as RetryReason[]) {
+    const meter = createMeterRegistry()
+    const count = createRetryCounter(meter)
+    count(errorText('1', retryError(reason)))
+    count([errorText('"a"', retryError(reason, 'a "detail" (nested)'))])
+    assert.deepEqual(meter.render().match(/^.* [1-9]\d*$/gm), [
+      `drover_rpc_retryable_errors_total{reason="${reason}"} 2`,
+    ])
+  }
 })
 
 test('errorCodeIn agrees with JSON.parse, for text and for bytes', () => {

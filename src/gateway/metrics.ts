@@ -3,6 +3,7 @@ import type { ConditionCode } from '#telemetry/condition-table.ts'
 import type { Conditions } from '#telemetry/conditions.ts'
 import { LATENCY_BUCKETS } from '#telemetry/metrics/latency-buckets.ts'
 import type { Meter } from '#io/meter.ts'
+import { createRetryCounter } from '#rpc/retry-metrics.ts'
 
 /** Labels of `drover_gateway_attempts_failed_total`, by the outcome of the attempt. */
 export const FAILED_ATTEMPT_LABELS = {
@@ -30,6 +31,7 @@ export type GatewayMetrics = ReturnType<typeof createGatewayMetrics>
 /** Declares a gateway's metrics on `meter`, and returns their instruments. */
 export function createGatewayMetrics(meter: Meter) {
   return {
+    countRetry: createRetryCounter(meter),
     requests: meter.counter(
       'drover_gateway_requests_total',
       'JSON-RPC requests, by outcome. A batch counts as one request.',

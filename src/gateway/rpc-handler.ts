@@ -195,9 +195,13 @@ function createPostHandler(dispatch: Dispatch, deps: RpcHandlerDeps): Endpoints<
 }
 
 function createRenderer(deps: RpcHandlerDeps): Finish<RpcHttpResponse> {
-  const renderResponse = createResponseRenderer(deps.condition)
+  const renderResponse = createResponseRenderer(deps.condition, deps.metrics.countRetry)
   return (result, caller) => {
-    if (result === undefined) return retryResponse(TOO_MANY)
+    if (result === undefined) {
+      const response = retryResponse(TOO_MANY)
+      deps.metrics.countRetry(response.body)
+      return response
+    }
     if (typeof result === 'string') return json(200, result)
     const { batch, head, verifiedNumber, retryLater, forwarded, jsons, free, sent } = result
     const block = head?.head

@@ -11,6 +11,7 @@ import { CODE, errorText, type RpcError } from './errors.ts'
 import { conditionText } from '#telemetry/condition-table.ts'
 import type { RenderMetrics } from '#io/meter.ts'
 import { metricsResponse } from '#telemetry/metrics/endpoints.ts'
+import type { RetryCounter } from './retry-metrics.ts'
 
 /**
  * The request fields that this layer uses. This type and the next match those of the HTTP interface
@@ -176,7 +177,10 @@ export type ResponseRenderer = (response: RenderableResponse) => RpcHttpResponse
  * Creates a function that renders JSON-RPC responses as HTTP responses. Consecutive responses are usually at
  * the same block and then share one headers object, so a server can cache by its identity.
  */
-export function createResponseRenderer(publicCondition?: PublicCondition): ResponseRenderer {
+export function createResponseRenderer(
+  publicCondition?: PublicCondition,
+  countRetry?: RetryCounter,
+): ResponseRenderer {
   let last: HeaderFields | undefined
   let headers: Readonly<Record<string, string>> = {}
   return (response) => {
@@ -194,6 +198,7 @@ export function createResponseRenderer(publicCondition?: PublicCondition): Respo
       }
       headers = headersOf(last)
     }
+    if (countRetry !== undefined) for (const one of jsons) countRetry(one)
     // As in geth, a body with only notifications gets an empty response.
     const body = jsons.length === 0 ? '' : batch ? listOf(jsons) : (jsons[0] as ResponseText)
     return { status: retry ? 503 : 200, headers, body, taken, sent }

@@ -13,6 +13,7 @@ const RESTART_MS = 60_000
 
 export interface AttachedCluster {
   readonly url: string
+  readonly dashboardUrl: string
   readonly process: DroverProcess
   /** Time from the start of the command until `isRight` first returned true. */
   readonly firstResponseMs: number
@@ -37,9 +38,10 @@ export async function startAttached(options: {
   const port = await freePort()
   const url = `http://127.0.0.1:${port}`
   const baseArgs = ['--client', options.client, '--datadir', dir, '--port', String(port)]
+  const dashboardPort = await freePort()
   const dev = new DroverProcess(
     'dev',
-    `--dashboard-port=${await freePort()}`,
+    `--dashboard-port=${dashboardPort}`,
     ...baseArgs,
     ...(options.more ?? []),
   )
@@ -63,6 +65,7 @@ export async function startAttached(options: {
   }
   return {
     url,
+    dashboardUrl: `http://127.0.0.1:${dashboardPort}`,
     stop,
     process: dev,
     firstResponseMs: performance.now() - startedMs,

@@ -208,7 +208,7 @@ function otherAlerts({ who }: ProblemValues): readonly Alert[] {
       for: '0s',
       level: 'warning',
       title: 'Requests are failing',
-      text: 'A gateway was overloaded or found no available replica. Check the other firing alerts, or add replicas.',
+      text: 'A gateway was overloaded, or could not reach the member that a request needed. The metric drover_rpc_retryable_errors_total shows the reason.',
     },
     {
       name: 'DroverHeadMismatch',

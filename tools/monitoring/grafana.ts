@@ -138,11 +138,19 @@ function overviewStats(): readonly Panel[] {
     type: 'stat',
   })
   return [
-    stat('Reads served without the node', `${servedReads(LOCAL_SOURCES)} / ${servedReads('')}`, 'percentunit'),
+    stat(
+      'Reads served without the node',
+      `${servedReads(LOCAL_SOURCES)} / ${servedReads('')}`,
+      'percentunit',
+    ),
     stat('Served head', `max(drover_gateway_head_block{${IN_CLUSTER}})`, 'none'),
     stat('Routable replicas', `min(drover_gateway_routable_replicas{${IN_CLUSTER}})`, 'none'),
     stat('Request rate', `sum(rate(${REQUESTS}{${IN_CLUSTER}}[$__rate_interval]))`, 'reqps'),
-    stat('Forwarded call rate', `sum(rate(drover_gateway_forwarded_calls_total{${IN_CLUSTER}}[$__rate_interval]))`, 'cps'),
+    stat(
+      'Forwarded call rate',
+      `sum(rate(drover_gateway_forwarded_calls_total{${IN_CLUSTER}}[$__rate_interval]))`,
+      'cps',
+    ),
     stat('Latency (p99)', quantile(0.99, LATENCY, IN_CLUSTER), 's'),
   ]
 }
@@ -165,11 +173,20 @@ function overviewCharts(): readonly Panel[] {
     chart('Calls by who answered', [[rateBy('source', CALLS), '{{source}}']], 'cps'),
     chart(
       'Top forwarded methods',
-      [[`topk(10, ${rateBy('method, reason', 'drover_gateway_forwarded_calls_total')})`, '{{method}} {{reason}}']],
+      [
+        [
+          `topk(10, ${rateBy('method, reason', 'drover_gateway_forwarded_calls_total')})`,
+          '{{method}} {{reason}}',
+        ],
+      ],
       'cps',
     ),
     chart('Call latency by who answered (p99)', [[p99BySource, '{{source}}']], 's'),
-    chart('Retryable errors by reason', [[`${rateBy('reason', 'drover_rpc_retryable_errors_total')} > 0`, '{{reason}}']], 'cps'),
+    chart(
+      'Retryable errors by reason',
+      [[`${rateBy('reason', 'drover_rpc_retryable_errors_total')} > 0`, '{{reason}}']],
+      'cps',
+    ),
     chart(
       'Blocks behind the execution client',
       heads.map((head) => [`scalar(max(${heads[0]}{${IN_CLUSTER}})) - ${head}{${SELECTED}}`, '{{instance}}']),

@@ -78,7 +78,10 @@ test('renderStatusView labels no master as standby while the leader is unknown',
 test('renderStatusView shows the share of reads served without the node, and never rounds it up to all', () => {
   const bySource = { gateway: 0, cache: 2_500, replica: 7_498, node: 1, upstream: 1 }
   const forwarded = [{ method: 'eth_getLogs', text: 'block is old', count: 2 }]
-  const lines = renderStatusView({ ...STATUS, reads: readsOf({ readsInLastMinute: { bySource, forwarded } }) })
+  const lines = renderStatusView({
+    ...STATUS,
+    reads: readsOf({ readsInLastMinute: { bySource, forwarded } }),
+  })
   assert.deepEqual(lines.slice(4, 7), [
     'Reads served without the node: 99.9 % of 10,000 in the last minute (cache 25.0 %, replica 75.0 %, node 0.1 %, upstream 0.1 %)',
     '  forwarded    share  reason',

@@ -16,6 +16,10 @@ export function readsOf({ readsInLastMinute }: Pick<GatewayReport, 'readsInLastM
     total,
     withoutNode: local / total,
     sources: counts.flatMap(([source, count]) => (count === 0 ? [] : { source, share: count / total })),
-    forwarded: readsInLastMinute.forwarded.map(({ method, text, count }) => ({ method, reason: text, share: count / total })),
+    forwarded: readsInLastMinute.forwarded.map(({ method, text, count }) => ({
+      method,
+      reason: text,
+      share: count / total,
+    })),
   }
 }

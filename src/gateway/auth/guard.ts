@@ -43,6 +43,7 @@ import {
   type Rejection,
   encodeRejection,
 } from '#gateway/rate-limit/rate-limiter.ts'
+import { errorText } from '#rpc/errors.ts'
 
 /** Largest body that is still read when its API key is unknown or out of quota. */
 const UNMETERED_BODY_BYTES_MAX = 4_096
@@ -72,7 +73,7 @@ export interface GuardDeps {
   readonly audit: Audit | undefined
   readonly clock: Clock
   readonly random: Random
-  readonly metrics: Pick<GatewayMetrics, 'requestsDenied'>
+  readonly metrics: Pick<GatewayMetrics, 'requestsDenied' | 'countRetry'>
 }
 
 /**
@@ -292,6 +293,7 @@ export class Guard {
     this.#deps.audit?.request({ id, address, key: account?.name, ...outcome }, cost)
     if (cost.rejection === undefined) return
     this.#deps.metrics.requestsDenied.add(1, { reason: cost.rejection.reason })
+    this.#deps.metrics.countRetry(errorText('null', cost.rejection.error))
     if (account !== undefined) account.usage.rejections++
   }
 }

@@ -25,7 +25,7 @@ export interface Settled {
   /** Who answered. Default: the gateway. */
   readonly origin?: Origin | undefined
   /** When the response was ready, if that was before the end of its request. */
-  readonly atMs?: number
+  readonly atMs?: number | undefined
   /** The response must not be sent before this block is served. See hold.ts. */
   readonly clientHead?: BlockRef | undefined
 }

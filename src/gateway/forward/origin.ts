@@ -1,11 +1,14 @@
 /** Determines who answered a call, and why it was forwarded if it was. Only metrics use this. */
 import { type ForwardReason, toForwardReason } from '#rpc/forward-reasons.ts'
 import type { ResponseItem } from '#rpc/response.ts'
-import type { Source } from '#gateway/status/recent-reads.ts'
 import type { Caller } from '#link/requests.ts'
 import type { ForwardRequest, ForwardResponse } from './master-request.ts'
 import { needsMasterToConfirmAbsence } from './transaction-lookup.ts'
 import { methodOf } from '#rpc/method-table.ts'
+
+/** Who answered a call. A call that reached an execution client counts as `node`, even if a replica answered it. */
+export const SOURCES = ['gateway', 'cache', 'replica', 'node', 'upstream'] as const
+export type Source = (typeof SOURCES)[number]
 
 export interface Origin {
   readonly source: Source

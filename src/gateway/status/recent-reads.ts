@@ -3,10 +3,7 @@
  * share of reads that were served without the node from it. Monitoring should use the metrics instead.
  */
 import { FORWARD_REASONS, type ForwardReason } from '#rpc/forward-reasons.ts'
-
-/** Who answered a call. A call that reached an execution client counts as `node`, even if a replica answered it. */
-export const SOURCES = ['gateway', 'cache', 'replica', 'node', 'upstream'] as const
-export type Source = (typeof SOURCES)[number]
+import type { Source } from '#gateway/forward/origin.ts'
 
 export interface ReadsSummary {
   readonly bySource: Readonly<Record<Source, number>>

@@ -1,5 +1,6 @@
 /** WebSocket and subscription metrics, shared by gateways and replicas. */
 import type { Meter } from '#io/meter.ts'
+import { createRetryCounter } from '#rpc/retry-metrics.ts'
 
 /** Reasons for which the server closes a WebSocket. */
 const CLOSE_REASONS = ['slow', 'missed', 'failed', 'draining', 'malformed'] as const
@@ -10,6 +11,7 @@ export type EventMetrics = ReturnType<typeof createEventMetrics>
 /** Declares the WebSocket and subscription metrics on `meter`, and returns their instruments. */
 export function createEventMetrics(meter: Meter) {
   return {
+    countRetry: createRetryCounter(meter),
     connections: meter.additiveGauge('drover_websocket_connections', 'Open WebSocket connections.'),
     disconnects: meter.counter(
       'drover_websocket_disconnects_total',

@@ -12,6 +12,7 @@ import { scaled, waitFor } from '#test/support/wait.ts'
 import { isRight, summary } from '#test/differential/attached/command.ts'
 import { createAttachedRunner, type AttachedRunner } from '#test/differential/attached/run.ts'
 import { type AttachedRig, startAttachedRig } from './attached/rig.ts'
+import { assertNodeShare, type SocketProxy, startSocketProxy } from './attached/node-share.ts'
 
 const SIZES = { accounts: 2_000, slots: 6_000 }
 /**
@@ -29,29 +30,39 @@ test('a cluster attached to a running geth responds like its archive node', {
   timeout: scaled(400_000),
 }, async (t) => {
   const rig = await startAttachedRig({ ...SIZES, seed: 'attached', history: HISTORY })
+  const proxy = await startSocketProxy(rig.socket)
   let cluster: AttachedCluster | undefined
   try {
     cluster = await startAttached({
-      client: `ipc:${rig.socket}`,
+      client: `ipc:${proxy.path}`,
       more: ['--state', 'on-demand'],
       isRight: (url) => isRight(rig, url),
       firstResponseMsMax: FIRST_RESPONSE_MS_MAX,
     })
     t.diagnostic(`the first correct response came after ${Math.round(cluster.firstResponseMs)} ms`)
-    await runComparisons(t, rig, cluster)
+    await runComparisons(t, rig, cluster, proxy)
   } catch (error) {
     throw new Error(`the cluster's log:\n${cluster?.process.log.slice(-8_000)}`, { cause: error })
   } finally {
     await cluster?.stop()
+    proxy.close()
     await rig.stop()
   }
 })
 
-async function runComparisons(t: TestContext, rig: AttachedRig, cluster: AttachedCluster): Promise<void> {
+async function runComparisons(
+  t: TestContext,
+  rig: AttachedRig,
+  cluster: AttachedCluster,
+  proxy: SocketProxy,
+): Promise<void> {
   const lines: string[] = []
   const judge = await createAttachedRunner({ rig, url: cluster.url }, (line) => lines.push(line))
   await t.test('traces of state from before the feed need one request each', () =>
     traceMissingState(rig, cluster),
+  )
+  await t.test('the share of reads served without the node agrees with a proxy on its socket', async (part) =>
+    part.diagnostic(await assertNodeShare(cluster, proxy)),
   )
   rig.network.begin()
   await t.test('responses match while blocks arrive', (part) => assertMatchesArchive(part, judge, lines))

@@ -19,6 +19,7 @@ import {
 import type { RequestContext } from '#replica/rpc/batch/batch-execution.ts'
 import type { RpcHandlerResult, RpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
 import type { RenderMetrics } from '#io/meter.ts'
+import type { RetryCounter } from '#rpc/retry-metrics.ts'
 
 export interface ReplicaHttpDeps {
   readonly rpcHandler: RpcHandler
@@ -30,6 +31,7 @@ export interface ReplicaHttpDeps {
   /** Returns why the replica is not ready, or undefined if it is. */
   readonly notReadyReason: () => string | undefined
   readonly condition?: PublicCondition
+  readonly countRetry?: RetryCounter
   /** Renders the metrics in Prometheus text format. */
   readonly metrics: RenderMetrics
 }
@@ -42,9 +44,10 @@ export function createReplicaHttpHandler({
   deadlineOf,
   notReadyReason,
   condition,
+  countRetry,
   metrics,
 }: ReplicaHttpDeps): HttpHandler {
-  const renderResponse = createResponseRenderer(condition)
+  const renderResponse = createResponseRenderer(condition, countRetry)
   const contextOf = (request: HttpRequest, minBlock: number): RequestContext =>
     new HttpRequestContext(request, {
       minBlock,

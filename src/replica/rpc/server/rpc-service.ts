@@ -45,6 +45,7 @@ import type { LinkServerOptions, LinkServerDeps } from '#link/server-deps.ts'
 import { ApplierClient } from './applier-client.ts'
 import { createFilterStore } from './filter-store.ts'
 import { linkStatus } from './link-status.ts'
+import { createRetryCounter } from '#rpc/retry-metrics.ts'
 
 export interface RpcServiceOptions extends RpcHandlerOptions {
   readonly id: string
@@ -176,6 +177,7 @@ export async function startRpcService(
       clientOf: gate.clientOf,
       deadlineOf,
       condition: sharedStatus.shownCondition,
+      countRetry: createRetryCounter(deps.meter),
       notReadyReason: () => replicaNotReadyReason(sharedStatus, { draining, opened: store !== undefined }),
       metrics: deps.renderMetrics,
     }),

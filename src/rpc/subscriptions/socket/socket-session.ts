@@ -209,6 +209,7 @@ export class SocketSession {
       if (mine !== undefined) return mine.json === undefined ? [] : [[mine.json]]
       return item.kind === 'call' && item.call.notification ? [] : texts.splice(0, 1)
     })
+    for (const text of joined) this.#deps.metrics.countRetry(text)
     const message = asMessage(joined, batch)
     this.#send(message)
     const flushed = this.#socket.flushed()

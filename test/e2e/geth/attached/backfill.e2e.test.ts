@@ -97,7 +97,7 @@ test(
       await (await fetch(`${url}/metrics`)).text(),
       /^drover_replica_backfill_remaining_blocks 6$/m,
     )
-    assert.equal((await rpcCall(url, 'eth_getBlockReceipts', [toHex(FALSIFIED_BLOCK)])).error?.code, -32005)
+    assert.equal((await rpcCall(url, 'eth_getBlockReceipts', [toHex(FALSIFIED_BLOCK)])).error?.code, -32000)
     await replica.kill('SIGKILL')
     isLying = false
     await rig.network.block()
