@@ -10,6 +10,22 @@ export const linkServerLimits = {
   },
 } as const satisfies LimitTable
 
+/** Together they stay below the limit of the link's server, which rejects requests. */
+export const linkClientLimits = {
+  linkCallsMax: {
+    value: 744,
+    unit: 'calls',
+    what: 'calls other than transactions in flight to one master; one caller may use 80 %',
+    over: 'a further one waits',
+  },
+  linkTransactionsMax: {
+    value: 256,
+    unit: 'transactions',
+    what: 'transactions in flight to one master; one caller may use 80 %',
+    over: 'a further one waits',
+  },
+} as const satisfies LimitTable
+
 /** Flow-control window: bytes of one response that are sent but not yet acknowledged. */
 export const WINDOW_BYTES = 1024 * 1024
 

@@ -77,3 +77,22 @@ test('PendingRequests drops a long response under memory pressure and cancels th
   assert.deepEqual(wanted, [1_000, 2_000])
   assert.deepEqual(sent.at(-1), encodeToServer({ kind: 'cancel', id: 0 }))
 })
+
+test("PendingRequests queues a burst for a master, and lets a transaction and another caller's read pass it", async () => {
+  const clock = createVirtualClock()
+  const requests = new PendingRequests(idle, { clock, chunks: createBufferPool(65_536, 1) })
+  const send = (client: number, isTransaction = false) =>
+    requests.send(
+      { body: new Uint8Array(1), deadlineMs: 1_000, isTransaction },
+      { signal: new AbortController().signal, client },
+    )
+  const burst = Array.from({ length: 1_100 }, () => send(1))
+  const inFlight = requests.count()
+  const others = [send(1, true), send(2)]
+  assert.equal(requests.count(), inFlight + others.length)
+  for (let id = 0; id < burst.length + others.length; id++) {
+    if (id % 100 === 0) await clock.advance(0)
+    requests.onMessage({ kind: 'notHeld', id })
+  }
+  assert.deepEqual(new Set((await Promise.all(burst)).map(({ kind }) => kind)), new Set(['notHeld']))
+})

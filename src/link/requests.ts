@@ -7,6 +7,7 @@
 import type { Burst } from '#chain/block/head-context.ts'
 import type { BufferPool } from '#lib/buffer-pool.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
+import { Semaphore } from '#lib/semaphore.ts'
 import { TransientMap } from '#lib/transient-map.ts'
 import type { Clock } from '#io/clock.ts'
 import type { MemoryGuard } from '#io/memory-guard.ts'
@@ -21,9 +22,9 @@ import {
 import { createHeadMemo, type LinkHead } from '#link/codec/head.ts'
 import { type Deadlines, watchDeadlines } from './deadlines.ts'
 import { createIncomingStreams, type IncomingStreams } from '#link/streaming/incoming-streams.ts'
-import { WINDOW_BYTES } from './limits.ts'
+import { linkClientLimits, WINDOW_BYTES } from './limits.ts'
 
-/** Requests in flight per link. Below the server's limit, so a burst is rejected without a round trip. */
+/** Requests in flight per link. Below the server's limit, so a router learns without a round trip that it is busy. */
 const REQUESTS_PER_LINK_MAX = 1_000
 /** Leaves headroom for the envelope. A body can grow when it is re-encoded for a master. */
 const BODY_BYTES_MAX = MESSAGE_BYTES_MAX - 65_536
@@ -71,6 +72,8 @@ export interface OutgoingRequest {
   readonly head?: LinkHead
   readonly body: Uint8Array
   readonly deadlineMs: number
+  /** A transaction does not wait behind other requests to a master. */
+  readonly isTransaction?: boolean | undefined
   readonly onSlow?: OnSlow | undefined
 }
 
@@ -116,6 +119,8 @@ export class PendingRequests {
   readonly #pending = new TransientMap<number, PendingRequest>()
   readonly #collector: ResponseCollector
   readonly #streams: IncomingStreams
+  readonly #calls = new Semaphore(linkClientLimits.linkCallsMax.value, { fairShare: true })
+  readonly #transactions = new Semaphore(linkClientLimits.linkTransactionsMax.value, { fairShare: true })
   #nextId = 0
   #ended = false
   readonly #memo = createHeadMemo()
@@ -134,6 +139,33 @@ export class PendingRequests {
 
   /** Implements {@link SendRequest}. */
   send(request: OutgoingRequest, caller: Caller): Promise<Outcome> {
+    return request.head === undefined ? this.#sendInTurn(request, caller) : this.#sendNow(request, caller)
+  }
+
+  /** A request without a head is meant for this member, so it waits for room on the link. */
+  async #sendInTurn(request: OutgoingRequest, caller: Caller): Promise<Outcome> {
+    const { clock } = this.#deps
+    const { client } = caller
+    const permits = request.isTransaction ? this.#transactions : this.#calls
+    let { deadlineMs } = request
+    if (!permits.tryAcquire(client)) {
+      const untilMs = clock.nowMs() + deadlineMs
+      const turn = await permits.acquire({
+        caller: client,
+        signal: caller.signal,
+        deadline: { clock, untilMs },
+      })
+      if (turn !== 'acquired') return { kind: turn === 'aborted' ? 'lost' : 'late' }
+      deadlineMs = Math.max(1, untilMs - clock.nowMs())
+    }
+    try {
+      return await this.#sendNow({ ...request, deadlineMs }, caller)
+    } finally {
+      permits.release(client)
+    }
+  }
+
+  #sendNow(request: OutgoingRequest, caller: Caller): Promise<Outcome> {
     // The connection may have been lost since this link was chosen.
     if (this.#ended) return Promise.resolve({ kind: 'lost' })
     if (this.count() >= REQUESTS_PER_LINK_MAX || request.body.length > BODY_BYTES_MAX)

@@ -80,17 +80,19 @@ export async function requestMaster(
     untilMs,
     caller,
     clock,
+    isTransaction,
     onStalled,
   }: {
     readonly untilMs: number
     readonly caller: Caller
     readonly clock: Clock
+    readonly isTransaction?: boolean
     readonly onStalled?: () => void
   },
 ): Promise<ForwardResponse | undefined> {
   const deadlineMs = untilMs - clock.nowMs()
   if (deadlineMs <= 0) return undefined
-  const outcome = await link.request({ body, deadlineMs }, caller)
+  const outcome = await link.request({ body, deadlineMs, isTransaction }, caller)
   const [item] = outcome.kind === 'response' ? outcome.response.items : []
   if (
     outcome.kind === 'silent' ||

@@ -1,5 +1,6 @@
 /** Limits of a gateway's hedging, circuit breakers and upstreams. */
 import type { LimitTable } from '#lib/limit.ts'
+import { linkClientLimits } from '#link/limits.ts'
 import { SLOW_REQUEST_MS } from '#link/requests.ts'
 
 export const routingLimits = {
@@ -33,4 +34,5 @@ export const routingLimits = {
     what: 'size of a response from an upstream or private relay',
     over: 'rejected with -32003',
   },
+  ...linkClientLimits,
 } as const satisfies LimitTable

@@ -69,7 +69,9 @@ export function createSubmit({
     const caller: Caller = { signal: new AbortController().signal, client }
     const unfinished = new Map<Link, Promise<void>>()
     for (const [i, link] of links.entries()) {
-      const request = order.send(batch, link, () => requestMaster(link, body, { untilMs, caller, clock }))
+      const request = order.send(batch, link, () =>
+        requestMaster(link, body, { untilMs, caller, clock, isTransaction: true }),
+      )
       const finish = (reply: ForwardResponse | undefined): void => {
         unfinished.delete(link)
         responses[i] = reply && knownIsAccepted(reply, params)

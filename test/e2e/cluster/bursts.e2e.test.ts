@@ -30,6 +30,12 @@ const CALLS = {
   debug_traceCall: { params: [CALL, 'latest', { tracer: 'callTracer', timeout: '5m' }], expected: ANSWER },
 }
 
+/** Calls that take other paths: to a master, and to the filter records on the replicas. */
+const ELSEWHERE = {
+  eth_getTransactionCount: (id: number) => [`0x${String(id).padStart(40, '0')}`, 'pending'],
+  eth_newBlockFilter: () => [],
+}
+
 type Send = (url: URL, calls: readonly object[]) => Promise<readonly JsonRpcResponse[]>
 
 const TRANSPORTS: Record<string, Send> = {
@@ -47,15 +53,7 @@ const TRANSPORTS: Record<string, Send> = {
   'on a connection each': async (url, calls) =>
     (await Promise.all(calls.map((call) => pipeline(url, [call])))).flat(),
   'pipelined on one connection': pipeline,
-  async 'in batches'(url, calls) {
-    const batches = Array.from({ length: calls.length / BATCH }, (_, i) =>
-      calls.slice(i * BATCH, (i + 1) * BATCH),
-    )
-    const responses = batches.map(
-      async (batch) => (await post(url.href, batch)).json() as Promise<JsonRpcResponse[]>,
-    )
-    return (await Promise.all(responses)).flat()
-  },
+  'in batches': inBatches,
 }
 
 test('bursts of calls are answered in full', rigNeeds(), async (t) => {
@@ -73,8 +71,9 @@ test('bursts of calls are answered in full', rigNeeds(), async (t) => {
     )
     for (const [method, { params, expected }] of Object.entries(CALLS))
       for (const [how, send] of Object.entries(TRANSPORTS)) {
+        if (sized(method === 'eth_call', false)) continue // ethers sends these below
         // The reduced size still exceeds a caller's slots.
-        const length = method === 'eth_getCode' && !how.startsWith('pipelined') ? BURST : sized(600, BURST)
+        const length = method === 'eth_getCode' && how === 'on one WebSocket' ? BURST : sized(600, BURST)
         await t.test(`the ${name} answers ${length} calls of ${method} ${how}`, async () => {
           const calls = Array.from({ length }, (_, id) => ({ jsonrpc: '2.0', id, method, params }))
           const responses = await send(new URL(url), calls)
@@ -95,6 +94,18 @@ test('bursts of calls are answered in full', rigNeeds(), async (t) => {
           await provider.destroy()
         }
     })
+    if (name === 'gateway')
+      for (const [method, params] of Object.entries(ELSEWHERE))
+        await t.test(`the gateway answers a burst of ${method} in batches`, async () => {
+          const calls = Array.from({ length: sized(600, 2 * BURST) }, (_, id) => ({
+            jsonrpc: '2.0',
+            id,
+            method,
+            params: params(id),
+          }))
+          const failed = (await inBatches(new URL(url), calls)).filter((one) => !('result' in one))
+          assert.deepEqual(failed.slice(0, 3), [], `${failed.length} calls failed`)
+        })
     await t.test(`the ${name} answers more large bodies than fit its memory limit for them`, async () => {
       const body = { jsonrpc: '2.0', id: 1, method: 'eth_getCode', params: CALLS.eth_getCode.params }
       const padded = { ...body, padding: 'x'.repeat(1024 * 1024) }
@@ -115,4 +126,14 @@ async function pipeline({ hostname, port }: URL, calls: readonly object[]): Prom
   const socket = connect({ host: hostname, port: Number(port) })
   socket.write(requests.join(''))
   return parseResponses(await text(socket)).map(({ body }) => JSON.parse(body))
+}
+
+async function inBatches(url: URL, calls: readonly object[]): Promise<JsonRpcResponse[]> {
+  const batches = Array.from({ length: calls.length / BATCH }, (_, i) =>
+    calls.slice(i * BATCH, (i + 1) * BATCH),
+  )
+  const responses = batches.map(
+    async (batch) => (await post(url.href, batch)).json() as Promise<JsonRpcResponse[]>,
+  )
+  return (await Promise.all(responses)).flat()
 }

@@ -63,10 +63,16 @@ export const httpLimits = {
     over: 'the connection that holds the most gets a 503 and is closed, after any response in progress',
   },
   unreadBytesMax: {
+    value: 256 * 1024 * 1024, // a caller's 512 requests for full blocks, over a network that is slower than the server
+    unit: 'bytes',
+    what: "responses that callers have not read yet, across all connections; at most a quarter of a container's memory",
+    over: 'the connection with the largest backlog is closed',
+  },
+  stalledBytesMax: {
     value: 64 * 1024 * 1024,
     unit: 'bytes',
-    what: 'responses that callers have not read, across all connections',
-    over: 'the connection with the largest backlog is closed',
+    what: 'responses of which callers have read nothing for five seconds, across all connections',
+    over: 'those of these connections with the largest backlogs are closed',
   },
 } as const satisfies LimitTable
 
@@ -77,6 +83,8 @@ const TUNING = {
    * the first, which takes seconds. Single bytes do not count, because Slowloris sends them.
    */
   silentTimeMinMs: 5_000,
+  /** Time without progress after which a connection's backlog counts towards `stalledBytesMax`. */
+  stalledTimeMinMs: 5_000,
   /** New connections per half second from a caller above `silentConnectionsMax`; more are closed. */
   silentOpeningsMax: 4,
   /** Chunks in one request body; more are rejected with 413. */
@@ -100,5 +108,9 @@ export type HttpLimits = { readonly [Name in keyof typeof httpLimits | keyof typ
 /** Returns the default values of all limits and tuning parameters. */
 export function limitValues(): HttpLimits {
   const values = Object.entries(httpLimits).map(([name, { value }]) => [name, value])
-  return { ...TUNING, ...Object.fromEntries(values) } as HttpLimits
+  const unreadBytesMax = Math.min(
+    httpLimits.unreadBytesMax.value,
+    (process.constrainedMemory() || Infinity) / 4,
+  )
+  return { ...TUNING, ...Object.fromEntries(values), unreadBytesMax } as HttpLimits
 }

@@ -34,23 +34,27 @@ const sweep = (): Promise<void> => runFor(600)
 
 const small: HttpHandler = () => ({ status: 200, headers: {}, body: 'x' })
 
-test('a client that does not read a large response is disconnected at the total limit of unread bytes', () => {
-  const left = Promise.withResolvers<void>()
-  const gate: HttpGate = { enter: () => undefined, left: () => left.resolve() }
-  const body = new Uint8Array(64 * 1024 * 1024)
-  return using(
-    { unreadBytesMax: 1_000_000 },
-    () => ({ status: 200, headers: {}, body }),
-    async ({ port }) => {
-      const client = connectRaw(port)
-      client.socket.pause()
-      client.send(`${POST}\r\n`)
-      await left.promise
-      client.close()
-    },
-    gate,
-  )
-})
+for (const [name, limits] of Object.entries({
+  unread: { unreadBytesMax: 1_000_000 },
+  stalled: { stalledBytesMax: 1_000_000, stalledTimeMinMs: 100, idleTimeMaxMs: 3_600_000 },
+}))
+  test(`a client that does not read a large response is disconnected at the total limit of ${name} bytes`, () => {
+    const left = Promise.withResolvers<void>()
+    const gate: HttpGate = { enter: () => undefined, left: () => left.resolve() }
+    const body = new Uint8Array(64 * 1024 * 1024)
+    return using(
+      limits,
+      () => ({ status: 200, headers: {}, body }),
+      async ({ port }) => {
+        const client = connectRaw(port)
+        client.socket.pause()
+        client.send(`${POST}\r\n`)
+        await left.promise
+        client.close()
+      },
+      gate,
+    )
+  })
 
 for (const [kind, head, bytes] of [
   ['incomplete bodies', `${POST}Content-Length: 300000\r\n\r\n`, 150_000],

@@ -89,6 +89,7 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
         )
         blockList.sweep(sharedState.nowMs)
         sweepAll()
+        if (unreadBytes > all.stalledBytesMax) dropStalled(connections, sharedState)
       }, SWEEP_MS).unref()
 
       const listener: HttpListener = {
@@ -139,4 +140,14 @@ function largestHolder(
   let found: HttpConnection | undefined
   for (const connection of connections) if (connection[of] > (found?.[of] ?? 0)) found = connection
   return found
+}
+
+/** Closes the largest of the connections that have stopped reading, until the rest are within the limit. */
+function dropStalled(connections: Iterable<HttpConnection>, { nowMs, limits }: ConnectionHost): void {
+  const stalled = [...connections]
+    .filter(({ progressMs }) => nowMs - progressMs > limits.stalledTimeMinMs)
+    .sort((a, b) => a.unreadBytes - b.unreadBytes)
+  let bytes = 0
+  for (const connection of stalled)
+    if ((bytes += connection.unreadBytes) > limits.stalledBytesMax) connection.dropUnread()
 }

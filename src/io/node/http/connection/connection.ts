@@ -52,6 +52,9 @@ const TURN_BYTES_MAX = 4_096
 
 export class HttpConnection implements BatchedConnection {
   readonly openedMs: number
+  /** The last sweep at which the client had no backlog of responses, or a smaller one than before. */
+  progressMs: number
+  #sweptUnreadBytes = 0
   readonly #socket: Socket
   readonly #host: ConnectionHost
   #phase: Phase = 'head'
@@ -94,7 +97,7 @@ export class HttpConnection implements BatchedConnection {
       outbox: this.#outbox,
       deadline: this.#deadline,
     })
-    this.openedMs = this.#lastReadMs = host.nowMs
+    this.openedMs = this.progressMs = this.#lastReadMs = host.nowMs
     socket.on('data', (bytes: Buffer) => this.#onData(bytes))
     socket.on('drain', () => this.#onDrain())
     socket.on('end', () => this.#onEnd())
@@ -133,6 +136,9 @@ export class HttpConnection implements BatchedConnection {
   sweep(): void {
     if (this.#socket.isPaused()) this.#ahead.count() // the socket may have buffered more on its own
     this.#http2?.sweep()
+    const { unreadBytes } = this
+    if (unreadBytes === 0 || unreadBytes < this.#sweptUnreadBytes) this.progressMs = this.#host.nowMs
+    this.#sweptUnreadBytes = unreadBytes
     if (!this.#deadline.isExpired) return
     const isReceiving = this.#phase === 'body' || (this.#phase === 'head' && this.#reader.unparsedBytes > 0)
     if (isReceiving && !this.#outbox.blocked) this.#reject(REQUEST_TIMEOUT)
