@@ -4,6 +4,7 @@
  */
 import { toHex } from '#lib/bytes.ts'
 import type { Prng } from '#lib/prng.ts'
+import { CLIENT_TRACERS } from '#rpc/pass-through/table.ts'
 import type { Facts } from './facts.ts'
 import { Fields, fields, Raw } from './json-text.ts'
 
@@ -70,6 +71,15 @@ const eip1898: Draw = (context) => {
 }
 export const blockSelector: Draw = oneOf(numberOrTag, numberOrTag, numberOrTag, hash, eip1898)
 
+/** Some of geth's debug methods take a JSON number. Drover rounds those above 2^53. */
+export const decimalBlockNumber: Draw = (context) =>
+  Math.min(Number(blockNumber(context)), Number.MAX_SAFE_INTEGER)
+export const smallNumber: Draw = ({ prng }) => prng.between(0, 4)
+/** The hashed key at which a range of accounts or slots starts. */
+export const rangeStart: Draw = ({ prng }) => toHex(prng.bytes(prng.pick([0, 0, 1, 32])))
+/** The key of a header's number in geth's database. */
+export const databaseKey: Draw = (context) => `0x48${String(hash(context)).slice(2)}`
+
 export const boolean: Draw = ({ prng }) => prng.chance(0.5)
 export const index: Draw = ({ prng }) =>
   quantity(prng.chance(0.8) ? prng.between(0, 9) : prng.pick([2n ** 31n, 2n ** 63n, 2n ** 64n - 1n]))
@@ -131,7 +141,7 @@ const input: Draw = ({ prng, facts }) =>
   prng.chance(0.7) && facts.callData.length > 0
     ? prng.pick(facts.callData)
     : toHex(prng.bytes(prng.between(0, 70)))
-const target: Draw = ({ prng, facts }) =>
+export const target: Draw = ({ prng, facts }) =>
   prng.chance(0.7) ? prng.pick(facts.contracts) : address({ prng, facts })
 const accessList: Draw = listOf(
   (context) => fields({ address: address(context), storageKeys: listOf(slot, 2)(context) }),
@@ -234,6 +244,19 @@ export const blockOverrides: Draw = (context) => {
 }
 
 const TRACERS = ['callTracer', 'flatCallTracer', 'prestateTracer', '4byteTracer', 'noopTracer']
+const GETH_TRACERS = [...CLIENT_TRACERS].filter(([, { clients }]) => clients.includes('geth'))
+/** Their results depend on the steps, the call frames, the block, the state and the options. The last one throws. */
+const SCRIPTS = [
+  '{ops:[],step(log){if(this.ops.length<50)this.ops.push(log.op.toString())},fault(){},result(){return this.ops}}',
+  '{to:[],enter(frame){this.to.push(toHex(frame.getTo()))},exit(){},fault(){},result(){return this.to}}',
+  '{fault(){},result(ctx,db){return [ctx.block,ctx.gasUsed,db.getBalance(ctx.from).toString()]}}',
+  '{setup(config){this.config=JSON.parse(config)},fault(){},result(){return [this.config,2**60,"<&>"]}}',
+  '{fault(){},result(){throw new Error("no result")}}',
+]
+const FORWARDED_TRACERS = {
+  default: GETH_TRACERS.filter(([, { isJavaScript }]) => !isJavaScript).map(([name]) => name),
+  all: [...GETH_TRACERS.map(([name]) => name), ...SCRIPTS],
+}
 const TRACER_OPTIONS = [
   'onlyTopCall', 'withLog', 'convertParityErrors', 'includePrecompiles', 'diffMode', 'disableCode', 'disableStorage', 'includeEmpty',
 ] // biome-ignore format: one table
@@ -254,9 +277,24 @@ const traceFields = (context: DrawContext): Readonly<Record<string, unknown>> =>
   const steps = Object.fromEntries(
     Object.entries(step).map(([name, draw]) => [name, sometimes(0.3, draw)(context)]),
   )
+  const { forwards } = context.facts
+  if (forwards !== undefined && prng.chance(forwards === 'all' ? 0.7 : 0.15))
+    return forwardedTracer(context, prng.pick(FORWARDED_TRACERS[forwards]))
   if (prng.chance(0.4)) return { ...steps, limit: prng.chance(0.2) ? prng.between(-1, 5_000) : undefined }
   if (prng.chance(0.15)) return { tracer: 'muxTracer', tracerConfig: muxOptions(context) }
   return { tracer: prng.pick(TRACERS), tracerConfig: sometimes(0.7, tracerOptions)(context) }
+}
+/** Selects a tracer that only geth has, by itself or inside one or two levels of muxTracer. */
+const forwardedTracer = (context: DrawContext, tracer: string): Readonly<Record<string, unknown>> => {
+  let selected = { tracer, tracerConfig: sometimes(0.5, tracerOptions)(context) }
+  for (let depth = context.prng.pick([0, 0, 0, 1, 1, 2]); depth > 0; depth--) {
+    const own = [selected.tracer, selected.tracerConfig ?? {}] as const
+    selected = {
+      tracer: 'muxTracer',
+      tracerConfig: new Fields([...(muxOptions(context) as Fields).entries, own]),
+    }
+  }
+  return selected
 }
 export const traceConfig: Draw = (context) => fields(traceFields(context))
 export const traceCallConfig: Draw = (context) =>

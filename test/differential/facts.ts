@@ -4,6 +4,8 @@ import { resultsOf } from '#test/support/json-rpc.ts'
 
 export interface Facts {
   readonly isOpGeth?: boolean
+  /** Which of the methods and tracers that only geth has are passed through. Default: none. */
+  readonly forwards?: 'default' | 'all'
   /** Block hashes, by number. */
   readonly blocks: readonly Hex[]
   /** RLP of the same blocks. */

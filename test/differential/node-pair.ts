@@ -127,9 +127,14 @@ function orNoResponse(error: unknown): RpcReply {
   throw error
 }
 
+/** Some of geth's errors print a block number as its address in memory, which differs from call to call. */
+export function withoutPointers(text: string): string {
+  return text.replace(/(?<="message":"block \{)0x[\da-f]+ /g, '0x ')
+}
+
 function parsed(text: string): unknown {
   try {
-    return parseExactly(text)
+    return parseExactly(withoutPointers(text))
   } catch {
     return `no JSON: ${text.slice(0, 80)}`
   }

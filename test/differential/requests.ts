@@ -1,4 +1,5 @@
 /** Generates random requests. Most have valid parameters; the rest are corrupted in one or two positions. */
+import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import type { DrawContext, Draw } from './draw.ts'
 import * as draw from './draw.ts'
 import { Fields, jsonText } from './json-text.ts'
@@ -13,10 +14,14 @@ export interface Request {
 const { address, blockSelector, numberOrTag, hash, transaction, index, boolean } = draw
 const CALL: readonly Draw[] = [draw.callObject, blockSelector, draw.stateOverrides, draw.blockOverrides]
 
-/** Parameters of each method. Those after the first `required` ones are optional. */
-const METHODS: Readonly<
-  Record<string, { readonly takes: readonly Draw[]; readonly required?: number; readonly weight?: number }>
-> = {
+interface Shape {
+  /** The parameters. Those after the first `required` ones are optional. */
+  readonly takes: readonly Draw[]
+  readonly required?: number
+  readonly weight?: number
+}
+
+const METHODS: Readonly<Record<string, Shape>> = {
   web3_clientVersion: { takes: [] },
   web3_sha3: { takes: [draw.bytes] },
   net_listening: { takes: [] },
@@ -89,6 +94,29 @@ const METHODS: Readonly<
   txpool_contentFrom: { takes: [address] },
   txpool_inspect: { takes: [] },
   eth_getLogs: { takes: [draw.logFilter], weight: 10 },
+  // Only geth has the rest. debug_printBlock, debug_chaindbProperty and debug_dbAncients differ from call to call.
+  debug_accountRange: {
+    takes: [blockSelector, draw.rangeStart, draw.smallNumber, boolean, boolean, boolean],
+    weight: 3,
+  },
+  debug_dbAncient: { takes: [() => 'hashes', draw.decimalBlockNumber] },
+  debug_dbGet: { takes: [draw.databaseKey] },
+  debug_dumpBlock: { takes: [numberOrTag] },
+  debug_executionWitness: { takes: [blockSelector], weight: 3 },
+  debug_getAccessibleState: { takes: [numberOrTag, numberOrTag] },
+  debug_getBadBlocks: { takes: [] },
+  debug_getModifiedAccountsByHash: { takes: [hash, hash], required: 1, weight: 2 },
+  debug_getModifiedAccountsByNumber: {
+    takes: [draw.decimalBlockNumber, draw.decimalBlockNumber],
+    required: 1,
+    weight: 2,
+  },
+  debug_preimage: { takes: [hash] },
+  debug_replayBadBlock: { takes: [hash] },
+  debug_storageRangeAt: {
+    takes: [blockSelector, draw.smallNumber, draw.target, draw.rangeStart, draw.smallNumber],
+    weight: 3,
+  },
 }
 /** op-geth 1.101702.3 is based on geth 1.17.2, which lacks these methods. */
 const NOT_OF_OP_GETH = ['eth_config', 'eth_baseFee', 'eth_capabilities']
@@ -101,11 +129,10 @@ const NAMES = Object.entries(METHODS).flatMap(([name, { weight = 1 }]) => Array<
  */
 export function randomRequest(context: DrawContext, only = ''): Request {
   const { prng } = context
-  const names = NAMES.filter(
-    (name) => name.includes(only) && !(context.facts.isOpGeth && NOT_OF_OP_GETH.includes(name)),
-  )
-  const method = prng.pick(names.length === 0 ? NAMES : names)
-  const { takes, required = takes.length } = METHODS[method] as { takes: readonly Draw[]; required?: number }
+  const offered = NAMES.filter((name) => isOffered(name, context.facts))
+  const names = offered.filter((name) => name.includes(only))
+  const method = prng.pick(names.length === 0 ? offered : names)
+  const { takes, required = takes.length } = METHODS[method] as Shape
   const given = prng.chance(0.8) ? takes.length : prng.between(required, takes.length)
   // Most calls have no overrides.
   const count = takes === CALL && prng.chance(0.6) ? Math.min(given, prng.between(1, 2)) : given
@@ -113,7 +140,15 @@ export function randomRequest(context: DrawContext, only = ''): Request {
     takes === CALL && prng.chance(0.15)
       ? draw.unusualCall(context)
       : takes.slice(0, count).map((each) => each(context))
-  return { method, params: prng.chance(0.35) ? corruptParams(params, prng) : params }
+  // geth would take a surplus parameter for the name of a file to write.
+  const isCorrupted = prng.chance(0.35) && PASS_THROUGH.get(method)?.paramsMax === undefined
+  return { method, params: isCorrupted ? corruptParams(params, prng) : params }
+}
+
+function isOffered(method: string, { isOpGeth, forwards }: DrawContext['facts']): boolean {
+  const passed = PASS_THROUGH.get(method)
+  if (passed === undefined) return !(isOpGeth && NOT_OF_OP_GETH.includes(method))
+  return forwards === 'all' || (forwards === 'default' && passed.off === undefined)
 }
 
 export function requestText({ method, params }: Request): string {

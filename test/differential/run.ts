@@ -40,13 +40,15 @@ const SHOWN_MAX = 40
 const GATEWAY_SHARE = 0.25
 const BATCH_SHARE = 0.03
 const BATCH_MAX = 6
+/** A gateway that forwards JavaScript has no reason to differ from geth on a tracer. */
+const WITH_JAVASCRIPT = { 'javascript-tracer': () => false }
 
 export async function runDifferential(
   { requests, seed, from = 0, only, urls, facts, attached }: DifferentialOptions,
   log: (line: string) => void,
 ): Promise<DifferentialReport> {
   const pair = createNodePair(urls, facts.sides, {
-    deviations: facts.isOpGeth ? OP_GETH_DEVIATIONS : {},
+    deviations: facts.isOpGeth ? OP_GETH_DEVIATIONS : facts.forwards === 'all' ? WITH_JAVASCRIPT : {},
     attached,
   })
   const allowed = new Map<Deviation, number>()

@@ -83,7 +83,11 @@ export async function attachCluster(bed: Bed, setup: Setup): Promise<Cluster> {
     masters,
     replicas: replicas.length,
     replicaOptions: (index) => replicas[index] ?? [],
-    gatewayOptions: [...(setup.gateway ?? []), ...(setup.hasUpstream ? ['--upstreams', twin.http] : [])],
+    gatewayOptions: [
+      ...(setup.gateway ?? []),
+      ...(setup.hasUpstream ? ['--upstreams', twin.http] : []),
+      ...(setup.forwardsAll ? ['--forward-methods', '*,jsTracers'] : []),
+    ],
   })
   try {
     const { url } = cluster.gateway

@@ -93,10 +93,11 @@ async function runCell(
       log(`${batchText(batch).slice(0, SHOWN_CHARACTERS)} (${batch.length} calls): ${outcome.what}\n`)
     }
 
-    const facts = await readFacts(bed.twin.http, bed.mixed.chain.length, {
+    const read = await readFacts(bed.twin.http, bed.mixed.chain.length, {
       addresses: await accountsAtHead(bed.twin),
       sides: bed.sides,
     })
+    const facts = { ...read, forwards: setup.forwardsAll ? 'all' : 'default' } as const
     const random = await runDifferential({ ...cell, urls, facts, attached }, (line) => log(`${line}\n`))
     report.requested += random.requested
     report.different += random.different

@@ -47,6 +47,8 @@ export interface Setup {
   readonly hasUpstream?: boolean
   /** The feed has more blocks than `--state-history`, so the replicas have pruned the state of its first ones. */
   readonly outgrowsStateHistory?: boolean
+  /** The gateway forwards all methods and tracers that only geth has, not only those that are on by default. */
+  readonly forwardsAll?: boolean
   /** The replicas are killed before the requests begin. */
   readonly losesReplicas?: boolean
   /** What the replicas download in the background. Requests begin when it is complete. */
@@ -63,6 +65,7 @@ export const SETUPS = {
   trie: { replicas: [['--trie']], isFromGenesis: true },
   upstreams: { hasUpstream: true },
   'two-masters': { masters: 2, gateway: ['--cache-size', '0'] },
+  'forward-methods': { forwardsAll: true },
   'no-replicas': { losesReplicas: true },
 } as const satisfies Record<string, Setup>
 export type SetupName = keyof typeof SETUPS
