@@ -11,6 +11,7 @@ import type { HeadContext } from '#chain/block/head-context.ts'
 import type { ResponseItem, ResponseText } from '#rpc/response.ts'
 import { applyPolicy, type Call, type Calls, isSettled, readCalls, type Settled } from './forward/calls.ts'
 import { createFilterLogsRewriter, readsFilterLogs } from './filters/filter-methods.ts'
+import { deniesServedMethod } from './forward/policy.ts'
 import type { MethodScan } from './forward/method-scan.ts'
 import { mergeRequirements, type Requirements, requirementsOf } from './routing/requirements.ts'
 import type { RouteResult } from './routing/router.ts'
@@ -52,9 +53,14 @@ export interface Dispatcher {
 export function createDispatcher(deps: DispatcherDeps): Dispatcher {
   return {
     dispatch(input, limits) {
+      const isRestricted =
+        deniesServedMethod(deps.forwardLists) || deniesServedMethod(limits.caller.forwardLists)
       if (input.kind === 'calls')
-        return serveBlockNumber(deps, input, limits) ?? dispatchCalls(deps, input, { limits })
-      if (deps.devNodeOverride.isActive() || deps.coverage.lacksPart)
+        return (
+          (isRestricted ? undefined : serveBlockNumber(deps, input, limits)) ??
+          dispatchCalls(deps, input, { limits })
+        )
+      if (isRestricted || deps.devNodeOverride.isActive() || deps.coverage.lacksPart)
         return parseAndDispatch(deps, input, { limits })
       const finish = (routed: RouteResult): DispatchResult | string | Promise<DispatchResult> => {
         // A response without a block means that the body had no calls.

@@ -71,8 +71,9 @@ export const METHODS = {
   },
   eth_accounts: { ...own, about: '→ address[]: always empty, because the cluster holds no keys' },
   eth_pendingTransactions: {
-    ...own,
-    about: '→ Transaction[]: always empty, because it lists only transactions of local accounts',
+    ...light,
+    about:
+      "→ Transaction[]: the execution client's list, which in geth covers only its own accounts; empty on a standalone replica",
   },
   eth_sign: { ...own, about: 'address, data:bytes → bytes: always fails with "unknown account"' },
   eth_signTransaction: { ...own, about: 'call → object: always fails with "unknown account"' },

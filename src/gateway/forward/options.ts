@@ -36,7 +36,7 @@ export const routeOptions = {
     default: '',
     value: 'method,...',
     group: 'Routing',
-    help: 'Reject these methods and tracers that only the execution client has, such as ots_* or erc7562Tracer. Does not affect what replicas serve',
+    help: 'Reject these methods, whoever serves them, and these tracers of the execution client, such as debug_* or erc7562Tracer. A bare * stands for all that only the client has',
   },
   cacheBytes: {
     flag: 'cache-size',

@@ -4,7 +4,7 @@ import fc from 'fast-check'
 import type { ForwardLists } from '#link/requests.ts'
 import { PASS_THROUGH, TRACER_OPTIONS, WITH_CLIENT_TRACER } from '#rpc/pass-through/table.ts'
 import { METHODS } from '#rpc/method-table.ts'
-import { checkForwardLists, forwardingError } from './policy.ts'
+import { checkForwardLists, deniesServedMethod, forwardingError } from './policy.ts'
 
 const SCRIPT = '{fault(){},result(){return 1}}'
 const errorOf = (method: string, params: unknown[], ...lists: ForwardLists[]) =>
@@ -27,10 +27,36 @@ test('a listed method is on unless the table says otherwise, and then its error 
   }
 })
 
-test('the lists do not affect what replicas serve, or transactions', () => {
+test('a denial applies to every method, whoever serves it', () => {
+  for (const method of Object.keys(METHODS))
+    for (const entry of [method, `${method.slice(0, 4)}*`]) {
+      const lists = { denyMethods: [entry] }
+      checkForwardLists(lists)
+      assert.match(errorOf(method, [], {}, lists)?.message ?? '', /denied by --deny-methods$/, entry)
+      assert.ok(deniesServedMethod(lists), entry)
+    }
+  assert.equal(deniesServedMethod({ denyMethods: ['*', 'ots_*', 'jsTracers'] }), false)
+})
+
+test('a bare * denies only what needs the execution client', () => {
   for (const method of ['eth_call', 'debug_traceCall', 'eth_sendRawTransaction'])
     assert.equal(errorOf(method, [], { denyMethods: ['*'] }), undefined)
-  assert.equal(errorOf('txpool_content', [], { denyMethods: ['txpool_*'] })?.code, -32601)
+  for (const method of ['txpool_content', 'debug_intermediateRoots', 'debug_traceBadBlock'])
+    assert.equal(errorOf(method, [], { denyMethods: ['*'] })?.code, -32601)
+})
+
+test('parameters by name, and tracers in an object, get past no check', () => {
+  for (const method of TRACER_OPTIONS.keys())
+    assert.notEqual(forwardingError({ method, params: { opts: { tracer: SCRIPT } } }, []), undefined, method)
+  assert.equal(forwardingError({ method: 'debug_getBadBlocks', params: { file: 'a' } }, [])?.code, -32602)
+  for (const options of [
+    { tracer: { erc7562Tracer: null } },
+    { tracer: { muxTracer: null }, tracerConfig: { erc7562Tracer: {} } },
+  ])
+    assert.match(
+      errorOf('debug_traceCallMany', [[], null, options], { denyMethods: ['erc7562Tracer'] })?.message ?? '',
+      /denied/,
+    )
 })
 
 test('an unlisted method needs its exact name, which does not help a forbidden one', () => {
@@ -104,8 +130,10 @@ test('checkForwardLists rejects an entry that is forbidden or would have no effe
     [{ forwardMethods: ['debug_standardTraceBlockToFile'] }, /files/],
     [{ forwardMethods: ['debug_getbadblocks'] }, /only in case/],
     [{ forwardMethods: ['admin_*'] }, /exact name/],
-    [{ denyMethods: ['debug_traceCall'] }, /Drover serves it/],
-    [{ denyMethods: ['eth_accounts'] }, /Drover serves it/],
+    [{ forwardMethods: ['debug_traceCall'] }, /Drover serves it/],
+    [{ denyMethods: ['callTracer'] }, /Drover serves it/],
+    [{ denyMethods: ['eth_subscribe'] }, /API key/],
+    [{ denyMethods: ['*_call'] }, /only at the end/],
     [{ denyMethods: ['debug_dbget1'] }, /not in docs/],
   ] as const)
     assert.throws(() => checkForwardLists(lists), message)

@@ -2,7 +2,8 @@
  * The forwarding policy: which of the methods and tracers that only execution clients have a caller may use.
  *
  * The pass-through table sets the defaults. The gateway's lists and those of the caller's API key add to them, and
- * a denial in either wins. Wildcards select only from the table, and never enable JavaScript.
+ * a denial in either wins. Wildcards enable only what is in the table, and never JavaScript. A denial also applies
+ * to the methods that Drover serves, except that a bare `*` leaves those alone.
  */
 import { Fault } from '#lib/fault.ts'
 import type { ForwardLists } from '#link/requests.ts'
@@ -21,9 +22,10 @@ const JS_TRACERS = 'jsTracers'
 /** The name of a tracer that a client may have built in. */
 const TRACER_NAME = /^[a-z\d]{1,58}Tracer$/i
 
-/** The methods that the lists select from: those that only read, and that no replica serves. */
+/** The methods that only read, and that only an execution client serves. */
 const SELECTABLE: ReadonlySet<string> = new Set([
   ...PASS_THROUGH.keys(),
+  ...['debug_intermediateRoots', 'debug_traceBadBlock', 'eth_pendingTransactions'],
   ...Object.entries(METHODS).flatMap(([name, { where, repeatable }]) =>
     where === 'master' && repeatable ? name : [],
   ),
@@ -53,19 +55,26 @@ function methodError(
 ): RpcError | undefined {
   const { method, params } = call
   const isUnlisted = methodOf(method) === undefined
-  if (!isUnlisted && !SELECTABLE.has(method)) return undefined
   if (isUnlisted && forbiddenBecause(method) !== undefined) return unknownMethod(call)
   // geth's wording comes first, because programs match on it.
   const unavailable = (why: string) => ({
     ...methodNotFound(method),
     message: `${methodNotFound(method).message}: ${why}`,
   })
-  if (isDenied(method, lists)) return unavailable('it is denied by --deny-methods')
+  const isServed = !isUnlisted && !SELECTABLE.has(method)
+  if (isDenied(method, lists, isServed ? '*' : undefined))
+    return unavailable('it is denied by --deny-methods')
+  if (isServed) return undefined
   // Most unlisted names exist nowhere, so they get geth's error to the letter.
   if (isUnlisted) return isNamed(method, lists) ? undefined : methodNotFound(method)
   if (PASS_THROUGH.get(method)?.off !== undefined && !isSelected(method, lists))
     return unavailable(`it is off by default, enable it with --forward-methods ${method}`)
-  if (!Array.isArray(params) || !hasForbiddenParams(method, params)) return undefined
+  // A master rejects parameters by name too, but an upstream might not.
+  if (!Array.isArray(params))
+    return params == null || !PASS_THROUGH.has(method)
+      ? undefined
+      : { code: CODE.invalidParams, message: 'non-array args' }
+  if (!hasForbiddenParams(method, params)) return undefined
   return {
     code: CODE.invalidParams,
     message: `too many arguments: ${method} may not write a file on the node`,
@@ -94,8 +103,23 @@ function isSelected(name: string, lists: readonly ForwardLists[]): boolean {
   return lists.some(({ forwardMethods }) => forwardMethods?.some((pattern) => matches(pattern, name)))
 }
 
-function isDenied(name: string, lists: readonly ForwardLists[]): boolean {
-  return lists.some(({ denyMethods }) => denyMethods?.some((pattern) => matches(pattern, name)))
+function isDenied(name: string, lists: readonly ForwardLists[], ignored?: string): boolean {
+  return lists.some(({ denyMethods }) =>
+    denyMethods?.some((pattern) => pattern !== ignored && matches(pattern, name)),
+  )
+}
+
+const servedDenials = new WeakMap<readonly string[], boolean>()
+
+/** Returns true if the lists deny a method that Drover serves. A body must then be parsed before it is routed. */
+export function deniesServedMethod({ denyMethods }: ForwardLists = {}): boolean {
+  if (denyMethods === undefined || denyMethods.length === 0) return false
+  let denies = servedDenials.get(denyMethods)
+  if (denies === undefined) {
+    denies = Object.keys(METHODS).some((name) => isDenied(name, [{ denyMethods }], '*'))
+    servedDenials.set(denyMethods, denies)
+  }
+  return denies
 }
 
 /**
@@ -116,16 +140,22 @@ export function checkForwardLists({ forwardMethods = [], denyMethods = [] }: For
 }
 
 function problemOf(entry: string, flag: string, forwarded: readonly string[]): string | undefined {
-  const names = [...SELECTABLE, ...CLIENT_TRACERS.keys(), JS_TRACERS]
+  const isDenial = flag === '--deny-methods'
+  const served = isDenial ? [...Object.keys(METHODS), ...forwarded.filter((name) => !name.includes('*'))] : []
+  const names = [...SELECTABLE, ...CLIENT_TRACERS.keys(), JS_TRACERS, ...served]
   if (names.some((name) => matches(entry, name))) return undefined
+  if (isDenial && /^(eth|debug)_(un)?subscribe$/.test(entry))
+    return 'subscriptions can be denied only with `deny` of an API key (docs/edge.md)'
   const reason = TRACER_NAME.test(entry) ? undefined : forbiddenBecause(entry)
-  const isSigning = flag === '--forward-methods' && reason?.startsWith('signs')
+  const isSigning = reason?.startsWith('signs')
   if ((methodOf(entry) !== undefined && !isSigning) || (REPLICA_TRACERS as readonly string[]).includes(entry))
-    return 'Drover serves it by itself. To restrict callers, use `allow` or `deny` of an API key (docs/edge.md)'
-  const isUnknownDenial = flag === '--deny-methods' && !forwarded.includes(entry)
+    return 'Drover serves it by itself'
   if (entry.includes('*'))
-    return 'it matches nothing in docs/forwarded-methods.md. Other methods are forwarded only by their exact name'
+    return isDenial
+      ? 'it matches no method or tracer. A wildcard is allowed only at the end'
+      : 'it matches nothing in docs/forwarded-methods.md. Other methods are forwarded only by their exact name'
   // Denying what is forbidden anyway does no harm. Any other unknown name is probably a typo.
-  if (isUnknownDenial) return reason === undefined ? 'it is not in docs/forwarded-methods.md' : undefined
+  if (isDenial)
+    return reason === undefined ? 'it is not in docs/rpc.md or docs/forwarded-methods.md' : undefined
   return reason && `it ${reason}, so it is never forwarded`
 }

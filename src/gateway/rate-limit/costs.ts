@@ -23,6 +23,7 @@ const DEFAULTS: ReadonlyMap<string, number> = new Map([
     eth_getFilterLogs: 20,
     eth_getFilterChanges: 5,
     eth_getBlockReceipts: 10,
+    eth_pendingTransactions: 500,
     txpool_content: 500,
     txpool_inspect: 500,
     debug_intermediateRoots: 500,

@@ -42,7 +42,7 @@ const BODY_BYTES_MAX = masterLimits.forwardBodyBytesMax.value
  * other call.
  */
 const UNBOUNDED_RESPONSE =
-  /^(debug_trace|trace_|(eth_createAccessList|eth_getLogs|eth_simulateV1|txpool_content|txpool_inspect)$)/
+  /^(debug_trace|trace_|(eth_createAccessList|eth_getLogs|eth_pendingTransactions|eth_simulateV1|txpool_content|txpool_inspect)$)/
 
 /** A replica requests a proof for every cold read. A client that serves none gets one in this many. */
 const REFUSED_PROOFS_PER_RETRY = 256

@@ -40,6 +40,8 @@ const CASES: Readonly<Record<Exclude<ErrorKind, 'reverted'>, readonly (readonly 
       '-32001 Resource not found',
       'Received invalid block tag 153. Latest block number is 1',
     ],
+    [`header #[${Array(32).fill(171).join(' ')}] not found`],
+    [`block {<nil> ${HASH} false} not found`],
   ],
   prunedState: [
     ['missing trie node 12ab (path ) state 0x12ab is not available'],

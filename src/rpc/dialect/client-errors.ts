@@ -10,13 +10,22 @@ import { fromHex } from '#lib/bytes.ts'
 import { revertMessage } from '#rpc/encode/revert.ts'
 import { CODE, type RpcError } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
+import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { ERROR_TABLE, HEAD_INDEPENDENT, type ErrorKind } from './error-table.ts'
 
 /** Erigon and Nethermind put a category before the reason why their pool rejects a transaction. */
 const POOL_PREFIX =
   /^(?:(?:ALREADY_EXISTS|FEE_TOO_LOW|STALE|INVALID|INTERNAL_ERROR): |(?:transaction i|I)nvalid, )/
 const GETH_UNKNOWN_BLOCK =
-  /^(header (for hash )?not found|unknown block|block (#\d+|0x[\da-f]{64}) not found)$/
+  /^(header (for hash )?not found|unknown block|block (#\d+|0x[\da-f]{64}) not found|(block|header) (#\[.*\]|\{.*\}) not found)$/
+/** The errors that are about the client and not about the call. */
+const ABOUT_THE_SERVER: readonly ErrorKind[] = [
+  'unsupported',
+  'overloaded',
+  'unavailable',
+  'timeout',
+  'tooLarge',
+]
 const REVERTED = /^(execution reverted|revert(ed)?\b)/i
 /** Patterns see only the start of a message, which may be megabytes long. */
 const MATCHED_CHARACTERS_MAX = 512
@@ -55,9 +64,11 @@ export function isIndependentOfHead(error: RpcError): boolean {
  * geth's has, such as an address or an opcode, the result has geth's wording without them.
  */
 export function toGethError(method: string, error: RpcError, params?: unknown): RpcError {
+  const { kind, message } = lookUp(error, method)
+  // No replica has such a method, so callers expect the words of the client that does.
+  if (PASS_THROUGH.has(method) && !ABOUT_THE_SERVER.includes(kind)) return error
   const reverted = revertOf(error)
   if (reverted !== undefined) return reverted
-  const { kind, message } = lookUp(error, method)
   switch (kind) {
     case 'unsupported':
       return methodNotFound(method)

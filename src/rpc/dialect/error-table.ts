@@ -76,6 +76,7 @@ const MISSING_DATA: readonly Row[] = [
   [/^(header (for hash )?not found|unknown block( error)?|(parent )?block not found)$/i, 'unknownBlock'],
   [/^block not found: |^header range not found|^no state found for block /, 'unknownBlock'], // reth
   [/^block (#|0x)?[\da-f]+ not found$/, 'unknownBlock'], // geth's and reth's tracers, Erigon
+  [/^(block|header) (#\[.*\]|\{.*\}) not found$/, 'unknownBlock'], // geth's debug methods print Go values
   [/^(block )?(0x)?[\da-f]+ could not be found$/i, 'unknownBlock'], // Nethermind
   [/^hash [\da-f]{64} is not currently canonical$/, 'unknownBlock'], // Erigon has no state of side chains
   [/^BlockOutOfRangeError|^resource not found$|^received invalid block tag /i, 'unknownBlock'], // dev nodes

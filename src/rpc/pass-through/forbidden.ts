@@ -9,7 +9,8 @@ import { METHODS, methodOf } from '#rpc/method-table.ts'
 import { PASS_THROUGH } from './table.ts'
 
 /** Reads in the namespaces that are otherwise forbidden. */
-const READS = /^(admin_(nodeInfo|peers|datadir)|(miner|clique|ibft|qbft)_get[A-Z]\w*|clique_status)$/
+const READS =
+  /^(admin_(nodeInfo|peers|data[dD]ir|is[A-Z]\w*)|(admin|miner|perm|clique|ibft|qbft)_get[A-Z]\w*|clique_status)$/
 
 const FORBIDDEN: readonly (readonly [reason: string, names: RegExp])[] = [
   [
@@ -31,7 +32,7 @@ const FORBIDDEN: readonly (readonly [reason: string, names: RegExp])[] = [
     'controls the node',
     /Compact$|^debug_(sync|verbosity|vmodule|backtraceAt|replayBlock)$|^reth_(jit|newPayload|forkchoice)|_get(VoteOnHash|Work)$/i,
   ],
-  ['keeps state in one connection to the node', /subscribe|_new\w*Filter$|Events$/i],
+  ['keeps state in one connection to the node', /subscribe|_new\w*Filter$/i],
 ]
 
 const LOWER_CASE_NAMES: ReadonlySet<string> = new Set(

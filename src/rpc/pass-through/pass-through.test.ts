@@ -36,8 +36,20 @@ test('the dangerous methods of other clients are refused too, and the signing me
   const methods = `eth_sign eth_signTransaction eth_sendTransaction eth_resend eth_signTypedData_v4 personal_unlockAccount
     engine_forkchoiceUpdatedV3 debug_resetHead debug_deleteChainSlice debug_insertReceipts debug_migrateReceipts
     debug_resyncWorldState debug_replayBlock debug_getConfigValue parity_setEngineSigner admin_changeLogLevel clique_propose
-    qbft_proposeValidatorVote perm_addNodesToAllowlist bor_getVoteOnHash anvil_setBalance evm_revert DEBUG_SETHEAD`
+    qbft_proposeValidatorVote perm_addNodesToAllowlist bor_getVoteOnHash eth_getVoteOnHash eth_setChainConfig admin_setMaxPeers
+    admin_pauseBlockProcessing admin_logsRemoveCache admin_generateLogBloomCache miner_changeTargetGasLimit db_putString
+    plugins_reloadPluginConfig parity_setEngineSignerSecret parity_clearEngineSigner anvil_setBalance evm_revert DEBUG_SETHEAD`
   for (const method of methods.split(/\s+/)) assert.notEqual(forbiddenBecause(method), undefined, method)
+})
+
+test('the diagnostics of other clients can be named', () => {
+  for (const method of [
+    'admin_dataDir',
+    'admin_getMaxPeers',
+    'admin_isStateRootAvailable',
+    'perm_getNodesAllowlist',
+  ])
+    assert.equal(forbiddenBecause(method), undefined, method)
 })
 
 test('pinParams pins every block parameter of every method', () => {
@@ -76,6 +88,8 @@ test('pinParams keeps the other fields of a context, and does not trust an ambig
     pinned('0x', { blockNumber: '0xc' }),
   )
   assert.deepEqual(pin('erigon_getLogs', [{ blockHash: hashOf(9) }]), pinned({ blockHash: hashOf(9) }))
+  const listing = ['0x', 1, null, 'latest']
+  assert.deepEqual(pin('parity_listStorageKeys', listing), { ...pinned(...listing), isPinned: false })
   assert.deepEqual(pin('eth_callBundle', [[], 'latest']), pinned([], '0x10'))
   for (const context of [{ blockNumber: '0x1', BlockNumber: '0x11' }, { blockHash: hashOf(9) }, ['latest']])
     assert.deepEqual(pin('eth_callMany', [[], context]), { ...pinned([], context), isPinned: false })

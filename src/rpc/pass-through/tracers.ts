@@ -14,10 +14,11 @@ const FIELDS = fieldNames('tracer', 'tracerConfig')
 
 /** Lists the names or sources of a call's tracers that replicas lack, at any depth of a `muxTracer`. */
 export function clientTracersOf({ method, params }: Pick<Call, 'method' | 'params'>): readonly string[] {
-  // An unlisted method may take a tracer anywhere.
-  if (methodOf(method) === undefined) return objectsIn(params).flatMap(clientTracersIn)
   const index = TRACER_OPTIONS.get(method)
-  return index !== undefined && Array.isArray(params) ? clientTracersIn(params[index]) : []
+  if (index !== undefined && Array.isArray(params)) return clientTracersIn(params[index])
+  // An unlisted method may take a tracer anywhere, and an upstream may accept parameters by name.
+  const isAnywhere = index !== undefined || methodOf(method) === undefined
+  return isAnywhere ? objectsIn(params).flatMap(clientTracersIn) : []
 }
 
 /** Lists the same as {@link clientTracersOf}, given only the options of a trace. */
@@ -26,9 +27,15 @@ export function clientTracersIn(options: unknown): readonly string[] {
   if (!isPlainObject(options)) return []
   const fields = structFields(options, FIELDS)
   const valuesOf = (field: string) => fields.filter(([name]) => name === field).map(([, value]) => value)
-  const names = new Set(valuesOf('tracer').filter((name) => typeof name === 'string'))
+  const names = new Set(valuesOf('tracer').flatMap(namesIn))
   const muxed = names.has('muxTracer') ? valuesOf('tracerConfig').flatMap(muxedIn) : []
   return [...names, ...muxed].filter((name) => !(REPLICA_TRACERS as readonly string[]).includes(name))
+}
+
+/** reth also takes the name of a built-in tracer as the key of an object. */
+function namesIn(tracer: unknown): readonly string[] {
+  if (!isPlainObject(tracer)) return typeof tracer === 'string' ? [tracer] : []
+  return Object.keys(tracer).filter((name) => name === 'muxTracer' || CLIENT_TRACERS.has(name))
 }
 
 function muxedIn(config: unknown): readonly string[] {

@@ -3,9 +3,11 @@
  * equal the client's own response at the served block, on both sides of the feed's first block.
  */
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
 import test, { type TestContext } from 'node:test'
 import { isRight } from '#test/differential/attached/command.ts'
+import { withoutPointers } from '#test/differential/node-pair.ts'
 import { type AttachedCluster, startAttached } from '#test/support/attached-cluster.ts'
 import { childrenOf } from '#test/support/drover-process.ts'
 import { type JsonRpcResponse, result, rpcCall } from '#test/support/json-rpc.ts'
@@ -27,6 +29,7 @@ type Call = readonly [method: string, ...params: unknown[]]
 interface Block {
   readonly number: string
   readonly hash: string
+  readonly stateRoot: string
   readonly transactions: readonly string[]
 }
 interface Stage {
@@ -54,7 +57,7 @@ for (const client of ['geth', 'reth'] as const)
       client: `ipc:${rig.socket}`,
       more: [
         ...['--replicas', '1', '--state', 'on-demand'],
-        ...['--forward-methods', FORWARDED, '--deny-methods', 'keccak256PreimageTracer'],
+        ...['--forward-methods', FORWARDED, '--deny-methods', 'keccak256PreimageTracer,eth_getUncle*'],
       ],
       isRight: (url) => isRight(rig, url),
       firstResponseMsMax: WAIT_MS,
@@ -65,11 +68,14 @@ for (const client of ['geth', 'reth'] as const)
     const blocks = [await blockAt(rig, 3), await blockAt(rig, HISTORY + 1)] as const
     const stage = { rig, cluster, blocks }
     await t.test("responses equal the client's", () => compareWithClient(stage, client))
+    await t.test("errors for unknown blocks equal the client's", () => compareUnknownBlocks(stage, client))
     await t.test('what is off or forbidden is rejected', () => checkRejections(stage))
     await t.test('trace_* works before the feed', () => traceHistory(stage))
     await t.test('log pages and traceChain cross the start of the feed', () => readHistory(stage))
     if (client === 'geth') {
       await t.test('trace_* works at pending', () => tracePending(stage))
+      await t.test('debug_getRaw* works at pending', () => readRawPending(stage))
+      await t.test('a bad block can be listed and traced', () => traceBadBlock(stage))
       await t.test('every method of geth is classified', () => checkGethMethods(stage))
     }
     await t.test('nothing reveals a block after the served head', (part) => checkPinning(part, stage, client))
@@ -83,7 +89,7 @@ async function compareWithClient({ rig, cluster, blocks }: Stage, client: 'geth'
       ? [{ tracer: COUNT_STEPS }, { tracer: 'muxTracer', tracerConfig: { opcountTracer: {} } }]
       : []),
   ]
-  const calls: Call[] = [['debug_getBadBlocks'], ['admin_peers']]
+  const calls: Call[] = [['debug_getBadBlocks'], ['admin_peers'], ['eth_pendingTransactions']]
   for (const { number, hash, transactions } of blocks) {
     const [transaction] = transactions
     const rlp = await socketResult(rig.socket, 'debug_getRawBlock', [number])
@@ -129,6 +135,65 @@ async function compareWithClient({ rig, cluster, blocks }: Stage, client: 'geth'
   assert.deepEqual([modules.includes('ots'), modules.includes('miner')], [client === 'reth', false])
 }
 
+async function compareUnknownBlocks(stage: Stage, client: 'geth' | 'reth'): Promise<void> {
+  const hash = `0x${'11'.repeat(32)}`
+  const tracer = { tracer: 'erc7562Tracer' }
+  const at = (block: string): Call[] =>
+    client === 'geth'
+      ? [
+          ...['Header', 'Block', 'Receipts'].map((part): Call => [`debug_getRaw${part}`, block]),
+          ['debug_executionWitness', block],
+          ['debug_accountRange', block, '0x', 1, true, true, true],
+          ['debug_storageRangeAt', block, 0, hash.slice(0, 42), '0x', 1],
+          ['debug_traceCall', READ_NUMBER, block, tracer],
+          [block === hash ? 'debug_traceBlockByHash' : 'debug_traceBlockByNumber', block, tracer],
+        ]
+      : [
+          ['eth_callMany', [{ transactions: [READ_NUMBER] }], { blockNumber: block }],
+          ['eth_getAccountInfo', hash.slice(0, 42), block],
+          ['trace_blockOpcodeGas', block],
+          [block === hash ? 'ots_getBlockDetailsByHash' : 'ots_getBlockDetails', block],
+        ]
+  const byHash = ['debug_traceBadBlock', 'debug_intermediateRoots', 'debug_traceTransaction']
+  const more = client === 'geth' ? byHash.map((method): Call => [method, hash, tracer]) : []
+  for (const call of [...at(hash), ...at('0xffff'), ...more]) await assertSame(stage, call)
+}
+
+async function readRawPending(stage: Stage): Promise<void> {
+  for (const part of ['Header', 'Block', 'Receipts'])
+    await assertSame(stage, [`debug_getRaw${part}`, 'pending'])
+}
+
+/** Makes geth reject a copy of the head that has another state root. */
+async function traceBadBlock(stage: Stage): Promise<void> {
+  const { rig, cluster, blocks } = stage
+  const [, head] = blocks
+  const rlp = (await socketResult(rig.socket, 'debug_getRawBlock', [head.hash])) as string
+  const file = join(dirname(rig.socket), 'bad-block.rlp')
+  writeFileSync(file, rlp.slice(2).replace(head.stateRoot.slice(2), '11'.repeat(32)), 'hex')
+  assert.match((await direct(rig, ['admin_importChain', file])).error?.message ?? '', /invalid merkle root/)
+  const [bad] = (await result(cluster.url, 'debug_getBadBlocks')) as { hash: string }[]
+  for (const options of [
+    null,
+    { tracer: 'callTracer' },
+    { tracer: 'erc7562Tracer' },
+    { tracer: COUNT_STEPS },
+  ]) {
+    const traces = await assertSame(stage, ['debug_traceBadBlock', bad?.hash, options])
+    assert.equal((traces as unknown[]).length, head.transactions.length)
+  }
+  assert.ok(await assertSame(stage, ['debug_intermediateRoots', bad?.hash]))
+}
+
+/** Returns the result, if there is one. */
+async function assertSame({ rig, cluster }: Stage, call: Call): Promise<unknown> {
+  const [method, ...params] = call
+  const ours = await rpcCall(cluster.url, method, params)
+  const comparable = (response: object) => JSON.parse(withoutPointers(JSON.stringify(response)))
+  assert.deepEqual(comparable(ours), comparable(await direct(rig, call)), JSON.stringify(call))
+  return ours.result
+}
+
 async function checkRejections({ rig, cluster }: Stage): Promise<void> {
   const errorOf = async (...[method, ...params]: Call) => (await rpcCall(cluster.url, method, params)).error
   const absent = (method: string) => ({
@@ -139,6 +204,7 @@ async function checkRejections({ rig, cluster }: Stage): Promise<void> {
     assert.deepEqual(await errorOf(method), absent(method))
   assert.equal((await direct(rig, ['l2_absent'])).error?.code, -32601)
   assert.match((await errorOf('debug_dbGet', '0x00'))?.message ?? '', /--forward-methods debug_dbGet$/)
+  assert.match((await errorOf('eth_getUncleCountByBlockNumber', 'latest'))?.message ?? '', /--deny-methods$/)
   const muxed = { Tracer: 'muxTracer', tracerConfig: { keccak256PreimageTracer: {} } }
   for (const block of ['latest', '0x1', 'pending'])
     assert.match(
@@ -200,6 +266,18 @@ async function tracePending({ rig, cluster: { url } }: Stage): Promise<void> {
       method,
     )
   }
+  const blocks = [toHex(HISTORY + 1), 'pending'].map((block) => result(url, 'trace_block', [block]))
+  const hashesIn = (traces: unknown) =>
+    (traces as { transactionHash: string }[]).map((each) => each.transactionHash)
+  const [ofHead = [], ofPending = []] = (await Promise.all(blocks)).map(hashesIn)
+  for (const [fromBlock, expected] of [
+    ['latest', [...ofHead, ...ofPending]],
+    ['pending', ofPending],
+  ] as const)
+    assert.deepEqual(
+      hashesIn(await result(url, 'trace_filter', [{ fromBlock, toBlock: 'pending' }])),
+      expected,
+    )
 }
 
 async function readHistory({ rig, cluster: { url }, blocks: [, head] }: Stage): Promise<void> {

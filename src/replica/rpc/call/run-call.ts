@@ -144,8 +144,7 @@ function passThrough(
 ): CallAttempt {
   const request = passThroughRequest(call, method, context)
   if (request instanceof BlockNotYetServed) return request
-  if (typeof request === 'string') return forward(call, { reason: 'pass_through', error }, request)
-  return 'error' in request ? failure(call, request.error) : success(call, request.result)
+  return forward(call, { reason: 'pass_through', error }, request)
 }
 
 function isUnfetchable({ fallback }: ForwardRequired, { missed, supplied }: RpcContext): boolean {

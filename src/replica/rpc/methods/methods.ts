@@ -73,7 +73,9 @@ function createHandlers(clientVersion: string): Record<LocalMethod, Handler> {
     }),
     eth_accounts: withoutParams(() => []),
     // In geth, this lists the pending transactions of the node's own accounts.
-    eth_pendingTransactions: withoutParams(() => []),
+    eth_pendingTransactions: withoutParams(() => {
+      throw new ForwardRequired({ reason: 'client_only', result: [] }) // reth lists its whole pool
+    }),
     eth_capabilities: withoutParams(capabilities),
     rpc_modules: withoutParams(() => {
       throw new ForwardRequired({ reason: 'client_only', result: MODULES }) // a gateway adds the client's

@@ -254,7 +254,7 @@ function filterTraces(context: RpcContext, filter: TraceFilter): Json {
   budget.reserve(bytes)
   try {
     for (; next <= last && found.length < filter.count; next++)
-      for (const trace of withSource(context, next, (source) => tracesOf(source, next))) {
+      for (const trace of tracesAt(context, next)) {
         if (found.length === filter.count || !matches(trace) || toSkip-- > 0) continue
         const { length } = JSON.stringify(trace)
         budget.reserve(length)
@@ -275,11 +275,19 @@ function filterTraces(context: RpcContext, filter: TraceFilter): Json {
   return found as Json
 }
 
+/** Traces a block of a filter's range, in which the block after the head is the pending one. */
+function tracesAt(context: RpcContext, number: number): readonly FlatTrace[] {
+  const where: BlockSelector =
+    number > context.head.head.number ? { kind: 'tag', tag: 'pending' } : { kind: 'number', number }
+  return withSourceAt(context, where, (source) => tracesOf(source, number), number)
+}
+
 function startFilter(context: RpcContext, filter: TraceFilter): FilterProgress {
-  const [next, last] = withSource(context, 'request', (source) => [
-    requireBlock(source, filter.from),
-    requireBlock(source, filter.to),
-  ]) as [number, number]
+  const [next, last] = withSource(context, 'request', (source) =>
+    [filter.from, filter.to].map((end) =>
+      end.kind === 'tag' && end.tag === 'pending' ? context.head.head.number + 1 : requireBlock(source, end),
+    ),
+  ) as [number, number]
   if (next > last) throw failed('invalidParams', 'invalid block range params')
   if (last - next > BLOCKS_MAX)
     throw failed(

@@ -10,7 +10,7 @@ import { type ReplayedBlock, stateBeforeTransaction } from '#evm/trace/block-ses
 import { faultCode } from '#lib/fault.ts'
 import type { BlockSelector } from '#rpc/decode/params.ts'
 import { CODE } from '#rpc/errors.ts'
-import type { ClientCall } from '#replica/rpc/state-fetch/state-need.ts'
+import type { ClientCall, Subject } from '#replica/rpc/state-fetch/state-need.ts'
 import { ClientCalls } from '#replica/rpc/trace-state/client-calls.ts'
 import { PRESTATE_TRACER, PrestateView } from '#replica/rpc/trace-state/prestate-view.ts'
 import type { RawCall } from '#replica/rpc/trace-state/traced-state.ts'
@@ -37,9 +37,10 @@ export function withSourceAt<T>(
   context: RpcContext,
   where: BlockSelector,
   trace: (source: TraceSource) => T,
+  of: Subject = 'request',
 ): T {
-  if (where.kind !== 'tag' || where.tag !== 'pending') return withSource(context, 'request', trace)
-  const client = new ClientCalls(context, 'request')
+  if (where.kind !== 'tag' || where.tag !== 'pending') return withSource(context, of, trace)
+  const client = new ClientCalls(context, of)
   if (context.supplied === undefined || client.results(PROBE)[0] !== undefined) throw forwarded()
   try {
     return client.speculate(() => trace(pendingSource(context, client)))
