@@ -2,7 +2,7 @@
  * Finds out whether a call failed because the execution client lacks its block, if the error's message is not in
  * the table. A gateway holds such a read until the served head has followed, and a replica asks another master.
  */
-import { hasUnknownMessage } from '#rpc/dialect/client-errors.ts'
+import { hasUnknownMessage, isIndependentOfHead } from '#rpc/dialect/client-errors.ts'
 import { CODE } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
@@ -34,6 +34,8 @@ export async function diagnoseError(
   }: { readonly method: string; readonly params: readonly unknown[]; readonly hasProofs: boolean },
 ): Promise<RpcOutcome> {
   if (!('error' in outcome) || !hasUnknownMessage(outcome.error)) return outcome
+  // The client has rejected the parameters. Only the message counts, since the code alone is weak evidence.
+  if (isIndependentOfHead({ ...outcome.error, code: CODE.server })) return outcome
   const index = methodOf(method)?.block?.index ?? (BLOCK_FIRST.test(method) ? 0 : undefined)
   const selector = index === undefined ? undefined : params[index]
   const blockHash = (selector as { readonly blockHash?: unknown } | null | undefined)?.blockHash ?? selector

@@ -156,6 +156,7 @@ async function compareUnknownBlocks(stage: Stage, client: 'geth' | 'reth'): Prom
         ]
   const byHash = ['debug_traceBadBlock', 'debug_intermediateRoots', 'debug_traceTransaction']
   const more = client === 'geth' ? byHash.map((method): Call => [method, hash, tracer]) : []
+  if (client === 'geth') more.push(['debug_traceCall', READ_NUMBER, hash, tracer, 'surplus'])
   for (const call of [...at(hash), ...at('0xffff'), ...more]) await assertSame(stage, call)
 }
 
