@@ -139,6 +139,8 @@ class EventSystem implements ChainEvents {
   #isFinding = false
   #renewedAtNumber = Number.NEGATIVE_INFINITY
   readonly #resuming = new Semaphore(RESUMING_MAX, { fairShare: true })
+  /** The owner of each replay that has had to wait for its consumer. */
+  readonly #pausedReplays = new Map<string, Consumer['owner']>()
   /** Ends the wait of each consumer that is queued for a replay. */
   readonly #queuedResumes = new Map<string, AbortController>()
   /** Encodes a result once for all the deliveries that share it. */
@@ -261,9 +263,8 @@ class EventSystem implements ChainEvents {
     const isEarly = now === undefined || now.position < cursor.to.position
     const timeouts = this.#blocks.timeouts()
     const outcome = Promise.withResolvers<'resumed' | 'later' | 'unknown'>()
-    let hasWaited = false
     const onWait = (): void => {
-      hasWaited = true
+      this.#pausedReplays.set(id, consumer.owner)
       outcome.resolve('resumed')
     }
     this.#scope.spawn('replay missed events', async (signal) => {
@@ -271,6 +272,7 @@ class EventSystem implements ChainEvents {
         !isEarly &&
         (await orAborted(this.#replay(id, { filter, cursor, until: now }, { ...consumer, onWait }), signal))
       this.#resuming.release(consumer.client)
+      const hasWaited = this.#pausedReplays.delete(id)
       if (!isReplayed && hasWaited && this.#consumers.has(id)) consumer.onLost('unreadable')
       if (!isReplayed) this.close(id)
       live = this.#consumers.has(id) ? consumer.notify : () => undefined
@@ -281,8 +283,10 @@ class EventSystem implements ChainEvents {
     return outcome.promise
   }
 
-  /** Waits for a permit to replay. Returns false if the consumer is closed first. */
-  async #waitToResume(id: string, { client }: Consumer): Promise<boolean> {
+  /** Waits for a permit to replay. Returns false if the consumer is closed first, or must not wait. */
+  async #waitToResume(id: string, { client, owner }: Consumer): Promise<boolean> {
+    // A paused replay of the same connection may be in the same batch, and keeps its permit until the response.
+    if (owner !== undefined && [...this.#pausedReplays.values()].includes(owner)) return false
     const closed = new AbortController()
     this.#queuedResumes.set(id, closed)
     const outcome = await this.#resuming.acquire({ caller: client, signal: closed.signal })

@@ -280,6 +280,23 @@ test("SocketSession answers a resume before a long replay ends, and sends the re
   await scope.close()
 })
 
+test('SocketSession answers a batch with more long replays than may run at once', async () => {
+  const { open, grow, clock, scope } = rig(LARGE)
+  const [first, second] = [open(), open()]
+  first.emitMessage(call(1, 'eth_subscribe', 'newHeads', { cursor: true }))
+  await settle()
+  for (let i = 0; i < 2; i++) await grow()
+  const { params } = first.received[1] as { params: { cursor: string } }
+  const length = 2 * subscriptionLimits.resumingMax.value
+  second.emitMessage(
+    Array.from({ length }, (_, id) => call(id, 'eth_subscribe', 'newHeads', { cursor: params.cursor })),
+  )
+  await settle()
+  await clock.advance(100)
+  assert.equal((second.received[0] as unknown[]).length, length)
+  await scope.close()
+})
+
 test('SocketSession loses no event while a slow batch delays the id of its subscription', async () => {
   const slow = Promise.withResolvers<void>()
   const { open, grow, scope } = rig({
