@@ -5,11 +5,12 @@
  *
  *   --system      also installs Chromium and Prometheus with apt-get, which needs root
  *   --libraries   also installs the client libraries and tools that `npm run test:chaos` runs
+ *   --programs    installs only geth and the programs that `npm run test:programs` runs
  *   --op-stack    also builds op-geth, and installs the OP Stack's extension of ethers
  *   --s3          also builds versitygw, an S3 server for the snapshot tests
  */
 import { spawnSync } from 'node:child_process'
-import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { GETH_PACKAGE, GETH_VERSION, gethVersionOf } from '#test/support/geth-version.ts'
@@ -38,11 +39,24 @@ const NPM_LIBRARIES = [
   'typescript@5.9.3',
 ]
 const WEB3_PY = 'web3==8.0.0'
+const NPM_PROGRAMS = [
+  '@foundry-rs/forge-linux-amd64@1.7.1',
+  'solc@0.8.37',
+  '@metamask/test-bundler@1.0.0',
+  '@subsquid/evm-processor@1.27.3',
+]
+/** The directory and pip's arguments. ethereum-etl pins a parser that does not load in Python 3.11, and needs `pkg_resources`. */
+const PYTHON_PROGRAMS = [
+  ['etl', 'ethereum-etl==2.4.2', 'setuptools==80.9.0'],
+  ['etl', 'parsimonious==0.9.0', '--upgrade'],
+  ['cryo', 'cryo==0.3.2'],
+] as const
 
 const { values } = parseArgs({
   options: {
     system: { type: 'boolean' },
     libraries: { type: 'boolean' },
+    programs: { type: 'boolean' },
     'op-stack': { type: 'boolean' },
     s3: { type: 'boolean' },
   },
@@ -50,8 +64,11 @@ const { values } = parseArgs({
 if (values.system) setUpSystem()
 const peers = resolve('.peers')
 setUpGeth(join(peers, 'bin'))
-setUpEtcd(join(peers, 'etcd'), join(peers, 'bin', 'etcd'))
-setUpKafka(join(peers, 'kafka'))
+if (values.programs) setUpPrograms(join(peers, 'programs'))
+else {
+  setUpEtcd(join(peers, 'etcd'), join(peers, 'bin', 'etcd'))
+  setUpKafka(join(peers, 'kafka'))
+}
 if (values.libraries) setUpLibraries(join(peers, 'libraries'))
 if (values['op-stack']) setUpOpStack(join(peers, 'op-stack'))
 if (values.s3 && !existsSync(join(peers, 'bin', 'versitygw')))
@@ -146,6 +163,28 @@ function setUpLibraries(dir: string): void {
       'web3.py was not fetched: `python3` is not on the PATH. Install Python 3.11 or newer',
     )
   if (isDone) writeFileSync(join(dir, '.done'), `${all}\n`)
+}
+
+function setUpPrograms(dir: string): void {
+  const all = [...NPM_PROGRAMS, ...PYTHON_PROGRAMS.map(([, name]) => name)].join(', ')
+  const done = join(dir, '.done')
+  if (existsSync(done) && readFileSync(done, 'utf8') === all)
+    return console.log('the programs are already installed')
+  rmSync(dir, { recursive: true, force: true })
+  mkdirSync(dir, { recursive: true })
+  console.log(`fetching ${all}`)
+  const npm = ['install', '--prefix', dir, '--save-exact', '--ignore-scripts', '--no-audit', ...NPM_PROGRAMS]
+  const isDone =
+    run('npm', npm, {}, 'the programs were not fetched: `npm` is not on the PATH') &&
+    PYTHON_PROGRAMS.every(([name, ...packages]) =>
+      run(
+        'python3',
+        ['-m', 'pip', 'install', '--quiet', '--no-compile', '--target', join(dir, name), ...packages],
+        {},
+        `${packages[0]} was not fetched: \`python3\` is not on the PATH. Install Python 3.11`,
+      ),
+    )
+  if (isDone) writeFileSync(done, all)
 }
 
 function pomOf(artifacts: readonly (readonly [string, string, string])[]): string {

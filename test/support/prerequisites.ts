@@ -17,6 +17,7 @@ export const TEST_DATA = process.env['DROVER_TEST_DATA']
   : undefined
 export const KAFKA_LIBS = join(root, '.peers', 'kafka')
 export const LIBRARIES = join(root, '.peers', 'libraries')
+export const PROGRAMS = join(root, '.peers', 'programs')
 export const OP_STACK = join(root, '.peers', 'op-stack')
 export const ETCD = join(root, '.peers', 'bin', 'etcd')
 export const VERSITYGW = join(root, '.peers', 'bin', 'versitygw')
@@ -61,6 +62,7 @@ const isInstalled: Record<Program, () => boolean> = {
   anvil: () => anvilPath() !== undefined,
   kafka: () => existsSync(join(KAFKA_LIBS, '.done')),
   libraries: () => existsSync(join(LIBRARIES, '.done')),
+  programs: () => existsSync(join(PROGRAMS, '.done')),
   chromium: () => chromiumPath() !== undefined,
   haproxy: () => spawnSync('haproxy', ['-v']).status === 0,
   openssl: () => spawnSync('openssl', ['version']).status === 0,
@@ -75,6 +77,7 @@ const remedy: Record<Program, string> = {
   anvil: 'anvil has no package for this platform',
   kafka: 'Kafka is not installed: npm run setup:peers',
   libraries: 'web3.js, web3.py, cast and ponder are not installed: npm run setup:peers -- --libraries',
+  programs: 'forge, a bundler and three indexers are not installed: npm run test:programs',
   chromium: 'Chromium is not installed: apt-get install chromium, or set CHROMIUM to its path',
   haproxy: 'HAProxy is not installed: apt-get install haproxy',
   openssl: 'openssl is not installed',
@@ -92,6 +95,7 @@ type Program =
   | 'etcd'
   | 's3'
   | 'libraries'
+  | 'programs'
   | 'chromium'
   | 'haproxy'
   | 'openssl'
