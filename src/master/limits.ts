@@ -17,7 +17,7 @@ export const masterLimits = {
     over: 'the call fails; a block with such a large witness is proven with `eth_getProof`',
   },
   forwardBodyBytesMax: {
-    value: 4 * 1024 * 1024, // a raw blob transaction is under 3 MB as hex
+    value: 48 * 1024 * 1024, // the largest --max-message-size
     unit: 'bytes',
     what: 'size of a call forwarded to the execution client',
     over: 'rejected with -32600',

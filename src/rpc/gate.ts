@@ -9,7 +9,7 @@ import { createCallerResolver } from '#lib/fairness/caller-address.ts'
 import { Fault } from '#lib/fault.ts'
 import { type CallerKey, toCallerKey } from '#lib/fairness/caller-key.ts'
 import { errorText, type RpcError, TIMED_OUT } from './errors.ts'
-import { json, type RpcHttpRequest, type RpcHttpResponse } from './http.ts'
+import { isPost, json, type RpcHttpRequest, type RpcHttpResponse } from './http.ts'
 import { rpcLimits } from './limits.ts'
 import {
   LARGE_BODY_BYTES,
@@ -127,7 +127,7 @@ export function createGate(
   const outgrown = new WeakSet<Head>()
   return {
     enter(head) {
-      if (head.method !== 'POST') return undefined
+      if (!isPost(head)) return undefined
       // The HTTP server rejects a longer body with its own error.
       const declared = head.headers['content-length'] ?? ''
       const length =
@@ -142,7 +142,7 @@ export function createGate(
         )
     },
     grown(head, bodyBytes) {
-      if (head.method !== 'POST' || bodyBytes <= LARGE_BODY_BYTES) return undefined
+      if (!isPost(head) || bodyBytes <= LARGE_BODY_BYTES) return undefined
       if (!reservations.has(head)) outgrown.add(head)
       const reservation = reserve(head)
       if (reservation.hasTimedOut) return Promise.resolve(UNREAD_TIMED_OUT)
@@ -153,7 +153,7 @@ export function createGate(
         .then((isAcquired) => (isAcquired ? reservation.waitedMs : UNREAD_TIMED_OUT))
     },
     left(head) {
-      if (head.method !== 'POST') return
+      if (!isPost(head)) return
       const reservation = reservations.size === 0 ? undefined : reservations.get(head)
       if (reservation === undefined || outgrown.delete(head)) slots.leave(nameOf(head))
       if (reservation === undefined) return

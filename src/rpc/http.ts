@@ -76,10 +76,17 @@ export function handleHttp<R extends RpcHttpRequest>(
 ): RpcHttpResponse | Promise<RpcHttpResponse> {
   const { target } = request
   const path = target.includes('?') ? target.slice(0, target.indexOf('?')) : target
-  if (request.method === 'POST' && path === '/') return handlePost(request, bodyBytesMax, endpoints)
+  if (path === '/' && isPost(request)) return handlePost(request, bodyBytesMax, endpoints)
   if (request.method === 'OPTIONS') return preflight(request)
-  if (request.method !== 'GET' && request.method !== 'HEAD') return text(405, 'method not allowed')
+  if (request.method !== 'GET' && request.method !== 'HEAD')
+    return path === '/' ? text(405, 'method not allowed') : text(404, 'not found')
   return path === '/ready' ? endpoints.ready(request) : handleGet(path, endpoints)
+}
+
+/** Returns true for a POST, and for the requests that geth treats as one, such as `curl -X GET --data`. */
+export function isPost({ method, headers }: Pick<RpcHttpRequest, 'method' | 'headers'>): boolean {
+  if (method !== 'GET' && method !== 'PATCH') return method === 'POST'
+  return headers['transfer-encoding'] !== undefined || Number(headers['content-length'] ?? 0) > 0
 }
 
 /**

@@ -21,7 +21,7 @@ import {
 import type { ServedWebSocket } from '#io/net/web-socket.ts'
 import type { Random } from '#io/random.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
-import { json, withHeader } from '#rpc/http.ts'
+import { isPost, json, withHeader } from '#rpc/http.ts'
 import type { Accounts } from './accounts.ts'
 import type { Audit, AuditedRequest } from './audit.ts'
 import {
@@ -304,8 +304,8 @@ function unread(rejection: Rejection): Rejected {
   return { calls: [], units: 0, rejection }
 }
 
-function isCall({ method }: HttpHead, { path }: CallerIdentity): boolean {
-  return method === 'POST' && path === '/'
+function isCall(head: HttpHead, { path }: CallerIdentity): boolean {
+  return isPost(head) && path === '/'
 }
 
 function isShort({ headers }: HttpHead): boolean {

@@ -66,6 +66,15 @@ test('the forwarder rejects the calls that sign, control the node or write files
     assert.equal((await nothing(text)).error?.code, -32600)
 })
 
+test('a large call has its own connection, and fails for good if the client refuses its size', async () => {
+  const large = call('eth_call', ['0'.repeat(4_200_000)])
+  for (const reason of ['HTTP status 413', 'the peer closed the connection: 1009']) {
+    const refuse = () => Promise.reject(new Fault('master/client-lost', reason))
+    const { kind, error } = await forwarderTo(() => assert.fail('shared'), 'connected', refuse)(large)
+    assert.deepEqual([kind, error?.code], ['responded', -32600])
+  }
+})
+
 test("the forwarder returns a retryable error if the client is unreachable, and translates client errors to geth's", async () => {
   const unreachable = forwarderTo(async () => {
     throw new Fault('master/client-lost', 'unreachable')

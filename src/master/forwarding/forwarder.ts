@@ -36,6 +36,8 @@ import { ForwardPermits } from './forward-permits.ts'
 import { retryError, type RetryReason } from '#rpc/retry-reasons.ts'
 
 const BODY_BYTES_MAX = masterLimits.forwardBodyBytesMax.value
+/** A larger call gets a dedicated connection, because a client may close the connection that it arrives on. */
+const SHARED_BODY_BYTES_MAX = 4 * 1024 * 1024
 /**
  * Methods whose response or run time a caller can make arbitrarily large. Like heavy pass-through methods, they get a
  * dedicated connection: closing it cancels the call, and an oversized response, which closes a WebSocket, fails no
@@ -91,6 +93,7 @@ export function createForwarder(deps: {
     const isDoubtedProof = method === 'eth_getProof' && deps.profile?.()?.stateproofs.kind === 'refused'
     if (isDoubtedProof && sinceRefusedProof !== undefined && ++sinceRefusedProof < REFUSED_PROOFS_PER_RETRY)
       return failure(methodNotFound(method))
+    const isLarge = body.length > SHARED_BODY_BYTES_MAX
     const release = await permits.acquire(method, work.client, work.signal)
     if (release === undefined) return retryLater('client_unavailable', 'the call was cancelled')
     try {
@@ -99,7 +102,7 @@ export function createForwarder(deps: {
       if (stateNow !== 'connected') return retryLater('client_unavailable', stateNow)
       metrics.forwardedCalls.add(1)
       if (!(await isOnChain(client, at))) return retryLater('client_on_other_chain')
-      const isDedicated = cancellableRequest !== undefined && isUnbounded(method)
+      const isDedicated = cancellableRequest !== undefined && (isLarge || isUnbounded(method))
       const request: ExecutionClient['request'] = (name, values) =>
         isDedicated
           ? cancellableRequest(name, values, work.signal).catch(rejectIfTooLarge)
@@ -121,6 +124,7 @@ export function createForwarder(deps: {
     } catch (error) {
       if (faultCode(error) === undefined) throw error
       if (faultCode(error) === 'net/response-too-large') return failure(TOO_LARGE)
+      if (isLarge && REFUSED_AS_TOO_LARGE.test(messageOf(error))) return failure(REQUEST_TOO_LARGE)
       return retryLater('client_unavailable', messageOf(error)) // the client is unreachable or slow
     } finally {
       release()
@@ -139,6 +143,12 @@ function isRefusal(outcome: RpcOutcome): boolean {
   return 'error' in outcome ? !isMissingData(classifyError(outcome.error)) : outcome.result === null
 }
 
+/** The HTTP status, or the WebSocket close code. */
+const REFUSED_AS_TOO_LARGE = /HTTP status 413|closed the connection: 1009/
+const REQUEST_TOO_LARGE: RpcError = {
+  code: CODE.invalidRequest,
+  message: 'request too large for the execution client',
+}
 const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
 
 /** On a dedicated connection, an oversized response can only belong to the one call. */

@@ -1,23 +1,41 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { type ClientHttp2Session, connect, type OutgoingHttpHeaders } from 'node:http2'
 import { test, type TestContext } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { fromUtf8 } from '#lib/bytes.ts'
 import { type HttpGate, type HttpHandler, type HttpHead, plain } from '#io/net/http.ts'
 import type { HttpLimits } from '#io/node/http/limits.ts'
 import { createOwnHttpServer } from '#io/node/http/own-server.ts'
+import { identityOf, makeAuthority } from '#test/support/certificates.ts'
+import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 
 const BODY_BYTES_MAX = 1_000_000
 const echo: HttpHandler = ({ method, target, body }) => plain(200, `${method} ${target} ${fromUtf8(body)}`)
 const until = (what: string, holds: () => boolean) => waitFor(what, 30_000, () => holds() || undefined)
 
-/** Starts a server whose gate rejects `/rejected`, and `/short` once its body exceeds 10 bytes. */
+/**
+ * Starts a server whose gate rejects `/rejected`, and `/short` once its body exceeds 10 bytes. `/wait` waits
+ * before its body and after each piece, and `/wait/out` is rejected after its wait.
+ */
 async function open(t: TestContext, handler: HttpHandler, limits: Partial<HttpLimits> = {}) {
   const admitted = new Set<HttpHead>()
   const gate: HttpGate = {
-    enter: (head) => (head.target === '/rejected' ? plain(401, 'no') : void admitted.add(head)),
-    grown: ({ target }, bytes) => (target === '/short' && bytes > 10 ? plain(503, 'grown') : undefined),
+    enter(head) {
+      if (head.target === '/rejected') return plain(401, 'no')
+      admitted.add(head)
+      return head.target.startsWith('/wait')
+        ? sleep(50, head.target === '/wait' ? 7 : plain(504, 'late'))
+        : undefined
+    },
+    grown({ target }, bytes) {
+      if (target === '/wait') return sleep(1, 7)
+      return target === '/short' && bytes > 10 ? plain(503, 'grown') : undefined
+    },
     left: (head) => assert.ok(admitted.delete(head)),
   }
   const options = { host: '127.0.0.1', port: 0, bodyBytesMax: BODY_BYTES_MAX, gate }
@@ -96,6 +114,18 @@ test('an HTTP/2 request is rejected as in HTTP/1.1, and its connection stays usa
   await until('the gate is empty', () => admitted.size === 0)
 })
 
+test('an HTTP/2 request waits at the gate with its body unread', async (t) => {
+  const { session, admitted } = await open(t, ({ body, waitedMs }) =>
+    plain(200, `${body.length} after ${waitedMs}`),
+  )
+  const sizes = [0, 1, 300_000]
+  const responses = await Promise.all(
+    ['/wait', '/wait/out'].flatMap((path) => sizes.map((size) => post(session, path, 'x'.repeat(size)))),
+  )
+  assert.deepEqual(responses, [...sizes.map((size) => `200 ${size} after 7`), ...sizes.map(() => '504 late')])
+  await until('the gate is empty', () => admitted.size === 0)
+})
+
 test("HTTP/2 streams a response at the client's pace, and a failure resets it", async (t) => {
   const pulled = new Map<string, number>()
   const cancelled: string[] = []
@@ -170,4 +200,18 @@ test('an HTTP/2 connection is closed when it is idle, but not while a request is
   const { session } = await open(t, slow, { idleTimeMaxMs: 600 })
   assert.equal(await post(session, '/'), '200 POST / ')
   await until('it is closed', () => session.destroyed)
+})
+
+test('a TLS listener offers HTTP/2 in its handshake', needs('openssl'), async (t) => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-http2-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  const { cert, key, ca } = identityOf(makeAuthority(dir, 'authority').issue('server'))
+  const options = { host: '127.0.0.1', port: 0, bodyBytesMax: BODY_BYTES_MAX, certificate: { cert, key } }
+  const listener = await createOwnHttpServer().listen(options, echo)
+  t.after(() => listener.close({ graceMs: 0 }))
+  const session = connect(`https://127.0.0.1:${listener.port}`, { ca, checkServerIdentity: () => undefined })
+  t.after(() => session.destroy())
+  const body = 'x'.repeat(BODY_BYTES_MAX)
+  assert.equal(await post(session, '/', body), `200 POST / ${body}`)
+  assert.equal(session.alpnProtocol, 'h2')
 })

@@ -8,7 +8,7 @@
 import { constants, type IncomingHttpHeaders, type ServerHttp2Stream } from 'node:http2'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { ByteParts } from '#lib/bytes.ts'
-import { type BufferedBody, type HttpResponse, isStream, plain } from '#io/net/http.ts'
+import { type BufferedBody, type HttpGate, type HttpResponse, isStream, plain } from '#io/net/http.ts'
 import { StreamPump } from '#io/net/stream-pump.ts'
 import { Deadline } from '#io/node/http/connection/deadline.ts'
 import type { ConnectionHost, HttpResult } from '#io/node/http/connection/host.ts'
@@ -37,7 +37,6 @@ export interface ExchangeOwner {
   onEnded(exchange: Http2Exchange): void
 }
 
-type Verdict = HttpResponse<BufferedBody> | undefined
 type Head = Pick<RequestHead, 'method' | 'target' | 'headers' | 'length' | 'chunked'>
 
 export class Http2Exchange {
@@ -107,7 +106,7 @@ export class Http2Exchange {
   }
 
   /** Applies a verdict of the gate. While the request waits, flow control stops its body. */
-  #afterGate(verdict: Verdict | Promise<Verdict | number>, proceed: () => void): void {
+  #afterGate(verdict: ReturnType<HttpGate['enter']>, proceed: () => void): void {
     if (verdict === undefined) return proceed()
     if (!(verdict instanceof Promise)) return this.#respond(verdict)
     this.#phase = 'gate'
@@ -116,7 +115,7 @@ export class Http2Exchange {
     void verdict.then((result) => {
       if (this.#phase !== 'gate') return
       if (typeof result === 'object') return this.#respond(result)
-      Object.assign(this.#request, { waitedMs: result })
+      this.#request.waitedMs = result
       this.#phase = 'body'
       this.#deadline.forBody()
       this.#stream.resume()
