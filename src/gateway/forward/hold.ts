@@ -180,7 +180,6 @@ function createChainCheck(read: BodyRequester): ChainCheck {
   }
   return async ({ number, hash }, served) => {
     if (number === served.head.number) return hash === served.head.hash
-    if (number <= served.finalized.number) return true
     const headers = reads.get(served) ?? new Map<number, Promise<string | undefined>>()
     const header = headers.get(number) ?? headerAt(number)
     reads.set(served, headers.set(number, header))

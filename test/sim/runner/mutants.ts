@@ -457,6 +457,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     replace: 'while (settled?.clientHead === null) {',
     caughtBy: ['P3'],
     scenario: 'lagging',
+    seedsMin: 200,
   },
   {
     name: 'order: a held response is released at another block of its height',

@@ -18,6 +18,7 @@ import { storeMutants } from './store-mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..', '..')
 const COPIED = [
+  'test/e2e/geth',
   'test/e2e/snapshot',
   'src',
   'tools',
