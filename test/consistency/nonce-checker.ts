@@ -3,7 +3,6 @@
  * `nonce too low` each prove that a block has used a nonce, and no later call may deny that. It assumes that no
  * reorg removes a transaction.
  */
-import type { Block } from './checker.ts'
 
 export interface Transaction {
   readonly hash: string
@@ -14,7 +13,11 @@ export interface Transaction {
 export type NonceObservation =
   /** A submission, with the message of its rejection. */
   | { readonly of: 'send'; readonly transaction: Transaction; readonly error: string | null }
-  | { readonly of: 'receipt'; readonly transaction: Transaction; readonly includedIn: Block | null }
+  | {
+      readonly of: 'receipt'
+      readonly transaction: Transaction
+      readonly includedIn: { readonly number: number; readonly hash: string } | null
+    }
   | { readonly of: 'latestNonce' | 'pendingNonce'; readonly sender: string; readonly nonce: number }
 
 type Violate = (kind: 'revealedButDenied' | 'invented', text: string) => void
