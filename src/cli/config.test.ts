@@ -39,8 +39,8 @@ test('showConfig lists configurable limits with their effective values, along wi
   const { limits } = showConfig(gateway, { args: ['--max-request-size', '2MiB'], environment: {} })
   const body = limits.find(({ name }) => name === 'bodyBytesMax')
   assert.deepEqual([body?.value, body?.flag], [2_097_152, '--max-request-size'])
-  const batch = limits.find(({ name }) => name === 'batchCallsMax')
-  assert.deepEqual([batch?.value, batch?.flag], [1_000, null])
+  const depth = limits.find(({ name }) => name === 'bodyDepthMax')
+  assert.deepEqual([depth?.value, depth?.flag], [128, null])
 })
 
 test('every limit of every command describes the effect of exceeding it', () => {

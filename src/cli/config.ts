@@ -118,7 +118,7 @@ export function listLimits(
       : [
           {
             name,
-            value: Number(values[name]),
+            value: Number(values[name] ?? spec.fallback),
             unit: spec.unit ?? UNITS[spec.type] ?? ('requests' as const),
             what: spec.help,
             over: spec.over,

@@ -163,7 +163,7 @@ test('the DAO fork moves the drained balances to the refund contract before the 
   const block = { header: world.header, transactions: [], senders: [] }
   const replayed = stateBeforeTransaction({ block, rules: fork, view: world.view, pace: unpaced }, 0)
   assert.ok(!('reason' in replayed))
-  assert.equal(balanceOf(fromHex(refunds), replayed), 40n, 'a trace of the block starts after the move')
+  assert.equal(balanceOf(fromHex(refunds), replayed.view), 40n, 'a trace of the block starts after the move')
 })
 
 test('a throwing pace callback aborts an old-fork block within a transaction and leaves no changes', () => {

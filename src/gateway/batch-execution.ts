@@ -52,6 +52,8 @@ import { retryError } from '#rpc/retry-reasons.ts'
 import { type Origin, originAtMaster, originOfForward, originOfItem, reasonOf } from './forward/origin.ts'
 import { prefersFallback } from './forward/fallback.ts'
 import type { Coverage } from './routing/coverage.ts'
+import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
+import { withinLogLimits } from './forward/log-limits.ts'
 
 /** Forwarded responses that a batch may hold while it waits for memory. */
 const WAITING_BYTES_MAX = 1024 * 1024
@@ -78,6 +80,7 @@ export interface RequestLimits {
 }
 
 export interface DispatcherDeps {
+  readonly settings: () => GatewayEnforced
   readonly filters: Filters
   readonly router: Router
   readonly forward: Forwarder
@@ -265,6 +268,7 @@ export class BatchExecution {
     let response = await this.#forwardRead(request)
     if (response !== undefined || !request.hasFallback)
       this.#forwards.set(call, originOfForward(reasonOf(request), response))
+    response &&= withinLogLimits(request, response, this.#deps.settings().logsMax)
     if (response === OUT_OF_MEMORY) return failure(call, LOW_MEMORY)
     if (response === UPSTREAM_DOWN) return failure(call, retryError('no_upstream'))
     if (response === ON_OTHER_CHAIN) {

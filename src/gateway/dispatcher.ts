@@ -24,6 +24,7 @@ import {
 } from './batch-execution.ts'
 import { originOfItem } from './forward/origin.ts'
 import { mapInChunks, runInOrder } from './batch-order.ts'
+import { limitRanges, queriesRange } from './auth/key-limits.ts'
 
 /** The response objects in the order of the calls, without the notifications. */
 export interface DispatchResult {
@@ -97,7 +98,7 @@ function parseAndDispatch(
   { body }: MethodScan,
   options: DispatchOptions,
 ): Promise<DispatchResult> | string {
-  const calls = readCalls(body)
+  const calls = readCalls(body, deps.settings().batchRequestLimit)
   return typeof calls === 'string' ? calls : dispatchCalls(deps, calls, options)
 }
 
@@ -112,9 +113,11 @@ async function dispatchCalls(
   given: Calls,
   { limits, early }: DispatchOptions,
 ): Promise<DispatchResult> {
-  const calls = applyPolicy(given, [deps.forwardLists, limits.caller.forwardLists ?? {}], deps.coverage)
+  let calls = applyPolicy(given, [deps.forwardLists, limits.caller.forwardLists ?? {}], deps.coverage)
   if (calls.items.some(readsFilterLogs))
     return dispatchCalls(deps, await withLogCalls(deps, calls, limits), { limits })
+  if (limits.caller.sizes?.rangeBlocks && calls.items.some(queriesRange))
+    calls = limitRanges(calls, limits.caller.sizes.rangeBlocks, await deps.router.head(0, limits.caller))
   const toReplicas = calls.items.filter((item): item is Call => !isSettled(item) && item.where === 'replica')
   if (toReplicas.length < calls.items.length) return dispatchEach(deps, calls, { limits })
   const isConfirmed = toReplicas.some(deps.devNodeOverride.isActive)

@@ -69,6 +69,7 @@ import { createStatusTimestamps } from '#gateway/status/status-timestamps.ts'
 import { createPublicCondition } from '#telemetry/condition-table.ts'
 import { CallMetrics } from './call-metrics.ts'
 import { Coverage } from './routing/coverage.ts'
+import { EndpointSettings } from './routing/endpoint-settings.ts'
 
 /** Response buffers of 32 KiB kept for reuse (16 MiB). */
 const POOLED_CHUNKS_MAX = 512
@@ -135,6 +136,7 @@ export interface GatewaySettings
       | 'membersPath'
       | 'trustedProxies'
       | 'lenientParams'
+      | 'syncSendTimeoutMs'
       | 'messageBytesMax'
     >,
     ForwardLists {
@@ -144,6 +146,7 @@ export interface GatewaySettings
   /** The lag beyond which `/ready` fails. */
   readonly maxLag?: MaxLag | undefined
   readonly lenientParams?: boolean
+  readonly syncSendTimeoutMs?: number
   readonly trustedProxies?: readonly string[]
   /** The cluster's secret; undefined if all members are on this machine. */
   readonly secret: string | undefined
@@ -202,7 +205,16 @@ function createMonitoring({ meter, clock, log, memory }: GatewayDeps, status: ()
   })
   const isShort = (wantedBytes?: number): boolean => memory?.isShort(wantedBytes) === true
   const shutdown = new Shutdown(clock)
-  return { metrics, times, push, conditions, publicCondition: createPublicCondition(), isShort, shutdown }
+  return {
+    settings: new EndpointSettings(),
+    metrics,
+    times,
+    push,
+    conditions,
+    publicCondition: createPublicCondition(),
+    isShort,
+    shutdown,
+  }
 }
 
 /** `listeners` is first called when a member or the gateway group sends something. */
@@ -264,6 +276,7 @@ function openLinks(
         coverage.check()
         times.recordMemberState(link.group, status.kind === 'status' ? status.phase : status.client.state)
         devNodeOverride.onStatus(link, status)
+        deps.settings.onStatus(link, status)
         if (status.kind === 'status') publicCondition.update(link.address, status.conditions)
         if (status.kind === 'masterStatus') pending.linked(link)
         const input = headInputOf(link, status)
@@ -276,6 +289,7 @@ function openLinks(
         const { devNodeOverride, pending } = listeners()
         const { address, group, member } = link
         devNodeOverride.lost(link)
+        deps.settings.lost(link)
         publicCondition.update(address, [])
         pending.lost(link)
         head.take({ kind: 'lost', id: address }, feedOf(member))
@@ -337,7 +351,16 @@ function startForwarding(
   const forward = options.cacheBytes ? coalesceForwards(direct) : direct
   const devNodeOverride = createDevNodeOverride({ forward, head, clock, conditions })
   const transactions = startTransactions(
-    { masters, relays: endpoints('relay'), forward, router, clock, metrics, stopping: deps.shutdown.signal },
+    {
+      syncTimeoutMs: options.syncSendTimeoutMs,
+      masters,
+      relays: endpoints('relay'),
+      forward,
+      router,
+      clock,
+      metrics,
+      stopping: deps.shutdown.signal,
+    },
     scope,
   )
   const pendingObjects = createPendingTransactionFetcher({ masters, clock })
@@ -363,6 +386,7 @@ function createDispatch(options: GatewaySettings, components: Components) {
   const { filterCache, heads, events, read, pending, pendingObjects, random, times } = components
   const records = createFilterRecords({ links, clock, times })
   const filters = new Filters({
+    settings: components.settings.now,
     known: filterCache,
     heads,
     events,
@@ -375,6 +399,7 @@ function createDispatch(options: GatewaySettings, components: Components) {
   })
   const cache = new ResponseCache(options.cacheBytes ?? 0, { router, head })
   const dispatcher = createDispatcher({
+    settings: components.settings.now,
     filters,
     router,
     forward,
@@ -415,6 +440,7 @@ function createHandlers(
   const rpcHandler = createRpcHandler(options, {
     ...traffic,
     rewrite,
+    settings: components.settings.now,
     pins,
     health,
     shutdown,
@@ -431,6 +457,7 @@ function createHandlers(
     sockets: {
       isCurrent: gatewayGroup && (async (signal) => (await router.head(0, { signal })) !== undefined),
       handle: rpcHandler.socket,
+      settings: components.settings.now,
       rewrite,
       pending: createPendingEvents({ pending, objects: pendingObjects, clock, metrics }),
       watchSyncStatus: health.watch,

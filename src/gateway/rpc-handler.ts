@@ -36,6 +36,8 @@ import { spanNameOf } from '#link/traced.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import type { CallMetrics } from './call-metrics.ts'
+import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
+import { exceeds, lowestLimit } from '#chain/client-settings.ts'
 
 const SERVED = { outcome: 'served' } as const
 const UNAVAILABLE = { outcome: 'unavailable' } as const
@@ -45,6 +47,7 @@ const EXPLANATION_CHARACTERS_MAX = 2_000
 export interface RpcHandlerDeps {
   /** Rewrites the body of an HTTP request before it is read. A WebSocket's session does so itself. */
   readonly rewrite?: ((body: Uint8Array) => Uint8Array) | undefined
+  readonly settings: () => GatewayEnforced
   readonly pins: FreshnessChecker
   readonly dispatcher: Dispatcher
   readonly admission: Admission
@@ -86,15 +89,31 @@ export function createRpcHandler(
   }
   return {
     http: (request) => handleHttp(request, options.bodyBytesMax, pages),
-    async socket(body, caller) {
+    async socket(body, caller: Caller) {
       deps.rate.count()
-      const input = scanMethods(body) ?? readCalls(body)
+      const input = readInput(body, caller.sizes, deps)
       const result =
         typeof input === 'string' ? input : await dispatch(input, { minBlock: 0, caller }, (result) => result)
       if (result === undefined) return { error: TOO_MANY }
       return typeof result === 'string' ? { jsons: [result] } : result
     },
   }
+}
+
+/** Scans or parses a body. Returns the error response if it is invalid, or has too many calls. */
+function readInput(
+  body: Uint8Array,
+  ofKey: Caller['sizes'],
+  deps: RpcHandlerDeps,
+): MethodScan | Calls | string {
+  const { batchRequestLimit } = deps.settings()
+  // A crafted body can mislead the scan, so it is of no use where a key has limits.
+  if (ofKey?.batchCalls || ofKey?.rangeBlocks)
+    return readCalls(body, lowestLimit([batchRequestLimit, ofKey.batchCalls ?? 0]))
+  const scan = scanMethods(body)
+  return scan === undefined || exceeds(scan.count, batchRequestLimit)
+    ? readCalls(body, batchRequestLimit)
+    : scan
 }
 
 type PinnedCaller = Caller & { readonly pin?: Pin | undefined; readonly waitedMs?: number | undefined }
@@ -174,7 +193,7 @@ function createPostHandler(dispatch: Dispatch, deps: RpcHandlerDeps): Endpoints<
   return (request, minBlock) => {
     deps.rate.count()
     const body = deps.rewrite?.(request.body) ?? request.body
-    const input = scanMethods(body) ?? readCalls(body)
+    const input = readInput(body, request instanceof AdmittedRequest ? request.sizes : undefined, deps)
     if (typeof input === 'string') return json(200, input)
     const pin = parsePin(request.headers['x-session'], request.headers['x-max-lag'])
     if (typeof pin === 'string')
@@ -265,6 +284,10 @@ class HttpCaller implements Caller {
 
   get isPrivate(): boolean {
     return this.#request instanceof AdmittedRequest && this.#request.isPrivate
+  }
+
+  get sizes(): Caller['sizes'] {
+    return this.#request instanceof AdmittedRequest ? this.#request.sizes : undefined
   }
 
   get forwardLists(): Caller['forwardLists'] {

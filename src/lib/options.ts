@@ -61,6 +61,8 @@ export interface OptionSpec {
   readonly value?: string
   /** What happens when the limit is exceeded. Present only if the option is a limit. */
   readonly over?: string
+  /** For a limit that is learned unless it is set: its value if it cannot be learned. */
+  readonly fallback?: number
   /** The unit of a limit that is not a size, a duration or a number of requests. */
   readonly unit?: LimitUnit
   /** What to redact in all output: the whole value, or all parts of a URL except scheme, host and port. */

@@ -56,6 +56,8 @@ export interface Caller {
   readonly explain?: ((step: string) => void) | undefined
   /** If true, this caller's transactions go only to private relays. */
   readonly isPrivate?: boolean | undefined
+  /** The size limits of the caller's API key. */
+  readonly sizes?: Readonly<Partial<Record<'batchCalls' | 'rangeBlocks', number | undefined>>> | undefined
   /** The lists of the caller's API key. */
   readonly forwardLists?: ForwardLists | undefined
   /** Marks a read on behalf of all subscribers. Its response is buffered even under memory pressure. */

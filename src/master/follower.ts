@@ -58,6 +58,7 @@ import { type PublishFence, createFencePublisher } from './disputes/fence-endpoi
 import { rewindToTrusted, executionCeiling, enforceFences } from './disputes/enforce.ts'
 import { watchAgreement } from './disputes/watch.ts'
 import { watchForks } from './session/next-fork.ts'
+import { SettingsTracker } from './profile/settings-tracker.ts'
 
 /** How long a stopping master waits for its last records to reach the feed. */
 const SHUTDOWN_FLUSH_MS_MAX = 2_000
@@ -166,6 +167,7 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   session.profile = chain.profile
   session.isDevNode = chain.profile.now().isDev
   scope.spawn('probe client', (until) => chain.profile.run(() => reportProfile(session), until))
+  if (!session.isDevNode) await followSettings(session, scope)
   const { readBack, work, onRecord } = createFeedReader(session, given)
   const { folder } = deps
   const from = folder && resumeFromCheckpoint({ ...deps, folder, readBack })
@@ -198,6 +200,7 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     partBytesMax: options.partBytesMax,
     clientId: options.clientId,
     receivedAtMs: ({ hash }) => (hash === session.clientHead?.hash ? session.clientHeadAtMs : undefined),
+    suggestedTip: (head) => session.settings?.suggestedTip(head),
   })
   const joined = { identity, readBack }
   const localHead = await retryForever(session, () => chain.open(joined, deps.executor), signal)
@@ -275,6 +278,15 @@ function createFeedReader(session: Session, { maintenance, statusSource }: Follo
     statusSource.changed()
   }
   return { readBack, work, onRecord }
+}
+
+/** Learns the client's settings, so that the first heartbeat has them, and keeps them current. */
+async function followSettings(session: Session, scope: Scope): Promise<void> {
+  const settings = new SettingsTracker(session.deps.client, session.deps)
+  await settings.probe()
+  session.settings = settings
+  scope.spawn('follow settings', (until) => settings.followSettings(until))
+  scope.spawn('follow suggested fees', (until) => settings.followTips(until))
 }
 
 /** Starts to tail the feed and to publish on it. From here on, the master accepts leases and fences. */

@@ -16,12 +16,6 @@ export const masterLimits = {
     what: 'size of one response from the execution client',
     over: 'the call fails; a block with such a large witness is proven with `eth_getProof`',
   },
-  forwardBodyBytesMax: {
-    value: 48 * 1024 * 1024, // the largest --max-message-size
-    unit: 'bytes',
-    what: 'size of a call forwarded to the execution client',
-    over: 'rejected with -32600',
-  },
   clientStallTimeoutMs: {
     value: 1_000,
     unit: 'ms',

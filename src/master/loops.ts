@@ -77,6 +77,7 @@ export async function followHeads(
       metrics.clientHead.set(latest.number)
       session.clientHead = latest
       session.polledNumber = undefined
+      session.settings?.onHead(latest)
       session.clientHeadAtMs = Math.floor(clock.wallMs())
       session.statusChanged()
       if (session.conditions.has('master/client-unsupported')) {
@@ -204,7 +205,16 @@ export function buildHeartbeat(session: Session): Heartbeat {
   const forks = (session.rules?.now().forks ?? []).map((fork) =>
     fork.at === session.unsupportedFork?.at ? { ...fork, isRejected: true as const } : fork,
   )
-  return { kind: 'heartbeat', phase, head, client, ...(forks.length > 0 && { forks }) }
+  const [settings, suggestedTip] = [session.settings?.now() ?? {}, session.settings?.suggestedTip(head)]
+  return {
+    kind: 'heartbeat',
+    phase,
+    head,
+    client,
+    ...(forks.length > 0 && { forks }),
+    ...(Object.keys(settings).length > 0 && { settings }),
+    ...(suggestedTip !== undefined && { suggestedTip }),
+  }
 }
 
 /** Polls the client's latest, safe and finalized blocks until the signal is aborted. */

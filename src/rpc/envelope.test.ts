@@ -2,9 +2,9 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
 import { utf8 } from '#lib/bytes.ts'
-import { BODY_LIMITS, type Body, readBody } from './envelope.ts'
+import { type Body, readBody } from './envelope.ts'
 
-const read = (text: string): Body => readBody(utf8(text))
+const read = (text: string): Body => readBody(utf8(text), 1_000)
 
 function calls(body: Body) {
   assert.equal(body.kind, 'calls')
@@ -147,7 +147,7 @@ test('readBody reports invalid JSON as a parse error', () => {
 
 test('readBody checks the body limits before parsing', () => {
   const one = '{"jsonrpc":"2.0","id":3,"method":"m"}'
-  const { elementsMax, depthMax, valuesMax } = BODY_LIMITS
+  const [elementsMax, depthMax, valuesMax] = [1_000, 128, 200_000]
   const batch = (count: number): string => `[${Array.from({ length: count }, () => one).join(',')}]`
   assert.equal(calls(read(batch(elementsMax))).length, elementsMax)
   assert.deepEqual(rejection(read(batch(elementsMax + 1))), [
@@ -168,6 +168,8 @@ test('readBody checks the body limits before parsing', () => {
   )
   const wide = `{"jsonrpc":"2.0","id":1,"method":"m","params":[${'{},'.repeat(valuesMax)}{}]}`
   assert.deepEqual(rejection(read(wide)), rejected(-32600, `the request has more than ${valuesMax} values`))
+  const dense = '{"jsonrpc":"2.0","id":1,"method":"eth_getBlockByNumber","params":["0x1",false]}'
+  assert.equal(calls(readBody(utf8(`[${Array(30_000).fill(dense).join()}]`))).length, 30_000)
 })
 
 test('readBody treats the names of Object.prototype members as ordinary names', () => {

@@ -7,15 +7,15 @@ import { assert } from '#lib/assert.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 import { CODE, errorText, type RpcError } from './errors.ts'
-import { outline, type OutlineLimits, trimJson } from './outline.ts'
+import { outline, trimJson } from './outline.ts'
 import { rpcLimits } from './limits.ts'
 
-/** Depth and number of values bound what a body may allocate. */
-export const BODY_LIMITS: OutlineLimits = {
-  elementsMax: rpcLimits.batchCallsMax.value,
-  depthMax: rpcLimits.bodyDepthMax.value,
-  valuesMax: rpcLimits.bodyValuesMax.value,
-}
+const DEPTH_MAX = rpcLimits.bodyDepthMax.value
+/**
+ * The number of values bounds what a body may allocate. It grows with the body, and real requests have more bytes
+ * for each value than this, so only `--max-request-size` limits them.
+ */
+const BYTES_PER_VALUE = 8
 /** Longest method name, as in geth. */
 const METHOD_LENGTH_MAX = 2_048
 const JSON_STARTS: ReadonlySet<unknown> = new Set(utf8('{["-0123456789tfn \t\r\n'))
@@ -49,15 +49,18 @@ export type Body =
   | { readonly kind: 'rejected'; readonly json: string }
 
 /**
- * Parses a request body into its calls, after checking it against {@link BODY_LIMITS}. Invalid input does not
+ * Parses a request body into its calls, after checking it against the limits. Invalid input does not
  * throw: it yields the error response for the call, or for the whole body.
+ *
+ * @param batchCallsMax 0 for no limit
  */
-export function readBody(bytes: Uint8Array): Body {
+export function readBody(bytes: Uint8Array, batchCallsMax = 0): Body {
   // Reject binary data, such as a compressed body, early. Decoding would replace its invalid UTF-8 byte by
   // byte.
   if (!JSON_STARTS.has(bytes[0])) return rejected({ code: CODE.parse, message: 'parse error' })
   const text = decodeUtf8Lossy(bytes)
-  const found = outline(text, BODY_LIMITS)
+  const valuesMax = Math.max(rpcLimits.bodyValuesMax.value, Math.floor(bytes.length / BYTES_PER_VALUE))
+  const found = outline(text, { elementsMax: batchCallsMax || valuesMax, depthMax: DEPTH_MAX, valuesMax })
   switch (found.kind) {
     case 'single':
       return readSingle(text)
@@ -70,12 +73,12 @@ export function readBody(bytes: Uint8Array): Body {
     case 'tooDeep':
       return rejected({
         code: CODE.invalidRequest,
-        message: `the request is nested deeper than ${BODY_LIMITS.depthMax} levels`,
+        message: `the request is nested deeper than ${DEPTH_MAX} levels`,
       })
     case 'tooManyValues':
       return rejected({
         code: CODE.invalidRequest,
-        message: `the request has more than ${BODY_LIMITS.valuesMax} values`,
+        message: `the request has more than ${valuesMax} values`,
       })
   }
 }

@@ -2,14 +2,8 @@
 import type { LimitTable } from '#lib/limit.ts'
 
 export const rpcLimits = {
-  batchCallsMax: {
-    value: 1_000, // as in geth
-    unit: 'calls',
-    what: 'calls in one batch',
-    over: 'the batch is rejected with -32600',
-  },
   bodyDepthMax: {
-    value: 32,
+    value: 128, // as in reth
     unit: 'levels',
     what: 'nesting depth of a request body',
     over: 'rejected with -32600',
@@ -17,14 +11,8 @@ export const rpcLimits = {
   bodyValuesMax: {
     value: 200_000,
     unit: 'values',
-    what: 'JSON values in a request body',
+    what: 'JSON values in a request body, if it has fewer than 8 bytes for each',
     over: 'rejected with -32600',
-  },
-  filterAlternativesMax: {
-    value: 1_000, // as in geth
-    unit: 'values',
-    what: 'addresses in a log filter, and alternatives for one topic',
-    over: 'rejected with -32000',
   },
   receiptHashesMax: {
     value: 200, // as in geth

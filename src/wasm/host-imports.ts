@@ -89,8 +89,17 @@ export function createHost(getInstance: () => WasmInstance): Host {
           return failed(by)
         }
       },
-      precompile: (spec, address, gas, input, length, out, capacity) =>
-        nativeCode()?.precompile(spec, address, gas, bytes(input >>> 0, length), bytes(out, capacity)) ?? 0,
+      precompile(spec, address, gas, inputAt, length, out, capacity) {
+        const input = bytes(inputAt >>> 0, length)
+        try {
+          if (isLongPrecompile(address, input)) host.pace('long')
+        } catch (by) {
+          host.error = { by }
+          // This import cannot abort the run. Skip the work: the result of the run is discarded.
+          return bytes(out, GAS_USED_BYTES).fill(0).length
+        }
+        return nativeCode()?.precompile(spec, address, gas, input, bytes(out, capacity)) ?? 0
+      },
       tick() {
         try {
           host.pace()
@@ -119,6 +128,17 @@ export function createHost(getInstance: () => WasmInstance): Host {
     },
   }
   return host
+}
+
+const GAS_USED_BYTES = 4
+const BLAKE2F = 9
+
+/**
+ * Returns whether a precompile may run for more than some milliseconds. Only the gas cap limits its input and the
+ * rounds of BLAKE2 F, and a client's cap may be far above the default.
+ */
+function isLongPrecompile(address: number, input: Uint8Array): boolean {
+  return address === BLAKE2F ? input[0] !== 0 || input[1] !== 0 : input.length > 16_384
 }
 
 /** Copies the code into memory that the module allocates and owns. Returns the code's length. */

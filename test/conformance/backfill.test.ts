@@ -25,6 +25,7 @@ import { serveBackfillBlock, createBackfillClient } from '#replica/state-sync/se
 import { createStateResponder, createStateRequester, type BackfillBlock } from '#link/codec/state-sync.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { SUITE, suiteChain } from './suite-handler.ts'
+import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 
 const BASE = 54
 const BLOCK_MS = 10
@@ -145,6 +146,7 @@ test(
     assert.equal((await run(3_000, { hasSpace: false })).oldest, BASE + 1)
     assert.deepEqual(await run(1_505), { oldest: 40, seconds: 4 })
     const { chainFrom, backfilledFrom, syncProgress } = linkStatus({
+      settings: DEFAULT_SETTINGS,
       store,
       sharedStatus,
       clock,

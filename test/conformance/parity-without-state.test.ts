@@ -27,6 +27,7 @@ import { ALL_TYPES, type Call, compareCalls, quantity, type Send } from '#test/d
 import { needs } from '#test/support/prerequisites.ts'
 import { senderTo } from './executed-chain.ts'
 import { SUITE, suiteRpcHandler } from './suite-handler.ts'
+import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 
 const HEAD = 54
 /** Stands for a call to which no master responds. */
@@ -107,7 +108,13 @@ async function statelessReplica(full: Send, client: Client): Promise<Send> {
   const snapshot = store.snapshot()
   const context = {
     ...{ snapshot, config, head: { ...snapshot.heads, position: 0 }, announcedNumber: HEAD, pace: unpaced },
-    ...{ cache: createResultCache(0, createMeterRegistry()), gasMax: 100_000n, timeMaxMs: 0, nowMs: () => 0 },
+    ...{
+      cache: createResultCache(0, createMeterRegistry()),
+      gasMax: 100_000n,
+      timeMaxMs: 0,
+      settings: DEFAULT_SETTINGS,
+      nowMs: () => 0,
+    },
   }
   const methods = createMethods('test')
   const createSupplier = createStateSupplierFactory({

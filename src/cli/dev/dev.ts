@@ -40,6 +40,10 @@ import { parseBackfillBlocks, backfillOptions } from '#replica/sync/backfill/opt
 import { defineCommand } from '#cli/shared/command.ts'
 import { fetchStatus } from '#cli/dashboard/status.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
+import { rpcSettingsOptions } from '#rpc/settings.ts'
+
+const { bodyBytesMax, requestTimeMaxMs, syncSendTimeoutMs } = gatewayOptions
+const gatewaySettings = { bodyBytesMax, requestTimeMaxMs, syncSendTimeoutMs }
 
 const options = {
   port: {
@@ -130,6 +134,8 @@ const options = {
   lenientParams: gatewayOptions.lenientParams,
   forwardMethods: { ...routeOptions.forwardMethods, group: 'JSON-RPC' },
   denyMethods: { ...routeOptions.denyMethods, group: 'JSON-RPC' },
+  ...rpcSettingsOptions,
+  ...gatewaySettings,
   ...backfillOptions,
   syncDutyCyclePercent: stateSyncOptions.syncDutyCyclePercent,
   freeDiskBytesMin: stateSyncOptions.freeDiskBytesMin,
@@ -216,6 +222,13 @@ function stopWithNpm(scope: Scope): void {
   scope.defer(() => clearInterval(timer))
 }
 
+/** Returns the arguments that pass the numeric options of a table on to a role. */
+function argsOf(table: OptionTable, values: Readonly<Record<string, unknown>>): string[] {
+  return Object.entries(table).flatMap(([name, { flag, type }]) =>
+    values[name] === undefined ? [] : `--${flag}=${values[name]}${type === 'duration' ? 'ms' : ''}`,
+  )
+}
+
 interface DevCluster {
   /** URL of the dashboard. */
   readonly dashboardUrl: string
@@ -282,7 +295,9 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       ...['--block-history', values.history, '--sync-duty-cycle', `${values.syncDutyCyclePercent}`],
       ...['--min-free-disk', `${values.freeDiskBytesMin}`],
     ],
+    replicaArgs: argsOf({ ...rpcSettingsOptions, bodyBytesMax, requestTimeMaxMs }, values),
     gatewayArgs: [
+      ...argsOf(gatewaySettings, values),
       ...(values.lenientParams ? ['--lenient-params'] : []),
       ...(values.forwardMethods.length > 0 ? ['--forward-methods', values.forwardMethods.join()] : []),
       ...(values.denyMethods.length > 0 ? ['--deny-methods', values.denyMethods.join()] : []),

@@ -31,6 +31,7 @@ export interface RolesPlan {
   readonly stateSyncEnodes: readonly string[]
   /** Arguments that configure each replica's state sync and backfill. */
   readonly syncArgs: readonly string[]
+  readonly replicaArgs: readonly string[]
   readonly gatewayArgs: readonly string[]
 }
 
@@ -107,6 +108,7 @@ export async function startRoles(
       ...instanceArgs,
       ...member(id),
       ...stateArgs,
+      ...plan.replicaArgs,
       '--rpc-threads',
       '1',
     )

@@ -18,7 +18,7 @@ import { fetchChainId, fetchGenesisHeader, fetchHead } from '#master/client/fetc
 import { identify } from '#master/client/identify.ts'
 import { requireMethods } from '#master/client/required-methods.ts'
 import { retryingClient } from '#master/client/retrying-client.ts'
-import { type Finding, findingsOf } from '#master/profile/findings.ts'
+import { type Finding, settingsFindings, findingsOf } from '#master/profile/findings.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
 import { ProfileTracker } from '#master/profile/tracker.ts'
 import { checkExpectedChain, type ExpectedChain } from '#master/source/chain-check.ts'
@@ -28,6 +28,7 @@ import { isTransientClientError } from '#master/session/session.ts'
 import { checkHeadAge } from './head-age.ts'
 import { checkPeerPort } from './peer-port.ts'
 import { requireClient } from './require-client.ts'
+import { SettingsTracker } from '#master/profile/settings-tracker.ts'
 
 export interface ExamineOptions {
   readonly clientUrl: string
@@ -74,6 +75,8 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     const [client, heavy] = await Promise.all([connect(), genesis === undefined ? connect() : undefined])
     await requireMethods(client, clock)
     const profile = (await ProfileTracker.open(client, { heavy, clock, log: silent })).now()
+    const tracker = profile.isDev ? undefined : new SettingsTracker(client, { clock, log: silent })
+    await tracker?.probe()
     const needsPeer = options.checksPeerPort && genesis === undefined && !profile.isDev
     const rules = await checkRules(client, profile, options)
     const isUsable = rules.status === 'ok' || rules.status === 'limited'
@@ -83,6 +86,7 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
       ...findingsOf(profile, { hasStore: genesis !== undefined }).map((finding) =>
         finding.status === 'failed' ? { ...finding, code: 'master/no-state' } : finding,
       ),
+      ...(tracker ? settingsFindings(tracker.now()) : []),
       ...(needsPeer ? [await checkPeerPort(client, { url, profile, clock }, scope.signal)] : []),
     ]
     return { profile, findings }

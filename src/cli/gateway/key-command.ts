@@ -61,6 +61,18 @@ const options = {
     value: 'n',
     help: 'Maximum number of WebSocket connections at each gateway',
   },
+  batchCalls: {
+    flag: 'batch-calls',
+    type: 'text',
+    value: 'n',
+    help: 'Maximum number of calls in a batch',
+  },
+  rangeBlocks: {
+    flag: 'range-blocks',
+    type: 'text',
+    value: 'n',
+    help: 'Maximum number of blocks in one eth_getLogs, eth_getFilterLogs or trace_filter',
+  },
   lane: {
     flag: 'lane',
     type: 'choice',

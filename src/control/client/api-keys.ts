@@ -31,6 +31,9 @@ export interface KeyPolicy {
   readonly denyMethods?: readonly string[] | undefined
   /** Maximum number of open WebSockets at each gateway. */
   readonly sockets?: number | undefined
+  /** Maximum number of calls in a batch, and of blocks in a log or trace query. */
+  readonly batchCalls?: number | undefined
+  readonly rangeBlocks?: number | undefined
   /** Where the transactions of `eth_sendRawTransaction` go. */
   readonly lane?: 'public' | 'private' | undefined
 }
@@ -50,6 +53,8 @@ const policyFields = {
   rate: v.optional(integer(1)),
   burst: v.optional(integer(1)),
   sockets: v.optional(integer()),
+  batchCalls: v.optional(integer()),
+  rangeBlocks: v.optional(integer()),
   allow: methods,
   deny: methods,
   forwardMethods: methods,

@@ -49,19 +49,25 @@ export function replayBlock<T>(replay: Replay, run: (next: NextTransaction) => T
 }
 
 /**
- * Replays the transactions before `index` and returns the resulting state, or a failure if state is missing.
+ * Replays the transactions before `index` and returns the resulting state with the number of logs that they
+ * emitted, or a failure if state is missing.
  */
-export function stateBeforeTransaction(replay: Replay, index: number): StateView | Failure {
+export function stateBeforeTransaction(
+  replay: Replay,
+  index: number,
+): { readonly view: StateView; readonly logs: number } | Failure {
   const { rules, pace } = replay
   const view = startState(replay)
   const evm = threadEvm()
   let failure = begin(evm, { ...replay, view })
   let isComplete = false
+  let logs = 0
   try {
     const next = inOrder(evm, replay)
     for (let i = 0; i < index && failure === undefined; i++) {
       pace()
       const outcome = next()
+      if ('logs' in outcome) logs += outcome.logs.length
       if (outcome.kind === 'missing') failure = { reason: 'missing state', missing: outcome.keys }
     }
     isComplete = failure === undefined
@@ -71,7 +77,7 @@ export function stateBeforeTransaction(replay: Replay, index: number): StateView
   }
   const state = new StagedState(view)
   state.apply(deltaFrom(evm.finish(), view, rules))
-  return state
+  return { view: state, logs }
 }
 
 /** Returns the parent's state, with the irregular state change of the DAO fork if this is its block. */

@@ -262,6 +262,7 @@ const body = fc.oneof(
     head: ref,
     checked: fc.constant([]),
     receivedAtMs: fc.integer({ min: 1 }),
+    suggestedTip: fc.maxSafeNat(),
   }),
   fc.record({
     kind: fc.constant('heartbeat' as const),
@@ -276,6 +277,7 @@ const body = fc.oneof(
       { id: fc.string(), version: fc.string(), enode: fc.string({ minLength: 1 }) },
       { requiredKeys: ['id', 'version'] },
     ),
+    settings: fc.record({ gasCap: fc.maxSafeNat(), logQueryLimit: fc.nat(1) }, { requiredKeys: ['gasCap'] }),
   }),
   fc.record({
     kind: fc.constant('maintenanceLease' as const),

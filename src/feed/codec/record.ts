@@ -40,6 +40,7 @@ import {
 import { create, fromBinary, toBinary } from './protobuf.ts'
 import { isWithin, rangeText, RECORD_VERSIONS_READ } from '#net/versions.ts'
 import { FORK_KEY, type AnnouncedFork } from '#chain/fork/rules.ts'
+import { CLIENT_SETTINGS } from '#chain/client-settings.ts'
 
 /** On the wire, a record's kind is the name of its body field. */
 const KINDS: readonly string[] = RecordSchema.oneofs.flatMap(({ fields }) =>
@@ -187,6 +188,7 @@ function decodeKnown(body: BodyMessage): RecordBody {
         })),
         ...(value.clientId !== '' && { client: value.clientId }),
         ...(value.receivedAtMs > 0n && { receivedAtMs: Number(value.receivedAtMs) }),
+        ...decodeOptional(value, ['suggestedTip']),
       }
     }
     case 'heartbeat': {
@@ -205,6 +207,8 @@ function decodeKnown(body: BodyMessage): RecordBody {
           startBlockNumber: number(value.startBlockNumber, 'start block'),
         }),
         ...(value.readPosition !== undefined && { readTo: number(value.readPosition, 'read position') }),
+        ...decodeOptional(value, ['suggestedTip']),
+        ...(value.settings && { settings: decodeOptional(value.settings, CLIENT_SETTINGS) }),
       }
     }
     case 'maintenanceLease': {
@@ -330,6 +334,7 @@ function encodeHeadEvent(body: HeadEvent): object {
     })),
     clientId: body.client ?? '',
     receivedAtMs: BigInt(body.receivedAtMs ?? 0),
+    ...encodeOptional(body, ['suggestedTip']),
   }
 }
 
@@ -345,6 +350,26 @@ function decodeFinality({ safe, finalized }: Pick<HeadEventMessage, 'safe' | 'fi
   }
 }
 
+/** Converts those of the named `optional uint64` fields that are set. */
+function encodeOptional<Name extends string>(
+  from: Partial<Record<Name, number>>,
+  names: readonly Name[],
+): object {
+  return Object.fromEntries(
+    names.flatMap((name) => (from[name] === undefined ? [] : [[name, BigInt(from[name])]])),
+  )
+}
+
+function decodeOptional<Name extends string>(
+  from: Partial<Record<Name, bigint | undefined>>,
+  names: readonly Name[],
+): Partial<Record<Name, number>> {
+  const entries = names.flatMap((name) =>
+    from[name] === undefined ? [] : [[name, number(from[name], name)]],
+  )
+  return Object.fromEntries(entries)
+}
+
 function encodeHeartbeat(body: Heartbeat): object {
   return {
     phase: enumValue(PHASES, body.phase),
@@ -354,6 +379,8 @@ function encodeHeartbeat(body: Heartbeat): object {
     clientEnode: body.client.enode ?? '',
     ...(body.startBlockNumber !== undefined && { startBlockNumber: BigInt(body.startBlockNumber) }),
     ...(body.readTo !== undefined && { readPosition: BigInt(body.readTo) }),
+    ...encodeOptional(body, ['suggestedTip']),
+    ...(body.settings && { settings: encodeOptional(body.settings, CLIENT_SETTINGS) }),
     forks: (body.forks ?? []).map(({ key, at, blob, value = '', isRejected = false }) => ({
       key,
       activation: BigInt(at),

@@ -6,6 +6,7 @@ import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Level } from '#chain/block/frame.ts'
 import type { Hex } from '#lib/bytes.ts'
 import type { AnnouncedFork } from '#chain/fork/rules.ts'
+import type { ClientSettings } from '#chain/client-settings.ts'
 
 export type FeedRecord = Envelope & { readonly body: RecordBody }
 
@@ -136,6 +137,8 @@ export interface HeadEvent {
   readonly client?: string
   /** When the producer received the head, by its own clock. No decision depends on it. */
   readonly receivedAtMs?: number
+  /** The priority fee that the client suggests at this head, in wei per gas. */
+  readonly suggestedTip?: number
 }
 
 export interface CheckedBlock {
@@ -165,6 +168,10 @@ export interface Heartbeat {
   readonly startBlockNumber?: number
   /** Accompanies `startBlockNumber`, which reflects all records below this position. */
   readonly readTo?: number
+  /** As in `HeadEvent`. */
+  readonly suggestedTip?: number
+  /** Never empty. */
+  readonly settings?: ClientSettings
 }
 
 /** A master requests a maintenance lease, during which its client may stall. `leases.ts` decides. */

@@ -4,7 +4,7 @@
  */
 import { ANONYMOUS, API_KEY_PATTERN } from '#control/client/api-keys.ts'
 import type { HttpHead, HttpRequest } from '#io/net/http.ts'
-import type { ForwardLists } from '#link/requests.ts'
+import type { Caller, ForwardLists } from '#link/requests.ts'
 import type { Account } from '#gateway/rate-limit/token-bucket.ts'
 
 const REQUEST_ID = /^[\w.:=/+-]{1,128}$/
@@ -71,6 +71,9 @@ export class AdmittedRequest implements HttpRequest {
 
   get signal(): AbortSignal {
     return this.#request.signal
+  }
+  get sizes(): Caller['sizes'] {
+    return this.caller.account?.terms
   }
   get forwardLists(): ForwardLists | undefined {
     return this.caller.account?.terms

@@ -12,6 +12,8 @@ import { Accounts, hashApiKey } from './accounts.ts'
 import { createAudit } from './audit.ts'
 import { parseCosts } from '#gateway/rate-limit/costs.ts'
 import { Guard } from './guard.ts'
+import { fromUtf8 } from '#lib/bytes.ts'
+import { bodyToBytes } from '#io/net/http.ts'
 
 const KEY = 'a-key-of-some-length'
 const OTHER_KEY = 'another-key-of-some-length'
@@ -228,4 +230,14 @@ test('Guard charges a rejected body for its size', async () => {
   assert.equal(await edge.status(rpc('eth_getLogs', ['x'.repeat(20 * 4_096)])), 403)
   assert.deepEqual(edge.accounts.usage(), { shop: { calls: 0, units: 20, rejections: 1 } })
   assert.equal(await edge.status(BALANCE), 429)
+})
+
+test("a key's limits on batches and block ranges reject only what exceeds them", async () => {
+  await using edge = await rig({ batchCalls: 2, rangeBlocks: 10 })
+  const codes = async (body: unknown) =>
+    [JSON.parse(fromUtf8(bodyToBytes(await edge.send(body))))].flat().map(({ error }) => error?.code)
+  const logs = (toBlock?: string) => rpc('eth_getLogs', [{ fromBlock: '0x1', toBlock }])
+  assert.deepEqual(await codes([BALANCE, BALANCE, BALANCE]), [-32600])
+  assert.deepEqual(await codes([logs('0xb'), logs('0xa')]), [-32602, undefined])
+  assert.deepEqual(await codes([logs(), rpc('trace_filter', [{}])]), [-32602, -32602])
 })

@@ -185,7 +185,11 @@ export class Guard {
     const handleMessage: SocketDeps['handle'] = (body, caller) =>
       deps.handle(
         body,
-        Object.assign(caller, { isPrivate: request.isPrivate, forwardLists: request.forwardLists }),
+        Object.assign(caller, {
+          isPrivate: request.isPrivate,
+          forwardLists: request.forwardLists,
+          sizes: request.sizes,
+        }),
       )
     return [
       guarded,

@@ -19,7 +19,7 @@ import {
   keyedCall,
   type SharedResponse,
   toSharedResponse,
-  verifiedAt,
+  isCurrent,
 } from './shared-response.ts'
 
 const FINGERPRINTS = 16_384
@@ -132,12 +132,12 @@ export class ResponseCache {
 
   /**
    * Returns a cached response, which is valid while its replica is routable and still reports the same
-   * verified block.
+   * verified block and settings.
    */
   #find(key: string): SharedResponse | undefined {
     const young = this.#young.get(key)
     const cached = young ?? this.#old.get(key)
-    if (cached === undefined || cached.verifiedThen !== verifiedAt(cached.from)) return undefined
+    if (cached === undefined || !isCurrent(cached)) return undefined
     if (!this.#deps.head.holders().includes(cached.from.address)) return undefined
     if (young === undefined) this.#store(key, cached)
     return cached

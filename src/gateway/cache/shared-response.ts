@@ -10,6 +10,7 @@ import type { ResponseItem } from '#rpc/response.ts'
 import { readBody } from '#rpc/envelope.ts'
 import { CODE } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
+import type { ReplicaStatus } from '#link/codec/link.ts'
 
 export interface KeyedCall {
   readonly method: string
@@ -27,8 +28,8 @@ export interface SharedResponse {
   readonly head: HeadContext
   readonly verifiedNumber: number | undefined
   readonly from: Link
-  /** The verified block number in the replica's status when it responded. */
-  readonly verifiedThen: number | undefined
+  /** The replica's status when it responded. */
+  readonly statusThen: ReplicaStatus | undefined
 }
 
 const PREFIX_CHARACTERS = 32
@@ -80,7 +81,7 @@ export function toSharedResponse(
     head,
     from,
     verifiedNumber: response.verifiedNumber,
-    verifiedThen: verifiedAt(from),
+    statusThen: statusOf(from),
   }
 }
 
@@ -108,7 +109,13 @@ export function responseFor(
   return { kind: 'response', response, head, from, isCached: true }
 }
 
-export function verifiedAt(link: Link): number | undefined {
+/** Returns whether the replica still has the verified block and the settings with which it responded. */
+export function isCurrent({ from, statusThen }: SharedResponse): boolean {
+  const status = statusOf(from)
+  return status?.verifiedNumber === statusThen?.verifiedNumber && status?.settings === statusThen?.settings
+}
+
+function statusOf(link: Link): ReplicaStatus | undefined {
   const status = link.lastStatus()?.status
-  return status?.kind === 'status' ? status.verifiedNumber : undefined
+  return status?.kind === 'status' ? status : undefined
 }

@@ -29,6 +29,7 @@ import type { CachedFilter, FilterCache, FilterCursor } from './filter-cache.ts'
 import type { FilterRecords } from './records.ts'
 import type { LogCriteria } from './read-logs.ts'
 import { retryFailure } from '#rpc/retry-reasons.ts'
+import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
 
 /** Margin for gateways that receive the same transaction at different times. */
 const LATE_MS_MAX = 1_000
@@ -44,6 +45,7 @@ export interface FilterLimits {
 }
 
 export interface FiltersDeps extends ChangesDeps {
+  readonly settings: () => GatewayEnforced
   readonly known: FilterCache
   readonly records: FilterRecords
   readonly pending: Pick<Pending, 'subscribe' | 'whenStarted' | 'from' | 'end'>
@@ -70,7 +72,7 @@ export class Filters {
   /** Installs a filter and returns its id. */
   async install(method: string, params: unknown, { bound, caller }: FilterLimits): Promise<string> {
     const { known, records, pending, random } = this.#deps
-    const wanted = wantedBy(method, params)
+    const wanted = wantedBy(method, params, this.#deps.settings().logQueryLimit)
     const unsubscribe =
       wanted.kind === 'transactions' ? pending.subscribe(wanted.param === true ? 'full' : 'hash') : () => {}
     try {
@@ -187,7 +189,7 @@ export class Filters {
     const { from, transaction, sinceMs } = cursor
     if (kind === 'blocks') return blockChanges({ from, until }, this.#deps)
     if (kind === 'logs') {
-      const bounds = newLogsCriteria(logFilter(param, 0))
+      const bounds = newLogsCriteria(logFilter(param, 0), 0)
       return logChanges(
         { from, until },
         { criteria: param as LogCriteria, bounds },
@@ -224,14 +226,18 @@ export class Filters {
   }
 }
 
-function wantedBy(method: string, params: unknown): Pick<FilterRecord, 'kind' | 'param'> {
+function wantedBy(
+  method: string,
+  params: unknown,
+  logQueryLimit: number,
+): Pick<FilterRecord, 'kind' | 'param'> {
   if (method === 'eth_newBlockFilter') {
     readParams(params)
     return { kind: 'blocks', param: null }
   }
   if (method === 'eth_newPendingTransactionFilter')
     return { kind: 'transactions', param: readParams(params, optional(boolean, false))[0] }
-  newLogsCriteria(readParams(params, required(logFilter))[0])
+  newLogsCriteria(readParams(params, required(logFilter))[0], logQueryLimit)
   return { kind: 'logs', param: minimalFilter((params as readonly (object | null)[])[0] ?? {}) }
 }
 

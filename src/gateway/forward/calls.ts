@@ -41,8 +41,8 @@ export interface Calls {
 }
 
 /** Parses and classifies the calls of a body. For an invalid body, returns the error response instead. */
-export function readCalls(body: Uint8Array): Calls | string {
-  const read = readBody(body)
+export function readCalls(body: Uint8Array, batchCallsMax = 0): Calls | string {
+  const read = readBody(body, batchCallsMax)
   if (read.kind === 'rejected') return read.json
   const { batch, items } = read
   const methods = items.map((item) => (item.kind === 'call' ? item.call.method : ''))

@@ -155,6 +155,11 @@ export interface ReplicaStatus {
   readonly syncProgress?: readonly SyncProgress[] | undefined
   /** Feed position of the join point that the replica offers to new replicas. */
   readonly joinFrom?: number | undefined
+  /**
+   * The JSON-RPC settings in effect and the suggested priority fee, as `name=value` pairs between spaces. Another
+   * release may define other names.
+   */
+  readonly settings?: string | undefined
 }
 
 /** Progress of a replica's state sync or backfill of data from before the start of its feed. */
@@ -348,6 +353,7 @@ function writeStatus(out: LinkWriter, status: ReplicaStatus): Uint8Array {
   const { syncProgress = [], joinFrom } = status
   out.optionalU64(joinFrom).optionalU64(status.backfilledFrom).u8(syncProgress.length)
   for (const { what, permille, secondsLeft } of syncProgress) out.text(what).u32(permille).u32(secondsLeft)
+  if (status.settings !== undefined) out.text(status.settings)
   return out.done()
 }
 
@@ -376,5 +382,6 @@ function readStatus(reader: LinkReader): ReplicaStatus {
       permille: reader.u32(),
       secondsLeft: reader.u32(),
     })),
+    ...(reader.remaining() > 0 && { settings: reader.text() }),
   }
 }

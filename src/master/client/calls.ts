@@ -26,9 +26,10 @@ export interface CallTracker {
   /**
    * Sends a call and resolves with its result or JSON-RPC error.
    *
+   * @param batchCalls if set, the call is padded to a batch of this many with notifications, which get no response
    * @throws Fault master/client-timeout, master/client-busy, or the error from `send` or `failAll`
    */
-  request(method: string, params: readonly unknown[]): Promise<RpcOutcome>
+  request(method: string, params: readonly unknown[], batchCalls?: number): Promise<RpcOutcome>
   /** Handles one raw response. Pass `id` if the transport knows which call it belongs to. */
   receive(text: string, id?: number): void
   /** Fails every call in flight. */
@@ -56,7 +57,7 @@ export function createCallTracker(
   let lastId = 0
 
   return {
-    async request(method, params) {
+    async request(method, params, batchCalls) {
       if (semaphore.waiting >= CALLS_QUEUED_MAX)
         throw new Fault(
           'master/client-busy',
@@ -77,7 +78,9 @@ export function createCallTracker(
           ),
         )
       const timer = afterGrace(clock, timeoutMs, onTimeout)
-      send(JSON.stringify({ jsonrpc: '2.0', id, method, params }), id).catch(reject)
+      const call = { jsonrpc: '2.0', id, method, params }
+      const body = batchCalls ? [call, ...Array(batchCalls - 1).fill({ jsonrpc: '2.0', method })] : call
+      send(JSON.stringify(body), id).catch(reject)
       try {
         return await promise
       } finally {
@@ -158,7 +161,8 @@ interface Message {
 
 function parse(text: string): Message | undefined {
   try {
-    const value: unknown = JSON.parse(text)
+    const parsed: unknown = JSON.parse(text)
+    const value: unknown = Array.isArray(parsed) ? parsed[0] : parsed // see `batchCalls`
     return typeof value === 'object' && value !== null ? value : undefined
   } catch {
     return undefined // not JSON: the caller reports it if it belongs to a call

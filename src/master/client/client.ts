@@ -41,6 +41,11 @@ export interface ExecutionClient {
   call(method: string, params: readonly unknown[]): Promise<unknown>
   /** Like `call`, but returns a JSON-RPC error instead of throwing it, as forwarded calls require. */
   request(method: string, params: readonly unknown[]): Promise<RpcOutcome>
+  /**
+   * Sends a batch of `calls` calls to a method without parameters, and returns the outcome of the first. Resolves to
+   * undefined over IPC, where clients do not limit batches.
+   */
+  requestBatch?(method: string, calls: number): Promise<RpcOutcome | undefined>
   connected(): boolean
   /** Returns why the last connection ended, or undefined while connected. */
   disconnectReason?(): string | undefined
@@ -83,6 +88,7 @@ export function createExecutionClient(options: ClientOptions, deps: ExecutionCli
   return {
     call: (method, params) => client.call(method, params),
     request: (method, params) => client.request(method, params),
+    requestBatch: (method, calls) => client.requestBatch(method, calls),
     connected: () => client.connected(),
     disconnectReason: () => client.disconnectReason(),
     connection: () => client.connection(),
@@ -140,6 +146,10 @@ class ReconnectingClient implements ExecutionClient {
   async request(method: string, params: readonly unknown[]): Promise<RpcOutcome> {
     if (this.#overIpc) assertIpcMethod(method)
     return this.#calls.request(method, params)
+  }
+
+  async requestBatch(method: string, calls: number): Promise<RpcOutcome | undefined> {
+    return this.#overIpc ? undefined : this.#calls.request(method, [], calls)
   }
 
   connected(): boolean {

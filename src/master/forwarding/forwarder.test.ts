@@ -9,7 +9,6 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { type CancellableRequest, createCancellableRequest } from '#master/client/cancellable-calls.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { masterLimits } from '#master/limits.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { createForwarder } from './forwarder.ts'
 
@@ -62,8 +61,7 @@ test('the forwarder rejects the calls that sign, control the node or write files
     (await nothing({ ...call('debug_getBadBlocks'), params: ['blocks.json'] })).error?.code,
     -32602,
   )
-  for (const text of ['{', '7', '[]', '{"method":5}', 'x'.repeat(masterLimits.forwardBodyBytesMax.value + 1)])
-    assert.equal((await nothing(text)).error?.code, -32600)
+  for (const text of ['{', '7', '[]', '{"method":5}']) assert.equal((await nothing(text)).error?.code, -32600)
 })
 
 test('a large call has its own connection, and fails for good if the client refuses its size', async () => {

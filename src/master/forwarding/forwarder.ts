@@ -26,7 +26,6 @@ import type { ExecutionClient } from '#master/client/client.ts'
 import { classifyError, isMissingData, methodNotFound, toGethError } from '#rpc/dialect/client-errors.ts'
 import { toGethResult } from '#rpc/dialect/client-results.ts'
 import { isForwardable } from '#master/client/ipc-allowlist.ts'
-import { masterLimits } from '#master/limits.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import { requestAdapted } from '#master/profile/adapt-calls.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
@@ -35,7 +34,6 @@ import { createHeadReader } from './head-reader.ts'
 import { ForwardPermits } from './forward-permits.ts'
 import { retryError, type RetryReason } from '#rpc/retry-reasons.ts'
 
-const BODY_BYTES_MAX = masterLimits.forwardBodyBytesMax.value
 /** A larger call gets a dedicated connection, because a client may close the connection that it arrives on. */
 const SHARED_BODY_BYTES_MAX = 4 * 1024 * 1024
 /**
@@ -63,6 +61,8 @@ export function createForwarder(deps: {
   readonly cancellableRequest?: CancellableRequest | undefined
   readonly clientState: () => ClientState
   readonly profile?: () => ClientProfile | undefined
+  /** Receives the client's own message. */
+  readonly onTransactionRejected?: (message: string) => void
   readonly metrics: MasterMetrics
 }): LinkHandler<undefined> {
   const { client, cancellableRequest, clientState, metrics } = deps
@@ -79,7 +79,7 @@ export function createForwarder(deps: {
     return block ? { ...response, block } : retryLater('client_unavailable', 'it reports no head')
   }
   return async (body, work) => {
-    const call = body.length > BODY_BYTES_MAX ? undefined : parse(body)
+    const call = parse(body)
     if (call === undefined) return failure({ code: -32600, message: 'invalid request' })
     const { method, params, at } = call
     if (typeof method !== 'string') return failure({ code: -32600, message: 'invalid request' })
@@ -116,6 +116,7 @@ export function createForwarder(deps: {
         const response = toResponse('responded', `${RESULT_PREFIX}${JSON.stringify(result)}}`)
         return await withHead(response, call, { result })
       }
+      if (method.startsWith('eth_send')) deps.onTransactionRejected?.(String(outcome.error.message))
       const error = toGethError(method, outcome.error, list)
       const kind = classifyError(error)
       return kind === 'overloaded' || kind === 'unavailable'

@@ -111,6 +111,7 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
           callsMax: options.forwardedCallsMax,
           clientState,
           profile: () => statusSource.now()?.profile,
+          onTransactionRejected: (message) => statusSource.now()?.settings?.onRejection(message),
         }),
         state: serveClientEnode(client, deps.log),
         status,

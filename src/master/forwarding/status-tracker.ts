@@ -36,6 +36,7 @@ export interface MasterStatusSnapshot {
   readonly conditions: readonly ConditionCode[]
   readonly dispute?: Session['dispute']
   readonly profile?: ClientProfile | undefined
+  readonly settings?: Session['settings'] | undefined
   readonly summary?: ClientSummary | undefined
 }
 
@@ -73,6 +74,7 @@ export function createStatusTracker(session: () => Session): StatusTracker {
         conditions: conditions.all(),
         dispute: session().dispute,
         profile: session().profile?.now(),
+        settings: session().settings,
         summary: summarizeClient(session(), clientNumber),
         applied: (readBack.last()?.position ?? -1) + 1,
         decided: readBack.decided(),

@@ -38,6 +38,7 @@ export function watchClient(client: ExecutionClient, clock: Clock): WatchedClien
     connected: client.connected,
     disconnectReason: () => client.disconnectReason?.(),
     ...(client.connection && { connection: client.connection }),
+    ...(client.requestBatch && { requestBatch: client.requestBatch }),
     run: client.run,
     isSilent: () => sinceMs !== undefined && clock.nowMs() - sinceMs > SILENT_MS,
   }

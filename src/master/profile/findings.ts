@@ -8,6 +8,7 @@ import {
   stateSourceOf,
 } from './profile.ts'
 import { describeDepth, explainNoState, remedyFor } from './remedies.ts'
+import type { ClientSettings } from '#chain/client-settings.ts'
 
 export interface Finding {
   readonly topic: string
@@ -42,6 +43,22 @@ export function findingsOf(profile: ClientProfile, master: { readonly hasStore: 
     history(profile),
     rawData(profile),
   ]
+}
+
+/** Describes the settings that replicas and gateways adopt from the client, if it has revealed any. */
+export function settingsFindings(settings: ClientSettings): Finding[] {
+  const limits = [
+    ['gas cap', settings.gasCap],
+    ['addresses per log filter', settings.logQueryLimit],
+    ['log range', settings.logRangeLimit],
+    ['calls per batch', settings.batchRequestLimit],
+  ] as const
+  const learned = limits.flatMap(([name, value]) =>
+    value === undefined ? [] : `${name} ${value === 0 ? 'unlimited' : value}`,
+  )
+  if (learned.length === 0) return []
+  const text = `${learned.join(', ')}. Other limits are options (docs/attach.md)`
+  return [{ topic: 'settings', status: 'ok', text }]
 }
 
 function heads(profile: ClientProfile): Finding {

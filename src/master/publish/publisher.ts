@@ -44,6 +44,8 @@ export interface PublisherDeps {
    * head.
    */
   readonly receivedAtMs?: (head: BlockRef) => number | undefined
+  /** Returns the priority fee that the client suggests at a head. */
+  readonly suggestedTip?: (head: BlockRef) => number | undefined
 }
 
 /** Queues a master's records, and appends them while `run` is running. */
@@ -219,10 +221,12 @@ export class Publisher {
   #toRecord(body: RecordBody): FeedRecord {
     const { readBack, clock } = this.#deps
     const receivedAtMs = body.kind === 'headEvent' ? this.#deps.receivedAtMs?.(body.head) : undefined
+    const suggestedTip = body.kind === 'headEvent' ? this.#deps.suggestedTip?.(body.head) : undefined
     const isVote = (body.kind === 'headEvent' || body.kind === 'rebase') && readBack.trust().agree() > 1
     const annotated = {
       ...body,
       ...(receivedAtMs !== undefined && { receivedAtMs }),
+      ...(suggestedTip !== undefined && { suggestedTip }),
       ...(isVote && { client: this.#deps.clientId }),
     } as RecordBody
     return { ...readBack.envelope(annotated), writtenAtMs: Math.floor(clock.wallMs()) }

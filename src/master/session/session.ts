@@ -22,6 +22,7 @@ import type { MasterConditions, MasterMetrics } from '#master/metrics.ts'
 import type { DisputeReport } from '#link/codec/master-status.ts'
 import type { ScheduledFork } from '#chain/fork/rules.ts'
 import type { RulesTracker } from '#master/source/chain-config.ts'
+import type { SettingsTracker } from '#master/profile/settings-tracker.ts'
 
 export interface FollowerOptions {
   readonly id: string
@@ -90,6 +91,8 @@ export interface Session {
   source?: () => FrameSource
   /** The client's profile, once it has been probed. */
   profile?: ProfileTracker
+  /** The client's settings and fee suggestions. Those of a dev node are not followed. */
+  settings?: SettingsTracker
   /** True if the client is a dev node, which can change its state without a block (source/dev-node.ts). */
   isDevNode: boolean
   /** The client's head as last seen. */

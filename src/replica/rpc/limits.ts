@@ -48,29 +48,11 @@ export const replicaRpcLimits = {
     what: 'batches of an RPC thread that have calls on compute threads; one caller may use 80 %',
     over: 'a further one waits',
   },
-  responseCharactersMax: {
-    value: 25_000_000, // as in geth
-    unit: 'characters',
-    what: 'total size of the responses to one request body',
-    over: 'the remaining calls are rejected with -32003',
-  },
-  logBlocksMax: {
-    value: 10_000,
-    unit: 'blocks',
-    what: 'block range of one eth_getLogs',
-    over: 'rejected with -32005, suggesting a smaller range',
-  },
-  logsMax: {
-    value: 10_000,
-    unit: 'logs',
-    what: 'logs returned by one eth_getLogs over several blocks; a single block is always served',
-    over: 'rejected with -32005, suggesting a smaller range',
-  },
-  logsBytesMax: {
-    value: 1024 * 1024 * 1024,
+  bufferedResponseBytesMax: {
+    value: 60 * 1024 * 1024, // less than a link buffers
     unit: 'bytes',
-    what: 'result size of one eth_getLogs over several blocks',
-    over: 'rejected with -32005, suggesting a smaller range',
+    what: 'size of a batch response, including the call that exceeds --batch-response-max-size',
+    over: 'that call is rejected with -32003 too; sent alone, its response is streamed',
   },
   traceBytesMax: {
     value: 56 * 1024 * 1024, // with the rest of its response, less than a connection may leave unread
@@ -119,12 +101,6 @@ export const replicaRpcLimits = {
     unit: 'ms',
     what: 'time that a trace may spend fetching state that is not local yet',
     over: 'the trace is requested from an execution client, or else rejected with -32005; fetched state is kept',
-  },
-  traceFilterBlocksMax: {
-    value: 100,
-    unit: 'blocks',
-    what: 'distance from fromBlock to toBlock in trace_filter',
-    over: 'rejected with -32602',
   },
   traceTimeoutMs: {
     value: 5_000, // as in geth

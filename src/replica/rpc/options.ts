@@ -3,6 +3,7 @@ import { type Part, PARTS } from '#chain/part.ts'
 import { memoryOptions } from '#io/memory-guard.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { gateOptions } from '#rpc/gate.ts'
+import { rpcSettingsOptions } from '#rpc/settings.ts'
 
 export const replicaOptions = {
   id: {
@@ -161,28 +162,7 @@ export const replicaOptions = {
     group: 'Storage',
     help: 'Data to store and serve: all, state (accounts and calls) or index (blocks, receipts and logs). Use verified, verified,state or verified,index to serve only verified blocks',
   },
-  callGasMax: {
-    flag: 'rpc-gas-cap',
-    type: 'integer',
-    default: '50000000',
-    min: 21_000,
-    max: 10_000_000_000,
-    value: 'gas',
-    group: 'JSON-RPC',
-    help: 'Gas cap of eth_call, eth_estimateGas and a whole eth_simulateV1',
-    over: "the call's gas limit is lowered to the cap",
-    unit: 'gas',
-  },
-  callTimeMaxMs: {
-    flag: 'rpc-evm-timeout',
-    type: 'duration',
-    default: '5s',
-    min: 10,
-    max: 300_000,
-    group: 'JSON-RPC',
-    help: 'Timeout of one EVM call',
-    over: 'the call fails with -32002',
-  },
+  ...rpcSettingsOptions,
   cacheBytes: {
     flag: 'cache-size',
     type: 'bytes',

@@ -5,12 +5,12 @@ import { failed } from '#rpc/errors.ts'
 import { decodeBytes, fixedBytes, invalidArgument } from './geth-hex.ts'
 import { fieldNames, listOf, objectOf, unmarshal, type DecodeState, structFields } from './go-struct.ts'
 import { type NumberSelector, numberSelector } from './params.ts'
-import { rpcLimits } from '#rpc/limits.ts'
+import { exceeds } from '#chain/client-settings.ts'
 import type { RawLog } from '#rpc/encode/receipt-bytes.ts'
 
-/** geth's limits. */
+/** geth's limits, which no flag changes. */
 const TOPIC_POSITIONS_MAX = 4
-const ALTERNATIVES_MAX = rpcLimits.filterAlternativesMax.value
+const ALTERNATIVES_MAX = 1_000
 
 export interface LogFilter {
   readonly where:
@@ -138,8 +138,8 @@ function alternatives(topic: unknown, index: number): Uint8Array[] {
  *
  * @throws RpcFailure if a list exceeds the limit
  */
-export function checkAlternatives({ addresses, topics }: LogFilter): void {
-  if ([addresses, ...topics].some((list) => list.length > ALTERNATIVES_MAX))
+export function checkAlternatives({ addresses, topics }: LogFilter, logQueryLimit: number): void {
+  if ([addresses, ...topics].some((list) => exceeds(list.length, logQueryLimit)))
     throw failed('server', 'exceed max addresses or topics per search position')
 }
 

@@ -45,14 +45,16 @@ export interface NewLogsCriteria {
   readonly toBlock: number | undefined
 }
 
-const KINDS: Readonly<Record<SubscriptionRequest['kind'], (params: unknown) => SubscriptionRequest>> = {
+const KINDS: Readonly<
+  Record<SubscriptionRequest['kind'], (params: unknown, logQueryLimit: number) => SubscriptionRequest>
+> = {
   newHeads: (params) => {
     readParams(params, NAME)
     return { kind: 'newHeads' }
   },
-  logs: (params) => {
+  logs: (params, logQueryLimit) => {
     const [, filter] = readParams(params, NAME, required(logFilter))
-    return { kind: 'logs', ...newLogsCriteria(filter) }
+    return { kind: 'logs', ...newLogsCriteria(filter, logQueryLimit) }
   },
   newPendingTransactions: (params) => {
     const [, full] = readParams(params, NAME, optional(boolean, false))
@@ -80,7 +82,11 @@ const NAME = required(string)
  * @param method `eth_subscribe` or `debug_subscribe`; other namespaces have no subscriptions
  * @throws RpcFailure
  */
-export function decodeSubscribe(method: string, params: unknown): SubscriptionRequest | TraceChainRequest {
+export function decodeSubscribe(
+  method: string,
+  params: unknown,
+  logQueryLimit: number,
+): SubscriptionRequest | TraceChainRequest {
   if (!Array.isArray(params)) throw failed('invalidParams', 'non-array args')
   const name: unknown = params[0]
   if (typeof name !== 'string') throw failed('invalidParams', 'expected subscription name as first argument')
@@ -96,7 +102,7 @@ export function decodeSubscribe(method: string, params: unknown): SubscriptionRe
     return { kind: 'traceChain', start, end, config: params[3] }
   }
   if (namespace !== 'eth' || !Object.hasOwn(KINDS, name)) throw noSubscription(name, namespace)
-  return KINDS[name as SubscriptionRequest['kind']](params)
+  return KINDS[name as SubscriptionRequest['kind']](params, logQueryLimit)
 }
 
 function noSubscription(name: string, namespace: string): RpcFailure {
@@ -124,8 +130,8 @@ export const subscriptionId: Param<string> = required((value, index) => {
  *
  * @throws RpcFailure if the filter has too many alternatives or an unsupported range
  */
-export function newLogsCriteria(filter: LogFilter): NewLogsCriteria {
-  checkAlternatives(filter)
+export function newLogsCriteria(filter: LogFilter, logQueryLimit: number): NewLogsCriteria {
+  checkAlternatives(filter, logQueryLimit)
   const { where, addresses, topics } = filter
   const bounds = where.kind === 'block' ? {} : boundsOf(where.from ?? LATEST, where.to ?? LATEST)
   return {

@@ -14,9 +14,7 @@ import {
   notReadyReason,
 } from '#telemetry/condition-table.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
-
-/** Bytes of the shared buffer. */
-export const SHARED_STATUS_BYTES = 20 * 8
+import { SHARED_SETTINGS_BYTES, SharedSettings } from './shared-settings.ts'
 
 const FIELDS = {
   sequence: 0,
@@ -40,8 +38,14 @@ const FIELDS = {
   aheadNumber: 18,
   aheadUntil: 19,
 } as const
+const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
+
+/** Bytes of the shared buffer. */
+export const SHARED_STATUS_BYTES = FIELDS_BYTES + SHARED_SETTINGS_BYTES
 
 export interface SharedStatus {
+  /** What the masters have announced about their execution clients. */
+  readonly settings: SharedSettings
   /** The sequence number of the newest commit, or of the one that is about to be made. */
   sequence(): number
   setSequence(sequence: number): void
@@ -158,6 +162,7 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     conditionsIn(load('conditions') | load('stateSyncConditions'))
   const ahead = (): number => (get('applied') < get('aheadUntil') ? get('aheadNumber') : 0)
   return {
+    settings: new SharedSettings(buffer, FIELDS_BYTES),
     sequence: () => get('sequence'),
     setSequence: (sequence) => set('sequence', sequence),
     announcedNumber: () => Math.max(ahead(), get('announced')),

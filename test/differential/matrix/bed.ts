@@ -82,7 +82,7 @@ export async function attachCluster(bed: Bed, setup: Setup): Promise<Cluster> {
     linksReplicas: true,
     masters,
     replicas: replicas.length,
-    replicaOptions: (index) => replicas[index] ?? [],
+    replicaOptions: (index) => [...bed.profile.unlearned, ...(replicas[index] ?? [])],
     gatewayOptions: [
       ...(setup.gateway ?? []),
       ...(setup.hasUpstream ? ['--upstreams', twin.http] : []),

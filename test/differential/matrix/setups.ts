@@ -10,6 +10,8 @@ export interface NodeProfile {
   readonly limits: readonly string[]
   /** Flags that make the node forget data. */
   readonly pruning: readonly string[]
+  /** The replicas' options for those limits that a master cannot learn over IPC. */
+  readonly unlearned: readonly string[]
   /** The lowest tip that the pool accepts, in wei. */
   readonly minTip: bigint
 }
@@ -18,7 +20,13 @@ const PROVIDER_MIN_TIP = 25_000_000_000n
 
 export const NODES = {
   /** geth as it comes. It keeps the state of 128 blocks. */
-  default: { kind: 'ordinary', limits: [], pruning: [], minTip: 1_000_000n },
+  default: {
+    kind: 'ordinary',
+    limits: [],
+    pruning: [],
+    unlearned: ['--batch-request-limit', '1000'],
+    minTip: 1_000_000n,
+  },
   /** An archive node with raised caps, fee floors and pruned indexes. */
   provider: {
     kind: 'archive',
@@ -31,6 +39,7 @@ export const NODES = {
       ]),
     ],
     pruning: ['--history.transactions', '40', '--history.logs', '40'],
+    unlearned: ['--batch-request-limit', '5000'],
     minTip: PROVIDER_MIN_TIP,
   },
 } as const satisfies Record<string, NodeProfile>

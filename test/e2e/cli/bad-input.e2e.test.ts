@@ -404,7 +404,7 @@ async function badRequests(url: string): Promise<void> {
       /extends beyond current head/,
     ],
     [call('eth_call', [{ to: 'x' }, 'latest']), -32602, /TransactionArgs.to/],
-    [`${'['.repeat(40)}${']'.repeat(40)}`, -32600, /nested deeper/],
+    [`${'['.repeat(200)}${']'.repeat(200)}`, -32600, /nested deeper/],
   ]
   for (const [body, code, message] of bodies) {
     const { error } = await raw(body)
@@ -412,7 +412,7 @@ async function badRequests(url: string): Promise<void> {
     assert.match(error?.message ?? '', message, body)
   }
   const many = JSON.stringify(
-    Array.from({ length: 1_001 }, (_, id) => ({ jsonrpc: '2.0', id, method: 'eth_chainId' })),
+    Array.from({ length: 10_001 }, (_, id) => ({ jsonrpc: '2.0', id, method: 'eth_chainId' })),
   )
   const [tooMany] = (await (await post(url, many)).json()) as JsonRpcResponse[]
   assert.match(tooMany?.error?.message ?? '', /batch too large/)

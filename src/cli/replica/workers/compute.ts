@@ -64,11 +64,7 @@ await runThread('compute', async ({ scope }) => {
   scope.spawn('release memory', (signal) => releaseWhenIdle({ use: threadUsage, release, clock }, signal))
   const openStore = storeOpener(options, { hasBase: data.missingKeysPort !== undefined }, scope)
   startComputeWorker(
-    {
-      clientVersion: data.clientVersion,
-      callGasMax: options.callGasMax,
-      callTimeMaxMs: options.callTimeMaxMs,
-    },
+    { ...options, clientVersion: data.clientVersion },
     {
       yieldCpu: () => void Atomics.wait(neverSet, 0, 0, YIELD_MS),
       missed: (keys) => data.missingKeysPort?.postMessage(keys),

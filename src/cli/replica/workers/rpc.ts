@@ -109,20 +109,12 @@ await runThread('rpc', async ({ scope, onCommand, emit, stop }) => {
 
   const service = await startRpcService(
     {
-      id: options.id,
+      ...options,
       link: link.address,
       streams: link.streams,
       clientVersion: data.clientVersion,
       serve: parseServeOption(options).serve,
-      prove: options.prove,
       secret: resolveSecret(options),
-      callGasMax: options.callGasMax,
-      callTimeMaxMs: options.callTimeMaxMs,
-      cacheBytes: options.cacheBytes,
-      bodyBytesMax: options.bodyBytesMax,
-      callerRequestsMax: options.callerRequestsMax,
-      requestTimeMaxMs: options.requestTimeMaxMs,
-      trustedProxies: options.trustedProxies,
     },
     {
       openStore,

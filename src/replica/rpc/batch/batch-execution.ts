@@ -46,6 +46,7 @@ import { streamPages } from '#replica/rpc/compute/streamed-pages.ts'
 import type { ResultCache } from '#replica/rpc/view/result-cache.ts'
 import type { SharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
+import type { CurrentSettings } from '#replica/rpc/view/current-settings.ts'
 
 /** A batch yields to the event loop after this time slice. */
 const SLICE_MS_MAX = 20
@@ -53,8 +54,8 @@ const SLICE_MS_MAX = 20
 const FIRST_SLICE_LENGTH_MAX = 256 * 1024
 /** Time limit of a whole batch, as a multiple of the limit per call. The remaining calls are rejected. */
 const BODY_TIME_FACTOR = replicaRpcLimits.batchTimeoutFactor.value
-/** Size limit of a batch response, as in geth. The remaining calls are rejected. */
-const RESPONSE_LENGTH_MAX = replicaRpcLimits.responseCharactersMax.value
+/** As in geth, the response that exceeds the batch's size limit is still sent, but only up to this total. */
+const BUFFERED_BYTES_MAX = replicaRpcLimits.bufferedResponseBytesMax.value
 
 const LONG_BATCHES_MAX = replicaRpcLimits.longBatchesMax.value
 
@@ -126,7 +127,7 @@ export interface ExecutionDeps extends BatchDeps {
   readonly methods: Methods
   readonly metrics: CallMetrics
   readonly cacheAt: (snapshot: Snapshot) => ResultCache
-  readonly gasMax: bigint
+  readonly currentSettings: CurrentSettings
   readonly timeMaxMs: number
   /** Permits to run for more than one time slice. */
   readonly longPermits: Semaphore
@@ -144,6 +145,8 @@ export class BatchExecution implements RpcContext {
   snapshot: Snapshot
   readonly head: HeadContext
   readonly config: ChainConfig
+  readonly settings: RpcContext['settings']
+  readonly clientTip: RpcContext['clientTip']
   readonly gasMax: bigint
   readonly timeMaxMs: number
   readonly offloadNow: RpcContext['offloadNow']
@@ -182,7 +185,10 @@ export class BatchExecution implements RpcContext {
     this.snapshot = snapshot
     this.head = head
     this.config = deps.config
-    this.gasMax = deps.gasMax
+    const { settings, clientTip, gasMax } = deps.currentSettings()
+    this.settings = settings
+    this.clientTip = clientTip
+    this.gasMax = gasMax
     this.timeMaxMs = deps.timeMaxMs
     this.offloadNow = deps.offload && throwOffloadRequired
     this.missed = deps.missed
@@ -209,7 +215,8 @@ export class BatchExecution implements RpcContext {
 
   readonly nowMs = (): number => this.#deps.clock.nowMs()
 
-  readonly pace = (): void => {
+  readonly pace: RpcContext['pace'] = (next) => {
+    if (next === 'long') this.offloadNow?.()
     const nowMs = this.#deps.clock.nowMs()
     if (nowMs > this.#callEndsMs) throw new DeadlineExceeded()
     // Discount the longest step, since the thread may have been preempted. Otherwise light calls would be
@@ -310,7 +317,7 @@ export class BatchExecution implements RpcContext {
     const { signal, client, untilMs = Number.POSITIVE_INFINITY } = this.#request
     for (const { at, call } of this.#heavy) {
       if (clock.nowMs() >= untilMs) break // the remaining calls keep their timeout error
-      if (this.#length > RESPONSE_LENGTH_MAX) {
+      if (this.#length > this.settings.batchResponseBytesMax) {
         this.#items[at] = failure(call, TOO_LARGE).item
         continue
       }
@@ -329,6 +336,10 @@ export class BatchExecution implements RpcContext {
       if (outcome.kind === 'full') return BUSY
       if (outcome.kind === 'responded') {
         this.#count(outcome.item)
+        if (response.batch && this.#length > BUFFERED_BYTES_MAX) {
+          this.#items[at] = failure(call, TOO_LARGE).item
+          continue
+        }
         this.#items[at] =
           outcome.next === undefined ? outcome.item : this.#paged(call, outcome.item, outcome.next)
         continue
@@ -365,7 +376,11 @@ export class BatchExecution implements RpcContext {
     this.#pacedMs = startMs
     this.#longestStepMs = 0
     const rejection =
-      this.#length > RESPONSE_LENGTH_MAX ? TOO_LARGE : startMs > this.#endsMs ? TIMED_OUT : undefined
+      this.#length > this.settings.batchResponseBytesMax
+        ? TOO_LARGE
+        : startMs > this.#endsMs
+          ? TIMED_OUT
+          : undefined
     const outcome = rejection === undefined ? runCall(call, this, methods, log) : failure(call, rejection)
     this.#nowMs = clock.nowMs()
     if (outcome instanceof BlockNotYetServed || outcome instanceof OffloadRequired) return outcome

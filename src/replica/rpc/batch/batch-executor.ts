@@ -18,6 +18,8 @@ import {
   BatchExecution,
   type ExecutionDeps,
 } from './batch-execution.ts'
+import { type CurrentSettings, currentSettings } from '#replica/rpc/view/current-settings.ts'
+import { inTurns } from '#replica/rpc/compute/offload.ts'
 
 export interface BatchOptions extends CallOptions {
   /** Size of the cache of encoded blocks and receipts. */
@@ -25,6 +27,7 @@ export interface BatchOptions extends CallOptions {
 }
 
 export interface BatchExecutor {
+  readonly currentSettings: CurrentSettings
   /**
    * Executes a batch. Returns synchronously if it fits in one time slice.
    *
@@ -40,16 +43,18 @@ export function createBatchExecutor(options: BatchOptions, deps: BatchDeps): Bat
   const shared: ExecutionDeps = {
     ...deps,
     snapshots,
+    offload: deps.offload && inTurns(deps.offload, deps.clock),
     methods: deps.methods ?? createMethods(options.clientVersion),
     metrics: declareCallMetrics(deps.meter),
     cacheAt: withInvalidation(createResultCache(options.cacheBytes, deps.meter), deps.sharedStatus),
-    gasMax: BigInt(options.callGasMax),
+    currentSettings: currentSettings(options, deps.sharedStatus.settings),
     timeMaxMs: options.callTimeMaxMs,
     longPermits: new Semaphore(replicaRpcLimits.longBatchesMax.value),
     heavyPermits: new Semaphore(replicaRpcLimits.heavyBatchesMax.value, { fairShare: true }),
     long: { count: 0 },
   }
   return {
+    currentSettings: shared.currentSettings,
     releaseIdleSnapshot: snapshots.releaseIdle,
     run(body, request, mayWait) {
       const snapshot = snapshots.acquire()

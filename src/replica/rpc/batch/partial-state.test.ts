@@ -52,6 +52,7 @@ function replica({ isFurther = false, hasMasters = true, first = FIRST } = {}) {
       serve: 'eager',
       callGasMax: 50_000_000,
       callTimeMaxMs: 5_000,
+      filterBlocksMax: 10_000,
       cacheBytes: 0,
     },
     {
@@ -179,7 +180,7 @@ test('data older than the store is forwarded, including unknown hashes', async (
 test('eth_getLogs enforces its block range limit on forwarded queries too', async () => {
   const { request } = replica({ first: 20_000 })
   for (const fromBlock of ['earliest', '0x2711'])
-    assert.match((await request('eth_getLogs', { fromBlock })).error.message, /limit of 10000 blocks/)
+    assert.match((await request('eth_getLogs', { fromBlock })).error.message, /max block range 10000/)
   for (const range of [{ fromBlock: '0x2712' }, { fromBlock: '0x1', toBlock: '0x2710' }])
     assert.equal((await request('eth_getLogs', range)).requested[0].fromBlock, range.fromBlock)
 })

@@ -480,28 +480,36 @@ test('eth_getLogs returns matching logs in order, with their positions', async (
 })
 
 test("eth_getLogs rejects too many results with a suggested range in Infura's format", async () => {
-  const { add, items } = replica()
+  const { add, items } = replica({ logsMax: 10_000 })
   add({ logs: [[log(1)]] })
   add({ logs: [Array.from({ length: 9_999 }, () => log(2))] })
   add({ logs: [[log(3)]] })
   const [rejected] = await items(call('eth_getLogs', { fromBlock: '0x0', toBlock: '0x3' }))
   assert.deepEqual(error(rejected), {
-    code: -32005,
+    code: -32602,
     message: 'query returned more than 10000 results. Try with this block range [0x0, 0x2].',
-    data: { from: '0x0', to: '0x2', limit: 10_000 },
+    data: { from: '0x0', to: '0x2' },
   })
   const [fitting] = await items(call('eth_getLogs', { fromBlock: '0x0', toBlock: '0x2' }))
   assert.equal((result(fitting) as unknown[]).length, 10_000)
 })
 
-test('eth_getLogs rejects a wide range and suggests the widest allowed one', async () => {
-  const { chain, commit, items } = replica()
-  const frames = Array.from({ length: 10_001 }, () => chain.next())
-  commit(...frames)
-  const [rejected] = await items(call('eth_getLogs', { fromBlock: '0x1', toBlock: '0x2711' }))
-  assert.match(error(rejected).message, /^query exceeds the limit of 10000 blocks\. .*\[0x1, 0x2710\]\.$/)
-  const [fitting] = await items(call('eth_getLogs', { fromBlock: '0x1', toBlock: '0x2710' }))
-  assert.deepEqual(result(fitting), [])
+test("eth_getLogs limits its range by the operator's option, else by the client's limit, else not at all", async () => {
+  const cases = [
+    [{}, {}, undefined],
+    [{}, { logRangeLimit: 4 }, undefined],
+    [{}, { logRangeLimit: 3 }, 'exceed maximum block range 3'],
+    [{ filterBlocksMax: 0 }, { logRangeLimit: 3 }, undefined],
+    [{ filterBlocksMax: 5 }, {}, undefined],
+    [{ filterBlocksMax: 4 }, {}, 'query exceeds max block range 4. Try with this block range [0x1, 0x4].'],
+  ] as const
+  for (const [options, learned, message] of cases) {
+    const { chain, commit, items, sharedStatus } = replica(options)
+    commit(...Array.from({ length: 5 }, () => chain.next()))
+    sharedStatus.settings.setLearned(learned)
+    const [item] = await items(call('eth_getLogs', { fromBlock: '0x1' }))
+    assert.deepEqual(message ? error(item).message : result(item), message ?? [])
+  }
 })
 
 test('metrics count calls by method and errors by code, without a label for unknown methods', async () => {

@@ -22,6 +22,7 @@ import { retryError } from '#rpc/retry-reasons.ts'
 import { CODE, type RpcError, TIMED_OUT } from '#rpc/errors.ts'
 import { Backoff } from '#lib/backoff.ts'
 import { BUSY_BACKOFF } from '#link/limits.ts'
+import type { RpcSettings } from '#rpc/settings.ts'
 
 /** How long a request waits for a block that is announced but not served yet. */
 export const WAIT_MS_MAX = replicaRpcLimits.blockWaitMaxMs.value
@@ -52,6 +53,8 @@ export interface RpcHandler {
   handle(body: Uint8Array, request: RequestContext): RpcHandlerResult | Promise<RpcHandlerResult>
   /** Returns the heads to serve from a snapshot, with the feed position that decided them. */
   served(snapshot: Snapshot): HeadContext
+  /** Returns the settings in effect. */
+  settings(): RpcSettings
   /** Releases the idle store snapshot. Call it before closing the store. */
   releaseIdleSnapshot(): void
 }
@@ -66,11 +69,14 @@ export function createRpcHandler(options: RpcHandlerOptions, deps: RpcHandlerDep
   const served = createServedHeads(options.serve)
   const runner = createBatchExecutor(options, { ...deps, served })
   const { sharedStatus } = deps
+  const settings = (): RpcSettings => runner.currentSettings().settings
   return {
     served,
+    settings,
     releaseIdleSnapshot: runner.releaseIdleSnapshot,
     handle(bytes, request) {
-      const body = readBody(bytes)
+      // A gateway has applied the limit to its caller's batch, and builds others for itself.
+      const body = readBody(bytes, request.head === undefined ? settings().batchRequestLimit : 0)
       if (body.kind === 'rejected') return { batch: false, items: [{ kind: 'responded', json: body.json }] }
       if (isLate(request, deps)) return failAll(body, TIMED_OUT)
       if (!sharedStatus.isReady()) return handleDuringCatchUp(body, request, { runner, served, deps })

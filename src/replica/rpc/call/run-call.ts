@@ -30,6 +30,7 @@ import {
   type Fallback,
   DeadlineExceeded,
   OffloadRequired,
+  ScanPaused,
   findNumber,
 } from '#replica/rpc/view/rpc-context.ts'
 import { BY_BLOCK_HASH, BY_TRANSACTION, forwardedRequest, plainRequest } from './forwarded-request.ts'
@@ -45,13 +46,14 @@ import type { StateNeed } from '#replica/rpc/state-fetch/state-need.ts'
 import { rawFilter } from '#rpc/decode/filter.ts'
 import { blockSelector, hash32 } from '#rpc/decode/params.ts'
 import { retryError, retryFailure } from '#rpc/retry-reasons.ts'
+import type { SettingsOptions } from '#rpc/settings.ts'
+import { withEndpointSettings } from './forwarded-settings.ts'
 
 const NULL_IF_UNKNOWN = /^trace_(transaction|get|replayBlockTransactions)$/
 
-export interface CallOptions {
+export interface CallOptions extends SettingsOptions {
   /** The result of web3_clientVersion. */
   readonly clientVersion: string
-  readonly callGasMax: number
   readonly callTimeMaxMs: number
 }
 
@@ -69,6 +71,8 @@ export interface CallResponse {
   readonly spool?: string
   /** Missing state to fetch before a rerun. The item is used only if that fails. */
   readonly need?: StateNeed | undefined
+  /** Where a paused scan resumes. The item is used only if the request ends first. */
+  readonly progress?: object
   /** The call is forwarded because the state of its block is pruned. */
   readonly isStatePruned?: boolean
 }
@@ -116,12 +120,13 @@ export function runCall(call: Call, context: RpcContext, methods: Methods, log: 
       if (isOwn && 'error' in fallback) return { ...failure(call, fallback.error), need }
       const isBelowHorizon = error instanceof StatePruned
       return {
-        ...forward(call, fallback, forwardedRequest(call, context)),
+        ...forward(call, fallback, forwardedRequest(withEndpointSettings(call, context), context)),
         need,
         isStatePruned: isBelowHorizon,
       }
     }
     if (error instanceof BlockNotYetServed || error instanceof OffloadRequired) return error
+    if (error instanceof ScanPaused) return { ...failure(call, TIMED_OUT), progress: error.progress }
     if (error instanceof TaggedStatePruned)
       return retryLater(call, retryError('tagged_state_pruned', `block ${error.number}`))
     if (error instanceof DeadlineExceeded) return failure(call, TIMED_OUT)

@@ -10,8 +10,8 @@ import type { Call } from '#rpc/envelope.ts'
 import type { StateNeed, SuppliedState } from '#replica/rpc/state-fetch/state-need.ts'
 import type { Cursor, Paging } from '#replica/rpc/view/result-page.ts'
 
-/** An offloaded call. If `paging` is set, its result may be split into pages. */
-export type HeavyCall = Call & { readonly paging?: Paging }
+/** An offloaded call. If `paging` is set, its result may be split into pages. `resumed` continues a paused scan. */
+export type HeavyCall = Call & { readonly paging?: Paging; readonly resumed?: object }
 
 /** The outcome of an offloaded call. */
 export type OffloadOutcome =
@@ -21,6 +21,8 @@ export type OffloadOutcome =
       readonly item: ResponseItem
       readonly next?: Cursor
       readonly spool?: string
+      /** Set if a scan has paused. See `ScanPaused`. */
+      readonly progress?: object
     }
   /** The call needs this block, which is announced but not served yet. */
   | { readonly kind: 'tooLow'; readonly number: number }

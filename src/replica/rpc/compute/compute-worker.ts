@@ -33,6 +33,7 @@ import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { openRenewingSnapshot } from '#replica/rpc/view/renewing-snapshot.ts'
 import { assert } from '#lib/assert.ts'
 import { withInvalidation } from '#replica/rpc/view/fork-choice-state.ts'
+import { currentSettings } from '#replica/rpc/view/current-settings.ts'
 
 /** Size of a compute thread's LRU cache of per-block results. The fees of 1,024 blocks take 5 MB. */
 const RESULT_CACHE_BYTES = 16_000_000
@@ -42,6 +43,8 @@ const RESULT_CACHE_BYTES = 16_000_000
  * four times.
  */
 const TURN_MS = 0.5
+/** A scan over many blocks lets the next call in the queue run after this time. */
+const SCAN_TURN_MS = 250
 
 export interface ComputeWorkerDeps {
   /** Called on the first job. Jobs arrive only once the store exists. */
@@ -73,8 +76,9 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
   const methods = deps.methods ?? createMethods(options.clientVersion)
   const metrics = declareCallMetrics(deps.meter)
   const cacheAt = withInvalidation(createResultCache(RESULT_CACHE_BYTES, deps.meter), sharedStatus)
-  const gasMax = BigInt(options.callGasMax)
+  const settings = currentSettings(options, sharedStatus.settings)
   const timeMaxMs = options.callTimeMaxMs
+  const scanTurnMs = Math.min(SCAN_TURN_MS, timeMaxMs / 2)
   let store: Store | undefined
 
   const run = ({ job, call, head, client, supplied }: ComputeJob): void => {
@@ -92,7 +96,8 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         announcedNumber: sharedStatus.announcedNumber(),
         config,
         cache: cacheAt(view.snapshot),
-        gasMax,
+        ...settings(),
+        turn: { resumed: call.resumed, isOver: () => clock.nowMs() > startMs + scanTurnMs },
         timeMaxMs,
         supplied:
           call.waitsForState ||
@@ -124,6 +129,8 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         throw new HeadUnavailable(head.head)
       if (attempt.need !== undefined)
         return queue.post({ job, outcome: { kind: 'responded', item: attempt.item }, need: attempt.need })
+      if (attempt.progress !== undefined)
+        return post({ kind: 'responded', item: attempt.item, progress: attempt.progress })
       metrics.count(call.method, (clock.nowMs() - startMs) / 1_000, attempt.errorCode)
       const item = encodeIfLong(attempt.item)
       const outcome = {

@@ -14,12 +14,17 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { openStore } from '#store/open-store.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
-import type { StoreWriter } from '#store/store.ts'
+import { inSnapshot, type StoreWriter } from '#store/store.ts'
 import { stored } from '#store/testing/stored.ts'
 import { type Offload, createOffload } from './offload.ts'
 import { createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
-import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { StatePruned, findNumber, NO_CLIENT, needsExecutionClient } from '#replica/rpc/view/rpc-context.ts'
+import {
+  StatePruned,
+  findNumber,
+  NO_CLIENT,
+  needsExecutionClient,
+  ScanPaused,
+} from '#replica/rpc/view/rpc-context.ts'
 import type { Handler, Methods } from '#replica/rpc/call/handler.ts'
 import { ResultPage } from '#replica/rpc/view/result-page.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
@@ -35,6 +40,7 @@ import {
 } from './compute-messages.ts'
 import { createComputeQueue } from './compute-queue.ts'
 import { startComputeWorker } from './compute-worker.ts'
+import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 
 const OPTIONS = {
   clientVersion: 'test',
@@ -152,20 +158,32 @@ function replica(
     assert.ok('items' in response)
     return response.items[0]
   }
-  return { add, request, askOne: sendOne, handler, sharedStatus, meter, chain, write, gaveWay: yields }
+  const servedHead = () => inSnapshot(store, handler.served)
+  return {
+    add,
+    request,
+    askOne: sendOne,
+    handler,
+    sharedStatus,
+    meter,
+    chain,
+    write,
+    gaveWay: yields,
+    servedHead,
+  }
 }
 
 test('a batch stops collecting large results under memory pressure', async () => {
   let traced = 0
-  const { handler } = replica(
+  const { handler, servedHead } = replica(
     undefined,
     () => 'f'.repeat(++traced * 300_000),
     () => traced > 0,
   )
   const calls = [1, 2, 3].map((id) => ({ jsonrpc: '2.0', id, method: 'test_trace' }))
-  const response = await handler.handle(utf8(JSON.stringify(calls)), new AbortController())
-  assert.ok('items' in response)
-  assert.deepEqual([response.items.map(({ kind }) => kind), traced], [['retry', 'retry', 'retry'], 1])
+  const { signal } = new AbortController()
+  const response = await handler.handle(utf8(JSON.stringify(calls)), { signal, head: servedHead() })
+  assert.deepEqual([response, traced], [{ kind: 'overloaded' }, 1])
 })
 
 test('a heavy call yields the CPU repeatedly', async () => {
@@ -228,18 +246,18 @@ test('a batch restarts at the new head if a reorg removes its head during an off
   assert.equal(reorgs, 2)
 })
 
-test('an offloaded call gets a retryable error if the queue is full, and an internal error if it failed twice', async () => {
-  const outcomes: OffloadOutcome[] = [{ kind: 'full' }, { kind: 'failed' }]
+test('an offloaded call gets a timeout if it is late, and an internal error if it failed twice', async () => {
+  const outcomes: OffloadOutcome[] = [{ kind: 'late' }, { kind: 'failed' }]
   const { add, request } = replica(() => async () => outcomes.shift() as OffloadOutcome)
   add()
   const { items, answers } = await request(LIGHT, HEAVY, HEAVY)
   assert.deepEqual(
     items.map(({ kind }) => kind),
-    ['responded', 'retry', 'responded'],
+    ['responded', 'responded', 'responded'],
   )
   assert.deepEqual(
     answers.map(({ error }) => error?.code),
-    [undefined, -32005, -32603],
+    [undefined, -32002, -32603],
   )
 })
 
@@ -265,7 +283,7 @@ test('a compute-only method is offloaded without running on the RPC thread', asy
 })
 
 test('offloaded results count towards the batch response limit', async () => {
-  const half = 'x'.repeat(replicaRpcLimits.responseCharactersMax.value / 2)
+  const half = 'x'.repeat(DEFAULT_SETTINGS.batchResponseBytesMax / 2)
   const { add, request } = replica(undefined, () => half)
   add()
   const trace = { method: 'test_trace', params: [] }
@@ -341,4 +359,39 @@ test('a streamed result is aborted if a reorg removes its block', async () => {
     writer.apply(other)
   })
   await assert.rejects(async () => item.stream.next(), /removed by a reorg/)
+})
+
+test('a paused scan resumes from its progress, after the calls that have queued meanwhile', async () => {
+  const turns: string[] = []
+  const { add, request } = replica(undefined, (params, { turn }) => {
+    const [name] = params as [string]
+    const { done = 0 } = (turn?.resumed ?? {}) as { done?: number }
+    turns.push(name)
+    if (name === 'scan' && done < 2) throw new ScanPaused({ done: done + 1 })
+    return done
+  })
+  add()
+  const send = (name: string) => request({ method: 'test_trace', params: [name] })
+  const [scan] = await Promise.all([send('scan'), send('other')])
+  assert.deepEqual([scan.numbers, turns], [[2], ['scan', 'other', 'scan', 'scan']])
+})
+
+test('a precompile that may run for long never starts on the RPC thread', async () => {
+  let offloaded = 0
+  const { add, request } = replica(
+    (real) =>
+      (...given) => (offloaded++, real(...given)),
+  )
+  add()
+  const blake2f = (rounds: string) => ({
+    to: `0x${'9'.padStart(40, '0')}`,
+    data: `0x${rounds}${'00'.repeat(209)}`,
+  })
+  for (const [rounds, expected] of [
+    ['0000000c', 0],
+    ['00010000', 1],
+  ] as const) {
+    const { answers } = await request(blake2f(rounds))
+    assert.deepEqual([answers[0]?.result?.length, offloaded], [130, expected])
+  }
 })

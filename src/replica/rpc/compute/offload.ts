@@ -10,6 +10,7 @@ import type { Spools } from '#io/storage/spools.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import { resultParts } from '#rpc/errors.ts'
 import type { OffloadOutcome, ComputeRequest, ComputeReply, HeavyCall } from './compute-messages.ts'
+import type { Clock } from '#io/clock.ts'
 
 /** Runs a call on a compute worker. Never rejects: an aborted call resolves to `failed`. */
 export type Offload = (
@@ -46,6 +47,19 @@ export function createOffload(queue: Mailbox<ComputeRequest, ComputeReply>, spoo
       waiting.delete(id)
       signal.removeEventListener('abort', onAbort)
     }
+  }
+}
+
+/** Wraps `offload` so that a paused scan is resumed until it is complete, or its time is up. */
+export function inTurns(offload: Offload, clock: Pick<Clock, 'nowMs'>): Offload {
+  return async (call, head, caller) => {
+    const untilMs = clock.nowMs() + (caller.timeoutMs ?? Number.POSITIVE_INFINITY)
+    let outcome = await offload(call, head, caller)
+    while (outcome.kind === 'responded' && outcome.progress !== undefined && clock.nowMs() < untilMs) {
+      const timeoutMs = untilMs - clock.nowMs()
+      outcome = await offload({ ...call, resumed: outcome.progress }, head, { ...caller, timeoutMs })
+    }
+    return outcome
   }
 }
 

@@ -91,9 +91,9 @@ export function callContext(
 
 /** Wraps `context.pace` so that a timeout fails with geth's "execution aborted" error. */
 export function evmPace({ pace, timeMaxMs }: RpcContext): Pace {
-  return () => {
+  return (next) => {
     try {
-      pace()
+      pace(next)
     } catch (error) {
       if (!(error instanceof DeadlineExceeded)) throw error
       throw failed('server', `execution aborted (timeout = ${timeMaxMs / 1_000}s)`)

@@ -18,6 +18,7 @@ import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { parityMethods } from './parity-methods.ts'
 import { pagedLogs } from './paged-logs.ts'
 import { storageRange } from './storage-range.ts'
+import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 
 const WHO = makeAddress(7)
 const word = (n: number): Uint8Array => bigintTo(BigInt(n), 32)
@@ -53,6 +54,7 @@ function replica(base?: Frame) {
         config: builder.genesis.config,
         gasMax: 0n,
         timeMaxMs: 0,
+        settings: DEFAULT_SETTINGS,
         nowMs: () => 0,
         pace: unpaced,
       })

@@ -22,7 +22,6 @@ import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { tipsAt } from './block-tips.ts'
 import { nextBlobFee, nextFee } from './fees.ts'
 
-const BLOCKS_MAX = 1_024
 /** Longest eth_feeHistory range served on an RPC thread; longer ones run on a compute thread. */
 const INLINE_BLOCKS_MAX = 32
 const PERCENTILES_MAX = 100
@@ -46,7 +45,11 @@ function feeHistory(params: unknown, context: RpcContext): Json | EncodedResult 
       `request beyond head block: requested ${requested}, head ${context.head.head.number}`,
     )
   }
-  const count = Math.min(requestedCount, BLOCKS_MAX, last - earliestNumber(context.snapshot) + 1)
+  const count = Math.min(
+    requestedCount,
+    context.settings.feeHistoryBlocksMax,
+    last - earliestNumber(context.snapshot) + 1,
+  )
   if (last - count + 1 < context.snapshot.chainFrom) throw prunedHistory(context)
   if (count < 1) return { oldestBlock: '0x0', gasUsedRatio: null }
   if (count > INLINE_BLOCKS_MAX) context.offloadNow?.()
@@ -163,8 +166,7 @@ function rewards(
 }
 
 /**
- * Parses Go's math.HexOrDecimal64: a 64-bit number, or a hex or decimal string. The result is capped at
- * BLOCKS_MAX.
+ * Parses Go's math.HexOrDecimal64: a 64-bit number, or a hex or decimal string.
  */
 function blockCount(value: unknown, index: number): number {
   // Use the JSON text as written, including escapes.
@@ -174,7 +176,7 @@ function blockCount(value: unknown, index: number): number {
   const number = /^(0[xX][0-9a-fA-F]+|\d+)$/.test(text) ? bigintOf(text) : undefined
   if (number === undefined || number > UINT64_MAX)
     throw invalidArgument(index, `invalid hex or decimal integer ${JSON.stringify(text)}`)
-  return number > BigInt(BLOCKS_MAX) ? BLOCKS_MAX : Number(number)
+  return Number(number)
 }
 const UINT64_MAX = 2n ** 64n - 1n
 

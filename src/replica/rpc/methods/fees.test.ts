@@ -23,6 +23,7 @@ import { stored } from '#store/testing/stored.ts'
 import { type RpcContext, OffloadRequired } from '#replica/rpc/view/rpc-context.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { feeHistoryMethods } from './fee-history.ts'
+import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 
 const PERCENTILES = [0, 10, 50, 99.5, 100]
 
@@ -108,6 +109,7 @@ function contextOf(snapshot: Snapshot, config: ChainConfig): RpcContext {
     config,
     gasMax: 0n,
     timeMaxMs: 0,
+    settings: DEFAULT_SETTINGS,
     nowMs: () => 0,
     pace: unpaced,
     cache: createResultCache(1e6, createMeterRegistry()),

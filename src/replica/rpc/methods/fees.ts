@@ -1,4 +1,8 @@
-/** Fee methods: geth's gas price oracle (eth/gasprice) and the fees of the next block, computed from stored blocks. */
+/**
+ * Fee methods. The suggested priority fee is the execution client's, which masters announce for each head. Without
+ * one, it comes from geth's gas price oracle (eth/gasprice) with its default settings. The fees of the next block are
+ * computed from stored blocks.
+ */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { blobBaseFee, nextExcessBlobGas } from '#chain/block/fees.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -21,15 +25,20 @@ const ORACLE = {
   start: 1_000_000n,
 } as const
 
-/** Suggests a priority fee in wei per gas, based on the tips in recent blocks. */
+/** Suggests a priority fee in wei per gas. */
 export type TipOracle = (context: RpcContext) => bigint
 
 export function createTipOracle(): TipOracle {
   let memo: { readonly hash: BlockHash; readonly tip: bigint } | undefined
-  return (context) => {
+  const fromBlocks: TipOracle = (context) => {
     const { hash } = context.head.head
     if (memo?.hash !== hash) memo = { hash, tip: suggestTip(context) }
     return memo.tip
+  }
+  return (context) => {
+    const tip = BigInt(context.clientTip?.(context.head.head.number) ?? fromBlocks(context))
+    const floor = BigInt(context.settings.minPriorityFee)
+    return tip < floor ? floor : tip
   }
 }
 

@@ -12,6 +12,8 @@ import { stored } from '#store/testing/stored.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { type Paging, ResultPage } from '#replica/rpc/view/result-page.ts'
 import { logMethods, PAGE_BYTES_MAX } from './logs.ts'
+import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
+import { ScanPaused, type Turn } from '#replica/rpc/view/rpc-context.ts'
 
 const BLOCKS = 6
 const LOGS_EACH = 5
@@ -35,13 +37,14 @@ function chainOfLargeLogs() {
     if (i === BLOCKS / 2) store.commit((writer) => void writer.index(1_000_000))
   }
   const getLogs = createGetLogs(store, chain)
-  return (filter: object, paging?: Paging) => getLogs({ fromBlock: 'earliest', ...filter }, paging)
+  return (filter: object, paging?: Paging, turn?: Turn) =>
+    getLogs({ fromBlock: 'earliest', ...filter }, paging, turn)
 }
 
 function createGetLogs(store: Store, chain: ChainBuilder) {
   const snapshot = store.snapshot()
   const { head, safe, finalized } = snapshot.heads
-  return (filter: object, paging?: Paging) =>
+  return (filter: object, paging?: Paging, turn?: Turn) =>
     logMethods.eth_getLogs([filter], {
       snapshot,
       head: { position: 0, head, safe, finalized },
@@ -49,6 +52,8 @@ function createGetLogs(store: Store, chain: ChainBuilder) {
       config: chain.genesis.config,
       gasMax: 0n,
       timeMaxMs: 0,
+      settings: { ...DEFAULT_SETTINGS, logsMax: 10_000 },
+      turn,
       nowMs: () => 0,
       pace: unpaced,
       paging,
@@ -110,13 +115,23 @@ test('eth_getLogs serves a single block regardless of its log count, by number o
     })
 })
 
-test('small logs after a large one count towards the limit by their own size', () => {
-  const chain = createChainBuilder()
-  const store = openStore(memoryKeyValue(), { compress: stored })
-  store.initialise(chain.identity, chain.genesis)
-  const logOf = (bytes: number) => ({ address: makeAddress(1), topics: [], data: new Uint8Array(bytes) })
-  const frame = chain.next({ logs: [[logOf(600_000), ...Array.from({ length: 1_000 }, () => logOf(0))]] })
-  store.commit((writer) => writer.apply(frame))
-  const { bytes } = createGetLogs(store, chain)({ fromBlock: '0x0' })
-  assert.equal((JSON.parse(fromUtf8(bytes)) as unknown[]).length, 1_001)
+test('eth_getLogs gives the same result if it pauses at every block, paged or not', () => {
+  const getLogs = chainOfLargeLogs()
+  let pauses = 0
+  const inTurns: typeof getLogs = (filter, paging) => {
+    for (let resumed: object | undefined; ; pauses++)
+      try {
+        return getLogs(filter, paging, { resumed, isOver: () => true })
+      } catch (error) {
+        if (!(error instanceof ScanPaused)) throw error
+        resumed = structuredClone(error.progress)
+      }
+  }
+  for (const filter of [{}, { address: `0x${Buffer.from(makeAddress(2)).toString('hex')}` }]) {
+    const whole = fromUtf8(getLogs(filter).bytes)
+    pauses = 0
+    assert.ok(fromUtf8(inTurns(filter).bytes) === whole)
+    assert.ok(pauses >= 2)
+    assert.ok(fromUtf8(inPages(inTurns, filter)) === whole)
+  }
 })

@@ -16,6 +16,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { logMethods } from './logs.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
+import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 
 /** Used as topics and as addresses. There are few, so that queries match. */
 const VALUES = [1, 2, 3, 4]
@@ -195,6 +196,7 @@ function getLogs(store: Store, filter: object): Found[] {
       config: createChainBuilder().genesis.config,
       gasMax: 0n,
       timeMaxMs: 0,
+      settings: DEFAULT_SETTINGS,
       nowMs: () => 0,
       cache: createResultCache(0, createMeterRegistry()),
       pace: unpaced,

@@ -1,7 +1,7 @@
 /**
  * eth_getLogs. The log index supplies the candidate logs of indexed blocks, and header blooms supply the
  * candidate blocks above the index. Candidates are then matched against the stored logs, so a query reads
- * little more than it returns.
+ * little more than it returns. A long search takes turns with other calls, until the request's deadline.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
@@ -12,20 +12,28 @@ import { createLogContext, writeRawLog } from '#rpc/encode/receipt-bytes.ts'
 import { type BlockSelector, LATEST, type NumberSelector, readParams, required } from '#rpc/decode/params.ts'
 import { epochsOf, LogSearch } from '#store/log-index/log-search.ts'
 import type { LogContext, StoredLog } from '#store/snapshot.ts'
-import { type RpcContext, earliestNumber, findNumber, headerAt } from '#replica/rpc/view/rpc-context.ts'
+import {
+  type RpcContext,
+  earliestNumber,
+  findNumber,
+  headerAt,
+  PAUSED_BYTES_MAX,
+  ScanPaused,
+} from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { type Cursor, ResultPage } from '#replica/rpc/view/result-page.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import { exceeds } from '#chain/client-settings.ts'
+import {
+  type BlockRange,
+  logsTooLarge,
+  overRangeLimit,
+  tooManyBlocks,
+  tooManyLogs,
+} from '#rpc/size-errors.ts'
 
-/**
- * Limits on the blocks in a range and the logs in a result. Above either, the error suggests a range that
- * fits.
- */
-export const LOG_BLOCKS_MAX = replicaRpcLimits.logBlocksMax.value
-export const LOGS_MAX = replicaRpcLimits.logsMax.value
-const LOGS_BYTES_MAX = replicaRpcLimits.logsBytesMax.value
-/** Size limits of an unpaged result and of one page. */
-const UNPAGED_BYTES_MAX = replicaRpcLimits.responseCharactersMax.value
+/** Size limit of an unpaged result. It leaves space for the other responses of its batch. */
+const UNPAGED_BYTES_MAX = replicaRpcLimits.bufferedResponseBytesMax.value - 4 * 1024 * 1024
 /** Size of one piece of a streamed result, plus at most one log. */
 export const PAGE_BYTES_MAX = 256 * 1024
 
@@ -58,23 +66,44 @@ interface ReadOptions {
   readonly written: LogCursor | undefined
 }
 
+/** The state of a scan between two blocks. */
+interface ScanProgress {
+  /** The next block to search. */
+  readonly number: number
+  /** The matching logs so far, and the output for those that were written. */
+  readonly count: number
+  readonly bytes: Uint8Array
+  readonly next: LogCursor | undefined
+}
+
 /**
  * Writes the matching logs, or one page of them.
  *
  * @returns the cursor of the next page, if there is one
+ * @throws ScanPaused
  */
 function writeMatching(
   out: JsonBytes,
   filter: LogFilter,
-  { from, to }: Range,
+  { from, to }: BlockRange,
   options: ReadOptions,
 ): LogCursor | undefined {
-  const writer = createLogWriter(out, filter, { ...options, isOneBlock: from === to })
-  if (!writer.isLaterPage) out.text('[')
-  const begin = Math.max(from, options.written?.number ?? 0)
-  visitCandidates(filter, { from: begin, to }, options.context, writer.take)
-  const over = writer.over()
-  if (over !== undefined) throw tooMany(over, { from, to }, writer.reached())
+  const { snapshot, pace, turn } = options.context
+  const resumed = turn?.resumed as ScanProgress | undefined
+  const writer = createLogWriter(out, filter, { ...options, range: { from, to }, resumed })
+  if (resumed !== undefined) out.raw(resumed.bytes)
+  else if (!writer.isLaterPage) out.text('[')
+  const begin = resumed?.number ?? Math.max(from, options.written?.number ?? 0)
+  const onBlock = (number: number): void => {
+    if (number > begin && out.length <= PAUSED_BYTES_MAX && turn?.isOver())
+      throw new ScanPaused({
+        number,
+        count: writer.count(),
+        bytes: out.copy(),
+        next: writer.next(),
+      } satisfies ScanProgress)
+  }
+  visitCandidates(filter, { from: begin, to }, { snapshot, pace, onBlock }, writer.take)
   if (writer.next() === undefined) out.text(']')
   return writer.next()
 }
@@ -82,24 +111,35 @@ function writeMatching(
 /**
  * Visits the logs that may match, in order, until `visit` returns false.
  *
+ * @param context.onBlock called now and then with a block below which all candidates have been visited, and no others
  * @returns true if all candidates were visited
  */
 export function visitCandidates(
   filter: LogFilter,
-  { from, to }: Range,
-  { snapshot, pace }: Pick<RpcContext, 'snapshot' | 'pace'>,
+  { from, to }: BlockRange,
+  {
+    snapshot,
+    pace,
+    onBlock,
+  }: Pick<RpcContext, 'snapshot' | 'pace'> & { readonly onBlock?: (number: number) => void },
   visit: (number: number, log: StoredLog) => boolean,
 ): boolean {
   const search = new LogSearch(filter, pace)
   const indexedTo = search.isUnfiltered() ? from - 1 : Math.min(to, snapshot.indexed)
   let shouldContinue = true
-  const take = (number: number, log: StoredLog): boolean => (shouldContinue = visit(number, log))
+  let reached = from
+  const take = (number: number, log: StoredLog): boolean => {
+    if (number > reached) onBlock?.((reached = number))
+    return (shouldContinue = visit(number, log))
+  }
   for (const [first, last] of epochsOf(from, indexedTo)) {
+    onBlock?.(first)
     snapshot.indexedLogs(search, { from: first, to: last }, take)
     if (!shouldContinue) return false
     pace()
   }
   for (let number = Math.max(from, indexedTo + 1); number <= to; number++) {
+    onBlock?.((reached = number))
     if (search.isUnfiltered() || mayMatch(filter, headerAt({ snapshot }, number).logsBloom))
       snapshot.logs(number, (log) => take(number, log))
     if (!shouldContinue) return false
@@ -108,13 +148,8 @@ export function visitCandidates(
   return true
 }
 
-interface Range {
-  readonly from: number
-  readonly to: number
-}
-
-function rangeOf(filter: LogFilter, context: RpcContext): Range {
-  checkAlternatives(filter)
+function rangeOf(filter: LogFilter, context: RpcContext): BlockRange {
+  checkAlternatives(filter, context.settings.logQueryLimit)
   const { where } = filter
   if (where.kind === 'block') {
     const number = findNumber(context, { kind: 'hash', hash: where.hash, requireCanonical: false })
@@ -128,22 +163,23 @@ function rangeOf(filter: LogFilter, context: RpcContext): Range {
     throw failed('invalidParams', 'pending logs are not supported')
   // `latest` counts as higher than any number, even the head's.
   if (height(begin, context) > height(end, context)) throw invalidRange()
-  // Check the range before the call can be forwarded, because geth has no limit of its own.
-  const lowest = height(begin, context)
-  if (lowest < context.snapshot.chainFrom)
-    checkWidth(lowest, Math.min(height(end, context), context.head.head.number))
+  // Check the length first, because a range that starts before the store is forwarded.
+  const [lowest, highest] = [begin, end].map((one) =>
+    isLatest(one) ? context.head.head.number : height(one, context),
+  )
+  checkLength({ from: lowest as number, to: highest as number }, context)
   const from = findNumber(context, begin)
   if (from === undefined && isLatest(end)) throw invalidRange()
   const to = findNumber(context, end)
   if (from === undefined || to === undefined)
     throw failed('invalidParams', 'block range extends beyond current head block')
-  checkWidth(from, to)
   return { from, to }
 }
 
-function checkWidth(from: number, to: number): void {
-  if (to - from >= LOG_BLOCKS_MAX)
-    throw suggestion(`query exceeds the limit of ${LOG_BLOCKS_MAX} blocks`, from, from + LOG_BLOCKS_MAX - 1)
+function checkLength({ from, to }: BlockRange, { settings }: RpcContext): void {
+  const { filterBlocksMax, logRangeLimit } = settings
+  if (exceeds(to - from + 1, filterBlocksMax)) throw tooManyBlocks(filterBlocksMax, from)
+  if (exceeds(to - from, logRangeLimit)) throw overRangeLimit(logRangeLimit)
 }
 
 function isLatest(selector: BlockSelector): boolean {
@@ -183,16 +219,19 @@ function invalidRange(): Error {
 function createLogWriter(
   out: JsonBytes,
   filter: LogFilter,
-  { context, written, isOneBlock }: ReadOptions & { readonly isOneBlock: boolean },
+  {
+    context,
+    written,
+    range,
+    resumed,
+  }: ReadOptions & { readonly range: BlockRange; readonly resumed: ScanProgress | undefined },
 ) {
-  const { snapshot, pace } = context
+  const { snapshot, pace, settings } = context
   const isLaterPage = written !== undefined && written.count > 0
-  const isCounted = !isOneBlock && !isLaterPage
+  const logsMax = range.from === range.to || isLaterPage ? 0 : settings.logsMax
   const bytesMax = written === undefined ? UNPAGED_BYTES_MAX : PAGE_BYTES_MAX
-  let count = written?.count ?? 0
-  let reached = 0
-  let bytesLeft = LOGS_BYTES_MAX
-  let next: LogCursor | undefined
+  let count = resumed?.count ?? written?.count ?? 0
+  let next = resumed?.next
   let block: LogContext | undefined
   let shared = createLogContext(PLACEHOLDER_BLOCK)
 
@@ -211,42 +250,21 @@ function createLogWriter(
   return {
     isLaterPage,
     next: () => next,
-    /** Describes the exceeded limit, if any. */
-    over(): string | undefined {
-      if (isOneBlock) return undefined
-      return count > LOGS_MAX ? `${LOGS_MAX} results` : bytesLeft < 0 ? `${LOGS_BYTES_MAX} bytes` : undefined
-    },
-    /** The block of the last log. */
-    reached: () => reached,
+    count: () => count,
     take(number: number, log: StoredLog): boolean {
       pace()
       if (written !== undefined && number === written.number && log.logIndex < written.logIndex) return true
       if (!matches(filter, log)) return true
-      reached = number
+      if (exceeds(count + 1, logsMax)) throw tooManyLogs(logsMax, { from: range.from, to: number - 1 })
       if (next === undefined && out.length > bytesMax) {
-        if (written === undefined) throw failed('tooLarge', 'response too large')
+        if (written === undefined) throw logsTooLarge({ from: range.from, to: number - 1 })
         next = { number, logIndex: log.logIndex, count }
       }
       if (next === undefined) write(number, log)
-      else if (!isCounted) return false
+      else if (logsMax === 0) return false
       count++
-      bytesLeft -= 2 * log.dataTo
-      return isOneBlock || (count <= LOGS_MAX && bytesLeft >= 0)
+      return true
     },
   }
 }
 const PLACEHOLDER_BLOCK = { hash: '0x' as BlockHash, number: 0, timestamp: 0 }
-
-/** Builds the error in Infura's wording, which indexers parse. It suggests a range that would succeed. */
-function tooMany(limit: string, { from, to }: Range, reached: number): Error {
-  const message = `query returned more than ${limit}`
-  return suggestion(message, from, Math.max(from, Math.min(to, reached - 1)))
-}
-
-function suggestion(message: string, from: number, to: number): Error {
-  const range = { from: `0x${from.toString(16)}`, to: `0x${to.toString(16)}` }
-  return failed('limit', `${message}. Try with this block range [${range.from}, ${range.to}].`, {
-    ...range,
-    limit: LOGS_MAX,
-  })
-}

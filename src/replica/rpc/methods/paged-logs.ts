@@ -36,12 +36,15 @@ import { failed } from '#rpc/errors.ts'
 import type { LogContext, Snapshot } from '#store/snapshot.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { olderLogPage } from './older-log-pages.ts'
-import { LOG_BLOCKS_MAX, LOGS_MAX, visitCandidates } from './logs.ts'
+import { visitCandidates } from './logs.ts'
 import { type RpcContext, findNumber, headerAt } from '#replica/rpc/view/rpc-context.ts'
 import { branchTo } from '#replica/rpc/view/side-chain.ts'
 import { retryFailure } from '#rpc/retry-reasons.ts'
 
 const PAGE_BYTES_MAX = replicaRpcLimits.logPageBytesMax.value
+/** The most logs and blocks in one page. */
+const LOGS_MAX = 10_000
+const LOG_BLOCKS_MAX = 10_000
 const SHAPE = [
   required(logFilter),
   optional<Cursor | undefined>(cursor, undefined),
@@ -67,7 +70,7 @@ interface Segment {
 export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
   const [filter, after, limit] = readParams(params, ...SHAPE)
   if (limit < 1 || limit > LOGS_MAX) throw invalidArgument(2, `limit must be between 1 and ${LOGS_MAX} logs`)
-  checkAlternatives(filter)
+  checkAlternatives(filter, context.settings.logQueryLimit)
   if (filter.where.kind === 'block')
     throw invalidArgument(0, 'paging requires a block range, not a blockHash')
   const { from: first = LATEST, to: last = LATEST } = filter.where

@@ -35,20 +35,27 @@ import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { failed } from '#rpc/errors.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
-import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { FilterProgress } from '#replica/rpc/state-fetch/state-need.ts'
 import type { RawCall } from '#replica/rpc/trace-state/traced-state.ts'
 import { createDeadline } from '#replica/rpc/tracers/deadline.ts'
 import { executionResultOf } from '#replica/rpc/tracers/replayed-block.ts'
 import { createTraceBudget, type TraceOutput, writeTrace } from '#replica/rpc/view/trace-output.ts'
-import { type RpcContext, ForwardRequired } from '#replica/rpc/view/rpc-context.ts'
+import {
+  type RpcContext,
+  ForwardRequired,
+  PAUSED_BYTES_MAX,
+  ScanPaused,
+} from '#replica/rpc/view/rpc-context.ts'
 import { callContext, callMergeRule } from './call-context.ts'
 import { withSourceAt } from './parity-pending.ts'
 import { type Replayable, type TraceSource, withSource } from './parity-sources.ts'
 import { createLocatedTracer, createReplayTracer, type FlatTrace } from './parity-tracer.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
+import { exceeds } from '#chain/client-settings.ts'
+import { traceRangeTooLarge } from '#rpc/size-errors.ts'
 
-const BLOCKS_MAX = replicaRpcLimits.traceFilterBlocksMax.value
+/** A turn of trace_filter also ends every so many blocks, because the time to fetch state is limited for each turn. */
+const BLOCKS_PER_TURN = 16
 const AT = optional<BlockSelector>(blockSelector, LATEST)
 const TYPES = required(traceTypes)
 const OVERRIDES = [
@@ -245,7 +252,8 @@ function rewardTraces({ header, rules, ommers }: Replayable): FlatTrace[] {
  * fetch, the call resumes there with the traces that it has found.
  */
 function filterTraces(context: RpcContext, filter: TraceFilter): Json {
-  const resumed = context.supplied?.progress
+  const { supplied, turn } = context
+  const resumed = supplied?.progress ?? (turn?.resumed as FilterProgress | undefined)
   const progress = resumed ?? startFilter(context, filter)
   const { last, found } = progress
   let { next, toSkip, bytes } = progress
@@ -253,7 +261,10 @@ function filterTraces(context: RpcContext, filter: TraceFilter): Json {
   const budget = createTraceBudget()
   budget.reserve(bytes)
   try {
-    for (; next <= last && found.length < filter.count; next++)
+    for (; next <= last && found.length < filter.count; next++) {
+      const mayPause = turn !== undefined && next > progress.next && bytes <= PAUSED_BYTES_MAX
+      if (mayPause && (turn.isOver() || (supplied?.progress !== undefined && next % BLOCKS_PER_TURN === 0)))
+        throw new ScanPaused({ next, last, toSkip, found, bytes } satisfies FilterProgress)
       for (const trace of tracesAt(context, next)) {
         if (found.length === filter.count || !matches(trace) || toSkip-- > 0) continue
         const { length } = JSON.stringify(trace)
@@ -261,6 +272,7 @@ function filterTraces(context: RpcContext, filter: TraceFilter): Json {
         bytes += length
         found.push(trace)
       }
+    }
   } catch (error) {
     if (!(error instanceof ForwardRequired) || error.need === undefined) throw error
     const need = { ...error.need, progress: { next, last, toSkip, found, bytes } }
@@ -289,11 +301,8 @@ function startFilter(context: RpcContext, filter: TraceFilter): FilterProgress {
     ),
   ) as [number, number]
   if (next > last) throw failed('invalidParams', 'invalid block range params')
-  if (last - next > BLOCKS_MAX)
-    throw failed(
-      'invalidParams',
-      `trace_filter is limited to ${BLOCKS_MAX} blocks after fromBlock, which defaults to 0: request a shorter range`,
-    )
+  const { traceFilterBlocksMax } = context.settings
+  if (exceeds(last - next, traceFilterBlocksMax)) throw traceRangeTooLarge(traceFilterBlocksMax)
   return { next, last, toSkip: filter.after, found: [], bytes: 0 }
 }
 

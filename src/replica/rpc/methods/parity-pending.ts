@@ -78,9 +78,9 @@ function pendingSource(context: RpcContext, client: ClientCalls): TraceSource {
     withState(_, calls, trace) {
       const replay = { block, rules, view: parentState(context, client, block, calls), pace: context.pace }
       client.speculate(() => {
-        const view = stateBeforeTransaction(replay, transactions.length)
-        if ('reason' in view) throw missingState(context)
-        trace({ view, header, rules })
+        const after = stateBeforeTransaction(replay, transactions.length)
+        if ('reason' in after) throw missingState(context)
+        trace({ view: after.view, header, rules })
       })
     },
   }

@@ -64,14 +64,14 @@ test('return data and touched accounts count towards the trace size limit', () =
   }
   assert.throws(
     () => createReplayTracer({ types: [] }, { ...parts, budget: createTraceBudget(199) }).write(ended),
-    /trace too large/,
+    /response too large/,
   )
   const { watcher } = createReplayTracer(
     { types: ['stateDiff'] },
     { ...parts, budget: createTraceBudget(1_000) },
   )
   const account = touched(1n, { before: values(0n), after: values(5n) })
-  assert.throws(() => watcher.touched?.account(account), /trace too large/)
+  assert.throws(() => watcher.touched?.account(account), /response too large/)
 })
 
 test('a stateDiff reports missing code that the call itself did not need', () => {

@@ -92,9 +92,9 @@ export function traceMethods() {
       const { blockOverrides: block = {}, stateOverrides: state = new Map(), txIndex } = config
       const number = numberOf(context, where)
       const [written, , options] = params as readonly [unknown, unknown, object?]
-      const blockState =
+      const { logsBefore, ...blockState } =
         txIndex === undefined
-          ? stateAfter(context, number, [{ ...options, call: written }])
+          ? { ...stateAfter(context, number, [{ ...options, call: written }]), logsBefore: 0 }
           : stateBeforeIndex(context, number, txIndex)
       const at = callContext(context, blockState, { state, block, isMerged: callMergeRule(block) })
       const environment = at.environment ?? environmentOf(at.header, at.rules, 'call')
@@ -104,7 +104,7 @@ export function traceMethods() {
       if (rejection !== undefined) throw failed('server', rejection.reason)
       const gas = call.gas === undefined || call.gas > at.gasMax ? at.gasMax : call.gas
       return writeTrace(context, (output) => {
-        const tracer = createTracer(config, { traced: { gas, spec, chain }, ...output })
+        const tracer = createTracer(config, { traced: { gas, spec, chain, logsBefore }, ...output })
         const { pace, start } = createDeadline(context)
         start(config.timeout)
         tracer.write(executionResultOf(runner.call(call, { ...at, pace, watcher: tracer.watcher }), context))

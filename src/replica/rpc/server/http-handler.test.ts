@@ -23,6 +23,7 @@ function edge(items: readonly ResponseItem[] = [], { batch = false, isReady = tr
         return { batch, items, block: { number: 7, hash: HASH }, verifiedNumber: 5 } satisfies RpcResponse
       },
       served: () => assert.fail('nobody asks'),
+      settings: () => assert.fail('nobody asks'),
       releaseIdleSnapshot: () => {},
     },
     log: { ...silent, error: (message, fields) => logged.push(`${message}: ${fields?.['error']}`) },

@@ -10,6 +10,7 @@ import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
 import type { SyncProgress, ReplicaStatus } from '#link/codec/link.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
+import type { RpcSettings } from '#rpc/settings.ts'
 
 /** The log index always lags by a few blocks, which is not worth reporting. */
 const INDEX_LAG_BLOCKS_MAX = 128
@@ -21,6 +22,7 @@ export interface LinkStatusDeps {
   /** Heads that were decided since the last status. */
   readonly decided: readonly HeadContext[]
   readonly clock: Pick<Clock, 'wallMs'>
+  readonly settings: RpcSettings
   /** True under memory pressure. */
   readonly isShort?: boolean
 }
@@ -32,6 +34,7 @@ export function linkStatus({
   served,
   decided,
   clock,
+  settings,
   isShort = false,
 }: LinkStatusDeps): Omit<ReplicaStatus, 'inFlight'> {
   // Read before the snapshot, so that the snapshot may be ahead of the reported position but never behind.
@@ -73,6 +76,9 @@ export function linkStatus({
         history && { what: 'history', ...history },
         indexProgress(snapshot, sharedStatus),
       ].filter((fill) => fill !== undefined),
+      settings: Object.entries({ ...settings, tip: sharedStatus.settings.suggestedTip(head.head.number) })
+        .map(([name, value]) => `${name}=${Number(value ?? 0)}`)
+        .join(' '),
       joinFrom: copied?.joinFrom || undefined,
     }
   } finally {

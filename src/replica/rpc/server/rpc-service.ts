@@ -253,7 +253,15 @@ async function openLink(
   const { served } = rpcHandler
   const isShort = (): boolean => memory?.isShort() === true
   const status: LinkServerDeps['status'] = () =>
-    linkStatus({ store, sharedStatus, served, decided: applier.decided(), clock, isShort: isShort() })
+    linkStatus({
+      store,
+      sharedStatus,
+      served,
+      decided: applier.decided(),
+      clock,
+      settings: rpcHandler.settings(),
+      isShort: isShort(),
+    })
   const handle: NonNullable<LinkServerDeps['handle']> = (body, context) => rpcHandler.handle(body, context)
   return startLinkServer(
     { address: options.link, member, secret: options.secret },

@@ -64,7 +64,7 @@ export function createWebSocketHandler(
   }
   const events = createChainEvents({ request, clock, log, metrics }, scope)
   return {
-    deps: { handle: response, events, gate, clock, random, log, metrics },
+    deps: { handle: response, settings: rpcHandler.settings, events, gate, clock, random, log, metrics },
     onHeadChange(store, moves) {
       for (const move of moves) events.addMove(move)
       const snapshot = store.snapshot()

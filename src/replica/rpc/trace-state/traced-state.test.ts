@@ -17,6 +17,7 @@ import type { SuppliedState } from '#replica/rpc/state-fetch/state-need.ts'
 import { type RpcContext, ForwardRequired } from '#replica/rpc/view/rpc-context.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { stateOfBlock, stateOfCalls } from './traced-state.ts'
+import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 
 const worldWith = (value: bigint): World =>
   createWorld({ 1: { balance: 10n ** 18n }, 2: { code: code('5 SLOAD'), storage: { 5: value } } })
@@ -51,6 +52,7 @@ function replica() {
         cache: createResultCache(0, createMeterRegistry()),
         gasMax: 0n,
         timeMaxMs: 0,
+        settings: DEFAULT_SETTINGS,
         nowMs: () => 0,
         pace: unpaced,
       })

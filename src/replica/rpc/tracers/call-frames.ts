@@ -52,7 +52,7 @@ export function watchFrames(
 ): FrameTree {
   let root: Frame | undefined
   const open: { readonly frame: Frame; readonly logsBefore: number }[] = []
-  let logs = traced.location?.logsBefore ?? 0
+  let logs = traced.logsBefore ?? 0
   const isKept = (): boolean => options.hasCalls || open.length === 1
   return {
     root: () => root,

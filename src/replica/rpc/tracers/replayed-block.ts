@@ -111,16 +111,20 @@ function decodedBlock(rlp: Uint8Array): SenderlessBlock {
 }
 
 /** Returns the state before the transaction at `txIndex` in a block, for a call traced at that point. */
-export function stateBeforeIndex(context: RpcContext, number: number, txIndex: bigint): BlockState {
+export function stateBeforeIndex(
+  context: RpcContext,
+  number: number,
+  txIndex: bigint,
+): BlockState & { readonly logsBefore: number } {
   if (number === 0) throw failed('server', 'no transaction in genesis')
   const replay = { ...replayOf(context, number), pace: createDeadline(context).pace }
   const { header, transactions } = replay.block
   const index = BigInt.asIntN(64, txIndex)
   if (index < 0n || (index > 0n && index >= transactions.length))
     throw failed('server', `transaction index ${index} out of range for block ${header.hash}`)
-  const view = stateBeforeTransaction(replay, Number(index))
-  if ('reason' in view) throw missingState(context)
-  return { view, header, rules: replay.rules }
+  const before = stateBeforeTransaction(replay, Number(index))
+  if ('reason' in before) throw missingState(context)
+  return { view: before.view, header, rules: replay.rules, logsBefore: before.logs }
 }
 
 /** Converts a call's outcome into the result that tracers receive, and throws if the call could not run. */

@@ -63,11 +63,11 @@ test("a trace that exceeds the call timeout reports the server's limit", () => {
 test('a trace fails if its call frames exceed the memory budget', () => {
   const crowded = nextBlock(world, [{ ...send(4, 0), gas: 16_000_000n }])
   for (const tracer of ['callTracer', 'flatCallTracer'])
-    assert.throws(() => trace({ tracer }, crowded), /trace too large/)
+    assert.throws(() => trace({ tracer }, crowded), /response too large/)
 })
 
 test('an oversized trace fails with its limit instead of being truncated', () => {
   const budget = createTraceBudget(100)
   budget.reserve(100)
-  assert.throws(() => budget.reserve(1), /trace too large: more than 100 bytes/)
+  assert.throws(() => budget.reserve(1), /too large: the trace has more than 100 bytes/)
 })

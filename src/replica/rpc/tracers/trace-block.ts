@@ -59,7 +59,7 @@ export function traceTransactions(
       else
         around(i, () => {
           const { hash, gasLimit: gas } = transactions[i] as Transaction
-          const traced = { gas, spec, chain, location: { header, hash, index: i, logsBefore } }
+          const traced = { gas, spec, chain, logsBefore, location: { header, hash, index: i } }
           const tracer = create({ traced, budget, out })
           start(timeout)
           tracer.write(run(tracer.watcher))

@@ -16,9 +16,9 @@ export interface TracedTransaction extends EvmVersion {
     readonly header: Header
     readonly hash: Uint8Array
     readonly index: number
-    /** The number of logs that the block's earlier transactions emitted. */
-    readonly logsBefore: number
   }
+  /** The number of logs that the block's earlier transactions emitted. Default: 0. */
+  readonly logsBefore?: number
 }
 
 /** The result of executing the transaction. */

@@ -29,6 +29,7 @@ import type { ResultCache } from './result-cache.ts'
 import type { Paging } from './result-page.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import type { ForwardReason } from '#rpc/forward-reasons.ts'
+import type { RpcSettings } from '#rpc/settings.ts'
 
 const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
 /** History seeks per key allowed on an RPC thread. `finalized` on a 200 ms chain needs about 400. */
@@ -126,6 +127,30 @@ export class OffloadRequired extends Error {
   override name = 'OffloadRequired'
 }
 
+/**
+ * Thrown by a scan over many blocks at the end of its turn. The call queues again and resumes from `progress`, so
+ * only the request's deadline limits it, and it cannot keep other callers from the compute worker.
+ */
+export class ScanPaused extends Error {
+  override name = 'ScanPaused'
+  /** Plain data that can cross threads. */
+  readonly progress: object
+
+  constructor(progress: object) {
+    super('the scan has used up its turn')
+    this.progress = progress
+  }
+}
+
+/** Largest partial result that waits in the queue. A scan with more must finish within the EVM timeout. */
+export const PAUSED_BYTES_MAX = 4 * 1024 * 1024
+
+export interface Turn {
+  /** The progress with which the call's previous turn ended. */
+  readonly resumed: object | undefined
+  isOver(): boolean
+}
+
 /** Thrown by `pace` when the call has timed out or its caller has disconnected. */
 export class DeadlineExceeded extends Error {
   override name = 'DeadlineExceeded'
@@ -183,6 +208,11 @@ export interface RpcContext {
   readonly spools?: Spools | undefined
   readonly client?: CallerKey
   readonly cache: ResultCache
+  readonly settings: RpcSettings
+  /** Returns the priority fee that the execution clients suggested at a block, if masters announce it. */
+  readonly clientTip?: ((number: number) => number | undefined) | undefined
+  /** Present on a compute worker, where a long scan takes turns with other calls. */
+  readonly turn?: Turn | undefined
   /** Gas cap and timeout of one call. */
   readonly gasMax: bigint
   readonly timeMaxMs: number
@@ -244,8 +274,10 @@ function requireStored(context: RpcContext, number: number): number {
 
 function inBranch(context: RpcContext, { snapshot, head }: Branch): RpcContext {
   const { config, cache, gasMax, timeMaxMs, nowMs, pace, announcedNumber, missed, supplied } = context
-  const { paging, spools, client, offloadNow } = context
+  const { paging, spools, client, offloadNow, settings, clientTip } = context
   return {
+    settings,
+    clientTip,
     snapshot,
     head: { ...context.head, head },
     announcedNumber,

@@ -6,11 +6,11 @@
 import { release } from '#lib/bytes.ts'
 import { EncodedResult } from '#rpc/response.ts'
 import { JsonBytes } from '#rpc/encode/json-bytes.ts'
-import { failed } from '#rpc/errors.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { RpcContext } from './rpc-context.ts'
 import { ResultPage } from './result-page.ts'
 import { retryFailure } from '#rpc/retry-reasons.ts'
+import { traceTooLarge } from '#rpc/size-errors.ts'
 
 const HELD_BYTES_MAX = replicaRpcLimits.traceBytesMax.value
 const STEPS_BYTES_MAX = replicaRpcLimits.traceStepsBytesMax.value
@@ -87,10 +87,7 @@ export function createTraceBudget(bytesMax: number = HELD_BYTES_MAX): TraceBudge
   const take = (bytes: number): void => {
     taken += bytes
     if (taken <= bytesMax) return
-    throw failed(
-      'tooLarge',
-      `trace too large: more than ${bytesMax} bytes. Trace a single transaction, or leave out memory, stack or subcalls`,
-    )
+    throw traceTooLarge(bytesMax)
   }
   return { reserve: take, recordOutput: take, endTransaction() {} }
 }

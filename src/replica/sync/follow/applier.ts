@@ -45,6 +45,7 @@ import { Compactor } from './compaction.ts'
 import { UnappliedFrames } from '#replica/sync/side-chain/unapplied-frames.ts'
 import { sideBlocksRetainedAbove } from '#feed/fork-choice/tree.ts'
 import type { ForkTracker } from '#replica/sync/commit/fork-schedule.ts'
+import type { AnnouncedSettings } from '#replica/sync/commit/announced-settings.ts'
 
 /** Maximum number of blocks in one transaction. */
 const BLOCKS_PER_COMMIT_MAX = 64
@@ -65,6 +66,7 @@ export interface ApplierOptions extends CommitWriterOptions {
 
 export interface ApplierDeps extends Omit<CommitWriterDeps, 'frames'> {
   readonly forks?: ForkTracker | undefined
+  readonly settings?: AnnouncedSettings | undefined
   /**
    * Notifies the RPC threads of a change, with the heads decided since the last call and the moves that led
    * to them. A move is reported only once it is committed.
@@ -224,6 +226,7 @@ export class Applier {
     const { body, ...envelope } = decodeRecord(bytes)
     if (body.kind === 'heartbeat')
       this.#deps.forks?.onHeartbeat(envelope.producer, body, (change) => this.tryCommit(change))
+    this.#deps.settings?.onRecord({ producer: envelope.producer, body })
     const effects = this.#stepMachine(position, { ...envelope, body })
     for (const effect of effects)
       if (effect.kind === 'rebased')

@@ -24,6 +24,7 @@ import type { StartReader } from '#replica/sync/read-ahead/prepared-frame.ts'
 import { joinTrimmedFeed, matchFeed, prepareStore } from './starting-point.ts'
 import { describeDispute } from '#feed/fork-choice/disputes/disputes.ts'
 import { createForkTracker, type ForkTracker } from '#replica/sync/commit/fork-schedule.ts'
+import { AnnouncedSettings } from '#replica/sync/commit/announced-settings.ts'
 
 const RECONNECT_MS_MIN = 100
 const RECONNECT_MS_MAX = 5_000
@@ -77,6 +78,7 @@ export async function followFeed(
     changed: sharedStatus.setConditions, // gateways receive them with the next status
   })
   const deps: FollowContext = { ...baseDeps, conditions }
+  const settings = new AnnouncedSettings(sharedStatus.settings, deps.log)
   let current: RecordLog | undefined
   let applier: Applier | undefined
   let forks: ForkTracker | undefined
@@ -120,7 +122,8 @@ export async function followFeed(
         )
         forks.updateConditions()
         conditions.set('replica/no-masters', deps.hasNoStateSource === true && store.hasPartialState())
-        applier = new Applier(options, { ...deps, moved, forks }, start)
+        await settings.recall(feed, start.position, signal)
+        applier = new Applier(options, { ...deps, moved, forks, settings }, start)
         sharedStatus.setSequence(start.sequence)
         deps.onApplier?.(applier)
       } else await matchFeed(store, genesis, current)

@@ -22,6 +22,7 @@ import { prepareStore } from '#replica/sync/follow/starting-point.ts'
 import { address, damaged, Feed, headAt, partsOf, stored, word } from '#replica/sync/testing/feed.ts'
 import { allRows, plansOf, publishHistory } from '#replica/sync/testing/history.ts'
 import { comparable, dumpTables } from '#store/testing/dump.ts'
+import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 
 const options: ApplierOptions = {
   horizon: { kind: 'blocks', blocks: 128 },
@@ -194,6 +195,7 @@ test('gateways see the replica as unavailable, at its old head, until the last t
     inspect(snapshot) {
       const store = { snapshot: () => ({ ...snapshot, release: () => {} }) }
       const { phase, head } = linkStatus({
+        settings: DEFAULT_SETTINGS,
         store,
         sharedStatus,
         served,

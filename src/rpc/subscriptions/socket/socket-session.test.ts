@@ -18,6 +18,7 @@ import { createEventMetrics } from '#rpc/subscriptions/metrics.ts'
 import { WINDOW_INITIAL } from './inbox.ts'
 import { sessionDeps, SocketSession } from './socket-session.ts'
 import { createTestSocket, UPGRADE } from '#rpc/subscriptions/testing/test-socket.ts'
+import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 
 const block = (number: number): BlockRef => ({
   number,
@@ -57,7 +58,16 @@ function rig({ response = echo, callerRequestsMax = 10_000, extraData = '0x' } =
     { callerRequestsMax, bodyBytesMax: 1_000, requestTimeMaxMs: 30_000 },
     { clock, isShort: () => false, onWait() {} },
   )
-  const deps = { handle: response, events, gate, clock, random: createPrng('ids'), log: silent, metrics }
+  const deps = {
+    settings: () => DEFAULT_SETTINGS,
+    handle: response,
+    events,
+    gate,
+    clock,
+    random: createPrng('ids'),
+    log: silent,
+    metrics,
+  }
   const shared = sessionDeps(deps)
   let ended = 0
   const open = () => {

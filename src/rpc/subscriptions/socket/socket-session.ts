@@ -33,6 +33,7 @@ import type { PendingEvents } from '#rpc/subscriptions/pending-events.ts'
 import { Inbox } from './inbox.ts'
 import { runMessage } from './message-order.ts'
 import { SocketSubscriptions } from './socket-subscriptions.ts'
+import type { RpcSettings } from '#rpc/settings.ts'
 
 /** The buffered starts of long responses, across all WebSockets; above it they are streamed without a buffer. */
 const BUFFERED_BYTES_MAX = 128 * 1024 * 1024
@@ -56,6 +57,7 @@ const CLOSE_FRAMES = {
 
 export interface SocketDeps {
   readonly handle: BodyHandler
+  readonly settings: () => Pick<RpcSettings, 'batchRequestLimit' | 'logQueryLimit'>
   /** Rewrites each message before it is read. */
   readonly rewrite?: ((body: Uint8Array) => Uint8Array) | undefined
   /**
@@ -171,7 +173,7 @@ export class SocketSession {
     try {
       this.#confirm()
       const bytes = this.#deps.rewrite?.(message) ?? message
-      const body = readBody(bytes)
+      const body = readBody(bytes, this.#deps.settings().batchRequestLimit)
       if (body.kind === 'rejected') {
         this.#send([body.json])
         if (body.json === PARSE_ERROR) this.#close('malformed')

@@ -33,6 +33,7 @@ import {
   type TraceReader,
 } from '#rpc/subscriptions/trace/trace-chain.ts'
 import { retryFailure } from '#rpc/retry-reasons.ts'
+import type { RpcSettings } from '#rpc/settings.ts'
 
 /** Notifications held until eth_subscribe has responded; above it, further events wait in their queue. */
 export const HELD_BYTES_MAX = 1024 * 1024
@@ -62,6 +63,7 @@ interface SubscriptionResult {
 type SocketConsumer = Consumer & { notify(result: Uint8Array): Backpressure }
 
 export interface SocketSubscriptionsDeps {
+  readonly settings: () => Pick<RpcSettings, 'logQueryLimit'>
   readonly events: ChainEvents
   readonly pending?: PendingEvents | undefined
   readonly watchSyncStatus?: WatchSyncStatus | undefined
@@ -122,7 +124,7 @@ export class SocketSubscriptions {
   async #subscribe({ method, params: given, requestText }: Call): Promise<SubscriptionResult> {
     const { pending, canStart, gate, random, events } = this.#deps
     const { params, cursor } = splitCursorOption(given)
-    const request = decodeSubscribe(method, params)
+    const request = decodeSubscribe(method, params, this.#deps.settings().logQueryLimit)
     const resumeAfter = typeof cursor === 'string' ? cursorParam(cursor, 1) : undefined
     if (request.kind === 'newPendingTransactions' && pending === undefined)
       throw failed(

@@ -385,6 +385,13 @@ export declare type HeadEvent = Message<"drover.feed.v1.HeadEvent"> & {
    * @generated from field: string client_id = 6;
    */
   clientId: string;
+
+  /**
+   * The priority fee that the execution client suggests at this head, in wei per gas. No decision depends on it.
+   *
+   * @generated from field: optional uint64 suggested_tip = 7;
+   */
+  suggestedTip?: bigint | undefined;
 };
 
 /**
@@ -472,6 +479,18 @@ export declare type Heartbeat = Message<"drover.feed.v1.Heartbeat"> & {
    * @generated from field: optional uint64 read_position = 8;
    */
   readPosition?: bigint | undefined;
+
+  /**
+   * As in HeadEvent.
+   *
+   * @generated from field: optional uint64 suggested_tip = 9;
+   */
+  suggestedTip?: bigint | undefined;
+
+  /**
+   * @generated from field: drover.feed.v1.ClientSettings settings = 10;
+   */
+  settings?: ClientSettings | undefined;
 };
 
 /**
@@ -479,6 +498,54 @@ export declare type Heartbeat = Message<"drover.feed.v1.Heartbeat"> & {
  * Use `create(HeartbeatSchema)` to create a new message.
  */
 export declare const HeartbeatSchema: GenMessage<Heartbeat>;
+
+/**
+ * The JSON-RPC settings of an execution client. A limit of 0 means none, and a setting that is not known is unset.
+ *
+ * @generated from message drover.feed.v1.ClientSettings
+ */
+export declare type ClientSettings = Message<"drover.feed.v1.ClientSettings"> & {
+  /**
+   * The gas of a call.
+   *
+   * @generated from field: optional uint64 gas_cap = 1;
+   */
+  gasCap?: bigint | undefined;
+
+  /**
+   * The addresses of a log filter, and its alternatives for one topic.
+   *
+   * @generated from field: optional uint64 log_query_limit = 2;
+   */
+  logQueryLimit?: bigint | undefined;
+
+  /**
+   * The distance from the first to the last block of a log query.
+   *
+   * @generated from field: optional uint64 log_range_limit = 3;
+   */
+  logRangeLimit?: bigint | undefined;
+
+  /**
+   * The calls of a batch.
+   *
+   * @generated from field: optional uint64 batch_request_limit = 4;
+   */
+  batchRequestLimit?: bigint | undefined;
+
+  /**
+   * The lowest priority fee that the transaction pool accepts, in wei per gas.
+   *
+   * @generated from field: optional uint64 min_priority_fee = 5;
+   */
+  minPriorityFee?: bigint | undefined;
+};
+
+/**
+ * Describes the message drover.feed.v1.ClientSettings.
+ * Use `create(ClientSettingsSchema)` to create a new message.
+ */
+export declare const ClientSettingsSchema: GenMessage<ClientSettings>;
 
 /**
  * @generated from message drover.feed.v1.ScheduledFork

@@ -1,0 +1,43 @@
+/**
+ * The settings of an execution client that its callers can observe. A master learns them, and announces them on the
+ * feed so that replicas and gateways respond as that client does (docs/attach.md).
+ */
+
+/**
+ * - `gasCap`: the gas of a call (geth's `--rpc.gascap`).
+ * - `logQueryLimit`: the addresses of a log filter, and its alternatives for one topic (`--rpc.logquerylimit`).
+ * - `logRangeLimit`: `toBlock - fromBlock` of a log query (`--rpc.rangelimit`).
+ * - `batchRequestLimit`: the calls of a batch (`--rpc.batch-request-limit`).
+ * - `minPriorityFee`: the lowest tip that the pool accepts, in wei per gas (`--txpool.pricelimit`).
+ */
+export const CLIENT_SETTINGS = [
+  'gasCap',
+  'logQueryLimit',
+  'logRangeLimit',
+  'batchRequestLimit',
+  'minPriorityFee',
+] as const
+
+/** Safe integers. As in geth's flags, 0 means no limit. A setting that could not be learned is absent. */
+export type ClientSettings = Readonly<Partial<Record<(typeof CLIENT_SETTINGS)[number], number>>>
+
+/** Returns the lowest of some limits, of which 0 means none, or undefined if there are no limits to compare. */
+export function lowestLimit(limits: readonly number[]): number | undefined {
+  const real = limits.filter((limit) => limit > 0)
+  return real.length > 0 ? Math.min(...real) : limits[0]
+}
+
+/** Returns whether a count is above a limit, of which 0 means none. */
+export function exceeds(count: number, limit: number): boolean {
+  return limit > 0 && count > limit
+}
+
+/** Combines the settings of several clients into those that all of them accept. */
+export function strictestSettings(clients: readonly ClientSettings[]): ClientSettings {
+  const entries = CLIENT_SETTINGS.flatMap((name) => {
+    const known = clients.flatMap((client) => client[name] ?? [])
+    if (known.length === 0) return []
+    return [[name, name === 'minPriorityFee' ? Math.max(...known) : lowestLimit(known)]]
+  })
+  return Object.fromEntries(entries)
+}

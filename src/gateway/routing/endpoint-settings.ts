@@ -1,0 +1,43 @@
+/**
+ * The limits that a gateway enforces itself, because it splits batches, runs subscriptions and forwards calls. They
+ * are the strictest that any ready replica reports, and stay in effect while no replica is connected.
+ */
+import { lowestLimit } from '#chain/client-settings.ts'
+import type { Link, Status } from '#link/client.ts'
+import { DEFAULT_SETTINGS, type RpcSettings } from '#rpc/settings.ts'
+
+const ENFORCED = ['batchRequestLimit', 'logQueryLimit', 'logsMax'] as const
+export type GatewayEnforced = Pick<RpcSettings, (typeof ENFORCED)[number]>
+
+export class EndpointSettings {
+  /** The text that each replica last reported, by link address. */
+  readonly #reported = new Map<string, string>()
+  #settings: GatewayEnforced = DEFAULT_SETTINGS
+
+  readonly now = (): GatewayEnforced => this.#settings
+
+  onStatus({ address }: Link, status: Status): void {
+    if (status.kind !== 'status' || status.phase !== 'ready' || status.settings === undefined) return
+    if (this.#reported.get(address) === status.settings) return
+    this.#reported.set(address, status.settings)
+    this.#combine()
+  }
+
+  lost({ address }: Link): void {
+    if (this.#reported.delete(address)) this.#combine()
+  }
+
+  #combine(): void {
+    const all = [...this.#reported.values()].map((text) => new Map(text.split(' ').map(toEntry)))
+    const entries = ENFORCED.map((name) => {
+      const limits = all.flatMap((one) => one.get(name) ?? []).filter(Number.isSafeInteger)
+      return [name, lowestLimit(limits) ?? this.#settings[name]]
+    })
+    this.#settings = Object.fromEntries(entries)
+  }
+}
+
+function toEntry(pair: string): [string, number] {
+  const [name = '', value] = pair.split('=')
+  return [name, Number(value)]
+}

@@ -1,0 +1,121 @@
+/**
+ * Learns an execution client's JSON-RPC settings from how it responds. No probe changes anything, searches a block
+ * or runs more than a few EVM instructions. On geth's default flags they take six calls, and a raised limit takes
+ * about 15 more.
+ */
+import type { ClientSettings } from '#chain/client-settings.ts'
+import type { RpcOutcome } from '#master/client/calls.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+
+/** geth's default for the addresses of a filter and the calls of a batch. */
+const DEFAULT_COUNT = 1_000
+/** A client that accepts more than this many counts as unlimited. The request then has less than 1 MB. */
+const COUNT_MAX = 20_000
+/** An address to which no key is known. */
+const NOBODY = '0x00000000000000000000000000000000d20fe2d2'
+const NO_BLOCK = `0x${'00'.repeat(32)}`
+/** Code that returns the result of GAS, and the gas that a call has spent by then. */
+const RETURN_GAS = { code: '0x5a60005260206000f3', spent: 21_002n }
+
+/**
+ * Probes the settings one after the other, and passes each result to `onFound`, so that a failure keeps the earlier
+ * ones. A setting that the client does not reveal is reported as undefined.
+ *
+ * @throws the errors of ExecutionClient.request
+ */
+export async function probeSettings(
+  client: ExecutionClient,
+  onFound: (name: keyof ClientSettings, value: number | undefined) => void,
+): Promise<void> {
+  onFound('gasCap', await probeGasCap(client))
+  onFound('logRangeLimit', await probeRangeLimit(client))
+  const unknownBlock = messageOf(await queryAddresses(client, 1))
+  const acceptsAddresses = async (count: number): Promise<boolean | undefined> => {
+    const message = messageOf(await queryAddresses(client, count))
+    return /topics per search position/.test(message) ? false : message === unknownBlock || undefined
+  }
+  // Without an error that names the block, the client may be refusing the method itself.
+  const isSearching = /^unknown block|block not found|header.* not found/i.test(unknownBlock)
+  onFound('logQueryLimit', isSearching ? await findLimit(acceptsAddresses) : undefined)
+  // Other clients reject a batch without naming a call, which a socket cannot match to its request.
+  const isLikeGeth = unknownBlock === 'unknown block'
+  onFound('batchRequestLimit', isLikeGeth ? await findLimit((n) => acceptsBatch(client, n)) : undefined)
+}
+
+/**
+ * Fetches the priority fee that the client suggests at its head, in wei per gas.
+ *
+ * @returns undefined if the client suggests none
+ * @throws the errors of ExecutionClient.request
+ */
+export async function fetchSuggestedTip(client: ExecutionClient): Promise<number | undefined> {
+  const tip = quantityOf(await client.request('eth_maxPriorityFeePerGas', []))
+  return tip !== undefined && tip <= Number.MAX_SAFE_INTEGER ? Number(tip) : undefined
+}
+
+/** geth states the cap when it rejects a call. Other clients run a call that returns its gas. */
+async function probeGasCap(client: ExecutionClient): Promise<number | undefined> {
+  const unfunded = { from: NOBODY, to: NOBODY, value: `0x${'f'.repeat(32)}` }
+  const rejection = messageOf(await client.request('eth_call', [unfunded, 'latest']))
+  const stated = /\(supplied gas (\d{1,20})\)$/.exec(rejection)?.[1]
+  if (stated !== undefined) return toLimit(BigInt(stated))
+  const overrides = { [NOBODY]: { code: RETURN_GAS.code } }
+  const left = quantityOf(await client.request('eth_call', [{ to: NOBODY }, 'latest', overrides]))
+  if (left === undefined) return undefined
+  const cap = toLimit(left + RETURN_GAS.spent)
+  // An odd number means that the chain has other intrinsic costs, or that a transaction's cap was applied.
+  return cap % 1_000 === 0 ? cap : undefined
+}
+
+function toLimit(value: bigint): number {
+  return value > Number.MAX_SAFE_INTEGER ? 0 : Number(value)
+}
+
+/** geth checks the length of a range before it notices that the range lies far above its head. */
+async function probeRangeLimit(client: ExecutionClient): Promise<number | undefined> {
+  const range = { fromBlock: '0x10000000000', toBlock: '0x20000000000', address: NOBODY }
+  const message = messageOf(await client.request('eth_getLogs', [range]))
+  const stated = /^exceed maximum block range:? (\d{1,15})$/.exec(message)?.[1]
+  return stated === undefined ? undefined : Number(stated)
+}
+
+/** Clients count the addresses of a filter before they look for its block. */
+function queryAddresses(client: ExecutionClient, count: number): Promise<RpcOutcome> {
+  return client.request('eth_getLogs', [{ blockHash: NO_BLOCK, address: Array(count).fill(NOBODY) }])
+}
+
+async function acceptsBatch(client: ExecutionClient, count: number): Promise<boolean | undefined> {
+  const outcome = await client.requestBatch?.('eth_chainId', count)
+  if (outcome === undefined) return undefined
+  return 'result' in outcome || (outcome.error.message === 'batch too large' ? false : undefined)
+}
+
+/**
+ * Finds the highest count that the client accepts, trying geth's default first.
+ *
+ * @param accepts resolves to undefined if the response says nothing about the limit
+ * @returns 0 if there is no limit, and undefined if a response was inconclusive
+ */
+async function findLimit(
+  accepts: (count: number) => Promise<boolean | undefined>,
+): Promise<number | undefined> {
+  const guesses = [DEFAULT_COUNT + 1, DEFAULT_COUNT, COUNT_MAX + 1]
+  let [accepted, rejected] = [1, COUNT_MAX + 2]
+  while (rejected - accepted > 1) {
+    const count = guesses.find((n) => n > accepted && n < rejected) ?? Math.floor((accepted + rejected) / 2)
+    const isAccepted = await accepts(count)
+    if (isAccepted === undefined) return undefined
+    if (isAccepted) accepted = count
+    else rejected = count
+  }
+  return accepted > COUNT_MAX ? 0 : accepted
+}
+
+function quantityOf(outcome: RpcOutcome): bigint | undefined {
+  const result = 'result' in outcome ? outcome.result : undefined
+  return typeof result === 'string' && /^0x[\da-f]{1,64}$/i.test(result) ? BigInt(result) : undefined
+}
+
+function messageOf(outcome: RpcOutcome): string {
+  return 'error' in outcome ? String(outcome.error.message) : ''
+}

@@ -1,0 +1,127 @@
+/**
+ * Keeps what a master knows of its execution client's settings current, for its heartbeats. The client is probed
+ * after each reconnect, because it may have been restarted with other flags, and every ten minutes. Its suggested
+ * priority fee is fetched once for each head, while the master executes that block.
+ *
+ * The pool's minimum fee is not probed, because that would take a transaction. It is read from the first
+ * rejection that states it, and matters only for a client that suggests less than it accepts.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { ClientSettings } from '#chain/client-settings.ts'
+import { Backoff } from '#lib/backoff.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { retryingClient } from '#master/client/retrying-client.ts'
+import { createNotify } from '#master/notify.ts'
+import { fetchSuggestedTip, probeSettings } from './probe-settings.ts'
+
+const CHECK_INTERVAL_MS = 500
+const ROUTINE_MS = 600_000
+/** Delays after failed probes. A reconnect does not shorten them, because the probe may have caused it. */
+const RETRY = { minMs: 2_000, maxMs: ROUTINE_MS }
+/** Suggestions that are kept for heads whose events may not have been published yet. */
+const TIPS_MAX = 16
+/** How geth and reth reject a transaction whose priority fee is below their minimum. */
+const BELOW_MINIMUM =
+  /^transaction (?:gas price below minimum: gas tip cap \d+, minimum needed|priority fee below minimum required priority fee) (\d{1,15})$/
+
+/** Holds the settings and recent fee suggestions of one execution client. */
+export class SettingsTracker {
+  readonly #client: ExecutionClient
+  readonly #deps: { readonly clock: Clock; readonly log: Logger }
+  readonly #retry = new Backoff(RETRY)
+  readonly #headChanged = createNotify()
+  /** By block hash, oldest first. */
+  readonly #tips = new Map<string, number>()
+  #lastTip: number | undefined
+  #head: BlockRef | undefined
+  #settings: ClientSettings = {}
+  /** The connection that was last probed to the end. */
+  #connection: number | undefined
+  #hasFailed = false
+  #dueMs = 0
+
+  constructor(client: ExecutionClient, deps: { readonly clock: Clock; readonly log: Logger }) {
+    this.#client = retryingClient(client, deps.clock)
+    this.#deps = deps
+  }
+
+  now(): ClientSettings {
+    return this.#settings
+  }
+
+  /** Returns the fee that the client suggested at a block, or else its latest suggestion. */
+  suggestedTip({ hash }: BlockRef): number | undefined {
+    return this.#tips.get(hash) ?? this.#lastTip
+  }
+
+  /** Schedules a request for the fee that the client suggests at its new head. */
+  onHead(head: BlockRef): void {
+    if (head.hash === this.#head?.hash) return
+    this.#head = head
+    if (this.#lastTip !== undefined) this.#headChanged.notify()
+  }
+
+  /** Learns the pool's minimum fee if the client's rejection of a transaction states it. */
+  onRejection(message: string): void {
+    const minimum = BELOW_MINIMUM.exec(message)?.[1]
+    if (minimum !== undefined) this.#set('minPriorityFee', Number(minimum))
+  }
+
+  /** Probes the client. A failure keeps what is known, and schedules another attempt. */
+  async probe(): Promise<void> {
+    const { clock, log } = this.#deps
+    const connection = this.#client.connection?.().id
+    const before = JSON.stringify(this.#settings)
+    try {
+      if (connection !== this.#connection) this.#set('minPriorityFee', undefined)
+      this.#keepTip(this.#head, await fetchSuggestedTip(this.#client))
+      await probeSettings(this.#client, (name, value) => this.#set(name, value))
+      this.#connection = connection
+      this.#hasFailed = false
+      this.#retry.reset()
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      this.#hasFailed = true
+      log.debug('cannot probe settings of execution client', { reason: messageOf(error) })
+    }
+    this.#dueMs = clock.nowMs() + (this.#hasFailed ? this.#retry.nextMs() : ROUTINE_MS)
+    if (JSON.stringify(this.#settings) !== before)
+      log.info('learned settings of execution client', { ...this.#settings })
+  }
+
+  /** Probes the client whenever that is due, until the signal is aborted. */
+  async followSettings(signal: AbortSignal): Promise<void> {
+    const { clock } = this.#deps
+    while (!signal.aborted) {
+      await clock.sleep(CHECK_INTERVAL_MS, signal)
+      const isReconnected = !this.#hasFailed && this.#client.connection?.().id !== this.#connection
+      if (this.#client.connected() && (isReconnected || clock.nowMs() >= this.#dueMs)) await this.probe()
+    }
+  }
+
+  /** Fetches the suggestion for each new head, until the signal is aborted. */
+  async followTips(signal: AbortSignal): Promise<void> {
+    for (await this.#headChanged.wait(signal); !signal.aborted; await this.#headChanged.wait(signal))
+      try {
+        this.#keepTip(this.#head, (await fetchSuggestedTip(this.#client)) ?? this.#lastTip)
+      } catch (error) {
+        if (!(error instanceof Fault)) throw error
+        this.#deps.log.debug('cannot fetch suggested fee', { reason: messageOf(error) })
+      }
+  }
+
+  #keepTip(head: BlockRef | undefined, tip: number | undefined): void {
+    this.#lastTip = tip
+    if (tip === undefined) this.#tips.clear()
+    else if (head !== undefined) this.#tips.set(head.hash, tip)
+    if (this.#tips.size > TIPS_MAX) this.#tips.delete(this.#tips.keys().next().value as string)
+  }
+
+  #set(name: keyof ClientSettings, value: number | undefined): void {
+    const entries = Object.entries({ ...this.#settings, [name]: value })
+    this.#settings = Object.fromEntries(entries.filter(([, one]) => one !== undefined))
+  }
+}

@@ -1,0 +1,21 @@
+/** Gives an RPC or compute thread the settings in effect, which change when a master announces other ones. */
+import { gasMaxOf, resolveSettings, type SettingsOptions } from '#rpc/settings.ts'
+import type { SharedSettings } from '#store/progress/shared-settings.ts'
+import type { RpcContext } from './rpc-context.ts'
+
+export type CurrentSettings = () => Pick<RpcContext, 'settings' | 'gasMax' | 'clientTip'>
+
+/** Returns a function that reads the settings. It is cheap enough to call for each request. */
+export function currentSettings(options: SettingsOptions, shared: SharedSettings): CurrentSettings {
+  const clientTip = (number: number): number | undefined => shared.suggestedTip(number)
+  let revision: number | undefined
+  let current: ReturnType<CurrentSettings>
+  return () => {
+    if (revision !== shared.revision()) {
+      revision = shared.revision()
+      const settings = resolveSettings(options, shared.learned())
+      current = { settings, gasMax: gasMaxOf(settings), clientTip }
+    }
+    return current
+  }
+}

@@ -1,0 +1,53 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { ClientSettings } from '#chain/client-settings.ts'
+import { silent } from '#io/logger.ts'
+import { resolveSettings } from '#rpc/settings.ts'
+import { SHARED_SETTINGS_BYTES, SharedSettings } from '#store/progress/shared-settings.ts'
+import { AnnouncedSettings } from './announced-settings.ts'
+import { MISSED_HEARTBEATS_MAX } from './fork-schedule.ts'
+
+function replica() {
+  const shared = new SharedSettings(new SharedArrayBuffer(SHARED_SETTINGS_BYTES), 0)
+  const announced = new AnnouncedSettings(shared, silent)
+  const heartbeat = (
+    producer: string,
+    number: number,
+    more: { settings?: ClientSettings; suggestedTip?: number },
+  ) => {
+    const head = { number, hash: `0x${number}` as BlockHash }
+    const client = { id: producer, version: '' }
+    announced.onRecord({ producer, body: { kind: 'heartbeat', phase: 'serving', head, client, ...more } })
+  }
+  return { shared, heartbeat, settings: (options = {}) => resolveSettings(options, shared.learned()) }
+}
+
+test('the strictest settings of all clients apply, until the master of the stricter one has long been silent', () => {
+  const { heartbeat, settings } = replica()
+  const generous = { gasCap: 0, logQueryLimit: 5_000, minPriorityFee: 7 }
+  heartbeat('m1', 1, { settings: generous })
+  heartbeat('m2', 1, { settings: { gasCap: 100_000, logQueryLimit: 0, minPriorityFee: 3 } })
+  const shown = (options = {}) => {
+    const { callGasMax, isGasCapLowered, logQueryLimit, minPriorityFee } = settings(options)
+    return [callGasMax, isGasCapLowered, logQueryLimit, minPriorityFee]
+  }
+  assert.deepEqual(shown(), [100_000, true, 5_000, 7])
+  for (let i = 0; i <= MISSED_HEARTBEATS_MAX; i++) heartbeat('m1', 1, { settings: generous })
+  assert.deepEqual(shown(), [0, false, 5_000, 7])
+  assert.deepEqual(shown({ callGasMax: 9, logQueryLimit: 0 }), [9, true, 0, 7])
+})
+
+test("each head keeps the highest fee that was suggested for it, and another block gets its neighbour's", () => {
+  const { shared, heartbeat } = replica()
+  heartbeat('m1', 100, { suggestedTip: 5 })
+  heartbeat('m2', 100, { suggestedTip: 8 })
+  heartbeat('m1', 102, { suggestedTip: 0 })
+  heartbeat('syncing', 102 - 64, { suggestedTip: 1 })
+  assert.deepEqual(
+    [99, 100, 101, 102, 103].map((number) => shared.suggestedTip(number)),
+    [8, 8, 8, 0, 0],
+  )
+  for (const master of ['m1', 'm2', 'syncing']) heartbeat(master, 103, {})
+  assert.equal(shared.suggestedTip(103), undefined)
+})

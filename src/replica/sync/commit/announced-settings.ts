@@ -1,0 +1,85 @@
+/**
+ * Tracks the client settings and fee suggestions that masters announce on the feed, and shares them with the RPC
+ * threads. If clients differ, the lowest limits and the highest fee apply, because every client accepts those.
+ * Nothing expires while the feed is silent, so the settings outlast an outage of all masters.
+ */
+import { type ClientSettings, strictestSettings } from '#chain/client-settings.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Logger } from '#io/logger.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
+import type { FeedRecord } from '#feed/records/records.ts'
+import type { SharedSettings } from '#store/progress/shared-settings.ts'
+import { readRange } from '#replica/sync/read-ahead/read-range.ts'
+import { MISSED_HEARTBEATS_MAX } from './fork-schedule.ts'
+
+/** Records that a starting replica reads again. They include a heartbeat unless the master was catching up. */
+const RECALLED_RECORDS = 32
+
+interface Master {
+  settings: ClientSettings
+  /** Its latest suggestion, and the hash of the block that it is for. */
+  suggestion: { readonly hash: string; readonly tip: number } | undefined
+  /** The count of all heartbeats at its last record. */
+  seenAt: number
+}
+
+export class AnnouncedSettings {
+  readonly #shared: SharedSettings
+  readonly #log: Logger
+  readonly #masters = new Map<string, Master>()
+  #heartbeats = 0
+  /** The distinct settings that were last shared, as JSON. */
+  #sharedText = ''
+
+  constructor(shared: SharedSettings, log: Logger) {
+    this.#shared = shared
+    this.#log = log
+  }
+
+  /** Reads the announcements just before a feed position, which a restart or a catch-up has skipped. */
+  async recall(feed: RecordLog, position: number, signal: AbortSignal): Promise<void> {
+    const from = Math.max((await feed.bounds()).first, position - RECALLED_RECORDS)
+    try {
+      for await (const records of readRange(feed, from, position, signal))
+        for (const { bytes } of records) this.onRecord(decodeRecord(bytes))
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      // The next heartbeat has the settings too, and the applier reports a feed that it cannot read.
+      this.#log.debug('cannot read recent settings from the feed', { code: error.code })
+    }
+  }
+
+  onRecord({ producer, body }: Pick<FeedRecord, 'producer' | 'body'>): void {
+    if (body.kind !== 'heartbeat' && body.kind !== 'headEvent') return
+    const master = this.#masters.get(producer) ?? { settings: {}, suggestion: undefined, seenAt: 0 }
+    const { head, suggestedTip: tip } = body
+    this.#masters.set(producer, master)
+    master.seenAt = this.#heartbeats
+    master.suggestion = tip === undefined ? undefined : { hash: head.hash, tip }
+    if (body.kind === 'heartbeat') this.#onHeartbeat(master, body.settings ?? {})
+    const suggestions = [...this.#masters.values()].flatMap(({ suggestion }) => suggestion ?? [])
+    const tips = suggestions.flatMap((one) => (one.hash === head.hash ? one.tip : []))
+    if (tips.length > 0) this.#shared.setSuggestedTip(head.number, Math.max(...tips))
+    else if (suggestions.length === 0 && body.kind === 'heartbeat') this.#shared.clearSuggestedTips()
+  }
+
+  #onHeartbeat(master: Master, settings: ClientSettings): void {
+    master.settings = settings
+    this.#heartbeats++
+    for (const [id, { seenAt }] of this.#masters)
+      if (this.#heartbeats - seenAt > MISSED_HEARTBEATS_MAX) this.#masters.delete(id)
+    const all = [...this.#masters.values()].map((one) => one.settings)
+    const text = [...new Set(all.map((one) => JSON.stringify(one)))].sort().join()
+    if (text === this.#sharedText) return
+    this.#sharedText = text
+    const strictest = strictestSettings(all)
+    const caps = all.flatMap(({ gasCap }) => gasCap ?? [])
+    const highest = caps.length > 0 && { highestGasCap: caps.includes(0) ? 0 : Math.max(...caps) }
+    this.#shared.setLearned({ ...strictest, ...highest })
+    const differs = (one: ClientSettings): boolean =>
+      Object.entries(one).some(([name, value]) => value !== strictest[name as keyof ClientSettings])
+    if (all.some(differs))
+      this.#log.warn('execution clients have different RPC settings; using the strictest', { ...strictest })
+  }
+}

@@ -1,0 +1,73 @@
+/**
+ * The part of a replica's shared status that describes the execution clients: their settings, and the priority fee
+ * that they suggested at each recent block. The applier writes it, and RPC and compute threads read it.
+ */
+import { CLIENT_SETTINGS, type ClientSettings } from '#chain/client-settings.ts'
+
+const NAMES = [...CLIENT_SETTINGS, 'highestGasCap'] as const
+type Learned = ClientSettings & { readonly highestGasCap?: number }
+
+/** Suggestions that are kept. A gateway's head is rarely more than one block behind a replica's. */
+const SUGGESTED_BLOCKS_MAX = 64
+const REVISION = NAMES.length
+const SUGGESTIONS = REVISION + 1
+
+export const SHARED_SETTINGS_BYTES = 8 * (SUGGESTIONS + 2 * SUGGESTED_BLOCKS_MAX)
+
+/** Atomic access to the clients' settings and suggestions in a SharedArrayBuffer. */
+export class SharedSettings {
+  /** Each value is stored plus one, so that 0 means not set. */
+  readonly #cells: BigInt64Array
+
+  constructor(buffer: SharedArrayBuffer, byteOffset: number) {
+    this.#cells = new BigInt64Array(buffer, byteOffset)
+  }
+
+  /** Returns a counter that changes after the settings have. */
+  revision(): number {
+    return this.#get(REVISION) ?? 0
+  }
+
+  learned(): Learned {
+    const entries = NAMES.map((name, i) => [name, this.#get(i)])
+    return Object.fromEntries(entries.filter(([, value]) => value !== undefined))
+  }
+
+  setLearned(learned: Learned): void {
+    for (const [i, name] of NAMES.entries()) this.#set(i, learned[name])
+    this.#set(REVISION, this.revision() + 1)
+  }
+
+  /** Returns the fee that was suggested at a block, or else at the nearest one, preferring those below it. */
+  suggestedTip(number: number): number | undefined {
+    if (this.#get(cellOf(number)) === number) return this.#get(cellOf(number) + 1)
+    const known = Array.from({ length: SUGGESTED_BLOCKS_MAX }, (_, i) => this.#get(cellOf(i)) ?? []).flat()
+    if (known.length === 0) return undefined
+    const below = known.filter((other) => other < number)
+    return this.#get(cellOf(below.length > 0 ? Math.max(...below) : Math.min(...known)) + 1)
+  }
+
+  setSuggestedTip(number: number, tip: number): void {
+    if (number < (this.#get(cellOf(number)) ?? 0)) return // from a client that is far behind
+    this.#set(cellOf(number) + 1, tip)
+    this.#set(cellOf(number), number)
+  }
+
+  clearSuggestedTips(): void {
+    for (let i = 0; i < SUGGESTED_BLOCKS_MAX; i++) this.#set(cellOf(i), undefined)
+  }
+
+  #get(cell: number): number | undefined {
+    const stored = Atomics.load(this.#cells, cell)
+    return stored === 0n ? undefined : Number(stored - 1n)
+  }
+
+  #set(cell: number, value: number | undefined): void {
+    Atomics.store(this.#cells, cell, value === undefined ? 0n : BigInt(value) + 1n)
+  }
+}
+
+/** Returns the cell of a block's number in the ring of suggestions. Its fee is in the next one. */
+function cellOf(number: number): number {
+  return SUGGESTIONS + 2 * (number % SUGGESTED_BLOCKS_MAX)
+}
