@@ -40,6 +40,8 @@ const SUITES: Suites = {
   ...seeds('deep-reorgs', 500),
   ...seeds('faulty-replicas', 500),
   ...seeds('dropped-blocks', 500),
+  ...seeds('replica-outage', 200),
+  ...seeds('throttled', 200),
   ...seeds('paused-masters', 2_000),
   ...seeds('maintenance', 150),
   ...seeds('dishonest-master', 300),

@@ -200,6 +200,7 @@ export class BatchExecution {
     const routed = (await this.#bound) as RouteResult
     if (routed.kind === 'late') return failure(call, TIMED_OUT)
     if (routed.kind === 'unavailable') return this.#unavailable(call)
+    this.#forwardedReads ||= routed.forwarded ?? false
     const item = routed.response.items[this.#toReplicas.indexOf(call)]
     switch (item?.kind) {
       case undefined: // fewer items than calls: a faulty replica omitted this one
@@ -253,8 +254,9 @@ export class BatchExecution {
       const lists = [this.#deps.forwardLists, this.#limits.caller.forwardLists ?? {}]
       return success(call, clusterModules(item.otherwise, offered, lists))
     }
-    const status = from.lastStatus()?.status
-    const searched = { head, chainFrom: status?.kind === 'status' ? status.chainFrom : 0 }
+    // A stand-in has searched no block, so everything up to the head is older than its range.
+    const status = from?.lastStatus()?.status
+    const searched = { head, chainFrom: status?.kind === 'status' ? status.chainFrom : head.head.number + 1 }
     const request: ForwardRequest = {
       ...readForwardRequest(item.request),
       chainFrom: searched.chainFrom,
@@ -270,6 +272,8 @@ export class BatchExecution {
       this.#forwards.set(call, originOfForward(reasonOf(request), response))
     response &&= withinLogLimits(request, response, this.#deps.settings().logsMax)
     if (response === OUT_OF_MEMORY) return failure(call, LOW_MEMORY)
+    const isUnanswered = response === undefined || response === UPSTREAM_DOWN
+    if (isUnanswered && !request.hasFallback && this.#isLate()) return failure(call, TIMED_OUT)
     if (response === UPSTREAM_DOWN) return failure(call, retryError('no_upstream'))
     if (response === ON_OTHER_CHAIN) {
       this.staleHead = head
@@ -304,8 +308,10 @@ export class BatchExecution {
         await this.#repeatIfClientLeft(head)
     }
     const masters = links.all('master')
-    if (response === undefined || prefersFallback(request, response, { ...fallback, masters }))
+    if (response === undefined || prefersFallback(request, response, { ...fallback, masters })) {
+      if (request.isReplicaStalled === true) this.staleHead = head // repeat the body until that replica is back
       return fallback
+    }
     return this.#forwardedResponse(call, atServedHead(call.method, response, searched))
   }
 
@@ -318,7 +324,8 @@ export class BatchExecution {
   async #fromMaster(call: Call, send?: Transactions['send']): Promise<Settled> {
     this.#forwards.set(call, originAtMaster(call, this.#limits.caller))
     const response = await (send?.(call.params, this.#limits) ?? this.#forward(call))
-    if (response === undefined) return failure(call, this.#deps.coverage.masterError())
+    if (response === undefined)
+      return failure(call, this.#isLate() ? TIMED_OUT : this.#deps.coverage.masterError())
     if (response.isOwn && response.kind === 'error')
       return failure(call, JSON.parse(response.json) as RpcError)
     if (!response.isOwn) this.#hasMasterResponse = true
@@ -366,14 +373,20 @@ export class BatchExecution {
     if (rejected !== undefined) return rejected
     if (call.method === 'eth_syncing')
       return success(call, { kind: 'result', json: JSON.stringify(encodeSyncing(this.#deps.syncStatus())) })
+    if (this.#deps.links.identity() === undefined) await this.#headOfBody()
     const identity = this.#deps.links.identity()
-    if (identity === undefined) return failure(call, NO_REPLICA)
+    if (identity === undefined) return this.#unavailable(call)
     if (call.method === 'eth_chainId') return result(call, BigInt(identity.chainId))
     const head = await this.#headOfBody()
     return head === undefined ? this.#unavailable(call) : result(call, head.head.number)
   }
 
+  #isLate(): boolean {
+    return this.#deps.clock.nowMs() >= this.#limits.untilMs
+  }
+
   #unavailable(call: Call): Settled {
+    if (this.#isLate()) return failure(call, TIMED_OUT)
     const { minBlock, caller } = this.#limits
     const served = this.#deps.router.boundNow({ minBlock: 0, caller })
     return failure(call, served !== undefined && served.head.number < minBlock ? BELOW_MIN : NO_REPLICA)
@@ -388,7 +401,7 @@ export class BatchExecution {
     this.#head ??=
       this.#bound?.then((routed) =>
         routed.kind === 'response' ? routed.head : router.boundNow(this.#limits),
-      ) ?? router.head(this.#limits.minBlock, this.#limits.caller)
+      ) ?? router.head(this.#limits.minBlock, this.#limits.caller, this.#limits.untilMs)
     return this.#head
   }
 }

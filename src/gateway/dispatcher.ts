@@ -190,7 +190,7 @@ function passThrough(
     jsons,
     outcomes,
     retryLater: retryLater && jsons.length > 0,
-    forwarded: false,
+    forwarded: routed.forwarded ?? false,
     head: routed.head,
     verifiedNumber,
     free,

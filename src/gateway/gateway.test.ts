@@ -320,6 +320,7 @@ test('the gateway rejects requests and keeps running with oversized bodies, too 
   for (const address of addresses) transport.cut(address)
   await clock.advance(100)
   assert.equal(gateway.isReady(), false)
+  await post(body, {}, 6_000) // it waits out the first seconds of the outage
   const rejected = await post(body, {}, 1_000)
   assert.equal(rejected.status, 503)
   assert.equal(gateway.status().head?.number, 105, 'the head stays while nobody can answer at it')

@@ -33,6 +33,7 @@ import { Admission } from './routing/admission.ts'
 import { createForwarder } from './forward/forward.ts'
 import { createDevNodeOverride } from './forward/dev-node-override.ts'
 import { createHolds } from './forward/hold.ts'
+import { createStandIn, type StandIn } from './forward/stand-in.ts'
 import { createMasterSelector } from './forward/master-selector.ts'
 import { ResponseCache } from './cache/cache.ts'
 import { coalesceForwards } from './cache/coalesce-forwards.ts'
@@ -160,10 +161,13 @@ export function startGateway(options: GatewaySettings, given: GatewayDeps, scope
   const deps = { ...given, ...createMonitoring(given, () => status()) }
   // The served head and the links notify the components that are built on top of them.
   const cluster: ClusterView = connectCluster(options, { ...deps, listeners: () => components }, scope)
-  const reads = startReads(options, { ...deps, ...cluster }, scope)
+  const standIn = (): StandIn => forwarding.standIn
+  const reads = startReads(options, { ...deps, ...cluster, standIn }, scope)
   const forwarding = startForwarding(options, { ...deps, ...cluster, ...reads }, scope)
   const isReady = (): boolean => cluster.head.isReady()
-  const checks = startHealthChecks(options, { ...deps, ...cluster, ...reads, isReady }, scope)
+  const canServe = (): boolean =>
+    isReady() || (standIn().isAvailable() && !deps.conditions.has('gateway/no-lease'))
+  const checks = startHealthChecks(options, { ...deps, ...cluster, ...reads, canServe }, scope)
   const components: Components = { ...deps, ...cluster, ...reads, ...forwarding, ...checks }
   scope.defer(() => cluster.head.close())
   const traffic = createTraffic(options, deps)
@@ -231,6 +235,7 @@ function connectCluster(options: GatewaySettings, deps: ClusterDeps, scope: Scop
     conditions,
     requestFeedEnd: (address, requested) => links.get(address)?.requestFeedEnd(requested),
     giveUp: (address) => links.get(address)?.abortRequests(),
+    hasStandIn: () => listeners().standIn.isAvailable(),
     learn: (move) => listeners().events.addMove(move),
     moved(decided) {
       const { events, heads, filterCache, transactions } = listeners()
@@ -272,8 +277,10 @@ function openLinks(
       ...deps,
       chunks: createBufferPool(CHUNK_BYTES, POOLED_CHUNKS_MAX),
       onStatus(link, status) {
-        const { devNodeOverride, pending, coverage } = listeners()
+        const { devNodeOverride, pending, coverage, standIn, masters } = listeners()
         coverage.check()
+        standIn.onStatus(link, status)
+        if (status.kind === 'masterStatus') masters.onStatus()
         times.recordMemberState(link.group, status.kind === 'status' ? status.phase : status.client.state)
         devNodeOverride.onStatus(link, status)
         deps.settings.onStatus(link, status)
@@ -319,12 +326,16 @@ function headInputOf({ address, group, member }: Link, status: Status): FeedInpu
 }
 
 /** Starts the routing of reads to replicas, and the event sources of subscriptions and filters. */
-function startReads(options: GatewaySettings, deps: MonitoredDeps & ClusterView, scope: Scope) {
-  const { head, links, clock, log, metrics } = deps
+function startReads(
+  options: GatewaySettings,
+  deps: MonitoredDeps & ClusterView & { readonly standIn: () => StandIn },
+  scope: Scope,
+) {
+  const { head, links, standIn, clock, log, metrics } = deps
   const pending = createPending({ clock, metrics })
   const filterCache = new FilterCache({ pending, clock })
   const heads = createServedHeads()
-  const router = createRouter({ head, links, clock, metrics, log })
+  const router = createRouter({ head, links, standIn, clock, metrics, log })
   const createReader = (isShared: boolean) =>
     createInternalReader(router, { clock, isShared, timeMaxMs: options.requestTimeMaxMs })
   const read = createReader(false)
@@ -365,7 +376,8 @@ function startForwarding(
   )
   const pendingObjects = createPendingTransactionFetcher({ masters, clock })
   const holds = createHolds({ head, masters, read: deps.read, clock, metrics })
-  return { forward, holds, devNodeOverride, transactions, pendingObjects }
+  const standIn = createStandIn({ forward, masters, isShort })
+  return { masters, standIn, forward, holds, devNodeOverride, transactions, pendingObjects }
 }
 
 /** Creates admission control, and the counters of requests. */
@@ -479,7 +491,7 @@ function createHandlers(
 /** Starts the checks of the served head against the execution clients and the clock. */
 function startHealthChecks(
   { maxLag }: GatewaySettings,
-  deps: MonitoredDeps & ClusterView & Reads & Pick<Gateway, 'isReady'>,
+  deps: MonitoredDeps & ClusterView & Reads & { readonly canServe: () => boolean },
   scope: Scope,
 ) {
   const { head, gatewayGroup, links, read, clock } = deps
@@ -493,7 +505,7 @@ function startHealthChecks(
   const health = new Health(maxLag, {
     ...deps,
     pins,
-    canServe: deps.isReady,
+    canServe: deps.canServe,
     condition: deps.publicCondition.now,
   })
   scope.spawn('check health', (signal) => health.run(signal))

@@ -9,8 +9,20 @@ export const gatewayLimits = {
   headWaitMaxMs: {
     value: 500,
     unit: 'ms',
-    what: 'time that a request waits for a head, for a replica that has it, or for a block that is not served yet',
-    over: 'rejected with -32005 and 503',
+    what: 'time that a request waits for a head, a block or a member that is not known to be on its way',
+    over: 'rejected with -32005 and 503. Otherwise it waits until --request-timeout',
+  },
+  outageWaitMaxMs: {
+    value: 5_000, // enough for a process to restart
+    unit: 'ms',
+    what: 'time for which requests wait once replicas or execution clients have become unreachable, or the gateway has no head',
+    over: 'requests that need them are rejected with -32005 and 503',
+  },
+  standInDelayMs: {
+    value: 400,
+    unit: 'ms',
+    what: 'time without a replica that has the served head',
+    over: 'execution clients serve its reads, except with --serve verified',
   },
   heldRequestsMax: {
     value: 512,
@@ -21,7 +33,7 @@ export const gatewayLimits = {
   stalledReadsMax: {
     value: 256,
     unit: 'calls',
-    what: 'forwarded reads waiting for a stalled master or execution client; one caller may use 80 %',
+    what: 'calls waiting for a stalled master or execution client; one caller may use 80 %',
     over: 'a further one waits for five seconds, and is then rejected with -32005',
   },
   headLagTimeoutMs: {
@@ -90,7 +102,7 @@ export const gatewayLimits = {
 
 /** Calls of one request body that are forwarded to a master concurrently. */
 export const FORWARD_CONCURRENCY = 16
-/** Delay after which a forwarded call is also sent to the next master; the first response wins. */
+/** Delay after which a forwarded light call is also sent to the next master; the first response wins. */
 export const FORWARD_HEDGE_MS = 250
 /**
  * How long a request waits for a place among those that wait for an execution client. A client that stays away

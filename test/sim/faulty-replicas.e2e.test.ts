@@ -13,3 +13,12 @@ test(`the gateway never serves results from a faulty replica or waits for a stal
   const output = await simulate('--seeds', `${SEEDS}`, '--from', '1', '--scenario', 'faulty-replicas')
   assert.match(output, new RegExp(`^${SEEDS} seeds from 1, 0 failed`, 'm'))
 })
+
+for (const [scenario, fault] of [
+  ['replica-outage', 'all replicas are paused or dead for 2 s'],
+  ['throttled', 'all processes are paused for 400 ms of each second'],
+] as const)
+  test(`no request fails while ${fault} (${SEEDS} seeds)`, async () => {
+    const output = await simulate('--seeds', `${SEEDS}`, '--from', '1', '--scenario', scenario)
+    assert.match(output, new RegExp(`^${SEEDS} seeds from 1, 0 failed`, 'm'))
+  })

@@ -43,7 +43,7 @@ test('ResponseCache serves no entry at another head, below X-Min-Block, or after
   for (let i = 0; i < 3; i++) assert.equal((await stage.post(call)).json.result, 106)
   await stage.replica.port.close()
   await stage.clock.advance(5)
-  assert.equal((await stage.post(call)).status, 503)
+  assert.equal((await stage.post(call)).json.error.code, -32002)
 })
 
 test('a coalesced call is cancelled only when its last caller disconnects', async () => {

@@ -106,8 +106,16 @@ export class ResponseCache {
     const flight = new SingleFlight<SharedResponse>(options.caller)
     const own = { print, flight, body: known.body, call: known.call }
     this.#flights[print % FINGERPRINTS] ??= own
-    const { minBlock, untilMs, repeatable, needs, avoided } = options
-    const forAll: Required<RouteOptions> = { minBlock, untilMs, caller: flight, repeatable, needs, avoided }
+    const { minBlock, untilMs, repeatable, needs, avoided, replicasOnly } = options
+    const forAll: Required<RouteOptions> = {
+      minBlock,
+      untilMs,
+      caller: flight,
+      repeatable,
+      needs,
+      avoided,
+      replicasOnly,
+    }
     return this.#deps.router.route(own.body, forAll).then((routed) => {
       if (this.#flights[print % FINGERPRINTS] === own) this.#flights[print % FINGERPRINTS] = undefined
       const { call } = own

@@ -67,6 +67,7 @@ export function toSharedResponse(
 ): SharedResponse | undefined {
   if (routed.kind !== 'response' || routed.response.block === undefined) return undefined
   const { response, head, from } = routed
+  if (from === undefined) return undefined // an execution client stood in
   const rest = restOf(response.items[0], start)
   if (rest === undefined) return undefined
   const text = typeof rest === 'string' ? rest : String.fromCharCode(...rest.subarray(0, PREFIX_CHARACTERS))

@@ -4,7 +4,8 @@
  * A filter survives its gateway, because replicas store its record, including the cursor for the next poll.
  * The record is stored before a response is sent, and its cursor advances only after the response was written
  * to the caller's connection. So after a failure a change may be delivered twice, but none is lost. The
- * gateway's own copy of a filter is only a cache.
+ * gateway's own copy of a filter is only a cache, except while no replica responds: polls then use that copy,
+ * and the first one after the outage stores it.
  */
 import { randomId } from '#rpc/subscriptions/socket/socket-subscriptions.ts'
 import type { FilterRecord } from '#link/filter-records.ts'
@@ -71,7 +72,7 @@ export class Filters {
 
   /** Installs a filter and returns its id. */
   async install(method: string, params: unknown, { bound, caller }: FilterLimits): Promise<string> {
-    const { known, records, pending, random } = this.#deps
+    const { known, pending, random } = this.#deps
     const wanted = wantedBy(method, params, this.#deps.settings().logQueryLimit)
     const unsubscribe =
       wanted.kind === 'transactions' ? pending.subscribe(wanted.param === true ? 'full' : 'hash') : () => {}
@@ -82,8 +83,7 @@ export class Filters {
       const from = { position: at.position, head: at.head }
       const filter = { ...wanted, reads: 0, cursor: this.#cursorNow(from, this.#deps.clock.nowMs()) }
       const id = randomId(random)
-      if (typeof (await records.keep(id, this.#record(filter), caller)) !== 'object')
-        throw retryFailure('filter_store')
+      if (typeof (await this.#keep(id, filter, caller)) !== 'object') throw retryFailure('filter_store')
       known.put(id, filter)
       return id
     } finally {
@@ -92,17 +92,20 @@ export class Filters {
   }
 
   /** Uninstalls a filter and returns whether it existed. */
-  async uninstall(params: unknown, { caller }: FilterLimits): Promise<boolean> {
+  async uninstall(params: unknown, { caller, untilMs }: FilterLimits): Promise<boolean> {
+    const { known, records } = this.#deps
     const [id] = readParams(params, subscriptionId)
-    this.#deps.known.drop(id)
-    const ended = ID.test(id) && (await this.#deps.records.end(id, caller))
+    const isKnown = known.get(id) !== undefined
+    known.drop(id)
+    const ended = ID.test(id) && (await records.end(id, caller, isKnown ? 0 : untilMs))
+    if (isKnown && records.isOffline()) return true
     if (ended === 'unknown') throw retryFailure('filter_store')
     return ended
   }
 
   /** Returns the criteria of a log filter, as its caller specified them. */
-  async criteria(params: unknown, { caller }: Pick<FilterLimits, 'caller'>): Promise<unknown> {
-    const { kind, param } = await this.#find(readParams(params, subscriptionId)[0], caller)
+  async criteria(params: unknown, limits: Omit<FilterLimits, 'bound'>): Promise<unknown> {
+    const { kind, param } = await this.#find(readParams(params, subscriptionId)[0], limits)
     if (kind !== 'logs') throw notFound()
     return param
   }
@@ -116,11 +119,11 @@ export class Filters {
   async changes(params: unknown, limits: FilterLimits, earlier?: Poll): Promise<Poll> {
     const { known, records } = this.#deps
     const [id] = readParams(params, subscriptionId)
-    const filter = await this.#find(id, limits.caller)
+    const filter = await this.#find(id, limits)
     // Without a read lease, a gateway cannot be sure that nothing has changed.
     const at = await limits.bound()
     if (at === undefined) throw retryFailure('no_replica')
-    const held = await records.keep(id, this.#record(filter), limits.caller)
+    const held = await this.#keep(id, filter, limits.caller)
     if (held === 'unknown') throw retryFailure('filter_store')
     // Another gateway has served a poll in the meantime.
     if (held !== 'ended' && held.reads > filter.reads)
@@ -151,11 +154,19 @@ export class Filters {
     }
   }
 
-  async #find(id: string, caller: Caller): Promise<CachedFilter> {
+  /** Stores a filter as `FilterRecords.keep` does. While no replica responds, the gateway's copy has to do. */
+  async #keep(id: string, filter: CachedFilter, caller: Caller): ReturnType<FilterRecords['keep']> {
+    const { records } = this.#deps
+    const record = this.#record(filter)
+    const held = await records.keep(id, record, caller)
+    return held === 'unknown' && records.isOffline() ? record : held
+  }
+
+  async #find(id: string, { caller, untilMs }: Omit<FilterLimits, 'bound'>): Promise<CachedFilter> {
     const { known, records, pending } = this.#deps
     const own = known.get(id)
     if (own !== undefined) return own
-    const record = ID.test(id) ? await records.find(id, caller) : null
+    const record = ID.test(id) ? await records.find(id, caller, untilMs) : null
     if (record === 'unknown') throw retryFailure('filter_store')
     if (record === null || record === 'ended') throw notFound()
     const { kind, param, reads } = record

@@ -9,6 +9,7 @@ import type { Link } from '#link/client.ts'
 import type { Caller } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'
 import { feedOf, type Links } from '#gateway/routing/links.ts'
+import { isStalled } from '#gateway/routing/wait-policy.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { StatusTimestamps } from '#gateway/status/status-timestamps.ts'
 import { responseText } from '#link/codec/response.ts'
@@ -29,15 +30,18 @@ const SILENT_MS = gatewayLimits.statusTimeoutMs.value
 export interface FilterRecords {
   /**
    * Returns the newest record, or `unknown` if too few replicas are reachable to rule out that one exists.
+   * Until `untilMs`, it waits for replicas that have stalled.
    */
-  find(id: string, caller: Caller): Promise<FilterStatus | 'unknown'>
+  find(id: string, caller: Caller, untilMs?: number): Promise<FilterStatus | 'unknown'>
   /**
    * Stores the record on two replicas, or on one if there is no other. If they have a newer record, returns
    * that one.
    */
   keep(id: string, record: FilterRecord, caller: Caller): Promise<FilterRecord | 'ended' | 'unknown'>
   /** Deletes a filter and returns whether it existed, or `unknown` as `find` does. */
-  end(id: string, caller: Caller): Promise<boolean | 'unknown'>
+  end(id: string, caller: Caller, untilMs?: number): Promise<boolean | 'unknown'>
+  /** Returns true while no replica responds at all. */
+  isOffline(): boolean
 }
 
 export function createFilterRecords({
@@ -49,20 +53,24 @@ export function createFilterRecords({
   readonly links: Pick<Links, 'all' | 'members'>
   readonly clock: Clock
 }): FilterRecords {
+  const responsive = (): Link[] =>
+    links.all('replica').filter((link) => clock.nowMs() - (link.lastStatus()?.atMs ?? 0) <= SILENT_MS)
   /** Returns the responsive replicas, or all replicas if none is responsive. */
-  const alive = (): Link[] => {
-    const all = links.all('replica')
-    const responsive = all.filter((link) => clock.nowMs() - (link.lastStatus()?.atMs ?? 0) <= SILENT_MS)
-    return responsive.length > 0 ? responsive : all
-  }
+  const alive = (): Link[] => (responsive().length > 0 ? responsive() : links.all('replica'))
+  const hasStalled = (): boolean => links.all('replica').some((link) => isStalled(link, clock))
   /**
    * Retries while the result is `unknown`: a gateway that has just started is not yet connected to all
    * replicas.
    */
-  const withRetries = async <T>(attempt: () => Promise<T>, { signal }: Caller): Promise<T> => {
-    const untilMs = clock.nowMs() + WAIT_MS
+  const withRetries = async <T>(
+    attempt: () => Promise<T>,
+    { signal }: Caller,
+    stallUntilMs = 0,
+  ): Promise<T> => {
+    let untilMs = clock.nowMs() + WAIT_MS
     for (let attempts = 1; ; attempts++) {
       const reply = await attempt()
+      if (clock.nowMs() < stallUntilMs && hasStalled()) untilMs = clock.nowMs() + SILENT_MS
       if (reply !== 'unknown' || (attempts >= ATTEMPTS_MIN && clock.nowMs() >= untilMs) || signal.aborted)
         return reply
       await clock.sleep(RETRY_INTERVAL_MS)
@@ -115,9 +123,11 @@ export function createFilterRecords({
   }
   return {
     keep: (id, record, caller) => withRetries(() => keep(id, record, caller), caller),
-    find: (id, caller) => withRetries(() => queryAll({ request: 'find', id }, caller), caller),
-    async end(id, caller) {
-      const reply = await withRetries(() => queryAll({ request: 'end', id }, caller), caller)
+    find: (id, caller, untilMs) =>
+      withRetries(() => queryAll({ request: 'find', id }, caller), caller, untilMs),
+    isOffline: () => responsive().length === 0,
+    async end(id, caller, untilMs) {
+      const reply = await withRetries(() => queryAll({ request: 'end', id }, caller), caller, untilMs)
       return reply === 'unknown' ? reply : reply !== null && reply !== 'ended'
     },
   }

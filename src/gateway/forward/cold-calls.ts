@@ -77,6 +77,7 @@ export async function executeOnReplica(
     untilMs: (clock.nowMs() + untilMs) / 2, // the other half is for the rest of the body
     caller: { signal, client, explain, traceparent, burst: { head } },
     repeatable: true,
+    replicasOnly: true,
     needs: requirementsOf(call.method),
   })
   if (routed.kind !== 'response' || routed.response.block === undefined) return undefined

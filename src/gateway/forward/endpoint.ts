@@ -25,7 +25,6 @@ import {
   TOO_LARGE,
 } from './master-request.ts'
 
-const TIME_MAX_MS = routingLimits.upstreamTimeoutMs.value
 /** Providers use these codes when their quota is used up. */
 const THROTTLED: readonly unknown[] = [CODE.limit, 429]
 
@@ -77,7 +76,7 @@ export class Endpoint {
     const turn = await this.#permits.acquire({ caller: client, signal, deadline: { clock, untilMs } })
     if (turn !== 'acquired') return undefined
     try {
-      const timeoutMs = Math.min(TIME_MAX_MS, untilMs - clock.nowMs())
+      const timeoutMs = Math.ceil(untilMs - clock.nowMs())
       if (timeoutMs <= 0) return undefined
       metrics.externalCalls.add(1, { target: this.#kind })
       const response = await http.request(this.#url, {

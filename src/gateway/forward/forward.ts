@@ -2,10 +2,10 @@
  * Forwards the reads that no replica can serve to masters: pending transactions, pending state, and history
  * older than the state history window.
  *
- * Requests are hedged: the first master is tried, then the next one after 250 ms or as soon as the first
- * fails, and the first response wins. A lookup in all transaction pools goes to all masters at once.
- * Upstreams are tried only for chain reads that no master could serve. If nobody responds, but a master or its
- * execution client has only stalled, the read waits for it until its deadline.
+ * The first master is tried, then the next one as soon as the first fails or stalls, and the first response wins.
+ * A light call is also hedged after 250 ms. Any other is not, because a slow call would occupy every execution
+ * client. A lookup in all transaction pools goes to all masters at once. Upstreams are tried only for chain reads
+ * that no master could serve. If nobody responds, the read waits for a master to recover (master-selector.ts).
  */
 import { anySignal } from '#lib/abort.ts'
 import type { Clock, Timer } from '#io/clock.ts'
@@ -13,7 +13,7 @@ import type { Link } from '#link/client.ts'
 import type { Caller } from '#link/requests.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { CODE } from '#rpc/errors.ts'
-import { methodOf } from '#rpc/method-table.ts'
+import { METHODS, methodOf } from '#rpc/method-table.ts'
 import { FORWARD_HEDGE_MS } from '#gateway/limits.ts'
 import {
   requestMaster,
@@ -68,8 +68,10 @@ export function createForwarder(deps: {
     /** The result if no server decides the call. */
     let undecided: ForwardResponse | undefined
     const strategy = call.isForAllPools ? searchAll : hedged
+    const isLight = Object.hasOwn(METHODS, method) && methodOf(method)?.costClass === 'light'
+    const mayHedge = (slow: Link): boolean => isLight || masters.stalled().includes(slow)
     let responses = 0
-    const reply = await strategy(chosen, { caller, clock }, async (link, each) => {
+    const reply = await strategy(chosen, { caller, clock, mayHedge }, async (link, each) => {
       caller.explain?.(`forwarded ${method} to the execution client of ${link.member.name}`)
       const response = await send(link, each)
       const { number = Infinity } = masterStatus(link.lastStatus()?.status)?.client ?? {}
@@ -99,8 +101,8 @@ export function createForwarder(deps: {
   }
 
   /**
-   * Runs `round` with the available masters. If none responds and another has only stalled, runs it again once
-   * that one is back.
+   * Runs `round` with the available masters. If none responds, runs it again once another one has
+   * recovered.
    */
   const withMasters = async <T>(
     { method, params, hasFallback, ...forMaster }: ForwardRequest,
@@ -112,8 +114,8 @@ export function createForwarder(deps: {
     let hasResponse = false
     const send: Round['send'] = async (link, each) => {
       tried.add(link)
-      const onStalled = (): void => void tried.delete(link)
-      const response = await requestMaster(link, body, { untilMs, caller: each, clock, onStalled })
+      const onDeferred = (): void => void tried.delete(link)
+      const response = await requestMaster(link, body, { untilMs, caller: each, clock, onDeferred })
       hasResponse ||= response !== undefined
       return response
     }
@@ -122,7 +124,7 @@ export function createForwarder(deps: {
     do {
       const result = await round({ chosen, send })
       if (result !== undefined || hasResponse || hasFallback) return result
-      chosen = await masters.waitWhileStalled(untried, { untilMs, caller })
+      chosen = await masters.waitForRecovery(untried, { untilMs, caller })
     } while (chosen.length > 0)
     return undefined
   }
@@ -206,12 +208,16 @@ export function readsPending(method: string, params: unknown): boolean {
 }
 
 /**
- * Sends a hedged request: each link is tried `FORWARD_HEDGE_MS` after the previous one, or as soon as that
- * one fails. Returns the first response and cancels the rest.
+ * Sends a hedged request: each link is tried as soon as the previous one fails, or once that one is slow and
+ * `mayHedge` allows it. Returns the first response and cancels the rest.
  */
 async function hedged(
   links: readonly Link[],
-  { caller, clock }: { readonly caller: Caller; readonly clock: Clock },
+  {
+    caller,
+    clock,
+    mayHedge,
+  }: { readonly caller: Caller; readonly clock: Clock; readonly mayHedge: (slow: Link) => boolean },
   send: (link: Link, caller: Caller) => Promise<ForwardResponse | undefined>,
 ): Promise<ForwardResponse | undefined> {
   const found = Promise.withResolvers<ForwardResponse | undefined>()
@@ -233,7 +239,11 @@ async function hedged(
       return
     }
     running++
-    timer = clock.after(FORWARD_HEDGE_MS, next)
+    const hedge = (): void => {
+      if (mayHedge(link)) next()
+      else timer = clock.after(FORWARD_HEDGE_MS, hedge)
+    }
+    if (rest.length > 0) timer = clock.after(FORWARD_HEDGE_MS, hedge)
     send(link, each).then((reply) => {
       running--
       if (reply !== undefined && !isConclusive(reply)) inconclusive = reply

@@ -145,7 +145,7 @@ test('a cold traced call is repeated at the next head only beside a client that 
   }
 })
 
-test('a read waits for the only master while its client is stalled, but not while it is down', async () => {
+test('a call waits for the only master while its client is stalled, but only briefly while it is down', async () => {
   await using stage = await withColdReplica(() => ({ result: '0x1' }))
   const master = stage.masters[0] as StubMaster
   const report = (state: ClientState): void => {
@@ -153,16 +153,17 @@ test('a read waits for the only master while its client is stalled, but not whil
     master.changed()
   }
   const { respond } = master
-  for (const method of ['eth_getBalance', 'txpool_status'])
-    for (const [state, isReportedFirst] of [
-      ['silent', true],
-      ['silent', false],
-      ['unreachable', true],
+  for (const method of ['eth_getBalance', 'txpool_status', 'eth_sendRawTransaction'])
+    for (const [state, isReportedFirst, sinceMs] of [
+      ['silent', true, 6_000],
+      ['silent', false, 0],
+      ['unreachable', true, 0],
+      ['unreachable', true, 6_000],
     ] as const) {
       master.respond = () => failure(clientUnavailable(state), -32005)
       if (isReportedFirst) report(state)
-      await stage.clock.advance(10)
-      const response = stage.begin(rpc(method))
+      await stage.clock.advance(10 + sinceMs)
+      const response = stage.begin(rpc(method, method.includes('send') ? ['0x01'] : []))
       await stage.clock.advance(50)
       report(state)
       await stage.clock.advance(2_000)
@@ -170,6 +171,10 @@ test('a read waits for the only master while its client is stalled, but not whil
       report('connected')
       await stage.clock.advance(200)
       const { json } = await response
-      assert.equal(json.result ?? json.error.code, state === 'silent' ? '0x1' : -32005, `${method}, ${state}`)
+      assert.equal(
+        json.result ?? json.error.code,
+        state === 'silent' || sinceMs === 0 ? '0x1' : -32005,
+        `${method}, ${state}`,
+      )
     }
 })

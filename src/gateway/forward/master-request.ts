@@ -11,7 +11,7 @@ import { CODE, type RpcError } from '#rpc/errors.ts'
 import { classifyError } from '#rpc/dialect/client-errors.ts'
 import type { ErrorKind } from '#rpc/dialect/error-table.ts'
 import { type LinkResponse, responseText } from '#link/codec/response.ts'
-import { clientUnavailable, OTHER_CHAIN, RESULT_PREFIX } from '#link/codec/master-status.ts'
+import { CLIENT_STATES, clientUnavailable, OTHER_CHAIN, RESULT_PREFIX } from '#link/codec/master-status.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 
 export interface ForwardRequest {
@@ -25,6 +25,8 @@ export interface ForwardRequest {
   readonly held?: unknown
   /** Set if a replica that is currently unreachable has the result. */
   readonly isAtReplica?: unknown
+  /** Set if that replica has only stalled. */
+  readonly isReplicaStalled?: unknown
   /** Set if the call looks up a transaction and should search the pool of every execution client. */
   readonly isForAllPools?: boolean
   /**
@@ -71,7 +73,7 @@ export interface ForwardResponse {
  * Sends a body to one master. Returns undefined after a timeout, or after a failure that another master may
  * not have.
  *
- * @param options.onStalled called if the failure was only a stall of the master or its client
+ * @param options.onDeferred called if the master has not passed the call to its client, and may do so later
  */
 export async function requestMaster(
   link: Link,
@@ -81,24 +83,22 @@ export async function requestMaster(
     caller,
     clock,
     isTransaction,
-    onStalled,
+    onDeferred,
   }: {
     readonly untilMs: number
     readonly caller: Caller
     readonly clock: Clock
     readonly isTransaction?: boolean
-    readonly onStalled?: () => void
+    readonly onDeferred?: () => void
   },
 ): Promise<ForwardResponse | undefined> {
   const deadlineMs = untilMs - clock.nowMs()
   if (deadlineMs <= 0) return undefined
   const outcome = await link.request({ body, deadlineMs, isTransaction }, caller)
   const [item] = outcome.kind === 'response' ? outcome.response.items : []
-  if (
-    outcome.kind === 'silent' ||
-    (item?.kind === 'retry' && item.json.includes(clientUnavailable('silent')))
-  )
-    onStalled?.()
+  const isUnavailable =
+    item?.kind === 'retry' && CLIENT_STATES.some((state) => item.json.includes(clientUnavailable(state)))
+  if (isUnavailable) onDeferred?.()
   if (outcome.kind !== 'response') return undefined
   const response = readResponse(outcome.response)
   const clientHead = outcome.response.block

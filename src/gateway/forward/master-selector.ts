@@ -14,6 +14,7 @@ import type { CallLimits } from './endpoint.ts'
 
 const SILENT_MS = gatewayLimits.statusTimeoutMs.value
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
+const OUTAGE_WAIT_MS = gatewayLimits.outageWaitMaxMs.value
 /** Polling interval while waiting for an eligible master. */
 const POLL_INTERVAL_MS = 20
 /** Polling interval while waiting for a stalled master, which sends its status this often. */
@@ -40,10 +41,13 @@ export interface MasterSelector {
   /** Returns the masters that are still connected, but whose status or whose execution client is overdue. */
   stalled(): readonly Link[]
   /**
-   * Waits until `choose` returns a master, for as long as one is stalled. Returns none at the deadline, or if too
-   * many calls are waiting already.
+   * Waits until `choose` returns a master, for as long as one is stalled or the last one has only just become
+   * unavailable. Returns none at the deadline. In a long stall only some calls may wait, because they would otherwise
+   * take the gateway's capacity from the reads that replicas serve.
    */
-  waitWhileStalled(choose: () => readonly Link[], limits: CallLimits): Promise<readonly Link[]>
+  waitForRecovery(choose: () => readonly Link[], limits: CallLimits): Promise<readonly Link[]>
+  /** Call it for each status of a master. */
+  onStatus(): void
 }
 
 export function createMasterSelector(deps: {
@@ -72,6 +76,11 @@ export function createMasterSelector(deps: {
     })
   }
   const waiting = new Semaphore(gatewayLimits.stalledReadsMax.value, { fairShare: true })
+  /** When a master was last eligible. */
+  let availableMs = clock.nowMs()
+  const isLongOutage = (): boolean => clock.nowMs() - availableMs >= OUTAGE_WAIT_MS
+  const isExpected = (): boolean =>
+    stalled().length > 0 || (links.members('master').length > 0 && eligible().length === 0 && !isLongOutage())
   const isAtHead = (link: Link): boolean => (statusOf(link)?.client.number ?? -1) >= served()
   /** The master that serves reads of `pending`, and since when its execution client has been lagging. */
   let first: string | undefined
@@ -96,26 +105,29 @@ export function createMasterSelector(deps: {
     atHead,
     ordered: () => eligible().toSorted((a, b) => Number(isAtHead(b)) - Number(isAtHead(a))),
     async wait(choose, untilMs, signal) {
-      const giveUpMs = Math.min(untilMs, clock.nowMs() + WAIT_MS)
-      for (;;) {
+      // Count the polls, so that a pause of this process does not use up the wait.
+      for (let polls = WAIT_MS / POLL_INTERVAL_MS; ; polls--) {
         const chosen = choose()
-        const isOver = clock.nowMs() >= giveUpMs || signal?.aborted === true
+        const isOver = polls <= 0 || clock.nowMs() >= untilMs || signal?.aborted === true
         if (chosen.length > 0 || isOver || links.members('master').length === 0) return chosen
         await clock.sleep(POLL_INTERVAL_MS)
       }
     },
     stalled,
-    async waitWhileStalled(choose, { untilMs, caller }) {
-      if (choose().length === 0 && stalled().length === 0) return []
+    onStatus() {
+      if (eligible().length > 0) availableMs = clock.nowMs()
+    },
+    async waitForRecovery(choose, { untilMs, caller }) {
+      if (choose().length === 0 && !isExpected()) return []
       const deadline = { clock, untilMs: Math.min(untilMs, clock.nowMs() + CLIENT_QUEUE_WAIT_MS) }
       if ((await waiting.acquire({ caller: caller.client, signal: caller.signal, deadline })) !== 'acquired')
         return []
       try {
         // The first pause lets the status of a master that has just rejected the call arrive.
-        while (clock.nowMs() + STALL_POLL_MS < untilMs && !caller.signal.aborted) {
-          await clock.sleep(STALL_POLL_MS)
+        while (clock.nowMs() < untilMs && !caller.signal.aborted) {
+          await clock.sleep(Math.min(STALL_POLL_MS, untilMs - clock.nowMs()))
           const chosen = choose()
-          if (chosen.length > 0 || stalled().length === 0) return chosen
+          if (chosen.length > 0 || !isExpected()) return chosen
         }
         return []
       } finally {

@@ -24,7 +24,11 @@ const REPLICA: Origin = { source: 'replica' }
 const FETCHED: Origin = { source: 'node', reason: 'fetched' }
 
 /** Returns the origin of an item that came from routing. */
-export function originOfItem(item: ResponseItem, { isCached }: { readonly isCached?: true }): Origin {
+export function originOfItem(
+  item: ResponseItem,
+  { isCached, forwarded }: { readonly isCached?: true; readonly forwarded?: true | 'upstream' },
+): Origin {
+  if (forwarded) return { source: forwarded === true ? 'node' : forwarded, reason: 'stand_in' }
   return isCached ? CACHE : item.usedClient ? FETCHED : REPLICA
 }
 

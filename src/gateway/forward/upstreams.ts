@@ -10,6 +10,7 @@ import type { Logger } from '#io/logger.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { CircuitBreaker } from '#gateway/routing/circuit-breaker.ts'
+import { routingLimits } from '#gateway/routing/limits.ts'
 import type { Links } from '#gateway/routing/links.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
@@ -19,6 +20,7 @@ import type { CallLimits, Endpoint } from './endpoint.ts'
 /** How long an upstream's chain id and its list of unsupported methods are cached. */
 const INFO_TTL_MS = 600_000
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
+const FAILOVER_MS = routingLimits.upstreamTimeoutMs.value
 const PROBE_TIMEOUT_MS = 3_000
 const POLL_INTERVAL_MS = 250
 
@@ -54,8 +56,10 @@ export function createUpstreams(endpoints: readonly Endpoint[], deps: Deps): Que
     let isUnreachable = false
     // The call waits for a busy upstream only if no other has a response.
     const isBusy = ({ endpoint }: Upstream): number => Number(!endpoint.hasCapacityFor(limits.caller))
-    for (const upstream of upstreams.toSorted((a, b) => isBusy(a) - isBusy(b))) {
-      const response = await upstream.request(call, limits)
+    const ordered = upstreams.toSorted((a, b) => isBusy(a) - isBusy(b))
+    for (const upstream of ordered) {
+      const ownMs = upstream === ordered.at(-1) ? Infinity : deps.clock.nowMs() + FAILOVER_MS
+      const response = await upstream.request(call, { ...limits, untilMs: Math.min(limits.untilMs, ownMs) })
       limits.caller.explain?.(
         `${upstream.endpoint.name}: ${typeof response === 'string' ? response : 'responded'}`,
       )

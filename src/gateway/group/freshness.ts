@@ -75,6 +75,11 @@ export class FreshnessChecker {
   /** Waits until the served head satisfies the pin. Returns false on timeout. */
   async waitFor({ session, lagBlocks, lagSeconds }: Pin, signal: AbortSignal): Promise<boolean> {
     const { head, clock } = this.#deps
+    if (session !== undefined && session.number <= this.highest()) {
+      // Another gateway has served that block, so it is on its way.
+      const isReached = () => (head.served()?.head.number ?? -1) >= session.number || undefined
+      await head.wait(isReached, clock.nowMs() + gatewayLimits.outageWaitMaxMs.value, signal)
+    }
     const untilMs = clock.nowMs() + gatewayLimits.headWaitMaxMs.value
     let minBlock = lagBlocks === Infinity ? 0 : this.highest() - lagBlocks
     const accepted = (): HeadContext | undefined => {

@@ -5,6 +5,7 @@
  */
 import { unreachable } from '#lib/assert.ts'
 import type { Clock, Timer } from '#io/clock.ts'
+import { afterGrace } from '#io/pauses.ts'
 import type { Logger } from '#io/logger.ts'
 import {
   createServedHead,
@@ -15,7 +16,10 @@ import {
   type ServedHead,
   step,
 } from '#gateway/head/machine/served-head.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayConditions, GatewayMetrics } from '#gateway/metrics.ts'
+
+const STAND_IN_DELAY_MS = gatewayLimits.standInDelayMs.value
 
 export interface FeedView {
   /** Read-only for users of the view. */
@@ -39,6 +43,8 @@ export interface FeedViewDeps {
   readonly requestFeedEnd: (address: string, nonce: number) => void
   /** Abandons the requests in flight at this address, so that they are retried elsewhere. */
   readonly giveUp: (address: string) => void
+  /** Returns true if an execution client can take over the requests of silent replicas. */
+  readonly hasStandIn?: () => boolean
 }
 
 const STALL_MESSAGES = {
@@ -58,33 +64,48 @@ export function createFeedView(nonce: number, deps: FeedViewDeps, changed: () =>
   const { clock } = deps
   const state = createServedHead(nonce)
   /**
-   * Unresponsive streams, which may only be slow. Their requests are not abandoned until another replica is
-   * available.
+   * Unresponsive streams, which may only be slow, and when they were evicted. Their requests are not abandoned until
+   * another replica or an execution client can serve them.
    */
-  const silent = new Set<string>()
+  const silent = new Map<string, number>()
   let timer: Timer | undefined
+  let standInTimer: Timer | undefined
   let held: Stall | undefined
 
   const perform = createEffects(deps, {
-    evicted: (address) => silent.add(address),
+    evicted: (address) => silent.set(address, clock.nowMs()),
     held: (now) => (held = now),
     arm(atMs) {
       timer?.cancel()
-      timer = clock.after(atMs - clock.nowMs(), () => take({ kind: 'tick' }))
+      timer = afterGrace(clock, atMs - clock.nowMs(), () => take({ kind: 'tick' }))
     },
   })
   const abandonSilent = (): void => {
     const able = holders(state)
-    if (able.length === 0) return
-    for (const address of silent) if (!able.includes(address)) deps.giveUp(address)
-    silent.clear()
+    for (const [address, sinceMs] of silent) {
+      const isReplaceable =
+        able.length > 0 || (clock.nowMs() - sinceMs >= STAND_IN_DELAY_MS && deps.hasStandIn?.() === true)
+      if (!isReplaceable) continue
+      if (!able.includes(address)) deps.giveUp(address)
+      silent.delete(address)
+    }
+    if (silent.size === 0) return
+    standInTimer ??= clock.after(STAND_IN_DELAY_MS, () => {
+      standInTimer = undefined
+      abandonSilent()
+    })
   }
   const take = (input: FeedInput): void => {
     for (const effect of step(state, { ...input, nowMs: clock.nowMs() })) perform(effect)
     if (silent.size > 0) abandonSilent()
     changed()
   }
-  return { state, take, held: () => held, close: () => timer?.cancel() }
+  return {
+    state,
+    take,
+    held: () => held,
+    close: () => [timer, standInTimer].forEach((each) => each?.cancel()),
+  }
 }
 
 /**

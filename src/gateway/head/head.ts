@@ -25,7 +25,7 @@ export interface Head {
    * bind requests to it.
    */
   served(): DecidedHead | undefined
-  /** Returns the addresses of the streams that can serve requests at the served head. */
+  /** Returns the addresses of the streams that can serve the served head: the same array while they are the same. */
   holders(): readonly string[]
   isReady(): boolean
   /**
@@ -104,7 +104,7 @@ export class CurrentHead<H extends DecidedHead = DecidedHead> {
     const holders = streams.map(([address]) => address)
     if (head === before && areEqual(holders, this.holders)) return false
     this.head = head
-    this.holders = holders
+    if (!areEqual(holders, this.holders)) this.holders = holders
     metrics.routableReplicas.set(groupsOf(streams).size)
     if (before !== undefined && sameHead(head, before)) return true
     countMove(metrics, log, before?.head, head.head)

@@ -1,5 +1,6 @@
 /** Wait queue for requests that need a served head, or a replica that has it. */
 import type { Clock } from '#io/clock.ts'
+import { afterGrace } from '#io/pauses.ts'
 
 export interface WaitQueue {
   /**
@@ -39,7 +40,7 @@ export function createWaitQueue(clock: Clock, graceMs: (untilMs: number) => numb
         if (moreMs === 0) stop()
         else deadline = clock.after(moreMs, expire)
       }
-      let deadline = clock.after(leftMs, expire)
+      let deadline = afterGrace(clock, leftMs, expire)
       waiting.add(check)
       signal.addEventListener('abort', stop)
       try {

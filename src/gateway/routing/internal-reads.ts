@@ -33,6 +33,7 @@ export function createInternalReader(
       avoided,
     })
     if (routed.kind !== 'response') return undefined
+    if (routed.from === undefined) return routed.response
     // Once all holders have responded, start over.
     servedBy.set(body, avoided?.includes(routed.from) === false ? [...avoided, routed.from] : [routed.from])
     return routed.response

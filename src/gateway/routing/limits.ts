@@ -25,7 +25,7 @@ export const routingLimits = {
   upstreamTimeoutMs: {
     value: 20_000,
     unit: 'ms',
-    what: 'response time of an upstream or private relay',
+    what: 'response time of an upstream other than the last, which has the rest of --request-timeout',
     over: 'the next one is tried',
   },
   upstreamResponseBytesMax: {

@@ -30,12 +30,12 @@ export interface ReplicaResponse {
 
 /**
  * Sends a body to a holder that satisfies `fits`. Resolves to `none` if there is no such replica, and to
- * `unreachable` if there is one but it did not respond.
+ * `stalled` or `unreachable` if there is one but it did not respond.
  */
 export type QueryMatchingReplica = (
   body: Uint8Array,
   fits: (link: Link) => boolean,
-) => Promise<ReplicaResponse | 'none' | 'unreachable'>
+) => Promise<ReplicaResponse | 'none' | 'stalled' | 'unreachable'>
 
 /** A call that has no response yet. */
 interface UnservedCall {
@@ -60,8 +60,8 @@ export async function referCalls(
     const next = await query(utf8(batch ? `[${texts}]` : texts), (link) =>
       open.some((one) => mayHaveMore(link, one)),
     )
-    if (next === 'unreachable')
-      for (const { index, call } of open) items[index] = toRetry(items[index] as Referred, call)
+    if (next === 'stalled' || next === 'unreachable')
+      for (const { index, call } of open) items[index] = toRetry(items[index] as Referred, call, next)
     if (typeof next === 'string' || next.response.items.length !== open.length) break
     for (const [i, one] of open.entries()) {
       if (!covers(coverageOf(next.from).holds, one.part)) continue
@@ -86,11 +86,16 @@ type Referred = ResponseItem & { kind: 'forward' }
  * Makes the fallback error of a call retryable. An execution client may still serve it, but if that lacks the
  * block, the caller must retry instead of concluding that the block was pruned.
  */
-function toRetry({ request }: Referred, { idText }: Call): Referred {
+function toRetry({ request }: Referred, { idText }: Call, state: 'stalled' | 'unreachable'): Referred {
   const error = retryError('no_replica_with_data')
   return {
     kind: 'forward',
-    request: JSON.stringify({ ...JSON.parse(request), isAtReplica: true, reason: 'replica_down' }),
+    request: JSON.stringify({
+      ...JSON.parse(request),
+      isAtReplica: true,
+      isReplicaStalled: state === 'stalled',
+      reason: 'replica_down',
+    }),
     otherwise: errorText(idText, error),
   }
 }

@@ -182,9 +182,15 @@ test('a request times out, and is not unavailable, if the replicas stay busy', a
   await scope.close()
 })
 
-test('with all replicas down a request fails after half a second, and serving resumes when they reach the head again', async () => {
+test('with all replicas down requests wait out the first seconds and then fail quickly, and serving resumes when they reach the head again', async () => {
   const { request, transport, addresses, replicas, clock, head, scope } = await rig([5, 5])
   for (const address of addresses) transport.cut(address)
+  let kind: string | undefined
+  void request({ ms: 0 }).then((routed) => (kind = routed.kind))
+  await clock.advance(4_900)
+  assert.equal(kind, undefined)
+  await clock.advance(700)
+  assert.equal(kind, 'unavailable')
   assert.equal((await request({ ms: 600 })).kind, 'unavailable')
   assert.equal(head.served()?.position, 5)
 
@@ -265,7 +271,7 @@ test('a call for an announced block waits for the next head and is served there'
 
 test('a starting gateway serves nothing until a replica has applied the feed up to its end', async () => {
   const { request, replicas, clock, scope } = await rig([5], { feedEnd: 9 })
-  assert.equal((await request({ ms: 600 })).kind, 'unavailable')
+  assert.equal((await request({ ms: 5_600 })).kind, 'unavailable')
   replicas[0]?.apply(headAt(8))
   await clock.advance(10)
   assert.equal(servedAt(await request()), 108)

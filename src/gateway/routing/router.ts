@@ -2,11 +2,16 @@
  * Request router: binds a body of calls to one served head, and sends it to a replica that has that head and
  * the required data.
  *
- * After a failure, another replica is tried. If a replica goes silent while handling a request, the request
- * is retried once and then rejected, because it may have caused the hang. If a reorg removes the head, the
- * body is rebound to the new one. The timeout for waiting for a head or a replica is shorter than the request
- * timeout. A busy replica has not failed: the request is offered again until its deadline.
+ * After a failure, another replica is tried. If none has the head, the request waits (wait-policy.ts), and an
+ * execution client may stand in. A request during which two replicas went silent may have caused that, so it is sent
+ * to no third one. If a reorg removes the head, the body is rebound to the new one.
+ * A busy replica has not failed: the request is offered again until its deadline.
  */
+import { anySignal } from '#lib/abort.ts'
+import { CODE } from '#rpc/errors.ts'
+import { RETRY_REASONS } from '#rpc/retry-reasons.ts'
+import type { StandIn } from '#gateway/forward/stand-in.ts'
+import { isStalled, WaitPolicy } from './wait-policy.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
 import { Backoff } from '#lib/backoff.ts'
@@ -22,20 +27,34 @@ import type { Caller, Outcome } from '#link/requests.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { FAILED_ATTEMPT_LABELS } from '#gateway/metrics.ts'
 
-/** How long a request waits for a head or block that is not served yet. */
+/** The shortest wait for a head, a block or a replica. A longer one is reconsidered at this interval. */
 export const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 /** Maximum attempts for one request, across all heads that it is bound to. */
 const ATTEMPTS_MAX = 16
-/** Replicas that may stop responding during one request before it is rejected as suspect. */
+/** Replicas that may stop responding during one request. It is then retried only on those, once each. */
 const UNRESPONSIVE_REPLICAS_MAX = 2
+const STAND_IN_DELAY_MS = gatewayLimits.standInDelayMs.value
+const ANNOUNCED_BLOCK = new RegExp(`${RETRY_REASONS.block_not_applied.message} \\(block (\\d+)`)
+const TIMED_OUT = JSON.stringify({ code: CODE.timeout, message: 'request timed out' })
 
 const SILENT_MS = gatewayLimits.statusTimeoutMs.value
 /** A referral does not wait for a replica that lags by more blocks than this. */
 const NEAR_BLOCKS = 2
 const NONE: readonly Link[] = []
 
+interface Routed {
+  readonly kind: 'response'
+  readonly response: RpcResponse
+  readonly head: HeadContext
+  /** See `ReplicaResponse`. Undefined if an execution client stood in. */
+  readonly from: Link | undefined
+  /** Set if an execution client or an upstream stood in. */
+  readonly forwarded?: true | 'upstream'
+  readonly isCached?: true
+}
+
 export type RouteResult =
-  | (ReplicaResponse & { readonly kind: 'response'; readonly head: HeadContext; readonly isCached?: true })
+  | Routed
   /** No head is served, the head is below `minBlock`, or no holder was available in time. */
   | { readonly kind: 'unavailable' }
   /** The request's deadline has passed, for example because the replicas were busy until then. */
@@ -51,6 +70,8 @@ export interface RouteOptions {
   readonly needs?: Requirements | undefined
   /** Links to use only if no other holder is available. */
   readonly avoided?: readonly Link[] | undefined
+  /** Set if no execution client may stand in. */
+  readonly replicasOnly?: true | undefined
 }
 
 export interface Router {
@@ -58,8 +79,11 @@ export interface Router {
   route(body: Uint8Array, limits: RouteOptions): Promise<RouteResult>
   /** Returns the head that `route` would bind to now, or undefined if it would wait. */
   boundNow(limits: Pick<RouteOptions, 'minBlock' | 'caller'>): HeadContext | undefined
-  /** Resolves to the served head once it is at least `minBlock`, or to undefined after `WAIT_MS`. */
-  head(minBlock: number, caller: Caller): Promise<HeadContext | undefined>
+  /**
+   * Resolves to the served head once it is at least `minBlock`, or to undefined if none is expected by `untilMs`.
+   * Without `untilMs`, it waits only briefly.
+   */
+  head(minBlock: number, caller: Caller, untilMs?: number): Promise<HeadContext | undefined>
 }
 
 interface Chosen {
@@ -70,25 +94,34 @@ interface Chosen {
 interface Deps extends AttemptDeps {
   readonly head: Head
   readonly links: Links
+  readonly standIn?: () => StandIn
 }
 
 export function createRouter(deps: Deps): Router {
   const { head, clock } = deps
   const balancer = new Balancer(deps)
-  const all = { ...deps, balancer, attempts: new Attempts(balancer, deps) }
+  const policy = new WaitPolicy({ ...deps, balancer })
+  const all = { ...deps, balancer, policy, attempts: new Attempts(balancer, deps) }
 
   return {
     boundNow: ({ minBlock, caller }) => head.bind(clock.nowMs(), minBlock, caller.burst),
-    async head(minBlock, caller) {
+    async head(minBlock, caller, untilMs = 0) {
       const startMs = clock.nowMs()
       const bind = (): HeadContext | undefined => head.bind(startMs, minBlock, caller.burst)
-      return bind() ?? head.wait(bind, startMs + WAIT_MS, caller.signal)
+      let bound = bind() ?? (await head.wait(bind, startMs + WAIT_MS, caller.signal))
+      while (!bound && clock.nowMs() < untilMs && !caller.signal.aborted && policy.expectsHead(minBlock))
+        bound = await head.wait(bind, Math.min(untilMs, clock.nowMs() + WAIT_MS), caller.signal)
+      return bound
     },
     route: (body, limits) => new RoutingTask(body, limits, all).run(),
   }
 }
 
-type RoutingTaskDeps = Deps & { readonly balancer: Balancer; readonly attempts: Attempts }
+type RoutingTaskDeps = Deps & {
+  readonly balancer: Balancer
+  readonly attempts: Attempts
+  readonly policy: WaitPolicy
+}
 
 /** The routing state of one body across all its attempts. */
 class RoutingTask implements ReplicaRequest {
@@ -107,7 +140,10 @@ class RoutingTask implements ReplicaRequest {
   #busy = NONE
   #backoff: Backoff | undefined
   #failure: 'unavailable' | 'late' = 'unavailable'
-  #silences = 0
+  /** The addresses that went silent during this request, once for each time. */
+  #silences: readonly string[] = []
+  /** Set if a holder has left the bound head, so that another one will be served. */
+  #isHeadLeft = false
 
   constructor(body: Uint8Array, limits: RouteOptions, deps: RoutingTaskDeps) {
     this.body = body
@@ -121,14 +157,15 @@ class RoutingTask implements ReplicaRequest {
   }
 
   async run(): Promise<RouteResult> {
-    const { attempts, head } = this.#deps
+    const { attempts } = this.#deps
     let attempt: Attempt | undefined
     for (let count = 0; count < ATTEMPTS_MAX; count++) {
       if (attempt === undefined) {
         const chosen =
           this.#choose() ??
-          (await (this.#busy === NONE ? this.#wait(() => this.#choose()) : this.#waitWhileBusy()))
+          (await (this.#busy === NONE ? this.#waitForReplica(() => this.#choose()) : this.#waitWhileBusy()))
         if (!chosen) break
+        if ('response' in chosen) return chosen
         attempt = attempts.begin(this, chosen, this.#limits.repeatable && count === 0 ? 'hedged' : 'unhedged')
       }
       const outcome = await attempt.outcome
@@ -151,19 +188,23 @@ class RoutingTask implements ReplicaRequest {
         ? { ...own, ...(await referCalls(this.body, own, this.#referralQueryAt(own))) }
         : own
       if (!needsLaterHead(routed.response)) return routed
-      const isLaterServed = () => (head.served()?.position ?? 0) > own.head.position || undefined
-      if (!(await this.#wait(isLaterServed))) return routed
+      const again = await this.#waitToRepeat(routed)
+      if (again !== true) return again ?? this.#unfinished(routed)
       attempt = undefined
     }
     this.caller.explain?.(`no replica with ${this.needs.part} responded at the served head`)
     return { kind: this.#failure }
   }
 
+  #bind(): HeadContext | undefined {
+    return this.#deps.head.bind(this.#startMs, this.#limits.minBlock, this.#burst)
+  }
+
   #choose(): Chosen | undefined {
-    const at = this.#deps.head.bind(this.#startMs, this.#limits.minBlock, this.#burst)
+    const at = this.#bind()
     if (at === undefined) return undefined
     // After the head has moved, replicas that failed at the old head may be tried again.
-    if (at.position !== this.#position) this.#tried = NONE
+    if (at.position !== this.#position) [this.#tried, this.#isHeadLeft] = [NONE, false]
     this.#position = at.position
     const tried = this.#tried
     const { avoided } = this.#limits
@@ -172,28 +213,123 @@ class RoutingTask implements ReplicaRequest {
   }
 
   #pickExcept(links: readonly Link[]): Holder | undefined {
-    return this.#deps.balancer.pick(this.needs, links === NONE ? undefined : (link) => !links.includes(link))
+    const { balancer } = this.#deps
+    if (this.#isSuspect())
+      return balancer.pick(
+        this.needs,
+        (link) => this.#silences.includes(link.address) && !links.includes(link),
+      )
+    return balancer.pick(this.needs, links === NONE ? undefined : (link) => !links.includes(link))
   }
 
-  #wait<T>(ready: () => T | undefined, sinceMs = this.#startMs): Promise<T | undefined> {
+  #isSuspect(): boolean {
+    return this.#silences.length >= UNRESPONSIVE_REPLICAS_MAX
+  }
+
+  #wait<T>(ready: () => T | undefined, sinceMs = this.#deps.clock.nowMs()): Promise<T | undefined> {
     return this.#deps.head.wait(ready, Math.min(this.untilMs, sinceMs + WAIT_MS), this.caller.signal)
   }
 
   /** Chooses again after a pause, among the holders that were busy too. */
-  async #waitWhileBusy(): Promise<Chosen | undefined> {
+  async #waitWhileBusy(): Promise<Chosen | Routed | undefined> {
     await this.#pause()
     this.#tried = this.#tried.filter((link) => !this.#busy.includes(link))
     this.#busy = NONE
-    const nowMs = this.#deps.clock.nowMs()
-    if (nowMs < this.untilMs && !this.caller.signal.aborted) return this.#wait(() => this.#choose(), nowMs)
-    this.#failure = 'late'
-    return undefined
+    return this.#waitForReplica(() => this.#choose())
   }
 
   #pause(): Promise<void> {
     const { clock } = this.#deps
     const delayMs = (this.#backoff ??= new Backoff(BUSY_BACKOFF)).nextMs()
     return clock.sleep(Math.max(0, Math.min(delayMs, this.untilMs - clock.nowMs())))
+  }
+
+  #isOver(): boolean {
+    return this.#deps.clock.nowMs() >= this.untilMs || this.caller.signal.aborted
+  }
+
+  /** Waits until `ready` returns a value, unless an execution client serves the body in the meantime. */
+  async #waitForReplica<T>(ready: () => T | undefined): Promise<T | Routed | undefined> {
+    const { policy } = this.#deps
+    const { part } = this.needs
+    let stoodIn: Routed | undefined
+    for (let hasWaited = false; ; hasWaited = true) {
+      if ((policy.absentMs(part) ?? 0) >= STAND_IN_DELAY_MS) stoodIn ??= await this.#standIn()
+      if (stoodIn !== undefined && !needsLaterHead(stoodIn.response)) return stoodIn
+      if (this.#isOver()) {
+        this.#failure = 'late'
+        return stoodIn && this.#unfinished(stoodIn)
+      }
+      const isExpected =
+        this.#bind() === undefined
+          ? policy.expectsHead(this.#limits.minBlock)
+          : this.#isHeadLeft || this.#isSuspect() || policy.expectsReplica(part)
+      if (hasWaited && !isExpected) return ready() ?? stoodIn
+      const found = await this.#wait(ready)
+      if (found !== undefined) return found
+    }
+  }
+
+  /** Has an execution client serve the body. Returns undefined if none may, or as soon as a replica is back. */
+  async #standIn(): Promise<Routed | undefined> {
+    const { head, policy } = this.#deps
+    const standIn = this.#limits.replicasOnly ? undefined : this.#deps.standIn?.()
+    const at = standIn?.isAvailable() ? this.#bind() : undefined
+    if (standIn === undefined || at === undefined) return undefined
+    const { untilMs, needs } = this
+    const { client, explain, traceparent, isShared } = this.caller
+    explain?.(`no replica with ${needs.part} has the served head: an execution client stood in`)
+    const over = new AbortController()
+    const signal = anySignal(this.caller.signal, over.signal)
+    const isBack = () => policy.absentMs(needs.part) === undefined || undefined
+    void head.wait(isBack, untilMs, signal).then((found) => found && over.abort())
+    try {
+      const caller = { signal, client, explain, traceparent, isShared }
+      const served = await standIn.serve(this.body, at, { untilMs, caller })
+      return signal.aborted ? undefined : { kind: 'response', head: at, from: undefined, ...served }
+    } finally {
+      over.abort()
+    }
+  }
+
+  /**
+   * Waits for whatever a replica lacked for its `retry` items. Returns true if the body should be sent again, or
+   * the response of a stand-in.
+   */
+  async #waitToRepeat({
+    response,
+    head: at,
+    from,
+  }: Routed & ReplicaResponse): Promise<true | Routed | undefined> {
+    const { head, policy } = this.#deps
+    const { part } = this.needs
+    const errors = response.items.flatMap((item) => (item.kind === 'retry' ? item.json : []))
+    const wanted = Math.max(0, ...errors.map((json) => Number(ANNOUNCED_BLOCK.exec(json)?.[1] ?? 0)))
+    if (wanted === 0 && policy.absentMs(part) !== undefined)
+      return this.#waitForReplica(() => policy.absentMs(part) === undefined || undefined)
+    const isSwitching = errors.some((json) => json.includes(RETRY_REASONS.reorg.message))
+    const hasChanged = (): true | undefined => {
+      const served = head.served() ?? at
+      const isLater = served.position > at.position && served.head.number >= wanted
+      return isLater || !head.holders().includes(from.address) || undefined
+    }
+    let again = await this.#wait(hasChanged, this.#startMs)
+    while (!again && !this.#isOver() && (isSwitching || (wanted > 0 && policy.exists(wanted))))
+      again = await this.#wait(hasChanged)
+    return again
+  }
+
+  /** Returns a response with `retry` items. At the deadline, they become geth's timeout error. */
+  #unfinished(routed: Routed): Routed {
+    if (!this.#isOver()) return routed
+    const items = routed.response.items.map((item): ResponseItem => {
+      if (item.kind !== 'retry') return item
+      return {
+        kind: 'responded',
+        json: `${item.json.slice(0, item.json.lastIndexOf('"error":{'))}"error":${TIMED_OUT}}`,
+      }
+    })
+    return { ...routed, response: { ...routed.response, items } }
   }
 
   /** Records a failed attempt, and returns whether to retry. */
@@ -204,10 +340,13 @@ class RoutingTask implements ReplicaRequest {
       this.#failure = 'late'
       return false
     }
-    this.#tried = [...this.#tried, holder.link]
+    // A silent replica is no holder until it reports again, and then deserves another attempt.
+    if (outcome.kind === 'silent') this.#silences = [...this.#silences, holder.link.address]
+    else this.#tried = [...this.#tried, holder.link]
+    this.#isHeadLeft ||= outcome.kind === 'notHeld'
     if (isOverload(outcome)) this.#busy = [...this.#busy, holder.link]
     metrics.attemptsFailed.add(1, FAILED_ATTEMPT_LABELS[outcome.kind])
-    if (outcome.kind === 'silent' && ++this.#silences === UNRESPONSIVE_REPLICAS_MAX) {
+    if (this.#silences.length === 2 * UNRESPONSIVE_REPLICAS_MAX) {
       metrics.poisonRequests.add(1)
       return false
     }
@@ -259,7 +398,7 @@ class RoutingTask implements ReplicaRequest {
         await this.#pause()
         tried.delete(holder.link)
       }
-      return 'unreachable'
+      return fitting.some((link) => isStalled(link, clock)) ? 'stalled' : 'unreachable'
     }
   }
 }

@@ -4,6 +4,8 @@ import '#test/support/wasm.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { openHarness, PROVIDER_KEY, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import { headAt } from '#gateway/testing/stub-replica.ts'
+import { errorText } from '#rpc/errors.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 import { partReadBy } from '#rpc/method-parts.ts'
 
 const BALANCE = rpc('eth_getBalance', ['0x1', 'latest'])
@@ -73,7 +75,7 @@ test('old state is read from the archive and a proof from the replica with a tri
   }
 })
 
-test('replicas that each store one part share a batch at one head, and a missing part is a retryable error', async () => {
+test('replicas that each store one part share a batch at one head, and the node stands in for a missing part', async () => {
   const holding = (holds: 'state' | 'index') => ({
     holds,
     respond: (method: string) =>
@@ -100,9 +102,10 @@ test('replicas that each store one part share a batch at one head, and a missing
     'sent to replica at r0:1 (needs state, light, holders 1, open breakers 0, load 0)',
   )
   await stage.replicas[1]?.port.close()
-  assert.equal((await stage.post(rpc('eth_getLogs'))).status, 503)
-  const { json } = await stage.post(batch)
-  assert.deepEqual([json[0].result, json[1].error.code], ['state', -32005])
+  const logs = rpc('eth_getLogs', [{}])
+  assert.equal((await stage.post(logs)).json.result, 'master')
+  assert.equal((await stage.post([BALANCE, logs])).json[1].result, 'master')
+  assert.equal((await stage.post(BALANCE)).json.result, 'state')
 })
 
 test('a call that no execution client can serve goes to the first capable upstream, and the response is marked', async () => {
@@ -299,7 +302,66 @@ test('history is not reported as pruned while a server that may have it is unrea
     })
     return (await stage.post(OLD_BALANCE)).json.error.code
   }
-  assert.equal(await codeWith({ master: silent }), -32005)
+  assert.equal(await codeWith({ master: silent }), -32002)
   assert.equal(await codeWith({ upstream: () => undefined }), -32005)
   assert.equal(await codeWith({ master: () => pruned, upstream: () => pruned }), 4444)
+})
+
+test('a slow forwarded call has the whole request timeout, and reaches a second node only if the first stalls', async () => {
+  const after: StubHandler = (_, [ms]) => stage.clock.sleep(ms as number).then(() => ({ result: ms }))
+  await using stage = await openHarness({
+    replicas: [cannot],
+    masters: [after, () => ({ result: 'second' })],
+  })
+  assert.equal((await stage.post(rpc('eth_getLogs', [4_000]))).json.result, 4_000)
+  const { status, json } = await stage.post(rpc('eth_getLogs', [6_000]))
+  assert.deepEqual([status, json.error], [200, { code: -32002, message: 'request timed out' }])
+  assert.deepEqual(
+    stage.masters.map(({ received }) => received.length),
+    [2, 0],
+  )
+  stage.clock.after(1_000, () => stage.transport.stall('m0:1'))
+  assert.equal((await stage.post(rpc('eth_getLogs', [4_000]))).json.result, 'second')
+})
+
+test('a request waits until its deadline for a block that the node has', async () => {
+  await using stage = await openHarness({ replicas: [returning(1)], masters: [() => undefined] })
+  const [replica = assert.fail()] = stage.replicas
+  const { respond } = replica
+  const announce = (number: number): void => {
+    const json = errorText('1', retryError('block_not_applied', `block ${number}`))
+    replica.respond = (body, context) =>
+      context.head.head.number < number
+        ? { batch: false, items: [{ kind: 'retry', json }], block: context.head.head }
+        : respond(body, context)
+  }
+  const headers = (number: number) => ({ headers: { 'x-min-block': String(number) } })
+  announce(106)
+  const waiting = [stage.begin(BALANCE), stage.begin(rpc('eth_blockNumber'), headers(106))]
+  await stage.grow(3_000)
+  assert.deepEqual(
+    (await Promise.all(waiting)).map(({ json }) => json.result),
+    [1, '0x6a'],
+  )
+  announce(107)
+  const late = [
+    stage.begin(BALANCE),
+    stage.begin(BALANCE, headers(107)),
+    stage.begin(rpc('eth_blockNumber'), headers(107)),
+  ]
+  await stage.clock.advance(5_010)
+  for (const { status, json } of await Promise.all(late))
+    assert.deepEqual([status, json.error.code], [200, -32002])
+})
+
+test('a call that only a stalled archive can serve waits for it', async () => {
+  const small = { ...cannot, historyFrom: 90 }
+  await using stage = await openHarness({
+    replicas: [returning('old'), small, small],
+    masters: [() => ({ error: { code: -32000, message: 'missing trie node' } })],
+  })
+  stage.transport.stall('r0:1')
+  await stage.clock.advance(400)
+  stage.clock.after(2_000, () => stage.transport.heal('r0:1'))
+  assert.equal((await stage.post(OLD_BALANCE)).json.result, 'old')
 })

@@ -115,7 +115,16 @@ export async function openHarness(config: HarnessOptions) {
     for (const replica of replicas) replica.apply(headAt(position))
     await clock.advance(50)
   }
-  return { clock, gateway, replicas, masters, begin, post, grow, [Symbol.asyncDispose]: () => scope.close() }
+  return {
+    ...deps,
+    gateway,
+    replicas,
+    masters,
+    begin,
+    post,
+    grow,
+    [Symbol.asyncDispose]: () => scope.close(),
+  }
 }
 
 function asReplica(respond: StubHandler): StubReplica['respond'] {

@@ -105,11 +105,16 @@ export function createTransactionSender(deps: {
     const call = { jsonrpc: '2.0', id: 1, method: 'eth_getTransactionReceipt', params: [JSON.parse(json)] }
     const body = utf8(JSON.stringify(call))
     while (clock.nowMs() < limits.untilMs && !limits.caller.signal.aborted) {
-      const routed = await router.route(body, { ...limits, minBlock: 0, repeatable: true })
+      const routed = await router.route(body, {
+        ...limits,
+        minBlock: 0,
+        repeatable: true,
+        replicasOnly: true,
+      })
       const found = routed.kind === 'response' ? await resultOf(routed.response) : undefined
       if (found !== undefined && found !== 'null') return found
       if (receipt !== undefined && routed.kind === 'response') {
-        const status = routed.from.lastStatus()?.status
+        const status = routed.from?.lastStatus()?.status
         const searched = { head: routed.head, chainFrom: status?.kind === 'status' ? status.chainFrom : 0 }
         // No replica has the receipts from before its feed.
         if (!isAbsent(atServedHead(call.method, receipt, searched))) return receipt.json

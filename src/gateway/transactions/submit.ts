@@ -47,15 +47,28 @@ export interface Sender extends Pick<Caller, 'client' | 'explain'> {
   readonly reportHeadFrom?: number
 }
 
-export function createSubmit({
-  masters,
-  clock,
-}: {
+interface SubmitDeps {
   readonly masters: MasterSelector
   readonly clock: Clock
-}): Submit {
+}
+
+/** Creates a `Submit` that waits for a master to recover if no execution client has received the transaction. */
+export function createSubmit(deps: SubmitDeps): Submit {
+  const { masters } = deps
+  const broadcast = createBroadcast(deps)
+  return async (params, untilMs, sender) => {
+    const limits = { untilMs, caller: { signal: new AbortController().signal, client: sender.client } }
+    do {
+      const response = await broadcast(params, untilMs, sender)
+      if (response !== 'unsent') return response
+    } while ((await masters.waitForRecovery(masters.ordered, limits)).length > 0)
+    return undefined
+  }
+}
+
+function createBroadcast({ masters, clock }: SubmitDeps) {
   const order = new DeliveryOrder<Link>()
-  return async (params, untilMs, { client, explain, batch, reportHeadFrom }) => {
+  return async (params: unknown, untilMs: number, { client, explain, batch, reportHeadFrom }: Sender) => {
     const leading = await masters.wait(masters.atHead, untilMs)
     const [first] = leading
     const links = [...leading, ...masters.alive().filter((link) => !leading.includes(link))]
@@ -64,13 +77,15 @@ export function createSubmit({
     const responses = links.map((): ForwardResponse | undefined => undefined)
     const changed = new Set<() => void>()
     let open = links.length
+    let deferred = 0
+    const onDeferred = (): void => void deferred++
     let leadingOpen = leading.length
     // Use a fresh signal, so that every master receives the transaction even if the caller disconnects.
     const caller: Caller = { signal: new AbortController().signal, client }
     const unfinished = new Map<Link, Promise<void>>()
     for (const [i, link] of links.entries()) {
       const request = order.send(batch, link, () =>
-        requestMaster(link, body, { untilMs, caller, clock, isTransaction: true }),
+        requestMaster(link, body, { untilMs, caller, clock, isTransaction: true, onDeferred }),
       )
       const finish = (reply: ForwardResponse | undefined): void => {
         unfinished.delete(link)
@@ -103,6 +118,7 @@ export function createSubmit({
       return response.kind === 'result' || leadingOpen === 0 || isNonceUsed(response)
     }
     await until(isDecided, { changed, clock, timeMs: Math.max(0, untilMs - clock.nowMs()) })
+    if (deferred === links.length) return 'unsent'
     for (const [link, request] of unfinished) order.precede(batch, link, request)
     const response = ofLeading() ?? best(responses)
     // A client at the head whose response was lost may have accepted it, and a caller that receives a

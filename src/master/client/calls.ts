@@ -4,7 +4,7 @@
  */
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
-import { afterGrace } from '#io/pause-aware-timer.ts'
+import { afterGrace } from '#io/pauses.ts'
 import { CALLS_IN_FLIGHT_MAX, CALLS_QUEUED_MAX } from '#master/client-limits.ts'
 import { Semaphore } from '#lib/semaphore.ts'
 import { classifyError } from '#rpc/dialect/client-errors.ts'

@@ -30,7 +30,7 @@ const MASTER_METHODS: ReadonlySet<string> = new Set([
 ])
 
 /** Drover answers these for callers, but replicas and gateways build their answers from the client's. */
-const FOR_THE_CLUSTER = ['eth_capabilities', 'net_version', 'rpc_modules', 'web3_clientVersion']
+const FOR_THE_CLUSTER = ['eth_capabilities', 'net_version', 'rpc_modules', 'web3_clientVersion', 'web3_sha3']
 
 /** Returns true if a gateway or a replica may have the master call this method. */
 export function isForwardable(method: string): boolean {

@@ -78,6 +78,8 @@ export interface ClusterOptions {
   readonly isAttached: boolean
   /** Like reth, the execution clients forget side chains and serve proofs only at their head. */
   readonly dropsBlocks: boolean
+  /** Gives gateways a request timeout that suffices for an outage of the replicas. */
+  readonly outlastsOutage: boolean
 }
 
 export interface ClusterDeps {
@@ -117,6 +119,7 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
           replicas: replicas.map(({ process }) => process.name),
           masters: masters.map(({ process }) => process.name),
           network,
+          outlastsOutage: options.outlastsOutage,
           store: options.gateways > 1 ? store : undefined,
           onStart: (started) => {
             running[i] = started

@@ -17,6 +17,8 @@ export interface GatewayDeps {
   readonly network: Network
   /** The control store, or undefined for a standalone gateway. */
   readonly store: SimStore | undefined
+  /** See `ClusterOptions`. */
+  readonly outlastsOutage: boolean
   readonly onStart: (gateway: Gateway) => void
 }
 
@@ -27,6 +29,7 @@ const CALLER_REQUESTS_MAX = 64
 const CACHE_BYTES = 8 * 1024
 const BODY_BYTES_MAX = 64 * 1024
 const REQUEST_MS_MAX = 2_000
+const OUTAGE_REQUEST_MS_MAX = 4_500
 const GROUP_SETTINGS = {
   group: 'main',
   consistency: 'strict',
@@ -35,7 +38,14 @@ const GROUP_SETTINGS = {
   failoverMs: 0,
 }
 
-export function gatewayProgram({ replicas, masters, network, store, onStart }: GatewayDeps): Program {
+export function gatewayProgram({
+  replicas,
+  masters,
+  network,
+  store,
+  outlastsOutage,
+  onStart,
+}: GatewayDeps): Program {
   return async (incarnation) => {
     const scope = openScope('gateway')
     const gateway = startGateway(
@@ -43,7 +53,7 @@ export function gatewayProgram({ replicas, masters, network, store, onStart }: G
         id: incarnation.name,
         secret: SECRET,
         bodyBytesMax: BODY_BYTES_MAX,
-        requestTimeMaxMs: REQUEST_MS_MAX,
+        requestTimeMaxMs: outlastsOutage ? OUTAGE_REQUEST_MS_MAX : REQUEST_MS_MAX,
         requestsInFlightMax: IN_FLIGHT_MAX,
         requestsQueuedMax: QUEUED_MAX,
         cacheBytes: CACHE_BYTES,

@@ -55,6 +55,7 @@ type Effects = Readonly<Partial<Record<FaultName, (random: Prng) => void>>>
 function effectsOf(deps: Deps, isOver: () => boolean): Effects {
   return {
     ...processFaults(deps, isOver),
+    ...collectiveFaults(deps),
     ...networkFaults(deps),
     ...diskFaults(deps, isOver),
     ...clientFaults(deps),
@@ -146,6 +147,29 @@ function processFaults({ world, network, cluster }: Deps, isOver: () => boolean)
       const process = random.pick(droverProcesses)
       process.setClock(process.clockSkew().rate, random.between(-3_600_000, 3_600_000))
     },
+  }
+}
+
+/** Faults that hit several processes at once. They begin once the cluster has served a head. */
+function collectiveFaults({ world: { scheduler }, cluster }: Deps): Effects {
+  let nextMs = 0
+  const during = (ms: number, everyMs: number, begin: () => () => void): void => {
+    if (scheduler.nowMs() < nextMs || cluster.runningGateway()?.isReady() !== true) return
+    nextMs = scheduler.nowMs() + everyMs
+    scheduler.after(ms, undefined, begin())
+  }
+  const pauseAll = (processes: readonly SimProcess[]): (() => void) => {
+    for (const process of processes) process.pause()
+    return () => processes.forEach((process) => process.resume())
+  }
+  const replicas = cluster.replicas.map(({ process }) => process)
+  const killAll = (): (() => void) => {
+    for (const process of replicas) process.kill('is killed')
+    return () => replicas.forEach((process) => process.start())
+  }
+  return {
+    replicaOutage: (random) => during(2_000, 3_500, random.chance(0.5) ? killAll : () => pauseAll(replicas)),
+    throttle: () => during(400, 1_000 - TICK_MS, () => pauseAll(cluster.processes)),
   }
 }
 

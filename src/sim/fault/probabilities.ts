@@ -9,6 +9,7 @@ export const FAULTS = [
   'kill', 'stop', 'killAtCommit', 'powerLoss', 'pause', 'breakConnection', 'partition', 'isolate', 'slowNetwork', 'slowDisk', 'fullDisk',
   'failingDisk', 'fullStore', 'clockRate', 'clockJump', 'clientRestart', 'clientSlow', 'clientSilent', 'reorg', 'split',
   'gatewayRestart', 'replicaLags', 'killInSwitch', 'sleep', 'wrongReplica', 'stall', 'storeUnreachable',
+  'replicaOutage', 'throttle',
 ] as const // biome-ignore format: one table
 export type FaultName = (typeof FAULTS)[number]
 
@@ -33,6 +34,8 @@ export const SCENARIOS = [
   'dishonest-master',
   'gateways',
   'dropped-blocks',
+  'replica-outage',
+  'throttled',
 ] as const
 export type ScenarioName = (typeof SCENARIOS)[number]
 
@@ -65,6 +68,8 @@ const MAX_PROBABILITIES: Probabilities = {
   wrongReplica: 0.05,
   stall: 0.05,
   storeUnreachable: 0.04,
+  replicaOutage: 0.1,
+  throttle: 1,
 }
 
 const SCENARIO_FAULTS: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways'>, readonly FaultName[]>> = {
@@ -95,12 +100,14 @@ const SCENARIO_FAULTS: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways
     ...(['replicaLags', 'clientRestart', 'clientSlow', 'clientSilent', 'reorg', 'split'] as const),
   ],
   'dropped-blocks': ['reorg'],
+  'replica-outage': ['replicaOutage'],
+  throttled: ['throttle'],
   'deep-reorgs': ['reorg', 'killInSwitch', 'kill', 'killAtCommit', 'replicaLags', 'clientRestart'],
 }
 
 const MIXED_CHANCE = 0.45
 /** These faults outlast a `mixed` run, or need two correct replicas that stay up. */
-const NEVER_MIXED: readonly FaultName[] = ['sleep', 'wrongReplica', 'stall']
+const NEVER_MIXED: readonly FaultName[] = ['sleep', 'wrongReplica', 'stall', 'replicaOutage', 'throttle']
 
 export function probabilitiesOf(name: ScenarioName, random: Prng): Probabilities {
   const of = (fault: FaultName): number => {

@@ -73,6 +73,9 @@ export function createCheckers(deps: CheckerDeps, genesis: Genesis, scenario: Sc
     onExchange(exchange) {
       const { outcome } = exchange
       if (scenario === 'faulty-replicas') checkResponseLatency(exchange, world)
+      // These faults may delay a request, but not fail it.
+      if ((scenario === 'replica-outage' || scenario === 'throttled') && responses > 0)
+        requiredFromMs = Math.min(requiredFromMs, exchange.receivedMs)
       if (scenario === 'dropped-blocks') checkLatestReads(exchange)
       else if (exchange.sentMs >= requiredFromMs && !exchange.isInBurst)
         checkLiveness(exchange, deps, availability)

@@ -90,6 +90,8 @@ const FAULTS_MS_MIN: Partial<Record<ScenarioName, number>> = {
   'dishonest-master': 4_000,
   'faulty-replicas': 6_000,
   'dropped-blocks': 6_000,
+  'replica-outage': 6_000,
+  throttled: 6_000,
 }
 
 /**

@@ -151,6 +151,7 @@ function createSimulation(options: ScenarioOptions, world: World) {
       horizonBlocks,
       isAttached,
       dropsBlocks: options.scenario === 'dropped-blocks',
+      outlastsOutage: options.scenario === 'replica-outage',
       dishonesty,
       gateways: options.scenario === 'gateways' ? 3 : 1,
     },

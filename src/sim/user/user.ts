@@ -33,7 +33,7 @@ export interface UserDeps {
   readonly requestsCode: boolean
 }
 
-const TIMEOUT_MS = 3_000
+const TIMEOUT_MS = 5_000
 const RESPONSE_BYTES_MAX = 1_000_000
 const SEEN_BLOCKS_MAX = 12
 /** Number of simultaneous requests in an occasional burst. */

@@ -24,6 +24,8 @@ const ALL = SCENARIOS.filter(
       'paused-masters',
       'faulty-replicas',
       'dropped-blocks',
+      'replica-outage',
+      'throttled',
       'dishonest-master',
       'gateways',
     ].includes(name),

@@ -218,12 +218,13 @@ export class BatchExecution implements RpcContext {
   readonly pace: RpcContext['pace'] = (next) => {
     if (next === 'long') this.offloadNow?.()
     const nowMs = this.#deps.clock.nowMs()
-    if (nowMs > this.#callEndsMs) throw new DeadlineExceeded()
     // Discount the longest step, since the thread may have been preempted. Otherwise light calls would be
     // offloaded and run twice just when the CPUs are busy.
     this.#longestStepMs = Math.max(this.#longestStepMs, Math.min(nowMs - this.#pacedMs, PAUSE_MS_MAX))
     this.#pacedMs = nowMs
     if (nowMs - this.#longestStepMs > this.#offloadAtMs) throw new OffloadRequired()
+    // Second, so that a call that was interrupted by a pause of the process gets its time on a compute thread.
+    if (nowMs > this.#callEndsMs) throw new DeadlineExceeded()
   }
 
   start(body: Calls): BatchOutcome | Promise<BatchOutcome> {

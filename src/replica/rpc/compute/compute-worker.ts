@@ -5,6 +5,7 @@
  */
 import type { ChainConfig } from '#chain/fork/rules.ts'
 import type { Clock } from '#io/clock.ts'
+import { createRunningClock } from '#io/pauses.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Mailbox } from '#io/mailbox.ts'
 import type { Meter } from '#io/meter.ts'
@@ -85,7 +86,8 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
     const post = (outcome: ComputeJobResult['outcome'], transfer?: readonly ArrayBuffer[]): void =>
       queue.post({ job, outcome }, transfer)
     store ??= deps.openStore()
-    const startMs = clock.nowMs()
+    const runningMs = createRunningClock(clock)
+    const startMs = runningMs()
     const untilMs = startMs + timeMaxMs
     let turnEndsMs = startMs + TURN_MS
     const view = openRenewingSnapshot(store, head.head, clock)
@@ -109,13 +111,13 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         paging: call.notification ? undefined : call.paging,
         spools: deps.spools,
         client,
-        nowMs: clock.nowMs,
+        nowMs: runningMs,
         pace() {
-          const nowMs = clock.nowMs()
+          const nowMs = runningMs()
           if (nowMs > untilMs || cancelled.is(job)) throw new DeadlineExceeded()
           if (nowMs > turnEndsMs) {
             deps.yieldCpu?.()
-            turnEndsMs = clock.nowMs() + TURN_MS
+            turnEndsMs = runningMs() + TURN_MS
           }
           view.pace()
         },

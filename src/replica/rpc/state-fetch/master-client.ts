@@ -11,6 +11,7 @@ import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { Random } from '#io/random.ts'
+import { clientUnavailable } from '#link/codec/master-status.ts'
 import { responseText } from '#link/codec/response.ts'
 import { classifyError, isMissingData } from '#rpc/dialect/client-errors.ts'
 import type { RpcError } from '#rpc/errors.ts'
@@ -18,6 +19,8 @@ import type { ExecutionClientRpc } from './state-fetcher.ts'
 
 /** Timeout of one fetch of missing state. */
 const DEADLINE_MS = 5_000
+/** Delay before the masters are asked again, if the execution client of one has stalled. */
+const STALL_RETRY_MS = 250
 
 export interface MasterClientDeps {
   readonly transport: Transport
@@ -77,13 +80,21 @@ export function createMasterClient(
       return undefined
     }
   }
-  const send = async (address: string, body: Uint8Array): Promise<ClientResponse | undefined> => {
+  const send = async (
+    address: string,
+    body: Uint8Array,
+    onStalled: () => void,
+  ): Promise<ClientResponse | undefined> => {
     const opening: Promise<Link | undefined> =
       links.get(address) ?? open(address, () => links.get(address) === opening && links.delete(address))
     links.set(address, opening)
     const link = await opening
     const outcome = await link?.request({ body, deadlineMs: DEADLINE_MS }, { signal: deps.signal })
-    if (outcome?.kind === 'late') link?.close() // the connection may be dead
+    // A master that still sends its status is only busy. Otherwise the connection may be dead.
+    const silentMs = deps.clock.nowMs() - (link?.lastStatus()?.atMs ?? -Infinity)
+    if (outcome?.kind === 'late' && silentMs > DEADLINE_MS / 2) link?.close()
+    const [item] = outcome?.kind === 'response' ? outcome.response.items : []
+    if (item?.kind === 'retry' && item.json.includes(clientUnavailable('silent'))) onStalled()
     const text = outcome?.kind === 'response' ? responseText(outcome.response) : undefined
     return text === undefined ? undefined : (JSON.parse(text) as ClientResponse)
   }
@@ -92,9 +103,12 @@ export function createMasterClient(
     const { masters } = options
     const [first, untilMs] = [preferred, deps.clock.nowMs() + DEADLINE_MS]
     let hasResponse = false
-    for (let i = 0; i < masters.length && !deps.signal.aborted; i++) {
+    let rounds = 1
+    for (let i = 0; i < rounds * masters.length && !deps.signal.aborted; i++) {
       const index = (first + i) % masters.length
-      const response = await send(masters[index] as string, body)
+      if (i > 0 && index === first) await deps.clock.sleep(STALL_RETRY_MS)
+      const onStalled = (): void => void (rounds = 2 + Math.floor(i / masters.length))
+      const response = await send(masters[index] as string, body, onStalled)
       const kind = response?.error && classifyError(response.error)
       if (response !== undefined && kind !== 'unsupported' && !isMissingData(kind)) {
         preferred = index

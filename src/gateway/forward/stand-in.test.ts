@@ -1,0 +1,143 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/wasm.ts'
+import { type Method, METHODS } from '#rpc/method-table.ts'
+import { signatureOf } from '#rpc/signature.ts'
+import { openHarness, requestOf, rpc, type StubHandler } from '#gateway/testing/harness.ts'
+import { block } from '#gateway/testing/stub-replica.ts'
+
+const ADDRESS = `0x${'11'.repeat(20)}`
+const BALANCE = rpc('eth_getBalance', [ADDRESS, 'latest'])
+const TIMED_OUT = { code: -32002, message: 'request timed out' }
+const replica = { respond: () => ({ result: 'replica' }) }
+const node: StubHandler = () => ({ result: 'node' })
+
+/** Starts a gateway that has served block 105, and has lost its only replica since. */
+async function withoutReplicas(master: StubHandler, headOptions = { serve: 'all' }) {
+  const stage = await openHarness({ replicas: [{ ...replica, headOptions }], masters: [master] })
+  await stage.replicas[0]?.port.close()
+  await stage.clock.advance(5)
+  return stage
+}
+
+test('the node serves reads at the served block while all replicas are stalled, including those in flight', async () => {
+  const received: unknown[] = []
+  const master: StubHandler = (_, params) => (received.push(params), { result: 'node' })
+  await using stage = await openHarness({ replicas: [replica, replica], masters: [master] })
+  for (const address of ['r0:1', 'r1:1']) stage.transport.stall(address)
+  const { json, headers, ms } = await stage.post(BALANCE)
+  assert.deepEqual(
+    [json.result, headers['x-drover-forwarded'], headers['x-block-number']],
+    ['node', '1', '105'],
+  )
+  assert.deepEqual(received, [[ADDRESS, { blockHash: block(105).hash }]])
+  assert.ok(ms < 1_500)
+  assert.ok((await stage.post(BALANCE)).ms < 20, 'later reads do not wait')
+  assert.equal((await stage.gateway.handle(requestOf('', { method: 'GET', target: '/ready' }))).status, 200)
+  stage.transport.heal('r1:1')
+  await stage.clock.advance(150)
+  assert.equal((await stage.post(BALANCE)).json.result, 'replica')
+})
+
+test('the node does not stand in for replicas that are slow, overloaded or briefly paused', async () => {
+  const slow: StubHandler = () => stage.clock.sleep(3_000).then(replica.respond)
+  await using stage = await openHarness({ replicas: [{ respond: slow }], masters: [node] })
+  const [only = assert.fail()] = stage.replicas
+  const response = stage.begin(BALANCE)
+  stage.transport.stall('r0:1')
+  await stage.clock.advance(400)
+  stage.transport.heal('r0:1')
+  await stage.clock.advance(3_100)
+  assert.equal((await response).json.result, 'replica')
+  only.respond = () => ({ kind: 'overloaded' })
+  await stage.post(BALANCE)
+  assert.deepEqual(stage.masters[0]?.received, [])
+})
+
+test('with --serve verified, a read waits for a stalled replica until its deadline, and never reaches the node', async () => {
+  const headOptions = { serve: 'verified' }
+  await using stage = await openHarness({ replicas: [{ ...replica, headOptions }], masters: [node] })
+  stage.transport.stall('r0:1')
+  await stage.clock.advance(400)
+  const late = await stage.post(BALANCE)
+  assert.deepEqual([late.status, late.json.error], [200, TIMED_OUT])
+  stage.clock.after(2_000, () => stage.transport.heal('r0:1'))
+  assert.equal((await stage.post(BALANCE)).json.result, 'replica')
+  await using lost = await withoutReplicas(node, headOptions)
+  await lost.post(BALANCE)
+  assert.equal((await lost.post(BALANCE)).status, 503)
+  assert.deepEqual([stage.masters[0]?.received, lost.masters[0]?.received], [[], []])
+})
+
+test('no method reads or reveals a block after the served head through a stand-in', async () => {
+  const reached: string[] = []
+  await using stage = await withoutReplicas((method, params) => {
+    if (method === 'eth_getBlockByHash') return { result: { number: '0x6a' } }
+    if (/^eth_getTransaction(ByHash|Receipt)$/.test(method)) return { result: { blockNumber: '0x6a' } }
+    reached.push(JSON.stringify(params))
+    return { result: '0x1' }
+  })
+  const { hash } = block(106)
+  const range = (toBlock: string) => ({ fromBlock: '0x1', toBlock })
+  const selectors: Readonly<Record<string, readonly unknown[]>> = {
+    number: ['latest', 'safe', 'finalized', '0x6a', '0x06a', 106],
+    block: ['latest', 'safe', '0x6a', '106', hash, { blockHash: hash }, { blockNumber: 'latest' }, null],
+    hash: [hash],
+    filter: [{}, range('latest'), range('0x6a'), { ToBlock: 'latest' }, { blockHash: hash }],
+    traceFilter: [{}, range('latest'), range('0x6a')],
+  }
+  const calls = Object.entries<Method>(METHODS).flatMap(([name, method]) => {
+    const { params } = signatureOf(method)
+    const index = params.findIndex(({ type }) => type in selectors)
+    // Raw transactions and bad blocks have no position in the chain.
+    if (method.where !== 'replica' || !method.forwarded || /RawTransaction(ByHash)?$|BadBlock/.test(name))
+      return []
+    const values = selectors[params[index]?.type ?? ''] ?? []
+    return values.map((value) => rpc(name, [...Array(index).fill({}), value]))
+  })
+  for (let at = 0; at < calls.length; at += 50) {
+    const { json } = await stage.post(calls.slice(at, at + 50))
+    assert.ok(!JSON.stringify(json.map(({ result }: { result: unknown }) => result)).includes('0x6a'))
+    for (const { error } of json) assert.ok(error?.code !== -32005 && error?.code !== -32002, error?.message)
+  }
+  assert.ok(reached.length > 50)
+  for (const params of reached) {
+    assert.match(params, new RegExp(`"0x(69|5a|50)"|${block(105).hash}`))
+    assert.doesNotMatch(params, new RegExp(`latest|safe|finalized|"0x0?6a"|${hash}`))
+  }
+})
+
+test('a stand-in applies the forwarding policy, and does not report what the node has pruned as absent', async () => {
+  await using stage = await withoutReplicas(() => ({ result: null }))
+  const [master = assert.fail()] = stage.masters
+  const script = await stage.post(rpc('debug_traceCall', [{}, 'latest', { tracer: '{result(){}}' }]))
+  assert.match(script.json.error.message, /JavaScript tracers are off/)
+  assert.deepEqual((await stage.post(rpc('eth_accounts'))).json.result, [])
+  assert.deepEqual(master.received, [])
+  const receipt = rpc('eth_getTransactionReceipt', [block(7).hash])
+  assert.equal((await stage.post(receipt)).json.result, null)
+  const profile = { version: '', source: 'witness', sideChains: 'kept', oldest: { tx: 50 } } as const
+  master.client = { ...master.client, profile }
+  await stage.clock.advance(5_000)
+  for (const call of [receipt, rpc('eth_getBlockByNumber', ['0x7', false])])
+    assert.equal((await stage.post(call)).status, 503)
+})
+
+test('a call that the node cannot serve waits for a stalled replica', async () => {
+  const geth: StubHandler = () => ({
+    error: { code: -32601, message: 'the method does not exist/is not available' },
+  })
+  await using stage = await openHarness({ replicas: [replica], masters: [geth] })
+  stage.transport.stall('r0:1')
+  stage.clock.after(3_000, () => stage.transport.heal('r0:1'))
+  const { json } = await stage.post([rpc('trace_block', ['latest']), rpc('drover_status')])
+  assert.deepEqual([json[0].result, json[1].result], ['replica', 'replica'])
+})
+
+test('a filter is installed, polled and removed while there is no replica', async () => {
+  await using stage = await withoutReplicas(node)
+  const id = (await stage.post(rpc('eth_newFilter', [{}]))).json.result
+  assert.deepEqual((await stage.post(rpc('eth_getFilterChanges', [id]))).json.result, [])
+  assert.equal((await stage.post(rpc('eth_getFilterLogs', [id]))).json.result, 'node')
+  assert.equal((await stage.post(rpc('eth_uninstallFilter', [id]))).json.result, true)
+})

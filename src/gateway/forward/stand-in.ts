@@ -1,0 +1,245 @@
+/**
+ * Lets the execution clients stand in for replicas that are absent or stalled (docs/routing.md).
+ *
+ * The stand-in responds to a body as a replica at the served head would: with a response for each call that a client
+ * can serve, a `forward` item for each call that a replica would forward too, and a `retry` item for the rest.
+ * Clients are usually ahead of the served head, so tags are pinned, hashes are first resolved to numbers, and a later
+ * block is reported as unknown (P3 in docs/promises.md).
+ */
+import type { HeadContext } from '#chain/block/head-context.ts'
+import type { Link, Status } from '#link/client.ts'
+import type { Resource } from '#link/codec/master-status.ts'
+import { isMissingData, methodNotFound } from '#rpc/dialect/client-errors.ts'
+import { toClientParams } from '#rpc/dialect/client-params.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
+import { type Call, readBody } from '#rpc/envelope.ts'
+import { errorText, RpcFailure } from '#rpc/errors.ts'
+import { methodOf } from '#rpc/method-table.ts'
+import { pinParams } from '#rpc/pass-through/pin.ts'
+import { type BlockParam, PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import { clientTracersOf } from '#rpc/pass-through/tracers.ts'
+import type { ResponseItem, RpcResponse } from '#rpc/response.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
+import { FORWARD_CONCURRENCY, gatewayLimits } from '#gateway/limits.ts'
+import { feedOf } from '#gateway/routing/links.ts'
+import { blockParamsOf, checkSelectors, unknownBlockResponse } from './block-params.ts'
+import type { CallLimits } from './endpoint.ts'
+import type { Forwarder } from './forward.ts'
+import {
+  type ForwardRequest,
+  type ForwardResponse,
+  ON_OTHER_CHAIN,
+  TOO_LARGE,
+  toForwardResponse,
+} from './master-request.ts'
+import { type MasterSelector, masterStatus } from './master-selector.ts'
+import { atServedHead, searchesPool } from './transaction-lookup.ts'
+
+const BYTES_MAX = gatewayLimits.forwardedBytesMax.value
+const NO_REPLICA = retryError('no_replica')
+/** Results that a replica has without reading anything. A client's own accounts stay hidden. */
+const CONSTANTS: ReadonlyMap<string, unknown> = new Map(
+  Object.entries({ eth_accounts: [], eth_pendingTransactions: [], net_listening: true }),
+)
+/** Methods that a replica never forwards, although a client's result will do. */
+const ABOUT_THE_SERVER = /^(net_version|web3_clientVersion|web3_sha3)$/
+/** Methods whose null means that the client lacks the block. */
+const OF_WHOLE_BLOCK = /^(eth_get(Block|Header)|debug_getRawReceipts$)/
+
+export interface StandInResponse {
+  readonly response: RpcResponse
+  /** Who produced the responses. */
+  readonly forwarded: true | 'upstream'
+}
+
+export interface StandIn {
+  /** Remembers what a replica serves, which still matters once it is gone. */
+  onStatus(link: Link, status: Status): void
+  /** Returns false without an available execution client, and if replicas serve only verified blocks. */
+  isAvailable(): boolean
+  serve(body: Uint8Array, head: HeadContext, limits: CallLimits): Promise<StandInResponse>
+}
+
+interface Deps {
+  readonly forward: Pick<Forwarder, 'request'>
+  readonly masters: Pick<MasterSelector, 'ordered'>
+  readonly isShort: () => boolean
+}
+
+export function createStandIn(deps: Deps): StandIn {
+  const { masters } = deps
+  /** The feeds whose replicas run with `--serve verified`. */
+  const verified = new Set<string>()
+  let oldestBlock = Infinity
+  const mayLack = (resource: Resource): boolean =>
+    masters.ordered().some((link) => {
+      const oldest = masterStatus(link.lastStatus()?.status)?.client.profile?.oldest[resource]
+      return (oldest ?? 0) > Math.max(1, oldestBlock)
+    })
+  return {
+    onStatus({ member }, status) {
+      if (status.kind !== 'status') return
+      if (member.headOptions['serve'] === 'verified') verified.add(feedOf(member))
+      else if (verified.size > 0) verified.delete(feedOf(member))
+      if (member.holds !== 'state')
+        oldestBlock = Math.min(oldestBlock, status.backfilledFrom ?? status.chainFrom)
+    },
+    isAvailable: () => verified.size === 0 && masters.ordered().length > 0,
+    serve: (body, head, limits) => new StandInTask(head, limits, { ...deps, mayLack }).run(body),
+  }
+}
+
+interface TaskDeps extends Deps {
+  /** Returns true if replicas have older blocks than those for which a client has this resource. */
+  readonly mayLack: (resource: Resource) => boolean
+}
+
+/** A response, a call for the dispatcher to forward, or undefined if only a replica can serve the call. */
+type Outcome = ForwardResponse | { readonly kind: 'forward'; readonly request: ForwardRequest } | undefined
+
+/** Serves one body. */
+class StandInTask {
+  readonly #head: HeadContext
+  readonly #at: ForwardRequest['at'] & {}
+  readonly #limits: CallLimits
+  readonly #deps: TaskDeps
+  #bytes = 0
+  #forwarded: StandInResponse['forwarded'] = true
+
+  constructor(head: HeadContext, limits: CallLimits, deps: TaskDeps) {
+    this.#head = head
+    this.#at = { number: quantityText(head.head.number), hash: head.head.hash }
+    this.#limits = limits
+    this.#deps = deps
+  }
+
+  async run(body: Uint8Array): Promise<StandInResponse> {
+    const read = readBody(body)
+    if (read.kind === 'rejected')
+      return { response: { batch: false, items: [{ kind: 'responded', json: read.json }] }, forwarded: true }
+    const items: ResponseItem[] = []
+    const open = read.items.entries()
+    const work = async (): Promise<void> => {
+      for (const [i, item] of open)
+        items[i] =
+          item.kind === 'call' ? await this.#itemFor(item.call) : { kind: 'responded', json: item.json }
+    }
+    await Promise.all(Array.from({ length: Math.min(read.items.length, FORWARD_CONCURRENCY) }, work))
+    return { response: { batch: read.batch, items, block: this.#head.head }, forwarded: this.#forwarded }
+  }
+
+  async #itemFor(call: Call): Promise<ResponseItem> {
+    if (call.notification) return { kind: 'silent' }
+    const outcome = await this.#serve(call).catch((error: unknown) => {
+      if (error instanceof RpcFailure) return toForwardResponse({ error: error.error })
+      throw error
+    })
+    if (outcome === undefined) return { kind: 'retry', json: errorText(call.idText, NO_REPLICA) }
+    if (outcome.kind === 'forward') {
+      const request = JSON.stringify({ ...outcome.request, reason: 'stand_in' })
+      const error = PASS_THROUGH.has(call.method) ? methodNotFound(call.method) : NO_REPLICA
+      return { kind: 'forward', request, otherwise: errorText(call.idText, error) }
+    }
+    return {
+      kind: 'responded',
+      json: `{"jsonrpc":"2.0","id":${call.idText},"${outcome.kind}":${outcome.json}}`,
+    }
+  }
+
+  /** @throws RpcFailure if a parameter that selects a block is invalid */
+  async #serve(call: Call): Promise<Outcome> {
+    const { method } = call
+    const given = call.params ?? []
+    if (!Array.isArray(given)) return undefined
+    if (CONSTANTS.has(method))
+      return given.length > 0 ? undefined : toForwardResponse({ result: CONSTANTS.get(method) })
+    if (method === 'eth_baseFee') return given.length > 0 ? undefined : this.#nextBaseFee()
+    // The parent of a block in RLP may not be served yet.
+    if (method === 'debug_traceBlock') return undefined
+    if (methodOf(method)?.forwarded !== true && !ABOUT_THE_SERVER.test(method)) return undefined
+    const isPending = checkSelectors(method, given, this.#head)
+    const params = toClientParams(method, given)
+    if (isPending || method === 'eth_fillTransaction') return { kind: 'forward', request: { method, params } }
+    if (method === 'eth_getTransactionReceipt') return this.#receipt(params)
+    if (searchesPool(method) || method === 'drover_transactionStatus') {
+      const isAtReplica = this.#deps.mayLack('tx')
+      return { kind: 'forward', request: { method, params, at: this.#at, isAtReplica } }
+    }
+    return this.#servePinned(call, params)
+  }
+
+  async #servePinned(call: Call, unpinned: unknown): Promise<Outcome> {
+    const { method } = call
+    const head = this.#head
+    const passedThrough = PASS_THROUGH.get(method)
+    const spec = passedThrough ?? { clients: '', blocks: blockParamsOf(method) }
+    const lookups = new Map<string, BlockParam['by']>()
+    pinParams(spec, unpinned, { head, numberOf: (hash, by) => void lookups.set(hash, by) })
+    const numbers = new Map<string, number | undefined>()
+    for (const [hash, by] of lookups) numbers.set(hash, await this.#numberOf(hash, by))
+    if ([...numbers.values()].includes(undefined)) return undefined
+    const pinning = pinParams(spec, unpinned, { head, numberOf: (hash) => numbers.get(hash) })
+    if (pinning.kind === 'beyondHead') return unknownBlockResponse(call, pinning, head)
+    const { params, isPinned } = pinning
+    const request = { method, params, ...(isPinned && spec.blocks.length > 0 && { at: this.#at }) }
+    // The dispatcher applies the forwarding policy to these.
+    if (passedThrough !== undefined || clientTracersOf(call).length > 0) return { kind: 'forward', request }
+    if (!isPinned) return undefined
+    const response = await this.#request(byHash(request, head) ?? request)
+    return response?.json === 'null' && OF_WHOLE_BLOCK.test(method) ? undefined : response
+  }
+
+  /**
+   * Returns the number of a block, or of a transaction's block: Infinity if it is in none, and undefined if the
+   * client cannot tell.
+   */
+  async #numberOf(hash: string, by: BlockParam['by']): Promise<number | undefined> {
+    const { head, safe, finalized } = this.#head
+    const tagged = [head, safe, finalized].find((block) => block.hash === hash)
+    if (by === 'block' && tagged !== undefined) return tagged.number
+    const response = await this.#request(
+      by === 'block'
+        ? { method: 'eth_getBlockByHash', params: [hash, false], at: this.#at }
+        : { method: 'eth_getTransactionByHash', params: [hash], at: this.#at },
+    )
+    if (response?.kind !== 'result') return undefined
+    const found = JSON.parse(response.json) as Readonly<Record<string, unknown>> | null
+    if (found === null) return this.#deps.mayLack(by === 'block' ? 'blocks' : 'tx') ? undefined : Infinity
+    return Number(found[by === 'block' ? 'number' : 'blockNumber'] ?? Infinity)
+  }
+
+  async #receipt(params: unknown): Promise<Outcome> {
+    const method = 'eth_getTransactionReceipt'
+    const response = await this.#request({ method, params, at: this.#at })
+    if (response === undefined || (response.json === 'null' && this.#deps.mayLack('tx'))) return undefined
+    return atServedHead(method, response, { head: this.#head, chainFrom: Infinity })
+  }
+
+  async #nextBaseFee(): Promise<Outcome> {
+    const at = this.#at
+    const response = await this.#request({ method: 'eth_feeHistory', params: ['0x1', at.number, []], at })
+    const result: unknown =
+      response?.kind === 'result' ? JSON.parse(response.json)?.baseFeePerGas?.[1] : undefined
+    return result === undefined ? undefined : toForwardResponse({ result })
+  }
+
+  /** Forwards a call. Returns undefined if the clients lack the method, the data or the served head. */
+  async #request(request: ForwardRequest): Promise<ForwardResponse | undefined> {
+    const { forward, isShort } = this.#deps
+    if (this.#bytes > BYTES_MAX) return TOO_LARGE
+    if (isShort() || this.#limits.caller.signal.aborted) return undefined
+    const response = await forward.request(request, this.#limits)
+    if (response === undefined || response === ON_OTHER_CHAIN) return undefined
+    if (isMissingData(response.errorKind) || response.errorKind === 'unsupported') return undefined
+    if (response.isUpstream) this.#forwarded = 'upstream'
+    this.#bytes += response.json.length
+    return response
+  }
+}
+
+/** Selects the served head by its hash if the method accepts one. That saves the master two calls to check `at`. */
+function byHash({ method, params, at }: ForwardRequest, { head }: HeadContext): ForwardRequest | undefined {
+  const block = methodOf(method)?.block
+  if (block?.by !== 'hash' || !Array.isArray(params) || params[block.index] !== at?.number) return undefined
+  return { method, params: params.with(block.index, { blockHash: head.hash }), held: true }
+}
