@@ -87,3 +87,8 @@ test('a member state starts at the time that the gateway reports', () => {
   ).members
   assert.deepEqual([r2?.id, r2?.since], ['r2', AT_MS - 3_000])
 })
+
+test('a gateway that lacks masters or a part of the chain is not healthy', () => {
+  assert.match(title(report({ masters: [], conditions: ['gateway/no-masters'] })), /has no masters/)
+  assert.match(title(report({ conditions: ['gateway/part-missing'] })), /no replica stores/)
+})

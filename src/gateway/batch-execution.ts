@@ -251,6 +251,7 @@ export class BatchExecution {
       return success(call, clusterCapabilities(item.otherwise, this.#deps.links.all('master')))
     if (call.method === 'rpc_modules') {
       const offered = await this.#forward({ method: call.method, hasFallback: true })
+      if (offered !== undefined) this.#forwards.set(call, originOfForward('client_only', offered))
       const lists = [this.#deps.forwardLists, this.#limits.caller.forwardLists ?? {}]
       return success(call, clusterModules(item.otherwise, offered, lists))
     }

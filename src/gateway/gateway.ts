@@ -441,6 +441,7 @@ function createHandlers(
   const { clock, random, log, meter, metrics, tracer, isShort } = components
   const { dispatcher, cache } = createDispatch(options, components)
   const gate = createGate(options, {
+    countRetry: metrics.countRetry,
     isShort,
     clock,
     onWait(reason) {

@@ -151,3 +151,8 @@ test('the gate limits subscriptions per caller and in total', () => {
   open(2).ended(most)
   assert.equal(open(clients + 1).subscribe(most), undefined)
 })
+
+test('a subscription that is larger than the limit of its caller gets a final error', () => {
+  const messages = rig(1).gate.messagesOf({ method: 'GET', remote: 'a', headers: {} })
+  assert.equal(messages.subscribe(rpcLimits.callerSubscriptionsBytesMax.value)?.code, -32602)
+})

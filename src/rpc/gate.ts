@@ -8,7 +8,7 @@
 import { createCallerResolver } from '#lib/fairness/caller-address.ts'
 import { Fault } from '#lib/fault.ts'
 import { type CallerKey, toCallerKey } from '#lib/fairness/caller-key.ts'
-import { errorText, type RpcError, TIMED_OUT } from './errors.ts'
+import { CODE, errorText, type RpcError, TIMED_OUT } from './errors.ts'
 import { isPost, json, type RpcHttpRequest, type RpcHttpResponse } from './http.ts'
 import { rpcLimits } from './limits.ts'
 import {
@@ -19,6 +19,7 @@ import {
   type SlotOptions,
 } from './request-slots.ts'
 import { retryError } from './retry-reasons.ts'
+import type { RetryCounter } from './retry-metrics.ts'
 
 type Head = Pick<RpcHttpRequest, 'method' | 'headers'> & { readonly remote: string }
 
@@ -62,6 +63,7 @@ export interface RpcGate {
   enter(head: Head): Wait | undefined
   grown(head: Head, bodyBytes: number): Wait | undefined
   left(head: Head): void
+  shed(): string
   clientOf(head: Head): CallerKey
   /** Returns the gate for the messages of a WebSocket that was opened by this request. */
   messagesOf(head: Head): MessageGate
@@ -105,7 +107,7 @@ export function createGate(
     /** Default: none. */
     readonly trustedProxies?: readonly string[]
   },
-  deps: SlotDeps,
+  deps: SlotDeps & { readonly countRetry?: RetryCounter },
 ): RpcGate {
   const { trustedProxies = [] } = options
   const nameOf = createCallerResolver(trustedProxies)
@@ -160,6 +162,11 @@ export function createGate(
       reservations.delete(head)
       reservation.end()
     },
+    shed() {
+      const text = errorText('null', retryError('request_buffers'))
+      deps.countRetry?.(text)
+      return text
+    },
     clientOf: (head) => toCallerKey(nameOf(head)),
     messagesOf: (head) => messageGate(nameOf(head), slots, subscriptions),
   }
@@ -199,6 +206,11 @@ class SubscriptionQuota {
 
   add(name: string, callBytes: number): RpcError | undefined {
     const bytes = SUBSCRIPTION_BYTES + callBytes
+    if (bytes > CLIENT_SUBSCRIPTIONS_BYTES_MAX)
+      return {
+        code: CODE.invalidParams,
+        message: `subscription too large (max ${CLIENT_SUBSCRIPTIONS_BYTES_MAX} bytes)`,
+      }
     const own = (this.#bytesByCaller.get(name) ?? 0) + bytes
     if (own > CLIENT_SUBSCRIPTIONS_BYTES_MAX)
       return retryError('subscription_limit', 'from this caller, or their filters are too large')

@@ -159,6 +159,12 @@ export const RETRY_REASONS = {
     cause: 'The responses that are buffered for WebSockets have reached their memory limit.',
     remedy: 'Request large responses over HTTP, which streams them.',
   },
+  request_buffers: {
+    message: 'too much request data in flight',
+    cause:
+      'The unread requests of all connections have reached their memory limit, and this connection held the most.',
+    remedy: 'Send fewer large requests at once, or add processes.',
+  },
   subscription_limit: {
     message: 'too many subscriptions',
     cause: 'The connection, the caller or the process has reached its limit of open subscriptions.',

@@ -131,6 +131,7 @@ export class Guard {
         const known = inside.get(head)
         return known && inner.grown?.(known, bodyBytes)
       },
+      shed: () => inner.shed?.(),
       left: (head) => {
         const known = inside.get(head)
         inside.delete(head)

@@ -92,6 +92,8 @@ export interface HttpGate {
    * been sent or the client has disconnected. It ends a wait that is still open.
    */
   left(head: HttpHead): void
+  /** Called when the server drops an unhandled request to free memory. Returns the body of its 503 response. */
+  shed?(): string | undefined
 }
 
 export type BufferedBody = Uint8Array | string | ByteParts

@@ -13,6 +13,7 @@ import { isRight, summary } from '#test/differential/attached/command.ts'
 import { createAttachedRunner, type AttachedRunner } from '#test/differential/attached/run.ts'
 import { type AttachedRig, startAttachedRig } from './attached/rig.ts'
 import { assertNodeShare, type SocketProxy, startSocketProxy } from './attached/node-share.ts'
+import { assertMissingMastersNamed } from './attached/missing-masters.ts'
 
 const SIZES = { accounts: 2_000, slots: 6_000 }
 /**
@@ -63,6 +64,9 @@ async function runComparisons(
   )
   await t.test('the share of reads served without the node agrees with a proxy on its socket', async (part) =>
     part.diagnostic(await assertNodeShare(cluster, proxy)),
+  )
+  await t.test('a replica and a gateway without --masters name that option', () =>
+    assertMissingMastersNamed(cluster),
   )
   rig.network.begin()
   await t.test('responses match while blocks arrive', (part) => assertMatchesArchive(part, judge, lines))

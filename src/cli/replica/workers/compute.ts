@@ -67,7 +67,7 @@ await runThread('compute', async ({ scope }) => {
     { ...options, clientVersion: data.clientVersion },
     {
       yieldCpu: () => void Atomics.wait(neverSet, 0, 0, YIELD_MS),
-      missed: (keys) => data.missingKeysPort?.postMessage(keys),
+      missed: data.missingKeysPort && ((keys) => data.missingKeysPort?.postMessage(keys)),
       openStore,
       spools: openTraceSpools(options),
       sharedStatus: createSharedStatus(data.sharedStatus),

@@ -119,7 +119,7 @@ await runThread('rpc', async ({ scope, onCommand, emit, stop }) => {
     {
       openStore,
       spools: openTraceSpools(options),
-      missed: (keys) => data.missingKeysPort?.postMessage(keys),
+      missed: data.missingKeysPort && ((keys) => data.missingKeysPort?.postMessage(keys)),
       serveState: data.stateSyncPort && relayTo(createMailbox(data.stateSyncPort)),
       config: genesisSource(options)?.config,
       sharedStatus,

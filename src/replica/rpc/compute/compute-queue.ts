@@ -180,7 +180,7 @@ class Scheduler implements ComputeQueue {
     job.timer?.cancel()
     this.#closeSupply(job)
     this.#metrics.calls.add(1, OUTCOME_LABELS[outcome.kind])
-    const usedClient = job.supply !== undefined && outcome.kind === 'responded'
+    const usedClient = job.supplied !== undefined && outcome.kind === 'responded'
     job.settle(usedClient ? { ...outcome, item: { ...outcome.item, usedClient } } : outcome)
   }
 

@@ -150,7 +150,9 @@ export async function startRpcService(
     offload: deps.compute && createOffload(deps.compute, deps.spools),
     isShort,
   })
+  const countRetry = createRetryCounter(deps.meter)
   const gate = createGate(options, {
+    countRetry,
     clock: deps.clock,
     isShort,
     onWait: (reason) => delayed.add(1, { reason }),
@@ -177,7 +179,7 @@ export async function startRpcService(
       clientOf: gate.clientOf,
       deadlineOf,
       condition: sharedStatus.shownCondition,
-      countRetry: createRetryCounter(deps.meter),
+      countRetry,
       notReadyReason: () => replicaNotReadyReason(sharedStatus, { draining, opened: store !== undefined }),
       metrics: deps.renderMetrics,
     }),

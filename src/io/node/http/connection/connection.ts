@@ -19,7 +19,7 @@ import { viewOf } from '#io/node/http/message/retained-bytes.ts'
 import type { Request } from '#io/node/http/message/request.ts'
 import type { RequestHead } from '#io/node/http/message/request-head.ts'
 import {
-  OVERLOADED,
+  overloaded,
   REQUEST_TIMEOUT,
   type Rejection,
   RequestReader,
@@ -149,7 +149,7 @@ export class HttpConnection implements BatchedConnection {
   drop(): void {
     if (this.#http2 !== undefined) return this.#http2.shed('heldBytes')
     if (this.#phase === 'upgraded') return this.cut()
-    if (this.#phase !== 'handling') return void this.#reject(OVERLOADED)
+    if (this.#phase !== 'handling') return void this.#reject(overloaded(this.#host.gate))
     // The response announces that it is the last, so the client can retry the rest elsewhere (RFC 9112 §9.6).
     this.#droppedRest = true
     this.#ahead.drop()

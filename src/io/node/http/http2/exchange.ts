@@ -18,7 +18,7 @@ import { Request } from '#io/node/http/message/request.ts'
 import { GrowingBuffer } from '#io/node/http/message/request-body.ts'
 import { METHODS, type RequestHead } from '#io/node/http/message/request-head.ts'
 import {
-  OVERLOADED,
+  overloaded,
   REQUEST_TIMEOUT,
   type Rejection,
   tooLarge,
@@ -88,7 +88,7 @@ export class Http2Exchange {
 
   /** Frees this stream's memory. */
   shed(): void {
-    if (this.#phase === 'body' || this.#phase === 'gate') this.#reject(OVERLOADED)
+    if (this.#phase === 'body' || this.#phase === 'gate') this.#reject(overloaded(this.#owner.host.gate))
     else this.abort()
   }
 

@@ -8,6 +8,7 @@ import { concatUnpooled, retain, viewOf } from './retained-bytes.ts'
 import { type BodyReader, createChunkedBody, createSizedBody } from './request-body.ts'
 import type { RequestHead } from './request-head.ts'
 import { phraseOf } from './response-head.ts'
+import type { HttpGate } from '#io/net/http.ts'
 
 /**
  * The error response to an invalid request. The bytes that follow on the connection cannot be trusted to be a
@@ -24,7 +25,11 @@ export class Rejection {
 }
 
 export const REQUEST_TIMEOUT = new Rejection(408, 'request timed out')
-export const OVERLOADED = new Rejection(503, 'too much request data in flight, try again')
+
+/** Builds the rejection of a request that is dropped to free memory. */
+export function overloaded(gate: HttpGate | undefined): Rejection {
+  return new Rejection(503, gate?.shed?.() ?? 'service unavailable')
+}
 
 export type ReaderLimits = HttpLimits & { readonly bodyBytesMax: number }
 

@@ -1,0 +1,44 @@
+/** Adds a replica and a gateway without `--masters` to an attached cluster, and checks that they say so. */
+import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { fetchStatus, renderStatus } from '#cli/dashboard/status.ts'
+import type { AttachedCluster } from '#test/support/attached-cluster.ts'
+import { childrenOf, DroverProcess } from '#test/support/drover-process.ts'
+import { freePort } from '#test/support/free-port.ts'
+import { rpcCall } from '#test/support/json-rpc.ts'
+import { waitFor } from '#test/support/wait.ts'
+
+const WAIT_MS = 120_000
+
+export async function assertMissingMastersNamed(cluster: AttachedCluster): Promise<void> {
+  const { argv } = childrenOf(cluster.process.pid).find((child) => child.argv.includes('r1')) ?? assert.fail()
+  const dir = mkdtempSync(join(tmpdir(), 'drover-no-masters-'))
+  const [link, port] = [`unix:${join(dir, 'link')}`, await freePort()]
+  const url = `http://127.0.0.1:${port}`
+  const replica = new DroverProcess(
+    'replica',
+    ...['--feed', argv[argv.indexOf('--feed') + 1] as string, '--datadir', join(dir, 'store')],
+    ...['--link', link, '--port', '0', '--rpc-threads', '1'],
+  )
+  const gateway = new DroverProcess('gateway', '--replicas', link, '--port', String(port))
+  try {
+    await Promise.all([replica.start(WAIT_MS), gateway.start(WAIT_MS)])
+    await waitFor('the gateway', WAIT_MS, async () => (await fetch(`${url}/ready`)).ok || undefined)
+    for (const [method, param] of [
+      ['eth_getBalance', `0x${'77'.repeat(20)}`],
+      ['eth_sendRawTransaction', '0x00'],
+    ] as const) {
+      const { error } = await rpcCall(url, method, [param])
+      assert.equal(error?.code, -32000, method)
+      assert.match(error.message, /with --masters$/)
+    }
+    const status = renderStatus(await fetchStatus(url))
+    assert.doesNotMatch(status, /^Healthy/)
+    assert.match(status, /gateway\/no-masters.*replica\/no-masters/s)
+  } finally {
+    await Promise.all([gateway.stop(), replica.stop()])
+    rmSync(dir, { recursive: true })
+  }
+}
