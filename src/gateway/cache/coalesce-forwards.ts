@@ -13,7 +13,7 @@ export function coalesceForwards(forward: Forwarder): Forwarder {
     async request(call, limits) {
       // Coalesce only calls that are pinned to a block: a later read of the pool must see later transactions.
       const key =
-        call.held === true || call.at !== undefined
+        (call.held === true || call.at !== undefined) && !readsPool(call.method)
           ? JSON.stringify([call.method, call.params, call.at])
           : undefined
       if (key === undefined || key.includes('"pending"')) return forward.request(call, limits)
@@ -36,4 +36,8 @@ export function coalesceForwards(forward: Forwarder): Forwarder {
       }
     },
   }
+}
+
+function readsPool(method: string): boolean {
+  return searchesPool(method) || method === 'drover_transactionStatus'
 }
