@@ -4,6 +4,7 @@
  */
 import type { ForwardResponse } from '#gateway/forward/master-request.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'
+import { searchesPool } from '#gateway/forward/transaction-lookup.ts'
 import { SingleFlight } from './single-flight.ts'
 
 export function coalesceForwards(forward: Forwarder): Forwarder {
