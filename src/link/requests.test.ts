@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { BlockHash } from '#chain/block/block-ref.ts'
 import { createBufferPool } from '#lib/buffer-pool.ts'
 import { type Connection, MESSAGE_BYTES_MAX } from '#io/net/transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
@@ -95,4 +96,21 @@ test("PendingRequests queues a burst for a master, and lets a transaction and an
     requests.onMessage({ kind: 'notHeld', id })
   }
   assert.deepEqual(new Set((await Promise.all(burst)).map(({ kind }) => kind)), new Set(['notHeld']))
+})
+
+test('PendingRequests sends nothing after it has dropped a response, until the memory shortage ends', () => {
+  let isShort = true
+  const deps = { clock: createVirtualClock(), chunks: createBufferPool(65_536, 16) }
+  const requests = new PendingRequests(idle, { ...deps, memory: { isShort: () => isShort } })
+  const block = { number: 1, hash: `0x${'11'.repeat(32)}` as BlockHash }
+  const head = { position: 1, head: block, safe: block, finalized: block }
+  const request = { body: new Uint8Array(1), deadlineMs: 10 }
+  void requests.send(request, new AbortController())
+  for (let i = 0; i < 2; i++)
+    requests.onMessage({ kind: 'piece', id: 0, last: false, bytes: new Uint8Array(9) })
+  void requests.send({ ...request, head }, new AbortController())
+  assert.equal(requests.count(), 0)
+  isShort = false
+  void requests.send({ ...request, head }, new AbortController())
+  assert.equal(requests.count(), 1)
 })

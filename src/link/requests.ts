@@ -125,6 +125,8 @@ export class PendingRequests {
   readonly #transactions = new Semaphore(linkClientLimits.linkTransactionsMax.value, { fairShare: true })
   #nextId = 0
   #ended = false
+  /** True if a response was dropped during the current memory shortage. */
+  #hasDropped = false
   readonly #memo = createHeadMemo()
   readonly #deadlines: Deadlines
 
@@ -141,7 +143,11 @@ export class PendingRequests {
 
   /** Implements {@link SendRequest}. */
   send(request: OutgoingRequest, caller: Caller): Promise<Outcome> {
-    return request.head === undefined ? this.#sendInTurn(request, caller) : this.#sendNow(request, caller)
+    if (request.head === undefined) return this.#sendInTurn(request, caller)
+    // Its response might be dropped again, so a retry would only keep the replica and the garbage collector busy.
+    if (this.#hasDropped && !caller.isShared && (this.#hasDropped = this.#deps.memory?.isShort() === true))
+      return Promise.resolve({ kind: 'rejected', reason: 'overloaded' })
+    return this.#sendNow(request, caller)
   }
 
   /** A request without a head is meant for this member, so it waits for room on the link. */
@@ -263,6 +269,7 @@ export class PendingRequests {
       !isShared &&
       this.#deps.memory?.isShort(piece.last ? bufferedBytes : piece.bytes.length)
     ) {
+      this.#hasDropped = true
       this.#abandon(piece.id, { kind: 'rejected', reason: 'overloaded' })
       return undefined
     }

@@ -1,7 +1,7 @@
 /**
  * Chaos scenario: overload under a memory limit. A replica in a 512 MB cgroup and a gateway in a 256 MB
  * cgroup are asked for more large responses at once than fit into their memory. Excess requests must wait, or
- * time out with -32002, and every caller must be served. No process may be OOM-killed, and both must be back to
+ * time out with -32002, and callers must take turns. No process may be OOM-killed, and both must be back to
  * normal within seconds after the load stops.
  */
 import { statfsSync } from 'node:fs'
@@ -105,7 +105,9 @@ async function flood(
   if (!it.process.isRunning) violate(`exited (${it.process.exitStatus}):\n${it.process.log.slice(-1_500)}`)
   if (it.group.kills() > 0) violate(`the kernel killed ${it.group.kills()} processes`)
   for (const one of new Set(wrong)) violate(`neither a valid response nor a timeout: ${one}`)
-  if (served.size < CALLERS) violate(`only ${served.size} of ${CALLERS} callers were served`)
+  if (answered === 0) violate('no request succeeded')
+  if (served.size < Math.min(CALLERS, answered / 4))
+    violate(`${answered} responses went to only ${served.size} of ${CALLERS} callers`)
   const left = performance.now()
   try {
     await waitFor(`the ${it.name} to recover`, RECOVERY_MS, async () => {
