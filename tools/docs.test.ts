@@ -55,6 +55,7 @@ const JUSTIFIED = {
   ],
   'the request has waited, for something that is missing rather than busy': [
     'headWaitMaxMs',
+    'outageWaitMaxMs',
     'blockWaitMaxMs',
     'stalledReadsMax',
     'traceStateFetchTimeoutMs',
