@@ -57,11 +57,14 @@ export const PROBLEMS = {
     advice:
       'If this lasts, check the master’s log: it begins a feed only after its execution client has synced.',
   }),
-  noReplica: () => ({
+  noReplica: ({ head }) => ({
     level: 'critical',
     title: 'No replica is available',
     effect: 'Requests wait, then fail.',
-    advice: 'Check the first replica’s log: one cause often stops all replicas.',
+    advice:
+      head === 'no block'
+        ? 'Check the first replica’s log. In a new cluster, replicas wait until the execution client has synced.'
+        : 'Check the first replica’s log: one cause often stops all replicas.',
   }),
   mastersDiffer: ({ head, dispute }) => ({
     level: 'critical',

@@ -104,7 +104,7 @@ async function checkHead(client: ExecutionClient, wallMs: number): Promise<Findi
 /** Checks the client's chain, and that a new feed could be created under rules that agree with the client's. */
 async function checkRules(
   client: ExecutionClient,
-  { isDev, notReadyReason, head }: ClientProfile,
+  { isDev, notReadyReason }: ClientProfile,
   { genesis: file, expected }: ExamineOptions,
 ): Promise<Examination['findings'][number]> {
   const topic = 'rules'
@@ -138,11 +138,6 @@ async function checkRules(
       return limited(
         `the client does not schedule ${describeFork(missing)}`,
         'upgrade the client before that fork',
-      )
-    if (head === 0 && presetNameOf(genesis.hash) !== undefined && file === undefined)
-      return limited(
-        'the client has not synced yet, so a cluster would serve block 0 until it has',
-        'wait for the client to sync, which needs a consensus client',
       )
     if (verdict.rejected.some(({ source }) => source !== 'client config'))
       return limited(`rejected: ${describeRejections(verdict)}`)
