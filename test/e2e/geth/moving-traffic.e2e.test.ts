@@ -42,7 +42,7 @@ test('a gateway beside geth can be compared, checked and drained', OPTIONS, asyn
   await t.test('generated requests show no difference while the chain grows and reorgs', async () => {
     const running = compare(`ipc:${rig.socket}`, url.replace('http', 'ws'), '--requests', '300')
     const isOver = running.then(() => true)
-    for (let i = 0; !(await Promise.race([isOver, false])); i++) {
+    for (let i = 0; !(await Promise.race([isOver, Promise.resolve(false)])); i++) {
       await (i % 3 === 2 ? rig.network.reorg(2) : rig.network.block())
       await Promise.race([isOver, new Promise((resolve) => setTimeout(resolve, 300))])
     }

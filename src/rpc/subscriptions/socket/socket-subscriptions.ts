@@ -205,8 +205,9 @@ export class SocketSubscriptions {
     const { pending, events, watchSyncStatus } = this.#deps
     if (request.kind === 'syncing')
       return (
-        watchSyncStatus?.((status) => consumer.notify(utf8(JSON.stringify(encodeSyncingEvent(status))))) ??
-        (() => {})
+        watchSyncStatus?.(
+          (status) => void consumer.notify(utf8(JSON.stringify(encodeSyncingEvent(status)))),
+        ) ?? (() => {})
       )
     if (request.kind === 'newPendingTransactions')
       return (pending as PendingEvents).open(request.full ? 'full' : 'hash', consumer)
