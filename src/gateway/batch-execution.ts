@@ -426,13 +426,9 @@ function isFinalError(response: string): boolean {
   return error !== undefined && error.code !== CODE.limit
 }
 
-/**
- * Returns true for a retryable error. With `data`, the same code suggests a smaller range, and a retry would
- * not help.
- */
 function isRetryable(response: string): boolean {
   const { error } = JSON.parse(response) as { readonly error?: RpcError }
-  return error?.code === CODE.limit && error.data === undefined
+  return error?.code === CODE.limit
 }
 
 /** Validates a call that the gateway serves itself. Returns its error response, or undefined if it is valid. */

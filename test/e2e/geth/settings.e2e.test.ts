@@ -5,7 +5,6 @@ import { isDeepStrictEqual } from 'node:util'
 import { startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/prerequisites.ts'
-import { sized } from '#test/support/size.ts'
 import { untilLinked } from '#test/support/wait-for-links.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 import { Devnet, type Hex, toHex } from './devnet.ts'
@@ -13,7 +12,7 @@ import { fund, Wallet } from './wallet.ts'
 
 const WAIT_MS = 60_000
 const GWEI = 1_000_000_000n
-const BLOCKS_BEFORE_FEED = sized(70, 10_100)
+const BLOCKS_BEFORE_FEED = 70
 /** Emits one log without topics. */
 const EMITTER: Hex = `0x${'e'.repeat(40)}`
 const RETURNS_GAS = { data: '0x5a5f5260205ff3' }

@@ -512,6 +512,13 @@ test("eth_getLogs limits its range by the operator's option, else by the client'
   }
 })
 
+test('eth_getLogs searches more than 10,000 blocks by default', async () => {
+  const { chain, commit, items } = replica()
+  commit(...Array.from({ length: 10_001 }, () => chain.next()))
+  const [item] = await items(call('eth_getLogs', { fromBlock: '0x0', address: alice }))
+  assert.deepEqual(result(item), [])
+})
+
 test('metrics count calls by method and errors by code, without a label for unknown methods', async () => {
   const { add, items, meter } = replica()
   add()
