@@ -376,7 +376,7 @@ function startForwarding(
   )
   const pendingObjects = createPendingTransactionFetcher({ masters, clock })
   const holds = createHolds({ head, masters, read: deps.read, clock, metrics })
-  const standIn = createStandIn({ forward, masters, isShort })
+  const standIn = createStandIn({ forward, masters, isShort, settings: deps.settings.now })
   return { masters, standIn, forward, holds, devNodeOverride, transactions, pendingObjects }
 }
 

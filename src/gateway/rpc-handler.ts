@@ -165,7 +165,9 @@ function createDispatch(timeMaxMs: number, deps: RpcHandlerDeps): Dispatch {
       deps.calls.record(input.methods[i] ?? '', outcomes?.[i] ?? ownOutcome(result), startMs, endMs)
     if (admission !== 'admitted') metrics.requests.add(1, OVERLOADED)
     else if (typeof result === 'object') metrics.requests.add(1, result.retryLater ? UNAVAILABLE : SERVED)
-    if (admission !== 'admitted' || (typeof result === 'object' && result.retryLater)) deps.failures.count()
+    const isLate = endMs >= limits.untilMs
+    if (admission !== 'admitted' || isLate || (typeof result === 'object' && result.retryLater))
+      deps.failures.count()
     return finish(result, caller)
   }
 }

@@ -21,10 +21,12 @@ import { clientTracersOf } from '#rpc/pass-through/tracers.ts'
 import type { ResponseItem, RpcResponse } from '#rpc/response.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import { FORWARD_CONCURRENCY, gatewayLimits } from '#gateway/limits.ts'
+import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
 import { feedOf } from '#gateway/routing/links.ts'
 import { blockParamsOf, checkSelectors, unknownBlockResponse } from './block-params.ts'
 import type { CallLimits } from './endpoint.ts'
 import type { Forwarder } from './forward.ts'
+import { withinLogLimits } from './log-limits.ts'
 import {
   type ForwardRequest,
   type ForwardResponse,
@@ -64,6 +66,7 @@ interface Deps {
   readonly forward: Pick<Forwarder, 'request'>
   readonly masters: Pick<MasterSelector, 'ordered'>
   readonly isShort: () => boolean
+  readonly settings: () => GatewayEnforced
 }
 
 export function createStandIn(deps: Deps): StandIn {
@@ -114,7 +117,7 @@ class StandInTask {
   }
 
   async run(body: Uint8Array): Promise<StandInResponse> {
-    const read = readBody(body)
+    const read = readBody(body, this.#deps.settings().batchRequestLimit)
     if (read.kind === 'rejected')
       return { response: { batch: false, items: [{ kind: 'responded', json: read.json }] }, forwarded: true }
     const items: ResponseItem[] = []
@@ -233,7 +236,7 @@ class StandInTask {
     if (isMissingData(response.errorKind) || response.errorKind === 'unsupported') return undefined
     if (response.isUpstream) this.#forwarded = 'upstream'
     this.#bytes += response.json.length
-    return response
+    return withinLogLimits(request, response, this.#deps.settings().logsMax)
   }
 }
 

@@ -85,7 +85,7 @@ test('in an attached cluster, reads that need the execution client fail while th
     const { effect } = await verdict('Master is down')
     assert.match(effect, /rejected, and so are reads that need the execution client\.$/)
     const { error } = await rpcCall(gateway, 'eth_getBalance', [`0x${'78'.repeat(20)}`, 'latest'])
-    assert.equal(error?.code, -32005)
+    assert.equal(error?.code, -32002)
     assert.notEqual((await fetchStatus(gateway)).failedInLastMinute, 0)
   } finally {
     await dev.stop()
