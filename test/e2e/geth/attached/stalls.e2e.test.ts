@@ -120,7 +120,10 @@ test('a cluster beside geth rides out bursts and stalls', needs('geth'), async (
     cluster.feed.signal('SIGSTOP')
     stack.defer(() => cluster.feed.signal('SIGCONT'))
     await mixed.block(net)
-    const calls = [...callsAt(served), ...callsAt(await latest()), ...callsAtTags(served)]
+    // A replica forwards an unknown hash, and the gateway then holds the response until its block is served.
+    const hasHash = ([, params]: Call): boolean => /0x[\da-f]{64}/.test(JSON.stringify(params))
+    const later = callsAt(await latest())
+    const calls = [...callsAt(served), ...later.filter((call) => !hasHash(call)), ...callsAtTags(served)]
     const responses = () => Promise.all(calls.map(([method, params]) => rpcCall(url, method, params)))
     const expected = await responses()
     await readDuring(async () => void (await Promise.all(replicas.map((process) => process.kill('SIGKILL')))))
@@ -130,6 +133,12 @@ test('a cluster beside geth rides out bursts and stalls', needs('geth'), async (
         expected[i],
         `${JSON.stringify(calls[i])}: ${JSON.stringify([response, expected[i]]).slice(0, 600)}`,
       )
+    for (const [method, params] of later.filter(hasHash)) {
+      const { result: found, error } = await rpcCall(url, method, params)
+      const isUnknown =
+        found === null || found === '0x' || (found as { blockHash?: unknown })?.blockHash === null
+      assert.ok(isUnknown || error?.code === -32000, `${method}: ${JSON.stringify(found ?? error)}`)
+    }
     assert.deepEqual(new Set(await readDuring(() => sleep(300))), new Set(['1']))
   })
 })
