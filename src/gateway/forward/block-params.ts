@@ -10,7 +10,7 @@ import { CODE, failed } from '#rpc/errors.ts'
 import { partReadBy } from '#rpc/method-parts.ts'
 import { type Method, methodOf } from '#rpc/method-table.ts'
 import type { Pinning } from '#rpc/pass-through/pin.ts'
-import { type BlockParam, PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import type { BlockParam } from '#rpc/pass-through/table.ts'
 import { type Signature, signatureOf } from '#rpc/signature.ts'
 import { type ForwardResponse, toForwardResponse } from './master-request.ts'
 
@@ -88,7 +88,7 @@ export function unknownBlockResponse(
     (isByNumber && /^debug_getRaw(Header|Block)$/.test(method))
   )
     return toForwardResponse({ result: '0x' })
-  if (PASS_THROUGH.get(method)?.isNullable || signatureFor(method).result.mayBeNull)
+  if (signatureFor(method).result.mayBeNull)
     return toForwardResponse({ result: method === 'debug_getRawReceipts' && !isByNumber ? [] : null })
   if (partReadBy(method) === 'state' || method === 'eth_createAccessList')
     return error(isByNumber ? 'header not found' : 'header for hash not found')

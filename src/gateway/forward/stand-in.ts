@@ -41,7 +41,7 @@ const BYTES_MAX = gatewayLimits.forwardedBytesMax.value
 const NO_REPLICA = retryError('no_replica')
 /** Results that a replica has without reading anything. A client's own accounts stay hidden. */
 const CONSTANTS: ReadonlyMap<string, unknown> = new Map(
-  Object.entries({ eth_accounts: [], eth_pendingTransactions: [], net_listening: true }),
+  Object.entries({ eth_accounts: [], net_listening: true }),
 )
 /** Methods that a replica never forwards, although a client's result will do. */
 const ABOUT_THE_SERVER = /^(net_version|web3_clientVersion|web3_sha3)$/
@@ -182,11 +182,12 @@ class StandInTask {
     for (const [hash, by] of lookups) numbers.set(hash, await this.#numberOf(hash, by))
     if ([...numbers.values()].includes(undefined)) return undefined
     const pinning = pinParams(spec, unpinned, { head, numberOf: (hash) => numbers.get(hash) })
-    if (pinning.kind === 'beyondHead') return unknownBlockResponse(call, pinning, head)
-    const { params, isPinned } = pinning
+    const isClientOnly = passedThrough !== undefined || clientTracersOf(call).length > 0
+    if (pinning.kind === 'beyondHead' && !isClientOnly) return unknownBlockResponse(call, pinning, head)
+    const { params, isPinned } = pinning.kind === 'forward' ? pinning : { params: unpinned, isPinned: false }
     const request = { method, params, ...(isPinned && spec.blocks.length > 0 && { at: this.#at }) }
     // The dispatcher applies the forwarding policy to these.
-    if (passedThrough !== undefined || clientTracersOf(call).length > 0) return { kind: 'forward', request }
+    if (isClientOnly) return { kind: 'forward', request }
     if (!isPinned) return undefined
     const response = await this.#request(byHash(request, head) ?? request)
     return response?.json === 'null' && OF_WHOLE_BLOCK.test(method) ? undefined : response

@@ -17,8 +17,6 @@ export interface PassThroughMethod {
   readonly off?: 'database' | 'range' | 'witness'
   /** Set if a call executes transactions. */
   readonly executes?: true
-  /** Set if clients return null for an unknown block or transaction, instead of an error. */
-  readonly isNullable?: true
   /** The number of parameters that are safe to pass on, if a further one is not. */
   readonly paramsMax?: number
 }
@@ -47,7 +45,6 @@ const TRANSACTION: BlockParam = { index: 0, by: 'transaction', defaultsToLatest:
 const FILTER = [block(0, 'fromBlock'), latest(0, 'toBlock'), block(0, 'blockHash')]
 
 const read = (clients: string, ...blocks: BlockParam[]): PassThroughMethod => ({ clients, blocks })
-const find = (...args: Parameters<typeof read>): PassThroughMethod => ({ ...read(...args), isNullable: true })
 const execute = (...args: Parameters<typeof read>): PassThroughMethod => ({
   ...read(...args),
   executes: true,
@@ -71,16 +68,16 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   eth_callMany: execute('reth, Erigon', latest(1, 'blockNumber')),
   eth_getAccount: read('reth, Nethermind', latest(1)),
   eth_getAccountInfo: read('reth, Nethermind', latest(1)),
-  eth_getBlockAccessList: find('reth, Erigon, Nethermind, Besu', block(0)),
-  eth_getBlockAccessListByBlockHash: find('reth', block(0)),
-  eth_getBlockAccessListByBlockNumber: find('reth', block(0)),
-  eth_getBlockAccessListRaw: find('reth', block(0)),
+  eth_getBlockAccessList: read('reth, Erigon, Nethermind, Besu', block(0)),
+  eth_getBlockAccessListByBlockHash: read('reth', block(0)),
+  eth_getBlockAccessListByBlockNumber: read('reth', block(0)),
+  eth_getBlockAccessListRaw: read('reth', block(0)),
   eth_getBorBlockLogs: range('bor', latest(0, 'fromBlock'), ...FILTER.slice(1)),
-  eth_getBorBlockReceipt: find('bor', block(0)),
+  eth_getBorBlockReceipt: read('bor', block(0)),
   eth_getMultiProof: read('reth', latest(1)),
   eth_getRootHash: range('bor', block(0), block(1)),
-  eth_getTdByHash: find('bor', block(0)),
-  eth_getTdByNumber: find('bor', block(0)),
+  eth_getTdByHash: read('bor', block(0)),
+  eth_getTdByNumber: read('bor', block(0)),
   eth_getTransactionBySenderAndNonce: atHead('reth, Besu'),
   eth_getTransactionReceiptsByBlock: read('bor', block(0)),
   eth_getTxWitness: witness('Erigon', block(0)),
@@ -121,18 +118,18 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   debug_traceTransactionInBlockByHash: { ...execute('Nethermind'), readsHead: true },
   debug_traceTransactionInBlockByIndex: { ...execute('Nethermind'), readsHead: true },
 
-  trace_blockOpcodeGas: { ...execute('reth', block(0)), isNullable: true },
+  trace_blockOpcodeGas: execute('reth', block(0)),
   // Only reth takes a block, so the others would reject one that was filled in.
   trace_rawTransaction: execute('reth, Erigon, Nethermind, Besu', block(2)),
   trace_simulateV1: execute('Nethermind', latest(1)),
-  trace_transactionOpcodeGas: { ...execute('reth', TRANSACTION), isNullable: true },
+  trace_transactionOpcodeGas: execute('reth', TRANSACTION),
 
   ots_getApiLevel: read('reth, Erigon'),
   ots_getBlockDetails: read('reth, Erigon', block(0)),
   ots_getBlockDetailsByHash: read('reth, Erigon', block(0)),
   ots_getBlockTransactions: read('reth, Erigon', block(0)),
   ots_getContractCreator: { ...atHead('reth, Erigon'), executes: true },
-  ots_getHeaderByNumber: find('reth', block(0)),
+  ots_getHeaderByNumber: read('reth', block(0)),
   ots_getInternalOperations: execute('reth, Erigon', TRANSACTION),
   ots_getTransactionBySenderAndNonce: atHead('reth, Erigon'),
   ots_getTransactionError: execute('reth, Erigon', TRANSACTION),
@@ -144,7 +141,7 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   mev_simBundle: execute('reth', latest(1, 'parentBlock')),
   reth_getBalanceChangesInBlock: read('reth', block(0)),
   // The second parameter is a number of blocks, which may reach beyond the served head.
-  reth_getBlockExecutionOutcome: { ...range('reth', block(0)), readsHead: true, isNullable: true },
+  reth_getBlockExecutionOutcome: { ...range('reth', block(0)), readsHead: true },
 
   erigon_blockNumber: atHead('Erigon'),
   erigon_forks: read('Erigon'),
@@ -152,10 +149,10 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   erigon_getBlockByTimestamp: atHead('Erigon'),
   erigon_getBlockReceiptsByBlockHash: read('Erigon', block(0)),
   erigon_getHeaderByHash: read('Erigon', block(0)),
-  erigon_getHeaderByNumber: find('reth, Erigon', block(0)),
+  erigon_getHeaderByNumber: read('reth, Erigon', block(0)),
   erigon_getLatestLogs: range('Erigon', ...FILTER),
   erigon_getLogs: range('Erigon', ...FILTER),
-  erigon_getLogsByHash: find('Erigon', block(0)),
+  erigon_getLogsByHash: read('Erigon', block(0)),
   overlay_callConstructor: { ...execute('Erigon'), readsHead: true },
   overlay_getLogs: range('Erigon', latest(0, 'fromBlock'), ...FILTER.slice(1)),
 
@@ -170,10 +167,10 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   rbuilder_calculateStateRoot: witness('Nethermind', block(0)),
   rbuilder_getCodeByHash: atHead('Nethermind'),
 
-  ibft_getValidatorsByBlockHash: find('Besu', block(0)),
-  ibft_getValidatorsByBlockNumber: find('Besu', block(0)),
-  qbft_getValidatorsByBlockHash: find('Besu', block(0)),
-  qbft_getValidatorsByBlockNumber: find('Besu', block(0)),
+  ibft_getValidatorsByBlockHash: read('Besu', block(0)),
+  ibft_getValidatorsByBlockNumber: read('Besu', block(0)),
+  qbft_getValidatorsByBlockHash: read('Besu', block(0)),
+  qbft_getValidatorsByBlockNumber: read('Besu', block(0)),
   txpool_besuPendingTransactions: atHead('Besu'),
   txpool_besuStatistics: atHead('Besu'),
   txpool_besuTransactions: atHead('Besu'),
@@ -192,7 +189,7 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   bor_getInvalidPreconfBlocks: range('bor', block(0), block(1)),
   bor_getLatestLogs: range('bor', ...FILTER),
   bor_getLogs: range('bor', ...FILTER),
-  bor_getLogsByHash: find('bor', block(0)),
+  bor_getLogsByHash: read('bor', block(0)),
   bor_getPreconfTransactionReceipt: atHead('bor'),
   bor_getRootHash: range('Erigon, bor', block(0), block(1)),
   bor_getSigners: read('Erigon, bor', latest(0)),
