@@ -3,6 +3,7 @@
  * gateway with TLS, API keys, an upstream and a relay.
  */
 import assert from 'node:assert/strict'
+import { connect as connectHttp2 } from 'node:http2'
 import { once } from 'node:events'
 import { copyFileSync, readFileSync, writeFileSync } from 'node:fs'
 import { request } from 'node:https'
@@ -160,13 +161,24 @@ test('an edge gateway in front of partial replicas', {
         [401, 404],
       )
       await assert.rejects(fetch(edge.http.replace('https', 'http')))
+      const session = connectHttp2(edge.http, tls)
+      for (const [method, path, status] of [
+        ['POST', '/', 401],
+        ['GET', '/', 401],
+        ['POST', `/${KEY}`, 200],
+      ] as const) {
+        const headers = { ':method': method, ':path': path, 'content-type': 'application/json' }
+        const stream = session.request(headers, { endStream: false }).end(JSON.stringify(rpc('eth_chainId')))
+        assert.equal((await once(stream.resume(), 'response'))[0][':status'], status)
+      }
+      session.destroy()
       const long = Array(1_000).fill(rpc('eth_getCode', [TOKEN]))
       assert.equal(JSON.parse((await secure(`/${KEY}`, long)).body).length, long.length)
       const socket = new WebSocket(`${edge.http}/${KEY}`, tls)
       await once(socket, 'open')
       socket.send(JSON.stringify(long))
       assert.equal(JSON.parse((await once(socket, 'message'))[0]).length, long.length)
-      assert.match(await (await fetch(`${edge.admin}/keys`)).text(), /^\{"shop":\{"calls":2003,/)
+      assert.match(await (await fetch(`${edge.admin}/keys`)).text(), /^\{"shop":\{"calls":2004,/)
 
       const renewed = authority.issue((tls.servername = 'second'))
       for (const kind of ['cert', 'key'] as const) copyFileSync(renewed[kind], files[kind])

@@ -6,11 +6,12 @@ import { connect } from 'node:net'
 import { text as textOf } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
 import { WebSocket } from 'ws'
 import { startAttached } from '#test/support/attached-cluster.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
-import { sized } from '#test/support/size.ts'
+import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 import { Devnet, type Hex } from './devnet.ts'
 import { fund, Wallet } from './wallet.ts'
@@ -94,6 +95,26 @@ test('a gateway accepts the connections that geth does', {
     assert.deepEqual(await resumed.until(LOGS - 1), reference.results.slice(1))
     for (const { socket } of [reference, slow, ...paused, receipts, resumed]) socket.terminate()
   })
+
+  await t.test(
+    'a response of more than 16 MiB is streamed to a reader that pauses',
+    FULL_SIZE_ONLY,
+    async () => {
+      const traceAt = async (url: string): Promise<string> => {
+        const client = await open(url)
+        client.socket.pause()
+        const response = client.call('debug_traceBlockByNumber', ['latest'])
+        await sleep(3_000)
+        client.socket.resume()
+        return JSON.stringify(await response.finally(() => client.socket.terminate()))
+      }
+      const [actual = '', expected = ''] = await Promise.all([gateway, node.webSocket].map(traceAt))
+      assert.ok(
+        actual.length > 16 * MIB && isDeepStrictEqual(JSON.parse(actual), JSON.parse(expected)),
+        `${actual.length}: ${actual.slice(0, 200)}`,
+      )
+    },
+  )
 
   await t.test('subscriptions and filters get full transactions that were replaced at once', async () => {
     const hashes = await subscribe(gateway, ['newPendingTransactions'])
