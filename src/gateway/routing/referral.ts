@@ -130,6 +130,16 @@ function mayHaveMore(link: Link, { call, part, by }: UnservedCall): boolean {
   )
 }
 
+/** Returns false if a replica has older state than `own` only because it has stopped, and will prune it on resuming. */
+export function storesMore(link: Link, own: Link): boolean {
+  const [a, b] = [coverageOf(link), coverageOf(own)]
+  const windowOf = ({ lastStatus }: Link, from: number): number =>
+    (lastStatus()?.status.head?.head.number ?? 0) - from
+  const isLonger = windowOf(link, a.historyFrom) > windowOf(own, b.historyFrom) + PRUNING_SKEW_BLOCKS
+  const isOther = a.holds !== b.holds || a.keepsTrie !== b.keepsTrie || a.isWhole !== b.isWhole
+  return isLonger || isOther || a.chainFrom < b.chainFrom
+}
+
 function coverageOf({ member: { holds = 'all', keepsTrie = false }, lastStatus }: Link) {
   const reported = lastStatus()?.status
   const status = reported?.kind === 'status' ? reported : undefined

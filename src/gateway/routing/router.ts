@@ -21,7 +21,7 @@ import { feedOf, type Links } from './links.ts'
 import { type Attempt, type AttemptDeps, Attempts, type ReplicaRequest } from './attempts.ts'
 import { Balancer, type Holder } from './balancer.ts'
 import { BLOCK_READS, type Requirements } from './requirements.ts'
-import { type ReplicaResponse, type QueryMatchingReplica, referCalls } from './referral.ts'
+import { type ReplicaResponse, type QueryMatchingReplica, referCalls, storesMore } from './referral.ts'
 import type { Link } from '#link/client.ts'
 import type { Caller, Outcome } from '#link/requests.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
@@ -398,7 +398,9 @@ class RoutingTask implements ReplicaRequest {
         await this.#pause()
         tried.delete(holder.link)
       }
-      return fitting.some((link) => isStalled(link, clock)) ? 'stalled' : 'unreachable'
+      return fitting.some((link) => isStalled(link, clock) && storesMore(link, from))
+        ? 'stalled'
+        : 'unreachable'
     }
   }
 }
