@@ -212,7 +212,7 @@ test('a held response becomes a retryable error before its deadline', async () =
   await using stage = await rig()
   const { status, json, ms } = await stage.post(PENDING_NONCE)
   assert.deepEqual([status, json.error.code], [503, -32005])
-  assert.match(json.error.message, /ahead of the served head/)
+  assert.match(json.error.message, /ahead of the served head .*not served; the head is block 105/)
   assert(ms > 3_000 && ms < 5_000, `${ms} ms`)
 })
 
@@ -300,7 +300,7 @@ test('the responses of an upstream and of a relay are held until their head is s
 test('the reads of a batch move to the block that it reveals, unless they would see a later transaction', async () => {
   const [rejected, sent] = [rpc(SEND, ['0x01']), rpc(SEND, [RAW])]
   const hash = transactionHash([RAW])
-  for (const [batch, expected] of [
+  for (const [batch, expected, includedIn] of [
     [
       [READ, PENDING_NONCE, rpc('eth_blockNumber')],
       [106, '0x1', '0x6a'],
@@ -315,10 +315,18 @@ test('the reads of a batch move to the block that it reveals, unless they would 
     ],
     [
       [READ, PENDING_NONCE, sent, READ],
-      [105, '0x1', hash, 105],
+      [106, '0x1', hash, 106],
     ],
+    [
+      [rpc('eth_blockNumber'), sent, rejected],
+      ['0x6a', hash, 'nonce too low'],
+    ],
+    [[READ, PENDING_NONCE, sent, READ], [105, '0x1', hash, 105], NEXT.number],
+    [[READ, sent, rejected, READ], [105, hash, 'nonce too low', 105], NEXT.number],
+    [[sent, rejected, READ], [hash, 'nonce too low', 106], NEXT.number],
   ] as const) {
     await using stage = await rig()
+    stage.chain.includedIn = includedIn ?? Infinity
     stage.client.answer = (method, [raw]) =>
       method !== SEND ? { result: '0x1' } : raw === RAW ? accepted(raw) : failure('nonce too low')
     const outcome = stage.start(batch)
@@ -328,6 +336,29 @@ test('the reads of a batch move to the block that it reveals, unless they would 
     assert.deepEqual(await outcome(), expected)
     assert(stage.client.received(PENDING_NONCE.method).length <= 1)
   }
+})
+
+test('neither a resent transaction nor a filter keeps the receipt from a batch with `nonce too low`', async () => {
+  for (const effect of [rpc(SEND, [RAW]), rpc('eth_newBlockFilter')]) {
+    await using stage = await rig()
+    stage.client.answer = () => failure('nonce too low')
+    stage.client.receipt = { blockNumber: quantityText(NEXT.number) }
+    stage.chain.includedIn = NEXT.number
+    const outcome = stage.start([READ, effect, rpc(SEND, ['0x']), rpc(RECEIPT, [transactionHash([RAW])])])
+    assert.equal(await outcome(2_000), 'held')
+    await stage.grow()
+    const results = (await outcome()) as unknown[]
+    assert.deepEqual(results.toSpliced(1, 1), [106, 'nonce too low', { block: 106 }], effect.method)
+  }
+})
+
+test('a shutdown ends the holds, and a batch keeps the hash of its accepted transaction', async () => {
+  await using stage = await rig()
+  stage.client.answer = (method, [raw]) => (method === SEND ? accepted(raw) : { result: '0x1' })
+  const outcome = stage.start([READ, PENDING_NONCE, rpc(SEND, [RAW])])
+  assert.equal(await outcome(), 'held')
+  void stage.gateway.answerWaiting()
+  assert.deepEqual(await outcome(300), [105, 'server is shutting down, try again', transactionHash([RAW])])
 })
 
 test('a read whose block is replaced is not repeated after a later transaction of its batch', async () => {

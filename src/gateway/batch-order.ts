@@ -8,21 +8,23 @@
  *
  * Responses that are ahead of the served head are held at the end of their section (forward/hold.ts), so that their
  * waits overlap and no transaction is delayed. The reads are then repeated at the new head, unless they would see the
- * effect of a later call there.
+ * effect of a later call there: a transaction of the body that this head includes, or a call whose effect is unknown.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
+import type { ResponseItem } from '#rpc/response.ts'
 import type { BatchExecution, DispatcherDeps, RequestLimits } from './batch-execution.ts'
 import { type Call, failure, isSettled, type Settled } from './forward/calls.ts'
 import { readsPending } from './forward/forward.ts'
 import type { Hold } from './forward/hold.ts'
+import { readForwardRequest } from './forward/master-request.ts'
 import { searchesPool } from './forward/transaction-lookup.ts'
 import { FORWARD_CONCURRENCY } from './limits.ts'
 import type { RouteResult } from './routing/router.ts'
+import { transactionHash } from './transactions/raw-transaction.ts'
 
-const CLIENT_AHEAD = retryError('client_ahead')
 const WAITS_FOR_INCLUSION = /^eth_send\w*Sync$/
 const SENDS_TRANSACTION = /^(eth_send|drover_sendPrivate)/
+const SENDS_RAW_TRANSACTION = /^(eth_sendRawTransaction(Sync)?|drover_sendPrivateRawTransaction)$/
 
 export interface BatchContext extends Pick<DispatcherDeps, 'holds' | 'devNodeOverride'> {
   readonly execution: BatchExecution
@@ -133,7 +135,7 @@ class Section {
       const released = await hold.untilServed(held, askAgain)
       // Without `atMs`, the time in the hold counts towards the call's latency.
       this.#responses.set(call, {
-        ...(released ?? failure(call, CLIENT_AHEAD)),
+        ...(released ?? failure(call, hold.error())),
         origin: held.origin,
         atMs: undefined,
       })
@@ -143,27 +145,42 @@ class Section {
     return isComplete
   }
 
-  /** Returns true if a response has revealed a block after the section's head, and no side effect depends on that head. */
+  /** Returns true if a response has revealed a block after the section's head, and the side effects let the reads follow. */
   async #mayAdvance(): Promise<boolean> {
     const at = (await this.#context.execution.boundTo()).head?.head
     const isAhead = (call: Call): boolean => {
       const block = this.#clientHeadOf(call)
       return at !== undefined && block !== undefined && block.number >= at.number && block.hash !== at.hash
     }
-    const firstRead = this.#calls.findIndex((call) => !hasSideEffect(call) || call.where !== 'master')
-    return this.#calls.some(isAhead) && this.#lastEffect() < firstRead
+    const ahead = this.#calls.filter(isAhead)
+    // A filter continues from the earlier block and loses nothing, but `nonce too low` without a receipt is a loss.
+    const mayLeaveFilters = ahead.some(({ method }) => SENDS_TRANSACTION.test(method))
+    const allowsMove = (effect: Call): boolean =>
+      effect.where === 'filter' ? mayLeaveFilters : SENDS_RAW_TRANSACTION.test(effect.method)
+    const effects = this.#effectsAfterRead()
+    // A dev node's state is read at its own head.
+    if (effects.length > 0 && this.#toReplicas.some(this.#context.devNodeOverride.isActive)) return false
+    return ahead.length > 0 && effects.every(allowsMove)
   }
 
-  /** Binds the section to the current head, and repeats the reads since the last side effect that depend on a head. */
+  /** Binds the section to the current head, and repeats the reads that depend on a head. Does nothing if that head includes a transaction that was sent after one of them. */
   async #readAgain(): Promise<void> {
     const { execution, route, limits } = this.#context
     leaveBurst(limits)
-    const routed = this.#toReplicas.length === 0 ? undefined : await route(this.#toReplicas)
+    const calls = [...this.#toReplicas, ...this.#effectsAfterRead().flatMap(receiptCallFor)]
+    const routed = calls.length === 0 ? undefined : await route(calls)
     if (routed !== undefined && routed.kind !== 'response') return
+    const items = routed?.response.items ?? []
+    const receipts = items.slice(this.#toReplicas.length)
+    if (items.length !== calls.length || !receipts.every(isNoReceipt)) return
     execution.rebind(routed)
-    const reads = this.#calls.slice(this.#lastEffect() + 1).filter((call) => {
+    const lastEffect = this.#lastEffect()
+    const reads = this.#calls.filter((call, i) => {
       if (hasSideEffect(call) || !this.#responses.has(call)) return false
       const block = this.#clientHeadOf(call)
+      // The client's pool or head would now show the later transaction.
+      const isTooLate = i < lastEffect && (block !== undefined || readsPool(call))
+      if (isTooLate && !isResponse(items[this.#toReplicas.indexOf(call)])) return false
       return block === undefined ? call.where !== 'master' : block.hash !== routed?.head.head.hash
     })
     for (const call of reads) {
@@ -187,15 +204,41 @@ class Section {
     return this.#calls.findLastIndex((call) => this.#tookEffect(call))
   }
 
+  /** Lists the side effects that have happened since the first call that depends on the section's head. */
+  #effectsAfterRead(): Call[] {
+    const first = this.#calls.findIndex(({ where }) => where !== 'master')
+    return first < 0 ? [] : this.#calls.slice(first).filter((call) => this.#tookEffect(call))
+  }
+
   /** Of the responses to a transaction, only a rejection comes with the client's head. */
   #tookEffect(call: Call): boolean {
     const isRejected = SENDS_TRANSACTION.test(call.method) && this.#clientHeadOf(call) !== undefined
-    return hasSideEffect(call) && this.#responses.has(call) && !isRejected
+    const response = this.#responses.get(call)
+    return hasSideEffect(call) && response !== undefined && !response.wasIncluded && !isRejected
   }
 }
 
 function hasSideEffect({ repeatable }: Call): boolean {
   return !repeatable
+}
+
+/** Builds the call that tells whether a head includes the transaction that `call` has sent, if it has sent one. */
+function receiptCallFor(call: Call): Call[] {
+  const hash = SENDS_RAW_TRANSACTION.test(call.method) ? transactionHash(call.params) : undefined
+  if (hash === undefined) return []
+  const request = { method: 'eth_getTransactionReceipt', params: [hash] }
+  const requestText = JSON.stringify({ jsonrpc: '2.0', id: 1, ...request })
+  return [{ ...request, requestText, idText: '1', notification: false, where: 'replica', repeatable: true }]
+}
+
+/** A replica forwards the lookup of a transaction that is in none of its blocks. */
+function isNoReceipt(item: ResponseItem): boolean {
+  if (item.kind === 'forward') return readForwardRequest(item.request).isAtReplica !== true
+  return item.kind === 'responded' && item.json.endsWith('"result":null}')
+}
+
+function isResponse(item: ResponseItem | undefined): boolean {
+  return item?.kind === 'responded' || item?.kind === 'encoded'
 }
 
 /** Returns true if the result of a read may change when a transaction is sent. */

@@ -375,7 +375,14 @@ function startForwarding(
     scope,
   )
   const pendingObjects = createPendingTransactionFetcher({ masters, clock })
-  const holds = createHolds({ head, masters, read: deps.read, clock, metrics })
+  const holds = createHolds({
+    head,
+    masters,
+    read: deps.read,
+    clock,
+    metrics,
+    stopping: deps.shutdown.signal,
+  })
   const standIn = createStandIn({ forward, masters, isShort, settings: deps.settings.now })
   return { masters, standIn, forward, holds, devNodeOverride, transactions, pendingObjects }
 }

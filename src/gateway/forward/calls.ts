@@ -28,6 +28,8 @@ export interface Settled {
   readonly atMs?: number | undefined
   /** The response must not be sent before this block is served. See hold.ts. */
   readonly clientHead?: BlockRef | undefined
+  /** The call was a transaction that a block already included, so it had no effect. */
+  readonly wasIncluded?: true | undefined
 }
 
 export interface Calls {
@@ -54,10 +56,10 @@ export function isSettled(item: Call | Settled): item is Settled {
 }
 
 /** Builds the response to a forwarded call from the master's result and the caller's id. */
-export function success(call: RpcCall, { kind, json, clientHead }: ForwardResponse): Settled {
+export function success(call: RpcCall, { kind, json, clientHead, wasIncluded }: ForwardResponse): Settled {
   return call.notification
     ? {}
-    : { json: `{"jsonrpc":"2.0","id":${call.idText},"${kind}":${json}}`, clientHead }
+    : { json: `{"jsonrpc":"2.0","id":${call.idText},"${kind}":${json}}`, clientHead, wasIncluded }
 }
 
 export function failure(call: RpcCall, error: RpcError): Settled {

@@ -12,11 +12,14 @@
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
+import { orAborted } from '#lib/abort.ts'
 import { Backoff } from '#lib/backoff.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { Semaphore } from '#lib/semaphore.ts'
 import type { Clock } from '#io/clock.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
+import type { RpcError } from '#rpc/errors.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 import { type BodyRequester, resultOf } from '#rpc/subscriptions/read-block.ts'
 import type { Head } from '#gateway/head/head.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
@@ -45,6 +48,8 @@ interface Deps {
   readonly read: BodyRequester
   readonly clock: Clock
   readonly metrics: GatewayMetrics
+  /** Ends all holds, so that the other responses of their batches are not lost in a shutdown. */
+  readonly stopping: AbortSignal
 }
 
 export interface Holds {
@@ -142,12 +147,27 @@ export class Hold {
     }
   }
 
+  /** Returns the error for a response that `untilServed` has not released. */
+  error(): RpcError {
+    const { head, stopping } = this.#deps
+    if (stopping.aborted) return retryError('shutting_down')
+    const served = head.served()?.head.number
+    const reason = 'this response depends on a block that is not served'
+    return retryError(
+      'client_ahead',
+      served === undefined ? reason : `${reason}; the head is block ${served}`,
+    )
+  }
+
   close(): void {
     if (this.#hasSlot) this.#deps.slots.release(this.#limits.caller.client)
   }
 
   #isOver(): boolean {
-    return this.#deps.clock.nowMs() >= (this.#endMs ?? Infinity) || this.#limits.caller.signal.aborted
+    const { clock, stopping } = this.#deps
+    return (
+      clock.nowMs() >= (this.#endMs ?? Infinity) || this.#limits.caller.signal.aborted || stopping.aborted
+    )
   }
 
   async #waitForMove(from: HeadContext): Promise<void> {
@@ -157,7 +177,7 @@ export class Hold {
   }
 
   #wait<T>(ready: () => T | undefined, why: string, timeMaxMs = Infinity): Promise<T | undefined> {
-    const { head, slots, clock, metrics } = this.#deps
+    const { head, slots, clock, metrics, stopping } = this.#deps
     const { untilMs, caller } = this.#limits
     const nowMs = clock.nowMs()
     if (this.#endMs === undefined) {
@@ -167,7 +187,8 @@ export class Hold {
       this.#endMs = this.#hasSlot ? endMs : Math.min(endMs, nowMs + OVERFLOW_WAIT_MS)
     }
     caller.explain?.(why)
-    return head.wait(ready, Math.min(this.#endMs, nowMs + timeMaxMs), caller.signal)
+    if (stopping.aborted) return Promise.resolve(ready())
+    return orAborted(head.wait(ready, Math.min(this.#endMs, nowMs + timeMaxMs), caller.signal), stopping)
   }
 }
 

@@ -67,6 +67,8 @@ export interface ForwardResponse {
   readonly isOwn?: true
   /** The server's head after it had responded. See `ForwardRequest.reportHeadFrom`. */
   readonly clientHead?: BlockRef | undefined
+  /** The response is the hash of a transaction that a block already included when it was sent. */
+  readonly wasIncluded?: true
 }
 
 /**

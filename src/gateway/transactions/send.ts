@@ -72,7 +72,7 @@ export function createTransactionSender(deps: {
     const call = { method: 'eth_getTransactionReceipt', params: [hash], isForAllPools: true }
     const receipt = hash && (await deps.forward.request(call, limits))
     if (!receipt || receipt.kind !== 'result' || isAbsent(receipt)) return undefined
-    return { kind: 'result', json: JSON.stringify(hash), receipt }
+    return { kind: 'result', json: JSON.stringify(hash), receipt, wasIncluded: true }
   }
 
   const sendIn = async (lane: Visibility, params: unknown, limits: Limits): Promise<Sent | undefined> => {

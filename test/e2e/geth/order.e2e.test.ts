@@ -45,6 +45,10 @@ test('a gateway keeps the order of geth, and reveals no block early', {
   await t.test('a resent transaction gets its hash, and a rival waits for its block', () =>
     checkResend(rig, batchOver(transports.HTTP)),
   )
+  await t.test(
+    'transactions are sent while the feed is down, and a batch with `nonce too low` has the receipt',
+    () => checkFeedDown(rig, batchOver(transports.WebSocket)),
+  )
   await t.test(`${CYCLES} cycles of send, resend and receipt show no contradiction`, async (part) => {
     const history: Entry[] = []
     const record = (entry: Entry): void => void history.push(entry)
@@ -140,6 +144,45 @@ async function checkResend(rig: AttachedGeth, batch: Batch): Promise<void> {
   const [message, found] = await rejection
   assert.match(String(message), /^nonce too low/)
   assert.equal((found as { transactionHash: string }).transactionHash, keccak256(raw))
+}
+
+async function checkFeedDown(rig: AttachedGeth, batch: Batch): Promise<void> {
+  const [wallet, other] = rig.wallets.splice(-2) as [Wallet, Wallet]
+  const to = wallet.address
+  const raw = await wallet.sign({ to })
+  const rival = await wallet.sign({ to, nonce: 0, value: 1n })
+  const [alone, inBatch] = [await other.sign({ to }), await other.sign({ to })]
+  const [filter] = await batch(['eth_newBlockFilter'])
+  const number: Call = ['eth_blockNumber']
+  let response: Promise<unknown[]>
+  await rig.cluster.feed.stop()
+  try {
+    await rig.net.produce({ txs: [raw] })
+    await waitFor("geth's pool to see the block", 60_000, () =>
+      rig.geth.rpc(SEND, rival).then(
+        () => undefined,
+        (error) => /nonce too low/.test(String(error)) || undefined,
+      ),
+    )
+    assert.equal((await batch(number, [SEND, alone]))[1], keccak256(alone))
+    // ethers joins the calls of unrelated callers, and asks for the block number with each transaction.
+    const sends = [inBatch, raw, rival].flatMap((one): Call[] => [number, [SEND, one]])
+    response = batch(['eth_getFilterChanges', filter], ...sends, [
+      'eth_getTransactionReceipt',
+      keccak256(raw),
+    ])
+    await waitFor('the transaction of the held batch to reach geth', 60_000, async () =>
+      (await rig.geth.rpc('eth_getTransactionByHash', keccak256(inBatch))) === null ? undefined : true,
+    )
+  } finally {
+    await rig.cluster.feed.start()
+  }
+  const [, before, hash, , resent, after, message, receipt] = await response
+  assert.match(String(message), /^nonce too low/)
+  assert.deepEqual(
+    [hash, resent, before, (receipt as { blockNumber: string } | null)?.blockNumber],
+    [keccak256(inBatch), keccak256(raw), after, after],
+  )
 }
 
 function batchOver(transport: ClientTransport): Batch {

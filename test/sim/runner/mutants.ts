@@ -505,7 +505,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'order: the reads of a batch move to a block after its own transaction',
     file: 'src/gateway/batch-order.ts',
-    find: ' && this.#lastEffect() < firstRead',
+    find: ' || !receipts.every(isNoReceipt)',
     replace: '',
     test: ['src/gateway/batch-order.test.ts', 'the reads of a batch move'],
   },
