@@ -11,7 +11,7 @@ import type { FilterLimits, Filters, Poll } from './filters.ts'
 const CRITERIA_CHARACTERS_MAX = 1024 * 1024
 const TOO_LARGE = {
   code: CODE.tooLarge,
-  message: 'the filters in this batch have too many criteria: split the batch',
+  message: 'batch too large: its filters have too many criteria',
 }
 
 const NOT_FOUND = { code: CODE.server, message: 'filter not found' }

@@ -141,3 +141,49 @@ test('a filter is installed, polled and removed while there is no replica', asyn
   assert.equal((await stage.post(rpc('eth_getFilterLogs', [id]))).json.result, 'node')
   assert.equal((await stage.post(rpc('eth_uninstallFilter', [id]))).json.result, true)
 })
+
+test("the endpoint's limits and fees hold while the node stands in", async () => {
+  const received: unknown[] = []
+  const master: StubHandler = (method, params) => {
+    if (method === 'eth_maxPriorityFeePerGas') return { result: '0x1' }
+    if (method === 'eth_getBlockByNumber') return { result: { gasLimit: '0x100000' } }
+    received.push(params[0])
+    return { result: { baseFeePerGas: ['0x100', '0x200'], baseFeePerBlobGas: ['0x1', '0x2'] } }
+  }
+  await using stage = await openHarness({ replicas: [replica], masters: [master] })
+  const [only = assert.fail()] = stage.replicas
+  only.settings =
+    'callGasMax=65536 isGasCapLowered=1 minPriorityFee=16 logQueryLimit=1 filterBlocksMax=4 logRangeLimit=2 traceFilterBlocksMax=2 feeHistoryBlocksMax=8'
+  await stage.grow(200)
+  await only.port.close()
+  for (const [call, expected] of [
+    [
+      rpc('eth_getLogs', [{ fromBlock: '0x65' }]),
+      'query exceeds max block range 4. Try with this block range [0x65, 0x68].',
+    ],
+    [rpc('eth_getLogs', [{ FromBlock: '0x1', toBlock: '0x4' }]), 'exceed maximum block range 2'],
+    [
+      rpc('eth_getLogs', [{ address: [ADDRESS, ADDRESS] }]),
+      'exceed max addresses or topics per search position',
+    ],
+    [rpc('trace_filter', [{}]), 'Block range too large; currently limited to 2 blocks'],
+    [rpc('eth_maxPriorityFeePerGas'), '0x10'],
+    [rpc('eth_gasPrice'), '0x110'],
+    [rpc('eth_baseFee'), '0x200'],
+    [rpc('eth_blobBaseFee'), '0x2'],
+  ] as const) {
+    const { result, error } = (await stage.post(call)).json
+    assert.equal(error?.message ?? result, expected)
+  }
+  for (const [call, expected] of [
+    [rpc('eth_call', [{}]), { gas: '0x10000' }],
+    [rpc('eth_call', [{ gas: '0x1' }, 'pending']), { gas: '0x1' }],
+    [rpc('eth_estimateGas', [{}]), { gas: '0x10000' }],
+    [rpc('debug_traceCall', [{}, 'latest', { tracer: 'erc7562Tracer' }]), { gas: '0x10000' }],
+    [rpc('eth_fillTransaction', [{ nonce: '0x0' }]), { nonce: '0x0', maxPriorityFeePerGas: '0x10' }],
+    [rpc('eth_feeHistory', [9, 'latest', []]), '0x8'],
+  ] as const) {
+    await stage.post(call)
+    assert.deepEqual(received.splice(0).at(-1), expected, call.method)
+  }
+})

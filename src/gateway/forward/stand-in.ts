@@ -35,6 +35,7 @@ import {
   toForwardResponse,
 } from './master-request.ts'
 import { type MasterSelector, masterStatus } from './master-selector.ts'
+import { FEE_METHODS, feeResponse, withinSettings } from './stand-in-settings.ts'
 import { atServedHead, searchesPool } from './transaction-lookup.ts'
 
 const BYTES_MAX = gatewayLimits.forwardedBytesMax.value
@@ -156,12 +157,19 @@ class StandInTask {
     if (!Array.isArray(given)) return undefined
     if (CONSTANTS.has(method))
       return given.length > 0 ? undefined : toForwardResponse({ result: CONSTANTS.get(method) })
-    if (method === 'eth_baseFee') return given.length > 0 ? undefined : this.#nextBaseFee()
+    const context = {
+      settings: this.#deps.settings(),
+      head: this.#head,
+      request: (method: string, params: unknown) => this.#request({ method, params, at: this.#at }),
+    }
+    if (FEE_METHODS.test(method)) return feeResponse(call, context)
     // The parent of a block in RLP may not be served yet.
     if (method === 'debug_traceBlock') return undefined
     if (methodOf(method)?.forwarded !== true && !ABOUT_THE_SERVER.test(method)) return undefined
     const isPending = checkSelectors(method, given, this.#head)
-    const params = toClientParams(method, given)
+    const limited = await withinSettings({ ...call, params: toClientParams(method, given) }, context)
+    if (limited === undefined) return undefined
+    const { params } = limited
     if (isPending || method === 'eth_fillTransaction') return { kind: 'forward', request: { method, params } }
     if (method === 'eth_getTransactionReceipt') return this.#receipt(params)
     if (searchesPool(method) || method === 'drover_transactionStatus') {
@@ -217,14 +225,6 @@ class StandInTask {
     const response = await this.#request({ method, params, at: this.#at })
     if (response === undefined || (response.json === 'null' && this.#deps.mayLack('tx'))) return undefined
     return atServedHead(method, response, { head: this.#head, chainFrom: Infinity })
-  }
-
-  async #nextBaseFee(): Promise<Outcome> {
-    const at = this.#at
-    const response = await this.#request({ method: 'eth_feeHistory', params: ['0x1', at.number, []], at })
-    const result: unknown =
-      response?.kind === 'result' ? JSON.parse(response.json)?.baseFeePerGas?.[1] : undefined
-    return result === undefined ? undefined : toForwardResponse({ result })
   }
 
   /** Forwards a call. Returns undefined if the clients lack the method, the data or the served head. */

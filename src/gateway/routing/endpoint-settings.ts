@@ -6,8 +6,20 @@ import { lowestLimit } from '#chain/client-settings.ts'
 import type { Link, Status } from '#link/client.ts'
 import { DEFAULT_SETTINGS, type RpcSettings } from '#rpc/settings.ts'
 
-const ENFORCED = ['batchRequestLimit', 'logQueryLimit', 'logsMax'] as const
-export type GatewayEnforced = Pick<RpcSettings, (typeof ENFORCED)[number]>
+const LIMITS = [
+  'batchRequestLimit',
+  'callGasMax',
+  'feeHistoryBlocksMax',
+  'filterBlocksMax',
+  'logQueryLimit',
+  'logRangeLimit',
+  'logsMax',
+  'traceFilterBlocksMax',
+] as const
+export type GatewayEnforced = Pick<
+  RpcSettings,
+  (typeof LIMITS)[number] | 'minPriorityFee' | 'isGasCapLowered'
+>
 
 export class EndpointSettings {
   /** The text that each replica last reported, by link address. */
@@ -29,11 +41,15 @@ export class EndpointSettings {
 
   #combine(): void {
     const all = [...this.#reported.values()].map((text) => new Map(text.split(' ').map(toEntry)))
-    const entries = ENFORCED.map((name) => {
-      const limits = all.flatMap((one) => one.get(name) ?? []).filter(Number.isSafeInteger)
-      return [name, lowestLimit(limits) ?? this.#settings[name]]
-    })
-    this.#settings = Object.fromEntries(entries)
+    if (all.length === 0) return
+    const valuesOf = (name: keyof GatewayEnforced): number[] =>
+      all.flatMap((one) => one.get(name) ?? []).filter(Number.isSafeInteger)
+    const limits = LIMITS.map((name) => [name, lowestLimit(valuesOf(name)) ?? this.#settings[name]])
+    this.#settings = {
+      ...Object.fromEntries(limits),
+      minPriorityFee: Math.max(0, ...valuesOf('minPriorityFee')),
+      isGasCapLowered: valuesOf('isGasCapLowered').includes(1),
+    }
   }
 }
 

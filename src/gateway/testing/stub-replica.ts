@@ -34,6 +34,8 @@ export interface StubReplica {
   readonly received: { readonly body: string; readonly head: HeadContext }[]
   /** Applies the feed up to and including this head. */
   apply(head: HeadContext): void
+  /** The endpoint's settings, as a status reports them. */
+  settings?: string
   /** Head moves to send before the next status. */
   readonly moves: HeadMove[]
   phase: 'ready' | 'catchingUp'
@@ -123,6 +125,7 @@ export async function startStubReplica(
         chainFrom: options.chainFrom ?? 0,
         passed: [],
         conditions: replica.conditions,
+        settings: replica.settings,
       }),
       onChange(changed) {
         listeners.add(changed)

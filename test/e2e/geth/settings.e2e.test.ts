@@ -126,17 +126,57 @@ test("a cluster adopts its node's settings", { ...needs('geth'), timeout: scaled
       await messageOf(rpc('eth_getLogs', { fromBlock: '0x0' })),
       `query returned more than 4 results. Try with this block range [0x0, ${last}].`,
     )
-    assert.equal(
-      await messageOf(rpc('trace_filter', { fromBlock: withLogs })),
-      'Block range too large; currently limited to 2 blocks',
-    )
+    for (const range of [{ fromBlock: withLogs }, { fromBlock: '0x1', toBlock: '0x4' }, {}])
+      assert.equal(
+        await messageOf(rpc('trace_filter', range)),
+        'Block range too large; currently limited to 2 blocks',
+      )
   })
+
+  await t.test('the node decides on the fee cap and on unprotected transactions', async () => {
+    const fields = { to: EMITTER, nonce: 99, gas: 21_000n }
+    const dear = await wallet.sign({ ...fields, tip: 30n * GWEI, maxFeePerGas: 100_000n * GWEI })
+    const unprotected = await wallet.account.signTransaction({ ...fields, gasPrice: 30n * GWEI })
+    for (const [raw, message] of [
+      [dear, /exceeds the configured cap/],
+      [unprotected, /only replay-protected/],
+    ] as const) {
+      await assertEqual(rpc('eth_sendRawTransaction', raw))
+      assert.match(String((await post(gateway, rpc('eth_sendRawTransaction', raw))).error?.message), message)
+    }
+  })
+
+  await t.test(
+    'limits and fees stay the same while the node stands in, although it has a later block',
+    async () => {
+      const calls = [
+        ...['gasPrice', 'maxPriorityFeePerGas', 'baseFee', 'blobBaseFee'].map((name) => rpc(`eth_${name}`)),
+        rpc('eth_call', RETURNS_GAS),
+        rpc('eth_getLogs', { fromBlock: '0x0' }),
+        rpc('trace_filter', { fromBlock: withLogs }),
+      ]
+      const before = await post(gateway, calls)
+      replica.process.signal('SIGSTOP')
+      try {
+        await net.produce()
+        assert.deepEqual(await post(gateway, calls), before)
+      } finally {
+        replica.process.signal('SIGCONT')
+      }
+      await untilEqual(gateway, rpc('eth_blockNumber'))
+    },
+  )
 
   await t.test("a restarted node's settings replace the old ones", async () => {
     await node.stop()
     flags.splice(0, flags.length, ...RESTARTED)
     await node.start()
     await untilEqual(gateway, batchOf(8))
+    for (const call of [
+      rpc('eth_call', RETURNS_GAS, 'latest'),
+      rpc('debug_traceCall', RETURNS_GAS, 'latest', { tracer: 'callTracer' }),
+    ])
+      await untilEqual(replica.url, call)
     await assertEqual(
       batchOf(7),
       rpc('eth_call', RETURNS_GAS, 'latest'),

@@ -32,6 +32,7 @@ import {
   OffloadRequired,
   ScanPaused,
   findNumber,
+  headerAt,
 } from '#replica/rpc/view/rpc-context.ts'
 import { BY_BLOCK_HASH, BY_TRANSACTION, forwardedRequest, plainRequest } from './forwarded-request.ts'
 import type { Handler, Methods } from './handler.ts'
@@ -47,7 +48,7 @@ import { rawFilter } from '#rpc/decode/filter.ts'
 import { blockSelector, hash32 } from '#rpc/decode/params.ts'
 import { retryError, retryFailure } from '#rpc/retry-reasons.ts'
 import type { SettingsOptions } from '#rpc/settings.ts'
-import { withEndpointSettings } from './forwarded-settings.ts'
+import { withEndpointSettings } from '#rpc/forwarded-settings.ts'
 
 const NULL_IF_UNKNOWN = /^trace_(transaction|get|replayBlockTransactions)$/
 
@@ -111,8 +112,10 @@ export function runCall(call: Call, context: RpcContext, methods: Methods, log: 
   } catch (caught) {
     const error = faultCode(caught) === 'chain/unknown-fork' ? unknownRules(caught) : caught
     if (error instanceof RpcFailure) return failure(call, error.error)
-    if (error instanceof ClientTracerRequired)
-      return passThrough(call, WITH_CLIENT_TRACER.get(call.method) as PassThroughMethod, error.error, context)
+    if (error instanceof ClientTracerRequired) {
+      const traced = WITH_CLIENT_TRACER.get(call.method) as PassThroughMethod
+      return passThrough(withSettings(call, context), traced, error.error, context)
+    }
     if (error instanceof ForwardRequired) {
       const isOwn = methodOf(call.method)?.forwarded === false
       const { need } = error
@@ -120,7 +123,7 @@ export function runCall(call: Call, context: RpcContext, methods: Methods, log: 
       if (isOwn && 'error' in fallback) return { ...failure(call, fallback.error), need }
       const isBelowHorizon = error instanceof StatePruned
       return {
-        ...forward(call, fallback, forwardedRequest(withEndpointSettings(call, context), context)),
+        ...forward(call, fallback, forwardedRequest(withSettings(call, context), context)),
         need,
         isStatePruned: isBelowHorizon,
       }
@@ -294,4 +297,13 @@ function isUnknownTransaction(hash: Uint8Array, { snapshot, head }: RpcContext):
   const number = snapshot.transaction(hash)?.number
   // On an attached cluster, an unknown transaction may be older than the store.
   return number === undefined ? snapshot.chainFrom === 0 : number > head.head.number
+}
+
+function withSettings(call: Call, context: RpcContext): Call {
+  const { number } = context.head.head
+  return withEndpointSettings(call, {
+    settings: context.settings,
+    clientTip: context.clientTip?.(number),
+    blockGasLimit: () => Number(headerAt(context, number).gasLimit),
+  })
 }

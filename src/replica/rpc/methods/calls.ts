@@ -27,6 +27,9 @@ const CALL = [
   optional<BlockOverrides>(blockOverrides, {}),
 ] as const
 
+/** Without a gas cap, geth gives `eth_call` twice as much gas as other calls. */
+const UNCAPPED_GAS = 2n ** 64n - 1n
+
 export function callMethods(runner: CallRunner) {
   return {
     eth_call: (params, context) => {
@@ -34,7 +37,10 @@ export function callMethods(runner: CallRunner) {
       checkBlobFeeCap(call)
       const isMerged = callMergeRule(block)
       const at = callContext(context, stateForCall(context, where, params), { state, block, isMerged })
-      const outcome = runner.call(call, at)
+      const outcome = runner.call(
+        call,
+        context.settings.callGasMax === 0 ? { ...at, gasMax: UNCAPPED_GAS } : at,
+      )
       if (outcome.kind === 'returned') return toHex(outcome.output)
       throw callFailure(outcome, context)
     },
