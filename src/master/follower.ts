@@ -181,15 +181,11 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   scope.defer(() => link.close())
   await waitForId(session, { link, readBack }, signal)
   readBack.claimEpoch()
-  const identity = await joinFeed(options, {
-    link,
-    readBack,
-    random: deps.random,
-    chain: {
-      newFeed: () => retryForever(session, () => clientSync.wait(signal).then(() => chain.newFeed()), signal),
-      accept: (found) => retryForever(session, () => chain.accept(found), signal),
-    },
-  })
+  const retried: Pick<ChainSource, 'newFeed' | 'accept'> = {
+    newFeed: () => retryForever(session, () => clientSync.wait(signal).then(() => chain.newFeed()), signal),
+    accept: (found) => retryForever(session, () => chain.accept(found), signal),
+  }
+  const identity = await joinFeed(options, { link, readBack, chain: retried, random: deps.random }, signal)
   const blockTime = createBlockTime()
   const publisher = new Publisher({
     ...deps,

@@ -1,13 +1,18 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { utf8 } from '#lib/bytes.ts'
-import { faultCode } from '#lib/fault.ts'
+import { toHex, utf8 } from '#lib/bytes.ts'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { Fault, faultCode } from '#lib/fault.ts'
 import { createPrng } from '#lib/prng.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import type { Generation } from '#feed/records/records.ts'
+import { joinFeed } from '#master/publish/join.ts'
 import { FeedLink } from './feed-link.ts'
+import { ReadBack } from './read-back.ts'
 import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
 
 const { signal } = new AbortController()
@@ -111,4 +116,56 @@ test('FeedLink does not append to a truncated feed, and fails if other records r
   await clock.advance(10_000)
   assert.equal(await ended, 'feed/replaced')
   assert.deepEqual(taken, [0, 1])
+})
+
+const HASH = toHex(new Uint8Array(32)) as BlockHash
+const GENERATION: Generation = {
+  kind: 'generation',
+  chainId: 1n,
+  genesisHash: HASH,
+  generation: 1,
+  base: { number: 0, hash: HASH },
+  baseHeader: utf8('header'),
+  baseStateRoot: HASH,
+  settings: { agree: 1 },
+}
+
+/** Joins `log` as the master `id`. */
+async function join(id: string, log: RecordLog, waitForClient = async (): Promise<unknown> => undefined) {
+  const [clock, random] = [createVirtualClock(), createPrng(1)]
+  const readBack = new ReadBack(id, random, { onAlarm() {}, onLease() {} })
+  const deps = { openLog: async () => log, clock, random, log: silent, metrics, conditions }
+  const opened = await FeedLink.open((record) => readBack.apply(record), deps, signal)
+  readBack.claimEpoch()
+  const chain = { newFeed: () => waitForClient().then(() => GENERATION), async accept() {} }
+  const joined = joinFeed({ cluster: undefined }, { link: opened, readBack, chain, random }, signal)
+  await Promise.all([joined, clock.advance(0).then(() => clock.advance(1_000))])
+}
+
+test('a master writes one generation record, whichever request loses the feed while it joins', async () => {
+  // Opening the link is request 1. Joining takes four more, and each may fail before or after its effect.
+  for (const lostAt of [2, 3, 4, 5])
+    for (const takesEffect of [false, true]) {
+      const feed = createMemoryRecordLog()
+      let requests = 0
+      const request = async <T>(run: () => Promise<T>): Promise<T> => {
+        if (++requests !== lostAt) return run()
+        if (takesEffect) await run()
+        throw new Fault('feed/lost', 'the host exited')
+      }
+      await join('a', {
+        ...feed,
+        bounds: () => request(() => feed.bounds()),
+        append: (records) => request(() => feed.append(records)),
+        read: (from, options) => request(() => feed.read(from, options)),
+      })
+      assert.ok(requests > lostAt)
+      assert.equal((await feed.bounds()).next, 1)
+    }
+})
+
+test('a master adopts a generation record that was written while it waited for its client', async () => {
+  const feed = createMemoryRecordLog()
+  await join('a', feed, () => join('b', feed))
+  assert.equal((await feed.bounds()).next, 1)
 })

@@ -89,7 +89,7 @@ export async function openFeedSink(
   scope.defer(() => link.close())
   readBack.claimEpoch()
   const chain = feedFromGenesis(genesis, genesis.header)
-  const identity = await joinFeed(options, { link, readBack, chain, random: deps.random })
+  const identity = await joinFeed(options, { link, readBack, chain, random: deps.random }, scope.signal)
   const agree = readBack.trust().agree()
   if (agree > 1)
     throw new Fault(

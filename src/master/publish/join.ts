@@ -9,43 +9,48 @@ import { Fault } from '#lib/fault.ts'
 import type { Random } from '#io/random.ts'
 import { encodeRecord } from '#feed/codec/record.ts'
 import { isWithin, rangeText, RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'
-import type { FeedLink } from '#master/feed/feed-link.ts'
+import { type FeedLink, isTransient } from '#master/feed/feed-link.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import type { ChainSource } from '#master/source/source.ts'
 import type { StoreIdentity } from '#store/identity.ts'
 
 const CLUSTER_ID_BYTES = 8
 
+interface JoinOptions {
+  readonly cluster: string | undefined
+  readonly generation?: number
+  readonly agree?: number | undefined
+}
+
+interface JoinDeps {
+  readonly link: FeedLink
+  readonly readBack: ReadBack
+  readonly chain: Pick<ChainSource, 'newFeed' | 'accept'>
+  readonly random: Random
+}
+
 /**
  * Adopts or creates the feed's generation, checks it against the options, and returns the store identity.
+ * It waits out a loss of the feed.
  *
  * @throws Fault master/foreign-generation, master/foreign-cluster, master/old-schema, master/quorum-mismatch,
- *   and the errors of `chain` and the record log
+ *   and the errors of `chain` and FeedLink.recover
  */
 export async function joinFeed(
-  options: {
-    readonly cluster: string | undefined
-    readonly generation?: number
-    readonly agree?: number | undefined
-  },
-  {
-    link,
-    readBack,
-    chain,
-    random,
-  }: {
-    readonly link: FeedLink
-    readonly readBack: ReadBack
-    readonly chain: Pick<ChainSource, 'newFeed' | 'accept'>
-    readonly random: Random
-  },
+  options: JoinOptions,
+  deps: JoinDeps,
+  signal: AbortSignal,
 ): Promise<StoreIdentity> {
-  if (readBack.generation() === undefined) {
-    const cluster = options.cluster ?? toHex(random.bytes(CLUSTER_ID_BYTES)).slice(2)
-    const feed = { ...(await chain.newFeed()), generation: options.generation ?? 1 }
-    const settings = { ...feed.settings, agree: options.agree ?? 1 }
-    await link.append([encodeRecord(readBack.envelope({ ...feed, settings }, cluster))])
-    await link.readToEnd()
+  const { link, readBack, chain } = deps
+  while (readBack.generation() === undefined) {
+    try {
+      await writeGeneration(options, deps)
+      break
+    } catch (error) {
+      if (!isTransient(error)) throw error
+      await link.recover(signal)
+      readBack.resumeSequence()
+    }
   }
   const found = readBack.generation()
   assert(found !== undefined, 'an appended generation is read back')
@@ -68,6 +73,20 @@ export async function joinFeed(
     generation: found.body.generation,
     feed: link.identity,
   }
+}
+
+/** Writes a generation record and reads it back, unless the feed has gained one in the meantime. */
+async function writeGeneration(
+  options: JoinOptions,
+  { link, readBack, chain, random }: JoinDeps,
+): Promise<void> {
+  const cluster = options.cluster ?? toHex(random.bytes(CLUSTER_ID_BYTES)).slice(2)
+  const feed = { ...(await chain.newFeed()), generation: options.generation ?? 1 }
+  await link.readToEnd() // waiting for the execution client may have taken hours
+  if (readBack.generation() !== undefined) return
+  const settings = { ...feed.settings, agree: options.agree ?? 1 }
+  await link.append([encodeRecord(readBack.envelope({ ...feed, settings }, cluster))])
+  await link.readToEnd()
 }
 
 /**
