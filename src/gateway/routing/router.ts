@@ -10,7 +10,6 @@
 import { anySignal } from '#lib/abort.ts'
 import { CODE } from '#rpc/errors.ts'
 import { RETRY_REASONS } from '#rpc/retry-reasons.ts'
-import type { StandIn } from '#gateway/forward/stand-in.ts'
 import { isStalled, WaitPolicy } from './wait-policy.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
@@ -89,6 +88,16 @@ export interface Router {
 interface Chosen {
   readonly head: HeadContext
   readonly holder: Holder
+}
+
+/** Serves bodies while no replica can (forward/stand-in.ts). */
+interface StandIn {
+  isAvailable(): boolean
+  serve(
+    body: Uint8Array,
+    head: HeadContext,
+    limits: Pick<RouteOptions, 'untilMs' | 'caller'>,
+  ): Promise<Required<Pick<Routed, 'response' | 'forwarded'>>>
 }
 
 interface Deps extends AttemptDeps {
