@@ -2,6 +2,7 @@
 import type { LimitTable } from '#lib/limit.ts'
 import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
 import { filterLimits } from '#link/filter-records.ts'
+import { STAND_IN_DELAY_MS } from '#gateway/head/feed-view.ts'
 import { GATEWAYS_MAX } from '#gateway/head/leases/coordinator.ts'
 import { SILENT_MS } from '#gateway/head/machine/liveness.ts'
 
@@ -19,7 +20,7 @@ export const gatewayLimits = {
     over: 'requests that need them are rejected with -32005 and 503',
   },
   standInDelayMs: {
-    value: 400,
+    value: STAND_IN_DELAY_MS,
     unit: 'ms',
     what: 'time without a replica that has the served head',
     over: 'execution clients serve its reads, except with --serve verified',

@@ -16,10 +16,10 @@ import {
   type ServedHead,
   step,
 } from '#gateway/head/machine/served-head.ts'
-import { gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayConditions, GatewayMetrics } from '#gateway/metrics.ts'
 
-const STAND_IN_DELAY_MS = gatewayLimits.standInDelayMs.value
+/** How long no replica must have had the served head before an execution client serves its reads. */
+export const STAND_IN_DELAY_MS = 400
 
 export interface FeedView {
   /** Read-only for users of the view. */
