@@ -258,10 +258,12 @@ export class BatchExecution {
     // A stand-in has searched no block, so everything up to the head is older than its range.
     const status = from?.lastStatus()?.status
     const searched = { head, chainFrom: status?.kind === 'status' ? status.chainFrom : head.head.number + 1 }
+    const read = readForwardRequest(item.request)
+    const isAbsent = read.reason === 'unknown_block' || 'result' in JSON.parse(item.otherwise)
     const request: ForwardRequest = {
-      ...readForwardRequest(item.request),
+      ...read,
       chainFrom: searched.chainFrom,
-      hasFallback: !needsMasterToConfirmAbsence(call.method) && 'result' in JSON.parse(item.otherwise),
+      hasFallback: !needsMasterToConfirmAbsence(call.method) && isAbsent,
     }
     if (call.method === 'drover_transactionStatus')
       return this.#fromMaster(call, async (params, limits) => {
@@ -284,7 +286,7 @@ export class BatchExecution {
     }
     const { coverage, links } = this.#deps
     // A master that is down now is expected to return, so the replica's error is not final.
-    const isTransient = () => coverage.expectsMaster() && isFinalError(item.otherwise)
+    const isTransient = () => !request.hasFallback && coverage.expectsMaster() && isFinalError(item.otherwise)
     if (
       response === undefined &&
       (needsMasterToConfirmAbsence(call.method) || nonceRequestOf(request) || isTransient())

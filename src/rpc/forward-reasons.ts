@@ -6,6 +6,7 @@ export const FORWARD_REASONS = {
   transaction: 'sends a transaction',
   pending: 'reads the pool or pending state',
   unknown_transaction: 'transaction is in no stored block',
+  unknown_block: 'no stored block has the hash',
   old_block: 'block is older than the stored ones',
   old_state: 'state is older than the state history',
   missing_state: 'state is not synced yet',

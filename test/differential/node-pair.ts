@@ -107,9 +107,12 @@ export function createNodePair(
     )
     return hashes.size === 1 ? String([...hashes][0]) : ''
   }
+  /** Even on a chain that stands still, geth rebuilds its pending block with a new timestamp. */
+  const mayRepeat = (text: string, { what }: { readonly what: string }): boolean =>
+    attached === undefined || (text.includes('"pending"') && /^result.*, got (?!nothing)/.test(what))
   const steady = async (requests: readonly Request[], text: string, by: By): Promise<Outcome> => {
     let outcome = await once(requests, text, by)
-    for (let tries = 1; outcome.kind === 'different' && attached === undefined && tries < TRIES; tries++) {
+    for (let tries = 1; outcome.kind === 'different' && mayRepeat(text, outcome) && tries < TRIES; tries++) {
       const before = await heads()
       outcome = await once(requests, text, by)
       if (before !== '' && before === (await heads())) break

@@ -15,11 +15,14 @@ import {
   startJudgedSuite,
 } from '#test/differential/chain.ts'
 import { compareEnvelopes } from '#test/differential/envelopes.ts'
+import { runMatrix } from '#test/differential/matrix/run.ts'
+import { type SetupName, SETUPS } from '#test/differential/matrix/setups.ts'
 import { runDifferential } from '#test/differential/run.ts'
 import { compareStackEdges, WITH_IMMEDIATES } from '#test/differential/stack-edges.ts'
 import { compareTraceEdges } from '#test/differential/trace-edges.ts'
 
 const REQUESTS = sized(600, 2_000)
+const MATRIX_REQUESTS = sized(300, 1_000)
 const BLOCKS = 45
 const SUITE_REQUESTS = sized(400, 1_000)
 
@@ -68,3 +71,23 @@ test(
   },
   async () => assertMatchesGeth(await startJudgedSuite(SUITE), SUITE_REQUESTS),
 )
+
+for (const [node, setup] of [
+  ['default', 'block-history'],
+  ['provider', 'on-demand'],
+] as const)
+  test(
+    `requests and sequences through an attached gateway match a geth on ${node} flags`,
+    { ...needs('geth'), timeout: scaled(sized(400_000, 1_200_000)) },
+    async () => {
+      const setups = sized([setup], Object.keys(SETUPS) as SetupName[])
+      const requests = MATRIX_REQUESTS * setups.length
+      const lines: string[] = []
+      const report = await runMatrix(
+        { requests, sequences: 2, seed: 'test', fork: 'osaka', nodes: [node], setups },
+        (line) => lines.push(line),
+      )
+      assert.equal(report.different, 0, lines.join('\n'))
+      assert.ok(report.requested > requests, 'the sequences sent no request')
+    },
+  )

@@ -15,6 +15,7 @@ import {
   failed,
   TIMED_OUT,
 } from '#rpc/errors.ts'
+import type { ForwardReason } from '#rpc/forward-reasons.ts'
 import { unknownMethod } from '#rpc/unknown-method.ts'
 import { partReadBy } from '#rpc/method-parts.ts'
 import { methodOf } from '#rpc/method-table.ts'
@@ -31,6 +32,7 @@ import {
   DeadlineExceeded,
   OffloadRequired,
   ScanPaused,
+  UnknownBlockHash,
   findNumber,
   headerAt,
 } from '#replica/rpc/view/rpc-context.ts'
@@ -112,6 +114,10 @@ export function runCall(call: Call, context: RpcContext, methods: Methods, log: 
   } catch (caught) {
     const error = faultCode(caught) === 'chain/unknown-fork' ? unknownRules(caught) : caught
     if (error instanceof RpcFailure) return failure(call, error.error)
+    if (error instanceof UnknownBlockHash) {
+      const notFound = runCall(call, { ...context, isLastResort: true }, methods, log)
+      return forwardUnknownBlock(call, notFound, context)
+    }
     if (error instanceof ClientTracerRequired) {
       const traced = WITH_CLIENT_TRACER.get(call.method) as PassThroughMethod
       return passThrough(withSettings(call, context), traced, error.error, context)
@@ -153,6 +159,16 @@ function passThrough(
   const request = passThroughRequest(call, method, context)
   if (request instanceof BlockNotYetServed) return request
   return forward(call, { reason: 'pass_through', error }, request)
+}
+
+/** Forwards a call for a block hash that this replica does not know. `notFound` is the response if no client does. */
+function forwardUnknownBlock(call: Call, notFound: CallAttempt, context: RpcContext): CallAttempt {
+  if (notFound instanceof Error || notFound.item.kind !== 'responded') return notFound
+  if (methodOf(call.method)?.forwarded === false) return notFound
+  const request = forwardedRequest(withSettings(call, context), context)
+  return {
+    item: { kind: 'forward', request: withReason(request, 'unknown_block'), otherwise: notFound.item.json },
+  }
 }
 
 function isUnfetchable({ fallback }: ForwardRequired, { missed, supplied }: RpcContext): boolean {
@@ -262,8 +278,13 @@ function forward(call: Call, otherwise: Fallback, request: string): CallResponse
     'error' in otherwise
       ? errorText(call.idText, otherwise.error)
       : resultText(call.idText, JSON.stringify(otherwise.result))
-  const withReason = `${request.slice(0, -1)},"reason":"${otherwise.reason ?? 'other'}"}`
-  return { item: { kind: 'forward', request: withReason, otherwise: text } }
+  return {
+    item: { kind: 'forward', request: withReason(request, otherwise.reason ?? 'other'), otherwise: text },
+  }
+}
+
+function withReason(request: string, reason: ForwardReason): string {
+  return `${request.slice(0, -1)},"reason":"${reason}"}`
 }
 
 /**

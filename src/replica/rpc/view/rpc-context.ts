@@ -193,10 +193,20 @@ export class NonCanonicalBlock extends Error {
   }
 }
 
+/**
+ * Thrown by a handler if no stored block has a hash. An execution client may still have it: the feed lacks the side
+ * chains from before its start, and those that were reorged out before a master saw them.
+ */
+export class UnknownBlockHash extends Error {
+  override name = 'UnknownBlockHash'
+}
+
 export interface RpcContext {
   readonly snapshot: Snapshot
   readonly head: HeadContext
   readonly announcedNumber: number
+  /** True while computing the response for the case that no execution client has an unknown block hash either. */
+  readonly isLastResort?: boolean
   /** True in the condition `head/stale`. */
   readonly isHeadStale?: boolean
   readonly config: ChainConfig
@@ -240,7 +250,7 @@ export interface RpcContext {
  * Resolves a block selector to a block number at or below the context's head.
  *
  * @returns undefined if there is no such block and no master has announced it
- * @throws BlockNotYetServed, ForwardRequired, NonCanonicalBlock
+ * @throws BlockNotYetServed, ForwardRequired, NonCanonicalBlock, UnknownBlockHash
  */
 export function findNumber(context: RpcContext, selector: BlockSelector): number | undefined {
   const { head } = context.head
@@ -251,6 +261,7 @@ export function findNumber(context: RpcContext, selector: BlockSelector): number
       if (number !== undefined) return number <= head.number ? requireStored(context, number) : undefined
       const branch = branchTo(selector.hash, head, context)
       if (branch === undefined && snapshot.chainFrom > 0) throw prunedHistory(context) // it may predate all stored blocks
+      if (branch === undefined && context.isLastResort !== true) throw new UnknownBlockHash()
       if (branch === undefined) return undefined
       if (selector.requireCanonical) throw failed('server', 'hash is not currently canonical')
       throw new NonCanonicalBlock(inBranch(context, branch))
@@ -276,6 +287,7 @@ function inBranch(context: RpcContext, { snapshot, head }: Branch): RpcContext {
   const { config, cache, gasMax, timeMaxMs, nowMs, pace, announcedNumber, missed, supplied } = context
   const { paging, spools, client, offloadNow, settings, clientTip } = context
   return {
+    isLastResort: true,
     settings,
     clientTip,
     snapshot,
