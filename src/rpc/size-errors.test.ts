@@ -44,7 +44,7 @@ const CASES = {
   overRangeLimit: [errors.overRangeLimit(16), ['erpc']],
   traceRangeTooLarge: [errors.traceRangeTooLarge(100), ['erpc', 'ponder', 'envio']],
   traceTooLarge: [errors.traceTooLarge(1_000), ['erpc', 'envio']],
-} as const satisfies Record<keyof typeof errors, unknown>
+} as const satisfies Record<Exclude<keyof typeof errors, 'isSizeError'>, unknown>
 
 test('indexers and proxies split a query on each size error, and no library repeats it', () => {
   for (const [name, [{ error }, programs]] of Object.entries(CASES)) {
@@ -54,6 +54,7 @@ test('indexers and proxies split a query on each size error, and no library repe
       programs,
       name,
     )
+    assert.ok(errors.isSizeError(error.message), name)
     for (const [library, retries] of Object.entries(RETRIES))
       assert.ok(!retries(error), `${library}, ${name}`)
   }

@@ -45,6 +45,13 @@ export function traceTooLarge(bytesMax: number): RpcFailure {
   )
 }
 
+/** Returns true for the message of any of the errors above. */
+export function isSizeError(message: string): boolean {
+  return /^(query (exceeds|returned more)|exceed maximum block range|response too large|Block range too large)/.test(
+    message,
+  )
+}
+
 function suggestRange(code: 'invalidParams' | 'tooLarge', reason: string, range: BlockRange): RpcFailure {
   const [from, to] = [range.from, Math.max(range.from, range.to)].map((number) => `0x${number.toString(16)}`)
   return failed(code, `${reason}. Try with this block range [${from}, ${to}].`, { from, to })

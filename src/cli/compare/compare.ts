@@ -106,10 +106,12 @@ export const compareCommand = defineCommand({
   },
 })
 
-/** @throws Fault compare/unreachable, compare/diverged or options/invalid, if the run cannot begin */
+/** @throws Fault compare/unreachable, compare/diverged, options/wrong-port or options/invalid, if the run cannot begin */
 async function runComparison(values: OptionValues<typeof options>) {
   const { path, requestsMax, timeoutMs, apiKey } = values
-  const gatewayUrl = apiKey === undefined ? values.gatewayUrl : new URL(`/${apiKey}`, values.gatewayUrl).href
+  // A proxy may serve the gateway below a path.
+  const gatewayUrl =
+    apiKey === undefined ? values.gatewayUrl : values.gatewayUrl.replace(/\/?(?=\?|$)/, () => `/${apiKey}`)
   const connect = (): Pair => ({
     client: new Endpoint(values.clientUrl, timeoutMs),
     gateway: new Endpoint(gatewayUrl, timeoutMs),
@@ -147,6 +149,7 @@ async function runComparison(values: OptionValues<typeof options>) {
   try {
     await requireSameChain(first)
     const block = await comparison.commonBlock(first)
+    await requireGateway(first)
     if (block.lag > 2) notes.push(`The gateway was ${block.lag} blocks behind the client.`)
     source =
       path === undefined
@@ -171,6 +174,22 @@ async function runComparison(values: OptionValues<typeof options>) {
     await source?.return(undefined)
     for (const { client, gateway } of pairs) [client, gateway].forEach((side) => side.close())
   }
+}
+
+/**
+ * Rejects a comparison of the node with itself, which would always pass. Both default to port 8545.
+ * @throws Fault options/wrong-port
+ */
+async function requireGateway({ client, gateway }: Pair): Promise<void> {
+  const [theirs, { result: ours }] = await Promise.all([
+    client.call('web3_clientVersion'),
+    gateway.call('web3_clientVersion'),
+  ])
+  if (typeof ours === 'string' && ours === theirs.result && !ours.startsWith('drover/'))
+    throw new Fault(
+      'options/wrong-port',
+      `--gateway is the execution client ${JSON.stringify(ours)}, not a gateway: use the URL that drover dev or drover gateway prints`,
+    )
 }
 
 /** @throws Fault compare/diverged */

@@ -182,10 +182,11 @@ async function headOf(side: Endpoint, flag: string): Promise<number> {
   for (let attempt = 1; ; attempt++) {
     const { result, error } = await side.call('eth_blockNumber')
     if (typeof result === 'string' && Number.isSafeInteger(Number(result))) return Number(result)
+    const hint = flag === '--gateway' && error?.message.includes('API key') ? '. Set it with --api-key' : ''
     if (attempt === ATTEMPTS_MAX)
       throw new Fault(
         'compare/unreachable',
-        `${flag} does not answer eth_blockNumber: ${error?.message ?? 'the result is not a number'}. Check the address and the API key`,
+        `${flag} does not answer eth_blockNumber: ${error?.message ?? 'the result is not a number'}${hint}`,
       )
     await sleep(attempt * POLL_INTERVAL_MS)
   }

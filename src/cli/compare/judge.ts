@@ -4,6 +4,7 @@ import { toGethResult } from '#rpc/dialect/client-results.ts'
 import type { ErrorKind } from '#rpc/dialect/error-table.ts'
 import { KNOWN_DIFFERENCES } from '#rpc/dialect/known-differences.ts'
 import { CODE, type RpcError } from '#rpc/errors.ts'
+import { isSizeError } from '#rpc/size-errors.ts'
 import { isSubmission, isUnpinnable } from './calls.ts'
 import { type Call, NO_RESPONSE, type Reply } from './endpoint.ts'
 
@@ -53,6 +54,7 @@ export function judge(call: Call, client: Reply, gateway: Reply): Verdict {
 function kindOf(error: RpcError | undefined): ErrorKind | undefined {
   if (error === undefined) return undefined
   if (error.code === NO_RESPONSE) return 'unavailable'
+  if (isSizeError(error.message) || error.message === 'batch too large') return 'tooLarge'
   const kind = classifyError(error)
   return kind === 'other' && error.code === CODE.limit ? 'overloaded' : kind
 }

@@ -50,7 +50,7 @@ const COMPRESSION_NICE = 10
 export const gatewayCommand = defineCommand({
   name: 'gateway',
   description:
-    'Balances requests over the replicas that have the served head, and forwards to masters what only an execution client can serve. Gateways with the same control store share one head (docs/gateways.md).',
+    'Balances requests over the replicas that have the served head, and forwards to masters what only an execution client can serve. Gateways with the same control store share one head (docs/gateways.md). The limits on gas, batches and log ranges are options of the replicas, and gateways adopt them.',
   examples: [
     'drover gateway --join 127.0.0.1:8600',
     'drover gateway --replicas 127.0.0.1:8556 --masters 127.0.0.1:8641',
@@ -66,6 +66,8 @@ export const gatewayCommand = defineCommand({
     'port',
     'https-cert',
     'upstreams',
+    'forward-methods',
+    'deny-methods',
     'keys',
     'admin-port',
     'max-lag',

@@ -41,7 +41,7 @@ const options = {
     flag: 'deny',
     type: 'list',
     value: 'method,...',
-    help: 'Reject these methods, even if --allow lists them',
+    help: 'Reject a request that has one of these methods with HTTP 403, even if --allow lists it',
   },
   forwardMethods: {
     flag: 'forward-methods',
@@ -53,7 +53,7 @@ const options = {
     flag: 'deny-methods',
     type: 'list',
     value: 'method,...',
-    help: "Add to the gateway's --deny-methods for this key",
+    help: "Add to the gateway's --deny-methods for this key. Unlike --deny, it also takes tracers, and fails only that call of a batch",
   },
   sockets: {
     flag: 'sockets',

@@ -70,6 +70,8 @@ test('Guard accepts a key in the path or in either header, and serves only healt
   for (const keyLocation of [
     {},
     { target: `/${KEY}x` },
+    { target: '/short' },
+    { ...UPGRADE, target: '/short' },
     { target: '/?a' },
     { headers: { 'x-api-key': hashApiKey(KEY) } },
     UPGRADE,

@@ -209,10 +209,15 @@ export class Guard {
   ): HandlerResponse | Promise<HandlerResponse> {
     const { accounts, audit, clock } = this.#deps
     const caller = this.#callerOf(request)
-    const isSocket = request.method === 'GET' && caller.path === '/' && offersUpgrade(request, 'websocket')
-    if (!isSocket && !isCall(request, caller)) return this.#serveEndpoint(request, caller, inner)
-    const admitted = new AdmittedRequest(request, caller, id)
+    const isUpgrade = request.method === 'GET' && offersUpgrade(request, 'websocket')
+    const isSocket = isUpgrade && caller.path === '/'
     const isUnauthenticated = accounts !== undefined && caller.account === undefined
+    // A path that does not have the form of a key is most likely a truncated one.
+    const hasMalformedKey =
+      isUnauthenticated && (isUpgrade || isPost(request)) && !HEALTH_PATHS.includes(caller.path)
+    if (!isSocket && !isCall(request, caller) && !hasMalformedKey)
+      return this.#serveEndpoint(request, caller, inner)
+    const admitted = new AdmittedRequest(request, caller, id)
     const cost = isUnauthenticated
       ? unread(NO_KEY)
       : isSocket

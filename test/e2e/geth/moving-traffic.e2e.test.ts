@@ -53,6 +53,12 @@ test('a gateway beside geth can be compared, checked and drained', OPTIONS, asyn
   await t.test('a replay finds a planted difference and a refusal, and sends only reads', () =>
     replay(rig, cluster),
   )
+  await t.test('the node is not compared with itself', async () => {
+    const both = ['--client', `ipc:${rig.socket}`, '--gateway', rig.twin]
+    const { code, output } = await DroverProcess.run('compare', ...both)
+    assert.match(output, /--gateway is the execution client "Geth/)
+    assert.equal(code, 2)
+  })
   await t.test('a paused feed shows in eth_syncing, the status and /ready?max-lag', () =>
     pauseFeed(rig, cluster),
   )
