@@ -55,6 +55,7 @@ export const gatewayCommand = defineCommand({
     'drover gateway --join 127.0.0.1:8600',
     'drover gateway --replicas 127.0.0.1:8556 --masters 127.0.0.1:8641',
     'drover gateway --join 127.0.0.1:8600 --control 127.0.0.1:8670',
+    "drover gateway --join 127.0.0.1:8600 \\\n    --forward-methods jsTracers --deny-methods 'txpool_*'",
   ],
   featured: [
     'id',
@@ -66,8 +67,6 @@ export const gatewayCommand = defineCommand({
     'port',
     'https-cert',
     'upstreams',
-    'forward-methods',
-    'deny-methods',
     'keys',
     'admin-port',
     'max-lag',

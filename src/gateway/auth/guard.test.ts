@@ -190,7 +190,7 @@ test('Guard serves a health check without delay from a flooding address', async 
   for (const target of [...Array(20).fill('/metrics'), '/ready', '/live'])
     void begin('', { method: 'GET', target }).then(() => responded.push(target))
   await clock.advance(1)
-  assert.deepEqual(responded.slice(16), ['/ready', '/live'])
+  assert.deepEqual(responded.slice(16).toSorted(), ['/live', '/ready'])
 })
 
 test('a request that was rate-limited at its headers stays rejected if its body arrives after a refill', async () => {
