@@ -30,12 +30,6 @@ export const replicaRpcLimits = {
     what: 'time that a request waits for a block that is announced but not served yet',
     over: 'rejected with -32005, and with 503 if the body has no other calls',
   },
-  batchTimeoutFactor: {
-    value: 2,
-    unit: 'calls',
-    what: 'total time for all calls of a batch, in multiples of --rpc-evm-timeout',
-    over: 'the remaining calls are rejected with -32002',
-  },
   longBatchesMax: {
     value: 2, // a light request waits for one time slice of each
     unit: 'requests',
@@ -105,7 +99,7 @@ export const replicaRpcLimits = {
   traceTimeoutMs: {
     value: 5_000, // as in geth
     unit: 'ms',
-    what: 'default time to trace one transaction; --rpc-evm-timeout limits the whole call',
+    what: 'default time to trace one transaction',
     over: 'rejected with -32000, `execution timeout`',
   },
   deltaKeysMax: {

@@ -53,7 +53,6 @@ const SLICE_MS_MAX = 20
 /** Response length that a body may produce before it needs a permit for long-running bodies. */
 const FIRST_SLICE_LENGTH_MAX = 256 * 1024
 /** Time limit of a whole batch, as a multiple of the limit per call. The remaining calls are rejected. */
-const BODY_TIME_FACTOR = replicaRpcLimits.batchTimeoutFactor.value
 /** As in geth, the response that exceeds the batch's size limit is still sent, but only up to this total. */
 const BUFFERED_BYTES_MAX = replicaRpcLimits.bufferedResponseBytesMax.value
 
@@ -173,7 +172,6 @@ export class BatchExecution implements RpcContext {
   #longestStepMs = 0
   #sliceEndsMs: number
   #snapshotEndsMs: number
-  #endsMs: number
 
   constructor(
     snapshot: Snapshot,
@@ -198,7 +196,6 @@ export class BatchExecution implements RpcContext {
     this.#nowMs = deps.clock.nowMs()
     this.#sliceEndsMs = this.#nowMs + SLICE_MS_MAX
     this.#snapshotEndsMs = this.#nowMs + SNAPSHOT_MS_MAX
-    this.#endsMs = this.#nowMs + BODY_TIME_FACTOR * deps.timeMaxMs
   }
 
   get cache(): ResultCache {
@@ -379,7 +376,7 @@ export class BatchExecution implements RpcContext {
     const rejection =
       this.#length > this.settings.batchResponseBytesMax
         ? TOO_LARGE
-        : startMs > this.#endsMs
+        : startMs >= (this.#request.untilMs ?? Number.POSITIVE_INFINITY)
           ? TIMED_OUT
           : undefined
     const outcome = rejection === undefined ? runCall(call, this, methods, log) : failure(call, rejection)
@@ -442,11 +439,9 @@ export class BatchExecution implements RpcContext {
   async #wait(permits: Semaphore): Promise<boolean> {
     const { clock } = this.#deps
     const { client, signal, untilMs } = this.#request
-    const startMs = clock.nowMs()
     const deadline = untilMs === undefined ? undefined : { clock, untilMs }
     const outcome = await permits.acquire({ caller: client, signal, deadline })
     if (outcome === 'aborted') signal.throwIfAborted()
-    this.#endsMs += clock.nowMs() - startMs
     return outcome === 'acquired'
   }
 

@@ -124,6 +124,12 @@ function textOf(item: Item): string {
       : assert.fail(item.kind)
 }
 
+/** Checks that a call is forwarded for its unknown block hash, and returns the response if no client has it. */
+function ifUnknown(item: Item | undefined): Item {
+  assert.ok(item?.kind === 'forward' && item.request.endsWith('"reason":"unknown_block"}'), item?.kind)
+  return { kind: 'responded', json: item.otherwise }
+}
+
 function error(item: Item | undefined): { code: number; message: string } {
   assert.ok(item !== undefined && 'json' in item, 'the item has a JSON response')
   return (JSON.parse(item.json) as { error: { code: number; message: string } }).error
@@ -282,7 +288,7 @@ test("a block above the announced head fails immediately with geth's errors", as
   const [block, number, hash, logs, backwards] = await items(calls)
   assert.equal(result(block), null)
   assert.deepEqual(error(number), { code: -32000, message: 'header not found' })
-  assert.deepEqual(error(hash), { code: -32000, message: 'header for hash not found' })
+  assert.deepEqual(error(ifUnknown(hash)), { code: -32000, message: 'header for hash not found' })
   assert.deepEqual(error(logs), { code: -32602, message: 'block range extends beyond current head block' })
   assert.deepEqual(error(backwards), { code: -32602, message: 'invalid block range params' })
 })
@@ -644,10 +650,9 @@ test('a reorged block is served by hash, with its own state', async () => {
     call('eth_getBlockReceipts', hash),
     call('eth_getLogs', { blockHash: hash }),
     call('eth_getBlockByNumber', '0x3', false),
-    call('eth_getBlockByHash', above.block.header.hash, false),
   ])).map(result) as [
     { hash: string; number: string }, string, string, string,
-    { blockHash: string }[], { blockHash: string; removed: boolean }[], { hash: string }, null,
+    { blockHash: string }[], { blockHash: string; removed: boolean }[], { hash: string },
   ] // biome-ignore format: one line a kind
   assert.deepEqual([results[0].hash, results[0].number], [hash, '0x3'])
   assert.deepEqual(
@@ -658,7 +663,8 @@ test('a reorged block is served by hash, with its own state', async () => {
   assert.equal(results[4][0]?.blockHash, hash)
   assert.deepEqual([results[5][0]?.blockHash, results[5][0]?.removed], [hash, false])
   assert.equal(results[6].hash, instead.block.header.hash)
-  assert.equal(results[7], null, 'a block above the head is not served early')
+  const [early] = await items(call('eth_getBlockByHash', above.block.header.hash, false))
+  assert.equal(result(ifUnknown(early)), null, 'a block above the head is not served early')
 
   const [rejected] = await items(call('eth_getBalance', alice, { blockHash: hash, requireCanonical: true }))
   assert.match(textOf(rejected as Item), /"code":-32000,"message":"hash is not currently canonical"/)
@@ -680,10 +686,10 @@ test('logs of a removed block above a shorter chain are served, unless the block
       retainRemoved(writer, block.header, encodeFrame(writer.undo(), stored))
   })
   const logs = async () =>
-    textOf((await items(call('eth_getLogs', { blockHash: second.block.header.hash })))[0] as Item)
-  assert.match(await logs(), /unknown block/)
+    (await items(call('eth_getLogs', { blockHash: second.block.header.hash })))[0] as Item
+  assert.match(textOf(ifUnknown(await logs())), /unknown block/)
   commit(grow({ parent: join, extra: 'instead', accounts: [] }))
-  assert.match(await logs(), /"blockNumber":"0x4"/)
+  assert.match(textOf(await logs()), /"blockNumber":"0x4"/)
 })
 
 test('safe and finalized behave as in geth while no block is finalized', async () => {

@@ -82,6 +82,8 @@ export interface ComputeJob {
   readonly call: HeavyCall
   readonly head: HeadContext
   readonly client?: CallerKey
+  /** How long the call may run, if that is longer than the EVM timeout. */
+  readonly timeoutMs?: number | undefined
   /** Present if missing state can be fetched for the call. */
   readonly supplied?: SuppliedState | undefined
 }

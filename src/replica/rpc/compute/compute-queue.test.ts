@@ -216,3 +216,37 @@ test('a full queue still accepts the next page of a started response', async () 
   for (let i = 0; i < 3; i++) c.finish()
   assert.equal((await page).kind, 'responded')
 })
+
+test('a trace runs past the EVM timeout until another caller or method needs its worker', async () => {
+  const others = [
+    ['b', 'debug_traceBlockByNumber'],
+    ['a', 'eth_call'],
+  ] as const
+  for (const [otherClient, otherMethod] of others) {
+    const { clock, rpcThread, worker } = world()
+    const [{ offload }, one] = [rpcThread(), worker()]
+    const send = (id: number, client: string, method: string): void =>
+      void offload(call(id, method), HEAD, { signal: neverAborted.signal, client, timeoutMs: 30_000 })
+    send(1, 'a', 'debug_traceBlockByNumber')
+    send(2, 'a', 'debug_traceBlockByNumber')
+    const { job, timeoutMs } = one.orders[0] as ComputeJob
+    await clock.advance(3 * CALL_TIME_MS)
+    assert.deepEqual([timeoutMs, one.cancelled.is(job), one.killed], [30_000, false, 0])
+    send(3, otherClient, otherMethod)
+    assert.equal(one.cancelled.is(job), true)
+    await clock.advance(OVERRUN_MAX_MS)
+    assert.equal(one.killed, 1)
+  }
+})
+
+test('a trace keeps its worker for the EVM timeout while another caller waits', async () => {
+  const { clock, rpcThread, worker } = world()
+  const [{ offload }, one] = [rpcThread(), worker()]
+  for (const client of ['a', 'b'])
+    void offload(call(1, 'trace_block'), HEAD, { signal: neverAborted.signal, client, timeoutMs: 30_000 })
+  const { job } = one.orders[0] as ComputeJob
+  await clock.advance(CALL_TIME_MS - 1)
+  assert.equal(one.cancelled.is(job), false)
+  await clock.advance(1)
+  assert.equal(one.cancelled.is(job), true)
+})

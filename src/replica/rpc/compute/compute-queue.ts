@@ -6,6 +6,9 @@
  * a flood of calls cannot starve others. A call waits until its deadline. A call whose worker exits is
  * retried once. A cancelled call is dequeued or signalled to stop, and a worker that overruns its deadline is
  * killed. A trace that misses state keeps its queue slot while the state is fetched, then runs again.
+ *
+ * geth does not apply its EVM timeout to a whole trace or gas estimate. Such a call may run past it here too, until
+ * the request's deadline, but is stopped as soon as another caller or method needs its worker.
  */
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import { FairQueue } from '#lib/fairness/fair-queue.ts'
@@ -38,6 +41,7 @@ const RUNS_MAX = 2
 /** Grace period after the EVM timeout before the thread is replaced. Precompiles cannot be interrupted. */
 export const OVERRUN_MAX_MS = 2_000
 const JOBS = 2 ** 31
+const MAY_OUTLAST_EVM_TIMEOUT = /^(debug_trace|trace_|eth_estimateGas$)/
 
 export interface ComputeQueue {
   /** Registers an RPC thread. Returns a function that removes it and cancels its pending calls. */
@@ -63,6 +67,8 @@ interface Job {
   readonly untilMs: number
   runs: number
   startedMs: number
+  /** True while the job runs past the EVM timeout. */
+  isPreemptible?: boolean
   /** Set while the job holds a permit to fetch state. */
   supply?: StateSupplier | undefined
   supplied?: SuppliedState
@@ -222,7 +228,7 @@ class Scheduler implements ComputeQueue {
   }
 
   #dispatch(): void {
-    const { clock, log, supply } = this.#deps
+    const { clock, supply } = this.#deps
     for (const worker of this.#idle) {
       const job = this.#takeNext()
       if (job === undefined) break
@@ -230,14 +236,59 @@ class Scheduler implements ComputeQueue {
       this.#running.set(worker, job)
       job.runs++
       job.startedMs = clock.nowMs()
-      job.timer = clock.after(this.#options.callTimeMaxMs + OVERRUN_MAX_MS, () => {
-        log.warn('heavy call overran its timeout, terminating compute worker', { method: job.call.method })
-        worker.kill()
-      })
+      const timeoutMs = this.#startTimer(worker, job)
       const supplied = supply && (job.supplied ?? ({ kind: 'nothing' } as const))
-      worker.box.post({ job: job.number, call: job.call, head: job.head, client: job.client, supplied })
+      worker.box.post({
+        job: job.number,
+        call: job.call,
+        head: job.head,
+        client: job.client,
+        timeoutMs,
+        supplied,
+      })
     }
+    this.#preempt()
     this.#metrics.queued.set(this.#waiting.size)
+  }
+
+  /** Returns the time that the job may run, if that is longer than the EVM timeout. */
+  #startTimer(worker: ComputeWorkerHandle, job: Job): number | undefined {
+    const { callTimeMaxMs } = this.#options
+    const leftMs = job.untilMs - job.startedMs
+    job.isPreemptible = false
+    if (
+      !MAY_OUTLAST_EVM_TIMEOUT.test(job.call.method) ||
+      !Number.isFinite(leftMs) ||
+      leftMs <= callTimeMaxMs
+    ) {
+      this.#killAfter(callTimeMaxMs, worker, job)
+      return undefined
+    }
+    job.timer = this.#deps.clock.after(callTimeMaxMs, () => {
+      job.isPreemptible = true
+      this.#killAfter(leftMs - callTimeMaxMs, worker, job)
+      this.#preempt()
+    })
+    return leftMs
+  }
+
+  #killAfter(delayMs: number, worker: ComputeWorkerHandle, job: Job): void {
+    const { clock, log } = this.#deps
+    job.timer?.cancel()
+    job.timer = clock.after(delayMs + OVERRUN_MAX_MS, () => {
+      log.warn('heavy call overran its timeout, terminating compute worker', { method: job.call.method })
+      worker.kill()
+    })
+  }
+
+  /** Stops the jobs that are past the EVM timeout and keep another caller or method waiting. */
+  #preempt(): void {
+    for (const [worker, job] of this.#running) {
+      if (job.isPreemptible !== true || !this.#waiting.hasOtherThan(job)) continue
+      job.isPreemptible = false
+      worker.cancelled.set(job.number)
+      this.#killAfter(0, worker, job)
+    }
   }
 
   async #fetchAndRequeue(job: Job, need: StateNeed, fallback: OffloadOutcome): Promise<void> {
@@ -305,6 +356,11 @@ class WaitingJobs {
     if (line.jobs.size > 0) return true
     this.#lines.delete(key)
     return this.#turns.delete(job.client, line)
+  }
+
+  /** Returns true if a job of another caller or method is waiting. */
+  hasOtherThan(job: Job): boolean {
+    return this.#lines.size > (this.#lines.has(lineKey(job)) ? 1 : 0)
   }
 
   /** Returns the jobs of the line whose turn it is, oldest first, and moves its caller and method to the back. */

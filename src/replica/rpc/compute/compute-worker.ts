@@ -82,13 +82,13 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
   const scanTurnMs = Math.min(SCAN_TURN_MS, timeMaxMs / 2)
   let store: Store | undefined
 
-  const run = ({ job, call, head, client, supplied }: ComputeJob): void => {
+  const run = ({ job, call, head, client, supplied, timeoutMs = timeMaxMs }: ComputeJob): void => {
     const post = (outcome: ComputeJobResult['outcome'], transfer?: readonly ArrayBuffer[]): void =>
       queue.post({ job, outcome }, transfer)
     store ??= deps.openStore()
     const runningMs = createRunningClock(clock)
     const startMs = runningMs()
-    const untilMs = startMs + timeMaxMs
+    const untilMs = startMs + timeoutMs
     let turnEndsMs = startMs + TURN_MS
     const view = openRenewingSnapshot(store, head.head, clock)
     try {

@@ -36,6 +36,7 @@ import {
   CANCELLED_BYTES,
   type ComputeJobResult,
   type ComputeJob,
+  type HeavyCall,
   createCancelFlag,
 } from './compute-messages.ts'
 import { startComputeWorker } from './compute-worker.ts'
@@ -107,15 +108,15 @@ function compute() {
     bound = 0
     const body = readBody(utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params })))
     assert.ok(body.kind === 'calls' && body.items[0]?.kind === 'call')
-    const order = {
-      job: results.length + 1,
-      call: body.items[0].call,
-      head: { position: 1, head, safe: head, finalized: head },
+    const at = { position: 1, head, safe: head, finalized: head }
+    // A scan ends its turn with its progress, and is resumed from there.
+    for (let call: HeavyCall = body.items[0].call; ; ) {
+      orders[0]?.({ job: results.length + 1, call, head: at })
+      const outcome = results.at(-1)?.outcome
+      assert.ok(outcome?.kind === 'responded', outcome?.kind)
+      if (outcome.progress === undefined) return { text: textOf(outcome.item), bound }
+      call = { ...call, resumed: outcome.progress }
     }
-    orders[0]?.(order)
-    const outcome = results.at(-1)?.outcome
-    assert.ok(outcome?.kind === 'responded', outcome?.kind)
-    return { text: textOf(outcome.item), bound }
   }
   const close = async () => {
     await kv.close()

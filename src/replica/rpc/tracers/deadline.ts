@@ -9,7 +9,7 @@ import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { type RpcContext, DeadlineExceeded } from '#replica/rpc/view/rpc-context.ts'
 
 const CALL_TIMEOUT_MESSAGE =
-  "execution timeout: the call exceeded this server's limit (--rpc-evm-timeout), which its own timeout cannot raise. Trace fewer blocks or transactions at once"
+  'execution timeout: the call exceeded --request-timeout, or --rpc-evm-timeout while other calls were waiting. Trace fewer blocks or transactions at once'
 
 export interface Deadline {
   /**
