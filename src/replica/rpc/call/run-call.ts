@@ -33,6 +33,7 @@ import {
   OffloadRequired,
   ScanPaused,
   UnknownBlockHash,
+  asLastResort,
   findNumber,
   headerAt,
 } from '#replica/rpc/view/rpc-context.ts'
@@ -115,7 +116,7 @@ export function runCall(call: Call, context: RpcContext, methods: Methods, log: 
     const error = faultCode(caught) === 'chain/unknown-fork' ? unknownRules(caught) : caught
     if (error instanceof RpcFailure) return failure(call, error.error)
     if (error instanceof UnknownBlockHash) {
-      const notFound = runCall(call, { ...context, isLastResort: true }, methods, log)
+      const notFound = runCall(call, asLastResort(context), methods, log)
       return forwardUnknownBlock(call, notFound, context)
     }
     if (error instanceof ClientTracerRequired) {

@@ -283,6 +283,11 @@ function requireStored(context: RpcContext, number: number): number {
   return number
 }
 
+/** Returns a view of the same chain in which an unknown block hash is reported as not found. */
+export function asLastResort(context: RpcContext): RpcContext {
+  return inBranch(context, { snapshot: context.snapshot, head: context.head.head })
+}
+
 function inBranch(context: RpcContext, { snapshot, head }: Branch): RpcContext {
   const { config, cache, gasMax, timeMaxMs, nowMs, pace, announcedNumber, missed, supplied } = context
   const { paging, spools, client, offloadNow, settings, clientTip } = context
