@@ -43,9 +43,16 @@ export function renderReads(reads) {
   const header = '<tr><th>Top forwarded methods</th><th class="reason">Reason</th><th>Share</th></tr>'
   const forwarded =
     rows.length === 0
-      ? '<p class="muted">No read was forwarded.</p>'
+      ? '<p class="muted">No read needed the node.</p>'
       : `<table>${header}${rows.join('')}</table>`
-  setHtml('reads', `<div>${title}${headline}${bar}<ul>${legend.join('')}</ul></div><div>${forwarded}</div>`)
+  const compared =
+    reads.compared > 0
+      ? `<p class="muted">${formatShare(reads.compared)} were served by a replica and also compared with the dev node, which can change state without a block. Other nodes do not receive these reads.</p>`
+      : ''
+  setHtml(
+    'reads',
+    `<div>${title}${headline}${bar}<ul>${legend.join('')}</ul></div><div>${forwarded}${compared}</div>`,
+  )
 }
 
 /** Renders the head, block propagation, request rate and latency. @param {ClusterStatus} status */

@@ -145,8 +145,10 @@ export interface ClusterEvent {
 /** Who served the gateway's reads in the last minute. Each share is a fraction of `total`, from 0 to 1. */
 export interface Reads {
   readonly total: number
-  /** The share that reached no execution client and no upstream. Null if there were no reads. */
+  /** The share that needed no execution client and no upstream. Null if there were no reads. */
   readonly withoutNode: number | null
+  /** The share that replicas served, but that was also compared with a dev node. */
+  readonly compared: number
   /** Those of `gateway`, `cache`, `replica`, `node` and `upstream` that served any. */
   readonly sources: readonly { readonly source: string; readonly share: number }[]
   /** The methods that were forwarded most often, most frequent first. */

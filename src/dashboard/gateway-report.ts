@@ -22,6 +22,7 @@ export interface GatewayReport {
   readonly failedInLastMinute: number
   readonly readsInLastMinute?: {
     readonly bySource: Readonly<Record<string, number>>
+    readonly compared?: number
     readonly forwarded: readonly { readonly method: string; readonly text: string; readonly count: number }[]
   }
   readonly leader: string | null

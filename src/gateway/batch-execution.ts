@@ -49,7 +49,14 @@ import type { Caller, ForwardLists } from '#link/requests.ts'
 import type { RouteResult, Router } from './routing/router.ts'
 import { gatewayLimits } from './limits.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
-import { type Origin, originAtMaster, originOfForward, originOfItem, reasonOf } from './forward/origin.ts'
+import {
+  CONFIRMED,
+  type Origin,
+  originAtMaster,
+  originOfForward,
+  originOfItem,
+  reasonOf,
+} from './forward/origin.ts'
 import { prefersFallback } from './forward/fallback.ts'
 import type { Coverage } from './routing/coverage.ts'
 import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
@@ -229,9 +236,10 @@ export class BatchExecution {
     const json = item.kind === 'responded' ? item.json : item.parts
     if (!devNodeOverride.isActive(call)) return { json }
     const own = typeof json === 'string' ? json : fromUtf8(joinParts(json))
-    this.#forwards.set(call, originOfForward('dev_node'))
     this.#limits.caller.explain?.('checked the state read against the dev node')
     const response = await devNodeOverride.compare(own, call, { ...this.#limits, head })
+    if (response !== undefined || item.usedClient) this.#forwards.set(call, originOfForward('dev_node'))
+    else if (!this.#forwards.has(call)) this.#forwards.set(call, CONFIRMED)
     return response === undefined ? { json } : this.#forwardedResponse(call, response)
   }
 

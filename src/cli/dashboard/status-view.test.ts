@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { ClusterStatus, Member } from '#dashboard/contract.ts'
 import { renderStatusView } from './status-view.ts'
+import { RecentReads } from '#gateway/status/recent-reads.ts'
 import { readsOf } from '#dashboard/model/reads.ts'
 
 const member = (id: string, role: Member['role'], more: Partial<Member> = {}): Member => ({
@@ -73,6 +74,18 @@ test('renderStatusView labels no master as standby while the leader is unknown',
   const members = ['m1', 'm2'].map((id) => member(id, 'master', { active: false }))
   const lines = renderStatusView({ ...STATUS, members }).slice(-2)
   for (const line of lines) assert.match(line, /^● {2}m\d +at head /)
+})
+
+test('renderStatusView says how many reads were also compared with a dev node', () => {
+  const reads = new RecentReads()
+  reads.count({ method: 'eth_call', source: 'replica', reason: 'dev_node' }, 0)
+  reads.count({ method: 'eth_getLogs', source: 'replica', reason: undefined }, 0)
+  const lines = renderStatusView({ ...STATUS, reads: readsOf({ readsInLastMinute: reads.summary(0) }) })
+  assert.deepEqual(lines.slice(4, 7), [
+    'Reads served without the node: 100 % of 2 in the last minute (replica 100 %)',
+    '  50.0 % were also compared with the dev node, which can change state without a block',
+    '',
+  ])
 })
 
 test('renderStatusView shows the share of reads served without the node, and never rounds it up to all', () => {

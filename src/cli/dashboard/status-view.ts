@@ -37,6 +37,11 @@ export function renderReads(reads: Reads | null): readonly string[] {
   const rows = reads.forwarded.map(({ method, reason, share }) => ['', method, percent(share), reason])
   return [
     `Reads served without the node: ${percent(reads.withoutNode)} of ${count(reads.total)} in the last minute (${sources})`,
+    ...(reads.compared > 0
+      ? [
+          `  ${percent(reads.compared)} were also compared with the dev node, which can change state without a block`,
+        ]
+      : []),
     ...(rows.length > 0 ? formatColumns([['', 'forwarded', 'share', 'reason'], ...rows]) : []),
     '',
   ]

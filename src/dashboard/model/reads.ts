@@ -10,11 +10,12 @@ export function readsOf({ readsInLastMinute }: Pick<GatewayReport, 'readsInLastM
   if (readsInLastMinute === undefined) return null
   const counts = Object.entries(readsInLastMinute.bySource)
   const total = counts.reduce((sum, [, count]) => sum + count, 0)
-  if (total === 0) return { total, withoutNode: null, sources: [], forwarded: [] }
+  if (total === 0) return { total, withoutNode: null, compared: 0, sources: [], forwarded: [] }
   const local = counts.reduce((sum, [source, count]) => sum + (LOCAL_SOURCES.includes(source) ? count : 0), 0)
   return {
     total,
     withoutNode: local / total,
+    compared: (readsInLastMinute.compared ?? 0) / total,
     sources: counts.flatMap(([source, count]) => (count === 0 ? [] : { source, share: count / total })),
     forwarded: readsInLastMinute.forwarded.map(({ method, text, count }) => ({
       method,

@@ -6,19 +6,21 @@ import type { ForwardRequest, ForwardResponse } from './master-request.ts'
 import { needsMasterToConfirmAbsence } from './transaction-lookup.ts'
 import { methodOf } from '#rpc/method-table.ts'
 
-/** Who answered a call. A call that reached an execution client counts as `node`, even if a replica answered it. */
+/** Who answered a call. A call that needed an execution client counts as `node`, even if a replica answered it. */
 export const SOURCES = ['gateway', 'cache', 'replica', 'node', 'upstream'] as const
 export type Source = (typeof SOURCES)[number]
 
 export interface Origin {
   readonly source: Source
-  /** Present if the source is `node` or `upstream`. */
+  /** Present if the call reached an execution client or an upstream. */
   readonly reason?: ForwardReason
 }
 
 /** Matches the methods that are not reads. */
 export const SENDS_TRANSACTION = /_send\w*Transaction/
 
+/** A replica's response that was only compared with a dev node's. Beside any other node, the call is not forwarded. */
+export const CONFIRMED: Origin = { source: 'replica', reason: 'dev_node' }
 const CACHE: Origin = { source: 'cache' }
 const REPLICA: Origin = { source: 'replica' }
 const FETCHED: Origin = { source: 'node', reason: 'fetched' }

@@ -7,6 +7,8 @@ import type { Source } from '#gateway/forward/origin.ts'
 
 export interface ReadsSummary {
   readonly bySource: Readonly<Record<Source, number>>
+  /** Those of the replicas' reads that were also compared with a dev node. */
+  readonly compared: number
   /** The reads that most often needed the node or an upstream, most frequent first. */
   readonly forwarded: readonly {
     readonly method: string
@@ -46,17 +48,19 @@ export class RecentReads {
   summary(nowMs: number): ReadsSummary {
     const bySource = { gateway: 0, cache: 0, replica: 0, node: 0, upstream: 0 }
     const forwarded = new Map<string, ReadsSummary['forwarded'][number]>()
+    let compared = 0
     for (const { endMs, counts } of this.#slots) {
       if (nowMs - endMs >= (SLOTS - 1) * SLOT_MS) continue
       for (const [{ method, source, reason }, { value }] of counts) {
         bySource[source] += value
-        if (reason === undefined) continue
+        if (source === 'replica' && reason === 'dev_node') compared += value
+        if (reason === undefined || source === 'replica') continue
         const key = `${method} ${reason}`
         const count = value + (forwarded.get(key)?.count ?? 0)
         forwarded.set(key, { method, reason, text: FORWARD_REASONS[reason], count })
       }
     }
     const sorted = [...forwarded.values()].sort((a, b) => b.count - a.count)
-    return { bySource, forwarded: sorted.slice(0, FORWARDED_MAX) }
+    return { bySource, compared, forwarded: sorted.slice(0, FORWARDED_MAX) }
   }
 }
