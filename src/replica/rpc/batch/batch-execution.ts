@@ -26,6 +26,7 @@ import {
   failure,
   type CallAttempt,
   retryLater,
+  missingIndexError,
   runCall,
 } from '#replica/rpc/call/run-call.ts'
 import {
@@ -366,6 +367,8 @@ export class BatchExecution implements RpcContext {
 
   #timed(call: Call): CallAttempt {
     const { offload, clock, metrics, methods, log } = this.#deps
+    const missing = this.#request.head === undefined ? missingIndexError(call, this) : undefined
+    if (missing !== undefined) return failure(call, missing)
     if (offload !== undefined && methods.get(call.method)?.costClass === 'compute')
       return new OffloadRequired()
     const startMs = this.#nowMs

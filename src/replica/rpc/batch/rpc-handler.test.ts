@@ -37,10 +37,11 @@ type Item = RpcResponse['items'][number]
 /** An RPC handler over an in-memory store. Alice's balance at block n is n. */
 function replica({
   clock = createVirtualClock(),
+  holds = 'all',
   ...more
-}: { clock?: Clock } & Partial<RpcHandlerOptions> = {}) {
+}: { clock?: Clock; holds?: 'all' | 'state' } & Partial<RpcHandlerOptions> = {}) {
   const chain = createChainBuilder()
-  const store = openStore(memoryKeyValue(), { compress: stored })
+  const store = openStore(memoryKeyValue(), { compress: stored, holds })
   store.initialise(chain.identity, chain.genesis)
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   sharedStatus.setReady()
@@ -779,5 +780,18 @@ test('signing methods report an unknown account and are never forwarded', async 
   for (const item of responses) {
     assert.equal(item.kind, 'responded')
     assert.deepEqual(JSON.parse(textOf(item)).error, { code: -32000, message: 'unknown account' })
+  }
+})
+
+test('a direct trace by transaction gets a final error from a replica without the index', async () => {
+  const { items } = replica({ holds: 'state' })
+  for (const method of [
+    'debug_traceTransaction',
+    'trace_transaction',
+    'trace_get',
+    'trace_replayTransaction',
+  ]) {
+    const [item = assert.fail()] = await items(call(method, `0x${'11'.repeat(32)}`))
+    assert.match(textOf(item), /"code":-32000,.*needs a replica with --serve all/)
   }
 })

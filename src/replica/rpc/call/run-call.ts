@@ -313,6 +313,18 @@ function precheckTrace({ method, params }: Call, context: RpcContext): string | 
   return undefined
 }
 
+/**
+ * Returns the final error for a trace by transaction on a replica without the index. It is for direct requests
+ * only: a gateway's request can succeed later, on another replica.
+ */
+export function missingIndexError({ method }: Call, { snapshot }: RpcContext): RpcError | undefined {
+  if (snapshot.holds !== 'state' || !BY_TRANSACTION.test(method)) return undefined
+  return {
+    code: CODE.server,
+    message: `${method} needs a replica with --serve all: this one has --serve state`,
+  }
+}
+
 function isUnknownTransaction(hash: Uint8Array, { snapshot, head }: RpcContext): boolean {
   if (snapshot.holds === 'state')
     throw retryFailure('no_replica_with_data', 'a lookup by transaction needs --serve index')
