@@ -37,6 +37,8 @@ import { createHeadPaths, type HeadPaths } from './head-paths.ts'
 
 const RESUMING_MAX = subscriptionLimits.resumingMax.value
 const LAG_MS_MAX = subscriptionLimits.notificationLagMaxMs.value
+/** After this time in the queue for a replay, a subscription gets its id and keeps waiting. */
+const RESUME_RESPONSE_MS = 5_000
 /** Blocks without an event after which a subscription receives a fresh cursor. */
 export const CURSOR_AGE_BLOCKS_MAX = 64
 
@@ -56,6 +58,15 @@ export interface Consumer {
   readonly wantsCursors?: boolean
 }
 
+type ResumeOutcome = 'resumed' | 'later' | 'unknown'
+
+interface Resumption {
+  readonly filter: SubscriptionFilter
+  readonly cursor: Cursor
+  /** `onWait` reports the subscription as resumed, although its replay has not ended. */
+  readonly consumer: Consumer & { readonly onWait: () => void }
+}
+
 export interface ChainEvents {
   /** Records a move of the cluster's head that a replica reported. */
   addMove(move: HeadMove): void
@@ -70,18 +81,13 @@ export interface ChainEvents {
   open(id: string, filter: SubscriptionFilter, consumer: Consumer): void
   /**
    * Registers a consumer and first replays the events after `cursor`, which may come from another gateway.
-   * Resolves when the replay ends or first has to wait for the consumer, whose `onLost` reports later failures.
+   * Resolves when the replay ends, or has to wait for the consumer or long for its turn. `onLost` reports later failures.
    *
-   * @returns `later` if the cursor's head is not served here yet, too many consumers are resuming, or no
+   * @returns `later` if the cursor's head is not served here yet, or no
    *   member responds; `unknown` if the missed blocks are too many or no longer available. In both cases the
    *   consumer is not registered.
    */
-  resume(
-    id: string,
-    filter: SubscriptionFilter,
-    consumer: Consumer,
-    cursor: Cursor,
-  ): Promise<'resumed' | 'later' | 'unknown'>
+  resume(id: string, filter: SubscriptionFilter, consumer: Consumer, cursor: Cursor): Promise<ResumeOutcome>
   close(id: string): void
 }
 
@@ -139,7 +145,7 @@ class EventSystem implements ChainEvents {
   #isFinding = false
   #renewedAtNumber = Number.NEGATIVE_INFINITY
   readonly #resuming = new Semaphore(RESUMING_MAX, { fairShare: true })
-  /** The owner of each replay that has had to wait for its consumer. */
+  /** The owner of each replay that was reported as resumed before it ended. */
   readonly #pausedReplays = new Map<string, Consumer['owner']>()
   /** Ends the wait of each consumer that is queued for a replay. */
   readonly #queuedResumes = new Map<string, AbortController>()
@@ -249,57 +255,67 @@ class EventSystem implements ChainEvents {
     void this.#register(id, filter, consumer)
   }
 
-  async resume(
-    id: string,
-    filter: SubscriptionFilter,
-    consumer: Consumer,
-    cursor: Cursor,
-  ): Promise<'resumed' | 'later' | 'unknown'> {
-    if (!this.#resuming.tryAcquire(consumer.client) && !(await this.#waitToResume(id, consumer)))
-      return 'later'
-    const replayed = Promise.withResolvers<void>()
-    let live: Consumer['notify'] = (...event) => replayed.promise.then(() => live(...event))
-    const now = await this.#register(id, filter, { ...consumer, notify: (result, at) => live(result, at) })
-    const isEarly = now === undefined || now.position < cursor.to.position
-    const timeouts = this.#blocks.timeouts()
-    const outcome = Promise.withResolvers<'resumed' | 'later' | 'unknown'>()
+  resume(id: string, filter: SubscriptionFilter, consumer: Consumer, cursor: Cursor): Promise<ResumeOutcome> {
+    const outcome = Promise.withResolvers<ResumeOutcome>()
     const onWait = (): void => {
       this.#pausedReplays.set(id, consumer.owner)
       outcome.resolve('resumed')
     }
-    this.#scope.spawn('replay missed events', async (signal) => {
-      const isReplayed =
-        !isEarly &&
-        (await orAborted(this.#replay(id, { filter, cursor, until: now }, { ...consumer, onWait }), signal))
-      this.#resuming.release(consumer.client)
-      const hasWaited = this.#pausedReplays.delete(id)
-      if (!isReplayed && hasWaited && this.#consumers.has(id)) consumer.onLost('unreadable')
-      if (!isReplayed) this.close(id)
-      live = this.#consumers.has(id) ? consumer.notify : () => undefined
-      replayed.resolve()
-      if (isReplayed) outcome.resolve('resumed')
-      else outcome.resolve(isEarly || this.#blocks.timeouts() > timeouts ? 'later' : 'unknown')
-    })
+    // Start in this turn, so that a `close` right after it finds the consumer.
+    const ended = this.#resume(id, { filter, cursor, consumer: { ...consumer, onWait } }, this.#scope.signal)
+    this.#scope.spawn('replay missed events', () => ended.then(outcome.resolve))
     return outcome.promise
   }
 
-  /** Waits for a permit to replay. Returns false if the consumer is closed first, or must not wait. */
-  async #waitToResume(id: string, { client, owner }: Consumer): Promise<boolean> {
+  async #resume(
+    id: string,
+    { filter, cursor, consumer }: Resumption,
+    signal: AbortSignal,
+  ): Promise<ResumeOutcome> {
+    if (!this.#resuming.tryAcquire(consumer.client)) {
+      const isAhead = (this.#last?.position ?? -1) < cursor.to.position
+      if (isAhead || !(await this.#waitToResume(id, consumer, signal))) return 'later'
+    }
+    const replayed = Promise.withResolvers<void>()
+    let live: Consumer['notify'] = (...event) => replayed.promise.then(() => live(...event))
+    const registered = this.#register(id, filter, { ...consumer, notify: (result, at) => live(result, at) })
+    const now = await orAborted(registered, signal)
+    const isEarly = now === undefined || now.position < cursor.to.position
+    const timeouts = this.#blocks.timeouts()
+    const isReplayed =
+      !isEarly && (await orAborted(this.#replay(id, { filter, cursor, until: now }, consumer), signal))
+    this.#resuming.release(consumer.client)
+    const hasWaited = this.#pausedReplays.delete(id)
+    if (!isReplayed && hasWaited && this.#consumers.has(id)) consumer.onLost('unreadable')
+    if (!isReplayed) this.close(id)
+    live = this.#consumers.has(id) ? consumer.notify : () => undefined
+    replayed.resolve()
+    if (isReplayed) return 'resumed'
+    return isEarly || this.#blocks.timeouts() > timeouts ? 'later' : 'unknown'
+  }
+
+  /** Waits for a permit to replay. Returns false if the consumer is closed first. */
+  async #waitToResume(id: string, consumer: Resumption['consumer'], signal: AbortSignal): Promise<boolean> {
+    const { client, owner, onWait } = consumer
     // A paused replay of the same connection may be in the same batch, and keeps its permit until the response.
-    if (owner !== undefined && [...this.#pausedReplays.values()].includes(owner)) return false
+    if (owner !== undefined && [...this.#pausedReplays.values()].includes(owner)) onWait()
+    const patience = this.#deps.clock.after(RESUME_RESPONSE_MS, onWait)
     const closed = new AbortController()
     this.#queuedResumes.set(id, closed)
-    const outcome = await this.#resuming.acquire({ caller: client, signal: closed.signal })
+    const outcome = await orAborted(this.#resuming.acquire({ caller: client, signal: closed.signal }), signal)
+    patience.cancel()
     this.#queuedResumes.delete(id)
-    if (outcome === 'acquired' && closed.signal.aborted) this.#resuming.release(client)
-    return !closed.signal.aborted
+    if (outcome === 'acquired' && !closed.signal.aborted) return true
+    if (outcome === 'acquired') this.#resuming.release(client)
+    this.#pausedReplays.delete(id)
+    return false
   }
 
   /** Replays missed events for as long as the consumer is open and keeps up. Returns whether it got all. */
   #replay(
     id: string,
     missed: Parameters<typeof replay>[0],
-    { notify, onLost, onWait }: Consumer & { readonly onWait: () => void },
+    { notify, onLost, onWait }: Resumption['consumer'],
   ): Promise<boolean> {
     const { clock } = this.#deps
     const untilMs = clock.nowMs() + LAG_MS_MAX

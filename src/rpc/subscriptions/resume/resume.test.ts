@@ -385,7 +385,11 @@ function afterHeads(count: number, scope: Scope) {
     ServedPosition,
   ]
   const cursor = { from, to, block: to.head, isRemoved: false, logIndex: 0 }
-  return { gateway, resume: () => gateway.resume('a', LOGS, { notify() {}, onLost: assert.fail }, cursor) }
+  return {
+    gateway,
+    cursor,
+    resume: () => gateway.resume('a', LOGS, { notify() {}, onLost: assert.fail }, cursor),
+  }
 }
 
 test('resume does not report a cursor as unknown while no replica responds', async () => {
@@ -407,5 +411,24 @@ test('resume stops reading blocks once the subscription is closed', async () => 
   gateway.close('a')
   await outcome
   assert.equal(gateway.replicas.reads, 0)
+  await scope.close()
+})
+
+test('resume reports every subscription of a batch as resumed, although their replays wait for its response', async () => {
+  const scope = openScope('test')
+  const { gateway, cursor } = afterHeads(3, scope)
+  const [owner, responded] = [{}, Promise.withResolvers<void>()]
+  const counts = Array.from({ length: 2 * subscriptionLimits.resumingMax.value }, () => 0)
+  const resume = (i: number, of: object) => {
+    const notify = () => ((counts[i] = (counts[i] ?? 0) + 1), responded.promise)
+    return gateway.resume(String(i), HEADS, { notify, onLost: assert.fail, owner: of }, cursor)
+  }
+  for (const i of [...counts.keys()].slice(1)) assert.equal(await resume(i, owner), 'resumed')
+  const onOtherConnection = resume(0, {})
+  await gateway.clock.advance(5_000)
+  assert.equal(await onOtherConnection, 'resumed')
+  responded.resolve()
+  await gateway.clock.advance(1_000)
+  assert.deepEqual(new Set(counts), new Set([2]))
   await scope.close()
 })
