@@ -317,6 +317,7 @@ test('the gateway rejects requests and keeps running with oversized bodies, too 
     all.map(({ status }) => status),
     [200, 200, 503],
   )
+  assert.equal(JSON.parse(textOf(all[2])).id, 1)
   for (const address of addresses) transport.cut(address)
   await clock.advance(100)
   assert.equal(gateway.isReady(), false)

@@ -15,7 +15,6 @@ import {
   createResponseRenderer,
   json,
   type Endpoints,
-  retryResponse,
   type RpcHttpResponse,
   withHeader,
 } from '#rpc/http.ts'
@@ -80,7 +79,11 @@ export function createRpcHandler(
 ): RpcHandler {
   const run = createDispatch(options.requestTimeMaxMs, deps)
   const dispatch: Dispatch = (input, request, finish) =>
-    deps.shutdown.track(run(input, request, finish), input.body, (result) => finish(result, request.caller))
+    deps.shutdown.track(
+      () => run(input, request, finish),
+      input.body,
+      (result) => finish(result, request.caller),
+    )
   const pages: Endpoints<HttpRequest> = {
     post: createPostHandler(dispatch, deps),
     ready: (request) => deps.health.ready(request),
@@ -94,7 +97,6 @@ export function createRpcHandler(
       const input = readInput(body, caller.sizes, deps)
       const result =
         typeof input === 'string' ? input : await dispatch(input, { minBlock: 0, caller }, (result) => result)
-      if (result === undefined) return { error: TOO_MANY }
       return typeof result === 'string' ? { jsons: [result] } : result
     },
   }
@@ -118,8 +120,8 @@ function readInput(
 
 type PinnedCaller = Caller & { readonly pin?: Pin | undefined; readonly waitedMs?: number | undefined }
 
-/** Converts the result of a dispatch, which is undefined if the gateway is at capacity. */
-type Finish<T> = (result: DispatchResult | string | undefined, caller: PinnedCaller) => T
+/** Converts the result of a dispatch. */
+type Finish<T> = (result: DispatchResult | string, caller: PinnedCaller) => T
 
 /**
  * Admits and dispatches one body. `finish` is a callback because a second async function would cost another
@@ -143,14 +145,15 @@ function createDispatch(timeMaxMs: number, deps: RpcHandlerDeps): Dispatch {
       caller,
       bodyBytes: input.body.length,
     }
-    let result: DispatchResult | string | undefined
+    let result: DispatchResult | string
     // Proxies judge a backend by this call, so it waits neither in the queue nor for a fresher head.
     const isHealthCheck = input.kind === 'calls' && input.count === 1 && input.methods[0] === 'eth_syncing'
     const entry = isHealthCheck ? 'admitted' : waitedMs < timeMaxMs ? deps.admission.acquire(limits) : 'late'
     const admission = typeof entry === 'string' ? entry : await entry
     if (isHealthCheck) result = await deps.dispatcher.dispatch(input, limits)
     else if (admission === 'late') result = failAll(input, TIMED_OUT)
-    else if (admission === 'admitted')
+    else if (admission === 'full') result = failAll(input, TOO_MANY)
+    else
       try {
         result = await (caller.pin === undefined
           ? deps.dispatcher.dispatch(input, limits)
@@ -172,8 +175,8 @@ function createDispatch(timeMaxMs: number, deps: RpcHandlerDeps): Dispatch {
   }
 }
 
-function ownOutcome(result: DispatchResult | string | undefined): Settled {
-  return { json: typeof result === 'object' ? result.jsons[0] : (result ?? errorText('null', TOO_MANY)) }
+function ownOutcome(result: DispatchResult | string): Settled {
+  return { json: typeof result === 'object' ? result.jsons[0] : result }
 }
 
 /** Creates the handler of JSON-RPC over HTTP, which also reads the freshness, tracing and explain headers. */
@@ -218,11 +221,6 @@ function createPostHandler(dispatch: Dispatch, deps: RpcHandlerDeps): Endpoints<
 function createRenderer(deps: RpcHandlerDeps): Finish<RpcHttpResponse> {
   const renderResponse = createResponseRenderer(deps.condition, deps.metrics.countRetry)
   return (result, caller) => {
-    if (result === undefined) {
-      const response = retryResponse(TOO_MANY)
-      deps.metrics.countRetry(response.body)
-      return response
-    }
     if (typeof result === 'string') return json(200, result)
     const { batch, head, verifiedNumber, retryLater, forwarded, jsons, free, sent } = result
     const block = head?.head

@@ -18,6 +18,7 @@ export class Shutdown {
   readonly #clock: Clock
   readonly #stopping = new AbortController()
   readonly #waiting = new Set<() => void>()
+  #isOver = false
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -28,14 +29,17 @@ export class Shutdown {
     return this.#stopping.signal
   }
 
-  /** Resolves like `work`, unless the shutdown comes first and `finish` renders a rejection of the calls in `body`. */
+  /** Resolves like `run`, unless the shutdown comes first and `finish` renders a rejection of the calls in `body`. */
   track<T>(
-    work: Promise<T>,
+    run: () => Promise<T>,
     body: Uint8Array,
     finish: (rejection: DispatchResult | string) => T,
   ): Promise<T> {
+    // This request has been waiting at the gate or in a WebSocket's queue.
+    if (this.#isOver) return Promise.resolve(finish(rejectionOf(body, 'unstarted')))
+    const work = run()
     return new Promise((resolve, reject) => {
-      const answer = (): void => resolve(finish(rejectionOf(body)))
+      const answer = (): void => resolve(finish(rejectionOf(body, 'started')))
       this.#waiting.add(answer)
       work.then(
         (result) => (this.#waiting.delete(answer), resolve(result)),
@@ -48,17 +52,20 @@ export class Shutdown {
   async answerAll(): Promise<void> {
     this.#stopping.abort()
     if (this.#waiting.size > 0) await this.#clock.sleep(FINISH_MS)
+    this.#isOver = true
     for (const answer of this.#waiting) answer()
     this.#waiting.clear()
   }
 }
 
-function rejectionOf(body: Uint8Array): DispatchResult | string {
+function rejectionOf(body: Uint8Array, state: 'started' | 'unstarted'): DispatchResult | string {
   const calls = readCalls(body)
   if (typeof calls === 'string') return calls
   const error = retryError('shutting_down')
   const responses = calls.items
-    .map((item) => (isSettled(item) ? item : failure(item, item.repeatable ? error : TIMED_OUT)))
+    .map((item) =>
+      isSettled(item) ? item : failure(item, item.repeatable || state === 'unstarted' ? error : TIMED_OUT),
+    )
     .filter(({ json }) => json !== undefined)
   return {
     batch: calls.batch,

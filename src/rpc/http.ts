@@ -7,7 +7,7 @@
 import { type ByteStream, concatStreams } from '#lib/byte-stream.ts'
 import type { ByteParts } from '#lib/bytes.ts'
 import type { ResponseText } from './response.ts'
-import { CODE, errorText, type RpcError } from './errors.ts'
+import { CODE, errorText } from './errors.ts'
 import { conditionText } from '#telemetry/condition-table.ts'
 import type { RenderMetrics } from '#io/meter.ts'
 import { metricsResponse } from '#telemetry/metrics/endpoints.ts'
@@ -267,11 +267,6 @@ export function json<Body extends ResponseText>(
   headers: Readonly<Record<string, string>> = {},
 ): RpcHttpResponse<Body> {
   return { status, headers: { ...JSON_HEADERS, ...headers }, body }
-}
-
-/** Creates the 503 response that rejects a whole request with an error from `retryError`. */
-export function retryResponse(error: RpcError): RpcHttpResponse<string> {
-  return json(503, errorText('null', error), RETRY_AFTER)
 }
 
 /** Creates a plain-text HTTP response with CORS headers. */

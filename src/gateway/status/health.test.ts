@@ -98,6 +98,15 @@ test('/ready stays 200 while the client is down or syncs again, and eth_syncing 
   }
 })
 
+test('eth_syncing reports a head that no replica has, although the client is not ahead', async () => {
+  await using stage = await cluster()
+  await stage.replica.port.close()
+  await stage.clock.advance(10_000)
+  assert.equal(await stage.syncing(), false)
+  await stage.clock.advance(7_000)
+  assert.equal((await stage.syncing()).highestBlock, '0x69')
+})
+
 test('block 0 is ready on a dev chain, but not on a public one', async () => {
   const genesis = { position: 0, head: block(0), safe: block(0), finalized: block(0) }
   for (const [chainId, status] of [
@@ -151,4 +160,7 @@ test('a draining gateway fails /ready, keeps serving, and then answers every kin
     assert.deepEqual([status, json.error.message], [503, 'server is shutting down, try again'])
   const codes = (await batch).json.map((one: { error: { code: number } }) => one.error.code)
   assert.deepEqual(codes, [-32002, -32005])
+  // These were still waiting at the gate.
+  const { json, ms } = await stage.post([rpc('eth_sendRawTransaction', ['0x03']), BALANCE])
+  assert.deepEqual([json[0].error.code, json[1].error.code, ms], [-32005, -32005, 0])
 })

@@ -27,6 +27,8 @@ const CHECK_INTERVAL_MS = 500
 const LAG_MS_MAX = gatewayLimits.headLagTimeoutMs.value
 /** The head is also behind if this many blocks have all been waiting for this shorter time. */
 const LAG_BLOCKS = { count: 4, waitMs: 3_000 }
+/** Time without a replica that has the served head, after which that head counts as stopped. */
+const UNHELD_MS_MAX = 15_000
 /** Bounds the record of unserved blocks. It spans more than `LAG_MS_MAX`. */
 const SIGHTINGS_MAX = 128
 /** How long `/ready` waits for the head's timestamp before it uses that of an earlier head. */
@@ -54,6 +56,8 @@ export class Health {
   #isReadingTimestamp = false
   #status: SyncStatus | undefined
   #isDraining = false
+  /** Since when no replica has had the served head, if none has. */
+  #unheld: { readonly number: number; readonly sinceMs: number } | undefined
 
   constructor(maxLag: MaxLag | undefined, deps: HealthDeps) {
     this.#maxLag = maxLag
@@ -95,7 +99,7 @@ export class Health {
     const isOverLimit = this.#whyTooOld(this.#maxLag) !== undefined
     const isBehind = served !== undefined && this.#isLagging(currentBlock, highestBlock)
     conditions.set('gateway/head-behind', isBehind, { served, highest: highestBlock })
-    const isCurrent = served !== undefined && !isBehind && !isOverLimit && !this.#isReportedStale(served)
+    const isCurrent = served !== undefined && !this.#hasStopped(served) && !isBehind && !isOverLimit
     const before = this.#status
     const startingBlock = Math.min(before?.startingBlock ?? currentBlock, currentBlock)
     this.#status = isCurrent ? undefined : { startingBlock, currentBlock, highestBlock }
@@ -159,8 +163,8 @@ export class Health {
     )
   }
 
-  /** Returns true if the served head is too old for the chain's block time, or all execution clients are syncing. */
-  #isReportedStale(served: number): boolean {
+  /** Returns true if the served head is too old or has no replica, or all execution clients are syncing. */
+  #hasStopped(served: number): boolean {
     const statusesOf = (role: 'replica' | 'master') =>
       this.#responsive(role).flatMap((link) => link.lastStatus()?.status ?? [])
     const areAllIn = (code: string, statuses: ReturnType<typeof statusesOf>): boolean =>
@@ -168,7 +172,15 @@ export class Health {
     const holders = statusesOf('replica').filter(
       ({ head }) => head !== undefined && head.head.number >= served,
     )
-    return areAllIn('head/stale', holders) || areAllIn('master/client-syncing', statusesOf('master'))
+    // Only replicas judge the head's age, but without one the head cannot advance.
+    const nowMs = this.#deps.clock.nowMs()
+    if (holders.length > 0) this.#unheld = undefined
+    else if (this.#unheld?.number !== served) this.#unheld = { number: served, sinceMs: nowMs }
+    return (
+      nowMs - (this.#unheld?.sinceMs ?? nowMs) >= UNHELD_MS_MAX ||
+      areAllIn('head/stale', holders) ||
+      areAllIn('master/client-syncing', statusesOf('master'))
+    )
   }
 
   #reportDuplicateIds(): void {
