@@ -38,6 +38,7 @@ const JUSTIFIED = {
     'idleTimeMaxMs',
     'webSocketIdleTimeoutMs',
     'unreadBytesMax',
+    'scarceUnreadBytesMax',
     'stalledBytesMax',
     'unsentMessagesBytesMax',
     'notificationLagMaxMs',

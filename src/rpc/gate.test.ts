@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { utf8 } from '#lib/bytes.ts'
 import { createGate } from './gate.ts'
 import { rpcLimits } from './limits.ts'
 
@@ -29,6 +30,7 @@ function rig(callerRequestsMax: number, trustedProxies: readonly string[] = []) 
     const request = {
       state: 0 as number | string,
       leave: () => gate.left(head),
+      arrive: (body: unknown) => gate.arrived(head, utf8(JSON.stringify(body))),
       grow: (bytes: number) => follow(gate.grown(head, bytes)),
     }
     follow(gate.enter(head))
@@ -52,16 +54,40 @@ test("a request over its caller's limit waits for a slot, and other callers do n
   assert.deepEqual([await states(third), waits], [[300], ['caller_limit']])
 })
 
-test('after the timeout a small body goes to the handler, and a large one is answered unread', async () => {
+test('after the timeout every body goes to the handler, but large ones only a few at a time', async () => {
   const { clock, enter, states } = rig(1)
-  const [first, small, large] = [enter('a'), enter('a'), enter('a', sized(MIB))]
+  const [first, small, chunked] = [enter('a'), enter('a'), enter('a')]
+  const large = Array.from({ length: 4 }, () => enter('a', sized(5 * MIB)))
   await clock.advance(TIMEOUT_MS)
-  assert.deepEqual(await states(small, large), [
-    TIMEOUT_MS,
-    '200 {"jsonrpc":"2.0","id":null,"error":{"code":-32002,"message":"request timed out"}}',
-  ])
-  for (const request of [first, small, large]) request.leave()
+  assert.deepEqual(await states(small, ...large), [TIMEOUT_MS, TIMEOUT_MS, TIMEOUT_MS, 'waits', 'waits'])
+  large[0]?.leave()
+  chunked.grow(MIB)
+  await clock.advance(5_000)
+  const unread = '200 {"jsonrpc":"2.0","id":null,"error":{"code":-32002,"message":"request timed out"}}'
+  assert.deepEqual(await states(...large.slice(2), chunked), [TIMEOUT_MS, unread, unread])
+  for (const request of [first, small, chunked, ...large.slice(1)]) request.leave()
   assert.deepEqual(await states(enter('a'), enter('a')), [0, 'waits'])
+})
+
+test("only light reads overtake their caller's backlog, and only on its spare slots", async () => {
+  const { enter, states } = rig(8)
+  const slow = Array.from({ length: 8 }, () => enter('a'))
+  const send = (...methods: string[]) => {
+    const request = enter('a')
+    request.arrive(methods.map((method, id) => ({ jsonrpc: '2.0', id, method })))
+    return request
+  }
+  const others = ['eth_call', 'eth_getLogs', 'eth_sendRawTransaction', 'unknown'].map((method) =>
+    send('eth_chainId', method),
+  )
+  const [light, second] = [send('eth_blockNumber', 'eth_getBalance'), send('eth_getBalance')]
+  assert.deepEqual(await states(light, second, ...others), [0, 'waits', 'waits', 'waits', 'waits', 'waits'])
+  light.leave()
+  const third = send('eth_getBalance')
+  assert.deepEqual(await states(third, ...others.slice(0, 1)), [0, 'waits'])
+  for (const request of [...slow, ...others, second, third]) request.leave()
+  const next = await states(...Array.from({ length: 9 }, () => enter('a')))
+  assert.equal(next.indexOf('waits'), 8)
 })
 
 test('under memory pressure only operator endpoints pass, and calls wait until it ends or they time out', async () => {

@@ -43,7 +43,7 @@ export const gateOptions = {
     max: 100_000,
     group: 'Limits',
     help: 'Maximum number of concurrent requests per caller (an IPv4 address or an IPv6 /64). Behind a proxy, set --trusted-proxies',
-    over: 'further requests wait',
+    over: 'further requests wait, but light reads may use an eighth more',
   },
   trustedProxies: {
     flag: 'trusted-proxies',
@@ -62,6 +62,8 @@ type Wait = Promise<number | RpcHttpResponse<string>>
 export interface RpcGate {
   enter(head: Head): Wait | undefined
   grown(head: Head, bodyBytes: number): Wait | undefined
+  arrived(head: Head, body: Uint8Array): void
+  isShort(wantedBytes: number): boolean
   left(head: Head): void
   shed(): string
   clientOf(head: Head): CallerKey
@@ -79,7 +81,9 @@ export interface GateEntry {
 export interface MessageGate {
   readonly client: CallerKey
   /** Admits a message. A wait resolves to undefined if it times out or is aborted. */
-  enter(bytes: number, signal: AbortSignal): GateEntry | Promise<GateEntry | undefined>
+  enter(message: Uint8Array, signal: AbortSignal): GateEntry | Promise<GateEntry | undefined>
+  /** Admits a message of light reads ahead of those that wait, if a spare slot is free. */
+  enterLight(message: Uint8Array): GateEntry | undefined
   /**
    * Counts a subscription, whose call is `callBytes` long, until `ended` is called. Returns undefined if it
    * is admitted.
@@ -89,7 +93,7 @@ export interface MessageGate {
 }
 
 const LARGE_BODY_DIGITS = String(LARGE_BODY_BYTES).length
-/** The response for a large body that was never read, so that the ids of its calls are unknown. */
+/** The response for a large body for which there was no room even after its timeout, so that its ids are unknown. */
 const UNREAD_TIMED_OUT = json(200, errorText('null', TIMED_OUT))
 const SUBSCRIPTIONS_BYTES_MAX = rpcLimits.subscriptionsBytesMax.value
 const CLIENT_SUBSCRIPTIONS_BYTES_MAX = rpcLimits.callerSubscriptionsBytesMax.value
@@ -127,6 +131,8 @@ export function createGate(
   }
   /** The requests of the fast path whose chunked body has become large. */
   const outgrown = new WeakSet<Head>()
+  /** For each request that was light enough for a spare slot, the function that frees it. */
+  const onSpare = new WeakMap<Head, () => void>()
   return {
     enter(head) {
       if (!isPost(head)) return undefined
@@ -136,23 +142,33 @@ export function createGate(
         declared.length < LARGE_BODY_DIGITS ? 0 : Math.min(Number(declared), options.bodyBytesMax)
       if (length <= LARGE_BODY_BYTES && slots.tryEnter(nameOf(head))) return undefined
       const reservation = reserve(head)
-      // After a timeout a small body is still read, so that the handler can respond to each of its calls.
+      // After a timeout the body is still read, so that the handler can respond to each of its calls.
       return reservation
         .enter(length)
         .then((hasEntered) =>
-          hasEntered || length <= LARGE_BODY_BYTES ? reservation.waitedMs : UNREAD_TIMED_OUT,
+          hasEntered || length <= LARGE_BODY_BYTES ? reservation.waitedMs : readLate(reservation, length),
         )
     },
+    arrived(head, body) {
+      const reservation = reservations.get(head)
+      const leave = reservation?.isQueued ? slots.tryEnterLight(nameOf(head), body) : undefined
+      if (leave === undefined) return
+      onSpare.set(head, leave)
+      reservation?.end()
+    },
+    isShort: deps.isShort,
     grown(head, bodyBytes) {
       if (!isPost(head) || bodyBytes <= LARGE_BODY_BYTES) return undefined
       if (!reservations.has(head)) outgrown.add(head)
       const reservation = reserve(head)
-      if (reservation.hasTimedOut) return Promise.resolve(UNREAD_TIMED_OUT)
       if (reservation.bodyBytes > 0) return undefined
+      if (reservation.hasTimedOut) return readLate(reservation, options.bodyBytesMax)
       // Reserve the maximum at once. Bodies that waited for each piece could fill the limit without any finishing.
       return reservation
         .acquireBytes(options.bodyBytesMax)
-        .then((isAcquired) => (isAcquired ? reservation.waitedMs : UNREAD_TIMED_OUT))
+        .then((isAcquired) =>
+          isAcquired ? reservation.waitedMs : readLate(reservation, options.bodyBytesMax),
+        )
     },
     left(head) {
       if (!isPost(head)) return
@@ -161,6 +177,7 @@ export function createGate(
       if (reservation === undefined) return
       reservations.delete(head)
       reservation.end()
+      onSpare.get(head)?.()
     },
     shed() {
       const text = errorText('null', retryError('request_buffers'))
@@ -172,14 +189,24 @@ export function createGate(
   }
 }
 
+async function readLate(reservation: Reservation, bytes: number): Wait {
+  const hasRoom = reservation.hasTimedOut && (await reservation.acquireLateBytes(bytes))
+  return hasRoom ? reservation.waitedMs : UNREAD_TIMED_OUT
+}
+
 function messageGate(name: string, slots: RequestSlots, subscriptions: SubscriptionQuota): MessageGate {
   const atOnce = { waitedMs: 0, leave: () => slots.leave(name) }
+  const enterLight = (message: Uint8Array): GateEntry | undefined => {
+    const leave = slots.tryEnterLight(name, message)
+    return leave && { waitedMs: 0, leave }
+  }
   return {
     client: toCallerKey(name),
-    enter: (bytes, signal) =>
-      bytes <= LARGE_BODY_BYTES && slots.tryEnter(name)
+    enter: (message, signal) =>
+      message.length <= LARGE_BODY_BYTES && slots.tryEnter(name)
         ? atOnce
-        : waitToEnter(slots.reserve(name), bytes, signal),
+        : (enterLight(message) ?? waitToEnter(slots.reserve(name), message.length, signal)),
+    enterLight,
     subscribe: (callBytes) => subscriptions.add(name, callBytes),
     ended: (callBytes) => subscriptions.remove(name, callBytes),
   }

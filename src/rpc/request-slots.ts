@@ -1,6 +1,7 @@
 /**
  * The requests that a gate has let in: a slot for each, by caller, and the bytes of large bodies. A request that
- * finds no room waits for it until its deadline.
+ * finds no room waits for it until its deadline. Each caller has spare slots for light reads, so that these need not
+ * wait behind its slow calls.
  *
  * Every request acquires in the same order (slot, the caller's bytes, all bytes, memory), so waits cannot deadlock.
  */
@@ -8,17 +9,26 @@ import type { Clock } from '#io/clock.ts'
 import { MEMORY_POLL_INTERVAL_MS } from '#io/memory-guard.ts'
 import { type CallerKey, toCallerKey } from '#lib/fairness/caller-key.ts'
 import { Semaphore } from '#lib/semaphore.ts'
+import { readBody } from './envelope.ts'
 import { rpcLimits } from './limits.ts'
+import { methodOf } from './method-table.ts'
 
 /** Size above which a body counts towards the limits for large bodies. */
 export const LARGE_BODY_BYTES = 64 * 1024
+/** Spare slots, as a share of `callerRequestsMax`. */
+const SPARE_SHARE = 1 / 8
+/** A longer body gets no spare slot. */
+const LIGHT_BODY_BYTES = 4 * 1024
+/** Large bodies that are read after their timeout, only for the ids of their calls, and the wait for that. */
+const LATE_BYTES_MAX = 16 * 1024 * 1024
+const LATE_WAIT_MS = 5_000
 
 export type WaitReason = 'memory' | 'caller_limit' | 'body_limit'
 
 export interface SlotDeps {
   readonly clock: Clock
   /** Returns true under memory pressure. */
-  readonly isShort: () => boolean
+  readonly isShort: (wantedBytes?: number) => boolean
   /** Called each time that a request starts to wait. */
   readonly onWait: (reason: WaitReason) => void
 }
@@ -31,12 +41,14 @@ export interface SlotOptions {
 interface Usage {
   readonly requests: Semaphore
   bodyBytes?: Semaphore
+  spare?: Semaphore
   /** The caller's requests, whether they hold a slot or not. */
   count: number
 }
 
 interface SharedState extends SlotDeps, SlotOptions {
   readonly bodyBytes: Semaphore
+  readonly lateBytes: Semaphore
   /** Held by the one request that polls the memory guard for all. */
   readonly memoryPoll: Semaphore
 }
@@ -48,8 +60,14 @@ export class RequestSlots {
   #idle = ''
 
   constructor({ callerRequestsMax, requestTimeMaxMs }: SlotOptions, deps: SlotDeps) {
-    const bodyBytes = new Semaphore(rpcLimits.largeBodiesBytesMax.value)
-    this.#shared = { ...deps, callerRequestsMax, requestTimeMaxMs, bodyBytes, memoryPoll: new Semaphore(1) }
+    this.#shared = {
+      ...deps,
+      callerRequestsMax,
+      requestTimeMaxMs,
+      bodyBytes: new Semaphore(rpcLimits.largeBodiesBytesMax.value),
+      lateBytes: new Semaphore(LATE_BYTES_MAX, { fairShare: true }),
+      memoryPoll: new Semaphore(1),
+    }
   }
 
   /** Fast path for a small body: takes a slot if that needs no wait. `leave` returns it. */
@@ -65,6 +83,22 @@ export class RequestSlots {
     const usage = this.#usageOf(name)
     usage.requests.release()
     this.#forget(name, usage)
+  }
+
+  /** Takes a spare slot if one is free and the body has only light reads. Returns the function that frees it. */
+  tryEnterLight(name: string, body: Uint8Array): (() => void) | undefined {
+    const { callerRequestsMax, isShort } = this.#shared
+    const spareMax = Math.floor(callerRequestsMax * SPARE_SHARE)
+    const usage = this.#callers.get(name)
+    if (usage === undefined || spareMax === 0 || isShort()) return undefined
+    const spare = (usage.spare ??= new Semaphore(spareMax))
+    if (!spare.isAvailable() || !isLight(body)) return undefined
+    spare.forceAcquire()
+    usage.count++
+    return () => {
+      spare.release()
+      this.#forget(name, usage)
+    }
   }
 
   /** Starts the slow path for one request. */
@@ -91,11 +125,24 @@ export class RequestSlots {
   }
 }
 
+function isLight(body: Uint8Array): boolean {
+  const read = body.length <= LIGHT_BODY_BYTES ? readBody(body) : undefined
+  return (
+    read?.kind === 'calls' &&
+    read.items.every((item) => {
+      const method = item.kind === 'call' ? methodOf(item.call.method) : undefined
+      return method?.costClass === 'light' && method.repeatable
+    })
+  )
+}
+
 /** The permits of one request that may have to wait. Each method resolves to false if the wait ends without them. */
 export class Reservation {
   /** The bytes that the body counts for. */
   bodyBytes = 0
   hasTimedOut = false
+  /** True while the request waits for a slot of its caller. */
+  isQueued = false
   readonly #caller: CallerKey
   readonly #usage: Usage
   readonly #shared: SharedState
@@ -117,8 +164,11 @@ export class Reservation {
   }
 
   async enter(bodyBytes: number): Promise<boolean> {
+    this.isQueued = !this.#usage.requests.isAvailable()
+    const hasSlot = await this.#acquire(this.#usage.requests, 1, 'caller_limit')
+    this.isQueued = false
     return (
-      (await this.#acquire(this.#usage.requests, 1, 'caller_limit')) &&
+      hasSlot &&
       (bodyBytes <= LARGE_BODY_BYTES || (await this.acquireBytes(bodyBytes))) &&
       this.#waitForMemory()
     )
@@ -133,17 +183,30 @@ export class Reservation {
     )
   }
 
+  /** After a timeout, waits briefly for room to read a large body that will only be rejected. */
+  async acquireLateBytes(bytes: number): Promise<boolean> {
+    const { clock, lateBytes } = this.#shared
+    const [caller, { signal }] = [this.#caller, this.#ended]
+    this.bodyBytes = bytes
+    const deadline = { clock, untilMs: clock.nowMs() + LATE_WAIT_MS }
+    const outcome = await lateBytes.acquire({ caller, weight: bytes, signal, deadline })
+    return outcome === 'acquired' && this.#keep(lateBytes, bytes)
+  }
+
   /** Ends a wait, and releases all permits. It may be called more than once. */
   end(): void {
+    this.isQueued = false
     this.#ended.abort('the request has ended')
     while (this.#releases.length > 0) this.#releases.pop()?.()
   }
 
   async #acquire(semaphore: Semaphore, weight: number, reason: WaitReason): Promise<boolean> {
-    const caller = this.#caller
-    if (!semaphore.isAvailable(caller, weight)) this.#shared.onWait(reason)
-    if (!(await this.#wait(semaphore, weight))) return false
-    this.#releases.push(() => semaphore.release(caller, weight))
+    if (!semaphore.isAvailable(this.#caller, weight)) this.#shared.onWait(reason)
+    return (await this.#wait(semaphore, weight)) && this.#keep(semaphore, weight)
+  }
+
+  #keep(semaphore: Semaphore, weight: number): boolean {
+    this.#releases.push(() => semaphore.release(this.#caller, weight))
     if (this.#ended.signal.aborted) this.end()
     return !this.#ended.signal.aborted
   }

@@ -131,6 +131,11 @@ export class Guard {
         const known = inside.get(head)
         return known && inner.grown?.(known, bodyBytes)
       },
+      arrived(head, body) {
+        const known = inside.get(head)
+        if (known !== undefined) inner.arrived?.(known, body)
+      },
+      isShort: (wantedBytes) => inner.isShort?.(wantedBytes) ?? true,
       shed: () => inner.shed?.(),
       left: (head) => {
         const known = inside.get(head)

@@ -87,6 +87,10 @@ export interface HttpGate {
    * @returns a response to reject the request. It is sent immediately and the rest of the body is not read.
    */
   grown?(head: HttpHead, bodyBytes: number): HttpResponse<BufferedBody> | GateWait | undefined
+  /** May be called with the short body of a request that waits, so that the gate can end the wait early. */
+  arrived?(head: HttpHead, body: Uint8Array): void
+  /** Returns true under memory pressure. The server then keeps fewer responses for clients that read slowly. */
+  isShort?(wantedBytes: number): boolean
   /**
    * Called once for each request that was admitted or had to wait, with the same `head`, when its response has
    * been sent or the client has disconnected. It ends a wait that is still open.

@@ -1,11 +1,13 @@
 /**
  * The concurrency cap on the calls that a master forwards to its execution client, for all gateways and replicas
  * together. An eighth of it is reserved for transactions and another for proofs, so that slow reads delay neither.
- * The rest is open to every call. Callers take turns, and one caller cannot hold all open permits.
+ * The rest is open to every call. Callers take turns, and one caller cannot hold all open permits with slow
+ * calls. Its light reads take their own turns, so that they do not wait behind those.
  */
 import { anySignal } from '#lib/abort.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import { Semaphore } from '#lib/semaphore.ts'
+import { methodOf } from '#rpc/method-table.ts'
 
 const RESERVED_SHARE = 1 / 8
 const PROOFS = /^(eth_getProof|debug_executionWitness)$/
@@ -25,8 +27,10 @@ export class ForwardPermits {
   }
 
   /** Waits for a permit, and returns the function that releases it. Returns undefined if the signal ends the wait. */
-  async acquire(method: string, caller: CallerKey, signal: AbortSignal): Promise<(() => void) | undefined> {
+  async acquire(method: string, client: CallerKey, signal: AbortSignal): Promise<(() => void) | undefined> {
     const pools = this.#poolsFor(method)
+    const isLight = pools.length === 1 && methodOf(method)?.costClass === 'light'
+    const caller = isLight && client !== undefined ? ~client >>> 0 : client
     const pool = pools.find((each) => each.tryAcquire(caller)) ?? (await acquireAny(pools, caller, signal))
     return pool && (() => pool.release(caller))
   }

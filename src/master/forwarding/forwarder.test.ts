@@ -125,6 +125,19 @@ test('the forwarder answers a burst of all kinds of calls, and reaches the cap w
   }
 })
 
+test("a light read does not wait behind its caller's slow calls", async () => {
+  const clock = createVirtualClock()
+  const request = forwarderTo(async (method) => {
+    if (method !== 'eth_getTransactionReceipt') await clock.sleep(1_000)
+    return { result: clock.nowMs() }
+  })
+  const slow = Array.from({ length: 2 * CALLS_MAX }, () => request(call('eth_call'), undefined, 1))
+  const [light, startMs] = [request(call('eth_getTransactionReceipt'), undefined, 1), clock.nowMs()]
+  await clock.advance(60_000)
+  await Promise.all(slow)
+  assert.equal((await light).result, startMs)
+})
+
 test('the forwarder serves a call by block number only while the client has the served head', async () => {
   const at = { number: '0x5', hash: '0xaa' }
   const requested = { ...call('eth_getLogs', [{ fromBlock: '0x1' }]), at }

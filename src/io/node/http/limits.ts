@@ -1,4 +1,5 @@
 /** Limits and tuning parameters of the HTTP server. */
+import { totalmem } from 'node:os'
 import type { LimitTable } from '#lib/limit.ts'
 
 export const httpLimits = {
@@ -63,9 +64,15 @@ export const httpLimits = {
     over: 'the connection that holds the most gets a 503 and is closed, after any response in progress',
   },
   unreadBytesMax: {
-    value: 256 * 1024 * 1024, // a caller's 512 requests for full blocks, over a network that is slower than the server
+    value: 4 * 1024 * 1024 * 1024,
     unit: 'bytes',
-    what: "responses that callers have not read yet, across all connections; at most a quarter of a container's memory",
+    what: 'responses that callers have not read yet, across all connections; at most a quarter of the memory',
+    over: 'the connection with the largest backlog is closed',
+  },
+  scarceUnreadBytesMax: {
+    value: 256 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'the same responses while the process is low on memory',
     over: 'the connection with the largest backlog is closed',
   },
   stalledBytesMax: {
@@ -110,7 +117,7 @@ export function limitValues(): HttpLimits {
   const values = Object.entries(httpLimits).map(([name, { value }]) => [name, value])
   const unreadBytesMax = Math.min(
     httpLimits.unreadBytesMax.value,
-    (process.constrainedMemory() || Infinity) / 4,
+    Math.min(process.constrainedMemory() || Infinity, totalmem()) / 4,
   )
   return { ...TUNING, ...Object.fromEntries(values), unreadBytesMax } as HttpLimits
 }

@@ -1,5 +1,8 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
+import { connect } from 'node:http2'
+import { createConnection } from 'node:net'
+import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
@@ -36,6 +39,7 @@ const small: HttpHandler = () => ({ status: 200, headers: {}, body: 'x' })
 
 for (const [name, limits] of Object.entries({
   unread: { unreadBytesMax: 1_000_000 },
+  'scarce unread': { scarceUnreadBytesMax: 1_000_000, stalledTimeMinMs: 3_600_000, idleTimeMaxMs: 3_600_000 },
   stalled: { stalledBytesMax: 1_000_000, stalledTimeMinMs: 100, idleTimeMaxMs: 3_600_000 },
 }))
   test(`a client that does not read a large response is disconnected at the total limit of ${name} bytes`, () => {
@@ -422,3 +426,79 @@ function buffersBytes(): number {
   collect()
   return process.memoryUsage().arrayBuffers
 }
+
+test('large responses all reach their readers while memory is not low', () => {
+  const gate: HttpGate = { enter: () => undefined, left() {}, isShort: () => false }
+  const body = new Uint8Array(16 * 1024 * 1024)
+  const read = async (port: number) => (await (await fetch(`http://127.0.0.1:${port}`)).bytes()).length
+  return using(
+    { scarceUnreadBytesMax: 1_000_000 },
+    () => ({ status: 200, headers: {}, body }),
+    async ({ port }) =>
+      assert.deepEqual(await Promise.all([port, port].map(read)), [body.length, body.length]),
+    gate,
+  )
+})
+
+test('a half-closed connection gets its responses, whatever their form and however late', () => {
+  const bodies: Record<string, () => HttpResponse['body']> = {
+    '/small': () => 'x',
+    '/large': () => 'x'.repeat(100_000),
+    '/streamed': () => {
+      const pieces = [['x'], ['x']]
+      return { next: async () => pieces.pop(), cancel() {} }
+    },
+  }
+  const handler: HttpHandler = async ({ target }) => {
+    await (target === '/large' ? sweep() : runFor(20))
+    return { status: 200, headers: {}, body: bodies[target]?.() ?? '' }
+  }
+  const gate: HttpGate = { enter: () => runFor(20).then(() => 0), left() {} }
+  const send = async (port: number, targets: readonly string[]) => {
+    const requests = targets.map((target) => `GET ${target} HTTP/1.1\r\nHost: x\r\n\r\n`)
+    const received = await text(createConnection(port, '127.0.0.1').end(requests.join('')))
+    return received.replace(/HTTP\/1\.1 200 OK\r\n.*?\r\n\r\n/gs, '>').replace('x'.repeat(100_000), 'large')
+  }
+  const chunks = '>1\r\nx\r\n1\r\nx\r\n0\r\n\r\n'
+  const cases = [['/small'], ['/large'], ['/streamed'], ['/streamed', '/large', '/small']]
+  return using(
+    {},
+    handler,
+    async ({ port }) =>
+      assert.deepEqual(await Promise.all(cases.map((targets) => send(port, targets))), [
+        '>x',
+        '>large',
+        chunks,
+        `${chunks}>large>x`,
+      ]),
+    gate,
+  )
+})
+
+test('the gate sees the short body of a waiting request, over HTTP/1.1 and HTTP/2', () => {
+  const waits = new Map<unknown, (waitedMs: number) => void>()
+  const gate: HttpGate = {
+    enter: (head) => new Promise((resolve) => waits.set(head, resolve)),
+    arrived: (head, body) => waits.get(head)?.(body.length),
+    left() {},
+  }
+  return using(
+    {},
+    ({ body, waitedMs }) => ({ status: 200, headers: {}, body: `${fromUtf8(body)} ${waitedMs}` }),
+    async ({ port }) => {
+      const client = connectRaw(port)
+      client.send(`${POST}Content-Length: 2\r\n\r\nhi${POST}Content-Length: 3\r\n\r\na`)
+      await client.responses(1)
+      client.send('bc')
+      assert.deepEqual(
+        (await client.responses(2)).map(({ body }) => body),
+        ['hi 2', 'abc 3'],
+      )
+      client.close()
+      const session = connect(`http://127.0.0.1:${port}`).on('error', () => {})
+      assert.equal(await text(session.request({ ':method': 'POST', 'content-length': 2 }).end('hi')), 'hi 2')
+      session.destroy()
+    },
+    gate,
+  )
+})

@@ -58,7 +58,9 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
         },
         onUnread(changeBytes) {
           unreadBytes += changeBytes
-          if (changeBytes > 0 && unreadBytes > all.unreadBytesMax)
+          if (changeBytes <= 0) return
+          const isScarce = unreadBytes > all.scarceUnreadBytesMax && gate?.isShort?.(changeBytes) !== false
+          if (isScarce || unreadBytes > all.unreadBytesMax)
             largestHolder(connections, 'unreadBytes')?.dropUnread()
         },
       }

@@ -1,6 +1,7 @@
 /**
  * Starts the messages of one WebSocket in order, as far as the gate and the connection's window allow. The others
  * wait here, and the server stops reading when they pile up. A message's timeout starts when it is next in line.
+ * Light reads may overtake the others, on the caller's spare slots.
  *
  * The window works like TCP's congestion window. It grows with each response, and shrinks if responses are large
  * or slow, so that a burst neither fills the memory with responses nor times out in the queues behind the gateway.
@@ -28,7 +29,7 @@ const MESSAGE_BYTES = 128
 
 export interface InboxDeps {
   readonly socket: Pick<ServedWebSocket, 'setBacklog' | 'unreadBytes'>
-  readonly gate: Pick<MessageGate, 'enter'>
+  readonly gate: Pick<MessageGate, 'enter' | 'enterLight'>
   readonly clock: Clock
   /** Aborted when the connection is lost. */
   readonly signal: AbortSignal
@@ -73,6 +74,7 @@ export class Inbox {
       if (this.#inFlight < this.#window) return this.#admit(message, nowMs)
       this.#sliceEndsMs = nowMs + SLICE_MS
     }
+    if (this.#overtake(message)) return
     this.#back.push(message)
     this.#count(message, 1)
     this.#watchForStall()
@@ -85,6 +87,13 @@ export class Inbox {
     this.#back = []
     this.#stallTimer?.cancel()
     this.#deps.socket.setBacklog?.((this.#waitingBytes = 0))
+  }
+
+  /** Starts a message of light reads out of turn. Returns false if it has to wait like any other. */
+  #overtake(message: Uint8Array): boolean {
+    const entry = this.#deps.gate.enterLight(message)
+    if (entry !== undefined) this.#start(message, entry, this.#deps.clock.nowMs())
+    return entry !== undefined
   }
 
   #pump(): void {
@@ -110,7 +119,7 @@ export class Inbox {
   }
 
   #admit(message: Uint8Array, nowMs: number): void {
-    const entry = this.#deps.gate.enter(message.length, this.#deps.signal)
+    const entry = this.#deps.gate.enter(message, this.#deps.signal)
     if (!(entry instanceof Promise)) return this.#start(message, entry, nowMs)
     this.#isPaused = true
     this.#count(message, 1)

@@ -402,6 +402,24 @@ test('SocketSession opens its window if all calls in it are waiting', async () =
   await scope.close()
 })
 
+test('SocketSession lets a light read overtake calls that wait for the window or for the gate', async () => {
+  for (const callerRequestsMax of [8, 512]) {
+    const { open, scope } = rig({
+      callerRequestsMax,
+      response: (body, caller) =>
+        fromUtf8(body).includes('slow') ? new Promise(() => {}) : echo(body, caller),
+    })
+    const sockets = [open(), open()]
+    for (let id = 0; id < 2 * WINDOW_INITIAL; id++) sockets[0]?.emitMessage(call(id, 'slow'))
+    for (const socket of sockets) {
+      socket.emitMessage(call(999, 'eth_blockNumber'))
+      await settle()
+      assert.deepEqual(socket.received, [{ jsonrpc: '2.0', id: 999, result: 'eth_blockNumber' }])
+    }
+    await scope.close()
+  }
+})
+
 test('SocketSession frees the place of a waiting message when its connection is lost', async () => {
   const { open, clock, scope } = rig({
     response: (body, caller) => clock.sleep(100).then(() => echo(body, caller)),

@@ -232,7 +232,7 @@ export class SocketSession {
     const body = bodyOf([call], false)
     const error = this.#deps.charge?.(body)
     if (error !== undefined) return [errorText(call.idText, error)]
-    const entry = await this.#gate.enter(body.length, signal)
+    const entry = await this.#gate.enter(body, signal)
     if (entry === undefined) return [errorText(call.idText, TIMED_OUT)]
     try {
       const caller = { signal, client: this.#gate.client, waitedMs: entry.waitedMs }

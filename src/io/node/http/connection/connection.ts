@@ -136,6 +136,7 @@ export class HttpConnection implements BatchedConnection {
   sweep(): void {
     if (this.#socket.isPaused()) this.#ahead.count() // the socket may have buffered more on its own
     this.#http2?.sweep()
+    this.#probe()
     const { unreadBytes } = this
     if (unreadBytes === 0 || unreadBytes < this.#sweptUnreadBytes) this.progressMs = this.#host.nowMs
     this.#sweptUnreadBytes = unreadBytes
@@ -197,6 +198,7 @@ export class HttpConnection implements BatchedConnection {
     if (this.#phase === 'upgraded') return this.#upgraded?.receive(viewOf(bytes))
     if (this.#droppedRest) return this.#ahead.count()
     this.#reader.add(bytes)
+    if (this.#phase === 'waiting') this.#intake.showBody()
     if (this.#isClientWaiting || this.#outbox.blocked) this.#ahead.keep('response')
     else if (this.#reader.unparsedBytes > TURN_BYTES_MAX) this.#pump()
     else this.#host.batcher.add(this)
@@ -242,6 +244,7 @@ export class HttpConnection implements BatchedConnection {
   #wait(wait: GateWait): void {
     this.#phase = 'waiting'
     this.#deadline.clear()
+    this.#intake.showBody()
     void wait.then((result) => {
       if (this.#phase !== 'waiting') return
       if (!this.#intake.endWait(result)) return void this.#endUnread()
@@ -394,10 +397,15 @@ export class HttpConnection implements BatchedConnection {
   #onEnd(): void {
     this.#host.batcher.run() // its last request may be waiting in the batch
     this.#isHalfClosed = true
-    // A half-closed connection looks like a closed one. As with node:http, a client must keep its side open
-    // while it waits for a response.
-    if (this.#isClientWaiting) this.cut()
-    else if (!this.#outbox.blocked) this.end()
+    if (this.#isClientWaiting) {
+      this.#probe()
+      this.#probe() // the reset of a local client has already arrived
+    } else if (!this.#outbox.blocked) this.end()
+  }
+
+  /** A half-closed connection still gets its response, as from geth. Only a write tells it from a closed one. */
+  #probe(): void {
+    if (this.#isHalfClosed && this.#isClientWaiting && this.#streamed === undefined) this.#outbox.probe()
   }
 
   #onClose(): void {

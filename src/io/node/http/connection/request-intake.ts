@@ -37,6 +37,7 @@ export class RequestIntake {
   #onFirstRequest: (() => void) | undefined
   /** A chunked body that was complete when the gate made it wait. */
   #waitingBody: Uint8Array | undefined
+  #isBodyShown = false
 
   constructor(client: { readonly remote: string }, onFirstRequest: () => void, deps: IntakeDeps) {
     this.#client = client
@@ -69,9 +70,18 @@ export class RequestIntake {
     return 'head'
   }
 
+  /** Shows the gate the body of the waiting request, once it has arrived. */
+  showBody(): void {
+    const body = this.#isBodyShown ? undefined : this.#deps.reader.peekBody(this.head as RequestHead)
+    if (body === undefined) return
+    this.#isBodyShown = true
+    this.#deps.host.gate?.arrived?.(this.request as Request, body)
+  }
+
   /** Applies the result of a wait at the gate. Returns false if the connection must end. */
   endWait(result: Awaited<GateWait>): boolean {
     const head = this.head as RequestHead
+    this.#isBodyShown = false
     if (typeof result !== 'number') {
       this.#deps.writer.put(result, head, false)
       return false

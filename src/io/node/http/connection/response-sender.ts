@@ -17,6 +17,8 @@ import type { HttpResponse, BufferedBody } from '#io/net/http.ts'
 const TEXT_BYTES_MAX = 16_384
 const PIECE_BYTES = 256 * 1024
 const EMPTY = Buffer.alloc(0)
+/** The bytes with which every response begins. */
+const HEAD_START = 'HTTP/1.1 '
 
 export class ResponseSender implements ShortWriter {
   readonly #socket: Socket
@@ -32,6 +34,8 @@ export class ResponseSender implements ShortWriter {
   /** Callbacks to run once the OS has accepted these responses in full. */
   #sentCallbacks: (() => void)[] = []
   #flushPlanned = false
+  /** How many bytes of the next response `probe` has written. */
+  #probedBytes = 0
   isWaiting = false
   #closed = false
   /** True under backpressure: wait for `drained`. */
@@ -67,7 +71,7 @@ export class ResponseSender implements ShortWriter {
     // Register them after the flush, which would otherwise run them with those of earlier responses.
     if (taken !== undefined) this.#releaseCallbacks.push(taken)
     if (sent !== undefined) this.#sentCallbacks.push(sent)
-    this.#rest = this.direct.writeAll(coalesceParts([Buffer.from(head, 'latin1'), ...parts]))
+    this.#rest = this.direct.writeAll(coalesceParts([Buffer.from(this.#unprobed(head), 'latin1'), ...parts]))
     this.#socket.cork()
     this.#writeRest()
     this.#socket.uncork()
@@ -99,7 +103,25 @@ export class ResponseSender implements ShortWriter {
 
   putText(text: string): void {
     if (this.#text.length + text.length > TEXT_BYTES_MAX) this.flush()
-    this.#text += text
+    this.#text += this.#unprobed(text)
+  }
+
+  /**
+   * Writes the next byte of a response that is not ready yet. A client that has closed the connection replies with
+   * a reset, which fails a later write. Call it only between responses.
+   */
+  probe(): void {
+    this.flush()
+    if (this.unreadBytes > 0 || this.#probedBytes === HEAD_START.length) return
+    this.#text = HEAD_START.charAt(this.#probedBytes++)
+    this.flush()
+  }
+
+  #unprobed(head: string): string {
+    if (this.#probedBytes === 0) return head
+    const rest = head.slice(this.#probedBytes)
+    this.#probedBytes = 0
+    return rest
   }
 
   flush(): void {

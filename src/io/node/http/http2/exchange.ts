@@ -8,7 +8,14 @@
 import { constants, type IncomingHttpHeaders, type ServerHttp2Stream } from 'node:http2'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { ByteParts } from '#lib/bytes.ts'
-import { type BufferedBody, type HttpGate, type HttpResponse, isStream, plain } from '#io/net/http.ts'
+import {
+  type BufferedBody,
+  type GateWait,
+  type HttpGate,
+  type HttpResponse,
+  isStream,
+  plain,
+} from '#io/net/http.ts'
 import { StreamPump } from '#io/net/stream-pump.ts'
 import { Deadline } from '#io/node/http/connection/deadline.ts'
 import type { ConnectionHost, HttpResult } from '#io/node/http/connection/host.ts'
@@ -76,7 +83,19 @@ export class Http2Exchange {
     const verdict = gate?.enter(this.#request)
     this.#isAdmitted = verdict === undefined || verdict instanceof Promise
     if (this.#isAdmitted) this.#owner.onAdmitted()
-    this.#afterGate(verdict, () => this.#readBody())
+    const isShort = !this.#head.chunked && length <= limits.pipelinedBytesMax
+    if (verdict instanceof Promise && isShort) this.#readWhileWaiting(verdict)
+    else this.#afterGate(verdict, () => this.#readBody())
+  }
+
+  /** Reads a short body during the wait, and shows it to the gate. */
+  #readWhileWaiting(wait: GateWait): void {
+    this.#readBody()
+    this.#afterGate(wait, () => {})
+    this.#stream.resume().on('end', () => {
+      if (this.#phase === 'gate' && this.#body !== undefined)
+        this.#owner.host.gate?.arrived?.(this.#request, this.#body.bytes)
+    })
   }
 
   sweep(): void {

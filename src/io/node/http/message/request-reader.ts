@@ -118,6 +118,11 @@ export class RequestReader {
     return !chunked && this.#unparsed.length >= length
   }
 
+  /** Returns a body that has fully arrived, without consuming it. */
+  peekBody(head: RequestHead): Uint8Array | undefined {
+    return this.hasBody(head) ? viewOf(this.#unparsed.subarray(0, head.length)) : undefined
+  }
+
   /** Discards a body that has fully arrived. */
   skipBody({ length }: RequestHead): void {
     this.#advance(length)
