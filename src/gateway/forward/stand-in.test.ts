@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import '#test/support/wasm.ts'
 import { type Method, METHODS } from '#rpc/method-table.ts'
 import { signatureOf } from '#rpc/signature.ts'
+import { BUSY_REQUESTS_MIN } from '#gateway/routing/wait-policy.ts'
 import { openHarness, requestOf, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import { block } from '#gateway/testing/stub-replica.ts'
 
@@ -52,6 +53,23 @@ test('the node does not stand in for replicas that are slow, overloaded or brief
   only.respond = () => ({ kind: 'overloaded' })
   await stage.post(BALANCE)
   assert.deepEqual(stage.masters[0]?.received, [])
+})
+
+test('the node stands in for a replica that fell silent under a burst only after 3 s', async () => {
+  for (const [silentMs, expected] of [
+    [2_500, 'replica'],
+    [4_500, 'node'],
+  ] as const) {
+    await using stage = await openHarness({ replicas: [replica], masters: [node] })
+    stage.transport.stall('r0:1')
+    const burst = Array.from({ length: BUSY_REQUESTS_MIN }, (_, i) =>
+      stage.begin(rpc('eth_getStorageAt', [ADDRESS, `0x${i.toString(16)}`, 'latest'])),
+    )
+    await stage.clock.advance(silentMs)
+    stage.transport.heal('r0:1')
+    await stage.clock.advance(1_000)
+    for (const response of burst) assert.equal((await response).json.result, expected)
+  }
 })
 
 test('with --serve verified, a read waits for a stalled replica until its deadline, and never reaches the node', async () => {

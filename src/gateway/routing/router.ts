@@ -32,7 +32,6 @@ export const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 const ATTEMPTS_MAX = 16
 /** Replicas that may stop responding during one request. It is then retried only on those, once each. */
 const UNRESPONSIVE_REPLICAS_MAX = 2
-const STAND_IN_DELAY_MS = gatewayLimits.standInDelayMs.value
 const ANNOUNCED_BLOCK = new RegExp(`${RETRY_REASONS.block_not_applied.message} \\(block (\\d+)`)
 const TIMED_OUT = JSON.stringify({ code: CODE.timeout, message: 'request timed out' })
 
@@ -263,7 +262,7 @@ class RoutingTask implements ReplicaRequest {
     const { part } = this.needs
     let stoodIn: Routed | undefined
     for (let hasWaited = false; ; hasWaited = true) {
-      if ((policy.absentMs(part) ?? 0) >= STAND_IN_DELAY_MS) stoodIn ??= await this.#standIn()
+      if (policy.needsStandIn(part)) stoodIn ??= await this.#standIn()
       if (stoodIn !== undefined && !needsLaterHead(stoodIn.response)) return stoodIn
       if (this.#isOver()) {
         this.#failure = 'late'
@@ -343,7 +342,8 @@ class RoutingTask implements ReplicaRequest {
 
   /** Records a failed attempt, and returns whether to retry. */
   #shouldRetry({ holder, hedge }: Attempt, outcome: Exclude<Outcome, { kind: 'response' }>): boolean {
-    const { metrics } = this.#deps
+    const { metrics, policy } = this.#deps
+    if (outcome.kind === 'silent') policy.noteUnanswered()
     if (outcome.kind === 'late' || this.caller.signal.aborted) {
       hedge?.cancel(outcome)
       this.#failure = 'late'

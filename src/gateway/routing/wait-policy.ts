@@ -15,6 +15,10 @@ import type { Balancer } from './balancer.ts'
 import type { Links } from './links.ts'
 
 const OUTAGE_WAIT_MS = gatewayLimits.outageWaitMaxMs.value
+const STAND_IN_DELAY_MS = gatewayLimits.standInDelayMs.value
+/** A replica that falls silent with this many requests in flight is more likely busy than stalled. */
+export const BUSY_REQUESTS_MIN = 64
+const BUSY_WAIT_MS = 3_000
 const SILENT_MS = gatewayLimits.statusTimeoutMs.value
 
 interface Deps {
@@ -31,6 +35,8 @@ export class WaitPolicy {
   #holders: readonly string[] = []
   /** When a request first found no head to bind to, while this position was served. */
   #unbound: { readonly position: number | undefined; readonly sinceMs: number } | undefined
+  /** The requests that were in flight when replicas fell silent, and since when they are counted. */
+  #unanswered = { count: 0, sinceMs: Number.NEGATIVE_INFINITY }
 
   constructor(deps: Deps) {
     this.#deps = deps
@@ -47,6 +53,23 @@ export class WaitPolicy {
     const sinceMs = this.#absentSinceMs.get(part) ?? nowMs
     this.#absentSinceMs.set(part, sinceMs)
     return nowMs - sinceMs
+  }
+
+  /** Records that a request was in flight at a replica that has fallen silent. */
+  noteUnanswered(): void {
+    const nowMs = this.#deps.clock.nowMs()
+    if (nowMs - this.#unanswered.sinceMs >= BUSY_WAIT_MS) this.#unanswered = { count: 0, sinceMs: nowMs }
+    this.#unanswered.count++
+  }
+
+  /**
+   * Returns true if an execution client should serve this part. A burst can delay a replica's status too, and must
+   * not move to the node, so a replica that fell silent under load gets more time.
+   */
+  needsStandIn(part: NeededPart): boolean {
+    const { count, sinceMs } = this.#unanswered
+    const isBusy = count >= BUSY_REQUESTS_MIN && this.#deps.clock.nowMs() - sinceMs < BUSY_WAIT_MS
+    return (this.absentMs(part) ?? 0) >= STAND_IN_DELAY_MS && !isBusy
   }
 
   /** Returns true if this part has no replica, but one can be expected. */
