@@ -45,10 +45,10 @@ export class Balancer {
   pick({ part, lane }: Requirements, fits?: (link: Link) => boolean): Holder | undefined {
     const all = this.holding(part)
     const able = fits === undefined ? all : all.filter(({ link }) => fits(link))
-    // Replicas that each store one part share such a body (referral.ts). The index goes first, because it can
-    // check a transaction hash.
+    // Replicas that each store one part share such a body (referral.ts). It goes to the index even if that is
+    // slow or busy, because only the index can check a transaction hash.
     if (able.length === 0 && part === 'all')
-      return this.pick({ part: 'index', lane }, fits) ?? this.pick({ part: 'state', lane }, fits)
+      return this.pick({ part: this.holding('index').length > 0 ? 'index' : 'state', lane }, fits)
     if (able.length === 0) return undefined
     const chosen = this.#ofTwo(able, lane)
     if (!chosen.breaker.isOpen || chosen.breaker.admits(this.#deps.clock.nowMs())) return chosen

@@ -220,6 +220,19 @@ test('the circuit breaker of an upstream opens when it is down, but not because 
   assert.equal(pending, 6)
 })
 
+test('a trace waits for a busy replica with the index, and never goes to one with only state', async () => {
+  await using stage = await openHarness({
+    replicas: [
+      { ...returning('state'), holds: 'state' },
+      { ...returning('index'), holds: 'index' },
+    ],
+  })
+  const index = stage.replicas[1] ?? assert.fail()
+  const { respond } = index
+  index.respond = (...request) => (index.received.length < 3 ? { kind: 'overloaded' } : respond(...request))
+  assert.equal((await stage.post(rpc('debug_traceTransaction'))).json.result, 'index')
+})
+
 test('a new head waits at most a second for a replica of each part', async () => {
   const state = { ...returning('state'), holds: 'state' } as const
   await using stage = await openHarness({
