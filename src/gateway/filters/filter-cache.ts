@@ -48,6 +48,9 @@ export class FilterCache {
     dispose: ({ leave }) => leave(),
   })
 
+  /** The filters that were uninstalled while no replica could record that. */
+  readonly ended = new LRUCache<string, true>({ max: CACHED_FILTERS_MAX })
+
   constructor(deps: { readonly pending: Pick<Pending, 'subscribe'>; readonly clock: Clock }) {
     this.#pending = deps.pending
     this.#clock = deps.clock

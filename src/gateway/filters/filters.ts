@@ -98,7 +98,11 @@ export class Filters {
     const isKnown = known.get(id) !== undefined
     known.drop(id)
     const ended = ID.test(id) && (await records.end(id, caller, isKnown ? 0 : untilMs))
-    if (isKnown && records.isOffline()) return true
+    if (known.ended.has(id)) return false
+    if (isKnown && records.isOffline()) {
+      known.ended.set(id, true)
+      return true
+    }
     if (ended === 'unknown') throw retryFailure('filter_store')
     return ended
   }
@@ -166,6 +170,7 @@ export class Filters {
     const { known, records, pending } = this.#deps
     const own = known.get(id)
     if (own !== undefined) return own
+    if (known.ended.has(id)) throw notFound()
     const record = ID.test(id) ? await records.find(id, caller, untilMs) : null
     if (record === 'unknown') throw retryFailure('filter_store')
     if (record === null || record === 'ended') throw notFound()
