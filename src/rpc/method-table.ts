@@ -344,6 +344,13 @@ export const METHODS = {
   'rpc.discover': { ...own, about: '→ object: this list as an OpenRPC document' },
 } as const satisfies Record<string, Method>
 
+/** The namespaces common to all chains, with the version that geth reports for all of its own. */
+export const MODULES = Object.fromEntries(
+  Object.keys(METHODS)
+    .filter((name) => name.includes('_'))
+    .map((name) => [name.split('_')[0], '1.0']),
+)
+
 /** A replica only pins such a call, and then has it forwarded. */
 const passedThrough: Method = { ...light, about: '→ object: served by an execution client' }
 

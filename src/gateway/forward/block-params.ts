@@ -3,8 +3,12 @@
  * method for a block that it does not know. A gateway needs them only while it has no replica (stand-in.ts).
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import { logFilter, rawFilter } from '#rpc/decode/filter.ts'
-import { blockSelector, hash32, numberSelector, readParams, required } from '#rpc/decode/params.ts'
+import { fromHex, type Hex } from '#lib/bytes.ts'
+import { EMPTY_FEE_HISTORY, feeHistoryParams } from '#rpc/decode/fee-history.ts'
+import { checkAlternatives, type LogFilter, logFilter } from '#rpc/decode/filter.ts'
+import { type BlockSelector, blockSelector, LATEST, type Tag } from '#rpc/decode/params.ts'
+import { tracedBlock } from '#rpc/decode/traced-block.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
 import type { Call } from '#rpc/envelope.ts'
 import { CODE, failed } from '#rpc/errors.ts'
 import { partReadBy } from '#rpc/method-parts.ts'
@@ -16,9 +20,11 @@ import { type ForwardResponse, toForwardResponse } from './master-request.ts'
 
 const BY_TRANSACTION = /Transaction$|^trace_(transaction|get)$/
 
-/** Lists the parameters of a method that select a block. */
+/** Lists the parameters of a method that select a block. Those of debug_traceBlock are its `parentSelectors`. */
 export function blockParamsOf(method: string): readonly BlockParam[] {
   if (method === 'debug_traceBadBlock') return [] // its block is on no chain
+  if (method === 'debug_traceBlock')
+    return [0, 1].map((index) => ({ index, by: 'block', defaultsToLatest: false }))
   return signatureFor(method).params.flatMap(({ type, mayBeNull }, index): BlockParam[] => {
     const end = (field: string, defaultsToLatest: boolean) => ({
       index,
@@ -34,36 +40,56 @@ export function blockParamsOf(method: string): readonly BlockParam[] {
   })
 }
 
+/** Returns the selectors of the parent of a block in RLP. geth looks it up by number, and then by hash. */
+export function parentSelectors(rlp: string): readonly string[] {
+  const { number, parentHash } = tracedBlock(fromHex(rlp.toLowerCase() as Hex)).header
+  return [quantityText(number - 1), parentHash]
+}
+
 /**
- * Decodes the parameters that select a block, since another client may accept what geth rejects, and read it as a
- * later block.
+ * Makes the checks of a valid call that depend on its tags, which pinning replaces.
  *
  * @returns true if the call reads `pending`
- * @throws RpcFailure if one is missing or invalid, or is a tag that has no served block yet
+ * @throws RpcFailure if a tag has no served block yet, or is not allowed there
  */
-export function checkSelectors(method: string, params: readonly unknown[], head: HeadContext): boolean {
-  const selectors = signatureFor(method).params.flatMap(({ type, mayBeNull }, index) => {
-    const value = params[index]
-    if (value == null && mayBeNull) return []
-    if (!['block', 'number', 'hash', 'filter'].includes(type)) return []
-    if (index >= params.length)
-      readParams(params, ...Array.from({ length: index + 1 }, () => required(() => 0)))
-    if (type === 'block') return blockSelector(value, index)
-    if (type === 'number') return numberSelector(value, index)
-    if (type === 'hash') return { kind: 'hash', hash: hash32(value, index) } as const
-    const { where } = logFilter(value, index)
-    const tags =
-      where.kind === 'block' ? [] : [where.from, where.to].map((end) => end?.kind === 'tag' && end.tag)
-    if (tags.includes('pending')) throw failed('invalidParams', 'pending logs are not supported')
-    for (const tag of ['safe', 'finalized'] as const)
-      if (tags.includes(tag) && head[tag].number === 0) throw failed('server', `${tag} header not found`)
-    return []
-  })
-  const [selector] = selectors
-  const tag = selector?.kind === 'tag' ? selector.tag : undefined
+export function checkTags(
+  { method, params }: { readonly method: string; readonly params: readonly unknown[] },
+  head: HeadContext,
+  logQueryLimit: number,
+): boolean {
+  if (method === 'eth_getLogs') checkFilter(logFilter(params[0], 0), head, logQueryLimit)
+  const tag = tagOf(selectorOf(method, params))
   if ((tag === 'safe' || tag === 'finalized') && head[tag].number === 0)
     throw failed('server', `${tag} block not found`)
+  if (tag === 'pending' && method === 'debug_traceCall')
+    throw failed('server', 'tracing on top of pending is not supported')
   return tag === 'pending'
+}
+
+function checkFilter(filter: LogFilter, head: HeadContext, logQueryLimit: number): void {
+  checkAlternatives(filter, logQueryLimit)
+  if (filter.where.kind === 'block') return
+  const { from = LATEST, to = LATEST } = filter.where
+  if ([from, to].some((end) => tagOf(end) === 'pending'))
+    throw failed('invalidParams', 'pending logs are not supported')
+  const [first = 0, last = 0] = [from, to].map((end) => {
+    if (end.kind === 'number') return end.number
+    // `latest` counts as higher than any number, even the head's.
+    if (end.tag !== 'safe' && end.tag !== 'finalized') return end.tag === 'earliest' ? 0 : Infinity
+    if (head[end.tag].number === 0) throw failed('server', `${end.tag} header not found`)
+    return head[end.tag].number
+  })
+  if (first > last || (last === Infinity && first !== last && first > head.head.number))
+    throw failed('invalidParams', 'invalid block range params')
+}
+
+function selectorOf(method: string, params: readonly unknown[]): BlockSelector | undefined {
+  const index = signatureFor(method).params.findIndex(({ type }) => type === 'block' || type === 'number')
+  return params[index] == null ? undefined : blockSelector(params[index], index)
+}
+
+function tagOf(selector: BlockSelector | undefined): Tag | undefined {
+  return selector?.kind === 'tag' ? selector.tag : undefined
 }
 
 /** Returns the response of a replica at `head` to a call that selects a later block. */
@@ -74,19 +100,22 @@ export function unknownBlockResponse(
 ): ForwardResponse {
   const error = (text: string, code: number = CODE.server) =>
     toForwardResponse({ error: { code, message: text } })
-  if (method === 'eth_getLogs') {
-    if (!isByNumber) return error('unknown block')
-    const { fromBlock = 'latest', toBlock = 'latest' } = rawFilter((params as [object])[0])
-    const isReversed = toBlock === 'latest' || fromBlock === 'latest' || Number(fromBlock) > Number(toBlock)
-    const text = isReversed ? 'invalid block range params' : 'block range extends beyond current head block'
-    return error(text, CODE.invalidParams)
+  if (method === 'eth_getLogs')
+    return isByNumber
+      ? error('block range extends beyond current head block', CODE.invalidParams)
+      : error('unknown block')
+  if (method === 'eth_feeHistory') {
+    const [count, newest] = feeHistoryParams(params)
+    const requested = (newest.kind === 'number' && newest.exact) || number
+    return count === 0
+      ? toForwardResponse({ result: EMPTY_FEE_HISTORY })
+      : error(`request beyond head block: requested ${requested}, head ${head.number}`)
   }
-  if (method === 'eth_feeHistory')
-    return error(`request beyond head block: requested ${number}, head ${head.number}`)
-  if (
-    method.startsWith('eth_getRawTransaction') ||
-    (isByNumber && /^debug_getRaw(Header|Block)$/.test(method))
-  )
+  if (!isByNumber && /^debug_getRaw(Header|Block)$/.test(method)) {
+    const { hash } = blockSelector((params as [unknown])[0], 0) as BlockSelector & { kind: 'hash' }
+    return error(`${method.endsWith('Block') ? 'block' : 'header'} #[${fromHex(hash).join(' ')}] not found`)
+  }
+  if (/^(eth_getRawTransaction|debug_getRaw(Header|Block)$)/.test(method))
     return toForwardResponse({ result: '0x' })
   if (signatureFor(method).result.mayBeNull)
     return toForwardResponse({ result: method === 'debug_getRawReceipts' && !isByNumber ? [] : null })

@@ -4,8 +4,6 @@
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { exceeds } from '#chain/client-settings.ts'
-import { checkAlternatives, logFilter } from '#rpc/decode/filter.ts'
-import { readParams, required } from '#rpc/decode/params.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import type { Call } from '#rpc/envelope.ts'
 import { withEndpointSettings } from '#rpc/forwarded-settings.ts'
@@ -43,8 +41,7 @@ export async function withinSettings(call: Call, context: Context): Promise<Call
 }
 
 /** Serves one of `FEE_METHODS` as a replica at the served head would. Returns undefined if no client responds. */
-export async function feeResponse({ method, params }: Call, context: Context) {
-  readParams(params)
+export async function feeResponse(method: string, context: Context) {
   const result = await feeOf(method, context)
   return result === undefined ? undefined : toForwardResponse({ result })
 }
@@ -69,12 +66,11 @@ async function feeOf(method: string, context: Context): Promise<string | null | 
 }
 
 function checkQuery(call: Call, { settings, head }: Context): void {
-  const { filterBlocksMax, logRangeLimit, traceFilterBlocksMax, logQueryLimit } = settings
+  const { filterBlocksMax, logRangeLimit, traceFilterBlocksMax } = settings
   if (call.method === 'trace_filter') {
     const { from, to } = queriedRange(call, head)
     if (exceeds(to - from, traceFilterBlocksMax)) throw traceRangeTooLarge(traceFilterBlocksMax)
   } else if (call.method === 'eth_getLogs') {
-    checkAlternatives(readParams(call.params, required(logFilter))[0], logQueryLimit)
     const { from, to } = queriedRange(call, head)
     if (exceeds(to - from + 1, filterBlocksMax)) throw tooManyBlocks(filterBlocksMax, from)
     if (exceeds(to - from, logRangeLimit)) throw overRangeLimit(logRangeLimit)

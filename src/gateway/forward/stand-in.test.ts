@@ -10,6 +10,15 @@ import { block } from '#gateway/testing/stub-replica.ts'
 const ADDRESS = `0x${'11'.repeat(20)}`
 const BALANCE = rpc('eth_getBalance', [ADDRESS, 'latest'])
 const TIMED_OUT = { code: -32002, message: 'request timed out' }
+/** A valid parameter, by its name or type. */
+const VALID: Readonly<Record<string, unknown>> = {
+  address: ADDRESS,
+  boolean: false,
+  quantity: '0x1',
+  simulation: { blockStateCalls: [{}] },
+  slot: '0x1',
+  slots: { [ADDRESS]: [block(1).hash] },
+}
 const replica = { respond: () => ({ result: 'replica' }) }
 const node: StubHandler = () => ({ result: 'node' })
 
@@ -111,7 +120,10 @@ test('no method reads or reveals a block after the served head through a stand-i
     if (method.where !== 'replica' || !method.forwarded || /RawTransaction(ByHash)?$|BadBlock/.test(name))
       return []
     const values = selectors[params[index]?.type ?? ''] ?? []
-    return values.map((value) => rpc(name, [...Array(index).fill({}), value]))
+    const valid: unknown[] = params.map(({ name, type, isList, mayBeNull }) =>
+      isList ? [] : mayBeNull ? null : (VALID[name] ?? VALID[type] ?? {}),
+    )
+    return values.map((value) => rpc(name, valid.with(index, value)))
   })
   for (let at = 0; at < calls.length; at += 50) {
     const { json } = await stage.post(calls.slice(at, at + 50))
@@ -141,6 +153,39 @@ test('a stand-in applies the forwarding policy, and does not report what the nod
     assert.equal((await stage.post(call)).status, 503)
 })
 
+test("the node's error for missing data is final, unless an absent replica has that data", async () => {
+  const noState = { code: -32000, message: 'historical state 0x01 is not available' }
+  const noHistory = { code: 4444, message: 'pruned history unavailable' }
+  await using stage = await openHarness({
+    replicas: [{ ...replica, historyFrom: 100, chainFrom: 50 }],
+    masters: [(method) => ({ error: method === 'eth_getBalance' ? noState : noHistory })],
+  })
+  await stage.replicas[0]?.port.close()
+  for (const [call, code] of [
+    [rpc('eth_getBalance', [ADDRESS, '0x63']), noState.code],
+    [rpc('eth_getBalance', [ADDRESS, '0x64']), -32005],
+    [rpc('eth_getBlockReceipts', ['0x31']), noHistory.code],
+    [rpc('eth_getBlockReceipts', ['0x32']), -32005],
+    [rpc('eth_getLogs', [{ fromBlock: '0x31' }]), noHistory.code],
+    [rpc('eth_getBlockByHash', [block(7).hash, false]), noHistory.code],
+  ] as const)
+    assert.equal((await stage.post(call)).json.error.code, code, JSON.stringify(call))
+})
+
+test('a stand-in rejects an invalid call as geth does, before it pins the call or asks the node', async () => {
+  await using stage = await withoutReplicas(node)
+  for (const [call, message] of [
+    [rpc('eth_getBalance', [1, 1]), /^invalid argument 0: /],
+    [rpc('eth_getBlockByNumber', ['0x6a']), /^missing value for required argument 1$/],
+    [rpc('eth_call', [{ input: '0x', data: 1 }]), /TransactionArgs\.data/],
+    [rpc('eth_getLogs', [{ toBlock: '0x69' }]), /^invalid block range params$/],
+    [rpc('eth_sendTransaction', [{}]), /^unknown account$/],
+    [rpc('debug_traceBlock', ['0x']), /^could not decode block/],
+  ] as const)
+    assert.match((await stage.post(call)).json.error.message, message)
+  assert.deepEqual(stage.masters[0]?.received, [])
+})
+
 test('a call that the node cannot serve waits for a stalled replica', async () => {
   const geth: StubHandler = () => ({
     error: { code: -32601, message: 'the method does not exist/is not available' },
@@ -158,6 +203,9 @@ test('a filter is installed, polled and removed while there is no replica', asyn
   assert.deepEqual((await stage.post(rpc('eth_getFilterChanges', [id]))).json.result, [])
   assert.equal((await stage.post(rpc('eth_getFilterLogs', [id]))).json.result, 'node')
   assert.equal((await stage.post(rpc('eth_uninstallFilter', [id]))).json.result, true)
+  assert.equal((await stage.post(rpc('eth_uninstallFilter', [id]))).json.result, false)
+  for (const method of ['eth_getFilterChanges', 'eth_getFilterLogs'])
+    assert.equal((await stage.post(rpc(method, [id]))).json.error.message, 'filter not found')
 })
 
 test("the endpoint's limits and fees hold while the node stands in", async () => {

@@ -3,19 +3,20 @@
  *
  * The stand-in responds to a body as a replica at the served head would: with a response for each call that a client
  * can serve, a `forward` item for each call that a replica would forward too, and a `retry` item for the rest.
- * Clients are usually ahead of the served head, so tags are pinned, hashes are first resolved to numbers, and a later
- * block is reported as unknown (P3 in docs/promises.md).
+ * Clients are usually ahead of the served head, so once a call is known to be valid, its tags are pinned and its hashes
+ * are resolved to numbers. A later block is reported as unknown (P3 in docs/promises.md).
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Link, Status } from '#link/client.ts'
 import type { Resource } from '#link/codec/master-status.ts'
+import { checkParams } from '#rpc/check-params.ts'
 import { isMissingData, methodNotFound } from '#rpc/dialect/client-errors.ts'
 import { toClientParams } from '#rpc/dialect/client-params.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { type Call, readBody } from '#rpc/envelope.ts'
-import { errorText, RpcFailure } from '#rpc/errors.ts'
-import { methodOf } from '#rpc/method-table.ts'
-import { pinParams } from '#rpc/pass-through/pin.ts'
+import { errorText, resultText, RpcFailure } from '#rpc/errors.ts'
+import { MODULES, methodOf } from '#rpc/method-table.ts'
+import { oldestSelected, pinParams } from '#rpc/pass-through/pin.ts'
 import { type BlockParam, PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { clientTracersOf } from '#rpc/pass-through/tracers.ts'
 import type { ResponseItem, RpcResponse } from '#rpc/response.ts'
@@ -23,7 +24,7 @@ import { retryError } from '#rpc/retry-reasons.ts'
 import { FORWARD_CONCURRENCY, gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
 import { feedOf } from '#gateway/routing/links.ts'
-import { blockParamsOf, checkSelectors, unknownBlockResponse } from './block-params.ts'
+import { blockParamsOf, checkTags, parentSelectors, unknownBlockResponse } from './block-params.ts'
 import type { CallLimits } from './endpoint.ts'
 import type { Forwarder } from './forward.ts'
 import { withinLogLimits } from './log-limits.ts'
@@ -75,6 +76,8 @@ export function createStandIn(deps: Deps): StandIn {
   /** The feeds whose replicas run with `--serve verified`. */
   const verified = new Set<string>()
   let oldestBlock = Infinity
+  /** The most blocks below its head for which a replica has had state. */
+  let stateBlocks = 0
   const mayLack = (resource: Resource): boolean =>
     masters.ordered().some((link) => {
       const oldest = masterStatus(link.lastStatus()?.status)?.client.profile?.oldest[resource]
@@ -87,19 +90,30 @@ export function createStandIn(deps: Deps): StandIn {
       else if (verified.size > 0) verified.delete(feedOf(member))
       if (member.holds !== 'state')
         oldestBlock = Math.min(oldestBlock, status.backfilledFrom ?? status.chainFrom)
+      if (member.holds !== 'index' && status.phase === 'ready')
+        stateBlocks = Math.max(stateBlocks, status.head.head.number - status.historyFrom)
     },
     isAvailable: () => verified.size === 0 && masters.ordered().length > 0,
-    serve: (body, head, limits) => new StandInTask(head, limits, { ...deps, mayLack }).run(body),
+    serve(body, head, limits) {
+      const oldestState = head.head.number - stateBlocks
+      return new StandInTask(head, limits, { ...deps, mayLack, oldestBlock, oldestState }).run(body)
+    },
   }
 }
 
 interface TaskDeps extends Deps {
   /** Returns true if replicas have older blocks than those for which a client has this resource. */
   readonly mayLack: (resource: Resource) => boolean
+  /** The first block that a replica has, and the first whose state one has. */
+  readonly oldestBlock: number
+  readonly oldestState: number
 }
 
 /** A response, a call for the dispatcher to forward, or undefined if only a replica can serve the call. */
-type Outcome = ForwardResponse | { readonly kind: 'forward'; readonly request: ForwardRequest } | undefined
+type Outcome =
+  | ForwardResponse
+  | { readonly kind: 'forward'; readonly request: ForwardRequest; readonly own?: object }
+  | undefined
 
 /** Serves one body. */
 class StandInTask {
@@ -142,7 +156,10 @@ class StandInTask {
     if (outcome.kind === 'forward') {
       const request = JSON.stringify({ ...outcome.request, reason: 'stand_in' })
       const error = PASS_THROUGH.has(call.method) ? methodNotFound(call.method) : NO_REPLICA
-      return { kind: 'forward', request, otherwise: errorText(call.idText, error) }
+      const otherwise = outcome.own
+        ? resultText(call.idText, JSON.stringify(outcome.own))
+        : errorText(call.idText, error)
+      return { kind: 'forward', request, otherwise }
     }
     return {
       kind: 'responded',
@@ -150,26 +167,28 @@ class StandInTask {
     }
   }
 
-  /** @throws RpcFailure if a parameter that selects a block is invalid */
+  /** @throws RpcFailure if the call is invalid */
   async #serve(call: Call): Promise<Outcome> {
     const { method } = call
+    checkParams(method, call.params)
     const given = call.params ?? []
     if (!Array.isArray(given)) return undefined
-    if (CONSTANTS.has(method))
-      return given.length > 0 ? undefined : toForwardResponse({ result: CONSTANTS.get(method) })
+    if (CONSTANTS.has(method)) return toForwardResponse({ result: CONSTANTS.get(method) })
+    // The dispatcher adds the clients' part to these two.
+    if (method === 'rpc_modules') return { kind: 'forward', request: { method }, own: MODULES }
+    if (method === 'eth_capabilities')
+      return { kind: 'forward', request: { method }, own: { head: this.#at } }
     const context = {
       settings: this.#deps.settings(),
       head: this.#head,
       request: (method: string, params: unknown) => this.#request({ method, params, at: this.#at }),
     }
-    if (FEE_METHODS.test(method)) return feeResponse(call, context)
-    // The parent of a block in RLP may not be served yet.
-    if (method === 'debug_traceBlock') return undefined
+    if (FEE_METHODS.test(method)) return feeResponse(method, context)
     if (methodOf(method)?.forwarded !== true && !ABOUT_THE_SERVER.test(method)) return undefined
-    const isPending = checkSelectors(method, given, this.#head)
+    const isPending = checkTags({ method, params: given }, this.#head, context.settings.logQueryLimit)
     const limited = await withinSettings({ ...call, params: toClientParams(method, given) }, context)
     if (limited === undefined) return undefined
-    const { params } = limited
+    const params = limited.params as readonly unknown[]
     if (isPending || method === 'eth_fillTransaction') return { kind: 'forward', request: { method, params } }
     if (method === 'eth_getTransactionReceipt') return this.#receipt(params)
     if (searchesPool(method) || method === 'drover_transactionStatus') {
@@ -179,31 +198,41 @@ class StandInTask {
     return this.#servePinned(call, params)
   }
 
-  async #servePinned(call: Call, unpinned: unknown): Promise<Outcome> {
+  async #servePinned(call: Call, unpinned: readonly unknown[]): Promise<Outcome> {
     const { method } = call
     const head = this.#head
     const passedThrough = PASS_THROUGH.get(method)
+    const parent = method === 'debug_traceBlock' ? parentSelectors(unpinned[0] as string) : undefined
     const spec = passedThrough ?? { clients: '', blocks: blockParamsOf(method) }
+    const selecting = parent ?? unpinned
     const lookups = new Map<string, BlockParam['by']>()
-    pinParams(spec, unpinned, { head, numberOf: (hash, by) => void lookups.set(hash, by) })
+    pinParams(spec, selecting, { head, numberOf: (hash, by) => void lookups.set(hash, by) })
     const numbers = new Map<string, number | undefined>()
     for (const [hash, by] of lookups) numbers.set(hash, await this.#numberOf(hash, by))
     if ([...numbers.values()].includes(undefined)) return undefined
-    const pinning = pinParams(spec, unpinned, { head, numberOf: (hash) => numbers.get(hash) })
+    const chain = { head, numberOf: (hash: string) => numbers.get(hash) }
+    const pinning = pinParams(spec, selecting, chain)
     const isClientOnly = passedThrough !== undefined || clientTracersOf(call).length > 0
     if (pinning.kind === 'beyondHead' && !isClientOnly) return unknownBlockResponse(call, pinning, head)
-    const { params, isPinned } = pinning.kind === 'forward' ? pinning : { params: unpinned, isPinned: false }
+    const isPinned = pinning.kind === 'forward' && pinning.isPinned
+    const params = pinning.kind === 'forward' && parent === undefined ? pinning.params : unpinned
     const request = { method, params, ...(isPinned && spec.blocks.length > 0 && { at: this.#at }) }
     // The dispatcher applies the forwarding policy to these.
     if (isClientOnly) return { kind: 'forward', request }
     if (!isPinned) return undefined
     const response = await this.#request(byHash(request, head) ?? request)
-    return response?.json === 'null' && OF_WHOLE_BLOCK.test(method) ? undefined : response
+    const isAbsent = response?.json === 'null' && OF_WHOLE_BLOCK.test(method)
+    if (!isAbsent && !isMissingData(response?.errorKind)) return response
+    // The client's response is final, unless a replica will have a better one when it returns.
+    const oldest = response?.errorKind === 'prunedState' ? this.#deps.oldestState : this.#deps.oldestBlock
+    return oldestSelected(spec, selecting, chain) >= oldest ? undefined : response
   }
 
   /**
    * Returns the number of a block, or of a transaction's block: Infinity if it is in none, and undefined if the
    * client cannot tell.
+   *
+   * @throws RpcFailure if the client has pruned it, and no replica has such old blocks
    */
   async #numberOf(hash: string, by: BlockParam['by']): Promise<number | undefined> {
     const { head, safe, finalized } = this.#head
@@ -214,27 +243,31 @@ class StandInTask {
         ? { method: 'eth_getBlockByHash', params: [hash, false], at: this.#at }
         : { method: 'eth_getTransactionByHash', params: [hash], at: this.#at },
     )
+    const mayLack = this.#deps.mayLack(by === 'block' ? 'blocks' : 'tx')
+    if (response?.errorKind === 'prunedHistory' && !mayLack) throw new RpcFailure(JSON.parse(response.json))
     if (response?.kind !== 'result') return undefined
     const found = JSON.parse(response.json) as Readonly<Record<string, unknown>> | null
-    if (found === null) return this.#deps.mayLack(by === 'block' ? 'blocks' : 'tx') ? undefined : Infinity
+    if (found === null) return mayLack ? undefined : Infinity
     return Number(found[by === 'block' ? 'number' : 'blockNumber'] ?? Infinity)
   }
 
   async #receipt(params: unknown): Promise<Outcome> {
     const method = 'eth_getTransactionReceipt'
     const response = await this.#request({ method, params, at: this.#at })
-    if (response === undefined || (response.json === 'null' && this.#deps.mayLack('tx'))) return undefined
+    if (response === undefined) return undefined
+    if ((response.json === 'null' || isMissingData(response.errorKind)) && this.#deps.mayLack('tx'))
+      return undefined
     return atServedHead(method, response, { head: this.#head, chainFrom: Infinity })
   }
 
-  /** Forwards a call. Returns undefined if the clients lack the method, the data or the served head. */
+  /** Forwards a call. Returns undefined if the clients lack the method or the served head. */
   async #request(request: ForwardRequest): Promise<ForwardResponse | undefined> {
     const { forward, isShort } = this.#deps
     if (this.#bytes > BYTES_MAX) return TOO_LARGE
     if (isShort() || this.#limits.caller.signal.aborted) return undefined
     const response = await forward.request(request, this.#limits)
     if (response === undefined || response === ON_OTHER_CHAIN) return undefined
-    if (isMissingData(response.errorKind) || response.errorKind === 'unsupported') return undefined
+    if (response.errorKind === 'unsupported') return undefined
     if (response.isUpstream) this.#forwarded = 'upstream'
     this.#bytes += response.json.length
     return withinLogLimits(request, response, this.#deps.settings().logsMax)

@@ -5,6 +5,7 @@
 import type { AccessListItem, Authorization } from '#chain/transaction/transaction.ts'
 import { shortLived } from '#lib/bytes.ts'
 import type { CallInput } from '#chain/call-input.ts'
+import { failed } from '#rpc/errors.ts'
 import {
   anyBytes,
   cannotUnmarshal,
@@ -104,6 +105,17 @@ export function transactionArgs(value: object, location: StructLocation, state: 
   }
   if (data !== undefined) out[out['input'] === undefined ? 'input' : 'data'] = data
   return out
+}
+
+/**
+ * Rejects a blob fee cap in a call without blobs. geth checks this before it looks for the block, and accepts
+ * such a cap in traces and simulations.
+ *
+ * @throws RpcFailure
+ */
+export function checkBlobFeeCap({ maxFeePerBlobGas, blobVersionedHashes }: CallInput): void {
+  if (maxFeePerBlobGas !== undefined && !blobVersionedHashes?.length)
+    throw failed('server', 'maxFeePerBlobGas specified without blobVersionedHashes')
 }
 
 const ACCESS_TUPLE = fieldNames('address', 'storageKeys')

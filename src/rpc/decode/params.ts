@@ -175,6 +175,14 @@ export function slotsByAddress(
   })
 }
 
+/** Rejects a call of `eth_getStorageValues` that has no storage keys, or too many. */
+export function checkSlotCount(wanted: ReturnType<typeof slotsByAddress>): void {
+  const slots = wanted.reduce((sum, [, keys]) => sum + keys.length, 0)
+  if (slots > SLOTS_MAX) throw failed('clientLimit', `too many slots (max ${SLOTS_MAX})`)
+  if (slots === 0) throw failed('invalidParams', 'empty request')
+}
+const SLOTS_MAX = rpcLimits.storageSlotsMax.value
+
 /** Decodes a JSON string. */
 export function string(value: unknown, index: number): string {
   if (typeof value === 'string') return value

@@ -1,4 +1,6 @@
 /** Decodes the request of `eth_simulateV1` (geth's `simOpts`). */
+import { failed } from '#rpc/errors.ts'
+import { rpcLimits } from '#rpc/limits.ts'
 import type { HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
 import {
   checkBlockOverrides,
@@ -136,4 +138,19 @@ function itemsOf(value: unknown, into: DecodeTarget, state: DecodeState): readon
 /** Returns the fields of a struct or map. As in Go, null has none. */
 function fieldsOf(value: unknown, into: DecodeTarget, state: DecodeState): object {
   return (value === null ? undefined : objectOf(value, into, state)) ?? {}
+}
+
+/** Enforces the request size limits before any state is read, as geth does. */
+export function checkSimulationSize({ blocks }: SimulationRequest): void {
+  if (blocks.length === 0) throw failed('invalidParams', 'empty input')
+  if (blocks.length > rpcLimits.simulatedBlocksMax.value) throw failed('clientLimit', 'too many blocks')
+  const inBlock = rpcLimits.simulatedBlockCallsMax.value
+  const inAll = rpcLimits.simulatedCallsMax.value
+  let count = 0
+  for (const { calls } of blocks) {
+    if (calls.length > inBlock)
+      throw failed('clientLimit', `too many calls in block: ${calls.length} > ${inBlock}`)
+    count += calls.length
+    if (count > inAll) throw failed('clientLimit', `too many calls: ${count} > ${inAll}`)
+  }
 }

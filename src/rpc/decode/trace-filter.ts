@@ -1,4 +1,5 @@
 /** Decodes the parameters of Parity's trace_* methods: filters, trace types and indexes. */
+import { callObject } from './call-object.ts'
 import { failed } from '#rpc/errors.ts'
 import { cannotUnmarshal, goKind } from './geth-hex.ts'
 import { objectOf, listOf, unmarshal } from './go-struct.ts'
@@ -78,4 +79,15 @@ function nonNegativeInteger(value: unknown, index: number): number {
     'invalidParams',
     `invalid argument ${index}: expected a non-negative integer for after, count or an index`,
   )
+}
+
+/** Decodes the calls of `trace_callMany`. `raw` has each call as it was written. */
+export function callsWithTypes(value: unknown, index: number) {
+  if (!Array.isArray(value))
+    throw cannotUnmarshal(goKind(value), { index, type: 'a list of calls with their trace types' })
+  return value.map((pair: unknown) => {
+    if (!Array.isArray(pair))
+      throw cannotUnmarshal(goKind(pair), { index, type: 'a call with its trace types' })
+    return { call: callObject(pair[0], index), types: traceTypes(pair[1], index), raw: { call: pair[0] } }
+  })
 }

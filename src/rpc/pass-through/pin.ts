@@ -55,6 +55,19 @@ export function pinParams(method: PassThroughMethod, params: unknown, chain: Ser
   return { kind: 'forward', params: Array.from(pinned, (value) => value ?? null), isPinned }
 }
 
+/** Returns the lowest number among the blocks that a call selects, or that of the served head. */
+export function oldestSelected(
+  method: PassThroughMethod,
+  params: readonly unknown[],
+  chain: ServedChain,
+): number {
+  const numbers = method.blocks.flatMap((param) => {
+    const value = selectorAt(param, params[param.index])?.value
+    return taggedNumber(value, chain.head) ?? numberOf(value, param, chain) ?? []
+  })
+  return Math.min(chain.head.head.number, ...numbers)
+}
+
 /** A value that selects a block. */
 interface Selector {
   readonly param: BlockParam

@@ -55,18 +55,24 @@ const LOGGING_CODE = '0x335f5fa100'
 
 class Difference extends Error {}
 
+interface SequenceOptions {
+  readonly hasBlobs: boolean
+  /** False if the served head cannot move. */
+  readonly mines: boolean
+}
+
 /** Runs one random sequence with an unused wallet of the bed. */
 export async function compareSequence(
   bed: Bed,
   cluster: Cluster,
   prng: Prng,
-  { hasBlobs }: { readonly hasBlobs: boolean },
+  { hasBlobs, mines }: SequenceOptions,
 ): Promise<SequenceReport> {
   const wallet = bed.wallets.pop()
   if (wallet === undefined) throw new Error('the bed has no unused wallet')
   const sequence = new Sequence(bed, cluster, prng, wallet, hasBlobs && prng.chance(BLOB_SHARE))
   try {
-    for (let i = 0; i < STEPS; i++) await sequence.step()
+    for (let i = 0; i < STEPS; i++) await (mines ? sequence.step() : sequence.calls())
     return sequence.report()
   } catch (error) {
     if (error instanceof Difference) return sequence.report(error.message)
@@ -106,10 +112,15 @@ class Sequence {
   }
 
   async step(): Promise<void> {
-    const prng = this.#prng
-    const drawn = prng.unit()
+    const drawn = this.#prng.unit()
     if (drawn < 0.3 && this.#pool.has(this.#minedNonce)) return this.#delayedBlock()
     if (drawn < 0.4 && this.#pool.size === 0) return this.#sendAndWait()
+    return this.calls()
+  }
+
+  /** Compares some calls, without mining. */
+  async calls(): Promise<void> {
+    const prng = this.#prng
     const calls: Call[] = []
     for (let left = prng.between(1, CALLS_MAX); left > 0; left--)
       calls.push(

@@ -16,6 +16,7 @@ import {
   TIMED_OUT,
 } from '#rpc/errors.ts'
 import type { ForwardReason } from '#rpc/forward-reasons.ts'
+import { checkParams } from '#rpc/check-params.ts'
 import { unknownMethod } from '#rpc/unknown-method.ts'
 import { partReadBy } from '#rpc/method-parts.ts'
 import { methodOf } from '#rpc/method-table.ts'
@@ -40,6 +41,7 @@ import {
 import { BY_BLOCK_HASH, BY_TRANSACTION, forwardedRequest, plainRequest } from './forwarded-request.ts'
 import type { Handler, Methods } from './handler.ts'
 import { passThroughRequest } from './pass-through.ts'
+import { numberOf } from '#replica/rpc/tracers/replayed-block.ts'
 import { ClientTracerRequired } from '#replica/rpc/tracers/create-tracer.ts'
 import { methodNotFound } from '#rpc/dialect/client-errors.ts'
 import { PASS_THROUGH, type PassThroughMethod, WITH_CLIENT_TRACER } from '#rpc/pass-through/table.ts'
@@ -49,7 +51,7 @@ import { SpooledResult } from '#replica/rpc/view/trace-output.ts'
 import type { StateNeed } from '#replica/rpc/state-fetch/state-need.ts'
 import { rawFilter } from '#rpc/decode/filter.ts'
 import { blockSelector, hash32 } from '#rpc/decode/params.ts'
-import { retryError, retryFailure } from '#rpc/retry-reasons.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 import type { SettingsOptions } from '#rpc/settings.ts'
 import { withEndpointSettings } from '#rpc/forwarded-settings.ts'
 
@@ -188,12 +190,15 @@ function unknownRules(fault: unknown): ForwardRequired {
  * Forwards a call that reads data which this replica does not store (`--serve`). A gateway then tries a
  * replica that does.
  *
- * @throws ClientTracerRequired, and as `precheckTrace` does
+ * @throws RpcFailure, ClientTracerRequired, and as `precheckTrace` does
  */
 function forwardUnstored(call: Call, context: RpcContext): CallResponse {
+  const part = partReadBy(call.method)
+  if (part === 'all') checkParams(call.method, call.params) // it may reach no other replica
   const [tracer] = clientTracersOf(call)
   if (tracer !== undefined) throw new ClientTracerRequired(tracer)
-  const part = partReadBy(call.method)
+  if (context.snapshot.holds === 'state' && BY_TRANSACTION.test(call.method))
+    return retryLater(call, retryError('no_replica_with_data', 'a lookup by transaction needs --serve index'))
   const unknown = part === 'all' ? precheckTrace(call, context) : undefined
   if (unknown !== undefined && NULL_IF_UNKNOWN.test(call.method)) return success(call, null)
   if (unknown !== undefined) throw failed('server', unknown)
@@ -305,7 +310,10 @@ function precheckTrace({ method, params }: Call, context: RpcContext): string | 
   const range = block.by === 'range' && typeof value === 'object' ? rawFilter(value) : undefined
   for (const named of range ? [range['fromBlock'], range['toBlock']] : [value])
     try {
-      if (named != null && findNumber(context, blockSelector(named, block.index)) === undefined)
+      if (named == null) continue
+      const selector = blockSelector(named, block.index)
+      // geth's tracers have their own error for an unknown block.
+      if ((method.startsWith('debug_') ? numberOf : findNumber)(context, selector) === undefined)
         return 'header not found'
     } catch (error) {
       if (!(error instanceof NonCanonicalBlock)) throw error
@@ -326,8 +334,6 @@ export function missingIndexError({ method }: Call, { snapshot }: RpcContext): R
 }
 
 function isUnknownTransaction(hash: Uint8Array, { snapshot, head }: RpcContext): boolean {
-  if (snapshot.holds === 'state')
-    throw retryFailure('no_replica_with_data', 'a lookup by transaction needs --serve index')
   const number = snapshot.transaction(hash)?.number
   // On an attached cluster, an unknown transaction may be older than the store.
   return number === undefined ? snapshot.chainFrom === 0 : number > head.head.number

@@ -6,7 +6,7 @@ import { fillFees } from '#evm/fill-fees.ts'
 import { nonceOf } from '#evm/pre-check.ts'
 import { unsignedTransaction } from '#evm/unsigned-transaction.ts'
 import { toHex } from '#lib/bytes.ts'
-import { callObject } from '#rpc/decode/call-object.ts'
+import { callObject, checkBlobFeeCap } from '#rpc/decode/call-object.ts'
 import type { StateOverrides } from '#chain/call-input.ts'
 import { stateOverrides } from '#rpc/decode/overrides.ts'
 import {
@@ -21,7 +21,7 @@ import { accessListJson, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import type { Handler } from '#replica/rpc/call/handler.ts'
 import { type RpcContext, missingState } from '#replica/rpc/view/rpc-context.ts'
-import { callFailure, evmPace, checkBlobFeeCap, stateForCall } from './call-context.ts'
+import { callFailure, evmPace, stateForCall } from './call-context.ts'
 
 const ZERO_ADDRESS = new Uint8Array(20)
 

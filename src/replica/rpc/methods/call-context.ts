@@ -4,7 +4,7 @@
  */
 import { reportedSince } from '#chain/fork/reported-rules.ts'
 import type { Header } from '#chain/header/header.ts'
-import type { CallContext, CallInput, CallOutcome } from '#evm/call/call.ts'
+import type { CallContext, CallOutcome } from '#evm/call/call.ts'
 import { hasTransactionGasCap } from '#evm/call/estimate-gas.ts'
 import { overrideEnvironment, overrideState } from '#evm/call/overrides.ts'
 import { environmentOf } from '#evm/environment.ts'
@@ -47,17 +47,6 @@ export function stateForCall(context: RpcContext, where: BlockSelector, params: 
 /** Returns eth_call's rule: a block is post-merge if its difficulty is zero or `prevRandao` is overridden. */
 export function callMergeRule({ prevRandao }: HeaderOverrides): CallOverrides['isMerged'] {
   return ({ difficulty }) => difficulty === 0n || prevRandao !== undefined
-}
-
-/**
- * Rejects a blob fee cap in a call without blobs. geth checks this before it looks for the block, and accepts
- * such a cap in traces and simulations.
- *
- * @throws RpcFailure
- */
-export function checkBlobFeeCap({ maxFeePerBlobGas, blobVersionedHashes }: CallInput): void {
-  if (maxFeePerBlobGas !== undefined && !blobVersionedHashes?.length)
-    throw failed('server', 'maxFeePerBlobGas specified without blobVersionedHashes')
 }
 
 /** Builds the EVM context for a call at a block, applying any state and block overrides. */

@@ -3,7 +3,7 @@ import type { Header } from '#chain/header/header.ts'
 import type { CallContext, CallInput, CallRunner } from '#evm/call/call.ts'
 import { estimateGas } from '#evm/call/estimate-gas.ts'
 import { toHex } from '#lib/bytes.ts'
-import { callObject } from '#rpc/decode/call-object.ts'
+import { callObject, checkBlobFeeCap } from '#rpc/decode/call-object.ts'
 import type { BlockOverrides, StateOverrides } from '#chain/call-input.ts'
 import { blockOverrides, stateOverrides } from '#rpc/decode/overrides.ts'
 import {
@@ -18,7 +18,7 @@ import { quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
-import { callContext, callFailure, callMergeRule, checkBlobFeeCap, stateForCall } from './call-context.ts'
+import { callContext, callFailure, callMergeRule, stateForCall } from './call-context.ts'
 
 const CALL = [
   required(callObject),

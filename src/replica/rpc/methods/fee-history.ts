@@ -8,9 +8,7 @@ import { utf8 } from '#lib/bytes.ts'
 import { EncodedResult } from '#rpc/response.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
-import { cannotUnmarshal, goKind, invalidArgument } from '#rpc/decode/geth-hex.ts'
-import { listOf, unmarshal } from '#rpc/decode/go-struct.ts'
-import { numberSelector, readParams, required } from '#rpc/decode/params.ts'
+import { EMPTY_FEE_HISTORY, feeHistoryParams } from '#rpc/decode/fee-history.ts'
 import {
   type RpcContext,
   earliestNumber,
@@ -24,19 +22,12 @@ import { nextBlobFee, nextFee } from './fees.ts'
 
 /** Longest eth_feeHistory range served on an RPC thread; longer ones run on a compute thread. */
 const INLINE_BLOCKS_MAX = 32
-const PERCENTILES_MAX = 100
 
 export const feeHistoryMethods = { eth_feeHistory: feeHistory } satisfies Handlers
 
 function feeHistory(params: unknown, context: RpcContext): Json | EncodedResult {
-  const [requestedCount, selector, percentiles] = readParams(
-    params,
-    required(blockCount),
-    required(numberSelector),
-    required(floats),
-  )
-  if (requestedCount < 1) return { oldestBlock: '0x0', gasUsedRatio: null }
-  checkPercentiles(percentiles)
+  const [requestedCount, selector, percentiles] = feeHistoryParams(params)
+  if (requestedCount < 1) return EMPTY_FEE_HISTORY
   const last = findNumber(context, selector)
   if (last === undefined) {
     const requested = selector.kind === 'number' ? (selector.exact ?? selector.number) : 0
@@ -51,7 +42,7 @@ function feeHistory(params: unknown, context: RpcContext): Json | EncodedResult 
     last - earliestNumber(context.snapshot) + 1,
   )
   if (last - count + 1 < context.snapshot.chainFrom) throw prunedHistory(context)
-  if (count < 1) return { oldestBlock: '0x0', gasUsedRatio: null }
+  if (count < 1) return EMPTY_FEE_HISTORY
   if (count > INLINE_BLOCKS_MAX) context.offloadNow?.()
   const first = last - count + 1
   const segments: Segment[] = []
@@ -163,51 +154,4 @@ function rewards(
     while ((cumulativeGas[at] as number) < threshold && at < tips.length - 1) at++
     return quantityText(tips[at] ?? 0)
   })
-}
-
-/**
- * Parses Go's math.HexOrDecimal64: a 64-bit number, or a hex or decimal string.
- */
-function blockCount(value: unknown, index: number): number {
-  // Use the JSON text as written, including escapes.
-  const written = JSON.stringify(value)
-  const text = typeof value === 'string' ? written.slice(1, -1) : written
-  if (text === '') return 0
-  const number = /^(0[xX][0-9a-fA-F]+|\d+)$/.test(text) ? bigintOf(text) : undefined
-  if (number === undefined || number > UINT64_MAX)
-    throw invalidArgument(index, `invalid hex or decimal integer ${JSON.stringify(text)}`)
-  return Number(number)
-}
-const UINT64_MAX = 2n ** 64n - 1n
-
-/** Parses an integer, ignoring leading zeros. Without them, no 64-bit number exceeds 20 characters. */
-function bigintOf(text: string): bigint | undefined {
-  const short = text.replace(/^(0[xX])?0*(?=.)/, (prefix) => (/x/i.test(prefix) ? '0x' : ''))
-  return short.length > 20 ? undefined : BigInt(short)
-}
-
-function floats(value: unknown, index: number): readonly number[] {
-  return unmarshal((remembered) =>
-    (listOf(value, { index, type: '[]float64' }, remembered) ?? []).map((one) => {
-      if (typeof one === 'number') return one
-      if (one !== null) remembered.error ??= cannotUnmarshal(goKind(one), { index, type: 'float64' })
-      return 0
-    }),
-  )
-}
-
-function checkPercentiles(percentiles: readonly number[]): void {
-  if (percentiles.length > PERCENTILES_MAX)
-    throw failed('server', `invalid reward percentile: over the query limit ${PERCENTILES_MAX}`)
-  for (const [i, one] of percentiles.entries()) {
-    if (one < 0 || one > 100) throw failed('server', `invalid reward percentile: ${fixed(one)}`)
-    const before = percentiles[i - 1]
-    if (before !== undefined && one <= before)
-      throw failed('server', `invalid reward percentile: #${i - 1}:${fixed(before)} >= #${i}:${fixed(one)}`)
-  }
-}
-
-/** Formats like Go's %f, which never uses an exponent. */
-function fixed(number: number): string {
-  return Math.abs(number) < 1e21 ? number.toFixed(6) : `${BigInt(number)}.000000`
 }

@@ -7,8 +7,9 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { equalBytes, toHex } from '#lib/bytes.ts'
 import { anyBytes } from '#rpc/decode/geth-hex.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
-import { METHODS } from '#rpc/method-table.ts'
+import { METHODS, MODULES } from '#rpc/method-table.ts'
 import { openRpcDocument } from '#rpc/open-rpc.ts'
+import { signingMethods } from '#rpc/signing.ts'
 import { readParams, required } from '#rpc/decode/params.ts'
 import { createAccessList } from './access-list.ts'
 import { callMethods } from './calls.ts'
@@ -29,7 +30,6 @@ import { logMethods } from './logs.ts'
 import { pagedLogs } from './paged-logs.ts'
 import { proofMethods } from './proof.ts'
 import { rawMethods } from './raw.ts'
-import { signingMethods } from './signing.ts'
 import { stateMethods } from './state.ts'
 import { traceMethods } from './trace.ts'
 import { transactionMethods } from './transaction.ts'
@@ -102,13 +102,6 @@ function createHandlers(clientVersion: string): Record<LocalMethod, Handler> {
     ...parityMethods(),
   }
 }
-
-/** The namespaces common to all chains, with the version that geth reports for all of its own. */
-const MODULES = Object.fromEntries(
-  Object.keys(METHODS)
-    .filter((name) => name.includes('_'))
-    .map((name) => [name.split('_')[0], '1.0']),
-)
 
 /** Wraps a method that takes no parameters. */
 function withoutParams(compute: (context: RpcContext) => Json): Handler {

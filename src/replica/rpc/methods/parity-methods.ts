@@ -13,7 +13,6 @@ import { deltaOfTouched } from '#evm/trace/touched-delta.ts'
 import { isActive } from '#chain/fork/rules.ts'
 import { toHex } from '#lib/bytes.ts'
 import { type CallObject, callObject } from '#rpc/decode/call-object.ts'
-import { cannotUnmarshal, goKind } from '#rpc/decode/geth-hex.ts'
 import { blockOverrides, stateOverrides } from '#rpc/decode/overrides.ts'
 import {
   type BlockSelector,
@@ -25,6 +24,7 @@ import {
   required,
 } from '#rpc/decode/params.ts'
 import {
+  callsWithTypes,
   type TraceFilter,
   traceFilter,
   traceIndexes,
@@ -190,16 +190,6 @@ function gasOf(call: CallObject, { view, header, environment, gasMax }: CallCont
   const balance = balanceOf(call.from ?? new Uint8Array(20), view)
   const spare = typeof balance === 'bigint' ? balance - (call.value ?? 0n) : 0n
   return least(spare > 0n ? spare / price : 0n, least(environment?.gasLimit ?? header.gasLimit, gasMax))
-}
-
-function callsWithTypes(value: unknown, index: number): readonly TracedCall[] {
-  if (!Array.isArray(value))
-    throw cannotUnmarshal(goKind(value), { index, type: 'a list of calls with their trace types' })
-  return value.map((pair: unknown) => {
-    if (!Array.isArray(pair))
-      throw cannotUnmarshal(goKind(pair), { index, type: 'a call with its trace types' })
-    return { call: callObject(pair[0], index), types: traceTypes(pair[1], index), raw: { call: pair[0] } }
-  })
 }
 
 function requireBlock(source: TraceSource, where: BlockSelector): number {

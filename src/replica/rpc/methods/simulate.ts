@@ -15,7 +15,7 @@ import {
   readParams,
   required,
 } from '#rpc/decode/params.ts'
-import { type SimulationRequest, simulationRequest } from '#rpc/decode/simulation.ts'
+import { checkSimulationSize, simulationRequest } from '#rpc/decode/simulation.ts'
 import { type CODE, failed } from '#rpc/errors.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import type { Handler } from '#replica/rpc/call/handler.ts'
@@ -57,7 +57,7 @@ function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCa
     required(simulationRequest),
     optional<BlockSelector>(blockSelector, LATEST),
   )
-  checkSize(request)
+  checkSimulationSize(request)
   forwardByRules(context, 'eth_simulateV1')
   const { view, header } = stateAt(context, where)
   const pace = evmPace(context)
@@ -81,19 +81,4 @@ function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCa
     if (i > 0) pace()
     return simulatedBlockJson(block, request.fullTransactions ? 'full' : 'hashes')
   })
-}
-
-/** Enforces the request size limits before any state is read, as geth does. */
-function checkSize({ blocks }: SimulationRequest): void {
-  if (blocks.length === 0) throw failed('invalidParams', 'empty input')
-  if (blocks.length > rpcLimits.simulatedBlocksMax.value) throw failed('clientLimit', 'too many blocks')
-  const inBlock = rpcLimits.simulatedBlockCallsMax.value
-  const inAll = rpcLimits.simulatedCallsMax.value
-  let count = 0
-  for (const { calls } of blocks) {
-    if (calls.length > inBlock)
-      throw failed('clientLimit', `too many calls in block: ${calls.length} > ${inBlock}`)
-    count += calls.length
-    if (count > inAll) throw failed('clientLimit', `too many calls: ${count} > ${inAll}`)
-  }
 }

@@ -7,6 +7,7 @@ import {
   address,
   type BlockSelector,
   blockSelector,
+  checkSlotCount,
   LATEST,
   optional,
   readParams,
@@ -17,12 +18,9 @@ import {
 } from '#rpc/decode/params.ts'
 import { type Json, quantityOfBytes } from '#rpc/encode/encode.ts'
 import { jsonBytes } from '#rpc/encode/json-bytes.ts'
-import { failed } from '#rpc/errors.ts'
-import { rpcLimits } from '#rpc/limits.ts'
 import { type RpcContext, notSynced, viewAt } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 
-const SLOTS_MAX = rpcLimits.storageSlotsMax.value
 const ADDRESS = required(address)
 const AT = optional<BlockSelector>(blockSelector, LATEST)
 
@@ -50,9 +48,7 @@ export function stateMethods() {
     },
     eth_getStorageValues: (params, context) => {
       const [wanted, where] = readParams(params, required(slotsByAddress), AT)
-      const slots = wanted.reduce((sum, [, keys]) => sum + keys.length, 0)
-      if (slots > SLOTS_MAX) throw failed('clientLimit', `too many slots (max ${SLOTS_MAX})`)
-      if (slots === 0) throw failed('invalidParams', 'empty request')
+      checkSlotCount(wanted)
       const view = viewAt(context, where)
       const out: Record<string, Json> = {}
       const value = new Uint8Array(32)

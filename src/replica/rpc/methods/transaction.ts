@@ -49,7 +49,8 @@ export const transactionMethods = {
     return null
   },
   drover_transactionStatus: (params, { snapshot, head }) => {
-    const { number = Infinity } = snapshot.transaction(...readParams(params, TRANSACTION)) ?? {}
+    const [hash] = readParams(params, TRANSACTION)
+    const { number = Infinity } = snapshot.transaction(hash) ?? {}
     if (number > head.head.number)
       throw new ForwardRequired({ reason: 'unknown_transaction', error: NO_CLIENT })
     const block = { blockNumber: quantityText(number), blockHash: headerAt({ snapshot }, number).hash }

@@ -2,14 +2,12 @@
  * Loads the block and the state that a trace starts from, with geth's errors if they are missing
  * (eth/tracers/api.go).
  */
-import { blockFromRlp, type SenderlessBlock } from '#chain/block/block-rlp.ts'
-import { decodeRlp } from '#chain/codec/rlp.ts'
 import { headerDifference } from '#chain/header/header-rules.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
 import type { CallOutcome } from '#evm/call/call.ts'
 import { type Replay, type ReplayedBlock, stateBeforeTransaction } from '#evm/trace/block-session.ts'
-import { Fault } from '#lib/fault.ts'
 import type { BlockSelector } from '#rpc/decode/params.ts'
+import { tracedBlock } from '#rpc/decode/traced-block.ts'
 import { failed } from '#rpc/errors.ts'
 import { stateOfBlock, stateOfCalls, type RawCall } from '#replica/rpc/trace-state/traced-state.ts'
 import {
@@ -79,8 +77,7 @@ const DECODED_FACTOR = 8
  * the fees and the gas limit.
  */
 export function replayOfRlp(context: RpcContext, rlp: Uint8Array): Omit<Replay, 'pace'> {
-  const { header, transactions } = decodedBlock(rlp)
-  if (header.number === 0) throw failed('server', 'genesis is not traceable')
+  const { header, transactions } = tracedBlock(rlp)
   const number = numberOf(context, { kind: 'hash', hash: header.parentHash, requireCanonical: false })
   const { view, header: parent } = stateAfter(context, number, [])
   const rules = context.config.rulesAt(header.number, header.timestamp)
@@ -97,17 +94,6 @@ export function replayOfRlp(context: RpcContext, rlp: Uint8Array): Omit<Replay, 
     return sender
   })
   return { block: { header, transactions, senders }, view, rules }
-}
-
-function decodedBlock(rlp: Uint8Array): SenderlessBlock {
-  try {
-    const item = decodeRlp(rlp)
-    if (!(item instanceof Uint8Array)) return blockFromRlp(item)
-  } catch (error) {
-    if (!(error instanceof Fault)) throw error
-    throw failed('server', `could not decode block: ${error.message}`)
-  }
-  throw failed('server', 'could not decode block: rlp: expected input list for types.extblock')
 }
 
 /** Returns the state before the transaction at `txIndex` in a block, for a call traced at that point. */

@@ -2,11 +2,12 @@
  * Methods that sign with a node's key. No process in a cluster holds keys, so these behave like a geth
  * without accounts. They are never forwarded to an execution client, which may have accounts.
  */
-import { callObject } from '#rpc/decode/call-object.ts'
-import { anyBytes, quantity } from '#rpc/decode/geth-hex.ts'
-import { address, optional, type Param, readParams, required } from '#rpc/decode/params.ts'
-import { failed } from '#rpc/errors.ts'
-import type { Handler, Handlers } from '#replica/rpc/call/handler.ts'
+import { callObject } from './decode/call-object.ts'
+import { anyBytes, quantity } from './decode/geth-hex.ts'
+import { address, optional, type Param, readParams, required } from './decode/params.ts'
+import { failed } from './errors.ts'
+
+type Handler = (params: unknown) => never
 
 const CALL = required(callObject)
 const bytes = required((value, index) => anyBytes(value, { index, type: 'hexutil.Bytes' }))
@@ -29,7 +30,7 @@ export const signingMethods = {
     if (nonce === undefined) throw failed('server', 'missing transaction nonce in transaction spec')
     throw unknownAccount()
   },
-} satisfies Handlers
+} satisfies Record<string, Handler>
 
 function rejecting(...shape: readonly Param<unknown>[]): Handler {
   return (params) => {

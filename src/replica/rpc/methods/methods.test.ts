@@ -1,0 +1,63 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/wasm.ts'
+import { checkParams } from '#rpc/check-params.ts'
+import { RpcFailure } from '#rpc/errors.ts'
+import { type Method, methodOf } from '#rpc/method-table.ts'
+import { signatureOf } from '#rpc/signature.ts'
+import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
+import { createMethods } from './methods.ts'
+
+const VALID: Readonly<Record<string, unknown>> = {
+  address: `0x${'11'.repeat(20)}`,
+  block: 'latest',
+  boolean: true,
+  bytes: '0x',
+  hash: `0x${'22'.repeat(32)}`,
+  number: 'latest',
+  quantity: '0x1',
+  slot: '0x1',
+}
+const MISTAKES = [null, 1.5, '0xg', [-1], { maxFeePerBlobGas: '0x1' }, { input: '0x', data: 1, txIndex: 1 }]
+
+const READ = new Error('the handler has read the chain')
+/** Ends a handler as soon as it uses anything of its context. */
+const unreadable = new Proxy(() => {}, { get: stop, apply: stop })
+const context = new Proxy({}, { get: () => unreadable }) as RpcContext
+
+function stop(): never {
+  throw READ
+}
+
+function rejectionOf(run: () => unknown): unknown {
+  try {
+    run()
+  } catch (error) {
+    if (error instanceof RpcFailure) return error.error
+  }
+  return undefined
+}
+
+test('checkParams rejects exactly what each handler rejects before it reads the chain', () => {
+  for (const [name, { handler }] of createMethods('test')) {
+    const method = methodOf(name) as Method
+    // Only a replica can read the cursor of drover_getLogs.
+    if (method.where !== 'replica' || name === 'drover_getLogs') continue
+    const valid: unknown[] = signatureOf(method).params.map(({ type, isList }) =>
+      isList ? [] : (VALID[type] ?? {}),
+    )
+    const cases = [{}, valid, [...valid, 1]].concat(
+      valid.flatMap((_, index) => [
+        valid.slice(0, index),
+        ...MISTAKES.map((mistake) => valid.with(index, mistake)),
+        [...valid.slice(0, index), ...valid.slice(index).fill(1.5), 1],
+      ]),
+    )
+    for (const params of cases)
+      assert.deepEqual(
+        rejectionOf(() => checkParams(name, params)),
+        rejectionOf(() => handler(params, context)),
+        `${name} ${JSON.stringify(params)}`,
+      )
+  }
+})

@@ -1,0 +1,106 @@
+/**
+ * Validates a call's parameters without running it, for a process that passes the call on: a gateway without
+ * replicas, or a replica that lacks the data.
+ *
+ * Pinning fills in and replaces parameters, and may answer for a later block without asking the node. geth reports
+ * the first invalid parameter before it looks at any block, so this check comes first. Most methods are decoded by
+ * their signatures, and a test compares all of them with the replica's handlers.
+ */
+import { callObject, checkBlobFeeCap } from './decode/call-object.ts'
+import { feeHistoryParams } from './decode/fee-history.ts'
+import { logFilter } from './decode/filter.ts'
+import { anyBytes } from './decode/geth-hex.ts'
+import { blockOverrides, stateOverrides } from './decode/overrides.ts'
+import {
+  address,
+  blockSelector,
+  boolean,
+  checkSlotCount,
+  hash32,
+  hexUint,
+  numberSelector,
+  optional,
+  type Param,
+  proofKeys,
+  readParams,
+  required,
+  slotsByAddress,
+  string,
+  strings,
+} from './decode/params.ts'
+import { checkSimulationSize, simulationRequest } from './decode/simulation.ts'
+import { traceCallConfig, traceConfig } from './decode/trace-config.ts'
+import { callsWithTypes, traceFilter, traceIndexes, traceTypes } from './decode/trace-filter.ts'
+import { tracedBlock } from './decode/traced-block.ts'
+import { type Method, METHODS } from './method-table.ts'
+import { signatureOf } from './signature.ts'
+import { signingMethods } from './signing.ts'
+
+type Check = (params: unknown) => unknown
+type Read = Param<unknown>['read']
+
+const bytes = (value: unknown, index: number) => anyBytes(value, { index, type: 'hexutil.Bytes' })
+const CALL = required(callObject)
+const AT = optional<unknown>(blockSelector, undefined)
+const STATE = optional<unknown>(stateOverrides, undefined)
+const BLOCK = optional<unknown>(blockOverrides, undefined)
+
+/** Decoders by the type of a parameter, or by its name if the type says too little. */
+const READERS: Readonly<Record<string, Read>> = {
+  address,
+  block: blockSelector,
+  blockOverrides,
+  boolean,
+  bytes,
+  call: callObject,
+  calls: callsWithTypes,
+  filter: logFilter,
+  hash: hash32,
+  index: traceIndexes,
+  number: numberSelector,
+  options: traceConfig,
+  overrides: stateOverrides,
+  quantity: hexUint,
+  slot: string,
+  text: string,
+  traceFilter,
+  types: traceTypes,
+}
+
+/** The methods for which geth checks more than the signature says. */
+const OWN_CHECKS: Readonly<Record<string, Check>> = {
+  ...signingMethods,
+  eth_call: (params) => checkBlobFeeCap(readParams(params, CALL, AT, STATE, BLOCK)[0]),
+  eth_estimateGas: (params) => checkBlobFeeCap(readParams(params, CALL, AT, STATE, BLOCK)[0]),
+  eth_createAccessList: (params) => checkBlobFeeCap(readParams(params, CALL, AT, STATE)[0]),
+  eth_feeHistory: feeHistoryParams,
+  eth_getProof: (params) => proofKeys(readParams(params, required(address), required(strings), AT)[1]),
+  eth_getStorageValues: (params) => checkSlotCount(readParams(params, required(slotsByAddress), AT)[0]),
+  eth_simulateV1: (params) => checkSimulationSize(readParams(params, required(simulationRequest), AT)[0]),
+  debug_traceBlock: (params) =>
+    tracedBlock(readParams(params, required(bytes), optional(traceConfig, {}))[0]),
+  debug_traceCall: (params) => readParams(params, CALL, AT, optional(traceCallConfig, {})),
+}
+
+const CHECKS: ReadonlyMap<string, Check> = new Map(
+  Object.entries<Method>(METHODS)
+    .filter(([, { where }]) => where === 'replica')
+    .map(([name, method]) => [name, OWN_CHECKS[name] ?? bySignature(method)]),
+)
+
+/**
+ * Does nothing for a method that replicas lack. A method that signs always fails.
+ *
+ * @throws RpcFailure if geth would reject the call at any block
+ */
+export function checkParams(method: string, params: unknown): void {
+  CHECKS.get(method)?.(params)
+}
+
+function bySignature(method: Method): Check {
+  const shape = signatureOf(method).params.map(({ name, type, isList, mayBeNull }) => {
+    const read = READERS[isList || type === 'object' ? name : type] as Read
+    return mayBeNull ? optional(read, undefined) : required(read)
+  })
+  return (params) => readParams(params, ...shape)
+}
