@@ -428,9 +428,8 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a transaction that no node accepted is reported as accepted',
     file: 'src/gateway/transactions/submit.ts',
-    find: 'const response = ofLeading() ?? best(responses)',
-    replace:
-      "const response = ofLeading() ?? best(responses) ?? { kind: 'result', json: JSON.stringify(transactionHash(params)) }",
+    find: "return 'unsent'",
+    replace: "return { kind: 'result', json: JSON.stringify(transactionHash(params)) }",
     caughtBy: ['P5'],
     scenario: 'crashes',
   },
