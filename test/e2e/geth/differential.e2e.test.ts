@@ -76,18 +76,17 @@ for (const [node, setup] of [
   ['default', 'block-history'],
   ['provider', 'on-demand'],
 ] as const)
-  test(
-    `requests and sequences through an attached gateway match a geth on ${node} flags`,
-    { ...needs('geth'), timeout: scaled(sized(400_000, 1_200_000)) },
-    async () => {
-      const setups = sized([setup], Object.keys(SETUPS) as SetupName[])
-      const requests = MATRIX_REQUESTS * setups.length
-      const lines: string[] = []
-      const report = await runMatrix(
-        { requests, sequences: 2, seed: 'test', fork: 'osaka', nodes: [node], setups },
-        (line) => lines.push(line),
-      )
-      assert.equal(report.different, 0, lines.join('\n'))
-      assert.ok(report.requested > requests, 'the sequences sent no request')
-    },
-  )
+  test(`requests and sequences through an attached gateway match a geth on ${node} flags`, {
+    ...needs('geth'),
+    timeout: scaled(sized(400_000, 1_200_000)),
+  }, async () => {
+    const setups = sized([setup], Object.keys(SETUPS) as SetupName[])
+    const requests = MATRIX_REQUESTS * setups.length
+    const lines: string[] = []
+    const report = await runMatrix(
+      { requests, sequences: 2, seed: 'test', fork: 'osaka', nodes: [node], setups },
+      (line) => lines.push(line),
+    )
+    assert.equal(report.different, 0, lines.join('\n'))
+    assert.ok(report.requested > requests, 'the sequences sent no request')
+  })

@@ -219,16 +219,16 @@ test('a full queue still accepts the next page of a started response', async () 
 
 test('a trace runs past the EVM timeout until another caller or method needs its worker', async () => {
   const others = [
-    ['b', 'debug_traceBlockByNumber'],
-    ['a', 'eth_call'],
+    [2, 'debug_traceBlockByNumber'],
+    [1, 'eth_call'],
   ] as const
   for (const [otherClient, otherMethod] of others) {
     const { clock, rpcThread, worker } = world()
     const [{ offload }, one] = [rpcThread(), worker()]
-    const send = (id: number, client: string, method: string): void =>
+    const send = (id: number, client: number, method: string): void =>
       void offload(call(id, method), HEAD, { signal: neverAborted.signal, client, timeoutMs: 30_000 })
-    send(1, 'a', 'debug_traceBlockByNumber')
-    send(2, 'a', 'debug_traceBlockByNumber')
+    send(1, 1, 'debug_traceBlockByNumber')
+    send(2, 1, 'debug_traceBlockByNumber')
     const { job, timeoutMs } = one.orders[0] as ComputeJob
     await clock.advance(3 * CALL_TIME_MS)
     assert.deepEqual([timeoutMs, one.cancelled.is(job), one.killed], [30_000, false, 0])
@@ -242,7 +242,7 @@ test('a trace runs past the EVM timeout until another caller or method needs its
 test('a trace keeps its worker for the EVM timeout while another caller waits', async () => {
   const { clock, rpcThread, worker } = world()
   const [{ offload }, one] = [rpcThread(), worker()]
-  for (const client of ['a', 'b'])
+  for (const client of [1, 2])
     void offload(call(1, 'trace_block'), HEAD, { signal: neverAborted.signal, client, timeoutMs: 30_000 })
   const { job } = one.orders[0] as ComputeJob
   await clock.advance(CALL_TIME_MS - 1)
