@@ -130,5 +130,9 @@ async function respond(text: string, handle: Handler, connection: Connection | u
     return { jsonrpc: '2.0', id, ...(error === undefined ? { result } : { error }) }
   }
   const body = JSON.parse(text) as Request | Request[]
-  return JSON.stringify(await (Array.isArray(body) ? Promise.all(body.map(respondTo)) : respondTo(body)))
+  if (!Array.isArray(body)) return JSON.stringify(await respondTo(body))
+  // Like geth, it runs the calls of a batch one after the other.
+  const responses: object[] = []
+  for (const request of body) responses.push(await respondTo(request))
+  return JSON.stringify(responses)
 }

@@ -11,6 +11,8 @@ import type { ExecutionClient } from '#master/client/client.ts'
 const DEFAULT_COUNT = 1_000
 /** A client that accepts more than this many counts as unlimited. The request then has less than 1 MB. */
 const COUNT_MAX = 20_000
+/** A proxy may send each call of a batch to the node, so no larger batch is tried. */
+const BATCH_MAX = 5_000
 /** An address to which no key is known. */
 const NOBODY = '0x00000000000000000000000000000000d20fe2d2'
 const NO_BLOCK = `0x${'00'.repeat(32)}`
@@ -36,10 +38,11 @@ export async function probeSettings(
   }
   // Without an error that names the block, the client may be refusing the method itself.
   const isSearching = /^unknown block|block not found|header.* not found/i.test(unknownBlock)
-  onFound('logQueryLimit', isSearching ? await findLimit(acceptsAddresses) : undefined)
+  onFound('logQueryLimit', isSearching ? await findLimit(acceptsAddresses, COUNT_MAX) : undefined)
   // Other clients reject a batch without naming a call, which a socket cannot match to its request.
   const isLikeGeth = unknownBlock === 'unknown block'
-  onFound('batchRequestLimit', isLikeGeth ? await findLimit((n) => acceptsBatch(client, n)) : undefined)
+  const batchLimit = isLikeGeth ? await findLimit((n) => acceptsBatch(client, n), BATCH_MAX) : undefined
+  onFound('batchRequestLimit', batchLimit === 0 ? undefined : batchLimit)
 }
 
 /**
@@ -94,13 +97,14 @@ async function acceptsBatch(client: ExecutionClient, count: number): Promise<boo
  * Finds the highest count that the client accepts, trying geth's default first.
  *
  * @param accepts resolves to undefined if the response says nothing about the limit
- * @returns 0 if there is no limit, and undefined if a response was inconclusive
+ * @returns 0 if it accepts more than `max`, and undefined if a response was inconclusive
  */
 async function findLimit(
   accepts: (count: number) => Promise<boolean | undefined>,
+  max: number,
 ): Promise<number | undefined> {
-  const guesses = [DEFAULT_COUNT + 1, DEFAULT_COUNT, COUNT_MAX + 1]
-  let [accepted, rejected] = [1, COUNT_MAX + 2]
+  const guesses = [DEFAULT_COUNT + 1, DEFAULT_COUNT, max + 1]
+  let [accepted, rejected] = [1, max + 2]
   while (rejected - accepted > 1) {
     const count = guesses.find((n) => n > accepted && n < rejected) ?? Math.floor((accepted + rejected) / 2)
     const isAccepted = await accepts(count)
@@ -108,7 +112,7 @@ async function findLimit(
     if (isAccepted) accepted = count
     else rejected = count
   }
-  return accepted > COUNT_MAX ? 0 : accepted
+  return accepted > max ? 0 : accepted
 }
 
 function quantityOf(outcome: RpcOutcome): bigint | undefined {
