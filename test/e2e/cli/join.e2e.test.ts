@@ -96,7 +96,7 @@ test(
       'new +replica +left',
       'feed +feed host',
       'm1 +master',
-      '\\S+-[0-9a-f]{6} +gateway',
+      'gateway +gateway',
       'dashboard +dashboard',
     ])
       assert.match(output, new RegExp(line))

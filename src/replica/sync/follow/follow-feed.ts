@@ -121,9 +121,11 @@ export async function followFeed(
           signal,
         )
         forks.updateConditions()
-        conditions.set('replica/no-masters', deps.hasNoStateSource === true && store.hasPartialState())
         await settings.recall(feed, start.position, signal)
         applier = new Applier(options, { ...deps, moved, forks, settings }, start)
+        // A dev node can change its state without a block, so its replicas are meant to fetch none.
+        const needsState = store.hasPartialState() && !applier.followsDevNode()
+        conditions.set('replica/no-masters', deps.hasNoStateSource === true && needsState)
         sharedStatus.setSequence(start.sequence)
         deps.onApplier?.(applier)
       } else await matchFeed(store, genesis, current)
