@@ -87,6 +87,9 @@ const MISSING_DATA: readonly Row[] = [
   [/^eth_\w+ requires commitment history|^proofs are available only/, 'prunedState', NO_STATE], // Erigon
   [/^(block \w+ )?pruned history|^block #\d+ is not available, history has/i, 'prunedHistory', NO_HISTORY],
   [/^transaction indexing is in progress/, 'prunedHistory'],
+  // geth keeps the header of a side block in its cache after it has deleted the rest.
+  [/^failed to get logs for block #\d+ /, 'rejected'],
+  [/^hash is not currently canonical$/, 'rejected'],
 ]
 
 /** Rejections by the transaction pool, and the checks before a call, which most clients word alike. */
