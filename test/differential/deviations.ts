@@ -3,6 +3,7 @@
  * is a defect.
  */
 import { KNOWN_DIFFERENCES, type RpcReply } from '#rpc/dialect/known-differences.ts'
+import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import type { Request } from './requests.ts'
 import { Fields, jsonText, Raw } from './json-text.ts'
 
@@ -90,6 +91,7 @@ export const DEVIATIONS = {
   'number-form': ({ request: { method, params }, geth, ours }) =>
     (method === 'eth_feeHistory' && Array.isArray(params) && params[0] instanceof Raw) ||
     (method === 'eth_sendRawTransactionSync' && Array.isArray(params) && params[1] instanceof Raw) ||
+    (PASS_THROUGH.has(method) && /cannot unmarshal number \d+e\d+ into/.test(geth.error?.message ?? '')) ||
     // Drover accepts the limit, and may then find that the transaction or the block is unknown.
     ((ours.error === undefined || / not found$/.test(ours.error.message ?? '')) &&
       /cannot unmarshal number \d+e\d+ into .*TraceConfig/.test(geth.error?.message ?? '')) ||

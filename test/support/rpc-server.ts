@@ -13,6 +13,9 @@ import type { JsonRpcResponse } from './json-rpc.ts'
 /** `http+ws` accepts WebSocket upgrades on the HTTP port, and is addressed by its http:// URL. */
 export type Transport = 'ipc' | 'ws' | 'http' | 'http+ws'
 
+/** Like a provider, it rejects large batches. A proxy would take seconds for the master's probe of that limit. */
+const BATCH_MAX = 1_000
+
 export interface Call {
   readonly method: string
   readonly params: readonly unknown[]
@@ -131,6 +134,10 @@ async function respond(text: string, handle: Handler, connection: Connection | u
   }
   const body = JSON.parse(text) as Request | Request[]
   if (!Array.isArray(body)) return JSON.stringify(await respondTo(body))
+  if (body.length > BATCH_MAX) {
+    const error = { code: -32_600, message: `a batch may have at most ${BATCH_MAX} calls` }
+    return JSON.stringify([{ jsonrpc: '2.0', id: body[0]?.id, error }])
+  }
   // Like geth, it runs the calls of a batch one after the other.
   const responses: object[] = []
   for (const request of body) responses.push(await respondTo(request))

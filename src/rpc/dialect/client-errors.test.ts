@@ -106,6 +106,8 @@ const CASES: Readonly<Record<Exclude<ErrorKind, 'reverted'>, readonly (readonly 
     ['only replay-protected (EIP-155) transactions allowed over RPC', 'ChainId is required'],
   ],
   rejected: [
+    ['failed to get logs for block #156 (0x7e5a6e..891561)'],
+    ['hash is not currently canonical'],
     ['filter not found', '-32602 filter not found', 'Logs filter not found'],
     ['transaction not found', '-32001 transaction not found'],
     [

@@ -35,7 +35,6 @@ test(
     )
     let hasOtherRules = false
     const client = await startRpcServer('http', async ({ method, params }) => {
-      if (method === 'eth_chainId') return { result: '0x539' } // the master probes the batch limit with it
       if (method === 'admin_nodeInfo') return { result: { protocols: { eth: { config: untilPrague } } } }
       const reply = await rpcCall(geth.http, method, params)
       if (method === 'eth_config' && hasOtherRules)
