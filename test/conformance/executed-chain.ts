@@ -114,6 +114,9 @@ export function senderTo(
     const request = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
     const got = await handler.handle(request, { signal: new AbortController().signal })
     const item = 'items' in got ? got.items[0] : undefined
+    // No execution client has a block that the chain lacks.
+    if (item?.kind === 'forward' && item.request.includes('"unknown_block"'))
+      return JSON.parse(item.otherwise) as JsonRpcResponse
     const text =
       item?.kind === 'encoded' ? fromUtf8(joinParts(item.parts)) : item?.kind === 'responded' && item.json
     return JSON.parse(text || assert.fail(JSON.stringify(got))) as JsonRpcResponse
