@@ -66,9 +66,14 @@ test('pinParams pins every block parameter of every method', () => {
       assert.deepEqual(pinOne(hashOf(99)), forwarded(hashOf(99), false), name)
       assert.equal(pinOne(hashOf(17)).kind, 'beyondHead', name)
       if (param.by === 'transaction') continue
-      for (const [tag, number] of Object.entries({ latest: '0x10', safe: '0xc', finalized: '0x8' }))
-        assert.deepEqual(pinOne(tag), forwarded(number), name)
-      for (const served of ['0x10', 16, 'earliest']) assert.deepEqual(pinOne(served), forwarded(served), name)
+      for (const [tag, number] of Object.entries({
+        latest: '0x10',
+        safe: '0xc',
+        finalized: '0x8',
+        earliest: 'earliest',
+      }))
+        assert.deepEqual(pinOne(tag), forwarded(param.ignoresTags ? '0x10' : number), name)
+      for (const served of ['0x10', 16]) assert.deepEqual(pinOne(served), forwarded(served), name)
       for (const later of ['0x11', 17]) assert.equal(pinOne(later).kind, 'beyondHead', name)
       for (const other of ['pending', 'Latest', '17', -1])
         assert.deepEqual(pinOne(other), forwarded(other, false), name)
@@ -110,3 +115,11 @@ test('an old hash in a call that also reads later blocks does not exempt it from
 function paramsWith({ index, field }: BlockParam, value: unknown): unknown[] {
   return [...Array(index).fill(null), field === undefined ? value : { [field]: value }]
 }
+
+test('pinParams follows geth in reading every tag of debug_getAccessibleState as the head', () => {
+  assert.deepEqual(pin('debug_getAccessibleState', ['safe', 'earliest']), {
+    kind: 'forward',
+    params: ['0x10', '0x10'],
+    isPinned: true,
+  })
+})

@@ -29,6 +29,7 @@ export type Pinning =
     }
 
 const HASH = /^0x[\da-f]{64}$/i
+const OLDER_TAGS: readonly unknown[] = ['safe', 'finalized', 'earliest']
 const FILTER_END = /^(from|to)Block$/
 const QUANTITY = /^0x[\da-f]{1,16}$/i
 
@@ -40,7 +41,8 @@ export function pinParams(method: PassThroughMethod, params: unknown, chain: Ser
   const selectors = method.blocks.flatMap((param) => selectorAt(param, pinned[param.index]) ?? [])
   let isPinned = method.readsHead !== true && (selectors.length > 0 || method.blocks.length === 0)
   for (const { param, value, replace } of selectors) {
-    const tagged = taggedNumber(value, chain.head)
+    const isIgnored = param.ignoresTags === true && OLDER_TAGS.includes(value)
+    const tagged = taggedNumber(isIgnored ? 'latest' : value, chain.head)
     const number = tagged ?? numberOf(value, param, chain)
     if (number === undefined) isPinned = false
     else if (number > chain.head.head.number)

@@ -29,6 +29,8 @@ export interface BlockParam {
   readonly by: 'block' | 'transaction'
   /** Whether clients read a missing value as `latest`. */
   readonly defaultsToLatest: boolean
+  /** Set if clients read `safe`, `finalized` and `earliest` as `latest`. */
+  readonly ignoresTags?: true
 }
 
 const block = (index: number, field?: string): BlockParam => ({
@@ -97,7 +99,11 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   debug_executionWitness: witness('geth, reth, Erigon, Nethermind, bor', block(0)),
   debug_executionWitnessByBlockHash: witness('reth', block(0)),
   debug_executionWitnessByHash: witness('bor', block(0)),
-  debug_getAccessibleState: range('geth, bor', block(0), block(1)),
+  debug_getAccessibleState: range(
+    'geth, bor',
+    { ...block(0), ignoresTags: true },
+    { ...block(1), ignoresTags: true },
+  ),
   // geth and Nethermind take the name of a file to write.
   debug_getBadBlocks: { ...read('geth, reth, Erigon, Nethermind, Besu, bor'), paramsMax: 0 },
   debug_getChainLevel: { ...database('Nethermind'), blocks: [block(0)] },
