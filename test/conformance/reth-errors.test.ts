@@ -6,6 +6,7 @@ import { test } from 'node:test'
 import { gunzipSync } from 'node:zlib'
 import { classifyError, toGethError } from '#rpc/dialect/client-errors.ts'
 import type { RpcError } from '#rpc/errors.ts'
+import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { needs, testData } from '#test/support/prerequisites.ts'
 
 const NO_FUNDS = 'insufficient funds for gas * price + value'
@@ -47,6 +48,10 @@ test("every recorded error of reth is classified, and translated into geth's", n
     const geth = toGethError(request.method, error, request.params)
     assert.deepEqual(toGethError(request.method, geth, request.params), geth, 'translating twice')
     assert.equal(geth.data, error.data)
+    if (PASS_THROUGH.has(request.method) && classifyError(error) === 'unknownBlock') {
+      assert.deepEqual(geth, error, 'a method that only the node serves keeps its errors')
+      continue
+    }
     found.add(`${classifyError(error)} ${geth.code} ${geth.message.replace(request.method, '…')}`)
   }
   assert.deepEqual([...found].sort(), EXPECTED.toSorted())

@@ -67,7 +67,7 @@ test(
     assert.deepEqual({ blocks: shown.length, reorgs }, { blocks: 34, reorgs: 2 })
     assert.ok(logs > 0)
     // The probe at block 0, which has no witness under either name. The other name's refusal is recorded.
-    assert.deepEqual([...replay.gaps], [`debug_executionWitnessByBlockHash ["${replay.chain()[0]}"]`])
+    assert.deepEqual(gapsOf(replay), [`debug_executionWitnessByBlockHash ["${replay.chain()[0]}"]`])
     t.diagnostic(`${shown.length} blocks with ${logs} logs`)
   },
 )
@@ -84,9 +84,15 @@ test(
       for (let i = 0; i < steps; i++) replay.advance()
       await assertRefused(server.url, await runDoctor(server.url), ['--rpc.eth-proof-window', '--http.api'])
     }
-    assert.deepEqual([...replay.gaps], [])
+    assert.deepEqual(gapsOf(replay), [])
   },
 )
+
+/** Lists the calls that the recording lacks, except the master's probes of the node's settings, which may fail. */
+function gapsOf({ gaps }: RethReplay): string[] {
+  const probe = /^eth_maxPriorityFeePerGas |^eth_(call|getLogs) .*"0x0{32}d20fe2d2"/
+  return [...gaps].filter((call) => !probe.test(call))
+}
 
 /** Compares a block, its receipts and its logs with the recorded ones. Returns the number of logs. */
 async function compareBlock(
