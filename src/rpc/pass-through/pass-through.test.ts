@@ -65,7 +65,8 @@ test('pinParams pins every block parameter of every method', () => {
       assert.deepEqual(pinOne(hashOf(9)), forwarded(hashOf(9)), name)
       assert.deepEqual(pinOne(hashOf(99)), forwarded(hashOf(99), false), name)
       assert.equal(pinOne(hashOf(17)).kind, 'beyondHead', name)
-      if (param.by === 'transaction') continue
+      if (param.isHashOnly) assert.deepEqual(pinOne('latest'), forwarded('latest', false), name)
+      if (param.by === 'transaction' || param.isHashOnly) continue
       for (const [tag, number] of Object.entries({
         latest: '0x10',
         safe: '0xc',

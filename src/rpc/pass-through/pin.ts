@@ -42,7 +42,7 @@ export function pinParams(method: PassThroughMethod, params: unknown, chain: Ser
   let isPinned = method.readsHead !== true && (selectors.length > 0 || method.blocks.length === 0)
   for (const { param, value, replace } of selectors) {
     const isIgnored = param.ignoresTags === true && OLDER_TAGS.includes(value)
-    const tagged = taggedNumber(isIgnored ? 'latest' : value, chain.head)
+    const tagged = param.isHashOnly ? undefined : taggedNumber(isIgnored ? 'latest' : value, chain.head)
     const number = tagged ?? numberOf(value, param, chain)
     if (number === undefined) isPinned = false
     else if (number > chain.head.head.number)

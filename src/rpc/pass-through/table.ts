@@ -31,6 +31,8 @@ export interface BlockParam {
   readonly defaultsToLatest: boolean
   /** Set if clients read `safe`, `finalized` and `earliest` as `latest`. */
   readonly ignoresTags?: true
+  /** Set if clients accept only a hash. A tag is then left for them to reject. */
+  readonly isHashOnly?: true
 }
 
 const block = (index: number, field?: string): BlockParam => ({
@@ -43,6 +45,7 @@ const latest = (index: number, field?: string): BlockParam => ({
   ...block(index, field),
   defaultsToLatest: true,
 })
+const hash = (index: number): BlockParam => ({ ...block(index), isHashOnly: true })
 const TRANSACTION: BlockParam = { index: 0, by: 'transaction', defaultsToLatest: false }
 const FILTER = [block(0, 'fromBlock'), latest(0, 'toBlock'), block(0, 'blockHash')]
 
@@ -107,7 +110,7 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   // geth and Nethermind take the name of a file to write.
   debug_getBadBlocks: { ...read('geth, reth, Erigon, Nethermind, Besu, bor'), paramsMax: 0 },
   debug_getChainLevel: { ...database('Nethermind'), blocks: [block(0)] },
-  debug_getModifiedAccountsByHash: range('geth, Erigon, bor', block(0), block(1)),
+  debug_getModifiedAccountsByHash: range('geth, Erigon, bor', hash(0), hash(1)),
   debug_getModifiedAccountsByNumber: range('geth, Erigon, bor', block(0), block(1)),
   debug_getRawBlockAccessList: read('reth, Erigon, Nethermind, Besu', block(0)),
   debug_getRawTransactions: read('reth', block(0)),
