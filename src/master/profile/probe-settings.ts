@@ -1,7 +1,7 @@
 /**
  * Learns an execution client's JSON-RPC settings from how it responds. No probe changes anything, searches a block
- * or runs more than a few EVM instructions. On geth's default flags they take six calls, and a raised limit takes
- * about 15 more.
+ * or runs more than a few EVM instructions. On geth's default flags they take a few requests, and a raised limit takes
+ * about 15 more. Over HTTP and WebSocket, some of them are batches of 1,000 to 5,001 calls of `eth_chainId`.
  */
 import type { ClientSettings } from '#chain/client-settings.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
