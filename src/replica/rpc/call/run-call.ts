@@ -34,7 +34,7 @@ import {
   OffloadRequired,
   ScanPaused,
   UnknownBlockHash,
-  asLastResort,
+  withUnknownHashAbsent,
   findNumber,
   headerAt,
 } from '#replica/rpc/view/rpc-context.ts'
@@ -118,7 +118,7 @@ export function runCall(call: Call, context: RpcContext, methods: Methods, log: 
     const error = faultCode(caught) === 'chain/unknown-fork' ? unknownRules(caught) : caught
     if (error instanceof RpcFailure) return failure(call, error.error)
     if (error instanceof UnknownBlockHash) {
-      const notFound = runCall(call, asLastResort(context), methods, log)
+      const notFound = runCall(call, withUnknownHashAbsent(context), methods, log)
       return forwardUnknownBlock(call, notFound, context)
     }
     if (error instanceof ClientTracerRequired) {

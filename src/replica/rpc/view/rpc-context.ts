@@ -205,8 +205,8 @@ export interface RpcContext {
   readonly snapshot: Snapshot
   readonly head: HeadContext
   readonly announcedNumber: number
-  /** True while computing the response for the case that no execution client has an unknown block hash either. */
-  readonly isLastResort?: boolean
+  /** If true, an unknown block hash is reported as not found, instead of being forwarded to an execution client. */
+  readonly treatsUnknownHashAsAbsent?: boolean
   /** True in the condition `head/stale`. */
   readonly isHeadStale?: boolean
   readonly config: ChainConfig
@@ -261,7 +261,7 @@ export function findNumber(context: RpcContext, selector: BlockSelector): number
       if (number !== undefined) return number <= head.number ? requireStored(context, number) : undefined
       const branch = branchTo(selector.hash, head, context)
       if (branch === undefined && snapshot.chainFrom > 0) throw prunedHistory(context) // it may predate all stored blocks
-      if (branch === undefined && context.isLastResort !== true) throw new UnknownBlockHash()
+      if (branch === undefined && context.treatsUnknownHashAsAbsent !== true) throw new UnknownBlockHash()
       if (branch === undefined) return undefined
       if (selector.requireCanonical) throw failed('server', 'hash is not currently canonical')
       throw new NonCanonicalBlock(inBranch(context, branch))
@@ -284,7 +284,7 @@ function requireStored(context: RpcContext, number: number): number {
 }
 
 /** Returns a view of the same chain in which an unknown block hash is reported as not found. */
-export function asLastResort(context: RpcContext): RpcContext {
+export function withUnknownHashAbsent(context: RpcContext): RpcContext {
   return inBranch(context, { snapshot: context.snapshot, head: context.head.head })
 }
 
@@ -292,7 +292,7 @@ function inBranch(context: RpcContext, { snapshot, head }: Branch): RpcContext {
   const { config, cache, gasMax, timeMaxMs, nowMs, pace, announcedNumber, missed, supplied } = context
   const { paging, spools, client, offloadNow, settings, clientTip } = context
   return {
-    isLastResort: true,
+    treatsUnknownHashAsAbsent: true,
     settings,
     clientTip,
     snapshot,
