@@ -4,7 +4,7 @@
  */
 import { keccak256, sha256 } from '#wasm/keccak.ts'
 import { concatBytes, shortLived, toHex, trimZeros } from '#lib/bytes.ts'
-import { addLogs, BLOOM_BYTES, cachingKeccak } from '#chain/transaction/bloom.ts'
+import { addLogs, BLOOM_BYTES } from '#chain/transaction/bloom.ts'
 import type { AccountChange, SlotChange } from '#chain/delta/delta.ts'
 import type { Withdrawal } from './frame.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -27,10 +27,9 @@ export function transactionsRoot(transactions: readonly Transaction[]): Uint8Arr
  */
 export function receiptsRootAndBloom(receipts: readonly Receipt[]): { root: Uint8Array; bloom: Uint8Array } {
   const bloom = new Uint8Array(BLOOM_BYTES)
-  const hash = cachingKeccak()
   const own = shortLived(BLOOM_BYTES)
   const encoded = receipts.map((receipt) => {
-    addLogs(own.fill(0), receipt.logs, hash, bloom)
+    addLogs(own.fill(0), receipt.logs, bloom)
     return shortLivedReceipt(committed(receipt), own)
   })
   return { root: orderedTrieRoot(encoded), bloom }

@@ -5,7 +5,7 @@ import '#test/support/wasm.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { concatBytes, equalBytes, toHex, utf8 } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
-import { addLogs, bloomMayContain, logsBloom, cachingKeccak } from './bloom.ts'
+import { addLogs, bloomMayContain, logsBloom } from './bloom.ts'
 import type { Receipt } from './receipt.ts'
 import { decodeReceipt, encodeReceipt } from './receipt-rlp.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
@@ -84,7 +84,7 @@ test('a bloom contains every added value and sets three bits for it', () => {
     fc.property(fc.array(fc.uint8Array({ maxLength: 32 }), { minLength: 1, maxLength: 20 }), (values) => {
       const bloom = new Uint8Array(256)
       const both = new Uint8Array(256)
-      addLogs(bloom, values.map(logOf), keccak256, both)
+      addLogs(bloom, values.map(logOf), both)
       assert.ok(values.every((value) => bloomMayContain(bloom, value)))
       const bits = bloom.reduce((sum, byte) => sum + byte.toString(2).replaceAll('0', '').length, 0)
       assert.ok(bits >= 1 && bits <= 3 * values.length)
@@ -100,12 +100,19 @@ test('the bloom of 100 fixed strings has the known hash', () => {
   assert.equal(toHex(keccak256(bloom)), '0xc8d3ca65cdb4874300a9e39475508f23ed6da09fdbc487f89a2dcf50b09eb263')
 })
 
-test('cachingKeccak matches keccak256 after any sequence of calls', () => {
-  const near = fc.tuple(fc.nat(3), fc.nat(1)).map(([a, b]) => Uint8Array.of(a, b, 7, 7))
+test('a bloom does not depend on the values that were hashed before', () => {
+  // These share an entry of the cache, and some are prefixes of others.
+  const near = fc.tuple(fc.nat(2), fc.constantFrom(2, 3, 20, 32, 33)).map(([first, length]) => {
+    const value = new Uint8Array(length).fill(7)
+    return length > 2 && first > 0 ? value.fill(first, 0, 1) : value
+  })
   fc.assert(
     fc.property(fc.array(fc.oneof(near, fc.uint8Array({ maxLength: 3 }))), (values) => {
-      const hash = cachingKeccak()
-      for (const value of values) assert.ok(equalBytes(hash(value), keccak256(value)))
+      for (const value of values) {
+        const hash = new DataView(keccak256(value).buffer)
+        const bits = [0, 2, 4].reduce((all, at) => all | (1n << BigInt(hash.getUint16(at) % 2048)), 0n)
+        assert.equal(BigInt(toHex(logsBloom([logOf(value)]))), bits)
+      }
     }),
   )
 })

@@ -2,7 +2,7 @@
  * Fast path that encodes receipts and logs directly as JSON bytes. It must produce the same fields in the
  * same order as the reference encoders, `receiptJson` and `logJson` in encode.ts.
  */
-import { BLOOM_BYTES, logsBloom, cachingKeccak } from '#chain/transaction/bloom.ts'
+import { addLogs, BLOOM_BYTES } from '#chain/transaction/bloom.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Log } from '#chain/transaction/receipt.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
@@ -33,6 +33,7 @@ const N = memberNames(
 )
 const ADDRESS_BYTES = 20
 const TOPIC_BYTES = 32
+const bloom = new Uint8Array(BLOOM_BYTES)
 const NOT_REMOVED = literal(',"removed":false}')
 const REMOVED = literal(',"removed":true}')
 
@@ -49,7 +50,6 @@ export interface ReceiptContext extends LogContext {
   readonly header: Header
   /** Returns the fields that the chain's rule set adds to the receipt of a raw transaction. */
   readonly fieldsOf: ((raw: Uint8Array) => RpcFields | undefined) | undefined
-  readonly bloom: (logs: readonly Log[]) => Uint8Array
 }
 
 /** Precomputes the JSON fragments that all logs of a block share. */
@@ -67,7 +67,6 @@ export function createLogContext({
 
 /** Precomputes the JSON fragments and values that all receipts of a block share. */
 export function createReceiptContext(header: Header, fieldsOf?: ReceiptContext['fieldsOf']): ReceiptContext {
-  const hash = cachingKeccak()
   return {
     ...createLogContext(header),
     receipt: literal(
@@ -76,10 +75,8 @@ export function createReceiptContext(header: Header, fieldsOf?: ReceiptContext['
     baseFee: header.baseFeePerGas ?? 0n,
     header,
     fieldsOf,
-    bloom: (logs) => (logs.length === 0 ? NO_BLOOM : logsBloom(logs, hash)),
   }
 }
-const NO_BLOOM = new Uint8Array(BLOOM_BYTES)
 
 /** The position of a log in its block. */
 interface LogPosition {
@@ -166,7 +163,8 @@ export function writeReceipt(out: JsonBytes, context: ReceiptContext, source: Re
   if (receipt.contractAddress === undefined) out.put(JSON_TEXT.null)
   else out.hex(receipt.contractAddress)
   writeLogs(out, context, source)
-  out.put(N.logsBloom).hex(context.bloom(receipt.logs)).put(N.type).integer(receipt.type)
+  addLogs(bloom.fill(0), receipt.logs)
+  out.put(N.logsBloom).hex(bloom).put(N.type).integer(receipt.type)
   out.put(N.effectiveGasPrice)
   writePriceOf(out, raw, context.baseFee)
   if ('status' in receipt.outcome) out.put(N.status).integer(receipt.outcome.status)
