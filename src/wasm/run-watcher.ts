@@ -3,7 +3,7 @@
  * The module records only the events that the watcher selects, so a run without a watcher has no overhead.
  */
 import { assert } from '#lib/assert.ts'
-import { fromHex } from '#lib/bytes.ts'
+import { equalBytes, fromHex } from '#lib/bytes.ts'
 import type { EvmLog } from './evm-values.ts'
 import { FlatReader } from './flat-bytes.ts'
 
@@ -226,7 +226,8 @@ const NO_ACCOUNT: AccountValues = {
 function readAccount(r: FlatReader): TouchedAccount {
   const address = r.bytes(20)
   const flags = r.u8()
-  const [before, after] = [readValues(r), readValues(r)]
+  const before = readValues(r)
+  const after = readValues(r, before)
   return {
     address,
     ...touchOf(flags),
@@ -247,6 +248,11 @@ function touchOf(flags: number): Touch {
   return { isNamed: (flags & TOUCH.named) !== 0, isReached: (flags & TOUCH.reached) !== 0 }
 }
 
-function readValues(r: FlatReader): AccountValues {
-  return { nonce: r.u64(), balance: r.u256(), codeHash: r.bytes(32), code: r.sized() }
+/** @param earlier values whose code is shared, rather than copied again, if it has not changed */
+function readValues(r: FlatReader, earlier = NO_ACCOUNT): AccountValues {
+  const [nonce, balance, codeHash, length] = [r.u64(), r.u256(), r.bytes(32), r.u32()]
+  if (length !== earlier.code.length || !equalBytes(codeHash, earlier.codeHash))
+    return { nonce, balance, codeHash, code: r.bytes(length) }
+  r.skip(length)
+  return { nonce, balance, codeHash, code: earlier.code }
 }

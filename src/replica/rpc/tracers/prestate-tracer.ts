@@ -5,8 +5,8 @@
 import type { AccountValues, TouchedAccount, TouchedSlot } from '#wasm/run-watcher.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { SPEC } from '#wasm/evm-values.ts'
-import { equalBytes, type Hex, toHex } from '#lib/bytes.ts'
-import { type Json, quantityText } from '#rpc/encode/encode.ts'
+import { equalBytes, fromHex } from '#lib/bytes.ts'
+import { JSON_TEXT, type JsonBytes } from '#rpc/encode/json-bytes.ts'
 import type { Tracer, TracerDeps } from './tracer.ts'
 
 export interface PrestateTracerConfig {
@@ -16,19 +16,28 @@ export interface PrestateTracerConfig {
   readonly includeEmpty?: boolean
 }
 
-type Accounts = Record<Hex, Json>
+/** An account in the output. Undefined fields are omitted. */
+interface ShownAccount {
+  readonly address: Uint8Array
+  readonly balance: bigint | undefined
+  readonly code: Uint8Array | undefined
+  readonly codeHash: Uint8Array | undefined
+  readonly nonce: bigint | undefined
+  readonly slots: readonly TouchedSlot[]
+}
 
 /** JSON sizes of an account and a slot. */
 const ACCOUNT_BYTES = 300
 const SLOT_BYTES = 140
-const NO_HASH: Hex = `0x${'0'.repeat(64)}`
+const NO_HASH = new Uint8Array(32)
+const NO_CODE_HASH = fromHex(EMPTY_CODE_HASH)
 
 export function createPrestateTracer(
   config: PrestateTracerConfig,
   { traced, budget, out }: TracerDeps,
 ): Tracer {
-  const pre: Accounts = {}
-  const post: Accounts = {}
+  const pre: ShownAccount[] = []
+  const post: ShownAccount[] = []
   const isPruned = ({ isDestructed, isCreated }: TouchedAccount): boolean =>
     isDestructed && (isCreated || traced.spec < SPEC.cancun)
   return {
@@ -37,66 +46,98 @@ export function createPrestateTracer(
         hasCodes: config.disableCode !== true,
         account(account) {
           if (!account.isReached) return
-          const address = toHex(account.address)
           const slots = config.disableStorage === true ? [] : account.slots.filter((slot) => slot.isReached)
           budget.reserve(ACCOUNT_BYTES + 2 * account.before.code.length + SLOT_BYTES * slots.length)
           const isShown = config.includeEmpty === true || !isEmpty(account.before)
           if (config.diffMode !== true || isPruned(account)) {
-            if (isShown) pre[address] = accountJson(account.before, slots)
+            if (isShown) pre.push(priorValuesOf(account, slots))
             return
           }
           const changed = changeOf(account, slots, config)
           if (changed === undefined) return
-          post[address] = changed
+          post.push(changed)
           const kept = slots.filter((slot) => !isZero(slot.before) && !equalBytes(slot.before, slot.after))
-          if (isShown) pre[address] = accountJson(account.before, kept)
+          if (isShown) pre.push(priorValuesOf(account, kept))
         },
       },
     },
     write() {
-      out.text(JSON.stringify(config.diffMode === true ? { post, pre } : pre))
+      if (config.diffMode !== true) return writeAccounts(out, pre, 'before')
+      writeAccounts(out.text('{"post":'), post, 'after')
+      writeAccounts(out.text(',"pre":'), pre, 'before')
+      out.put(JSON_TEXT.close)
     },
   }
 }
 
-function accountJson({ balance, nonce, code, codeHash }: AccountValues, slots: readonly TouchedSlot[]): Json {
-  const hash = toHex(codeHash)
+function priorValuesOf({ address, before }: TouchedAccount, slots: readonly TouchedSlot[]): ShownAccount {
+  const { balance, nonce, code, codeHash } = before
   return {
-    balance: quantityText(balance),
-    ...(code.length > 0 && { code: toHex(code) }),
-    ...(hash !== EMPTY_CODE_HASH && { codeHash: hash }),
-    ...(nonce > 0n && { nonce: Number(nonce) }),
-    ...(slots.length > 0 && {
-      storage: Object.fromEntries(slots.map(({ key, before }) => [toHex(key), toHex(before)])),
-    }),
+    address,
+    balance,
+    code: code.length > 0 ? code : undefined,
+    codeHash: equalBytes(codeHash, NO_CODE_HASH) ? undefined : codeHash,
+    nonce: nonce > 0n ? nonce : undefined,
+    slots,
   }
 }
 
 /** Returns the new values of the changed fields, or undefined if nothing changed. */
 function changeOf(
-  { before, after, isAbsentAfter }: TouchedAccount,
+  { address, before, after, isAbsentAfter }: TouchedAccount,
   slots: readonly TouchedSlot[],
   { disableCode }: PrestateTracerConfig,
-): Json | undefined {
+): ShownAccount | undefined {
   // As in geth, an account that does not exist has no code hash.
-  const hash = isAbsentAfter === true ? NO_HASH : toHex(after.codeHash)
+  const hash = isAbsentAfter === true ? NO_HASH : after.codeHash
   const changedSlots = slots.filter((slot) => !equalBytes(slot.before, slot.after))
-  const changed: Record<string, Json> = {
-    ...(after.balance !== before.balance && { balance: quantityText(after.balance) }),
-    ...(disableCode !== true && !equalBytes(after.code, before.code) && { code: toHex(after.code) }),
-    ...(hash !== toHex(before.codeHash) && { codeHash: hash }),
-    ...(after.nonce !== before.nonce && after.nonce > 0n && { nonce: Number(after.nonce) }),
+  const balance = after.balance === before.balance ? undefined : after.balance
+  const code = disableCode === true || equalBytes(after.code, before.code) ? undefined : after.code
+  const codeHash = equalBytes(hash, before.codeHash) ? undefined : hash
+  const hasNewNonce = after.nonce !== before.nonce
+  if ((balance ?? code ?? codeHash) === undefined && !hasNewNonce && changedSlots.length === 0)
+    return undefined
+  const nonce = hasNewNonce && after.nonce > 0n ? after.nonce : undefined
+  return {
+    address,
+    balance,
+    code,
+    codeHash,
+    nonce,
+    slots: changedSlots.filter((slot) => !isZero(slot.after)),
   }
-  const isChanged = Object.keys(changed).length > 0 || after.nonce !== before.nonce || changedSlots.length > 0
-  if (!isChanged) return undefined
-  const storage = changedSlots.filter((slot) => !isZero(slot.after))
-  if (storage.length > 0)
-    changed['storage'] = Object.fromEntries(storage.map(({ key, after }) => [toHex(key), toHex(after)]))
-  return changed
+}
+
+function writeAccounts(out: JsonBytes, accounts: readonly ShownAccount[], when: 'before' | 'after'): void {
+  out.text('{')
+  for (const [i, { address, balance, code, codeHash, nonce, slots }] of accounts.entries()) {
+    if (i > 0) out.put(JSON_TEXT.comma)
+    out.hex(address).text(':{')
+    const empty = out.length
+    const member = (name: string): JsonBytes =>
+      (out.length > empty ? out.put(JSON_TEXT.comma) : out).text(name)
+    if (balance !== undefined) member('"balance":').integer(balance)
+    if (code !== undefined) member('"code":').hex(code)
+    if (codeHash !== undefined) member('"codeHash":').hex(codeHash)
+    if (nonce !== undefined) member('"nonce":').text(String(nonce))
+    if (slots.length > 0) writeSlots(member('"storage":'), slots, when)
+    out.put(JSON_TEXT.close)
+  }
+  out.put(JSON_TEXT.close)
+}
+
+function writeSlots(out: JsonBytes, slots: readonly TouchedSlot[], when: 'before' | 'after'): void {
+  for (const [i, slot] of slots.entries())
+    out
+      .text(i === 0 ? '{' : ',')
+      .hex(slot.key)
+      .text(':')
+      .hex(slot[when])
+  out.put(JSON_TEXT.close)
 }
 
 function isEmpty({ balance, nonce, codeHash }: AccountValues): boolean {
-  return balance === 0n && nonce === 0n && toHex(codeHash) === EMPTY_CODE_HASH
+  return balance === 0n && nonce === 0n && equalBytes(codeHash, NO_CODE_HASH)
 }
 
 function isZero(word: Uint8Array): boolean {
