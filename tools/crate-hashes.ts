@@ -13,6 +13,12 @@ import { BINARIES, type Binary } from './release/binaries.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 const LOCAL_PATH = /\/(home|root|Users|tmp)\/|\/registry\/src\//
+/** An upgrade of the package therefore fails the check until its module has been rebuilt. */
+const LMDB_SOURCES = [
+  'node_modules/lmdb/src/*',
+  'node_modules/lmdb/dependencies/{lmdb/libraries/liblmdb,lz4/lib}/*.{c,h}',
+  'node_modules/node-addon-api/*.h',
+]
 
 interface Hashes {
   readonly sourcesSha256: string
@@ -21,7 +27,7 @@ interface Hashes {
 
 interface Compilers {
   readonly compiler: string
-  /** Only for the addon, which contains C libraries. */
+  /** Only for the addons, which contain C libraries. */
   readonly cCompiler?: string
 }
 
@@ -39,7 +45,7 @@ export function checkCrateHashes(): readonly string[] {
     if (recorded.moduleSha256 !== actual.moduleSha256)
       problems.push(`${folder}/${file} does not match its manifest: run npm run build:${name}`)
     if (LOCAL_PATH.test(read(`${folder}/${file}`).toString('latin1')))
-      problems.push(`${folder}/${file} contains a path of the build machine: remap it in crates/build.sh`)
+      problems.push(`${folder}/${file} contains a path of the build machine: remap it in its build.sh`)
     return problems
   })
 }
@@ -50,7 +56,8 @@ export function readManifest({ folder }: Binary): Compilers & Hashes {
 }
 
 /** Lists the files that a binary is built from, relative to the repository root. */
-export function sourcesOf({ folder }: Binary): string[] {
+export function sourcesOf({ name, folder }: Binary): string[] {
+  if (name === 'lmdb') return [`${folder}/build.sh`, ...globSync(LMDB_SOURCES, { cwd: ROOT }).sort()]
   const own = globSync([`${folder}/Cargo.*`, `${folder}/src/**/*.rs`], { cwd: ROOT })
   return ['crates/build.sh', 'crates/rust-toolchain.toml', ...own.sort()]
 }
@@ -60,7 +67,7 @@ export function isBuildableHere({ name }: Binary): boolean {
   return name === 'wasm' || (process.platform === 'linux' && process.arch === 'x64')
 }
 
-/** Returns the versions of the compilers that `crates/build.sh` uses for a binary on this machine. */
+/** Returns the versions of the compilers that build a binary on this machine. */
 export function localCompilers({ name }: Binary): Compilers {
   // Without the override, rustup selects the toolchain from rust-toolchain.toml.
   const { RUSTUP_TOOLCHAIN: _, ...env } = process.env
@@ -69,6 +76,8 @@ export function localCompilers({ name }: Binary): Compilers {
       /\n.*/s,
       '',
     )
+  if (name === 'lmdb')
+    return { compiler: version(env['CXX'] ?? 'c++'), cCompiler: version(env['CC'] ?? 'cc') }
   return { compiler: version('rustc'), ...(name === 'native' && { cCompiler: version(env['CC'] ?? 'cc') }) }
 }
 
@@ -92,7 +101,8 @@ function sha256(...chunks: readonly (string | Uint8Array)[]): string {
 if (import.meta.main) {
   const [flag, name] = process.argv.slice(2)
   const binary = BINARIES.find((candidate) => candidate.name === name)
-  if (flag !== '--write' || binary === undefined) exitWithError('crate-hashes', 'usage: --write wasm|native')
+  if (flag !== '--write' || binary === undefined)
+    exitWithError('crate-hashes', 'usage: --write wasm|native|lmdb')
   if (isBuildableHere(binary)) {
     const manifest = JSON.stringify({ ...localCompilers(binary), ...hashesOf(binary) }, null, 2)
     writeFileSync(join(ROOT, binary.folder, 'manifest.json'), `${manifest}\n`)

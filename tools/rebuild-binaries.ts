@@ -1,6 +1,6 @@
 /**
  * The `binaries` suite: rebuilds the committed binaries from a temporary copy of their sources, and compares the
- * bytes (docs/releasing.md). Exits with 0 only if both are identical. All dependencies are compiled from scratch,
+ * bytes (docs/releasing.md). Exits with 0 only if all are identical. All dependencies are compiled from scratch,
  * unless CARGO_TARGET_DIR names a build cache.
  */
 import { spawnSync } from 'node:child_process'
@@ -28,7 +28,8 @@ try {
 function rebuild(binary: Binary): string | undefined {
   if (!isBuildableHere(binary)) return 'cannot be rebuilt on this platform: use Linux on x64'
   for (const source of sourcesOf(binary)) cpSync(join(ROOT, source), join(copy, source))
-  const { status } = spawnSync('bash', [join(copy, 'crates/build.sh'), binary.name], { stdio: 'inherit' })
+  const script = binary.name === 'lmdb' ? 'crates/lmdb/build.sh' : 'crates/build.sh'
+  const { status } = spawnSync('bash', [join(copy, script), binary.name], { stdio: 'inherit' })
   if (status !== 0) return 'the build failed: see its output above'
 
   const path = join(binary.folder, binary.file)

@@ -1,7 +1,14 @@
-/** The committed binaries that are built from `crates/`. `name` is the argument of `crates/build.sh`. */
-export const BINARIES = [
+/** The committed binaries in `crates/`. `npm run build:NAME` builds one. */
+const TARGET = 'x86_64-unknown-linux-gnu'
+
+export const RUST_BINARIES = [
   { name: 'wasm', folder: 'crates/evm', file: 'drover_evm.wasm', target: 'wasm32-unknown-unknown' },
-  { name: 'native', folder: 'crates/native', file: 'linux-x64.node', target: 'x86_64-unknown-linux-gnu' },
+  { name: 'native', folder: 'crates/native', file: 'linux-x64.node', target: TARGET },
+] as const
+
+export const BINARIES = [
+  ...RUST_BINARIES,
+  { name: 'lmdb', folder: 'crates/lmdb', file: 'prebuilds/linux-x64/node.napi.node', target: TARGET },
 ] as const
 
 export type Binary = (typeof BINARIES)[number]

@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process'
 import { globSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { BINARIES } from './binaries.ts'
+import { RUST_BINARIES } from './binaries.ts'
 import { ROOT } from './bundle.ts'
 
 const OUTPUT_BYTES_MAX = 64 * 1024 * 1024
@@ -22,7 +22,7 @@ export interface Crate {
 /** Lists the linked crates by name, using cargo. Omits macros and build dependencies, which are not in a binary. */
 export function linkedCrates(): Crate[] {
   const crates = new Map<string, Crate>()
-  for (const { folder, target } of BINARIES) {
+  for (const { folder, target } of RUST_BINARIES) {
     const cargo = (...args: readonly string[]): string =>
       execFileSync('cargo', [...args, '--locked', '--quiet'], {
         cwd: join(ROOT, folder),
@@ -57,6 +57,6 @@ export function licenceTexts(crates: readonly Crate[]): string {
     ([text, all]) => `===== ${[...new Set(all.map(({ name }) => name))].join(', ')}\n\n${text}\n`,
   )
   const heading =
-    "The binaries in crates/ contain Rust's standard library (MIT OR Apache-2.0) and these crates."
+    "The binaries in crates/evm and crates/native contain Rust's standard library (MIT OR Apache-2.0) and these crates."
   return [heading, '', ...list, '', ...texts].join('\n')
 }

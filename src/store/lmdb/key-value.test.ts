@@ -228,3 +228,13 @@ test('writes stop before the memory map is full, and a restart enlarges the map'
     )
   }
 })
+
+test('only the optimised build of lmdb is loaded, on the platform that has one', () => {
+  const { sharedObjects } = process.report.getReport() as { sharedObjects: string[] }
+  const builds = sharedObjects.filter((path) => /lmdb.*\/node\.[\w.]*node$/.test(path))
+  assert.deepEqual(
+    builds.map((path) => path.includes('/crates/lmdb/')),
+    [process.platform === 'linux' && process.arch === 'x64'],
+  )
+  assert.equal(process.env['LMDB_PREBUILD'], undefined)
+})

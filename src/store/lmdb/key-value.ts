@@ -4,7 +4,7 @@
  * process, open the writer before any reader, because all threads share its memory map.
  */
 import { accessSync, constants, existsSync, statSync } from 'node:fs'
-import { open, type RootDatabase } from 'lmdb'
+import type { RootDatabase } from 'lmdb'
 import { assert } from '#lib/assert.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { type KeyValue, type ReadTx, TABLES, type Table, type WriteTx } from '#io/storage/key-value.ts'
@@ -14,6 +14,7 @@ import { bytesOnDisk, checkDataFile, dataFile, PAGE_BYTES } from './data-file.ts
 import { Buffers, Instructions, type NativeTable } from './native.ts'
 import { diskLow, openReserve, type Reserve } from './reserve.ts'
 import { Transaction, type Tables } from './transaction.ts'
+import { lmdb } from './load.ts'
 import { storeLimits } from './limits.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
 
@@ -115,7 +116,7 @@ function openTables(options: LmdbOptions, unlock: () => void): LmdbKeyValue {
   if (isWriter && durable) syncIfDirty(path)
   // lmdb supports this option, but its types lack it.
   const paging = { noReadAhead: cacheBytes !== undefined && (bytes === 0 || bytes > cacheBytes) }
-  const root = open({
+  const root = lmdb.open({
     path,
     ...TABLE_OPTIONS,
     noSubdir: false,

@@ -6,9 +6,10 @@
  * `lmdb` is pinned exactly. Each thread has one key buffer and one value buffer, shared by all its
  * transactions. Their contents are valid until the next call.
  */
-import * as lmdb from 'lmdb'
+import type { Database } from 'lmdb'
 import { assert } from '#lib/assert.ts'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '#io/storage/key-value.ts'
+import { lmdb } from './load.ts'
 
 export interface Cursor {
   readonly address: number
@@ -30,7 +31,7 @@ export interface Native {
 }
 
 /** lmdb's table object, with fields that its type declarations omit. */
-export type NativeTable = lmdb.Database<Uint8Array, Uint8Array> & {
+export type NativeTable = Database<Uint8Array, Uint8Array> & {
   readonly db: {
     readonly dbi: number
     /** Sizes as seen by this thread's read transaction. */
