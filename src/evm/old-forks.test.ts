@@ -26,7 +26,7 @@ function trieOf(world: World): TrieRows {
     const found = after && world.view.codes.get(toHex(after.codeHash))
     return found ? [{ hash: after.codeHash, code: found }] : []
   })
-  updateStateTrie(trie, makeDelta({ accounts, slots, codes, cleared: [] }), world.view)
+  updateStateTrie(trie, makeDelta({ accounts, slots, codes, cleared: [] }))
   return trie
 }
 

@@ -87,12 +87,12 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
     },
     proofsAt(number, readPace) {
       const rows = this.trieRows(number, readPace)
-      return rows && proofsOf(rows, this.stateAt(number))
+      return rows && proofsOf(rows)
     },
     trieRows(number = head.number, readPace = pace) {
       const below = snapshot.trieRows(Math.min(number, from - 1), readPace)
       if (below === undefined || number < from) return below
-      return trieOf(below, snapshot.stateAt(from - 1), frames.slice(0, number - from + 1), pace)
+      return trieOf(below, frames.slice(0, number - from + 1), pace)
     },
     ...blockReaders(snapshot, at),
     ...receiptReaders(snapshot, at),
@@ -242,13 +242,11 @@ export function stateAfter(base: StateView, frames: readonly BlockChanges[], pac
 }
 
 /** The trie at the fork point, updated to the branch's last block. */
-function trieOf(below: TrieReader, base: StateView, frames: readonly Frame[], pace: Pace): TrieReader {
+function trieOf(below: TrieReader, frames: readonly Frame[], pace: Pace): TrieReader {
   const rows = stagedRows(below)
-  const state = new StagedState(base)
   for (const { delta } of frames) {
     pace()
-    state.apply(delta)
-    updateStateTrie(rows, delta, state)
+    updateStateTrie(rows, delta)
   }
   return rows
 }

@@ -240,7 +240,7 @@ function bindSnapshot(
       nextSlot(tx, { address, from }, statePosition(number, status, diffLayers())),
     proofsAt(number, pace) {
       const rows = this.trieRows(number, pace)
-      return rows && proofsOf(rows, this.stateAt(number))
+      return rows && proofsOf(rows)
     },
     trieRows(number = head.number, pace) {
       if (!readKeepsTrie(tx)) return undefined

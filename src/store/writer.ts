@@ -7,7 +7,6 @@
 import type { Part } from '#chain/part.ts'
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
-import type { StateView } from '#chain/state-view.ts'
 import { assert } from '#lib/assert.ts'
 import { concatBytes, equalBytes, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -21,7 +20,6 @@ import { undoDelta } from './diff-layers/undo-delta.ts'
 import { moveToRun } from './history/runs.ts'
 import { POSTINGS } from './log-index/posting-runs.ts'
 import type { Heads } from './identity.ts'
-import { flatState, statePosition } from './flat-state.ts'
 import { restartAt } from './initialise.ts'
 import { indexBlock, runsToJoin, unindexBlock } from './log-index/log-postings.ts'
 import { mergedTo, putForks, putMachine, readKeepsTrie, type Status } from './meta.ts'
@@ -61,8 +59,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
       assert(header.parentHash === head.hash, 'an applied block must extend the head')
       assert(header.number === head.number + 1, 'the number of an applied block must follow that of the head')
       applyDelta(tx, status, { ...frame, head: refOf(header) }, context)
-      if (readKeepsTrie(tx))
-        proveRoot(tx, frame, flatState(tx, statePosition(header.number, status, cache.at(tx, status))))
+      if (readKeepsTrie(tx)) proveRoot(tx, frame)
       putBlock(sinkInto(tx), frame, compress)
     },
     undo() {
@@ -151,8 +148,8 @@ export function sidePrefix(key: Uint8Array): Uint8Array {
  *
  * @throws Fault store/state-root
  */
-function proveRoot(tx: WriteTx, { block: { header }, delta }: Frame, after: StateView): void {
-  const root = applyToTrie(tx, header.number, delta, after)
+function proveRoot(tx: WriteTx, { block: { header }, delta }: Frame): void {
+  const root = applyToTrie(tx, header.number, delta)
   if (equalBytes(root, header.stateRoot)) return
   const [expected, computed] = [toHex(header.stateRoot), toHex(root)]
   throw new Fault(

@@ -11,8 +11,8 @@ import { type Branch, branchRlp, emptyBranch, isLeaf, type Reference, referenceI
 
 const HEAD_BYTES = 4
 const HASH_BYTES = 32
-/** Enough for sixteen embeddings with their prefixes, sixteen extensions of 63 nibbles, and the headers. */
-const ROW_BYTES_MAX = 1_600
+/** Enough for sixteen embeddings with their prefixes, sixteen of the largest accounts, and the headers. */
+const ROW_BYTES_MAX = 2_840
 /**
  * RLP prefixes: an empty string, a string of 32 bytes, a list shorter than 56 bytes, and lists with one and
  * two length bytes.

@@ -2,11 +2,9 @@
  * Builds Merkle proofs for `eth_getProof` (EIP-1186): the nodes on a key's path from the root, which prove
  * its value or its absence.
  */
-import { keccak256 } from '#wasm/keccak.ts'
 import { assert } from '#lib/assert.ts'
 import { nibbleAt, setNibble } from './nibbles.ts'
 import {
-  type Branch,
   branchRlp,
   embed,
   extensionOf,
@@ -14,18 +12,11 @@ import {
   isLeaf,
   leafKeyOf,
   leafRlp,
+  leafValueOf,
   type Reference,
 } from './reference.ts'
-
-/** One trie at one block. */
-export interface TrieAt {
-  /** Returns a copy of the root's reference, or undefined for an empty trie. */
-  root(): Reference | undefined
-  /** The branch at the first `depth` nibbles of `path`. It must exist. */
-  branch(path: Uint8Array, depth: number): Branch
-  /** The value of the leaf with this key. It must exist. */
-  valueOf(plain: Uint8Array): Uint8Array
-}
+import { type Owner, rootKey, type TrieReader } from './rows.ts'
+import { readBranch } from './update.ts'
 
 /**
  * Builds the proof for a key and returns the RLP of each node, root first. As in geth, a node shorter than 32
@@ -33,22 +24,21 @@ export interface TrieAt {
  *
  * @param key the hashed key, 32 bytes
  */
-export function prove(trie: TrieAt, key: Uint8Array): Uint8Array[] {
+export function prove(rows: TrieReader, owner: Owner, key: Uint8Array): Uint8Array[] {
   const nodes: Uint8Array[] = []
   const add = (rlp: Uint8Array): void => {
     if (nodes.length === 0 || rlp.length >= 32) nodes.push(rlp)
   }
-  let reference = trie.root()
+  let reference: Reference | undefined = rows.get(rootKey(owner))?.slice()
   for (let depth = 0; reference !== undefined; ) {
     if (isLeaf(reference)) {
-      const plain = leafKeyOf(reference)
-      add(leafRlp(keccak256(plain), depth, trie.valueOf(plain)))
+      add(leafRlp(leafKeyOf(reference), depth, leafValueOf(reference)))
       return nodes
     }
     const extension = extensionOf(reference)
     const at = depth + extension.length
     const follows = extension.every((nibble, i) => nibbleAt(key, depth + i) === nibble)
-    const branch = trie.branch(pathWith(key, depth, extension), at)
+    const branch = readBranch(rows, owner, pathWith(key, depth, extension), at)
     const rlp = branchRlp(branch)
     if (extension.length > 0) add(extensionRlp(extension, embed(rlp)))
     if (!follows) return nodes

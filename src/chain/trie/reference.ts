@@ -3,14 +3,17 @@
  * `kind and embedding length 1 ‖ rest length 1 ‖ embedding ‖ rest`. The embedding is the child as it appears
  * in its parent's RLP.
  *
- * For a leaf, the rest is its unhashed key (an address or slot). A leaf needs no row, because its value is in
- * the flat state. An extension shares one reference with the branch below it: the rest is the extension's
- * nibbles, and the row is stored at the branch's path.
+ * For a leaf, the rest is `hashed key 32 ‖ flag 1 ‖ value`, so a leaf needs no row and a trie needs no other
+ * source. The flag is 1 if the value ends with an empty storage root and an empty code hash, which most
+ * accounts have and which are then omitted. An extension shares one reference with the branch below it: the
+ * rest is the extension's nibbles, and the row is stored at the branch's path.
  */
 import { keccak256, transientKeccak256 } from '#wasm/keccak.ts'
 import { encodeRlp } from '#chain/codec/rlp.ts'
-import { concatBytes, copyOf, shortLived } from '#lib/bytes.ts'
+import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { concatBytes, copyOf, fromHex, shortLived } from '#lib/bytes.ts'
 import { hexPrefix, nibblesOf } from './nibbles.ts'
+import { EMPTY_TRIE_ROOT } from './trie-root.ts'
 
 /** A reference as bytes. */
 export type Reference = Uint8Array
@@ -30,6 +33,10 @@ const EVEN_LEAF = 0x20
 const ODD_LEAF = 0x30
 /** Up to this value length, the length of the whole leaf fits in one byte, whatever its path. */
 const SMALL_VALUE_BYTES_MAX = 200
+/** The end of the RLP of an account without storage and code. */
+const EMPTY_TAIL = fromHex(`0xa0${EMPTY_TRIE_ROOT.slice(2)}a0${EMPTY_CODE_HASH.slice(2)}`)
+/** The offset of the value in the rest of a leaf's reference. */
+const VALUE_AT = HASH_BYTES + 1
 
 /** Returns whether a reference points to a leaf rather than a branch. */
 export function isLeaf(reference: Reference): boolean {
@@ -44,24 +51,53 @@ export function embeddingOf(reference: Reference): Uint8Array {
   return reference.slice(HEAD_BYTES, HEAD_BYTES + ((reference[0] as number) & LENGTH))
 }
 
-/** Returns the unhashed key (address or slot) in a leaf's reference. */
+/** Returns a copy of the 32-byte hashed key in a leaf's reference. */
 export function leafKeyOf(reference: Reference): Uint8Array {
-  return restOf(reference)
+  return copyOf(reference, restAt(reference), HASH_BYTES)
+}
+
+/** Returns a short-lived copy of the value in a leaf's reference. */
+export function leafValueOf(reference: Reference): Uint8Array {
+  const from = restAt(reference) + VALUE_AT
+  const length = reference.length - from
+  const hasTail = reference[from - 1] === 1
+  const value = shortLived(length + (hasTail ? EMPTY_TAIL.length : 0))
+  for (let i = 0; i < length; i++) value[i] = reference[from + i] as number
+  if (hasTail) value.set(EMPTY_TAIL, length)
+  return value
 }
 
 /** Returns the extension's nibbles in a branch's reference, one per byte. Empty if there is no extension. */
 export function extensionOf(reference: Reference): Uint8Array {
-  return restOf(reference)
+  return reference[1] === 0 ? NOTHING : copyOf(reference, restAt(reference), reference[1] as number)
 }
 
 /**
  * Builds the reference to a leaf.
  *
- * @param plain the unhashed key
- * @param rlp the leaf's RLP
+ * @param key the hashed key, 32 bytes
+ * @param depth the number of its nibbles above the leaf
+ * @param value at most 110 bytes, like the largest account
  */
-export function leafReference(plain: Uint8Array, rlp: Uint8Array): Reference {
-  return referenceOf(true, transientEmbedding(rlp), plain)
+export function leafReference(key: Uint8Array, depth: number, value: Uint8Array): Reference {
+  const embedding = transientEmbedding(leafRlp(key, depth, value))
+  const kept = hasEmptyTail(value) ? value.length - EMPTY_TAIL.length : value.length
+  const at = HEAD_BYTES + embedding.length
+  const out = shortLived(at + VALUE_AT + kept)
+  out[0] = LEAF | embedding.length
+  out[1] = VALUE_AT + kept
+  out.set(embedding, HEAD_BYTES)
+  out.set(key, at)
+  out[at + HASH_BYTES] = kept < value.length ? 1 : 0
+  for (let i = 0; i < kept; i++) out[at + VALUE_AT + i] = value[i] as number
+  return out
+}
+
+function hasEmptyTail(value: Uint8Array): boolean {
+  const from = value.length - EMPTY_TAIL.length
+  if (from < 0) return false
+  for (let i = 0; i < EMPTY_TAIL.length; i++) if (value[from + i] !== EMPTY_TAIL[i]) return false
+  return true
 }
 
 /**
@@ -72,16 +108,11 @@ export function leafReference(plain: Uint8Array, rlp: Uint8Array): Reference {
  */
 export function branchReference(branch: Uint8Array, extension: Uint8Array): Reference {
   const embedding = extension.length === 0 ? branch : transientEmbedding(extensionRlp(extension, branch))
-  return referenceOf(false, embedding, extension)
-}
-
-/** @param rest a leaf's own key, or an extension's nibbles */
-function referenceOf(leaf: boolean, embedding: Uint8Array, rest: Uint8Array): Reference {
-  const out = shortLived(HEAD_BYTES + embedding.length + rest.length)
-  out[0] = (leaf ? LEAF : 0) | embedding.length
-  out[1] = rest.length
+  const out = shortLived(HEAD_BYTES + embedding.length + extension.length)
+  out[0] = embedding.length
+  out[1] = extension.length
   out.set(embedding, HEAD_BYTES)
-  if (rest.length > 0) out.set(rest, HEAD_BYTES + embedding.length)
+  if (extension.length > 0) out.set(extension, HEAD_BYTES + embedding.length)
   return out
 }
 
@@ -105,9 +136,8 @@ export function referenceBytes(bytes: Uint8Array, at: number): number {
   return HEAD_BYTES + ((bytes[at] as number) & LENGTH) + (bytes[at + 1] as number)
 }
 
-function restOf(reference: Reference): Uint8Array {
-  if (reference[1] === 0) return NOTHING
-  return copyOf(reference, HEAD_BYTES + ((reference[0] as number) & LENGTH), reference[1] as number)
+function restAt(reference: Reference): number {
+  return HEAD_BYTES + ((reference[0] as number) & LENGTH)
 }
 
 /**

@@ -8,8 +8,9 @@
  * sorts directly after all rows below it. The rows that one leaf changes are thus close together in a sorted
  * store, and a trie traversal reads its rows in order.
  */
+import { assert } from '#lib/assert.ts'
 import { toHex } from '#lib/bytes.ts'
-import { addressKey } from '#chain/codec/map-key.ts'
+import { wordKey } from '#chain/codec/map-key.ts'
 import { nibbleAt } from './nibbles.ts'
 import type { Reference } from './reference.ts'
 
@@ -33,29 +34,35 @@ export interface TrieRows extends TrieReader {
 }
 
 /**
- * The key prefix of one trie. For a storage trie it is a byte and the account's address; for the accounts'
+ * The key prefix of one trie. For a storage trie it is a byte and the hash of the account's address; for the accounts'
  * trie it is another byte, which sorts last.
  */
 export type Owner = Uint8Array
 
 export const ACCOUNTS: Owner = Uint8Array.of(2)
 const STORAGE = 1
-const STORAGE_OWNER_BYTES = 21
+const STORAGE_OWNER_BYTES = 33
 /** The last byte of a key. */
 const BRANCH = 0x10
 const ROOT = 0x11
 
-/** Returns the key prefix of an account's storage trie. */
-export function storageOwner(address: Uint8Array): Owner {
+/** Returns the key prefix of an account's storage trie, given the keccak-256 hash of its address. */
+export function storageOwner(account: Uint8Array): Owner {
+  assert(account.length === STORAGE_OWNER_BYTES - 1, 'a storage trie is stored under the hash of its address')
   const owner = new Uint8Array(STORAGE_OWNER_BYTES)
   owner[0] = STORAGE
-  owner.set(address, 1)
+  owner.set(account, 1)
   return owner
+}
+
+/** Returns the hash of the account whose storage trie has this row key, or undefined for the account trie. */
+export function accountOfRow(key: Uint8Array): Uint8Array | undefined {
+  return key[0] === STORAGE ? key.slice(1, STORAGE_OWNER_BYTES) : undefined
 }
 
 /** Returns a map key that identifies the trie to which a row key or owner belongs. */
 export function ownerKey(key: Uint8Array): string {
-  return key[0] === STORAGE ? addressKey(key, 1) : ''
+  return key[0] === STORAGE ? wordKey(key, 1) : ''
 }
 
 /** The most nibbles that fit in a V8 small integer after a leading 1. */

@@ -2,13 +2,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { encodeRlp } from '#chain/codec/rlp.ts'
-import { Lookup } from '#chain/state-view.ts'
 import { bigintTo, concatBytes, trimZeros } from '#lib/bytes.ts'
 import { ACCOUNTS, branchKey, rootKey, storageOwner } from './rows.ts'
-import { accountLeaf, NO_ROWS, slotLeaf, stagedRows } from './state-trie.ts'
+import { accountRlp, NO_ROWS, slotLeaf, stagedRows } from './state-trie.ts'
 
 test('stagedRows keeps tries, paths and depths distinct, including paths too long for numeric keys', () => {
-  const owners = [ACCOUNTS, storageOwner(new Uint8Array(20)), storageOwner(new Uint8Array(20).fill(1, 19))]
+  const owners = [ACCOUNTS, storageOwner(new Uint8Array(32)), storageOwner(new Uint8Array(32).fill(1, 31))]
   const keys = owners.flatMap((owner) => [rootKey(owner), branchKey(owner, new Uint8Array(32), 0)])
   for (let depth = 1; depth < 64; depth++)
     for (const first of [0x00, 0x10, 0xf0])
@@ -21,7 +20,7 @@ test('stagedRows keeps tries, paths and depths distinct, including paths too lon
 
 test('stagedRows hides both staged and base rows of a dropped trie', () => {
   const rows = stagedRows({ get: () => Uint8Array.of(1) })
-  const owner = storageOwner(new Uint8Array(20))
+  const owner = storageOwner(new Uint8Array(32))
   rows.put(rootKey(owner), Uint8Array.of(2))
   rows.drop?.(owner)
   assert.equal(rows.get(rootKey(owner)), undefined)
@@ -30,7 +29,7 @@ test('stagedRows hides both staged and base rows of a dropped trie', () => {
 
 test('staged writes and deletions shadow earlier layers and the base', () => {
   const base = { get: () => Uint8Array.of(1) }
-  const [kept, dropped] = [storageOwner(new Uint8Array(20)), storageOwner(new Uint8Array(20).fill(1))]
+  const [kept, dropped] = [storageOwner(new Uint8Array(32)), storageOwner(new Uint8Array(32).fill(1))]
   const keysOf = (owner: Uint8Array) =>
     [0, 1, 2, 3, 4].map((depth) => branchKey(owner, new Uint8Array(32), depth))
   const first = stagedRows(base)
@@ -62,15 +61,11 @@ const quantity = (bytes: number) =>
     )
     .map((value) => bigintTo(value, bytes))
 
-test('accountLeaf and slotLeaf match the generic RLP encoder', () => {
+test('accountRlp and slotLeaf match the generic RLP encoder', () => {
   fc.assert(
     fc.property(quantity(8), quantity(32), quantity(32), quantity(32), (nonce, word, root, codeHash) => {
-      const account = (_: Uint8Array, out: Uint8Array): Lookup => {
-        out.set(concatBytes(nonce, word, codeHash))
-        return Lookup.found
-      }
       const digits = trimZeros(word)
-      const leaf = accountLeaf({ account }, new Uint8Array(20), () => root)
+      const leaf = accountRlp(concatBytes(nonce, word, codeHash), root)
       assert.deepEqual(leaf, encodeRlp([trimZeros(nonce), digits, root, codeHash]))
       assert.deepEqual(
         slotLeaf(concatBytes(root, word), 32),

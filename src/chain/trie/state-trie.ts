@@ -6,73 +6,120 @@ import { keccak256 } from '#wasm/keccak.ts'
 import type { Address } from '#chain/block/block-ref.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import { readAccount, row } from '#chain/delta/delta-builder.ts'
-import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
-import { assert } from '#lib/assert.ts'
+import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
 import { compareBytes, shortLived, shortLivedCopy, sortedBy } from '#lib/bytes.ts'
 import { addressKey } from '#chain/codec/map-key.ts'
 import { ACCOUNTS, ownerKey, pathOf, storageOwner, type TrieReader, type TrieRows } from './rows.ts'
-import { BranchRows, type LeafChange, removeTrie, trieRootOf, type Tries, updateTrie } from './update.ts'
+import { BranchRows, type LeafChange, removeTrie, trieRootOf, updateTrie } from './update.ts'
+
+/** The distance of the storage root from the end of an account's RLP. */
+const STORAGE_ROOT_FROM_END = 65
+
+/** The changes to one account and its storage. */
+export interface HashedChanges {
+  /** The hash of the address. */
+  readonly key: Uint8Array
+  /** The new `ACCOUNT_BYTES`. Deleting an account does not touch its storage. */
+  account: Uint8Array | 'unchanged' | 'deleted'
+  /** If true, the storage is removed before `slots` are applied. */
+  isCleared: boolean
+  /** By strictly ascending hashed key. */
+  slots: LeafChange[]
+}
 
 /**
  * Updates the tries with a delta and returns the new 32-byte state root.
  *
- * @param after the state after the delta, which supplies the values of leaves that move without changing
  * @param branches scratch buffers, which a caller with many small deltas may reuse
  */
-export function updateStateTrie(
+export function updateStateTrie(rows: TrieRows, delta: Delta, branches = new BranchRows()): Uint8Array {
+  return updateHashedState(rows, hashDelta(delta), branches)
+}
+
+/**
+ * Updates the tries and returns the new 32-byte state root. Slots may be written before their account exists,
+ * because an account takes the root of its storage when it is written.
+ *
+ * @param accounts by strictly ascending key
+ */
+export function updateHashedState(
   rows: TrieRows,
-  delta: Delta,
-  after: Pick<StateView, 'account' | 'slot'>,
+  accounts: readonly HashedChanges[],
   branches = new BranchRows(),
 ): Uint8Array {
   const tries = { rows, branches }
-  const roots = updateStorage(tries, delta, after)
-  const storageRoot = (address: Address): Uint8Array => trieRootOf(rows, storageOwner(address))
-  const valueOf = (address: Address): Uint8Array => {
-    const value = accountLeaf(after, address, storageRoot)
-    assert(value !== undefined, 'account trie leaf must have an account in the state')
-    return value
+  const changes = accounts.map(({ key, account, isCleared, slots }): LeafChange => {
+    const owner = storageOwner(key)
+    if (isCleared) removeTrie(rows, owner)
+    const root = slots.length > 0 ? updateTrie(owner, slots, tries) : trieRootOf(rows, owner)
+    if (account === 'unchanged') return { key, value: (current) => withStorageRoot(current, root) }
+    return { key, value: account === 'deleted' ? undefined : accountRlp(account, root) }
+  })
+  return updateTrie(ACCOUNTS, changes, tries)
+}
+
+/** Groups a delta by account, and hashes and sorts its keys. */
+export function hashDelta({ accounts, slots, cleared }: Delta): HashedChanges[] {
+  const hashed = new HashedChangesBuilder()
+  for (let at = 0; at < cleared.length; at += 20) hashed.of(cleared.subarray(at, at + 20)).isCleared = true
+  for (let i = 0; i < slots.count; ) {
+    const address = row(slots.addresses, i, 20)
+    const changes = hashed.of(address).slots
+    for (; i < slots.count && hasAt(slots.addresses, 20 * i, address); i++)
+      changes.push({ key: keccak256(row(slots.keys, i, 32)), value: slotLeaf(slots.values, 32 * i) })
   }
-  const changes: LeafChange[] = []
-  const record = shortLived(ACCOUNT_BYTES)
-  for (let i = 0; i < delta.accounts.count; i++) {
-    const address = row(delta.accounts.addresses, i, 20)
-    const changed = roots.size === 0 ? undefined : roots.get(addressKey(address))
-    if (changed !== undefined) roots.delete(addressKey(address))
-    const exists = readAccount(delta.accounts, i, record) === Lookup.found
-    if (!exists) removeTrie(rows, storageOwner(address))
-    const value = exists ? accountRlp(record, changed?.root ?? storageRoot(address)) : undefined
-    changes.push({ key: keccak256(address), plain: address, value })
+  for (let i = 0; i < accounts.count; i++) {
+    const changes = hashed.of(row(accounts.addresses, i, 20))
+    const account = shortLived(ACCOUNT_BYTES)
+    if (readAccount(accounts, i, account) === Lookup.found) changes.account = account
+    else Object.assign(changes, { account: 'deleted', isCleared: true, slots: [] })
   }
-  // The remaining accounts changed only in their storage.
-  for (const { address, root } of roots.values()) {
-    const value = after.account(address, record) === Lookup.found ? accountRlp(record, root) : undefined
-    changes.push({ key: keccak256(address), plain: address, value })
+  return hashed.sorted()
+}
+
+/** Collects changes by address in any order, and hashes each address once. */
+export class HashedChangesBuilder {
+  readonly #byAddress = new Map<string, HashedChanges>()
+
+  /** Returns the changes of an account, for the caller to fill in. */
+  of(address: Address): HashedChanges {
+    const text = addressKey(address)
+    let changes = this.#byAddress.get(text)
+    if (changes === undefined) this.#byAddress.set(text, (changes = noChanges(keccak256(address))))
+    return changes
   }
-  return updateTrie(ACCOUNTS, { changes: sorted(changes), valueOf }, tries)
+
+  sorted(): HashedChanges[] {
+    const accounts = sortedBy([...this.#byAddress.values()], byKey)
+    for (const changes of accounts)
+      if (changes.slots.length > 1) changes.slots = sortedBy(changes.slots, byKey)
+    return accounts
+  }
+}
+
+/** Creates an empty list of changes for the account with this hashed key. */
+export function noChanges(key: Uint8Array): HashedChanges {
+  return { key, account: 'unchanged', isCleared: false, slots: [] }
+}
+
+/** Returns a view of the 32-byte storage root in an account's leaf value. */
+export function storageRootIn(leaf: Uint8Array): Uint8Array {
+  return leaf.subarray(-STORAGE_ROOT_FROM_END, 32 - STORAGE_ROOT_FROM_END)
+}
+
+function withStorageRoot(leaf: Uint8Array, root: Uint8Array): Uint8Array {
+  const copy = shortLivedCopy(leaf)
+  copy.set(root, copy.length - STORAGE_ROOT_FROM_END)
+  return copy
 }
 
 /**
  * Encodes an account's leaf value: the RLP of nonce, balance, storage root and code hash.
  *
- * @returns undefined if the account does not exist
+ * @param record the account's `ACCOUNT_BYTES`
  */
-export function accountLeaf(
-  state: Pick<StateView, 'account'>,
-  address: Address,
-  storageRoot: (address: Address) => Uint8Array,
-): Uint8Array | undefined {
-  const record = shortLived(ACCOUNT_BYTES)
-  return state.account(address, record) === Lookup.found
-    ? accountRlp(record, storageRoot(address))
-    : undefined
-}
-
-/**
- * Encodes an account by hand, because this runs for every changed account. The two hashes alone exceed 55
- * bytes, so the list prefix is always the long form.
- */
-function accountRlp(record: Uint8Array, storageRoot: Uint8Array): Uint8Array {
+export function accountRlp(record: Uint8Array, storageRoot: Uint8Array): Uint8Array {
+  // The two hashes alone exceed 55 bytes, so the list prefix is always the long form.
   const length = quantityBytes(record, 0, 8) + quantityBytes(record, 8, 40) + 2 * 33
   const out = shortLived(2 + length)
   out[0] = 0xf8
@@ -109,53 +156,13 @@ function writeQuantity(bytes: Uint8Array, from: number, to: number, out: Uint8Ar
   return at + 1 + digits
 }
 
-interface StorageRoot {
-  readonly address: Address
-  readonly root: Uint8Array
-}
-
-/** The new storage roots, by `addressKey`, of all accounts whose storage may have changed. */
-function updateStorage(
-  { rows, branches }: Tries,
-  delta: Delta,
-  after: Pick<StateView, 'slot'>,
-): Map<string, StorageRoot> {
-  const roots = new Map<string, StorageRoot>()
-  for (let at = 0; at < delta.cleared.length; at += 20) {
-    const address = delta.cleared.slice(at, at + 20)
-    removeTrie(rows, storageOwner(address))
-    roots.set(addressKey(address), { address, root: trieRootOf(rows, storageOwner(address)) })
-  }
-  const { count, addresses, keys, values } = delta.slots
-  for (let from = 0; from < count; ) {
-    const address = row(addresses, from, 20)
-    const changes: LeafChange[] = []
-    let to = from
-    for (; to < count && hasAt(addresses, 20 * to, address); to++) {
-      const plain = row(keys, to, 32)
-      changes.push({ key: keccak256(plain), plain, value: slotLeaf(values, 32 * to) })
-    }
-    const valueOf = (slot: Uint8Array): Uint8Array => {
-      const word = new Uint8Array(32)
-      after.slot(address, slot, word)
-      const value = slotLeaf(word)
-      assert(value !== undefined, 'storage trie leaf must have a non-zero slot in the state')
-      return value
-    }
-    const root = updateTrie(storageOwner(address), { changes: sorted(changes), valueOf }, { rows, branches })
-    roots.set(addressKey(address), { address, root })
-    from = to
-  }
-  return roots
-}
-
 function hasAt(bytes: Uint8Array, at: number, part: Uint8Array): boolean {
   for (let i = 0; i < part.length; i++) if (bytes[at + i] !== part[i]) return false
   return true
 }
 
-function sorted(changes: LeafChange[]): LeafChange[] {
-  return sortedBy(changes, (a, b) => compareBytes(a.key, b.key))
+function byKey(a: { readonly key: Uint8Array }, b: { readonly key: Uint8Array }): number {
+  return compareBytes(a.key, b.key)
 }
 
 /** By `ownerKey`. */

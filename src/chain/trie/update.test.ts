@@ -5,17 +5,18 @@ import '#test/support/wasm.ts'
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { trieRoot } from './trie-root.ts'
 import { keccak256 } from '#wasm/keccak.ts'
-import { bigintTo, compareBytes, equalBytes, fromHex, toHex } from '#lib/bytes.ts'
+import { bigintTo, compareBytes, fromHex, toHex } from '#lib/bytes.ts'
 import { EMPTY_TRIE_ROOT } from './trie-root.ts'
-import { prove, type TrieAt } from './proof.ts'
+import { leafValue, leavesFrom } from './leaves.ts'
+import { prove } from './proof.ts'
 import { readLeaf } from './testing/read-proof.ts'
 import { decodeBranch } from './branch-row.ts'
 import { hexPrefix, nibblesOf } from './nibbles.ts'
 import { leafRlp, type Reference } from './reference.ts'
-import { isRootKey, positionOf, rootKey, storageOwner, type TrieRows } from './rows.ts'
-import { BranchRows, type LeafChange, readBranch, removeTrie, updateTrie } from './update.ts'
+import { isRootKey, positionOf, storageOwner, type TrieRows } from './rows.ts'
+import { BranchRows, type LeafChange, removeTrie, updateTrie } from './update.ts'
 
-const owner = storageOwner(new Uint8Array(20))
+const owner = storageOwner(new Uint8Array(32))
 
 /** Rows in a Map, and the previous reference at each position, as reported by the update. */
 function mapRows() {
@@ -72,7 +73,6 @@ class ReferenceTrie {
   apply(batch: ReadonlyMap<number, number>): void {
     const changes: LeafChange[] = [...batch].map(([n, value]) => ({
       key: this.#keyOf(n),
-      plain: plainOf(n),
       value: value === 0 ? undefined : Uint8Array.of(value),
     }))
     for (const [n, value] of batch) {
@@ -81,15 +81,9 @@ class ReferenceTrie {
     }
     changes.sort((a, b) => compareBytes(a.key, b.key))
     this.map.takeNoticed()
-    const root = updateTrie(
-      owner,
-      { changes, valueOf: this.valueOf },
-      { rows: this.map.trieRows, branches: this.branches },
-    )
+    const root = updateTrie(owner, changes, { rows: this.map.trieRows, branches: this.branches })
     assert.equal(toHex(root), toHex(this.root()))
   }
-  readonly valueOf = (plain: Uint8Array): Uint8Array =>
-    this.values.get(Number(BigInt(toHex(plain)))) ?? assert.fail('leaf must exist')
   root(): Uint8Array {
     return trieRoot([...this.values].map(([n, value]) => ({ key: this.#keyOf(n), value })))
   }
@@ -101,15 +95,16 @@ const batches = fc.array(
     maxLength: 8,
   },
 )
+const keyFunctions = fc.constantFrom((n: number) => keccak256(plainOf(n)), closeKeyOf)
 const asMap = (batch: Record<string, number>): Map<number, number> =>
   new Map(Object.entries(batch).map(([n, value]) => [Number(n), value]))
 
 test('updateTrie in batches yields the same root and rows as building from scratch', () => {
   fc.assert(
-    fc.property(batches, (all) => {
-      const twin = new ReferenceTrie((n) => keccak256(plainOf(n)))
+    fc.property(batches, keyFunctions, (all, keyOf) => {
+      const twin = new ReferenceTrie(keyOf)
       for (const batch of all) twin.apply(asMap(batch))
-      const fresh = new ReferenceTrie((n) => keccak256(plainOf(n)))
+      const fresh = new ReferenceTrie(keyOf)
       fresh.apply(new Map([...twin.values].map(([n, value]) => [n, value[0] as number])))
       const sorted = (rows: Map<string, Uint8Array>) =>
         [...rows].map(([key, row]) => `${key} ${toHex(row)}`).sort()
@@ -161,47 +156,34 @@ function refsOf(
 
 test('prove returns a valid proof of a key or of its absence', () => {
   fc.assert(
-    fc.property(batches, fc.integer({ min: 1, max: 70 }), (all, n) => {
-      const twin = new ReferenceTrie((m) => keccak256(plainOf(m)))
+    fc.property(batches, keyFunctions, fc.integer({ min: 1, max: 70 }), (all, keyOf, n) => {
+      const twin = new ReferenceTrie(keyOf)
       for (const batch of all) twin.apply(asMap(batch))
-      const { trieRows } = twin.map
-      const proof = prove(
-        {
-          root: () => trieRows.get(rootKey(owner)),
-          branch: (path, depth) => readBranch(trieRows, owner, path, depth),
-          valueOf: twin.valueOf,
-        },
-        keccak256(plainOf(n)),
-      )
+      const proof = prove(twin.map.trieRows, owner, keyOf(n))
       const root = twin.root()
       if (toHex(root) === EMPTY_TRIE_ROOT) return assert.equal(proof.length, 0)
-      assert.deepEqual(readLeaf(root, keccak256(plainOf(n)), proof), twin.values.get(n))
+      assert.deepEqual(readLeaf(root, keyOf(n), proof), twin.values.get(n))
+      assert.ok(
+        proof.slice(1).every((node) => node.length >= 32),
+        'shorter nodes are embedded in their parents',
+      )
     }),
   )
 })
 
-test('nodes shorter than 32 bytes are embedded in their parents', () => {
-  // These keys are not the hashes of their plain keys, so all leaves are written at once and none moves.
-  const numbers = [3, 6, 7, 8, 0x107, 0x108, 0x1107]
-  const twin = new ReferenceTrie(closeKeyOf)
-  twin.apply(new Map(numbers.map((n, i) => [n, i + 1])))
-  const { rows, trieRows } = twin.map
-  assert.ok(
-    [...rows.values()].some((row) => row.length < 100 && row.length > 40),
-    'a branch with short references',
+test('leavesFrom yields the leaves at and after any key, in order', () => {
+  fc.assert(
+    fc.property(batches, keyFunctions, fc.integer({ min: 1, max: 70 }), (all, keyOf, n) => {
+      const twin = new ReferenceTrie(keyOf)
+      for (const batch of all) twin.apply(asMap(batch))
+      const expected = [...twin.values]
+        .map(([m, value]) => ({ key: keyOf(m), value }))
+        .filter(({ key }) => compareBytes(key, keyOf(n)) >= 0)
+        .sort((a, b) => compareBytes(a.key, b.key))
+      assert.deepEqual([...leavesFrom(twin.map.trieRows, owner, keyOf(n))], expected)
+      assert.deepEqual(leafValue(twin.map.trieRows, owner, keyOf(n)), twin.values.get(n))
+    }),
   )
-  for (const n of numbers) {
-    const trie: TrieAt = {
-      root: () => trieRows.get(rootKey(owner)),
-      branch: (path, depth) => readBranch(trieRows, owner, path, depth),
-      valueOf: twin.valueOf,
-    }
-    // The last leaf of the proof contains the hash of its plain key, which is another one. Only the nodes
-    // above it can be checked.
-    const proof = prove(trie, closeKeyOf(n))
-    assert.ok(equalBytes(keccak256(proof[0] as Uint8Array), twin.root()))
-    assert.ok(proof.slice(1).every((node) => node.length >= 32))
-  }
 })
 
 test('leafRlp matches the generic RLP encoder for any path and value length', () => {

@@ -20,41 +20,41 @@ import {
   isLeaf,
   leafKeyOf,
   leafReference,
-  leafRlp,
+  leafValueOf,
   type Reference,
   transientEmbedding,
 } from './reference.ts'
 import { branchKey, type Owner, rootKey, type TrieReader, type TrieRows } from './rows.ts'
 
 export interface Leaf {
-  /** 32 bytes: keccak-256 of `plain`. */
+  /** The hashed key, 32 bytes. */
   readonly key: Uint8Array
-  readonly plain: Uint8Array
   readonly value: Uint8Array
 }
 
-/** A leaf to write, or to remove where `value` is undefined. */
-export interface LeafChange extends Omit<Leaf, 'value'> {
-  readonly value: Uint8Array | undefined
+export interface LeafChange {
+  readonly key: Uint8Array
+  /**
+   * The new value, or undefined to remove the leaf. A function derives the new value from the current one, and
+   * has no effect if there is no such leaf.
+   */
+  readonly value: Uint8Array | undefined | ((current: Uint8Array) => Uint8Array)
 }
 
 const HASH_BYTES = 32
 const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
-
-export interface Changes {
-  /** By strictly ascending hashed key. */
-  readonly changes: readonly LeafChange[]
-  /** Returns the value of a leaf that moves because of the changes but is not one of them. */
-  readonly valueOf: (plain: Uint8Array) => Uint8Array
-}
 
 export interface Tries {
   readonly rows: TrieRows
   readonly branches: BranchRows
 }
 
-/** Applies sorted leaf changes to the trie of `owner` and returns its new 32-byte root hash. */
-export function updateTrie(owner: Owner, changes: Changes, tries: Tries): Uint8Array {
+/**
+ * Applies leaf changes to the trie of `owner` and returns its new 32-byte root hash.
+ *
+ * @param changes by strictly ascending key
+ */
+export function updateTrie(owner: Owner, changes: readonly LeafChange[], tries: Tries): Uint8Array {
   return new Update(owner, changes, tries).run()
 }
 
@@ -141,14 +141,12 @@ class Update {
   readonly #rows: TrieRows
   readonly #owner: Owner
   readonly #changes: readonly LeafChange[]
-  readonly #valueOf: (plain: Uint8Array) => Uint8Array
   readonly #branches: BranchRows
 
-  constructor(owner: Owner, { changes, valueOf }: Changes, { rows, branches }: Tries) {
+  constructor(owner: Owner, changes: readonly LeafChange[], { rows, branches }: Tries) {
     this.#rows = rows
     this.#owner = owner
     this.#changes = changes
-    this.#valueOf = valueOf
     this.#branches = branches
   }
 
@@ -283,23 +281,22 @@ class Update {
     const leaves: Leaf[] = []
     for (let i = from; i < to; i++) {
       const change = this.#changes[i] as LeafChange
-      if (change.value !== undefined) leaves.push(change as Leaf)
+      if (typeof change.value === 'object') leaves.push(change as Leaf)
     }
     return leaves
   }
 
   #changeAtLeaf(depth: number, reference: Reference, from: number, to: number): Reference | undefined {
-    const plain = leafKeyOf(reference)
-    const only = this.#changes[from] as LeafChange
-    if (to - from === 1 && equalBytes(only.plain, plain))
-      return only.value && leafReference(plain, leafRlp(only.key, depth, only.value))
+    const key = leafKeyOf(reference)
     const leaves = this.#writtenLeaves(from, to)
-    const isChanged = this.#changes.slice(from, to).some((change) => equalBytes(change.plain, plain))
-    if (isChanged) return this.#build(depth, leaves)
-    if (leaves.length === 0) return reference
-    const key = keccak256(plain)
+    let own: LeafChange | undefined
+    for (let i = from; i < to; i++) if (equalBytes(this.#keyOf(i), key)) own = this.#changes[i]
+    if (own !== undefined && typeof own.value !== 'function') return this.#build(depth, leaves)
+    if (own === undefined && leaves.length === 0) return reference
+    const current = leafValueOf(reference)
+    const value = typeof own?.value === 'function' ? own.value(current) : current
     const index = leaves.findIndex((leaf) => isBefore(key, leaf.key))
-    leaves.splice(index < 0 ? leaves.length : index, 0, { key, plain, value: this.#valueOf(plain) })
+    leaves.splice(index < 0 ? leaves.length : index, 0, { key, value })
     return this.#build(depth, leaves)
   }
 
@@ -307,7 +304,7 @@ class Update {
   #build(depth: number, leaves: readonly Leaf[], from = 0, to = leaves.length): Reference | undefined {
     if (from === to) return undefined
     const first = leaves[from] as Leaf
-    if (to - from === 1) return leafReference(first.plain, leafRlp(first.key, depth, first.value))
+    if (to - from === 1) return leafReference(first.key, depth, first.value)
     const at = sharedNibbles(first.key, (leaves[to - 1] as Leaf).key, depth)
     assert(at < 2 * HASH_BYTES, 'trie keys must be distinct')
     const branch = emptyBranch()
@@ -340,10 +337,7 @@ class Update {
 
   /** Returns the reference from `depth` to the only remaining child of the collapsed branch at depth `at`. */
   #promoteChild(depth: number, at: number, path: Uint8Array, nibble: number, child: Reference): Reference {
-    if (isLeaf(child)) {
-      const plain = leafKeyOf(child)
-      return leafReference(plain, leafRlp(keccak256(plain), depth, this.#valueOf(plain)))
-    }
+    if (isLeaf(child)) return leafReference(leafKeyOf(child), depth, leafValueOf(child))
     const below = extensionOf(child)
     const whole = new Uint8Array(HASH_BYTES)
     whole.set(path.subarray(0, (at + 1) >> 1))

@@ -56,7 +56,7 @@ export function runInSteps(
   const state = new StagedState(view)
   const rows = stagedRows(trie ?? { get: () => undefined })
   const branches = new BranchRows()
-  const rootAfter = (delta: Delta) => (hasRoots ? updateStateTrie(rows, delta, state, branches) : undefined)
+  const rootAfter = (delta: Delta) => (hasRoots ? updateStateTrie(rows, delta, branches) : undefined)
   if (rules.isDaoFork === true) {
     const delta = daoTransition(state, rules)
     state.apply(delta)

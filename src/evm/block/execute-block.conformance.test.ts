@@ -35,7 +35,6 @@ test(
         codes: [...genesis.codes],
         cleared: [],
       }),
-      state,
     )
     const file = readFileSync(join(dir, 'chain.rlp'))
     let executed = 0
@@ -61,7 +60,7 @@ test(
       state.hashes.set(header.number, header.hash)
       const { accounts, slots } = state.contents()
       assert.equal(toHex(stateRoot(accounts, slots)), toHex(header.stateRoot), `block ${header.number}`)
-      const root = updateStateTrie(trie, outcome.delta, state)
+      const root = updateStateTrie(trie, outcome.delta)
       assert.equal(toHex(root), toHex(header.stateRoot), `the trie after block ${header.number}`)
     }
     assert.equal(executed, 54)

@@ -54,7 +54,7 @@ function rig(fork: Fork, helperWei = 5n) {
     view.codes.set(toHex(keccak256(bytes)), bytes)
   }
   const trie = stagedRows(NO_ROWS)
-  updateStateTrie(trie, makeDelta({ ...view.contents(), cleared: [], codes: [] }), view)
+  updateStateTrie(trie, makeDelta({ ...view.contents(), cleared: [], codes: [] }))
   const seen = { systemReads: 0 }
   const account = view.account.bind(view)
   view.account = (at, out) => {

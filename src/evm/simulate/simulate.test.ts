@@ -28,7 +28,7 @@ function outcomeOn(
 ) {
   const { view, header, config } = world
   const trie = stagedRows(NO_ROWS)
-  updateStateTrie(trie, makeDelta({ ...view.contents(), cleared: [], codes: [] }), view)
+  updateStateTrie(trie, makeDelta({ ...view.contents(), cleared: [], codes: [] }))
   const whole = blocks.map((block) => ({ block: {}, state: new Map(), calls: [], ...block }))
   return simulate(
     { blocks: whole, validation, traceTransfers },

@@ -64,7 +64,7 @@ export class SimulatedChain {
   /** Applies a delta and returns the new 32-byte state root. */
   change(delta: Delta): Uint8Array {
     this.state.apply(delta)
-    return updateStateTrie(this.#rows, delta, this.state, this.#branches)
+    return updateStateTrie(this.#rows, delta, this.#branches)
   }
 
   changes(): ChainChanges {

@@ -132,7 +132,7 @@ export function keyValueContract({ name, open, numRuns }: KeyValueContractOption
       })
     }))
 
-  test(`${name}: keys of 1 to 480 bytes and values of 0 to 1.9 KB round-trip`, () =>
+  test(`${name}: keys of 1 to 480 bytes and values of 0 to 3 KB round-trip`, () =>
     using((kv) => {
       const sizes = [1, 2, 7, 8, 9, 31, 32, 33, 100, 255, 256, 479, KEY_BYTES_MAX]
       const values = [0, 1, 31, 100, 1_000, VALUE_BYTES_MAX - 1, VALUE_BYTES_MAX]

@@ -2,11 +2,13 @@
  * An ordered, transactional, synchronous key-value store with a fixed set of tables: LMDB in production,
  * in-memory in tests and the simulation.
  *
- * There is one writer, and readers use stable snapshots. Keys are 1 to 480 bytes long. Values are at most 1.9
+ * There is one writer, and readers use stable snapshots. Keys are 1 to 480 bytes long. Values are at most 3
  * KB; the store above splits larger ones.
  */
 export const KEY_BYTES_MAX = 480
-export const VALUE_BYTES_MAX = 1_900
+export const VALUE_BYTES_MAX = 3_000
+/** A longer value takes a whole page of its own in LMDB, so it should be rare. */
+export const INLINE_VALUE_BYTES_MAX = 1_900
 
 export interface KeyValue {
   /** Opens a stable snapshot of the last committed transaction. Release it within a second. */

@@ -7,7 +7,7 @@
  *
  *   row = number of its first pack u32 ‖ for each further pack: shared 1 ‖ length 1 ‖ rest of the separator
  */
-import { type ReadTx, VALUE_BYTES_MAX, type WriteTx } from '#io/storage/key-value.ts'
+import { type ReadTx, INLINE_VALUE_BYTES_MAX, type WriteTx } from '#io/storage/key-value.ts'
 import { getU32, u32 } from '#store/codec/bytes.ts'
 import { HASH_BYTES } from './entries.ts'
 import { sharedBytes } from '#store/chunks/page.ts'
@@ -32,7 +32,7 @@ export function indexPacks(tx: WriteTx, from: number, packs: readonly PackKeys[]
   let before: Uint8Array = new Uint8Array(0)
   for (const [i, { last }] of packs.entries()) {
     const next = packs[i + 1]?.first
-    const isFull = (i + 1) % PACKS_MAX === 0 || row.length + SEPARATOR_BYTES_MAX > VALUE_BYTES_MAX
+    const isFull = (i + 1) % PACKS_MAX === 0 || row.length + SEPARATOR_BYTES_MAX > INLINE_VALUE_BYTES_MAX
     if (next === undefined || isFull) {
       tx.append(INDEX, last, Uint8Array.from(row))
       row = [...u32(from + i + 1)]

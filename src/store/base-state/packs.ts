@@ -9,7 +9,7 @@
  */
 import { equalBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import { VALUE_BYTES_MAX } from '#io/storage/key-value.ts'
+import { INLINE_VALUE_BYTES_MAX } from '#io/storage/key-value.ts'
 import { ACCOUNT_VALUE_BYTES_MAX } from '#store/rows/rows.ts'
 import { type Entry, HASH_BYTES, NO_SLOT } from './entries.ts'
 
@@ -26,7 +26,7 @@ export function pack(
   entries: readonly Entry[],
   onPack: (bytes: Uint8Array, first: Entry, last: Entry) => void,
 ): void {
-  const row = new Uint8Array(VALUE_BYTES_MAX)
+  const row = new Uint8Array(INLINE_VALUE_BYTES_MAX)
   let end = 0
   let first = entries[0] as Entry
   let last: Entry | undefined

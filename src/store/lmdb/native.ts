@@ -117,7 +117,7 @@ const LOOP_BYTES_MAX = 64
 export class Instructions {
   readonly #environment: number
   readonly #beforeRow: () => void
-  readonly #bytes = new Uint8Array(WRITTEN_VALUE_AT + 2_048)
+  readonly #bytes = new Uint8Array(WRITTEN_VALUE_AT + VALUE_BYTES_MAX)
   readonly #words = new Uint32Array(this.#bytes.buffer)
   readonly #doubles = new Float64Array(this.#bytes.buffer)
   readonly #address = native.getBufferAddress(this.#bytes)
@@ -126,7 +126,7 @@ export class Instructions {
    *  @param beforeRow called before each row; may throw */
   constructor(environment: number, beforeRow: () => void) {
     this.#beforeRow = beforeRow
-    assert(KEY_BYTES_MAX < 900 && VALUE_BYTES_MAX <= 2_048, 'the instruction buffer must fit the largest row')
+    assert(KEY_BYTES_MAX < 900, 'the instruction buffer must fit the longest key')
     this.#environment = environment
   }
 

@@ -69,19 +69,19 @@ export class Transaction implements WriteTx {
 
   put(table: Table, key: Uint8Array, value: Uint8Array): void {
     checkKey(key)
-    assert(value.length <= VALUE_BYTES_MAX, 'a value must not exceed 1.9 KB')
+    assert(value.length <= VALUE_BYTES_MAX, 'a value must not exceed 3 KB')
     this.#writing().put(this.#tables[table], key, value)
   }
 
   insert(table: Table, key: Uint8Array, value: Uint8Array): boolean {
     checkKey(key)
-    assert(value.length <= VALUE_BYTES_MAX, 'a value must not exceed 1.9 KB')
+    assert(value.length <= VALUE_BYTES_MAX, 'a value must not exceed 3 KB')
     return this.#writing().insert(this.#tables[table], key, value)
   }
 
   append(table: Table, key: Uint8Array, value: Uint8Array): void {
     checkKey(key)
-    assert(value.length <= VALUE_BYTES_MAX, 'a value must not exceed 1.9 KB')
+    assert(value.length <= VALUE_BYTES_MAX, 'a value must not exceed 3 KB')
     const writing = this.#writing()
     if (!writing.append(this.#tables[table], key, value)) writing.put(this.#tables[table], key, value)
   }

@@ -132,7 +132,7 @@ class MemoryWrite extends MemoryRead implements WriteTx {
   readonly #ownTables = new Map<Table, Chunk[]>()
 
   put(table: Table, key: Uint8Array, value: Uint8Array): void {
-    assert(value.length <= VALUE_BYTES_MAX, 'a value must not exceed 1.9 KB')
+    assert(value.length <= VALUE_BYTES_MAX, 'a value must not exceed 3 KB')
     const row = { key: key.slice(), value: value.slice() } // copy first: the arguments may be buffers that `called` overwrites
     this.called(row.key)
     const { chunk, index, at } = this.#openChunk(table, row.key)

@@ -4,7 +4,6 @@
  * Undo restores these without hashing.
  */
 import type { Delta } from '#chain/delta/delta.ts'
-import type { StateView } from '#chain/state-view.ts'
 import { decodeBranch, encodeBranch } from '#chain/trie/branch-row.ts'
 import { emptyBranch } from '#chain/trie/reference.ts'
 import { ACCOUNTS, isRootKey, positionOf, type TrieReader, type TrieRows } from '#chain/trie/rows.ts'
@@ -31,13 +30,13 @@ export function trieReader(tx: Pick<ReadTx, 'get'>): TrieReader {
 }
 
 /** Updates the trie to the state after block `number` and returns the new state root. */
-export function applyToTrie(tx: WriteTx, number: number, delta: Delta, after: StateView): Uint8Array {
+export function applyToTrie(tx: WriteTx, number: number, delta: Delta): Uint8Array {
   const changeSet = new ChangeSetWriter()
   const rows: TrieRows = {
     ...rowsWithoutHistory(tx),
     changed: (key, nibbles, before) => changeSet.changed(key, nibbles, before),
   }
-  const root = updateStateTrie(rows, delta, after)
+  const root = updateStateTrie(rows, delta)
   changeSet.write(tx, number)
   return root
 }

@@ -7,12 +7,11 @@
  */
 import { zeroAccountColumns } from '#chain/delta/delta-builder.ts'
 import type { Delta } from '#chain/delta/delta.ts'
-import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
+import { ACCOUNT_BYTES } from '#chain/state-view.ts'
 import type { TrieRows } from '#chain/trie/rows.ts'
 import { updateStateTrie } from '#chain/trie/state-trie.ts'
 import { compareBytes, concatBytes } from '#lib/bytes.ts'
 import type { KeyValue, ReadTx, WriteTx } from '#io/storage/key-value.ts'
-import { latestState } from '#store/flat-state.ts'
 import type { LatestValue } from '#store/bulk/latest-values.ts'
 import { decodeAccount, decodeSlot } from '#store/rows/rows.ts'
 import { buildTrie } from './build.ts'
@@ -44,7 +43,7 @@ export function stageTrie(kv: KeyValue, latest: LatestState): StagedTrie {
   const tx = kv.read()
   try {
     const staged = new Map<string, StagedRow>()
-    const root = updateStateTrie(rowsOver(tx, staged), deltaOf(latest), viewAfter(latest, latestState(tx, 0)))
+    const root = updateStateTrie(rowsOver(tx, staged), deltaOf(latest))
     return { root, rows: [...staged.values()].sort((a, b) => compareBytes(a.key, b.key)) }
   } finally {
     tx.release()
@@ -65,31 +64,6 @@ function rowsOver(tx: ReadTx, staged: Map<string, StagedRow>): TrieRows {
 /** Converts bytes to a string for use as a Map key, which is faster than hex. */
 function textOf(bytes: Uint8Array): string {
   return String.fromCharCode.apply(null, bytes as unknown as number[])
-}
-
-/**
- * Returns a view of the state after `latest`. It is valid only for leaves that exist in that state, and no
- * others are read.
- */
-function viewAfter({ accounts, slots }: LatestState, before: StateView): Pick<StateView, 'account' | 'slot'> {
-  const valuesOf = (latest: readonly LatestValue[]): Map<string, Uint8Array> =>
-    new Map(latest.map(({ key, value }) => [textOf(key), value]))
-  const [ofAccounts, ofSlots] = [valuesOf(accounts), valuesOf(slots)]
-  return {
-    account(address, out) {
-      const value = ofAccounts.get(textOf(address))
-      if (value === undefined) return before.account(address, out)
-      if (value.length === 0) return Lookup.absent
-      decodeAccount(value, out)
-      return Lookup.found
-    },
-    slot(address, slot, out) {
-      const value = ofSlots.get(textOf(address) + textOf(slot))
-      if (value === undefined) return before.slot(address, slot, out)
-      decodeSlot(value, out)
-      return value.length === 0 ? Lookup.absent : Lookup.found
-    },
-  }
 }
 
 export function writeStaged(kv: KeyValue, { rows }: StagedTrie): void {

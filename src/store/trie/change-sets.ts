@@ -14,7 +14,7 @@
 import { type Reference, referenceBytes } from '#chain/trie/reference.ts'
 import { assert } from '#lib/assert.ts'
 import { compareBytes, concatBytes } from '#lib/bytes.ts'
-import type { ReadTx, Row, WriteTx } from '#io/storage/key-value.ts'
+import { type ReadTx, type Row, VALUE_BYTES_MAX, type WriteTx } from '#io/storage/key-value.ts'
 import { getU32, u32 } from '#store/codec/bytes.ts'
 import { PART_BYTES } from '#store/parts.ts'
 
@@ -143,7 +143,7 @@ function writeEntry(out: Uint8Array, start: number, { key, nibbles, before }: En
  * @param entries encoded entries, in ascending key order
  */
 function writeRows(tx: WriteTx, block: number, entries: readonly Uint8Array[]): void {
-  const row = new Uint8Array(PART_BYTES)
+  const row = new Uint8Array(VALUE_BYTES_MAX)
   row[0] = INLINE
   let length = 1
   let last: Uint8Array | undefined
@@ -153,7 +153,7 @@ function writeRows(tx: WriteTx, block: number, entries: readonly Uint8Array[]): 
   }
   for (const entry of entries) {
     if (length + entry.length > PART_BYTES) end()
-    assert(length + entry.length <= PART_BYTES, 'the changes of one block to one branch must fit in a row')
+    assert(length + entry.length <= row.length, 'the changes of one block to one branch must fit in a row')
     row.set(entry, length)
     length += entry.length
     last = entry

@@ -4,6 +4,8 @@ import '#test/support/wasm.ts'
 import type { AccountChange, SlotChange } from '#chain/delta/delta.ts'
 import { stateRoot } from '#chain/block/roots.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { ACCOUNTS, branchKey } from '#chain/trie/rows.ts'
+import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, concatBytes, fromHex, toHex } from '#lib/bytes.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { openStore } from '#store/open-store.ts'
@@ -65,7 +67,9 @@ test('checkState identifies a changed, missing or extra slot or account', () => 
     [
       'a missing slot',
       (kv) => kv.write((tx) => void tx.remove('storage', slotKey)),
-      /^0x0+2 in the storage of 0x0+3$/,
+      new RegExp(
+        `^slot hash ${toHex(keccak256(word(2)))} of account hash ${toHex(keccak256(makeAddress(3)))}$`,
+      ),
     ],
     [
       'a slot too many',
@@ -82,6 +86,11 @@ test('checkState identifies a changed, missing or extra slot or account', () => 
       'an account too many',
       (kv) => kv.write((tx) => tx.put('accounts', makeAddress(4_096), Uint8Array.of(1, 1, 77))),
       /^0x0+1000 in the accounts$/,
+    ],
+    [
+      'a missing row of the trie',
+      (kv) => kv.write((tx) => void tx.remove('trie', branchKey(ACCOUNTS, Uint8Array.of(0x70), 1))),
+      /^the branch at path 0x7 of the account trie$/,
     ],
   ]
   for (const [name, damage, where] of damages) {

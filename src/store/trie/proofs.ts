@@ -4,22 +4,11 @@
  * rows. Previous values are in the blocks' change sets, or in `trieHistory` for old blocks of a long history.
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
-import type { StateView } from '#chain/state-view.ts'
-import { prove, type TrieAt } from '#chain/trie/proof.ts'
+import { prove } from '#chain/trie/proof.ts'
 import { decodeBranch, encodeBranch } from '#chain/trie/branch-row.ts'
-import { type Branch, emptyBranch, type Reference } from '#chain/trie/reference.ts'
-import {
-  ACCOUNTS,
-  branchKey,
-  isRootKey,
-  type Owner,
-  positionOf,
-  rootKey,
-  storageOwner,
-  type TrieReader,
-} from '#chain/trie/rows.ts'
-import { accountLeaf, slotLeaf } from '#chain/trie/state-trie.ts'
-import { readBranch, rootHash, trieRootOf } from '#chain/trie/update.ts'
+import { emptyBranch, type Reference } from '#chain/trie/reference.ts'
+import { ACCOUNTS, isRootKey, positionOf, storageOwner, type TrieReader } from '#chain/trie/rows.ts'
+import { trieRootOf } from '#chain/trie/update.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { assert } from '#lib/assert.ts'
 import { toHex } from '#lib/bytes.ts'
@@ -47,51 +36,22 @@ interface TriePosition {
   readonly widening: Widening
 }
 
-/**
- * Creates the proof generator for one block.
- *
- * @param rows the trie rows after the block
- * @param view the state after the block
- */
-export function proofsOf(rows: TrieReader, view: StateView): StateProofs {
-  const storageRoot = (address: Address): Uint8Array => trieRootOf(rows, storageOwner(address))
-  const rootOf = (owner: Owner): Reference | undefined => rows.get(rootKey(owner))?.slice()
-  // Proofs of one trie share their first nodes.
-  const known = new Map<string, Branch>()
-  const branchOf = (owner: Owner, path: Uint8Array, depth: number): Branch => {
-    const text = toHex(branchKey(owner, path, depth))
-    const branch = known.get(text) ?? readBranch(rows, owner, path, depth)
-    known.set(text, branch)
-    return branch
-  }
-  const accounts: TrieAt = {
-    root: () => rootOf(ACCOUNTS),
-    branch: (path, depth) => branchOf(ACCOUNTS, path, depth),
-    valueOf(address) {
-      const value = accountLeaf(view, address, storageRoot)
-      assert(value !== undefined, 'every account leaf must have an account in the flat state')
-      return value
+/** Creates the proof generator for the block after which the trie has these rows. */
+export function proofsOf(after: TrieReader): StateProofs {
+  // Proofs of one trie share their first nodes, and reading a row of an old block is expensive.
+  const known = new Map<string, Uint8Array | undefined>()
+  const rows: TrieReader = {
+    get(key) {
+      const text = toHex(key)
+      if (!known.has(text)) known.set(text, after.get(key)?.slice())
+      return known.get(text)
     },
   }
   return {
-    stateRoot: () => rootHash(accounts.root()),
-    account: (address) => prove(accounts, keccak256(address)),
-    storageRoot,
-    slot(address, slot) {
-      const owner = storageOwner(address)
-      const storage: TrieAt = {
-        root: () => rootOf(owner),
-        branch: (path, depth) => branchOf(owner, path, depth),
-        valueOf(key) {
-          const word = new Uint8Array(32)
-          view.slot(address, key, word)
-          const value = slotLeaf(word)
-          assert(value !== undefined, 'every storage leaf must have a slot in the flat state')
-          return value
-        },
-      }
-      return prove(storage, keccak256(slot))
-    },
+    stateRoot: () => trieRootOf(rows, ACCOUNTS),
+    account: (address) => prove(rows, ACCOUNTS, keccak256(address)),
+    storageRoot: (address) => trieRootOf(rows, storageOwner(keccak256(address))),
+    slot: (address, slot) => prove(rows, storageOwner(keccak256(address)), keccak256(slot)),
   }
 }
 

@@ -637,8 +637,8 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a side-chain trie lacks the newest block of its branch',
     file: 'src/store/branch-snapshot.ts',
-    find: 'return trieOf(below, snapshot.stateAt(from - 1), frames.slice(0, number - from + 1), pace)',
-    replace: 'return trieOf(below, snapshot.stateAt(from - 1), frames.slice(0, number - from), pace)',
+    find: 'return trieOf(below, frames.slice(0, number - from + 1), pace)',
+    replace: 'return trieOf(below, frames.slice(0, number - from), pace)',
     caughtBy: ['P2', 'bug'],
     scenario: 'tries',
   },

@@ -1,0 +1,87 @@
+/**
+ * Verifies the rows of a state trie by hashing every leaf and branch again. Only the branches of one path are held
+ * in memory.
+ */
+import { decodeBranch } from '#chain/trie/branch-row.ts'
+import { setNibble } from '#chain/trie/nibbles.ts'
+import {
+  branchReference,
+  branchRlp,
+  embed,
+  extensionOf,
+  isLeaf,
+  leafKeyOf,
+  leafReference,
+  leafValueOf,
+  type Reference,
+} from '#chain/trie/reference.ts'
+import { ACCOUNTS, branchKey, type Owner, rootKey, storageOwner, type TrieReader } from '#chain/trie/rows.ts'
+import { storageRootIn } from '#chain/trie/state-trie.ts'
+import { rootHash } from '#chain/trie/update.ts'
+import { equalBytes, toHex } from '#lib/bytes.ts'
+
+/** The first difference. `expected` is the value in the store or the header. */
+export interface Difference {
+  readonly kind: 'differs'
+  readonly what: string
+  readonly expected: string
+  readonly computed: string
+}
+
+/**
+ * Checks that the rows form a trie with this state root, and returns the first difference if they do not.
+ *
+ * @param onLeaf receives the hashed key of each account and slot, in order; `slot` is undefined for an account
+ */
+export function checkTrie(
+  rows: TrieReader,
+  stateRoot: Uint8Array,
+  onLeaf: (account: Uint8Array, slot?: Uint8Array) => void,
+): Difference | undefined {
+  return checkOne(rows, { owner: ACCOUNTS, name: 'the account trie', root: stateRoot }, (account, value) => {
+    onLeaf(account)
+    const [owner, name] = [storageOwner(account), `the storage trie of account hash ${toHex(account)}`]
+    return checkOne(rows, { owner, name, root: storageRootIn(value) }, (slot) => void onLeaf(account, slot))
+  })
+}
+
+function checkOne(
+  rows: TrieReader,
+  { owner, name, root }: { readonly owner: Owner; readonly name: string; readonly root: Uint8Array },
+  checkLeaf: (key: Uint8Array, value: Uint8Array) => Difference | undefined,
+): Difference | undefined {
+  const path = new Uint8Array(32)
+  const check = (stored: Reference, depth: number): Difference | undefined => {
+    if (isLeaf(stored)) {
+      const [key, value] = [leafKeyOf(stored), leafValueOf(stored)]
+      const computed = leafReference(key, depth, value)
+      return equalBytes(stored, computed)
+        ? checkLeaf(key, value)
+        : difference(`leaf ${toHex(key)} of ${name}`, stored, computed)
+    }
+    const extension = extensionOf(stored)
+    extension.forEach((nibble, i) => setNibble(path, depth + i, nibble))
+    const at = depth + extension.length
+    const row = rows.get(branchKey(owner, path, at))
+    const children = row && decodeBranch(row)
+    const computed = children && branchReference(embed(branchRlp(children)), extension)
+    if (children === undefined || !equalBytes(stored, computed as Reference))
+      return difference(`the branch at path ${toHex(path).slice(0, 2 + at)} of ${name}`, stored, computed)
+    for (const [nibble, child] of children.entries()) {
+      setNibble(path, at, nibble)
+      const found = child && check(child, at + 1)
+      if (found !== undefined) return found
+    }
+    return undefined
+  }
+  const top = rows.get(rootKey(owner))?.slice()
+  return equalBytes(rootHash(top), root)
+    ? top && check(top, 0)
+    : difference(`the root of ${name}`, root, rootHash(top))
+}
+
+/** Describes a difference between a stored value and the one that was computed. Either may be absent. */
+export function difference(what: string, expected?: Uint8Array, computed?: Uint8Array): Difference {
+  const describe = (value?: Uint8Array): string => (value ? toHex(value) : 'nothing')
+  return { kind: 'differs', what, expected: describe(expected), computed: describe(computed) }
+}

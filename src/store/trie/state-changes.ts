@@ -1,0 +1,51 @@
+/** Converts the store's encodings of accounts and slots (rows/rows.ts) into changes to the state trie. */
+import { encodeRlp } from '#chain/codec/rlp.ts'
+import { ACCOUNT_BYTES } from '#chain/state-view.ts'
+import { type HashedChanges, HashedChangesBuilder, noChanges } from '#chain/trie/state-trie.ts'
+import type { LeafChange } from '#chain/trie/update.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { equalBytes, shortLived } from '#lib/bytes.ts'
+import type { Row } from '#io/storage/key-value.ts'
+import type { Entry } from '#store/base-state/entries.ts'
+import { decodeAccount } from '#store/rows/rows.ts'
+
+const ADDRESS_BYTES = 20
+
+/**
+ * Hashes and sorts rows of the state tables. An empty value removes a leaf.
+ *
+ * @param rows with distinct keys, each an address or an address followed by a slot
+ */
+export function changesOfRows(rows: readonly Row[]): HashedChanges[] {
+  const hashed = new HashedChangesBuilder()
+  for (const { key, value } of rows) {
+    const changes = hashed.of(key.subarray(0, ADDRESS_BYTES))
+    if (key.length === ADDRESS_BYTES) changes.account = accountOf(value)
+    else changes.slots.push(slotOf(keccak256(key.subarray(ADDRESS_BYTES)), value))
+  }
+  return hashed.sorted()
+}
+
+/** Groups entries, which must be in key order, by account. An empty value removes a leaf. */
+export function changesOfEntries(entries: readonly Entry[]): HashedChanges[] {
+  const accounts: HashedChanges[] = []
+  let changes: HashedChanges | undefined
+  for (const { account, slot, value } of entries) {
+    if (changes === undefined || (changes.key !== account && !equalBytes(changes.key, account)))
+      accounts.push((changes = noChanges(account)))
+    if (slot.length === 0) changes.account = accountOf(value)
+    else changes.slots.push(slotOf(slot, value))
+  }
+  return accounts
+}
+
+function accountOf(stored: Uint8Array): HashedChanges['account'] {
+  if (stored.length === 0) return 'deleted'
+  const account = shortLived(ACCOUNT_BYTES)
+  decodeAccount(stored, account)
+  return account
+}
+
+function slotOf(key: Uint8Array, stored: Uint8Array): LeafChange {
+  return { key, value: stored.length === 0 ? undefined : encodeRlp(stored) }
+}
