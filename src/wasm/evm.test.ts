@@ -6,6 +6,8 @@ import { code, returning } from '#evm/testing/bytecode.ts'
 import { address, createWorld } from '#evm/testing/world.ts'
 import { bigintFrom, bigintTo, compareBytes, toHex } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
+import { complete, type Steps } from '#lib/steps.ts'
+import { watchAccess } from '#evm/trace/access-list.ts'
 import { createEvm, dropInstances, type Evm } from './evm.ts'
 import type { BlockChange, BlockChanges, EvmOutcome, HostState } from './evm-values.ts'
 
@@ -240,4 +242,61 @@ test('a halt without a frame does not report the frame of an earlier run', () =>
     evm.begin()
     assert.deepEqual(evm[run](starved), alone, `${run}, in the next session`)
   }
+})
+
+/** Loops 500 times over memory, storage, a subcall and a precompile, and returns a sum that includes the block number. */
+const SUMMING = code(`500 JUMPDEST
+  DUP1 SLOAD 0 MLOAD ADD NUMBER ADD 0 MSTORE DUP1 DUP1 SSTORE
+  32 32 0 0 ${toHex(address(2))} GAS STATICCALL POP 32 64 64 0 2 GAS STATICCALL POP
+  1 SWAP1 SUB DUP1 3 JUMPI 96 0 RETURN`)
+
+test('suspended calls on different states and blocks interleave with the outcomes of uninterrupted ones', () => {
+  const evm = createEvm()
+  const transaction = { ...callTo(6), gas: 16_000_000n }
+  const cases = [1n, 2n, 3n].map((n) => {
+    const { view } = createWorld({
+      2: { code: returning('7 SLOAD'), storage: { 7: n } },
+      6: { code: SUMMING, storage: { 9: n } },
+    })
+    const bind = () => evm.bind(view, { ...environment, number: 100 * Number(n) })
+    const [whole, sliced] = [0, 1].map(() => (n === 2n ? watchAccess([], new Set()) : undefined))
+    bind()
+    const expected = evm.call(transaction, whole)
+    assert.equal(expected.kind, 'success')
+    bind()
+    const steps = evm.callInSteps(transaction, () => true, sliced)
+    return { expected, whole, sliced, steps, last: steps.next(), slices: 1 }
+  })
+  while (cases.some(({ last }) => last.done !== true))
+    for (const one of cases.filter(({ last }) => last.done !== true)) {
+      dropInstances()
+      one.last = one.steps.next()
+      one.slices++
+    }
+  for (const { last, expected, whole, sliced, slices } of cases) {
+    assert.deepEqual(last.value, expected)
+    assert.deepEqual(sliced?.list(), whole?.list())
+    assert.ok(slices >= 500)
+  }
+})
+
+test('a suspended call reports its memory, and leaves the instance usable when it is abandoned or fails', () => {
+  const evm = createEvm()
+  const { view } = createWorld({ 3: { code: code('1 1000000 MSTORE JUMPDEST 7 JUMP') } })
+  const over = new Error('time is over')
+  let isOver = false
+  const start = (): Steps<EvmOutcome> => {
+    evm.bind(view, environment, () => {
+      if (isOver) throw over
+    })
+    const steps = evm.callInSteps(callTo(3), () => true)
+    assert.ok(Number(steps.next().value) > 1_000_000)
+    return steps
+  }
+  const [abandoned, failing] = [start(), start()]
+  abandoned.return(undefined as never)
+  isOver = true
+  assert.throws(() => failing.next(), over)
+  evm.bind(world.view, environment)
+  assert.equal(outputOf(complete(evm.callInSteps(callTo(2), () => true))), 42n)
 })

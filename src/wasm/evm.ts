@@ -8,6 +8,7 @@
 import { assert } from '#lib/assert.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
+import type { Steps } from '#lib/steps.ts'
 import { type WasmInstance, newInstance } from './module.ts'
 import {
   decodeChanges,
@@ -48,6 +49,15 @@ export interface Evm {
   bind(state: HostState, environment: EvmEnvironment, pace?: Pace): void
   /** Runs one transaction and discards its changes. */
   call(transaction: EvmTransaction, watcher?: RunWatcher): EvmOutcome
+  /**
+   * Like `call`, but suspends the run at the first poll at which `isSliceOver` is true. Other runs, with other
+   * state and blocks, may take place until it is resumed. Of the watchers, only `touched` is supported.
+   */
+  callInSteps(
+    transaction: EvmTransaction,
+    isSliceOver: () => boolean,
+    watcher?: RunWatcher,
+  ): Steps<EvmOutcome>
   /** Begins a block session and drops any open one. The session keeps all changes until `finish`. */
   begin(): void
   /** Sets the index in the block's access list (EIP-7928) for the following runs; `begin` sets it to 0. */
@@ -74,7 +84,7 @@ export interface Evm {
   finish(): BlockChanges
   /** Ends the session and discards its changes. */
   abandon(): void
-  /** Frees the instance's memory, unless a session is open. */
+  /** Frees the instance's memory, unless a session is open or a call is suspended. */
   drop(): void
 }
 
@@ -129,9 +139,11 @@ export function createEvm(): Evm {
     call(transaction, watcher) {
       const input = encodeTransaction(writer, transaction)
       return wasm.watched(watcher, (kinds, stepsBytesMax) =>
-        wasm.outcomeOf(input, ({ exports }) => exports.call(input.length, kinds, stepsBytesMax)),
+        wasm.outcomeOf(input, ({ exports }) => exports.call(input.length, kinds, stepsBytesMax, 0)),
       )
     },
+    callInSteps: (transaction, isSliceOver, watcher) =>
+      wasm.callInSteps(() => encodeTransaction(writer, transaction), isSliceOver, watcher),
     begin() {
       expectDone(wasm.enter(({ exports }) => exports.block_begin()))
       session = true
@@ -181,6 +193,8 @@ class GuardedInstance {
   #instance: WasmInstance | undefined
   #environment: EvmEnvironment | undefined
   #isRunning = false
+  /** The numbers of the suspended calls. */
+  readonly #suspended = new Set<number>()
 
   /** Sends the environment to the instance, unless it has it already. A new instance receives it too. */
   setEnvironment(environment: EvmEnvironment, writer: FlatWriter): void {
@@ -213,6 +227,51 @@ class GuardedInstance {
     })
     this.#rethrow()
     return decodeOutcome(output, this.host.missing)
+  }
+
+  *callInSteps(
+    encode: () => Uint8Array,
+    isSliceOver: () => boolean,
+    watcher?: RunWatcher,
+  ): Steps<EvmOutcome> {
+    const { host } = this
+    const { state, pace } = host
+    let id = 1
+    while (this.#suspended.has(id)) id++
+    const instance = this.#getInstance()
+    let heldBytes = 0
+    const step = (): void => {
+      if (heldBytes > 0) return void (heldBytes = instance.exports.call_resume(id))
+      const input = encode()
+      instance.input(input)
+      heldBytes = instance.exports.call(input.length, watcher ? eventMaskOf(watcher) : 0, 0, id)
+    }
+    try {
+      for (;;) {
+        host.watcher = watcher
+        host.isSliceOver = isSliceOver
+        try {
+          this.enter(step)
+        } finally {
+          host.watcher = undefined
+          host.isSliceOver = undefined
+        }
+        this.#rethrow()
+        if (heldBytes === 0) return decodeOutcome(instance.outputView(), host.missing)
+        this.#suspended.add(id)
+        yield heldBytes
+        if (this.#instance !== instance)
+          throw new Fault(
+            'wasm/trap',
+            'EVM WebAssembly module trapped in another call while this one was suspended',
+          )
+        host.state = state
+        host.pace = pace
+      }
+    } finally {
+      if (heldBytes > 0 && this.#instance === instance) instance.exports.call_abandon(id)
+      if (this.#suspended.size > 0) this.#suspended.delete(id)
+    }
   }
 
   /** Runs with recording enabled only for the events that the watcher selects. */
@@ -251,9 +310,9 @@ class GuardedInstance {
     return found
   }
 
-  /** Frees the instance, unless it is running. */
+  /** Frees the instance, unless it is running or has suspended calls. */
   drop(): void {
-    if (!this.#isRunning) this.#instance = undefined
+    if (!this.#isRunning && this.#suspended.size === 0) this.#instance = undefined
   }
 
   #getInstance(): WasmInstance {

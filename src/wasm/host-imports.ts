@@ -11,6 +11,7 @@ import type { HostState, MissingKey } from './evm-values.ts'
 import { type RunWatcher, dispatchEvents } from './run-watcher.ts'
 
 const ACCOUNT_BYTES = 72
+const TICK = { continue: 0, abort: 1, suspend: 2 } as const
 /** The EVM stops at the first missing key, so this limit is only a safeguard. */
 const MISSING_KEYS_MAX = 16
 
@@ -19,6 +20,8 @@ export interface Host {
   readonly imports: WasmImports
   state: HostState | undefined
   pace: Pace
+  /** Present if the current run may be suspended. */
+  isSliceOver: (() => boolean) | undefined
   /** The watcher of the current run. */
   watcher: RunWatcher | undefined
   error: { readonly by: unknown } | undefined
@@ -49,6 +52,7 @@ export function createHost(getInstance: () => WasmInstance): Host {
   const host: Host = {
     state: undefined,
     pace: unpaced,
+    isSliceOver: undefined,
     watcher: undefined,
     error: undefined,
     missing: [],
@@ -103,10 +107,10 @@ export function createHost(getInstance: () => WasmInstance): Host {
       tick() {
         try {
           host.pace()
-          return 0
+          return host.isSliceOver?.() === true ? TICK.suspend : TICK.continue
         } catch (by) {
           host.error = { by }
-          return 1
+          return TICK.abort
         }
       },
       record(events, length) {
@@ -132,13 +136,15 @@ export function createHost(getInstance: () => WasmInstance): Host {
 
 const GAS_USED_BYTES = 4
 const BLAKE2F = 9
+const [SHA256, RIPEMD160] = [2, 3]
 
 /**
  * Returns whether a precompile may run for more than some milliseconds. Only the gas cap limits its input and the
  * rounds of BLAKE2 F, and a client's cap may be far above the default.
  */
 function isLongPrecompile(address: number, input: Uint8Array): boolean {
-  return address === BLAKE2F ? input[0] !== 0 || input[1] !== 0 : input.length > 16_384
+  if (address === BLAKE2F) return input[0] !== 0 || input[1] !== 0
+  return input.length > (address === SHA256 || address === RIPEMD160 ? 1_048_576 : 16_384)
 }
 
 /** Copies the code into memory that the module allocates and owns. Returns the code's length. */

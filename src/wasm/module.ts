@@ -23,7 +23,10 @@ export interface WasmExports {
   recover(): number
   code_cache(limitBytes: number): number
   set_env(length: number): number
-  call(length: number, kinds: number, stepsBytesMax: number): void
+  /** Returns 0 if the call has ended, and otherwise the bytes that it holds while it is suspended under `id`. */
+  call(length: number, kinds: number, stepsBytesMax: number, id: number): number
+  call_resume(id: number): number
+  call_abandon(id: number): void
   block_begin(): number
   block_access_index(index: number): number
   block_tx(length: number, kinds: number, stepsBytesMax: number): void

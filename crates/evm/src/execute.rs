@@ -1,27 +1,32 @@
 //! The exports that execute calls and blocks. The host sets an environment first. A call discards its state changes,
 //! whereas a block session accumulates them until it is finished, abandoned or replaced by a new session.
+//!
+//! The host may suspend a call at a poll. The call then takes its EVM with it, environment included, so that other calls
+//! can run until it is resumed.
 use crate::{
     codec::{
         put_bytes, read_credits, read_environment, read_system_calls, read_transaction, write_failure, write_outcome,
-        Environment, HaltContext, Reader, Status, TxResult,
+        Environment, HaltContext, Reader, Status,
     },
     global::{input, output, Global},
     host::{report_panics, HostDb},
     instructions::{aborted, disable_fast_path, disable_operand_checks, instructions, reset_execution, Ctx},
     operands::{depends_on_operands, operands},
     precompiles::Precompiles,
-    rules::{handler, system_calls, Chain},
+    rules::{run_transaction, system_calls, Chain, Progress, Run},
     tracer::{TraceOptions, Tracer, NO_FEES, OPERATIONS, REVM_HALTS, STEPS},
 };
 use alloy_rlp::encode_list;
 use core::mem::take;
 use revm::{
-    context::{result::ExecutionResult, Context, FrameStack, JournalInner},
+    context::{
+        result::{EVMError, ExecutionResult},
+        Context, FrameStack, JournalInner,
+    },
     context_interface::{journaled_state::account::JournaledAccountTr, ContextTr, JournalTr},
     database::{AccountStatus, State, TransitionAccount},
     database_interface::DatabaseCommitExt,
-    handler::{instructions::EthInstructions, EthFrame, Handler, SYSTEM_ADDRESS},
-    inspector::InspectorHandler,
+    handler::{instructions::EthInstructions, EthFrame, SYSTEM_ADDRESS},
     interpreter::{
         interpreter::EthInterpreter,
         interpreter_types::{Jumps, LegacyBytecode},
@@ -33,6 +38,7 @@ use revm::{
     },
     Database, ExecuteCommitEvm, ExecuteEvm,
 };
+use std::collections::BTreeMap;
 
 pub type Evm<DB> =
     revm::context::Evm<Ctx<DB>, Tracer, EthInstructions<EthInterpreter, Ctx<DB>>, Precompiles, EthFrame<EthInterpreter>>;
@@ -42,6 +48,14 @@ static CALL: Global<Option<Evm<HostDb>>> = Global::new(None);
 static BLOCK: Global<Option<Evm<State<HostDb>>>> = Global::new(None);
 /// The EVM of the last session, kept for reuse, because historical blocks need a session for each transaction.
 static SPARE: Global<Option<Evm<State<HostDb>>>> = Global::new(None);
+/// The suspended calls, by the number that the host gave them.
+static SUSPENDED: Global<BTreeMap<u32, Box<SuspendedCall>>> = Global::new(BTreeMap::new());
+
+struct SuspendedCall {
+    evm: Evm<HostDb>,
+    progress: Progress,
+    options: TraceOptions,
+}
 
 fn build<DB: Database>(db: DB, Environment { cfg, block, precompiles, rules }: Environment) -> Evm<DB> {
     let spec = cfg.spec;
@@ -85,9 +99,58 @@ pub extern "C" fn set_env(length: usize) -> i32 {
 
 /// Executes a transaction, discards its state changes and writes the outcome to the output buffer. `kinds` selects what
 /// to trace (tracer.rs; 0 disables tracing), and `steps_bytes_max` limits the size of the struct logs.
+///
+/// Returns 0 if the call has ended. If the host has suspended it, keeps it under `id` and returns the bytes that it holds.
 #[no_mangle]
-pub extern "C" fn call(length: usize, kinds: u32, steps_bytes_max: f64) {
-    run(CALL.get(), length, TraceOptions { kinds, steps_bytes_max }, |evm| drop(evm.finalize()));
+pub extern "C" fn call(length: usize, kinds: u32, steps_bytes_max: f64, id: u32) -> usize {
+    let (slot, options) = (CALL.get(), TraceOptions { kinds, steps_bytes_max });
+    if slot.is_none() {
+        *slot = ENVIRONMENT.get().clone().map(|environment| build(HostDb, environment));
+    }
+    let Some(progress) = load(slot, length).and_then(|evm| run(evm, None, options, discard)) else { return 0 };
+    slot.take().map_or(0, |evm| suspend(id, SuspendedCall { evm, progress, options }))
+}
+
+/// Continues a suspended call. The result is that of `call`.
+#[no_mangle]
+pub extern "C" fn call_resume(id: u32) -> usize {
+    let Some(suspended) = SUSPENDED.get().remove(&id) else {
+        write_failure(output(), Status::Unready, "no such call is suspended");
+        return 0;
+    };
+    let SuspendedCall { mut evm, progress, options } = *suspended;
+    if let Some(progress) = run(&mut evm, Some(progress), options, discard) {
+        return suspend(id, SuspendedCall { evm, progress, options });
+    }
+    if CALL.get().is_none() && ENVIRONMENT.get().as_ref().is_some_and(|environment| reconfigure(&mut evm, environment)) {
+        *CALL.get() = Some(evm);
+    }
+    0
+}
+
+/// Frees a suspended call.
+#[no_mangle]
+pub extern "C" fn call_abandon(id: u32) {
+    SUSPENDED.get().remove(&id);
+}
+
+fn discard(evm: &mut Evm<HostDb>) {
+    drop(evm.finalize());
+}
+
+/// The stack of one frame, and a generous size for one journal entry with the account or slot that it refers to.
+const FRAME_BYTES: usize = 33 << 10;
+const JOURNAL_ENTRY_BYTES: usize = 256;
+
+/// Stores a suspended call, and returns an estimate of its memory.
+fn suspend(id: u32, call: SuspendedCall) -> usize {
+    let Evm { ctx, frame_stack, .. } = &call.evm;
+    let bytes = ctx.local.shared_memory_buffer.borrow().capacity()
+        + ctx.tx.data.len()
+        + frame_stack.index().map_or(1, |top| top + 1) * FRAME_BYTES
+        + ctx.journaled_state.inner.journal.len() * JOURNAL_ENTRY_BYTES;
+    SUSPENDED.get().insert(id, Box::new(call));
+    bytes
 }
 
 /// Opens a block session in the current environment, discarding any open one.
@@ -120,10 +183,12 @@ pub extern "C" fn block_access_index(index: u32) -> i32 {
 /// parameters are those of `call`.
 #[no_mangle]
 pub extern "C" fn block_tx(length: usize, kinds: u32, steps_bytes_max: f64) {
-    run(BLOCK.get(), length, TraceOptions { kinds, steps_bytes_max }, |evm| {
+    let Some(evm) = load(BLOCK.get(), length) else { return };
+    let suspended = run(evm, None, TraceOptions { kinds, steps_bytes_max }, |evm| {
         keep_storage(evm);
         evm.commit_inner();
     });
+    assert!(suspended.is_none(), "the host never suspends a block session");
 }
 
 /// Keeps the storage of accounts without nonce and code readable after they change. revm assumes that they have none, but
@@ -138,22 +203,40 @@ fn keep_storage(evm: &mut Evm<State<HostDb>>) {
     }
 }
 
-/// Executes the transaction in the input buffer. `on_success` must commit or discard the journal's changes; after an
-/// error they are always discarded.
-fn run<DB: Database>(evm: &mut Option<Evm<DB>>, length: usize, options: TraceOptions, on_success: impl FnOnce(&mut Evm<DB>)) {
-    let out = output();
-    let Some(evm) = evm else { return write_failure(out, Status::Unready, "no environment is set, or no block session is open") };
-    let Ok((transaction, fee_mode)) = read_transaction(input(length)) else {
-        return write_failure(out, Status::Malformed, "malformed transaction");
+/// Gives the transaction in the input buffer to the EVM. If it cannot, writes the failure to the output buffer.
+fn load<DB: Database>(evm: &mut Option<Evm<DB>>, length: usize) -> Option<&mut Evm<DB>> {
+    let Some(evm) = evm else {
+        write_failure(output(), Status::Unready, "no environment is set, or no block session is open");
+        return None;
     };
-    reset_execution();
+    let Ok((transaction, fee_mode)) = read_transaction(input(length)) else {
+        write_failure(output(), Status::Malformed, "malformed transaction");
+        return None;
+    };
     // If a code read fails and the fee payment then fails too, revm leaves the first error here, and it would fail this
     // execution (findings/revm-error-outlives-its-run.sh).
     evm.ctx.error = Ok(());
     evm.ctx.tx = transaction;
     evm.ctx.chain.fee_mode = fee_mode;
     evm.ctx.chain.has_frame = false;
-    let result = if options.kinds == 0 { handler().run(evm) } else { run_traced(evm, options) };
+    Some(evm)
+}
+
+/// Starts or resumes the EVM's transaction. Returns its progress if it is suspended, and otherwise writes its outcome.
+/// `on_success` must commit or discard the journal's changes; after an error they are always discarded.
+fn run<DB: Database>(
+    evm: &mut Evm<DB>,
+    resumed: Option<Progress>,
+    options: TraceOptions,
+    on_success: impl FnOnce(&mut Evm<DB>),
+) -> Option<Progress> {
+    reset_execution();
+    let result =
+        match if options.kinds == 0 { run_transaction::<false, DB>(evm, resumed) } else { run_traced(evm, resumed, options) } {
+            Ok(Run::Suspended(progress)) => return Some(progress),
+            Ok(Run::Finished(result)) => Ok(result),
+            Err(error) => Err(error),
+        };
     match result {
         Ok(_) => on_success(evm),
         Err(_) => drop(evm.finalize()),
@@ -162,10 +245,15 @@ fn run<DB: Database>(evm: &mut Option<Evm<DB>>, length: usize, options: TraceOpt
         Ok(ExecutionResult::Halt { reason, .. }) if evm.ctx.chain.has_frame => halt_context(evm, depends_on_operands(reason)),
         _ => HaltContext::default(),
     };
-    write_outcome(out, &result, aborted(), halt_context);
+    write_outcome(output(), &result, aborted(), halt_context);
+    None
 }
 
-fn run_traced<DB: Database>(evm: &mut Evm<DB>, options: TraceOptions) -> TxResult<DB::Error> {
+fn run_traced<DB: Database>(
+    evm: &mut Evm<DB>,
+    resumed: Option<Progress>,
+    options: TraceOptions,
+) -> Result<Run, EVMError<DB::Error>> {
     if options.kinds & (STEPS | OPERATIONS) != 0 {
         disable_fast_path();
     }
@@ -174,12 +262,15 @@ fn run_traced<DB: Database>(evm: &mut Evm<DB>, options: TraceOptions) -> TxResul
     }
     let charges_no_fees = evm.ctx.cfg.disable_fee_charge;
     evm.ctx.cfg.disable_fee_charge |= options.kinds & NO_FEES != 0;
-    evm.inspector = Tracer::new(options, evm.instruction.gas_table());
-    let result = handler().inspect_run(evm);
+    if resumed.is_none() {
+        evm.inspector = Tracer::new(options, evm.instruction.gas_table());
+    }
+    let run = run_transaction::<true, DB>(evm, resumed);
     evm.ctx.cfg.disable_fee_charge = charges_no_fees;
-    let result = result?;
-    evm.inspector.finish(&mut evm.ctx)?;
-    Ok(result)
+    if let Ok(Run::Finished(_)) = run {
+        evm.inspector.finish(&mut evm.ctx)?;
+    }
+    run
 }
 
 /// Reads where the outermost frame halted. The frame remains on the frame stack until the next execution.

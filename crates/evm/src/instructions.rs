@@ -1,15 +1,18 @@
 //! The instruction table: revm's, with overrides for timeouts, the fast path (fast_path.rs) and geth's stack errors.
 //!
-//! Timeouts use fuel: the host is polled whenever the fuel runs out. Every loop passes a JUMPDEST, so charging one unit
-//! for each bounds the number of jumps between two polls. A call costs more, because it may enter a precompile that
-//! takes several milliseconds.
+//! Timeouts and time slices use fuel: the host is polled whenever the fuel runs out. Every loop passes a JUMPDEST, so
+//! charging one unit for each bounds the number of jumps between two polls. Instructions that may read from disk or hash
+//! much memory cost more, and a precompile, which may take several milliseconds, uses up all fuel.
+//!
+//! The host can answer a poll by suspending the execution. revm keeps all frames on the heap, so it is enough to leave
+//! the frame loop between two instructions (rules/mod.rs).
 //!
 //! revm pops the operands of some instructions in two steps, whereas geth's `stack underflow (3 <=> 7)` reports the
 //! stack height before the first. The overrides of those instructions check all operands first.
 use crate::{
     fast_path::run_fast_path,
     global::Global,
-    host,
+    host::{self, Poll},
     rules::{Chain, RuleSet},
 };
 use revm::{
@@ -17,9 +20,10 @@ use revm::{
     context_interface::context::ContextError,
     handler::instructions::EthInstructions,
     interpreter::{
-        instructions::{contract, host as host_instructions, stack},
+        instructions::{contract, host as host_instructions, stack, system},
         interpreter::EthInterpreter,
-        Instruction, InstructionContext, InstructionResult,
+        interpreter_types::LoopControl,
+        FrameInput, Instruction, InstructionContext, InstructionResult, Interpreter, InterpreterAction,
     },
     primitives::hardfork::SpecId,
     Database,
@@ -28,9 +32,9 @@ use revm::{
 pub type Ctx<DB> = Context<BlockEnv, TxEnv, CfgEnv, DB, Journal<DB>, Chain>;
 
 /// The number of jumps between two polls of the host.
-const FUEL_PER_POLL: u32 = 8192;
-/// The fuel that a call consumes.
-const CALL_FUEL: u32 = 256;
+const FUEL_PER_POLL: u32 = 4096;
+/// The fuel that a call, a state access or a long hash consumes.
+const SLOW_FUEL: u32 = 64;
 const JUMPDEST: u8 = 0x5b;
 const JUMPDEST_GAS: u16 = 1;
 const CREATE2: u8 = 0xf5;
@@ -39,6 +43,7 @@ const BLOBBASEFEE: u8 = 0x4a;
 
 static FUEL: Global<u32> = Global::new(FUEL_PER_POLL);
 static ABORTED: Global<bool> = Global::new(false);
+static SUSPENDING: Global<bool> = Global::new(false);
 static FAST_PATH_ENABLED: Global<bool> = Global::new(true);
 static CHECKS_OPERANDS: Global<bool> = Global::new(true);
 
@@ -52,12 +57,24 @@ pub fn disable_operand_checks() {
     *CHECKS_OPERANDS.get() = false;
 }
 
-/// Resets the fuel and the flags before an execution.
+/// Resets the fuel and the flags before an execution starts or resumes.
 pub fn reset_execution() {
     *FAST_PATH_ENABLED.get() = true;
     *CHECKS_OPERANDS.get() = true;
     *FUEL.get() = FUEL_PER_POLL;
     *ABORTED.get() = false;
+    *SUSPENDING.get() = false;
+}
+
+/// Makes the next instruction that consumes fuel poll the host.
+pub fn exhaust_fuel() {
+    *FUEL.get() = 0;
+}
+
+/// Returns true if the host has asked to suspend the execution.
+#[inline(always)]
+pub fn is_suspending() -> bool {
+    *SUSPENDING.get()
 }
 
 /// Returns true if the host aborted the last execution.
@@ -79,11 +96,35 @@ fn consume_fuel<DB: Database>(amount: u32, context: &mut Ctx<DB>) -> Result<(), 
 #[inline(never)]
 fn poll_host<DB: Database>(context: &mut Ctx<DB>) -> Result<(), InstructionResult> {
     *FUEL.get() = FUEL_PER_POLL;
-    if host::should_abort() {
-        Err(abort(context))
-    } else {
-        Ok(())
+    match host::poll() {
+        Poll::Continue => (),
+        Poll::Abort => return Err(abort(context)),
+        Poll::Suspend => *SUSPENDING.get() = true,
     }
+    Ok(())
+}
+
+/// Consumes fuel after an instruction has completed, and leaves the interpreter if the host asks to suspend. A request
+/// for an empty frame is the one way to leave it without ending the current frame.
+#[inline(always)]
+fn checkpoint<DB: Database>(amount: u32, op: &mut OpContext<'_, DB>) -> Result<(), InstructionResult> {
+    let fuel = FUEL.get();
+    if *fuel > amount {
+        *fuel -= amount;
+        return Ok(());
+    }
+    poll_or_suspend(op.interpreter, op.host)
+}
+
+#[cold]
+#[inline(never)]
+fn poll_or_suspend<DB: Database>(interpreter: &mut Interpreter, context: &mut Ctx<DB>) -> Result<(), InstructionResult> {
+    poll_host(context)?;
+    if !is_suspending() {
+        return Ok(());
+    }
+    interpreter.bytecode.set_action(InterpreterAction::NewFrame(FrameInput::Empty));
+    Err(InstructionResult::Suspend)
 }
 
 /// Marks the execution as aborted. Returns the result with which the current frame must halt to unwind all frames.
@@ -93,9 +134,19 @@ pub fn abort<DB: Database>(context: &mut Ctx<DB>) -> InstructionResult {
     InstructionResult::FatalExternalError
 }
 
-fn jumpdest<DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
-    consume_fuel(1, op.host)?;
+fn jumpdest<DB: Database>(mut op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
+    checkpoint(1, &mut op)?;
     enter_fast_path(op)
+}
+
+/// Wraps one of revm's instructions so that it consumes `SLOW_FUEL`.
+macro_rules! slow {
+    ($instruction:path) => {
+        Instruction::new(|mut op: OpContext<'_, DB>| {
+            $instruction(InstructionContext { interpreter: &mut *op.interpreter, host: &mut *op.host })?;
+            checkpoint(SLOW_FUEL, &mut op)
+        })
+    };
 }
 
 /// PUSH1 and PUSH2 are the most frequent instructions, so hooking them re-enters the fast path soon after it exits.
@@ -125,7 +176,7 @@ fn require_operands<DB: Database>(operands: usize, op: &OpContext<'_, DB>) -> Re
 
 fn call<const OPCODE: u8, const OPERANDS: usize, DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
     require_operands(OPERANDS, &op)?;
-    consume_fuel(CALL_FUEL, op.host)?;
+    consume_fuel(SLOW_FUEL, op.host)?;
     contract::call::<OPCODE, _, _>(op)
 }
 
@@ -162,6 +213,17 @@ pub fn instructions<DB: Database>(spec: SpecId, set: RuleSet) -> EthInstructions
         if gas[opcode as usize] != 0 {
             table.insert_instruction(opcode, instruction, gas[opcode as usize]);
         }
+    }
+    for (opcode, instruction) in [
+        (0x20, slow!(system::keccak256)),
+        (0x31, slow!(host_instructions::balance)),
+        (0x3b, slow!(host_instructions::extcodesize)),
+        (0x3c, slow!(host_instructions::extcodecopy)),
+        (0x3f, slow!(host_instructions::extcodehash)),
+        (0x54, slow!(host_instructions::sload)),
+        (0x55, slow!(host_instructions::sstore)),
+    ] {
+        table.insert_instruction(opcode, instruction, gas[opcode as usize]);
     }
     if spec.is_enabled_in(SpecId::PETERSBURG) {
         table.insert_instruction(CREATE2, Instruction::new(create2::<DB>), gas[CREATE2 as usize]);

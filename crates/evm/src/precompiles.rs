@@ -1,6 +1,6 @@
 //! The precompile provider: the fork's precompiles, adjusted by chain-specific rules and by state overrides that move a
 //! precompile or replace it with bytecode. Prefers the host's native implementation where there is one.
-use crate::{codec::PrecompileOverride, global::Global, host};
+use crate::{codec::PrecompileOverride, global::Global, host, instructions::exhaust_fuel};
 use revm::{
     context_interface::{
         either::Either,
@@ -102,6 +102,7 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
         let Some(Resolved { precompile, spec, input_bytes_max }) = resolved.and_then(|address| self.find(address)) else {
             return Ok(None);
         };
+        exhaust_fuel();
         let [.., high, low] = precompile.address().into_array();
         let number = u16::from_be_bytes([high, low]);
         let output = if inputs.input.len() > input_bytes_max {

@@ -27,6 +27,7 @@ use revm::{
 };
 
 /// Selects what to trace.
+#[derive(Clone, Copy)]
 pub struct TraceOptions {
     /// A bit set of the flags below and those in struct_logger.rs. 0 disables tracing.
     pub kinds: u32,

@@ -6,17 +6,23 @@ mod op_stack;
 
 pub use op_stack::Surcharge;
 
-use crate::{codec::TxResult, execute::Evm, instructions::Ctx, operands::run_frame, precompiles::PrecompileRule};
+use crate::{
+    codec::TxResult,
+    execute::Evm,
+    instructions::{is_suspending, Ctx},
+    operands::run_frame,
+    precompiles::PrecompileRule,
+};
 use core::marker::PhantomData;
 use revm::{
     context::{
-        result::{EVMError, HaltReason},
+        result::{EVMError, ExecutionResult, HaltReason},
         Context, TxEnv,
     },
     context_interface::{context::take_error, transaction::AuthorizationTr, JournalTr, LocalContextTr},
-    handler::{post_execution, pre_execution, validation, EvmTr, FrameResult, Handler, ItemOrResult, SystemCallTx},
-    inspector::{InspectorEvmTr, InspectorHandler},
-    interpreter::{interpreter::EthInterpreter, interpreter_action::FrameInit, GasTracker, InitialAndFloorGas},
+    handler::{execution, post_execution, pre_execution, validation, EvmTr, FrameResult, Handler, ItemOrResult, SystemCallTx},
+    inspector::InspectorEvmTr,
+    interpreter::{interpreter_action::FrameInit, FrameInput, GasTracker, InitialAndFloorGas},
     primitives::{hardfork::SpecId, Address, Bytes, U256},
     state::AccountStatus,
     Database,
@@ -74,6 +80,58 @@ pub struct ChainHandler<DB>(PhantomData<DB>);
 
 pub fn handler<DB>() -> ChainHandler<DB> {
     ChainHandler(PhantomData)
+}
+
+/// What a suspended transaction needs, apart from its EVM, to settle its gas when its last frame has ended.
+pub struct Progress {
+    initial: InitialAndFloorGas,
+    gas: GasTracker,
+    refund: i64,
+}
+
+pub enum Run {
+    Finished(ExecutionResult),
+    Suspended(Progress),
+}
+
+/// Starts the EVM's transaction, or resumes it. Follows the steps of revm's `Handler::run`, which cannot be left halfway.
+pub fn run_transaction<const TRACED: bool, DB: Database>(
+    evm: &mut Evm<DB>,
+    resumed: Option<Progress>,
+) -> Result<Run, HandlerError<DB>> {
+    run_steps::<TRACED, DB>(evm, resumed).or_else(|error| handler().catch_error(evm, error).map(Run::Finished))
+}
+
+fn run_steps<const TRACED: bool, DB: Database>(evm: &mut Evm<DB>, resumed: Option<Progress>) -> Result<Run, HandlerError<DB>> {
+    let mut handler = handler();
+    let is_resumed = resumed.is_some();
+    let (mut progress, first) = match resumed {
+        Some(progress) => (progress, None),
+        None => prepare(evm)?,
+    };
+    let mut result = if is_resumed || first.is_some() {
+        let Some(mut result) = run_frames::<TRACED, DB>(evm, first)? else { return Ok(Run::Suspended(progress)) };
+        handler.last_frame_result(evm, &mut result, &mut progress.gas)?;
+        result
+    } else {
+        handler.runtime_oog_result(evm, &progress.initial, &mut progress.gas)?
+    };
+    let gas = handler.post_execution(evm, &mut result, progress.initial, progress.refund)?;
+    handler.execution_result(evm, result, gas).map(Run::Finished)
+}
+
+/// Validates the transaction and charges what precedes its code. There is no first frame if that used up the gas (EIP-2780).
+fn prepare<DB: Database>(evm: &mut Evm<DB>) -> Result<(Progress, Option<FrameInit>), HandlerError<DB>> {
+    let mut handler = handler();
+    let initial = handler.validate(evm)?;
+    let mut gas = handler.tx_gas(evm, &initial);
+    let Some(before) = handler.pre_execution(evm, &mut gas)? else { return Ok((Progress { initial, gas, refund: 0 }, None)) };
+    let first = handler.first_frame_input(evm, &mut gas)?;
+    match first {
+        Some(_) => evm.ctx.journaled_state.checkpoint_commit(),
+        None => execution::runtime_oog_unwind(&mut evm.ctx, before.checkpoint)?,
+    }
+    Ok((Progress { initial, gas, refund: before.eip7702_refund as i64 }, first))
 }
 
 /// Executes system calls in one journal, like the frames of a transaction. Returns the result of the last call with the
@@ -149,7 +207,7 @@ impl<DB: Database> Handler for ChainHandler<DB> {
     }
 
     fn run_exec_loop(&mut self, evm: &mut Evm<DB>, first: FrameInit) -> Result<FrameResult, HandlerError<DB>> {
-        run_frames::<false, DB>(evm, first)
+        run_frames::<false, DB>(evm, Some(first))?.ok_or_else(|| EVMError::Custom("cannot suspend a system call".into()))
     }
 
     fn reward_beneficiary(&self, evm: &mut Evm<DB>, result: &mut FrameResult) -> Result<(), HandlerError<DB>> {
@@ -172,14 +230,6 @@ impl<DB: Database> Handler for ChainHandler<DB> {
             (FeeMode::Deposit(mint), EVMError::Transaction(_)) => op_stack::fail_deposit(&mut evm.ctx, mint),
             _ => Err(error),
         }
-    }
-}
-
-impl<DB: Database> InspectorHandler for ChainHandler<DB> {
-    type IT = EthInterpreter;
-
-    fn inspect_run_exec_loop(&mut self, evm: &mut Evm<DB>, first: FrameInit) -> Result<FrameResult, HandlerError<DB>> {
-        run_frames::<true, DB>(evm, first)
     }
 }
 
@@ -218,16 +268,18 @@ fn pay_other_fees<DB: Database>(context: &mut Ctx<DB>, gas_used: u64) -> Result<
     Ok(())
 }
 
+/// Runs the frames of a transaction from `first`, or else from where they were suspended. Returns `None` if they are
+/// suspended again.
 fn run_frames<const TRACED: bool, DB: Database>(
     evm: &mut Evm<DB>,
-    mut first: FrameInit,
-) -> Result<FrameResult, HandlerError<DB>> {
+    mut first: Option<FrameInit>,
+) -> Result<Option<FrameResult>, HandlerError<DB>> {
     let is_bor = evm.ctx.chain.rules.set == RuleSet::Bor;
-    if is_bor && matches!(evm.ctx.chain.fee_mode, FeeMode::System) {
+    if let Some(first) = first.as_mut().filter(|_| is_bor && matches!(evm.ctx.chain.fee_mode, FeeMode::System)) {
         bor::call_as_system(&mut first.frame_input);
     }
     let result = frame_loop::<TRACED, DB>(evm, first);
-    if is_bor {
+    if is_bor && !matches!(result, Ok(None)) {
         evm.ctx.chain.carried_state = bor::CarriedState::capture(&evm.ctx);
     }
     result
@@ -235,21 +287,32 @@ fn run_frames<const TRACED: bool, DB: Database>(
 
 /// Runs a frame and all its subcalls. Replaces revm's loop, which has no hook between a value transfer and the
 /// recipient's code.
-fn frame_loop<const TRACED: bool, DB: Database>(evm: &mut Evm<DB>, first: FrameInit) -> Result<FrameResult, HandlerError<DB>> {
-    if let Some(result) = init_frame::<TRACED, DB>(evm, first)? {
-        return Ok(result);
+fn frame_loop<const TRACED: bool, DB: Database>(
+    evm: &mut Evm<DB>,
+    first: Option<FrameInit>,
+) -> Result<Option<FrameResult>, HandlerError<DB>> {
+    if let Some(first) = first {
+        if let Some(result) = init_frame::<TRACED, DB>(evm, first)? {
+            return Ok(Some(result));
+        }
+        evm.ctx.chain.has_frame = true;
     }
-    evm.ctx.chain.has_frame = true;
-    loop {
+    while !is_suspending() {
         let finished = match if TRACED { evm.inspect_frame_run()? } else { run_frame(evm)? } {
+            // The interpreter was left only to suspend (instructions.rs).
+            ItemOrResult::Item(FrameInit { frame_input: FrameInput::Empty, .. }) => {
+                evm.frame_stack.get().interpreter.memory.free_child_context();
+                None
+            }
             ItemOrResult::Item(inner) => init_frame::<TRACED, DB>(evm, inner)?,
             ItemOrResult::Result(result) => Some(result),
         };
         let Some(finished) = finished else { continue };
         if let Some(outermost) = evm.frame_return_result(finished)? {
-            return Ok(outermost);
+            return Ok(Some(outermost));
         }
     }
+    Ok(None)
 }
 
 /// Initialises a frame. Returns its result if it ends at once, without running code.
