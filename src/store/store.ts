@@ -10,6 +10,7 @@ import type { BlockRows } from './rows/block-rows.ts'
 import type { Heads, StoreStartBlock, StoredFork, StoreIdentity } from './identity.ts'
 import type { Snapshot } from './snapshot.ts'
 import type { ReadKey } from './chunks/lookup.ts'
+import type { StagedTrie } from './trie/staged-trie.ts'
 
 export interface Store {
   /** Returns the store's identity, or undefined before `initialise`. */
@@ -93,9 +94,10 @@ export interface StoreWriter {
    * Applies a frame whose parent is the head to the state, history, trie, chain and logs, and makes its block
    * the head.
    *
+   * @param trie the result of `stageTrie` for this frame's delta, which saves updating the trie again
    * @throws Fault store/state-root if the store has a trie and its root differs from the header's
    */
-  apply(frame: Frame): void
+  apply(frame: Frame, trie?: StagedTrie): void
   /**
    * Undoes the head block, makes its parent the head, and returns the block's original frame.
    *

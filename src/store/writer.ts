@@ -52,14 +52,18 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
   const { compress, hasPartialState, cache, policy } = context
   return {
     head: () => status.heads.head,
-    apply(fullFrame) {
+    apply(fullFrame, staged) {
       const frame = trimFrame(fullFrame, context.holds)
       const { header } = frame.block
       const { head } = status.heads
       assert(header.parentHash === head.hash, 'an applied block must extend the head')
       assert(header.number === head.number + 1, 'the number of an applied block must follow that of the head')
       applyDelta(tx, status, { ...frame, head: refOf(header) }, context)
-      if (readKeepsTrie(tx)) proveRoot(tx, frame)
+      if (staged !== undefined) {
+        assert(staged.parent === head.hash, 'a staged trie must be based on the head')
+        assert(equalBytes(staged.root, header.stateRoot), 'a staged trie must have the root of its block')
+        staged.write(tx, header.number)
+      } else if (readKeepsTrie(tx)) proveRoot(tx, frame)
       putBlock(sinkInto(tx), frame, compress)
     },
     undo() {

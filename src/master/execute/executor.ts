@@ -3,11 +3,13 @@
  * store's only writer, and runs in its own thread in production.
  *
  * Each block is checked against its header before execution (hash, parent, roots of its lists) and after it
- * (gas, receipts, bloom, requests, blob gas). An invalid block is rejected with the name of the mismatching
- * field, and leaves the store unchanged.
+ * (gas, receipts, bloom, requests, blob gas, and the state root if the store has a trie). An invalid block is
+ * rejected with the name of the mismatching field, and leaves the store unchanged.
  *
- * A block is committed before its frame is published. After a crash the follower undoes and re-executes the
- * blocks whose frames are not complete on the feed, so the store does not need to keep frames.
+ * Verifying a block writes nothing. Its frame is returned at once, and the block is committed while the frame is
+ * being published (`deferred-commit.ts`). After a crash the store may therefore be behind the feed or ahead of
+ * it. The follower then applies the missing block from the feed, or undoes and re-executes the blocks whose
+ * frames are not complete there, so the store does not need to keep frames.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { type Block, type Frame, refOf } from '#chain/block/frame.ts'
@@ -16,13 +18,15 @@ import { headerFromRlp } from '#chain/header/header-rlp.ts'
 import { executionDifference } from '#chain/block/verify-block.ts'
 import { checkBlock } from '#evm/block/check-block.ts'
 import { executeBlock } from '#evm/block/execute-block.ts'
-import { Fault } from '#lib/fault.ts'
+import { equalBytes, toHex } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Mailbox } from '#io/mailbox.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
+import { type StagedTrie, stageTrie } from '#store/trie/staged-trie.ts'
+import { DeferredCommit } from './deferred-commit.ts'
 import {
   compareFrames,
   toEncodedFrame,
@@ -62,21 +66,28 @@ const NEEDS_PARENT = {
 
 /**
  * Starts the stateful executor, which serves the follower's requests from `mailbox` until the thread exits.
+ * Call `close` before closing the store: it commits the last block.
  */
-export function createExecutor(mailbox: Mailbox<ExecutorReply, ExecutorRequest>, given: ExecutorDeps): void {
+export function createExecutor(
+  mailbox: Mailbox<ExecutorReply, ExecutorRequest>,
+  given: ExecutorDeps,
+): { close(): void } {
   // Copied, because its config is updated with forks that the client scheduled after the file was written.
   const deps = { ...given, genesis: { ...given.genesis } }
   const configOf = createConfigParser()
   const { store, genesis, metrics } = deps
   let finalizedNumber = 0
+  const deferred = new DeferredCommit(deps)
   serveExecutor(mailbox, {
     open({ identity, baseHeader }) {
+      deferred.flush()
       // A store that exists is only checked against the identity.
       const state = store.identity() === undefined ? loadGenesis(genesis) : NO_STATE
       store.initialise(identity, { ...state, config: genesis.config, header: headerFromRlp(baseHeader) })
       return headOf(store)
     },
     execute({ block, unprovenState, hasFallback, chainConfig, ...more }) {
+      deferred.flush()
       genesis.config = chainConfig === undefined ? given.genesis.config : configOf(chainConfig)
       const startedMs = deps.clock.nowMs()
       const outcome =
@@ -96,18 +107,22 @@ export function createExecutor(mailbox: Mailbox<ExecutorReply, ExecutorRequest>,
       if ('rejection' in outcome && hasFallback) return outcome
       if ('rejection' in outcome) return rejectBlock(outcome.rejection, deps)
       const { frame } = outcome
-      const mismatch = commit(frame, store, finalizedNumber)
-      if (mismatch !== undefined) return rejectBlock(mismatch, deps)
+      const proof = proveRoot(frame, store)
+      if ('rejection' in proof) return rejectBlock(proof.rejection, deps)
+      const encoded = toEncodedFrame(frame, deps.compress)
+      deferred.schedule(encoded.block, () => commit({ frame, ...proof }, store, finalizedNumber))
       metrics.blocksExecuted.add(1)
       metrics.head.set(block.header.number)
       metrics.blockExecutionDuration.observe((deps.clock.nowMs() - startedMs) / 1_000)
-      return { frame: toEncodedFrame(frame, deps.compress) }
+      return { frame: encoded }
     },
     apply(named) {
+      deferred.flush()
       const checked = checkFeedFrame(named, deps.compress)
       if ('reason' in checked) return checked
-      const mismatch = commit(checked.frame, store, finalizedNumber)
-      if (mismatch !== undefined) return { reason: `its state root is ${mismatch.computed}` }
+      const proof = proveRoot(checked.frame, store)
+      if ('rejection' in proof) return { reason: `its state root is ${proof.rejection.computed}` }
+      commit({ frame: checked.frame, ...proof }, store, finalizedNumber)
       metrics.blocksImported.add(1)
       metrics.head.set(named.block.number)
       return {}
@@ -117,45 +132,58 @@ export function createExecutor(mailbox: Mailbox<ExecutorReply, ExecutorRequest>,
         config: genesis.config,
         compress: deps.compress,
         unknown: NEEDS_PARENT,
-        execute: (block) => reexecute(block, deps),
+        execute(block) {
+          if (block.header.parentHash === deferred.block()?.hash) deferred.flush()
+          return reexecute(block, deps)
+        },
       }),
     compare: (frames) => compareFrames(frames, deps.compress),
     undoTo({ number }) {
+      if (number < (deferred.block()?.number ?? 0)) {
+        deferred.discard()
+        metrics.blocksReverted.add(1)
+      }
       while (headOf(store).number > number) {
         store.commit((writer) => void writer.undo())
         metrics.blocksReverted.add(1)
       }
       metrics.head.set(number)
-      return headOf(store)
+      return deferred.block() ?? headOf(store)
     },
-    hashAt: ({ number }) => withSnapshot(store, (snapshot) => snapshot.hashAt(number)),
+    hashAt({ number }) {
+      const last = deferred.block()
+      return last?.number === number ? last.hash : withSnapshot(store, (snapshot) => snapshot.hashAt(number))
+    },
+    flush: () => void deferred.flush(),
     finalize({ number }) {
       finalizedNumber = Math.max(finalizedNumber, number)
       return undefined
     },
   })
+  return { close: () => deferred.tryFlush() }
 }
 
-/** Commits a frame to the store, or returns a rejection if the state root does not match. */
-function commit(frame: Frame, store: Store, finalizedNumber: number): BlockRejection | undefined {
-  const { header } = frame.block
-  try {
-    store.commit((writer) => {
-      writer.apply(frame)
-      const keepFrom = Math.min(header.number - HISTORY_BLOCKS, finalizedNumber)
-      if (keepFrom > 0) writer.pruneHistory(keepFrom, PRUNED_ROWS_MAX)
-    })
-    return undefined
-  } catch (error) {
-    if (!(error instanceof Fault) || error.code !== 'store/state-root') throw error
-    const { expected, computed } = error.detail
-    return {
-      block: refOf(header),
-      field: 'stateRoot',
-      expected: String(expected),
-      computed: String(computed),
-    }
-  }
+/** Checks the state root after a child of the store's head, if the store has a trie. Writes nothing. */
+function proveRoot(
+  { block: { header }, delta }: Frame,
+  store: Store,
+): { readonly trie: StagedTrie | undefined } | { readonly rejection: BlockRejection } {
+  const trie = withSnapshot(store, (snapshot) => stageTrie(snapshot, delta))
+  if (trie === undefined || equalBytes(trie.root, header.stateRoot)) return { trie }
+  const [expected, computed] = [toHex(header.stateRoot), toHex(trie.root)]
+  return { rejection: { block: refOf(header), field: 'stateRoot', expected, computed } }
+}
+
+function commit(
+  { frame, trie }: { readonly frame: Frame; readonly trie: StagedTrie | undefined },
+  store: Store,
+  finalizedNumber: number,
+): void {
+  store.commit((writer) => {
+    writer.apply(frame, trie)
+    const keepFrom = Math.min(frame.block.header.number - HISTORY_BLOCKS, finalizedNumber)
+    if (keepFrom > 0) writer.pruneHistory(keepFrom, PRUNED_ROWS_MAX)
+  })
 }
 
 /**
@@ -182,7 +210,7 @@ function verifyBlock(
       delta: checked.delta,
       deltaHash: checked.deltaHash,
       ...origin,
-      // The state root is verified when the frame is committed.
+      // The caller verifies the state root.
       level: snapshot.trieRows() === undefined ? 'receipts' : 'root',
     }
     return { frame }

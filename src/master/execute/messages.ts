@@ -97,6 +97,8 @@ interface ExecutorMethods {
   undoTo: { params: { number: number }; result: BlockRef }
   /** Returns the hash of the local block at `number`. */
   hashAt: { params: { number: number }; result: BlockHash | undefined }
+  /** Commits the last executed block now. Otherwise that happens shortly after its `execute` has returned. */
+  flush: { params: undefined; result: undefined }
   /** Records the client's finalized block. History below it is pruned gradually. */
   finalize: { params: { number: number }; result: undefined }
 }

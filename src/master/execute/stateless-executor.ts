@@ -108,6 +108,7 @@ export function createStatelessExecutor(
       return chain.head
     },
     hashAt: ({ number }) => current().chain.hashAt(number),
+    flush: () => undefined,
     finalize: () => undefined, // the retained chain has a fixed length, regardless of finality
   })
 }

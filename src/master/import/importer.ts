@@ -105,6 +105,7 @@ export async function importChain(deps: ImportDeps, start: BlockRef, signal: Abo
   }
   // A master may have continued past the end of the file, and its blocks are not finalized.
   if (blocks === 0 && hasStart && start.number > genesis.header.number) await sink.finish(start)
+  await executor.request('flush', undefined)
   await sink.flushed()
   return head
 }

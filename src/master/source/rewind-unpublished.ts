@@ -1,6 +1,6 @@
 /**
- * Crash recovery for the master's store: undoes blocks whose frames are not complete on the feed. A master
- * commits a block before publishing it, so after a crash the store may be ahead of the feed. The undone
+ * Crash recovery for the master's store: undoes blocks whose frames are not complete on the feed. A commit does
+ * not wait for the block to be published, so after a crash the store may be ahead of the feed. The undone
  * blocks are executed and published again. Parents are published before children, so the search stops at the
  * first block that the feed has.
  */

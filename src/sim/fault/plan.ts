@@ -259,7 +259,7 @@ function diskFaults({ world, cluster }: Deps, isOver: () => boolean): Effects {
       later(random, () => Object.assign(faults, { failSync: 0, failWrite: 0 }))
     },
     fullStore(random) {
-      const machine = random.pick(cluster.replicas)
+      const machine = random.pick<StatefulProcess>([...cluster.masters, ...cluster.replicas])
       world.trace.line(machine.process.name, 'has a full disk')
       machine.faults.full = true
       later(random, () => (machine.faults.full = false))

@@ -12,7 +12,8 @@ import { Fault } from '#lib/fault.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
-import type { Store } from '#store/store.ts'
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { Anvil } from '#test/support/anvil.ts'
@@ -100,7 +101,13 @@ function keptOpen(log: RecordLog, over: Partial<RecordLog> = {}): RecordLog {
   }
 }
 
+function headOf(store: Store): BlockRef {
+  return inSnapshot(store, ({ heads }) => heads.head)
+}
+
 async function stateEqualsAnvil(store: Store, anvil: Anvil): Promise<void> {
+  const { hash } = await anvil.block('latest')
+  await waitFor('the head is committed', WAIT_MS, () => headOf(store).hash === hash || undefined)
   const snapshot = store.snapshot()
   const { number } = snapshot.heads.head
   const at = `0x${number.toString(16)}`
@@ -281,12 +288,11 @@ test('a restarted master publishes a block that it had executed but not publishe
   await world.followed()
   silence = true
   await world.anvil.mine(3)
-  await waitFor('the store is ahead of the feed', WAIT_MS, () => {
-    const snapshot = first.store.snapshot()
-    const { number } = snapshot.heads.head
-    snapshot.release()
-    return number === 5 ? true : undefined
-  })
+  await waitFor(
+    'the store is ahead of the feed',
+    WAIT_MS,
+    () => headOf(first.store).number === 5 || undefined,
+  )
   await first.stop()
   assert.equal((await countCompleteFrames(world.log)).size, 2)
   world.startMaster()
@@ -324,9 +330,8 @@ test('a master does not rewind when its client loses its newest blocks', skip, a
   await waitFor('the older head is named', WAIT_MS, async () =>
     (await bodiesOf(world.log, 'headEvent')).at(-1)?.head.number === 2 ? true : undefined,
   )
-  const snapshot = master.store.snapshot()
-  assert.equal(snapshot.heads.head.number, 5)
-  snapshot.release()
+  await master.stop()
+  assert.equal(headOf(master.store).number, 5)
 })
 
 test('a master with the id of a running one waits until that one has stopped', skip, async () => {

@@ -63,7 +63,7 @@ export function startMaster(options: {
     { url: options.url, timeoutMs: 5_000 },
     { clock, random, http, webSocket: createWebSocketClient(), log },
   )
-  const follower = createMaster(
+  const { follower, close } = createMaster(
     { id: options.id ?? 'm1', cluster: undefined, heartbeatMs: 50, clientId: options.url, ...options.more },
     {
       client,
@@ -84,7 +84,10 @@ export function startMaster(options: {
     },
   )
   const abort = new AbortController()
-  const ended = follower.run(abort.signal).finally(() => http.close())
+  const ended = follower
+    .run(abort.signal)
+    .finally(close)
+    .finally(() => http.close())
   ended.catch(() => {}) // only some tests await it
   return {
     follower,
@@ -104,13 +107,10 @@ export function startMaster(options: {
 function createMaster(
   options: FollowerOptions,
   deps: Omit<FollowerDeps, 'executor' | 'source'> & ExecutorDeps,
-): Follower {
+): { readonly follower: Follower; close(): void } {
   const [followerEnd, executorEnd] = mailboxPair<ExecutorRequest, ExecutorReply>()
-  createExecutor(executorEnd, deps)
+  const { close } = createExecutor(executorEnd, deps)
   const executor = createExecutorClient(followerEnd)
-  return createFollower(options, {
-    ...deps,
-    executor,
-    source: executeSource(loadGenesis(deps.genesis), deps),
-  })
+  const source = executeSource(loadGenesis(deps.genesis), deps)
+  return { follower: createFollower(options, { ...deps, executor, source }), close }
 }

@@ -278,6 +278,25 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     seedsMin: 300,
   },
   {
+    name: 'a master forgets a published block whose commit failed',
+    file: 'src/master/execute/deferred-commit.ts',
+    find: '      const fields = { block: describeBlock(block), reason: messageOf(error) }\n',
+    replace:
+      '      const fields = { block: describeBlock(block), reason: messageOf(error) }\n      this.discard()\n',
+    caughtBy: ['bug', 'live'],
+    scenario: 'disk',
+    seedsMin: 300,
+  },
+  {
+    name: 'a reorg leaves the uncommitted block of a master in place',
+    file: 'src/master/execute/executor.ts',
+    find: '        deferred.discard()\n',
+    replace: '',
+    caughtBy: ['bug', 'live'],
+    scenario: 'reorgs',
+    seedsMin: 300,
+  },
+  {
     name: 'records of a lost append are not published again',
     file: 'src/feed/fork-choice/publish-queue.ts',
     find: `  lost(): void {

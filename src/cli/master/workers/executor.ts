@@ -57,9 +57,10 @@ await runThread('executor', async ({ scope }) => {
   scope.defer(() => kv.close())
   const maintenance = setInterval(() => kv.maintain(), MAINTAIN_EVERY_MS)
   scope.defer(() => clearInterval(maintenance))
-  createExecutor(mailbox, {
+  const executor = createExecutor(mailbox, {
     ...deps,
     genesis,
     store: openStore(kv, { compress: deps.compress, trie: options.trie }),
   })
+  scope.defer(() => executor.close())
 })
