@@ -27,13 +27,16 @@ const known = { names: bench.flags, switches: ['quick', 'json'] } as const
 const { switches, flags } = readSubcommandFlags(`bench ${name}`, known, args)
 console.error(`${bench.name}: ${bench.summary}`)
 await startProcessesFromBundle()
-const { rows, more } = await bench.run({
+const { rows, more, headline } = await bench.run({
   quick: switches.has('quick'),
   flags,
   log: (line) => console.error(line),
 })
 print(rows)
-if (switches.has('json')) console.log(JSON.stringify({ bench: bench.name, rows, ...more }))
+if (switches.has('json')) {
+  console.log(JSON.stringify({ bench: bench.name, rows, ...more }))
+  if (headline !== undefined) console.log(JSON.stringify({ bench: bench.name, ...headline }))
+}
 
 /** Prints an aligned Markdown table, with a column for each measurement that appears in any row. */
 function print(all: readonly BenchRow[]): void {

@@ -15,7 +15,7 @@ export interface BenchRow {
 }
 
 export interface BenchOptions {
-  /** True for a short run of at most 40 s. */
+  /** True for a short run: at most 40 s, or two minutes for `workload`. */
   readonly quick: boolean
   /** Values of the benchmark's own flags. */
   readonly flags: Readonly<Record<string, string>>
@@ -31,7 +31,9 @@ export interface Bench {
   readonly flags: readonly string[]
   run(options: BenchOptions): Promise<{
     readonly rows: readonly BenchRow[]
-    /** Additional fields for the last line of `--json`. */
+    /** Additional fields for the line of `--json` that has the rows. */
     readonly more?: Readonly<Record<string, string | number>>
+    /** The main figures, which `--json` prints on a last line of their own. */
+    readonly headline?: Readonly<Record<string, number | undefined>>
   }>
 }

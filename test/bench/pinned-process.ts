@@ -31,14 +31,15 @@ function canTaskset(core: number): boolean {
 export function cpuSeconds(pid: number): number {
   // Prefer the scheduler's counter if the kernel has one: it is finer than the hundredths of a second in
   // `stat`.
-  if (!existsSync(`/proc/${pid}/schedstat`)) return ticks(pid)
+  if (!existsSync(`/proc/${pid}/schedstat`)) return coarseCpuSeconds(pid)
   let nanoseconds = 0
   for (const thread of readdirSync(`/proc/${pid}/task`))
     nanoseconds += Number(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, 'utf8').split(' ')[0])
   return nanoseconds / 1e9
 }
 
-function ticks(pid: number): number {
+/** Returns the CPU time of a process, including threads that have exited, to two hundredths of a second. */
+export function coarseCpuSeconds(pid: number): number {
   const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
   // The second field is the command name in parentheses, which may contain spaces.
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')

@@ -9,8 +9,8 @@ export async function freePort(): Promise<number> {
   for (;;) {
     const port = PORTS.from + Math.floor(Math.random() * (PORTS.to - PORTS.from))
     // Linux releases the name of an abstract socket when its process exits.
-    if (process.platform === 'linux' && !(await listen({ path: `\0drover-test-port-${port}` }))) continue
-    const server = await listen({ port, host: '127.0.0.1' })
+    if (process.platform === 'linux' && !(await tryListen({ path: `\0drover-test-port-${port}` }))) continue
+    const server = await tryListen({ port, host: '127.0.0.1' })
     if (server === undefined) continue
     await new Promise((closed) => server.ref().close(closed))
     return port
@@ -20,7 +20,7 @@ export async function freePort(): Promise<number> {
 /**
  * Listens on an address, or returns undefined if it is in use. The server does not keep the process alive.
  */
-function listen(address: ListenOptions): Promise<Server | undefined> {
+export function tryListen(address: ListenOptions): Promise<Server | undefined> {
   return new Promise((resolve, reject) => {
     const server = createServer()
     server.on('error', (error: NodeJS.ErrnoException) =>

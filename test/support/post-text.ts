@@ -20,25 +20,33 @@ export class ConnectionError extends Error {
   }
 }
 
+interface PostOptions {
+  readonly headers?: Readonly<Record<string, string>>
+  readonly signal?: AbortSignal | undefined
+}
+
+export interface RawResponse {
+  readonly headers: http.IncomingHttpHeaders
+  readonly body: Buffer
+}
+
 /**
  * Posts JSON and returns the response body, whatever the status. A gzip response is decompressed.
  *
  * @throws `ConnectionError`, or the abort reason of the signal
  */
-export async function postText(
-  url: string,
-  body: string,
-  more: {
-    readonly headers?: Readonly<Record<string, string>>
-    readonly signal?: AbortSignal | undefined
-  } = {},
-): Promise<string> {
+export async function postText(url: string, body: string, more: PostOptions = {}): Promise<string> {
+  return (await postRaw(url, body, more)).body.toString()
+}
+
+/** Like `postText`, but returns the headers and the bytes of the body. */
+export async function postRaw(url: string, body: string, more: PostOptions = {}): Promise<RawResponse> {
   const { request, agent } = url.startsWith('https:') ? SECURE : PLAIN
   const headers = { 'content-type': 'application/json', ...more.headers }
   try {
-    return await new Promise<string>((resolve, reject) => {
+    return await new Promise<RawResponse>((resolve, reject) => {
       const options = { method: 'POST', agent, headers, signal: more.signal }
-      request(url, options, (response) => resolve(textOf(response)))
+      request(url, options, (response) => resolve(read(response)))
         .on('error', reject)
         .end(body)
     })
@@ -48,7 +56,8 @@ export async function postText(
   }
 }
 
-async function textOf(response: http.IncomingMessage): Promise<string> {
+async function read(response: http.IncomingMessage): Promise<RawResponse> {
+  const { headers } = response
   const bytes = await buffer(response)
-  return (response.headers['content-encoding'] === 'gzip' ? gunzipSync(bytes) : bytes).toString()
+  return { headers, body: headers['content-encoding'] === 'gzip' ? gunzipSync(bytes) : bytes }
 }

@@ -4,7 +4,7 @@
  * so a test controls lag, sibling blocks and reorgs up to depth 32.
  */
 import { createHash, randomBytes } from 'node:crypto'
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { GETH } from '#test/support/prerequisites.ts'
@@ -101,7 +101,17 @@ export class Devnet implements BlockProducer {
     return net
   }
 
-  /** Adds a node at genesis. It has no other blocks until they are imported. */
+  /**
+   * Opens a devnet without nodes in a directory that has a `genesis.json`, or the data directories `node0`,
+   * `node1`, … of an earlier devnet.
+   */
+  static open(dir: string): Devnet {
+    const net = new Devnet(dir)
+    writeFileSync(join(dir, 'jwt.hex'), net.#jwt)
+    return net
+  }
+
+  /** Adds a node. Unless its data directory exists, it is at genesis until blocks are imported. */
   async addNode(more: Partial<Pick<NodeSettings, 'scheme' | 'kind' | 'args'>> = {}): Promise<GethNode> {
     const node = new GethNode({
       geth: GETH,
@@ -113,7 +123,7 @@ export class Devnet implements BlockProducer {
       args: [],
       ...more,
     })
-    await node.init()
+    if (!existsSync(node.settings.dir)) await node.init()
     await node.start()
     this.nodes.push(node)
     return node
@@ -233,7 +243,7 @@ function versionedHash(commitment: Hex): Hex {
 }
 
 /** Returns a genesis in geth's format, with Osaka active from the first block and all system contracts. */
-function genesisJson(alloc: Alloc, fork: 'osaka' | 'amsterdam' = 'osaka'): Json {
+export function genesisJson(alloc: Alloc, fork: 'osaka' | 'amsterdam' = 'osaka'): Json {
   const blocks =
     'homestead,eip150,eip155,eip158,byzantium,constantinople,petersburg,istanbul,berlin,london'.split(',')
   const blobs = { target: 6, max: 9, baseFeeUpdateFraction: 5_007_716 }

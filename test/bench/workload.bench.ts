@@ -1,0 +1,108 @@
+/**
+ * The benchmark of record: a provider's requests and full blocks on a state of 2.6 million accounts and slots,
+ * beside geth. docs/benchmarks.md describes the method.
+ *
+ *   --only NAME,…  `heads`, `latency`, `mix`, or kinds of requests (workload/requests.ts)
+ *   --beside DIR   also measures the replica and the gateway of another installed checkout
+ *   --keep DIR     works in this new directory, and leaves the data directories and logs there
+ */
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
+import { needs } from '#test/support/prerequisites.ts'
+import { exitWithError, integerFlag } from '#tools/flags.ts'
+import type { Bench, BenchRow } from './bench.ts'
+import { openBed } from './workload/bed.ts'
+import { Deployment } from './workload/deployment.ts'
+import { measureHeads } from './workload/heads.ts'
+import { isExecuting, LOADS } from './workload/requests.ts'
+import { bundleCheckout, measureServing } from './workload/serving.ts'
+
+const PARTS = ['heads', ...LOADS, 'latency']
+const PLANS = {
+  quick: {
+    warmUpBlocks: 6,
+    nodeCostBlocks: 2,
+    delayBlocks: 4,
+    recentBlocks: 16,
+    warmUpRounds: 1,
+    scale: 1,
+    seconds: 0.6,
+  },
+  full: {
+    warmUpBlocks: 12,
+    nodeCostBlocks: 6,
+    delayBlocks: 12,
+    recentBlocks: 32,
+    warmUpRounds: 2,
+    scale: 2,
+    seconds: 2,
+  },
+}
+
+export const bench: Bench = {
+  name: 'workload',
+  summary:
+    "a provider's requests vs. geth, and new heads from masters that prove locally vs. masters on witnesses",
+  flags: ['only', 'rounds', 'beside', 'keep'],
+  async run({ quick, flags, log }) {
+    const parts = flags['only']?.split(',') ?? PARTS
+    const unknown = parts.find((part) => !PARTS.includes(part))
+    if (unknown !== undefined)
+      exitWithError('--only', `expected values from ${PARTS.join(', ')}, got ${unknown}`)
+    const size = quick ? 'quick' : 'full'
+    const plan = { ...PLANS[size], rounds: integerFlag(flags, 'rounds', 5), log }
+    const missing =
+      process.platform === 'linux' ? needs('geth').skip : 'it reads CPU times from the /proc of Linux'
+    if (missing !== undefined) exitWithError('bench workload', missing)
+
+    const bed = await openBed(size, log)
+    const runDir = createRunDir(flags['keep'])
+    const beside = flags['beside'] && bundleCheckout(resolve(flags['beside']), join(runDir, 'checkout'))
+    await using stack = new AsyncDisposableStack()
+    const witness = await Deployment.start('witness', { bed, runDir }, stack)
+    let heads: Awaited<ReturnType<typeof measureHeads>> | undefined
+    if (parts.includes('heads')) {
+      await using localStack = new AsyncDisposableStack()
+      heads = await measureHeads(
+        [witness, await Deployment.start('local', { bed, runDir }, localStack)],
+        plan,
+      )
+    } else await witness.addMaster()
+
+    const loads = LOADS.filter((load) => parts.includes(load))
+    const latencySeconds = parts.includes('latency') ? plan.seconds : undefined
+    const serving =
+      loads.length > 0 || latencySeconds !== undefined
+        ? await measureServing(witness, bed, { ...plan, loads, latencySeconds, beside })
+        : []
+
+    const ratioAt = (server: string, what: string) =>
+      serving.find((row) => row.server === server && row.what === what)?.['ratio'] as number | undefined
+    const executing = loads.filter(isExecuting).map((load) => ratioAt('replica', load) as number)
+    return {
+      rows: [...serving, ...(heads?.rows ?? [])] satisfies BenchRow[],
+      more: { leaves: bed.leaves },
+      headline: {
+        mix: rounded(ratioAt('replica', 'mix')),
+        worst: rounded(executing.length > 0 ? Math.max(...executing) : undefined),
+        head_delay: rounded(heads?.headDelay),
+        node_cost: rounded(heads?.nodeCost),
+      },
+    }
+  },
+}
+
+function createRunDir(kept: string | undefined): string {
+  if (kept !== undefined) {
+    mkdirSync(kept)
+    return resolve(kept)
+  }
+  const dir = mkdtempSync(join(tmpdir(), 'drover-workload-'))
+  process.once('exit', () => rmSync(dir, { recursive: true, force: true, maxRetries: 3 }))
+  return dir
+}
+
+function rounded(ratio: number | undefined): number | undefined {
+  return ratio === undefined ? undefined : Number(ratio.toFixed(3))
+}

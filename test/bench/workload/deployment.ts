@@ -1,0 +1,261 @@
+/** A geth on a copy of the test bed, with a Drover cluster attached to it. Members are added one by one. */
+import assert from 'node:assert/strict'
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Source } from '#chain/block/frame.ts'
+import { readAll } from '#cli/feed/read-all.ts'
+import { feedOpener } from '#cli/shared/feed.ts'
+import { decodeFrame } from '#feed/codec/frame.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
+import { createZstd } from '#io/node/compress/zstd.ts'
+import { concatBytes } from '#lib/bytes.ts'
+import { SYNC_PROGRESS_METRIC } from '#test/e2e/geth/attached/pool.ts'
+import { type BuiltBlock, type Devnet, DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
+import type { GethNode } from '#test/e2e/geth/node.ts'
+import { NO_SECURITY } from '#test/support/cluster.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { freePort } from '#test/support/free-port.ts'
+import { result } from '#test/support/json-rpc.ts'
+import { untilLinked } from '#test/support/wait-for-links.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { type Bed, startNode } from './bed.ts'
+import { checkFrames } from './compare.ts'
+
+/** How a master proves a block: with a witness from its node, or on its own store. */
+export type Path = 'witness' | 'local'
+
+const SOURCE_OF = { witness: 'witness', local: 'execute' } satisfies Record<Path, Source>
+const FULL_SPEED = ['--sync-duty-cycle', '100', '--min-free-disk', '0']
+const NO_CACHE = ['--cache-size', '0']
+/** One epoch. On mainnet, the finalized block is at least two behind. */
+const FINALITY_LAG_BLOCKS = 32
+const WAIT_MS = 600_000
+/** Rendering metrics is not free, and the member is busy with the work that is being waited for. */
+const METRIC_POLL_MS = 250
+const HAS_OPTION = (await DroverProcess.run('master', '--help-all')).output.includes('--local-proving')
+
+export interface Member {
+  readonly id: string
+  readonly process: DroverProcess
+  readonly url: string
+}
+
+/** A replica, and a gateway in front of it. Neither caches results. */
+export interface Servers {
+  readonly replica: Member
+  readonly gateway: Member
+}
+
+export class Deployment {
+  readonly path: Path
+  readonly node: GethNode
+  readonly nodeWebSocket: string
+  /** The blocks that have been imported on top of the bed. */
+  readonly blocks: BuiltBlock[] = []
+  readonly masters: Member[] = []
+  readonly #bed: Bed
+  readonly #net: Devnet
+  readonly #members: Member[] = []
+
+  private constructor(path: Path, bed: Bed, geth: { net: Devnet; node: GethNode; webSocket: string }) {
+    this.path = path
+    this.#bed = bed
+    this.#net = geth.net
+    this.node = geth.node
+    this.nodeWebSocket = geth.webSocket
+  }
+
+  /** Starts the node and the feed host in a new subdirectory of `runDir`. `stack` stops everything. */
+  static async start(
+    path: Path,
+    { bed, runDir }: { readonly bed: Bed; readonly runDir: string },
+    stack: AsyncDisposableStack,
+  ): Promise<Deployment> {
+    const dir = join(runDir, path)
+    mkdirSync(dir)
+    const port = await freePort()
+    const geth = await startNode(bed, dir, ['--ws', '--ws.port', String(port)])
+    const deployment = new Deployment(path, bed, { ...geth, webSocket: `ws://127.0.0.1:${port}` })
+    stack.defer(() => deployment.stop())
+    const hosting = ['--datadir', join(dir, 'feed'), '--listen', deployment.#link('feed')]
+    await deployment.#start('feed', ['feed', 'serve', ...hosting, '--metrics-port'])
+    return deployment
+  }
+
+  /** The node and all running members. */
+  get pids(): number[] {
+    const running = this.#members.filter(({ process }) => process.isRunning)
+    return [this.node.pid as number, ...running.map(pidOf)]
+  }
+
+  get #isStandIn(): boolean {
+    return this.path === 'local' && !HAS_OPTION
+  }
+
+  /** Adds a master. To prove locally, it fills its store from the replica `r1`. */
+  async addMaster(): Promise<Member> {
+    const id = `m${this.masters.length + 1}`
+    const proving = !HAS_OPTION
+      ? this.#isStandIn
+        ? ['--genesis', join(this.#bed.dir, 'genesis.json'), '--trie']
+        : []
+      : this.path === 'local'
+        ? ['--state-from', this.#link('r1'), ...FULL_SPEED]
+        : ['--local-proving', 'off']
+    const master = await this.#start(id, [
+      'master',
+      ...this.#memberFlags(id),
+      '--client',
+      `ipc:${this.node.ipc}`,
+      ...proving,
+      '--port',
+    ])
+    this.masters.push(master)
+    return master
+  }
+
+  /**
+   * Adds a replica and its gateway, and waits until they serve the head from the full state.
+   *
+   * @param options.history whether the replica also backfills the bed's blocks
+   * @param options.project the directory of another checkout to run them from
+   */
+  async addServers(
+    id: string,
+    options: { readonly history?: boolean; readonly project?: string } = {},
+  ): Promise<Servers> {
+    const { history = false, project } = options
+    const masters = ['--masters', this.#link('m1'), ...NO_CACHE]
+    const sync = this.#isStandIn
+      ? ['--genesis', join(this.#bed.dir, 'genesis.json'), '--compute-threads', '0']
+      : ['--state-sync', ...FULL_SPEED, ...(history ? ['--block-history', 'all'] : [])]
+    const [replica, gateway] = await Promise.all([
+      this.#start(id, ['replica', ...this.#memberFlags(id), ...masters, ...sync, '--port'], project),
+      this.#start(`${id}-gateway`, ['gateway', '--replicas', this.#link(id), ...masters, '--port'], project),
+    ])
+    if (!this.#isStandIn) await untilMetric(replica, SYNC_PROGRESS_METRIC, 1)
+    if (history) await replica.process.waitForLog(/backfill complete/)
+    await this.untilServed({ replica, gateway })
+    return { replica, gateway }
+  }
+
+  /** Waits until every master follows this deployment's path. */
+  async untilOnPath(): Promise<void> {
+    if (this.path === 'local' && HAS_OPTION)
+      for (const master of this.masters) await untilMetric(master, 'drover_master_local_proving', 1)
+  }
+
+  async untilServed({ gateway }: Servers): Promise<void> {
+    const head = await this.node.rpc('eth_blockNumber')
+    await waitFor(
+      `${gateway.id} to serve block ${Number(head)}`,
+      WAIT_MS,
+      async () => (await result(gateway.url, 'eth_blockNumber')) === head || undefined,
+    )
+    await untilLinked(gateway.url)
+  }
+
+  /** Has the node execute the bed's next block. It is not announced before `announce`. */
+  async importNext(): Promise<BuiltBlock> {
+    const block =
+      this.#bed.nextBlocks[this.blocks.length] ?? assert.fail('the bed has too few blocks for so many rounds')
+    await this.#net.importBlock(this.node, block)
+    this.blocks.push(block)
+    return block
+  }
+
+  /** Makes the newest imported block the node's head. */
+  async announce(): Promise<void> {
+    const finalized = this.blocks.at(-1 - FINALITY_LAG_BLOCKS)?.hash
+    await this.#net.setHead(this.node, (this.blocks.at(-1) as BuiltBlock).hash, {
+      safe: finalized,
+      finalized,
+    })
+  }
+
+  /** @throws unless all frames on the feed have the level `root`, and those of `blocks` are from this path */
+  async checkFeed(blocks: readonly BuiltBlock[]): Promise<void> {
+    const log = await feedOpener(this.#link('feed'), NO_SECURITY, {
+      chainId: DEVNET_CHAIN_ID,
+      mayCreate: false,
+    })()
+    await using _closing = { [Symbol.asyncDispose]: () => log.close() }
+    const frames: Parameters<typeof checkFrames>[0][number][] = []
+    const partsOf = new Map<string, Uint8Array[]>()
+    await readAll(log, 'records checked', (records) => {
+      for (const { producer, body } of records.map(({ bytes }) => decodeRecord(bytes))) {
+        if (body.kind !== 'framePart') continue
+        const parts = [...(body.index === 0 ? [] : (partsOf.get(producer) ?? [])), body.bytes]
+        partsOf.set(producer, parts)
+        if (parts.length < body.count) continue
+        const { level, source } = decodeFrame(concatBytes(...parts), createZstd())
+        frames.push({ number: body.block.number, level, source })
+      }
+    })
+    checkFrames(
+      frames,
+      blocks.map(({ number }) => number),
+      SOURCE_OF[this.path],
+    )
+  }
+
+  /** Stops all processes, and writes the members' logs beside their data directories. */
+  async stop(): Promise<void> {
+    for (const { id, process } of this.#members.toReversed()) {
+      await process.stop()
+      writeFileSync(join(this.#net.dir, `${id}.log`), process.log)
+    }
+    await this.node.stop()
+  }
+
+  /** @param args the command line, which ends with the flag that takes the HTTP port */
+  async #start(id: string, args: readonly string[], project?: string): Promise<Member> {
+    const port = await freePort()
+    const process = new DroverProcess(...args, String(port), '--log-format', 'text')
+    const member = {
+      id,
+      url: `http://127.0.0.1:${port}`,
+      process: project === undefined ? process : process.from(project),
+    }
+    this.#members.push(member)
+    await process.start(WAIT_MS)
+    return member
+  }
+
+  #memberFlags(id: string): string[] {
+    return [
+      '--id',
+      id,
+      '--datadir',
+      join(this.#net.dir, id),
+      '--link',
+      this.#link(id),
+      '--feed',
+      this.#link('feed'),
+    ]
+  }
+
+  #link(id: string): string {
+    return `unix:${join(this.#net.dir, `${id}.sock`)}`
+  }
+}
+
+export function pidOf({ process }: Member): number {
+  return process.pid as number
+}
+
+/** Returns the value of a metric without labels, or NaN if the member does not export it. */
+export async function metricOf({ url }: Member, name: string): Promise<number> {
+  const text = await (await fetch(`${url}/metrics`)).text()
+  return Number(new RegExp(`^${name} (\\S+)$`, 'm').exec(text)?.[1])
+}
+
+async function untilMetric(member: Member, name: string, value: number): Promise<void> {
+  const endMs = performance.now() + WAIT_MS
+  while (member.process.isRunning && performance.now() < endMs) {
+    if ((await metricOf(member, name)) === value) return
+    await sleep(METRIC_POLL_MS)
+  }
+  throw new Error(`${name} of ${member.id} did not become ${value}:\n${member.process.log.slice(-3_000)}`)
+}

@@ -1,0 +1,62 @@
+/** Measures the CPU time and memory of whole processes, from /proc. */
+import { readdirSync, readFileSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { coarseCpuSeconds } from '#test/bench/pinned-process.ts'
+
+/** The most by which the difference of two coarse readings exceeds the true time. */
+const COARSE_ERROR_MS = 20
+const IDLE = { windowMs: 30, coreShareMax: 0.15, windows: 2, waitMsMax: 5_000 }
+const MEMORY_SAMPLE_MS = 20
+
+/** Returns a function that gives the milliseconds of CPU time that the processes have used since this call. */
+export function startCpuMeter(pids: readonly number[]): () => number {
+  const starts = pids.map((pid) => ({ pid, threads: threadsMs(pid), seconds: coarseCpuSeconds(pid) }))
+  return () => {
+    let totalMs = 0
+    for (const { pid, threads, seconds } of starts) {
+      let liveMs = 0
+      for (const [thread, ms] of threadsMs(pid)) liveMs += ms - (threads.get(thread) ?? 0)
+      // Only the coarse counter includes threads that have exited.
+      totalMs += Math.max(liveMs, 1_000 * (coarseCpuSeconds(pid) - seconds) - COARSE_ERROR_MS)
+    }
+    return totalMs
+  }
+}
+
+/** Waits until the processes have finished their background work, such as garbage collection, or for 5 s. */
+export async function untilIdle(pids: readonly number[]): Promise<void> {
+  const endMs = performance.now() + IDLE.waitMsMax
+  for (let idle = 0; idle < IDLE.windows && performance.now() < endMs; ) {
+    const usedMs = startCpuMeter(pids)
+    await sleep(IDLE.windowMs)
+    idle = usedMs() < IDLE.coreShareMax * IDLE.windowMs ? idle + 1 : 0
+  }
+}
+
+/** Samples a process's anonymous memory, which excludes the store's mapped pages, until it is disposed. */
+export function watchMemory(pid: number): Disposable & { peakMb(): number } {
+  let peakKb = 0
+  const sample = (): void => {
+    const status = readFileSync(`/proc/${pid}/status`, 'utf8')
+    peakKb = Math.max(peakKb, Number(/RssAnon:\s*(\d+)/.exec(status)?.[1]))
+  }
+  sample()
+  const timer = setInterval(sample, MEMORY_SAMPLE_MS)
+  return { peakMb: () => (peakKb * 1_024) / 1e6, [Symbol.dispose]: () => clearInterval(timer) }
+}
+
+function threadsMs(pid: number): Map<string, number> {
+  const threads = new Map<string, number>()
+  for (const thread of readdirSync(`/proc/${pid}/task`)) {
+    try {
+      threads.set(
+        thread,
+        Number.parseInt(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, 'utf8'), 10) / 1e6,
+      )
+    } catch (error) {
+      const hasExited = ['ENOENT', 'ESRCH'].includes((error as NodeJS.ErrnoException).code ?? '')
+      if (!hasExited) throw error
+    }
+  }
+  return threads
+}

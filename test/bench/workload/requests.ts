@@ -1,0 +1,225 @@
+/** The kinds of requests, and a provider's mix of them. Each request is drawn with new arguments. */
+import { toEventSelector } from 'viem'
+import type { Hex } from '#lib/bytes.ts'
+import type { Prng } from '#lib/prng.ts'
+import { arithmetic, balanceOf, type Call, multicall, quote, swapV3, word } from './calls.ts'
+import {
+  amount,
+  below,
+  holder,
+  holdersOf,
+  MARKETS,
+  NOISE_SENDERS,
+  route,
+  skewed,
+  token,
+  TOKENS,
+  type World,
+} from './world.ts'
+
+/** The block range of a wide `eth_getLogs`. */
+export const WIDE_BLOCKS = 480
+
+/** What requests can refer to. */
+export interface Targets extends World {
+  readonly pools: readonly Hex[]
+  /** The numbers of the newest full blocks. */
+  readonly blocks: readonly number[]
+  /** The hashes of their transactions. */
+  readonly transactions: readonly Hex[]
+}
+
+type Request = readonly [method: string, ...params: unknown[]]
+
+interface Kind {
+  /** The number of requests in the shortest turn, which takes geth about a tenth of a second. */
+  readonly turn: number
+  /** The number of requests among 1,000 of the mix. */
+  readonly share: number
+  draw(prng: Prng, targets: Targets): Request
+}
+
+const TRANSFER = toEventSelector('Transfer(address,address,uint256)')
+const SWAP = toEventSelector('Swap(address,address,int256,int256,uint160,uint128,int24)')
+
+/** The kinds that run the EVM. The one with the highest ratio to geth is the figure `worst`. */
+const EXECUTING = {
+  balanceOf: { turn: 500, share: 310, draw: (prng, targets) => call(drawBalanceOf(prng, targets)) },
+  multicall20: { turn: 120, share: 70, draw: balances(20) },
+  multicall100: { turn: 40, share: 30, draw: balances(100) },
+  multicall1000: { turn: 5, share: 3, draw: balances(1_000) },
+  quoteSmall: { turn: 200, share: 80, draw: (prng, targets) => call(quote(targets, swap(prng, 10, 10_000))) },
+  quoteLarge: {
+    turn: 50,
+    share: 15,
+    draw: (prng, targets) => call(quote(targets, swap(prng, 100_000, 300_000))),
+  },
+  quotes16: {
+    turn: 4,
+    share: 1,
+    draw: (prng, targets) =>
+      call(
+        multicall(
+          targets,
+          times(16, () => quote(targets, swap(prng, 50_000, 300_000))),
+        ),
+      ),
+  },
+  arithmetic: {
+    turn: 2,
+    share: 0,
+    draw: (prng, targets) => call(arithmetic(targets, below(prng, 2 ** 32), 2_200)),
+  },
+  estimateSwap: {
+    turn: 60,
+    share: 10,
+    draw(prng, targets) {
+      const from = prng.pick(targets.traders)
+      return ['eth_estimateGas', { from, ...swapV3(targets, swap(prng, 1, 8_000), from) }, 'latest']
+    },
+  },
+  traceTransaction: {
+    turn: 6,
+    share: 6,
+    draw: (prng, { transactions }) => [
+      'debug_traceTransaction',
+      prng.pick(transactions),
+      { tracer: 'callTracer' },
+    ],
+  },
+  callTracer: { turn: 2, share: 2, draw: ofBlock('debug_traceBlockByNumber', { tracer: 'callTracer' }) },
+  prestateTracer: {
+    turn: 1,
+    share: 0,
+    draw: ofBlock('debug_traceBlockByNumber', { tracer: 'prestateTracer' }),
+  },
+} satisfies Record<string, Kind>
+
+const READING = {
+  constant: {
+    turn: 600,
+    share: 168,
+    draw: (prng) => [prng.chance(2 / 3) ? 'eth_blockNumber' : 'eth_chainId'],
+  },
+  balance: {
+    turn: 600,
+    share: 62,
+    draw: (prng, { holders }) => ['eth_getBalance', holder(below(prng, holders)), 'latest'],
+  },
+  block: { turn: 40, share: 12, draw: ofBlock('eth_getBlockByNumber', true) },
+  blockHashes: { turn: 200, share: 34, draw: ofBlock('eth_getBlockByNumber', false) },
+  blockReceipts: { turn: 16, share: 5, draw: ofBlock('eth_getBlockReceipts') },
+  receipt: {
+    turn: 300,
+    share: 124,
+    draw: (prng, { transactions }) => ['eth_getTransactionReceipt', prng.pick(transactions)],
+  },
+  transaction: {
+    turn: 300,
+    share: 42,
+    draw: (prng, { transactions }) => ['eth_getTransactionByHash', prng.pick(transactions)],
+  },
+  logsToken: {
+    turn: 10,
+    share: 18,
+    draw: logs(10, (prng) => ({ address: token(skewed(prng, MARKETS + 1)), topics: [TRANSFER] })),
+  },
+  logsWidePool: {
+    turn: 2,
+    share: 1,
+    draw: logs(WIDE_BLOCKS, (prng, { pools }) => ({ address: prng.pick(pools), topics: [SWAP] })),
+  },
+  logsWideWallet: {
+    turn: 12,
+    share: 7,
+    draw: logs(WIDE_BLOCKS, (prng, { contracts }) => ({
+      address: contracts.helper,
+      topics: [TRANSFER, `0x${word(below(prng, NOISE_SENDERS))}`],
+    })),
+  },
+} satisfies Record<string, Kind>
+
+const KINDS = { ...EXECUTING, ...READING }
+
+/** A kind of request, or the mix of all. */
+export type Load = keyof typeof KINDS | 'mix'
+export const LOADS = ['mix', ...Object.keys(KINDS)] as readonly Load[]
+
+export function isExecuting(load: Load): boolean {
+  return load in EXECUTING
+}
+
+/** Returns whether a load reads blocks from before the feed, which a replica has to backfill. */
+export function needsHistory(load: Load): boolean {
+  return load === 'mix' || load.startsWith('logs')
+}
+
+/**
+ * Draws the request bodies of one turn. The mix has exactly its shares, in random order.
+ *
+ * @param scale the length of the turn, as a multiple of the shortest
+ */
+export function drawTurn(
+  load: Load,
+  scale: number,
+  from: { readonly prng: Prng; readonly targets: Targets },
+): string[] {
+  const { prng, targets } = from
+  const draw = (kind: Kind, count: number): string[] =>
+    times(count * scale, () => {
+      const [method, ...params] = kind.draw(prng, targets)
+      return JSON.stringify({ jsonrpc: '2.0', id: 1, method, params })
+    })
+  if (load !== 'mix') return draw(KINDS[load], KINDS[load].turn)
+  return Object.values<Kind>(KINDS)
+    .flatMap((kind) => draw(kind, kind.share))
+    .map((body) => ({ body, place: prng.unit() }))
+    .sort((a, b) => a.place - b.place)
+    .map(({ body }) => body)
+}
+
+function call(input: Call): Request {
+  return ['eth_call', input, 'latest']
+}
+
+function swap(prng: Prng, low: number, high: number) {
+  return { route: route(prng), amount: amount(prng, low, high) }
+}
+
+/** A fifth of the owners have no balance. */
+function drawBalanceOf(prng: Prng, world: World): Call {
+  const index = skewed(prng, TOKENS)
+  return balanceOf(index, holder(below(prng, holdersOf(world, index) * 1.25)))
+}
+
+function balances(count: number): Kind['draw'] {
+  return (prng, targets) =>
+    call(
+      multicall(
+        targets,
+        times(count, () => drawBalanceOf(prng, targets)),
+      ),
+    )
+}
+
+function ofBlock(method: string, ...params: readonly unknown[]): Kind['draw'] {
+  return (prng, { blocks }) => [method, quantity(prng.pick(blocks)), ...params]
+}
+
+function logs(range: number, filter: (prng: Prng, targets: Targets) => object): Kind['draw'] {
+  return (prng, targets) => {
+    const last = prng.pick(targets.blocks)
+    return [
+      'eth_getLogs',
+      { fromBlock: quantity(last - range + 1), toBlock: quantity(last), ...filter(prng, targets) },
+    ]
+  }
+}
+
+function quantity(value: number): Hex {
+  return `0x${value.toString(16)}`
+}
+
+function times<T>(count: number, make: () => T): T[] {
+  return Array.from({ length: count }, make)
+}

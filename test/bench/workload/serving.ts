@@ -1,0 +1,142 @@
+/** Sets up the replicas and gateways whose requests are measured, and measures them. */
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { cpSync, rmSync, symlinkSync } from 'node:fs'
+import { basename, join, resolve } from 'node:path'
+import type { Hex } from '#lib/bytes.ts'
+import { createPrng } from '#lib/prng.ts'
+import type { BenchRow } from '#test/bench/bench.ts'
+import { median } from '#test/bench/load.ts'
+import type { Bed } from './bed.ts'
+import { type CpuResult, measureCpu, type Server } from './cpu.ts'
+import { type Deployment, type Member, metricOf, pidOf } from './deployment.ts'
+import { measureLatency } from './latency.ts'
+import { untilIdle } from './meter.ts'
+import { drawTurn, type Load, needsHistory, type Targets } from './requests.ts'
+import { ratioOf } from './rounds.ts'
+
+const CONNECTIONS = { mix: 8, kind: 4 }
+/** The mix comes first, so it also warms up the code that all requests share. */
+const MIX_WARM_UP_ROUNDS = 4
+const NOT_COPIED = ['.git', '.peers', 'dist', 'node_modules', 'target']
+
+export interface ServingPlan {
+  readonly loads: readonly Load[]
+  /** The length of a turn of the latency measurement, or undefined to skip it. */
+  readonly latencySeconds: number | undefined
+  readonly rounds: number
+  readonly warmUpRounds: number
+  /** The length of a turn, as a multiple of the shortest. */
+  readonly scale: number
+  /** The number of newest blocks that requests refer to. */
+  readonly recentBlocks: number
+  /** The result of `bundleCheckout`. */
+  readonly beside: string | undefined
+  readonly log: (line: string) => void
+}
+
+/** Runs the measurements on a deployment that has one master. */
+export async function measureServing(
+  deployment: Deployment,
+  bed: Bed,
+  plan: ServingPlan,
+): Promise<BenchRow[]> {
+  const { loads, rounds, beside, log } = plan
+  log('filling replicas')
+  while (deployment.blocks.length < plan.recentBlocks) {
+    await deployment.importNext()
+    await deployment.announce()
+  }
+  const history = loads.some(needsHistory)
+  const [own, other] = await Promise.all([
+    startServers(deployment, 'replica', { history }),
+    beside === undefined ? undefined : startServers(deployment, 'beside', { history, project: beside }),
+  ])
+  await deployment.checkFeed(deployment.blocks)
+  const geth: Server = { server: 'geth', url: deployment.node.http, pids: [deployment.node.pid as number] }
+  const from = { prng: createPrng('requests'), targets: await targetsOf(deployment, bed, plan.recentBlocks) }
+  const forwardedCalls = () =>
+    metricOf(deployment.masters[0] as Member, 'drover_master_forwarded_calls_total')
+  const forwardedBefore = await forwardedCalls()
+  await untilIdle(deployment.pids)
+
+  const rows: BenchRow[] = []
+  for (const load of loads) {
+    const results = await measureCpu([geth, ...own, ...(other ?? [])], {
+      what: load,
+      rounds,
+      warmUpRounds: load === 'mix' ? MIX_WARM_UP_ROUNDS : plan.warmUpRounds,
+      connections: load === 'mix' ? CONNECTIONS.mix : CONNECTIONS.kind,
+      draw: () => drawTurn(load, plan.scale, from),
+    })
+    log(
+      `${load}: ${results
+        .slice(1)
+        .map(({ row }) => `${row.server} ${row.ratio.toFixed(2)}`)
+        .join(', ')}`,
+    )
+    rows.push(...results.map(({ row }) => row), ...(load === 'mix' ? memoryRows(results) : []))
+  }
+  if (plan.latencySeconds !== undefined) {
+    log('latency beside heavy callers')
+    const draw = (load: Load, scale: number): string[] => drawTurn(load, scale, from)
+    const replicas = other === undefined ? [own[0]] : [own[0], other[0]]
+    rows.push(...(await measureLatency(replicas, { rounds, seconds: plan.latencySeconds, draw })))
+  }
+  // No header shows that a replica has fetched state or blocks for a request.
+  assert.equal(await forwardedCalls(), forwardedBefore, 'calls were forwarded to the node')
+  return rows
+}
+
+/**
+ * Builds another checkout's bundle in the new directory `dir`, and returns that directory. Run from its
+ * sources, the checkout would use more memory than its release does.
+ */
+export function bundleCheckout(checkout: string, dir: string): string {
+  cpSync(checkout, dir, {
+    recursive: true,
+    filter: (path) => path === checkout || !NOT_COPIED.includes(basename(path)),
+  })
+  symlinkSync(resolve(checkout, 'node_modules'), join(dir, 'node_modules'))
+  execFileSync(process.execPath, [join(dir, 'tools', 'release', 'bundle.ts')], { stdio: 'pipe' })
+  rmSync(join(dir, 'src', 'cli', 'main.ts')) // without it, DroverProcess starts the bundle
+  return dir
+}
+
+async function startServers(
+  deployment: Deployment,
+  id: string,
+  options: Parameters<Deployment['addServers']>[1],
+): Promise<readonly [replica: Server, gateway: Server]> {
+  const servers = await deployment.addServers(id, options)
+  const { replica, gateway } = servers
+  // A new process does not hold the memory that filling the store took.
+  await replica.process.stop()
+  await replica.process.start()
+  await deployment.untilServed(servers)
+  return [
+    { server: id, url: replica.url, pids: [pidOf(replica)] },
+    { server: `${id} + gateway`, url: gateway.url, pids: [pidOf(gateway), pidOf(replica)] },
+  ]
+}
+
+async function targetsOf({ node, blocks }: Deployment, bed: Bed, count: number): Promise<Targets> {
+  const recent = blocks.slice(-count)
+  const fetched = await Promise.all(recent.map(({ hash }) => node.rpc('eth_getBlockByHash', hash, false)))
+  const transactions = (fetched as { transactions: Hex[] }[]).flatMap((block) => block.transactions)
+  return { ...bed, blocks: recent.map(({ number }) => number), transactions }
+}
+
+function memoryRows(results: readonly CpuResult[]): BenchRow[] {
+  const [own = [], other] = ['replica', 'beside'].map(
+    (name) => results.find(({ row }) => row.server === name)?.peaksMb,
+  )
+  const what = 'peak memory under the mix'
+  const row = { what, server: 'replica', MB: median(own) }
+  return other === undefined
+    ? [row]
+    : [
+        { ...row, ...ratioOf(own, other) },
+        { what, server: 'beside', MB: median(other) },
+      ]
+}
