@@ -6,14 +6,13 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { type Block, refOf } from '#chain/block/frame.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
-import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { assert } from '#lib/assert.ts'
-import { bigintTo, concatBytes, equalBytes, toHex, utf8 } from '#lib/bytes.ts'
+import { bigintTo, concatBytes, toHex, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Compressor } from '#io/compress.ts'
-import type { KeyValue, WriteTx } from '#io/storage/key-value.ts'
+import { type KeyValue, reading, type WriteTx } from '#io/storage/key-value.ts'
 import { emptyTables } from './base-state/empty-tables.ts'
-import { putBlock, putHash, putHeader, sinkInto } from './rows/chain-rows.ts'
+import { putBlock, putHash, putHeader, readHeader, sinkInto } from './rows/chain-rows.ts'
 import type { FeedCursor, StoreStartBlock, StoreIdentity } from './identity.ts'
 import {
   FORKS_KEY,
@@ -21,10 +20,10 @@ import {
   INITIALISING_KEY,
   putHasPartialState,
   putIdentity,
-  putKeepsTrie,
   putMachine,
   putRestart,
   putStatus,
+  readIdentity,
   readRestart,
   readStatus,
   removeRestart,
@@ -32,10 +31,12 @@ import {
   mergedTo,
   NO_DIFF_LAYERS,
 } from './meta.ts'
+import { DiffLayerCache } from './diff-layers/diff-layers.ts'
 import { removeValues } from './diff-layers/diff-layer.ts'
 import { putParts, removeParts } from './parts.ts'
 import { encodeAccount, encodeSlot } from './rows/rows.ts'
-import { buildTrie } from './trie/build.ts'
+import { stateRootOf } from './trie/block-trie.ts'
+import { TrieBuilder } from './trie/build.ts'
 import { NOT_WIDENED } from './history/segments.ts'
 import { BASE_KEY } from './chunks/base-marker.ts'
 
@@ -146,13 +147,13 @@ function writeGenesis(
     if (row.length > 0) tx.put('storage', concatBytes(address, key), row)
   })
   inChunks(kv, genesis.codes, (tx, { hash, code }) => putParts(tx, 'code', hash, code), CODES_MAX)
-  if (trie) verifyStateRoot(buildTrie(kv), genesis)
   kv.write((tx) => {
     putBlock(sinkInto(tx), genesisBlock(genesis), compress)
-    const head = refOf(genesis.header)
-    putStatus(tx, firstStatus(head))
+    putStatus(tx, firstStatus(refOf(genesis.header)))
+  })
+  if (trie) buildFullTrie(kv)
+  kv.write((tx) => {
     putIdentity(tx, identity)
-    if (trie) putKeepsTrie(tx)
     tx.remove('meta', INITIALISING_KEY)
   })
 }
@@ -168,22 +169,28 @@ export function firstStatus(head: BlockRef): Status {
     catchingUpTo: undefined,
     widening: NOT_WIDENED,
     diffLayers: NO_DIFF_LAYERS,
+    tracksTrie: false,
     heads: { head, safe: head, finalized: head, verified: head },
   }
 }
 
 /**
- * Checks the root of the initial state against the first block's header.
+ * Builds the trie of a store with the full state, or completes its build, and checks its root against the head.
  *
  * @throws Fault store/state-root
  */
-export function verifyStateRoot(root: Uint8Array, { header }: Pick<Genesis, 'header'>): void {
-  // anvil's block 0 always has the root of the empty state. Its block 1 has a correct root.
-  if (equalBytes(root, header.stateRoot) || toHex(header.stateRoot) === EMPTY_TRIE_ROOT) return
-  const [expected, computed] = [toHex(header.stateRoot), toHex(root)]
+export function buildFullTrie(kv: KeyValue): void {
+  const builder = new TrieBuilder(kv, { cache: new DiffLayerCache(), sources: {} })
+  if (builder.status().kind === 'none') builder.restart()
+  if (builder.run().kind !== 'mismatch') return
+  const { number } = reading(kv, readStatus).heads.head
+  const expected = toHex(reading(kv, (tx) => readHeader(tx, number)?.stateRoot as Uint8Array))
+  const computed = toHex(reading(kv, stateRootOf))
   throw new Fault(
     'store/state-root',
-    `genesis state root mismatch (header has ${expected}, computed ${computed}): use the genesis file of this chain, or start without --trie`,
+    reading(kv, readIdentity) === undefined
+      ? `genesis state root mismatch (header has ${expected}, computed ${computed}): use the genesis file of this chain, or start without --trie`
+      : `state root mismatch at block ${number} (header has ${expected}, computed ${computed}): remove the store's directory to resync`,
     { expected, computed },
   )
 }

@@ -11,7 +11,7 @@ import { Fault } from '#lib/fault.ts'
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { ByteReader, ByteWriter } from './codec/bytes.ts'
 import type { Heads, StoreStartBlock, StoredFork, StoreIdentity } from './identity.ts'
-import { getParts, removeParts, replaceParts } from './parts.ts'
+import { getParts, partKey, removeParts, replaceParts } from './parts.ts'
 import { NOT_WIDENED, type Widening } from './history/segments.ts'
 import { configText } from '#chain/fork/later-forks.ts'
 
@@ -22,7 +22,6 @@ export const IDENTITY_KEY = utf8('identity')
 export const INITIALISING_KEY = utf8('initialising')
 const STATUS_KEY = utf8('status')
 const MACHINE_PREFIX = utf8('machine')
-const TRIE_KEY = utf8('trie')
 export const FORKS_KEY = utf8('forks')
 const PARTIAL_STATE_KEY = utf8('partial-state')
 const RESTART_KEY = utf8('restart')
@@ -46,6 +45,11 @@ export interface Status {
   widening: Widening
   heads: Heads
   diffLayers: DiffLayerStatus
+  /**
+   * True if the trie's own status (trie/trie-status.ts) is valid. A restart clears this, and so does any commit by a
+   * release that would not have updated the trie.
+   */
+  tracksTrie: boolean
 }
 
 /**
@@ -76,6 +80,11 @@ export function mergedTo({ heads, diffLayers }: Readonly<Status>): number {
 export function readIdentity(tx: Pick<ReadTx, 'get'>): StoreIdentity | undefined {
   const row = getParts(tx, 'meta', IDENTITY_KEY)
   return row && decodeIdentity(row)
+}
+
+/** Reports whether the store has an identity, without decoding it. */
+export function isInitialised(tx: Pick<ReadTx, 'get'>): boolean {
+  return tx.get('meta', partKey(IDENTITY_KEY, 0)) !== undefined
 }
 
 /**
@@ -169,6 +178,7 @@ function decodeStatus(row: Uint8Array): Status {
     chainFrom,
     olderBlocks: from.u32(),
     diffLayers: readDiffLayerStatus(from),
+    tracksTrie: !from.ended && from.u8() === 1,
     indexed,
     catchingUpTo,
     widening,
@@ -201,6 +211,7 @@ export function putStatus(tx: WriteTx, status: Status): void {
     out.u32(merge.to)
     out.sized(merge.next)
   }
+  if (status.tracksTrie) out.u8(1)
   tx.put('meta', STATUS_KEY, out.done())
 }
 
@@ -210,15 +221,6 @@ export function readMachine(tx: Pick<ReadTx, 'get'>): Uint8Array | undefined {
 
 export function putMachine(tx: WriteTx, state: Uint8Array): void {
   replaceParts(tx, 'meta', MACHINE_PREFIX, state)
-}
-
-/** Reports whether the store maintains a state trie. This is fixed when the store is created. */
-export function readKeepsTrie(tx: Pick<ReadTx, 'get'>): boolean {
-  return tx.get('meta', TRIE_KEY) !== undefined
-}
-
-export function putKeepsTrie(tx: WriteTx): void {
-  tx.put('meta', TRIE_KEY, utf8('kept'))
 }
 
 /**

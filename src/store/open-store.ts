@@ -5,8 +5,10 @@
 import type { Part } from '#chain/part.ts'
 import type { BlockHash, BlockRef, Hash32 } from '#chain/block/block-ref.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
+import type { TrieReader } from '#chain/trie/rows.ts'
 import { assert } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
+import type { Pace } from '#lib/pace.ts'
 import type { Compressor } from '#io/compress.ts'
 import { type KeyValue, reading, type ReadTx } from '#io/storage/key-value.ts'
 import {
@@ -34,15 +36,15 @@ import { runsToJoin } from './log-index/log-postings.ts'
 import { changedKeys } from './history/history.ts'
 import { nextSlot } from './history/next-slot.ts'
 import type { StoreStartBlock, StoreIdentity } from './identity.ts'
-import { finishRestart, initialiseStore } from './initialise.ts'
+import { buildFullTrie, finishRestart, initialiseStore } from './initialise.ts'
 import { LogRow, visitLogs, visitSomeLogs } from './log-index/log-rows.ts'
 import {
   createStatusReader,
+  isInitialised,
   putStatus,
   readForks,
   readIdentity,
   readHasPartialState,
-  readKeepsTrie,
   readMachine,
   readStatus,
   type Status,
@@ -51,7 +53,9 @@ import { getParts } from './parts.ts'
 import type { MaintenanceTask, LogContext, Snapshot } from './snapshot.ts'
 import type { Store } from './store.ts'
 import { readRawBlock, readStoredBlock, readStoredReceipt, readStoredReceipts } from './stored-block.ts'
+import { TrieBuilder } from './trie/build.ts'
 import { proofsOf, trieAt } from './trie/proofs.ts'
+import { describeTrie, newBuild, readTrie, type StoredTrie, type TrieStatus } from './trie/trie-status.ts'
 import { sidePrefix, storeWriter, wideningOf, type WriteContext } from './writer.ts'
 import { MERGE_POLICY, type MergePolicy } from './diff-layers/limits.ts'
 import { shouldMerge, flushDiffLayers } from './diff-layers/merge.ts'
@@ -60,7 +64,7 @@ import { readBaseMarker } from './chunks/base-marker.ts'
 
 export interface StoreOptions extends BaseSources {
   readonly compress: Compressor
-  /** Keep a state trie. Only used when the store is created; an existing store keeps its setting. */
+  /** Keep a state trie, and build one if there is none. A store that has one keeps it without this option. */
   readonly trie?: boolean
   /**
    * The part of the chain that a new store will hold, and that an existing store must hold. Readers omit it.
@@ -96,6 +100,16 @@ export function openStore(
     hasPartialState: hasPartialState(tx),
     holds: partIn(tx),
   })
+  const builder = new TrieBuilder(kv, { cache, sources: layers })
+  /** Turns the trie on if it is wanted, and returns whether the store has one. */
+  const enableTrie = (): boolean => {
+    if (trie && builder.status().kind === 'none') builder.restart()
+    return builder.status().kind !== 'none'
+  }
+  const trieStatus = (): TrieStatus => {
+    const status = reading(kv, isInitialised) ? builder.status() : ({ kind: 'none' } as const)
+    return trie && status.kind === 'none' ? describeTrie(newBuild()) : status
+  }
   verifyPart(identity(), holds)
   return {
     identity,
@@ -103,12 +117,16 @@ export function openStore(
     initialise(given, start) {
       const wanted = holds === undefined || holds === 'all' ? given : { ...given, holds }
       const stored = identity()
-      if (trie && !('accounts' in start)) throw noStateForTrie()
-      if (stored === undefined) return initialiseStore(kv, wanted, checked(wanted, start), { compress, trie })
-      verifyIdentity(stored, wanted)
-      if (trie && !reading(kv, readKeepsTrie)) throw noTrie()
+      if (stored === undefined) initialiseStore(kv, wanted, checked(wanted, start), { compress, trie })
+      else verifyIdentity(stored, wanted)
+      if (enableTrie() && !reading(kv, hasPartialState)) buildFullTrie(kv)
     },
-    keepsTrie: () => reading(kv, readKeepsTrie),
+    keepsTrie: () => trieStatus().kind === 'verified',
+    trieStatus,
+    buildTrie: (leavesMax) => (enableTrie() ? builder.step(leavesMax) : { kind: 'none' }),
+    rebuildTrie: (range) => builder.restart(range),
+    importTrie: (rows) => builder.import(rows),
+    finishTrieImport: () => builder.finishImport(),
     hasPartialState: () => reading(kv, hasPartialState),
     finishRestart: () => finishRestart(kv),
     snapshot() {
@@ -134,7 +152,7 @@ export function openStore(
     dropAboveHead: () => dropAboveHead(kv, compress),
     bulk(bytesMax = Number.POSITIVE_INFINITY) {
       const { heads, catchingUpTo } = reading(kv, readStatus)
-      const parts = reading(kv, (tx) => ({ kv, keepsTrie: readKeepsTrie(tx), ...writeContext(tx) }))
+      const parts = reading(kv, (tx) => ({ kv, ...writeContext(tx) }))
       return new BulkRun(parts, { head: heads.head, isHalfWay: catchingUpTo !== undefined, bytesMax })
     },
   }
@@ -146,13 +164,6 @@ function checked(identity: StoreIdentity, start: Genesis | StoreStartBlock): Gen
     'the genesis hash in the identity must match the genesis block',
   )
   return start
-}
-
-function noStateForTrie(): Fault {
-  return new Fault(
-    'store/no-state',
-    'cannot maintain a state trie, because the feed does not include the state of its start block: start without --trie',
-  )
 }
 
 function verifyIdentity(stored: StoreIdentity, wanted: StoreIdentity): void {
@@ -173,13 +184,6 @@ function verifyPart(identity: StoreIdentity | undefined, wanted: Part | undefine
     'store/part',
     `the store was created with --serve ${stored}, but ${wanted} is required: use a matching store, or remove this one to resync`,
     { stored, wanted },
-  )
-}
-
-function noTrie(): Fault {
-  return new Fault(
-    'store/no-trie',
-    'the store was created without a state trie: start without --trie, or remove its directory to resync',
   )
 }
 
@@ -207,6 +211,16 @@ function bindSnapshot(
   let below: BaseLayers | undefined
   const baseLayers = (): BaseLayers =>
     (below ??= new BaseLayers(layers, { first, hashAt }, readBaseMarker(tx)))
+  let storedTrie: StoredTrie | undefined
+  const trie = (): StoredTrie => (storedTrie ??= readTrie(tx, status))
+  const trieFrom = (kind: 'verified' | 'mismatch'): number | undefined => {
+    const found = trie()
+    return found.kind === kind ? Math.max(found.from, status.historyFrom) : undefined
+  }
+  const trieRowsIf = (kind: 'verified' | 'mismatch', number: number, pace?: Pace): TrieReader | undefined =>
+    number >= (trieFrom(kind) ?? Number.POSITIVE_INFINITY)
+      ? trieAt(tx, { number, head: head.number, widening: status.widening }, pace)
+      : undefined
   return {
     sequence: status.sequence,
     heads: status.heads,
@@ -242,10 +256,10 @@ function bindSnapshot(
       const rows = this.trieRows(number, pace)
       return rows && proofsOf(rows)
     },
-    trieRows(number = head.number, pace) {
-      if (!readKeepsTrie(tx)) return undefined
-      return trieAt(tx, { number, head: head.number, widening: status.widening }, pace)
-    },
+    trieRows: (number = head.number, pace) => trieRowsIf('verified', number, pace),
+    unverifiedTrieRows: (number = head.number) => trieRowsIf('mismatch', number),
+    proofsFrom: () => trieFrom('verified'),
+    trieStatus: () => describeTrie(trie()),
     first,
     baseMarker: () => readBaseMarker(tx),
     stateSyncMarker: () =>

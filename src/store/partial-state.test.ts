@@ -102,15 +102,6 @@ test('a partial-state store has the header and ancestor hashes of its start bloc
   snapshot.release()
 })
 
-test('initialise rejects a state trie for a partial-state store', () => {
-  const chain = createChainBuilder({ number: FIRST_NUMBER })
-  const store = openStore(memoryKeyValue(), { compress: stored, trie: true })
-  assert.throws(
-    () => store.initialise(chain.identity, { header: chain.genesis.header, hashesBelow: new Uint8Array(0) }),
-    { code: 'store/no-state' },
-  )
-})
-
 function begin() {
   const chain = createChainBuilder({ number: FIRST_NUMBER })
   const store = openStore(memoryKeyValue(), { compress: stored })

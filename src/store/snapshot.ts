@@ -19,6 +19,7 @@ import type { TransactionVisitor } from './codec/body.ts'
 import type { Heads, StoreIdentity } from './identity.ts'
 import type { LogSearch } from './log-index/log-search.ts'
 import type { StateProofs } from './trie/proofs.ts'
+import type { TrieStatus } from './trie/trie-status.ts'
 import type { BaseMarker } from './chunks/base-marker.ts'
 
 export type MaintenanceTask = 'prune' | 'merge' | 'joinPostings' | 'widen'
@@ -87,12 +88,17 @@ export interface Snapshot {
    */
   nextSlot(address: Address, from: Hash32, number: number): Hash32 | undefined
   /**
-   * Returns Merkle proofs of the state after block `number`, or undefined if the store has no state trie.
+   * Returns Merkle proofs of the state after block `number`, or undefined if it is below `proofsFrom`.
    * `pace` is called while history is searched.
    */
   proofsAt(number: number, pace?: Pace): StateProofs | undefined
   /** The rows of the state trie after block `number`, by default the head. */
   trieRows(number?: number, pace?: Pace): TrieReader | undefined
+  /** Returns the oldest block that has proofs and trie rows, or undefined if the store has no verified trie. */
+  proofsFrom(): number | undefined
+  trieStatus(): TrieStatus
+  /** Like `trieRows`, but only for a trie with the status `mismatch`. Use it to find the wrong leaf, never to serve. */
+  unverifiedTrieRows(number?: number): TrieReader | undefined
   /** Returns the hash of a canonical block, or undefined above the head or below `chainFrom`. */
   hashAt(number: number): BlockHash | undefined
   header(number: number): Header | undefined

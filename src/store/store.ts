@@ -6,10 +6,12 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Frame } from '#chain/block/frame.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
+import type { Row } from '#io/storage/key-value.ts'
 import type { BlockRows } from './rows/block-rows.ts'
 import type { Heads, StoreStartBlock, StoredFork, StoreIdentity } from './identity.ts'
 import type { Snapshot } from './snapshot.ts'
 import type { ReadKey } from './chunks/lookup.ts'
+import type { KeyRange, TrieStatus, TrieStep } from './trie/trie-status.ts'
 import type { StagedTrie } from './trie/staged-trie.ts'
 
 export interface Store {
@@ -19,15 +21,35 @@ export interface Store {
   forks(): readonly StoredFork[]
   /**
    * Writes the first block, the state of a genesis and the identity, in several transactions if needed. An
-   * interrupted attempt is repeated from the start.
+   * interrupted attempt is repeated from the start. If the store has the full state, this also completes its trie.
    * @throws Fault store/foreign where the store belongs to another cluster, chain, generation, feed or schema
    */
   initialise(identity: StoreIdentity, start: Genesis | StoreStartBlock): void
   /**
-   * Reports whether the store maintains a state trie. If so, it verifies the state root of each applied block
-   * and can generate Merkle proofs.
+   * Reports whether the store has a verified state trie. If so, it verifies the state root of each applied block
+   * and can generate Merkle proofs. This changes when a build begins or ends.
    */
   keepsTrie(): boolean
+  /** Returns the status of the state trie. If the store was opened with `trie`, it is never `none`. */
+  trieStatus(): TrieStatus
+  /**
+   * Runs one step of the trie's build (trie/README.md), which takes about as long as appending `leavesMax` leaves.
+   * After a mismatch, it compares the root again. Call it between commits; it does not advance their sequence.
+   *
+   * @throws Fault state-sync/malformed if the synced state cannot be decoded
+   */
+  buildTrie(leavesMax: number): TrieStep
+  /**
+   * Starts a build of the trie, or of one range of its keys after the base state has been corrected there. The trie
+   * is not used until `buildTrie` has verified it again.
+   */
+  rebuildTrie(range?: KeyRange): void
+  /**
+   * Appends rows of the base snapshot's trie (trie/row-stream.ts), which saves most of the build. The first call
+   * empties the trie. If `buildTrie` runs before `finishTrieImport`, the import is abandoned.
+   */
+  importTrie(rows: readonly Row[]): void
+  finishTrieImport(): void
   /**
    * Reports whether the store started without a state. If so, every applied frame must include the previous
    * values.
@@ -81,7 +103,7 @@ export interface BulkApply {
    * last transaction.
    *
    * @returns the sequence number of that commit
-   * @throws Fault store/state-root if the trie had to be rebuilt and its root differs; the store stays
+   * @throws Fault store/state-root if the root could not be checked earlier and differs; the store stays
    *   incomplete
    */
   finish(change: (writer: StoreWriter) => void): number

@@ -6,9 +6,9 @@
  */
 import type { Part } from '#chain/part.ts'
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import { type Frame, refOf } from '#chain/block/frame.ts'
+import { refOf } from '#chain/block/frame.ts'
 import { assert } from '#lib/assert.ts'
-import { concatBytes, equalBytes, toHex } from '#lib/bytes.ts'
+import { concatBytes, equalBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { WriteTx } from '#io/storage/key-value.ts'
@@ -22,13 +22,14 @@ import { POSTINGS } from './log-index/posting-runs.ts'
 import type { Heads } from './identity.ts'
 import { restartAt } from './initialise.ts'
 import { indexBlock, runsToJoin, unindexBlock } from './log-index/log-postings.ts'
-import { mergedTo, putForks, putMachine, readKeepsTrie, type Status } from './meta.ts'
+import { mergedTo, putForks, putMachine, type Status } from './meta.ts'
 import { getParts, removeParts, replaceParts } from './parts.ts'
 import { prune } from './history/pruning.ts'
 import type { StoreWriter } from './store.ts'
 import { readFrame } from './stored-block.ts'
 import { keyedTo, nextWidening, widen, type Widening } from './history/segments.ts'
-import { applyToTrie, keyChangeSets, undoInTrie } from './trie/block-trie.ts'
+import { keyChangeSets, undoInTrie } from './trie/block-trie.ts'
+import { followBlock, keysToUndo, undoByKeys } from './trie/follow-blocks.ts'
 import { setBaseSnapshot, sweep } from './chunks/sweep.ts'
 
 export const SIDE_KEY_BYTES_MAX = 64
@@ -63,7 +64,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
         assert(staged.parent === head.hash, 'a staged trie must be based on the head')
         assert(equalBytes(staged.root, header.stateRoot), 'a staged trie must have the root of its block')
         staged.write(tx, header.number)
-      } else if (readKeepsTrie(tx)) proveRoot(tx, frame)
+      } else followBlock(tx, status, frame)
       putBlock(sinkInto(tx), frame, compress)
     },
     undo() {
@@ -73,12 +74,14 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
         unindexBlock(tx, head.number)
         status.indexed -= 1
       }
+      const trieKeys = keysToUndo(tx, status)
       const frame = readFrame(tx, head.number, compress, () => undoDelta(tx, status, context))
-      undoInTrie(tx, head.number)
       removeBlock(tx, frame.block.header, frame.receipts)
       const parent = readHeader(tx, head.number - 1)
       assert(parent?.hash === frame.block.header.parentHash, 'the parent of the head must be stored')
       status.heads = { ...status.heads, head: refOf(parent) }
+      if (trieKeys === undefined) undoInTrie(tx, head.number)
+      else undoByKeys(tx, status, trieKeys, context)
       return frame
     },
     prepend(older) {
@@ -145,22 +148,6 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
 export function sidePrefix(key: Uint8Array): Uint8Array {
   assert(key.length > 0 && key.length <= SIDE_KEY_BYTES_MAX, 'a side-chain key must have 1 to 64 bytes')
   return concatBytes(Uint8Array.of(key.length), key)
-}
-
-/**
- * Applies a block's delta to the trie and checks the new root against its header.
- *
- * @throws Fault store/state-root
- */
-function proveRoot(tx: WriteTx, { block: { header }, delta }: Frame): void {
-  const root = applyToTrie(tx, header.number, delta)
-  if (equalBytes(root, header.stateRoot)) return
-  const [expected, computed] = [toHex(header.stateRoot), toHex(root)]
-  throw new Fault(
-    'store/state-root',
-    `state root mismatch after block ${describeBlock(refOf(header))} (computed ${computed}, header has ${expected}): the block's delta is wrong`,
-    { number: header.number, hash: header.hash, expected, computed },
-  )
 }
 
 /** Returns the widening of history that is in progress, or the next one that is due. */

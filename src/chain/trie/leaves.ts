@@ -1,8 +1,9 @@
 /** Reads the leaves of a stored trie in the order of their hashed keys. */
 import { compareBytes, equalBytes } from '#lib/bytes.ts'
+import { BranchRow } from './branch-row.ts'
 import { nibbleAt, setNibble } from './nibbles.ts'
 import { extensionOf, isLeaf, leafKeyOf, leafValueOf, type Reference } from './reference.ts'
-import { type Owner, rootKey, type TrieReader } from './rows.ts'
+import { branchKey, type Owner, rootKey, type TrieReader } from './rows.ts'
 import { type Leaf, readBranch } from './update.ts'
 
 /** Yields the leaves whose keys are at or after the 32-byte key `from`. The trie must not change meanwhile. */
@@ -35,6 +36,13 @@ export function* leavesFrom(rows: TrieReader, owner: Owner, from: Uint8Array): G
 
 /** Returns the value of the leaf with this hashed key, or undefined if there is none. */
 export function leafValue(rows: TrieReader, owner: Owner, key: Uint8Array): Uint8Array | undefined {
-  const leaf = leavesFrom(rows, owner, key).next().value
-  return leaf && equalBytes(leaf.key, key) ? leaf.value : undefined
+  let reference: Reference | undefined = rows.get(rootKey(owner))?.slice()
+  for (let depth = 0; reference !== undefined; depth++) {
+    if (isLeaf(reference)) return equalBytes(leafKeyOf(reference), key) ? leafValueOf(reference) : undefined
+    depth += extensionOf(reference).length
+    // There is no row if the key leaves the extension.
+    const row = rows.get(branchKey(owner, key, depth))
+    reference = row && new BranchRow(row.length).load(row).child(nibbleAt(key, depth))
+  }
+  return undefined
 }

@@ -25,6 +25,7 @@ import { proveRows } from '#store/chunks/state-root.ts'
 import { openStore } from '#store/open-store.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { type CheckDeps, checkState, type CheckResult } from '#store/trie/check.ts'
+import { checkSnapshotTrie } from '#store/trie/check-trie.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { datadirOption } from '#cli/shared/options/datadir.ts'
 
@@ -74,7 +75,11 @@ export const checkCommand = defineCommand({
       : store.hasPartialState()
         ? inSnapshot(store, (snapshot) => checkSyncedState(snapshot, copy, deps))
         : reading(kv, (tx) => checkState(tx, deps))
-    report(result, (performance.now() - startedMs) / 1_000)
+    const hasTrieToCheck = result.kind === 'equal' && store.hasPartialState()
+    const difference = hasTrieToCheck
+      ? inSnapshot(store, (snapshot) => checkSnapshotTrie(snapshot, result.root, deps))
+      : undefined
+    report(difference ?? result, (performance.now() - startedMs) / 1_000)
   },
 })
 

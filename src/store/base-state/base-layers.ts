@@ -10,13 +10,17 @@ import { Lookup } from '#chain/state-view.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import type { KeyValue, ReadTx } from '#io/storage/key-value.ts'
 import type { BaseMarker } from '#store/chunks/base-marker.ts'
-import { codeKey } from '#store/chunks/keys.ts'
-import type { ReadKey } from '#store/chunks/lookup.ts'
+import { codeKey, kindOf } from '#store/chunks/keys.ts'
+import type { ChunkReader } from '#store/chunks/lookup.ts'
 import { getParts } from '#store/parts.ts'
 import { decodeAccount, decodeSlot } from '#store/rows/rows.ts'
 import { type BaseReader, type ReadonlyBaseStore, slotKey } from './base.ts'
-import { readSyncedValue } from './synced-state.ts'
+import { END_KEY, isEnd, type Range, splitKey } from './entries.ts'
+import { decodeRange, readPacks, readSyncedValue } from './synced-state.ts'
 import { type StateSyncMarker, isValidFor, readSyncMarker, type StoreChain } from './sync-marker.ts'
+
+/** The approximate number of entries in a pack of the synced state, or in a page of a chunk. */
+const PAGE_ENTRIES = 32
 
 /**
  * The sources of base state: the synced state (`copy`), the base store, and snapshot chunks by manifest id.
@@ -24,14 +28,14 @@ import { type StateSyncMarker, isValidFor, readSyncMarker, type StoreChain } fro
 export interface BaseSources {
   readonly copy?: Pick<KeyValue, 'read'> | undefined
   readonly base?: ReadonlyBaseStore | undefined
-  readonly chunks?: ((id: string) => ReadKey) | undefined
+  readonly chunks?: ((id: string) => ChunkReader) | undefined
 }
 
 export class BaseLayers implements BaseReader {
   /** The state sync marker, or undefined if there is no synced state that is valid for this chain. */
   readonly syncMarker: StateSyncMarker | undefined
   readonly #copy: ReadTx | undefined
-  readonly #chunks: ReadKey | undefined
+  readonly #chunks: ChunkReader | undefined
   readonly #openBase: () => BaseReader | undefined
   #base: BaseReader | undefined
 
@@ -66,6 +70,24 @@ export class BaseLayers implements BaseReader {
       ? getParts(this.#copy, 'code', codeHash)
       : this.#chunks?.(codeKey(codeHash))?.slice()
     return code?.length ? code : this.#openBase()?.code(codeHash)
+  }
+
+  /**
+   * Reads about `entriesMax` entries from the hashed key `from` on. Returns undefined while the synced state is
+   * incomplete, or if a chunk is unavailable.
+   *
+   * @throws Fault state-sync/malformed
+   */
+  range(from: Uint8Array, entriesMax: number): Range | undefined {
+    const pagesMax = Math.ceil(entriesMax / PAGE_ENTRIES)
+    if (this.#copy && this.syncMarker && isEnd(this.syncMarker.next))
+      return decodeRange(readPacks(this.#copy, this.syncMarker, { from, packsMax: pagesMax }), from)
+    const found = this.#chunks?.range(from, pagesMax)
+    if (found === undefined) return undefined
+    const entries = found.rows
+      .filter(({ key }) => kindOf(key) !== 'code')
+      .map(({ key, value }) => ({ ...splitKey(key), value }))
+    return { from, to: found.to ?? END_KEY, entries }
   }
 
   release(): void {

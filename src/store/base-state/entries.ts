@@ -52,6 +52,13 @@ export function isEnd(key: Uint8Array): boolean {
   return equalBytes(key, END_KEY)
 }
 
+/** Returns a key that sorts after the account of `key` and all its slots, and before the next account. */
+export function afterAccount(key: Uint8Array): Uint8Array {
+  const after = END_KEY.slice()
+  after.set(key.subarray(0, HASH_BYTES))
+  return after
+}
+
 /** Returns `hash` plus one, as a big-endian number. It must not be the highest hash. */
 export function nextHash(hash: Uint8Array): Uint8Array {
   const at = hash.findLastIndex((byte) => byte < 0xff)

@@ -40,7 +40,7 @@ export interface LocalRows {
  * in `state`.
  */
 export function readLocalRows(
-  tx: ReadTx,
+  tx: Pick<ReadTx, 'seek' | 'next'>,
   { state, diffLayers }: { readonly state: StateView; readonly diffLayers: DiffLayers },
   { from, rowsMax }: { readonly from: Uint8Array; readonly rowsMax: number },
 ): LocalRows {

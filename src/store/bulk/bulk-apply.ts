@@ -9,15 +9,16 @@
  * 4. The last transaction moves the head and removes the marker.
  *
  * Every step is idempotent. A store that still has the marker after a crash becomes consistent when the same
- * blocks, or these and later ones, are applied again. Its state trie (trie/bulk-trie.ts) may be partly
- * updated, so it is then rebuilt from the state.
+ * blocks, or these and later ones, are applied again. The same holds for its state trie
+ * (trie/bulk-trie.ts).
  */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import { updateHashedState } from '#chain/trie/state-trie.ts'
 import { assert } from '#lib/assert.ts'
 import { concatBytes, equalBytes, fromHex, release, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Compressor } from '#io/compress.ts'
-import { type KeyValue, reading, type WriteTx } from '#io/storage/key-value.ts'
+import { type KeyValue, reading, type Row, type WriteTx } from '#io/storage/key-value.ts'
 import { readBlockHash, readHeader, removeBlock } from '#store/rows/chain-rows.ts'
 import { readStoredReceipts } from '#store/stored-block.ts'
 import { ACCOUNT_KEY, SLOT_KEY } from '#store/rows/block-rows.ts'
@@ -26,13 +27,17 @@ import { putStatus, readStatus } from '#store/meta.ts'
 import { writePacked } from '#store/rows/packed-rows.ts'
 import { prune } from '#store/history/pruning.ts'
 import type { BulkApply, StoreWriter } from '#store/store.ts'
+import { rowsWithoutHistory, stateRootOf } from '#store/trie/block-trie.ts'
 import {
+  BATCH_LEAVES_MAX,
+  clearStorageTrie,
   type LatestState,
-  rebuildTrie,
-  type StagedTrie,
-  stageTrie,
-  writeStaged,
+  stageBatches,
+  type StagedBatches,
 } from '#store/trie/bulk-trie.ts'
+import { writeRows } from '#store/trie/row-buffer.ts'
+import { changesOfRows } from '#store/trie/state-changes.ts'
+import { followsBlocks, readTrie, type StoredTrie } from '#store/trie/trie-status.ts'
 import { flushDiffLayers } from '#store/diff-layers/merge.ts'
 import { storeWriter, type WriteContext } from '#store/writer.ts'
 
@@ -46,7 +51,6 @@ const STAGED_CHANGES_MAX = 50_000
 
 export interface BulkDeps extends WriteContext {
   readonly kv: KeyValue
-  readonly keepsTrie: boolean
 }
 
 export interface BulkOptions {
@@ -61,7 +65,6 @@ export interface BulkOptions {
 /** One bulk run. */
 export class BulkRun implements BulkApply {
   readonly #kv: KeyValue
-  readonly #keepsTrie: boolean
   readonly #context: WriteContext
   readonly #options: BulkOptions
   readonly #accounts = new LatestValues(ACCOUNT_KEY)
@@ -73,18 +76,17 @@ export class BulkRun implements BulkApply {
   #pendingRows = 0
   #last: BlockRef
   #lastRoot: Uint8Array = new Uint8Array(0)
-  /** True when the trie's rows no longer match the head. */
-  #isTrieStale: boolean
+  /** True if the root can be checked only after the state has been written. */
+  #checksLate: boolean
   /** The values and trie rows to write at the end, after their root was computed. */
-  #proven: { readonly latest: LatestState; readonly trie: StagedTrie } | undefined
+  #proven: { readonly latest: LatestState; readonly trie: StagedBatches } | undefined
 
-  constructor({ kv, keepsTrie, ...context }: BulkDeps, options: BulkOptions) {
+  constructor({ kv, ...context }: BulkDeps, options: BulkOptions) {
     this.#kv = kv
-    this.#keepsTrie = keepsTrie
     this.#context = context
     this.#options = options
     this.#last = options.head
-    this.#isTrieStale = options.isHalfWay
+    this.#checksLate = options.isHalfWay
   }
 
   last(): BlockRef {
@@ -97,7 +99,7 @@ export class BulkRun implements BulkApply {
     if (this.#last === this.#options.head) flushDiffLayers(this.#kv, this.#context)
     if (this.#changeCount() > CHANGES_MAX - DELTA_HEADROOM) {
       this.#writeState(this.#takeValues())
-      this.#isTrieStale = true
+      this.#checksLate = true
     }
     for (let at = 0; at < values.cleared.length; at += 20)
       this.#cleared.set(toHex(values.cleared, at, at + 20), this.#slots.count())
@@ -113,22 +115,21 @@ export class BulkRun implements BulkApply {
 
   isFull(): boolean {
     return (
-      this.#changeCount() > (this.#keepsTrie ? STAGED_CHANGES_MAX : CHANGES_MAX / 2) ||
+      this.#changeCount() > (this.#trie().kind === 'verified' ? STAGED_CHANGES_MAX : CHANGES_MAX / 2) ||
       this.#accounts.bytes() + this.#slots.bytes() > this.#options.bytesMax
     )
   }
 
   verifyRoot(): boolean {
-    // If the trie is rebuilt, its root is known only after that.
-    if (!this.#keepsTrie || this.#isTrieStale || this.#proven !== undefined) return true
-    if (this.#changeCount() > STAGED_CHANGES_MAX + DELTA_HEADROOM) this.#isTrieStale = true
-    if (this.#isTrieStale) return true
+    if (this.#trie().kind !== 'verified' || this.#checksLate || this.#proven !== undefined) return true
+    if (this.#changeCount() > STAGED_CHANGES_MAX + DELTA_HEADROOM) this.#checksLate = true
+    if (this.#checksLate) return true
     const latest = {
       accounts: [...this.#accounts.take()],
       slots: [...this.#slots.take()].filter((value) => !this.#isWiped(value)),
       cleared: [...this.#cleared.keys()].map(fromHex),
     }
-    const trie = stageTrie(this.#kv, latest)
+    const trie = stageBatches(this.#kv, latest)
     this.#proven = { latest, trie }
     return equalBytes(trie.root, this.#lastRoot)
   }
@@ -174,17 +175,26 @@ export class BulkRun implements BulkApply {
   }
 
   #writeState({ accounts, slots }: StateValues): void {
-    const target = { kv: this.#kv, hasPartialState: this.#context.hasPartialState }
+    const updatesTrie = this.#proven === undefined && followsBlocks(this.#trie())
+    const target = { kv: this.#kv, hasPartialState: this.#context.hasPartialState, updatesTrie }
     this.#writeMarker()
-    for (const address of this.#cleared.keys()) clearStorage(this.#kv, fromHex(address))
+    for (const address of this.#cleared.keys()) {
+      clearStorage(this.#kv, fromHex(address))
+      if (updatesTrie) this.#kv.write((tx) => clearStorageTrie(rowsWithoutHistory(tx), fromHex(address)))
+    }
     writeValues(target, 'accounts', accounts)
     writeValues(target, 'storage', slots, (value) => this.#isWiped(value))
     for (const written of [this.#accounts, this.#slots, this.#cleared]) written.clear()
   }
 
   #writeTrie(): void {
-    if (this.#proven !== undefined) return writeStaged(this.#kv, this.#proven.trie)
-    if (this.#keepsTrie) verifyStateRoot(rebuildTrie(this.#kv), this.#last, this.#lastRoot)
+    for (const batch of this.#proven?.trie.batches ?? []) this.#kv.write((tx) => writeRows(tx, batch))
+    if (this.#trie().kind === 'verified')
+      verifyStateRoot(reading(this.#kv, stateRootOf), this.#last, this.#lastRoot)
+  }
+
+  #trie(): StoredTrie {
+    return reading(this.#kv, (tx) => readTrie(tx, readStatus(tx)))
   }
 }
 
@@ -231,7 +241,11 @@ function moveHead(
 }
 
 function writeValues(
-  { kv, hasPartialState }: Pick<BulkDeps, 'kv' | 'hasPartialState'>,
+  {
+    kv,
+    hasPartialState,
+    updatesTrie,
+  }: Pick<BulkDeps, 'kv' | 'hasPartialState'> & { readonly updatesTrie: boolean },
   table: 'accounts' | 'storage',
   latest: Iterable<LatestValue>,
   isWiped: (value: LatestValue) => boolean = () => false,
@@ -239,20 +253,23 @@ function writeValues(
   const values = latest[Symbol.iterator]()
   for (let more = true; more; )
     kv.write((tx) => {
-      for (let left = ROWS_MAX; left > 0; left--) {
+      const leaves: Row[] = []
+      for (let left = updatesTrie ? BATCH_LEAVES_MAX : ROWS_MAX; left > 0; left--) {
         const { done, value } = values.next()
         if (done === true) {
           more = false
-          return
+          break
         }
         if ((value.value.length === 0 && !hasPartialState) || isWiped(value)) tx.remove(table, value.key)
         else tx.put(table, value.key, value.value)
+        if (updatesTrie && !isWiped(value)) leaves.push(value)
       }
+      if (updatesTrie) updateHashedState(rowsWithoutHistory(tx), changesOfRows(leaves))
     })
 }
 
 /**
- * Checks the root of the rebuilt trie against the last block's header.
+ * Checks the root of the updated trie against the last block's header.
  *
  * @throws Fault store/state-root
  */

@@ -13,12 +13,11 @@ import {
   emptyStore,
   firstStatus,
   putFeedCursor,
-  verifyStateRoot,
+  buildFullTrie,
 } from '#store/initialise.ts'
-import { INITIALISING_KEY, putIdentity, putKeepsTrie, putStatus } from '#store/meta.ts'
+import { INITIALISING_KEY, putIdentity, putStatus } from '#store/meta.ts'
 import { putParts } from '#store/parts.ts'
 import { putBlock, sinkInto } from '#store/rows/chain-rows.ts'
-import { buildTrie } from '#store/trie/build.ts'
 import { kindOf, splitPlainKey } from './keys.ts'
 import type { SortedRows } from './sorted-rows.ts'
 import { setBaseSnapshot } from './sweep.ts'
@@ -59,7 +58,6 @@ export async function fillFromSnapshot(
     else tx.put('accounts', (owner = plain), value)
   }
   for await (const rows of state) kv.write((tx) => rows.forEach((row) => put(tx, row)))
-  if (trie) verifyStateRoot(buildTrie(kv), point)
   let chainFrom = point.header.number
   for await (const frames of blocks) {
     chainFrom = Math.min(chainFrom, frames[0]?.block.header.number ?? chainFrom)
@@ -68,7 +66,9 @@ export async function fillFromSnapshot(
   kv.write((tx) => {
     putStatus(tx, { ...firstStatus(refOf(point.header)), chainFrom, indexed: Math.max(0, chainFrom - 1) })
     putFeedCursor(tx, point.joined)
-    if (trie) putKeepsTrie(tx)
+  })
+  if (trie) buildFullTrie(kv)
+  kv.write((tx) => {
     putIdentity(tx, point.identity)
     tx.remove('meta', INITIALISING_KEY)
   })

@@ -1,13 +1,15 @@
 /**
- * Point lookups in a snapshot: reads single keys directly from its chunk files. Each page is verified against
- * its checksum before use.
+ * Lookups in a snapshot: reads single keys and short ranges directly from its chunk files. Each page is verified
+ * against its checksum before use.
  */
-import { compareBytes, fromHex, shortLived } from '#lib/bytes.ts'
+import { compareBytes, concatBytes, equalBytes, fromHex, shortLived } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
+import type { Row } from '#io/storage/key-value.ts'
 import type { ObjectFiles } from '#io/storage/object-store.ts'
+import { HASH_BYTES } from '#store/base-state/entries.ts'
 import { type Checksum, type Chunk, isPageOf, lengthOf, mayContain, offsetOf } from './chunk.ts'
 import { chunkName, decodeManifest, manifestName, type Run } from './manifest.ts'
-import { findInPage } from './page.ts'
+import { decodePage, findInPage } from './page.ts'
 
 /** Chunk index pages cached per thread (8 MB); the cache is cleared on overflow. */
 const CACHED_PAGES_MAX = 4_096
@@ -20,6 +22,20 @@ const MISSING = Symbol('missing')
  */
 export type ReadKey = (key: Uint8Array) => Uint8Array | undefined
 
+export interface ChunkReader extends ReadKey {
+  /**
+   * Reads the rows from the key `from` on, from at most `pagesMax` pages of each layer. Returns undefined if a chunk
+   * is unavailable or corrupt.
+   */
+  range(from: Uint8Array, pagesMax: number): RowRange | undefined
+}
+
+interface RowRange {
+  readonly rows: readonly Row[]
+  /** The key before which `rows` is complete, or undefined if no rows follow. */
+  readonly to: Uint8Array | undefined
+}
+
 export interface LookupDeps {
   /** The locations of the snapshot's files, tried in this order. */
   readonly locations: readonly ObjectFiles[]
@@ -31,8 +47,8 @@ export interface LookupDeps {
 /**
  * Creates a function that returns the key reader for a snapshot id. The most recently used reader is cached.
  */
-export function openLookups(deps: LookupDeps): (id: string) => ReadKey {
-  let last: { readonly id: string; readonly read: ReadKey } | undefined
+export function openLookups(deps: LookupDeps): (id: string) => ChunkReader {
+  let last: { readonly id: string; readonly read: ChunkReader } | undefined
   return (id) => {
     if (last?.id === id) return last.read
     for (const location of deps.locations) {
@@ -45,11 +61,11 @@ export function openLookups(deps: LookupDeps): (id: string) => ReadKey {
         deps.onMissing(manifestName(id))
       }
     }
-    return () => undefined
+    return Object.assign(() => undefined, { range: () => undefined })
   }
 }
 
-export function createLookup(layers: readonly Run[], deps: LookupDeps): ReadKey {
+export function createLookup(layers: readonly Run[], deps: LookupDeps): ChunkReader {
   const newestFirst = layers.map(chunkFinder).reverse()
   const cache = new Map<Chunk, OpenChunk>()
   let cached = 0
@@ -75,7 +91,7 @@ export function createLookup(layers: readonly Run[], deps: LookupDeps): ReadKey 
     const page = readPage(open.name, pointer, deps)
     return page === undefined ? MISSING : findInPage(page, key, 'exact')
   }
-  return (key) => {
+  const read: ReadKey = (key) => {
     for (const chunkOf of newestFirst) {
       const chunk = chunkOf(key)
       const value = chunk && find(chunk, key)
@@ -83,6 +99,52 @@ export function createLookup(layers: readonly Run[], deps: LookupDeps): ReadKey 
     }
     return ABSENT
   }
+  const range: ChunkReader['range'] = (from, pagesMax) => {
+    const ranges = newestFirst.map((chunkOf) => readLayer(chunkOf(from), { from, pagesMax }, deps))
+    return ranges.every((one) => one !== undefined) ? mergeRanges(ranges) : undefined
+  }
+  return Object.assign(read, { range })
+}
+
+/** Reads data pages of one layer, from the one that may hold `from` up to the end of its index page at most. */
+function readLayer(
+  chunk: Chunk | undefined,
+  { from, pagesMax }: { readonly from: Uint8Array; readonly pagesMax: number },
+  deps: LookupDeps,
+): RowRange | undefined {
+  if (chunk === undefined) return { rows: [], to: undefined }
+  const pageAt = (pointer: Uint8Array | undefined) =>
+    pointer && readPage(chunkName(chunk.hash), pointer, deps)
+  const root = pageAt(fromHex(chunk.root))
+  const index = root && pageAt(findInPage(root, from, 'orNext'))
+  if (index === undefined) return undefined
+  const isWanted = ({ key }: Row): boolean => compareBytes(key, from) >= 0
+  const pointers = decodePage(index).filter(isWanted).slice(0, pagesMax)
+  const rows: Row[] = []
+  for (const { value } of pointers) {
+    const page = pageAt(value)
+    if (page === undefined) return undefined
+    decodePage(page, rows)
+  }
+  // A pointer's key may be short, and callers need at least a whole hash.
+  const { key } = pointers.at(-1) as Row
+  return {
+    rows: rows.filter(isWanted),
+    to: concatBytes(key, new Uint8Array(Math.max(1, HASH_BYTES - key.length))),
+  }
+}
+
+/** Merges the ranges of all layers, given newest first, up to the end of the shortest. */
+function mergeRanges(ranges: readonly RowRange[]): RowRange {
+  const [to] = ranges.flatMap((range) => (range.to ? [range.to] : [])).sort(compareBytes)
+  // The sort is stable, so the newest row of a key comes first.
+  const rows = ranges
+    .flatMap((range) => range.rows.filter(({ key }) => to === undefined || compareBytes(key, to) < 0))
+    .sort((a, b) => compareBytes(a.key, b.key))
+    .filter(
+      ({ key, value }, i, all) => value.length > 0 && (i === 0 || !equalBytes(key, (all[i - 1] as Row).key)),
+    )
+  return { rows, to }
 }
 
 interface OpenChunk {

@@ -12,6 +12,7 @@ import { statePosition } from '#store/flat-state.ts'
 import type { Status } from '#store/meta.ts'
 import { tableOf, Tag } from '#store/rows/rows.ts'
 import { valueBeforeLayers, type DiffLayerCache } from '#store/diff-layers/diff-layers.ts'
+import { readTrie } from '#store/trie/trie-status.ts'
 import { type BaseMarker, putBaseMarker, readBaseMarker } from './base-marker.ts'
 import { hashedKey } from './keys.ts'
 import type { ReadKey } from './lookup.ts'
@@ -46,6 +47,10 @@ export function sweep(
 ): void {
   const marker = readBaseMarker(tx)
   if (marker === undefined || marker.next.length === 0) return
+  // A trie that is being built may hold values of an older base, which only the local rows can correct. The next
+  // rebase sweeps them.
+  if (readTrie(tx, status).kind === 'building')
+    return putBaseMarker(tx, { ...marker, next: new Uint8Array(0) })
   const [read, diffLayers] = [chunks(marker.id), cache.at(tx, status)]
   const finalized = statePosition(
     Math.max(status.heads.finalized.number, status.historyFrom),

@@ -243,19 +243,3 @@ test('apply rolls back a block whose delta does not match its state root, and re
   )
   assert.equal(JSON.stringify(dumpTables(kv)), before)
 })
-
-test('a trie cannot be added to a store that was created without one', () => {
-  const kv = memoryKeyValue()
-  const builder = worldBuilder()
-  const plain = openStore(kv, { compress: stored })
-  plain.initialise(builder.identity, builder.genesis)
-  assert.ok(!plain.keepsTrie())
-  const snapshot = plain.snapshot()
-  assert.equal(snapshot.proofsAt(0), undefined)
-  snapshot.release()
-  const wanted = openStore(kv, { compress: stored, trie: true })
-  assert.throws(
-    () => wanted.initialise(builder.identity, builder.genesis),
-    (error) => faultCode(error) === 'store/no-trie',
-  )
-})

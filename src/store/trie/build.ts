@@ -1,27 +1,305 @@
 /**
- * Builds a state trie from the flat state tables, in bounded transactions and with little memory. The trie's
- * rows depend only on the state, so leaves can be added in any order.
+ * Builds a store's state trie in bounded steps, between which the store goes on applying and undoing blocks
+ * (README.md). Each step is one transaction that also stores where the next one resumes.
+ *
+ * The stages `storage` and `accounts` add the base state in hash order, `local` overwrites it with the store's own
+ * rows, and `owners` checks that every storage trie has an account. Then the root is compared with the head's.
+ *
+ * Invariant: a key without a local row has the same value in every base state that is valid for the store. Blocks
+ * can therefore be ignored until `local` begins, and from then on they update the trie themselves.
  */
+import { wordKey } from '#chain/codec/map-key.ts'
+import { leafValue } from '#chain/trie/leaves.ts'
+import { ACCOUNTS, rootKey, storageOwner } from '#chain/trie/rows.ts'
 import { updateHashedState } from '#chain/trie/state-trie.ts'
-import { type KeyValue, reading, type Row } from '#io/storage/key-value.ts'
-import { rowsWithoutHistory, stateRootOf } from './block-trie.ts'
-import { changesOfRows } from './state-changes.ts'
+import { BranchRows } from '#chain/trie/update.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { assert } from '#lib/assert.ts'
+import { compareBytes, equalBytes } from '#lib/bytes.ts'
+import { type KeyValue, reading, type ReadTx, type Row, type WriteTx } from '#io/storage/key-value.ts'
+import { BaseLayers, type BaseSources } from '#store/base-state/base-layers.ts'
+import { afterAccount, type Entry, FIRST_KEY, HASH_BYTES, isKey, keyOf } from '#store/base-state/entries.ts'
+import { FIRST_ROW, readLocalRows } from '#store/base-state/local-layer.ts'
+import { readBaseMarker } from '#store/chunks/base-marker.ts'
+import { hashedKey } from '#store/chunks/keys.ts'
+import type { DiffLayerCache } from '#store/diff-layers/diff-layers.ts'
+import { readHasPartialState, readStatus, type Status } from '#store/meta.ts'
+import { getParts } from '#store/parts.ts'
+import { hashText, readBlockHash } from '#store/rows/chain-rows.ts'
+import { codeHashIn, Tag } from '#store/rows/rows.ts'
+import { trieReader } from './block-trie.ts'
+import { changesFromBase, firstStorageOwner } from './base-changes.ts'
+import { compareRoot, localState, putLocalRows } from './follow-blocks.ts'
+import { RowBuffer } from './row-buffer.ts'
+import { changesOfEntries } from './state-changes.ts'
+import {
+  ALL_KEYS,
+  describeTrie,
+  isAllKeys,
+  type KeyRange,
+  newBuild,
+  putTrie,
+  readTrie,
+  type StoredTrie,
+  type TrieBuild,
+  type TrieStage,
+  type TrieStatus,
+  type TrieStep,
+} from './trie-status.ts'
 
-/** Maximum leaves per transaction. Each leaf needs a few branch rows of its own. */
+/** Leaves per transaction if nothing else waits for the store. Each needs a few branch rows of its own. */
 const LEAVES_MAX = 8_000
+/** The costs of other work, in appended leaves, so that all steps take a similar time. */
+const [LOCAL_LEAF_COST, OWNER_COST, CODE_BYTES_PER_LEAF] = [4, 2, 500]
+/** Hashes of checked code to remember, because most contracts are copies of a few others. */
+const CHECKED_CODES_MAX = 65_536
 
-/** Builds the trie in the store's own table. Returns the root, 32 bytes. */
-export function buildTrie(kv: KeyValue): Uint8Array {
-  for (const table of ['storage', 'accounts'] as const)
-    for (let from: Uint8Array | undefined = new Uint8Array(1); from !== undefined; ) {
-      const rows: Row[] = []
-      reading(kv, (tx) => {
-        let row = tx.seek(table, from as Uint8Array)
-        for (; row !== undefined && rows.length < LEAVES_MAX; row = tx.next(table))
-          rows.push({ key: row.key.slice(), value: row.value.slice() })
-        from = row?.key.slice()
-      })
-      kv.write((tx) => updateHashedState(rowsWithoutHistory(tx), changesOfRows(rows)))
+export interface TrieBuilderDeps {
+  readonly cache: DiffLayerCache
+  readonly sources: BaseSources
+}
+
+type Pause = Extract<TrieStep, { readonly kind: 'waiting' | 'missingCode' }>
+type Progress = Exclude<StoredTrie, { readonly kind: 'none' }>
+
+interface Step {
+  readonly tx: WriteTx
+  readonly status: Status
+  /** Undefined for a store with the full state. */
+  readonly base: BaseLayers | undefined
+  readonly leavesMax: number
+}
+
+/** Implements the methods of `Store` that build its trie. */
+export class TrieBuilder {
+  readonly #kv: KeyValue
+  readonly #deps: TrieBuilderDeps
+  readonly #branches = new BranchRows()
+  readonly #checkedCodes = new Set<string>()
+  #isImporting = false
+
+  constructor(kv: KeyValue, deps: TrieBuilderDeps) {
+    this.#kv = kv
+    this.#deps = deps
+  }
+
+  status(): TrieStatus {
+    return describeTrie(this.#stored())
+  }
+
+  restart(wanted = ALL_KEYS): void {
+    assert(isKey(wanted.from) && isKey(wanted.to), 'a range must be given by hashed keys')
+    assert(compareBytes(wanted.from, wanted.to) < 0, 'a range must end after its start')
+    this.#isImporting = false
+    this.#kv.write((tx) => {
+      const status = readStatus(tx)
+      const trie = readTrie(tx, status)
+      const range = trie.kind === 'building' ? union(trie.range, wanted) : wanted
+      putTrie(tx, status, newBuild(trie.kind !== 'none' && readHasPartialState(tx) ? range : ALL_KEYS))
+    })
+  }
+
+  /** Runs steps until the trie is built, or the build has to wait. */
+  run(): TrieStep {
+    for (;;) {
+      const step = this.step(LOCAL_LEAF_COST * LEAVES_MAX)
+      if (step.kind !== 'building') return step
     }
-  return reading(kv, stateRootOf)
+  }
+
+  step(leavesMax: number): TrieStep {
+    const trie = this.#stored()
+    if (trie.kind === 'none' || trie.kind === 'verified') return trie
+    if (reading(this.#kv, readStatus).catchingUpTo !== undefined)
+      return { kind: 'waiting', reason: 'catch-up' }
+    if (trie.kind === 'building' && (trie.stage === 'clear' || trie.stage === 'import')) this.#clear(trie)
+    return this.#kv.write((tx) => {
+      const status = readStatus(tx)
+      const base = readHasPartialState(tx) ? openBase(tx, status, this.#deps.sources) : undefined
+      try {
+        const step = { tx, status, base, leavesMax }
+        const next = trie.kind === 'mismatch' ? recheck(step, trie) : this.#advance(step, trie)
+        if (next.kind === 'waiting' || next.kind === 'missingCode') return next
+        putTrie(tx, status, next)
+        return describeTrie(next)
+      } finally {
+        base?.release()
+      }
+    })
+  }
+
+  import(rows: readonly Row[]): void {
+    if (!this.#isImporting) {
+      this.restart()
+      this.#clear(newBuild())
+      this.#kv.write((tx) => putTrie(tx, readStatus(tx), { ...newBuild(), stage: 'import' }))
+      this.#isImporting = true
+    }
+    if (this.#isAt('import'))
+      this.#kv.write((tx) => rows.forEach(({ key, value }) => tx.append('trie', key, value)))
+  }
+
+  finishImport(): void {
+    if (this.#isImporting && this.#isAt('import'))
+      this.#kv.write((tx) => putTrie(tx, readStatus(tx), begin(newBuild(), 'local')))
+    this.#isImporting = false
+  }
+
+  #stored(): StoredTrie {
+    return reading(this.#kv, (tx) => readTrie(tx, readStatus(tx)))
+  }
+
+  #isAt(stage: TrieStage): boolean {
+    const trie = this.#stored()
+    return trie.kind === 'building' && trie.stage === stage
+  }
+
+  #clear({ range }: TrieBuild): void {
+    this.#kv.clear('trieChanges')
+    this.#kv.clear('trieHistory')
+    if (isAllKeys(range)) this.#kv.clear('trie')
+  }
+
+  #advance(step: Step, build: TrieBuild): Progress | Pause {
+    switch (build.stage) {
+      case 'clear':
+      case 'import':
+        return begin(build, step.base === undefined ? 'local' : 'storage')
+      case 'storage':
+      case 'accounts':
+        return this.#addBase(step, build)
+      case 'local':
+        return this.#addLocal(step, build)
+      case 'owners':
+        return checkOwners(step, build)
+    }
+  }
+
+  #addBase(step: Step, build: TrieBuild): Progress | Pause {
+    const { tx, leavesMax } = step
+    const range = step.base?.range(build.next, leavesMax)
+    if (range === undefined) return { kind: 'waiting', reason: 'base-state' }
+    const part = build.stage === 'storage' ? 'storage' : 'accounts'
+    let { entries, to } = changesFromBase(tx, range, { part, end: build.range.to, leavesMax })
+    if (part === 'accounts') {
+      const count = this.#checkCode(step, entries)
+      if (typeof count !== 'number') return count
+      to =
+        count < entries.length
+          ? keyOf(entries[count] as Entry)
+          : to.length > HASH_BYTES
+            ? afterAccount(to)
+            : to
+      entries = entries.slice(0, count)
+    }
+    const buffer = new RowBuffer(trieReader(tx))
+    updateHashedState(buffer, changesOfEntries(entries), this.#branches)
+    const writes = buffer.take()
+    // The rows above the last step's last leaf end the table. Without them, all rows can be appended to full pages.
+    for (const { key } of writes) tx.remove('trie', key)
+    for (const { key, row } of writes)
+      if (row === undefined) tx.remove('trie', key)
+      else tx.append('trie', key, row)
+    const advanced = { ...build, next: to, leaves: build.leaves + entries.length }
+    if (compareBytes(to, build.range.to) < 0) return advanced
+    return begin(advanced, part === 'storage' ? 'accounts' : 'local')
+  }
+
+  #addLocal(step: Step, build: TrieBuild): Progress | Pause {
+    const { tx, status, base } = step
+    const { cache } = this.#deps
+    const state = localState(tx, status, { cache, hasPartialState: base !== undefined })
+    const wanted = { from: build.next, rowsMax: Math.ceil(step.leavesMax / LOCAL_LEAF_COST) }
+    const page = readLocalRows(tx, { state, diffLayers: cache.at(tx, status) }, wanted)
+    let rows = isAllKeys(build.range)
+      ? page.rows
+      : page.rows.filter(({ key }) => includes(build.range, hashedKey(key)))
+    let { next } = page
+    if (base !== undefined) {
+      const accounts = rows.filter(({ key }) => key[0] === Tag.account)
+      const count = this.#checkCode(
+        step,
+        accounts.map(({ key, value }) => ({ account: hashedKey(key), value })),
+      )
+      if (typeof count !== 'number') return count
+      if (count < accounts.length) [rows, next] = [rows.slice(0, count), (rows[count] as Row).key]
+    }
+    putLocalRows(tx, rows)
+    const advanced = { ...build, leaves: build.leaves + rows.length }
+    if (next !== undefined) return { ...advanced, next }
+    return base === undefined ? compareRoot(tx, status) : begin(advanced, 'owners')
+  }
+
+  /** Checks the code of as many accounts as fit in a step, at least one, and returns their number. */
+  #checkCode({ tx, base, leavesMax }: Step, accounts: readonly Omit<Entry, 'slot'>[]): number | Pause {
+    let bytes = 0
+    for (const [i, { account, value }] of accounts.entries()) {
+      if (bytes > leavesMax * CODE_BYTES_PER_LEAF) return i
+      const codeHash = value.length > 0 ? codeHashIn(value) : undefined
+      if (codeHash === undefined || this.#checkedCodes.has(wordKey(codeHash))) continue
+      const code = getParts(tx, 'code', codeHash) ?? base?.code(codeHash)
+      if (code === undefined || !equalBytes(keccak256(code), codeHash))
+        return { kind: 'missingCode', account: account.slice(), codeHash: codeHash.slice() }
+      bytes += code.length
+      if (this.#checkedCodes.size === CHECKED_CODES_MAX) this.#checkedCodes.clear()
+      this.#checkedCodes.add(wordKey(codeHash))
+    }
+    return accounts.length
+  }
+}
+
+function begin(build: TrieBuild, stage: TrieStage): TrieBuild {
+  return {
+    ...build,
+    stage,
+    next: stage === 'local' ? FIRST_ROW : stage === 'owners' ? FIRST_KEY : build.range.from,
+  }
+}
+
+function checkOwners({ tx, status, leavesMax }: Step, build: TrieBuild): Progress {
+  let account = firstStorageOwner(tx, build.next)
+  for (let cost = 0; account !== undefined; cost += OWNER_COST) {
+    if (cost >= leavesMax) return { ...build, next: account }
+    if (isOrphan(tx, account)) return { kind: 'mismatch', from: status.heads.head.number, orphan: account }
+    account = firstStorageOwner(tx, afterAccount(account))
+  }
+  return compareRoot(tx, status)
+}
+
+function isOrphan(tx: WriteTx, account: Uint8Array): boolean {
+  return (
+    tx.get('trie', rootKey(storageOwner(account))) !== undefined &&
+    leafValue(trieReader(tx), ACCOUNTS, account) === undefined
+  )
+}
+
+/** Checks a mismatched trie again, because a block or a reorg may have overwritten the wrong value. */
+function recheck({ tx, status }: Step, trie: Extract<StoredTrie, { readonly kind: 'mismatch' }>): Progress {
+  if (trie.orphan !== undefined) return isOrphan(tx, trie.orphan) ? trie : begin(newBuild(), 'owners')
+  const now = compareRoot(tx, status)
+  return now.kind === 'verified' ? now : trie
+}
+
+function openBase(tx: Pick<ReadTx, 'get'>, { chainFrom, heads }: Status, sources: BaseSources): BaseLayers {
+  const hashAt = (number: number) => {
+    const hash = number <= heads.head.number ? readBlockHash(tx, number) : undefined
+    return hash && hashText(hash)
+  }
+  const first = () => {
+    const hash = hashAt(chainFrom - 1)
+    assert(hash !== undefined, 'the header of the start block must be stored')
+    return { number: chainFrom - 1, hash }
+  }
+  return new BaseLayers(sources, { first, hashAt }, readBaseMarker(tx))
+}
+
+function includes({ from, to }: KeyRange, key: Uint8Array): boolean {
+  return compareBytes(from, key) <= 0 && compareBytes(key, to) < 0
+}
+
+function union(a: KeyRange, b: KeyRange): KeyRange {
+  return {
+    from: compareBytes(a.from, b.from) < 0 ? a.from : b.from,
+    to: compareBytes(a.to, b.to) > 0 ? a.to : b.to,
+  }
 }

@@ -19,6 +19,11 @@ import { ACCOUNTS, branchKey, type Owner, rootKey, storageOwner, type TrieReader
 import { storageRootIn } from '#chain/trie/state-trie.ts'
 import { rootHash } from '#chain/trie/update.ts'
 import { equalBytes, toHex } from '#lib/bytes.ts'
+import { fractionBelow } from '#store/base-state/entries.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+
+/** Number of leaves between two progress reports. */
+const PROGRESS_INTERVAL = 10_000
 
 /** The first difference. `expected` is the value in the store or the header. */
 export interface Difference {
@@ -43,6 +48,20 @@ export function checkTrie(
     const [owner, name] = [storageOwner(account), `the storage trie of account hash ${toHex(account)}`]
     return checkOne(rows, { owner, name, root: storageRootIn(value) }, (slot) => void onLeaf(account, slot))
   })
+}
+
+/** Checks the trie at a snapshot's head, if it has a verified one, and reports progress as a fraction. */
+export function checkSnapshotTrie(
+  snapshot: Pick<Snapshot, 'trieRows'>,
+  stateRoot: Uint8Array,
+  { onProgress }: { readonly onProgress: (done: number, of: number) => void },
+): Difference | undefined {
+  const rows = snapshot.trieRows()
+  let leaves = 0
+  const onLeaf = (account: Uint8Array): void => {
+    if (++leaves % PROGRESS_INTERVAL === 0) onProgress(fractionBelow(account), 1)
+  }
+  return rows && checkTrie(rows, stateRoot, onLeaf)
 }
 
 function checkOne(

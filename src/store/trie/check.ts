@@ -13,10 +13,11 @@ import { type KeyValue, reading, type ReadTx, type Row } from '#io/storage/key-v
 import { slotKey } from '#store/base-state/base.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { readHeader } from '#store/rows/chain-rows.ts'
-import { readKeepsTrie, readStatus } from '#store/meta.ts'
+import { readStatus } from '#store/meta.ts'
 import { rowsWithoutHistory, stateRootOf, trieReader } from './block-trie.ts'
 import { checkTrie, type Difference, difference } from './check-trie.ts'
 import { changesOfRows } from './state-changes.ts'
+import { readTrie } from './trie-status.ts'
 
 export type CheckResult =
   | {
@@ -45,11 +46,9 @@ const ADDRESS_BYTES = 20
  * @returns `equal` with the account and slot counts, or `differs` with the first difference
  */
 export function checkState(tx: ReadTx, { scratch, onProgress }: CheckDeps): CheckResult {
-  const {
-    heads: { head },
-    diffLayers,
-  } = readStatus(tx)
-  assert(diffLayers.blocks === 0, 'diff layers must be flushed before a store is checked')
+  const status = readStatus(tx)
+  const { head } = status.heads
+  assert(status.diffLayers.blocks === 0, 'diff layers must be flushed before a store is checked')
   const expected = readHeader(tx, head.number)?.stateRoot ?? new Uint8Array(32)
   const [accounts, slots] = [countRows(tx, 'accounts'), countRows(tx, 'storage')]
   let done = 0
@@ -60,7 +59,7 @@ export function checkState(tx: ReadTx, { scratch, onProgress }: CheckDeps): Chec
     }
   }
   const equal = { kind: 'equal', block: head.number, root: expected, accounts, slots } as const
-  if (!readKeepsTrie(tx)) {
+  if (readTrie(tx, status).kind !== 'verified') {
     const root = temporaryRoot(pages(), scratch())
     return equalBytes(root, expected)
       ? equal

@@ -23,11 +23,11 @@ import { bigintTo, concatBytes, fromHex } from '#lib/bytes.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import type { StoreIdentity } from '#store/identity.ts'
-import { putKeepsTrie, SCHEMA } from '#store/meta.ts'
+import { readStatus, SCHEMA } from '#store/meta.ts'
 import { openStore } from '#store/open-store.ts'
 import { encodeAccount, encodeSlot } from '#store/rows/rows.ts'
 import { stored } from '#store/testing/stored.ts'
-import { buildTrie } from '#store/trie/build.ts'
+import { putTrie } from '#store/trie/trie-status.ts'
 import { firstHeader } from './blocks.ts'
 import { addressOf, codeHashOf, createWorld, inOrder, slotKey, slotValue, type World } from './world.ts'
 import { ETHEREUM } from '#chain/ethereum/rule-set.ts'
@@ -38,8 +38,8 @@ const BLOCK_BYTES = 512
 const PAGE_BYTES = 4_096
 const COPY_BUFFER_BYTES = 1 << 20
 const ROWS_PER_TRANSACTION = 30_000
-/** Increase this when the world's content changes. */
-const WORLD_VERSION = 1
+/** Increase this when the world's content or the layout of the trie changes. */
+const WORLD_VERSION = 2
 
 const RULES = { chainId: CHAIN_ID, fork: 'shanghai', set: ETHEREUM } as const
 
@@ -120,8 +120,10 @@ async function make(path: string, slots: number, trie: boolean): Promise<void> {
   writeInChunks(kv, 'accounts', accountRows(world))
   writeInChunks(kv, 'storage', slotRows(world))
   if (trie) {
-    buildTrie(kv)
-    kv.write(putKeepsTrie)
+    const store = openStore(kv, { compress: stored, trie })
+    while (store.buildTrie(ROWS_PER_TRANSACTION).kind === 'building');
+    // The first header has a placeholder for its state root.
+    kv.write((tx) => putTrie(tx, readStatus(tx), { kind: 'verified', from: genesis.header.number }))
   }
   await kv.close()
   rmSync(join(path, 'lock.mdb'), { force: true })

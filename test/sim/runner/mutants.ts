@@ -592,8 +592,8 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'the trie is not undone',
     file: 'src/store/writer.ts',
-    find: '      undoInTrie(tx, head.number)\n',
-    replace: '',
+    find: 'if (trieKeys === undefined) undoInTrie(tx, head.number)',
+    replace: 'if (trieKeys === undefined) void 0',
     caughtBy: ['bug', 'P2'],
     scenario: 'tries',
   },

@@ -1,5 +1,5 @@
 /**
- * Mutants (deliberate bugs) of the store's diff layers and sorted runs. The rule numbers refer to
+ * Mutants (deliberate bugs) of the store's diff layers, sorted runs and trie build. The rule numbers refer to
  * src/store/diff-layers/README.md.
  */
 import type { TestedMutant } from './mutants.ts'
@@ -8,6 +8,7 @@ const TESTS = 'src/store/diff-layers/diff-layers.test.ts'
 const FULL_STATE = [TESTS, 'full state'] as const
 const BASE = [TESTS, 'a base'] as const
 const TRIE = [TESTS, 'a trie'] as const
+const BUILD = 'test/e2e/store/trie-build.test.ts'
 
 export const storeMutants: readonly TestedMutant[] = [
   {
@@ -110,10 +111,10 @@ export const storeMutants: readonly TestedMutant[] = [
   },
   {
     name: 'store: rule 12: the trie ignores the diff layers',
-    file: 'src/store/writer.ts',
-    find: 'cache.at(tx, status)',
-    replace: '[]',
-    test: TRIE,
+    file: 'src/store/trie/build.ts',
+    find: 'diffLayers: cache.at(tx, status) }',
+    replace: 'diffLayers: [] }',
+    test: [BUILD, 'over a synced state'],
   },
   {
     name: 'store: rule 12: rows sent to another replica omit the diff layers',
@@ -170,5 +171,68 @@ export const storeMutants: readonly TestedMutant[] = [
     find: 'of RUN_BLOCKS.keys()',
     replace: 'of [0, 1]',
     test: ['src/store/log-index/log-postings.test.ts', 'exactly'],
+  },
+  {
+    name: 'trie build: blocks are ignored while local rows are added',
+    file: 'src/store/trie/trie-status.ts',
+    find: "trie.stage === 'local' || trie.stage === 'owners'",
+    replace: "trie.stage === 'owners'",
+    test: [BUILD, 'over a genesis'],
+  },
+  {
+    name: 'trie build: blocks are ignored while a range is built again',
+    file: 'src/store/trie/trie-status.ts',
+    find: ' || !isAllKeys(trie.range)',
+    replace: '',
+    test: [BUILD, 'over a synced state'],
+  },
+  {
+    name: 'trie build: a reorg below the build looks for a change set',
+    file: 'src/store/trie/follow-blocks.ts',
+    find: 'number > trie.from',
+    replace: 'number >= trie.from',
+    test: [BUILD, 'over a genesis'],
+  },
+  {
+    name: 'trie build: the sweep deletes rows during the build',
+    file: 'src/store/chunks/sweep.ts',
+    find: "readTrie(tx, status).kind === 'building'",
+    replace: 'false',
+    test: [BUILD, 'over a snapshot'],
+  },
+  {
+    name: 'trie build: a bulk run skips a trie that is being built',
+    file: 'src/store/bulk/bulk-apply.ts',
+    find: '&& followsBlocks(this.#trie())',
+    replace: "&& this.#trie().kind === 'verified'",
+    test: [BUILD, 'over a genesis'],
+  },
+  {
+    name: 'trie build: a range keeps leaves that the base state lacks',
+    file: 'src/store/trie/base-changes.ts',
+    find: 'existing.length === 0',
+    replace: 'true',
+    test: [BUILD, 'extra entry'],
+  },
+  {
+    name: 'trie build: slots without an account are accepted',
+    file: 'src/store/trie/build.ts',
+    find: 'if (isOrphan(tx, account))',
+    replace: 'if (false)',
+    test: [BUILD, 'extra entry'],
+  },
+  {
+    name: 'trie build: code is not compared with its hash',
+    file: 'src/store/trie/build.ts',
+    find: ' || !equalBytes(keccak256(code), codeHash)',
+    replace: '',
+    test: [BUILD, 'waits for code'],
+  },
+  {
+    name: 'trie build: a trie survives a release that did not update it',
+    file: 'src/store/trie/trie-status.ts',
+    find: 'if (!status.tracksTrie) return newBuild()',
+    replace: '',
+    test: [BUILD, 'older release'],
   },
 ]

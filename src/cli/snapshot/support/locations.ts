@@ -22,7 +22,7 @@ import type { ObjectStore } from '#io/storage/object-store.ts'
 import { type BaseOptions, GOSSIP_LOCATION, type RepositoryOptions } from '#snapshot/options.ts'
 import { peerObjects } from '#snapshot/repository/peer.ts'
 import { Repository } from '#snapshot/repository/repository.ts'
-import { openLookups, type ReadKey } from '#store/chunks/lookup.ts'
+import { openLookups, type ChunkReader } from '#store/chunks/lookup.ts'
 import { createStateRequester } from '#link/codec/state-sync.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
 
@@ -170,7 +170,7 @@ export function lockLocalChunks(
 export function openChunkReader(
   owner: Owner & Pick<RepositoryOptions, 'snapshots'>,
   scope: Pick<Scope, 'defer'>,
-): (id: string) => ReadKey {
+): (id: string) => ChunkReader {
   const dirs = [
     localChunksPath(owner),
     ...owner.snapshots.filter(

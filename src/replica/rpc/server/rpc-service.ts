@@ -216,6 +216,7 @@ function readOnlyStore(requireStore: () => Store): Store {
     identity: () => requireStore().identity(),
     forks: () => requireStore().forks(),
     keepsTrie: () => requireStore().keepsTrie(),
+    trieStatus: () => requireStore().trieStatus(),
     hasPartialState: () => requireStore().hasPartialState(),
     snapshot: () => requireStore().snapshot(),
     initialise: rejectWrites,
@@ -224,6 +225,10 @@ function readOnlyStore(requireStore: () => Store): Store {
     dropAboveHead: rejectWrites,
     flushDiffLayers: rejectWrites,
     finishRestart: rejectWrites,
+    buildTrie: rejectWrites,
+    rebuildTrie: rejectWrites,
+    importTrie: rejectWrites,
+    finishTrieImport: rejectWrites,
     historyBytes: () => requireStore().historyBytes(),
   }
 }

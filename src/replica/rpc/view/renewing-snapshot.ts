@@ -117,7 +117,7 @@ function facade(underlying: Underlying): Omit<Snapshot, keyof ReturnType<typeof 
       const proofs = derived(underlying, (from) => from.proofsAt(requireRetained(underlying, number), pace))
       if (proofs() === undefined) return undefined
       const read = <T>(prove: (from: NonNullable<ReturnType<typeof proofs>>) => T): T =>
-        reading(() => prove(proofs() as NonNullable<ReturnType<typeof proofs>>))
+        reading(() => prove(requireTrie(underlying, proofs())))
       return {
         stateRoot: () => read((from) => from.stateRoot()),
         account: (address) => read((from) => from.account(address)),
@@ -127,8 +127,11 @@ function facade(underlying: Underlying): Omit<Snapshot, keyof ReturnType<typeof 
     },
     trieRows(number = underlying.head.number, pace) {
       const rows = derived(underlying, (from) => from.trieRows(requireRetained(underlying, number), pace))
-      return rows() && { get: (key) => reading(() => rows()?.get(key)) }
+      return rows() && { get: (key) => reading(() => requireTrie(underlying, rows()).get(key)) }
     },
+    proofsFrom: () => underlying.current.proofsFrom(),
+    trieStatus: () => underlying.current.trieStatus(),
+    unverifiedTrieRows: () => undefined, // never served
     hashAt: (number) => underlying.current.hashAt(number),
     header: (number) => underlying.current.header(number),
     numberOf: (hash) => underlying.current.numberOf(hash),
@@ -185,4 +188,14 @@ function derived<T>(underlying: Underlying, derive: (from: Snapshot) => T): () =
 function requireRetained({ current, head }: Underlying, number: number): number {
   if (number < current.historyFrom) throw new HeadUnavailable(head)
   return number
+}
+
+/**
+ * Checks that the state trie is still in use. It is not once a new build has begun.
+ *
+ * @throws HeadUnavailable
+ */
+function requireTrie<T>({ head }: Underlying, found: T | undefined): T {
+  if (found === undefined) throw new HeadUnavailable(head)
+  return found
 }

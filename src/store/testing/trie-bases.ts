@@ -1,0 +1,84 @@
+/** Test fixtures for the trie's build: a world's entries in hash order, and base states that hold them. */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { bigintTo, compareBytes, toHex } from '#lib/bytes.ts'
+import type { KeyValue, Row } from '#io/storage/key-value.ts'
+import { compareEntries, END_KEY, type Entry, FIRST_KEY, keyOf, NO_SLOT } from '#store/base-state/entries.ts'
+import { addRange, resetSyncedState } from '#store/base-state/synced-state.ts'
+import { type Chunk, ChunkWriter } from '#store/chunks/chunk.ts'
+import { codeKey } from '#store/chunks/keys.ts'
+import { type ChunkReader, createLookup } from '#store/chunks/lookup.ts'
+import { chunkName } from '#store/chunks/manifest.ts'
+import { encodeAccount, encodeSlot } from '#store/rows/rows.ts'
+import { TrieRowStream } from '#store/trie/row-stream.ts'
+import { contents, type World } from './trie-world.ts'
+
+export function entriesOf(world: World): Entry[] {
+  const { accounts, slots } = contents(world)
+  return [
+    ...accounts.flatMap(({ address, after }) =>
+      after === undefined
+        ? []
+        : {
+            account: keccak256(address),
+            slot: NO_SLOT,
+            value: encodeAccount(bigintTo(after.nonce, 8), bigintTo(after.balance, 32), after.codeHash),
+          },
+    ),
+    ...slots.map(({ address, key, value }) => ({
+      account: keccak256(address),
+      slot: keccak256(key),
+      value: encodeSlot(value),
+    })),
+  ].sort(compareEntries)
+}
+
+/** Returns all rows of a state's trie, computed from `batch` entries at a time. */
+export function trieRowsOf(entries: readonly Entry[], batch: number): Row[] {
+  const stream = new TrieRowStream()
+  const parts = []
+  for (let from = 0; from < entries.length; from += batch)
+    parts.push(stream.add(entries.slice(from, from + batch)))
+  parts.push(stream.finish())
+  return [...parts.flatMap(({ storage }) => storage), ...parts.flatMap(({ accounts }) => accounts)]
+}
+
+/** Replaces a synced state with a complete one that was read at `block`. */
+export function fillSyncedState(copy: KeyValue, block: BlockRef, entries: readonly Entry[]): void {
+  resetSyncedState(copy, block)
+  addRange(copy, { from: FIRST_KEY, to: END_KEY, entries }, { readAt: block, secondsLeft: 0 })
+}
+
+/** Creates a snapshot with one layer for each state, in chunks of `chunkRows` rows. A layer also holds some code. */
+export function chunksOf(states: readonly (readonly Entry[])[], chunkRows: number): ChunkReader {
+  const files = new Map<string, Uint8Array>()
+  const checksum = (bytes: Uint8Array): number => bytes.length
+  const layers = states.map((entries, i) => {
+    const code = new Uint8Array(3_000).fill(i)
+    const removed = (states[i - 1] ?? []).map((entry) => ({ ...entry, value: new Uint8Array(0) }))
+    const older = new Map(states[i - 1]?.map((entry) => [toHex(keyOf(entry)), toHex(entry.value)]))
+    const rows = [...new Map([...removed, ...entries].map((entry) => [toHex(keyOf(entry)), entry]))]
+      .filter(([key, { value }]) => older.get(key) !== toHex(value))
+      .map(([, entry]) => ({ key: keyOf(entry), value: entry.value }))
+      .concat({ key: codeKey(keccak256(code)), value: code })
+      .sort((a, b) => compareBytes(a.key, b.key))
+    const run: Chunk[] = []
+    while (rows.length > 0) {
+      const writer = new ChunkWriter(checksum, i > 0 ? 'filters' : 'none')
+      for (const row of rows.splice(0, chunkRows)) writer.add(row)
+      const { content, ...chunk } = writer.finish() as NonNullable<ReturnType<ChunkWriter['finish']>>
+      run.push({ ...chunk, hash: String(files.size), bytes: content.length })
+      files.set(chunkName(String(files.size)), content)
+    }
+    return run
+  })
+  const read = (name: string, offset: number, into: Uint8Array): number => {
+    into.set(files.get(name)?.subarray(offset, offset + into.length) ?? [])
+    return into.length
+  }
+  return createLookup(layers, {
+    locations: [{ read, readAll: (name) => files.get(name) }],
+    checksum,
+    onMissing() {},
+  })
+}

@@ -1,0 +1,93 @@
+/**
+ * Computes the changes that make one range of a trie equal to the base state. In a first build the trie has no
+ * leaves there. When a range is built again, the leaves that the base state lacks must also be removed.
+ */
+import { leavesFrom } from '#chain/trie/leaves.ts'
+import { ACCOUNTS, accountOfRow, storageOwner } from '#chain/trie/rows.ts'
+import { compareBytes, concatBytes, equalBytes } from '#lib/bytes.ts'
+import type { ReadTx } from '#io/storage/key-value.ts'
+import {
+  afterAccount,
+  compareEntries,
+  type Entry,
+  FIRST_KEY,
+  HASH_BYTES,
+  keyOf,
+  NO_SLOT,
+  type Range,
+  splitKey,
+} from '#store/base-state/entries.ts'
+import { trieReader } from './block-trie.ts'
+
+type Reads = Pick<ReadTx, 'get' | 'seek'>
+
+const REMOVED = new Uint8Array(0)
+
+interface Wanted {
+  readonly part: 'storage' | 'accounts'
+  /** The key before which the result must end. */
+  readonly end: Uint8Array
+  readonly leavesMax: number
+}
+
+/** Returns the changes to the slots or the accounts of `base`. The result ends early if there are too many. */
+export function changesFromBase(tx: Reads, base: Range, { part, end, leavesMax }: Wanted): Range {
+  const first = splitKey(base.from)
+  let last = splitKey(compareBytes(end, base.to) < 0 ? end : base.to)
+  const take = (entries: Iterable<Entry>): Entry[] => {
+    const taken: Entry[] = []
+    for (const entry of entries) {
+      if (compareEntries(entry, last) >= 0) break
+      if (taken.length < leavesMax) taken.push(entry)
+      else last = entry
+    }
+    return taken
+  }
+  const wanted = take(base.entries.filter(({ slot }) => slot.length > 0 === (part === 'storage')))
+  const existing = take(
+    from(first, part === 'storage' ? slotsFrom(tx, base.from) : accountsFrom(tx, first.account)),
+  )
+  // The sort is stable, so an entry of the base state precedes the removal of the same key.
+  const entries =
+    existing.length === 0
+      ? wanted
+      : [...wanted, ...existing]
+          .sort(compareEntries)
+          .filter((entry, i, all) => i === 0 || compareEntries(entry, all[i - 1] as Entry) !== 0)
+          .filter((entry) => compareEntries(entry, last) < 0)
+  return { from: base.from, to: keyOf(last), entries }
+}
+
+/**
+ * Returns the hash of the first account whose storage trie may have a slot at or after the hashed key `key`.
+ */
+export function firstStorageOwner(tx: Pick<ReadTx, 'seek'>, key: Uint8Array): Uint8Array | undefined {
+  const owner = storageOwner(key.subarray(0, HASH_BYTES))
+  const row = tx.seek(
+    'trie',
+    equalBytes(key, afterAccount(key)) ? concatBytes(owner, Uint8Array.of(0xff)) : owner,
+  )
+  return row && accountOfRow(row.key)
+}
+
+function* slotsFrom(tx: Reads, key: Uint8Array): Generator<Entry> {
+  const first = splitKey(concatBytes(key, FIRST_KEY).subarray(0, 2 * HASH_BYTES))
+  for (
+    let account = firstStorageOwner(tx, key);
+    account;
+    account = firstStorageOwner(tx, afterAccount(account))
+  ) {
+    const slot = equalBytes(account, first.account) ? first.slot : FIRST_KEY
+    for (const leaf of leavesFrom(trieReader(tx), storageOwner(account), slot))
+      yield { account, slot: leaf.key, value: REMOVED }
+  }
+}
+
+function* accountsFrom(tx: Reads, account: Uint8Array): Generator<Entry> {
+  for (const { key } of leavesFrom(trieReader(tx), ACCOUNTS, account))
+    yield { account: key, slot: NO_SLOT, value: REMOVED }
+}
+
+function* from(first: Omit<Entry, 'value'>, entries: Iterable<Entry>): Generator<Entry> {
+  for (const entry of entries) if (compareEntries(entry, first) >= 0) yield entry
+}

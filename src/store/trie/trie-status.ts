@@ -1,0 +1,130 @@
+/**
+ * The status of a store's state trie: whether there is one, how far its build has come (build.ts), and from which
+ * block it can be used. It is one row of `meta`, written in the same transaction as the rows that it describes.
+ */
+import type { Hash32 } from '#chain/block/block-ref.ts'
+import { equalBytes, utf8 } from '#lib/bytes.ts'
+import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import { END_KEY, FIRST_KEY, fractionBelow, isEnd, type Range } from '#store/base-state/entries.ts'
+import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
+import { putStatus, type Status } from '#store/meta.ts'
+import { Tag } from '#store/rows/rows.ts'
+
+const KEY = utf8('state-trie')
+/** Marks a trie of release 0.1, whose rows held plain keys. */
+const OLD_KEY = utf8('trie')
+
+const KINDS = ['building', 'mismatch', 'verified'] as const
+const STAGES = ['clear', 'import', 'storage', 'accounts', 'local', 'owners'] as const
+export type TrieStage = (typeof STAGES)[number]
+
+export type TrieStatus =
+  | { readonly kind: 'none' }
+  | {
+      readonly kind: 'building'
+      readonly stage: TrieStage
+      /** A rough estimate of the work done, from 0 to 1. */
+      readonly fraction: number
+      /** The number of leaves written so far. */
+      readonly leaves: number
+    }
+  | BuiltTrie
+
+/** A complete trie. Blocks above `from` have change sets, so it can be read at `from` and later blocks. */
+type BuiltTrie =
+  | {
+      readonly kind: 'mismatch'
+      readonly from: number
+      /** The hash of an account that has slots but does not exist. The state root does not reveal these. */
+      readonly orphan?: Hash32
+    }
+  | { readonly kind: 'verified'; readonly from: number }
+
+/** The result of one step of the build. */
+export type TrieStep =
+  | TrieStatus
+  /** The base state is incomplete or unreadable, or the store is between two blocks. */
+  | { readonly kind: 'waiting'; readonly reason: 'base-state' | 'catch-up' }
+  /** The code of the account with this hashed key is not stored, or does not match its hash. */
+  | { readonly kind: 'missingCode'; readonly account: Hash32; readonly codeHash: Hash32 }
+
+/** Hashed keys as in base-state/entries.ts. */
+export type KeyRange = Pick<Range, 'from' | 'to'>
+export const ALL_KEYS: KeyRange = { from: FIRST_KEY, to: END_KEY }
+
+export interface TrieBuild {
+  readonly kind: 'building'
+  readonly stage: TrieStage
+  /** The keys that are being built. The trie's other leaves are up to date. */
+  readonly range: KeyRange
+  /** The key at which the stage resumes: a tagged plain key in `local`, otherwise a hashed one. */
+  readonly next: Uint8Array
+  readonly leaves: number
+}
+
+export type StoredTrie = { readonly kind: 'none' } | TrieBuild | BuiltTrie
+
+export function newBuild(range = ALL_KEYS): TrieBuild {
+  return { kind: 'building', stage: 'clear', range, next: range.from, leaves: 0 }
+}
+
+export function isAllKeys({ from, to }: KeyRange): boolean {
+  return equalBytes(from, FIRST_KEY) && isEnd(to)
+}
+
+/** Reports whether applied and undone blocks must update the trie. Otherwise the build will pick up their keys. */
+export function followsBlocks(trie: StoredTrie): boolean {
+  if (trie.kind !== 'building') return trie.kind !== 'none'
+  return trie.stage === 'local' || trie.stage === 'owners' || !isAllKeys(trie.range)
+}
+
+/** Reads the trie's status. A trie that does not belong to the current state counts as a new build. */
+export function readTrie(tx: Pick<ReadTx, 'get'>, status: Readonly<Status>): StoredTrie {
+  const row = tx.get('meta', KEY)?.slice()
+  if (row === undefined) return tx.get('meta', OLD_KEY) === undefined ? { kind: 'none' } : newBuild()
+  if (!status.tracksTrie) return newBuild()
+  const from = new ByteReader(row)
+  const kind = KINDS[from.u8()] as (typeof KINDS)[number]
+  if (kind !== 'building') return { kind, from: from.u32(), ...(!from.ended && { orphan: from.sized() }) }
+  const stage = STAGES[from.u8()] as TrieStage
+  const range = { from: from.sized(), to: from.sized() }
+  return { kind, stage, range, next: from.sized(), leaves: Number(from.u64()) }
+}
+
+export function putTrie(tx: WriteTx, status: Status, trie: TrieBuild | BuiltTrie): void {
+  const out = new ByteWriter()
+  out.u8(KINDS.indexOf(trie.kind))
+  if (trie.kind === 'building') {
+    out.u8(STAGES.indexOf(trie.stage))
+    for (const key of [trie.range.from, trie.range.to, trie.next]) out.sized(key)
+    out.u64(BigInt(trie.leaves))
+  } else out.u32(trie.from)
+  if (trie.kind === 'mismatch' && trie.orphan !== undefined) out.sized(trie.orphan)
+  tx.put('meta', KEY, out.done())
+  if (status.tracksTrie) return
+  status.tracksTrie = true
+  putStatus(tx, status)
+  tx.remove('meta', OLD_KEY)
+}
+
+/** The part of the whole build that each stage covers, for a state like mainnet's. */
+const FRACTIONS = {
+  clear: [0, 0],
+  import: [0, 0],
+  storage: [0, 0.65],
+  accounts: [0.65, 0.9],
+  local: [0.9, 0.97],
+  owners: [0.97, 1],
+} satisfies Record<TrieStage, [from: number, to: number]>
+
+/** Converts the stored status to the one that callers see. */
+export function describeTrie(trie: StoredTrie): TrieStatus {
+  if (trie.kind !== 'building') return trie
+  const { kind, stage, next, leaves } = trie
+  const done =
+    stage === 'local'
+      ? (Number(next[0] === Tag.slot) + fractionBelow(next.subarray(1))) / 2
+      : fractionBelow(next)
+  const [from, to] = FRACTIONS[stage]
+  return { kind, stage, fraction: from + done * (to - from), leaves }
+}

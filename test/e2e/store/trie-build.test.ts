@@ -1,0 +1,264 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/wasm.ts'
+import { sized } from '#test/support/size.ts'
+import { refOf } from '#chain/block/frame.ts'
+import { stateRoot } from '#chain/block/roots.ts'
+import { valuesBefore } from '#chain/delta/values-before.ts'
+import { leafValue } from '#chain/trie/leaves.ts'
+import { storageOwner } from '#chain/trie/rows.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { bigintTo, compareBytes, concatBytes, toHex, utf8 } from '#lib/bytes.ts'
+import { reading } from '#io/storage/key-value.ts'
+import { compareEntries, END_KEY, type Entry, keyOf, NO_SLOT } from '#store/base-state/entries.ts'
+import { addCodes } from '#store/base-state/synced-state.ts'
+import { putStatus, readStatus } from '#store/meta.ts'
+import { openStore } from '#store/open-store.ts'
+import { replaceParts } from '#store/parts.ts'
+import { encodeAccount } from '#store/rows/rows.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+import { dumpTables } from '#store/testing/dump.ts'
+import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import { chunksOf, entriesOf, fillSyncedState } from '#store/testing/trie-bases.ts'
+import {
+  ADDRESSES,
+  after,
+  difference,
+  FIRST,
+  genesisWorld,
+  rootOf,
+  SLOTS,
+  worldBuilder,
+} from '#store/testing/trie-world.ts'
+import type { TrieStep } from '#store/trie/trie-status.ts'
+import { type Base, walkTrie } from './trie-walk.ts'
+
+const SEEDS = sized(10, 300)
+const inStages = (events: string[], stages: string[]) =>
+  events.flatMap((event) => stages.map((stage) => `${event} in ${stage}`))
+const ATTACHED = [
+  'range',
+  'undo below the build',
+  ...inStages(['block', 'undo', 'kill', 'new base'], ['storage', 'accounts', 'local', 'verified']),
+]
+const CASES: Record<Base, string[]> = {
+  genesis: [
+    'undo below the build',
+    ...inStages(['block', 'undo', 'wipe', 'bulk', 'kill'], ['local', 'verified']),
+  ],
+  'synced state': [...ATTACHED, ...inStages(['bulk'], ['storage', 'local', 'verified'])],
+  snapshot: [...ATTACHED, 'import', 'kill in import'],
+}
+
+for (const [base, cases] of Object.entries(CASES) as [Base, string[]][])
+  test(`the trie over a ${base} is correct after any interleaving of its build with other work`, () => {
+    const seen = new Set<string>()
+    for (let seed = 1; seed <= SEEDS; seed++)
+      try {
+        walkTrie(base, { seed, operations: 200 }, seen)
+      } catch (cause) {
+        throw new Error(`seed ${seed} failed`, { cause })
+      }
+    assert.deepEqual(
+      cases.filter((name) => !seen.has(name)),
+      [],
+      'the walk must reach these cases',
+    )
+  })
+
+function attached(builder: ReturnType<typeof worldBuilder>, entries: readonly Entry[]) {
+  const [kv, copy, { header }] = [memoryKeyValue(), memoryKeyValue(), builder.genesis]
+  const store = openStore(kv, { compress: stored, trie: true, copy })
+  store.initialise(builder.identity, { header, hashesBelow: new Uint8Array(0) })
+  assert.deepEqual(build(store), { kind: 'waiting', reason: 'base-state' })
+  fillSyncedState(copy, refOf(header), entries)
+  return { kv, copy, store }
+}
+
+function build(store: Store, leavesMax = 20): TrieStep {
+  for (;;) {
+    const step = store.buildTrie(leavesMax)
+    if (step.kind !== 'building') return step
+  }
+}
+
+test('the build finds any changed, missing or extra entry, and its range alone repairs the trie', () => {
+  const entries = entriesOf(genesisWorld)
+  const stranger = keccak256(utf8('stranger'))
+  const copies = entries.flatMap((entry, i): [Entry, Entry[]][] => {
+    const extra = {
+      ...entry,
+      ...(entry.slot.length > 0 ? { slot: stranger } : { account: keccak256(entry.account) }),
+    }
+    return [
+      [entry, entries.with(i, { ...entry, value: concatBytes(entry.value, Uint8Array.of(1)) })],
+      [entry, entries.toSpliced(i, 1)],
+      [extra, [...entries, extra].sort(compareEntries)],
+    ]
+  })
+  const orphan = { account: stranger, slot: stranger, value: Uint8Array.of(1) }
+  copies.push([orphan, [...entries, orphan].sort(compareEntries)])
+  for (const [wrong, copied] of copies) {
+    const builder = worldBuilder()
+    const { copy, store } = attached(builder, copied)
+    const from = keyOf(wrong)
+    assert.equal(build(store).kind, 'mismatch', toHex(from))
+    assert.equal(build(store).kind, 'mismatch', 'a second look must not accept the trie')
+    assert.ok(
+      inSnapshot(store, (view) => !view.trieRows() && !view.proofsAt(FIRST) && view.unverifiedTrieRows()),
+    )
+    fillSyncedState(copy, refOf(builder.genesis.header), entries)
+    store.rebuildTrie({ from, to: entries.map(keyOf).find((key) => compareBytes(key, from) > 0) ?? END_KEY })
+    let leaves = 0
+    for (let step = store.buildTrie(20); step.kind === 'building'; step = store.buildTrie(20))
+      leaves = step.leaves
+    assert.equal(store.trieStatus().kind, 'verified', toHex(from))
+    assert.equal(leaves, 1)
+  }
+})
+
+test('a mismatched trie follows blocks, and is verified only while a block hides the wrong value', () => {
+  const builder = worldBuilder()
+  const { kv, store } = attached(
+    builder,
+    entriesOf(after(genesisWorld, [{ who: 3, balance: 5, slots: [[1, 9]] }])),
+  )
+  const flat = openStore(memoryKeyValue(), { compress: stored })
+  flat.initialise(builder.identity, builder.genesis)
+  assert.equal(build(store).kind, 'mismatch')
+  const world = after(genesisWorld, [{ who: 3, balance: 5, slots: [[1, 2]] }])
+  const frame = builder.next({ ...difference(genesisWorld, world), stateRoot: rootOf(world) })
+  const before = inSnapshot(flat, (view) => valuesBefore(frame.delta, view.stateAt(FIRST)))
+  store.commit((writer) => writer.apply({ ...frame, before: { ...before, slotValues: bigintTo(8n, 32) } }))
+  const [owner, slot] = [
+    storageOwner(keccak256(ADDRESSES[3] as Uint8Array)),
+    keccak256(SLOTS[1] as Uint8Array),
+  ]
+  const valueAt = (number: number) =>
+    inSnapshot(store, (view) => leafValue(view.unverifiedTrieRows(number) ?? assert.fail(), owner, slot)?.[0])
+  assert.deepEqual([valueAt(FIRST), valueAt(FIRST + 1)], [9, 2])
+  assert.deepEqual(build(store), { kind: 'verified', from: FIRST + 1 })
+  // The frame's previous value was wrong too.
+  store.commit((writer) => void writer.undo())
+  assert.deepEqual(store.trieStatus(), { kind: 'mismatch', from: FIRST })
+  assert.deepEqual(dumpTables(kv).trieChanges, [])
+})
+
+/** Accounts with the longest encoding, whose hashes start with each nibble, so that one row holds them all. */
+function largestAccounts(codeOf: (i: number) => Uint8Array) {
+  const addresses = new Map(
+    Array.from({ length: 200 }, (_, i) => [(keccak256(makeAddress(i))[0] as number) >> 4, makeAddress(i)]),
+  )
+  const accounts = [...addresses.values()].map((address, i) => ({
+    address,
+    after: { nonce: 2n ** 64n - 1n, balance: 2n ** 256n - 1n, codeHash: keccak256(codeOf(i)) },
+  }))
+  const entries = accounts.map(({ address, after: { nonce, balance, codeHash } }) => ({
+    account: keccak256(address),
+    slot: NO_SLOT,
+    value: encodeAccount(bigintTo(nonce, 8), bigintTo(balance, 32), codeHash),
+  }))
+  return { accounts, entries: entries.sort(compareEntries) }
+}
+
+test('the build waits for code that is missing or damaged', () => {
+  const codeOf = (i: number) => new Uint8Array(6_000).fill(i)
+  const { accounts, entries } = largestAccounts(codeOf)
+  const { store, copy } = attached(createChainBuilder({ stateRoot: stateRoot(accounts, []) }), entries)
+  addCodes(copy, accounts.map((_, i) => codeOf(i)).slice(1))
+  const [
+    {
+      address,
+      after: { codeHash },
+    },
+  ] = accounts as [(typeof accounts)[number]]
+  const missing = { kind: 'missingCode', account: keccak256(address), codeHash }
+  assert.deepEqual(build(store), missing)
+  copy.write((tx) => replaceParts(tx, 'code', codeHash, codeOf(99)))
+  assert.deepEqual(build(store), missing)
+  copy.write((tx) => replaceParts(tx, 'code', codeHash, codeOf(0)))
+  assert.equal(build(store).kind, 'verified')
+})
+
+test('a branch of sixteen of the largest accounts can be stored, changed and restored', () => {
+  const { accounts } = largestAccounts(() => utf8('code'))
+  const builder = createChainBuilder({ accounts, stateRoot: stateRoot(accounts, []) })
+  const kv = memoryKeyValue()
+  const store = openStore(kv, { compress: stored, trie: true })
+  store.initialise(builder.identity, builder.genesis)
+  const rows = dumpTables(kv).trie
+  const changed = accounts.map((account) => ({
+    ...account,
+    after: { ...account.after, balance: 2n ** 255n },
+  }))
+  store.commit((writer) =>
+    writer.apply(builder.next({ accounts: changed, stateRoot: stateRoot(changed, []) })),
+  )
+  store.commit((writer) => void writer.undo())
+  assert.deepEqual(dumpTables(kv).trie, rows)
+})
+
+test('a range of a snapshot continues across pages, index pages, chunks and layers', () => {
+  const state = (salt: number): Entry[] =>
+    Array.from({ length: 12_000 }, (_, i) => ({
+      account: keccak256(bigintTo(BigInt(i % 50 === 0 ? i + 100_000 * salt : i), 4)),
+      slot: NO_SLOT,
+      value: new Uint8Array(40).fill(i % 7 === 0 ? salt : 9),
+    })).sort(compareEntries)
+  const newest = state(2)
+  const reader = chunksOf([state(1), newest], 9_000)
+  const lines: string[] = []
+  for (let from: Uint8Array | undefined = new Uint8Array(32); from !== undefined; ) {
+    const range: ReturnType<typeof reader.range> = reader.range(from, 7)
+    assert.ok(range !== undefined && range.rows.length < 500)
+    for (const { key, value } of range.rows) if (key.length === 32) lines.push(toHex(key) + toHex(value))
+    from = range.to
+  }
+  assert.deepEqual(
+    lines,
+    newest.map(({ account, value }) => toHex(account) + toHex(value)),
+  )
+})
+
+test('a trie is built again if an older release wrote it or wrote to its store, or if the store restarts', () => {
+  const builder = worldBuilder()
+  const reference = memoryKeyValue()
+  openStore(reference, { compress: stored, trie: true }).initialise(builder.identity, builder.genesis)
+  for (const hasNewTrie of [false, true]) {
+    const kv = memoryKeyValue()
+    openStore(kv, { compress: stored, trie: hasNewTrie }).initialise(builder.identity, builder.genesis)
+    kv.write((tx) => {
+      if (!hasNewTrie) tx.put('meta', utf8('trie'), utf8('kept'))
+      for (const table of ['trie', 'trieChanges', 'trieHistory'] as const)
+        tx.put(table, new Uint8Array(22).fill(1), utf8('old'))
+      putStatus(tx, { ...readStatus(tx), tracksTrie: false })
+    })
+    const store = openStore(kv, { compress: stored })
+    assert.equal(
+      inSnapshot(store, (view) => view.trieRows()),
+      undefined,
+    )
+    store.initialise(builder.identity, builder.genesis)
+    assert.deepEqual(dumpTables(kv), dumpTables(reference))
+  }
+  const { kv, store } = attached(builder, entriesOf(genesisWorld))
+  assert.equal(build(store).kind, 'verified')
+  store.commit((writer) =>
+    writer.restartAt({ header: builder.next().block.header, hashesBelow: new Uint8Array(0) }),
+  )
+  store.finishRestart()
+  assert.deepEqual(build(store), { kind: 'waiting', reason: 'base-state' })
+  assert.equal(
+    reading(kv, (tx) => tx.seek('trie', new Uint8Array(1))),
+    undefined,
+  )
+})
+
+test('initialise rejects a genesis whose state does not match its header, and leaves the store empty', () => {
+  const { identity, genesis } = worldBuilder()
+  const store = openStore(memoryKeyValue(), { compress: stored, trie: true })
+  assert.throws(() => store.initialise(identity, { ...genesis, slots: [] }), { code: 'store/state-root' })
+  assert.equal(store.identity(), undefined)
+})
