@@ -33,8 +33,6 @@ const WARM_SECONDS = { quick: 0.6, full: 4 }
 const HEAVY_WARM_FACTOR = 3
 /** Number of different bodies for one case. */
 const VARIANTS = 256
-/** A slower request is measured only once. anvil takes seconds to trace a block. */
-const SLOW_US = 500_000
 /** Enough distinct calls that a gateway's cache has evicted each one before it repeats. */
 const UNREPEATED = 100_000
 const BATCH = 100
@@ -140,12 +138,7 @@ async function measureOnce(
   const { server, what, connections } = cell
   const spec = { host: '127.0.0.1', port: server.port, connections, bodies: what.bodies, until: { seconds } }
   try {
-    if ((cell.us[0] ?? 0) > SLOW_US) return
-    const probe =
-      cell.us.length === 0 && server.server === 'anvil'
-        ? await measure(load, { ...spec, connections: 1, until: { requests: 1 } }, server.pids)
-        : undefined
-    const report = probe !== undefined && probe.us > SLOW_US ? probe : await measure(load, spec, server.pids)
+    const report = await measure(load, spec, server.pids)
     cell.us.push(report.us)
     cell.perSecond.push(report.requests / report.seconds)
   } catch (error) {
@@ -182,7 +175,7 @@ function rowOf({ what, server, connections, us, perSecond }: Cell, all: readonly
  * Returns the median of the per-round ratios, because the speed of a shared machine varies between rounds.
  */
 function ratioByRounds(own: readonly number[], other: readonly number[]): number {
-  // The rounds cannot be paired if a slow case ran only once, or if a failed round was ignored.
+  // The rounds cannot be paired if a failed round was ignored.
   if (own.length !== other.length) return median(own) / median(other)
   return median(own.map((us, round) => us / (other[round] as number)))
 }
@@ -258,7 +251,7 @@ function casesOf(chain: ReadsChain): Case[] {
 }
 
 /** Builds the cases that execute transactions: traces, simulations and access lists. */
-function executionCases({ owner, token, holders, fullBlock, transactions }: ReadsChain): Case[] {
+function executionCases({ owner, token, holders, transactions }: ReadsChain): Case[] {
   const transfer = (i: number) => ({
     from: owner,
     to: token,
@@ -271,12 +264,6 @@ function executionCases({ owner, token, holders, fullBlock, transactions }: Read
     bodies: Array.from({ length: VARIANTS }, (_, i) => JSON.stringify(call(i, method, params(i)))),
   })
   return [
-    ...['callTracer', 'prestateTracer'].map((tracer) =>
-      run(`${tracer} of ${TRANSFERS}`, 'debug_traceBlockByNumber', () => [
-        `0x${fullBlock.toString(16)}`,
-        { tracer },
-      ]),
-    ),
     run('struct logs', 'debug_traceTransaction', () => [transactions[0], {}]),
     ...SIMULATED_CALLS.map((length) =>
       run(`transfers: ${length}`, 'eth_simulateV1', (i) => [

@@ -11,7 +11,7 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { needs } from '#test/support/prerequisites.ts'
 import { exitWithError, integerFlag } from '#tools/flags.ts'
-import type { Bench, BenchRow } from './bench.ts'
+import type { Bench } from './bench.ts'
 import { openBed } from './workload/bed.ts'
 import { Deployment } from './workload/deployment.ts'
 import { measureHeads } from './workload/heads.ts'
@@ -81,7 +81,7 @@ export const bench: Bench = {
       serving.find((row) => row.server === server && row.what === what)?.['ratio'] as number | undefined
     const executing = loads.filter(isExecuting).map((load) => ratioAt('replica', load) as number)
     return {
-      rows: [...serving, ...(heads?.rows ?? [])] satisfies BenchRow[],
+      rows: [...serving, ...(heads?.rows ?? [])],
       more: { leaves: bed.leaves },
       headline: {
         mix: rounded(ratioAt('replica', 'mix')),

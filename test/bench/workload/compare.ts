@@ -10,6 +10,10 @@ export interface ServerResponse extends RawResponse {
   readonly server: string
 }
 
+export interface PublishedFrame extends Pick<Frame, 'level' | 'source'> {
+  readonly number: number
+}
+
 /**
  * Compares the responses to one request with the first, which is geth's. The order of keys does not matter.
  *
@@ -33,7 +37,7 @@ export function compareResponses(request: string, responses: readonly ServerResp
 
 /** @throws unless each block has a frame, and all its frames are from `source` and have a proven state root */
 export function checkFrames(
-  frames: readonly (Pick<Frame, 'level' | 'source'> & { readonly number: number })[],
+  frames: readonly PublishedFrame[],
   blocks: readonly number[],
   source: Source,
 ): void {

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { Source } from '#chain/block/frame.ts'
 import { readAll } from '#cli/feed/read-all.ts'
 import { feedOpener } from '#cli/shared/feed.ts'
@@ -17,10 +18,8 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { untilLinked } from '#test/support/wait-for-links.ts'
-import { waitFor } from '#test/support/wait.ts'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { type Bed, startNode } from './bed.ts'
-import { checkFrames } from './compare.ts'
+import { checkFrames, type PublishedFrame } from './compare.ts'
 
 /** How a master proves a block: with a witness from its node, or on its own store. */
 export type Path = 'witness' | 'local'
@@ -31,8 +30,8 @@ const NO_CACHE = ['--cache-size', '0']
 /** One epoch. On mainnet, the finalized block is at least two behind. */
 const FINALITY_LAG_BLOCKS = 32
 const WAIT_MS = 600_000
-/** Rendering metrics is not free, and the member is busy with the work that is being waited for. */
-const METRIC_POLL_MS = 250
+/** Polling more often would slow the work that is being waited for. */
+const POLL_MS = 250
 const HAS_OPTION = (await DroverProcess.run('master', '--help-all')).output.includes('--local-proving')
 
 export interface Member {
@@ -134,8 +133,13 @@ export class Deployment {
       this.#start(id, ['replica', ...this.#memberFlags(id), ...masters, ...sync, '--port'], project),
       this.#start(`${id}-gateway`, ['gateway', '--replicas', this.#link(id), ...masters, '--port'], project),
     ])
-    if (!this.#isStandIn) await untilMetric(replica, SYNC_PROGRESS_METRIC, 1)
-    if (history) await replica.process.waitForLog(/backfill complete/)
+    if (!this.#isStandIn)
+      await until(
+        replica,
+        'sync the state',
+        async () => (await metricOf(replica, SYNC_PROGRESS_METRIC)) === 1,
+      )
+    if (history) await until(replica, 'backfill', () => replica.process.log.includes('backfill complete'))
     await this.untilServed({ replica, gateway })
     return { replica, gateway }
   }
@@ -143,15 +147,20 @@ export class Deployment {
   /** Waits until every master follows this deployment's path. */
   async untilOnPath(): Promise<void> {
     if (this.path === 'local' && HAS_OPTION)
-      for (const master of this.masters) await untilMetric(master, 'drover_master_local_proving', 1)
+      for (const master of this.masters)
+        await until(
+          master,
+          'prove locally',
+          async () => (await metricOf(master, 'drover_master_local_proving')) === 1,
+        )
   }
 
   async untilServed({ gateway }: Servers): Promise<void> {
     const head = await this.node.rpc('eth_blockNumber')
-    await waitFor(
-      `${gateway.id} to serve block ${Number(head)}`,
-      WAIT_MS,
-      async () => (await result(gateway.url, 'eth_blockNumber')) === head || undefined,
+    await until(
+      gateway,
+      `serve block ${Number(head)}`,
+      async () => (await result(gateway.url, 'eth_blockNumber')) === head,
     )
     await untilLinked(gateway.url)
   }
@@ -181,7 +190,7 @@ export class Deployment {
       mayCreate: false,
     })()
     await using _closing = { [Symbol.asyncDispose]: () => log.close() }
-    const frames: Parameters<typeof checkFrames>[0][number][] = []
+    const frames: PublishedFrame[] = []
     const partsOf = new Map<string, Uint8Array[]>()
     await readAll(log, 'records checked', (records) => {
       for (const { producer, body } of records.map(({ bytes }) => decodeRecord(bytes))) {
@@ -245,17 +254,27 @@ export function pidOf({ process }: Member): number {
   return process.pid as number
 }
 
-/** Returns the value of a metric without labels, or NaN if the member does not export it. */
-export async function metricOf({ url }: Member, name: string): Promise<number> {
+/**
+ * Returns the value of a metric without labels.
+ *
+ * @throws if the member does not export it
+ */
+export async function metricOf({ id, url }: Member, name: string): Promise<number> {
   const text = await (await fetch(`${url}/metrics`)).text()
-  return Number(new RegExp(`^${name} (\\S+)$`, 'm').exec(text)?.[1])
+  const value = new RegExp(`^${name} (\\S+)$`, 'm').exec(text)?.[1]
+  return Number(value ?? assert.fail(`${id} has no metric ${name}`))
 }
 
-async function untilMetric(member: Member, name: string, value: number): Promise<void> {
-  const endMs = performance.now() + WAIT_MS
-  while (member.process.isRunning && performance.now() < endMs) {
-    if ((await metricOf(member, name)) === value) return
-    await sleep(METRIC_POLL_MS)
+/** Polls `isDone`, which may throw meanwhile. Fails with the member's log if the member exits or takes too long. */
+async function until(member: Member, what: string, isDone: () => Promise<boolean> | boolean): Promise<void> {
+  let cause: unknown
+  for (const endMs = performance.now() + WAIT_MS; member.process.isRunning && performance.now() < endMs; ) {
+    try {
+      if (await isDone()) return
+    } catch (error) {
+      cause = error
+    }
+    await sleep(POLL_MS)
   }
-  throw new Error(`${name} of ${member.id} did not become ${value}:\n${member.process.log.slice(-3_000)}`)
+  throw new Error(`${member.id} did not ${what}:\n${member.process.log.slice(-3_000)}`, { cause })
 }

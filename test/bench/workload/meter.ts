@@ -5,7 +5,7 @@ import { coarseCpuSeconds } from '#test/bench/pinned-process.ts'
 
 /** The most by which the difference of two coarse readings exceeds the true time. */
 const COARSE_ERROR_MS = 20
-const IDLE = { windowMs: 30, coreShareMax: 0.15, windows: 2, waitMsMax: 5_000 }
+const IDLE = { windowMs: 20, coreShareMax: 0.15, windows: 2, waitMsMax: 5_000 }
 const MEMORY_SAMPLE_MS = 20
 
 /** Returns a function that gives the milliseconds of CPU time that the processes have used since this call. */

@@ -1,0 +1,176 @@
+/** Tests the parts of the workload benchmark that need neither geth nor a test bed. */
+import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test, { type TestContext } from 'node:test'
+import { Worker } from 'node:worker_threads'
+import { encodeFunctionData, encodePacked, parseAbi } from 'viem'
+import { createPrng } from '#lib/prng.ts'
+import { balanceOf, multicall, NEVER, quote, swapV2, swapV3, transfer } from './calls.ts'
+import { checkFrames, compareResponses } from './compare.ts'
+import { keep } from './keep.ts'
+import { startCpuMeter } from './meter.ts'
+import { drawTurn, LOADS, type Targets } from './requests.ts'
+import { ratioOf, takeTurns } from './rounds.ts'
+import { addressOf, CONTRACTS, type Contracts, holder, POOL_FEE, token } from './world.ts'
+
+const LINUX_ONLY = { skip: process.platform !== 'linux' && 'the benchmark runs only on Linux' }
+const many = <T>(count: number, make: (index: number) => T): T[] =>
+  Array.from({ length: count }, (_, i) => make(i))
+const TARGETS: Targets = {
+  holders: 50_000,
+  contracts: Object.fromEntries(CONTRACTS.map((name) => [name, addressOf(name)])) as Contracts,
+  traders: many(1_000, holder),
+  pools: many(8, (i) => addressOf(`pool ${i}`)),
+  blocks: many(16, (i) => 500 + i),
+  transactions: many(3_000, (i) => addressOf(`transaction ${i}`)),
+}
+
+test('calls are encoded as viem encodes them', () => {
+  const encode = (signature: string, ...args: unknown[]) =>
+    encodeFunctionData({ abi: parseAbi([`function ${signature}` as string]), args } as never)
+  const [owner, swap] = [holder(1), { route: [3, 0, 5], amount: 7n }]
+  const path = encodePacked(
+    ['address', 'uint24', 'address', 'uint24', 'address'],
+    [token(3), POOL_FEE, token(0), POOL_FEE, token(5)],
+  )
+  const inner = [balanceOf(2, owner), quote(TARGETS, swap), transfer(1, owner, 9n)]
+  assert.deepEqual(
+    [...inner, swapV2(TARGETS, swap, owner), swapV3(TARGETS, swap, owner), multicall(TARGETS, inner)].map(
+      ({ data }) => data,
+    ),
+    [
+      encode('balanceOf(address)', owner),
+      encode('quoteExactInput(bytes,uint256)', path, 7n),
+      encode('transfer(address,uint256)', owner, 9n),
+      encode(
+        'swapExactTokensForTokens(uint256,uint256,address[],address,uint256)',
+        7n,
+        0n,
+        swap.route.map(token),
+        owner,
+        NEVER,
+      ),
+      encode('exactInput((bytes,address,uint256,uint256,uint256))', [path, owner, NEVER, 7n, 0n]),
+      encode(
+        'aggregate3((address,bool,bytes)[])',
+        inner.map(({ to, data }) => [to, false, data]),
+      ),
+    ],
+  )
+})
+
+test('drawTurn draws new arguments for each turn, and the same ones for the same seed', () => {
+  for (const load of LOADS) {
+    const from = () => ({ prng: createPrng(load), targets: TARGETS })
+    const continued = from()
+    const first = drawTurn(load, 1, continued)
+    assert.deepEqual(drawTurn(load, 1, from()), first, load)
+    assert.notDeepEqual(drawTurn(load, 1, continued), first, load)
+  }
+})
+
+test('the mix has 1,000 requests with fixed shares, in random order', () => {
+  const methods = drawTurn('mix', 1, { prng: createPrng(1), targets: TARGETS }).map(
+    (body) => JSON.parse(body).method,
+  )
+  assert.equal(methods.length, 1_000)
+  assert.equal(methods.filter((method) => method === 'eth_call').length, 509)
+  assert.ok(new Set(methods.slice(0, 50)).size > 3)
+})
+
+test('compareResponses accepts only equal results that no server forwarded', () => {
+  const response = (server: string, text: string, headers = {}) => ({
+    server,
+    headers,
+    body: Buffer.from(text),
+  })
+  const right = '{"id":1,"result":{"a":["0x1"],"b":null}}'
+  const compare =
+    (last: string, headers = {}) =>
+    () =>
+      compareResponses('{}', [
+        response('geth', `${right}\n`),
+        response('replica', right),
+        response('gateway', last, headers),
+      ])
+  compare('{"result":{"b":null,"a":["0x1"]},"id":1}')()
+  assert.throws(
+    compare(right.replace('0x1', '0x2')),
+    /gateway differs from geth at \.result\.a\.0: "0x2" instead of "0x1"/,
+  )
+  assert.throws(compare(right.replace(',"b":null', '')), /at \.result\.b: nothing instead of null/)
+  assert.throws(compare(right, { 'x-drover-forwarded': '1' }), /gateway forwarded the request/)
+  for (const text of ['{"id":1,"error":{"code":3}}', '{"id":1,"result":null}'])
+    assert.throws(
+      () => compareResponses('{}', [response('geth', text), response('replica', text)]),
+      /geth has no result/,
+    )
+})
+
+test('checkFrames requires a proven frame from the expected source for each block', () => {
+  const frame = { number: 7, level: 'root', source: 'execute' } as const
+  checkFrames([{ ...frame, number: 6, source: 'witness' }, frame], [7], 'execute')
+  assert.throws(() => checkFrames([frame], [7, 8], 'execute'), /block 8 has frames from \[\]/)
+  assert.throws(
+    () => checkFrames([frame, { ...frame, source: 'witness' }], [7], 'execute'),
+    /execute,witness/,
+  )
+  assert.throws(() => checkFrames([{ ...frame, level: 'receipts' }], [7], 'execute'), /level receipts/)
+})
+
+test('takeTurns rotates the order of the turns, but not of the results', async () => {
+  const order: string[] = []
+  for (const round of [0, 1, 2]) {
+    const results = await takeTurns(round, ['a', 'b', 'c'], async (subject) => {
+      order.push(subject)
+      return subject
+    })
+    assert.deepEqual(results, ['a', 'b', 'c'])
+  }
+  assert.equal(order.join(''), 'abcbcacab')
+})
+
+test('ratioOf is the median of the ratios, not the ratio of the medians', () => {
+  assert.deepEqual(ratioOf([1, 8, 9], [4, 2, 18]), { ratio: 0.5, range: '0.25 to 4.00' })
+})
+
+test('startCpuMeter counts the time of a thread that has exited', LINUX_ONLY, async () => {
+  const usedMs = startCpuMeter([process.pid])
+  await once(
+    new Worker('while (process.threadCpuUsage().user < 150_000);', { eval: true, execArgv: [] }),
+    'exit',
+  )
+  assert.ok(usedMs() >= 100)
+})
+
+test('keep builds a directory once, although two callers need it at the same time', LINUX_ONLY, async (t) => {
+  const path = join(tempDir(t), 'bed')
+  let builds = 0
+  const build = async (dir: string): Promise<void> => writeFileSync(join(dir, `build ${++builds}`), '')
+  await Promise.all([keep(path, build), keep(path, build)])
+  assert.deepEqual([builds, readdirSync(path)], [1, ['build 1']])
+})
+
+test('keep leaves nothing of a build that was killed or that failed', LINUX_ONLY, async (t) => {
+  const parent = tempDir(t)
+  const path = join(parent, 'bed')
+  const script = `import { keep } from '${import.meta.resolve('./keep.ts')}'
+    await keep(process.argv[1], () => process.kill(process.pid, 'SIGKILL'))`
+  assert.equal(spawnSync(process.execPath, ['--input-type=module', '-e', script, path]).signal, 'SIGKILL')
+  assert.match(readdirSync(parent).join(), /^bed\.partial-\w+$/)
+  await assert.rejects(
+    keep(path, () => Promise.reject(new Error('no disk space'))),
+    /no disk space/,
+  )
+  assert.deepEqual(readdirSync(parent), [])
+})
+
+function tempDir(t: TestContext): string {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-keep-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  return dir
+}
