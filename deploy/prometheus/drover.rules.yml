@@ -233,7 +233,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }}: the linked replicas do not have the head that the gateways serve"
-          description: Configure the same replicas on all gateways. If that feed is permanently lost, run drover switch --force.
+          description: Configure the same replicas on all gateways. If that feed is permanently lost, run drover switch --force, or restart a gateway that has no --control.
       - alert: DroverGatewayNoLease
         expr: drover_gateway_condition{code="gateway/no-lease"} == 1
         for: 15s
@@ -241,7 +241,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }}: the gateway cannot obtain a read lease, so it cannot serve the head of its group"
-          description: Check the quorum of the control store, and that each gateway can reach the --group-listen address of the others.
+          description: Check the quorum of the control store, and that each gateway can reach the --group-listen address of the others. With --processes alone, check that the machine is not overloaded.
       - alert: DroverGatewayNoMasters
         expr: drover_gateway_condition{code="gateway/no-masters"} == 1
         for: 5m

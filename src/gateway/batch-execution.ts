@@ -14,7 +14,7 @@ import { encodeSyncing, type SyncStatus } from '#rpc/sync-status.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { anyBytes } from '#rpc/decode/geth-hex.ts'
 import { address, type Param, readParams, required } from '#rpc/decode/params.ts'
-import type { Filters } from './filters/filters.ts'
+import type { FilterService } from './filters/filters.ts'
 import { createFilterCallHandler } from './filters/filter-methods.ts'
 import {
   type ForwardResponse,
@@ -88,7 +88,7 @@ export interface RequestLimits {
 
 export interface DispatcherDeps {
   readonly settings: () => GatewayEnforced
-  readonly filters: Filters
+  readonly filters: FilterService
   readonly router: Router
   readonly forward: Forwarder
   readonly forwardLists: ForwardLists

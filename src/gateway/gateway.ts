@@ -9,6 +9,7 @@
 import { createChainEvents } from '#rpc/subscriptions/chain-events.ts'
 import { createEventMetrics } from '#rpc/subscriptions/metrics.ts'
 import type { SocketDeps } from '#rpc/subscriptions/socket/socket-session.ts'
+import { randomId } from '#rpc/subscriptions/socket/socket-subscriptions.ts'
 import { createBufferPool } from '#lib/buffer-pool.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
@@ -39,7 +40,8 @@ import { ResponseCache } from './cache/cache.ts'
 import { coalesceForwards } from './cache/coalesce-forwards.ts'
 import { Endpoint } from './forward/endpoint.ts'
 import { createUpstreams } from './forward/upstreams.ts'
-import { Filters } from './filters/filters.ts'
+import { Filters, type FilterService } from './filters/filters.ts'
+import { type FilterPeers, ownerOf, SharedFilters } from './filters/shared-filters.ts'
 import { FilterCache } from './filters/filter-cache.ts'
 import { createFilterRecords } from './filters/records.ts'
 import { createServedHeads } from './filters/served-heads.ts'
@@ -57,6 +59,7 @@ import { Shutdown } from './shutdown.ts'
 import { Health } from '#gateway/status/health.ts'
 import { createRate } from '#gateway/status/rate.ts'
 import { startTransactions } from './transactions/transactions.ts'
+import type { Tracking } from './transactions/tracker.ts'
 import { createPendingEvents } from './pending/pending-events.ts'
 import { createPendingTransactionFetcher } from './pending/full-transactions.ts'
 import { createPending } from './pending/pending.ts'
@@ -67,6 +70,7 @@ import { createDispatcher } from './dispatcher.ts'
 import { describeGateway, type GatewayStatus } from '#gateway/status/status.ts'
 import { createStatusPush, type StatusPush } from '#gateway/status/status-push.ts'
 import { createStatusTimestamps } from '#gateway/status/status-timestamps.ts'
+import { type Totals, withTotals } from '#gateway/status/totals.ts'
 import { createPublicCondition } from '#telemetry/condition-table.ts'
 import { CallMetrics } from './call-metrics.ts'
 import { Coverage } from './routing/coverage.ts'
@@ -79,11 +83,24 @@ const NONCE_BYTES = 4
 export interface GroupConfig {
   readonly settings: Omit<GroupSettings, 'id' | 'secret'>
   readonly control: GroupStore
+  /** Replaces the cluster's secret on the connections within the group. */
+  readonly secret?: string
+}
+
+/** What connects a worker to the other processes of its gateway (`--processes`). */
+export interface WorkerDeps {
+  /** True for the one worker that rebroadcasts transactions, and counts the events that all workers see. */
+  readonly isFirst: boolean
+  readonly filters: FilterPeers
+  readonly tracking: Tracking
+  readonly totals: () => Totals | undefined
+  readonly refreshTotals: () => Promise<void>
 }
 
 export interface GatewayDeps {
   /** Undefined for a standalone gateway, which belongs to no gateway group. */
   readonly sharing?: GroupConfig | undefined
+  readonly worker?: WorkerDeps | undefined
   readonly transport: Transport
   readonly directory: Directory
   /** See GatewayStatus. */
@@ -112,7 +129,11 @@ export interface Gateway {
   /** Called when a response is aborted after the handler has returned. */
   readonly onBroken: (cause: unknown) => void
   readonly metrics: GatewayMetrics
+  /** Resolves once the gateway listens for the others of its group. */
+  readonly joined: Promise<void> | undefined
   status(): GatewayStatus
+  /** Like `status`, but without the gateway's other processes. */
+  ownStatus(): GatewayStatus
   /** Returns the estimated request counts by method and by contract since the last call. */
   takeUsageSamples(): UsageCounts
   /** Subscribes a WebSocket at `/status` to status updates. */
@@ -131,6 +152,7 @@ export interface GatewaySettings
       | 'id'
       | 'host'
       | 'port'
+      | 'processes'
       | 'memoryMaxBytes'
       | 'replicas'
       | 'masters'
@@ -171,13 +193,16 @@ export function startGateway(options: GatewaySettings, given: GatewayDeps, scope
   const components: Components = { ...deps, ...cluster, ...reads, ...forwarding, ...checks }
   scope.defer(() => cluster.head.close())
   const traffic = createTraffic(options, deps)
-  const status = (): GatewayStatus => statusOf(components, traffic)
+  const ownStatus = (): GatewayStatus => statusOf(components, traffic)
+  const status = (): GatewayStatus => withTotals(ownStatus(), deps.worker?.totals())
   return {
     ...createHandlers(options, components, { ...traffic, status }),
+    joined: cluster.gatewayGroup?.listening,
     isReady,
     failReadiness: () => checks.health.drain(),
     answerWaiting: () => deps.shutdown.answerAll(),
     status,
+    ownStatus,
     metrics: deps.metrics,
     takeUsageSamples: () => traffic.topics.take(),
     pushStatus: deps.push.add,
@@ -198,8 +223,10 @@ interface ClusterView {
 }
 
 /** Creates the metrics, conditions and status records that the other components update. */
-function createMonitoring({ meter, clock, log, memory }: GatewayDeps, status: () => GatewayStatus) {
+function createMonitoring({ meter, clock, log, memory, worker }: GatewayDeps, status: () => GatewayStatus) {
   const metrics = createGatewayMetrics(meter)
+  if (worker?.isFirst === false)
+    metrics.headUpdates = metrics.headRollbacks = metrics.headMismatches = { add: () => {} }
   const times = createStatusTimestamps(clock)
   const push = createStatusPush(status, clock)
   const conditions = createConditions(GATEWAY_CONDITIONS, {
@@ -244,13 +271,13 @@ function connectCluster(options: GatewaySettings, deps: ClusterDeps, scope: Scop
       events.served(decided)
       heads.served(decided)
       filterCache.sweep()
-      transactions.headMoved()
+      if (deps.worker?.isFirst !== false) transactions.headMoved()
     },
   }
   const gatewayGroup =
     sharing &&
     new GatewayGroup(
-      { ...sharing.settings, id: options.id, secret: options.secret },
+      { ...sharing.settings, id: options.id, secret: sharing.secret ?? options.secret },
       {
         ...deps,
         ...headDeps,
@@ -364,6 +391,7 @@ function startForwarding(
   const transactions = startTransactions(
     {
       syncTimeoutMs: options.syncSendTimeoutMs,
+      tracking: deps.worker?.tracking,
       masters,
       relays: endpoints('relay'),
       forward,
@@ -399,10 +427,14 @@ function createTraffic(options: GatewaySettings, { clock, random, meter }: Gatew
   }
 }
 
-/** Creates the dispatcher, with the filters and the response cache that it serves from. */
-function createDispatch(options: GatewaySettings, components: Components) {
-  const { head, links, router, forward, devNodeOverride, transactions, clock, metrics, isShort } = components
-  const { filterCache, heads, events, read, pending, pendingObjects, random, times } = components
+function createFilters(components: Components): FilterService {
+  const { links, filterCache, heads, events, read, pending, pendingObjects, clock, random, times } =
+    components
+  const peers = components.worker?.filters
+  const newId = (): string => {
+    const id = randomId(random)
+    return peers === undefined || ownerOf(id, peers.count) === peers.index ? id : newId()
+  }
   const records = createFilterRecords({ links, clock, times })
   const filters = new Filters({
     settings: components.settings.now,
@@ -413,13 +445,19 @@ function createDispatch(options: GatewaySettings, components: Components) {
     pending,
     pendingObjects,
     clock,
-    random,
+    newId,
     records,
   })
+  return peers === undefined ? filters : new SharedFilters(filters, { peers, clock })
+}
+
+/** Creates the dispatcher, with the filters and the response cache that it serves from. */
+function createDispatch(options: GatewaySettings, components: Components) {
+  const { head, links, router, forward, devNodeOverride, transactions, clock, metrics, isShort } = components
   const cache = new ResponseCache(options.cacheBytes ?? 0, { router, head })
   const dispatcher = createDispatcher({
     settings: components.settings.now,
-    filters,
+    filters: createFilters(components),
     router,
     forward,
     forwardLists: options,
@@ -459,6 +497,7 @@ function createHandlers(
   const rewrite = options.lenientParams ? canonicalBody : undefined
   const rpcHandler = createRpcHandler(options, {
     ...traffic,
+    refreshStatus: components.worker?.refreshTotals,
     rewrite,
     settings: components.settings.now,
     pins,

@@ -29,6 +29,16 @@ export const gatewayOptions = {
     group: 'JSON-RPC',
     help: 'Listen port; 0 picks a free port',
   },
+  processes: {
+    flag: 'processes',
+    type: 'integer',
+    default: '1',
+    min: 1,
+    max: 32,
+    value: 'n',
+    group: 'JSON-RPC',
+    help: 'Number of processes that serve the port, each on one core. They act as one gateway, with one head and one set of limits',
+  },
   lenientParams: {
     flag: 'lenient-params',
     type: 'switch',

@@ -62,6 +62,8 @@ export interface RpcHandlerDeps {
   readonly health: Pick<Health, 'ready'>
   readonly shutdown: Shutdown
   readonly status: () => GatewayStatus
+  /** Brings `status` up to date with the gateway's other processes. */
+  readonly refreshStatus?: (() => Promise<void>) | undefined
   readonly tracer: Tracer | undefined
 }
 
@@ -84,11 +86,12 @@ export function createRpcHandler(
       input.body,
       (result) => finish(result, request.caller),
     )
+  const status = (): RpcHttpResponse => json(200, JSON.stringify(deps.status()))
   const pages: Endpoints<HttpRequest> = {
     post: createPostHandler(dispatch, deps),
     ready: (request) => deps.health.ready(request),
     metrics: () => deps.meter.render(),
-    more: { '/status': () => json(200, JSON.stringify(deps.status())) },
+    more: { '/status': () => deps.refreshStatus?.().then(status) ?? status() },
   }
   return {
     http: (request) => handleHttp(request, options.bodyBytesMax, pages),

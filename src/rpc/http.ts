@@ -60,7 +60,7 @@ export interface Endpoints<R extends RpcHttpRequest> {
   ready(request: RpcHttpRequest): RpcHttpResponse | Promise<RpcHttpResponse>
   readonly metrics: RenderMetrics
   /** Additional GET endpoints by path. */
-  readonly more?: Readonly<Record<string, () => RpcHttpResponse>>
+  readonly more?: Readonly<Record<string, () => RpcHttpResponse | Promise<RpcHttpResponse>>>
 }
 
 /**
@@ -113,7 +113,7 @@ function handleGet(
       return metricsResponse(metrics)
     default:
       return more !== undefined && Object.hasOwn(more, path)
-        ? (more[path] as () => RpcHttpResponse)()
+        ? (more[path] as NonNullable<(typeof more)[string]>)()
         : text(404, 'not found')
   }
 }

@@ -150,7 +150,7 @@ export const CONDITIONS = {
     message: 'the linked replicas do not have the head that the gateways serve',
     resolved: 'the linked replicas are no longer missing the served head',
     remedy:
-      'configure the same replicas on all gateways. If that feed is permanently lost, run drover switch --force',
+      'configure the same replicas on all gateways. If that feed is permanently lost, run drover switch --force, or restart a gateway that has no --control',
     ready: 'unready',
     level: 'error',
   },
@@ -158,7 +158,7 @@ export const CONDITIONS = {
     message: 'the gateway cannot obtain a read lease, so it cannot serve the head of its group',
     resolved: 'the gateway obtains read leases again',
     remedy:
-      'check the quorum of the control store, and that each gateway can reach the --group-listen address of the others',
+      'check the quorum of the control store, and that each gateway can reach the --group-listen address of the others. With --processes alone, check that the machine is not overloaded',
     ready: 'unready',
     level: 'error',
   },

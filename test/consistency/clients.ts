@@ -24,6 +24,8 @@ export interface ClientsOptions {
   /** Balance calls per batch; 4 by default. A long batch gives the head time to move while it runs. */
   readonly balances?: number
   readonly pauseMs?: number
+  /** `fresh` opens a connection for each HTTP request. */
+  readonly connections?: 'kept' | 'fresh'
   readonly record?: ((entry: Entry) => void) | undefined
 }
 
@@ -49,7 +51,10 @@ export class Clients {
           this.#take({ kind: 'notified', client: i, block: blockIn(header) as Block }),
       }
       const hasSocket = (i + 1) % WEB_SOCKET_EVERY === 0 && webSocketUrls.length > 0
-      return this.#run(i, hasSocket ? overWebSocket(webSocketUrls, i, events) : overHttp(urls, i))
+      return this.#run(
+        i,
+        hasSocket ? overWebSocket(webSocketUrls, i, events) : overHttp(urls, i, options.connections),
+      )
     })
     this.#tasks = Promise.all([...clients, this.#keepAuditing()])
   }

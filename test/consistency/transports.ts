@@ -16,8 +16,12 @@ export interface ClientTransport {
 }
 
 /** Creates a transport that sends each request to the next URL. */
-export function overHttp(urls: readonly string[], first: number): ClientTransport {
-  const agent = new Agent({ keepAlive: true, timeout: RESPONSE_TIMEOUT_MS })
+export function overHttp(
+  urls: readonly string[],
+  first: number,
+  connections: 'kept' | 'fresh' = 'kept',
+): ClientTransport {
+  const agent = new Agent({ keepAlive: connections === 'kept', timeout: RESPONSE_TIMEOUT_MS })
   const targets = urls.map((url) => new URL(url))
   const options = { agent, method: 'POST', headers: { 'content-type': 'application/json' } }
   let turn = first

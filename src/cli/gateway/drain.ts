@@ -8,9 +8,8 @@
  * Only SIGTERM comes from something that manages traffic. After Ctrl-C there is no delay and a short timeout.
  */
 import type { Runtime } from '#cli/shared/runtime.ts'
-import type { Gateway } from '#gateway/gateway.ts'
-import type { HttpListener } from '#io/net/http.ts'
 import type { EdgeOptions } from './options.ts'
+import type { Serving } from './serving.ts'
 
 /** Time for a request that is already in transit on an idle connection. */
 const IDLE_GRACE_MS = 500
@@ -22,23 +21,28 @@ const FLUSH_MS = 1_500
 export async function drainGateway(
   reason: string,
   { drainDelayMs, drainTimeoutMs }: Pick<EdgeOptions, 'drainDelayMs' | 'drainTimeoutMs'>,
-  deps: Pick<Runtime, 'clock' | 'log'> & {
-    readonly gateway: Gateway
-    readonly listeners: readonly HttpListener[]
-  },
+  { serving, clock, log }: Pick<Runtime, 'clock' | 'log'> & { readonly serving: Serving },
 ): Promise<void> {
-  const { gateway, listeners, clock, log } = deps
   const isManaged = reason === 'SIGTERM'
   // A gateway that has never had a head has never been ready.
-  const delayMs = isManaged && gateway.status().head !== null ? drainDelayMs : 0
+  const delayMs = isManaged && serving.status()?.head ? drainDelayMs : 0
   const timeoutMs = isManaged ? drainTimeoutMs : Math.min(drainTimeoutMs, INTERRUPT_TIMEOUT_MS)
-  gateway.failReadiness()
+  serving.failReadiness()
   if (delayMs > 0) {
     log.info('draining: /ready fails, and requests are still served', { delayMs })
     await clock.sleep(delayMs)
   }
-  const grace = { graceMs: timeoutMs + FLUSH_MS, idleGraceMs: delayMs > 0 ? IDLE_GRACE_MS : 0 }
-  const timeout = clock.after(timeoutMs, () => void gateway.answerWaiting())
-  await Promise.all(listeners.map((listener) => listener.close(grace)))
+  await closeListeners(serving, { timeoutMs, hasTraffic: delayMs > 0 }, clock)
+}
+
+/** Performs steps 2 and 3. */
+export async function closeListeners(
+  serving: Pick<Serving, 'listeners' | 'answerWaiting'>,
+  { timeoutMs, hasTraffic }: { readonly timeoutMs: number; readonly hasTraffic: boolean },
+  clock: Runtime['clock'],
+): Promise<void> {
+  const grace = { graceMs: timeoutMs + FLUSH_MS, idleGraceMs: hasTraffic ? IDLE_GRACE_MS : 0 }
+  const timeout = clock.after(timeoutMs, () => void serving.answerWaiting())
+  await Promise.all(serving.listeners.map((listener) => listener.close(grace)))
   timeout.cancel()
 }

@@ -1,7 +1,17 @@
-/** Options of a gateway's public and admin ports: API keys, HTTPS, the audit log and health checks. */
+/** The option table of `drover gateway`. */
+import { logOptions } from '#cli/shared/logging.ts'
+import { secretOptions } from '#cli/shared/secret.ts'
+import { tlsOptions } from '#cli/shared/tls.ts'
+import { traceOptions } from '#cli/shared/traces.ts'
+import { routeOptions } from '#gateway/forward/options.ts'
+import type { MaxLag } from '#gateway/group/freshness.ts'
+import { gatewayGroupOptions } from '#gateway/group/options.ts'
+import { gatewayOptions } from '#gateway/options.ts'
+import { gossipOptions } from '#gossip/options.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
-export const edgeOptions = {
+/** Options of the public and admin ports: API keys, HTTPS, the audit log and health checks. */
+const edgeOptions = {
   keys: {
     flag: 'keys',
     type: 'text',
@@ -100,3 +110,21 @@ export const edgeOptions = {
 } as const satisfies OptionTable
 
 export type EdgeOptions = OptionValues<typeof edgeOptions>
+
+export const commandOptions = {
+  ...gatewayOptions,
+  ...routeOptions,
+  ...edgeOptions,
+  ...traceOptions,
+  ...secretOptions,
+  ...tlsOptions,
+  ...logOptions,
+  ...gossipOptions,
+  ...gatewayGroupOptions,
+} as const satisfies OptionTable
+
+/** The parsed options. They are plain data, because a primary sends them to its workers. */
+export type GatewayValues = OptionValues<typeof commandOptions> & {
+  readonly id: string
+  readonly maxLag: MaxLag | undefined
+}

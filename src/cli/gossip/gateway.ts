@@ -4,7 +4,7 @@
  */
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { createDirectory, type Directory, type MemberRole, type Members } from '#link/directory.ts'
-import type { Gateway } from '#gateway/gateway.ts'
+import type { UsageCounts } from '#gateway/routing/usage-sampler.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import { directoryOf } from '#gossip/membership/discovery.ts'
 import { trendOf } from '#gossip/membership/trending.ts'
@@ -48,9 +48,13 @@ function isLinked(link: string, status: GatewayStatus | undefined, secondsMax: n
 }
 
 /** Publishes a summary of the gateway's usage samples through gossip every ten seconds. */
-export function publishTrends(member: Member, gateway: Gateway, { clock, scope }: Runtime): void {
+export function publishTrends(
+  member: Member,
+  takeSamples: () => UsageCounts | Promise<UsageCounts>,
+  { clock, scope }: Runtime,
+): void {
   scope.spawn('publish usage trends', async (signal) => {
     for (; ; await clock.sleep(TREND_EVERY_MS, signal))
-      member.membership.setFact('trend', trendOf(gateway.takeUsageSamples()))
+      member.membership.setFact('trend', trendOf(await takeSamples()))
   })
 }

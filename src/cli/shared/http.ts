@@ -4,7 +4,7 @@ import { httpLimits } from '#io/node/http/limits.ts'
 import { openFilesMax } from '#io/node/process/usage.ts'
 import { compressResponses } from '#io/net/content-coding.ts'
 import type { HttpServer } from '#io/net/http.ts'
-import { createOwnHttpServer } from '#io/node/http/own-server.ts'
+import { type ConnectionSource, createOwnHttpServer } from '#io/node/http/own-server.ts'
 
 /**
  * Maximum number of responses being compressed at once, four of them in parallel. Further ones are sent
@@ -17,16 +17,27 @@ const COMPRESSION_BYTES_MIN = 16_384
 export interface HttpSettings {
   /** Overrides the default connection limit, for a role that must hold fewer. */
   readonly httpConnectionsMax?: number
+  /** Set in one of several processes that serve a port together, and divide its connection limits. */
+  readonly httpWorker?: { readonly count: number; readonly source: ConnectionSource }
 }
 
 /** Creates an HTTP server that compresses large responses for callers that accept it. */
 export function httpServerFor({
   httpConnectionsMax = httpLimits.connectionsMax.value,
+  httpWorker,
 }: HttpSettings = {}): HttpServer {
+  const shareOf = (limit: number): number => Math.ceil(limit / (httpWorker?.count ?? 1))
   // Keep some file descriptors free. Without them, the OS drops new connections and no link to a member can
   // be opened.
-  const connectionsMax = Math.min(httpConnectionsMax, Math.floor(0.9 * openFilesMax()))
-  const server = createOwnHttpServer({ connectionsMax })
+  const connectionsMax = Math.min(shareOf(httpConnectionsMax), Math.floor(0.9 * openFilesMax()))
+  const server = createOwnHttpServer(
+    {
+      connectionsMax,
+      newConnectionsMax: shareOf(httpLimits.newConnectionsMax.value),
+      silentConnectionsMax: shareOf(httpLimits.silentConnectionsMax.value),
+    },
+    httpWorker?.source,
+  )
   const compression = {
     coder: createContentCoder(),
     bytesMin: COMPRESSION_BYTES_MIN,

@@ -14,7 +14,7 @@ export async function measureProcess(
   { clock, meter }: { readonly clock: Clock; readonly meter: Meter },
   signal: AbortSignal,
 ): Promise<void> {
-  const memory = meter.gauge(
+  const memory = meter.additiveGauge(
     'drover_memory_anonymous_bytes',
     'Anonymous resident memory: RSS without file-backed pages, such as the memory-mapped store.',
   )

@@ -73,7 +73,7 @@ export async function runThread(
  *
  * @throws Fault thread/release-mismatch
  */
-function assertRelease(running: string | undefined): void {
+export function assertRelease(running: string | undefined): void {
   const installed = ownRelease()
   if (installed === running) return
   const message = `release ${installed} was installed over the files of this running process (${running}): restart it`

@@ -10,6 +10,8 @@ import { Account, type Usage } from '#gateway/rate-limit/token-bucket.ts'
 /** Keyless IP addresses whose usage is tracked; on overflow, those without a WebSocket are reset. */
 const ADDRESSES_MAX = 65_536
 
+export type AccountId = Pick<Account, 'name' | 'address'>
+
 export interface KeyChange {
   readonly event: 'key added' | 'key changed' | 'key removed'
   readonly key: string
@@ -66,9 +68,36 @@ export class Accounts {
     if (this.#byAddress.size >= ADDRESSES_MAX)
       for (const [other, { sockets }] of this.#byAddress)
         if (sockets.size === 0) this.#byAddress.delete(other)
-    const account = new Account(ANONYMOUS, all.terms, all.usage)
+    const account = new Account(ANONYMOUS, all.terms, { address, usage: all.usage })
     this.#byAddress.set(address, account)
     return account
+  }
+
+  /** Returns the account that corresponds to one of another process. */
+  find({ name, address }: AccountId): Account | undefined {
+    return address === undefined ? this.#byName.get(name) : this.findByAddress(address)
+  }
+
+  /** Returns the usage of the keys that were used since the last call, and resets it. */
+  takeUsage(): Map<string, Usage> {
+    const taken = new Map<string, Usage>()
+    for (const [name, { usage }] of this.#byName) {
+      if (usage.calls === 0 && usage.units === 0 && usage.rejections === 0) continue
+      taken.set(name, { ...usage })
+      Object.assign(usage, { calls: 0, units: 0, rejections: 0 })
+    }
+    return taken
+  }
+
+  /** Adds the result of another process's `takeUsage`. */
+  addUsage(taken: ReadonlyMap<string, Usage>): void {
+    for (const [name, more] of taken) {
+      const usage = this.#byName.get(name)?.usage
+      if (usage === undefined) continue
+      usage.calls += more.calls
+      usage.units += more.units
+      usage.rejections += more.rejections
+    }
   }
 
   usage(): Record<string, Usage> {

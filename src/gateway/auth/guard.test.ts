@@ -12,6 +12,10 @@ import { Accounts, hashApiKey } from './accounts.ts'
 import { createAudit } from './audit.ts'
 import { parseCosts } from '#gateway/rate-limit/costs.ts'
 import { Guard } from './guard.ts'
+import { LimitAuthority, SharedLimits } from './shared-limits.ts'
+import { createGatewayMetrics } from '#gateway/metrics.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
 import { bodyToBytes } from '#io/net/http.ts'
 
@@ -242,4 +246,43 @@ test("a key's limits on batches and block ranges reject only what exceeds them",
   assert.deepEqual(await codes([BALANCE, BALANCE, BALANCE]), [-32600])
   assert.deepEqual(await codes([logs('0xb'), logs('0xa')]), [-32602, undefined])
   assert.deepEqual(await codes([logs(), rpc('trace_filter', [{}])]), [-32602, -32602])
+})
+
+test('workers that share the limits of a key admit its burst and its rate once, however the requests are spread', async () => {
+  for (let seed = 1; seed <= 12; seed++) {
+    const random = createPrng(seed)
+    const draw = (below: number): number => Math.floor(random.unit() * below)
+    const clock = createVirtualClock()
+    const terms = { rate: 10 + draw(100), burst: 1 + draw(200), digest: hashApiKey(KEY) }
+    const openAccounts = (): Accounts => {
+      const accounts = new Accounts()
+      accounts.set(new Map([['shop', terms]]))
+      return accounts
+    }
+    const count = 2 + draw(6)
+    const authority = new LimitAuthority(count, { accounts: openAccounts(), clock })
+    const workers = Array.from({ length: count }, (_, index) => {
+      const sharedLimits = new SharedLimits({
+        clock,
+        claim: (claim) => clock.sleep(1).then(() => authority.claim(index, claim)),
+        report: (spending) => authority.report(index, spending),
+      })
+      const metrics = createGatewayMetrics(createMeterRegistry())
+      const guard = new Guard(
+        { costs: new Map(), trustedProxies: [], pages: 'public' },
+        { accounts: openAccounts(), sharedLimits, audit: undefined, clock, random, metrics },
+      )
+      return guard.handler(() => ({ status: 200, headers: {}, body: String(++admitted) }))
+    })
+    const request = requestOf(BALANCE, { target: `/${KEY}` })
+    const inUse = 1 + draw(count)
+    let admitted = 0
+    for (let ms = 0; ms < 1_000; ms += 100) {
+      for (let i = 0; i < (ms === 0 ? 400 : 30); i++) void workers[draw(inUse)]?.(request)
+      await clock.advance(100)
+    }
+    const earned = terms.burst + terms.rate
+    const isWithin = admitted >= terms.burst && admitted <= earned + terms.burst / 8
+    assert.ok(isWithin, `seed ${seed}: ${admitted} requests with ${JSON.stringify(terms)}`)
+  }
 })

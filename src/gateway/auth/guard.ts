@@ -33,6 +33,7 @@ import {
   extractRequestId,
 } from './caller.ts'
 import type { Costs } from '#gateway/rate-limit/costs.ts'
+import type { SharedLimits } from './shared-limits.ts'
 import { Tarpit } from './tarpit.ts'
 import {
   type RequestCost,
@@ -42,7 +43,9 @@ import {
   checkRateLimit,
   type Rejection,
   encodeRejection,
+  unitsOfSize,
 } from '#gateway/rate-limit/rate-limiter.ts'
+import type { Account } from '#gateway/rate-limit/token-bucket.ts'
 import { errorText } from '#rpc/errors.ts'
 
 /** Largest body that is still read when its API key is unknown or out of quota. */
@@ -57,6 +60,10 @@ const NOT_FOUND = {
 /** RFC 6455 §7.4.1. */
 const POLICY_VIOLATION = 1008
 const SOCKET_UNITS = 10
+/** How long an admitted WebSocket counts without having opened, in case its caller has disconnected. */
+const OPENING_MS = 1_000
+/** The memory of a waiting WebSocket message besides its bytes. */
+const MESSAGE_OVERHEAD_BYTES = 1_024
 
 type HandlerResponse = HttpResponse | HttpUpgrade
 
@@ -70,6 +77,8 @@ export interface GuardOptions {
 export interface GuardDeps {
   /** Undefined if the gateway requires no API key. */
   readonly accounts: Accounts | undefined
+  /** Set if other processes serve the same port. */
+  readonly sharedLimits?: SharedLimits | undefined
   readonly audit: Audit | undefined
   readonly clock: Clock
   readonly random: Random
@@ -91,6 +100,8 @@ export class Guard {
    * has refilled when the body arrives.
    */
   readonly #unpaid = new TransientMap<HttpHead, Rejection>()
+  /** For each WebSocket that is being opened, the function that ends its reservation. */
+  readonly #opening = new WeakMap<HttpRequest, () => void>()
   #ids = 0
 
   constructor(options: GuardOptions, deps: GuardDeps) {
@@ -164,12 +175,12 @@ export class Guard {
     if (!(request instanceof AdmittedRequest)) return [socket, deps]
     const { account, address } = request.caller
     let isRevoked = false
+    let isLost = false
     const revoke = (): void => {
       isRevoked = true
       socket.close(POLICY_VIOLATION, 'the API key was removed or changed')
     }
-    const passes = (message: Uint8Array): boolean => {
-      const cost = this.#charge(message, request.caller)
+    const passes = (message: Uint8Array, cost: RequestCost): boolean => {
       this.#record(cost, request, { transport: 'websocket' })
       if (cost.rejection === undefined) return true
       const text = encodeRejection(cost.rejection, cost.body)
@@ -179,13 +190,35 @@ export class Guard {
       return false
     }
     account?.sockets.add(revoke)
+    const endReservation = this.#opening.get(request)
+    endReservation?.()
+    const backlog = { session: 0, unconfirmed: 0 }
+    const addBacklog = (of: keyof typeof backlog, bytes: number): void => {
+      backlog[of] += bytes
+      if (!isLost) socket.setBacklog?.(backlog.session + backlog.unconfirmed)
+    }
+    let last: Promise<void> | undefined
+    const receive = (message: Uint8Array, take: (message: Uint8Array) => void): void => {
+      const cost = this.#charge(message, request.caller)
+      if (backlog.unconfirmed === 0 && !(cost instanceof Promise))
+        return void (passes(message, cost) && take(message))
+      // Messages keep their order while the primary confirms their cost.
+      const bytes = message.length + MESSAGE_OVERHEAD_BYTES
+      addBacklog('unconfirmed', bytes)
+      last = Promise.all([cost, last]).then(([confirmed]) => {
+        if (!isRevoked && !isLost && passes(message, confirmed)) take(message)
+        addBacklog('unconfirmed', -bytes)
+      })
+    }
     const guarded: ServedWebSocket = {
       ...socket,
-      onMessage: (take) => socket.onMessage((message) => !isRevoked && passes(message) && take(message)),
+      setBacklog: (bytes) => addBacklog('session', bytes - backlog.session),
+      onMessage: (take) => socket.onMessage((message) => isRevoked || receive(message, take)),
       onLost: (lost) =>
         socket.onLost(() => {
-          account?.sockets.delete(revoke)
           lost()
+          isLost = true
+          if (account?.sockets.delete(revoke)) this.#deps.sharedLimits?.socketsChanged(account)
         }),
     }
     const handleMessage: SocketDeps['handle'] = (body, caller) =>
@@ -202,7 +235,7 @@ export class Guard {
       {
         ...deps,
         handle: handleMessage,
-        charge: (body) => this.#charge(body, request.caller).rejection?.error,
+        charge: async (body) => (await this.#charge(body, request.caller)).rejection?.error,
       },
     ]
   }
@@ -212,7 +245,7 @@ export class Guard {
     id: string | undefined,
     inner: HttpHandler<HandlerResponse>,
   ): HandlerResponse | Promise<HandlerResponse> {
-    const { accounts, audit, clock } = this.#deps
+    const { accounts } = this.#deps
     const caller = this.#callerOf(request)
     const isUpgrade = request.method === 'GET' && offersUpgrade(request, 'websocket')
     const isSocket = isUpgrade && caller.path === '/'
@@ -226,11 +259,22 @@ export class Guard {
     const cost = isUnauthenticated
       ? unread(NO_KEY)
       : isSocket
-        ? this.#chargeSocket(caller)
+        ? this.#chargeSocket(admitted)
         : this.#charge(request.body, caller, this.#unpaid.size === 0 ? undefined : this.#unpaid.get(request))
+    return cost instanceof Promise
+      ? cost.then((confirmed) => this.#serve(admitted, confirmed, inner))
+      : this.#serve(admitted, cost, inner)
+  }
+
+  #serve(
+    admitted: AdmittedRequest,
+    cost: RequestCost,
+    inner: HttpHandler<HandlerResponse>,
+  ): HandlerResponse | Promise<HandlerResponse> {
+    const { audit, clock } = this.#deps
     const { rejection } = cost
     if (rejection !== undefined)
-      return this.#tarpit.pass(caller.address, this.#reject({ ...cost, rejection }, admitted))
+      return this.#tarpit.pass(admitted.caller.address, this.#reject({ ...cost, rejection }, admitted))
     if (audit === undefined) return inner(admitted)
     const startMs = clock.nowMs()
     return after(inner(admitted), (response) => {
@@ -270,22 +314,62 @@ export class Guard {
     return extractRequestId(head) ?? (this.#deps.audit && `${this.#idPrefix}-${++this.#ids}`)
   }
 
-  #charge(body: Uint8Array, { account }: CallerIdentity, rejected?: Rejection): RequestCost {
-    return charge(body, account, {
-      costs: this.#options.costs,
-      nowMs: this.#deps.clock.nowMs(),
-      rejected,
+  #charge(body: Uint8Array, { account }: CallerIdentity, rejected?: Rejection): Charged {
+    const { sharedLimits, clock } = this.#deps
+    const cost = charge(body, account, { costs: this.#options.costs, nowMs: clock.nowMs(), rejected })
+    if (account === undefined || sharedLimits === undefined) return cost
+    if (cost.rejection !== undefined) {
+      sharedLimits.spend(account, cost.units)
+      return cost
+    }
+    const confirming = sharedLimits.confirm(account, { units: cost.units, isSocket: false })
+    if (confirming === undefined) return cost
+    return confirming.then((rejection) => {
+      if (rejection === undefined) return cost
+      const units = unitsOfSize(body)
+      sharedLimits.spend(account, units)
+      account.usage.units -= cost.units - units
+      account.usage.calls -= cost.calls.length
+      return { ...cost, units, rejection }
     })
   }
 
-  #chargeSocket({ account }: CallerIdentity): RequestCost {
+  #chargeSocket(request: AdmittedRequest): Charged {
+    const { account } = request.caller
+    const { sharedLimits } = this.#deps
     const isFull = account !== undefined && account.sockets.size >= (account.terms.sockets ?? Infinity)
     const rejection = isFull
       ? NO_SOCKET
       : account && checkRateLimit(SOCKET_UNITS, account, this.#deps.clock.nowMs())
     if (rejection !== undefined) return unread(rejection)
     account?.pay(SOCKET_UNITS, 0)
-    return { calls: [], units: SOCKET_UNITS }
+    const cost = { calls: [], units: SOCKET_UNITS }
+    if (account === undefined || sharedLimits === undefined) return cost
+    return this.#reserveSocket(request, account, sharedLimits).then((denial) => {
+      if (denial === undefined) return cost
+      account.usage.units -= SOCKET_UNITS
+      return unread(denial)
+    })
+  }
+
+  /** Counts a WebSocket in all processes before it opens, so that they cannot exceed the key's limit together. */
+  async #reserveSocket(
+    request: HttpRequest,
+    account: Account,
+    sharedLimits: SharedLimits,
+  ): Promise<Rejection | undefined> {
+    let isRevoked = false
+    const reservation = (): void => void (isRevoked = true)
+    const end = (): void => void (account.sockets.delete(reservation) && sharedLimits.socketsChanged(account))
+    account.sockets.add(reservation)
+    const rejection = await sharedLimits.confirm(account, { units: SOCKET_UNITS, isSocket: true })
+    if (rejection !== undefined || isRevoked) {
+      end()
+      return rejection ?? NO_KEY
+    }
+    this.#opening.set(request, end)
+    this.#deps.clock.after(OPENING_MS, end)
+    return undefined
   }
 
   #reject(cost: Rejected, request: Pick<AdmittedRequest, 'caller' | 'id'>): HttpResponse<string> {
@@ -313,6 +397,8 @@ export class Guard {
   }
 }
 
+/** A promise while the primary confirms the cost. */
+type Charged = RequestCost | Promise<RequestCost>
 type Rejected = RequestCost & { readonly rejection: Rejection }
 
 function unread(rejection: Rejection): Rejected {

@@ -5,7 +5,7 @@
 import { gatewayLimits } from '#gateway/limits.ts'
 import { CODE, resultText, RpcFailure } from '#rpc/errors.ts'
 import { type Call, failure, isSettled, type Settled } from '#gateway/forward/calls.ts'
-import type { FilterLimits, Filters, Poll } from './filters.ts'
+import type { FilterLimits, FilterService, Poll } from './filters.ts'
 
 /** Total length of the filter criteria in one batch; further calls are rejected with -32003. */
 const CRITERIA_CHARACTERS_MAX = 1024 * 1024
@@ -16,7 +16,7 @@ const TOO_LARGE = {
 
 const NOT_FOUND = { code: CODE.server, message: 'filter not found' }
 
-type Deps = FilterLimits & { readonly filters: Filters }
+type Deps = FilterLimits & { readonly filters: FilterService }
 
 export function readsFilterLogs(item: Call | Settled): item is Call {
   return !isSettled(item) && item.method === 'eth_getFilterLogs'
@@ -83,7 +83,7 @@ export function createFilterCallHandler(deps: Deps): (call: Call) => Promise<Set
 }
 
 /** Returns the id in a call on an existing filter, or undefined if its parameters are invalid. */
-function filterIdOf({ params }: Call): string | undefined {
+export function filterIdOf({ params }: Pick<Call, 'params'>): string | undefined {
   return Array.isArray(params) && params.length === 1 && typeof params[0] === 'string' ? params[0] : undefined
 }
 

@@ -16,7 +16,9 @@ import { createFilterStore } from '#replica/rpc/server/filter-store.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { createPendingSource } from '#master/pending/source.ts'
 import { startStubMaster } from '#gateway/testing/stub-master.ts'
-import { type Gateway, startGateway } from '#gateway/gateway.ts'
+import { type Gateway, startGateway, type WorkerDeps } from '#gateway/gateway.ts'
+import { TransactionTracker } from '#gateway/transactions/tracker.ts'
+import type { FilterPeers } from './shared-filters.ts'
 import { block, headAt, SECRET, type StubReplica, startStubReplica } from '#gateway/testing/stub-replica.ts'
 
 type Call = {
@@ -92,7 +94,7 @@ async function rig() {
     }
     return replica
   }
-  async function open(): Promise<User> {
+  async function open(worker?: WorkerDeps): Promise<User> {
     const scope = openScope('gateway')
     const gateway = startGateway(
       {
@@ -105,6 +107,7 @@ async function rig() {
         requestsQueuedMax: 100,
       },
       {
+        worker,
         transport,
         clock,
         log: silent,
@@ -295,6 +298,49 @@ test('a pending-transaction filter misses nothing while its gateway is replaced'
     ['0x9'],
   )
   await second.close()
+})
+
+test('a filter reports each change once through the workers of one gateway, whose messages are slow', async () => {
+  const { open, grow, announce, clock } = await rig()
+  const handlers: (Parameters<FilterPeers['onMessage']>[0] | undefined)[] = []
+  /** Each worker's messages keep their order. Those of the last one take longer than a caller's next poll. */
+  const delaysMs = [1, 1, 8]
+  const workers: User[] = []
+  for (const [index, delayMs] of delaysMs.entries()) {
+    const filters: FilterPeers = {
+      index,
+      count: delaysMs.length,
+      onMessage: (handler) => (handlers[index] = handler),
+      async send(to, message) {
+        await clock.sleep(delayMs)
+        const reply = await handlers[to]?.(index, structuredClone(message))
+        await clock.sleep(delaysMs[to] ?? 0)
+        return reply
+      },
+    }
+    const tracking = { tracker: new TransactionTracker(clock), commit: () => undefined }
+    const status = { totals: () => undefined, refreshTotals: async () => {} }
+    workers.push(await open({ isFirst: index === 0, filters, tracking, ...status }))
+  }
+  const [owner, other, slow] = workers as [User, User, User]
+  const blocks = (await owner.call('eth_newBlockFilter')).result
+  const transactions = (await owner.call('eth_newPendingTransactionFilter')).result
+  let round = 0
+  for (const first of workers)
+    for (const second of workers) {
+      await grow()
+      await announce(++round)
+      assert.deepEqual([await first.poll(blocks), await second.poll(blocks)], [[105 + round], []])
+      assert.deepEqual([await first.poll(transactions), await second.poll(transactions)], [[round], []])
+    }
+  await grow()
+  assert.deepEqual([await slow.poll(blocks, false), await other.poll(blocks)], [[115], [115]])
+
+  await owner.close()
+  handlers[0] = undefined
+  await grow()
+  assert.deepEqual(await other.poll(blocks), [116])
+  for (const worker of [other, slow]) await worker.close()
 })
 
 test('a filter for full pending transactions loses none while no master responds', async () => {

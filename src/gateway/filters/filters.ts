@@ -7,12 +7,10 @@
  * gateway's own copy of a filter is only a cache, except while no replica responds: polls then use that copy,
  * and the first one after the outage stores it.
  */
-import { randomId } from '#rpc/subscriptions/socket/socket-subscriptions.ts'
 import type { FilterRecord } from '#link/filter-records.ts'
 import type { ServedPosition } from '#rpc/subscriptions/machine/served-move.ts'
 import type { Caller } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'
-import type { Random } from '#io/random.ts'
 import { minimalFilter, logFilter } from '#rpc/decode/filter.ts'
 import { boolean, optional, readParams, required } from '#rpc/decode/params.ts'
 import { newLogsCriteria, subscriptionId } from '#rpc/decode/subscription.ts'
@@ -52,7 +50,7 @@ export interface FiltersDeps extends ChangesDeps {
   readonly pending: Pick<Pending, 'subscribe' | 'whenStarted' | 'from' | 'end'>
   readonly pendingObjects: FetchPendingTransactions
   readonly clock: Clock
-  readonly random: Random
+  readonly newId: () => string
 }
 
 export interface Poll {
@@ -61,6 +59,8 @@ export interface Poll {
   readonly end: CachedFilter
   readonly sent: () => void
 }
+
+export type FilterService = Pick<Filters, 'install' | 'uninstall' | 'criteria' | 'changes'>
 
 /** Installs, polls and uninstalls filters. Every method may throw RpcFailure. */
 export class Filters {
@@ -72,7 +72,7 @@ export class Filters {
 
   /** Installs a filter and returns its id. */
   async install(method: string, params: unknown, { bound, caller }: FilterLimits): Promise<string> {
-    const { known, pending, random } = this.#deps
+    const { known, pending, newId } = this.#deps
     const wanted = wantedBy(method, params, this.#deps.settings().logQueryLimit)
     const unsubscribe =
       wanted.kind === 'transactions' ? pending.subscribe(wanted.param === true ? 'full' : 'hash') : () => {}
@@ -82,7 +82,7 @@ export class Filters {
       if (at === undefined) throw retryFailure('no_replica')
       const from = { position: at.position, head: at.head }
       const filter = { ...wanted, reads: 0, cursor: this.#cursorNow(from, this.#deps.clock.nowMs()) }
-      const id = randomId(random)
+      const id = newId()
       if (typeof (await this.#keep(id, filter, caller)) !== 'object') throw retryFailure('filter_store')
       known.put(id, filter)
       return id
@@ -92,7 +92,7 @@ export class Filters {
   }
 
   /** Uninstalls a filter and returns whether it existed. */
-  async uninstall(params: unknown, { caller, untilMs }: FilterLimits): Promise<boolean> {
+  async uninstall(params: unknown, { caller, untilMs }: Omit<FilterLimits, 'bound'>): Promise<boolean> {
     const { known, records } = this.#deps
     const [id] = readParams(params, subscriptionId)
     const isKnown = known.get(id) !== undefined
@@ -120,8 +120,8 @@ export class Filters {
    *
    * @param earlier a poll of the same filter whose response is sent together with this one
    */
-  async changes(params: unknown, limits: FilterLimits, earlier?: Poll): Promise<Poll> {
-    const { known, records } = this.#deps
+  async changes(params: unknown, limits: FilterLimits, earlier?: Pick<Poll, 'end'>): Promise<Poll> {
+    const { known } = this.#deps
     const [id] = readParams(params, subscriptionId)
     const filter = await this.#find(id, limits)
     // Without a read lease, a gateway cannot be sure that nothing has changed.
@@ -146,16 +146,20 @@ export class Filters {
     // Other gateways can locate this cursor only by its time.
     const atMs = left.reduce((first, each) => Math.min(first, each.atMs), cursor.atMs)
     const end = { ...filter, reads, cursor: { ...cursor, from: changes.end, transaction, atMs } }
-    return {
-      json: `[${changes.texts.join(',')}]`,
-      end,
-      sent: () => {
-        if (reads <= filter.reads) return // two concurrent polls returned the same changes
-        Object.assign(filter, end)
-        // Use a fresh signal, so that the replicas are updated even if the caller has disconnected.
-        void records.keep(id, this.#record(filter), new AbortController())
-      },
-    }
+    return { json: `[${changes.texts.join(',')}]`, end, sent: () => this.#advance(id, filter, end) }
+  }
+
+  /** Does what a poll's `sent` does, for a response that another process of this gateway has sent. */
+  sentElsewhere(id: string, end: CachedFilter): void {
+    const filter = this.#deps.known.get(id)
+    if (filter !== undefined) this.#advance(id, filter, end)
+  }
+
+  #advance(id: string, filter: CachedFilter, end: CachedFilter): void {
+    if (end.reads <= filter.reads) return // two concurrent polls returned the same changes
+    Object.assign(filter, end)
+    // Use a fresh signal, so that the replicas are updated even if the caller has disconnected.
+    void this.#deps.records.keep(id, this.#record(filter), new AbortController())
   }
 
   /** Stores a filter as `FilterRecords.keep` does. While no replica responds, the gateway's copy has to do. */

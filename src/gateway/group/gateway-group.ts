@@ -60,6 +60,8 @@ type MarkedHead = GroupHead & { readonly isOwn?: true }
  */
 export class GatewayGroup implements Head {
   readonly wait: WaitQueue['wait']
+  /** Resolves once the other gateways can connect. If they cannot, the scope fails instead. */
+  readonly listening: Promise<void>
   readonly #settings: GroupSettings
   readonly #times: ReturnType<typeof leaseTimings>
   readonly #deps: GatewayGroupDeps
@@ -112,7 +114,9 @@ export class GatewayGroup implements Head {
       follow: (holder) => connections.follow(holder),
       begin: (record) => new CoordinatorTerm(record, settings, { ...deps, feeds, lines: connections, scope }),
     })
-    scope.spawn('take part in the gateway group', () => this.#run(scope))
+    const listening = Promise.withResolvers<void>()
+    this.listening = listening.promise
+    scope.spawn('take part in the gateway group', () => this.#run(scope, listening.resolve))
   }
 
   bind(arrivedMs: number, minBlock: number, burst?: Burst): DecidedHead | undefined {
@@ -171,9 +175,10 @@ export class GatewayGroup implements Head {
     this.#feeds.close()
   }
 
-  async #run({ signal }: Scope): Promise<void> {
+  async #run({ signal }: Scope, onListening: () => void): Promise<void> {
     const { clock } = this.#deps
     const listener = await this.#connections.listen()
+    onListening()
     // Neither ticks nor shutdown wait for the control store.
     let turn: Promise<void> | undefined
     try {

@@ -1,5 +1,6 @@
 /**
- * Options of a gateway group, whose gateways share one served head. They take effect only with `--control`.
+ * Options of a gateway group, whose gateways share one served head. They take effect only with `--control` or
+ * `--processes`.
  */
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 

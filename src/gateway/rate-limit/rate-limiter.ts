@@ -64,7 +64,7 @@ export function charge(
   const body = readBody(bytes)
   const items = body.kind === 'calls' ? body.items : []
   const calls = callsIn(items).map(withCanonicalName)
-  const ofBytes = Math.floor(bytes.length / UNIT_BYTES)
+  const ofBytes = unitsOfSize(bytes)
   let units = ofBytes + Math.max(1, items.length)
   for (const { method } of calls)
     units += (costs.get(method) ?? (account?.terms.forwardMethods?.includes(method) ? FORWARDED_COST : 1)) - 1
@@ -74,6 +74,11 @@ export function charge(
   if (rejection !== undefined) units = ofBytes
   account?.pay(units, rejection === undefined ? calls.length : 0)
   return { body, calls, units, rejection }
+}
+
+/** Returns the part of a body's cost that even a rejected body pays. */
+export function unitsOfSize({ length }: Uint8Array): number {
+  return Math.floor(length / UNIT_BYTES)
 }
 
 /** Normalizes a subscription method. As in geth, only the first and the last segment of its name count. */
@@ -92,7 +97,10 @@ function forbidden(calls: readonly Call[], account: Account): Rejection | undefi
 
 export function checkRateLimit(units: number, account: Account, nowMs: number): Rejection | undefined {
   const waitMs = account.waitMs(units, nowMs)
-  if (waitMs === 0) return undefined
+  return waitMs === 0 ? undefined : overRate(account, waitMs)
+}
+
+export function overRate(account: Account, waitMs: number): Rejection {
   const error = retryError('key_rate', `this API key is limited to ${account.terms.rate} units per second`)
   return { reason: 'rate', status: 429, waitMs, error }
 }

@@ -16,6 +16,8 @@ export interface Usage {
 
 export class Account {
   readonly name: string
+  /** The caller's address, if it has no key. */
+  readonly address: string | undefined
   readonly usage: Usage
   /** One callback for each open WebSocket of this account, which closes that socket. */
   readonly sockets = new Set<() => void>()
@@ -23,10 +25,22 @@ export class Account {
   #units = Number.POSITIVE_INFINITY
   #filledMs = 0
 
-  constructor(name: string, terms: KeyPolicy, usage: Usage = { calls: 0, units: 0, rejections: 0 }) {
+  /** @param keyless for a caller without a key: its address, and the counters that all such callers share */
+  constructor(name: string, terms: KeyPolicy, keyless?: { readonly address: string; readonly usage: Usage }) {
     this.name = name
+    this.address = keyless?.address
     this.terms = terms
-    this.usage = usage
+    this.usage = keyless?.usage ?? { calls: 0, units: 0, rejections: 0 }
+  }
+
+  /** The tokens in the bucket as of its last refill. Negative for a debt. */
+  get units(): number {
+    return this.#units
+  }
+
+  setUnits(units: number, nowMs: number): void {
+    this.#units = units
+    this.#filledMs = nowMs
   }
 
   allows(method: string): boolean {

@@ -28,7 +28,7 @@ export interface ReadKind {
 
 const SLOT_MS = 5_000
 const SLOTS = 12
-const FORWARDED_MAX = 5
+export const FORWARDED_MAX = 5
 
 export class RecentReads {
   /** Oldest first. */

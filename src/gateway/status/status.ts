@@ -59,6 +59,18 @@ export interface GatewayStatus {
   readonly readsInLastMinute?: ReadsSummary
   /** Transactions that the gateway tracks until a block includes them. */
   readonly pendingTransactions: number
+  /** With `--processes`: the worker processes that are running. */
+  readonly workers?: readonly WorkerSummary[]
+}
+
+export interface WorkerSummary {
+  /** Counted from 1. A replacement has the number of its predecessor. */
+  readonly number: number
+  readonly pid: number
+  readonly state: 'starting' | 'ready' | 'unready' | 'unresponsive' | 'draining'
+  readonly connections: number
+  readonly requests: number
+  readonly isCoordinator: boolean
 }
 
 export interface ReplicaSummary

@@ -9,11 +9,10 @@ import type { CallLimits } from '#gateway/forward/endpoint.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'
 import { atServedHead } from '#gateway/forward/transaction-lookup.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
-import type { TransactionTracker } from './tracker.ts'
+import type { Tracking, TransactionTracker } from './tracker.ts'
 
-interface Deps {
+interface Deps extends Tracking {
   readonly forward: Forwarder
-  readonly tracker: TransactionTracker
 }
 
 /**
@@ -28,8 +27,9 @@ export type SearchedRange = Parameters<typeof atServedHead>[2]
 export async function pendingNonce(
   address: string,
   limits: CallLimits,
-  { forward, tracker }: Deps,
+  { forward, tracker, sync }: Deps,
 ): Promise<ForwardResponse | undefined> {
+  if (sync !== undefined) await sync()
   const responses = await forward.requestAll(
     { method: 'eth_getTransactionCount', params: [address, 'pending'], reportHeadFrom: 0 },
     limits,
@@ -49,8 +49,9 @@ export async function pendingNonce(
 export async function transactionStatus(
   hash: string,
   { searched, ...limits }: CallLimits & { readonly searched: SearchedRange },
-  { forward, tracker }: Deps,
+  { forward, tracker, sync }: Deps,
 ): Promise<ForwardResponse | undefined> {
+  if (sync !== undefined) await sync()
   const responses = await forward.requestAll({ method: 'eth_getTransactionByHash', params: [hash] }, limits)
   const status = statusFrom(responses, {
     searched,

@@ -11,7 +11,7 @@ import type { RouteOptions, Router } from '#gateway/routing/router.ts'
 import { classifyError } from '#rpc/dialect/client-errors.ts'
 import { CODE } from '#rpc/errors.ts'
 import type { ResponseItem } from '#rpc/response.ts'
-import type { Visibility, TransactionTracker, PendingEntry } from './tracker.ts'
+import type { Visibility, Tracking, PendingEntry } from './tracker.ts'
 import { errorMessageOf, RELAYS_UNREACHABLE, type Submit } from './submit.ts'
 
 /** Minimum interval between rounds. A fast chain produces blocks more often than this. */
@@ -25,8 +25,7 @@ const RESENT_MAX = 64
 const ROUND_MS = 10_000
 const REJECTION_CHARACTERS_MAX = 256
 
-interface Deps {
-  readonly tracker: TransactionTracker
+interface Deps extends Tracking {
   readonly lanes: Readonly<Record<Visibility, Submit>>
   readonly router: Router
   readonly clock: Clock
@@ -62,7 +61,10 @@ export function createRebroadcast(
  *
  * @returns those that are confirmed to be still pending
  */
-async function settle({ tracker, router, clock }: Deps, signal: AbortSignal): Promise<PendingEntry[]> {
+async function settle(
+  { tracker, commit, router, clock }: Deps,
+  signal: AbortSignal,
+): Promise<PendingEntry[]> {
   const waiting = tracker.pending()
   const options = { minBlock: 0, repeatable: true, untilMs: clock.nowMs() + ROUND_MS, caller: { signal } }
   const open: PendingEntry[] = []
@@ -74,7 +76,7 @@ async function settle({ tracker, router, clock }: Deps, signal: AbortSignal): Pr
     for (const [i, one] of some.entries()) {
       const outcome = outcomes[i]
       if (outcome === undefined) open.push(one)
-      else tracker.end(one.hash, outcome)
+      else void commit({ kind: 'end', hash: one.hash, status: outcome })
     }
   }
   return open
@@ -114,10 +116,11 @@ function chooseDue(open: readonly PendingEntry[], nowMs: number): PendingEntry[]
   return due.filter((one) => chosen.has(one))
 }
 
-async function resendOne(one: PendingEntry, batch: object, { lanes, clock }: Deps): Promise<void> {
+async function resendOne(one: PendingEntry, batch: object, { lanes, commit, clock }: Deps): Promise<void> {
   const response = await lanes[one.lane]([one.raw], clock.nowMs() + ROUND_MS, { batch })
-  if (response !== undefined && response !== RELAYS_UNREACHABLE)
-    one.rejection = errorMessageOf(response)?.slice(0, REJECTION_CHARACTERS_MAX)
+  if (response === undefined || response === RELAYS_UNREACHABLE) return
+  const rejection = errorMessageOf(response)?.slice(0, REJECTION_CHARACTERS_MAX)
+  if (rejection !== one.rejection) void commit({ kind: 'rebroadcast', hash: one.hash, rejection })
 }
 
 /** Looks up the outcome of each transaction at the served head. Returns undefined if no replica responds. */

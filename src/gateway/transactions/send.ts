@@ -16,7 +16,7 @@ import type { Router } from '#gateway/routing/router.ts'
 import { type ForwardResponse, gatewayError } from '#gateway/forward/master-request.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'
 import { atServedHead, isAbsent } from '#gateway/forward/transaction-lookup.ts'
-import type { Visibility, TransactionTracker } from './tracker.ts'
+import type { Tracking, Visibility } from './tracker.ts'
 import { senderNonceOf, transactionHash } from './raw-transaction.ts'
 import type { Submit } from './submit.ts'
 
@@ -56,7 +56,7 @@ export function createTransactionSender(deps: {
   /** For a call that states no timeout. Default: geth's. */
   readonly syncTimeoutMs?: number | undefined
   readonly lanes: Readonly<Record<Visibility, Submit>>
-  readonly tracker: TransactionTracker
+  readonly commit: Tracking['commit']
   readonly router: Router
   readonly forward: Forwarder
   readonly clock: Clock
@@ -87,11 +87,10 @@ export function createTransactionSender(deps: {
       response === undefined ? 'unavailable' : response.kind === 'result' ? 'accepted' : 'rejected'
     deps.metrics.transactionsSent.add(1, { outcome })
     const raw: unknown = Array.isArray(params) ? params[0] : undefined
-    if (included === undefined && response?.kind === 'result' && typeof raw === 'string')
-      deps.tracker.accept(
-        { hash: JSON.parse(response.json), senderNonce: senderNonceOf(params), lane, client },
-        raw,
-      )
+    if (included === undefined && response?.kind === 'result' && typeof raw === 'string') {
+      const accepted = { hash: JSON.parse(response.json), senderNonce: senderNonceOf(params), lane, client }
+      await deps.commit({ kind: 'accept', accepted, raw })
+    }
     return response
   }
   const send = (params: unknown, limits: Limits): Promise<Sent | undefined> =>

@@ -37,6 +37,27 @@ interface FinishedEntry extends Accepted {
   readonly replacedBy?: string | undefined
 }
 
+/** An update of a tracker, as data that can be sent to the gateway's other processes. */
+export type TrackerChange =
+  | { readonly kind: 'accept'; readonly accepted: Accepted; readonly raw: string; readonly ageMs?: number }
+  | {
+      readonly kind: 'end'
+      readonly hash: string
+      readonly status: FinishedEntry['status'] | 'included'
+      readonly replacedBy?: string | undefined
+    }
+  | { readonly kind: 'rebroadcast'; readonly hash: string; readonly rejection: string | undefined }
+
+/** A tracker and the way to change it. The processes of one gateway each have a copy, and apply the same changes. */
+export interface Tracking {
+  readonly tracker: TransactionTracker
+  /** Applies a change. With several processes, it resolves once a `sync` in any of them would find the change. */
+  readonly commit: (change: TrackerChange) => Promise<void> | void
+  /** Resolves once this copy has all changes that were committed before the call. Absent if there is no other. */
+  readonly sync?: () => Promise<void>
+}
+
+/** Holds the accepted transactions by hash, and by sender and nonce. */
 export class TransactionTracker {
   readonly #clock: Clock
   /** This map and the next are keyed by hash, oldest first. */
@@ -50,13 +71,35 @@ export class TransactionTracker {
   }
 
   get count(): number {
+    this.#trim()
     return this.#pending.size
+  }
+
+  apply(change: TrackerChange): void {
+    if (change.kind === 'accept') return this.accept(change.accepted, change.raw, change.ageMs)
+    if (change.kind === 'end') return this.#end(change.hash, change.status, change.replacedBy)
+    const one = this.#pending.get(change.hash)
+    if (one !== undefined) one.rejection = change.rejection
+  }
+
+  /** Returns the changes that turn an empty tracker into a copy of this one. */
+  snapshot(): TrackerChange[] {
+    const nowMs = this.#clock.nowMs()
+    const pending = this.pending().flatMap((one): TrackerChange[] => [
+      { kind: 'accept', accepted: acceptedOf(one), raw: one.raw, ageMs: nowMs - one.sinceMs },
+      { kind: 'rebroadcast', hash: one.hash, rejection: one.rejection },
+    ])
+    const ended = [...this.#ended.values()].flatMap((one): TrackerChange[] => [
+      { kind: 'accept', accepted: acceptedOf(one), raw: '' },
+      { kind: 'end', hash: one.hash, status: one.status, replacedBy: one.replacedBy },
+    ])
+    return [...ended, ...pending]
   }
 
   /**
    * Adds a transaction. It replaces an earlier one with the same sender and nonce, whether public or private.
    */
-  accept(accepted: Accepted, raw: string): void {
+  accept(accepted: Accepted, raw: string, ageMs = 0): void {
     const { hash, senderNonce, lane } = accepted
     // Any caller can resend a public transaction. That must not change its owner or revive a replaced one.
     const known = this.#pending.get(hash) ?? this.#ended.get(hash)
@@ -66,7 +109,7 @@ export class TransactionTracker {
       ...accepted,
       raw,
       status: 'pending',
-      sinceMs: nowMs,
+      sinceMs: nowMs - ageMs,
       sentMs: nowMs,
       rejection: undefined,
     }
@@ -74,7 +117,7 @@ export class TransactionTracker {
     this.#ended.delete(hash)
     const rival = senderNonce && this.#bySenderNonce.get(keyOf(senderNonce))
     if (rival !== undefined)
-      this.end(rival.hash, 'replaced', lane === 'public' || rival.lane === lane ? hash : undefined)
+      this.#end(rival.hash, 'replaced', lane === 'public' || rival.lane === lane ? hash : undefined)
     if (senderNonce !== undefined) this.#bySenderNonce.set(keyOf(senderNonce), one)
     this.#pending.set(hash, one)
     this.#bytes += raw.length
@@ -82,7 +125,7 @@ export class TransactionTracker {
   }
 
   /** Marks a pending transaction as finished. An included one is forgotten, because replicas can serve it. */
-  end(hash: string, status: FinishedEntry['status'] | 'included', replacedBy?: string): void {
+  #end(hash: string, status: FinishedEntry['status'] | 'included', replacedBy?: string): void {
     const one = this.#remove(hash)
     if (one === undefined || status === 'included') return
     const { senderNonce, lane, client } = one
@@ -96,6 +139,7 @@ export class TransactionTracker {
   }
 
   find(hash: string, client: CallerKey): PendingEntry | FinishedEntry | undefined {
+    this.#trim()
     const one = this.#pending.get(hash) ?? this.#ended.get(hash)
     return one && isVisibleTo(one, client) ? one : undefined
   }
@@ -105,6 +149,7 @@ export class TransactionTracker {
    * its nonce free.
    */
   nextNonce({ from, nonce }: SenderNonce, client: CallerKey): number {
+    this.#trim()
     let next = nonce
     for (; Number.isSafeInteger(next); next++) {
       const one = this.#bySenderNonce.get(keyOf({ from, nonce: next }))
@@ -124,10 +169,10 @@ export class TransactionTracker {
   #trim(): void {
     for (const { hash, sinceMs } of this.#pending.values()) {
       if (this.#clock.nowMs() - sinceMs <= AGE_MS_MAX) break
-      this.end(hash, 'dropped')
+      this.#end(hash, 'dropped')
     }
     while (this.#pending.size > PENDING_MAX || this.#bytes > BYTES_MAX)
-      this.end(this.#evictionCandidate().hash, 'dropped')
+      this.#end(this.#evictionCandidate().hash, 'dropped')
   }
 
   /** Returns the oldest transaction of the caller that uses the largest share of the two limits. */
@@ -138,6 +183,10 @@ export class TransactionTracker {
     }))
     return shares.reduce((a, b) => (b.share > a.share ? b : a)).oldest
   }
+}
+
+function acceptedOf({ hash, senderNonce, lane, client }: Accepted): Accepted {
+  return { hash, senderNonce, lane, client }
 }
 
 function keyOf({ from, nonce }: SenderNonce): string {

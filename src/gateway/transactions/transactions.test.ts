@@ -325,6 +325,29 @@ test('TransactionTracker evicts the oldest finished transaction over its limit',
   assert.deepEqual([tracker.find('0', 1)?.status, tracker.find('1', 1)?.status], [undefined, 'replaced'])
 })
 
+test('the snapshot of a TransactionTracker restores statuses, rejections, owners and ages', async () => {
+  const clock = createVirtualClock()
+  const tracker = new TransactionTracker(clock)
+  const accept = (hash: string, nonce: number, lane: 'public' | 'private') =>
+    tracker.accept({ hash, senderNonce: { from: wallet.address, nonce }, lane, client: 1 }, `0x${hash}`)
+  accept('replaced', 0, 'public')
+  accept('public', 0, 'public')
+  accept('private', 1, 'private')
+  accept('rejected', 2, 'public')
+  tracker.apply({ kind: 'rebroadcast', hash: 'rejected', rejection: 'underpriced' })
+  await clock.advance(60_000)
+
+  const copy = new TransactionTracker(clock)
+  for (const change of tracker.snapshot()) copy.apply(change)
+
+  const viewOf = (one: TransactionTracker) =>
+    [1, 2].map((client) => [
+      one.nextNonce({ from: wallet.address, nonce: 0 }, client),
+      ['replaced', 'public', 'private', 'rejected'].map((hash) => ({ ...one.find(hash, client), sentMs: 0 })),
+    ])
+  assert.deepEqual(viewOf(copy), viewOf(tracker))
+})
+
 test('TransactionTracker drops an expired transaction and frees its nonce', async () => {
   const clock = createVirtualClock()
   const tracker = new TransactionTracker(clock)

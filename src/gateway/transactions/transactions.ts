@@ -14,7 +14,7 @@ import type { ForwardRequest } from '#gateway/forward/master-request.ts'
 import { searchesPool } from '#gateway/forward/transaction-lookup.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { pendingNonce, requestClientHead, type SearchedRange, transactionStatus } from './pending-queries.ts'
-import { TransactionTracker } from './tracker.ts'
+import { type Tracking, TransactionTracker } from './tracker.ts'
 import { createRebroadcast } from './rebroadcast.ts'
 import { createTransactionSender } from './send.ts'
 import { createPrivateSubmit, createSubmit } from './submit.ts'
@@ -33,13 +33,16 @@ export function startTransactions(
     readonly clock: Clock
     readonly metrics: GatewayMetrics
     readonly stopping: AbortSignal
+    /** Set if the gateway has several processes. */
+    readonly tracking?: Tracking | undefined
   },
   scope: Scope,
 ) {
-  const tracker = new TransactionTracker(deps.clock)
+  const tracking = deps.tracking ?? createOwnTracking(deps.clock)
+  const { tracker } = tracking
   const clientHead = (limits: CallLimits) => requestClientHead(deps.forward, limits)
   const lanes = { public: createSubmit(deps), private: createPrivateSubmit(deps.relays, clientHead) }
-  const all = { ...deps, tracker, lanes }
+  const all = { ...deps, ...tracking, lanes }
   return {
     ...createTransactionSender(all),
     pendingNonce: (address: string, limits: CallLimits) => pendingNonce(address, limits, all),
@@ -49,6 +52,11 @@ export function startTransactions(
     headMoved: createRebroadcast(all, (task) => scope.spawn('rebroadcast transactions', task)),
     waitingCount: () => tracker.count,
   }
+}
+
+function createOwnTracking(clock: Clock): Tracking {
+  const tracker = new TransactionTracker(clock)
+  return { tracker, commit: (change) => tracker.apply(change) }
 }
 
 /**

@@ -11,7 +11,7 @@ import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Meter, ScrapableMeter } from '#io/meter.ts'
 import { createMeterRegistry, type MetricsSnapshot } from '#telemetry/metrics/meter-registry.ts'
-import { ThreadCollector } from '#telemetry/metrics/thread-collector.ts'
+import { type CollectedThread, ThreadCollector } from '#telemetry/metrics/thread-collector.ts'
 import { loadPrometheusRenderer, type PrometheusRenderer } from './prometheus.ts'
 
 /** Bounds what a thread that is killed can lose, and how stale the values of a busy thread are. */
@@ -22,6 +22,10 @@ export interface ProcessMeter extends ScrapableMeter {
   render(): Promise<string>
   /** Returns a port to transfer to a new worker thread, for `createThreadMeter`. */
   connectThread(): MessagePort
+  /** Includes the metrics of a child process. `requestSnapshot` must make it send the result of its `snapshot`. */
+  connectProcess(requestSnapshot: () => void): CollectedThread
+  /** Copies the metrics that this thread has recorded. */
+  snapshot(): MetricsSnapshot
   /** Sums a counter or gauge over the worker threads, as of their latest snapshots. Undefined if none has set it. */
   threadTotal(name: string): number | undefined
 }
@@ -64,6 +68,7 @@ export function createProcessMeter({
   return {
     ...own,
     render,
+    connectProcess: (requestSnapshot) => threads.add(requestSnapshot),
     connectThread() {
       const { port1: port, port2: remote } = new MessageChannel()
       const post = (message: ToThread): void => port.postMessage(message)
@@ -89,7 +94,7 @@ export function createProcessMeter({
   }
 }
 
-export type ThreadKind = 'rpc' | 'compute' | 'applier' | 'state_sync' | 'executor'
+export type ThreadKind = 'rpc' | 'compute' | 'applier' | 'state_sync' | 'executor' | 'gateway'
 
 /**
  * Creates a worker thread's meter. It posts a final snapshot when the scope closes.
@@ -125,7 +130,7 @@ export function createThreadMeter(port: MessagePort, kind: ThreadKind, scope: Sc
 }
 
 /** Declares the load and heap metrics of a worker thread, because the `nodejs_*` series cover only the main thread. */
-function declareThreadMetrics(meter: Meter, thread: ThreadKind): () => void {
+export function declareThreadMetrics(meter: Meter, thread: ThreadKind): () => void {
   const busy = meter.counter(
     'drover_thread_busy_seconds_total',
     'Worker thread busy time: how long the event loops were not idle, summed over the threads of each kind.',
@@ -150,7 +155,7 @@ function declareThreadMetrics(meter: Meter, thread: ThreadKind): () => void {
  * Runs `task` one call at a time. Calls that arrive during a run share the next run, so the work is bounded and no
  * caller receives a result from before its call.
  */
-function coalesce<T>(task: () => Promise<T>): () => Promise<T> {
+export function coalesce<T>(task: () => Promise<T>): () => Promise<T> {
   let previous: Promise<unknown> = Promise.resolve()
   let next: Promise<T> | undefined
   return () => {

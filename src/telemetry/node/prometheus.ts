@@ -24,12 +24,37 @@ export function loadPrometheusRenderer(): PrometheusRenderer {
   const cpuBefore = process.cpuUsage()
   collectDefaultMetrics({ register: standard, eventLoopUtilizationTimeout: UTILIZATION_INTERVAL_MS })
   addCpuTime(standard, cpuBefore)
-  return (snapshots) => {
+  return async (snapshots) => {
     const threads = snapshots.map((snapshot) =>
       snapshot.map((metric) => ({ ...metric, values: samplesOf(metric) })),
     )
-    return Registry.merge([Registry.aggregate(threads), standard]).metrics()
+    // Child processes report some of the standard series too, which are added to those of this process.
+    const reported = new Set(threads.flat().map(({ name }) => name))
+    const own = (await standard.getMetricsAsJSON()).map((metric) => ({
+      ...metric,
+      values: metric.values.map((value) => ({ metricName: metric.name, ...value })),
+      aggregator: reported.has(metric.name) ? 'sum' : 'first',
+    }))
+    return Registry.aggregate([own, ...threads]).metrics()
   }
+}
+
+/** Returns the standard series of this process that its parent adds to its own. */
+export function standardSnapshot(): MetricsSnapshot {
+  const { user, system } = process.cpuUsage()
+  const values = {
+    process_cpu_user_seconds_total: user / 1e6,
+    process_cpu_system_seconds_total: system / 1e6,
+    process_cpu_seconds_total: (user + system) / 1e6,
+    process_resident_memory_bytes: process.memoryUsage.rss(),
+  }
+  return Object.entries(values).map(([name, value]) => ({
+    name,
+    help: name,
+    type: name.endsWith('_total') ? 'counter' : 'gauge',
+    aggregator: 'sum',
+    series: [{ labels: {}, value, counts: [] }],
+  }))
 }
 
 /** Makes the CPU counters start with the process. The library only counts from when its collectors start. */

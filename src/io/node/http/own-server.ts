@@ -16,7 +16,7 @@ import { createHeadReader } from './message/head-reader.ts'
 import { type HttpLimits, limitValues } from './limits.ts'
 import { SilentClients } from './silent-clients.ts'
 import { createSweeper } from '#io/node/clock/sweeper.ts'
-import { listenAt } from './listening.ts'
+import { type ListenAddress, listenAt } from './listening.ts'
 import { createResponseHeadWriter } from './message/response-head.ts'
 
 const SWEEP_MS = 500
@@ -26,12 +26,16 @@ const UNSENT_BYTES_MAX = 16_384
 /** Offered in the TLS handshake. Whichever the client picks, its first bytes select the protocol. */
 const PROTOCOLS = ['h2', 'http/1.1', 'http/1.0']
 
+/** Supplies the connections that another process has accepted at an address. Returns the port. */
+export type ConnectionSource = (address: ListenAddress, take: (socket: Socket) => void) => number
+
 /**
  * Creates Drover's own HttpServer.
  *
- * @param limits overrides of the default limits, for tests
+ * @param limits overrides of the default limits
+ * @param source replaces the server's own listening socket
  */
-export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServer {
+export function createOwnHttpServer(limits: Partial<HttpLimits> = {}, source?: ConnectionSource): HttpServer {
   const all = { ...limitValues(), ...limits }
   return {
     async listen({ host, port, kind, link, bodyBytesMax, shared, gate, certificate, onBroken }, handler) {
@@ -67,20 +71,33 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
       const blockList = new SilentClients(connections, newConnections, all)
       const options = { noDelay: true, allowHalfOpen: true, highWaterMark: UNSENT_BYTES_MAX, blockList }
       let context = certificate && contextOf(certificate)
+      let open = 0
+      const emptied = Promise.withResolvers<void>()
       const server = createServer(options, (plain) => {
+        open++
         const socket = context ? wrapInTls(plain, context) : plain
         const connection: HttpConnection = new HttpConnection(socket, sharedState, () => {
           blockList.onFirstRequest(connection.remote)
           newConnections.delete(connection)
         })
-        socket.on('close', () => [newConnections, connections].forEach((each) => each.delete(connection)))
+        socket.on('close', () => {
+          for (const each of [newConnections, connections]) each.delete(connection)
+          if (--open === 0 && sharedState.draining) emptied.resolve()
+        })
         newConnections.add(connection)
         connections.add(connection)
       })
       // One more than the limit: the listener accepts a new connection and then chooses one to evict.
       server.maxConnections = all.connectionsMax + 1
       const address = { host, port, kind, ...(shared !== undefined && { shared }) }
-      const bound = await listenAt(server, address)
+      const adopt = (socket: Socket): void => {
+        const { remoteAddress } = socket
+        if (sharedState.draining || remoteAddress === undefined || blockList.check(remoteAddress))
+          return void socket.destroy()
+        socket.allowHalfOpen = options.allowHalfOpen
+        server.emit('connection', socket)
+      }
+      const bound = source?.(address, adopt) ?? (await listenAt(server, address))
       const sweepAll = createSweeper(connections, (connection) => connection.sweep())
       const sweep = setInterval(() => {
         sharedState.nowMs = performance.now()
@@ -99,8 +116,9 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
         port: bound,
         renew: (renewed) => void (context &&= contextOf(renewed)),
         async close({ graceMs, idleGraceMs = 0 }) {
-          const closed = Promise.withResolvers<void>()
-          server.close(() => closed.resolve())
+          const closed = source === undefined ? Promise.withResolvers<void>() : emptied
+          if (source === undefined) server.close(() => closed.resolve())
+          else if (open === 0) closed.resolve()
           sharedState.draining = true
           for (const connection of connections) connection.drain()
           const endIdle = (): void => {

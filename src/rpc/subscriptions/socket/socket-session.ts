@@ -64,7 +64,7 @@ export interface SocketDeps {
    * Charges the caller for a call that a subscription makes on its behalf. Returns an error to reject the
    * call.
    */
-  readonly charge?: (body: Uint8Array) => RpcError | undefined
+  readonly charge?: (body: Uint8Array) => Promise<RpcError | undefined>
   readonly events: ChainEvents
   /** Undefined on a replica, which receives no pending transactions. */
   readonly pending?: PendingEvents | undefined
@@ -230,7 +230,7 @@ export class SocketSession {
    */
   async #requestFor(call: Call, signal: AbortSignal): Promise<ByteParts> {
     const body = bodyOf([call], false)
-    const error = this.#deps.charge?.(body)
+    const error = this.#deps.charge && (await this.#deps.charge(body))
     if (error !== undefined) return [errorText(call.idText, error)]
     const entry = await this.#gate.enter(body, signal)
     if (entry === undefined) return [errorText(call.idText, TIMED_OUT)]

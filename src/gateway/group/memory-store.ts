@@ -1,0 +1,28 @@
+/**
+ * The group's store for the workers of one gateway that has no control store. It lives in their primary's memory, which
+ * is enough because no worker outlives the primary. It is linearizable because each call takes effect in one step.
+ */
+import { byKey, type Item } from '#control/control.ts'
+import type { GroupStore } from './store.ts'
+
+/** Creates an empty store. It ignores leases, which only `drover switch` uses. */
+export function createMemoryStore(): GroupStore {
+  const items = new Map<string, Item>()
+  let revision = 0
+  return {
+    list: async (prefix) => ({
+      revision,
+      items: [...items.values()].filter(({ key }) => key.startsWith(prefix)).sort(byKey),
+    }),
+    async write(puts, guards = []) {
+      if (guards.some((guard) => guard.revision !== (items.get(guard.key)?.revision ?? 0)))
+        return { kind: 'conflict' }
+      revision++
+      for (const { key, value } of puts) {
+        if (value === null) items.delete(key)
+        else items.set(key, { key, value, revision })
+      }
+      return { kind: 'done', revision }
+    },
+  }
+}

@@ -1,0 +1,77 @@
+/** The status of a gateway of several processes: the traffic of all workers, and the view of one of them. */
+import type { Source } from '#gateway/forward/origin.ts'
+import { FORWARDED_MAX, type ReadsSummary } from './recent-reads.ts'
+import type { GatewayStatus, WorkerSummary } from './status.ts'
+
+type Summed = 'requests' | 'inFlight' | 'requestsPerSecond' | 'failedInLastMinute'
+
+export interface Totals {
+  /** The fields that replace those of a worker's own status. */
+  readonly fields: Pick<GatewayStatus, Summed | 'upSeconds' | 'conditions' | 'readsInLastMinute' | 'workers'>
+  /** Requests in flight, by the address of the replica or master. */
+  readonly inFlight: ReadonlyMap<string, number>
+}
+
+/**
+ * Adds up the statuses of the running workers.
+ *
+ * @param primary what only the primary knows, including the requests of the workers that have exited
+ */
+export function sumStatuses(
+  statuses: readonly GatewayStatus[],
+  primary: {
+    readonly upSeconds: number
+    readonly requests: number
+    readonly workers: readonly WorkerSummary[]
+  },
+): Totals {
+  const sum = (field: Summed): number => statuses.reduce((total, status) => total + status[field], 0)
+  const inFlight = new Map<string, number>()
+  for (const member of statuses.flatMap(({ replicas, masters }) => [...replicas, ...masters]))
+    inFlight.set(member.address, (inFlight.get(member.address) ?? 0) + member.inFlight)
+  const fields = {
+    ...primary,
+    requests: primary.requests + sum('requests'),
+    inFlight: sum('inFlight'),
+    requestsPerSecond: sum('requestsPerSecond'),
+    failedInLastMinute: sum('failedInLastMinute'),
+    conditions: [...new Set(statuses.flatMap(({ conditions }) => conditions))],
+    readsInLastMinute: sumReads(statuses.flatMap(({ readsInLastMinute }) => readsInLastMinute ?? [])),
+  }
+  return { fields, inFlight }
+}
+
+/** Returns a worker's status as that of the whole gateway. */
+export function withTotals(own: GatewayStatus, totals: Totals | undefined): GatewayStatus {
+  if (totals === undefined) return own
+  const { fields, inFlight } = totals
+  const counted = <T extends { readonly address: string }>(member: T): T => ({
+    ...member,
+    inFlight: inFlight.get(member.address) ?? 0,
+  })
+  const isCoordinator = fields.workers?.some((worker) => worker.isCoordinator) === true
+  return {
+    ...own,
+    ...fields,
+    group: own.group && { ...own.group, isCoordinator },
+    replicas: own.replicas.map(counted),
+    masters: own.masters.map(counted),
+  }
+}
+
+function sumReads(all: readonly ReadsSummary[]): ReadsSummary {
+  const bySource = { gateway: 0, cache: 0, replica: 0, node: 0, upstream: 0 }
+  const forwarded = new Map<string, ReadsSummary['forwarded'][number]>()
+  for (const reads of all) {
+    for (const [source, count] of Object.entries(reads.bySource)) bySource[source as Source] += count
+    for (const one of reads.forwarded) {
+      const key = `${one.method} ${one.reason}`
+      forwarded.set(key, { ...one, count: one.count + (forwarded.get(key)?.count ?? 0) })
+    }
+  }
+  return {
+    bySource,
+    compared: all.reduce((sum, { compared }) => sum + compared, 0),
+    forwarded: [...forwarded.values()].sort((a, b) => b.count - a.count).slice(0, FORWARDED_MAX),
+  }
+}

@@ -1,0 +1,340 @@
+/**
+ * A gateway with `--processes`. Every HTTP request opens a new connection, so consecutive requests reach different
+ * workers.
+ */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { WebSocket } from 'ws'
+import { keccak256 } from 'viem'
+import type { GatewayStatus, WorkerSummary } from '#gateway/status/status.ts'
+import { rpc } from '#gateway/testing/harness.ts'
+import { processUsage } from '#io/node/process/usage.ts'
+import { Clients } from '#test/consistency/clients.ts'
+import { Wallet } from '#test/e2e/geth/wallet.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { freePort } from '#test/support/free-port.ts'
+import { type JsonRpcResponse, post, result } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/prerequisites.ts'
+import { startRpcServer } from '#test/support/rpc-server.ts'
+import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { startGatewayGroup } from './gateway-group.ts'
+import { CHANGING_ACCOUNT, openGethRig } from './geth-rig.ts'
+
+const WORKERS = 3
+const WAIT_MS = 60_000
+const FRESH = { connection: 'close' }
+const KEYS = {
+  anonymous: {},
+  http: { key: 'the-key-for-requests', rate: 1, burst: 12 },
+  messages: { key: 'the-key-for-messages', rate: 1, burst: 42 },
+  sockets: { key: 'the-key-for-web-sockets', sockets: 2 },
+}
+
+test('a gateway of several processes', needs('geth'), async (t) => {
+  await using ends = new AsyncDisposableStack()
+  const { cluster, reference } = await openGethRig({ blockTimeMs: 250, replicas: 1 }, ends)
+  await cluster.gateway.process.stop()
+  const relay = await startRpcServer('http', ({ params }) => ({
+    result: keccak256(params[0] as `0x${string}`),
+  }))
+  ends.defer(() => relay.stop())
+  const files = { keys: join(cluster.dir, 'keys.json'), audit: join(cluster.dir, 'audit') }
+  writeFileSync(files.keys, JSON.stringify(KEYS))
+  const { url } = cluster.gateway
+  const admin = `http://127.0.0.1:${await freePort()}`
+  const common = [...cluster.gateway.process.args, '--processes', String(WORKERS)]
+  const gateway = new DroverProcess(
+    ...[...common, '--keys', files.keys, '--audit-log', files.audit, '--private-relays', relay.url],
+    ...['--admin-port', new URL(admin).port, '--drain-delay', '1s'],
+  )
+  ends.defer(() => gateway.stop())
+  await gateway.start()
+  await allReady(admin, WORKERS)
+
+  await t.test('does not share its port with a gateway that was started separately', async () => {
+    const { code, output } = await DroverProcess.run(...common)
+    assert.deepEqual([code, output.includes('net/port-in-use')], [1, true], output)
+  })
+
+  await t.test('reports each block once to a filter that is polled through all workers', async () => {
+    const before = await workersAt(admin)
+    const id = await call(url, 'eth_newBlockFilter')
+    const hashes: unknown[] = []
+    let polls = 0
+    for (; hashes.length < 4 || polls < 30; polls++)
+      hashes.push(...((await call(url, 'eth_getFilterChanges', id)) as unknown[]))
+    const blocks = await Promise.all(
+      hashes.map((hash) => result(reference.http, 'eth_getHeaderByHash', [hash])),
+    )
+    const parents = blocks.map((block) => (block as { parentHash: string }).parentHash)
+    assert.deepEqual(parents.slice(1), hashes.slice(0, -1))
+    assert.equal(await call(url, 'eth_uninstallFilter', id), true)
+    for (let i = 0; i < WORKERS; i++) await assert.rejects(call(url, 'eth_getFilterChanges', id), /not found/)
+    for (const [i, { requests }] of (await workersAt(admin)).entries())
+      assert.ok(requests > (before[i]?.requests ?? 0), `worker ${i + 1} has served a poll`)
+  })
+
+  // Only the gateway knows the nonces of these transactions, because the relay keeps them to itself.
+  const wallet = new Wallet('private')
+  const assertNonce = async (): Promise<void> => {
+    for (let i = 0; i < 2 * WORKERS; i++)
+      assert.equal(
+        Number(await call(url, 'eth_getTransactionCount', wallet.address, 'pending')),
+        wallet.nonce,
+      )
+  }
+  await t.test(
+    'counts a transaction in the pending nonce at every worker as soon as it is sent',
+    async () => {
+      for (let i = 0; i < 2; i++) {
+        const raw = await wallet.sign({ to: wallet.address })
+        const hash = String(await call(url, 'drover_sendPrivateRawTransaction', raw))
+        assert.deepEqual(await call(url, 'drover_transactionStatus', hash), {
+          status: 'pending',
+          lane: 'private',
+        })
+        await assertNonce()
+        await waitFor(
+          'its audit line',
+          WAIT_MS,
+          () => readFileSync(files.audit, 'utf8').includes(hash) || undefined,
+        )
+      }
+    },
+  )
+
+  await t.test("enforces a key's rate across all workers, and counts its usage once", async () => {
+    const startMs = performance.now()
+    const responses = await Promise.all(
+      Array.from({ length: 27 }, () => post(`${url}/${KEYS.http.key}`, rpc('eth_chainId'), FRESH)),
+    )
+    const served = responses.filter(({ status }) => status === 200).length
+    assertAdmitted(served, KEYS.http.burst, startMs)
+    const usage = JSON.parse(await page(`${admin}/keys`)).http
+    assert.deepEqual(usage, { calls: served, units: served, rejections: responses.length - served })
+  })
+
+  await t.test("enforces a key's rate across its WebSockets, and their number", async () => {
+    const startMs = performance.now()
+    const sockets = await openSockets(`${url}/${KEYS.messages.key}`, WORKERS) // 10 units each
+    const replies = await Promise.all(sockets.map((socket) => sendAll(socket, 8)))
+    assertAdmitted(replies.flat().filter(({ error }) => !error).length, KEYS.messages.burst - 30, startMs)
+
+    const limited = await openSockets(`${url}/${KEYS.sockets.key}`, 2 * WORKERS)
+    assert.equal(limited.length, KEYS.sockets.sockets)
+    assert.match(await page(`${admin}/metrics`), /^drover_websocket_connections 5$/m)
+    limited.pop()?.close()
+    limited.push(
+      await waitFor('a place', WAIT_MS, async () => (await openSockets(`${url}/${KEYS.sockets.key}`, 1))[0]),
+    )
+
+    writeFileSync(files.keys, JSON.stringify({ anonymous: {} }))
+    const closed = await Promise.all([...sockets, ...limited].map((socket) => once(socket, 'close')))
+    assert.deepEqual(new Set(closed.map(([code]) => code)), new Set([1008]))
+  })
+
+  await t.test('shows all processes in one scrape and one status', async () => {
+    const read = async () => {
+      const [metrics, status] = await Promise.all([page(`${admin}/metrics`), statusAt(admin)])
+      const series = metrics.split('\n').flatMap((line) => /^\w.* /.exec(line)?.[0] ?? [])
+      assert.equal(new Set(series).size, series.length)
+      const sample = (name: string) => Number(metrics.split(`\n${name} `)[1]?.split('\n')[0])
+      const served = sample('drover_gateway_requests_total{outcome="served"}')
+      return { served, status, cpuSeconds: sample('process_cpu_seconds_total') }
+    }
+    const before = await read()
+    for (let i = 0; i < 10; i++) await call(url, 'eth_chainId')
+    const pids = [gateway.pid ?? 0, ...(await workersAt(admin)).map(({ pid }) => pid)]
+    const cpuSeconds = pids.reduce((sum, pid) => sum + (processUsage(pid)?.cpuSeconds ?? 0), 0)
+    // A scrape does not wait long for a worker, and then has its earlier values.
+    const after = await waitFor('the requests to be counted', WAIT_MS, async () => {
+      const now = await read()
+      assert.deepEqual([now.served - before.served, now.status.requests - before.status.requests], [10, 10])
+      return now
+    })
+    assert.ok(after.cpuSeconds > cpuSeconds / 2, 'the CPU time includes that of the workers')
+  })
+
+  const account = CHANGING_ACCOUNT
+  const options = {
+    reference: reference.http,
+    account,
+    clients: 4,
+    pauseMs: 10,
+    connections: 'fresh',
+  } as const
+  const clients = new Clients({ ...options, urls: [url] })
+  ends.defer(async () => void (await clients.stop()))
+  const headMoves = async (from = clients.checker.head()?.number ?? 0): Promise<void> => {
+    await waitFor('new blocks', WAIT_MS, () => (clients.checker.head()?.number ?? 0) > from + 1 || undefined)
+  }
+  const workerThat = (isCoordinator: boolean): Promise<number> =>
+    waitFor('such a worker', WAIT_MS, async () => {
+      const workers = await allReady(admin, WORKERS)
+      return workers.find((worker) => worker.isCoordinator === isCoordinator)?.pid
+    })
+  const replaced = (pid: number) =>
+    waitFor('the replacement', WAIT_MS, async () => {
+      const workers = await allReady(admin, WORKERS)
+      return workers.every((worker) => worker.pid !== pid) || undefined
+    })
+
+  for (const role of sized(['coordinator'], ['coordinator', 'other worker'])) {
+    const isCoordinator = role === 'coordinator'
+    await t.test(`keeps serving while the ${role} is paused`, async () => {
+      const pid = await workerThat(isCoordinator)
+      process.kill(pid, 'SIGSTOP')
+      // A request may be stuck in that worker, so the clients of the checker are not enough.
+      await waitForNewBlocksAt(url).finally(() => signal(pid, 'SIGCONT'))
+    })
+    await t.test(`replaces the ${role} after kill -9, and keeps filters and transactions`, async () => {
+      const filters = await Promise.all(
+        Array.from({ length: 2 * WORKERS }, () => call(url, 'eth_newBlockFilter')),
+      )
+      const pid = await workerThat(isCoordinator)
+      process.kill(pid, 'SIGKILL')
+      await replaced(pid)
+      await headMoves()
+      for (const id of filters) assert.notDeepEqual(await call(url, 'eth_getFilterChanges', id), [])
+      await assertNonce()
+    })
+  }
+
+  await t.test('replaces a worker that stays paused, and one that gets SIGTERM', FULL_SIZE_ONLY, async () => {
+    for (const name of ['SIGSTOP', 'SIGTERM'] as const) {
+      const pid = await workerThat(true)
+      process.kill(pid, name)
+      await (name === 'SIGSTOP' ? gateway.waitForLog(/killing an unresponsive/) : waitForExit([pid]))
+      await replaced(pid)
+    }
+  })
+
+  await t.test('continues after a pause of the primary that outlasts the leases', async () => {
+    gateway.signal('SIGSTOP')
+    await sleep(1_200)
+    gateway.signal('SIGCONT')
+    await headMoves(Number(await result(reference.http, 'eth_blockNumber')) - 2)
+  })
+
+  await t.test('leaves no worker behind after kill -9 of the primary', async () => {
+    const workers = await allReady(admin, WORKERS)
+    await gateway.kill('SIGKILL')
+    await Promise.all([waitForExit(workers.map(({ pid }) => pid)), gateway.start()])
+    await headMoves()
+  })
+
+  await t.test('drains all workers on SIGTERM', async () => {
+    const workers = await allReady(admin, WORKERS)
+    const waiting = post(url, rpc('eth_blockNumber'), FRESH)
+    const exited = gateway.kill('SIGTERM')
+    await gateway.waitForLog(/draining: \/ready fails/)
+    for (let i = 0; i < WORKERS; i++) {
+      const status = await fetch(`${url}/ready`, { headers: FRESH }).then(
+        ({ status }) => status,
+        () => 503,
+      )
+      assert.equal(status, 503)
+    }
+    assert.deepEqual([(await waiting).status, await exited], [200, 0])
+    assert.deepEqual(
+      workers.filter(({ pid }) => processUsage(pid) !== undefined),
+      [],
+    )
+  })
+
+  await t.test('has served one consistent head throughout', async () => {
+    const { counts, violations } = await clients.stop()
+    t.diagnostic(JSON.stringify(counts))
+    assert.deepEqual(violations, [])
+    assert.ok(counts.requests - counts.failed > 50 && counts.notifications > 0)
+  })
+
+  await t.test('joins the gateway group of a control store', async () => {
+    await using group = await startGatewayGroup([cluster], { gateways: [['--processes', '2'], []] })
+    const [several, single] = group.urls as [string, string]
+    const callers = new Clients({ ...options, urls: group.urls })
+    ends.defer(async () => void (await callers.stop()))
+    await waitForNewBlocksAt(several)
+    assert.deepEqual((await callers.stop()).violations, [])
+    await waitFor('one coordinator', WAIT_MS, async () => {
+      const [ours, theirs] = await Promise.all([statusAt(several), statusAt(single)])
+      return (ours.group?.coordinator ?? '') === theirs.group?.coordinator || undefined
+    })
+  })
+})
+
+async function call(url: string, method: string, ...params: unknown[]): Promise<unknown> {
+  const response = (await (await post(url, rpc(method, params), FRESH)).json()) as JsonRpcResponse
+  if (response.error !== undefined) throw new Error(`${method}: ${response.error.message}`)
+  return response.result
+}
+
+async function page(url: string): Promise<string> {
+  return (await fetch(url, { headers: FRESH })).text()
+}
+
+async function statusAt(url: string): Promise<GatewayStatus> {
+  return JSON.parse(await page(`${url}/status`)) as GatewayStatus
+}
+
+async function workersAt(url: string): Promise<readonly WorkerSummary[]> {
+  return (await statusAt(url)).workers ?? []
+}
+
+function allReady(url: string, count: number): Promise<readonly WorkerSummary[]> {
+  return waitFor(`${count} ready workers`, WAIT_MS, async () => {
+    const ready = (await workersAt(url)).filter(({ state }) => state === 'ready')
+    return ready.length === count ? ready : undefined
+  })
+}
+
+/** Waits until the head has moved twice, without waiting for a request that reached a paused worker. */
+async function waitForNewBlocksAt(url: string): Promise<void> {
+  const seen = new Set<unknown>()
+  await waitFor('new blocks', WAIT_MS, () => {
+    call(url, 'eth_blockNumber').then(
+      (number) => seen.add(number),
+      () => {},
+    )
+    return seen.size > 2 || undefined
+  })
+}
+
+async function waitForExit(pids: readonly number[]): Promise<void> {
+  await waitFor('an exit', WAIT_MS, () => pids.every((pid) => processUsage(pid) === undefined) || undefined)
+}
+
+/** Signals a worker, unless a slow machine has given the primary the time to kill it. */
+function signal(pid: number, name: NodeJS.Signals): void {
+  if (processUsage(pid) !== undefined) process.kill(pid, name)
+}
+
+/** Asserts that a key with a rate of 1 got its whole burst, and little more than it has earned since. */
+function assertAdmitted(count: number, burst: number, sinceMs: number): void {
+  const most = burst * (1 + 1 / 8) + (performance.now() - sinceMs) / 1_000
+  assert.ok(count >= burst && count <= most, `${count} requests were admitted with a burst of ${burst}`)
+}
+
+/** Opens WebSockets concurrently, and returns those that the gateway admits. */
+async function openSockets(url: string, count: number): Promise<WebSocket[]> {
+  const opened = Array.from({ length: count }, () => new WebSocket(url)).map((socket) =>
+    once(socket, 'open').then(
+      () => [socket],
+      () => [],
+    ),
+  )
+  return (await Promise.all(opened)).flat()
+}
+
+function sendAll(socket: WebSocket, count: number): Promise<JsonRpcResponse[]> {
+  const { promise, resolve } = Promise.withResolvers<JsonRpcResponse[]>()
+  const replies: JsonRpcResponse[] = []
+  socket.on('message', (data: Buffer) => replies.push(JSON.parse(String(data))) === count && resolve(replies))
+  for (let id = 0; id < count; id++) socket.send(JSON.stringify({ ...rpc('eth_chainId'), id }))
+  return promise
+}
