@@ -5,6 +5,7 @@
 import type { Part } from '#chain/part.ts'
 import type { BlockHash, BlockRef, Hash32 } from '#chain/block/block-ref.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
+import type { StateView } from '#chain/state-view.ts'
 import type { TrieReader } from '#chain/trie/rows.ts'
 import { assert } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
@@ -51,6 +52,7 @@ import {
 } from './meta.ts'
 import { getParts } from './parts.ts'
 import type { MaintenanceTask, LogContext, Snapshot } from './snapshot.ts'
+import { StateCache } from './state-cache.ts'
 import type { Store } from './store.ts'
 import { readRawBlock, readStoredBlock, readStoredReceipt, readStoredReceipts } from './stored-block.ts'
 import { TrieBuilder } from './trie/build.ts'
@@ -93,6 +95,7 @@ export function openStore(
   let part: Part | undefined
   const partIn = (tx: Pick<ReadTx, 'get'>): Part => (part ??= readIdentity(tx)?.holds ?? 'all')
   const cache = new DiffLayerCache()
+  const stateCache = new StateCache()
   const writeContext = (tx: Pick<ReadTx, 'get'>): WriteContext => ({
     compress,
     policy,
@@ -131,7 +134,7 @@ export function openStore(
     finishRestart: () => finishRestart(kv),
     snapshot() {
       const tx = kv.read()
-      return bindSnapshot(tx, statusOf(tx), writeContext(tx), layers)
+      return bindSnapshot(tx, statusOf(tx), writeContext(tx), { layers, stateCache })
     },
     commit(change) {
       try {
@@ -191,7 +194,7 @@ function bindSnapshot(
   tx: ReadTx,
   status: Readonly<Status>,
   { hasPartialState, holds, compress, cache, policy }: WriteContext,
-  layers: BaseSources,
+  { layers, stateCache }: { readonly layers: BaseSources; readonly stateCache: StateCache },
 ): Snapshot {
   const { head } = status.heads
   const chainFrom = status.chainFrom - status.olderBlocks
@@ -221,6 +224,19 @@ function bindSnapshot(
     number >= (trieFrom(kind) ?? Number.POSITIVE_INFINITY)
       ? trieAt(tx, { number, head: head.number, widening: status.widening }, pace)
       : undefined
+  let known: number | undefined
+  const revision = (): number =>
+    (known ??= stateCache.revisionOf(status, hasPartialState ? baseLayers().syncMarker : undefined))
+  const uncachedState = (number: number): StateView => {
+    assert(
+      number >= status.historyFrom && number <= head.number,
+      'state must be read within the state history window',
+    )
+    return flatState(tx, statePosition(number, status, diffLayers()), {
+      hasPartialState,
+      below: hasPartialState ? baseLayers : undefined,
+    })
+  }
   return {
     sequence: status.sequence,
     heads: status.heads,
@@ -232,16 +248,7 @@ function bindSnapshot(
     hasPartialState,
     holds,
     machine: () => readMachine(tx),
-    stateAt(number) {
-      assert(
-        number >= status.historyFrom && number <= head.number,
-        'state must be read within the state history window',
-      )
-      return flatState(tx, statePosition(number, status, diffLayers()), {
-        hasPartialState,
-        below: hasPartialState ? baseLayers : undefined,
-      })
-    },
+    stateAt: (number) => stateCache.view(uncachedState(number), number, revision),
     seeksAt: (number) => countSegments({ number, head: head.number, widening: status.widening }),
     changedBy(number) {
       assert(
@@ -265,7 +272,7 @@ function bindSnapshot(
     stateSyncMarker: () =>
       hasPartialState && status.catchingUpTo === undefined ? baseLayers().syncMarker : undefined,
     localRows(number, wanted) {
-      return readLocalRows(tx, { state: this.stateAt(number), diffLayers: diffLayers() }, wanted)
+      return readLocalRows(tx, { state: uncachedState(number), diffLayers: diffLayers() }, wanted)
     },
     joinPoint: () => readJoinPoint(tx),
     hashAt,

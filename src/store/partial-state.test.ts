@@ -6,7 +6,15 @@ import type { AccountChange, SlotChange, ValuesBefore } from '#chain/delta/delta
 import type { Frame } from '#chain/block/frame.ts'
 import { EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
 import { bigintFrom, bigintTo, concatBytes, fromHex, toHex } from '#lib/bytes.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { openBaseStore } from './base-state/base.ts'
+import type { BaseSources } from './base-state/base-layers.ts'
+import { compareEntries, END_KEY, type Entry, keyOf, NO_SLOT } from './base-state/entries.ts'
+import { addRange, resetSyncedState } from './base-state/synced-state.ts'
+import { FixedCache } from './fixed-cache.ts'
 import { openStore } from './open-store.ts'
+import { encodeAccount, encodeSlot } from './rows/rows.ts'
+import type { Snapshot } from './snapshot.ts'
 import { stored } from './testing/stored.ts'
 import { memoryKeyValue } from './testing/memory-key-value.ts'
 import { blockRows } from './rows/block-rows.ts'
@@ -102,9 +110,168 @@ test('a partial-state store has the header and ancestor hashes of its start bloc
   snapshot.release()
 })
 
-function begin() {
+test('cached reads equal uncached ones, in old and new snapshots and at every block', () => {
+  const change = fc.record({ holder: fc.nat(3), value: fc.bigInt(0n, 3n) })
+  const step = fc.oneof(
+    change.map((each) => ({ kind: 'apply' as const, ...each })),
+    change.map((each) => ({ kind: 'fence' as const, ...each })),
+    change.map((each) => ({ kind: 'sync again' as const, ...each })),
+    change.map((each) => ({ kind: 'fetch' as const, ...each })),
+    fc.constantFrom(...(['undo', 'merge', 'sync more'] as const).map((kind) => ({ kind }))),
+  )
+  // After each step, a new snapshot is opened or not, and some of the open ones are read.
+  const round = fc.record({ step, opens: fc.boolean(), reads: fc.array(fc.nat(), { maxLength: 3 }) })
+  fc.assert(
+    fc.property(fc.array(round, { minLength: 6, maxLength: 12 }), (rounds) => {
+      const world = changingWorld()
+      const opened = [world.open()]
+      for (const { step, opens, reads } of rounds) {
+        world.change(step)
+        if (opens) opened.push(world.open())
+        for (const read of reads) {
+          const { snapshot, expected } = opened.at(-1 - (read % opened.length)) as (typeof opened)[number]
+          for (const [i, state] of expected.entries())
+            // An old snapshot may already see a key that was fetched later.
+            for (const [k, found] of readAll(snapshot, i).entries())
+              if (state[k] !== `${Lookup.missing} 0` || found !== world.fetched.get(k))
+                assert.equal(found, state[k])
+        }
+      }
+    }),
+    { numRuns: 80 },
+  )
+})
+
+test('FixedCache returns only what was stored under a key, and keeps most keys that fit', () => {
+  const cache = new FixedCache({ keyBytes: 8, valueBytes: 4, entriesMax: 256 })
+  const hitsAmong = (keys: number): number => {
+    let hits = 0
+    for (let key = 1n; key <= keys; key++) {
+      cache.key.set(bigintTo(key << (key % 2n === 0n ? 0n : 40n), 8))
+      const value = bigintTo(3n * key, 4)
+      if (cache.load()) {
+        hits++
+        assert.deepEqual(cache.value, value)
+      } else {
+        cache.value.set(value)
+        cache.store()
+      }
+    }
+    return hits
+  }
+  for (let i = 0; i < 3; i++) assert.ok(hitsAmong(1_000) <= 256)
+  for (let i = 0; i < 8; i++) hitsAmong(64)
+  assert.ok(hitsAmong(64) > 48)
+})
+
+type Step =
+  | { readonly kind: 'apply' | 'fence' | 'sync again' | 'fetch'; holder: number; value: bigint }
+  | { readonly kind: 'undo' | 'merge' | 'sync more' }
+
+/** Creates a store with all sources of state, and a function that changes them in every possible way. */
+function changingWorld() {
+  const [kv, copy, base] = [memoryKeyValue(), memoryKeyValue(), openBaseStore(memoryKeyValue())]
+  const { store, chain } = begin(kv, { copy, base })
+  const first = { number: FIRST_NUMBER, hash: chain.genesis.header.hash }
+  const blocks: { frame: Frame; state: State }[] = []
+  let ranges = 0
+  let sync = { entries: entriesOf(FIRST), from: resetSyncedState(copy, first).next }
+  const apply = (holder: number, value: bigint, replaced?: Frame): void => {
+    const { frame: parent = chain.genesis, state: before = FIRST } = blocks.at(-1) ?? {}
+    const state = withValue(before, holder, value)
+    const made = frameBetween(before, state, (changes) => chain.next({ ...changes, parent }))
+    const frame = replaced === undefined ? made : { ...made, block: replaced.block }
+    store.commit((writer) => writer.apply(frame))
+    blocks.push({ frame, state })
+  }
+  const undo = (): Frame | undefined => {
+    if (blocks.length > 0) store.commit((writer) => void writer.undo())
+    return blocks.pop()?.frame
+  }
+  const syncMore = (count: number): void => {
+    const entries = sync.entries.splice(0, count)
+    if (entries.length === 0) return
+    const to = sync.entries[0] === undefined ? END_KEY : keyOf(sync.entries[0])
+    addRange(copy, { from: sync.from, to, entries }, { readAt: first, secondsLeft: ++ranges })
+    sync.from = to
+  }
+  /** The fetched values, by their position in the result of `readAll`. */
+  const fetched = new Map<number, string>()
+  return {
+    fetched,
+    change(step: Step): void {
+      switch (step.kind) {
+        case 'apply':
+          return apply(step.holder, step.value)
+        case 'fence': // the same header with other changes
+          return apply(step.holder, step.value, undo())
+        case 'undo':
+          return void undo()
+        case 'merge':
+          return store.flushDiffLayers()
+        case 'sync more':
+          return syncMore(2)
+        case 'sync again': {
+          // A copy may be wrong, and is then replaced.
+          const entries = entriesOf(withValue(FIRST, step.holder, step.value))
+          sync = { entries, from: resetSyncedState(copy, first).next }
+          return syncMore(entries.length)
+        }
+        case 'fetch': {
+          const proven = FIRST.values[step.holder] as bigint
+          fetched.set(2 * step.holder + 1, `${lookupOf(proven)} ${proven}`)
+          const value = bigintTo(proven, 32)
+          return base.insert(first.hash, [
+            { kind: 'slot', address: makeAddress(step.holder), slot: KEY, value },
+          ])
+        }
+      }
+    },
+    /** Opens a snapshot, and reads what it must show at each block through stores whose caches are empty. */
+    open() {
+      const expected = [FIRST, ...blocks].map((_, i) =>
+        readAll(openStore(kv, { compress: stored, copy, base }).snapshot(), i),
+      )
+      const snapshot = store.snapshot()
+      // A snapshot opens its base layers at its first read.
+      snapshot.stateAt(FIRST_NUMBER).slot(makeAddress(HOLDERS.length), KEY, new Uint8Array(32))
+      return { snapshot, expected }
+    },
+  }
+}
+
+function withValue({ balances, values }: State, holder: number, value: bigint): State {
+  return { balances: balances.with(holder, value), values: values.with(holder, value) }
+}
+
+function entriesOf({ balances, values }: State): Entry[] {
+  return HOLDERS.flatMap((i) => {
+    const account = keccak256(makeAddress(i))
+    const row = encodeAccount(new Uint8Array(8), bigintTo(balances[i] as bigint, 32), CODE_HASH)
+    return [
+      { account, slot: NO_SLOT, value: row },
+      { account, slot: keccak256(KEY), value: encodeSlot(bigintTo(values[i] as bigint, 32)) },
+    ]
+  })
+    .filter(({ value }) => value.length > 0)
+    .sort(compareEntries)
+}
+
+/** Reads the account and the slot of each holder after the store's `index`th block. */
+function readAll(snapshot: Snapshot, index: number): string[] {
+  const view = snapshot.stateAt(FIRST_NUMBER + index)
+  return HOLDERS.map(makeAddress).flatMap((address) => {
+    const [account, value] = [new Uint8Array(72), new Uint8Array(32)]
+    return [
+      `${view.account(address, account)} ${bigintFrom(account.subarray(8, 40))}`,
+      `${view.slot(address, KEY, value)} ${bigintFrom(value)}`,
+    ]
+  })
+}
+
+function begin(kv = memoryKeyValue(), sources: BaseSources = {}) {
   const chain = createChainBuilder({ number: FIRST_NUMBER })
-  const store = openStore(memoryKeyValue(), { compress: stored })
+  const store = openStore(kv, { compress: stored, ...sources })
   const hashesBelow = concatBytes(bigintTo(1n, 32), bigintTo(2n, 32))
   store.initialise(chain.identity, { header: chain.genesis.header, hashesBelow })
   return { store, chain }

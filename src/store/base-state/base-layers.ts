@@ -7,15 +7,15 @@
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { Lookup } from '#chain/state-view.ts'
-import { keccak256 } from '#wasm/keccak.ts'
 import type { KeyValue, ReadTx } from '#io/storage/key-value.ts'
 import type { BaseMarker } from '#store/chunks/base-marker.ts'
 import { codeKey, kindOf } from '#store/chunks/keys.ts'
 import type { ChunkReader } from '#store/chunks/lookup.ts'
 import { getParts } from '#store/parts.ts'
 import { decodeAccount, decodeSlot } from '#store/rows/rows.ts'
-import { type BaseReader, type ReadonlyBaseStore, slotKey } from './base.ts'
+import type { BaseReader, ReadonlyBaseStore } from './base.ts'
 import { END_KEY, isEnd, type Range, splitKey } from './entries.ts'
+import { transientAccountKey, transientSlotKey } from './hashed-keys.ts'
 import { decodeRange, readPacks, readSyncedValue } from './synced-state.ts'
 import { type StateSyncMarker, isValidFor, readSyncMarker, type StoreChain } from './sync-marker.ts'
 
@@ -48,7 +48,7 @@ export class BaseLayers implements BaseReader {
   }
 
   account(address: Address, out: Uint8Array): Lookup {
-    const row = this.#value(keccak256(address))
+    const row = this.#value(transientAccountKey(address))
     if (row === undefined) return this.#openBase()?.account(address, out) ?? Lookup.missing
     if (row.length === 0) return Lookup.absent
     decodeAccount(row, out)
@@ -56,7 +56,7 @@ export class BaseLayers implements BaseReader {
   }
 
   slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
-    const row = this.#value(slotKey(address, slot))
+    const row = this.#value(transientSlotKey(address, slot))
     if (row === undefined) return this.#openBase()?.slot(address, slot, out) ?? Lookup.missing
     decodeSlot(row, out)
     return row.length === 0 ? Lookup.absent : Lookup.found

@@ -9,13 +9,13 @@
  */
 import type { Address, BlockHash, Hash32 } from '#chain/block/block-ref.ts'
 import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
-import { keccak256 } from '#wasm/keccak.ts'
 import { assert } from '#lib/assert.ts'
-import { concatBytes, fromUtf8, utf8 } from '#lib/bytes.ts'
+import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { type KeyValue, reading, type ReadTx, type WriteTx } from '#io/storage/key-value.ts'
 import { getParts, insertParts } from '#store/parts.ts'
 import { decodeAccount, decodeSlot, encodeAccount, encodeSlot } from '#store/rows/rows.ts'
 import { emptyTables } from './empty-tables.ts'
+import { transientAccountKey, transientSlotKey } from './hashed-keys.ts'
 
 /** Version of the row format. A base store outlives releases, so a later release must migrate older rows. */
 const FORMAT = 1
@@ -110,11 +110,11 @@ function insertValue(tx: WriteTx, one: FetchedValue): void {
       const row = account
         ? encodeAccount(account.subarray(0, 8), account.subarray(8, 40), account.subarray(40))
         : ABSENT
-      tx.insert('accounts', keccak256(one.address), row)
+      tx.insert('accounts', transientAccountKey(one.address), row)
       return
     }
     case 'slot':
-      tx.insert('storage', slotKey(one.address, one.slot), encodeSlot(one.value))
+      tx.insert('storage', transientSlotKey(one.address, one.slot), encodeSlot(one.value))
       return
     case 'code':
       insertParts(tx, 'code', one.hash, one.code)
@@ -124,14 +124,14 @@ function insertValue(tx: WriteTx, one: FetchedValue): void {
 function bind(tx: ReadTx): BaseReader {
   return {
     account(address, out) {
-      const row = tx.get('accounts', keccak256(address))
+      const row = tx.get('accounts', transientAccountKey(address))
       if (row === undefined) return Lookup.missing
       if (row.length === 0) return Lookup.absent
       decodeAccount(row, out)
       return Lookup.found
     },
     slot(address, slot, out) {
-      const row = tx.get('storage', slotKey(address, slot))
+      const row = tx.get('storage', transientSlotKey(address, slot))
       decodeSlot(row ?? ABSENT, out)
       if (row === undefined) return Lookup.missing
       return row.length === 0 ? Lookup.absent : Lookup.found
@@ -142,5 +142,5 @@ function bind(tx: ReadTx): BaseReader {
 }
 
 export function slotKey(address: Address, slot: Hash32): Uint8Array {
-  return concatBytes(keccak256(address), keccak256(slot))
+  return transientSlotKey(address, slot).slice()
 }

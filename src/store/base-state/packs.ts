@@ -77,18 +77,19 @@ export function unpack(bytes: Uint8Array): Entry[] {
 /** Returns the value of `key` as a view of the pack, or an empty array if the pack does not hold the key. */
 export function findInPack(bytes: Uint8Array, key: Uint8Array): Uint8Array {
   const isSlotWanted = key.length > HASH_BYTES
-  const matches = (at: number, keyAt: number): boolean => {
-    for (let i = 0; i < HASH_BYTES; i++) if (bytes[at + 1 + i] !== key[keyAt + i]) return false
-    return true
-  }
   let isOwner = false
   for (let at = 0; at < bytes.length; ) {
     const tag = bytes[at] as number
     const end = at + VALUE_AT + (tag & ~ACCOUNT)
-    if (tag >= ACCOUNT) isOwner = matches(at, 0)
-    if (isOwner && (!isSlotWanted || (tag < ACCOUNT && matches(at, HASH_BYTES))))
+    if (tag >= ACCOUNT) isOwner = hasHash(bytes, at, key, 0)
+    if (isOwner && (!isSlotWanted || (tag < ACCOUNT && hasHash(bytes, at, key, HASH_BYTES))))
       return bytes.subarray(at + VALUE_AT, end)
     at = end
   }
   return NO_VALUE
+}
+
+function hasHash(bytes: Uint8Array, itemAt: number, key: Uint8Array, keyAt: number): boolean {
+  for (let i = 0; i < HASH_BYTES; i++) if (bytes[itemAt + 1 + i] !== key[keyAt + i]) return false
+  return true
 }

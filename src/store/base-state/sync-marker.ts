@@ -74,6 +74,10 @@ export function readSyncMarker(tx: Pick<ReadTx, 'get'>): StateSyncMarker | undef
 
 /** Writes the state sync marker in the current format. */
 export function putSyncMarker(tx: WriteTx, marker: StateSyncMarker): void {
+  tx.put('meta', SYNC_MARKER_KEY, encodeSyncMarker(marker))
+}
+
+export function encodeSyncMarker(marker: StateSyncMarker): Uint8Array {
   const out = new ByteWriter()
   out.u8(FORMAT)
   for (const { number, hash } of [marker.since, marker.readAt]) {
@@ -84,5 +88,5 @@ export function putSyncMarker(tx: WriteTx, marker: StateSyncMarker): void {
   out.u32(marker.packs)
   out.u32(Math.min(0xffff_ffff, Math.ceil(marker.secondsLeft)))
   out.u64(BigInt(marker.joinFrom))
-  tx.put('meta', SYNC_MARKER_KEY, out.done())
+  return out.done()
 }

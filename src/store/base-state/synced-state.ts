@@ -13,7 +13,7 @@ import { assert } from '#lib/assert.ts'
 import { compareBytes, equalBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { type KeyValue, reading, type ReadTx, type WriteTx } from '#io/storage/key-value.ts'
-import { ByteWriter, u32 } from '#store/codec/bytes.ts'
+import { ByteWriter, putU32, u32 } from '#store/codec/bytes.ts'
 import { insertParts, partKey } from '#store/parts.ts'
 import { type StateSyncMarker, SYNC_MARKER_KEY, putSyncMarker, readSyncMarker } from './sync-marker.ts'
 import { emptyTables } from './empty-tables.ts'
@@ -32,6 +32,7 @@ import { findInPack, pack, unpack } from './packs.ts'
 
 const PACKS = 'storage'
 const ABSENT = new Uint8Array(0)
+const packKey = new Uint8Array(4)
 
 /** Drops all rows and writes the initial sync marker for a store whose start block is `since`. */
 export function resetSyncedState(kv: KeyValue, since: BlockRef): StateSyncMarker {
@@ -167,7 +168,8 @@ export function decodeRange({ packs, to }: PackedRange, from: Uint8Array): Range
 }
 
 function packAt(tx: ReadTx, number: number): Uint8Array {
-  const bytes = tx.get(PACKS, u32(number))
+  putU32(packKey, 0, number)
+  const bytes = tx.get(PACKS, packKey)
   assert(bytes !== undefined, 'every indexed pack must be stored')
   return bytes
 }

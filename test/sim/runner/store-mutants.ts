@@ -9,6 +9,7 @@ const FULL_STATE = [TESTS, 'full state'] as const
 const BASE = [TESTS, 'a base'] as const
 const TRIE = [TESTS, 'a trie'] as const
 const BUILD = 'test/e2e/store/trie-build.test.ts'
+const CACHED = ['src/store/partial-state.test.ts', 'cached reads'] as const
 
 export const storeMutants: readonly TestedMutant[] = [
   {
@@ -234,5 +235,33 @@ export const storeMutants: readonly TestedMutant[] = [
     find: 'if (!status.tracksTrie) return newBuild()',
     replace: '',
     test: [BUILD, 'older release'],
+  },
+  {
+    name: 'store: state cache: an entry outlives a commit',
+    file: 'src/store/state-cache.ts',
+    find: 'this.#last?.status !== status',
+    replace: 'this.#last === undefined',
+    test: CACHED,
+  },
+  {
+    name: 'store: state cache: an entry outlives the synced state',
+    file: 'src/store/state-cache.ts',
+    find: ' || !equalBytes(this.#last.marker, marker)',
+    replace: '',
+    test: CACHED,
+  },
+  {
+    name: 'store: state cache: an entry serves another block',
+    file: 'src/store/state-cache.ts',
+    find: 'NUMBER_AT, number,',
+    replace: 'NUMBER_AT, 0,',
+    test: CACHED,
+  },
+  {
+    name: 'store: state cache: a missing key is cached',
+    file: 'src/store/state-cache.ts',
+    find: 'if (found === Lookup.missing) return found',
+    replace: '',
+    test: CACHED,
   },
 ]

@@ -150,6 +150,7 @@ async function heldMsOf(
   params: readonly unknown[],
   from = store,
 ): Promise<number | undefined> {
+  store.commit(() => {}) // so that no read is cached
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   sharedStatus.setReady()
   let heldMs: number | undefined

@@ -1,0 +1,133 @@
+/**
+ * Caches the accounts and slots that one thread has read from a store. Calls at one block mostly read the same
+ * few contracts, and a gas estimate repeats all of its reads.
+ *
+ * Entries are never invalidated. Instead, their keys include the block number and a *revision*, which stands
+ * for one commit of the store together with one marker of the synced state. Anything that changes a value
+ * changes one of the two, so views of different snapshots can be read in any order. A missing key is not
+ * cached, because fetching it changes neither.
+ */
+import type { Address, Hash32 } from '#chain/block/block-ref.ts'
+import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
+import { equalBytes } from '#lib/bytes.ts'
+import { encodeSyncMarker, type StateSyncMarker } from './base-state/sync-marker.ts'
+import { FixedCache } from './fixed-cache.ts'
+import type { Status } from './meta.ts'
+
+/** With 108 and 100 bytes per entry, a full cache takes 4 MB. */
+const ACCOUNTS_MAX = 8_192
+const SLOTS_MAX = 32_768
+
+/** Layout of a key: revision 8 ‖ block number 4 ‖ address 20 ‖ [slot 32]. */
+const NUMBER_AT = 8
+const ADDRESS_AT = 12
+const SLOT_AT = 32
+const SLOT_BYTES = 32
+
+export class StateCache {
+  readonly #accounts = new ReadCache(SLOT_AT, ACCOUNT_BYTES, ACCOUNTS_MAX)
+  readonly #slots = new ReadCache(SLOT_AT + 32, SLOT_BYTES, SLOTS_MAX)
+  #last: { readonly status: Readonly<Status>; readonly marker: Uint8Array } | undefined
+  #revision = 0
+
+  /**
+   * Returns the revision of a snapshot.
+   *
+   * @param status is compared by identity (see `createStatusReader`)
+   */
+  revisionOf(status: Readonly<Status>, syncMarker: StateSyncMarker | undefined): number {
+    const marker = syncMarker === undefined ? new Uint8Array(0) : encodeSyncMarker(syncMarker)
+    if (this.#last?.status !== status || !equalBytes(this.#last.marker, marker)) {
+      this.#last = { status, marker }
+      this.#revision++
+    }
+    return this.#revision
+  }
+
+  /**
+   * Returns a cached view of `state`, the state after block `number`.
+   *
+   * @param revision returns the result of `revisionOf` for the view's snapshot
+   */
+  view(state: StateView, number: number, revision: () => number): StateView {
+    return new CachedState(state, { number, revision, accounts: this.#accounts, slots: this.#slots })
+  }
+}
+
+interface Source {
+  readonly number: number
+  readonly revision: () => number
+  readonly accounts: ReadCache
+  readonly slots: ReadCache
+}
+
+class CachedState implements StateView {
+  readonly #state: StateView
+  readonly #source: Source
+
+  constructor(state: StateView, source: Source) {
+    this.#state = state
+    this.#source = source
+  }
+
+  account(address: Address, out: Uint8Array): Lookup {
+    const { accounts, revision, number } = this.#source
+    accounts.select(revision(), number, address)
+    const found = accounts.load() ?? accounts.store(this.#state.account(address, accounts.value))
+    if (found === Lookup.found) out.set(accounts.value)
+    return found
+  }
+
+  slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
+    const { slots, revision, number } = this.#source
+    slots.select(revision(), number, address).set(slot, SLOT_AT)
+    const found = slots.load() ?? slots.store(this.#state.slot(address, slot, slots.value))
+    if (found === Lookup.missing) out.fill(0, 0, SLOT_BYTES)
+    else out.set(slots.value)
+    return found
+  }
+
+  hasStorage(address: Address): boolean {
+    return this.#state.hasStorage?.(address) === true
+  }
+
+  code(codeHash: Hash32): Uint8Array | undefined {
+    return this.#state.code(codeHash)
+  }
+
+  blockHash(number: number, out: Uint8Array): Lookup {
+    return this.#state.blockHash(number, out)
+  }
+}
+
+/** Caches reads of one kind. Layout of a value: the bytes read ‖ `Lookup` 1 ‖ padding 3. */
+class ReadCache {
+  readonly value: Uint8Array
+  readonly #cache: FixedCache
+  readonly #key: DataView
+
+  constructor(keyBytes: number, valueBytes: number, entriesMax: number) {
+    this.#cache = new FixedCache({ keyBytes, valueBytes: valueBytes + 4, entriesMax })
+    this.#key = new DataView(this.#cache.key.buffer)
+    this.value = this.#cache.value.subarray(0, valueBytes)
+  }
+
+  /** Writes the part of the key that accounts and slots share, and returns the key. */
+  select(revision: number, number: number, address: Address): Uint8Array {
+    this.#key.setFloat64(0, revision, true)
+    this.#key.setUint32(NUMBER_AT, number, true)
+    this.#cache.key.set(address, ADDRESS_AT)
+    return this.#cache.key
+  }
+
+  load(): Lookup | undefined {
+    return this.#cache.load() ? (this.#cache.value[this.value.length] as Lookup) : undefined
+  }
+
+  store(found: Lookup): Lookup {
+    if (found === Lookup.missing) return found
+    this.#cache.value[this.value.length] = found
+    this.#cache.store()
+    return found
+  }
+}
