@@ -78,7 +78,7 @@ export const masterOptions = {
     flag: 'trie',
     type: 'switch',
     group: 'Verification',
-    help: 'Keep a state trie and verify every state root (proof level `root`). Uses more disk, and is fixed when the store is created',
+    help: 'Keep a state trie and verify every state root (proof level `root`). Uses more disk, and stays on once it has been set',
   },
   feed: {
     flag: 'feed',

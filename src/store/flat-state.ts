@@ -15,7 +15,7 @@ import { readBlockHash } from './rows/chain-rows.ts'
 import type { BaseReader } from './base-state/base.ts'
 import { getParts } from './parts.ts'
 import { ACCOUNT_KEY_BYTES, decodeAccount, decodeSlot, SLOT_KEY_BYTES, Tag } from './rows/rows.ts'
-import { NOT_WIDENED, valueBefore, type Widening } from './history/segments.ts'
+import { valueBefore, type Widening } from './history/segments.ts'
 import { nextSlot } from './history/next-slot.ts'
 import { mergedTo, type Status } from './meta.ts'
 import {
@@ -31,11 +31,6 @@ export function flatState(
   partialState: PartialState = FULL_STATE,
 ): StateView {
   return new FlatState(tx, position, partialState)
-}
-
-/** Returns a view of the state tables alone, for a store without diff layers. */
-export function latestState(tx: Pick<ReadTx, 'get' | 'seek' | 'next'>, head: number): StateView {
-  return flatState(tx, { number: head, head, widening: NOT_WIDENED, diffLayers: [] })
 }
 
 /** Returns the position from which {@link flatState} reads the state after block `number`. */

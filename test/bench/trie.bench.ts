@@ -68,9 +68,17 @@ export const bench: Bench = {
       heapBytes = Math.max(heapBytes, process.memoryUsage().heapUsed)
     }
     assert(store.keepsTrie(), 'the built trie must have the root of the state')
-    const row = (server: string, us: number) => ({ what: 'one leaf', server, us: us / leaves, 'leaves/s': (1e6 * leaves) / us })
+    const row = (server: string, us: number) => ({
+      what: 'one leaf',
+      server,
+      us: us / leaves,
+      'leaves/s': (1e6 * leaves) / us,
+    })
     const build = {
-      ...row('build', steps.reduce((sum, us) => sum + us)),
+      ...row(
+        'build',
+        steps.reduce((sum, us) => sum + us),
+      ),
       'step p50 ms': median(steps) / 1_000,
       'heap MB': heapBytes / 1e6,
       'disk bytes': kv.bytes('trie') / leaves,

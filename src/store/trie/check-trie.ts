@@ -46,7 +46,10 @@ export function checkTrie(
   return checkOne(rows, { owner: ACCOUNTS, name: 'the account trie', root: stateRoot }, (account, value) => {
     onLeaf(account)
     const [owner, name] = [storageOwner(account), `the storage trie of account hash ${toHex(account)}`]
-    return checkOne(rows, { owner, name, root: storageRootIn(value) }, (slot) => void onLeaf(account, slot))
+    return checkOne(rows, { owner, name, root: storageRootIn(value) }, (slot) => {
+      onLeaf(account, slot)
+      return undefined
+    })
   })
 }
 

@@ -1,4 +1,7 @@
 /** Sizes of the state trie, for estimates. */
 
-/** Disk space of the trie for each account or slot, right after the build (docs/proof.md). */
-export const TRIE_BYTES_PER_LEAF = 115
+/**
+ * Disk space of the trie for each account or slot. A new trie takes 125 bytes, and approaches this size as blocks
+ * split its full pages (docs/benchmarks.md).
+ */
+export const TRIE_BYTES_PER_LEAF = 175

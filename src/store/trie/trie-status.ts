@@ -11,7 +11,7 @@ import { putStatus, type Status } from '#store/meta.ts'
 import { Tag } from '#store/rows/rows.ts'
 
 const KEY = utf8('state-trie')
-/** Marks a trie of release 0.1, whose rows held plain keys. */
+/** Marks a trie of the earlier layout, whose rows held plain keys. */
 const OLD_KEY = utf8('trie')
 
 const KINDS = ['building', 'mismatch', 'verified'] as const
