@@ -259,9 +259,9 @@ spec:
             failureThreshold: 2
           resources:
             requests:
-              memory: 1Gi
+              memory: 2Gi
             limits:
-              memory: 1Gi
+              memory: 2Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

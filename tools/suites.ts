@@ -42,6 +42,7 @@ const SUITES: Suites = {
   ...seeds('dropped-blocks', 500),
   ...seeds('replica-outage', 200),
   ...seeds('throttled', 200),
+  ...seeds('local-proving', 200),
   ...seeds('paused-masters', 2_000),
   ...seeds('maintenance', 150),
   ...seeds('dishonest-master', 300),

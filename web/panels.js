@@ -90,5 +90,11 @@ export function renderSyncProgress(progress) {
     return `<label><span>${escapeHtml(id)} ${escapeHtml(what)}</span><progress value="${share}"></progress><span>${text}</span></label>`
   })
   const needs = escapeHtml(progress.needsClient.join('; '))
-  setHtml('sync', `${rows.join('')}<p class="muted">Still served by the execution client: ${needs}.</p>`)
+  const local =
+    progress.provingLocally &&
+    `<p>Proving blocks on a local store: ${escapeHtml(progress.provingLocally)}.</p>`
+  setHtml(
+    'sync',
+    `${rows.join('')}${local}<p class="muted">Still served by the execution client: ${needs}.</p>`,
+  )
 }

@@ -314,6 +314,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the execution client's branch forks below the oldest block that can be undone: this master publishes no blocks"
           description: If the client is on a stale branch, check its consensus client; if the chain has reorged below the feed's start block or finalized block, start a new feed.
+      - alert: DroverMasterLocalStore
+        expr: drover_master_condition{code="master/local-store"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the local store cannot be used: this master needs its execution client's state for each block"
+          description: The master's log has the reason, and it retries by itself; free disk space, or do without a store (--local-proving off).
       - alert: DroverForkAhead
         expr: drover_replica_condition{code="fork/ahead"} == 1 or drover_master_condition{code="fork/ahead"} == 1
         for: 5m

@@ -44,6 +44,8 @@ export interface Independence {
     readonly share: number
     readonly leftMs: number | null
   }[]
+  /** The masters that prove blocks on a local store, separated by commas. */
+  readonly provingLocally: string
   /** Descriptions of the requests that only the execution client can serve. */
   readonly needsClient: readonly string[]
 }

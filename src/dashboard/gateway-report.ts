@@ -51,6 +51,7 @@ interface MasterReport {
   readonly head?: number | null
   readonly behind: number | null
   readonly conditions?: readonly string[]
+  readonly profile?: { readonly source: string }
 }
 
 /** Returns true if some replica still depends on the execution client for part of the state. */

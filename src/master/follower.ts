@@ -204,6 +204,12 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   session.rules = chain.rules()
   session.rules.onChange(() => session.heartbeatNow())
   statusSource.join(identity, readBack)
+  const onSwitch = (): void => {
+    session.statusChanged()
+    session.headChanged.notify() // a block may be waiting for the store
+  }
+  const storeDeps = { ...deps, identity, conditions: session.conditions, onSwitch }
+  scope.spawn('keep local store', async (until) => chain.keepLocalStore?.(storeDeps, until))
   const joinedFeed = { link, readBack, publisher, blockTime }
   startPublishing(session, { ...joinedFeed, opened: given.opened }, scope)
 

@@ -14,6 +14,7 @@ export const MASTER_CONDITIONS = [
   'master/client-behind',
   'master/block-rejected',
   'master/reorg-too-deep',
+  'master/local-store',
   'fork/stopped',
   'fork/mismatch',
   'fork/ahead',
@@ -59,6 +60,18 @@ export function createMasterMetrics(meter: Meter) {
       'Activation block of an unknown fork, on chains that schedule forks by block number, or 0.',
     ),
     blocksExecuted: meter.counter('drover_master_blocks_executed_total', 'Blocks executed and proven.'),
+    blocksProvenLocally: meter.counter(
+      'drover_master_blocks_proven_locally_total',
+      'Blocks proven on the local store, without state from the execution client.',
+    ),
+    localProving: meter.gauge(
+      'drover_master_local_proving',
+      "Local proving: 1 while the next block can be proven on the local store, and 0 while the master needs its execution client's state.",
+    ),
+    localStoreFilled: meter.gauge(
+      'drover_master_local_store_filled_ratio',
+      'Local store progress: the fraction of the state that has been copied. The trie is built afterwards.',
+    ),
     blocksImported: meter.counter(
       'drover_master_blocks_imported_total',
       'Blocks imported from the feed, without execution.',

@@ -252,6 +252,14 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'warn',
   },
+  'master/local-store': {
+    message: "the local store cannot be used: this master needs its execution client's state for each block",
+    resolved: 'the local store is in use or being filled again',
+    remedy:
+      "the master's log has the reason, and it retries by itself; free disk space, or do without a store (--local-proving off)",
+    ready: 'ready',
+    level: 'warn',
+  },
   'fork/ahead': {
     message: 'the chain has scheduled a fork that this release does not support',
     resolved: 'no unsupported fork is scheduled',

@@ -18,3 +18,9 @@ test('no read at `latest` fails beside clients that drop side chains and prove o
   const output = await simulate('--seeds', `${seeds}`, '--from', '1', '--scenario', 'dropped-blocks')
   assert.match(output, new RegExp(`^${seeds} seeds from 1, 0 failed`, 'm'))
 })
+
+test('masters switch between their local store and witnesses', async () => {
+  const seeds = sized(3, 40)
+  const output = await simulate('--seeds', `${seeds}`, '--from', '1', '--scenario', 'local-proving')
+  assert.match(output, new RegExp(`^${seeds} seeds from 1, 0 failed.* [1-9]\\d+ blocks proven locally`, 'm'))
+})

@@ -64,7 +64,7 @@ export const WORKLOADS: readonly Workload[] = [
       link: '$(POD_IP):8641',
     }),
     probePort: 8640,
-    memory: '1Gi',
+    memory: '2Gi',
     disk: '10Gi',
   },
   {

@@ -67,6 +67,9 @@ export function renderSyncProgress(independence: Independence | null): readonly 
   return [
     '',
     ...(rows.length > 0 ? formatColumns(rows) : []),
+    ...(independence.provingLocally
+      ? [`Proving blocks on a local store: ${independence.provingLocally}.`]
+      : []),
     `Still served by the execution client: ${independence.needsClient.join('; ')}.`,
   ]
 }

@@ -20,6 +20,8 @@ import { type Child, superviseChild } from './supervisor.ts'
 import { type Endpoints, readyLine } from './ready-line.ts'
 import { startRoles } from './roles.ts'
 import { startTraffic } from './traffic.ts'
+import { localStoreOptions } from '#cli/master/local-store.ts'
+import { localStorePath } from '#cli/master/local-store-path.ts'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { readExpectedChain } from '#cli/shared/expected-chain.ts'
 import { readGenesisBlock } from '#cli/shared/genesis-file.ts'
@@ -139,6 +141,7 @@ const options = {
   ...backfillOptions,
   syncDutyCyclePercent: stateSyncOptions.syncDutyCyclePercent,
   freeDiskBytesMin: stateSyncOptions.freeDiskBytesMin,
+  localProving: localStoreOptions.localProving,
   ...logOptions,
   logLevel: { ...logOptions.logLevel, default: 'warn' },
 } as const satisfies OptionTable
@@ -291,8 +294,10 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     ports,
     genesisPath,
     chain: values.chain,
+    blockHistory: values.history,
+    localProving: values.localProving,
     syncArgs: [
-      ...['--block-history', values.history, '--sync-duty-cycle', `${values.syncDutyCyclePercent}`],
+      ...['--sync-duty-cycle', `${values.syncDutyCyclePercent}`],
       ...['--min-free-disk', `${values.freeDiskBytesMin}`],
     ],
     replicaArgs: argsOf({ ...rpcSettingsOptions, bodyBytesMax, requestTimeMaxMs }, values),
@@ -390,9 +395,12 @@ async function checkClient(clientUrl: string, values: DevOptions): Promise<Exami
   })
   // A master continues an existing feed under rules with which it would not create one.
   const hasFeed = values.dataPath !== undefined && existsSync(join(values.dataPath, 'feed'))
+  const hasStore = hasFeed && existsSync(localStorePath({ dataPath: join(values.dataPath ?? '', 'm1') }))
   const failed = examined.findings.find(
     ({ topic, status, code }) =>
-      status === 'failed' && !(hasFeed && topic === 'rules' && code !== 'master/foreign-client'),
+      status === 'failed' &&
+      !(hasFeed && topic === 'rules' && code !== 'master/foreign-client') &&
+      !(hasStore && code === 'master/no-state'),
   )
   if (failed?.code === undefined) return examined
   throw new Fault(failed.code, failed.remedy ? `${failed.text}. To fix this, ${failed.remedy}` : failed.text)

@@ -29,7 +29,11 @@ export interface RolesPlan {
   readonly syncsState: boolean
   /** The nodes from which it syncs, instead of the master's. */
   readonly stateSyncEnodes: readonly string[]
-  /** Arguments that configure each replica's state sync and backfill. */
+  /** The replicas' `--block-history`. */
+  readonly blockHistory: string
+  /** The masters' `--local-proving`. */
+  readonly localProving: string
+  /** Arguments that configure the state sync of each replica and master. */
   readonly syncArgs: readonly string[]
   readonly replicaArgs: readonly string[]
   readonly gatewayArgs: readonly string[]
@@ -83,7 +87,10 @@ export async function startRoles(
     const link = `unix:${join(sockets, id)}`
     const instanceArgs = ['--id', id, '--datadir', join(dir, id), '--port', port, '--link', link]
     const expected = plan.chain === undefined ? [] : ['--chain', plan.chain]
-    const child = start(id, 'master', ...chain, ...expected, ...instanceArgs, ...member(id))
+    const local = usesStateSync
+      ? ['--local-proving', plan.localProving, ...plan.syncArgs]
+      : ['--local-proving=off']
+    const child = start(id, 'master', ...chain, ...expected, ...local, ...instanceArgs, ...member(id))
     masters.push({ id, link, url: `http://127.0.0.1:${port}`, child })
   }
   const replicas: StartedRole[] = []
@@ -97,7 +104,7 @@ export async function startRoles(
       plan.fetchesMissingState || genesisPath !== undefined
         ? ['--masters', masters.map((master) => master.link).join(',')]
         : []
-    if (plan.fetchesMissingState) stateArgs.push(...plan.syncArgs)
+    if (plan.fetchesMissingState) stateArgs.push(...plan.syncArgs, '--block-history', plan.blockHistory)
     if (!usesStateSync) stateArgs.push('--skip-state-sync')
     else if (i === 1)
       stateArgs.push('--state-sync', ...plan.stateSyncEnodes.map((enode) => `--state-sync-enode=${enode}`))

@@ -26,6 +26,7 @@ import { fetchRules, requireAgreement, requireSupported } from '#master/source/c
 import { describeRejections } from '#master/source/choose-rules.ts'
 import { isTransientClientError } from '#master/session/session.ts'
 import { checkHeadAge } from './head-age.ts'
+import { describeLocalProving } from './local-proving.ts'
 import { checkPeerPort } from './peer-port.ts'
 import { requireClient } from './require-client.ts'
 import { SettingsTracker } from '#master/profile/settings-tracker.ts'
@@ -87,6 +88,9 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
         finding.status === 'failed' ? { ...finding, code: 'master/no-state' } : finding,
       ),
       ...(tracker ? settingsFindings(tracker.now()) : []),
+      ...(needsPeer && isUsable
+        ? [describeLocalProving((await fetchGenesisHeader(client)).hash, profile)]
+        : []),
       ...(needsPeer ? [await checkPeerPort(client, { url, profile, clock }, scope.signal)] : []),
     ]
     return { profile, findings }

@@ -1,19 +1,26 @@
 /**
  * Gossip integration of a master: announces the cluster, feed and genesis, and discovers the replicas that
- * have the full state.
+ * have the full state or a snapshot.
  */
 import { toJsonInteger } from '#lib/json-integer.ts'
 import { genesisTextReader } from '#cli/shared/genesis-file.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import type { Follower } from '#master/follower.ts'
 import type { MasterOptions } from '#master/options.ts'
-import { linksOf, stateServers } from '#gossip/membership/discovery.ts'
+import { bestStateServers, linksOf, snapshotServers, stateServers } from '#gossip/membership/discovery.ts'
+import { holdStateSlot, type StateSyncClient } from '#gossip/tasks/state-slot.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { StateSyncOptions } from '#replica/state-sync/options.ts'
+import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
+import type { RepositoryOptions } from '#snapshot/options.ts'
 import type { Member } from '#gossip/member.ts'
 import { advertisedAddress, type Join } from './join.ts'
 
 /** How long a new master waits for gossip before it concludes that no replica has the state. */
 const DISCOVERY_TIMEOUT_MS = 10_000
 const POLL_INTERVAL_MS = 50
+
+export type MasterMember = ReturnType<typeof createMasterMember>
 
 /** Creates the gossip member of a master. It does not join until `run` is called. */
 export function createMasterMember(options: MasterOptions, join: Join, { clock, scope }: Runtime) {
@@ -22,6 +29,11 @@ export function createMasterMember(options: MasterOptions, join: Join, { clock, 
   // across restarts, and is replaced only when another replica with the full state is found.
   let serverLinks = join.cache.previous.stateServers ?? []
   let joinedMs = clock.nowMs()
+  let joined: Member | undefined
+  const discover = () =>
+    joined === undefined
+      ? { servers: [], full: [], snapshots: [] }
+      : { ...bestStateServers(joined.membership), snapshots: snapshotServers(joined.membership) }
   const updateServers = ({ membership }: Member): void => {
     const found = linksOf(
       stateServers(membership).filter(({ record }) => record.state === 'full'),
@@ -41,6 +53,41 @@ export function createMasterMember(options: MasterOptions, join: Join, { clock, 
         await clock.sleep(POLL_INTERVAL_MS, scope.signal)
       return serverLinks
     },
+    /** Returns whether a live member serves the whole state or a snapshot. */
+    hasStateSource(): boolean {
+      const { full, snapshots } = discover()
+      return full.length + snapshots.length > 0
+    },
+    /**
+     * Returns a function that lists the members from which the local store may be filled, as a replica with the same
+     * options would. It holds a slot on one of them while `progress` returns a number and `storeScope` is open.
+     */
+    findSources(
+      {
+        stateFrom,
+        stateSync,
+        snapshots,
+      }: Pick<StateSyncOptions, 'stateFrom' | 'stateSync'> & RepositoryOptions,
+      progress: StateSyncClient['progress'],
+      storeScope: Scope,
+    ): () => DiscoveredPeers {
+      const findsState = stateFrom.length === 0
+      const findsSnapshots = findsState && !stateSync && snapshots.length === 0
+      let slot: readonly string[] = []
+      if (findsState && !stateSync)
+        storeScope.spawn('hold a state server slot', async (signal) => {
+          while (joined === undefined) await clock.sleep(POLL_INTERVAL_MS, signal)
+          await holdStateSlot({ progress, setServers: (links) => (slot = links) }, joined.taskDeps, signal)
+        })
+      return () => {
+        const { snapshots: found, ...state } = discover()
+        return {
+          masters: [options.link],
+          state: findsState ? { ...state, slot } : undefined,
+          snapshots: findsSnapshots ? found : undefined,
+        }
+      }
+    },
     /**
      * Joins gossip once the cluster ID has been read from the feed, so that another cluster's gossip network
      * rejects this master.
@@ -58,6 +105,7 @@ export function createMasterMember(options: MasterOptions, join: Join, { clock, 
         feed: { address: advertisedAddress(feed, member.membership.self), chainId: toJsonInteger(chainId) },
       })
       member.watch(() => updateServers(member))
+      joined = member
     },
   }
 }

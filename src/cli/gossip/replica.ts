@@ -14,7 +14,7 @@ import { type ReplicaOptions, parseServeOption } from '#replica/rpc/options.ts'
 import { parseBackfillBlocks, type BackfillOptions } from '#replica/sync/backfill/options.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
-import { discoverChain, linksOf, snapshotServers, stateServers } from '#gossip/membership/discovery.ts'
+import { bestStateServers, discoverChain, linksOf, snapshotServers } from '#gossip/membership/discovery.ts'
 import type { Member } from '#gossip/member.ts'
 import type { GossipOptions } from '#gossip/options.ts'
 import { genesisTextReader } from '#cli/shared/genesis-file.ts'
@@ -36,8 +36,6 @@ const POLL_INTERVAL_MS = 50
 const DISCOVERY_TIMEOUT_MS = 10_000
 /** Longest wait for the member records to be synced. */
 const MEMBERSHIP_SYNC_TIMEOUT_MS = 3_000
-/** Number of state servers to query, one at a time and best first. */
-const STATE_SERVERS_MAX = 4
 const GENESIS_FILE = 'fetched-genesis.json'
 
 type ConfiguredOptions = ReplicaOptions & StateSyncOptions & BackfillOptions & BaseOptions & GossipOptions
@@ -82,12 +80,7 @@ export async function joinAsReplica(
   let slot: readonly string[] = []
   const found = (): DiscoveredPeers => {
     const masters = configured.masters.length > 0 ? [] : mastersOf(member)
-    const servers = findsState ? stateServers(membership) : []
-    const full = servers.filter(
-      ({ health, record }) => health === 'alive' && record.state === 'full' && !record.snapshots,
-    )
-    const best = (members: typeof servers) => linksOf(members, membership).slice(0, STATE_SERVERS_MAX)
-    const state = findsState ? { servers: best(servers), full: best(full), slot } : undefined
+    const state = findsState ? { ...bestStateServers(membership), slot } : undefined
     return {
       masters: masters.length > 0 ? masters : options.masters,
       state,

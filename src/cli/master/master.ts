@@ -1,6 +1,6 @@
 /**
  * `drover master`: wires up a master process. The main thread follows the execution client, publishes to the
- * feed and serves the link. An executor thread executes and verifies blocks.
+ * feed and serves the link. An executor thread executes and verifies blocks. Two more threads may keep a local store.
  */
 import { readFileSync } from 'node:fs'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
@@ -60,9 +60,13 @@ import { gossipLimits } from '#gossip/limits.ts'
 import { gossipOptions } from '#gossip/options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { masterSnapshotOptions, restoreMaster, restoreExecutionClient } from '#cli/snapshot/support/master.ts'
+import type { RepositoryOptions } from '#snapshot/options.ts'
 import { locationKind } from '#cli/snapshot/support/locations.ts'
+import { createLocalStoreHost, localStoreOptions } from './local-store.ts'
 
 const JWT_SECRET_BYTES = 32
+/** Shutdown timeout. Most of it is for flushing a local store to disk, without which a reboot loses it. */
+const STOP_MS = storeLimits.closeTimeoutMs.value + 6_000
 
 export const masterCommand = defineCommand({
   name: 'master',
@@ -88,6 +92,7 @@ export const masterCommand = defineCommand({
   ],
   options: {
     ...masterOptions,
+    ...localStoreOptions,
     ...masterSnapshotOptions,
     ...gossipOptions,
     ...feedOptions,
@@ -121,7 +126,8 @@ export const masterCommand = defineCommand({
     openerFor(0n) // validates the feed options early; the chain ID may only be known from the client
     const join = prepareJoin(values, runtime)
     const member = join && createMasterMember(values, join, runtime)
-    await runService(runtime, async () => {
+    const localHost = createLocalStoreHost(values, member, runtime)
+    const start = async () => {
       const metrics = createMasterMetrics(runtime.meter)
       const { client, heavy, bestEffortCalls, engine, listenForPending } = connectClient(values, runtime)
       const fetchReplicaState = createReplicaStateFetcher(
@@ -177,6 +183,7 @@ export const masterCommand = defineCommand({
                 bestEffortCalls,
                 engine,
                 fetchReplicaState,
+                local: localHost && { host: localHost, waitMs: values.stateWaitMs },
                 expected,
                 clock,
                 log,
@@ -223,7 +230,8 @@ export const masterCommand = defineCommand({
       const url = urlOf(listener)
       log.info('master started', { client: redactUrl(values.clientUrl), http: url })
       return { http: url }
-    })
+    }
+    await runService(runtime, start, localHost && { stopMs: STOP_MS })
   },
 })
 
@@ -266,7 +274,7 @@ function connectForForwarding(values: MasterOptions, { clock, random, scope }: R
 }
 
 function startExecutorThread(
-  options: MasterOptions & GenesisSettings,
+  options: MasterOptions & GenesisSettings & RepositoryOptions,
   follower: MessagePort,
   { meter, scope }: Runtime,
 ) {
@@ -300,7 +308,7 @@ function rejectTrie({ trie }: Pick<MasterOptions, 'trie'>): void {
   if (trie)
     throw new Fault(
       'options/invalid',
-      '--trie requires a store that starts at genesis: add --genesis FILE, or remove --trie',
+      '--trie is for a master with --genesis. Any other master proves every state root without it: remove --trie',
     )
 }
 

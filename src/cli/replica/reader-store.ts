@@ -20,7 +20,7 @@ import { openSyncedStateReader } from './synced-state.ts'
  * @param hasBase whether the replica fetches missing state from masters into a base store
  */
 export function storeOpener(
-  options: ReplicaOptions & RepositoryOptions,
+  options: Pick<ReplicaOptions, 'dataPath'> & Pick<RepositoryOptions, 'snapshots'>,
   { hasBase }: { readonly hasBase: boolean },
   scope: Scope,
 ): () => ReturnType<typeof openStore> {

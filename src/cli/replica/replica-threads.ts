@@ -25,13 +25,12 @@ import {
 import { type ComputeQueue, createComputeQueue } from '#replica/rpc/compute/compute-queue.ts'
 import { streamAddress } from '#link/codec/link.ts'
 import type { MissingStateFetcher } from './missing-state.ts'
-import { hasImported, isStateSyncEnabled } from './synced-state.ts'
 import { clearTraceSpools } from './trace-spools.ts'
 import { createRestartCounter, openThreadSlot, type ThreadSlot } from './thread-slot.ts'
-import { spawnThread, openThread, type Thread, type ThreadSpec } from '#cli/shared/worker.ts'
+import { portTo, spawnWriterThreads } from './writer-threads.ts'
+import { openThread, type Thread, type ThreadSpec } from '#cli/shared/worker.ts'
 import type { TraceSettings } from '#cli/shared/traces.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
-import { usesSnapshots } from '#cli/snapshot/support/locations.ts'
 
 const RPC_THREADS_MAX = 8
 const COMPUTE_HEAP_MB = 512
@@ -40,8 +39,6 @@ const COMPUTE_HEAP_MB = 512
  * until it is full.
  */
 const COMPUTE_YOUNG_MB = 3
-/** Enough for one page of state leaves. V8 would use four times as much. */
-const STATE_SYNC_YOUNG_MB = 48
 
 export interface ReplicaThreadsOptions {
   readonly replica: ApplierThreadData['options'] & TraceSettings
@@ -77,27 +74,7 @@ export async function startReplicaThreads(
   // All threads start in parallel, which cuts the startup time to a third. LMDB's writer must open the store
   // first (store/lmdb), so the other threads wait for its message.
   const data = { options: replica, sharedStatus, memory: options.memory }
-  const spawnWriter = (spec: Omit<ThreadSpec, 'data'>, stateSyncPort?: MessagePort): Thread => {
-    const meterPort = meter.connectThread()
-    return spawnThread(scope, {
-      ...spec,
-      data: { ...data, meterPort, stateSyncPort } satisfies ApplierThreadData,
-      transfer: stateSyncPort ? [meterPort, stateSyncPort] : [meterPort],
-    })
-  }
-  const syncsState = isStateSyncEnabled(replica) || replica.found?.state !== undefined || hasImported(replica)
-  const stateSyncThread =
-    syncsState || usesSnapshots(replica)
-      ? spawnWriter({
-          name: 'state-sync',
-          entry: threadFile('state-sync'),
-          resourceLimits: { maxYoungGenerationSizeMb: STATE_SYNC_YOUNG_MB },
-        })
-      : undefined
-  const applier = spawnWriter(
-    { name: 'applier', entry: threadFile('applier') },
-    stateSyncThread && syncsState ? portTo(stateSyncThread) : undefined,
-  )
+  const { applier, stateSyncThread } = spawnWriterThreads(data, { meter, scope })
   await stateSyncThread?.started // it is the writer of the synced state, and must open it first
 
   const startComputeThread = (): Promise<Thread> =>
@@ -139,13 +116,6 @@ export async function startReplicaThreads(
       }
     },
   }
-}
-
-/** Creates a channel to `thread`, and returns the end for a new thread that will send it requests. */
-function portTo(thread: Thread): MessagePort {
-  const { port1, port2 } = new MessageChannel()
-  thread.send({ kind: 'addRpcThread', port: port1 }, [port1])
-  return port2
 }
 
 /** Replaces one RPC thread. The new thread starts serving before the old one drains. */

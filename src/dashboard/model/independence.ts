@@ -7,7 +7,10 @@ import { type GatewayReport, lacksState } from '#dashboard/gateway-report.ts'
  *
  * @returns null for a cluster that started at genesis
  */
-export function independenceOf({ replicas }: Pick<GatewayReport, 'replicas'>): Independence | null {
+export function independenceOf({
+  replicas,
+  masters,
+}: Pick<GatewayReport, 'replicas' | 'masters'>): Independence | null {
   const attached = replicas.filter(({ hasPartialState }) => hasPartialState)
   if (attached.length === 0) return null
   const syncProgress = attached.flatMap(({ id, syncProgress: own = [] }) =>
@@ -20,10 +23,15 @@ export function independenceOf({ replicas }: Pick<GatewayReport, 'replicas'>): I
   )
   const lacking = attached.filter(lacksState).map(({ id }) => id)
   const chainFrom = Math.max(...attached.map((replica) => replica.chainFrom ?? 0))
+  const using = (...sources: string[]): string =>
+    masters.flatMap(({ id, profile }) => (sources.includes(profile?.source ?? '') ? id : [])).join(', ')
+  const [local, onClient] = [using('execute'), using('witness', 'bal', 'proofs')]
   return {
     syncProgress,
+    provingLocally: local,
     needsClient: [
       ...(lacking.length > 0 ? [`state not yet synced on ${lacking.join(', ')}`] : []),
+      ...(onClient === '' ? [] : [`witnesses or proofs of new blocks for ${onClient}`]),
       ...(chainFrom > 0 ? [`blocks and logs below ${chainFrom}`] : []),
       'state and traces from before the feed',
       'eth_getProof and eth_simulateV1',

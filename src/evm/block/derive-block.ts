@@ -63,6 +63,7 @@ export function stateBefore(
   return { parent: refOf(parent), view: new ProvenState(parent.stateRoot, witness, ancestors) }
 }
 
+/** Builds the frame of a block whose root is proven. `view` is the state before the block. */
 export function frameOf(
   block: Block,
   { receipts, delta, deltaHash }: ExecutedBlock,
@@ -100,7 +101,7 @@ export function rootDifference({ header }: Block, view: ProvenState, delta: Delt
 export function withdrawalsDifference(
   { header }: Block,
   { set }: Rules,
-  view: ProvenState,
+  view: Pick<ProvenState, 'storageRoot'>,
 ): { readonly difference: Difference } | undefined {
   const root = set.withdrawalsAccount && view.storageRoot(set.withdrawalsAccount)
   const difference =

@@ -11,6 +11,8 @@ import { parseNames } from './settings.ts'
 
 /** Gossip members that a replica queries for snapshots. */
 const SNAPSHOT_PEERS_MAX = 8
+/** Number of state servers to query, one at a time and best first. */
+const STATE_SERVERS_MAX = 4
 
 /**
  * Returns the link addresses of the replicas and masters that a gateway should connect to.
@@ -57,6 +59,16 @@ export function stateServers(membership: MembershipView): KnownMember[] {
     .members()
     .filter(({ record }) => record.state !== undefined && record.link !== link)
     .sort((a, b) => rank(a) - rank(b) || load(a) - load(b))
+}
+
+/** Returns the link addresses of the best state servers, and of the best live ones that serve the whole state. */
+export function bestStateServers(membership: MembershipView): { servers: string[]; full: string[] } {
+  const servers = stateServers(membership)
+  const full = servers.filter(
+    ({ health, record }) => health === 'alive' && record.state === 'full' && !record.snapshots,
+  )
+  const best = (members: KnownMember[]): string[] => linksOf(members, membership).slice(0, STATE_SERVERS_MAX)
+  return { servers: best(servers), full: best(full) }
 }
 
 /**

@@ -161,6 +161,7 @@ export class ChainWalker {
       const outcome = await this.#executeValidPrefix(branch, signal)
       return outcome === 'gap' && (await take()) ? 'appliedFromFeed' : outcome
     } catch (error) {
+      if (faultCode(error) === 'master/store-not-ready' && (await take())) return 'appliedFromFeed'
       if (faultCode(error) !== 'master/client-error' || signal.aborted) throw error
       if (this.#failing?.above !== this.#own.hash)
         this.#failing = { above: this.#own.hash, sinceMs: this.#deps.clock.nowMs() }

@@ -49,6 +49,8 @@ export interface ExecutionInput {
   readonly witness?: Proofs
   /** The parent state without proofs, from a dev node (source `trace`) or a replica (source `execute`). */
   readonly unprovenState?: UnprovenState
+  /** Set if the block comes without state, because it is to be proven on the local store. */
+  readonly isLocal?: true
   /** The current chain config as in {@link StatelessStart}, if it may have changed since the start. */
   readonly chainConfig?: string
   /**
@@ -59,6 +61,18 @@ export interface ExecutionInput {
 }
 
 export type ExecutionResult = { readonly frame: EncodedFrame } | { readonly rejection: BlockRejection }
+
+/**
+ * Why an attached master's local store cannot be used:
+ * - `unproven`: it is not open, or has no verified trie.
+ * - `distant`: it lacks the state of the master's head.
+ * - `block`: it cannot help with this block.
+ * - `error`: reading it has failed.
+ */
+export interface StoreObstacle {
+  readonly obstacle: 'unproven' | 'distant' | 'block' | 'error'
+  readonly reason: string
+}
 
 /** The starting point of a stateless executor, each time it is opened. */
 export interface StatelessStart {
@@ -72,8 +86,17 @@ export type PayloadResult =
   | ({ readonly kind: 'payload' } & EngineCall)
   | { readonly kind: 'never' | 'later'; readonly reason: string }
 
+/** The requests that only an attached master sends, about its local store. */
+interface LocalStoreMethods {
+  /** Executes a block on the local store. */
+  prove: { params: ExecutionInput; result: ExecutionResult | StoreObstacle }
+  /** Opens the store if it is not open, and returns why the head's child could not be proven on it. */
+  checkStore: { params: undefined; result: StoreObstacle | undefined }
+  closeStore: { params: undefined; result: undefined }
+}
+
 /** The parameters and the result of each kind of request. */
-interface ExecutorMethods {
+interface ExecutorMethods extends LocalStoreMethods {
   /** Initialises an empty store, or checks that the store is of this chain. `baseHeader` is RLP. */
   open: {
     params: { identity: StoreIdentity; baseHeader: Uint8Array; statelessStart?: StatelessStart }
@@ -118,9 +141,8 @@ export type ExecutorReply =
       }
     }
 
-export type ExecutorHandlers = {
-  [K in Kind]: (params: ExecutorMethods[K]['params']) => ExecutorMethods[K]['result']
-}
+type Handlers = { [K in Kind]: (params: ExecutorMethods[K]['params']) => ExecutorMethods[K]['result'] }
+export type ExecutorHandlers = Omit<Handlers, keyof LocalStoreMethods> & Partial<Handlers>
 
 /**
  * The follower's handle to the executor. If the executor throws a Fault, the request rejects with the same
@@ -183,7 +205,9 @@ export function serveExecutor(
 ): void {
   mailbox.onMessage(({ id, kind, params }) => {
     try {
-      mailbox.post({ id, result: handlers[kind](params as never) })
+      const handler = handlers[kind]
+      assert(handler !== undefined, 'only an attached master has a local store')
+      mailbox.post({ id, result: handler(params as never) })
     } catch (error) {
       const detail = error instanceof Fault ? error.detail : {}
       mailbox.post({ id, failed: { code: faultCode(error), message: messageOf(error), detail } })

@@ -1,9 +1,9 @@
 /**
- * The stateless executor: turns blocks into verified frames without a store. Each block comes with the state
- * that it reads, such as its witness. Only recent block hashes are kept between blocks, so a restart or a
- * long outage costs nothing: the follower supplies the chain to continue from.
+ * The executor of an attached master: turns blocks into verified frames without writing anything. Each block
+ * comes with the state that it reads, such as its witness, or is proven on the local store (`local-prover.ts`).
+ * A restart or a long outage therefore costs nothing: the follower supplies the chain to continue from.
  */
-import { refOf } from '#chain/block/frame.ts'
+import { type Frame, refOf } from '#chain/block/frame.ts'
 import type { ChainConfig, Rules } from '#chain/fork/rules.ts'
 import { deriveBlock } from '#evm/block/derive-block.ts'
 import { deriveByProofs } from '#evm/stateless/derive-by-proofs.ts'
@@ -14,6 +14,7 @@ import type { Compressor } from '#io/compress.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Mailbox } from '#io/mailbox.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
+import type { Store } from '#store/store.ts'
 import {
   compareFrames,
   toEncodedFrame,
@@ -23,6 +24,7 @@ import {
   createConfigParser,
 } from './shared.ts'
 import { type ExecutorReply, type ExecutorRequest, serveExecutor, type ExecutionInput } from './messages.ts'
+import { LocalProver } from './local-prover.ts'
 import { RecentChain } from './recent-chain.ts'
 
 export interface StatelessExecutorDeps {
@@ -30,11 +32,15 @@ export interface StatelessExecutorDeps {
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: MasterMetrics
+  /** Opens the local store for reading. */
+  readonly openStore?: (() => { readonly store: Pick<Store, 'snapshot'>; close(): void }) | undefined
 }
+
+const STORE_CLOSED = { obstacle: 'unproven', reason: 'the store is not open' } as const
 
 const NEEDS_STORE = {
   kind: 'never',
-  reason: 'its payload requires executing it, and this master has no store',
+  reason: 'its payload requires executing it, and this master did not start at genesis',
 } as const
 
 /**
@@ -51,6 +57,21 @@ export function createStatelessExecutor(
     assert(opened !== undefined, 'the executor is opened before any other request')
     return opened
   }
+  let local: { readonly prover: LocalProver; close(): void } | undefined
+  const rulesFor = ({ block: { header }, chainConfig }: ExecutionInput): Rules => {
+    const { chain } = current()
+    assert(header.parentHash === chain.head.hash, 'a block is executed on its parent')
+    if (chainConfig !== undefined) opened = { config: configOf(chainConfig), chain }
+    return current().config.rulesAt(header.number, header.timestamp)
+  }
+  const accept = (verified: Frame, startedMs: number) => {
+    const frame = toEncodedFrame(verified, compress)
+    current().chain.add(frame.block)
+    metrics.blocksExecuted.add(1)
+    metrics.head.set(frame.block.number)
+    metrics.blockExecutionDuration.observe((clock.nowMs() - startedMs) / 1_000)
+    return { frame }
+  }
   serveExecutor(mailbox, {
     open({ statelessStart }) {
       assert(statelessStart !== undefined, 'a stateless executor is opened with a starting point')
@@ -59,27 +80,43 @@ export function createStatelessExecutor(
       metrics.head.set(chain.head.number)
       return chain.head
     },
-    execute({ chainConfig, ...requested }) {
-      const { chain } = current()
-      if (chainConfig !== undefined) opened = { config: configOf(chainConfig), chain }
-      const { config } = current()
-      const { header } = requested.block
-      assert(header.parentHash === chain.head.hash, 'a block is executed on its parent')
+    execute(requested) {
       const startedMs = clock.nowMs()
-      const outcome = derive(requested, config.rulesAt(header.number, header.timestamp))
+      const outcome = derive(requested, rulesFor(requested))
       if ('missing' in outcome) return outcome
       if ('difference' in outcome) {
-        const rejection = { block: refOf(header), ...outcome.difference }
+        const rejection = { block: refOf(requested.block.header), ...outcome.difference }
         return requested.hasFallback && rejection.field === 'witness'
           ? { rejection }
           : rejectBlock(rejection, deps)
       }
-      const frame = toEncodedFrame(outcome.frame, compress)
-      chain.add(frame.block)
-      metrics.blocksExecuted.add(1)
-      metrics.head.set(header.number)
-      metrics.blockExecutionDuration.observe((clock.nowMs() - startedMs) / 1_000)
-      return { frame }
+      local?.prover.remember(outcome.frame)
+      return accept(outcome.frame, startedMs)
+    },
+    prove(requested) {
+      const { block, hasFallback } = requested
+      const startedMs = clock.nowMs()
+      const outcome = local?.prover.prove(block, rulesFor(requested), current().chain.head) ?? STORE_CLOSED
+      if ('obstacle' in outcome) return outcome
+      if ('difference' in outcome) {
+        const rejection = { block: refOf(block.header), ...outcome.difference }
+        return hasFallback ? { rejection } : rejectBlock(rejection, deps)
+      }
+      metrics.blocksProvenLocally.add(1)
+      return accept(outcome.frame, startedMs)
+    },
+    checkStore() {
+      if (local === undefined) {
+        assert(deps.openStore !== undefined, 'a master with a local store can open it')
+        const { store, close } = deps.openStore()
+        local = { prover: new LocalProver(store, compress), close }
+      }
+      return local.prover.check(current().chain.head)
+    },
+    closeStore() {
+      local?.close()
+      local = undefined
+      return undefined
     },
     apply(feedFrame) {
       const { chain } = current()

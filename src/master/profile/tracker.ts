@@ -12,7 +12,7 @@ import type { SideChains } from '#link/codec/master-status.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchHeader } from '#master/client/fetch.ts'
 import { probeClient } from './probe.ts'
-import { canStart, type ClientProfile, stateSourceOf } from './profile.ts'
+import { canStart, type ClientProfile, lacksRecentBlocks, stateSourceOf } from './profile.ts'
 
 const CHECK_INTERVAL_MS = 500
 /** Delays between probes while the client refuses what a master needs. */
@@ -25,6 +25,8 @@ const CONFIRM_AFTER_MS = [500, 1_000]
 export interface ProfileDeps {
   /** The connection for witnesses. Undefined for a master with a store, which needs neither them nor proofs. */
   readonly heavy: ExecutionClient | undefined
+  /** Returns whether an attached master has a proven store, and can therefore do without them too. */
+  readonly hasProvenStore?: (() => boolean) | undefined
   readonly clock: Clock
   readonly log: Logger
 }
@@ -38,6 +40,7 @@ export class ProfileTracker {
   #connection: number | undefined
   #probing: Promise<ClientProfile> | undefined
   #isInDoubt = false
+  #couldStart: boolean
   #sideChains: SideChains = 'unknown'
 
   /**
@@ -47,7 +50,9 @@ export class ProfileTracker {
    */
   static async open(client: ExecutionClient, deps: ProfileDeps): Promise<ProfileTracker> {
     const connection = client.connection?.().id
-    const tracker = new ProfileTracker(client, await probeAndConfirm(client, deps, canStart), deps)
+    const isAcceptable = (found: ClientProfile): boolean =>
+      canStart(found) || (deps.hasProvenStore?.() === true && !lacksRecentBlocks(found))
+    const tracker = new ProfileTracker(client, await probeAndConfirm(client, deps, isAcceptable), deps)
     tracker.#connection = connection
     return tracker
   }
@@ -55,6 +60,7 @@ export class ProfileTracker {
   private constructor(client: ExecutionClient, profile: ClientProfile, deps: ProfileDeps) {
     this.#client = client
     this.#profile = profile
+    this.#couldStart = canStart(profile)
     this.#deps = deps
   }
 
@@ -64,7 +70,15 @@ export class ProfileTracker {
 
   /** Returns whether the client gives this master what it needs to execute blocks. */
   isSufficient(): boolean {
-    return this.#deps.heavy === undefined || stateSourceOf(this.#profile) !== undefined
+    return this.#deps.heavy === undefined || this.servesState() || this.#deps.hasProvenStore?.() === true
+  }
+
+  /**
+   * Returns whether blocks can be executed on the client's state. A client that a master without a store could
+   * not have started with does not count until it has improved.
+   */
+  servesState(): boolean {
+    return this.#couldStart && stateSourceOf(this.#profile) !== undefined
   }
 
   /** Schedules a probe, because the client has refused a call. */
@@ -136,11 +150,12 @@ export class ProfileTracker {
   async #probe(): Promise<ClientProfile> {
     const connection = this.#client.connection?.().id
     this.#isInDoubt = false
-    const wasSufficient = this.isSufficient()
-    const isAcceptable = (found: ClientProfile) => !wasSufficient || stateSourceOf(found) !== undefined
+    const hasServed = this.servesState()
+    const isAcceptable = (found: ClientProfile) => !hasServed || stateSourceOf(found) !== undefined
     const found = await probeAndConfirm(this.#client, this.#deps, isAcceptable)
     // The feed's settings depend on whether the client is a dev node, so that cannot change.
     this.#profile = found.isDev === this.#profile.isDev ? found : this.#profile
+    this.#couldStart ||= canStart(this.#profile)
     this.#connection = connection
     return this.#profile
   }

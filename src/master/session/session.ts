@@ -159,6 +159,7 @@ const TRANSIENT_CLIENT_ERRORS: ReadonlySet<string> = new Set([
   'master/client-error',
   'master/client-bad-response',
   'master/no-replica',
+  'master/store-not-ready',
   'master/no-state', // fatal only at startup; later the client is probed until it serves state again
   'net/unreachable',
   'net/timeout',

@@ -7,7 +7,7 @@ import { Fault } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchHeader, fetchRef } from '#master/client/fetch.ts'
-import { canStart, type ClientProfile, stateSourceOf } from '#master/profile/profile.ts'
+import { canStart, type ClientProfile, lacksRecentBlocks, stateSourceOf } from '#master/profile/profile.ts'
 import { explainNoState, remedyFor } from '#master/profile/remedies.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
 import { fetchAccessListKeys, type AccessListSource } from './proofs/access-list-keys.ts'
@@ -26,12 +26,17 @@ export interface StrategyDeps extends ProofDeps {
 /**
  * Returns a strategy that uses the best source that the client offers at each block.
  *
+ * @param deps.mayHaveStore if true, a client that offers none is accepted, because a local store may replace it
  * @throws Fault master/no-state if it offers none, master/client-error if it may do so later, and the errors of
  *   ExecutionClient.request
  */
 export async function chooseStrategy(
   client: ExecutionClient,
-  deps: StrategyDeps & { readonly profile: ProfileTracker; readonly retention: StateRetention },
+  deps: StrategyDeps & {
+    readonly profile: ProfileTracker
+    readonly retention: StateRetention
+    readonly mayHaveStore: boolean
+  },
 ): Promise<StateStrategy> {
   const { log, profile } = deps
   const first = profile.now()
@@ -41,14 +46,15 @@ export async function chooseStrategy(
     })
     return unprovenStrategy(client, deps)
   }
-  if (!canStart(first)) throw noStateFault(first)
+  const canDoWithout = deps.mayHaveStore && first.notReadyReason === undefined && !lacksRecentBlocks(first)
+  if (!canStart(first) && !canDoWithout) throw noStateFault(first)
   const usesProofs = (): boolean => stateSourceOf(profile.now()) === 'proofs'
   const hasLists = usesProofs() && (await servesAccessLists({ client, engine: deps.engine }))
   const proofs = proofsStrategy(client, hasLists ? 'bal' : 'proofs', deps)
   const witnesses = witnessStrategy(client, { ...deps, proofs })
   let logged: StateStrategy | undefined
   const current = (): StateStrategy => {
-    if (logged !== undefined && !profile.isSufficient()) return logged
+    if (!profile.servesState()) return logged ?? witnesses
     const strategy = usesProofs() ? proofs : witnesses
     if (strategy !== logged) logChoice(strategy, profile.now(), log)
     logged = strategy
@@ -60,8 +66,8 @@ export async function chooseStrategy(
     async fetch(hash) {
       // A new block may settle what a probe at block 0, or of a client without its recent states, could not.
       const { head, notReadyReason } = profile.now()
-      if (head === 0 || (notReadyReason !== undefined && !profile.isSufficient())) await profile.refresh()
-      if (!profile.isSufficient()) throw noStateFault(profile.now())
+      if (head === 0 || (notReadyReason !== undefined && !profile.servesState())) await profile.refresh()
+      if (!profile.servesState()) throw noStateFault(profile.now())
       return current().fetch(hash)
     },
     execute: witnesses.execute,
@@ -79,7 +85,8 @@ function logChoice(strategy: StateStrategy, profile: ClientProfile, log: Logger)
     })
 }
 
-function noStateFault(profile: ClientProfile): Fault {
+/** Creates the fault for a client that offers no state to execute blocks on. */
+export function noStateFault(profile: ClientProfile): Fault {
   if (profile.notReadyReason !== undefined)
     return new Fault('master/client-error', `the execution client is not ready: ${profile.notReadyReason}`)
   const { problem, remedy } = explainNoState(profile)

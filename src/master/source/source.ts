@@ -1,7 +1,8 @@
 /**
  * The interface of a source, which determines where a master gets the state to execute blocks on. `execute`
- * has its own store, starting at genesis. `witness`, `bal`, `proofs` and `trace` are stateless, and fetch the
- * state that each block reads from the execution client. The rest of the master is the same for all sources.
+ * is the master's own store: one that starts at genesis, or the local store of an attached master. `witness`, `bal`,
+ * `proofs` and `trace` fetch the state that each block reads from the execution client. The rest of the master is
+ * the same for all sources.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Source as FrameSource } from '#chain/block/frame.ts'
@@ -13,10 +14,11 @@ import type { ReadBack } from '#master/feed/read-back.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
 import type { StoreIdentity } from '#store/identity.ts'
 import type { RulesTracker } from './chain-config.ts'
+import type { LocalStoreDeps } from './local-store.ts'
 
 /** How a stateless master fetches the parent state that a block reads. */
 export interface StateStrategy extends Pick<ChainSource, 'fetch' | 'execute'> {
-  source(): Extract<FrameSource, 'witness' | 'bal' | 'proofs' | 'trace'>
+  source(): Exclude<FrameSource, 'file'>
 }
 
 export interface Source {
@@ -74,6 +76,8 @@ export interface ChainSource {
     feed: OpenFeed & FromFeedDeps,
     signal: AbortSignal,
   ): Promise<BlockRef>
+  /** Looks after the local store until the signal is aborted, if the master may have one. Call it after `open`. */
+  keepLocalStore?(deps: Omit<LocalStoreDeps, 'hasFallback'>, signal: AbortSignal): Promise<void>
 }
 
 export interface OpenFeed {

@@ -1,7 +1,7 @@
 /**
- * The source of a stateless master, which has no store. For each block, the execution client supplies the
- * part of the parent state that the block reads. Such a master can start at any block whose state the client
- * retains, and resumes at the end of the feed.
+ * The source of an attached master, which needs no store. For each block, the execution client supplies the
+ * part of the parent state that the block reads, unless the master has filled a local store that can. Such a master
+ * can start at any block whose state the client retains, and resumes at the end of the feed.
  */
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { Fault } from '#lib/fault.ts'
@@ -19,14 +19,16 @@ import {
   trackRules,
 } from './chain-config.ts'
 import type { Candidate, ClientChain } from './choose-rules.ts'
-import { chooseStrategy, type StrategyDeps } from './choose-strategy.ts'
+import { chooseStrategy, noStateFault, type StrategyDeps } from './choose-strategy.ts'
+import { LocalStore, type LocalStoreHost } from './local-store.ts'
+import { preferLocalStore } from './local-strategy.ts'
 import { ProfileTracker } from '#master/profile/tracker.ts'
 import { StateRetention } from './state-retention.ts'
 import { checkExpectedChain, checkSameChain, type ExpectedChain, foreignFeedFault } from './chain-check.ts'
 import { newAttachedFeed } from './start-block.ts'
 import { withNetworkId } from './network-id.ts'
 import { type FetchReplicaState, withReplicaFallback } from './proofs/replica-state.ts'
-import type { OpenFeed, Source } from './source.ts'
+import type { OpenFeed, Source, StateStrategy } from './source.ts'
 import { assert } from '#lib/assert.ts'
 import type { FeedRules } from '#chain/fork/announced-forks.ts'
 import { configText, configUpTo } from '#chain/fork/later-forks.ts'
@@ -40,16 +42,18 @@ const CHAIN_BLOCKS_MAX = masterLimits.reorgDepthMax.value
 const INITIAL_SYNC_BLOCKS_MIN = 100_000
 
 /**
- * Creates the source of a master without a store. It chooses a state strategy when it identifies the client.
- * With `fetchReplicaState`, it fills gaps from a replica's state.
+ * Creates the source of an attached master. It chooses a state strategy when it identifies the client. With
+ * `local`, it prefers a local store. With `fetchReplicaState`, it fills gaps from a replica's state.
  */
 export function statelessSource(
   deps: StrategyDeps & {
     readonly fetchReplicaState?: FetchReplicaState | undefined
+    /** `waitMs` is how long a gap waits for the store. */
+    readonly local?: { readonly host: LocalStoreHost; readonly waitMs: number } | undefined
     readonly expected?: ExpectedChain | undefined
   },
 ): Source {
-  const { clock, log, fetchReplicaState, expected } = deps
+  const { clock, log, fetchReplicaState, local, expected } = deps
   const heavy = retryingClient(deps.heavy, clock)
   return {
     async identify(connection) {
@@ -57,16 +61,19 @@ export function statelessSource(
       const chainId = await fetchChainId(client)
       const genesis = await fetchGenesisHeader(client)
       checkExpectedChain(expected, { chainId, genesis })
-      const profile = await ProfileTracker.open(client, { heavy, clock, log })
+      const store = local && new LocalStore(local.host, deps)
+      const hasProvenStore = (): boolean => store?.isExpected() === true
+      const profile = await ProfileTracker.open(client, { heavy, hasProvenStore, clock, log })
       const { isDev } = profile.now()
       const retention = new StateRetention(client, profile, clock)
-      const own = await chooseStrategy(client, { ...deps, heavy, profile, retention })
+      const own = await chooseStrategy(client, { ...deps, heavy, profile, retention, mayHaveStore: !!store })
       let opened: OpenFeed | undefined
       const revision = (): number => opened?.readBack.trust().revision() ?? 0
-      const strategy =
-        fetchReplicaState === undefined
-          ? own
-          : withReplicaFallback(own, { client, fetchReplicaState, revision, log })
+      const orReplica = (inner: StateStrategy): StateStrategy =>
+        fetchReplicaState ? withReplicaFallback(inner, { client, fetchReplicaState, revision, log }) : inner
+      const hasFallback = (): boolean => profile.servesState()
+      const storeDeps = store && !isDev && { client, store, hasFallback, clock, waitMs: local.waitMs }
+      const strategy = storeDeps ? preferLocalStore(own, orReplica, storeDeps) : orReplica(own)
       const given = expected?.config && ({ source: '--chain', config: expected.config } as const)
       const chain = { chainId, genesis, genesisHash: genesis.hash, isDev, given }
       await fetchRules(client, chain) // fails before a feed is opened if there is no config at all
@@ -81,16 +88,13 @@ export function statelessSource(
         chainId,
         profile,
         source: strategy.source,
-        newFeed: async (proposed) =>
-          withNetworkId(
-            await newAttachedFeed(
-              client,
-              { ...chain, ...(await firstRules(client, chain, followed)) },
-              { log, heavy, profile, retention },
-              proposed,
-            ),
-            client,
-          ),
+        async newFeed(proposed) {
+          // No store has the state of a new start block.
+          if (!hasFallback() && !profile.now().notReadyReason) throw noStateFault(profile.now())
+          const first = { ...chain, ...(await firstRules(client, chain, followed)) }
+          const feed = await newAttachedFeed(client, first, { log, heavy, profile, retention }, proposed)
+          return withNetworkId(feed, client)
+        },
         rules: follow,
         accept: (feed) => accept(feed, chain, client),
         open: async (feed, executor) => open((opened = feed), executor, await rules()),
@@ -105,6 +109,7 @@ export function statelessSource(
           if (further === undefined || further.number <= own.number) return own
           return open(feed, feed.executor, await rules(), upTo)
         },
+        ...(storeDeps && { keepLocalStore: (given, signal) => store.run({ ...given, hasFallback }, signal) }),
       }
     },
   }

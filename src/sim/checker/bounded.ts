@@ -16,6 +16,8 @@ const CONNECTIONS_MAX = 60
 const EVENTS_MAX = 4_000
 /** Maximum timers of an idle process: loop delays, connection deadlines and heartbeats. */
 const IDLE_TIMERS_MAX = 12
+/** A local store adds the loops that watch it, fill it and check its feed. */
+const LOCAL_STORE_TIMERS = 6
 
 export function createBoundedChecker({ world, network, cluster }: CheckerDeps): Checker {
   const fail = (what: string): void => world.violate('P7', what)
@@ -45,16 +47,16 @@ export function createBoundedChecker({ world, network, cluster }: CheckerDeps): 
     const replicas = cluster.replicas.length
     const gateways = cluster.gateways.length
     const expected = new Map<string, number>([
-      ['feed', masters + replicas + 1],
+      ['feed', masters + replicas + 1 + cluster.masters.filter(({ local }) => local).length],
       ...cluster.gateways.map(({ name }): [string, number] => [
         name,
         replicas * cluster.streams + masters + gateways - 1,
       ]),
       // Execution client, feed and gateways. An attached cluster adds the witness connection and the
-      // replicas.
-      ...cluster.masters.map(({ process }): [string, number] => [
+      // replicas, and a local store reads the feed.
+      ...cluster.masters.map(({ process, local }): [string, number] => [
         process.name,
-        2 + gateways + (cluster.isAttached ? 1 + replicas : 0),
+        2 + gateways + (cluster.isAttached ? 1 + replicas : 0) + (local ? 1 : 0),
       ]),
       ...cluster.replicas.map(({ process }): [string, number] => [
         process.name,
@@ -68,7 +70,9 @@ export function createBoundedChecker({ world, network, cluster }: CheckerDeps): 
     }
     for (const process of cluster.processes) {
       const timers = process.incarnation()?.timers() ?? 0
-      if (timers > IDLE_TIMERS_MAX) return `${process.name} has ${timers} timers when idle`
+      const hasStore = cluster.masters.some((master) => master.process === process && master.local)
+      if (timers > IDLE_TIMERS_MAX + (hasStore ? LOCAL_STORE_TIMERS : 0))
+        return `${process.name} has ${timers} timers when idle`
     }
     const inFlight = cluster.runningGateway()?.status().inFlight ?? 0
     return inFlight === 0 ? undefined : `the gateway has ${inFlight} requests in flight when idle`

@@ -18,6 +18,8 @@ export interface ClientFaults {
   dropNotificationChance: number
   /** Probability that a restart loses the most recent blocks. */
   loseBlocksChance: number
+  /** See `StateHistory`. */
+  servesNoState: boolean
 }
 
 export interface SimClientDeps {
@@ -41,6 +43,7 @@ export class SimClient {
     responseDelayMs: { min: 0.1, max: 1 },
     dropNotificationChance: 0,
     loseBlocksChance: 0.3,
+    servesNoState: false,
   }
   readonly #index: number
   readonly #deps: SimClientDeps
@@ -132,6 +135,7 @@ export class SimClient {
         view: this.#view,
         retainedStates,
         dropsBlocks,
+        servesNoState: this.faults.servesNoState,
         pool,
         known,
       })

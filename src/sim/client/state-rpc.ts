@@ -24,6 +24,8 @@ export interface StateHistory {
   readonly retainedStates: number
   /** Like reth, the client forgets side chains and serves proofs only at its head. */
   readonly dropsBlocks: boolean
+  /** The client serves no witnesses, and proofs only at its head. */
+  readonly servesNoState: boolean
 }
 
 /** Handles a JSON-RPC method that reads state. Returns undefined for any other method. */
@@ -55,11 +57,14 @@ export function handleStateMethod(
         ({ model }) => `"${toHex(bigintTo(model.slots.get(Number(params[1])) ?? 0n, 32))}"`,
       )
     case 'eth_getProof':
-      if (history.dropsBlocks && (find(params[2]) ?? history.view.head) !== history.view.head)
+      if (
+        (history.dropsBlocks || history.servesNoState) &&
+        (find(params[2]) ?? history.view.head) !== history.view.head
+      )
         return { errorMessage: 'distance to target block exceeds maximum proof window' }
       return readAt(params[2], (block) => proofText(address, params[1] as string[], block))
     case 'debug_executionWitness':
-      return witnessOf(find({ blockHash: params[0] }), history)
+      return history.servesNoState ? undefined : witnessOf(find({ blockHash: params[0] }), history)
     case 'eth_capabilities':
       return `{"state":{"disabled":false,"oldestBlock":${quantity(oldestState(history))}}}`
     default:

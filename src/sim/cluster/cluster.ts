@@ -18,6 +18,7 @@ import { seedStaleBase } from './state-fetch.ts'
 import { createFeedMonitor, type FeedMonitor } from './feed-monitor.ts'
 import { feedHostProgram } from './feed-host.ts'
 import { gatewayProgram } from './gateway.ts'
+import { createLocalStoreDisk, type LocalStoreDisk } from './local-store.ts'
 import { masterProgram } from './master.ts'
 import type { Tries } from '#sim/scenario/options.ts'
 import { replicaProgram } from './replica.ts'
@@ -29,7 +30,7 @@ export interface Cluster {
   readonly gateways: readonly SimProcess[]
   /** The control store. Used only if there are several gateways. */
   readonly store: SimStore
-  readonly masters: readonly StatefulProcess[]
+  readonly masters: readonly Master[]
   readonly replicas: readonly Replica[]
   readonly clients: readonly { readonly process: SimProcess; readonly client: SimClient }[]
   /** All processes except the auditor. */
@@ -58,6 +59,11 @@ export interface StatefulProcess {
   readonly trie: boolean
 }
 
+export interface Master extends StatefulProcess {
+  /** The local store of an attached master that keeps one. */
+  readonly local: LocalStoreDisk | undefined
+}
+
 export interface Replica extends StatefulProcess {
   /** Base store for state fetched on demand. Used only if the feed did not start at genesis. */
   readonly base: StoreDisk
@@ -67,6 +73,8 @@ export interface Replica extends StatefulProcess {
 export interface ClusterOptions {
   readonly dishonesty: Dishonesty | undefined
   readonly tries: Tries | undefined
+  /** Which masters keep a local store. */
+  readonly localStores: readonly boolean[]
   readonly gateways: number
   readonly masters: number
   readonly replicas: number
@@ -160,14 +168,15 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
 function createMasters(
   options: ClusterOptions,
   deps: ClusterDeps & Pick<Cluster, 'clients' | 'monitor'>,
-): StatefulProcess[] {
-  const { world, network, builder, clients, monitor } = deps
+): Master[] {
+  const { world, network, consensus, builder, clients, monitor } = deps
   const genesis = options.isAttached ? undefined : builder.genesis
   const { dishonesty } = options
   const urlOf = (i: number): string => (clients[i % clients.length] as (typeof clients)[number]).client.url
   return times(options.masters, (i) => {
     const trie = options.tries?.masters[i] === true
-    return createStatefulProcess(`master-${i}`, { world, trie }, (disk, faults) =>
+    const local = options.localStores[i] ? createLocalStoreDisk() : undefined
+    const made = createStatefulProcess(`master-${i}`, { world, trie }, (disk, faults) =>
       masterProgram({
         trie,
         clientUrl: urlOf(i),
@@ -177,6 +186,7 @@ function createMasters(
         heartbeatMs: options.heartbeatMs,
         partBytesMax: options.partBytesMax,
         genesis,
+        localStore: local && { local, consensus, horizonBlocks: options.horizonBlocks },
         network,
         disk,
         faults,
@@ -185,6 +195,7 @@ function createMasters(
         wrapLog: monitor.wrap,
       }),
     )
+    return { ...made, local }
   })
 }
 

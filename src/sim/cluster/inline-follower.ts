@@ -5,9 +5,13 @@
 import { loadGenesis } from '#chain/fork/genesis.ts'
 import { createFollower, type Follower } from '#master/follower.ts'
 import type { BestEffortCalls } from '#master/client/cancellable-calls.ts'
-import type { ExecutionClient } from '#master/client/client.ts'
 import { createExecutor, type ExecutorDeps } from '#master/execute/executor.ts'
-import { type ExecutorReply, type ExecutorRequest, createExecutorClient } from '#master/execute/messages.ts'
+import {
+  type EncodedFrame,
+  type ExecutorReply,
+  type ExecutorRequest,
+  createExecutorClient,
+} from '#master/execute/messages.ts'
 import { createStatelessExecutor, type StatelessExecutorDeps } from '#master/execute/stateless-executor.ts'
 import { mailboxPair } from '#io/mailbox.ts'
 import type { FollowerDeps, FollowerOptions } from '#master/session/session.ts'
@@ -22,7 +26,10 @@ const NO_ACCESS_LISTS: BestEffortCalls = { request: async () => [] }
  * Dependencies of a stateless master. `heavy` is the second connection to the execution client, used for
  * witnesses.
  */
-type StatelessDeps = StatelessExecutorDeps & { readonly heavy: ExecutionClient }
+type StatelessDeps = StatelessExecutorDeps &
+  Pick<Parameters<typeof statelessSource>[0], 'heavy' | 'local'> & {
+    readonly onFrame?: ((frame: EncodedFrame) => void) | undefined
+  }
 
 /**
  * Creates a follower whose executor runs on the same thread. The executor is stateful if a store is passed,
@@ -34,7 +41,14 @@ export function createInlineFollower(
 ): Follower {
   const [followerEnd, executorEnd] = mailboxPair<ExecutorRequest, ExecutorReply>()
   if ('store' in deps) createExecutor(executorEnd, deps)
-  else createStatelessExecutor(executorEnd, deps)
+  else {
+    const post = (reply: ExecutorReply): void => {
+      const { frame } = (('result' in reply && reply.result) || {}) as { readonly frame?: EncodedFrame }
+      if (frame !== undefined) deps.onFrame?.(frame)
+      executorEnd.post(reply)
+    }
+    createStatelessExecutor({ ...executorEnd, post }, deps)
+  }
   const honest =
     'store' in deps
       ? executeSource(loadGenesis(deps.genesis), deps)

@@ -27,6 +27,7 @@ import { openStore } from '#store/open-store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { FEED, masterLinkAddress, OPERATOR_PORT, SECRET } from './addresses.ts'
 import { createInlineFollower } from './inline-follower.ts'
+import { hostLocalStore, type LocalStoreDeps } from './local-store.ts'
 
 export interface MasterDeps {
   readonly clientUrl: string
@@ -40,6 +41,8 @@ export interface MasterDeps {
   readonly partBytesMax: number
   /** Undefined for a stateless master, whose feed starts at a block of its execution client. */
   readonly genesis: Genesis | undefined
+  /** Set for an attached master that keeps a local store. */
+  readonly localStore: Pick<LocalStoreDeps, 'local' | 'consensus' | 'horizonBlocks'> | undefined
   readonly network: Network
   readonly disk: StoreDisk
   readonly faults: StoreFaults
@@ -51,6 +54,8 @@ export interface MasterDeps {
 }
 
 const CLIENT_TIMEOUT_MS = 3_000
+/** How long a gap waits for the local store. It outlasts any fault of the store. */
+const STORE_WAIT_MS = 8_000
 /** Small enough that the simulated users reach it. */
 const FORWARDED_CALLS_MAX = 8
 
@@ -109,7 +114,11 @@ export function masterProgram(deps: MasterDeps): Program {
     const attached = (): Follower => {
       const heavy = connect()
       scope.spawn('take witnesses', (signal) => heavy.run(() => {}, signal))
-      return createInlineFollower(options, { ...collaborators, heavy })
+      if (deps.localStore === undefined) return createInlineFollower(options, { ...collaborators, heavy })
+      const { host, openStore } = hostLocalStore(incarnation, { ...deps, ...deps.localStore })
+      const { onFrame } = deps.localStore.local
+      const local = { host, waitMs: STORE_WAIT_MS }
+      return createInlineFollower(options, { ...collaborators, heavy, local, openStore, onFrame })
     }
     const master = genesis === undefined ? attached() : fromGenesis(genesis)
     started = master

@@ -5,6 +5,7 @@
  */
 import type { Prng } from '#lib/prng.ts'
 import type { Cluster, StatefulProcess, Replica } from '#sim/cluster/cluster.ts'
+import { createLocalStoreDisk } from '#sim/cluster/local-store.ts'
 import type { Network } from '#sim/net/network.ts'
 import type { SimProcess } from '#sim/world/process.ts'
 import type { World } from '#sim/world/world.ts'
@@ -59,6 +60,7 @@ function effectsOf(deps: Deps, isOver: () => boolean): Effects {
     ...networkFaults(deps),
     ...diskFaults(deps, isOver),
     ...clientFaults(deps),
+    ...localStoreFaults(deps),
   }
 }
 
@@ -163,12 +165,15 @@ function collectiveFaults({ world: { scheduler }, cluster }: Deps): Effects {
     return () => processes.forEach((process) => process.resume())
   }
   const replicas = cluster.replicas.map(({ process }) => process)
-  const killAll = (): (() => void) => {
-    for (const process of replicas) process.kill('is killed')
-    return () => replicas.forEach((process) => process.start())
+  const masters = cluster.masters.map(({ process }) => process)
+  const killAll = (processes = replicas): (() => void) => {
+    for (const process of processes) process.kill('is killed')
+    return () => processes.forEach((process) => process.start())
   }
   return {
     replicaOutage: (random) => during(2_000, 3_500, random.chance(0.5) ? killAll : () => pauseAll(replicas)),
+    // Long enough for the clients to prune the state at the end of the feed, unless blocks are slow.
+    masterOutage: (random) => during(random.between(500, 3_500), 5_000, () => killAll(masters)),
     throttle: () => during(400, 1_000 - TICK_MS, () => pauseAll(cluster.processes)),
   }
 }
@@ -285,6 +290,36 @@ function clientFaults({ world, cluster }: Deps): Effects {
   }
 }
 
+/** Faults that make a master switch between its local store and its client's state. */
+function localStoreFaults({ world, cluster }: Deps): Effects {
+  const masters = cluster.masters.flatMap(({ process: { name }, local }, i) =>
+    local ? { name, local, client: cluster.clients[i]?.client } : [],
+  )
+  if (masters.length === 0) return {}
+  return {
+    localStoreFails(random) {
+      const { name, local } = random.pick(masters)
+      const fault = random.pick(['isStalled', 'isStalled', 'isCrashing', 'isDiskLow', 'isCorrupt'] as const)
+      world.trace.line(name, `has a fault in its local store: ${fault}`)
+      local[fault] = true
+      local.wasHit ||= fault !== 'isStalled'
+      if (fault !== 'isCorrupt')
+        world.scheduler.after(random.between(100, 1_500), undefined, () => (local[fault] = false))
+    },
+    clientLosesWitnesses(random) {
+      const { name, client } = random.pick(masters)
+      if (client === undefined || cluster.monitor.records().length === 0) return
+      world.trace.line(name, 'has a client without witnesses or old proofs')
+      client.faults.servesNoState = true
+      world.scheduler.after(
+        random.between(500, 4_000),
+        undefined,
+        () => (client.faults.servesNoState = false),
+      )
+    },
+  }
+}
+
 function healAll({ network, cluster }: Deps): void {
   network.healAll()
   cluster.store.partitioned.clear()
@@ -298,11 +333,18 @@ function healAll({ network, cluster }: Deps): void {
   for (const { faults } of [...cluster.masters, ...cluster.replicas])
     Object.assign(faults, { killAtCommit: 0, killInSwitch: 0, full: false })
   for (const replica of cluster.replicas) repair(replica)
+  for (const { process, local } of cluster.masters) {
+    // Without a witness, a master cannot tell a corrupt store from an invalid block, so an operator deletes it.
+    if (local?.isCorrupt) process.kill('is restarted without its corrupt store')
+    const files = local?.isCorrupt ? undefined : local?.files
+    if (local) Object.assign(local, createLocalStoreDisk(), { files, wasHit: local.wasHit })
+  }
   for (const { client } of cluster.clients)
     Object.assign(client.faults, {
       importDelayMs: { min: 1, max: 30 },
       responseDelayMs: { min: 0.1, max: 1 },
       dropNotificationChance: 0,
+      servesNoState: false,
     })
   for (const process of cluster.processes) {
     process.setClock(1, 0)

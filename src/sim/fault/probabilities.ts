@@ -9,7 +9,7 @@ export const FAULTS = [
   'kill', 'stop', 'killAtCommit', 'powerLoss', 'pause', 'breakConnection', 'partition', 'isolate', 'slowNetwork', 'slowDisk', 'fullDisk',
   'failingDisk', 'fullStore', 'clockRate', 'clockJump', 'clientRestart', 'clientSlow', 'clientSilent', 'reorg', 'split',
   'gatewayRestart', 'replicaLags', 'killInSwitch', 'sleep', 'wrongReplica', 'stall', 'storeUnreachable',
-  'replicaOutage', 'throttle',
+  'replicaOutage', 'throttle', 'masterOutage', 'localStoreFails', 'clientLosesWitnesses',
 ] as const // biome-ignore format: one table
 export type FaultName = (typeof FAULTS)[number]
 
@@ -36,6 +36,7 @@ export const SCENARIOS = [
   'dropped-blocks',
   'replica-outage',
   'throttled',
+  'local-proving',
 ] as const
 export type ScenarioName = (typeof SCENARIOS)[number]
 
@@ -70,6 +71,9 @@ const MAX_PROBABILITIES: Probabilities = {
   storeUnreachable: 0.04,
   replicaOutage: 0.1,
   throttle: 1,
+  masterOutage: 0.015,
+  localStoreFails: 0.03,
+  clientLosesWitnesses: 0.01,
 }
 
 const SCENARIO_FAULTS: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways'>, readonly FaultName[]>> = {
@@ -102,12 +106,23 @@ const SCENARIO_FAULTS: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways
   'dropped-blocks': ['reorg'],
   'replica-outage': ['replicaOutage'],
   throttled: ['throttle'],
+  'local-proving': [
+    ...(['masterOutage', 'localStoreFails', 'clientLosesWitnesses', 'reorg', 'split'] as const),
+    ...(['killAtCommit', 'breakConnection', 'clientRestart'] as const),
+  ],
   'deep-reorgs': ['reorg', 'killInSwitch', 'kill', 'killAtCommit', 'replicaLags', 'clientRestart'],
 }
 
 const MIXED_CHANCE = 0.45
 /** These faults outlast a `mixed` run, or need two correct replicas that stay up. */
-const NEVER_MIXED: readonly FaultName[] = ['sleep', 'wrongReplica', 'stall', 'replicaOutage', 'throttle']
+const NEVER_MIXED: readonly FaultName[] = [
+  'sleep',
+  'wrongReplica',
+  'stall',
+  'replicaOutage',
+  'throttle',
+  'masterOutage',
+]
 
 export function probabilitiesOf(name: ScenarioName, random: Prng): Probabilities {
   const of = (fault: FaultName): number => {

@@ -11,6 +11,7 @@ import type { Checker, CheckerDeps } from '#sim/checker/checker.ts'
 import { createFetchedStateChecker } from '#sim/checker/fetched-state.ts'
 import { replayForkChoice } from '#sim/expected/decisions.ts'
 import { createExactChecker } from '#sim/checker/exact.ts'
+import { createLocalProvingChecker } from '#sim/checker/local-proving.ts'
 import { resolveSelector } from '#sim/expected/state-query.ts'
 import { createNeverInventedChecker } from '#sim/checker/never-invented.ts'
 import { createNothingLostChecker } from '#sim/checker/nothing-lost.ts'
@@ -35,17 +36,21 @@ export interface Checkers {
   responses(): number
   /** Returns the number of results for state that was fetched on demand. */
   onDemandReads(): number
+  /** Returns the number of blocks that masters proved on a local store. */
+  localBlocks(): number
 }
 
 export function createCheckers(deps: CheckerDeps, genesis: Genesis, scenario: ScenarioName): Checkers {
   const { world, consensus, cluster } = deps
   const fetchedState = createFetchedStateChecker(deps)
+  const localProving = createLocalProvingChecker(deps, genesis)
   const checkers: readonly Checker[] = [
     createAtomicChecker(deps),
     createOneHeadChecker(deps),
     createExactChecker(deps),
     fetchedState,
     createProvenChecker(deps),
+    localProving,
     createNeverInventedChecker(deps),
     createNothingLostChecker(deps, genesis),
     createPublishedOnceChecker(deps),
@@ -99,6 +104,7 @@ export function createCheckers(deps: CheckerDeps, genesis: Genesis, scenario: Sc
     },
     responses: () => responses,
     onDemandReads: fetchedState.reads,
+    localBlocks: localProving.blocks,
   }
 }
 

@@ -1,6 +1,6 @@
 /**
  * Convergence check for a healed cluster: every replica and gateway must be at the execution clients' head,
- * and every gateway must be linked to every master.
+ * every gateway must be linked to every master, and every local store must be in use.
  */
 import { ancestorAt, type Consensus } from '#sim/client/consensus.ts'
 import type { Cluster } from '#sim/cluster/cluster.ts'
@@ -37,7 +37,11 @@ function gatewayDivergence(cluster: Cluster, index: number, hash: string): strin
     ({ client }, i) => client === 'unlinked' && i !== cluster.dishonesty?.masterIndex,
   )
   if (unlinked !== undefined) return `the gateway has no link to ${unlinked.address}`
-  return undefined
+  const onWitnesses = status.masters.find(
+    ({ profile }, i) =>
+      cluster.masters[i]?.local && i !== cluster.dishonesty?.masterIndex && profile?.source !== 'execute',
+  )
+  return onWitnesses && `${onWitnesses.id} does not prove blocks on its local store`
 }
 
 /**

@@ -64,6 +64,7 @@ export function drawTries(
 /** Share of the runs that attach to running nodes. These prune the states that a reorg of depth 64 needs. */
 const ATTACHED_CHANCE: Partial<Record<ScenarioName, number>> = {
   attached: 1,
+  'local-proving': 1,
   'dropped-blocks': 1,
   'dishonest-master': 0.3,
   'deep-reorgs': 0,
@@ -83,6 +84,13 @@ export function drawBlocksBefore(
   return isAttached && tries === undefined ? blocks : undefined
 }
 
+/** Returns which masters of an attached cluster keep a local store. Clusters mix both kinds of master. */
+export function drawLocalStores({ scenario }: ScenarioOptions, { masters }: Sizes, random: Prng): boolean[] {
+  const isOwnScenario = scenario === 'local-proving'
+  if (!isOwnScenario && scenario !== 'dishonest-master') return []
+  return Array.from({ length: masters }, (_, i) => random.chance(0.5) || (isOwnScenario && i === 0))
+}
+
 /** Scenarios whose first phase is longer, to fit several maintenances, pauses or stalls in a row. */
 const FAULTS_MS_MIN: Partial<Record<ScenarioName, number>> = {
   maintenance: 12_000,
@@ -92,6 +100,7 @@ const FAULTS_MS_MIN: Partial<Record<ScenarioName, number>> = {
   'dropped-blocks': 6_000,
   'replica-outage': 6_000,
   throttled: 6_000,
+  'local-proving': 8_000,
 }
 
 /**

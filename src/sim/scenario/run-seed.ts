@@ -29,7 +29,14 @@ import type { Violation } from '#sim/world/violation.ts'
 import { createWorld, type World } from '#sim/world/world.ts'
 import { createCheckers } from './checkers.ts'
 import { findUnconverged, hasNonCanonicalHead } from './convergence.ts'
-import { drawBlocksBefore, drawSizes, drawTries, faultsMsOf, type ScenarioOptions } from './options.ts'
+import {
+  drawBlocksBefore,
+  drawLocalStores,
+  drawSizes,
+  drawTries,
+  faultsMsOf,
+  type ScenarioOptions,
+} from './options.ts'
 
 /**
  * Drives the simulation by calling `turn` until it returns false. The promises of each turn must settle
@@ -47,6 +54,8 @@ export interface SeedRun {
   readonly responses: number
   /** Number of results for state that was fetched on demand. */
   readonly onDemandReads: number
+  /** Number of blocks that masters proved on a local store. */
+  readonly localBlocks: number
   /** Number of completed maintenance windows. */
   readonly maintenances: number
 }
@@ -113,6 +122,7 @@ export async function runSeed(
     blocks: consensus.canonical().head.number,
     responses: checkers.responses(),
     onDemandReads: checkers.onDemandReads(),
+    localBlocks: checkers.localBlocks(),
     maintenances: operators.maintenance.count(),
   }
 }
@@ -148,6 +158,7 @@ function createSimulation(options: ScenarioOptions, world: World) {
     {
       ...sizes,
       tries,
+      localStores: isAttached ? drawLocalStores(options, sizes, world.random.child('local stores')) : [],
       horizonBlocks,
       isAttached,
       dropsBlocks: options.scenario === 'dropped-blocks',

@@ -23,6 +23,10 @@ test('doctor finds nothing wrong with geth over IPC, except another chain', need
   const { findings } = JSON.parse(healthy.output) as { findings: Finding[] }
   assert.deepEqual([healthy.code, findings.filter(({ status }) => status !== 'ok')], [0, []])
   assert.match(findings.at(-1)?.text ?? '', /snap\/1/)
+  assert.match(
+    findings.find(({ topic }) => topic === 'local proving')?.text ?? '',
+    /\d+ MB of disk and \d+ s/,
+  )
   const foreign = await DroverProcess.run('doctor', '--client', ipc, '--chain', 'mainnet')
   assert.equal(foreign.code, 1)
   assert.match(foreign.output, /^failed +rules +--chain mainnet expects chain ID 1\b/m)

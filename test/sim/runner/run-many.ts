@@ -26,6 +26,7 @@ const ALL = SCENARIOS.filter(
       'dropped-blocks',
       'replica-outage',
       'throttled',
+      'local-proving',
       'dishonest-master',
       'gateways',
     ].includes(name),
@@ -37,7 +38,7 @@ export async function runMany(many: ManyOptions, options: ScenarioOptions): Prom
   const startedMs = performance.now()
   const failed: string[] = []
   const running = new Set<number>()
-  let [started, done, responses, onDemandReads, maintenances, cpuMicros] = [0, 0, 0, 0, 0, 0]
+  let [started, done, responses, onDemandReads, localBlocks, maintenances, cpuMicros] = [0, 0, 0, 0, 0, 0, 0]
   let reportedMs = startedMs
   let isStopped = false
   process.once('SIGINT', () => (isStopped = true)).once('SIGTERM', () => (isStopped = true))
@@ -52,6 +53,7 @@ export async function runMany(many: ManyOptions, options: ScenarioOptions): Prom
     done++
     responses += report.responses
     onDemandReads += report.onDemandReads
+    localBlocks += report.localBlocks
     maintenances += report.maintenances
     cpuMicros += report.cpuMicros
     if (performance.now() - reportedMs >= PROGRESS_MS) {
@@ -83,7 +85,7 @@ export async function runMany(many: ManyOptions, options: ScenarioOptions): Prom
     }),
   )
   console.log(
-    `${done} seeds from ${from}, ${failed.length} failed, ${responses} answers checked, ${maintenances > 0 ? `${maintenances} maintenances, ` : ''}${onDemandReads > 0 ? `${onDemandReads} cold reads, ` : ''}${((performance.now() - startedMs) / 1_000).toFixed(1)} s, ${(cpuMicros / 1_000 / Math.max(1, done)).toFixed(1)} ms of CPU a seed`,
+    `${done} seeds from ${from}, ${failed.length} failed, ${responses} answers checked, ${maintenances > 0 ? `${maintenances} maintenances, ` : ''}${onDemandReads > 0 ? `${onDemandReads} cold reads, ` : ''}${localBlocks > 0 ? `${localBlocks} blocks proven locally, ` : ''}${((performance.now() - startedMs) / 1_000).toFixed(1)} s, ${(cpuMicros / 1_000 / Math.max(1, done)).toFixed(1)} ms of CPU a seed`,
   )
   if (failed.length > 0) console.log(`failed: ${failed.join(', ')}`)
   if (done < count && !many.untilFailure) console.log(`stopped early; the rest: ${resumeCommand()}`)

@@ -15,7 +15,8 @@ export interface SeedJob {
 }
 
 /** Summary of one seed's run. */
-export interface SeedReport extends Pick<SeedRun, 'seed' | 'responses' | 'onDemandReads' | 'maintenances'> {
+export interface SeedReport
+  extends Pick<SeedRun, 'seed' | 'responses' | 'onDemandReads' | 'localBlocks' | 'maintenances'> {
   /** The end of the trace after a violation; otherwise undefined. */
   readonly failure: readonly string[] | undefined
   /** CPU time used by the runner's process since its previous report, in microseconds. */
@@ -41,7 +42,7 @@ export function createLocalRunner(): SeedRunner {
   let before = process.cpuUsage()
   return {
     async run({ seed, options }) {
-      const { responses, onDemandReads, maintenances, violation, trace } = await runOne(
+      const { responses, onDemandReads, localBlocks, maintenances, violation, trace } = await runOne(
         seed,
         options,
         'short',
@@ -50,7 +51,7 @@ export function createLocalRunner(): SeedRunner {
       const cpuMicros = now.user + now.system - before.user - before.system
       before = now
       const failure = violation === undefined ? undefined : trace.slice(-LINES_SHOWN)
-      return { seed, responses, onDemandReads, maintenances, failure, cpuMicros }
+      return { seed, responses, onDemandReads, localBlocks, maintenances, failure, cpuMicros }
     },
     close() {},
   }

@@ -1,6 +1,6 @@
 /**
  * Entry file of a master's executor thread. It executes and verifies blocks against the master's own store,
- * or statelessly if there is no genesis file.
+ * or, if there is no genesis file, against its local store or the state that comes with them.
  */
 import { join } from 'node:path'
 import { type MessagePort, workerData } from 'node:worker_threads'
@@ -19,10 +19,17 @@ import { createStatelessExecutor } from '#master/execute/stateless-executor.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import type { MasterOptions } from '#master/options.ts'
 import { openStore } from '#store/open-store.ts'
+import { localStorePath } from '#cli/master/local-store-path.ts'
+import { storeOpener } from '#cli/replica/reader-store.ts'
+import { openScope, type Scope } from '#lib/scope.ts'
+import type { RepositoryOptions } from '#snapshot/options.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
 
 export interface ExecutorThreadData {
-  readonly options: Pick<MasterOptions, 'id' | 'dataPath' | 'trie'> & GenesisSettings & LogSettings
+  readonly options: Pick<MasterOptions, 'id' | 'dataPath' | 'trie'> &
+    Partial<RepositoryOptions> &
+    GenesisSettings &
+    LogSettings
   readonly follower: MessagePort
   /** Absent if the process serves no metrics. */
   readonly meterPort?: MessagePort
@@ -50,7 +57,7 @@ await runThread('executor', async ({ scope }) => {
   }
   const genesis = genesisSource(options)
   if (genesis === undefined) {
-    createStatelessExecutor(mailbox, deps)
+    createStatelessExecutor(mailbox, { ...deps, openStore: localStoreOpener(scope) })
     return
   }
   const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'writer', durable })
@@ -64,3 +71,21 @@ await runThread('executor', async ({ scope }) => {
   })
   scope.defer(() => executor.close())
 })
+
+/** Returns a function that opens the local store for reading. The last one opened is closed with `scope`. */
+function localStoreOpener(scope: Scope) {
+  const location = { dataPath: localStorePath(options), snapshots: options.snapshots ?? [] }
+  let files: Scope | undefined
+  // A store that cannot be closed is being replaced anyway.
+  const close = async (): Promise<void> => files?.close().catch(() => {})
+  scope.defer(close)
+  return () => {
+    files = openScope('local store')
+    try {
+      return { store: storeOpener(location, { hasBase: false }, files)(), close: () => void close() }
+    } catch (error) {
+      void close()
+      throw error
+    }
+  }
+}

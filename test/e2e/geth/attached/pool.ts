@@ -26,6 +26,8 @@ export interface Pool {
   readonly master: PoolMember
   /** Returns the link address of a member, even before it is started. */
   linkOf(id: string): string
+  /** Starts another master, or the first one again with other options. They must include `--client`. */
+  addMaster(id: string, ...options: readonly string[]): Promise<PoolMember>
   replica(id: string, ...options: readonly string[]): Promise<PoolMember>
   gateway(replicas: readonly string[]): Promise<PoolMember>
   /** Returns the tails of all logs, for failure messages. */
@@ -36,7 +38,7 @@ export interface Pool {
 /**
  * Starts the feed host and the master.
  *
- * @param masterOptions extra options for the master
+ * @param masterOptions extra options for the master. It keeps no local store unless they set `--local-proving`.
  * @param discovery with `gossip`, replicas and the gateway get only the address of one member
  */
 export async function startPool(
@@ -78,14 +80,13 @@ export async function startPool(
     const trimmed = ['--segment-size', '64KiB', '--trim-secret', TRIM_SECRET]
     const gossipArgs = discovery === 'gossip' ? ['--gossip-listen', linkOf('gossip')] : []
     await start('feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', feed, ...trimmed, ...gossipArgs)
-    const master = await member('master', 'm1', [
-      '--client',
-      `ipc:${socket}`,
-      '--feed',
-      feed,
-      ...finding(),
-      ...masterOptions(linkOf),
-    ])
+    const addMaster: Pool['addMaster'] = (id, ...options) => {
+      const disk = options.includes('--min-free-disk') ? [] : ['--min-free-disk', '0']
+      return member('master', id, ['--feed', feed, ...finding(), ...disk, ...options])
+    }
+    const extra = masterOptions(linkOf)
+    const local = extra.includes('--local-proving') ? [] : ['--local-proving', 'off']
+    const master = await addMaster('m1', '--client', `ipc:${socket}`, ...local, ...extra)
     const common = [
       ...finding('--feed', feed, '--masters', master.link),
       '--rpc-threads',
@@ -98,6 +99,7 @@ export async function startPool(
       master,
       linkOf,
       stop,
+      addMaster,
       replica: (id, ...options) => member('replica', id, [...common, ...options]),
       gateway: (replicas) =>
         member(

@@ -1,0 +1,23 @@
+/** Tells an operator what a master's local store costs and saves (docs/attach.md). */
+import { canStart, type ClientProfile } from '#master/profile/profile.ts'
+import type { Finding } from '#master/profile/findings.ts'
+import { estimateStore, STORE_BYTES_PER_LEAF } from '#master/source/store-estimate.ts'
+
+/** Seconds to copy a million accounts and slots and to build their trie, at the default duty cycle and at 100. */
+const SECONDS_PER_MILLION = { byDefault: 85, fastest: 15 }
+
+/** Returns the finding on local proving. A master works without it, so it is always `ok`. */
+export function describeLocalProving(genesisHash: string, profile: ClientProfile): Finding {
+  const estimate = estimateStore(genesisHash)
+  const { byDefault, fastest } = SECONDS_PER_MILLION
+  const hours = (seconds: number): number => Math.round((seconds * (estimate?.leaves ?? 0)) / 1e6 / 3_600)
+  const cost =
+    estimate === undefined
+      ? `${STORE_BYTES_PER_LEAF} MB of disk and ${byDefault} s (${fastest} s with --sync-duty-cycle 100) per million accounts and slots`
+      : `${Math.round(estimate.bytes / 1e9)} GB of disk and ${hours(byDefault)} hours (${hours(fastest)} with --sync-duty-cycle 100)`
+  const gain = canStart(profile)
+    ? 'It then needs no witnesses or proofs, which spares the client about two imports of each block, and makes new heads arrive sooner'
+    : 'It can then follow this client as it is, but only on a feed that another master has started'
+  const text = `if replicas have the full state and the disk has room, each master copies it and builds its trie, which takes about ${cost}. ${gain}. To do without, pass --local-proving off`
+  return { topic: 'local proving', status: 'ok', text }
+}

@@ -1,0 +1,195 @@
+/**
+ * Hosts an attached master's local store. Its directory is a replica's data directory, and a replica's applier and
+ * state sync threads write it, so it is filled, proven, repaired and kept in sync by the same code.
+ */
+import { existsSync, globSync, lstatSync, renameSync, statfsSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { createPeerBroadcaster } from '#cli/gossip/discovered-peers.ts'
+import type { MasterMember } from '#cli/gossip/master.ts'
+import type { ApplierThreadData } from '#cli/replica/workers/applier.ts'
+import { isStateSyncEnabled } from '#cli/replica/synced-state.ts'
+import { spawnWriterThreads } from '#cli/replica/writer-threads.ts'
+import type { FeedSettings } from '#cli/shared/feed.ts'
+import type { LogSettings } from '#cli/shared/logging.ts'
+import { resolveOptions } from '#cli/shared/options/parse.ts'
+import type { Runtime } from '#cli/shared/runtime.ts'
+import { lockLocalChunks, usesSnapshots } from '#cli/snapshot/support/locations.ts'
+import { toJsonInteger } from '#lib/json-integer.ts'
+import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { openScope, type Scope } from '#lib/scope.ts'
+import { createProcessMemory } from '#io/node/memory/memory.ts'
+import { SHARED_MEMORY_BYTES, shareMemory } from '#io/node/memory/shared.ts'
+import type { MasterOptions } from '#master/options.ts'
+import type { LocalStoreHost, RunningStore } from '#master/source/local-store.ts'
+import { estimateStore } from '#master/source/store-estimate.ts'
+import { replicaOptions } from '#replica/rpc/options.ts'
+import { stateSyncOptions } from '#replica/state-sync/options.ts'
+import { backfillOptions } from '#replica/sync/backfill/options.ts'
+import { baseOptions, type RepositoryOptions } from '#snapshot/options.ts'
+import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
+import { createProcessMeter } from '#telemetry/node/process-meter.ts'
+import { localStorePath } from './local-store-path.ts'
+
+/** A new store must leave this share of its own size free, because the execution client grows while it is filled. */
+const HEADROOM = 0.25
+/** How often the store's threads are told about other members and about free memory. */
+const REFRESH_INTERVAL_MS = 500
+/** The conditions of a replica that keep its state from being copied or proven. */
+const OBSTACLES = /^(state-sync|trie|store)\/|\/wrong-state$/
+/** Unit of `blocks` in the result of stat. */
+const BLOCK_BYTES = 512
+
+export const localStoreOptions = {
+  localProving: {
+    flag: 'local-proving',
+    type: 'choice',
+    choices: ['auto', 'off'],
+    default: 'auto',
+    value: 'mode',
+    group: 'Verification',
+    help: 'Without --genesis: auto copies the state into --datadir if it finds a source and the disk has room, and then proves blocks without witnesses; off always uses the state of the execution client',
+  },
+  stateSync: {
+    ...stateSyncOptions.stateSync,
+    help: 'Fill the local store from the P2P port of the execution client, or of the nodes in --state-sync-enode',
+  },
+  stateSyncEnodes: {
+    ...stateSyncOptions.stateSyncEnodes,
+    help: 'enode://KEY@HOST:PORT of any nodes of the chain that serve snap/1, tried in order (default: the execution client)',
+  },
+  syncDutyCyclePercent: {
+    ...stateSyncOptions.syncDutyCyclePercent,
+    help: 'Duty cycle at which the local store is filled, in percent',
+  },
+  freeDiskBytesMin: {
+    ...stateSyncOptions.freeDiskBytesMin,
+    help: 'Disk space that the local store must leave free',
+    over: 'the store is deleted, and the master uses witnesses. If its client has none, the store is only stopped',
+  },
+} as const satisfies OptionTable
+
+type Settings = MasterOptions &
+  OptionValues<typeof localStoreOptions> &
+  RepositoryOptions &
+  FeedSettings &
+  LogSettings
+
+/**
+ * Creates the host of the local store, or returns undefined if this master can never have one.
+ *
+ * @throws Fault options/invalid, peer/address
+ */
+export function createLocalStoreHost(
+  settings: Settings,
+  member: MasterMember | undefined,
+  runtime: Runtime,
+): LocalStoreHost | undefined {
+  const { dataPath } = settings
+  const options = threadOptions(settings)
+  const path = localStorePath(settings)
+  const hasNamedSource = isStateSyncEnabled(options) || options.snapshots.length > 0
+  if (settings.localProving === 'off' || settings.genesisPath !== undefined) return undefined
+  if (!hasNamedSource && member === undefined && !existsSync(path)) return undefined
+  const discarded = `${path}.deleted`
+  runtime.scope.spawn('finish deleting a local store', () => removeDirectory(discarded).catch(() => {}))
+  return {
+    exists: () => existsSync(path),
+    hasSource: () => hasNamedSource || member?.hasStateSource() === true,
+    spareBytes() {
+      const { bavail, bsize } = statfsSync(existsSync(path) ? path : dataPath)
+      return bavail * bsize - settings.freeDiskBytesMin
+    },
+    requiredBytes: ({ genesisHash }) => (1 + HEADROOM) * (estimateStore(genesisHash)?.bytes ?? 0),
+    start: ({ chainId }) => startStore({ ...options, chainId: toJsonInteger(chainId) }, member, runtime),
+    async remove() {
+      const bytes = bytesIn(path)
+      await removeDirectory(discarded)
+      renameSync(path, discarded) // so that a kill leaves no half of a store
+      await removeDirectory(discarded)
+      return bytes
+    },
+  }
+}
+
+/** Returns the options of a replica that keeps only the state, with its trie. */
+function threadOptions(settings: Settings): ApplierThreadData['options'] {
+  const table = { ...replicaOptions, ...stateSyncOptions, ...baseOptions, ...backfillOptions }
+  return {
+    ...resolveOptions(table, { args: [], environment: {} }).values,
+    ...settings,
+    id: `${settings.id}/store`,
+    dataPath: localStorePath(settings),
+    masters: [settings.link],
+    serve: 'state',
+    trie: true,
+    genesisConfig: undefined,
+    found: undefined,
+  }
+}
+
+function startStore(
+  configured: ApplierThreadData['options'],
+  member: MasterMember | undefined,
+  { clock, log }: Runtime,
+): RunningStore {
+  const scope = openScope('local store')
+  // Its own meter, because a replica's metrics would make dashboards and alerts take this master for one.
+  const meter = createProcessMeter({ clock, log, scope })
+  const buffer = new SharedArrayBuffer(SHARED_STATUS_BYTES)
+  const status = createSharedStatus(buffer)
+  const filled = (): number => meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0
+  let hasStarted = false
+  scope.spawn('start threads', async () => {
+    const needsState = (): boolean => status.isReady() && filled() < 1 && !status.baseProgress()
+    const found = member?.findSources(configured, () => (needsState() ? filled() : undefined), scope)
+    if (found !== undefined) {
+      const broadcast = createPeerBroadcaster(scope)
+      every(REFRESH_INTERVAL_MS, () => broadcast(found()), scope)
+    }
+    const options = { ...configured, found: found?.() }
+    if (options.snapshots.length > 0 || options.found?.snapshots || usesSnapshots(options))
+      lockLocalChunks(options, scope)
+    const data = { options, sharedStatus: buffer, memory: watchMemory(scope) }
+    const { applier, stateSyncThread } = spawnWriterThreads(data, { meter, scope })
+    await Promise.all([applier.started, stateSyncThread?.started])
+    hasStarted = true
+  })
+  return {
+    poll() {
+      scope.signal.throwIfAborted()
+      return {
+        isOpen: hasStarted && status.sequence() > 0,
+        isCaughtUp: status.isReady(),
+        isHalted: status.conditions().includes('replica/bad-frame'),
+        problem: status.conditions().find((code) => OBSTACLES.test(code)),
+        filled: filled(),
+      }
+    },
+    stop: () => scope.close().catch(() => {}), // `poll` has thrown the error already
+  }
+}
+
+function watchMemory(scope: Scope): SharedArrayBuffer {
+  const shared = new SharedArrayBuffer(SHARED_MEMORY_BYTES)
+  const memory = createProcessMemory({ maxBytes: undefined })
+  shareMemory(memory, shared)
+  every(REFRESH_INTERVAL_MS, () => shareMemory(memory, shared), scope)
+  return shared
+}
+
+function every(intervalMs: number, task: () => void, scope: Scope): void {
+  const timer = setInterval(task, intervalMs)
+  scope.defer(() => clearInterval(timer))
+}
+
+function bytesIn(path: string): number {
+  return globSync('**', { cwd: path }).reduce(
+    (sum, name) => sum + BLOCK_BYTES * lstatSync(join(path, name)).blocks,
+    0,
+  )
+}
+
+function removeDirectory(path: string): Promise<void> {
+  return rm(path, { recursive: true, force: true })
+}

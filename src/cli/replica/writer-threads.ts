@@ -1,0 +1,50 @@
+/**
+ * Starts the threads that write a replica's data directory: the applier, and the state sync thread if it has work.
+ * A master starts them too, for its local store.
+ */
+import { MessageChannel, type MessagePort } from 'node:worker_threads'
+import type { ApplierThreadData } from '#cli/replica/workers/applier.ts'
+import type { Runtime } from '#cli/shared/runtime.ts'
+import { spawnThread, type Thread, type ThreadSpec } from '#cli/shared/worker.ts'
+import { usesSnapshots } from '#cli/snapshot/support/locations.ts'
+import { hasImported, isStateSyncEnabled } from './synced-state.ts'
+
+/** Enough for one page of state leaves. V8 would use four times as much. */
+const STATE_SYNC_YOUNG_MB = 48
+
+/** Starts the writer threads in parallel, without waiting for them. They stop with the scope. */
+export function spawnWriterThreads(
+  data: Pick<ApplierThreadData, 'options' | 'sharedStatus' | 'memory'>,
+  { meter, scope }: Pick<Runtime, 'meter' | 'scope'>,
+): { readonly applier: Thread; readonly stateSyncThread: Thread | undefined } {
+  const { options } = data
+  const spawnWriter = (spec: Omit<ThreadSpec, 'data'>, stateSyncPort?: MessagePort): Thread => {
+    const meterPort = meter.connectThread()
+    return spawnThread(scope, {
+      ...spec,
+      data: { ...data, meterPort, stateSyncPort } satisfies ApplierThreadData,
+      transfer: stateSyncPort ? [meterPort, stateSyncPort] : [meterPort],
+    })
+  }
+  const syncsState = isStateSyncEnabled(options) || options.found?.state !== undefined || hasImported(options)
+  const stateSyncThread =
+    syncsState || usesSnapshots(options)
+      ? spawnWriter({
+          name: 'state-sync',
+          entry: new URL('./workers/state-sync.ts', import.meta.url),
+          resourceLimits: { maxYoungGenerationSizeMb: STATE_SYNC_YOUNG_MB },
+        })
+      : undefined
+  const applier = spawnWriter(
+    { name: 'applier', entry: new URL('./workers/applier.ts', import.meta.url) },
+    stateSyncThread && syncsState ? portTo(stateSyncThread) : undefined,
+  )
+  return { applier, stateSyncThread }
+}
+
+/** Creates a channel to `thread`, and returns the end for a new thread that will send it requests. */
+export function portTo(thread: Thread): MessagePort {
+  const { port1, port2 } = new MessageChannel()
+  thread.send({ kind: 'addRpcThread', port: port1 }, [port1])
+  return port2
+}

@@ -1,0 +1,180 @@
+/**
+ * Proves blocks on an attached master's local store, so that they need no witness.
+ *
+ * The store follows the feed in another thread, and is only read here. It may therefore lack the master's newest
+ * blocks, or be on another master's branch. The blocks between the last common one and the master's head are laid
+ * over it in memory, as geth does with its diff layers.
+ *
+ * Invariant: a frame is returned only if its delta turns the parent's trie into the state root of its header.
+ */
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { compareField, type Difference } from '#chain/block/difference.ts'
+import type { Block, Frame } from '#chain/block/frame.ts'
+import type { Delta } from '#chain/delta/delta.ts'
+import { isActive, type Rules } from '#chain/fork/rules.ts'
+import type { Header } from '#chain/header/header.ts'
+import { storageOwner, type TrieReader } from '#chain/trie/rows.ts'
+import { type StagedTries, stagedRows, updateStateTrie } from '#chain/trie/state-trie.ts'
+import { trieRootOf } from '#chain/trie/update.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { checkBlock } from '#evm/block/check-block.ts'
+import { frameOf, withdrawalsDifference } from '#evm/block/derive-block.ts'
+import { decodeFrame } from '#feed/codec/frame.ts'
+import { equalBytes, fromHex, toHex } from '#lib/bytes.ts'
+import { messageOf } from '#lib/fault.ts'
+import { unpaced } from '#lib/pace.ts'
+import type { Compressor } from '#io/compress.ts'
+import { FIRST_KEY, isEnd } from '#store/base-state/entries.ts'
+import { stateAfter } from '#store/branch-snapshot.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+import type { StoreObstacle } from './messages.ts'
+
+/** More than a master executes while it waits for a quorum. */
+const LAYERS_MAX = 160
+/** Changed accounts and slots in all layers: about 50 mainnet blocks, whose trie rows take a few hundred MB. */
+const LAYER_CHANGES_MAX = 150_000
+
+/** A block that is not canonical in the store. */
+interface Layer {
+  readonly block: { readonly header: Header }
+  readonly delta: Delta
+  /** The trie rows that it changes. Those of a block that was not proven here are computed on first use. */
+  rows?: StagedTries
+}
+
+/** The path from a block of the store to the master's head. */
+interface Branch {
+  readonly ancestor: number
+  readonly trie: TrieReader
+  readonly layers: readonly Layer[]
+}
+
+type Proof = { readonly frame: Frame } | { readonly difference: Difference } | StoreObstacle
+
+export class LocalProver {
+  readonly #store: Pick<Store, 'snapshot'>
+  readonly #compress: Compressor
+  /** In the order of their last use. */
+  readonly #layers = new Map<BlockHash, Layer>()
+
+  constructor(store: Pick<Store, 'snapshot'>, compress: Compressor) {
+    this.#store = store
+    this.#compress = compress
+  }
+
+  /** Returns why no child of `head` can be proven now, or undefined if one can. */
+  check(head: BlockRef): StoreObstacle | undefined {
+    return this.#read((snapshot) => {
+      const branch = this.#branchTo(head, snapshot)
+      return 'obstacle' in branch ? branch : undefined
+    })
+  }
+
+  /** Executes a block on the state of `parent`, and checks it against its header, including the state root. */
+  prove(block: Block, rules: Rules, parent: BlockRef): Proof {
+    // Before Cancun a block may clear storage, and the store knows the keys of old slots only by their hashes.
+    if (!isActive(rules, 'cancun')) return { obstacle: 'block', reason: 'the block predates Cancun' }
+    return this.#read((snapshot): Proof => {
+      const branch = this.#branchTo(parent, snapshot)
+      if ('obstacle' in branch) return branch
+      const trie = trieAfter(branch)
+      if ('obstacle' in trie) return trie
+      const stored = snapshot.stateAt(branch.ancestor)
+      const view = branch.layers.length === 0 ? stored : stateAfter(stored, branch.layers, unpaced)
+      const checked = checkBlock(block, rules, { parent, view, trie })
+      if (checked.kind === 'different') {
+        if (checked.missing === undefined) return { difference: checked.difference }
+        return { obstacle: 'block', reason: 'the store lacks state that the block reads' }
+      }
+      const { delta } = checked
+      if (delta.cleared.length > 0) return { obstacle: 'block', reason: 'the block clears storage' }
+      const rows = stagedRows(trie)
+      const difference =
+        compareField('stateRoot', toHex(updateStateTrie(rows, delta)), toHex(block.header.stateRoot)) ??
+        withdrawalsDifference(block, rules, {
+          storageRoot: (address) => trieRootOf(rows, storageOwner(keccak256(address))),
+        })?.difference
+      if (difference !== undefined) return { difference }
+      this.#keep({ block: { header: block.header }, delta, rows: rows.tries })
+      return { frame: frameOf(block, checked, { view, source: 'execute' }) }
+    })
+  }
+
+  /** Remembers a block that was verified in another way, so that its child can be proven before the store has it. */
+  remember({ block: { header }, delta }: Frame): void {
+    this.#keep({ block: { header }, delta })
+  }
+
+  /** Runs `read` on a snapshot. A corrupt store can cause any error, and none of them may stop the master. */
+  #read<T>(read: (snapshot: Snapshot) => T): T | StoreObstacle {
+    try {
+      return inSnapshot(this.#store, read)
+    } catch (error) {
+      return { obstacle: 'error', reason: `cannot read the store: ${messageOf(error)}` }
+    }
+  }
+
+  #branchTo(head: BlockRef, snapshot: Snapshot): Branch | StoreObstacle {
+    for (const [hash, { block }] of this.#layers)
+      if (block.header.number < snapshot.historyFrom || snapshot.hashAt(block.header.number) === hash)
+        this.#layers.delete(hash)
+    if (snapshot.proofsFrom() === undefined)
+      return { obstacle: 'unproven', reason: "the store's state is not proven yet" }
+    if (snapshot.catchingUpTo !== undefined)
+      return { obstacle: 'distant', reason: 'the store is catching up with the feed' }
+    // A reorg below the block at which the state was copied invalidates the copy, but not the trie.
+    if (snapshot.baseMarker() === undefined && !isEnd(snapshot.stateSyncMarker()?.next ?? FIRST_KEY))
+      return { obstacle: 'unproven', reason: "the store's state is being copied again" }
+    const layers: Layer[] = []
+    let { number, hash } = head
+    for (let changes = 0; snapshot.hashAt(number) !== hash; number--) {
+      const layer = this.#layers.get(hash) ?? this.#readSideBlock(hash, snapshot)
+      if (layer === undefined || layers.length === LAYERS_MAX || changes > LAYER_CHANGES_MAX) {
+        const reason = `the store is at block ${snapshot.heads.head.number}, and lacks block ${number} of this branch`
+        return { obstacle: 'distant', reason }
+      }
+      layers.push(layer)
+      changes += layer.delta.accounts.count + layer.delta.slots.count
+      hash = layer.block.header.parentHash
+    }
+    const trie = number < snapshot.historyFrom ? undefined : snapshot.trieRows(number)
+    if (trie === undefined)
+      return { obstacle: 'distant', reason: `the store has no proven state as old as block ${number}` }
+    for (const layer of layers.reverse()) this.#keep(layer)
+    return { ancestor: number, trie, layers }
+  }
+
+  /** Reads a block that has left the store's chain, because the feed has followed another master's client. */
+  #readSideBlock(hash: BlockHash, snapshot: Snapshot): Layer | undefined {
+    const bytes = snapshot.side(fromHex(hash))
+    const frame = bytes && decodeFrame(bytes.slice(), this.#compress)
+    return frame && { block: { header: frame.block.header }, delta: frame.delta }
+  }
+
+  #keep(layer: Layer): void {
+    const { hash } = layer.block.header
+    this.#layers.delete(hash)
+    this.#layers.set(hash, layer)
+    for (const oldest of this.#layers.keys()) {
+      if (this.#layers.size <= LAYERS_MAX) break
+      this.#layers.delete(oldest)
+    }
+  }
+}
+
+/** Returns the trie after a branch. Each layer is checked against its header before its rows are used. */
+function trieAfter({ trie: stored, layers }: Branch): TrieReader | StoreObstacle {
+  let trie = stored
+  for (const layer of layers) {
+    if (layer.rows === undefined) {
+      const { number, stateRoot } = layer.block.header
+      const rows = stagedRows(trie)
+      if (!equalBytes(updateStateTrie(rows, layer.delta), stateRoot))
+        return { obstacle: 'block', reason: `the frame of block ${number} does not match its state root` }
+      layer.rows = rows.tries
+    }
+    trie = stagedRows(trie, layer.rows)
+  }
+  return trie
+}

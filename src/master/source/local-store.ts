@@ -1,0 +1,259 @@
+/**
+ * Looks after an attached master's local store: starts it when there is a source and room on the disk, tracks
+ * whether the next block can be proven on it, and restarts or replaces it when it fails.
+ *
+ * The store itself is a replica's, with a state trie. A `LocalStoreHost` fills it and keeps it in sync with the feed.
+ *
+ * Invariants: no failure of the store leaves this file, and the store is not written while the disk, which the
+ * execution client may share, is nearly full.
+ */
+import { Backoff } from '#lib/backoff.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { ExecutorClient, StoreObstacle } from '#master/execute/messages.ts'
+import type { MasterConditions, MasterMetrics } from '#master/metrics.ts'
+import type { StoreIdentity } from '#store/identity.ts'
+
+const POLL_INTERVAL_MS = 250
+const RESTART = { minMs: 1_000, maxMs: 600_000 }
+/** A store that has run for this long before it fails counts as having failed for the first time. */
+const STABLE_AFTER_MS = 3_600_000
+/** A store is replaced after this many unexplained failures in a row, because corrupt rows cause them. */
+const FAILURES_MAX = 3
+/** A store that lags for less than this is not reported. */
+const BEHIND_MS_MAX = 30_000
+/** How long a store may stay at a bad frame after the cluster has left it behind. */
+const HALTED_MS_MAX = 600_000
+
+/** Faults after which a store can never follow this feed again. */
+const UNUSABLE: ReadonlySet<string | undefined> = new Set([
+  ...['store/damaged', 'store/foreign', 'store/schema', 'store/part', 'state-sync/format'],
+  ...['feed/foreign', 'feed/replaced', 'feed/too-old', 'replica/reorg-too-deep'],
+])
+
+/** Runs the code that writes the store: a replica's, in threads of this process or in the simulator. */
+export interface LocalStoreHost {
+  exists(): boolean
+  /** Returns whether a replica, snapshot or peer is known from which an empty store can be filled. */
+  hasSource(): boolean
+  /** Returns the free disk space in bytes that the store may still use. Negative if it must give some back. */
+  spareBytes(): number
+  /** Returns the free disk space that a new store is expected to need, or 0 if that is not known. */
+  requiredBytes(identity: StoreIdentity): number
+  /** Creates the store if needed, and starts to follow the feed. */
+  start(identity: StoreIdentity): RunningStore
+  /** Deletes the store, which is not running. Returns the bytes freed. */
+  remove(): Promise<number>
+}
+
+export interface RunningStore {
+  /** @throws the error with which the store has stopped */
+  poll(): {
+    /** True once the executor can open the store. */
+    readonly isOpen: boolean
+    /** True once it has reached the end that the feed had at its start. */
+    readonly isCaughtUp: boolean
+    /** True while it cannot apply a frame. */
+    readonly isHalted: boolean
+    /** Why it is not being filled or proven now, if there is a reason. */
+    readonly problem?: string | undefined
+    /** The fraction of the state from before the feed that it has. */
+    readonly filled: number
+  }
+  stop(): Promise<void>
+}
+
+/**
+ * - `off`: no store is running.
+ * - `starting`: a store from an earlier run is catching up with the feed.
+ * - `filling`: the store lacks some of the state, or its trie.
+ * - `behind`: the store is proven, but does not reach the master's head.
+ * - `ready`: the next block can be proven on it.
+ */
+export type LocalStorePhase = 'off' | 'starting' | 'filling' | 'behind' | 'ready'
+
+export interface LocalStoreDeps {
+  readonly identity: StoreIdentity
+  readonly executor: ExecutorClient
+  readonly conditions: MasterConditions
+  readonly metrics: MasterMetrics
+  /** Returns false if the master cannot verify blocks without the store. */
+  readonly hasFallback: () => boolean
+  /** Called when the master switches between the store and its client's state. */
+  readonly onSwitch: () => void
+}
+
+export class LocalStore {
+  readonly #host: LocalStoreHost
+  readonly #clock: Clock
+  readonly #log: Logger
+  #deps: LocalStoreDeps | undefined
+  #phase: LocalStorePhase
+  #reason = 'the store is starting'
+  #sinceMs: number
+  #isProgressing = false
+  /** A failure that the executor has found, for the polling loop. */
+  #failure: Fault | undefined
+  /** What the last store that was deleted for lack of space suggests that the next one needs. */
+  #requiredBytes = 0
+  #hasLackedRoom = false
+
+  constructor(host: LocalStoreHost, { clock, log }: { readonly clock: Clock; readonly log: Logger }) {
+    this.#host = host
+    this.#clock = clock
+    this.#log = log
+    this.#phase = host.exists() ? 'starting' : 'off'
+    this.#sinceMs = clock.nowMs()
+  }
+
+  phase(): LocalStorePhase {
+    return this.#phase
+  }
+
+  /** Returns why the phase is not `ready`. */
+  reason(): string {
+    return this.#reason
+  }
+
+  /** Returns whether the store is probably proven, so that it is ready or soon will be. */
+  isExpected(): boolean {
+    return this.#phase !== 'off' && this.#phase !== 'filling'
+  }
+
+  /** Returns whether the store may still become ready: it is being filled, or waits to be restarted. */
+  mayBecomeReady(): boolean {
+    return this.#phase === 'off' ? this.#host.exists() : this.#phase === 'filling' && this.#isProgressing
+  }
+
+  /** Takes note that the executor could not use the store for a block. */
+  reportObstacle({ obstacle, reason }: StoreObstacle): void {
+    if (this.#phase === 'ready') this.#setPhase(obstacle === 'unproven' ? 'filling' : 'behind', reason)
+    if (obstacle === 'error') this.#failure ??= new Fault('thread/failed', reason)
+  }
+
+  /** Has the store replaced, because a block that failed on it is valid. */
+  reportWrongState(reason: string): void {
+    this.#failure = new Fault('store/damaged', reason)
+    if (this.#phase === 'ready') this.#setPhase('behind', reason)
+  }
+
+  /** Keeps the store running whenever that is possible, until the signal is aborted. */
+  async run(deps: LocalStoreDeps, signal: AbortSignal): Promise<void> {
+    this.#deps = deps
+    deps.metrics.localProving.set(0)
+    const backoff = new Backoff(RESTART)
+    try {
+      for (let failures = 0; ; await this.#clock.sleep(backoff.nextMs(), signal)) {
+        const startedMs = this.#clock.nowMs()
+        const error = await this.#runUntilFailure(deps, signal)
+        if (this.#clock.nowMs() - startedMs > STABLE_AFTER_MS) {
+          failures = 0
+          backoff.reset()
+        }
+        const code = faultCode(error)
+        if (code === undefined || code === 'thread/failed') failures++
+        if (UNUSABLE.has(code) || failures === FAILURES_MAX) {
+          failures = 0
+          await this.#remove(messageOf(error))
+        }
+      }
+    } finally {
+      this.#phase = 'off'
+    }
+  }
+
+  /** Starts the store as soon as possible, and returns the error with which it has stopped. */
+  async #runUntilFailure(deps: LocalStoreDeps, signal: AbortSignal): Promise<unknown> {
+    let running: RunningStore | undefined
+    try {
+      while (!(await this.#mayStart(deps))) await this.#clock.sleep(POLL_INTERVAL_MS, signal)
+      this.#failure = undefined
+      this.#isProgressing = true
+      if (this.#host.exists()) this.#setPhase('starting', 'the store is starting')
+      else {
+        this.#log.info('filling a local store, to prove blocks without witnesses')
+        this.#setPhase('filling', 'the store is empty')
+      }
+      running = this.#host.start(deps.identity)
+      return await this.#watch(running, deps, signal)
+    } catch (error) {
+      signal.throwIfAborted()
+      this.#turnOff(messageOf(error))
+      await deps.executor.request('closeStore', undefined)
+      return error
+    } finally {
+      await running?.stop()
+    }
+  }
+
+  async #mayStart({ identity, hasFallback }: LocalStoreDeps): Promise<boolean> {
+    const exists = this.#host.exists()
+    if (!exists && !this.#host.hasSource()) return false
+    const required = exists ? 0 : Math.max(this.#requiredBytes, this.#host.requiredBytes(identity))
+    const lacking = required - this.#host.spareBytes()
+    if (lacking <= 0) return true
+    const reason = `the store needs ${Math.ceil(lacking / 2 ** 20)} MiB more free disk space (--min-free-disk)`
+    if (exists) this.#turnOff(reason)
+    else if (!this.#hasLackedRoom) this.#log.info('not filling a local store; using witnesses', { reason })
+    this.#hasLackedRoom = true
+    // The client's need for space comes first. A master that depends on its store only stops writing to it.
+    if (exists && hasFallback()) this.#requiredBytes = 2 * (await this.#remove(reason))
+    return false
+  }
+
+  /** Updates the phase until the store fails. */
+  async #watch(running: RunningStore, deps: LocalStoreDeps, signal: AbortSignal): Promise<never> {
+    for (; ; await this.#clock.sleep(POLL_INTERVAL_MS, signal)) {
+      const { isOpen, isCaughtUp, isHalted, problem, filled } = running.poll()
+      if (this.#host.spareBytes() < 0)
+        throw new Fault('store/disk-low', 'free disk space is below --min-free-disk')
+      deps.metrics.localStoreFilled.set(filled)
+      if (!isOpen) continue
+      this.#isProgressing = filled > 0 || !isCaughtUp
+      const found = await deps.executor.request('checkStore', undefined)
+      if (this.#failure !== undefined) throw this.#failure
+      if (found === undefined) this.#setPhase('ready', '')
+      else if (found.obstacle === 'error') throw new Fault('thread/failed', found.reason)
+      else if (found.obstacle === 'unproven') this.#setPhase('filling', found.reason)
+      else if (isCaughtUp || this.#phase !== 'starting') this.#setPhase('behind', found.reason)
+      const behindMs = this.#phase === 'behind' ? this.#clock.nowMs() - this.#sinceMs : 0
+      if (isHalted && behindMs > HALTED_MS_MAX)
+        throw new Fault('store/damaged', 'the store cannot apply a block that the cluster has accepted')
+      const lag = behindMs > BEHIND_MS_MAX ? this.#reason : undefined
+      const reason = this.#phase === 'filling' ? problem : lag
+      deps.conditions.set('master/local-store', reason !== undefined, reason ? { reason } : {})
+    }
+  }
+
+  async #remove(reason: string): Promise<number> {
+    try {
+      const bytes = await this.#host.remove()
+      this.#log.warn('deleted the local store; a new one is filled when there is a source and room', {
+        reason,
+      })
+      return bytes
+    } catch (error) {
+      this.#log.debug('cannot delete the local store', { reason: messageOf(error) })
+      return 0 // the condition stays active, and the next failure tries again
+    }
+  }
+
+  #turnOff(reason: string): void {
+    this.#setPhase('off', reason)
+    this.#deps?.conditions.set('master/local-store', true, { reason })
+  }
+
+  #setPhase(phase: LocalStorePhase, reason: string): void {
+    const before = this.#phase
+    this.#reason = reason
+    if (phase === before) return
+    this.#phase = phase
+    this.#sinceMs = this.#clock.nowMs()
+    if (phase !== 'ready' && before !== 'ready') return
+    if (phase === 'ready') this.#log.info('proving blocks on the local store')
+    else this.#log.info('not proving blocks on the local store', { reason })
+    this.#deps?.metrics.localProving.set(phase === 'ready' ? 1 : 0)
+    this.#deps?.onSwitch()
+  }
+}

@@ -1,0 +1,235 @@
+/**
+ * Hosts a simulated master's local store. The production code follows the feed and builds the trie. Only the
+ * download of the state is replaced: it is copied from the reference model, in one step.
+ */
+import { keccak256 } from '#wasm/keccak.ts'
+import { bigintTo } from '#lib/bytes.ts'
+import { Fault, faultCode } from '#lib/fault.ts'
+import type { Prng } from '#lib/prng.ts'
+import { openScope } from '#lib/scope.ts'
+import type { KeyValue } from '#io/storage/key-value.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import type { EncodedFrame } from '#master/execute/messages.ts'
+import type { StatelessExecutorDeps } from '#master/execute/stateless-executor.ts'
+import type { LocalStoreHost, RunningStore } from '#master/source/local-store.ts'
+import { createRpcThreadMux } from '#replica/rpc/server/rpc-thread-mux.ts'
+import { followFeed } from '#replica/sync/follow/follow-feed.ts'
+import { createApplierMetrics } from '#replica/sync/metrics.ts'
+import type { Consensus } from '#sim/client/consensus.ts'
+import { createFeedConnector } from '#sim/net/feed-client.ts'
+import type { Network } from '#sim/net/network.ts'
+import { createStoreDisk, type StoreDisk, type StoreFaults } from '#sim/storage/key-value.ts'
+import { noCompression } from '#sim/storage/no-compression.ts'
+import type { Incarnation } from '#sim/world/incarnation.ts'
+import { noopMeter } from '#sim/world/meter.ts'
+import { compareEntries, END_KEY, type Entry, FIRST_KEY, NO_SLOT } from '#store/base-state/entries.ts'
+import { addCodes, addRange, resetSyncedState } from '#store/base-state/synced-state.ts'
+import { openStore } from '#store/open-store.ts'
+import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
+import { encodeAccount, encodeSlot } from '#store/rows/rows.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { FEED } from './addresses.ts'
+
+/** A master's local store as it survives restarts, and its current faults. */
+export interface LocalStoreDisk {
+  files: { readonly store: StoreDisk; readonly copy: KeyValue } | undefined
+  isDiskLow: boolean
+  /** If true, the store's threads fail. */
+  isCrashing: boolean
+  /** If true, the store reads nothing from the feed. */
+  isStalled: boolean
+  /** If true, every balance reads wrong, until the store is deleted. */
+  isCorrupt: boolean
+  /** True once a fault has given the master a reason to delete this store. */
+  wasHit: boolean
+  /** Called with each frame that the master has proven, in whichever way. */
+  onFrame?: (frame: EncodedFrame) => void
+  onRemove?: () => void
+}
+
+export interface LocalStoreDeps {
+  readonly local: LocalStoreDisk
+  readonly consensus: Consensus
+  readonly horizonBlocks: number
+  readonly network: Network
+  readonly faults: StoreFaults
+  readonly random: Prng
+}
+
+const STEP_MS = 40
+/** Few enough that a build spans several blocks, reorgs and kills. */
+const LEAVES_PER_STEP = 6
+/** Small enough that some reorgs need several transactions. */
+const COMMIT_ROWS_MAX = 60
+/** In an account record, which starts with an 8-byte nonce and a 32-byte balance. */
+const BALANCE_LAST_BYTE = 39
+
+export function createLocalStoreDisk(): LocalStoreDisk {
+  return {
+    files: undefined,
+    isDiskLow: false,
+    isCrashing: false,
+    isStalled: false,
+    isCorrupt: false,
+    wasHit: false,
+  }
+}
+
+/** Opens a local store for reading. Returns undefined if there is none, or if it has no identity yet. */
+export function readLocalStore({ files }: LocalStoreDisk): Store | undefined {
+  const store = files && openStore(files.store.kv, { compress: noCompression, copy: files.copy })
+  return store?.identity() && store
+}
+
+/** Creates the host that writes the store, and the function with which the executor opens it. */
+export function hostLocalStore(
+  incarnation: Incarnation,
+  deps: LocalStoreDeps,
+): { readonly host: LocalStoreHost; readonly openStore: StatelessExecutorDeps['openStore'] } {
+  const { local } = deps
+  return {
+    host: {
+      exists: () => local.files !== undefined,
+      hasSource: () => true,
+      spareBytes: () => (local.isDiskLow ? -1 : Number.POSITIVE_INFINITY),
+      requiredBytes: () => 0,
+      start: () => startStore(incarnation, deps),
+      async remove() {
+        local.onRemove?.()
+        Object.assign(local, {
+          files: undefined,
+          isCorrupt: false,
+          wasHit: local.isCrashing || local.isDiskLow,
+        })
+        return 0
+      },
+    },
+    openStore() {
+      const store = readLocalStore(local) as Store
+      const snapshot = (): Snapshot =>
+        local.isCorrupt ? withWrongBalances(store.snapshot()) : store.snapshot()
+      return { store: { snapshot }, close() {} }
+    },
+  }
+}
+
+function startStore(incarnation: Incarnation, deps: LocalStoreDeps): RunningStore {
+  const { local, network } = deps
+  const { clock } = incarnation
+  const { store: disk, copy } = (local.files ??= { store: createStoreDisk(), copy: memoryKeyValue() })
+  const kv = disk.open(incarnation, deps.faults, deps.random)
+  const store = openStore(kv, {
+    compress: noCompression,
+    trie: true,
+    holds: 'state',
+    copy,
+    policy: EAGER_MERGES,
+  })
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  const openFeed = createFeedConnector(FEED, 'replica', { incarnation, network })
+  const scope = openScope('local store')
+  const stalling = (feed: RecordLog): RecordLog => ({
+    read: (from, options) => feed.read(from, options),
+    async *tail(from, signal) {
+      for await (const records of feed.tail(from, signal)) {
+        while (local.isStalled) await clock.sleep(STEP_MS, signal)
+        yield records
+      }
+    },
+    bounds: () => feed.bounds(),
+    identity: () => feed.identity(),
+    close: () => feed.close(),
+    append: (records) => feed.append(records),
+  })
+  const options = {
+    horizon: { kind: 'blocks', blocks: deps.horizonBlocks },
+    staleAfterMs: 300_000,
+    verify: 'digest',
+    prove: 'receipts',
+    commitRowsMax: COMMIT_ROWS_MAX,
+  } as const
+  const followDeps = {
+    store,
+    sharedStatus,
+    compress: noCompression,
+    clock,
+    log: incarnation.log,
+    metrics: createApplierMetrics(noopMeter),
+    genesis: undefined,
+    openLog: async () => stalling(await openFeed()),
+    rpcThreads: createRpcThreadMux().all,
+  }
+  scope.spawn('follow the feed', (signal) => followFeed(options, followDeps, signal))
+  scope.spawn('fill and prove', async (signal) => {
+    for (; ; await clock.sleep(STEP_MS, signal)) {
+      if (local.isCrashing) throw new Fault('thread/failed', 'the thread has crashed')
+      if (!sharedStatus.isReady()) continue
+      inSnapshot(store, (snapshot) => copyState(snapshot, copy, deps.consensus))
+      if (!store.keepsTrie()) store.buildTrie(LEAVES_PER_STEP)
+    }
+  })
+  return {
+    poll() {
+      // `Fault`s are the master's business, but a failed assertion is a bug that the run must report.
+      if (scope.signal.aborted && faultCode(scope.signal.reason) === undefined)
+        incarnation.after(0, () => scope.signal.throwIfAborted())
+      scope.signal.throwIfAborted()
+      return {
+        isOpen: sharedStatus.sequence() > 0,
+        isCaughtUp: sharedStatus.isReady(),
+        isHalted: sharedStatus.conditions().includes('replica/bad-frame'),
+        filled: 1,
+      }
+    },
+    stop: () => scope.close().catch(() => {}),
+  }
+}
+
+/** Writes the whole state at the store's head, unless the store has a valid copy. */
+function copyState(snapshot: Snapshot, copy: KeyValue, consensus: Consensus): void {
+  const block = consensus.block(snapshot.heads.head.hash)
+  if (block === undefined || snapshot.catchingUpTo !== undefined || snapshot.stateSyncMarker()) return
+  const { accounts, slots } = block.state.contents()
+  const entries: Entry[] = [
+    ...accounts.flatMap(({ address, after }) =>
+      after
+        ? {
+            account: keccak256(address),
+            slot: NO_SLOT,
+            value: encodeAccount(bigintTo(after.nonce, 8), bigintTo(after.balance, 32), after.codeHash),
+          }
+        : [],
+    ),
+    ...slots.map(({ address, key, value }) => ({
+      account: keccak256(address),
+      slot: keccak256(key),
+      value: encodeSlot(value),
+    })),
+  ]
+  resetSyncedState(copy, snapshot.first())
+  addCodes(copy, [...block.state.codes.values()])
+  const range = { from: FIRST_KEY, to: END_KEY, entries: entries.toSorted(compareEntries) }
+  addRange(copy, range, { readAt: snapshot.heads.head, secondsLeft: 0 })
+}
+
+function withWrongBalances(snapshot: Snapshot): Snapshot {
+  return {
+    ...snapshot,
+    stateAt(number) {
+      const state = snapshot.stateAt(number)
+      return {
+        account(address, out) {
+          const found = state.account(address, out)
+          out[BALANCE_LAST_BYTE] = (out[BALANCE_LAST_BYTE] as number) ^ 1
+          return found
+        },
+        slot: (address, slot, out) => state.slot(address, slot, out),
+        code: (hash) => state.code(hash),
+        blockHash: (at, out) => state.blockHash(at, out),
+      }
+    },
+  }
+}
