@@ -1,16 +1,20 @@
 //! An interpreter fast path that runs consecutive simple instructions in one loop. revm makes an indirect call for each
 //! instruction and keeps its counters in memory, both of which are expensive in WebAssembly.
 //!
+//! Dispatch is most of the cost, so some frequent sequences, such as a push and a jump, run as one step.
+//!
 //! The loop exits *before* any instruction that it does not implement, that would fail, or that would expand memory.
 //! revm executes that instruction, so all errors come from revm. Step tracing disables the fast path, which lets
 //! `src/evm/fast-path.test.ts` compare the two.
-use crate::short_keccak::{short_keccak, RATE_BYTES};
+use crate::{
+    arithmetic::*,
+    short_keccak::{short_keccak, RATE_BYTES},
+};
 use revm::{
     bytecode::opcode::*,
     interpreter::{
-        instructions::i256::i256_cmp,
         interpreter_types::{Jumps, RuntimeFlag},
-        Interpreter, STACK_LIMIT,
+        CallInput, Interpreter, STACK_LIMIT,
     },
     primitives::{hardfork::SpecId, U256},
 };
@@ -21,109 +25,186 @@ use revm::{
 pub fn run_fast_path(interpreter: &mut Interpreter, fuel: &mut u32) {
     let Some(targets) = interpreter.bytecode.legacy_jump_table() else { return };
     let spec = interpreter.runtime_flag.spec_id();
-    let code = interpreter.bytecode.bytes_slice().as_ptr();
+    let code = interpreter.bytecode.bytes_slice().as_ptr_range();
+    let input = address_of_input(interpreter);
     let mut borrowed = interpreter.memory.context_memory_mut();
     let memory = &mut *borrowed;
     let stack = interpreter.stack.data_mut();
     if stack.capacity() < STACK_LIMIT {
         return;
     }
-    let words = stack.as_mut_ptr();
-    let mut depth = stack.len();
-    let mut pc = interpreter.bytecode.pc();
     let mut gas = interpreter.gas.remaining();
 
-    // SAFETY: analysed bytecode is padded with a STOP after the last instruction and its immediate, and jump targets
-    // are validated. `step!` checks the stack depth before any word is accessed, and the stack has capacity for
-    // STACK_LIMIT words.
-    unsafe {
+    // SAFETY: analysed bytecode is padded with a STOP after the last instruction and its immediate, so the next opcode
+    // can always be read, and jump targets are validated. `step!` checks the stack depth before any word is accessed,
+    // and the stack has capacity for STACK_LIMIT words. The memory does not grow here, so `input` stays valid, and the
+    // two do not overlap.
+    let pc = unsafe {
+        let bottom = stack.as_mut_ptr();
+        let full = bottom.add(STACK_LIMIT);
+        let mut top = bottom.add(stack.len());
+        let mut at = code.start.add(interpreter.bytecode.pc());
         loop {
             // The nth word from the top. Word 0 is the free slot above the top.
             macro_rules! word {
                 ($n:expr) => {
-                    *words.add(depth - $n)
+                    *top.sub($n)
                 };
             }
             // The effect may `break`, but only before it has changed anything.
             macro_rules! step {
                 ($cost:expr, $inputs:expr => $outputs:expr, $effect:expr) => {{
                     let (inputs, outputs): (usize, usize) = ($inputs, $outputs);
-                    if gas < $cost || depth < inputs || (outputs > inputs && depth == STACK_LIMIT) {
+                    if gas < $cost || (inputs > 0 && top.wrapping_sub(inputs) < bottom) || (outputs > inputs && top == full) {
                         break;
                     }
                     $effect;
                     gas -= $cost;
-                    depth = depth - inputs + outputs;
-                    pc = pc.wrapping_add(1);
+                    top = top.sub(inputs).add(outputs);
+                    at = at.add(1);
                 }};
             }
             macro_rules! binary {
                 ($cost:expr, |$a:ident, $b:ident| $result:expr) => {
                     step!($cost, 2 => 1, {
-                        let ($a, $b) = (word!(1), word!(2));
+                        let ($a, $b) = (&word!(1), &word!(2));
                         word!(2) = $result;
                     })
                 };
             }
-            macro_rules! push {
-                ($bytes:expr) => {
-                    step!(3, 0 => 1, {
-                        word!(0) = read_immediate(core::slice::from_raw_parts(code.add(pc + 1), $bytes));
-                        pc += $bytes;
+            macro_rules! unary {
+                ($cost:expr, |$a:ident| $result:expr) => {
+                    step!($cost, 1 => 1, {
+                        let $a = &word!(1);
+                        word!(1) = $result;
                     })
                 };
             }
+            macro_rules! push {
+                ($cost:expr, $value:expr) => {
+                    step!($cost, 0 => 1, word!(0) = $value)
+                };
+            }
+            // Jumps and also runs the JUMPDEST at the target, so its cost of 1 is part of the step's.
             macro_rules! jump {
-                () => {{
-                    let target = saturating_usize(word!(1));
-                    if !targets.is_valid(target) {
+                ($target:expr) => {{
+                    let target = $target;
+                    if !targets.is_valid(target) || *fuel <= 1 {
                         break;
                     }
-                    pc = target.wrapping_sub(1);
+                    *fuel -= 1;
+                    at = code.start.add(target);
                 }};
             }
-            let opcode = *code.add(pc);
+            let opcode = *at;
             match opcode {
-                ADD => binary!(3, |a, b| a.wrapping_add(b)),
-                MUL => binary!(5, |a, b| a.wrapping_mul(b)),
-                SUB => binary!(3, |a, b| a.wrapping_sub(b)),
-                LT => binary!(3, |a, b| from_bool(a < b)),
-                GT => binary!(3, |a, b| from_bool(a > b)),
-                SLT => binary!(3, |a, b| from_bool(i256_cmp(&a, &b).is_lt())),
-                SGT => binary!(3, |a, b| from_bool(i256_cmp(&a, &b).is_gt())),
-                EQ => binary!(3, |a, b| from_bool(is_zero(a ^ b))),
+                ADD => binary!(3, |a, b| a.wrapping_add(*b)),
+                MUL => binary!(5, |a, b| multiply(a, b)),
+                SUB => binary!(3, |a, b| a.wrapping_sub(*b)),
+                DIV => binary!(5, |a, b| divide(a, b)),
+                MOD => binary!(5, |a, b| remainder(a, b)),
+                MULMOD => step!(8, 3 => 1, word!(3) = multiply_modulo(&word!(1), &word!(2), &word!(3))),
+                SIGNEXTEND => binary!(5, |a, b| sign_extend(b, saturating_usize(a))),
+                LT => binary!(3, |a, b| small(is_less(a, b))),
+                GT => binary!(3, |a, b| small(is_less(b, a))),
+                SLT => binary!(3, |a, b| small(is_less_signed(a, b))),
+                SGT => binary!(3, |a, b| small(is_less_signed(b, a))),
+                EQ => binary!(3, |a, b| small(is_zero(&(a ^ b)))),
+                ISZERO if *at.add(1) == PUSH2 && *at.add(4) == JUMPI && top > bottom && top != full => {
+                    if is_zero(&word!(1)) {
+                        step!(3 + 3 + 10 + 1, 1 => 0, jump!(u16::from_be_bytes([*at.add(2), *at.add(3)]).into()))
+                    } else {
+                        step!(3 + 3 + 10, 1 => 0, at = at.add(4))
+                    }
+                }
+                ISZERO => unary!(3, |a| small(is_zero(a))),
                 AND => binary!(3, |a, b| a & b),
                 OR => binary!(3, |a, b| a | b),
                 XOR => binary!(3, |a, b| a ^ b),
-                SHL if spec.is_enabled_in(SpecId::PETERSBURG) => binary!(3, |a, b| b << saturating_usize(a).min(256)),
-                SHR if spec.is_enabled_in(SpecId::PETERSBURG) => binary!(3, |a, b| b >> saturating_usize(a).min(256)),
-                ISZERO => step!(3, 1 => 1, word!(1) = from_bool(is_zero(word!(1)))),
-                NOT => step!(3, 1 => 1, word!(1) = !word!(1)),
-                KECCAK256 if depth >= 2 && saturating_usize(word!(2)) < RATE_BYTES => {
-                    let length = saturating_usize(word!(2));
-                    let Some(data) = memory.get(saturating_usize(word!(1))..).and_then(|rest| rest.get(..length)) else { break };
+                NOT => unary!(3, |a| !*a),
+                SHL if spec.is_enabled_in(SpecId::PETERSBURG) => binary!(3, |a, b| shift_left(b, saturating_usize(a))),
+                SHR if spec.is_enabled_in(SpecId::PETERSBURG) => binary!(3, |a, b| shift_right(b, saturating_usize(a), 0)),
+                SAR if spec.is_enabled_in(SpecId::PETERSBURG) => {
+                    binary!(3, |a, b| shift_right(b, saturating_usize(a), sign_of(b)))
+                }
+                KECCAK256 if top.wrapping_sub(2) >= bottom && saturating_usize(&word!(2)) < RATE_BYTES => {
+                    let length = saturating_usize(&word!(2));
+                    let Some(data) = memory.get(saturating_usize(&word!(1))..).and_then(|rest| rest.get(..length)) else { break };
                     step!(30 + 6 * length.div_ceil(32) as u64, 2 => 1, word!(2) = short_keccak(data))
                 }
-                POP => step!(2, 1 => 0, ()),
-                MLOAD => step!(3, 1 => 1, {
-                    let Some(bytes) = memory_word(memory, word!(1)) else { break };
-                    word!(1) = U256::from_be_bytes(*bytes);
+                CALLVALUE => push!(2, interpreter.input.call_value),
+                CALLDATALOAD => unary!(3, |offset| {
+                    let Some(bytes) = (&*input).get(saturating_usize(offset)..).and_then(<[u8]>::first_chunk::<32>) else {
+                        break;
+                    };
+                    U256::from_be_bytes(*bytes)
+                }),
+                CALLDATASIZE => push!(2, small(input.len() as u64)),
+                RETURNDATASIZE if spec.is_enabled_in(SpecId::BYZANTIUM) => {
+                    push!(2, small(interpreter.return_data.0.len() as u64))
+                }
+                POP => {
+                    step!(2, 1 => 0, ());
+                    if *at == POP {
+                        step!(2, 1 => 0, ())
+                    }
+                }
+                MLOAD => unary!(3, |offset| {
+                    let Some(bytes) = memory_word(memory, offset) else { break };
+                    U256::from_be_bytes(*bytes)
                 }),
                 MSTORE => step!(3, 2 => 0, {
-                    let Some(bytes) = memory_word(memory, word!(1)) else { break };
+                    let Some(bytes) = memory_word(memory, &word!(1)) else { break };
                     *bytes = word!(2).to_be_bytes();
                 }),
-                JUMP => step!(8, 1 => 0, jump!()),
-                JUMPI => step!(10, 2 => 0, if !is_zero(word!(2)) { jump!() }),
+                JUMP => step!(8 + 1, 1 => 0, jump!(saturating_usize(&word!(1)))),
+                JUMPI if top.wrapping_sub(2) >= bottom && is_zero(&word!(2)) => step!(10, 2 => 0, ()),
+                JUMPI => step!(10 + 1, 2 => 0, jump!(saturating_usize(&word!(1)))),
                 JUMPDEST if *fuel > 1 => step!(1, 0 => 0, *fuel -= 1),
-                PUSH0 if spec.is_enabled_in(SpecId::SHANGHAI) => step!(2, 0 => 1, word!(0) = U256::ZERO),
-                PUSH1 => push!(1),
-                PUSH2 => push!(2),
-                PUSH3 => push!(3),
-                PUSH4 => push!(4),
-                PUSH20 => push!(20),
-                PUSH32 => push!(32),
+                PUSH0 if spec.is_enabled_in(SpecId::SHANGHAI) => push!(2, U256::ZERO),
+                PUSH1 if top != full => {
+                    let value = *at.add(1);
+                    match *at.add(2) {
+                        ADD => unary!(3 + 3, |a| {
+                            at = at.add(2);
+                            a.wrapping_add(small(value))
+                        }),
+                        MLOAD => push!(3 + 3, {
+                            let Some(bytes) = memory_word(memory, &small(value)) else { break };
+                            at = at.add(2);
+                            U256::from_be_bytes(*bytes)
+                        }),
+                        _ => push!(3, {
+                            at = at.add(1);
+                            small(value)
+                        }),
+                    }
+                }
+                PUSH2 if top != full => {
+                    let value = u16::from_be_bytes([*at.add(1), *at.add(2)]);
+                    match *at.add(3) {
+                        JUMP => step!(3 + 8 + 1, 0 => 0, jump!(value.into())),
+                        JUMPI if top > bottom && is_zero(&word!(1)) => step!(3 + 10, 1 => 0, at = at.add(3)),
+                        JUMPI => step!(3 + 10 + 1, 1 => 0, jump!(value.into())),
+                        _ => push!(3, {
+                            at = at.add(2);
+                            small(value)
+                        }),
+                    }
+                }
                 // Listed one by one, because the compiler leaves range patterns out of its jump table.
+                PUSH3 | PUSH4 | PUSH5 | PUSH6 | PUSH7 | PUSH8 | PUSH9 | PUSH10 | PUSH11 | PUSH12 | PUSH13 | PUSH14 | PUSH15
+                | PUSH16 | PUSH17 | PUSH18 | PUSH19 | PUSH20 | PUSH21 | PUSH22 | PUSH23 | PUSH24 | PUSH25 | PUSH26 | PUSH27
+                | PUSH28 | PUSH29 | PUSH30 | PUSH31 | PUSH32 => {
+                    push!(3, {
+                        if code.end.offset_from(at) <= 32 {
+                            break;
+                        }
+                        let (bytes, length) = (&*at.add(1).cast(), usize::from(opcode - PUSH0));
+                        at = at.add(length);
+                        from_prefix(bytes, length)
+                    })
+                }
                 DUP1 | DUP2 | DUP3 | DUP4 | DUP5 | DUP6 | DUP7 | DUP8 | DUP9 | DUP10 | DUP11 | DUP12 | DUP13 | DUP14 | DUP15
                 | DUP16 => {
                     let n = usize::from(opcode - DUP1) + 1;
@@ -132,48 +213,62 @@ pub fn run_fast_path(interpreter: &mut Interpreter, fuel: &mut u32) {
                 SWAP1 | SWAP2 | SWAP3 | SWAP4 | SWAP5 | SWAP6 | SWAP7 | SWAP8 | SWAP9 | SWAP10 | SWAP11 | SWAP12 | SWAP13
                 | SWAP14 | SWAP15 | SWAP16 => {
                     let n = usize::from(opcode - SWAP1) + 2;
-                    step!(3, n => n, core::mem::swap(&mut word!(1), &mut word!(n)))
+                    if *at.add(1) == POP {
+                        step!(3 + 2, n => n - 1, {
+                            word!(n) = word!(1);
+                            at = at.add(1);
+                        })
+                    } else {
+                        step!(3, n => n, core::mem::swap(&mut word!(1), &mut word!(n)))
+                    }
                 }
                 _ => break,
             }
         }
-        stack.set_len(depth);
-    }
+        stack.set_len(top.offset_from_unsigned(bottom));
+        at.offset_from_unsigned(code.start)
+    };
     interpreter.gas.set_remaining(gas);
     interpreter.bytecode.absolute_jump(pc);
 }
 
-/// Avoids `==`, which compiles to a call of memcmp.
+/// Returns a pointer, because the input of an inner call lies in the buffer that also holds the frame's own memory.
 #[inline(always)]
-fn is_zero(word: U256) -> bool {
-    let [a, b, c, d] = word.into_limbs();
-    a | b | c | d == 0
+fn address_of_input(interpreter: &Interpreter) -> *const [u8] {
+    match &interpreter.input.input {
+        CallInput::Bytes(bytes) => &bytes[..] as *const [u8],
+        // An empty range may lie outside the buffer.
+        CallInput::SharedBuffer(range) if range.is_empty() => &[0u8; 0][..] as *const [u8],
+        CallInput::SharedBuffer(range) => &*interpreter.memory.global_slice_range(range.clone()) as *const [u8],
+    }
 }
 
 #[inline(always)]
-fn from_bool(on: bool) -> U256 {
-    U256::from_limbs([on.into(), 0, 0, 0])
+fn small(value: impl Into<u64>) -> U256 {
+    U256::from_limbs([value.into(), 0, 0, 0])
 }
 
 /// Converts a word to `usize`, saturating at `usize::MAX`.
 #[inline(always)]
-fn saturating_usize(word: U256) -> usize {
-    match word.into_limbs() {
-        [low, 0, 0, 0] => low.try_into().unwrap_or(usize::MAX),
-        _ => usize::MAX,
+fn saturating_usize(word: &U256) -> usize {
+    let [low, a, b, c] = *word.as_limbs();
+    if low >> usize::BITS | a | b | c == 0 {
+        low as usize
+    } else {
+        usize::MAX
     }
 }
 
 #[inline(always)]
-fn memory_word(memory: &mut [u8], offset: U256) -> Option<&mut [u8; 32]> {
+fn memory_word<'a>(memory: &'a mut [u8], offset: &U256) -> Option<&'a mut [u8; 32]> {
     memory.get_mut(saturating_usize(offset)..)?.first_chunk_mut()
 }
 
+/// Reads the first `length` bytes as a big-endian number.
 #[inline(always)]
-fn read_immediate(bytes: &[u8]) -> U256 {
-    let mut limbs = [0; 4];
-    for (limb, chunk) in limbs.iter_mut().zip(bytes.rchunks(8)) {
-        *limb = chunk.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+fn from_prefix(bytes: &[u8; 32], length: usize) -> U256 {
+    match bytes.first_chunk() {
+        Some(limb) if length <= 8 => small(u64::from_be_bytes(*limb) >> (64 - 8 * length)),
+        _ => shift_right(&U256::from_be_bytes(*bytes), 256 - 8 * length, 0),
     }
-    U256::from_limbs(limbs)
 }

@@ -20,7 +20,7 @@ use revm::{
     context_interface::context::ContextError,
     handler::instructions::EthInstructions,
     interpreter::{
-        instructions::{contract, host as host_instructions, stack, system},
+        instructions::{bitwise, contract, host as host_instructions, memory, stack, system},
         interpreter::EthInterpreter,
         interpreter_types::LoopControl,
         FrameInput, Instruction, InstructionContext, InstructionResult, Interpreter, InterpreterAction,
@@ -144,15 +144,20 @@ macro_rules! slow {
     ($instruction:path) => {
         Instruction::new(|mut op: OpContext<'_, DB>| {
             $instruction(InstructionContext { interpreter: &mut *op.interpreter, host: &mut *op.host })?;
-            checkpoint(SLOW_FUEL, &mut op)
+            checkpoint(SLOW_FUEL, &mut op)?;
+            enter_fast_path(op)
         })
     };
 }
 
-/// PUSH1 and PUSH2 are the most frequent instructions, so hooking them re-enters the fast path soon after it exits.
-fn push<const BYTES: usize, DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
-    stack::push::<BYTES, _, _>(InstructionContext { interpreter: &mut *op.interpreter, host: &mut *op.host })?;
-    enter_fast_path(op)
+/// Wraps one of revm's instructions so that the fast path continues after it.
+macro_rules! then_fast {
+    ($instruction:expr) => {
+        Instruction::new(|op: OpContext<'_, DB>| {
+            $instruction(InstructionContext { interpreter: &mut *op.interpreter, host: &mut *op.host })?;
+            enter_fast_path(op)
+        })
+    };
 }
 
 #[inline(always)]
@@ -196,8 +201,18 @@ pub fn instructions<DB: Database>(spec: SpecId, set: RuleSet) -> EthInstructions
     table.insert_instruction(JUMPDEST, Instruction::new(jumpdest::<DB>), JUMPDEST_GAS);
     let gas = *table.gas_table();
     let overrides = [
-        (0x60, Instruction::new(push::<1, DB>)),
-        (0x61, Instruction::new(push::<2, DB>)),
+        // The instructions at which the fast path exits most often, and those that usually follow a call.
+        (0x15, then_fast!(bitwise::iszero)),
+        (0x30, then_fast!(system::address)),
+        (0x33, then_fast!(system::caller)),
+        (0x35, then_fast!(system::calldataload)),
+        (0x37, then_fast!(system::calldatacopy)),
+        (0x39, then_fast!(system::codecopy)),
+        (0x3e, then_fast!(system::returndatacopy)),
+        (0x51, then_fast!(memory::mload)),
+        (0x52, then_fast!(memory::mstore)),
+        (0x60, then_fast!(stack::push::<1, _, _>)),
+        (0x61, then_fast!(stack::push::<2, _, _>)),
         (0xa0, Instruction::new(log::<0, DB>)),
         (0xa1, Instruction::new(log::<1, DB>)),
         (0xa2, Instruction::new(log::<2, DB>)),

@@ -5,6 +5,7 @@
 //! single-threaded and executes one transaction at a time. Malformed input returns a status code and never panics.
 //! After a trap the host must discard the instance, because the shadow stack is not unwound.
 
+mod arithmetic;
 mod codec;
 mod execute;
 mod failed_instruction;
