@@ -86,7 +86,9 @@ function keysIn(accessList: NonNullable<Costs['accessList']>): bigint {
 }
 
 function countBytes(data: Uint8Array): { zeros: bigint; others: bigint } {
-  let zeros = 0
-  for (let i = 0; i < data.length; i++) if (data[i] === 0) zeros++
-  return { zeros: BigInt(zeros), others: BigInt(data.length - zeros) }
+  const { length } = data
+  let others = 0
+  // Adding 255 carries into the ninth bit unless the byte is zero. A branch would often be mispredicted.
+  for (let i = 0; i < length; i++) others += ((data[i] as number) + 255) >> 8
+  return { zeros: BigInt(length - others), others: BigInt(others) }
 }

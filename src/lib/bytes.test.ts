@@ -29,6 +29,18 @@ test('toHex matches Buffer at any length and round-trips', () => {
     assert.equal(tryFromHex(text), undefined, text)
 })
 
+test('long hex round-trips across buffers, and is rejected for one wrong character anywhere', () => {
+  for (const length of [65, 32_767, 32_768, 32_769, 70_000]) {
+    const value = Uint8Array.from({ length }, (_, i) => i + (i >> 8))
+    const text = toHex(value)
+    assert.equal(text, `0x${Buffer.from(value).toString('hex')}`)
+    assert.ok(Buffer.from(fromHex(text)).equals(value))
+    for (const at of [2, 3, 65_537, 65_538, text.length - 1].filter((at) => at < text.length))
+      for (const wrong of ['g', '\0', '\u00e9', '\u0130', '\ud800'])
+        assert.equal(tryFromHex(text.slice(0, at) + wrong + text.slice(at + 1)), undefined, `${length} ${at}`)
+  }
+})
+
 test('byte comparison, concatenation and integer conversion match Buffer and BigInt', () => {
   fc.assert(
     fc.property(bytes, bytes, (a, b) => {

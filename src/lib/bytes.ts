@@ -50,15 +50,27 @@ export function toOddHex(bytes: Uint8Array, from: number, to: number): Hex {
   return String.fromCharCode.apply(null, codes) as Hex
 }
 
+/** Long hex is converted two digits at a time. This buffer holds the ASCII text of up to 32 KiB. */
+const pairs = new Uint16Array(32_768)
+const pairBytes = new Uint8Array(pairs.buffer)
+const PAIR_OF_BYTE = new Uint16Array(256)
+/** -1 for two characters that are not both hex digits. */
+const BYTE_OF_PAIR = new Int16Array(65_536).fill(-1)
+for (const high of `ABCDEF${DIGITS}`)
+  for (const low of `ABCDEF${DIGITS}`) {
+    pairBytes.set([high.charCodeAt(0), low.charCodeAt(0)])
+    const byte = Number.parseInt(high + low, 16)
+    BYTE_OF_PAIR[pairs[0] as number] = byte
+    PAIR_OF_BYTE[byte] = pairs[0] as number // lower case comes last
+  }
+
 function longHex(bytes: Uint8Array, from: number, to: number): Hex {
-  const ascii = shortLived(2 + 2 * (to - from))
+  const count = 1 + to - from
+  const out = count <= pairs.length ? pairs : new Uint16Array(count)
+  for (let i = from, at = 1; i < to; i++, at++) out[at] = PAIR_OF_BYTE[bytes[i] as number] as number
+  const ascii = new Uint8Array(out.buffer, 0, 2 * count)
   ascii[0] = 48
   ascii[1] = 120
-  for (let i = from, at = 2; i < to; i++) {
-    const byte = bytes[i] as number
-    ascii[at++] = CODES[byte >> 4] as number
-    ascii[at++] = CODES[byte & 15] as number
-  }
   return decoder.decode(ascii) as Hex
 }
 
@@ -71,13 +83,29 @@ export function tryFromHex(text: string, allocate?: (length: number) => Uint8Arr
   if (text.length % 2 !== 0 || !text.startsWith('0x')) return undefined
   const length = text.length / 2 - 1
   const out = allocate?.(length) ?? new Uint8Array(length)
-  for (let i = 0; i < out.length; i++) {
+  if (length > SHORT_HEX_BYTES_MAX) return decodeLongHex(text, out) ? out : undefined
+  for (let i = 0; i < length; i++) {
     const high = VALUES[text.charCodeAt(2 + 2 * i)] ?? -1
     const low = VALUES[text.charCodeAt(3 + 2 * i)] ?? -1
     if ((high | low) < 0) return undefined
     out[i] = (high << 4) | low
   }
   return out
+}
+
+/** Copies the text into a buffer first, which is several times faster than calling `charCodeAt`. */
+function decodeLongHex(text: string, out: Uint8Array): boolean {
+  let signs = 0
+  for (let at = 0; 2 + 2 * at < text.length; ) {
+    const digits = text.slice(2 + 2 * at, 2 + 2 * at + pairBytes.length)
+    if (encoder.encodeInto(digits, pairBytes).read !== digits.length) return false
+    for (let i = 0, count = digits.length / 2; i < count; i++, at++) {
+      const byte = BYTE_OF_PAIR[pairs[i] as number] as number
+      signs |= byte
+      out[at] = byte
+    }
+  }
+  return signs >= 0
 }
 
 /** Decodes 0x-prefixed hex that is known to be well formed. Use {@link tryFromHex} for untrusted input. */
