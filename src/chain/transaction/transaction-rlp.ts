@@ -20,10 +20,14 @@ const UNSIGNED = { nonce: 0n, gasPrice: 0n, v: 0n, r: 0n, s: 0n }
  * @throws Fault chain/unknown-transaction-type, chain/malformed, chain/rlp
  */
 export function decodeTransaction(raw: Uint8Array): Transaction {
+  return decodeKnownTransaction(raw, keccak256(raw))
+}
+
+/** Decodes a transaction like {@link decodeTransaction}, given its hash. */
+export function decodeKnownTransaction(raw: Uint8Array, hash: Uint8Array): Transaction {
   const { type, payload } = splitEnvelope(raw, 'a transaction')
   const system = systemTypeOf(type)
-  if (system !== undefined)
-    return { raw, hash: keccak256(raw), type: system.type, ...UNSIGNED, ...system.decode(raw) }
+  if (system !== undefined) return { raw, hash, type: system.type, ...UNSIGNED, ...system.decode(raw) }
   assertKnownType(type)
   const list = rlpList(decodeRlp(payload), 'a transaction')
   if (type === 3 && list[0] !== undefined && !(list[0] instanceof Uint8Array)) {
@@ -38,7 +42,7 @@ export function decodeTransaction(raw: Uint8Array): Transaction {
       `transaction of type ${type} must have ${FIELDS[type]} fields, got ${list.length}`,
     )
   }
-  return { raw, hash: keccak256(raw), ...fieldsOf(type, list) } as Transaction
+  return withFields({ raw, hash, type }, type, list) as Transaction
 }
 
 /**
@@ -90,45 +94,39 @@ export function yParityOf(transaction: TransactionFields): number {
   return Number((transaction.v - 35n) % 2n)
 }
 
-function fieldsOf(type: SignedTransaction['type'], list: readonly RlpItem[]): object {
+/** Assigns the fields one by one, because spreading optional ones takes longer than decoding them. */
+function withFields(
+  t: Record<string, unknown>,
+  type: SignedTransaction['type'],
+  list: readonly RlpItem[],
+): object {
   let i = 0
   const bigint = (what: string, bytesMax = 32): bigint => rlpBigint(list[i++], what, bytesMax)
-  const chainId = type === 0 ? undefined : bigint('chainId')
-  const nonce = bigint('nonce', 8)
-  const fees =
-    type < 2
-      ? { gasPrice: bigint('gasPrice') }
-      : { maxPriorityFeePerGas: bigint('maxPriorityFeePerGas'), maxFeePerGas: bigint('maxFeePerGas') }
-  const gasLimit = bigint('gasLimit', 8)
-  const to = addressOrNone(list[i++])
-  if (type > 2 && to === undefined)
-    throw new Fault('chain/malformed', `a transaction of type ${type} must have a recipient`)
-  const value = bigint('value')
-  const data = rlpBytes(list[i++], 'data')
-  const accessList = type === 0 ? {} : { accessList: decodeAccessList(list[i++]) }
-  const blobs =
-    type === 3 ? { maxFeePerBlobGas: bigint('maxFeePerBlobGas'), blobVersionedHashes: hashes(list[i++]) } : {}
-  const authorizations = type === 4 ? { authorizationList: decodeAuthorizations(list[i++]) } : {}
-  const v = checkedV(type, bigint('v'))
-  const r = bigint('r')
-  const s = bigint('s')
-  const legacyChain = type === 0 && v >= 35n ? { chainId: (v - 35n) / 2n } : {}
-  return {
-    type,
-    ...(chainId === undefined ? legacyChain : { chainId }),
-    nonce,
-    ...fees,
-    gasLimit,
-    ...(to && { to }),
-    value,
-    data,
-    ...accessList,
-    ...blobs,
-    ...authorizations,
-    v,
-    r,
-    s,
+  if (type !== 0) t['chainId'] = bigint('chainId')
+  t['nonce'] = bigint('nonce', 8)
+  if (type < 2) t['gasPrice'] = bigint('gasPrice')
+  else {
+    t['maxPriorityFeePerGas'] = bigint('maxPriorityFeePerGas')
+    t['maxFeePerGas'] = bigint('maxFeePerGas')
   }
+  t['gasLimit'] = bigint('gasLimit', 8)
+  const to = addressOrNone(list[i++])
+  if (to !== undefined) t['to'] = to
+  else if (type > 2) throw new Fault('chain/malformed', `a transaction of type ${type} must have a recipient`)
+  t['value'] = bigint('value')
+  t['data'] = rlpBytes(list[i++], 'data')
+  if (type !== 0) t['accessList'] = decodeAccessList(list[i++])
+  if (type === 3) {
+    t['maxFeePerBlobGas'] = bigint('maxFeePerBlobGas')
+    t['blobVersionedHashes'] = hashes(list[i++])
+  }
+  if (type === 4) t['authorizationList'] = decodeAuthorizations(list[i++])
+  const v = checkedV(type, bigint('v'))
+  t['v'] = v
+  t['r'] = bigint('r')
+  t['s'] = bigint('s')
+  if (type === 0 && v >= 35n) t['chainId'] = (v - 35n) / 2n
+  return t
 }
 
 /** Other values of v have no y parity. For example, 29 is not valid on any chain (EIP-155). */

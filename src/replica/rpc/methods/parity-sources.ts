@@ -109,7 +109,7 @@ function storeSource(context: RpcContext): TraceSource {
     replay(number, index) {
       // A backfilled block (`--block-history`) is stored without its parent's state.
       if (snapshot.hasPartialState && number <= snapshot.headersFrom) throw prunedHistory(context)
-      const replay = replayOf(context, number)
+      const replay = replayOf(context, number, index)
       const range = { first: index ?? 0, last: index ?? replay.block.transactions.length - 1 }
       return {
         header: replay.block.header,

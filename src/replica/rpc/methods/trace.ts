@@ -82,7 +82,7 @@ export function traceMethods() {
       }
       const range = { ...tracing(config), first: found.index, last: found.index, around: unwrapped }
       return writeTrace(context, (output) =>
-        traceTransactions(context, replayOf(context, found.number), range, output),
+        traceTransactions(context, replayOf(context, found.number, found.index), range, output),
       )
     },
     debug_traceCall: (params, context) => {

@@ -4,6 +4,8 @@
  */
 import { headerDifference } from '#chain/header/header-rules.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
+import { decodeKnownTransaction } from '#chain/transaction/transaction-rlp.ts'
+import type { Transaction } from '#chain/transaction/transaction.ts'
 import type { CallOutcome } from '#evm/call/call.ts'
 import { type Replay, type ReplayedBlock, stateBeforeTransaction } from '#evm/trace/block-session.ts'
 import type { BlockSelector } from '#rpc/decode/params.ts'
@@ -42,8 +44,16 @@ export function stateAfter(context: RpcContext, number: number, calls: readonly 
   return { ...state, view: stateOfCalls(context, number, calls) ?? state.view }
 }
 
-/** Loads what a replay needs: the block, its fork rules and its parent's state. */
-export function replayOf(context: RpcContext, number: number): Omit<Replay, 'pace'> {
+/**
+ * Loads what a replay needs: the block, its fork rules and its parent's state.
+ *
+ * @param last the index of the last transaction that will run. The block may lack later ones.
+ */
+export function replayOf(
+  context: RpcContext,
+  number: number,
+  last = Number.POSITIVE_INFINITY,
+): Omit<Replay, 'pace'> {
   if (number === 0) throw failed('server', 'genesis is not traceable')
   const parent = { kind: 'number', number: number - 1 } as const
   const { snapshot, config } = context
@@ -53,21 +63,37 @@ export function replayOf(context: RpcContext, number: number): Omit<Replay, 'pac
     parent.number === snapshot.headersFrom &&
     parent.number >= snapshot.historyFrom
   const view = isFirst ? snapshot.stateAt(parent.number) : stateAt(context, parent).view
-  const block = cachedBlock(context, number)
+  // A witness is requested once for a block, so all of the state that it proves is kept.
+  const block = cachedBlock(
+    context,
+    number,
+    context.supplied?.kind === 'witness' ? Number.POSITIVE_INFINITY : last,
+  )
   if (block === undefined) throw prunedHistory(context)
   const replay = { block, view, rules: config.rulesAt(number, block.header.timestamp) }
   return { ...replay, view: stateOfBlock(context, replay) }
 }
 
 /**
- * Returns the decoded block from the cache. Callers often trace a block's transactions one by one, and
- * decoding the block takes longer than running one of them.
+ * Returns a block from the cache, with its transactions decoded at least up to `last`. Callers often trace a
+ * block's transactions one by one, and decoding the block takes longer than running one of them.
  */
-function cachedBlock({ snapshot, cache }: RpcContext, number: number): ReplayedBlock | undefined {
-  return cache.get(`replayed ${snapshot.hashAt(number)}`, () => {
-    const block = snapshot.block(number)
-    return block && { ...block, heldBytes: DECODED_FACTOR * block.size }
+function cachedBlock(
+  { snapshot, cache }: RpcContext,
+  number: number,
+  last: number,
+): ReplayedBlock | undefined {
+  const cached = cache.get(`replayed ${snapshot.hashAt(number)}`, () => {
+    const block = snapshot.rawBlock(number)
+    return block && { block, transactions: [] as Transaction[], heldBytes: DECODED_FACTOR * block.size }
   })
+  if (cached === undefined) return undefined
+  const { block, transactions } = cached
+  for (let i = transactions.length; i <= last && i < block.transactions.length; i++)
+    transactions.push(
+      decodeKnownTransaction(block.transactions[i] as Uint8Array, block.hashes[i] as Uint8Array),
+    )
+  return { header: block.header, senders: block.senders, transactions }
 }
 /** Size of a decoded block in memory, as a multiple of its RLP size. */
 const DECODED_FACTOR = 8
