@@ -73,6 +73,8 @@ class FlatState implements StateView {
   readonly #tx: Pick<ReadTx, 'get' | 'seek' | 'next'>
   readonly #position: StatePosition
   readonly #partialState: PartialState
+  /** True if a key without a row may have its value in the diff layer of a later block. */
+  readonly #mayChangeLater: boolean
 
   constructor(
     tx: Pick<ReadTx, 'get' | 'seek' | 'next'>,
@@ -82,6 +84,8 @@ class FlatState implements StateView {
     this.#tx = tx
     this.#position = position
     this.#partialState = partialState
+    this.#mayChangeLater =
+      partialState.hasPartialState && (position.diffLayers.at(-1)?.number ?? 0) > position.number
   }
 
   account(address: Address, out: Uint8Array): Lookup {
@@ -142,7 +146,7 @@ class FlatState implements StateView {
       valueAfterLayers(diffLayers, probe.tagged, number) ??
       (number < head ? valueBefore(this.#tx, 'history', probe.history, this.#position) : undefined) ??
       this.#tx.get(table, probe.key) ??
-      (this.#partialState.hasPartialState ? valueBeforeLayers(diffLayers, probe.tagged) : undefined)
+      (this.#mayChangeLater ? valueBeforeLayers(diffLayers, probe.tagged) : undefined)
     )
   }
 }

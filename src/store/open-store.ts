@@ -204,7 +204,9 @@ function bindSnapshot(
   const hasHeader = (number: number): boolean =>
     number >= Math.min(headersFrom, chainFrom) && number <= head.number
   const logRow = new LogRow()
-  const first = (): BlockRef => ({ number: headersFrom, hash: firstHash(tx, headersFrom) })
+  // Every call on a partial-state store needs these two.
+  const first = once((): BlockRef => ({ number: headersFrom, hash: firstHash(tx, headersFrom) }))
+  const baseMarker = once(() => readBaseMarker(tx))
   const hashAt = (number: number): BlockHash | undefined => {
     const hash = hasHeader(number) ? readBlockHash(tx, number) : undefined
     return hash && hashText(hash)
@@ -212,8 +214,7 @@ function bindSnapshot(
   let blocks: DiffLayers | undefined
   const diffLayers = (): DiffLayers => (blocks ??= cache.at(tx, status))
   let below: BaseLayers | undefined
-  const baseLayers = (): BaseLayers =>
-    (below ??= new BaseLayers(layers, { first, hashAt }, readBaseMarker(tx)))
+  const baseLayers = (): BaseLayers => (below ??= new BaseLayers(layers, { first, hashAt }, baseMarker()))
   let storedTrie: StoredTrie | undefined
   const trie = (): StoredTrie => (storedTrie ??= readTrie(tx, status))
   const trieFrom = (kind: 'verified' | 'mismatch'): number | undefined => {
@@ -224,9 +225,9 @@ function bindSnapshot(
     number >= (trieFrom(kind) ?? Number.POSITIVE_INFINITY)
       ? trieAt(tx, { number, head: head.number, widening: status.widening }, pace)
       : undefined
-  let known: number | undefined
-  const revision = (): number =>
-    (known ??= stateCache.revisionOf(status, hasPartialState ? baseLayers().syncMarker : undefined))
+  const revision = once(() =>
+    stateCache.revisionOf(status, hasPartialState ? baseLayers().syncMarker : undefined),
+  )
   const uncachedState = (number: number): StateView => {
     assert(
       number >= status.historyFrom && number <= head.number,
@@ -268,7 +269,7 @@ function bindSnapshot(
     proofsFrom: () => trieFrom('verified'),
     trieStatus: () => describeTrie(trie()),
     first,
-    baseMarker: () => readBaseMarker(tx),
+    baseMarker,
     stateSyncMarker: () =>
       hasPartialState && status.catchingUpTo === undefined ? baseLayers().syncMarker : undefined,
     localRows(number, wanted) {
@@ -326,6 +327,11 @@ function bindSnapshot(
       tx.release()
     },
   }
+}
+
+function once<T>(read: () => T): () => T {
+  let known: { readonly value: T } | undefined
+  return () => (known ??= { value: read() }).value
 }
 
 function selectMaintenanceTask(

@@ -130,8 +130,8 @@ test('cached reads equal uncached ones, in old and new snapshots and at every bl
         if (opens) opened.push(world.open())
         for (const read of reads) {
           const { snapshot, expected } = opened.at(-1 - (read % opened.length)) as (typeof opened)[number]
+          // An old snapshot may already see a key that was fetched later.
           for (const [i, state] of expected.entries())
-            // An old snapshot may already see a key that was fetched later.
             for (const [k, found] of readAll(snapshot, i).entries())
               if (state[k] !== `${Lookup.missing} 0` || found !== world.fetched.get(k))
                 assert.equal(found, state[k])

@@ -14,9 +14,9 @@ import { encodeSyncMarker, type StateSyncMarker } from './base-state/sync-marker
 import { FixedCache } from './fixed-cache.ts'
 import type { Status } from './meta.ts'
 
-/** With 108 and 100 bytes per entry, a full cache takes 4 MB. */
-const ACCOUNTS_MAX = 8_192
-const SLOTS_MAX = 32_768
+/** With 108 and 100 bytes per entry, a full cache takes 8 MB. */
+const ACCOUNTS_MAX = 16_384
+const SLOTS_MAX = 65_536
 
 /** Layout of a key: revision 8 ‖ block number 4 ‖ address 20 ‖ [slot 32]. */
 const NUMBER_AT = 8

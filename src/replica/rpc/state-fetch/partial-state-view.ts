@@ -5,7 +5,7 @@
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { EMPTY_CODE_HASH, Lookup, type StateView } from '#chain/state-view.ts'
-import { equalBytes, fromHex, toHex } from '#lib/bytes.ts'
+import { copyOf, equalBytes, fromHex, toHex } from '#lib/bytes.ts'
 import type { MissingKey, MissingKeys } from './missing-keys.ts'
 
 const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)
@@ -27,8 +27,10 @@ export class PartialStateView implements StateView {
   account(address: Address, out: Uint8Array): Lookup {
     const found = this.#view.account(address, out)
     if (found === Lookup.missing) this.#report({ kind: 'account', address: toHex(address) })
-    if (found === Lookup.found && !equalBytes(out.subarray(CODE_HASH_AT), EMPTY_CODE))
-      this.#contracts.push({ address: address.slice(), codeHash: out.slice(CODE_HASH_AT) })
+    if (found !== Lookup.found) return found
+    const codeHash = copyOf(out, CODE_HASH_AT, EMPTY_CODE.length)
+    if (!equalBytes(codeHash, EMPTY_CODE))
+      this.#contracts.push({ address: copyOf(address, 0, address.length), codeHash })
     return found
   }
 
