@@ -20,6 +20,7 @@ const root = join(import.meta.dirname, '..', '..', '..')
 const COPIED = [
   'test/e2e/geth',
   'test/e2e/snapshot',
+  'test/e2e/store',
   'src',
   'tools',
   'test/sim',
