@@ -9,22 +9,25 @@ import { leafValue } from '#chain/trie/leaves.ts'
 import { storageOwner } from '#chain/trie/rows.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, compareBytes, concatBytes, toHex, utf8 } from '#lib/bytes.ts'
-import { reading } from '#io/storage/key-value.ts'
+import { type KeyValue, reading } from '#io/storage/key-value.ts'
 import { compareEntries, END_KEY, type Entry, keyOf, NO_SLOT } from '#store/base-state/entries.ts'
 import { addCodes } from '#store/base-state/synced-state.ts'
 import { putStatus, readStatus } from '#store/meta.ts'
 import { openStore } from '#store/open-store.ts'
 import { replaceParts } from '#store/parts.ts'
+import { blockRows } from '#store/rows/block-rows.ts'
 import { encodeAccount } from '#store/rows/rows.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { dumpTables } from '#store/testing/dump.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
+import { Killed } from '#store/testing/kill-after.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { chunksOf, entriesOf, fillSyncedState } from '#store/testing/trie-bases.ts'
 import {
   ADDRESSES,
   after,
+  contents,
   difference,
   FIRST,
   genesisWorld,
@@ -32,6 +35,9 @@ import {
   SLOTS,
   worldBuilder,
 } from '#store/testing/trie-world.ts'
+import { stateRootOf } from '#store/trie/block-trie.ts'
+import { BATCH_LEAVES_MAX } from '#store/trie/bulk-trie.ts'
+import { checkState } from '#store/trie/check.ts'
 import type { TrieStep } from '#store/trie/trie-status.ts'
 import { type Base, walkTrie } from './trie-walk.ts'
 
@@ -52,21 +58,24 @@ const CASES: Record<Base, string[]> = {
   snapshot: [...ATTACHED, 'import', 'kill in import'],
 }
 
-for (const [base, cases] of Object.entries(CASES) as [Base, string[]][])
-  test(`the trie over a ${base} is correct after any interleaving of its build with other work`, () => {
-    const seen = new Set<string>()
-    for (let seed = 1; seed <= SEEDS; seed++)
-      try {
-        walkTrie(base, { seed, operations: 200 }, seen)
-      } catch (cause) {
-        throw new Error(`seed ${seed} failed`, { cause })
-      }
-    assert.deepEqual(
-      cases.filter((name) => !seen.has(name)),
-      [],
-      'the walk must reach these cases',
-    )
-  })
+function walkAll(base: Base): void {
+  const seen = new Set<string>()
+  for (let seed = 1; seed <= SEEDS; seed++)
+    try {
+      walkTrie(base, { seed, operations: 200 }, seen)
+    } catch (cause) {
+      throw new Error(`seed ${seed} failed`, { cause })
+    }
+  assert.deepEqual(
+    CASES[base].filter((name) => !seen.has(name)),
+    [],
+    'the walk must reach these cases',
+  )
+}
+
+test('a trie built over a genesis is correct in any interleaving', () => walkAll('genesis'))
+test('a trie built over a synced state is correct in any interleaving', () => walkAll('synced state'))
+test('a trie built over a snapshot is correct in any interleaving', () => walkAll('snapshot'))
 
 function attached(builder: ReturnType<typeof worldBuilder>, entries: readonly Entry[]) {
   const [kv, copy, { header }] = [memoryKeyValue(), memoryKeyValue(), builder.genesis]
@@ -261,4 +270,35 @@ test('initialise rejects a genesis whose state does not match its header, and le
   const store = openStore(memoryKeyValue(), { compress: stored, trie: true })
   assert.throws(() => store.initialise(identity, { ...genesis, slots: [] }), { code: 'store/state-root' })
   assert.equal(store.identity(), undefined)
+})
+
+test('a bulk run that is killed between two batches of trie rows is completed by running it again', () => {
+  const { accounts } = contents(genesisWorld)
+  const builder = createChainBuilder({ accounts, stateRoot: stateRoot(accounts, []) })
+  const slots = Array.from({ length: BATCH_LEAVES_MAX + 100 }, (_, i) => ({
+    address: ADDRESSES[i % 2] as Uint8Array,
+    key: bigintTo(BigInt(i), 32),
+    value: bigintTo(1n, 32),
+  }))
+  const frame = builder.next({ slots, stateRoot: stateRoot(accounts, slots) })
+  const kv = memoryKeyValue()
+  const store = openStore(kv, { compress: stored, trie: true })
+  store.initialise(builder.identity, builder.genesis)
+  const run = (writer: Store): void => {
+    const bulk = writer.bulk()
+    bulk.add(blockRows(frame, stored))
+    bulk.finish(() => {})
+  }
+  const bytes = kv.bytes('trie')
+  const write: KeyValue['write'] = (change) => {
+    if (kv.bytes('trie') > bytes) throw new Killed()
+    return kv.write(change)
+  }
+  assert.throws(() => run(openStore({ ...kv, write }, { compress: stored })), Killed)
+  assert.notDeepEqual(reading(kv, stateRootOf), frame.block.header.stateRoot)
+  run(store)
+  assert.equal(
+    reading(kv, (tx) => checkState(tx, { scratch: memoryKeyValue, onProgress() {} })).kind,
+    'equal',
+  )
 })
