@@ -58,7 +58,7 @@ export function createDispatcher(deps: DispatcherDeps): Dispatcher {
         deniesServedMethod(deps.forwardLists) || deniesServedMethod(limits.caller.forwardLists)
       if (input.kind === 'calls')
         return (
-          (isRestricted ? undefined : serveBlockNumber(deps, input, limits)) ??
+          (isRestricted ? undefined : serveAtOnce(deps, input, limits)) ??
           dispatchCalls(deps, input, { limits })
         )
       if (isRestricted || deps.devNodeOverride.isActive() || deps.coverage.lacksPart)
@@ -76,19 +76,21 @@ export function createDispatcher(deps: DispatcherDeps): Dispatcher {
 }
 
 /**
- * Fast path for a single `eth_blockNumber`, which callers poll. Applies only if a head is available without
- * waiting.
+ * Fast path for a single `eth_blockNumber` or `eth_chainId`, which libraries send all the time. Applies only if the
+ * result is available without waiting.
  */
-function serveBlockNumber(
+function serveAtOnce(
   deps: DispatcherDeps,
   { batch, items: [call] }: Calls,
   limits: RequestLimits,
 ): DispatchResult | undefined {
-  if (batch || call === undefined || isSettled(call) || call.method !== 'eth_blockNumber') return undefined
-  const head = deps.links.identity() && deps.router.boundNow(limits)
-  if (head === undefined) return undefined
+  if (batch || call === undefined || isSettled(call)) return undefined
+  const identity = deps.links.identity()
+  const head = identity && call.method === 'eth_blockNumber' ? deps.router.boundNow(limits) : undefined
+  const value = identity && call.method === 'eth_chainId' ? BigInt(identity.chainId) : head?.head.number
+  if (value === undefined) return undefined
   const rejected = validateLocalCall(call, limits)
-  const { json, retryLater = false } = rejected ?? result(call, head.head.number)
+  const { json, retryLater = false } = rejected ?? result(call, value)
   const jsons = json === undefined ? [] : [json]
   return { batch, jsons, retryLater, forwarded: false, head: rejected ? undefined : head }
 }

@@ -12,7 +12,7 @@ import { TransientMap } from '#lib/transient-map.ts'
 import type { Clock } from '#io/clock.ts'
 import type { MemoryGuard } from '#io/memory-guard.ts'
 import { type Connection, MESSAGE_BYTES_MAX } from '#io/net/transport.ts'
-import { encodeToServer, type RejectReason, type ToCaller } from '#link/codec/link.ts'
+import { encodeRequestEnvelope, encodeToServer, type RejectReason, type ToCaller } from '#link/codec/link.ts'
 import {
   createResponseCollector,
   type LinkResponse,
@@ -72,6 +72,7 @@ export interface ForwardLists {
 
 export interface OutgoingRequest {
   readonly head?: LinkHead
+  /** Sent without a copy, so it must not be modified afterwards. */
   readonly body: Uint8Array
   readonly deadlineMs: number
   /** A transaction does not wait behind other requests to a master. */
@@ -198,9 +199,8 @@ export class PendingRequests {
     this.#deadlines.schedule(dueMs)
     const deadlineMs = Math.ceil(request.deadlineMs)
     const { traceparent, client } = caller
-    this.#connection.send(
-      encodeToServer({ kind: 'request', id, head, body, deadlineMs, traceparent, client }, this.#memo),
-    )
+    const message = { kind: 'request', id, head, body, deadlineMs, traceparent, client } as const
+    this.#connection.send(encodeRequestEnvelope(message, this.#memo), body)
     return promise
   }
 

@@ -25,6 +25,8 @@ import {
 const FINGERPRINTS = 16_384
 /** Longer parameters are sampled at even intervals. */
 const FINGERPRINT_BYTES_MAX = 512
+/** A longer call is neither shared nor cached, because its key would be as long. */
+const CALL_BYTES_MAX = 64 * 1024
 /** Memory overhead of one entry. */
 const ENTRY_BYTES = 256
 
@@ -75,7 +77,8 @@ export class ResponseCache {
    */
   route(scan: MethodScan, options: RouteOptions): RouteResult | Promise<RouteResult> {
     const { router } = this.#deps
-    const head = scan.batch || this.#bytesMax === 0 ? undefined : router.boundNow(options)
+    const isShared = !scan.batch && this.#bytesMax > 0 && scan.body.length <= CALL_BYTES_MAX
+    const head = isShared ? router.boundNow(options) : undefined
     if (head === undefined) return router.route(scan.body, options)
     if (!isSameHead(head, this.#head)) this.#moveTo(head)
     const print = fingerprint(scan, head)

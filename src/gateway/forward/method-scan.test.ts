@@ -33,7 +33,8 @@ test('scanMethods falls back to parsing for non-replica, unknown or escaped meth
     '[]',
     '{"method":',
     '"method":"eth_getCode"',
-    `{"method":"eth_getCode","params":["${'0'.repeat(64 * 1024)}"]}`,
+    `[{"method":"eth_getCode","params":["${'0'.repeat(64 * 1024)}"]}]`,
+    `{"method":"eth_getCode","params":["${'0'.repeat(1024 * 1024)}"]}`,
   ])
     assert.equal(seen(body), undefined, body.slice(0, 60))
 })

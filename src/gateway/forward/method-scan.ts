@@ -11,7 +11,9 @@ import { METHODS } from '#rpc/method-table.ts'
 import { mergeRequirements, type Requirements, requirementsOf } from '#gateway/routing/requirements.ts'
 
 /** A longer body is parsed first, so that an invalid one is not sent to a replica. */
-const BODY_BYTES_MAX = 64 * 1024
+const BATCH_BYTES_MAX = 64 * 1024
+/** The same for a single call, such as a multicall of thousands. Only its start is scanned. */
+const CALL_BYTES_MAX = 1024 * 1024
 
 /** A body whose method names are all idempotent replica reads. */
 export interface MethodScan {
@@ -32,10 +34,10 @@ export interface MethodScan {
  *   then parses the body.
  */
 export function scanMethods(body: Uint8Array): MethodScan | undefined {
-  if (body.length > BODY_BYTES_MAX) return undefined
   const first = body[0]
   const batch = first === BRACKET
   if (!batch && first !== BRACE) return undefined
+  if (body.length > (batch ? BATCH_BYTES_MAX : CALL_BYTES_MAX)) return undefined
   const methods: string[] = []
   let hash = 0
   let needs: Requirements | undefined

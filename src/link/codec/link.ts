@@ -7,6 +7,7 @@
  * reject any message that the encoder would not produce.
  */
 import type { HeadMove } from '#chain/block/head-move.ts'
+import { concatBytes } from '#lib/bytes.ts'
 import type { Piece, OutgoingPiece } from './response.ts'
 import { LinkReader, LinkWriter, malformed } from './bytes.ts'
 import {
@@ -202,23 +203,27 @@ const TO_CALLER = [
   'pending',
 ] as const
 
+/** Encodes a request without its body, which must follow in the same message. This spares a copy of the body. */
+export function encodeRequestEnvelope(message: ToServer & { kind: 'request' }, memo?: HeadMemo): Uint8Array {
+  const out = new LinkWriter(ENVELOPE_BYTES)
+    .u8(TO_SERVER.indexOf('request'))
+    .u32(message.id)
+    .u32(message.deadlineMs)
+    .u8(
+      (message.head === undefined ? 0 : HAS_HEAD) +
+        (message.traceparent === undefined ? 0 : IS_TRACED) +
+        (message.client === undefined ? 0 : HAS_CLIENT),
+    )
+  if (message.head !== undefined) writeCachedHead(out, message.head, memo)
+  if (message.traceparent !== undefined) out.text(message.traceparent)
+  if (message.client !== undefined) out.u32(message.client)
+  return out.u32(message.body.length).done()
+}
+
 export function encodeToServer(message: ToServer, memo?: HeadMemo): Uint8Array {
-  const bodyBytes = message.kind === 'request' ? message.body.length : 0
-  const out = new LinkWriter(bodyBytes + ENVELOPE_BYTES).u8(TO_SERVER.indexOf(message.kind))
+  if (message.kind === 'request') return concatBytes(encodeRequestEnvelope(message, memo), message.body)
+  const out = new LinkWriter(ENVELOPE_BYTES).u8(TO_SERVER.indexOf(message.kind))
   switch (message.kind) {
-    case 'request':
-      out
-        .u32(message.id)
-        .u32(message.deadlineMs)
-        .u8(
-          (message.head === undefined ? 0 : HAS_HEAD) +
-            (message.traceparent === undefined ? 0 : IS_TRACED) +
-            (message.client === undefined ? 0 : HAS_CLIENT),
-        )
-      if (message.head !== undefined) writeCachedHead(out, message.head, memo)
-      if (message.traceparent !== undefined) out.text(message.traceparent)
-      if (message.client !== undefined) out.u32(message.client)
-      return out.sized(message.body).done()
     case 'cancel':
       return out.u32(message.id).done()
     case 'consumed':
