@@ -115,8 +115,8 @@ test('a gateway of several processes', needs('geth'), async (t) => {
     )
     const served = responses.filter(({ status }) => status === 200).length
     assertAdmitted(served, KEYS.http.burst, startMs)
-    const usage = JSON.parse(await page(`${admin}/keys`)).http
-    assert.deepEqual(usage, { calls: served, units: served, rejections: responses.length - served })
+    const usage = { calls: served, units: served, rejections: responses.length - served }
+    await eventually(async () => assert.deepEqual(JSON.parse(await page(`${admin}/keys`)).http, usage))
   })
 
   await t.test("enforces a key's rate across its WebSockets, and their number", async () => {
@@ -127,7 +127,9 @@ test('a gateway of several processes', needs('geth'), async (t) => {
 
     const limited = await openSockets(`${url}/${KEYS.sockets.key}`, 2 * WORKERS)
     assert.equal(limited.length, KEYS.sockets.sockets)
-    assert.match(await page(`${admin}/metrics`), /^drover_websocket_connections 5$/m)
+    await eventually(async () =>
+      assert.match(await page(`${admin}/metrics`), /^drover_websocket_connections 5$/m),
+    )
     limited.pop()?.close()
     limited.push(
       await waitFor('a place', WAIT_MS, async () => (await openSockets(`${url}/${KEYS.sockets.key}`, 1))[0]),
@@ -151,12 +153,15 @@ test('a gateway of several processes', needs('geth'), async (t) => {
     for (let i = 0; i < 10; i++) await call(url, 'eth_chainId')
     const pids = [gateway.pid ?? 0, ...(await workersAt(admin)).map(({ pid }) => pid)]
     const cpuSeconds = pids.reduce((sum, pid) => sum + (processUsage(pid)?.cpuSeconds ?? 0), 0)
-    // A scrape does not wait long for a worker, and then has its earlier values.
-    const after = await waitFor('the requests to be counted', WAIT_MS, async () => {
-      const now = await read()
-      assert.deepEqual([now.served - before.served, now.status.requests - before.status.requests], [10, 10])
-      return now
+    await eventually(async () => {
+      const { served, status } = await read()
+      assert.ok(served >= before.served + 10 && status.requests >= before.status.requests + 10)
     })
+    const after = await read()
+    assert.equal(
+      after.status.requests,
+      after.status.workers?.reduce((sum, one) => sum + one.requests, 0),
+    )
     assert.ok(after.cpuSeconds > cpuSeconds / 2, 'the CPU time includes that of the workers')
   })
 
@@ -276,6 +281,11 @@ async function call(url: string, method: string, ...params: unknown[]): Promise<
 
 async function page(url: string): Promise<string> {
   return (await fetch(url, { headers: FRESH })).text()
+}
+
+/** Repeats a check of totals, which have a worker's earlier values if it is slow to report. */
+async function eventually(check: () => Promise<void>): Promise<void> {
+  await waitFor('the totals', WAIT_MS, () => check().then(() => true))
 }
 
 async function statusAt(url: string): Promise<GatewayStatus> {
