@@ -23,13 +23,12 @@ import { isBeyondRevertDepth } from './source/dev-node.ts'
 import type { Walker } from './client/chain-walker.ts'
 import { lastSupportedBlock } from './session/next-fork.ts'
 
-/**
- * Minimum intervals between heartbeats and between polls, however short the block time. A poll costs three
- * calls.
- */
+/** Lower bound of the interval between heartbeats, however short the block time. */
 const HEARTBEAT_INTERVAL_MIN_MS = 50
 /** Lower bound of the interval for polling the client's latest, safe and finalized blocks. */
 const POLL_INTERVAL_MIN_MS = 100
+/** While the head stays the same, one poll in this many also reads the safe and finalized blocks. */
+const FINALITY_POLLS = 4
 /** Delays between attempts that make no progress. The first retry is not delayed, since a reorg causes most. */
 const RETRY = { minMs: 100, maxMs: 5_000 }
 
@@ -225,12 +224,16 @@ export async function pollClient(
   signal: AbortSignal,
 ): Promise<void> {
   const { client, clock, executor, log } = session.deps
-  while (!signal.aborted) {
+  let finalityAt: { readonly head: BlockRef | undefined; readonly poll: number } | undefined
+  for (let poll = 0; !signal.aborted; poll++) {
     try {
       const known = session.clientHead
-      const [head, safe, finalized] = await Promise.all(
-        ['latest', 'safe', 'finalized'].map((tag) => fetchRef(client, tag)),
-      )
+      // A consensus client moves finality together with the head. It rarely does so in a separate call.
+      const isDue =
+        finalityAt === undefined || finalityAt.head !== known || poll >= finalityAt.poll + FINALITY_POLLS
+      const tags = isDue ? ['latest', 'safe', 'finalized'] : ['latest']
+      const [head, safe, finalized] = await Promise.all(tags.map((tag) => fetchRef(client, tag)))
+      if (isDue) finalityAt = { head: known, poll }
       if (known === session.clientHead) session.polledNumber = head?.number
       if (
         head === undefined ||
@@ -238,7 +241,7 @@ export async function pollClient(
         !sameBlock(head, session.processedHead)
       )
         session.headChanged.notify()
-      if (!session.isDevNode || isBeyondRevertDepth(finalized, head)) {
+      if (isDue && (!session.isDevNode || isBeyondRevertDepth(finalized, head))) {
         publisher.setFinality(safe, finalized)
         if (finalized !== undefined) await executor.request('finalize', { number: finalized.number })
       }

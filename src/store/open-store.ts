@@ -73,6 +73,8 @@ export interface StoreOptions extends BaseSources {
    */
   readonly holds?: Part
   readonly policy?: MergePolicy
+  /** Called before a block's delta is applied to the trie, so that other threads can load its rows. */
+  readonly prefetchTrie?: WriteContext['prefetchTrie']
 }
 
 const HISTORY_TABLES = ['history', 'changes', 'trieHistory', 'trieChanges'] as const
@@ -85,7 +87,7 @@ const HISTORY_TABLES = ['history', 'changes', 'trieHistory', 'trieChanges'] as c
  */
 export function openStore(
   kv: KeyValue,
-  { compress, trie = false, holds, policy = MERGE_POLICY, ...layers }: StoreOptions,
+  { compress, trie = false, holds, policy = MERGE_POLICY, prefetchTrie, ...layers }: StoreOptions,
 ): Store {
   const identity = (): StoreIdentity | undefined => reading(kv, readIdentity)
   const statusOf = createStatusReader()
@@ -99,6 +101,7 @@ export function openStore(
   const writeContext = (tx: Pick<ReadTx, 'get'>): WriteContext => ({
     compress,
     policy,
+    prefetchTrie,
     cache,
     hasPartialState: hasPartialState(tx),
     holds: partIn(tx),

@@ -7,6 +7,7 @@
 import type { Part } from '#chain/part.ts'
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { refOf } from '#chain/block/frame.ts'
+import type { Delta } from '#chain/delta/delta.ts'
 import { assert } from '#lib/assert.ts'
 import { concatBytes, equalBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -47,6 +48,7 @@ const WITHOUT_DELTA = {
 export interface WriteContext extends MergeContext {
   readonly compress: Compressor
   readonly holds: Part
+  readonly prefetchTrie?: ((delta: Delta) => void) | undefined
 }
 
 export function storeWriter(tx: WriteTx, status: Status, context: WriteContext): StoreWriter {
@@ -64,7 +66,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
         assert(staged.parent === head.hash, 'a staged trie must be based on the head')
         assert(equalBytes(staged.root, header.stateRoot), 'a staged trie must have the root of its block')
         staged.write(tx, header.number)
-      } else followBlock(tx, status, frame)
+      } else followBlock(tx, status, frame, context.prefetchTrie)
       putBlock(sinkInto(tx), frame, compress)
     },
     undo() {

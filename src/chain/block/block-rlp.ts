@@ -4,6 +4,7 @@
  */
 import { Fault } from '#lib/fault.ts'
 import type { Block, Withdrawal } from './frame.ts'
+import type { Header } from '#chain/header/header.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
 import { withdrawalRlp } from './roots.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
@@ -13,6 +14,13 @@ import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 
 /** A block without the senders of its transactions. */
 export type SenderlessBlock = Omit<Block, 'senders'>
+
+/** A block of which only the header is decoded. Unlike a `Block`, it is cheap to send to another thread. */
+export interface RawBlock {
+  readonly header: Header
+  /** The whole block. */
+  readonly rlp: Uint8Array
+}
 
 /**
  * Decodes a block from its RLP item. Senders are not recovered.
@@ -31,10 +39,21 @@ export function blockFromRlp(item: RlpItem): SenderlessBlock {
 }
 
 /**
- * In a block, a legacy transaction is an RLP list and a typed transaction is a byte string. No other form is
- * accepted.
+ * Returns the RLP items of a block's transactions.
+ *
+ * @throws Fault chain/malformed
  */
-function transactionFromItem(item: RlpItem): Transaction {
+export function transactionItemsOf(block: RlpItem): readonly RlpItem[] {
+  return rlpList(rlpList(block, 'a block')[1], 'transactions')
+}
+
+/**
+ * Decodes a transaction of a block. There, a legacy transaction is an RLP list and a typed transaction is a byte
+ * string. No other form is accepted.
+ *
+ * @throws Fault chain/*
+ */
+export function transactionFromItem(item: RlpItem): Transaction {
   if (!(item instanceof Uint8Array)) return decodeTransaction(encodeRlp(item))
   const transaction = decodeTransaction(item)
   if (transaction.type === 0)

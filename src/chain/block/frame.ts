@@ -55,6 +55,8 @@ export type Source = (typeof SOURCES)[number]
 export interface Frame {
   readonly block: Block
   readonly receipts: readonly Receipt[]
+  /** The consensus form of `receipts`, if computing their root has produced it. It saves encoding them again. */
+  readonly encodedReceipts?: readonly Uint8Array[] | undefined
   readonly delta: Delta
   /** keccak-256 of the delta's canonical bytes; see `deltaHash`. */
   readonly deltaHash: Uint8Array
@@ -63,7 +65,7 @@ export interface Frame {
    * block.
    */
   readonly before?: ValuesBefore
-  /** `claimed`: the execution client supplied the senders, and executing the block verified them. */
+  /** `claimed`: the senders may have come from the execution client, and executing the block verified them. */
   readonly senders: 'recovered' | 'claimed'
   readonly source: Source
   readonly level: Level

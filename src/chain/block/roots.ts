@@ -25,14 +25,25 @@ export function transactionsRoot(transactions: readonly Transaction[]): Uint8Arr
  * Computes the header's `receiptsRoot` and `logsBloom` in one pass, so that addresses and topics are not
  * hashed twice.
  */
-export function receiptsRootAndBloom(receipts: readonly Receipt[]): { root: Uint8Array; bloom: Uint8Array } {
+export function receiptsRootAndBloom(receipts: readonly Receipt[]): ReceiptsCommitment {
   const bloom = new Uint8Array(BLOOM_BYTES)
   const own = shortLived(BLOOM_BYTES)
-  const encoded = receipts.map((receipt) => {
+  const encoded: Uint8Array[] = []
+  const leaves = receipts.map((receipt) => {
     addLogs(own.fill(0), receipt.logs, bloom)
-    return shortLivedReceipt(committed(receipt), own)
+    const whole = shortLivedReceipt(receipt, own)
+    encoded.push(whole)
+    const inRoot = committed(receipt)
+    return inRoot === receipt ? whole : shortLivedReceipt(inRoot, own)
   })
-  return { root: orderedTrieRoot(encoded), bloom }
+  return { root: orderedTrieRoot(leaves), bloom, encoded }
+}
+
+export interface ReceiptsCommitment {
+  readonly root: Uint8Array
+  readonly bloom: Uint8Array
+  /** Each receipt as `encodeReceipt` returns it, but short-lived. */
+  readonly encoded: readonly Uint8Array[]
 }
 
 function committed(receipt: Receipt): Receipt {

@@ -43,9 +43,12 @@ export function blockDifference(block: Block): Difference | undefined {
  *
  * @returns the first mismatch, or undefined
  */
-export function receiptsDifference({ header }: Block, receipts: readonly Receipt[]): Difference | undefined {
+export function receiptsDifference(
+  { header }: Block,
+  receipts: readonly Receipt[],
+  { root, bloom } = receiptsRootAndBloom(receipts),
+): Difference | undefined {
   const gasUsed = receipts.at(-1)?.cumulativeGasUsed ?? 0n
-  const { root, bloom } = receiptsRootAndBloom(receipts)
   return (
     // From Amsterdam on, a block's gas is the larger of two sums, and the receipts do not contain them
     // (EIP-8037).
@@ -77,10 +80,11 @@ export interface ExecutionResults {
 export function executionDifference(
   block: Block,
   { receipts, requests, gasUsed, accessList }: ExecutionResults,
+  commitment = receiptsRootAndBloom(receipts),
 ): Difference | undefined {
   return (
     numbersDiffer('gasUsed', block.header.gasUsed, gasUsed) ??
-    receiptsDifference(block, receipts) ??
+    receiptsDifference(block, receipts, commitment) ??
     bytesDiffer('requestsHash', block.header.requestsHash, requests && requestsHash(requests)) ??
     bytesDiffer('blockAccessListHash', block.header.blockAccessListHash, accessList && keccak256(accessList))
   )

@@ -123,6 +123,7 @@ function threadOptions(settings: Settings): ApplierThreadData['options'] {
     masters: [settings.link],
     serve: 'state',
     trie: true,
+    isLocalStore: true,
     genesisConfig: undefined,
     found: undefined,
   }

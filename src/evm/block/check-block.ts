@@ -4,6 +4,7 @@
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Block } from '#chain/block/frame.ts'
+import { receiptsRootAndBloom } from '#chain/block/roots.ts'
 import { blockDifference, type Difference, executionDifference } from '#chain/block/verify-block.ts'
 import type { Rules } from '#chain/fork/rules.ts'
 import type { StateView } from '#chain/state-view.ts'
@@ -39,8 +40,10 @@ export function checkBlock(
     const difference = { field: 'transactions', expected: 'executable', computed: reason }
     return { kind: 'different', difference, ...(missing && { missing }) }
   }
-  const after = executionDifference(block, executed)
-  return after === undefined ? executed : { kind: 'different', difference: after }
+  const commitment = receiptsRootAndBloom(executed.receipts)
+  const after = executionDifference(block, executed, commitment)
+  if (after !== undefined) return { kind: 'different', difference: after }
+  return { ...executed, encodedReceipts: commitment.encoded }
 }
 
 function numberDifference({ header }: Block, parent: BlockRef): Difference | undefined {

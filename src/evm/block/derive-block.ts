@@ -66,11 +66,21 @@ export function stateBefore(
 /** Builds the frame of a block whose root is proven. `view` is the state before the block. */
 export function frameOf(
   block: Block,
-  { receipts, delta, deltaHash }: ExecutedBlock,
+  { receipts, encodedReceipts, delta, deltaHash }: ExecutedBlock,
   { view, source }: { readonly view: StateView; readonly source: Source },
 ): Frame {
   const before = valuesBefore(delta, view)
-  return { block, receipts, delta, deltaHash, before, source, senders: 'claimed', level: 'root' }
+  return {
+    block,
+    receipts,
+    encodedReceipts,
+    delta,
+    deltaHash,
+    before,
+    source,
+    senders: 'claimed',
+    level: 'root',
+  }
 }
 
 /**

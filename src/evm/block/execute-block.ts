@@ -25,6 +25,8 @@ import { transactionRunner } from './transaction-runner.ts'
 export interface ExecutedBlock {
   readonly kind: 'executed'
   readonly receipts: readonly Receipt[]
+  /** See `Frame`. Only `checkBlock` sets it. */
+  readonly encodedReceipts?: readonly Uint8Array[] | undefined
   /** Execution requests (EIP-7685), each as type ‖ data, ordered by type. Undefined before Prague. */
   readonly requests: readonly Uint8Array[] | undefined
   readonly delta: Delta

@@ -37,7 +37,7 @@ export const PART_BYTES_MAX = 900_000
 /** Encodes a frame as protobuf, compressing and hashing each section separately (docs/feed.md §2). */
 export function encodeFrame(frame: Frame, compressor: Compressor): Uint8Array {
   const { block, receipts, delta, before } = frame
-  const encoded = receipts.map(encodeReceipt)
+  const encoded = frame.encodedReceipts ?? receipts.map(encodeReceipt)
   const pack = (raw: Uint8Array) => packSection(raw, compressor) as never
   return toBinary(
     FrameSchema,

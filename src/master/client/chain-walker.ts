@@ -12,7 +12,7 @@ import { Fault, faultCode } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import { type Logger, type ProblemLog, createProblemLog } from '#io/logger.ts'
 import type { ExecutionClient } from './client.ts'
-import { fetchHeader, fetchRef } from './fetch.ts'
+import { type ClientHead, fetchHeader, fetchRef } from './fetch.ts'
 import type {
   EncodedFrame,
   ExecutionResult,
@@ -324,7 +324,13 @@ class BranchFinder {
   /**
    * Follows parent hashes from `target`. Returns the common ancestor and the hashes above it, oldest first.
    */
-  async byParents(target: BlockRef): Promise<BranchSearchResult> {
+  async byParents(target: BlockRef & Pick<ClientHead, 'parentHash'>): Promise<BranchSearchResult> {
+    const own = this.#head()
+    // The usual case needs no call. The claim is checked when the block has been fetched.
+    if (target.parentHash === own.hash) {
+      this.#missingBlock.resolved()
+      return { ancestor: own, hashes: [target.hash] }
+    }
     const hashes: BlockHash[] = []
     let cursor = target
     while (!(await this.isLocal(cursor))) {

@@ -5,12 +5,19 @@
  */
 import { blockFromJson, checkedHeaderFromJson, needsRawBlock } from '#chain/block/block-json.ts'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { type RawBlock, transactionItemsOf } from '#chain/block/block-rlp.ts'
 import type { Block } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import { headerFromJson } from '#chain/header/header-json.ts'
-import { jsonHash, jsonList, jsonNumber, jsonObject } from '#chain/codec/json-fields.ts'
+import { headerFromRlp } from '#chain/header/header-rlp.ts'
+import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
+import { rlpList } from '#chain/codec/rlp-fields.ts'
+import { jsonBytes, jsonHash, jsonList, jsonNumber, jsonObject } from '#chain/codec/json-fields.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import { decodeResponse } from '#master/decode-response.ts'
 import type { ExecutionClient } from './client.ts'
+
+const RLP_EMPTY = 0x80
 
 /**
  * Fetches the client's chain ID.
@@ -31,14 +38,57 @@ export async function fetchChainId(client: ExecutionClient): Promise<bigint> {
 export async function fetchBlock(client: ExecutionClient, hash: BlockHash): Promise<Block | undefined> {
   const json = await client.call('eth_getBlockByHash', [hash, true])
   if (json === null) return undefined
-  const raw = decode(hash, () => needsRawBlock(json)) ? await fetchRawBlock(client, hash, json) : undefined
-  const block = decode(hash, () => blockFromJson(json, hash, raw))
-  const ommers = decode(hash, () => jsonList(jsonObject(json, 'block')['uncles'] ?? [], 'uncles').length)
+  const raw = decodeResponse(hash, () => needsRawBlock(json))
+    ? await fetchRlpOf(client, hash, json)
+    : undefined
+  const block = decodeResponse(hash, () => blockFromJson(json, hash, raw))
+  const ommers = decodeResponse(
+    hash,
+    () => jsonList(jsonObject(json, 'block')['uncles'] ?? [], 'uncles').length,
+  )
   return ommers === 0 ? block : { ...block, ommers: await fetchOmmers(client, hash, ommers) }
 }
 
+/**
+ * Fetches a block as RLP, or as JSON if the client does not serve it that way. For JSON, geth first recovers all
+ * senders, whereas the executor recovers those of a raw block while it executes.
+ *
+ * @throws the errors of `fetchBlock`
+ */
+export async function fetchBlockToExecute(
+  client: ExecutionClient,
+  hash: BlockHash,
+  profile: { readonly rawBlocks: string | undefined; readonly isDev: boolean },
+): Promise<Block | RawBlock | undefined> {
+  // A dev node's impersonated senders are only in its JSON.
+  if (profile.rawBlocks !== 'hash' || profile.isDev) return fetchBlock(client, hash)
+  const outcome = await client.request('debug_getRawBlock', [hash])
+  const block = 'result' in outcome ? signedBlockIn(outcome.result) : undefined
+  return block?.header.hash === hash ? block : fetchBlock(client, hash)
+}
+
+/** Returns the raw block in a response, unless it is malformed or has a transaction without a signature. */
+function signedBlockIn(result: unknown): RawBlock | undefined {
+  try {
+    const rlp = jsonBytes(result, 'a raw block')
+    const item = decodeRlp(rlp)
+    const header = headerFromRlp(encodeRlp(rlpList(rlpList(item, 'a block')[0], 'a header')))
+    return transactionItemsOf(item).some(isUnsigned) ? undefined : { header, rlp }
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    return undefined
+  }
+}
+
+/** Returns whether a transaction ends with two empty fields, where r and s would be. */
+function isUnsigned(transaction: RlpItem): boolean {
+  return transaction instanceof Uint8Array
+    ? transaction.at(-1) === RLP_EMPTY && transaction.at(-2) === RLP_EMPTY
+    : transaction.at(-1)?.length === 0
+}
+
 /** Some clients serve a raw block only by number. The transactions root exposes one from another branch. */
-async function fetchRawBlock(client: ExecutionClient, hash: BlockHash, json: unknown): Promise<unknown> {
+async function fetchRlpOf(client: ExecutionClient, hash: BlockHash, json: unknown): Promise<unknown> {
   const outcome = await client.request('debug_getRawBlock', [hash])
   if ('result' in outcome && outcome.result !== null) return outcome.result
   return client.call('debug_getRawBlock', [jsonObject(json, 'block')['number']])
@@ -47,7 +97,7 @@ async function fetchRawBlock(client: ExecutionClient, hash: BlockHash, json: unk
 /** Fetches only a block's header, for following parent hashes. */
 export async function fetchHeader(client: ExecutionClient, hash: BlockHash): Promise<Header | undefined> {
   const json = await client.call('eth_getBlockByHash', [hash, false])
-  return json === null ? undefined : decode(hash, () => checkedHeaderFromJson(json, hash))
+  return json === null ? undefined : decodeResponse(hash, () => checkedHeaderFromJson(json, hash))
 }
 
 /**
@@ -58,34 +108,35 @@ export async function fetchRef(client: ExecutionClient, tag: string | number): P
   const selector = typeof tag === 'number' ? `0x${tag.toString(16)}` : tag
   const outcome = await client.request('eth_getBlockByNumber', [selector, false])
   if ('error' in outcome || outcome.result === null) return undefined
-  return decode(selector, () => refIn(jsonObject(outcome.result, 'block')))
+  return decodeResponse(selector, () => refIn(jsonObject(outcome.result, 'block')))
 }
 
 function refIn(json: ReturnType<typeof jsonObject>): BlockRef {
   return { number: jsonNumber(json['number'], 'number'), hash: jsonHash(json['hash'], 'hash') as BlockHash }
 }
 
-/**
- * Fetches the latest block, or the one at `number`, with its timestamp in seconds. Returns undefined if there
- * is none.
- */
-export async function fetchHead(
-  client: ExecutionClient,
-  number?: number,
-): Promise<(BlockRef & { readonly timestamp: number }) | undefined> {
+/** A head of the client, as it reports it. `timestamp` is in seconds. */
+export type ClientHead = BlockRef & { readonly timestamp: number; readonly parentHash?: unknown }
+
+/** Fetches the latest block, or the one at `number`. Returns undefined if there is none. */
+export async function fetchHead(client: ExecutionClient, number?: number): Promise<ClientHead | undefined> {
   const selector = number === undefined ? 'latest' : `0x${number.toString(16)}`
   const outcome = await client.request('eth_getBlockByNumber', [selector, false])
   if ('error' in outcome || outcome.result === null) return undefined
-  return decode(selector, () => {
+  return decodeResponse(selector, () => {
     const json = jsonObject(outcome.result, 'block')
-    return { ...refIn(json), timestamp: jsonNumber(json['timestamp'], 'timestamp') }
+    return {
+      ...refIn(json),
+      timestamp: jsonNumber(json['timestamp'], 'timestamp'),
+      parentHash: json['parentHash'],
+    }
   })
 }
 
 /** Fetches a header by number, for a block whose hash is not known yet. */
 export async function fetchHeaderAt(client: ExecutionClient, number: number): Promise<Header | undefined> {
   const json = await client.call('eth_getBlockByNumber', [`0x${number.toString(16)}`, false])
-  return json === null ? undefined : decode(String(number), () => headerFromJson(json))
+  return json === null ? undefined : decodeResponse(String(number), () => headerFromJson(json))
 }
 
 /**
@@ -106,7 +157,7 @@ export async function fetchGenesisHeader(client: ExecutionClient): Promise<Heade
   const outcome = await client.request('eth_getHeaderByNumber', ['0x0'])
   if ('error' in outcome || outcome.result === null)
     throw new Fault('master/client-error', `the execution client has no block 0: ${reason}`)
-  return decode('0', () => headerFromJson(outcome.result))
+  return decodeResponse('0', () => headerFromJson(outcome.result))
 }
 
 /** Fetches a block's ommer headers. Only pre-Merge blocks have any. */
@@ -115,17 +166,7 @@ function fetchOmmers(client: ExecutionClient, hash: BlockHash, count: number): P
   return Promise.all(
     indexes.map(async (index) => {
       const json = await client.call('eth_getUncleByBlockHashAndIndex', [hash, index])
-      return decode(hash, () => headerFromJson(json))
+      return decodeResponse(hash, () => headerFromJson(json))
     }),
   )
-}
-
-function decode<T>(block: string, decoder: () => T): T {
-  try {
-    return decoder()
-  } catch (cause) {
-    if (!(cause instanceof Fault)) throw cause
-    const message = `cannot decode block ${block} from execution client: ${messageOf(cause)}`
-    throw new Fault('master/client-bad-response', message, { block }, { cause })
-  }
 }

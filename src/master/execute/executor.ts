@@ -37,7 +37,14 @@ import {
 } from './shared.ts'
 import type { PayloadExtras } from './engine-payload.ts'
 import { executeUnproven } from './execute-unproven.ts'
-import { type ExecutorReply, type ExecutorRequest, type BlockRejection, serveExecutor } from './messages.ts'
+import {
+  type ExecutorReply,
+  type ExecutorRequest,
+  type BlockRejection,
+  type DecodedInput,
+  serveExecutor,
+} from './messages.ts'
+import { type PrefetchBlock, withPrefetch } from './prefetch.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 
 /** The master's store can always undo at least this many blocks, finalized or not. */
@@ -52,9 +59,10 @@ export interface ExecutorDeps {
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: MasterMetrics
+  readonly prefetch?: PrefetchBlock | undefined
 }
 
-/** The default: blocks come from a client, including their senders. */
+/** The default: blocks come from a client, and only their execution vouches for their senders. */
 const CLAIMED = { senders: 'claimed', source: 'execute' } as const
 
 const NO_STATE = { accounts: [], slots: [], codes: [] } as const
@@ -78,6 +86,34 @@ export function createExecutor(
   const { store, genesis, metrics } = deps
   let finalizedNumber = 0
   const deferred = new DeferredCommit(deps)
+  const execute = ({ block, unprovenState, hasFallback, ...more }: DecodedInput) => {
+    const startedMs = deps.clock.nowMs()
+    const outcome =
+      unprovenState === undefined
+        ? verifyBlock(block, { ...CLAIMED, ...more }, deps)
+        : withSnapshot(store, (snapshot) => {
+            const { number, timestamp } = block.header
+            const view = snapshot.stateAt(number - 1)
+            const hasCode = (hash: Uint8Array): boolean => view.code(hash) !== undefined
+            return executeUnproven(block, {
+              rules: genesis.config.rulesAt(number, timestamp),
+              unprovenState,
+              hasCode,
+            })
+          })
+    if ('missing' in outcome) return outcome
+    if ('rejection' in outcome && hasFallback) return outcome
+    if ('rejection' in outcome) return rejectBlock(outcome.rejection, deps)
+    const { frame } = outcome
+    const proof = proveRoot(frame, store)
+    if ('rejection' in proof) return rejectBlock(proof.rejection, deps)
+    const encoded = toEncodedFrame(frame, deps.compress)
+    deferred.schedule(encoded.block, () => commit({ frame, ...proof }, store, finalizedNumber))
+    metrics.blocksExecuted.add(1)
+    metrics.head.set(block.header.number)
+    metrics.blockExecutionDuration.observe((deps.clock.nowMs() - startedMs) / 1_000)
+    return { frame: encoded }
+  }
   serveExecutor(mailbox, {
     open({ identity, baseHeader }) {
       deferred.flush()
@@ -86,35 +122,11 @@ export function createExecutor(
       store.initialise(identity, { ...state, config: genesis.config, header: headerFromRlp(baseHeader) })
       return headOf(store)
     },
-    execute({ block, unprovenState, hasFallback, chainConfig, ...more }) {
+    execute({ chainConfig, ...input }) {
       deferred.flush()
       genesis.config = chainConfig === undefined ? given.genesis.config : configOf(chainConfig)
-      const startedMs = deps.clock.nowMs()
-      const outcome =
-        unprovenState === undefined
-          ? verifyBlock(block, { ...CLAIMED, ...more }, deps)
-          : withSnapshot(store, (snapshot) => {
-              const { number, timestamp } = block.header
-              const view = snapshot.stateAt(number - 1)
-              const hasCode = (hash: Uint8Array): boolean => view.code(hash) !== undefined
-              return executeUnproven(block, {
-                rules: genesis.config.rulesAt(number, timestamp),
-                unprovenState,
-                hasCode,
-              })
-            })
-      if ('missing' in outcome) return outcome
-      if ('rejection' in outcome && hasFallback) return outcome
-      if ('rejection' in outcome) return rejectBlock(outcome.rejection, deps)
-      const { frame } = outcome
-      const proof = proveRoot(frame, store)
-      if ('rejection' in proof) return rejectBlock(proof.rejection, deps)
-      const encoded = toEncodedFrame(frame, deps.compress)
-      deferred.schedule(encoded.block, () => commit({ frame, ...proof }, store, finalizedNumber))
-      metrics.blocksExecuted.add(1)
-      metrics.head.set(block.header.number)
-      metrics.blockExecutionDuration.observe((deps.clock.nowMs() - startedMs) / 1_000)
-      return { frame: encoded }
+      const prefetching = { config: genesis.config, prefetch: deps.prefetch }
+      return withPrefetch(input.block, prefetching, (block) => execute({ ...input, block }))
     },
     apply(named) {
       deferred.flush()
@@ -154,7 +166,10 @@ export function createExecutor(
       const last = deferred.block()
       return last?.number === number ? last.hash : withSnapshot(store, (snapshot) => snapshot.hashAt(number))
     },
-    flush: () => void deferred.flush(),
+    flush() {
+      deferred.flush()
+      return undefined
+    },
     finalize({ number }) {
       finalizedNumber = Math.max(finalizedNumber, number)
       return undefined
@@ -207,6 +222,7 @@ function verifyBlock(
     const frame: Frame = {
       block,
       receipts: checked.receipts,
+      encodedReceipts: checked.encodedReceipts,
       delta: checked.delta,
       deltaHash: checked.deltaHash,
       ...origin,

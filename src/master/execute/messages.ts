@@ -3,6 +3,7 @@
  * structured clone. Each request has an id and exactly one reply, and the executor replies in order.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import type { RawBlock } from '#chain/block/block-rlp.ts'
 import type { Block, Level } from '#chain/block/frame.ts'
 import type { UnprovenState } from '#evm/stateless/derive-unproven.ts'
 import type { Proofs } from '#evm/stateless/derive-by-proofs.ts'
@@ -41,7 +42,7 @@ export interface BlockRejection {
 }
 
 export interface ExecutionInput {
-  readonly block: Block
+  readonly block: Block | RawBlock
   /** If unset, the senders came with the block, and executing it verifies them. */
   readonly senders?: 'recovered'
   readonly source?: 'file' | 'bal' | 'proofs' | 'trace' | 'execute'
@@ -59,6 +60,8 @@ export interface ExecutionInput {
    */
   readonly hasFallback?: true
 }
+
+export type DecodedInput = Omit<ExecutionInput, 'block'> & { readonly block: Block }
 
 export type ExecutionResult = { readonly frame: EncodedFrame } | { readonly rejection: BlockRejection }
 

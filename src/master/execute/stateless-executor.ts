@@ -23,8 +23,15 @@ import {
   rejectBlock,
   createConfigParser,
 } from './shared.ts'
-import { type ExecutorReply, type ExecutorRequest, serveExecutor, type ExecutionInput } from './messages.ts'
+import {
+  type ExecutorReply,
+  type ExecutorRequest,
+  serveExecutor,
+  type DecodedInput,
+  type ExecutionInput,
+} from './messages.ts'
 import { LocalProver } from './local-prover.ts'
+import { type PrefetchBlock, withPrefetch } from './prefetch.ts'
 import { RecentChain } from './recent-chain.ts'
 
 export interface StatelessExecutorDeps {
@@ -33,7 +40,13 @@ export interface StatelessExecutorDeps {
   readonly log: Logger
   readonly metrics: MasterMetrics
   /** Opens the local store for reading. */
-  readonly openStore?: (() => { readonly store: Pick<Store, 'snapshot'>; close(): void }) | undefined
+  readonly openStore?: (() => OpenStore) | undefined
+}
+
+interface OpenStore {
+  readonly store: Pick<Store, 'snapshot'>
+  readonly prefetch?: PrefetchBlock
+  close(): void
 }
 
 const STORE_CLOSED = { obstacle: 'unproven', reason: 'the store is not open' } as const
@@ -57,7 +70,7 @@ export function createStatelessExecutor(
     assert(opened !== undefined, 'the executor is opened before any other request')
     return opened
   }
-  let local: { readonly prover: LocalProver; close(): void } | undefined
+  let local: (Omit<OpenStore, 'store'> & { readonly prover: LocalProver }) | undefined
   const rulesFor = ({ block: { header }, chainConfig }: ExecutionInput): Rules => {
     const { chain } = current()
     assert(header.parentHash === chain.head.hash, 'a block is executed on its parent')
@@ -82,7 +95,10 @@ export function createStatelessExecutor(
     },
     execute(requested) {
       const startedMs = clock.nowMs()
-      const outcome = derive(requested, rulesFor(requested))
+      const rules = rulesFor(requested)
+      const outcome = withPrefetch(requested.block, current(), (block) =>
+        derive({ ...requested, block }, rules),
+      )
       if ('missing' in outcome) return outcome
       if ('difference' in outcome) {
         const rejection = { block: refOf(requested.block.header), ...outcome.difference }
@@ -96,7 +112,13 @@ export function createStatelessExecutor(
     prove(requested) {
       const { block, hasFallback } = requested
       const startedMs = clock.nowMs()
-      const outcome = local?.prover.prove(block, rulesFor(requested), current().chain.head) ?? STORE_CLOSED
+      if (local === undefined) return STORE_CLOSED
+      const { prover, prefetch } = local
+      const rules = rulesFor(requested)
+      const { config, chain } = current()
+      const outcome = withPrefetch(block, { config, prefetch }, (decoded) =>
+        prover.prove(decoded, rules, chain.head),
+      )
       if ('obstacle' in outcome) return outcome
       if ('difference' in outcome) {
         const rejection = { block: refOf(block.header), ...outcome.difference }
@@ -108,8 +130,8 @@ export function createStatelessExecutor(
     checkStore() {
       if (local === undefined) {
         assert(deps.openStore !== undefined, 'a master with a local store can open it')
-        const { store, close } = deps.openStore()
-        local = { prover: new LocalProver(store, compress), close }
+        const { store, ...rest } = deps.openStore()
+        local = { prover: new LocalProver(store, compress), ...rest }
       }
       return local.prover.check(current().chain.head)
     },
@@ -151,7 +173,7 @@ export function createStatelessExecutor(
 }
 
 /** Executes a block on the state that came with it. */
-function derive({ block, witness, unprovenState, source }: ExecutionInput, rules: Rules) {
+function derive({ block, witness, unprovenState, source }: DecodedInput, rules: Rules) {
   if (unprovenState !== undefined) {
     const outcome = deriveUnproven(block, rules, unprovenState)
     return 'frame' in outcome && source === 'execute' ? { frame: { ...outcome.frame, source } } : outcome

@@ -8,7 +8,7 @@ import { refOf } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import { toHex } from '#lib/bytes.ts'
 import type { Generation } from '#feed/records/records.ts'
-import { fetchBlock } from '#master/client/fetch.ts'
+import { fetchBlock, fetchBlockToExecute } from '#master/client/fetch.ts'
 import { executeComplete } from '#master/execute/messages.ts'
 import { retryingClient } from '#master/client/retrying-client.ts'
 import { identify } from '#master/client/identify.ts'
@@ -58,7 +58,7 @@ export function executeSource(
             readBack,
           )
         },
-        ...(isDev ? localWithDevFallback(client, deps) : localStrategy(client, rules)),
+        ...(isDev ? localWithDevFallback(client, deps) : localStrategy(client, profile, rules)),
         applyFromFeed,
       }
     },
@@ -67,27 +67,37 @@ export function executeSource(
 
 type LocalStrategy = Pick<ChainSource, 'fetch' | 'execute'>
 
-function localStrategy(client: ExecutionClient, rules?: RulesTracker): LocalStrategy {
+function localStrategy(client: ExecutionClient, profile: ProfileTracker, rules: RulesTracker): LocalStrategy {
+  let lastTimestamp = 0
   return {
     async fetch(hash) {
-      const block = await fetchBlock(client, hash)
-      const now = block && (await rules?.refresh(block.header.timestamp))
-      return block && (now?.isChanged ? { block, chainConfig: now.text } : { block })
+      // A new head is later than the last block, so its rules need not wait until its timestamp is known.
+      const [block] = await Promise.all([
+        fetchBlockToExecute(client, hash, profile.now()),
+        rules.refresh(lastTimestamp + 1),
+      ])
+      if (block === undefined) return undefined
+      lastTimestamp = block.header.timestamp
+      const now = await rules.refresh(lastTimestamp)
+      return now.isChanged ? { block, chainConfig: now.text } : { block }
     },
     execute: executeComplete,
   }
 }
 
 function localWithDevFallback(client: ExecutionClient, deps: Omit<RoundDeps, 'executor'>): LocalStrategy {
-  const own = localStrategy(client)
   const fallback = unprovenStrategy(client, deps)
   let hasChanged = false
   return {
-    fetch: (hash) => (hasChanged ? fallback : own).fetch(hash),
+    async fetch(hash) {
+      if (hasChanged) return fallback.fetch(hash)
+      const block = await fetchBlock(client, hash)
+      return block && { block }
+    },
     async execute(fetched, executor) {
       if (fetched.unprovenState !== undefined) return fallback.execute(fetched, executor)
-      const outcome = await own.execute({ ...fetched, hasFallback: true }, executor)
-      if (outcome === 'gap' || 'frame' in outcome) return outcome
+      const outcome = await executeComplete({ ...fetched, hasFallback: true }, executor)
+      if ('frame' in outcome) return outcome
       const { number, hash } = fetched.block.header
       const unproven = await fallback.fetch(hash)
       if (typeof unproven !== 'object') return outcome

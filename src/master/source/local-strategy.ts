@@ -7,8 +7,9 @@
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { fetchBlock } from '#master/client/fetch.ts'
+import { fetchBlockToExecute } from '#master/client/fetch.ts'
 import type { ExecutionInput, ExecutionResult, ExecutorClient } from '#master/execute/messages.ts'
+import type { ProfileTracker } from '#master/profile/tracker.ts'
 import type { LocalStore } from './local-store.ts'
 import type { StateStrategy } from './source.ts'
 
@@ -18,6 +19,7 @@ const START_POLL_INTERVAL_MS = 50
 
 export interface LocalStrategyDeps {
   readonly client: ExecutionClient
+  readonly profile: Pick<ProfileTracker, 'now'>
   readonly store: LocalStore
   /** Returns whether the client offers witnesses or proofs. */
   readonly hasFallback: () => boolean
@@ -44,7 +46,7 @@ export function preferLocalStore(
 
 function withLocalStore(
   fallback: StateStrategy,
-  { client, store, hasFallback, clock }: LocalStrategyDeps,
+  { client, profile, store, hasFallback, clock }: LocalStrategyDeps,
 ): StateStrategy {
   /** Executes the same response of the client, because a block that fails with a wrong one says nothing about the store. */
   const withClientState = async ({ block, chainConfig }: ExecutionInput, executor: ExecutorClient) => {
@@ -77,7 +79,7 @@ function withLocalStore(
       const isLocal = store.phase() === 'ready' || (store.phase() === 'behind' && !hasFallback())
       if (!isLocal && store.isExpected() && !hasFallback()) throw notReady(store.reason())
       if (!isLocal) return fallback.fetch(hash)
-      const block = await fetchBlock(client, hash)
+      const block = await fetchBlockToExecute(client, hash, profile.now())
       return block && { block, isLocal }
     },
     async execute(fetched, executor) {

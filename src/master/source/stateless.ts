@@ -72,7 +72,8 @@ export function statelessSource(
       const orReplica = (inner: StateStrategy): StateStrategy =>
         fetchReplicaState ? withReplicaFallback(inner, { client, fetchReplicaState, revision, log }) : inner
       const hasFallback = (): boolean => profile.servesState()
-      const storeDeps = store && !isDev && { client, store, hasFallback, clock, waitMs: local.waitMs }
+      const storeDeps = store &&
+        !isDev && { client, profile, store, hasFallback, clock, waitMs: local.waitMs }
       const strategy = storeDeps ? preferLocalStore(own, orReplica, storeDeps) : orReplica(own)
       const given = expected?.config && ({ source: '--chain', config: expected.config } as const)
       const chain = { chainId, genesis, genesisHash: genesis.hash, isDev, given }

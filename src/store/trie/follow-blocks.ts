@@ -9,6 +9,7 @@ import type { StateView } from '#chain/state-view.ts'
 import { updateHashedState, updateStateTrie } from '#chain/trie/state-trie.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { assert } from '#lib/assert.ts'
+import type { Delta } from '#chain/delta/delta.ts'
 import { equalBytes, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Row, WriteTx } from '#io/storage/key-value.ts'
@@ -30,10 +31,16 @@ type LocalContext = Pick<MergeContext, 'cache' | 'hasPartialState'>
  *
  * @throws Fault store/state-root
  */
-export function followBlock(tx: WriteTx, status: Status, { block: { header }, delta }: Frame): void {
+export function followBlock(
+  tx: WriteTx,
+  status: Status,
+  { block: { header }, delta }: Frame,
+  prefetch?: (delta: Delta) => void,
+): void {
   const trie = readTrie(tx, status)
   if (!followsBlocks(trie)) return
   if (trie.kind === 'building') return void updateStateTrie(rowsWithoutHistory(tx), delta)
+  if (trie.kind === 'verified') prefetch?.(delta)
   const root = applyToTrie(tx, header.number, delta)
   if (trie.kind === 'mismatch' || equalBytes(root, header.stateRoot)) return
   const [expected, computed] = [toHex(header.stateRoot), toHex(root)]

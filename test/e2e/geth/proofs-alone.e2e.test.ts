@@ -145,6 +145,7 @@ for (const fork of ['osaka', 'amsterdam'] as const)
         const fetched = (await chain.fetch(hash)) ?? assert.fail('the client lacks the block')
         assert(fetched !== 'gap', 'the client lacks the state')
         const { block } = fetched
+        assert(!('rlp' in block), 'a block that needs proofs is decoded')
         const executed = executeBlock(block, genesis.config.rulesAt(number, block.header.timestamp), whole)
         if (executed.kind === 'rejected') assert.fail(executed.reason)
         whole.applyDelta(executed.delta)

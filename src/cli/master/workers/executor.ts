@@ -7,6 +7,10 @@ import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { type GenesisSettings, genesisSource } from '#cli/shared/genesis-file.ts'
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
+import { PrefetchPool } from '#cli/shared/prefetch-pool.ts'
+import type { Logger } from '#io/logger.ts'
+import { freeBytes } from '#io/memory-guard.ts'
+import { createProcessMemory } from '#io/node/memory/memory.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
@@ -57,23 +61,25 @@ await runThread('executor', async ({ scope }) => {
   }
   const genesis = genesisSource(options)
   if (genesis === undefined) {
-    createStatelessExecutor(mailbox, { ...deps, openStore: localStoreOpener(scope) })
+    createStatelessExecutor(mailbox, { ...deps, openStore: localStoreOpener(deps.log, scope) })
     return
   }
-  const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'writer', durable })
+  const cacheBytes = Math.max(0, freeBytes(createProcessMemory({ maxBytes: undefined }).read()))
+  const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'writer', durable, cacheBytes })
   scope.defer(() => kv.close())
   const maintenance = setInterval(() => kv.maintain(), MAINTAIN_EVERY_MS)
   scope.defer(() => clearInterval(maintenance))
   const executor = createExecutor(mailbox, {
     ...deps,
     genesis,
+    prefetch: new PrefetchPool({ dataPath: options.dataPath, snapshots: [] }, deps.log, scope).block,
     store: openStore(kv, { compress: deps.compress, trie: options.trie }),
   })
   scope.defer(() => executor.close())
 })
 
 /** Returns a function that opens the local store for reading. The last one opened is closed with `scope`. */
-function localStoreOpener(scope: Scope) {
+function localStoreOpener(log: Logger, scope: Scope) {
   const location = { dataPath: localStorePath(options), snapshots: options.snapshots ?? [] }
   let files: Scope | undefined
   // A store that cannot be closed is being replaced anyway.
@@ -82,7 +88,8 @@ function localStoreOpener(scope: Scope) {
   return () => {
     files = openScope('local store')
     try {
-      return { store: storeOpener(location, { hasBase: false }, files)(), close: () => void close() }
+      const store = storeOpener(location, { hasBase: false }, files)()
+      return { store, prefetch: new PrefetchPool(location, log, files).block, close: () => void close() }
     } catch (error) {
       void close()
       throw error

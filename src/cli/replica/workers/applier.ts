@@ -36,6 +36,7 @@ import { type DiscoveredPeers, createJoinPointFetcher } from '#replica/state-syn
 import type { BackfillOptions } from '#replica/sync/backfill/options.ts'
 import { openStore } from '#store/open-store.ts'
 import { storedConfig } from '#store/stored-config.ts'
+import { PrefetchPool } from '#cli/shared/prefetch-pool.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
 import { startBackfill } from './backfill.ts'
 import { startSnapshotSync } from '#cli/snapshot/support/replica.ts'
@@ -49,7 +50,12 @@ export interface ApplierThreadData {
     BackfillOptions &
     LogSettings &
     GenesisSettings &
-    FeedSettings & { readonly feed: string; readonly found: DiscoveredPeers | undefined }
+    FeedSettings & {
+      readonly feed: string
+      readonly found: DiscoveredPeers | undefined
+      /** Set for the local store of a master. */
+      readonly isLocalStore?: true
+    }
   readonly sharedStatus: SharedArrayBuffer
   readonly meterPort: MessagePort
   readonly memory: SharedArrayBuffer
@@ -84,7 +90,14 @@ await runThread('applier', async ({ scope, onCommand }) => {
   )
 
   const clock = createClock()
-  const store = openStore(kv, { compress, trie: options.trie, holds: parseServeOption(options).holds })
+  // A master has just read the same rows, to prove the block.
+  const prefetchTrie = options.isLocalStore ? undefined : new PrefetchPool(options, log, scope).trie
+  const store = openStore(kv, {
+    compress,
+    prefetchTrie,
+    trie: options.trie,
+    holds: parseServeOption(options).holds,
+  })
   const progress = createSharedStatus(sharedStatus)
   const config = storedConfig(genesis?.config, () => store, progress)
   const found = subscribeToPeers(options.found, scope)

@@ -104,7 +104,7 @@ async function fetchMissing(
     client,
     block,
     codes,
-  }: { readonly client: ExecutionClient; readonly block: Block; readonly codes: CodeCache },
+  }: { readonly client: ExecutionClient; readonly block: Pick<Block, 'header'>; readonly codes: CodeCache },
 ): Promise<Proofs> {
   const { number, parentHash, hash } = block.header
   const [before, after, headers] = await Promise.all([

@@ -4,7 +4,8 @@
  * would skip the gap and every replica would lose its synced state, so a master waits some time for an
  * unreachable replica.
  */
-import { encodeBlock } from '#chain/block/block-rlp.ts'
+import { decodeRlp } from '#chain/codec/rlp.ts'
+import { blockFromRlp, encodeBlock, type RawBlock } from '#chain/block/block-rlp.ts'
 import type { Block } from '#chain/block/frame.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
 import { openExchange } from '#net/exchange.ts'
@@ -18,7 +19,8 @@ import type { Transport } from '#io/net/transport.ts'
 import type { Random } from '#io/random.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchBlock } from '#master/client/fetch.ts'
-import type { ExecutionInput } from '#master/execute/messages.ts'
+import { decodeResponse } from '#master/decode-response.ts'
+import type { DecodedInput } from '#master/execute/messages.ts'
 import { createStateRequester } from '#link/codec/state-sync.ts'
 import type { StateStrategy } from '#master/source/source.ts'
 
@@ -28,10 +30,7 @@ import type { StateStrategy } from '#master/source/source.ts'
  *
  * @throws Fault master/no-replica while an unreachable replica may still come back
  */
-export type FetchReplicaState = (
-  input: ExecutionInput,
-  revision: number,
-) => Promise<UnprovenState | undefined>
+export type FetchReplicaState = (input: DecodedInput, revision: number) => Promise<UnprovenState | undefined>
 
 export interface ReplicaFallbackDeps {
   readonly client: ExecutionClient
@@ -89,7 +88,9 @@ export function withReplicaFallback(
  *
  * @throws Fault master/client-bad-response
  */
-function withRecoveredSenders(block: Block): Block {
+function withRecoveredSenders(given: Block | RawBlock): Block {
+  const { hash } = given.header
+  const block = 'rlp' in given ? decodeResponse(hash, () => blockFromRlp(decodeRlp(given.rlp))) : given
   const senders = block.transactions.flatMap((transaction) => recoverSender(transaction) ?? [])
   if (senders.length === block.transactions.length) return { ...block, senders }
   throw new Fault(

@@ -78,7 +78,7 @@ function serializeCalls(client: ExecutionClient): ExecutionClient {
 async function fetchMissing(
   known: UnprovenState,
   { keys, blockHash }: MissingState,
-  { header }: Block,
+  { header }: Pick<Block, 'header'>,
   client: ExecutionClient,
 ): Promise<UnprovenState> {
   const [fetched, blockHashes] = await Promise.all([

@@ -24,6 +24,8 @@ export async function startProxy(
   const server = await startRpcServer('http', async (call) => {
     const canned = fixed[call.method]
     if (canned !== undefined) return canned
+    // A master that gets a raw block recovers its senders, and never requests the JSON that lies falsify.
+    if (call.method === 'debug_getRawBlock') return { error: { code: -32601, message: 'method not found' } }
     const real = await rpcCall(client, call.method, call.params)
     if (real.error !== undefined) return real
     const truth = JSON.stringify(real.result)

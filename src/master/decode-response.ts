@@ -1,0 +1,13 @@
+/** Attributes decoding errors to the execution client, in whichever thread a block is decoded. */
+import { Fault, messageOf } from '#lib/fault.ts'
+
+/** Runs a decoder on the client's response for a block. @throws Fault master/client-bad-response */
+export function decodeResponse<T>(block: string, decoder: () => T): T {
+  try {
+    return decoder()
+  } catch (cause) {
+    if (!(cause instanceof Fault)) throw cause
+    const message = `cannot decode block ${block} from execution client: ${messageOf(cause)}`
+    throw new Fault('master/client-bad-response', message, { block }, { cause })
+  }
+}
