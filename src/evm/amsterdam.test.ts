@@ -15,6 +15,7 @@ import { estimateGas } from './call/estimate-gas.ts'
 import { unpaced } from '#lib/pace.ts'
 import { floorDataGas, intrinsicGas } from './intrinsic-gas.ts'
 import { address, createWorld, nextBlock } from './testing/world.ts'
+import { complete } from '#lib/steps.ts'
 
 const SENDER = 1
 const CONTRACT = 2
@@ -98,9 +99,9 @@ test('estimateGas caps execution gas like a transaction, but eth_call does not (
   const context = { ...world, gasMax: 50_000_000n, pace: unpaced }
   const input = { from: address(1), to: address(2) }
   assert.equal(caller.call(input, context).kind, 'returned')
-  const estimate = estimateGas(caller, input, context)
+  const estimate = complete(estimateGas(caller, input, context))
   assert.equal(estimate.kind === 'failed' && estimate.outcome.kind, 'reverted')
-  assert.equal(estimateGas(caller, { ...input, to: address(3) }, context).kind, 'estimated')
+  assert.equal(complete(estimateGas(caller, { ...input, to: address(3) }, context)).kind, 'estimated')
 })
 
 test('a creation pays for the new account even if the sender’s first contract exists (EIP-8037)', () => {

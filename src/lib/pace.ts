@@ -1,8 +1,7 @@
 /**
- * A cooperative cancellation point. Every loop whose iteration count depends on a request calls it each time,
- * so that no request blocks its thread. It returns if the loop may continue, and throws if the work has timed
- * out, the caller has disconnected, or the work must move to another thread. `long` announces a step that cannot
- * be interrupted and may take long.
+ * A cooperative cancellation point. Every loop whose iteration count depends on a request calls it each time. It
+ * returns if the loop may continue, and throws if the work has timed out or the caller has disconnected. `long`
+ * announces a step that cannot be interrupted and may take long, which a thread that serves sockets refuses.
  */
 export type Pace = (next?: 'long') => void
 

@@ -16,8 +16,8 @@ export interface Method {
   readonly where: 'replica' | 'master' | 'gateway' | 'filter'
   /**
    * The cost of a call, which decides where a replica runs it. A `light` call is bounded by one block or
-   * account, and a `scan` grows with its parameters. Both start on an RPC thread and move to a compute worker
-   * when `pace()` requires it. A `compute` call starts on a compute worker.
+   * account, and a `scan` grows with its parameters. Both may run on an RPC thread, which a `scan`
+   * shares with other calls by taking turns. A `compute` call always runs on a compute worker.
    */
   readonly costClass: 'light' | 'scan' | 'compute'
   /**

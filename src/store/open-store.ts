@@ -307,8 +307,8 @@ function bindSnapshot(
       const location = findTransaction(tx, hash)
       return location && hasBlock(location.number) ? location : undefined
     },
-    logs(number, visit) {
-      if (hasBlock(number)) visitLogs(tx, number, visit, logRow)
+    logs(number, visit, firstIndex) {
+      if (hasBlock(number)) visitLogs(tx, number, visit, logRow, firstIndex)
     },
     identity() {
       const identity = readIdentity(tx)

@@ -132,8 +132,10 @@ export interface Snapshot {
   transaction(hash: Hash32): { readonly number: number; readonly index: number } | undefined
   /**
    * Visits the logs of block `number` in order until `visit` returns false. `visit` must not read other logs.
+   *
+   * @param firstIndex one of the block's logs. Those before it may be skipped.
    */
-  logs(number: number, visit: (log: StoredLog) => boolean): void
+  logs(number: number, visit: (log: StoredLog) => boolean, firstIndex?: number): void
   /** The last block whose logs are in the index. */
   readonly indexed: number
   /**

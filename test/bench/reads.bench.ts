@@ -17,10 +17,7 @@ import {
 import { SUBSCRIBERS, usPerNotification } from './reads-subscriptions.ts'
 
 const CONNECTIONS = [1, 32]
-/**
- * Connections for calls that run on a compute thread, because one caller may have only a few of those in
- * flight.
- */
+/** Connections for heavy calls. More would only wait for a thread. */
 const HEAVY_CONNECTIONS = [4]
 const SIMULATED_CALLS = [1, 20]
 const NOTIFICATION: Case = { what: 'eth_subscribe, one notification', bodies: [] }

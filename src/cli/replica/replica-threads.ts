@@ -5,12 +5,13 @@
  * its metrics. During a graceful restart, an RPC thread keeps serving until its successor listens on the same
  * port, so no request is rejected.
  */
-import { availableParallelism } from 'node:os'
+import { availableParallelism, totalmem } from 'node:os'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
 import type { RpcThreadData } from '#cli/replica/workers/rpc.ts'
 import type { ApplierThreadData } from '#cli/replica/workers/applier.ts'
 import type { ComputeThreadData } from '#cli/replica/workers/compute.ts'
-import { Fault } from '#lib/fault.ts'
+import { createSharedStatus } from '#store/progress/shared-status.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
 import type { PortClaim } from '#io/node/net/port-claim.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import type { Scope } from '#lib/scope.ts'
@@ -33,6 +34,7 @@ import type { TraceSettings } from '#cli/shared/traces.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
 
 const RPC_THREADS_MAX = 8
+const COMPUTE_THREADS_MAX = 64
 const COMPUTE_HEAP_MB = 512
 /**
  * V8 would grow the young generation to 64 MB during large responses, and keep the buffers of dead objects
@@ -67,9 +69,28 @@ export async function startReplicaThreads(
   const computeDeps = { clock, log, restarts: createRestartCounter(clock, Number.POSITIVE_INFINITY) }
   const { replica, sharedStatus } = options
   const streams = options.port.canShare ? rpcThreads(replica) : 1
-  const queue = createComputeQueue(replica, { clock, log, meter, supply: options.missingState?.supply })
-  clearTraceSpools(replica)
   const pool = createPool(scope)
+  const startComputeThread = (kind: ComputeThreadKind): Promise<Thread> =>
+    pool.start(() => computeThreadSpec(options, { queue, kind }, meter.connectThread()))
+  const queue: ComputeQueue = createComputeQueue(replica, {
+    clock,
+    log,
+    meter,
+    supply: options.missingState?.supply,
+    onWorkers: createSharedStatus(sharedStatus).setComputeThreads,
+    extraWorkers: {
+      max: computeThreads(replica) - 1,
+      async run() {
+        const thread = await startComputeThread('extra')
+        // The queue starts another one if it needs it.
+        await thread.stopped.catch((error) =>
+          log.error('compute thread failed', { reason: messageOf(error) }),
+        )
+        await thread.exited
+      },
+    },
+  })
+  clearTraceSpools(replica)
 
   // All threads start in parallel, which cuts the startup time to a third. LMDB's writer must open the store
   // first (store/lmdb), so the other threads wait for its message.
@@ -77,8 +98,6 @@ export async function startReplicaThreads(
   const { applier, stateSyncThread } = spawnWriterThreads(data, { meter, scope })
   await stateSyncThread?.started // it is the writer of the synced state, and must open it first
 
-  const startComputeThread = (): Promise<Thread> =>
-    pool.start(() => computeThreadSpec(options, queue, meter.connectThread()))
   const startRpcThread = (slot: number, isFree: boolean): Promise<Thread> =>
     pool.start(() => {
       const link = { address: streamAddress(replica.link, slot), streams, isFree }
@@ -94,10 +113,10 @@ export async function startReplicaThreads(
   const rpcSlots = Array.from({ length: streams }, (_, slot) =>
     openThreadSlot(`rpc ${slot}`, () => startRpcThread(slot, true), deps, scope),
   )
-  const computeSlots = Array.from({ length: replica.computeThreads }, (_, i) =>
-    openThreadSlot(`compute ${i}`, startComputeThread, computeDeps, scope),
-  )
-  const [slots] = await Promise.all([Promise.all(rpcSlots), applier.started, ...computeSlots])
+  const computeSlot =
+    computeThreads(replica) > 0 &&
+    openThreadSlot('compute', () => startComputeThread('permanent'), computeDeps, scope)
+  const [slots] = await Promise.all([Promise.all(rpcSlots), applier.started, computeSlot])
   return {
     async drain(noticeMs) {
       for (const slot of slots) slot.detach()
@@ -176,7 +195,7 @@ function rpcThreadSpec({
   readonly stateSyncPort: MessagePort | undefined
 }): PooledThreadSpec {
   const { replica, clientVersion, sharedStatus, memory, port } = options
-  const heavy = replica.computeThreads > 0 ? new MessageChannel() : undefined
+  const heavy = computeThreads(replica) > 0 ? new MessageChannel() : undefined
   const missingKeysPort = options.missingState?.connect()
   const remove = heavy && queue.addRpcThread(createMailbox<ComputeReply, ComputeRequest>(heavy.port1))
   const data = {
@@ -206,9 +225,11 @@ function rpcThreadSpec({
   }
 }
 
+type ComputeThreadKind = 'permanent' | 'extra'
+
 function computeThreadSpec(
   { replica, clientVersion, sharedStatus, missingState: state }: ReplicaThreadsOptions,
-  queue: ComputeQueue,
+  { queue, kind }: { readonly queue: ComputeQueue; readonly kind: ComputeThreadKind },
   meterPort: MessagePort,
 ): PooledThreadSpec {
   const { port1, port2 } = new MessageChannel()
@@ -231,7 +252,12 @@ function computeThreadSpec(
     resourceLimits: { maxOldGenerationSizeMb: COMPUTE_HEAP_MB, maxYoungGenerationSizeMb: COMPUTE_YOUNG_MB },
     onStart(thread) {
       const box = createMailbox<ComputeJob, ComputeJobResult>(port1)
-      remove = queue.addWorker({ box, cancelled: createCancelFlag(cancelled), kill: () => thread.kill() })
+      remove = queue.addWorker({
+        box,
+        cancelled: createCancelFlag(cancelled),
+        kill: () => thread.kill(),
+        stop: kind === 'extra' ? () => thread.stop() : undefined,
+      })
     },
     onExit() {
       remove?.()
@@ -240,11 +266,18 @@ function computeThreadSpec(
   }
 }
 
-type ThreadCounts = Pick<ReplicaThreadsOptions['replica'], 'rpcThreads' | 'computeThreads'>
+type ThreadCounts = Pick<ReplicaThreadsOptions['replica'], 'rpcThreads' | 'computeThreads' | 'memoryMaxBytes'>
 
 function rpcThreads(replica: ThreadCounts): number {
   if (replica.rpcThreads > 0) return replica.rpcThreads
   return Math.max(1, Math.min(RPC_THREADS_MAX, Math.floor(availableParallelism() / 2)))
+}
+
+/** Both the cores and the memory are those that the process's cgroup allows. */
+function computeThreads({ computeThreads: given, memoryMaxBytes = Infinity }: ThreadCounts): number {
+  const memoryBytes = Math.min(memoryMaxBytes, process.constrainedMemory() || Infinity, totalmem())
+  const heaps = Math.floor(memoryBytes / (COMPUTE_HEAP_MB * 1024 * 1024))
+  return given ?? Math.max(1, Math.min(COMPUTE_THREADS_MAX, availableParallelism(), heaps))
 }
 
 function threadFile(name: string): URL {

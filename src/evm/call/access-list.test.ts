@@ -7,12 +7,13 @@ import { bigintFrom, toHex } from '#lib/bytes.ts'
 import { unpaced } from '#lib/pace.ts'
 import { findAccessList } from './access-list.ts'
 import { type CallInput, createCallRunner } from './call.ts'
+import { complete } from '#lib/steps.ts'
 
 const caller = createCallRunner()
 
 function accessOf(world: World, input: CallInput) {
   const context = { ...world, gasMax: 50_000_000n, pace: unpaced }
-  const { accessList, outcome } = findAccessList(caller, { from: address(1), ...input }, context)
+  const { accessList, outcome } = complete(findAccessList(caller, { from: address(1), ...input }, context))
   const list = accessList.map((item) => [toHex(item.address), item.storageKeys.map(bigintFrom)])
   return { list, outcome }
 }

@@ -11,6 +11,7 @@ import { environmentOf } from '#evm/environment.ts'
 import { precompilesOf } from '#evm/precompiles.ts'
 import { watchAccess } from '#evm/trace/access-list.ts'
 import { equalBytes, type Hex, toHex } from '#lib/bytes.ts'
+import type { Steps } from '#lib/steps.ts'
 import type { CallContext, CallInput, CallOutcome, CallRunner } from './call.ts'
 
 export interface AccessListResult {
@@ -27,7 +28,11 @@ const NONCE_MAX = (1n << 64n) - 1n
  *
  * @param input must include the nonce, which determines the address of a created contract
  */
-export function findAccessList(caller: CallRunner, input: CallInput, context: CallContext): AccessListResult {
+export function* findAccessList(
+  caller: CallRunner,
+  input: CallInput,
+  context: CallContext,
+): Steps<AccessListResult> {
   const own = environmentOf(context.header, context.rules, 'call')
   const environment = {
     ...own,
@@ -38,11 +43,12 @@ export function findAccessList(caller: CallRunner, input: CallInput, context: Ca
   for (;;) {
     context.pace()
     const watcher = watchAccess(accessList, excluded)
-    const outcome = caller.call({ ...input, accessList }, { ...context, environment, watcher })
+    const outcome = yield* caller.callInSteps({ ...input, accessList }, { ...context, environment, watcher })
     const found = watcher.list()
     const hasRun = outcome.kind !== 'rejected' && outcome.kind !== 'missing'
     if (!hasRun || isSame(found, accessList)) return { accessList, outcome }
     accessList = found
+    if (context.isSliceOver?.()) yield
   }
 }
 

@@ -8,6 +8,7 @@ import type { Log } from '#chain/transaction/receipt.ts'
 import type { Rules } from '#chain/fork/rules.ts'
 import type { StateView } from '#chain/state-view.ts'
 import type { Pace } from '#lib/pace.ts'
+import { complete, type Steps } from '#lib/steps.ts'
 import { callEvm, type Evm } from '#wasm/evm.ts'
 import type { EvmEnvironment, EvmOutcome, GasSettlement } from '#wasm/evm-values.ts'
 import type { RunWatcher } from '#wasm/run-watcher.ts'
@@ -34,6 +35,8 @@ export interface CallContext {
   readonly gasMax: bigint
   /** Called periodically while code runs. It may throw to abort the call. */
   readonly pace: Pace
+  /** If present, `callInSteps` yields whenever it is true. */
+  readonly isSliceOver?: (() => boolean) | undefined
   readonly watcher?: RunWatcher
 }
 
@@ -61,38 +64,51 @@ export interface CallRunner {
    * @throws Fault wasm/trap, and anything that `view` or `pace` throws
    */
   call(input: CallInput, context: CallContext): CallOutcome
+  /** Like `call`, but resumable. The runner can serve other calls while this one is suspended. */
+  callInSteps(input: CallInput, context: CallContext): Steps<CallOutcome>
 }
 
 /** Creates a call runner on this thread's shared call EVM. It must not be used from another thread. */
 export function createCallRunner(): CallRunner {
   const evm = callEvm()
   const environments = createEnvironments()
-  return {
-    call(input, context) {
-      const { gasMax } = context
-      const block = environments.of(context)
-      const gas = input.gas === undefined || input.gas > gasMax ? gasMax : input.gas
-      const message = messageFrom(input, block, gas)
-      if ('kind' in message) return message
-      const seen = environments.seenBy(message, block)
-      const rejection = preCheck(
-        message,
-        seen,
-        context.view,
-        context.watcher?.isFree === true ? 'free' : 'called',
-      )
-      if (rejection?.kind === 'missing') return rejection
-      if (rejection !== undefined) return { ...rejection, suppliedGas: gas }
-      return run(evm, message, seen, context)
-    },
+  function* callInSteps(input: CallInput, context: CallContext): Steps<CallOutcome> {
+    const { gasMax } = context
+    const block = environments.of(context)
+    const gas = input.gas === undefined || input.gas > gasMax ? gasMax : input.gas
+    const message = messageFrom(input, block, gas)
+    if ('kind' in message) return message
+    const seen = environments.seenBy(message, block)
+    const rejection = preCheck(
+      message,
+      seen,
+      context.view,
+      context.watcher?.isFree === true ? 'free' : 'called',
+    )
+    if (rejection?.kind === 'missing') return rejection
+    if (rejection !== undefined) return { ...rejection, suppliedGas: gas }
+    return yield* run(evm, message, seen, context)
   }
+  return { callInSteps, call: (input, context) => complete(callInSteps(input, context)) }
 }
 
-function run(evm: Evm, message: Message, environment: EvmEnvironment, context: CallContext): CallOutcome {
-  const nonce = creatorNonce(message, environment, context.view)
+function* run(
+  evm: Evm,
+  message: Message,
+  environment: EvmEnvironment,
+  context: CallContext,
+): Steps<CallOutcome> {
+  const { view, watcher, isSliceOver } = context
+  const nonce = creatorNonce(message, environment, view)
   if (typeof nonce !== 'bigint') return nonce
-  evm.bind(context.view, environment, context.pace)
-  const outcome = evm.call(transactionFrom(message, environment, nonce), context.watcher)
+  evm.bind(view, environment, context.pace)
+  const transaction = transactionFrom(message, environment, nonce)
+  // Tracers would record the suspension as a step.
+  const isResumable =
+    isSliceOver !== undefined && (watcher?.steps ?? watcher?.operations ?? watcher?.frames) === undefined
+  const outcome = isResumable
+    ? yield* evm.callInSteps(transaction, isSliceOver, watcher)
+    : evm.call(transaction, watcher)
   return toCallOutcome(outcome, message, environment)
 }
 

@@ -10,13 +10,14 @@ import { type Estimate, estimateGas } from './estimate-gas.ts'
 import type { CallInput } from '#chain/call-input.ts'
 import { code, deploying } from '#evm/testing/bytecode.ts'
 import { address, createWorld, type World } from '#evm/testing/world.ts'
+import { complete } from '#lib/steps.ts'
 
 const ETHER = 10n ** 18n
 const caller = createCallRunner()
 const from = address(1)
 
 function estimateAt(world: World, input: CallInput, gasMax = 50_000_000n): Estimate {
-  return estimateGas(caller, { from, ...input }, { ...world, gasMax, pace: unpaced })
+  return complete(estimateGas(caller, { from, ...input }, { ...world, gasMax, pace: unpaced }))
 }
 function gasOf(estimate: Estimate): bigint {
   return estimate.kind === 'estimated' ? estimate.gas : assert.fail(estimate.kind)
@@ -55,7 +56,7 @@ test('estimateGas reports a missing recipient account, however low the block gas
   }
   const environment = { ...environmentOf(world.header, world.rules, 'call'), gasLimit: 0n }
   const context = { ...world, view, environment, gasMax: 50_000_000n, pace: unpaced }
-  const estimate = estimateGas(caller, { from, to: cold }, context)
+  const estimate = complete(estimateGas(caller, { from, to: cold }, context))
   assert.equal(estimate.kind === 'failed' && estimate.outcome.kind, 'missing')
 })
 

@@ -3,6 +3,7 @@ import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import { toHex } from '#lib/bytes.ts'
+import type { Steps } from '#lib/steps.ts'
 import { type EvmEnvironment, SPEC } from '#wasm/evm-values.ts'
 import type { CallContext, CallRunner, CallInput, CallOutcome } from './call.ts'
 import { environmentOf } from '#evm/environment.ts'
@@ -41,37 +42,42 @@ export type Estimate =
  * @returns `estimated` with the limit in gas; `exceeds` if the allowance is too low; `noFunds` if the sender
  *   cannot pay; `failed` with the revert, halt, rejection or missing state
  */
-export function estimateGas(caller: CallRunner, input: CallInput, context: CallContext): Estimate {
+export function* estimateGas(caller: CallRunner, input: CallInput, context: CallContext): Steps<Estimate> {
   const environment = asMined(context.environment ?? environmentOf(context.header, context.rules, 'call'))
   const conflict = checkCallArgs(input, environment)
   if (conflict !== undefined) return { kind: 'failed', outcome: conflict, gas: 0n }
   const bound = upperBound(input, context, environment)
   if (typeof bound !== 'bigint')
     return bound.kind === 'missing' ? { kind: 'failed', outcome: bound, gas: 0n } : bound
-  const attempt = (gas: bigint): CallOutcome =>
-    caller.call({ ...input, gas }, { ...context, environment, gasMax: gas })
+  const attempt = (gas: bigint): Steps<CallOutcome> =>
+    caller.callInSteps({ ...input, gas }, { ...context, environment, gasMax: gas })
 
   if (isPlainTransfer(input, context)) {
-    const transfer = attempt(TRANSACTION_GAS)
+    const transfer = yield* attempt(TRANSACTION_GAS)
     if (transfer.kind === 'returned') return { kind: 'estimated', gas: transfer.gasUsed }
     if (transfer.kind === 'missing') return { kind: 'failed', outcome: transfer, gas: TRANSACTION_GAS }
   }
-  const first = attempt(bound)
+  const first = yield* attempt(bound)
   if (first.kind !== 'returned') {
     const outOfGas =
       (first.kind === 'halted' && first.reason.startsWith('out of gas')) ||
       (first.kind === 'rejected' && first.cause === 'intrinsicGas')
     return outOfGas ? { kind: 'exceeds', allowance: bound } : { kind: 'failed', outcome: first, gas: bound }
   }
-  return search(attempt, first, bound)
+  return yield* search(attempt, { first, bound }, context)
 }
 
-function search(attempt: (gas: bigint) => CallOutcome, first: Returned, bound: bigint): Estimate {
+function* search(
+  attempt: (gas: bigint) => Steps<CallOutcome>,
+  { first, bound }: { readonly first: Returned; readonly bound: bigint },
+  { isSliceOver }: CallContext,
+): Steps<Estimate> {
   // Less gas than the first run used cannot be enough, unless the code checks its remaining gas.
   let low = first.gasUsed - 1n
   let high = bound
-  const tryAt = (gas: bigint): Failed | undefined => {
-    const outcome = attempt(gas)
+  function* tryAt(gas: bigint): Steps<Failed | undefined> {
+    if (isSliceOver?.()) yield // a short run never polls
+    const outcome = yield* attempt(gas)
     if (outcome.kind === 'missing') return { kind: 'failed', outcome, gas }
     if (outcome.kind === 'rejected' && outcome.cause !== 'intrinsicGas')
       return { kind: 'failed', outcome, gas }
@@ -83,13 +89,13 @@ function search(attempt: (gas: bigint) => CallOutcome, first: Returned, bound: b
   const peak = first.gasSpent > first.gasUsed ? first.gasSpent : first.gasUsed
   const optimistic = ((peak + CALL_STIPEND) * 64n) / 63n
   if (optimistic < high) {
-    const failed = tryAt(optimistic)
+    const failed = yield* tryAt(optimistic)
     if (failed !== undefined) return failed
   }
   while (low + 1n < high && Number(high - low) / Number(high) >= ERROR_RATIO) {
     const middle = low + (high - low) / 2n
     // Most transactions need little more than they use, so bias the search towards the lower bound.
-    const failed = tryAt(middle > low * 2n ? low * 2n : middle)
+    const failed = yield* tryAt(middle > low * 2n ? low * 2n : middle)
     if (failed !== undefined) return failed
   }
   return { kind: 'estimated', gas: high }

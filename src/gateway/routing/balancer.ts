@@ -91,7 +91,7 @@ export class Balancer {
 }
 
 /**
- * Estimates a holder's load. Heavy calls run in compute threads, so they do not count for light reads. For
+ * Estimates a holder's load. Heavy calls give way to light reads, so they do not count for light reads. For
  * heavy calls, the load that the replica reports from all gateways is added.
  */
 export function loadOf({ link, heavy }: Holder, lane: Requirements['lane']): number {

@@ -12,6 +12,24 @@ export const replicaRpcLimits = {
     what: 'calls queued for a compute thread, each counted as at least 16 KiB; one caller may use 80 %',
     over: 'a further one waits outside the queue, and a gateway tries other replicas meanwhile',
   },
+  suspendedBytesMax: {
+    value: 64 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'calls that an RPC thread runs in time slices, each counted as at least 2 MiB; one caller may use 80 %',
+    over: 'a further one runs on a compute thread',
+  },
+  pausedScanBytesMax: {
+    value: 32 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'logs that an RPC thread has found for searches that a compute thread continues; one caller may use 80 %',
+    over: 'a further search runs on a compute thread from its start',
+  },
+  waitingBatchBytesMax: {
+    value: 32 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'results that the waiting batches of an RPC thread hold',
+    over: 'a further batch waits before it starts',
+  },
   sideChainBlocksMax: {
     value: 64,
     unit: 'blocks',
@@ -152,3 +170,5 @@ export const replicaRpcLimits = {
 export const CONTENDED_BATCH_CALLS_MAX = 8
 /** Age at which a read snapshot is renewed. Old ones block page reuse, so the store allows one second. */
 export const SNAPSHOT_MS_MAX = 500
+/** How long a resumable call runs on an RPC thread before it yields to the event loop. */
+export const SLICE_MS = 1

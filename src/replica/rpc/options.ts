@@ -80,11 +80,10 @@ export const replicaOptions = {
   computeThreads: {
     flag: 'compute-threads',
     type: 'integer',
-    default: '1',
     min: 0,
     max: 64,
     group: 'JSON-RPC',
-    help: 'Number of low-priority threads for calls that run longer than 3 ms. With 0, these calls run on the RPC threads and delay other requests',
+    help: 'Maximum number of low-priority threads for traces and other long calls, started on demand (default: one for each core, and for each 512 MiB of memory). With 0, these calls run on the RPC threads, and traces delay other requests',
   },
   masters: {
     flag: 'masters',

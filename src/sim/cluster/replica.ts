@@ -51,6 +51,7 @@ export interface ReplicaDeps {
 
 /** Small enough that some reorgs need several transactions. */
 const COMMIT_ROWS_MAX = 60
+const SUSPENDED_MS = 5
 const CALL_GAS_MAX = 1_000_000
 const CALL_TIME_MAX_MS = 1_000
 /** Small enough that entries are evicted. */
@@ -120,6 +121,9 @@ export function replicaProgram(deps: ReplicaDeps): Program {
           missed: stateFetch?.connect(),
           sharedStatus,
           applier: rpcEnd,
+          // Virtual time stands still during a call. Suspend it wherever it can be, for long enough to miss a commit.
+          sliceMs: 0,
+          nextTurn: (run) => clock.after(SUSPENDED_MS, run),
           transport: corruptingTransport(transport, deps.corruption),
           clock,
           random: incarnation.random,

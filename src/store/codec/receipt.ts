@@ -78,6 +78,17 @@ export function decodeGasUsed(bytes: Uint8Array): number[] {
   return gasUsed
 }
 
+/** Counts the receipts of an encoded list and their logs, without decoding them. */
+export function countReceiptsAndLogs(bytes: Uint8Array): number {
+  let count = getU32(bytes, 0)
+  for (let left = count, at = 4; left > 0; left--) {
+    const gasAt = at + (bytes[at + 1] === STATE_ROOT ? 34 : 2)
+    count += getU32(bytes, gasAt + 8)
+    at = gasAt + 13 + tailBytes(bytes[gasAt + 12] as number)
+  }
+  return count
+}
+
 export function decodeReceipts(bytes: Uint8Array): ReceiptRow[] {
   const from = new ByteReader(bytes)
   const rows: ReceiptRow[] = []

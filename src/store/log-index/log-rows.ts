@@ -77,9 +77,10 @@ export function visitLogs(
   number: number,
   visit: (log: StoredLog) => boolean,
   row = new LogRow(),
+  firstIndex = 0,
 ): void {
-  let found = tx.seek('logs', u32(number))
-  for (let logIndex = 0; found !== undefined && getU32(found.key, 0) === number; logIndex++) {
+  let found = firstIndex === 0 ? tx.seek('logs', u32(number)) : seekLog(tx, number, firstIndex)
+  for (let logIndex = firstIndex; found !== undefined && getU32(found.key, 0) === number; logIndex++) {
     row.read(tx, found, logIndex)
     if (!visit(row)) return
     found = tx.next('logs')

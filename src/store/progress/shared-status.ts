@@ -37,6 +37,8 @@ const FIELDS = {
   heldFrom: 17,
   aheadNumber: 18,
   aheadUntil: 19,
+  idleComputeThreads: 20,
+  computeThreads: 21,
 } as const
 const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
 
@@ -108,6 +110,12 @@ export interface SharedStatus {
   /** Mean time to index the logs of one block, in microseconds. 0 if unknown. */
   indexUs(): number
   setIndexUs(us: number): void
+  /** A hint. The compute queue sets the count, and an RPC thread lowers it for each call that it is about to offload. */
+  hasIdleComputeThread(): boolean
+  takeIdleComputeThread(): void
+  /** The compute threads that are running, busy or not. */
+  computeThreads(): number
+  setComputeThreads(idle: number, all: number): void
 }
 
 interface DownloadProgress {
@@ -211,6 +219,13 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     setPinnedFrom: (number = -1) => set('heldFrom', number + 1),
     indexUs: () => get('indexUs'),
     setIndexUs: (us) => set('indexUs', Math.round(us)),
+    hasIdleComputeThread: () => get('idleComputeThreads') > 0,
+    takeIdleComputeThread: () => void Atomics.sub(numbers, FIELDS.idleComputeThreads, 1n),
+    computeThreads: () => get('computeThreads'),
+    setComputeThreads(idle, all) {
+      set('idleComputeThreads', idle)
+      set('computeThreads', all)
+    },
     feedRetention() {
       const retention = get('retention')
       if (retention === 0) return undefined

@@ -29,7 +29,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 
 const BODY_BYTES_MAX = 1_000
-const BODY = '{"jsonrpc":"2.0","id":1,"method":"eth_getLogs","params":[{}]}'
+const BODY = '{"jsonrpc":"2.0","id":1,"method":"trace_filter","params":[{}]}'
 const FIRST_PAGE = '{"jsonrpc":"2.0","id":1,"result":["the first page"'
 const REQUEST = `POST / HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: ${BODY.length}\r\n\r\n${BODY}`
 
@@ -109,7 +109,6 @@ test('a replica closes the connection and counts it when the next page of a resp
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   sharedStatus.setReady()
   const meter = createMeterRegistry()
-  let looks = 0
   const serving = await startRpcService(
     {
       id: 'r',
@@ -134,8 +133,7 @@ test('a replica closes the connection and counts it when the next page of a resp
       openStore: () => store,
       applier: { post: () => {}, onMessage: (take) => take({ kind: 'opened' }) },
       transport: createMemoryTransport(clock),
-      // Every call takes too long for the RPC thread.
-      clock: { ...clock, nowMs: () => clock.nowMs() + 100 * ++looks },
+      clock,
       renderMetrics: () => meter.render(),
       compute: failingAfterOnePage(),
     },

@@ -20,7 +20,7 @@ const PAUSE_MS = sized(150, 0)
 const WAIT_MS = 30_000
 /** Requests to complete between two steps, so that each step happens under load. */
 const REQUESTS_BETWEEN = 100
-/** A loop of 200,000 or 500,000 iterations. It runs in a compute worker. */
+/** A loop of 200,000 or 500,000 iterations. It takes many time slices. */
 const HEAVY = { data: `0x63${sized('00030d40', '0007a120')}5b6001900380600557602a5f5260205ff3` }
 
 /** A caller that sends one request after another and records all failures. */

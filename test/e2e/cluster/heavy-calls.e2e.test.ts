@@ -1,11 +1,13 @@
 /**
- * Heavy calls run in compute workers. They use the block of their batch and do not delay light calls. A caller
- * with a long queue of them does not delay another.
+ * Heavy calls run in time slices on an RPC thread, and on compute threads. They use the block of their batch and do
+ * not delay light calls. A caller with a long queue of them does not delay another.
  */
 import assert from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
+import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
+import { isDeepStrictEqual } from 'node:util'
 import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
 import { rpcCall, post, result, type JsonRpcResponse } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
@@ -22,16 +24,17 @@ function countdown(n: number): string {
 }
 /** About 48 Mgas. */
 const HEAVY = { data: countdown(1_850_000) }
-/** An infinite loop, which needs more gas than any call may use. */
+/** An infinite loop. Without a gas limit, it runs until its caller leaves. */
 const ENDLESS = { data: '0x5b5f56' }
 const SERVED = { status: 200, value: RESULT }
 
-test('heavy calls run in compute workers', rigNeeds(), async (t) => {
+test('heavy calls share the threads of a replica', rigNeeds(), async (t) => {
   const rig = await openRig({
     ...UNCACHED,
     blockTimeMs: 200,
     replicas: 1,
-    lastReplica: ['--rpc-evm-timeout', '30s'], // low-priority threads get little CPU on a busy machine
+    // Low-priority threads get little CPU on a busy machine. One RPC thread is the default on two cores.
+    lastReplica: ['--rpc-evm-timeout', '30s', '--rpc-gas-cap', '0', '--rpc-threads', '1'],
   })
   try {
     const { cluster } = rig
@@ -47,7 +50,7 @@ test('heavy calls run in compute workers', rigNeeds(), async (t) => {
     for (const [name, url] of Object.entries(endpoints)) {
       await t.test(`the ${name} serves a long call like any other`, async () => {
         assert.equal(await result(url, 'eth_call', [HEAVY, 'latest']), RESULT)
-        const { error } = await rpcCall(url, 'eth_call', [ENDLESS, 'latest'])
+        const { error } = await rpcCall(url, 'eth_call', [{ ...ENDLESS, gas: '0x2faf080' }, 'latest'])
         assert.deepEqual(
           { code: error?.code, message: error?.message },
           { code: -32000, message: 'out of gas' },
@@ -71,6 +74,29 @@ test('heavy calls run in compute workers', rigNeeds(), async (t) => {
         )
       })
     }
+    /** Sends endless requests, waits until the replica runs them as expected, and then until it has dropped them. */
+    const runsAs = async (url: string, bodies: readonly object[], expected: Running): Promise<void> => {
+      const until = (wanted: Running) =>
+        waitFor(`the replica to run ${JSON.stringify(wanted)}`, WAIT_MS, async () =>
+          isDeepStrictEqual(await runningAt(replica.url), wanted) ? true : undefined,
+        )
+      const caller = new AbortController()
+      const sent = Promise.allSettled(bodies.map((body) => post(url, body, {}, caller.signal)))
+      await until(expected).finally(() => caller.abort())
+      await sent
+      await until({ sliced: 0, compute: 0 })
+    }
+    const endless = { jsonrpc: '2.0', id: 1, method: 'eth_call', params: [ENDLESS, 'latest'] }
+    for (const [name, url] of Object.entries(endpoints))
+      await t.test(`two heavy calls to the ${name} run on two threads at once`, async () => {
+        await runsAs(url, [endless, endless], { sliced: 1, compute: 1 })
+        await runsAs(url, [[endless, { ...endless, id: 2 }]], { sliced: 1, compute: 1 })
+      })
+    await t.test('two traces run on two threads at once', { skip: availableParallelism() < 2 }, async () => {
+      const params = [ENDLESS, 'latest', { tracer: 'callTracer', timeout: '30s' }]
+      const trace = { ...endless, method: 'debug_traceCall', params }
+      await runsAs(replica.url, [trace, trace], { sliced: 0, compute: 2 })
+    })
     await t.test('a trace that is too large for memory is streamed in full from its spool file', async () => {
       // An MSTORE at 64 KiB, then JUMPDESTs: each of their trace steps contains the whole memory.
       const call = { data: `0x5f61ffe052${'5b'.repeat(140)}00` }
@@ -113,13 +139,26 @@ test('heavy calls run in compute workers', rigNeeds(), async (t) => {
             metrics,
           )?.[1],
         )
-      assert.ok(count('completed') >= 12) // four at each endpoint, the trace, and three of the concurrent calls
+      assert.ok(count('completed') >= 3) // the trace, and one call of each endpoint's batch
       assert.ok(count('cancelled') > 0)
     })
   } finally {
     await rig.close()
   }
 })
+
+/** The calls in progress on the RPC thread and on the compute threads. */
+type Running = Readonly<Record<'sliced' | 'compute', number>>
+
+async function runningAt(url: string): Promise<Running> {
+  const lines = (await (await fetch(`${url}/metrics`)).text()).split('\n')
+  const valueOf = (series: string): number =>
+    Number(lines.find((line) => line.startsWith(`${series} `))?.slice(series.length) ?? 0)
+  return {
+    sliced: valueOf('drover_replica_calls_suspended'),
+    compute: valueOf('drover_replica_compute_threads{state="busy"}'),
+  }
+}
 
 /** Sends many heavy calls at once. A busy machine cannot run them all within the request timeout. */
 function sendHeavy(url: string, count: number) {

@@ -23,6 +23,7 @@ import '#test/support/wasm.ts'
 import { rpcCall } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { Devnet } from './devnet.ts'
+import { complete } from '#lib/steps.ts'
 
 const RANDOM_PROGRAMS = 300
 const FROM = toHex(addressOf(1))
@@ -129,7 +130,7 @@ async function compare(call: Json): Promise<void> {
   const what = JSON.stringify(call).slice(0, 300)
   assert.equal(formatCall(caller.call(input, context)), await gethOutcome('eth_call', [call, 'latest']), what)
   assert.equal(
-    formatEstimate(estimateGas(caller, input, context)),
+    formatEstimate(complete(estimateGas(caller, input, context))),
     await gethOutcome('eth_estimateGas', [call, 'latest']),
     what,
   )

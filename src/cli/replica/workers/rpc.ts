@@ -15,7 +15,8 @@ import { dropInstances } from '#wasm/evm.ts'
 import { withSockets } from '#rpc/subscriptions/socket/sockets.ts'
 import { urlOf } from '#lib/url-format.ts'
 import { createClock } from '#io/node/clock/clock.ts'
-import { createHeapMemory, joinMemories } from '#io/node/memory/memory.ts'
+import { releaseWhenIdle, threadUsage } from '#io/node/memory/idle-release.ts'
+import { collectGarbage, createHeapMemory, joinMemories } from '#io/node/memory/memory.ts'
 import { readShared } from '#io/node/memory/shared.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
@@ -100,6 +101,11 @@ await runThread('rpc', async ({ scope, onCommand, emit, stop }) => {
     },
     scope,
   )
+  const release = (): void => {
+    dropInstances()
+    collectGarbage()
+  }
+  scope.spawn('release memory', (signal) => releaseWhenIdle({ use: threadUsage, release, clock }, signal))
 
   const random = createRandom()
   const sharedStatus = createSharedStatus(data.sharedStatus)
@@ -133,6 +139,7 @@ await runThread('rpc', async ({ scope, onCommand, emit, stop }) => {
       tracer: await tracerFor(options, 'drover-replica', { clock, log, meter, scope }),
       renderMetrics: meter.render,
       linkFree: linkFree.promise,
+      nextTurn: setImmediate,
       compute: data.compute && createMailbox<ComputeRequest, ComputeReply>(data.compute),
     },
     scope,

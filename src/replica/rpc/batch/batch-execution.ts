@@ -6,7 +6,10 @@
  * it gets too old. If the store can no longer serve that head, the outcome is `notHeld`.
  *
  * Only a few long batches run at once, and the others wait. Otherwise each would advance a little while holding
- * its partial results, and none would finish.
+ * its partial results, and none would finish. A batch keeps its results while it waits, so no call runs twice.
+ *
+ * A call runs at once, in time slices (compute/sliced-calls.ts) or on a compute thread. A batch has at most one
+ * call in each of the last two places at a time.
  */
 import { assert } from '#lib/assert.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
@@ -24,7 +27,6 @@ import type { Store } from '#store/store.ts'
 import {
   type CallResponse,
   failure,
-  type CallAttempt,
   retryLater,
   missingIndexError,
   runCall,
@@ -34,13 +36,22 @@ import {
   canServeHead,
   BlockNotYetServed,
   DeadlineExceeded,
+  HeadUnavailable,
   OffloadRequired,
 } from '#replica/rpc/view/rpc-context.ts'
 import type { Offload } from '#replica/rpc/compute/offload.ts'
-import type { OffloadOutcome } from '#replica/rpc/compute/compute-messages.ts'
+import type { HeavyCall, OffloadOutcome } from '#replica/rpc/compute/compute-messages.ts'
+import { shapeOf } from '#replica/rpc/compute/call-history.ts'
+import { JOB_BYTES_MIN } from '#replica/rpc/compute/compute-queue.ts'
+import {
+  SlicedCall,
+  type SlicedCalls,
+  type SlicedCallsDeps,
+  type SlicedOutcome,
+} from '#replica/rpc/compute/sliced-calls.ts'
 import type { CallMetrics } from '#replica/rpc/call/call-metrics.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
-import type { Methods } from '#replica/rpc/call/handler.ts'
+import { isResumable, type Methods } from '#replica/rpc/call/handler.ts'
 import { replicaRpcLimits, CONTENDED_BATCH_CALLS_MAX, SNAPSHOT_MS_MAX } from '#replica/rpc/limits.ts'
 import type { Cursor } from '#replica/rpc/view/result-page.ts'
 import { streamPages } from '#replica/rpc/compute/streamed-pages.ts'
@@ -53,22 +64,20 @@ import type { CurrentSettings } from '#replica/rpc/view/current-settings.ts'
 const SLICE_MS_MAX = 20
 /** Response length that a body may produce before it needs a permit for long-running bodies. */
 const FIRST_SLICE_LENGTH_MAX = 256 * 1024
-/** Time limit of a whole batch, as a multiple of the limit per call. The remaining calls are rejected. */
 /** As in geth, the response that exceeds the batch's size limit is still sent, but only up to this total. */
 const BUFFERED_BYTES_MAX = replicaRpcLimits.bufferedResponseBytesMax.value
 
 const LONG_BATCHES_MAX = replicaRpcLimits.longBatchesMax.value
 
 const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
-/** Results that a batch may keep while it waits for a permit. With more, it drops them and starts over. */
-const WAITING_LENGTH_MAX = 16 * 1024
-/** Time budget of a call on an RPC thread; a slower call is rerun on a compute thread. */
-export const INLINE_CALL_MS_MAX = 3
-/** Longest single pause that is treated as preemption and not charged to the call. */
-export const PAUSE_MS_MAX = 20
+const WAITING_LENGTH_MAX = replicaRpcLimits.waitingBatchBytesMax.value
+/** The first turn of a log search, after which a compute thread continues it. */
+export const SCAN_TURN_MS = 4
+/** Longest single pause that is treated as preemption and not charged to that turn. */
+const PAUSE_MS_MAX = 20
 const FAILED: RpcError = { code: CODE.internal, message: 'internal error' }
 
-export interface BatchDeps {
+export interface BatchDeps extends Pick<SlicedCallsDeps, 'nextTurn' | 'sliceMs'> {
   readonly store: Store
   readonly sharedStatus: SharedStatus
   readonly config: ChainConfig
@@ -78,7 +87,7 @@ export interface BatchDeps {
   readonly log: Logger
   readonly meter: Meter
   readonly served: (snapshot: Snapshot) => HeadContext
-  /** Offloads calls that exceed their time on this thread. If absent, they run to completion here. */
+  /** Runs calls on compute threads. If absent, all calls run on this thread. */
   readonly offload?: Offload | undefined
   /** Overrides the handlers of the method table. */
   readonly methods?: Methods
@@ -129,6 +138,9 @@ export interface ExecutionDeps extends BatchDeps {
   readonly cacheAt: (snapshot: Snapshot) => ResultCache
   readonly currentSettings: CurrentSettings
   readonly timeMaxMs: number
+  readonly sliced: SlicedCalls
+  /** The bytes that scans hold between their first turn and their end. */
+  readonly pausedScans: Semaphore
   /** Permits to run for more than one time slice. */
   readonly longPermits: Semaphore
   /** Permits for a batch of several calls to use the compute threads. */
@@ -136,8 +148,9 @@ export interface ExecutionDeps extends BatchDeps {
   /**
    * The batches that have outlasted a time slice. Those that wait without having had one do not count. Otherwise,
    * after one pause of the thread, they would keep each other waiting for as long as new ones arrive.
+   * `waitingLength` is the length of the results that batches hold while they wait for a permit.
    */
-  readonly long: { count: number }
+  readonly long: { count: number; waitingLength: number }
 }
 
 /** The execution state of one batch. It is also the context that its method handlers receive. */
@@ -150,6 +163,7 @@ export class BatchExecution implements RpcContext {
   readonly gasMax: bigint
   readonly timeMaxMs: number
   readonly offloadNow: RpcContext['offloadNow']
+  readonly turn: RpcContext['turn']
   readonly missed: RpcContext['missed']
   readonly #deps: ExecutionDeps
   readonly #request: RequestContext
@@ -158,19 +172,20 @@ export class BatchExecution implements RpcContext {
   /** Functions that release the bytes borrowed for the items. */
   #releasers: (() => void)[] = []
   /** Calls to offload, each with the index of its response. */
-  readonly #heavy: { readonly at: number; readonly call: Call }[] = []
+  readonly #heavy: { readonly at: number; readonly call: HeavyCall }[] = []
+  #suspended: { readonly at: number; readonly sliced: SlicedCall; readonly startMs: number } | undefined
+  #pausedBytes = 0
+  #checkedMs = 0
+  /** The longest time between two checks of the running scan's turn. */
+  #longestStepMs = 0
   #length = 0
   #turnEndsLength = FIRST_SLICE_LENGTH_MAX
   #isBound = true
   #hasPermit = false
   #hasHeavyPermit = false
   #isLong = false
+  /** While a call runs, the time at which it started. */
   #nowMs: number
-  #callEndsMs = 0
-  #offloadAtMs = 0
-  #pacedMs = 0
-  /** The longest time between two calls of `pace` in the running call. */
-  #longestStepMs = 0
   #sliceEndsMs: number
   #snapshotEndsMs: number
 
@@ -190,6 +205,7 @@ export class BatchExecution implements RpcContext {
     this.gasMax = gasMax
     this.timeMaxMs = deps.timeMaxMs
     this.offloadNow = deps.offload && throwOffloadRequired
+    this.turn = deps.offload && { resumed: undefined, isOver: () => this.#isTurnOver() }
     this.missed = deps.missed
     this.#deps = deps
     this.#request = request
@@ -215,14 +231,17 @@ export class BatchExecution implements RpcContext {
 
   readonly pace: RpcContext['pace'] = (next) => {
     if (next === 'long') this.offloadNow?.()
-    const nowMs = this.#deps.clock.nowMs()
-    // Discount the longest step, since the thread may have been preempted. Otherwise light calls would be
-    // offloaded and run twice just when the CPUs are busy.
-    this.#longestStepMs = Math.max(this.#longestStepMs, Math.min(nowMs - this.#pacedMs, PAUSE_MS_MAX))
-    this.#pacedMs = nowMs
-    if (nowMs - this.#longestStepMs > this.#offloadAtMs) throw new OffloadRequired()
-    // Second, so that a call that was interrupted by a pause of the process gets its time on a compute thread.
-    if (nowMs > this.#callEndsMs) throw new DeadlineExceeded()
+    // With compute threads only bounded work runs here, which can be late only if the process was paused.
+    if (this.offloadNow === undefined && this.nowMs() > this.#nowMs + this.timeMaxMs)
+      throw new DeadlineExceeded()
+  }
+
+  /** Leaves out the longest step. Otherwise short scans would change threads just when the CPUs are busy. */
+  #isTurnOver(): boolean {
+    const nowMs = this.nowMs()
+    this.#longestStepMs = Math.max(this.#longestStepMs, Math.min(nowMs - this.#checkedMs, PAUSE_MS_MAX))
+    this.#checkedMs = nowMs
+    return nowMs - this.#longestStepMs > this.#nowMs + SCAN_TURN_MS
   }
 
   start(body: Calls): BatchOutcome | Promise<BatchOutcome> {
@@ -231,7 +250,10 @@ export class BatchExecution implements RpcContext {
     if (this.snapshot.catchingUpTo !== undefined) return SWITCHING
     if (this.head.head.number < minBlock) return { kind: 'tooLow', number: minBlock }
     // If every batch of a burst got a first time slice, this thread would miss its heartbeats.
-    const waits = body.items.length > CONTENDED_BATCH_CALLS_MAX && this.#deps.long.count >= LONG_BATCHES_MAX
+    const { count, waitingLength } = this.#deps.long
+    const waits =
+      (body.items.length > CONTENDED_BATCH_CALLS_MAX && count >= LONG_BATCHES_MAX) ||
+      (body.items.length > 1 && waitingLength > WAITING_LENGTH_MAX)
     return waits ? this.#yieldAndResume(0, body) : this.#runFrom(0, body)
   }
 
@@ -239,16 +261,24 @@ export class BatchExecution implements RpcContext {
     this.#leaveThread()
     if (this.#hasHeavyPermit) this.#deps.heavyPermits.release(this.#request.client)
     this.#hasHeavyPermit = false
+    if (this.#pausedBytes > 0) this.#deps.pausedScans.release(this.#request.client, this.#pausedBytes)
+    this.#pausedBytes = 0
+    if (this.#suspended !== undefined) this.#deps.sliced.cancel(this.#suspended.sliced)
   }
 
   /** Releases what the batch needs only while it reads on this thread. */
   #leaveThread(): void {
-    if (this.#isBound) this.snapshot.release()
+    this.#unbind()
     if (this.#hasPermit) this.#deps.longPermits.release()
     if (this.#isLong) this.#deps.long.count--
-    this.#isBound = false
     this.#hasPermit = false
     this.#isLong = false
+    this.#turnEndsLength = FIRST_SLICE_LENGTH_MAX
+  }
+
+  #unbind(): void {
+    if (this.#isBound) this.snapshot.release()
+    this.#isBound = false
   }
 
   transferPermit(): void {
@@ -268,17 +298,25 @@ export class BatchExecution implements RpcContext {
       }
       const item = items[i] as BodyItem
       if (item.kind === 'rejected') {
-        this.#add({ kind: 'responded', json: item.json })
+        this.#set(this.#items.length, { kind: 'responded', json: item.json })
         continue
       }
-      const outcome = this.#timed(item.call)
-      if (outcome instanceof OffloadRequired) this.#markForOffload(item.call)
-      else if (!(outcome instanceof BlockNotYetServed)) {
-        this.#add(outcome.item)
-        if (outcome.free !== undefined) this.#releasers.push(outcome.free)
-      } else if (this.#mayWait) return { kind: 'tooLow', number: outcome.number }
-      else this.#add(retryLater(item.call, notYetServed(outcome.number)).item)
+      const { call } = item
+      const place = this.#placeOf(call)
+      if (place === 'slices' && this.#suspended !== undefined) return this.#waitForSuspended(i, body)
+      const [at, startMs] = [this.#items.length, this.#nowMs]
+      const outcome = this.#run(call, place)
+      this.#nowMs = this.nowMs()
+      if (outcome instanceof SlicedCall) {
+        this.#suspended = { at, sliced: outcome, startMs }
+        this.#items.push(PENDING)
+        continue
+      }
+      const ended = this.#take({ at, call, startMs }, outcome)
+      if (ended !== undefined) return ended
     }
+    if (this.#heavy.length === 0 && this.#suspended !== undefined)
+      return this.#waitForSuspended(items.length, body)
     if (this.#heavy.length > 0 && items.length > 1) {
       this.#hasHeavyPermit ||= this.#deps.heavyPermits.tryAcquire(this.#request.client)
       if (!this.#hasHeavyPermit) return this.#waitToOffload(body)
@@ -296,62 +334,137 @@ export class BatchExecution implements RpcContext {
     return { free: lent.length === 1 ? (lent[0] as () => void) : () => lent.forEach((free) => free()) }
   }
 
-  #markForOffload(call: Call): void {
-    this.#heavy.push({ at: this.#items.length, call })
-    this.#items.push(failure(call, TIMED_OUT).item)
+  #placeOf(call: Call): Place {
+    const { offload, methods, sliced, pausedScans } = this.#deps
+    const { client } = this.#request
+    const method = methods.get(call.method)
+    if (method !== undefined && isResumable(method.handler))
+      return offload !== undefined && sliced.shouldOffload(call, client) ? 'compute' : 'slices'
+    const isHeavy =
+      method?.costClass === 'compute' ||
+      (call.method === 'eth_getLogs' && !pausedScans.isAvailable(client, JOB_BYTES_MIN))
+    return offload !== undefined && isHeavy ? 'compute' : 'here'
+  }
+
+  #run(call: Call, place: Place): SlicedOutcome | SlicedCall {
+    const { sliced, methods, log } = this.#deps
+    const { head, untilMs = Number.POSITIVE_INFINITY } = this.#request
+    const missing = head === undefined ? missingIndexError(call, this) : undefined
+    if (missing !== undefined) return failure(call, missing)
+    if (place === 'compute') return OFFLOAD
+    if (this.#length > this.settings.batchResponseBytesMax) return failure(call, TOO_LARGE)
+    if (this.#nowMs >= untilMs) return failure(call, TIMED_OUT)
+    if (place === 'slices') return sliced.start(call, this, this.#request)
+    this.#checkedMs = this.#nowMs
+    this.#longestStepMs = 0
+    return runCall(call, this, methods, log)
+  }
+
+  /** Takes the outcome of a call that ran on this thread. Returns the batch's outcome if the batch ends here. */
+  #take(
+    { at, call, startMs }: { readonly at: number; readonly call: Call; readonly startMs: number },
+    outcome: SlicedOutcome,
+  ): BatchOutcome | undefined {
+    const { offload, metrics, pausedScans } = this.#deps
+    if (outcome instanceof HeadUnavailable) return NOT_HELD
+    if (outcome instanceof OffloadRequired) return this.#markForOffload(at, call)
+    if (outcome instanceof BlockNotYetServed) {
+      if (this.#mayWait) return { kind: 'tooLow', number: outcome.number }
+      return this.#set(at, retryLater(call, notYetServed(outcome.number)).item)
+    }
+    if (outcome.progress !== undefined) {
+      const bytes = Math.max(JOB_BYTES_MIN, outcome.progressBytes ?? 0)
+      pausedScans.forceAcquire(this.#request.client, bytes)
+      this.#pausedBytes += bytes
+      return this.#markForOffload(at, { ...call, resumed: outcome.progress })
+    }
+    // Only the compute queue can wait for missing state.
+    const canFetch = offload !== undefined && this.missed !== undefined && this.snapshot.hasPartialState
+    if (call.waitsForState && outcome.item.kind === 'forward' && canFetch)
+      return this.#markForOffload(at, call)
+    metrics.count(call.method, (this.#nowMs - startMs) / 1_000, outcome.errorCode)
+    if (outcome.free !== undefined) this.#releasers.push(outcome.free)
+    return this.#set(at, outcome.item)
+  }
+
+  #markForOffload(at: number, call: HeavyCall): undefined {
+    if (this.#heavy.length === 0) this.#deps.sharedStatus.takeIdleComputeThread()
+    this.#heavy.push({ at, call })
+    this.#items[at] = failure(call, TIMED_OUT).item
+  }
+
+  async #waitForSuspended(next: number, body: Calls): Promise<BatchOutcome> {
+    this.#leaveThread()
+    return (await this.#takeSuspended()) ?? this.#resume(next, body)
+  }
+
+  async #takeSuspended(): Promise<BatchOutcome | undefined> {
+    assert(this.#suspended !== undefined, 'a batch waits only for a call that is suspended')
+    const { at, sliced, startMs } = this.#suspended
+    const outcome = await sliced.ending().promise
+    this.#suspended = undefined
+    this.#request.signal.throwIfAborted()
+    this.#nowMs = this.nowMs()
+    return this.#take({ at, call: sliced.call, startMs }, outcome)
   }
 
   async #waitToOffload(body: Calls): Promise<BatchOutcome> {
-    this.#leaveThread()
-    const next = this.#dropLargeResults() ? 0 : body.items.length
+    // Backpressure: while waiting batches hold too much, a long one keeps its permit, so that no others join them.
+    if (this.#deps.long.waitingLength > WAITING_LENGTH_MAX) this.#unbind()
+    else this.#leaveThread()
     this.#hasHeavyPermit = await this.#wait(this.#deps.heavyPermits)
-    return this.#hasHeavyPermit ? this.#resume(next, body) : LATE
+    return this.#hasHeavyPermit ? this.#resume(body.items.length, body) : LATE
   }
 
   /** Runs the offloaded calls sequentially, so that a batch occupies at most one slot in the queue. */
   async #runOffloaded(response: RpcResponse): Promise<BatchOutcome> {
-    const { offload, clock, metrics, isShort } = this.#deps
-    assert(offload !== undefined, 'calls are offloaded only if there is a compute worker')
     this.#leaveThread()
-    const { signal, client, untilMs = Number.POSITIVE_INFINITY } = this.#request
-    for (const { at, call } of this.#heavy) {
-      if (clock.nowMs() >= untilMs) break // the remaining calls keep their timeout error
-      if (this.#length > this.settings.batchResponseBytesMax) {
-        this.#items[at] = failure(call, TOO_LARGE).item
-        continue
-      }
-      // Batches are interleaved on the compute workers, so their results accumulate concurrently.
-      if (this.#length > FIRST_SLICE_LENGTH_MAX && isShort?.() === true) return BUSY
-      // A batch response is sent in one piece, so its large results are not paged.
-      const offloaded = response.batch ? call : { ...call, paging: {} }
-      const outcome = await offload(offloaded, this.head, {
-        signal,
-        client,
-        timeoutMs: untilMs - clock.nowMs(),
-      })
-      signal.throwIfAborted()
-      if (outcome.kind === 'notHeld') return NOT_HELD
-      if (outcome.kind === 'tooLow' && this.#mayWait) return outcome
-      if (outcome.kind === 'full') return BUSY
-      if (outcome.kind === 'responded') {
-        this.#count(outcome.item)
-        if (response.batch && this.#length > BUFFERED_BYTES_MAX) {
-          this.#items[at] = failure(call, TOO_LARGE).item
-          continue
-        }
-        this.#items[at] =
-          outcome.next === undefined ? outcome.item : this.#paged(call, outcome.item, outcome.next)
-        continue
-      }
-      const rejected = offloadError(call, outcome)
-      metrics.count(call.method, 0, rejected.errorCode)
-      this.#items[at] = rejected.item
+    while (this.#heavy.length > 0 || this.#suspended !== undefined) {
+      const next = this.#heavy.shift()
+      const ended = await (next === undefined ? this.#takeSuspended() : this.#offload(next, response.batch))
+      if (ended !== undefined) return ended
     }
     return { kind: 'responded', response }
   }
 
+  /** Runs one call on a compute thread. Returns the batch's outcome if the batch ends here. */
+  async #offload(
+    { at, call }: { readonly at: number; readonly call: HeavyCall },
+    isBatch: boolean,
+  ): Promise<BatchOutcome | undefined> {
+    const { offload, clock, metrics, sliced, isShort } = this.#deps
+    assert(offload !== undefined, 'calls are offloaded only if there is a compute worker')
+    const { signal, client, untilMs = Number.POSITIVE_INFINITY } = this.#request
+    if (clock.nowMs() >= untilMs) return undefined // the call keeps its timeout error
+    if (this.#length > this.settings.batchResponseBytesMax)
+      return this.#set(at, failure(call, TOO_LARGE).item)
+    // Batches are interleaved on the compute workers, so their results accumulate concurrently.
+    if (this.#length > FIRST_SLICE_LENGTH_MAX && isShort?.() === true) return BUSY
+    // A batch response is sent in one piece, so its large results are not paged.
+    const outcome = await offload(isBatch ? call : { ...call, paging: {} }, this.head, {
+      signal,
+      client,
+      timeoutMs: untilMs - clock.nowMs(),
+      isAdmitted: this.#hasHeavyPermit || call.resumed !== undefined,
+    })
+    signal.throwIfAborted()
+    if (outcome.kind === 'notHeld') return NOT_HELD
+    if (outcome.kind === 'tooLow' && this.#mayWait) return outcome
+    if (outcome.kind === 'full') return BUSY
+    if (outcome.kind !== 'responded') {
+      const rejected = offloadError(call, outcome)
+      metrics.count(call.method, 0, rejected.errorCode)
+      return this.#set(at, rejected.item)
+    }
+    if (outcome.slices !== undefined) sliced.record(shapeOf(call, client), outcome.slices)
+    this.#set(at, outcome.item)
+    if (isBatch && this.#length > BUFFERED_BYTES_MAX) this.#items[at] = failure(call, TOO_LARGE).item
+    else if (outcome.next !== undefined) this.#items[at] = this.#paged(call, outcome.item, outcome.next)
+    return undefined
+  }
+
   /** Streams a paged result. Later pages need only the head, so they can outlive this execution. */
-  #paged(call: Call, item: ResponseItem, next: Cursor): ResponseItem {
+  #paged({ resumed: _, ...call }: HeavyCall, item: ResponseItem, next: Cursor): ResponseItem {
     const { offload } = this.#deps
     assert(
       offload !== undefined && item.kind === 'encoded',
@@ -360,50 +473,13 @@ export class BatchExecution implements RpcContext {
     const { head } = this
     const { client } = this.#request
     const more = (from: Cursor, signal: AbortSignal) =>
-      offload({ ...call, paging: { from } }, head, { signal, client })
+      offload({ ...call, paging: { from } }, head, { signal, client, isAdmitted: true })
     const stream = streamPages({ parts: item.parts, next }, more)
     return { kind: 'streamed', stream, ...(item.usedClient && { usedClient: true }) }
   }
 
-  #timed(call: Call): CallAttempt {
-    const { offload, clock, metrics, methods, log } = this.#deps
-    const missing = this.#request.head === undefined ? missingIndexError(call, this) : undefined
-    if (missing !== undefined) return failure(call, missing)
-    if (offload !== undefined && methods.get(call.method)?.costClass === 'compute')
-      return new OffloadRequired()
-    const startMs = this.#nowMs
-    this.#callEndsMs = startMs + this.timeMaxMs
-    this.#offloadAtMs = offload === undefined ? Number.POSITIVE_INFINITY : startMs + INLINE_CALL_MS_MAX
-    this.#pacedMs = startMs
-    this.#longestStepMs = 0
-    const rejection =
-      this.#length > this.settings.batchResponseBytesMax
-        ? TOO_LARGE
-        : startMs >= (this.#request.untilMs ?? Number.POSITIVE_INFINITY)
-          ? TIMED_OUT
-          : undefined
-    const outcome = rejection === undefined ? runCall(call, this, methods, log) : failure(call, rejection)
-    this.#nowMs = clock.nowMs()
-    if (outcome instanceof BlockNotYetServed || outcome instanceof OffloadRequired) return outcome
-    // Only the compute queue can wait for missing state.
-    if (
-      call.waitsForState &&
-      outcome.item.kind === 'forward' &&
-      offload !== undefined &&
-      this.missed !== undefined &&
-      this.snapshot.hasPartialState
-    )
-      return new OffloadRequired()
-    metrics.count(call.method, (this.#nowMs - startMs) / 1_000, outcome.errorCode)
-    return outcome
-  }
-
-  #add(item: ResponseItem): void {
-    this.#count(item)
-    this.#items.push(item)
-  }
-
-  #count(item: ResponseItem): void {
+  #set(at: number, item: ResponseItem): undefined {
+    this.#items[at] = item
     if ('json' in item) this.#length += item.json.length
     else if (item.kind === 'encoded') for (const { length } of item.parts) this.#length += length
   }
@@ -412,16 +488,13 @@ export class BatchExecution implements RpcContext {
   async #yieldAndResume(next: number, body: Calls): Promise<BatchOutcome> {
     const { clock, longPermits, isShort } = this.#deps
     if (isShort?.() === true) return BUSY
-    let first = next
     if (!this.#hasPermit) {
-      this.#isBound = false
-      this.snapshot.release()
-      if (!longPermits.isAvailable(this.#request.client) && this.#dropLargeResults()) first = 0
+      this.#unbind()
       this.#hasPermit = await this.#wait(longPermits)
       if (!this.#hasPermit) return LATE
     }
     await clock.sleep(0)
-    return this.#resume(first, body)
+    return this.#resume(next, body)
   }
 
   /** Continues after a pause, if the store can still serve the head. */
@@ -440,23 +513,14 @@ export class BatchExecution implements RpcContext {
 
   /** Waits for a permit, which does not use up the batch's own time limit. Returns false at the deadline. */
   async #wait(permits: Semaphore): Promise<boolean> {
-    const { clock } = this.#deps
+    const { clock, long } = this.#deps
     const { client, signal, untilMs } = this.#request
     const deadline = untilMs === undefined ? undefined : { clock, untilMs }
+    long.waitingLength += this.#length
     const outcome = await permits.acquire({ caller: client, signal, deadline })
+    long.waitingLength -= this.#length
     if (outcome === 'aborted') signal.throwIfAborted()
     return outcome === 'acquired'
-  }
-
-  /** Keeps a waiting batch small. Returns true if it has dropped its results, and must start over. */
-  #dropLargeResults(): boolean {
-    if (this.#length <= WAITING_LENGTH_MAX) return false
-    for (const free of this.#releasers.splice(0)) free()
-    this.#items.length = 0
-    this.#heavy.length = 0
-    this.#length = 0
-    this.#turnEndsLength = FIRST_SLICE_LENGTH_MAX
-    return true
   }
 
   #rebind(): void {
@@ -469,9 +533,15 @@ export class BatchExecution implements RpcContext {
 }
 
 function throwOffloadRequired(): never {
-  throw new OffloadRequired()
+  throw OFFLOAD
 }
 
+/** Where a call starts: on this thread to its end, on this thread in time slices, or on a compute thread. */
+type Place = 'here' | 'slices' | 'compute'
+
+/** Shared, because capturing a stack trace for each call is expensive. */
+const OFFLOAD = new OffloadRequired()
+const PENDING: ResponseItem = { kind: 'silent' }
 const NOT_HELD: BatchOutcome = { kind: 'notHeld' }
 const BUSY: BatchOutcome = { kind: 'busy' }
 const LATE: BatchOutcome = { kind: 'late' }

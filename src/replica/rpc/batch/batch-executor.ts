@@ -1,6 +1,6 @@
 /**
  * Starts a `BatchExecution` for each request, and owns what the executions on one thread share: store
- * snapshots, the result cache and the permits for long batches.
+ * snapshots, the result cache, the suspended calls and the permits for long batches.
  */
 import { Semaphore } from '#lib/semaphore.ts'
 import type { CallOptions } from '#replica/rpc/call/run-call.ts'
@@ -20,6 +20,7 @@ import {
 } from './batch-execution.ts'
 import { type CurrentSettings, currentSettings } from '#replica/rpc/view/current-settings.ts'
 import { inTurns } from '#replica/rpc/compute/offload.ts'
+import { SlicedCalls } from '#replica/rpc/compute/sliced-calls.ts'
 
 export interface BatchOptions extends CallOptions {
   /** Size of the cache of encoded blocks and receipts. */
@@ -40,18 +41,21 @@ export interface BatchExecutor {
 
 export function createBatchExecutor(options: BatchOptions, deps: BatchDeps): BatchExecutor {
   const snapshots = createSharedSnapshots(deps.store, deps)
+  const methods = deps.methods ?? createMethods(options.clientVersion)
   const shared: ExecutionDeps = {
     ...deps,
     snapshots,
     offload: deps.offload && inTurns(deps.offload, deps.clock),
-    methods: deps.methods ?? createMethods(options.clientVersion),
+    methods,
+    sliced: new SlicedCalls({ ...deps, snapshots, methods }),
+    pausedScans: new Semaphore(replicaRpcLimits.pausedScanBytesMax.value, { fairShare: true }),
     metrics: declareCallMetrics(deps.meter),
     cacheAt: withInvalidation(createResultCache(options.cacheBytes, deps.meter), deps.sharedStatus),
     currentSettings: currentSettings(options, deps.sharedStatus.settings),
     timeMaxMs: options.callTimeMaxMs,
     longPermits: new Semaphore(replicaRpcLimits.longBatchesMax.value),
     heavyPermits: new Semaphore(replicaRpcLimits.heavyBatchesMax.value, { fairShare: true }),
-    long: { count: 0 },
+    long: { count: 0, waitingLength: 0 },
   }
   return {
     currentSettings: shared.currentSettings,

@@ -1,5 +1,6 @@
 /** The type of a JSON-RPC method handler, and of the table that maps method names to handlers. */
 import type { EncodedResult } from '#rpc/response.ts'
+import type { Steps } from '#lib/steps.ts'
 import type { Json } from '#rpc/encode/encode.ts'
 import type { Method } from '#rpc/method-table.ts'
 import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
@@ -7,14 +8,13 @@ import type { ResultPage } from '#replica/rpc/view/result-page.ts'
 import type { SpooledResult } from '#replica/rpc/view/trace-output.ts'
 
 /**
- * Computes a method's result from its parameters.
+ * Computes a method's result from its parameters. A generator function is resumable: it yields whenever
+ * `context.isSliceOver` is true.
  *
  * @throws RpcFailure, ForwardRequired, BlockNotYetServed, and whatever `context.pace` throws
  */
-export type Handler = (
-  params: unknown,
-  context: RpcContext,
-) => Json | EncodedResult | ResultPage | SpooledResult
+export type Handler = (params: unknown, context: RpcContext) => Result | Steps<Result>
+export type Result = Json | EncodedResult | ResultPage | SpooledResult
 export type Handlers = Readonly<Record<string, Handler>>
 
 /** The methods that a replica serves, by name: the handler, and where the method table schedules it. */
@@ -22,3 +22,9 @@ export type Methods = ReadonlyMap<
   string,
   { readonly handler: Handler; readonly costClass: Method['costClass'] }
 >
+
+const GeneratorFunction = function* () {}.constructor
+
+export function isResumable(handler: Handler): handler is (...given: Parameters<Handler>) => Steps<Result> {
+  return handler.constructor === GeneratorFunction
+}

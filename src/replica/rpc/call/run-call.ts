@@ -1,6 +1,7 @@
 /** Dispatches one JSON-RPC call to its method handler, and converts the result or error into a response. */
 import { covers } from '#chain/part.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import { complete, type Steps } from '#lib/steps.ts'
 import type { Logger } from '#io/logger.ts'
 import { type ResponseItem, EncodedResult } from '#rpc/response.ts'
 import type { Json } from '#rpc/encode/encode.ts'
@@ -23,7 +24,6 @@ import { methodOf } from '#rpc/method-table.ts'
 import {
   type RpcContext,
   NonCanonicalBlock,
-  StatePruned,
   ForwardRequired,
   HeadUnavailable,
   TaggedStatePruned,
@@ -39,7 +39,7 @@ import {
   headerAt,
 } from '#replica/rpc/view/rpc-context.ts'
 import { BY_BLOCK_HASH, BY_TRANSACTION, forwardedRequest, plainRequest } from './forwarded-request.ts'
-import type { Handler, Methods } from './handler.ts'
+import { type Handler, isResumable, type Methods, type Result } from './handler.ts'
 import { passThroughRequest } from './pass-through.ts'
 import { numberOf } from '#replica/rpc/tracers/replayed-block.ts'
 import { ClientTracerRequired } from '#replica/rpc/tracers/create-tracer.ts'
@@ -79,8 +79,7 @@ export interface CallResponse {
   readonly need?: StateNeed | undefined
   /** Where a paused scan resumes. The item is used only if the request ends first. */
   readonly progress?: object
-  /** The call is forwarded because the state of its block is pruned. */
-  readonly isStatePruned?: boolean
+  readonly progressBytes?: number
 }
 export type CallAttempt = CallResponse | BlockNotYetServed | OffloadRequired
 
@@ -104,6 +103,16 @@ const NO_MASTERS: Fallback = {
  * @throws HeadUnavailable if the store can no longer serve the context's head
  */
 export function runCall(call: Call, context: RpcContext, methods: Methods, log: Logger): CallAttempt {
+  return complete(runCallInSteps(call, context, methods, log))
+}
+
+/** Like `runCall`, but yields whenever a resumable handler does. */
+export function* runCallInSteps(
+  call: Call,
+  context: RpcContext,
+  methods: Methods,
+  log: Logger,
+): Steps<CallAttempt> {
   const handler = methods.get(call.method)?.handler
   const passed = handler === undefined ? PASS_THROUGH.get(call.method) : undefined
   if (passed !== undefined) return passThrough(call, passed, methodNotFound(call.method), context)
@@ -111,14 +120,14 @@ export function runCall(call: Call, context: RpcContext, methods: Methods, log: 
   try {
     const { holds } = context.snapshot
     if (holds !== 'all' && !covers(holds, partReadBy(call.method))) return forwardUnstored(call, context)
-    const result = invokeHandler(handler, call, context)
+    const result = yield* invokeHandler(handler, call, context)
     if (result instanceof SpooledResult) return { item: SILENT, spool: result.name }
     return result instanceof ResultPage ? page(call, result, context.paging) : success(call, result)
   } catch (caught) {
     const error = faultCode(caught) === 'chain/unknown-fork' ? unknownRules(caught) : caught
     if (error instanceof RpcFailure) return failure(call, error.error)
     if (error instanceof UnknownBlockHash) {
-      const notFound = runCall(call, withUnknownHashAbsent(context), methods, log)
+      const notFound = yield* runCallInSteps(call, withUnknownHashAbsent(context), methods, log)
       return forwardUnknownBlock(call, notFound, context)
     }
     if (error instanceof ClientTracerRequired) {
@@ -130,26 +139,27 @@ export function runCall(call: Call, context: RpcContext, methods: Methods, log: 
       const { need } = error
       const fallback = isUnfetchable(error, context) ? NO_MASTERS : error.fallback
       if (isOwn && 'error' in fallback) return { ...failure(call, fallback.error), need }
-      const isBelowHorizon = error instanceof StatePruned
-      return {
-        ...forward(call, fallback, forwardedRequest(withSettings(call, context), context)),
-        need,
-        isStatePruned: isBelowHorizon,
-      }
+      return { ...forward(call, fallback, forwardedRequest(withSettings(call, context), context)), need }
     }
     if (error instanceof BlockNotYetServed || error instanceof OffloadRequired) return error
-    if (error instanceof ScanPaused) return { ...failure(call, TIMED_OUT), progress: error.progress }
+    if (error instanceof ScanPaused)
+      return { ...failure(call, TIMED_OUT), progress: error.progress, progressBytes: error.heldBytes }
     if (error instanceof TaggedStatePruned)
       return retryLater(call, retryError('tagged_state_pruned', `block ${error.number}`))
     if (error instanceof DeadlineExceeded) return failure(call, TIMED_OUT)
     if (error instanceof HeadUnavailable) throw error
-    log.error('a call failed', {
-      method: call.method,
-      error: messageOf(error),
-      ...(error instanceof Fault ? { code: error.code } : {}),
-    })
-    return failure(call, { code: CODE.internal, message: 'internal error' })
+    return internalFailure(call, error, log)
   }
+}
+
+/** Logs an unexpected error, and returns a response that does not reveal it. */
+export function internalFailure(call: Call, error: unknown, log: Logger): CallResponse {
+  log.error('a call failed', {
+    method: call.method,
+    error: messageOf(error),
+    ...(error instanceof Fault ? { code: error.code } : {}),
+  })
+  return failure(call, { code: CODE.internal, message: 'internal error' })
 }
 
 /** Forwards a call that only an execution client can serve. `error` is the response if none does. */
@@ -224,12 +234,17 @@ function handleNonLocal(call: Call): CallResponse {
  * Runs the handler on the canonical chain. If the call selects a non-canonical block, reruns it on that side
  * chain.
  */
-function invokeHandler(handler: Handler, { params }: Call, context: RpcContext): ReturnType<Handler> {
+function* invokeHandler(handler: Handler, call: Call, context: RpcContext): Steps<Result> {
   try {
-    return handler(params, context)
+    return isResumable(handler)
+      ? yield* handler(call.params, context)
+      : (handler(call.params, context) as Result)
   } catch (error) {
-    if (error instanceof NonCanonicalBlock) return handler(params, error.context)
-    throw error
+    if (!(error instanceof NonCanonicalBlock)) throw error
+    const branch = error.context
+    return isResumable(handler)
+      ? yield* handler(call.params, branch)
+      : (handler(call.params, branch) as Result)
   }
 }
 

@@ -23,6 +23,8 @@ export type OffloadOutcome =
       readonly spool?: string
       /** Set if a scan has paused. See `ScanPaused`. */
       readonly progress?: object
+      /** The time slices that a resumable call would have needed on an RPC thread. */
+      readonly slices?: number
     }
   /** The call needs this block, which is announced but not served yet. */
   | { readonly kind: 'tooLow'; readonly number: number }
@@ -68,6 +70,8 @@ export type ComputeRequest =
       readonly client: CallerKey
       /** The time until the request's deadline. Each thread has its own clock. */
       readonly timeoutMs: number
+      /** The call continues a request that has done work already, so it is queued even if the queue is full. */
+      readonly isAdmitted: boolean
     }
   /** The caller has aborted the request. */
   | { readonly kind: 'cancel'; readonly id: number }

@@ -16,7 +16,13 @@ import {
   type ComputeReply,
   createCancelFlag,
 } from './compute-messages.ts'
-import { createComputeQueue, JOB_BYTES_MIN, OVERRUN_MAX_MS } from './compute-queue.ts'
+import {
+  createComputeQueue,
+  GROW_AFTER_MS,
+  IDLE_MS_MAX,
+  JOB_BYTES_MIN,
+  OVERRUN_MAX_MS,
+} from './compute-queue.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
 const CALL_TIME_MS = 5_000
@@ -38,15 +44,21 @@ function pair<A, B>(): [Mailbox<A, B>, Mailbox<B, A>] {
   ]
 }
 
-function world() {
+function world(extraMax = 0) {
   const clock = createVirtualClock()
   const meter = createMeterRegistry()
-  const queue = createComputeQueue({ callTimeMaxMs: CALL_TIME_MS }, { clock, log: silent, meter })
+  /** One entry for each extra worker that the queue has asked for. It ends that worker's `run`. */
+  const requested: PromiseWithResolvers<void>[] = []
+  const run = () => requested[requested.push(Promise.withResolvers()) - 1]?.promise as Promise<void>
+  const queue = createComputeQueue(
+    { callTimeMaxMs: CALL_TIME_MS },
+    { clock, log: silent, meter, extraWorkers: { max: extraMax, run } },
+  )
   const rpcThread = () => {
     const [ours, theirs] = pair<ComputeReply, ComputeRequest>()
     return { remove: queue.addRpcThread(ours), offload: createOffload(theirs) }
   }
-  const worker = () => {
+  const worker = (stop?: () => void) => {
     const [ours, theirs] = pair<ComputeJob, ComputeJobResult>()
     const orders: ComputeJob[] = []
     theirs.onMessage((order) => orders.push(order))
@@ -63,10 +75,10 @@ function world() {
         theirs.post({ job, outcome: { kind: 'responded', item: { kind: 'responded', json } } })
       },
     }
-    one.remove = queue.addWorker({ box: ours, cancelled, kill: () => one.killed++ })
+    one.remove = queue.addWorker({ box: ours, cancelled, kill: () => one.killed++, stop })
     return one
   }
-  return { clock, meter, rpcThread, worker }
+  return { clock, meter, rpcThread, worker, requested }
 }
 
 const neverAborted = new AbortController()
@@ -212,7 +224,10 @@ test('a full queue still accepts the next page of a started response', async () 
   const { rpcThread, worker } = world()
   const [a, c] = [rpcThread(), worker()]
   for (let i = 0; i < QUEUE_LENGTH; i++) void a.offload(call(i), HEAD, new AbortController())
-  const page = a.offload({ ...call(999, 'eth_getLogs'), paging: { from: {} as never } }, HEAD, neverAborted)
+  const page = a.offload({ ...call(999, 'eth_getLogs'), paging: { from: {} as never } }, HEAD, {
+    signal: neverAborted.signal,
+    isAdmitted: true,
+  })
   for (let i = 0; i < 3; i++) c.finish()
   assert.equal((await page).kind, 'responded')
 })
@@ -249,4 +264,41 @@ test('a trace keeps its worker for the EVM timeout while another caller waits', 
   assert.equal(one.cancelled.is(job), false)
   await clock.advance(1)
   assert.equal(one.cancelled.is(job), true)
+})
+
+test('the pool grows up to its limit while all workers stay busy, and an extra worker stops when it is idle', async () => {
+  const { clock, rpcThread, worker, requested } = world(2)
+  const [{ offload }, first] = [rpcThread(), worker()]
+  void offload(call(0), HEAD, neverAborted)
+  await clock.advance(GROW_AFTER_MS - 1)
+  first.finish()
+  await clock.advance(GROW_AFTER_MS)
+  assert.equal(requested.length, 0)
+  for (let i = 1; i <= 5; i++) void offload(call(i), HEAD, neverAborted)
+  await clock.advance(10 * GROW_AFTER_MS)
+  assert.equal(requested.length, 2)
+  let stopped = 0
+  const extras = requested.map(() => worker(() => stopped++))
+  assert.deepEqual(
+    extras.map((extra) => extra.ids()),
+    [['2'], ['3']],
+  )
+  for (const one of [...extras, first, ...extras]) one.finish()
+  await clock.advance(IDLE_MS_MAX - 1)
+  assert.equal(stopped, 0)
+  await clock.advance(1)
+  assert.equal(stopped, 2)
+})
+
+test('a trace past the EVM timeout is stopped for another caller only if no further worker can start', async () => {
+  const { clock, rpcThread, worker, requested } = world(1)
+  const [{ offload }, one] = [rpcThread(), worker()]
+  for (const client of [1, 2])
+    void offload(call(1, 'trace_block'), HEAD, { signal: neverAborted.signal, client, timeoutMs: 30_000 })
+  const { job } = one.orders[0] as ComputeJob
+  await clock.advance(2 * CALL_TIME_MS)
+  assert.equal(one.cancelled.is(job), false)
+  requested[0]?.reject(new Error('out of memory'))
+  await clock.advance(10 * GROW_AFTER_MS)
+  assert.deepEqual([one.cancelled.is(job), requested.length], [true, 1])
 })

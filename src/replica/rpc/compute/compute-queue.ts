@@ -9,9 +9,11 @@
  *
  * geth does not apply its EVM timeout to a whole trace or gas estimate. Such a call may run past it here too, until
  * the request's deadline, but is stopped as soon as another caller or method needs its worker.
+ *
+ * The pool has one permanent worker. Extra ones are started while all are busy, and stop when they are not needed.
  */
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
-import { FairQueue } from '#lib/fairness/fair-queue.ts'
+import { messageOf } from '#lib/fault.ts'
 import { Semaphore } from '#lib/semaphore.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
@@ -30,6 +32,7 @@ import {
 } from './compute-messages.ts'
 import type { StateNeed, SuppliedState, StateSupplier } from '#replica/rpc/state-fetch/state-need.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import { WaitingJobs } from './waiting-jobs.ts'
 
 const QUEUE_BYTES_MAX = replicaRpcLimits.computeQueueBytesMax.value
 /** The least that a queued call counts for, since its request waits in memory too. */
@@ -41,7 +44,11 @@ const RUNS_MAX = 2
 /** Grace period after the EVM timeout before the thread is replaced. Precompiles cannot be interrupted. */
 export const OVERRUN_MAX_MS = 2_000
 const JOBS = 2 ** 31
-const MAY_OUTLAST_EVM_TIMEOUT = /^(debug_trace|trace_|eth_estimateGas$)/
+export const MAY_OUTLAST_EVM_TIMEOUT = /^(debug_trace|trace_|eth_estimateGas$)/
+/** The pool grows once no worker has been idle for this long. A thread costs about half a second to start. */
+export const GROW_AFTER_MS = 100
+/** An extra worker stops after it has been idle for this long. It is also the pause after one has failed to start. */
+export const IDLE_MS_MAX = 60_000
 
 export interface ComputeQueue {
   /** Registers an RPC thread. Returns a function that removes it and cancels its pending calls. */
@@ -55,6 +62,8 @@ export interface ComputeWorkerHandle {
   readonly cancelled: CancelFlag
   /** Terminates the worker thread. */
   kill(): void
+  /** Stops the idle worker. Present if it is an extra one. */
+  readonly stop?: (() => void) | undefined
 }
 
 interface Job {
@@ -81,6 +90,14 @@ export interface ComputeQueueDeps {
   readonly meter: Meter
   /** Creates the state supplier for one call. Undefined if this replica cannot fetch missing state. */
   readonly supply?: (() => StateSupplier) | undefined
+  /** Reports the numbers of idle workers and of all workers whenever they may have changed. */
+  readonly onWorkers?: (idle: number, all: number) => void
+  /** Absent if the pool has a fixed size. */
+  readonly extraWorkers?: {
+    readonly max: number
+    /** Starts a worker and adds it. Resolves when it has exited, and rejects if it cannot start. */
+    run(): Promise<void>
+  }
 }
 
 /**
@@ -98,7 +115,7 @@ class Scheduler implements ComputeQueue {
   readonly #options: { readonly callTimeMaxMs: number }
   readonly #deps: ComputeQueueDeps
   readonly #metrics: ReturnType<typeof declareMetrics>
-  readonly #waiting = new WaitingJobs()
+  readonly #waiting = new WaitingJobs<Job>()
   /** Counts each caller's jobs that are waiting or fetching state. */
   readonly #quota = new Semaphore(QUEUE_BYTES_MAX, { fairShare: true })
   readonly #supplyPermits = new Semaphore(SUPPLIED_JOBS_MAX, { fairShare: true })
@@ -106,7 +123,11 @@ class Scheduler implements ComputeQueue {
   readonly #lastRunMs = new Map<string, number>()
   readonly #running = new Map<ComputeWorkerHandle, Job>()
   readonly #fetching = new Map<Job, AbortController>()
-  readonly #idle = new Set<ComputeWorkerHandle>()
+  /** In the order in which they became idle. An extra worker has the timer that stops it. */
+  readonly #idle = new Map<ComputeWorkerHandle, Timer | undefined>()
+  /** The extra workers that have not exited, and those of them that are still starting. */
+  readonly #extra = { count: 0, starting: 0, pausedUntilMs: 0 }
+  #growTimer: Timer | undefined
   #lastJob = 0
 
   constructor(options: { readonly callTimeMaxMs: number }, deps: ComputeQueueDeps) {
@@ -130,8 +151,7 @@ class Scheduler implements ComputeQueue {
       }
       const { call, head, client } = request
       const bytes = Math.max(JOB_BYTES_MIN, call.requestText.length)
-      // Rejecting a later page would truncate a response that has already started.
-      if (call.paging?.from === undefined && !this.#quota.isAvailable(client, bytes)) {
+      if (!request.isAdmitted && !this.#quota.isAvailable(client, bytes)) {
         this.#metrics.calls.add(1, OUTCOME_LABELS.full)
         return settle({ kind: 'full' })
       }
@@ -163,23 +183,73 @@ class Scheduler implements ComputeQueue {
       const job = this.#running.get(worker)
       if (job?.number !== number) return
       this.#running.delete(worker)
-      this.#idle.add(worker)
+      this.#setIdle(worker)
       this.#lastRunMs.set(job.call.method, this.#deps.clock.nowMs() - job.startedMs)
       if (need === undefined || worker.cancelled.is(number)) this.#end(job, outcome)
       else void this.#fetchAndRequeue(job, need, outcome)
       this.#dispatch()
     })
-    this.#idle.add(worker)
+    if (worker.stop !== undefined) this.#extra.starting--
+    this.#setIdle(worker)
     this.#dispatch()
     return () => {
       const job = this.#running.get(worker)
       this.#running.delete(worker)
-      this.#idle.delete(worker)
-      if (job === undefined) return
+      this.#clearIdle(worker)
+      if (job === undefined) return this.#dispatch()
       job.timer?.cancel()
       if (job.runs < RUNS_MAX && !worker.cancelled.is(job.number)) this.#enqueue(job)
       else this.#end(job, { kind: 'failed' })
+      this.#dispatch()
     }
+  }
+
+  #setIdle(worker: ComputeWorkerHandle): void {
+    const retire = (): void => {
+      this.#idle.delete(worker)
+      worker.stop?.()
+      this.#dispatch()
+    }
+    this.#idle.set(worker, worker.stop && this.#deps.clock.after(IDLE_MS_MAX, retire))
+  }
+
+  #clearIdle(worker: ComputeWorkerHandle): void {
+    this.#idle.get(worker)?.cancel()
+    this.#idle.delete(worker)
+  }
+
+  #canGrow(): boolean {
+    const { extraWorkers, clock } = this.#deps
+    return this.#extra.count < (extraWorkers?.max ?? 0) && clock.nowMs() >= this.#extra.pausedUntilMs
+  }
+
+  /** Starts a worker for each waiting job, or one for the next job, if all workers stay busy. */
+  #growIfBusy(): void {
+    if (this.#idle.size > 0 || this.#running.size === 0 || !this.#canGrow()) {
+      this.#growTimer?.cancel()
+      this.#growTimer = undefined
+      return
+    }
+    this.#growTimer ??= this.#deps.clock.after(GROW_AFTER_MS, () => {
+      this.#growTimer = undefined
+      while (this.#canGrow() && this.#extra.starting < Math.max(1, this.#waiting.size))
+        void this.#runExtraWorker()
+    })
+  }
+
+  async #runExtraWorker(): Promise<void> {
+    const { extraWorkers, clock, log } = this.#deps
+    this.#extra.count++
+    this.#extra.starting++
+    try {
+      await extraWorkers?.run()
+    } catch (error) {
+      log.warn('cannot start another compute thread', { error: messageOf(error) })
+      this.#extra.starting--
+      this.#extra.pausedUntilMs = clock.nowMs() + IDLE_MS_MAX
+    }
+    this.#extra.count--
+    this.#dispatch()
   }
 
   #end(job: Job, outcome: OffloadOutcome): void {
@@ -229,10 +299,11 @@ class Scheduler implements ComputeQueue {
 
   #dispatch(): void {
     const { clock, supply } = this.#deps
-    for (const worker of this.#idle) {
+    // The worker that became idle last has the warmest caches, and the others can then stop.
+    for (const worker of [...this.#idle.keys()].reverse()) {
       const job = this.#takeNext()
       if (job === undefined) break
-      this.#idle.delete(worker)
+      this.#clearIdle(worker)
       this.#running.set(worker, job)
       job.runs++
       job.startedMs = clock.nowMs()
@@ -247,8 +318,12 @@ class Scheduler implements ComputeQueue {
         supplied,
       })
     }
+    this.#growIfBusy()
     this.#preempt()
+    this.#deps.onWorkers?.(this.#idle.size, this.#idle.size + this.#running.size)
     this.#metrics.queued.set(this.#waiting.size)
+    this.#metrics.threads.set(this.#running.size, BUSY)
+    this.#metrics.threads.set(this.#idle.size, IDLE)
   }
 
   /** Returns the time that the job may run, if that is longer than the EVM timeout. */
@@ -281,13 +356,15 @@ class Scheduler implements ComputeQueue {
     })
   }
 
-  /** Stops the jobs that are past the EVM timeout and keep another caller or method waiting. */
+  /** Stops a job that is past the EVM timeout and keeps another caller or method waiting, unless a worker is coming. */
   #preempt(): void {
+    if (this.#waiting.size === 0 || this.#extra.starting > 0 || this.#canGrow()) return
+    for (const [worker, job] of this.#running) if (worker.cancelled.is(job.number)) return
     for (const [worker, job] of this.#running) {
       if (job.isPreemptible !== true || !this.#waiting.hasOtherThan(job)) continue
       job.isPreemptible = false
       worker.cancelled.set(job.number)
-      this.#killAfter(0, worker, job)
+      return this.#killAfter(0, worker, job)
     }
   }
 
@@ -331,55 +408,8 @@ class Scheduler implements ComputeQueue {
   }
 }
 
-/** The jobs that wait for a worker: round-robin over callers, then over a caller's methods, then FIFO. */
-class WaitingJobs {
-  size = 0
-  /** One line for each caller and method. No line is empty. */
-  readonly #lines = new Map<string, Line>()
-  readonly #turns = new FairQueue<Line>()
-
-  add(job: Job): void {
-    const key = lineKey(job)
-    const line = this.#lines.get(key) ?? { client: job.client, jobs: new Set() }
-    if (line.jobs.size === 0) this.#turns.add(job.client, line)
-    this.#lines.set(key, line)
-    line.jobs.add(job)
-    this.size++
-  }
-
-  /** Returns false if the job is not waiting. */
-  remove(job: Job): boolean {
-    const key = lineKey(job)
-    const line = this.#lines.get(key)
-    if (line?.jobs.delete(job) !== true) return false
-    this.size--
-    if (line.jobs.size > 0) return true
-    this.#lines.delete(key)
-    return this.#turns.delete(job.client, line)
-  }
-
-  /** Returns true if a job of another caller or method is waiting. */
-  hasOtherThan(job: Job): boolean {
-    return this.#lines.size > (this.#lines.has(lineKey(job)) ? 1 : 0)
-  }
-
-  /** Returns the jobs of the line whose turn it is, oldest first, and moves its caller and method to the back. */
-  nextTurn(): ReadonlySet<Job> | undefined {
-    const line = this.#turns.take()
-    if (line !== undefined) this.#turns.add(line.client, line)
-    return line?.jobs
-  }
-}
-
-interface Line {
-  readonly client: CallerKey
-  readonly jobs: Set<Job>
-}
-
-function lineKey({ client, call }: Job): string {
-  return `${client} ${call.method}`
-}
-
+const BUSY = { state: 'busy' } as const
+const IDLE = { state: 'idle' } as const
 const OUTCOME_LABELS = {
   responded: { outcome: 'completed' },
   notHeld: { outcome: 'head_unavailable' },
@@ -406,6 +436,9 @@ function declareMetrics(meter: Meter) {
         ],
       },
     ),
+    threads: meter.gauge('drover_replica_compute_threads', 'Compute threads, by state.', {
+      state: ['busy', 'idle'],
+    }),
     queued: meter.gauge(
       'drover_replica_heavy_calls_queued',
       'Queued heavy calls: those waiting for a compute thread.',

@@ -32,6 +32,7 @@ import {
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { openRenewingSnapshot } from '#replica/rpc/view/renewing-snapshot.ts'
+import { SLICE_MS } from '#replica/rpc/limits.ts'
 import { assert } from '#lib/assert.ts'
 import { withInvalidation } from '#replica/rpc/view/fork-choice-state.ts'
 import { currentSettings } from '#replica/rpc/view/current-settings.ts'
@@ -39,11 +40,10 @@ import { currentSettings } from '#replica/rpc/view/current-settings.ts'
 /** Size of a compute thread's LRU cache of per-block results. The fees of 1,024 blocks take 5 MB. */
 const RESULT_CACHE_BYTES = 16_000_000
 /**
- * A heavy call yields the CPU after each time slice of this length. Low priority alone is not enough: Linux
- * may leave a running thread on its core until the next tick, up to 4 ms, and a light read must be scheduled
- * four times.
+ * A call yields the CPU after each period of this length. Low priority alone is not enough: Linux may leave a
+ * running thread on its core until the next tick, up to 4 ms, and a light read must be scheduled four times.
  */
-const TURN_MS = 0.5
+const YIELD_EVERY_MS = 1
 /** A scan over many blocks lets the next call in the queue run after this time. */
 const SCAN_TURN_MS = 250
 
@@ -89,7 +89,9 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
     const runningMs = createRunningClock(clock)
     const startMs = runningMs()
     const untilMs = startMs + timeoutMs
-    let turnEndsMs = startMs + TURN_MS
+    let sliceEndsMs = startMs + SLICE_MS
+    let slices = 1
+    let yieldAtMs = startMs + YIELD_EVERY_MS
     const view = openRenewingSnapshot(store, head.head, clock)
     try {
       const context: RpcContext = {
@@ -115,20 +117,24 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         pace() {
           const nowMs = runningMs()
           if (nowMs > untilMs || cancelled.is(job)) throw new DeadlineExceeded()
-          if (nowMs > turnEndsMs) {
+          if (nowMs > yieldAtMs) {
             deps.yieldCpu?.()
-            turnEndsMs = runningMs() + TURN_MS
+            yieldAtMs = runningMs() + YIELD_EVERY_MS
           }
           view.pace()
+        },
+        // Only counts, so that the RPC thread learns whether this call was long.
+        isSliceOver() {
+          const nowMs = runningMs()
+          if (nowMs < sliceEndsMs) return false
+          sliceEndsMs = nowMs + SLICE_MS
+          slices++
+          return false
         },
       }
       const attempt = runCall(call, context, methods, log)
       assert(!(attempt instanceof OffloadRequired), 'a call on a compute worker is never offloaded again')
       if (attempt instanceof BlockNotYetServed) return post({ kind: 'tooLow', number: attempt.number })
-      // A call that started on an RPC thread found its state there, so that state was pruned in the meantime.
-      const hasState = !view.snapshot.hasPartialState
-      if (hasState && attempt.isStatePruned && methods.get(call.method)?.costClass !== 'compute')
-        throw new HeadUnavailable(head.head)
       if (attempt.need !== undefined)
         return queue.post({ job, outcome: { kind: 'responded', item: attempt.item }, need: attempt.need })
       if (attempt.progress !== undefined)
@@ -138,6 +144,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
       const outcome = {
         kind: 'responded',
         item,
+        slices,
         ...(attempt.next && { next: attempt.next }),
         ...(attempt.spool && { spool: attempt.spool }),
       } as const

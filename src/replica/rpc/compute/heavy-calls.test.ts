@@ -1,6 +1,6 @@
 /**
- * Tests the offloading of heavy calls, from the RPC handler through the queue to a compute worker, all on one
- * thread.
+ * Tests where and how long calls run: in time slices on the RPC thread, or through the queue on a compute worker,
+ * all on one thread.
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
@@ -8,7 +8,7 @@ import '#test/support/wasm.ts'
 import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'
-import type { Mailbox } from '#io/mailbox.ts'
+import { mailboxPair } from '#io/testing/mailbox-pair.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { openStore } from '#store/open-store.ts'
@@ -18,13 +18,7 @@ import { inSnapshot, type StoreWriter } from '#store/store.ts'
 import { stored } from '#store/testing/stored.ts'
 import { type Offload, createOffload } from './offload.ts'
 import { createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
-import {
-  StatePruned,
-  findNumber,
-  NO_CLIENT,
-  needsExecutionClient,
-  ScanPaused,
-} from '#replica/rpc/view/rpc-context.ts'
+import { findNumber, ScanPaused } from '#replica/rpc/view/rpc-context.ts'
 import type { Handler, Methods } from '#replica/rpc/call/handler.ts'
 import { ResultPage } from '#replica/rpc/view/result-page.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
@@ -40,6 +34,9 @@ import {
 } from './compute-messages.ts'
 import { createComputeQueue } from './compute-queue.ts'
 import { startComputeWorker } from './compute-worker.ts'
+import { CHARGED_BYTES_MIN } from './sliced-calls.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import type { RequestContext } from '#replica/rpc/batch/batch-execution.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 
 const OPTIONS = {
@@ -49,83 +46,90 @@ const OPTIONS = {
   callTimeMaxMs: 5_000,
   cacheBytes: 0,
 } as const
-/** Counts down from 200,000, then returns the number of the block that it runs in. */
-const HEAVY = { data: '0x6300030d405b6001900380600557435f5260205ff3' }
+/** Counts down from 500,000, then returns the number of the block that it runs in. */
+const HEAVY = { data: '0x630007a1205b6001900380600557435f5260205ff3' }
+const ENDLESS = { data: '0x5b5f56' }
 const LIGHT = { data: '0x435f5260205ff3' }
 
-/** Each reading advances the clock by a quarter of a millisecond, so only long code hits its deadline. */
+/** Each reading advances the clock by a tenth of a millisecond, so only long code hits its deadline. */
 function ticking(): Clock {
   const clock = createVirtualClock()
   let nowMs = 0
-  return { ...clock, nowMs: () => (nowMs += 0.25) }
-}
-
-/** The two ends of a mailbox that delivers each message in a separate event loop turn. */
-function pair<A, B>(): [Mailbox<A, B>, Mailbox<B, A>] {
-  let left: (message: B) => void = () => {}
-  let right: (message: A) => void = () => {}
-  return [
-    { post: (message) => queueMicrotask(() => right(message)), onMessage: (take) => void (left = take) },
-    { post: (message) => queueMicrotask(() => left(message)), onMessage: (take) => void (right = take) },
-  ]
+  return { ...clock, nowMs: () => (nowMs += 0.1), sleep: () => new Promise((wake) => setImmediate(wake)) }
 }
 
 /**
- * A replica whose offloaded calls go to a compute worker, or to the test's stub. `traces` is a compute-only
- * method.
+ * A replica whose offloaded calls go to a compute worker, or to the test's stub. `traces` serves the methods
+ * `test_trace`, which is compute-only, and `test_light`.
  */
 function replica(
   wrapOffload?: (real: Offload) => Offload,
   traces: Handler = () => null,
-  isShort = () => false,
+  { isShort = (): boolean => false, callTimeMaxMs = 5_000 } = {},
 ) {
   const methods: Methods = new Map([
     ...createMethods('test'),
     ['test_trace', { handler: traces, costClass: 'compute' }],
-    [
-      'test_leaves',
-      { handler: (params, context) => (context.offloadNow?.(), traces(params, context)), costClass: 'light' },
-    ],
+    ['test_light', { handler: traces, costClass: 'light' }],
   ])
   const chain = createChainBuilder()
-  const store = openStore(memoryKeyValue(), { compress: stored })
+  const opened = openStore(memoryKeyValue(), { compress: stored })
+  let snapshots = 0
+  const store: typeof opened = {
+    ...opened,
+    snapshot() {
+      const snapshot = opened.snapshot()
+      snapshots++
+      return { ...snapshot, release: () => (snapshots--, snapshot.release()) }
+    },
+  }
   store.initialise(chain.identity, chain.genesis)
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   sharedStatus.setReady()
   sharedStatus.setSequence(1)
   const deps = { sharedStatus, config: chain.genesis.config, clock: ticking(), log: silent, methods }
   const meter = createMeterRegistry()
-  const queue = createComputeQueue(OPTIONS, { clock: createVirtualClock(), log: silent, meter })
-  const [queueEnd, computerEnd] = pair<ComputeJob, ComputeJobResult>()
+  const queue = createComputeQueue(OPTIONS, {
+    clock: createVirtualClock(),
+    log: silent,
+    meter,
+    onWorkers: sharedStatus.setComputeThreads,
+  })
+  const [queueEnd, computerEnd] = mailboxPair<ComputeJob, ComputeJobResult>()
   const cancelled = createCancelFlag(new SharedArrayBuffer(CANCELLED_BYTES))
   queue.addWorker({ box: queueEnd, cancelled, kill: () => assert.fail('a computer is not ended') })
-  const yields = { times: 0 }
-  const yieldTurn = (): void => void yields.times++
   startComputeWorker(OPTIONS, {
     ...deps,
-    yieldCpu: yieldTurn,
     meter,
     openStore: () => store,
     cancelled,
     queue: computerEnd,
   })
-  const [ours, theirs] = pair<ComputeReply, ComputeRequest>()
+  const [ours, theirs] = mailboxPair<ComputeReply, ComputeRequest>()
   queue.addRpcThread(ours)
   const real = createOffload(theirs)
-  const offload = wrapOffload?.(real) ?? real
+  const wrapped = wrapOffload?.(real) ?? real
+  const offloaded: unknown[] = []
+  const offload: Offload = (call, ...rest) => (offloaded.push(call.params), wrapped(call, ...rest))
+  /** Called before each later slice. */
+  const hooks = { onTurn: (): void => {} }
   const wakes = new Set<() => void>()
   const onceMoved = (wake: () => void) => {
     wakes.add(wake)
     return () => wakes.delete(wake)
   }
-  const handler = createRpcHandler(OPTIONS, {
-    ...deps,
-    store,
-    meter,
-    onceChanged: onceMoved,
-    offload,
-    isShort,
-  })
+  const handler = createRpcHandler(
+    { ...OPTIONS, callTimeMaxMs },
+    {
+      ...deps,
+      store,
+      meter,
+      onceChanged: onceMoved,
+      offload,
+      nextTurn: (run) => setImmediate(() => (hooks.onTurn(), run())),
+      isShort,
+    },
+  )
   const write = (change: (writer: StoreWriter) => void): void => {
     sharedStatus.setSequence(sharedStatus.sequence() + 1)
     store.commit(change)
@@ -135,7 +139,8 @@ function replica(
     const frame = chain.next()
     write((writer) => writer.apply(frame))
   }
-  const request = async (...calls: readonly object[]) => {
+  const request = (...calls: readonly object[]) => requestAs({}, ...calls)
+  const requestAs = async (caller: Partial<RequestContext>, ...calls: readonly object[]) => {
     const body = calls.map((call, id) => ({
       jsonrpc: '2.0',
       id,
@@ -143,12 +148,15 @@ function replica(
     }))
     const response = await handler.handle(utf8(JSON.stringify(body)), {
       signal: new AbortController().signal,
+      ...caller,
     })
     assert.ok('items' in response)
     const texts = response.items.map((item) =>
       'json' in item ? item.json : 'parts' in item ? fromUtf8(joinParts(item.parts)) : '{}',
     )
-    const answers = texts.map((text) => JSON.parse(text) as { result?: string; error?: { code: number } })
+    const answers = texts.map(
+      (text) => JSON.parse(text) as { result?: string; error?: { code: number; message: string } },
+    )
     return { ...response, answers, numbers: answers.map(({ result }) => Number(result)) }
   }
   /** Sends a single call outside a batch, so that its result may be paged. */
@@ -168,42 +176,151 @@ function replica(
     meter,
     chain,
     write,
-    gaveWay: yields,
+    requestAs,
+    offloaded,
+    hooks,
+    clock: deps.clock,
+    openSnapshots: () => snapshots,
     servedHead,
   }
 }
 
 test('a batch stops collecting large results under memory pressure', async () => {
   let traced = 0
-  const { handler, servedHead } = replica(
-    undefined,
-    () => 'f'.repeat(++traced * 300_000),
-    () => traced > 0,
-  )
+  const { handler, servedHead } = replica(undefined, () => 'f'.repeat(++traced * 300_000), {
+    isShort: () => traced > 0,
+  })
   const calls = [1, 2, 3].map((id) => ({ jsonrpc: '2.0', id, method: 'test_trace' }))
   const { signal } = new AbortController()
   const response = await handler.handle(utf8(JSON.stringify(calls)), { signal, head: servedHead() })
   assert.deepEqual([response, traced], [{ kind: 'overloaded' }, 1])
 })
 
-test('a heavy call yields the CPU repeatedly', async () => {
-  const { add, request, gaveWay } = replica()
+test('a suspended call lets light calls pass, holds no snapshot, and reads one block despite new commits', async () => {
+  const { add, request, hooks, handler, offloaded, openSnapshots } = replica()
   add()
+  await request(LIGHT)
+  const light: ReturnType<typeof request>[] = []
+  const open = new Set<number>()
+  hooks.onTurn = () => {
+    handler.releaseIdleSnapshot()
+    open.add(openSnapshots())
+    add()
+    light.push(request(LIGHT))
+  }
   assert.deepEqual((await request(HEAVY)).numbers, [1])
-  assert.ok(gaveWay.times > 1)
+  assert.ok(light.length > 4)
+  for (const [i, response] of light.entries()) assert.deepEqual((await response).numbers, [i + 2])
+  assert.deepEqual([offloaded, [...open]], [[], [0]])
 })
 
-test('a batch of light and heavy calls keeps its order and reads one block despite new commits', async () => {
-  const { add, request, meter } = replica((real) => async (call, head, signal) => {
-    add() // while the call is in flight
-    return real(call, head, signal)
-  })
+test('a second heavy call runs on the compute thread, whatever it looks like and whoever sends it', async () => {
+  const unlike = { data: HEAVY.data.replace('0x630007a1', '0x630007a2') }
+  for (const [second, client] of [
+    [HEAVY, 1],
+    [unlike, 1],
+    [HEAVY, 2],
+  ] as const) {
+    const { add, requestAs, offloaded } = replica()
+    add()
+    const responses = await Promise.all([requestAs({ client: 1 }, HEAVY), requestAs({ client }, second)])
+    assert.deepEqual([responses.flatMap(({ numbers }) => numbers), offloaded], [[1, 1], [[second, 'latest']]])
+  }
+})
+
+test('in a burst, calls of a shape that is always long wait for any free thread, and light ones stay', async () => {
+  const { add, request, offloaded } = replica()
   add()
-  const { numbers, block } = await request(LIGHT, HEAVY, LIGHT, HEAVY)
+  for (const round of [1, 2]) {
+    await Promise.all([HEAVY, HEAVY, HEAVY, HEAVY, LIGHT].map((call) => request(call)))
+    assert.deepEqual(offloaded, Array(3 * round).fill([HEAVY, 'latest']))
+  }
+})
+
+test('a long call leaves the RPC thread to light ones if several compute threads are busy', async () => {
+  const { add, request, offloaded, sharedStatus } = replica()
+  add()
+  await request(HEAVY)
+  for (const [all, expected] of [
+    [1, 0],
+    [2, 1],
+  ] as const) {
+    sharedStatus.setComputeThreads(0, all)
+    await request(HEAVY)
+    assert.equal(offloaded.length, expected)
+  }
+})
+
+test('calls of a few slices stay on the RPC thread, until it has a backlog', async () => {
+  const { add, request, offloaded } = replica()
+  add()
+  const medium = { data: HEAVY.data.replace('0x630007', '0x630000') }
+  await request(medium)
+  await Promise.all(Array.from({ length: 4 }, () => request(medium)))
+  assert.equal(offloaded.length, 0)
+  await Promise.all(Array.from({ length: 12 }, () => request(medium)))
+  assert.equal(offloaded.length, 1)
+})
+
+test('a caller can suspend only its share of calls, and the others finish in the order of their arrival', async () => {
+  const { add, requestAs, offloaded, sharedStatus } = replica(() => async () => ({ kind: 'late' }))
+  add()
+  sharedStatus.setComputeThreads(0, 1)
+  const share = Math.floor((0.8 * replicaRpcLimits.suspendedBytesMax.value) / CHARGED_BYTES_MIN)
+  const finished: number[] = []
+  const calls = Array.from({ length: share + 3 }, async (_, i) => {
+    await requestAs({ client: 1 }, { data: `0x60${(16 + i).toString(16)}5061800a5b600190038060065700` })
+    finished.push(i)
+  })
+  const kept = share + 3 - offloaded.length
+  assert.ok(kept === share || kept === share + 1, `${kept} calls were suspended`)
+  assert.deepEqual((await requestAs({ client: 2 }, LIGHT)).numbers, [1])
+  await Promise.all(calls)
+  assert.deepEqual(finished.slice(-kept), [...Array(kept).keys()])
+})
+
+test('a suspended call ends at the EVM timeout, at its deadline, or when its caller leaves', async () => {
+  const { add, requestAs, hooks, clock, meter } = replica()
+  add()
+  const caller = new AbortController()
+  hooks.onTurn = () => caller.abort(new Error('the caller has left'))
+  await assert.rejects(requestAs({ signal: caller.signal }, ENDLESS), /the caller has left/)
+  const late = await requestAs({ untilMs: clock.nowMs() + 20 }, ENDLESS)
+  assert.equal(late.answers[0]?.error?.code, -32002)
+  // Time between the slices does not count.
+  hooks.onTurn = () => {
+    for (let i = 0; i < 30_000; i++) clock.nowMs()
+  }
+  assert.deepEqual((await requestAs({}, HEAVY)).numbers, [1])
+  hooks.onTurn = () => {}
+  const slow = replica(undefined, undefined, { callTimeMaxMs: 20 })
+  slow.add()
+  assert.match((await slow.request(ENDLESS)).answers[0]?.error?.message ?? '', /execution aborted \(timeout/)
+  assert.match(meter.render(), /drover_replica_calls_suspended 0/)
+})
+
+test('a batch of light and heavy calls keeps its order, uses both threads and reads one block', async () => {
+  const { add, request, meter, hooks } = replica()
+  add()
+  await request(LIGHT)
+  hooks.onTurn = add
+  const { numbers, block } = await request(LIGHT, HEAVY, HEAVY, LIGHT, HEAVY, HEAVY)
   assert.equal(block?.number, 1)
-  assert.deepEqual(numbers, [1, 1, 1, 1])
+  assert.deepEqual(numbers, [1, 1, 1, 1, 1, 1])
   assert.match(meter.render(), /drover_replica_heavy_calls_total\{outcome="completed"\} 2/)
-  assert.match(meter.render(), /drover_replica_calls_total\{method="eth_call"\} 4/)
+  assert.match(meter.render(), /drover_replica_calls_total\{method="eth_call"\} 7/)
+})
+
+test('batches that wait for a permit run each call once', async () => {
+  let runs = 0
+  const { add, request } = replica(undefined, () => 'f'.repeat((runs++, 100_000)))
+  add()
+  const batch = ['test_light', 'test_light', 'test_light', 'test_light', 'test_trace'].map((method) => ({
+    method,
+  }))
+  const count = replicaRpcLimits.heavyBatchesMax.value + 8
+  await Promise.all(Array.from({ length: count }, () => request(...batch)))
+  assert.equal(runs, count * batch.length)
 })
 
 test('a compute worker returns long responses as bytes and short ones as text', async () => {
@@ -227,10 +344,12 @@ test('a light call is not offloaded', async () => {
   assert.deepEqual((await request(LIGHT)).numbers, [1])
 })
 
-test('a batch restarts at the new head if a reorg removes its head during an offloaded call', async () => {
-  let reorgs = 0
-  const { add, request, chain, write } = replica((real) => async (call, head, signal) => {
-    if (reorgs++ === 0) {
+test('a batch restarts at the new head if a reorg removes its head during a suspended or offloaded call', async () => {
+  for (const long of [HEAVY, { method: 'test_trace' }]) {
+    let isReorged = false
+    const reorgOnce = (): void => {
+      if (isReorged) return
+      isReorged = true
       const other = chain.next({ parent: chain.genesis, extra: 'other' })
       const next = chain.next({ parent: other })
       write((writer) => {
@@ -239,18 +358,22 @@ test('a batch restarts at the new head if a reorg removes its head during an off
         writer.apply(next)
       })
     }
-    return real(call, head, signal)
-  })
-  add()
-  assert.deepEqual((await request(LIGHT, HEAVY)).numbers, [2, 2])
-  assert.equal(reorgs, 2)
+    const { add, request, chain, write, hooks } = replica(
+      (real) =>
+        (...given) => (reorgOnce(), real(...given)),
+      (_, { head }) => head.head.number,
+    )
+    hooks.onTurn = reorgOnce
+    add()
+    assert.deepEqual((await request(LIGHT, long)).numbers, [2, 2])
+  }
 })
 
 test('an offloaded call gets a timeout if it is late, and an internal error if it failed twice', async () => {
   const outcomes: OffloadOutcome[] = [{ kind: 'late' }, { kind: 'failed' }]
   const { add, request } = replica(() => async () => outcomes.shift() as OffloadOutcome)
   add()
-  const { items, answers } = await request(LIGHT, HEAVY, HEAVY)
+  const { items, answers } = await request(LIGHT, { method: 'test_trace' }, { method: 'test_trace' })
   assert.deepEqual(
     items.map(({ kind }) => kind),
     ['responded', 'responded', 'responded'],
@@ -307,17 +430,6 @@ test('a compute-only method waits for an announced block, and is forwarded if it
   assert.equal((await waiting).answers[0]?.result, 2)
   const { items } = await request({ method: 'test_trace', params: 'pending' })
   assert.equal(items[0]?.kind, 'forward')
-})
-
-test('an offloaded call may be forwarded, unless its state was pruned in the meantime', async () => {
-  const outcomeOf = async (wanted: Error) => {
-    const { items, answers } = await replica(undefined, () => {
-      throw wanted
-    }).request({ method: 'test_leaves', params: [] })
-    return answers[0]?.error?.code ?? items[0]?.kind
-  }
-  assert.equal(await outcomeOf(needsExecutionClient('the next base fee')), 'forward')
-  assert.equal(await outcomeOf(new StatePruned({ error: NO_CLIENT })), -32005)
 })
 
 const TWO = { kind: 'number', number: 2 } as const

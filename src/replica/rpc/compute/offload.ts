@@ -1,7 +1,4 @@
-/**
- * Offloads heavy calls from an RPC thread to the compute workers. A call that exceeds its time on the RPC
- * thread is rerun on a worker, at the same head.
- */
+/** Offloads heavy calls from an RPC thread to the compute workers, which run them at the same head. */
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { Mailbox } from '#io/mailbox.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
@@ -16,7 +13,13 @@ import type { Clock } from '#io/clock.ts'
 export type Offload = (
   call: HeavyCall,
   head: HeadContext,
-  caller: { readonly signal: AbortSignal; readonly client?: CallerKey; readonly timeoutMs?: number },
+  caller: {
+    readonly signal: AbortSignal
+    readonly client?: CallerKey
+    readonly timeoutMs?: number
+    /** See `ComputeRequest`. */
+    readonly isAdmitted?: boolean
+  },
 ) => Promise<OffloadOutcome>
 
 export function createOffload(queue: Mailbox<ComputeRequest, ComputeReply>, spools?: Spools): Offload {
@@ -27,7 +30,7 @@ export function createOffload(queue: Mailbox<ComputeRequest, ComputeReply>, spoo
     if (settle !== undefined) settle(outcome)
     else if ('spool' in outcome) spools?.drop(outcome.spool)
   })
-  return async (call, head, { signal, client, timeoutMs = Number.POSITIVE_INFINITY }) => {
+  return async (call, head, { signal, client, timeoutMs = Number.POSITIVE_INFINITY, isAdmitted = false }) => {
     if (signal.aborted) return { kind: 'failed' }
     const id = ++lastId
     const { promise, resolve } = Promise.withResolvers<OffloadOutcome>()
@@ -37,7 +40,7 @@ export function createOffload(queue: Mailbox<ComputeRequest, ComputeReply>, spoo
     }
     waiting.set(id, resolve)
     signal.addEventListener('abort', onAbort)
-    queue.post({ kind: 'run', id, call, head, client, timeoutMs })
+    queue.post({ kind: 'run', id, call, head, client, timeoutMs, isAdmitted })
     try {
       const outcome = await promise
       return 'spool' in outcome && spools
@@ -57,7 +60,11 @@ export function inTurns(offload: Offload, clock: Pick<Clock, 'nowMs'>): Offload 
     let outcome = await offload(call, head, caller)
     while (outcome.kind === 'responded' && outcome.progress !== undefined && clock.nowMs() < untilMs) {
       const timeoutMs = untilMs - clock.nowMs()
-      outcome = await offload({ ...call, resumed: outcome.progress }, head, { ...caller, timeoutMs })
+      outcome = await offload({ ...call, resumed: outcome.progress }, head, {
+        ...caller,
+        timeoutMs,
+        isAdmitted: true,
+      })
     }
     return outcome
   }

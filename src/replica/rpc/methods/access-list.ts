@@ -26,7 +26,7 @@ import { callFailure, evmPace, stateForCall } from './call-context.ts'
 const ZERO_ADDRESS = new Uint8Array(20)
 
 export function createAccessList(runner: CallRunner, suggestedTip: (context: RpcContext) => bigint): Handler {
-  return (params, context) => {
+  return function* (params, context) {
     const [call, where, state] = readParams(
       params,
       required(callObject),
@@ -47,8 +47,9 @@ export function createAccessList(runner: CallRunner, suggestedTip: (context: Rpc
     const nonce = call.nonce ?? nonceOf(call.from ?? ZERO_ADDRESS, view)
     if (typeof nonce !== 'bigint') throw missingState(context)
     const input = { ...priced, nonce }
-    const at = { view, header, rules, gasMax: context.gasMax, pace: evmPace(context) }
-    const { accessList, outcome } = findAccessList(runner, input, at)
+    const { gasMax, isSliceOver } = context
+    const at = { view, header, rules, gasMax, pace: evmPace(context), isSliceOver }
+    const { accessList, outcome } = yield* findAccessList(runner, input, at)
     if (outcome.kind === 'missing') throw missingState(context)
     if (outcome.kind === 'rejected')
       throw failed('server', rejectionMessage(outcome, { ...input, accessList }, at))

@@ -18,6 +18,7 @@ import {
 } from '#rpc/decode/params.ts'
 import { encodedJson, type JsonBytes, jsonBytes } from '#rpc/encode/json-bytes.ts'
 import { type ReceiptContext, createReceiptContext, writeReceipt } from '#rpc/encode/receipt-bytes.ts'
+import { countReceiptsAndLogs } from '#store/codec/receipt.ts'
 import { GROUP_TRANSACTIONS } from '#store/rows/body-rows.ts'
 import type { RawBlock, StoredReceipt } from '#store/snapshot.ts'
 import { type RpcContext, findNumber, headerAt, isUnsetFinalityTag } from '#replica/rpc/view/rpc-context.ts'
@@ -30,6 +31,9 @@ export const HASH = required<BlockSelector>((value, index) => ({
   requireCanonical: false,
 }))
 const FULL = required(boolean)
+/** The largest blocks that an RPC thread encodes itself. Each takes it a few milliseconds. */
+const INLINE_GAS_MAX = 64_000_000n
+const INLINE_RECEIPTS_AND_LOGS_MAX = 1_500
 
 export const blockMethods = {
   eth_getBlockByNumber: (params, context) => blockResult(context, ...readParams(params, NUMBER, FULL)),
@@ -133,6 +137,7 @@ export function receiptOf(context: RpcContext, transaction: LoadedTransaction, h
 function receiptsOf(context: RpcContext, number: number): EncodedResult | undefined {
   const { cache, pace, snapshot } = context
   return cache.encoded(`receipts ${snapshot.hashAt(number)}`, () => {
+    offloadManyReceipts(context, number)
     const block = snapshot.rawBlock(number)
     if (block === undefined) return undefined
     const receipts = snapshot.receipts(number, pace)
@@ -148,6 +153,16 @@ function receiptsOf(context: RpcContext, number: number): EncodedResult | undefi
       out.text(']')
     })
   })
+}
+
+/**
+ * Offloads a call for all receipts of a block, before any is decoded, if they are too many for an RPC thread.
+ *
+ * @throws OffloadRequired
+ */
+export function offloadManyReceipts({ snapshot, offloadNow }: RpcContext, number: number): void {
+  const list = offloadNow && snapshot.receiptList(number)
+  if (list !== undefined && countReceiptsAndLogs(list) > INLINE_RECEIPTS_AND_LOGS_MAX) offloadNow?.()
 }
 
 function receiptContextOf({ config, snapshot }: RpcContext, header: Header): ReceiptContext {
@@ -192,12 +207,22 @@ function blockResult(context: RpcContext, selector: BlockSelector, full: boolean
   if (number === undefined) return null
   const transactions = full ? 'full' : 'hashes'
   const encoded = context.cache.encoded(`${transactions} ${context.snapshot.hashAt(number)}`, () => {
+    if (full) offloadLargeBlock(context, number)
     const block = context.snapshot.rawBlock(number)
     return (
       block && encodedBlock({ ...block, extraOf: extraReader(context, number) }, transactions, context.pace)
     )
   })
   return encoded ?? null
+}
+
+/**
+ * Offloads a call that reads all of a block, if the block is too large for an RPC thread.
+ *
+ * @throws OffloadRequired
+ */
+export function offloadLargeBlock(context: RpcContext, number: number): void {
+  if (context.offloadNow && headerAt(context, number).gasUsed > INLINE_GAS_MAX) context.offloadNow()
 }
 
 function headerOf(context: RpcContext, selector: BlockSelector): Json {

@@ -55,8 +55,8 @@ export function callContext(
   { view, header, rules: ownRules }: BlockState,
   { state, block, isMerged }: CallOverrides,
 ): CallContext {
-  const { gasMax } = context
-  const at = { view, header, rules: ownRules, gasMax, pace: evmPace(context) }
+  const { gasMax, isSliceOver } = context
+  const at = { view, header, rules: ownRules, gasMax, pace: evmPace(context), isSliceOver }
   if (state.size === 0 && Object.keys(block).length === 0) return at
   for (const name of ['beaconRoot', 'withdrawals'] as const)
     if (block[name] !== undefined)

@@ -3,6 +3,7 @@ import type { Header } from '#chain/header/header.ts'
 import type { CallContext, CallInput, CallRunner } from '#evm/call/call.ts'
 import { estimateGas } from '#evm/call/estimate-gas.ts'
 import { toHex } from '#lib/bytes.ts'
+import type { Steps } from '#lib/steps.ts'
 import { callObject, checkBlobFeeCap } from '#rpc/decode/call-object.ts'
 import type { BlockOverrides, StateOverrides } from '#chain/call-input.ts'
 import { blockOverrides, stateOverrides } from '#rpc/decode/overrides.ts'
@@ -32,26 +33,26 @@ const UNCAPPED_GAS = 2n ** 64n - 1n
 
 export function callMethods(runner: CallRunner) {
   return {
-    eth_call: (params, context) => {
+    *eth_call(params, context) {
       const [call, where, state, block] = readParams(params, ...CALL)
       checkBlobFeeCap(call)
       const isMerged = callMergeRule(block)
       const at = callContext(context, stateForCall(context, where, params), { state, block, isMerged })
-      const outcome = runner.call(
+      const outcome = yield* runner.callInSteps(
         call,
         context.settings.callGasMax === 0 ? { ...at, gasMax: UNCAPPED_GAS } : at,
       )
       if (outcome.kind === 'returned') return toHex(outcome.output)
       throw callFailure(outcome, context)
     },
-    eth_estimateGas: (params, context) => {
+    *eth_estimateGas(params, context) {
       const [call, where, state, block] = readParams(params, ...CALL)
       checkBlobFeeCap(call)
       // geth builds a header from the overrides here, and treats a block with zero difficulty as post-merge.
       const isMerged = ({ difficulty }: Header): boolean =>
         (difficulty === 0n ? 0n : (block.difficulty ?? difficulty)) === 0n
       const at = callContext(context, stateForCall(context, where, params), { state, block, isMerged })
-      return quantityText(estimatedGas(runner, { call, at: withDefaultPrecompiles(at) }, context))
+      return quantityText(yield* estimatedGas(runner, { call, at: withDefaultPrecompiles(at) }, context))
     },
   } satisfies Handlers
 }
@@ -66,12 +67,12 @@ function withDefaultPrecompiles(at: CallContext): CallContext {
  *
  * @throws RpcFailure with geth's message; ForwardRequired if the state is not local
  */
-export function estimatedGas(
+export function* estimatedGas(
   runner: CallRunner,
   { call, at }: { readonly call: CallInput; readonly at: CallContext },
   context: RpcContext,
-): bigint {
-  const estimate = estimateGas(runner, call, at)
+): Steps<bigint> {
+  const estimate = yield* estimateGas(runner, call, at)
   switch (estimate.kind) {
     case 'estimated':
       return estimate.gas

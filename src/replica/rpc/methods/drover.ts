@@ -2,14 +2,15 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { bigintFrom, toHex } from '#lib/bytes.ts'
-import type { Pace } from '#lib/pace.ts'
+import type { Steps } from '#lib/steps.ts'
 import { type BlockSelector, blockSelector, readParams, required } from '#rpc/decode/params.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import type { ChangedKeys } from '#store/snapshot.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { findNumber, headerAt, viewAt } from '#replica/rpc/view/rpc-context.ts'
+import { type RpcContext, findNumber, headerAt, viewAt } from '#replica/rpc/view/rpc-context.ts'
+import { offloadLargeBlock } from './block.ts'
 import { storageRange } from './storage-range.ts'
 import { forksAfter } from '#chain/fork/later-forks.ts'
 import { MISMATCH_KEY } from '#chain/fork/rules.ts'
@@ -36,11 +37,11 @@ export const droverMethods = {
       ...(forks.length > 0 && { nextForks: forks.map(({ key, at }) => ({ key, at })) }),
     }
   },
-  drover_getBlockDelta(params, context) {
+  *drover_getBlockDelta(params, context) {
     const [selector] = readParams(params, required<BlockSelector>(blockSelector))
     const number = findNumber(context, selector)
     if (number === undefined) return null
-    const { snapshot, head, pace } = context
+    const { snapshot, head } = context
     if (number <= snapshot.historyFrom) {
       const range = `${snapshot.historyFrom + 1} to ${head.head.number}`
       throw failed(
@@ -48,13 +49,14 @@ export const droverMethods = {
         `the changes of block ${number} are not available: this replica has them for blocks ${range}`,
       )
     }
+    offloadLargeBlock(context, number)
     const keys = snapshot.changedBy(number)
     const count = keys.accounts.length + keys.slots.length
     if (count > KEYS_MAX)
       throw failed('server', `block ${number} changed ${count} keys, more than ${KEYS_MAX}`)
     return {
       ...refJson({ number, hash: snapshot.hashAt(number) as BlockRef['hash'] }),
-      ...valuesAfter(keys, viewAt(context, { kind: 'number', number }), pace),
+      ...(yield* valuesAfter(keys, viewAt(context, { kind: 'number', number }), context)),
     }
   },
   drover_getStorageRange: storageRange,
@@ -65,7 +67,11 @@ function refJson({ number, hash }: BlockRef): { readonly number: Json; readonly 
 }
 
 /** Reads the new values of the changed keys. A deleted account is null, and a deleted slot is zero. */
-function valuesAfter({ accounts, slots }: ChangedKeys, view: StateView, pace: Pace) {
+function* valuesAfter(
+  { accounts, slots }: ChangedKeys,
+  view: StateView,
+  { pace, isSliceOver }: RpcContext,
+): Steps<Record<'accounts' | 'storage', Json>> {
   const record = new Uint8Array(ACCOUNT_BYTES)
   const account = (address: Uint8Array): Json => {
     pace()
@@ -79,10 +85,16 @@ function valuesAfter({ accounts, slots }: ChangedKeys, view: StateView, pace: Pa
   const value = new Uint8Array(32)
   const storage: Record<string, Record<string, Json>> = {}
   for (const { address, key } of slots) {
+    if (isSliceOver?.()) yield
     pace()
     view.slot(address, key, value)
     const ofAccount = (storage[toHex(address)] ??= {})
     ofAccount[toHex(key)] = toHex(value)
   }
-  return { accounts: Object.fromEntries(accounts.map((each) => [toHex(each), account(each)])), storage }
+  const changed: Record<string, Json> = {}
+  for (const address of accounts) {
+    if (isSliceOver?.()) yield
+    changed[toHex(address)] = account(address)
+  }
+  return { accounts: changed, storage }
 }

@@ -5,6 +5,7 @@
 import { blobBaseFee } from '#chain/block/fees.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
 import { utf8 } from '#lib/bytes.ts'
+import type { Steps } from '#lib/steps.ts'
 import { EncodedResult } from '#rpc/response.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
@@ -20,12 +21,9 @@ import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { tipsAt } from './block-tips.ts'
 import { nextBlobFee, nextFee } from './fees.ts'
 
-/** Longest eth_feeHistory range served on an RPC thread; longer ones run on a compute thread. */
-const INLINE_BLOCKS_MAX = 32
-
 export const feeHistoryMethods = { eth_feeHistory: feeHistory } satisfies Handlers
 
-function feeHistory(params: unknown, context: RpcContext): Json | EncodedResult {
+function* feeHistory(params: unknown, context: RpcContext): Steps<Json | EncodedResult> {
   const [requestedCount, selector, percentiles] = feeHistoryParams(params)
   if (requestedCount < 1) return EMPTY_FEE_HISTORY
   const last = findNumber(context, selector)
@@ -43,13 +41,12 @@ function feeHistory(params: unknown, context: RpcContext): Json | EncodedResult 
   )
   if (last - count + 1 < context.snapshot.chainFrom) throw prunedHistory(context)
   if (count < 1) return EMPTY_FEE_HISTORY
-  if (count > INLINE_BLOCKS_MAX) context.offloadNow?.()
   const first = last - count + 1
   const segments: Segment[] = []
   for (let from = first, to; from <= last; from = to + 1) {
     context.pace()
     to = Math.min(last, from - (from % SEGMENT_BLOCKS) + SEGMENT_BLOCKS - 1)
-    segments.push(segmentAt(context, { from, to }, percentiles))
+    segments.push(yield* segmentAt(context, { from, to }, percentiles))
   }
   const newest = headerAt(context, last)
   const list = (name: keyof Segment['lists'], next?: string): string =>
@@ -76,30 +73,33 @@ interface Segment {
 const SEGMENT_BLOCKS = 32
 
 /** Returns a segment, cached under the hash of its last block, which commits to all earlier blocks. */
-function segmentAt(
+function* segmentAt(
   context: RpcContext,
   { from, to }: { readonly from: number; readonly to: number },
   percentiles: readonly number[],
-): Segment {
-  const make = (): Segment => {
-    const reward: string[][] = []
-    const blocks = Array.from({ length: to - from + 1 }, (_, i) => {
-      context.pace()
-      const fees = feesAt(context, from + i)
-      reward.push(rewards(context, { number: from + i, ...fees }, percentiles))
-      return fees
-    })
-    const lists = {
-      reward: itemsText(reward),
-      baseFeePerGas: itemsText(blocks.map(({ baseFee }) => baseFee)),
-      gasUsedRatio: itemsText(blocks.map(({ gasUsed, gasLimit }) => gasUsed / gasLimit)),
-      baseFeePerBlobGas: itemsText(blocks.map(({ blobFee }) => blobFee)),
-      blobGasUsedRatio: itemsText(blocks.map(({ blobGasUsedRatio }) => blobGasUsedRatio)),
-    }
-    return { lists, heldBytes: Object.values(lists).reduce((sum, { length }) => sum + length, 0) }
-  }
+): Steps<Segment> {
   const key = `fee history ${from} ${context.snapshot.hashAt(to)} ${percentiles.join()}`
-  return context.cache.get(key, make) as Segment
+  const cached = context.cache.get<Segment>(key, () => undefined)
+  if (cached !== undefined) return cached
+  const reward: string[][] = []
+  const blocks: BlockFees[] = []
+  for (let number = from; number <= to; number++) {
+    if (context.isSliceOver?.()) yield
+    context.pace()
+    const fees = feesAt(context, number)
+    blocks.push(fees)
+    reward.push(rewards(context, { number, ...fees }, percentiles))
+  }
+  const lists = {
+    reward: itemsText(reward),
+    baseFeePerGas: itemsText(blocks.map(({ baseFee }) => baseFee)),
+    gasUsedRatio: itemsText(blocks.map(({ gasUsed, gasLimit }) => gasUsed / gasLimit)),
+    baseFeePerBlobGas: itemsText(blocks.map(({ blobFee }) => blobFee)),
+    blobGasUsedRatio: itemsText(blocks.map(({ blobGasUsedRatio }) => blobGasUsedRatio)),
+  }
+  const segment = { lists, heldBytes: Object.values(lists).reduce((sum, { length }) => sum + length, 0) }
+  context.cache.set(key, segment)
+  return segment
 }
 
 function itemsText(items: readonly Json[]): string {

@@ -20,10 +20,11 @@ import type { Snapshot } from '#store/snapshot.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { type RpcContext, OffloadRequired } from '#replica/rpc/view/rpc-context.ts'
+import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { feeHistoryMethods } from './fee-history.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
+import { complete } from '#lib/steps.ts'
 
 const PERCENTILES = [0, 10, 50, 99.5, 100]
 
@@ -95,7 +96,7 @@ interface History {
 }
 
 function feeHistory(params: readonly unknown[], context: RpcContext): History {
-  const response = feeHistoryMethods.eth_feeHistory(params, context)
+  const response = complete(feeHistoryMethods.eth_feeHistory(params, context))
   assert.ok(response instanceof EncodedResult)
   return JSON.parse(fromUtf8(response.bytes)) as History
 }
@@ -203,16 +204,4 @@ test('eth_feeHistory returns the tips of the new branch after a reorg', () => {
     return reward.join()
   })
   assert.deepEqual(rewards, ['0x1,0x2', '0x2,0x3'])
-})
-
-test('eth_feeHistory over more than 32 blocks is offloaded immediately', () => {
-  const { snapshot, config } = longChain(40)
-  const leave = (): never => {
-    throw new OffloadRequired()
-  }
-  const context = { ...contextOf(snapshot, config), offloadNow: leave }
-  const request = (count: number) => feeHistory([count, 'latest', []], context)
-  assert.doesNotThrow(() => request(32))
-  assert.throws(() => request(33), OffloadRequired)
-  snapshot.release()
 })

@@ -20,7 +20,7 @@ import { estimatedGas } from './calls.ts'
 const BLOBS_MAX = 6
 
 export function fillTransaction(runner: CallRunner, suggestedTip: (context: RpcContext) => bigint): Handler {
-  return (params, context) => {
+  return function* (params, context) {
     const [call] = readParams(params, required(callObject))
     const { nonce } = call
     if (nonce === undefined || call.blobs)
@@ -31,9 +31,9 @@ export function fillTransaction(runner: CallRunner, suggestedTip: (context: RpcC
     const message = validationError(call)
     if (message !== undefined) throw failed('server', message)
     const { nonce: _, chainId = rules.chainId, gas: wanted, ...estimated } = priced
-    const { gasMax } = context
-    const at = { view, header, rules, gasMax, pace: evmPace(context) }
-    const gas = wanted ?? estimatedGas(runner, { call: estimated, at }, context)
+    const { gasMax, isSliceOver } = context
+    const at = { view, header, rules, gasMax, pace: evmPace(context), isSliceOver }
+    const gas = wanted ?? (yield* estimatedGas(runner, { call: estimated, at }, context))
     if (chainId !== rules.chainId)
       throw failed('server', `chainId does not match node's (have=${chainId}, want=${rules.chainId})`)
     return filledTransactionJson(unsignedTransaction(priced, { nonce, gas, chainId }))

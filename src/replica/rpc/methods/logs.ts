@@ -1,7 +1,8 @@
 /**
  * eth_getLogs. The log index supplies the candidate logs of indexed blocks, and header blooms supply the
  * candidate blocks above the index. Candidates are then matched against the stored logs, so a query reads
- * little more than it returns. A long search takes turns with other calls, until the request's deadline.
+ * little more than it returns. A long search takes turns with other calls, until the request's deadline. Its first
+ * turn is on the RPC thread, and a compute thread continues from there.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
@@ -11,6 +12,7 @@ import { encodedJson, JSON_TEXT, type JsonBytes, ownJsonBytes } from '#rpc/encod
 import { createLogContext, writeRawLog } from '#rpc/encode/receipt-bytes.ts'
 import { type BlockSelector, LATEST, type NumberSelector, readParams, required } from '#rpc/decode/params.ts'
 import { epochsOf, LogSearch } from '#store/log-index/log-search.ts'
+import { EPOCH_BLOCKS } from '#store/log-index/posting-runs.ts'
 import type { LogContext, StoredLog } from '#store/snapshot.ts'
 import {
   type RpcContext,
@@ -36,11 +38,17 @@ import {
 const UNPAGED_BYTES_MAX = replicaRpcLimits.bufferedResponseBytesMax.value - 4 * 1024 * 1024
 /** Size of one piece of a streamed result, plus at most one log. */
 export const PAGE_BYTES_MAX = 256 * 1024
+/** An epoch's index is searched in one step, with a seek for each address and topic in each of a few runs. */
+const CHEAP_SEEKS_MAX = 512
+const RUNS_PER_EPOCH = 8
+/** Within a block, a turn can end after every so many logs. */
+const LOGS_PER_CHECK = 64
 
 export const logMethods = {
   eth_getLogs: (params, context) => {
     const [filter] = readParams(params, required(logFilter))
     const range = rangeOf(filter, context)
+    if (hasCostlySearch(filter, range)) context.offloadNow?.()
     const { paging } = context
     if (paging === undefined)
       return encodedJson((out) => writeMatching(out, filter, range, { context, written: undefined }))
@@ -51,6 +59,12 @@ export const logMethods = {
     return new ResultPage(bytes, next)
   },
 } satisfies Handlers
+
+/** Returns true if searching one epoch's index takes too long for an RPC thread, and too long to do it twice. */
+export function hasCostlySearch({ addresses, topics }: LogFilter, { from, to }: BlockRange): boolean {
+  const terms = topics.reduce((sum, { length }) => sum + length, addresses.length)
+  return terms * Math.min(to - from + 1, RUNS_PER_EPOCH) > CHEAP_SEEKS_MAX
+}
 
 /** The next log to write, and how many were written before it. */
 interface LogCursor extends Cursor {
@@ -66,10 +80,11 @@ interface ReadOptions {
   readonly written: LogCursor | undefined
 }
 
-/** The state of a scan between two blocks. */
+/** The state of a scan between two logs. */
 interface ScanProgress {
-  /** The next block to search. */
+  /** Where the search continues. */
   readonly number: number
+  readonly logIndex: number
   /** The matching logs so far, and the output for those that were written. */
   readonly count: number
   readonly bytes: Uint8Array
@@ -94,16 +109,28 @@ function writeMatching(
   if (resumed !== undefined) out.raw(resumed.bytes)
   else if (!writer.isLaterPage) out.text('[')
   const begin = resumed?.number ?? Math.max(from, options.written?.number ?? 0)
-  const onBlock = (number: number): void => {
-    if (number > begin && out.length <= PAUSED_BYTES_MAX && turn?.isOver())
-      throw new ScanPaused({
-        number,
-        count: writer.count(),
-        bytes: out.copy(),
-        next: writer.next(),
-      } satisfies ScanProgress)
+  const isCostly = hasCostlySearch(filter, { from, to })
+  const pauseIfOver = (number: number, logIndex: number): void => {
+    // The next turn would search the rest of this epoch again.
+    if (isCostly && number <= snapshot.indexed && (number % EPOCH_BLOCKS > 0 || logIndex > 0)) return
+    if (out.length > PAUSED_BYTES_MAX || turn?.isOver() !== true) return
+    const progress = { number, logIndex, count: writer.count(), bytes: out.copy(), next: writer.next() }
+    throw new ScanPaused(progress satisfies ScanProgress, out.length)
   }
-  visitCandidates(filter, { from: begin, to }, { snapshot, pace, onBlock }, writer.take)
+  const onBlock = (number: number): void => {
+    if (number > begin) pauseIfOver(number, 0)
+  }
+  let visited = 0
+  visitCandidates(
+    filter,
+    { from: begin, to, firstIndex: resumed?.logIndex ?? 0 },
+    { snapshot, pace, onBlock },
+    (number, log) => {
+      if (number === resumed?.number && log.logIndex < resumed.logIndex) return true
+      if (++visited % LOGS_PER_CHECK === 0) pauseIfOver(number, log.logIndex)
+      return writer.take(number, log)
+    },
+  )
   if (writer.next() === undefined) out.text(']')
   return writer.next()
 }
@@ -111,12 +138,13 @@ function writeMatching(
 /**
  * Visits the logs that may match, in order, until `visit` returns false.
  *
+ * @param range.firstIndex logs of the first block before this one may be skipped
  * @param context.onBlock called now and then with a block below which all candidates have been visited, and no others
  * @returns true if all candidates were visited
  */
 export function visitCandidates(
   filter: LogFilter,
-  { from, to }: BlockRange,
+  { from, to, firstIndex = 0 }: BlockRange & { readonly firstIndex?: number },
   {
     snapshot,
     pace,
@@ -133,7 +161,7 @@ export function visitCandidates(
     return (shouldContinue = visit(number, log))
   }
   for (const [first, last] of epochsOf(from, indexedTo)) {
-    onBlock?.(first)
+    onBlock?.((reached = first))
     snapshot.indexedLogs(search, { from: first, to: last }, take)
     if (!shouldContinue) return false
     pace()
@@ -141,7 +169,7 @@ export function visitCandidates(
   for (let number = Math.max(from, indexedTo + 1); number <= to; number++) {
     onBlock?.((reached = number))
     if (search.isUnfiltered() || mayMatch(filter, headerAt({ snapshot }, number).logsBloom))
-      snapshot.logs(number, (log) => take(number, log))
+      snapshot.logs(number, (log) => take(number, log), number === from ? firstIndex : 0)
     if (!shouldContinue) return false
     pace()
   }

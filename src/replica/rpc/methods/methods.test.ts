@@ -6,6 +6,8 @@ import { RpcFailure } from '#rpc/errors.ts'
 import { type Method, methodOf } from '#rpc/method-table.ts'
 import { signatureOf } from '#rpc/signature.ts'
 import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
+import { complete } from '#lib/steps.ts'
+import { isResumable } from '#replica/rpc/call/handler.ts'
 import { createMethods } from './methods.ts'
 
 const VALID: Readonly<Record<string, unknown>> = {
@@ -56,7 +58,9 @@ test('checkParams rejects exactly what each handler rejects before it reads the 
     for (const params of cases)
       assert.deepEqual(
         rejectionOf(() => checkParams(name, params)),
-        rejectionOf(() => handler(params, context)),
+        rejectionOf(() =>
+          isResumable(handler) ? complete(handler(params, context)) : handler(params, context),
+        ),
         `${name} ${JSON.stringify(params)}`,
       )
   }

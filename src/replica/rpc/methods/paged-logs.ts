@@ -36,7 +36,7 @@ import { failed } from '#rpc/errors.ts'
 import type { LogContext, Snapshot } from '#store/snapshot.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { olderLogPage } from './older-log-pages.ts'
-import { visitCandidates } from './logs.ts'
+import { hasCostlySearch, visitCandidates } from './logs.ts'
 import { type RpcContext, findNumber, headerAt } from '#replica/rpc/view/rpc-context.ts'
 import { branchTo } from '#replica/rpc/view/side-chain.ts'
 import { retryFailure } from '#rpc/retry-reasons.ts'
@@ -45,6 +45,8 @@ const PAGE_BYTES_MAX = replicaRpcLimits.logPageBytesMax.value
 /** The most logs and blocks in one page. */
 const LOGS_MAX = 10_000
 const LOG_BLOCKS_MAX = 10_000
+/** A page cannot be suspended, so an RPC thread serves only those of a caller that follows the head. */
+const INLINE_BLOCKS_MAX = 4
 const SHAPE = [
   required(logFilter),
   optional<Cursor | undefined>(cursor, undefined),
@@ -94,6 +96,8 @@ export function pagedLogs(params: unknown, context: RpcContext): EncodedResult {
     })
     return encodedJson((out) => void out.raw(utf8(JSON.stringify(page))))
   }
+  if (end - unread >= INLINE_BLOCKS_MAX || hasCostlySearch(filter, { from: unread, to: end }))
+    context.offloadNow?.()
   const { segments, reached } = after ? pathToCanonical(context, after) : { segments: [], reached: 0 }
   const from = Math.max(lowest, reached + 1)
   if (Math.min(from, unread) < snapshot.chainFrom) throw unknownCursor(head.finalized)

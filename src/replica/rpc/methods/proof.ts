@@ -22,11 +22,11 @@ import { noTrie, stateAt } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 
 const ZERO_HASH = toHex(new Uint8Array(32))
-/** More keys than this would exceed the RPC thread's time limit, so such a call is offloaded up front. */
-const INLINE_KEYS_MAX = 128
+/** The text of one slot's proof in a large contract. */
+const PROOF_BYTES = 8_192
 
 export const proofMethods = {
-  eth_getProof: (params, context) => {
+  *eth_getProof(params, context) {
     const [who, texts, where] = readParams(
       params,
       required(address),
@@ -37,21 +37,22 @@ export const proofMethods = {
     const { view, header } = stateAt(context, where)
     const proofs = context.snapshot.proofsAt(header.number, context.pace)
     if (proofs === undefined) throw noTrie(context, 'proofs')
-    if (keys.length > INLINE_KEYS_MAX) context.offloadNow?.()
     const record = new Uint8Array(ACCOUNT_BYTES)
     const exists = view.account(who, record) === Lookup.found
     const storageHash = exists ? toHex(proofs.storageRoot(who)) : ZERO_HASH
     const value = new Uint8Array(32)
-    const storageProof = keys.map(({ key, text }): Json => {
+    const storageProof: Json[] = []
+    for (const { key, text } of keys) {
+      if (context.isSliceOver?.()) yield storageProof.length * PROOF_BYTES
       context.pace()
       view.slot(who, key, value)
-      return {
+      storageProof.push({
         key: text,
         value: quantityOfBytes(value, 0, 32),
         proof:
           storageHash === ZERO_HASH || storageHash === EMPTY_TRIE_ROOT ? [] : nodes(proofs.slot(who, key)),
-      }
-    })
+      })
+    }
     return {
       address: toHex(who),
       accountProof: nodesOrNull(proofs, who),

@@ -6,6 +6,7 @@ import { failed } from '#rpc/errors.ts'
 import { type BlockSelector, blockSelector, hash32, readParams, required } from '#rpc/decode/params.ts'
 import { type RpcContext, findNumber, headerAt } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
+import { offloadLargeBlock, offloadManyReceipts } from './block.ts'
 import { rawTransaction } from './transaction.ts'
 
 const SELECTOR = required<BlockSelector>(blockSelector)
@@ -17,12 +18,14 @@ export const rawMethods = {
   },
   debug_getRawBlock: (params, context) => {
     const number = numberOf('block', context, ...readParams(params, SELECTOR))
+    if (number !== undefined) offloadLargeBlock(context, number)
     const block = number === undefined ? undefined : context.snapshot.block(number)
     return block === undefined ? '0x' : toHex(encodeBlock(block))
   },
   debug_getRawReceipts: (params, context) => {
     const [selector] = readParams(params, SELECTOR)
     const number = findLocal(context, selector)
+    if (number !== undefined) offloadManyReceipts(context, number)
     const receipts = number === undefined ? undefined : context.snapshot.receipts(number, context.pace)
     // As in geth: an unknown number gives null, and an unknown hash gives an empty list.
     if (receipts === undefined) return selector.kind === 'hash' ? [] : null

@@ -63,6 +63,7 @@ function simulateV1(params: Parameters<Handler>[0], context: RpcContext, blockCa
   const pace = evmPace(context)
   const trie = context.snapshot.trieRows(header.number, pace)
   if (trie === undefined) throw noTrie(context, 'state roots')
+  context.offloadNow?.() // a block session cannot be suspended
   const { config, gasMax } = context
   const simulated = simulate(request, {
     base: { header, view, trie },

@@ -46,19 +46,23 @@ export function stateMethods() {
       const view = viewAt(context, where)
       return slotText(view, who, storageKey(text))
     },
-    eth_getStorageValues: (params, context) => {
+    *eth_getStorageValues(params, context) {
       const [wanted, where] = readParams(params, required(slotsByAddress), AT)
       checkSlotCount(wanted)
       const view = viewAt(context, where)
       const out: Record<string, Json> = {}
       const value = new Uint8Array(32)
       let isMissing = false
-      for (const [who, keys] of wanted)
-        out[toHex(who)] = keys.map((key) => {
+      for (const [who, keys] of wanted) {
+        const values: Hex[] = []
+        for (const key of keys) {
           context.pace()
           isMissing = view.slot(who, key, value) === Lookup.missing || isMissing // read every key, so that all missing ones are fetched
-          return toHex(value)
-        })
+          values.push(toHex(value))
+          if (context.isSliceOver?.()) yield
+        }
+        out[toHex(who)] = values
+      }
       if (isMissing) throw notSynced()
       return out
     },

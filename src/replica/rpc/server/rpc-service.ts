@@ -89,6 +89,9 @@ export interface RpcServiceDeps {
   readonly renderMetrics: RenderMetrics
   /** The mailbox of the compute queue, if there are compute workers. */
   readonly compute?: Mailbox<ComputeRequest, ComputeReply> | undefined
+  /** See `SlicedCallsDeps`. */
+  readonly nextTurn?: RpcHandlerDeps['nextTurn']
+  readonly sliceMs?: RpcHandlerDeps['sliceMs']
   /** Resolves when the thread that this one replaces has released the link's address. */
   readonly linkFree?: Promise<void>
 }
@@ -148,6 +151,8 @@ export async function startRpcService(
     meter: deps.meter,
     onceChanged: (wake) => applier.onceChanged(wake),
     offload: deps.compute && createOffload(deps.compute, deps.spools),
+    nextTurn: deps.nextTurn,
+    sliceMs: deps.sliceMs,
     isShort,
   })
   const countRetry = createRetryCounter(deps.meter)

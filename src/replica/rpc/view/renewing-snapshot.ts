@@ -20,33 +20,51 @@ export interface RenewingSnapshot {
    * @throws HeadUnavailable
    */
   readonly pace: Pace
+  /** Releases the underlying snapshot. Nothing may be read until `renew`. */
   release(): void
+  /**
+   * Replaces the underlying snapshot now.
+   *
+   * @throws HeadUnavailable
+   */
+  renew(): void
 }
 
 /**
  * Opens a renewing snapshot at `head`. The caller must release it.
  *
+ * @param borrowed a snapshot that serves the head, to read until the first renewal. It is not released.
  * @throws HeadUnavailable if the store cannot serve that head
  */
 export function openRenewingSnapshot(
   store: Pick<Store, 'snapshot'>,
   head: BlockRef,
   clock: Clock,
+  borrowed?: Snapshot,
 ): RenewingSnapshot {
-  const underlying: Underlying = { current: openAt(store, head), activeReads: 0, head }
+  const underlying: Underlying = { current: borrowed ?? openAt(store, head), activeReads: 0, head }
+  let isHeld = borrowed === undefined
   let untilMs = clock.nowMs() + SNAPSHOT_MS_MAX
   const snapshot = Object.assign(facade(underlying), fieldsOf(underlying.current))
+  const release = (): void => {
+    if (isHeld) underlying.current.release()
+    isHeld = false
+  }
+  const renew = (): void => {
+    const fresh = openAt(store, head)
+    release()
+    isHeld = true
+    if (fresh !== underlying.current) Object.assign(snapshot, fieldsOf(fresh))
+    underlying.current = fresh
+    untilMs = clock.nowMs() + SNAPSHOT_MS_MAX
+  }
   return {
     snapshot,
     pace() {
-      if (underlying.activeReads > 0 || clock.nowMs() < untilMs) return
-      const fresh = openAt(store, head)
-      underlying.current.release()
-      underlying.current = fresh
-      Object.assign(snapshot, fieldsOf(fresh))
-      untilMs = clock.nowMs() + SNAPSHOT_MS_MAX
+      if (underlying.activeReads === 0 && clock.nowMs() >= untilMs) renew()
     },
-    release: () => underlying.current.release(),
+    release,
+    renew,
   }
 }
 
@@ -150,7 +168,7 @@ function facade(underlying: Underlying): Omit<Snapshot, keyof ReturnType<typeof 
     receiptList: (number) => underlying.current.receiptList(number),
     receipt: (number, index, list) => underlying.current.receipt(number, index, list),
     transaction: (hash) => underlying.current.transaction(hash),
-    logs: (number, visit) => reading((from) => from.logs(number, visit)),
+    logs: (number, visit, firstIndex) => reading((from) => from.logs(number, visit, firstIndex)),
     indexedLogs: (search, range, visit) => reading((from) => from.indexedLogs(search, range, visit)),
     side: (key) => underlying.current.side(key),
     release: () => underlying.current.release(),

@@ -14,6 +14,8 @@ export interface ResultCache {
   get<T extends Cacheable>(key: string, make: () => T | undefined): T | undefined
   /** Like `get`, for an encoded result. If the result is not cached, its buffer may be a borrowed one. */
   encoded(key: string, make: () => EncodedResult | undefined): EncodedResult | undefined
+  /** Caches a value that could not be made inside `get`, because its work is resumable. */
+  set(key: string, value: Cacheable): void
   clear(): void
 }
 
@@ -43,6 +45,9 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
     return found
   }
   return {
+    set(key, value) {
+      if (fits(key, value)) insert(key, value)
+    },
     clear() {
       entries.clear()
       held.set(0)

@@ -58,9 +58,6 @@ export class ForwardRequired extends Error {
   }
 }
 
-/** Forwards a call because this replica has pruned the block's state. */
-export class StatePruned extends ForwardRequired {}
-
 export const NO_CLIENT: RpcError = {
   code: CODE.server,
   message: 'this request needs an execution client: send it to a gateway that has --masters',
@@ -119,10 +116,7 @@ export class BlockNotYetServed extends Error {
   }
 }
 
-/**
- * Thrown by `pace` on an RPC thread when a call has used up its time there. The call is then rerun on a
- * compute worker.
- */
+/** Thrown on an RPC thread by a call that is about to start work which is long and cannot be suspended. */
 export class OffloadRequired extends Error {
   override name = 'OffloadRequired'
 }
@@ -135,10 +129,12 @@ export class ScanPaused extends Error {
   override name = 'ScanPaused'
   /** Plain data that can cross threads. */
   readonly progress: object
+  readonly heldBytes: number
 
-  constructor(progress: object) {
+  constructor(progress: object, heldBytes = 0) {
     super('the scan has used up its turn')
     this.progress = progress
+    this.heldBytes = heldBytes
   }
 }
 
@@ -221,7 +217,7 @@ export interface RpcContext {
   readonly settings: RpcSettings
   /** Returns the priority fee that the execution clients suggested at a block, if masters announce it. */
   readonly clientTip?: ((number: number) => number | undefined) | undefined
-  /** Present on a compute worker, where a long scan takes turns with other calls. */
+  /** Present if a long scan can pause, and continue on a compute worker. */
   readonly turn?: Turn | undefined
   /** Gas cap and timeout of one call. */
   readonly gasMax: bigint
@@ -237,9 +233,11 @@ export interface RpcContext {
    * @throws OffloadRequired, DeadlineExceeded, HeadUnavailable
    */
   readonly pace: Pace
+  /** A resumable handler yields when this is true. Its snapshot is released meanwhile, as `pace` may do. */
+  readonly isSliceOver?: (() => boolean) | undefined
   /**
-   * Offloads the call to a compute worker. A handler calls it as soon as it knows that the call is heavy.
-   * Present only on an RPC thread that can offload.
+   * Offloads the call to a compute worker, where it starts again. A handler calls it before it does the work, if
+   * that is long and cannot be suspended. Present only on an RPC thread that can offload.
    *
    * @throws OffloadRequired
    */
@@ -290,7 +288,7 @@ export function withUnknownHashAbsent(context: RpcContext): RpcContext {
 
 function inBranch(context: RpcContext, { snapshot, head }: Branch): RpcContext {
   const { config, cache, gasMax, timeMaxMs, nowMs, pace, announcedNumber, missed, supplied } = context
-  const { paging, spools, client, offloadNow, settings, clientTip } = context
+  const { paging, spools, client, offloadNow, isSliceOver, settings, clientTip } = context
   return {
     treatsUnknownHashAsAbsent: true,
     settings,
@@ -310,6 +308,7 @@ function inBranch(context: RpcContext, { snapshot, head }: Branch): RpcContext {
     spools,
     client,
     offloadNow,
+    isSliceOver,
   }
 }
 
@@ -453,7 +452,7 @@ function stateNumber(context: RpcContext, selector: BlockSelector): number {
         ? 'its branch forks off before the retained state history'
         : `this replica holds the state of blocks ${range}`
     const message = `historical state of block ${number} is not available: ${reason}`
-    throw new StatePruned({ reason: 'old_state', error: { code: -32000, message } })
+    throw new ForwardRequired({ reason: 'old_state', error: { code: -32000, message } })
   }
   return number
 }

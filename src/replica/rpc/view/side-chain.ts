@@ -16,6 +16,8 @@ import type { ResultCache } from './result-cache.ts'
 import { unconfirmedBlocks } from './fork-choice-state.ts'
 
 const BLOCKS_MAX = replicaRpcLimits.sideChainBlocksMax.value
+/** The longest branch that an RPC thread decodes and applies itself. Nearly all reorgs are this short. */
+const INLINE_BLOCKS_MAX = 2
 
 export interface Branch {
   readonly snapshot: Snapshot
@@ -41,6 +43,7 @@ interface ReadContext {
   readonly snapshot: Snapshot
   readonly cache: ResultCache
   readonly pace: Pace
+  readonly offloadNow?: (() => never) | undefined
 }
 
 /** Size of a frame in memory, as a multiple of its packed size. */
@@ -50,13 +53,14 @@ const UNPACKED_FACTOR = 4
 function framesTo(
   hash: BlockHash,
   headNumber: number,
-  { snapshot, cache, pace }: ReadContext,
+  { snapshot, cache, pace, offloadNow }: ReadContext,
 ): readonly Frame[] | undefined {
   const frames: Frame[] = []
   for (let at = hash; frames.length < BLOCKS_MAX; ) {
     pace()
     const bytes = snapshot.side(fromHex(at)) ?? removedFrame(snapshot, at)
     if (bytes === undefined) return undefined
+    if (frames.length === INLINE_BLOCKS_MAX) offloadNow?.()
     const cached = cache.get(`frame ${at}`, () => ({
       frame: decodeFrame(bytes, snapshot.compress, 'covered'),
       heldBytes: UNPACKED_FACTOR * bytes.length,

@@ -1,0 +1,304 @@
+/**
+ * Time slicing on an RPC thread. A resumable call, such as eth_call, runs for one slice when it arrives, and most end
+ * there. A longer one is suspended and continues later, one slice in each turn of the event loop, so that the thread
+ * serves its sockets in between. A suspended call holds no store snapshot.
+ *
+ * A call that has started stays on its thread. So while a call is suspended here, each new one is placed before it
+ * starts: here if similar calls have been short, and otherwise on a compute thread if they were all long or one is idle.
+ *
+ * Calls that have had only a few slices go first. The others run one after another, in the order of the compute queue:
+ * if they all shared the thread, none would finish under overload.
+ */
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
+import { Semaphore } from '#lib/semaphore.ts'
+import type { Pace } from '#lib/pace.ts'
+import type { Steps } from '#lib/steps.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Meter } from '#io/meter.ts'
+import { createRunningClock } from '#io/pauses.ts'
+import type { Call } from '#rpc/envelope.ts'
+import { TIMED_OUT } from '#rpc/errors.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import type { Methods } from '#replica/rpc/call/handler.ts'
+import { type CallAttempt, failure, internalFailure, runCallInSteps } from '#replica/rpc/call/run-call.ts'
+import { replicaRpcLimits, SLICE_MS } from '#replica/rpc/limits.ts'
+import { openRenewingSnapshot, type RenewingSnapshot } from '#replica/rpc/view/renewing-snapshot.ts'
+import { DeadlineExceeded, HeadUnavailable, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
+import type { SharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
+import { CallHistory, LONG_SLICES, shapeOf } from './call-history.ts'
+import { MAY_OUTLAST_EVM_TIMEOUT } from './compute-queue.ts'
+import { WaitingJobs } from './waiting-jobs.ts'
+
+const HELD_BYTES_MAX = replicaRpcLimits.suspendedBytesMax.value
+/** The least that a suspended call counts for, and the most, so that a single one cannot turn all others away. */
+export const CHARGED_BYTES_MIN = 2 * 1024 * 1024
+const CHARGED_BYTES_MAX = HELD_BYTES_MAX / 2
+/** With this many suspended calls, the thread is saturated, and an idle compute thread helps with medium ones too. */
+const BACKLOG_CALLS = 8
+/** Long calls get at least one turn in this many. */
+const TURNS_PER_LONG_TURN = 4
+
+export interface SlicedCallsDeps {
+  readonly snapshots: SharedSnapshots
+  readonly sharedStatus: Pick<SharedStatus, 'hasIdleComputeThread' | 'computeThreads'>
+  readonly methods: Methods
+  readonly clock: Clock
+  readonly log: Logger
+  readonly meter: Meter
+  /** Runs a function after the event loop has polled for I/O. Default: a timer. */
+  readonly nextTurn?: ((run: () => void) => void) | undefined
+  /** Overrides `SLICE_MS`. */
+  readonly sliceMs?: number | undefined
+}
+
+/** The part of a request that schedules its calls. `signal` is read only once a call is suspended. */
+export interface Requester {
+  readonly client?: CallerKey
+  readonly signal: AbortSignal
+  readonly untilMs?: number | undefined
+}
+
+/** The resumable calls of one RPC thread. */
+export class SlicedCalls {
+  readonly #deps: SlicedCallsDeps
+  readonly #store: { readonly snapshot: SharedSnapshots['acquire'] }
+  readonly #gauge: ReturnType<Meter['additiveGauge']>
+  readonly #history = new CallHistory()
+  readonly #room = new Semaphore(HELD_BYTES_MAX, { fairShare: true })
+  /** Every suspended call, with the bytes that it is charged. Each is also in `#young` or `#long`. */
+  readonly #suspended = new Map<SlicedCall, number>()
+  readonly #young = new Set<SlicedCall>()
+  readonly #long = new WaitingJobs<SlicedCall>()
+  #turns = 0
+  #isScheduled = false
+
+  constructor(deps: SlicedCallsDeps) {
+    this.#deps = deps
+    this.#store = { snapshot: () => deps.snapshots.acquire() }
+    this.#gauge = deps.meter.additiveGauge(
+      'drover_replica_calls_suspended',
+      'Suspended calls: those that RPC threads are running in time slices.',
+    )
+  }
+
+  /** Decides whether a call that has not started should run on a compute thread. */
+  shouldOffload(call: Call, client: CallerKey): boolean {
+    const { sharedStatus } = this.#deps
+    if (this.#suspended.size === 0) {
+      // If the pool keeps the cores busy, a long call here would only delay the light ones.
+      const isPoolBusy = sharedStatus.computeThreads() > 1 && !sharedStatus.hasIdleComputeThread()
+      return isPoolBusy && this.#history.lengthOf(shapeOf(call, client)) === 'long'
+    }
+    if (!this.#room.isAvailable(client, CHARGED_BYTES_MIN)) return true
+    const shape = shapeOf(call, client)
+    const length = this.#history.lengthOf(shape)
+    const hasTwin = [...this.#suspended.keys()].some((other) => other.shape === shape)
+    if (length === 'long' || (length === 'unknown' && hasTwin)) return true
+    if (length === 'light' && !hasTwin) return false
+    if (length === 'medium' && this.#suspended.size < BACKLOG_CALLS) return false
+    return sharedStatus.hasIdleComputeThread()
+  }
+
+  /** Records how long a call was, wherever it ran. */
+  record(shape: string, slices: number): void {
+    this.#history.record(shape, slices)
+  }
+
+  /**
+   * Runs a call's first slice on the snapshot of `batch`, and returns its outcome or the suspended call. If there is
+   * no room to suspend it, it runs to its end.
+   */
+  start(call: Call, batch: RpcContext, request: Requester): SlicedOutcome | SlicedCall {
+    const { clock } = this.#deps
+    const view = openRenewingSnapshot(this.#store, batch.head.head, clock, batch.snapshot)
+    const sliced = new SlicedCall({ call, batch, request, view }, this.#deps)
+    const sliceMs = this.#room.isAvailable(request.client, CHARGED_BYTES_MIN) ? this.#sliceMs() : Infinity
+    return this.#runSlice(sliced, sliceMs) ?? sliced
+  }
+
+  /** Abandons a call if it is still suspended. Its outcome is then a timeout. */
+  cancel(sliced: SlicedCall): void {
+    if (this.#remove(sliced)) sliced.abandon()
+  }
+
+  #sliceMs(): number {
+    return this.#deps.sliceMs ?? SLICE_MS
+  }
+
+  #runSlice(sliced: SlicedCall, sliceMs: number): SlicedOutcome | undefined {
+    const outcome = sliced.runSlice(sliceMs)
+    if (outcome === undefined) this.#suspend(sliced)
+    else this.record(sliced.shape, sliced.slices)
+    return outcome
+  }
+
+  #suspend(sliced: SlicedCall): void {
+    const bytes = Math.min(Math.max(sliced.heldBytes, CHARGED_BYTES_MIN), CHARGED_BYTES_MAX)
+    this.#room.forceAcquire(sliced.client, bytes)
+    this.#room.release(sliced.client, this.#suspended.get(sliced) ?? 0)
+    this.#suspended.set(sliced, bytes)
+    this.#gauge.set(this.#suspended.size)
+    this.#young.delete(sliced)
+    if (sliced.slices < LONG_SLICES) this.#young.add(sliced)
+    else if (sliced.slices === LONG_SLICES) this.#long.add(sliced)
+    this.#schedule()
+  }
+
+  #remove(sliced: SlicedCall): boolean {
+    const bytes = this.#suspended.get(sliced)
+    if (bytes === undefined) return false
+    this.#suspended.delete(sliced)
+    this.#room.release(sliced.client, bytes)
+    this.#gauge.set(this.#suspended.size)
+    if (!this.#young.delete(sliced)) this.#long.remove(sliced)
+    return true
+  }
+
+  #schedule(): void {
+    if (this.#isScheduled || this.#suspended.size === 0) return
+    this.#isScheduled = true
+    const { nextTurn, clock } = this.#deps
+    if (nextTurn === undefined) clock.after(0, this.#turn)
+    else nextTurn(this.#turn)
+  }
+
+  readonly #turn = (): void => {
+    this.#isScheduled = false
+    const nowMs = this.#deps.clock.nowMs()
+    for (const sliced of this.#suspended.keys()) if (sliced.isUnwanted(nowMs)) this.cancel(sliced)
+    const next = this.#next()
+    if (next === undefined) return
+    const outcome = this.#runSlice(next, this.#sliceMs())
+    if (outcome !== undefined && this.#remove(next)) next.ending().resolve(outcome)
+    this.#schedule()
+  }
+
+  #next(): SlicedCall | undefined {
+    // Over the memory limit only the largest call may grow, until it ends.
+    const all = [...this.#suspended.keys()]
+    if (all.reduce((sum, { heldBytes }) => sum + heldBytes, 0) > HELD_BYTES_MAX)
+      return all.reduce((largest, one) => (one.heldBytes > largest.heldBytes ? one : largest))
+    const [young] = this.#young
+    const isLongTurn = this.#long.size > 0 && ++this.#turns % TURNS_PER_LONG_TURN === 0
+    if (young !== undefined && !isLongTurn) return young
+    const [oldest] = this.#long.nextTurn() ?? []
+    return oldest
+  }
+}
+
+export type SlicedOutcome = CallAttempt | HeadUnavailable
+
+interface Start {
+  readonly call: Call
+  readonly batch: RpcContext
+  readonly request: Requester
+  readonly view: RenewingSnapshot
+}
+
+/** One resumable call. Its timeout counts only the time that it runs. */
+export class SlicedCall {
+  readonly call: Call
+  readonly client: CallerKey
+  readonly shape: string
+  slices = 0
+  heldBytes = 0
+  readonly #request: Requester
+  readonly #view: RenewingSnapshot
+  readonly #clock: Clock
+  readonly #log: Logger
+  readonly #steps: Steps<CallAttempt>
+  #ending: PromiseWithResolvers<SlicedOutcome> | undefined
+  #suspendedAtMs = 0
+  #waitedMs = 0
+  #sliceEndsMs = 0
+
+  constructor({ call, batch, request, view }: Start, { clock, methods, log }: SlicedCallsDeps) {
+    this.call = call
+    this.client = request.client
+    this.shape = shapeOf(call, request.client)
+    this.#request = request
+    this.#view = view
+    this.#clock = clock
+    this.#log = log
+    const {
+      head,
+      announcedNumber,
+      config,
+      missed,
+      cache,
+      settings,
+      clientTip,
+      gasMax,
+      timeMaxMs,
+      offloadNow,
+    } = batch
+    const runningMs = createRunningClock({ nowMs: () => clock.nowMs() - this.#waitedMs })
+    const startMs = runningMs()
+    const leftMs = (request.untilMs ?? startMs) - startMs
+    const untilMs =
+      startMs + (leftMs > timeMaxMs && MAY_OUTLAST_EVM_TIMEOUT.test(call.method) ? leftMs : timeMaxMs)
+    const pace: Pace = (next) => {
+      if (next === 'long') offloadNow?.()
+      if (runningMs() > untilMs) throw new DeadlineExceeded()
+    }
+    const isSliceOver = (): boolean => {
+      view.pace()
+      return clock.nowMs() >= this.#sliceEndsMs
+    }
+    const context: RpcContext = {
+      snapshot: view.snapshot,
+      head,
+      announcedNumber,
+      config,
+      missed,
+      cache,
+      settings,
+      clientTip,
+      gasMax,
+      timeMaxMs,
+      nowMs: runningMs,
+      pace,
+      isSliceOver,
+      offloadNow,
+    }
+    this.#steps = runCallInSteps(call, context, methods, log)
+  }
+
+  /** The outcome of a call that was suspended. */
+  ending(): PromiseWithResolvers<SlicedOutcome> {
+    return (this.#ending ??= Promise.withResolvers())
+  }
+
+  isUnwanted(nowMs: number): boolean {
+    return this.#request.signal.aborted || nowMs >= (this.#request.untilMs ?? Infinity)
+  }
+
+  /** Returns undefined if the call is suspended. */
+  runSlice(sliceMs: number): SlicedOutcome | undefined {
+    const nowMs = this.#clock.nowMs()
+    this.#sliceEndsMs = nowMs + sliceMs
+    try {
+      if (this.slices++ > 0) {
+        this.#waitedMs += nowMs - this.#suspendedAtMs
+        this.#view.renew()
+      }
+      const step = this.#steps.next()
+      if (step.done === true) return step.value
+      this.heldBytes = step.value ?? 0
+      this.#suspendedAtMs = this.#clock.nowMs()
+      return undefined
+    } catch (error) {
+      this.#steps.return(failure(this.call, TIMED_OUT))
+      return error instanceof HeadUnavailable ? error : internalFailure(this.call, error, this.#log)
+    } finally {
+      this.#view.release()
+    }
+  }
+
+  abandon(): void {
+    const timedOut = failure(this.call, TIMED_OUT)
+    this.#steps.return(timedOut)
+    this.ending().resolve(timedOut)
+  }
+}
