@@ -39,6 +39,8 @@ const OPCODES = [
 ] // biome-ignore format: one table
 /** Digits in base 2^32 that lead to the carries and corrections of long division. */
 const DIGITS = [0n, 0n, 1n, 2n, 0x7fff_ffffn, 0x8000_0000n, 0x8000_0001n, 0xffff_fffen, 0xffff_ffffn]
+/** Operands for which long division overestimates a digit of the quotient, which random ones rarely do. */
+const OVERESTIMATED = [2n ** 127n - 2n ** 95n, 2n ** 95n + 1n, 2n ** 95n + 1n] as const
 const CALL_DATA = createPrng('call data').bytes(100)
 const SILENT_STEP_WATCHER = {
   hasStack: false,
@@ -97,7 +99,7 @@ test('the fast loop computes arithmetic on words of every length as BigInt does'
   const encode = (words: readonly (bigint | boolean)[]): Uint8Array =>
     concatBytes(...words.map((each) => bigintTo(BigInt.asUintN(256, BigInt(each)), 32)))
   for (let i = 0; i < 5 * PROGRAMS; i++) {
-    const [a, b, c] = [word(), word(), word()]
+    const [a, b, c] = i === 0 ? OVERESTIMATED : [word(), word(), word()]
     const outcome = evm.call({ ...call, gas: 40_000n, data: encode([a, b, c]) })
     const expected = encode(operations.map(([, compute]) => compute(a, b, c)))
     assert.ok('output' in outcome && equalBytes(outcome.output, expected), `${a}, ${b} and ${c}`)
