@@ -15,6 +15,7 @@ import type { LogSettings } from '#cli/shared/logging.ts'
 import { resolveOptions } from '#cli/shared/options/parse.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { lockLocalChunks, usesSnapshots } from '#cli/snapshot/support/locations.ts'
+import { Fault } from '#lib/fault.ts'
 import { toJsonInteger } from '#lib/json-integer.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
@@ -36,7 +37,7 @@ const HEADROOM = 0.25
 /** How often the store's threads are told about other members and about free memory. */
 const REFRESH_INTERVAL_MS = 500
 /** The conditions of a replica that keep its state from being copied or proven. */
-const OBSTACLES = /^(state-sync|trie|store)\/|\/wrong-state$/
+const OBSTACLES = /^(state-sync|trie|store)\//
 /** Unit of `blocks` in the result of stat. */
 const BLOCK_BYTES = 512
 
@@ -159,11 +160,15 @@ function startStore(
   return {
     poll() {
       scope.signal.throwIfAborted()
+      const conditions: readonly string[] = status.conditions()
+      // Unlike a wrong value in the copy, this cannot be repaired.
+      if (conditions.includes('replica/wrong-state'))
+        throw new Fault('store/damaged', 'a value that a block wrote does not match the state root')
       return {
         isOpen: hasStarted && status.sequence() > 0,
         isCaughtUp: status.isReady(),
-        isHalted: status.conditions().includes('replica/bad-frame'),
-        problem: status.conditions().find((code) => OBSTACLES.test(code)),
+        isHalted: conditions.includes('replica/bad-frame'),
+        problem: conditions.find((code) => OBSTACLES.test(code)),
         filled: filled(),
       }
     },

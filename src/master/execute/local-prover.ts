@@ -7,14 +7,23 @@
  *
  * Invariant: a frame is returned only if its delta turns the parent's trie into the state root of its header.
  */
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import type { Address, BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { compareField, type Difference } from '#chain/block/difference.ts'
 import type { Block, Frame } from '#chain/block/frame.ts'
+import { addressKey, wordKey } from '#chain/codec/map-key.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import type { Header } from '#chain/header/header.ts'
+import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
 import { storageOwner, type TrieReader } from '#chain/trie/rows.ts'
-import { type StagedTries, stagedRows, updateStateTrie } from '#chain/trie/state-trie.ts'
+import {
+  HashedChangesBuilder,
+  slotLeaf,
+  type StagedTries,
+  stagedRows,
+  updateHashedState,
+  updateStateTrie,
+} from '#chain/trie/state-trie.ts'
 import { trieRootOf } from '#chain/trie/update.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { checkBlock } from '#evm/block/check-block.ts'
@@ -26,7 +35,7 @@ import { unpaced } from '#lib/pace.ts'
 import type { Compressor } from '#io/compress.ts'
 import { FIRST_KEY, isEnd } from '#store/base-state/entries.ts'
 import { stateAfter } from '#store/branch-snapshot.ts'
-import type { Snapshot } from '#store/snapshot.ts'
+import type { ChangedKeys, Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import type { StoreObstacle } from './messages.ts'
 
@@ -46,7 +55,6 @@ interface Layer {
 /** The path from a block of the store to the master's head. */
 interface Branch {
   readonly ancestor: number
-  readonly trie: TrieReader
   readonly layers: readonly Layer[]
 }
 
@@ -78,7 +86,8 @@ export class LocalProver {
     return this.#read((snapshot): Proof => {
       const branch = this.#branchTo(parent, snapshot)
       if ('obstacle' in branch) return branch
-      const trie = trieAfter(branch)
+      const below = snapshot.trieRows(branch.ancestor) ?? rewoundTrie(snapshot, branch.ancestor)
+      const trie = 'obstacle' in below ? below : trieAfter(below, branch.layers)
       if ('obstacle' in trie) return trie
       const stored = snapshot.stateAt(branch.ancestor)
       const view = branch.layers.length === 0 ? stored : stateAfter(stored, branch.layers, unpaced)
@@ -138,11 +147,10 @@ export class LocalProver {
       changes += layer.delta.accounts.count + layer.delta.slots.count
       hash = layer.block.header.parentHash
     }
-    const trie = number < snapshot.historyFrom ? undefined : snapshot.trieRows(number)
-    if (trie === undefined)
-      return { obstacle: 'distant', reason: `the store has no proven state as old as block ${number}` }
+    if (number < snapshot.historyFrom)
+      return { obstacle: 'distant', reason: `the store has no state as old as block ${number}` }
     for (const layer of layers.reverse()) this.#keep(layer)
-    return { ancestor: number, trie, layers }
+    return { ancestor: number, layers }
   }
 
   /** Reads a block that has left the store's chain, because the feed has followed another master's client. */
@@ -163,8 +171,38 @@ export class LocalProver {
   }
 }
 
+/**
+ * Returns the trie of a block from before the store was proven, for a reorg that comes soon afterwards. The
+ * keys that have changed since are set back in memory, from the state history.
+ */
+function rewoundTrie(snapshot: Snapshot, number: number): TrieReader | StoreObstacle {
+  const from = snapshot.proofsFrom() as number
+  const obstacle = { obstacle: 'block', reason: `the store has no trie as old as block ${number}` } as const
+  const [addresses, keys] = [new Map<string, Address>(), new Map<string, ChangedKeys['slots'][number]>()]
+  for (let at = number + 1; at <= from; at++) {
+    const { accounts, slots } = snapshot.changedBy(at)
+    for (const address of accounts) addresses.set(addressKey(address), address)
+    for (const slot of slots) keys.set(addressKey(slot.address) + wordKey(slot.key), slot)
+    if (addresses.size + keys.size > LAYER_CHANGES_MAX) return obstacle
+  }
+  const state = snapshot.stateAt(number)
+  const changes = new HashedChangesBuilder()
+  for (const address of addresses.values()) {
+    const record = new Uint8Array(ACCOUNT_BYTES)
+    changes.of(address).account = state.account(address, record) === Lookup.found ? record : 'deleted'
+  }
+  const word = new Uint8Array(32)
+  for (const { address, key } of keys.values()) {
+    state.slot(address, key, word)
+    changes.of(address).slots.push({ key: keccak256(key), value: slotLeaf(word) })
+  }
+  const rows = stagedRows(snapshot.trieRows(from) as TrieReader)
+  const root = updateHashedState(rows, changes.sorted())
+  return equalBytes(root, (snapshot.header(number) as Header).stateRoot) ? rows : obstacle
+}
+
 /** Returns the trie after a branch. Each layer is checked against its header before its rows are used. */
-function trieAfter({ trie: stored, layers }: Branch): TrieReader | StoreObstacle {
+function trieAfter(stored: TrieReader, layers: readonly Layer[]): TrieReader | StoreObstacle {
   let trie = stored
   for (const layer of layers) {
     if (layer.rows === undefined) {

@@ -51,29 +51,16 @@ export function createLocalProvingChecker(
     local.onRemove = () => {
       if (!local.wasHit) world.violate('live', `${process.name} deleted a healthy local store`)
     }
-  }
-  let checked = 0
-  return {
-    blocks: () => blocks,
-    onSample() {
-      const attempts = cluster.monitor.appendAttempts()
-      for (const { master, records } of attempts.slice(checked)) {
-        const local = cluster.masters.find(({ process }) => process.name === master)?.local
-        for (const bytes of local === undefined || local.wasHit ? [] : records) {
-          const { body } = decodeRecord(bytes)
-          if (
-            body.kind === 'rebase' &&
-            local &&
-            cluster.dishonesty === undefined &&
-            couldContinue(local, body.after)
+    // If masters must agree, a rebase may be a vote for that of another master.
+    if (cluster.dishonesty !== undefined) continue
+    local.onAppend = (records) => {
+      for (const { body } of records.map((bytes) => decodeRecord(bytes)))
+        if (body.kind === 'rebase' && couldContinue(local, body.after))
+          world.violate(
+            'P5',
+            `${process.name} skipped the feed ahead, although its store has block ${body.after.number}`,
           )
-            world.violate(
-              'P5',
-              `${master} skipped the feed ahead, although its store has block ${body.after.number}`,
-            )
-        }
-      }
-      checked = attempts.length
-    },
+    }
   }
+  return { blocks: () => blocks }
 }

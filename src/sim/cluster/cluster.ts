@@ -192,7 +192,14 @@ function createMasters(
         faults,
         random: world.random.child(`master disk ${i}`),
         datadir: createSimDisk(world.random.child(`master folder ${i}`)),
-        wrapLog: monitor.wrap,
+        wrapLog(log, incarnation) {
+          const wrapped = monitor.wrap(log, incarnation)
+          const append: typeof wrapped.append = (records) => {
+            local?.onAppend?.(records)
+            return wrapped.append(records)
+          }
+          return { ...wrapped, append }
+        },
       }),
     )
     return { ...made, local }

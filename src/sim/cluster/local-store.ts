@@ -3,6 +3,7 @@
  * download of the state is replaced: it is copied from the reference model, in one step.
  */
 import { keccak256 } from '#wasm/keccak.ts'
+import { assert } from '#lib/assert.ts'
 import { bigintTo } from '#lib/bytes.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { Prng } from '#lib/prng.ts'
@@ -48,6 +49,8 @@ export interface LocalStoreDisk {
   /** Called with each frame that the master has proven, in whichever way. */
   onFrame?: (frame: EncodedFrame) => void
   onRemove?: () => void
+  /** Called with the records that the master is about to append to the feed. */
+  onAppend?: (records: readonly Uint8Array[]) => void
 }
 
 export interface LocalStoreDeps {
@@ -60,6 +63,8 @@ export interface LocalStoreDeps {
 }
 
 const STEP_MS = 40
+/** Threads take a while to start, so the master meets its first blocks without the store. */
+const START_MS_MAX = 800
 /** Few enough that a build spans several blocks, reorgs and kills. */
 const LEAVES_PER_STEP = 6
 /** Small enough that some reorgs need several transactions. */
@@ -109,11 +114,23 @@ export function hostLocalStore(
     },
     openStore() {
       const store = readLocalStore(local) as Store
-      const snapshot = (): Snapshot =>
-        local.isCorrupt ? withWrongBalances(store.snapshot()) : store.snapshot()
+      const { files } = local
+      const snapshot = (): Snapshot => {
+        assert(local.files === files, 'a store is closed before it is deleted')
+        return local.isCorrupt ? withWrongBalances(store.snapshot()) : store.snapshot()
+      }
       return { store: { snapshot }, close() {} }
     },
   }
+}
+
+/** Does what an operator would after a master has rejected a valid block for lack of a witness. */
+export function replaceCorruptStore(local: LocalStoreDisk, incarnation: Incarnation): void {
+  if (!local.isCorrupt) return
+  incarnation.after(STEP_MS, () => {
+    incarnation.killAndRestart('is restarted without its corrupt store')
+    Object.assign(local, { files: undefined, isCorrupt: false })
+  })
 }
 
 function startStore(incarnation: Incarnation, deps: LocalStoreDeps): RunningStore {
@@ -162,7 +179,10 @@ function startStore(incarnation: Incarnation, deps: LocalStoreDeps): RunningStor
     openLog: async () => stalling(await openFeed()),
     rpcThreads: createRpcThreadMux().all,
   }
-  scope.spawn('follow the feed', (signal) => followFeed(options, followDeps, signal))
+  scope.spawn('follow the feed', async (signal) => {
+    await clock.sleep(deps.random.between(0, START_MS_MAX), signal)
+    await followFeed(options, followDeps, signal)
+  })
   scope.spawn('fill and prove', async (signal) => {
     for (; ; await clock.sleep(STEP_MS, signal)) {
       if (local.isCrashing) throw new Fault('thread/failed', 'the thread has crashed')

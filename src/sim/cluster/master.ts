@@ -27,7 +27,7 @@ import { openStore } from '#store/open-store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import { FEED, masterLinkAddress, OPERATOR_PORT, SECRET } from './addresses.ts'
 import { createInlineFollower } from './inline-follower.ts'
-import { hostLocalStore, type LocalStoreDeps } from './local-store.ts'
+import { hostLocalStore, type LocalStoreDeps, replaceCorruptStore } from './local-store.ts'
 
 export interface MasterDeps {
   readonly clientUrl: string
@@ -116,9 +116,17 @@ export function masterProgram(deps: MasterDeps): Program {
       scope.spawn('take witnesses', (signal) => heavy.run(() => {}, signal))
       if (deps.localStore === undefined) return createInlineFollower(options, { ...collaborators, heavy })
       const { host, openStore } = hostLocalStore(incarnation, { ...deps, ...deps.localStore })
-      const { onFrame } = deps.localStore.local
+      const disk = deps.localStore.local
+      const blocksRejected = { ...metrics.blocksRejected, add: () => replaceCorruptStore(disk, incarnation) }
       const local = { host, waitMs: STORE_WAIT_MS }
-      return createInlineFollower(options, { ...collaborators, heavy, local, openStore, onFrame })
+      return createInlineFollower(options, {
+        ...collaborators,
+        heavy,
+        local,
+        openStore,
+        onFrame: disk.onFrame,
+        metrics: { ...metrics, blocksRejected },
+      })
     }
     const master = genesis === undefined ? attached() : fromGenesis(genesis)
     started = master

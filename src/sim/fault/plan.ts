@@ -5,7 +5,6 @@
  */
 import type { Prng } from '#lib/prng.ts'
 import type { Cluster, StatefulProcess, Replica } from '#sim/cluster/cluster.ts'
-import { createLocalStoreDisk } from '#sim/cluster/local-store.ts'
 import type { Network } from '#sim/net/network.ts'
 import type { SimProcess } from '#sim/world/process.ts'
 import type { World } from '#sim/world/world.ts'
@@ -173,7 +172,7 @@ function collectiveFaults({ world: { scheduler }, cluster }: Deps): Effects {
   return {
     replicaOutage: (random) => during(2_000, 3_500, random.chance(0.5) ? killAll : () => pauseAll(replicas)),
     // Long enough for the clients to prune the state at the end of the feed, unless blocks are slow.
-    masterOutage: (random) => during(random.between(500, 3_500), 5_000, () => killAll(masters)),
+    masterOutage: (random) => during(random.between(2_000, 4_500), 7_000, () => killAll(masters)),
     throttle: () => during(400, 1_000 - TICK_MS, () => pauseAll(cluster.processes)),
   }
 }
@@ -333,12 +332,8 @@ function healAll({ network, cluster }: Deps): void {
   for (const { faults } of [...cluster.masters, ...cluster.replicas])
     Object.assign(faults, { killAtCommit: 0, killInSwitch: 0, full: false })
   for (const replica of cluster.replicas) repair(replica)
-  for (const { process, local } of cluster.masters) {
-    // Without a witness, a master cannot tell a corrupt store from an invalid block, so an operator deletes it.
-    if (local?.isCorrupt) process.kill('is restarted without its corrupt store')
-    const files = local?.isCorrupt ? undefined : local?.files
-    if (local) Object.assign(local, createLocalStoreDisk(), { files, wasHit: local.wasHit })
-  }
+  for (const { local } of cluster.masters)
+    if (local) Object.assign(local, { isDiskLow: false, isCrashing: false, isStalled: false })
   for (const { client } of cluster.clients)
     Object.assign(client.faults, {
       importDelayMs: { min: 1, max: 30 },

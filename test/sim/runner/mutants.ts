@@ -825,6 +825,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     replace: 'if (true) return outcome',
     caughtBy: ['P5'],
     scenario: 'local-proving',
+    seedsMin: 100,
   },
   {
     name: 'local proving: a block that fails on the store is not tried with its witness',
@@ -833,6 +834,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     replace: 'outcome',
     caughtBy: ['live'],
     scenario: 'local-proving',
+    seedsMin: 100,
   },
   {
     name: 'local proving: the executor keeps reading a deleted store',
@@ -841,6 +843,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     replace: '',
     caughtBy: ['live'],
     scenario: 'local-proving',
+    seedsMin: 100,
   },
   {
     name: 'local proving: a master never returns from witnesses',
@@ -849,5 +852,6 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     replace: "if (found === undefined) this.#setPhase(this.#phase === 'behind' ? 'behind' : 'ready', '')",
     caughtBy: ['live'],
     scenario: 'local-proving',
+    seedsMin: 100,
   },
 ]
