@@ -9,7 +9,8 @@
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
-import { needs } from '#test/support/prerequisites.ts'
+import { gethVersionOf } from '#test/support/geth-version.ts'
+import { GETH, needs } from '#test/support/prerequisites.ts'
 import { exitWithError, integerFlag } from '#tools/flags.ts'
 import type { Bench } from './bench.ts'
 import { openBed } from './workload/bed.ts'
@@ -20,24 +21,8 @@ import { bundleCheckout, measureServing } from './workload/serving.ts'
 
 const PARTS = ['heads', ...LOADS, 'latency']
 const PLANS = {
-  quick: {
-    warmUpBlocks: 6,
-    nodeCostBlocks: 2,
-    delayBlocks: 4,
-    recentBlocks: 16,
-    warmUpRounds: 1,
-    scale: 1,
-    seconds: 0.6,
-  },
-  full: {
-    warmUpBlocks: 12,
-    nodeCostBlocks: 6,
-    delayBlocks: 12,
-    recentBlocks: 32,
-    warmUpRounds: 2,
-    scale: 2,
-    seconds: 2,
-  },
+  quick: { warmUpBlocks: 6, nodeCostBlocks: 1, delayBlocks: 3, recentBlocks: 16, scale: 0.5, seconds: 0.6 },
+  full: { warmUpBlocks: 12, nodeCostBlocks: 4, delayBlocks: 10, recentBlocks: 32, scale: 2, seconds: 2 },
 }
 
 export const bench: Bench = {
@@ -82,7 +67,7 @@ export const bench: Bench = {
     const executing = loads.filter(isExecuting).map((load) => ratioAt('replica', load) as number)
     return {
       rows: [...serving, ...(heads?.rows ?? [])],
-      more: { leaves: bed.leaves },
+      more: { leaves: bed.leaves, geth: gethVersionOf(GETH) ?? 'unknown' },
       headline: {
         mix: rounded(ratioAt('replica', 'mix')),
         worst: rounded(executing.length > 0 ? Math.max(...executing) : undefined),

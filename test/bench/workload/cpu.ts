@@ -20,6 +20,8 @@ export interface CpuPlan {
   readonly what: string
   readonly rounds: number
   readonly warmUpRounds: number
+  /** The number of turns that each server gets in a round. Short turns cancel changes in the machine's speed. */
+  readonly turnsPerRound: number
   readonly connections: number
   /** Draws the request bodies of a round. */
   draw(): readonly string[]
@@ -34,7 +36,7 @@ export interface CpuResult {
 
 interface Turn {
   readonly responses: readonly ServerResponse[]
-  readonly msPerRequest: number
+  readonly cpuMs: number
   readonly peakMb: number
 }
 
@@ -44,28 +46,34 @@ interface Turn {
  * @throws if a response differs from geth's, is an error, or was forwarded
  */
 export async function measureCpu(servers: readonly Server[], plan: CpuPlan): Promise<CpuResult[]> {
-  const figures = servers.map(({ server }) => ({ server, ms: [] as number[], peaksMb: [] as number[] }))
+  const figures = servers.map(({ server }) => ({ server, us: [] as number[], peaksMb: [] as number[] }))
+  let turnsTaken = 0
   for (let round = 0; round < plan.warmUpRounds + plan.rounds; round++) {
     const bodies = plan.draw()
-    const turns = await takeTurns(round, servers, (server) => runTurn(server, bodies, plan.connections))
-    for (const [i, body] of bodies.entries())
-      compareResponses(
-        body,
-        turns.map(({ responses }) => responses[i] as ServerResponse),
+    const totals = servers.map(() => ({ cpuMs: 0, peakMb: 0 }))
+    for (const some of Map.groupBy(bodies, (_, i) => i % plan.turnsPerRound).values()) {
+      const turns = await takeTurns(turnsTaken++, servers, (server) =>
+        runTurn(server, some, plan.connections),
       )
+      for (const [i, body] of some.entries())
+        compareResponses(
+          body,
+          turns.map(({ responses }) => responses[i] as ServerResponse),
+        )
+      for (const [i, total] of totals.entries()) {
+        const { cpuMs, peakMb } = turns[i] as Turn
+        total.cpuMs += cpuMs
+        total.peakMb = Math.max(total.peakMb, peakMb)
+      }
+    }
     if (round < plan.warmUpRounds) continue
-    for (const [i, { msPerRequest, peakMb }] of turns.entries()) {
-      figures[i]?.ms.push(msPerRequest)
+    for (const [i, { cpuMs, peakMb }] of totals.entries()) {
+      figures[i]?.us.push((1_000 * cpuMs) / bodies.length)
       figures[i]?.peaksMb.push(peakMb)
     }
   }
-  return figures.map(({ server, ms, peaksMb }) => ({
-    row: {
-      what: plan.what,
-      server,
-      us: Math.round(1_000 * median(ms)),
-      ...ratioOf(ms, figures[0]?.ms ?? []),
-    },
+  return figures.map(({ server, us, peaksMb }) => ({
+    row: { what: plan.what, server, us: Math.round(median(us)), ...ratioOf(us, figures[0]?.us ?? []) },
     peaksMb,
   }))
 }
@@ -85,5 +93,5 @@ async function runTurn(
   await Promise.all(Array.from({ length: connections }, connection))
   // A collection that the requests began is part of their cost.
   await untilIdle(pids)
-  return { responses, msPerRequest: cpuMs() / bodies.length, peakMb: memory.peakMb() }
+  return { responses, cpuMs: cpuMs(), peakMb: memory.peakMb() }
 }

@@ -32,7 +32,6 @@ const FINALITY_LAG_BLOCKS = 32
 const WAIT_MS = 600_000
 /** Polling more often would slow the work that is being waited for. */
 const POLL_MS = 250
-const HAS_OPTION = (await DroverProcess.run('master', '--help-all')).output.includes('--local-proving')
 
 export interface Member {
   readonly id: string
@@ -88,20 +87,11 @@ export class Deployment {
     return [this.node.pid as number, ...running.map(pidOf)]
   }
 
-  get #isStandIn(): boolean {
-    return this.path === 'local' && !HAS_OPTION
-  }
-
   /** Adds a master. To prove locally, it fills its store from the replica `r1`. */
   async addMaster(): Promise<Member> {
     const id = `m${this.masters.length + 1}`
-    const proving = !HAS_OPTION
-      ? this.#isStandIn
-        ? ['--genesis', join(this.#bed.dir, 'genesis.json'), '--trie']
-        : []
-      : this.path === 'local'
-        ? ['--state-from', this.#link('r1'), ...FULL_SPEED]
-        : ['--local-proving', 'off']
+    const proving =
+      this.path === 'local' ? ['--state-from', this.#link('r1'), ...FULL_SPEED] : ['--local-proving', 'off']
     const master = await this.#start(id, [
       'master',
       ...this.#memberFlags(id),
@@ -126,19 +116,12 @@ export class Deployment {
   ): Promise<Servers> {
     const { history = false, project } = options
     const masters = ['--masters', this.#link('m1'), ...NO_CACHE]
-    const sync = this.#isStandIn
-      ? ['--genesis', join(this.#bed.dir, 'genesis.json'), '--compute-threads', '0']
-      : ['--state-sync', ...FULL_SPEED, ...(history ? ['--block-history', 'all'] : [])]
+    const sync = ['--state-sync', ...FULL_SPEED, ...(history ? ['--block-history', 'all'] : [])]
     const [replica, gateway] = await Promise.all([
       this.#start(id, ['replica', ...this.#memberFlags(id), ...masters, ...sync, '--port'], project),
       this.#start(`${id}-gateway`, ['gateway', '--replicas', this.#link(id), ...masters, '--port'], project),
     ])
-    if (!this.#isStandIn)
-      await until(
-        replica,
-        'sync the state',
-        async () => (await metricOf(replica, SYNC_PROGRESS_METRIC)) === 1,
-      )
+    await until(replica, 'sync the state', async () => (await metricOf(replica, SYNC_PROGRESS_METRIC)) === 1)
     if (history) await until(replica, 'backfill', () => replica.process.log.includes('backfill complete'))
     await this.untilServed({ replica, gateway })
     return { replica, gateway }
@@ -146,13 +129,25 @@ export class Deployment {
 
   /** Waits until every master follows this deployment's path. */
   async untilOnPath(): Promise<void> {
-    if (this.path === 'local' && HAS_OPTION)
+    if (this.path === 'local')
       for (const master of this.masters)
         await until(
           master,
           'prove locally',
           async () => (await metricOf(master, 'drover_master_local_proving')) === 1,
         )
+  }
+
+  /** @throws unless every master has handled all imported blocks on this path, even one that published none */
+  async checkMasters(): Promise<void> {
+    const expected = this.path === 'local' ? this.blocks.length : 0
+    for (const master of this.masters) {
+      const count = await metricOf(master, 'drover_master_blocks_proven_locally_total')
+      assert.ok(
+        this.path === 'local' ? count >= expected : count === 0,
+        `${master.id} proved ${count} blocks locally, not ${expected}`,
+      )
+    }
   }
 
   async untilServed({ gateway }: Servers): Promise<void> {

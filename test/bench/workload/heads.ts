@@ -62,6 +62,7 @@ export async function measureHeads(
 
   await follow(plan.warmUpBlocks)
   const withTwo = await inRounds("the node's CPU time for two masters", plan.nodeCostBlocks)
+  for (const deployment of deployments) await deployment.checkMasters()
   // In production each master has its own machine. Here, a second one would compete for the cores.
   for (const { masters } of deployments) await masters.pop()?.process.stop()
   await follow(FAILOVER_BLOCKS)

@@ -32,8 +32,8 @@ export interface Targets extends World {
 type Request = readonly [method: string, ...params: unknown[]]
 
 interface Kind {
-  /** The number of requests in the shortest turn, which takes geth about a tenth of a second. */
-  readonly turn: number
+  /** The number of requests in a round of scale 1, which takes geth a tenth of a second or more. */
+  readonly count: number
   /** The number of requests among 1,000 of the mix. */
   readonly share: number
   draw(prng: Prng, targets: Targets): Request
@@ -44,18 +44,22 @@ const SWAP = toEventSelector('Swap(address,address,int256,int256,uint160,uint128
 
 /** The kinds that run the EVM. The one with the highest ratio to geth is the figure `worst`. */
 const EXECUTING = {
-  balanceOf: { turn: 500, share: 310, draw: (prng, targets) => call(drawBalanceOf(prng, targets)) },
-  multicall20: { turn: 120, share: 70, draw: balances(20) },
-  multicall100: { turn: 40, share: 30, draw: balances(100) },
-  multicall1000: { turn: 5, share: 3, draw: balances(1_000) },
-  quoteSmall: { turn: 200, share: 80, draw: (prng, targets) => call(quote(targets, swap(prng, 10, 10_000))) },
+  balanceOf: { count: 800, share: 310, draw: (prng, targets) => call(drawBalanceOf(prng, targets)) },
+  multicall20: { count: 120, share: 70, draw: balances(20) },
+  multicall100: { count: 40, share: 30, draw: balances(100) },
+  multicall1000: { count: 5, share: 3, draw: balances(1_000) },
+  quoteSmall: {
+    count: 200,
+    share: 80,
+    draw: (prng, targets) => call(quote(targets, swap(prng, 10, 10_000))),
+  },
   quoteLarge: {
-    turn: 50,
+    count: 50,
     share: 15,
     draw: (prng, targets) => call(quote(targets, swap(prng, 100_000, 300_000))),
   },
   quotes16: {
-    turn: 4,
+    count: 4,
     share: 1,
     draw: (prng, targets) =>
       call(
@@ -66,12 +70,12 @@ const EXECUTING = {
       ),
   },
   arithmetic: {
-    turn: 2,
+    count: 2,
     share: 0,
     draw: (prng, targets) => call(arithmetic(targets, below(prng, 2 ** 32), 2_200)),
   },
   estimateSwap: {
-    turn: 60,
+    count: 60,
     share: 10,
     draw(prng, targets) {
       const from = prng.pick(targets.traders)
@@ -79,7 +83,7 @@ const EXECUTING = {
     },
   },
   traceTransaction: {
-    turn: 6,
+    count: 10,
     share: 6,
     draw: (prng, { transactions }) => [
       'debug_traceTransaction',
@@ -87,9 +91,9 @@ const EXECUTING = {
       { tracer: 'callTracer' },
     ],
   },
-  callTracer: { turn: 2, share: 2, draw: ofBlock('debug_traceBlockByNumber', { tracer: 'callTracer' }) },
+  callTracer: { count: 2, share: 2, draw: ofBlock('debug_traceBlockByNumber', { tracer: 'callTracer' }) },
   prestateTracer: {
-    turn: 1,
+    count: 1,
     share: 0,
     draw: ofBlock('debug_traceBlockByNumber', { tracer: 'prestateTracer' }),
   },
@@ -97,40 +101,40 @@ const EXECUTING = {
 
 const READING = {
   constant: {
-    turn: 600,
+    count: 1_200,
     share: 168,
     draw: (prng) => [prng.chance(2 / 3) ? 'eth_blockNumber' : 'eth_chainId'],
   },
   balance: {
-    turn: 600,
+    count: 1_200,
     share: 62,
     draw: (prng, { holders }) => ['eth_getBalance', holder(below(prng, holders)), 'latest'],
   },
-  block: { turn: 40, share: 12, draw: ofBlock('eth_getBlockByNumber', true) },
-  blockHashes: { turn: 200, share: 34, draw: ofBlock('eth_getBlockByNumber', false) },
-  blockReceipts: { turn: 16, share: 5, draw: ofBlock('eth_getBlockReceipts') },
+  block: { count: 40, share: 12, draw: ofBlock('eth_getBlockByNumber', true) },
+  blockHashes: { count: 200, share: 34, draw: ofBlock('eth_getBlockByNumber', false) },
+  blockReceipts: { count: 16, share: 5, draw: ofBlock('eth_getBlockReceipts') },
   receipt: {
-    turn: 300,
+    count: 600,
     share: 124,
     draw: (prng, { transactions }) => ['eth_getTransactionReceipt', prng.pick(transactions)],
   },
   transaction: {
-    turn: 300,
+    count: 600,
     share: 42,
     draw: (prng, { transactions }) => ['eth_getTransactionByHash', prng.pick(transactions)],
   },
   logsToken: {
-    turn: 10,
+    count: 10,
     share: 18,
     draw: logs(10, (prng) => ({ address: token(skewed(prng, MARKETS + 1)), topics: [TRANSFER] })),
   },
   logsWidePool: {
-    turn: 2,
+    count: 2,
     share: 1,
     draw: logs(WIDE_BLOCKS, (prng, { pools }) => ({ address: prng.pick(pools), topics: [SWAP] })),
   },
   logsWideWallet: {
-    turn: 12,
+    count: 12,
     share: 7,
     draw: logs(WIDE_BLOCKS, (prng, { contracts }) => ({
       address: contracts.helper,
@@ -155,24 +159,24 @@ export function needsHistory(load: Load): boolean {
 }
 
 /**
- * Draws the request bodies of one turn. The mix has exactly its shares, in random order.
+ * Draws the request bodies of one round. The mix has exactly its shares, in random order.
  *
- * @param scale the length of the turn, as a multiple of the shortest
+ * @param scale the length of the round. The mix has a multiple of 1,000 requests.
  */
-export function drawTurn(
+export function drawRequests(
   load: Load,
   scale: number,
   from: { readonly prng: Prng; readonly targets: Targets },
 ): string[] {
   const { prng, targets } = from
   const draw = (kind: Kind, count: number): string[] =>
-    times(count * scale, () => {
+    times(Math.ceil(count), () => {
       const [method, ...params] = kind.draw(prng, targets)
       return JSON.stringify({ jsonrpc: '2.0', id: 1, method, params })
     })
-  if (load !== 'mix') return draw(KINDS[load], KINDS[load].turn)
+  if (load !== 'mix') return draw(KINDS[load], KINDS[load].count * scale)
   return Object.values<Kind>(KINDS)
-    .flatMap((kind) => draw(kind, kind.share))
+    .flatMap((kind) => draw(kind, kind.share * Math.ceil(scale)))
     .map((body) => ({ body, place: prng.unit() }))
     .sort((a, b) => a.place - b.place)
     .map(({ body }) => body)

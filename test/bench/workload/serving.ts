@@ -12,12 +12,14 @@ import { type CpuResult, measureCpu, type Server } from './cpu.ts'
 import { type Deployment, type Member, metricOf, pidOf } from './deployment.ts'
 import { measureLatency } from './latency.ts'
 import { untilIdle } from './meter.ts'
-import { drawTurn, type Load, needsHistory, type Targets } from './requests.ts'
+import { drawRequests, type Load, needsHistory, type Targets } from './requests.ts'
 import { ratioOf } from './rounds.ts'
 
-const CONNECTIONS = { mix: 8, kind: 4 }
-/** The mix comes first, so it also warms up the code that all requests share. */
-const MIX_WARM_UP_ROUNDS = 4
+const MIX = { connections: 8, turnsPerRound: 4 }
+const SINGLE_KIND = { connections: 4, turnsPerRound: 1 }
+/** The first load also has to warm up the code that all requests share. */
+const FIRST_WARM_UP_ROUNDS = 3
+const WARM_UP_ROUNDS = 2
 const NOT_COPIED = ['.git', '.peers', 'dist', 'node_modules', 'target']
 
 export interface ServingPlan {
@@ -25,8 +27,7 @@ export interface ServingPlan {
   /** The length of a turn of the latency measurement, or undefined to skip it. */
   readonly latencySeconds: number | undefined
   readonly rounds: number
-  readonly warmUpRounds: number
-  /** The length of a turn, as a multiple of the shortest. */
+  /** The length of a round (`drawRequests`). */
   readonly scale: number
   /** The number of newest blocks that requests refer to. */
   readonly recentBlocks: number
@@ -62,12 +63,14 @@ export async function measureServing(
 
   const rows: BenchRow[] = []
   for (const load of loads) {
+    const { connections, turnsPerRound } = load === 'mix' ? MIX : SINGLE_KIND
     const results = await measureCpu([geth, ...own, ...(other ?? [])], {
       what: load,
       rounds,
-      warmUpRounds: load === 'mix' ? MIX_WARM_UP_ROUNDS : plan.warmUpRounds,
-      connections: load === 'mix' ? CONNECTIONS.mix : CONNECTIONS.kind,
-      draw: () => drawTurn(load, plan.scale, from),
+      warmUpRounds: load === loads[0] ? FIRST_WARM_UP_ROUNDS : WARM_UP_ROUNDS,
+      connections,
+      turnsPerRound: turnsPerRound * Math.ceil(plan.scale),
+      draw: () => drawRequests(load, plan.scale, from),
     })
     log(
       `${load}: ${results
@@ -79,7 +82,7 @@ export async function measureServing(
   }
   if (plan.latencySeconds !== undefined) {
     log('latency beside heavy callers')
-    const draw = (load: Load, scale: number): string[] => drawTurn(load, scale, from)
+    const draw = (load: Load, scale: number): string[] => drawRequests(load, scale, from)
     const replicas = other === undefined ? [own[0]] : [own[0], other[0]]
     rows.push(...(await measureLatency(replicas, { rounds, seconds: plan.latencySeconds, draw })))
   }

@@ -13,7 +13,7 @@ import { balanceOf, multicall, NEVER, quote, swapV2, swapV3, transfer } from './
 import { checkFrames, compareResponses } from './compare.ts'
 import { keep } from './keep.ts'
 import { startCpuMeter } from './meter.ts'
-import { drawTurn, LOADS, type Targets } from './requests.ts'
+import { drawRequests, LOADS, type Targets } from './requests.ts'
 import { ratioOf, takeTurns } from './rounds.ts'
 import { addressOf, CONTRACTS, type Contracts, holder, POOL_FEE, token } from './world.ts'
 
@@ -63,18 +63,18 @@ test('calls are encoded as viem encodes them', () => {
   )
 })
 
-test('drawTurn draws new arguments for each turn, and the same ones for the same seed', () => {
+test('drawRequests draws new arguments for each round, and the same ones for the same seed', () => {
   for (const load of LOADS) {
     const from = () => ({ prng: createPrng(load), targets: TARGETS })
     const continued = from()
-    const first = drawTurn(load, 1, continued)
-    assert.deepEqual(drawTurn(load, 1, from()), first, load)
-    assert.notDeepEqual(drawTurn(load, 1, continued), first, load)
+    const first = drawRequests(load, 1, continued)
+    assert.deepEqual(drawRequests(load, 1, from()), first, load)
+    assert.notDeepEqual(drawRequests(load, 1, continued), first, load)
   }
 })
 
 test('the mix has 1,000 requests with fixed shares, in random order', () => {
-  const methods = drawTurn('mix', 1, { prng: createPrng(1), targets: TARGETS }).map(
+  const methods = drawRequests('mix', 1, { prng: createPrng(1), targets: TARGETS }).map(
     (body) => JSON.parse(body).method,
   )
   assert.equal(methods.length, 1_000)
