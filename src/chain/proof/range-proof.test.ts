@@ -7,6 +7,7 @@ import type { TrieEntry } from '#chain/trie/trie-root.ts'
 import { toHex } from '#lib/bytes.ts'
 import { createPrng, type Prng } from '#lib/prng.ts'
 import { proveRange } from './range-proof.ts'
+import { diffTries, readLeaf } from './trie-diff.ts'
 import { type ServedTrie, serveTrie } from './testing/served-trie.ts'
 
 const prng = createPrng('ranges')
@@ -92,5 +93,31 @@ test('proveRange rejects a proof with an altered node', () => {
     const node = toHex(prng.pick(range.proof))
     const proof = range.proof.map((each) => (toHex(each) === node ? withBitFlip(each) : each))
     assert.throws(() => proveRange(trie.root, { ...range, proof }), /lacks a node/)
+  }
+})
+
+test('diffTries finds exactly the leaves that differ, and readLeaf reads them', async () => {
+  const valuesOf = ({ leaves }: ServedTrie) =>
+    new Map(leaves.map(({ key, value }) => [toHex(key), toHex(value)]))
+  for (const theirs of tries.slice(0, 30)) {
+    const changed = theirs.leaves.flatMap((leaf) => {
+      const others = [
+        [],
+        [{ ...leaf, value: withBitFlip(leaf.value) }],
+        [leaf, { ...leaf, key: withBitFlip(leaf.key) }],
+      ]
+      return prng.chance(0.1) ? prng.pick(others) : [leaf]
+    })
+    const ours = serveTrie([...new Map(changed.map((leaf) => [toHex(leaf.key), leaf])).values()])
+    const [left, right] = [valuesOf(ours), valuesOf(theirs)]
+    const expected = [...new Set([...left.keys(), ...right.keys()])].filter(
+      (key) => left.get(key) !== right.get(key),
+    )
+    const found: unknown[] = []
+    for await (const leaf of diffTries(ours, theirs)) {
+      found.push([leaf.key, leaf.ours, leaf.theirs].map((bytes) => bytes && toHex(bytes)))
+      assert.deepEqual(await readLeaf(theirs, leaf.key), leaf.theirs)
+    }
+    assert.deepEqual(new Set(found), new Set(expected.map((key) => [key, left.get(key), right.get(key)])))
   }
 })
