@@ -162,6 +162,46 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: state sync is stalled: the execution client serves the missing state"
           description: See the replica's log for the reason; it retries automatically.
+      - alert: DroverTrieNoState
+        expr: drover_replica_condition{code="trie/no-state"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the state trie cannot be built: this replica has no source of the full state"
+          description: Add --state-sync, --state-from or --snapshots, or load a dump with `drover state import`; otherwise remove --trie.
+      - alert: DroverTrieStalled
+        expr: drover_replica_condition{code="trie/stalled"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the build of the state trie is stalled"
+          description: See the log for the reason, such as low disk space; it retries automatically.
+      - alert: DroverTrieMismatch
+        expr: drover_replica_condition{code="trie/mismatch"} == 1
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: the copy of the state does not match the state root: state is fetched from the execution client until the copy is repaired"
+          description: A replica with --trie repairs it from a node that serves snap/1 or from another replica with --trie; see the log if the condition lasts.
+      - alert: DroverReplicaWrongState
+        expr: drover_replica_condition{code="replica/wrong-state"} == 1
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: a value that a block wrote to the store does not match the state root: this replica is out of service"
+          description: Fence the master that published the wrong delta or, if the disk is at fault, remove the store's directory.
+      - alert: DroverSnapshotWrongState
+        expr: drover_replica_condition{code="snapshot/wrong-state"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the base snapshot has wrong values: this replica has corrected them, and does not serve the snapshot"
+          description: Create a new snapshot from this replica, so that all replicas rebase onto it.
       - alert: DroverFeedUnreachable
         expr: drover_replica_condition{code="feed/unreachable"} == 1 or drover_master_condition{code="feed/unreachable"} == 1
         for: 5m

@@ -36,7 +36,7 @@ export interface ClusterStatus {
 
 /** How far an attached cluster is from serving reads without its execution client. */
 export interface Independence {
-  /** Each replica's progress in state sync and block backfill. */
+  /** Each replica's progress in state sync, the build of its trie and block backfill. */
   readonly syncProgress: readonly {
     readonly id: string
     readonly what: string

@@ -11,6 +11,7 @@ import { bigintTo, concatBytes, toHex, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Compressor } from '#io/compress.ts'
 import { type KeyValue, reading, type WriteTx } from '#io/storage/key-value.ts'
+import { dropRepairs } from './base-state/corrections.ts'
 import { emptyTables } from './base-state/empty-tables.ts'
 import { putBlock, putHash, putHeader, readHeader, sinkInto } from './rows/chain-rows.ts'
 import type { FeedCursor, StoreStartBlock, StoreIdentity } from './identity.ts'
@@ -110,6 +111,7 @@ export function restartAt(tx: WriteTx, status: Status, start: StoreStartBlock): 
     catchingUpTo: number,
   })
   tx.remove('meta', BASE_KEY)
+  dropRepairs(tx)
   putRestart(tx, start)
 }
 

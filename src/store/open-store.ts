@@ -25,6 +25,7 @@ import {
 } from './rows/chain-rows.ts'
 import { readGroup, readGroups } from './rows/body-rows.ts'
 import { BaseLayers, type BaseSources } from './base-state/base-layers.ts'
+import { readCorrections, readRepairMarker } from './base-state/corrections.ts'
 import { readJoinPoint } from './base-state/join-point.ts'
 import { readLocalRows } from './base-state/local-layer.ts'
 import { BulkRun, dropAboveHead } from './bulk/bulk-apply.ts'
@@ -87,8 +88,9 @@ const HISTORY_TABLES = ['history', 'changes', 'trieHistory', 'trieChanges'] as c
  */
 export function openStore(
   kv: KeyValue,
-  { compress, trie = false, holds, policy = MERGE_POLICY, prefetchTrie, ...layers }: StoreOptions,
+  { compress, trie = false, holds, policy = MERGE_POLICY, prefetchTrie, ...sources }: StoreOptions,
 ): Store {
+  const layers = { ...sources, verifiedCodes: new Set<string>() }
   const identity = (): StoreIdentity | undefined => reading(kv, readIdentity)
   const statusOf = createStatusReader()
   /** Cached, because it is fixed when the store is created and never read before that. */
@@ -131,6 +133,7 @@ export function openStore(
     trieStatus,
     buildTrie: (leavesMax) => (enableTrie() ? builder.step(leavesMax) : { kind: 'none' }),
     rebuildTrie: (range) => builder.restart(range),
+    dropTrie: () => builder.drop(),
     importTrie: (rows) => builder.import(rows),
     finishTrieImport: () => builder.finishImport(),
     hasPartialState: () => reading(kv, hasPartialState),
@@ -217,7 +220,8 @@ function bindSnapshot(
   let blocks: DiffLayers | undefined
   const diffLayers = (): DiffLayers => (blocks ??= cache.at(tx, status))
   let below: BaseLayers | undefined
-  const baseLayers = (): BaseLayers => (below ??= new BaseLayers(layers, { first, hashAt }, baseMarker()))
+  const baseLayers = (): BaseLayers =>
+    (below ??= new BaseLayers(layers, { first, hashAt }, { tx, snapshot: baseMarker() }))
   let storedTrie: StoredTrie | undefined
   const trie = (): StoredTrie => (storedTrie ??= readTrie(tx, status))
   const trieFrom = (kind: 'verified' | 'mismatch'): number | undefined => {
@@ -273,6 +277,8 @@ function bindSnapshot(
     trieStatus: () => describeTrie(trie()),
     first,
     baseMarker,
+    repairMarker: () => readRepairMarker(tx),
+    corrections: (range) => readCorrections(tx, range),
     stateSyncMarker: () =>
       hasPartialState && status.catchingUpTo === undefined ? baseLayers().syncMarker : undefined,
     localRows(number, wanted) {

@@ -7,6 +7,7 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Frame } from '#chain/block/frame.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import type { Row } from '#io/storage/key-value.ts'
+import type { Repair } from './base-state/corrections.ts'
 import type { BlockRows } from './rows/block-rows.ts'
 import type { Heads, StoreStartBlock, StoredFork, StoreIdentity } from './identity.ts'
 import type { Snapshot } from './snapshot.ts'
@@ -44,6 +45,8 @@ export interface Store {
    * is not used until `buildTrie` has verified it again.
    */
   rebuildTrie(range?: KeyRange): void
+  /** Removes the trie, if there is one. The store must have been opened without `trie`. */
+  dropTrie(): void
   /**
    * Appends rows of the base snapshot's trie (trie/row-stream.ts), which saves most of the build. The first call
    * empties the trie. If `buildTrie` runs before `finishTrieImport`, the import is abandoned.
@@ -140,6 +143,8 @@ export interface StoreWriter {
    * Deletes local rows whose values the base snapshot also has, for as long as `shouldContinue` returns true.
    */
   sweep(chunks: (id: string) => ReadKey, shouldContinue: () => boolean): void
+  /** Records a finding about the base state, or a repair of it (base-state/corrections.ts). */
+  repair(repair: Repair): void
   /** Sets the safe, finalized and verified blocks. Only apply and undo move the head. */
   setFinality(finality: Omit<Heads, 'head'>): void
   /** Stores the fork-choice state, which may have any size, and the next feed position to read. */

@@ -13,6 +13,7 @@ import { concatBytes, equalBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { WriteTx } from '#io/storage/key-value.ts'
+import { applyRepair } from './base-state/corrections.ts'
 import { putBlock, readHeader, removeBlock, sinkInto } from './rows/chain-rows.ts'
 import { trimFrame } from './rows/trim-frame.ts'
 import { applyDelta } from './diff-layers/apply-delta.ts'
@@ -99,6 +100,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
     setForks: (forks) => putForks(tx, forks),
     setBaseSnapshot: (snapshot) => setBaseSnapshot(tx, snapshot),
     sweep: (chunks, shouldContinue) => sweep(tx, { status, cache }, { chunks, shouldContinue }),
+    repair: (repair) => applyRepair(tx, repair),
     setFinality(finality: Omit<Heads, 'head'>) {
       status.heads = { ...finality, head: status.heads.head }
     },

@@ -71,6 +71,47 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'warn',
   },
+  'trie/no-state': {
+    message: 'the state trie cannot be built: this replica has no source of the full state',
+    resolved: 'the state trie has a source of the full state',
+    remedy:
+      'add --state-sync, --state-from or --snapshots, or load a dump with `drover state import`; otherwise remove --trie',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'trie/stalled': {
+    message: 'the build of the state trie is stalled',
+    resolved: 'the build of the state trie has resumed',
+    remedy: 'see the log for the reason, such as low disk space; it retries automatically',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'trie/mismatch': {
+    message:
+      'the copy of the state does not match the state root: state is fetched from the execution client until the copy is repaired',
+    resolved: 'the copy of the state is no longer known to be wrong',
+    remedy:
+      'a replica with --trie repairs it from a node that serves snap/1 or from another replica with --trie; see the log if the condition lasts',
+    ready: 'ready',
+    level: 'error',
+  },
+  'replica/wrong-state': {
+    message:
+      'a value that a block wrote to the store does not match the state root: this replica is out of service',
+    resolved: 'the store matches the state root again',
+    remedy:
+      "fence the master that published the wrong delta or, if the disk is at fault, remove the store's directory",
+    ready: 'unready',
+    level: 'error',
+  },
+  'snapshot/wrong-state': {
+    message:
+      'the base snapshot has wrong values: this replica has corrected them, and does not serve the snapshot',
+    resolved: 'the store is no longer based on a snapshot with wrong values',
+    remedy: 'create a new snapshot from this replica, so that all replicas rebase onto it',
+    ready: 'ready',
+    level: 'warn',
+  },
   'feed/unreachable': {
     message: 'the feed is unreachable or rejects the connection: retrying',
     resolved: 'the feed is reachable again',

@@ -78,7 +78,8 @@ export async function startRoles(
   const hostArgs = ['--datadir', join(dir, 'feed'), '--listen', feed, '--metrics-port', '0']
   await start('feed host', 'feed', 'serve', ...hostArgs, '--gossip-listen', gossipAddress).ready
   const genesis = genesisPath === undefined ? [] : ['--genesis', genesisPath]
-  const chain = [...genesis, '--feed', feed, ...(plan.trie ? ['--trie'] : [])]
+  const chain = [...genesis, '--feed', feed]
+  const trie = plan.trie ? ['--trie'] : []
   const usesStateSync = plan.fetchesMissingState && plan.syncsState
   const masters: (StartedRole & { readonly link: string })[] = []
   for (let i = 1; i <= plan.masters; i++) {
@@ -90,7 +91,16 @@ export async function startRoles(
     const local = usesStateSync
       ? ['--local-proving', plan.localProving, ...plan.syncArgs]
       : ['--local-proving=off']
-    const child = start(id, 'master', ...chain, ...expected, ...local, ...instanceArgs, ...member(id))
+    const child = start(
+      id,
+      'master',
+      ...chain,
+      ...(genesisPath === undefined ? [] : trie),
+      ...expected,
+      ...local,
+      ...instanceArgs,
+      ...member(id),
+    )
     masters.push({ id, link, url: `http://127.0.0.1:${port}`, child })
   }
   const replicas: StartedRole[] = []
@@ -112,6 +122,7 @@ export async function startRoles(
       id,
       'replica',
       ...chain,
+      ...trie,
       ...instanceArgs,
       ...member(id),
       ...stateArgs,

@@ -51,6 +51,7 @@ export function renderLine(status: GatewayStatus): string {
       .map(({ what, permille }) => `, ${what} ${permille / 10} %`)
     if (conditions.includes('state-sync/stalled')) progress.push(', state sync stalled')
     if (conditions.includes('state-sync/no-source')) progress.push(', state on demand')
+    if (conditions.includes('trie/mismatch')) progress.push(', repairing state')
     return `${id} ${lag === null ? 'unreachable' : lag === 0 ? 'at head' : `−${lag}`}${progress.join('')}`
   })
   const head = status.head === null ? 'no head yet' : `head ${status.head.number}`

@@ -21,7 +21,7 @@ import { genesisTextReader } from '#cli/shared/genesis-file.ts'
 import { fetchGenesis, genesisHashOf } from '#gossip/tasks/genesis.ts'
 import { holdStateSlot } from '#gossip/tasks/state-slot.ts'
 import { type BaseOptions, GOSSIP_LOCATION } from '#snapshot/options.ts'
-import { createSharedStatus } from '#store/progress/shared-status.ts'
+import { createSharedStatus, hasWrongBase } from '#store/progress/shared-status.ts'
 import type { HealthReport } from '#gossip/codec/facts.ts'
 import { createPeerBroadcaster } from './discovered-peers.ts'
 import type { Join } from './join.ts'
@@ -99,7 +99,8 @@ export async function joinAsReplica(
   if (hasSyncer)
     member.watch(() => {
       syncedRatio = syncProgress()
-      member.announce({ state: syncedRatio === 1 ? 'full' : configured.stateSync ? 'syncing' : undefined })
+      const state = syncedRatio === 1 ? 'full' : configured.stateSync ? 'syncing' : undefined
+      member.announce({ state: sharedStatus.conditions().includes('trie/mismatch') ? undefined : state })
     })
   const syncClient = {
     progress: () =>
@@ -110,7 +111,8 @@ export async function joinAsReplica(
     runtime.scope.spawn('hold a state server slot', (signal) =>
       holdStateSlot(syncClient, member.taskDeps, signal),
     )
-  const isWhole = (): boolean => sharedStatus.isReady() && sharedStatus.baseProgress()?.permille === 1_000
+  const isWhole = (): boolean =>
+    sharedStatus.isReady() && sharedStatus.baseProgress()?.permille === 1_000 && !hasWrongBase(sharedStatus)
   offerSnapshots({ repository: openLocalChunks(configured), isComplete: isWhole }, member, runtime)
   return { gossipAddress: membership.self, options, found }
 }

@@ -27,7 +27,7 @@ import { lockRepository } from '#snapshot/repository/lock.ts'
 import { collectFault } from '#snapshot/repository/repository.ts'
 import { notReady } from '#snapshot/create/pinned-block.ts'
 import { type TakeDeps, takeSnapshot } from '#snapshot/create/take.ts'
-import { blobsOf, bytesOf } from '#store/chunks/manifest.ts'
+import { allBlobsOf, bytesOf } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { keepOption, pruneAndReport } from './repository.ts'
@@ -68,6 +68,11 @@ const options = {
     type: 'text',
     value: 'file',
     help: "A master's feed-checkpoint file. Needed for the first snapshot of a feed that was already trimmed",
+  },
+  trie: {
+    flag: 'trie',
+    type: 'switch',
+    help: 'Include the state trie, so that members that keep one need not build it. It is about four times as large as the state',
   },
   dropsBlocks: {
     flag: 'drop-old-blocks',
@@ -139,7 +144,7 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
     holdHistory: holdReplica(values.dataPath, scope),
     checkpointAt: feed === undefined ? undefined : await prepareCheckpoint({ ...values, feed }, store, task),
   })
-  const blobs = blobsOf(snapshot)
+  const blobs = allBlobsOf(snapshot)
   const sizes = `${formatSize(bytesOf(blobs))}, of which ${formatSize(bytesOf(blobs.filter((one) => !existedBefore(one))))} are new`
   printLine(
     `created and verified snapshot ${shortId(snapshot)} of block ${snapshot.block.number}: ${sizes} (${formatDuration(clock.nowMs() - startedMs)})`,

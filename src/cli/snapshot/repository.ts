@@ -9,7 +9,7 @@ import { joinCheckFromRecords } from '#snapshot/repository/feed-coverage.ts'
 import { lockRepository } from '#snapshot/repository/lock.ts'
 import { blobsOfClient, prune, type PruneOptions } from '#snapshot/repository/prune.ts'
 import { verifySnapshot } from '#snapshot/repository/verify.ts'
-import { blobsOf, bytesOf, type Manifest } from '#store/chunks/manifest.ts'
+import { allBlobsOf, bytesOf, type Manifest } from '#store/chunks/manifest.ts'
 import { verifyClientBackup } from './client.ts'
 import {
   chooseSnapshot,
@@ -85,7 +85,7 @@ function summaryOf(snapshot: Manifest) {
   return {
     ...summary,
     layers: layers.length - 1,
-    bytes: bytesOf(blobsOf(snapshot)),
+    bytes: bytesOf(allBlobsOf(snapshot)),
     startsMasters: checkpoint !== undefined,
   }
 }

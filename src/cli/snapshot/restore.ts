@@ -29,7 +29,11 @@ export const restoreCommand = defineCommand({
   options: {
     dataPath: datadirOption('Data directory of the new replica'),
     basePath: baseOptions.basePath,
-    trie: { flag: 'trie', type: 'switch', help: 'Build a state trie, for a replica that runs with --trie' },
+    trie: {
+      flag: 'trie',
+      type: 'switch',
+      help: 'Restore or build the state trie now, for a replica with --trie in a cluster that started at genesis',
+    },
     ...commonOptions,
   },
   run: ({ values, operands: [id] }) =>

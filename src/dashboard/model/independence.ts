@@ -22,6 +22,7 @@ export function independenceOf({
     })),
   )
   const lacking = attached.filter(lacksState).map(({ id }) => id)
+  const hasTrie = syncProgress.some(({ what, share }) => what === 'trie' && share === 1)
   const chainFrom = Math.max(...attached.map((replica) => replica.chainFrom ?? 0))
   const using = (...sources: string[]): string =>
     masters.flatMap(({ id, profile }) => (sources.includes(profile?.source ?? '') ? id : [])).join(', ')
@@ -34,7 +35,7 @@ export function independenceOf({
       ...(onClient === '' ? [] : [`witnesses or proofs of new blocks for ${onClient}`]),
       ...(chainFrom > 0 ? [`blocks and logs below ${chainFrom}`] : []),
       'state and traces from before the feed',
-      'eth_getProof and eth_simulateV1',
+      ...(hasTrie ? [] : ['eth_getProof and eth_simulateV1']),
       'transactions and pending',
     ],
   }

@@ -46,6 +46,19 @@ test('ResponseCache serves no entry at another head, below X-Min-Block, or after
   assert.equal((await stage.post(call)).json.error.code, -32002)
 })
 
+test('ResponseCache drops the responses of a replica that has found its state to be wrong, or has repaired it', async () => {
+  const repaired = { syncProgress: [{ what: 'trie', permille: 1_000, secondsLeft: 0 }] }
+  for (const status of [{ conditions: ['trie/mismatch'] }, repaired]) {
+    let result = 'wrong'
+    await using stage = await rig(() => ({ result }))
+    assert.equal(await stage.askedOf(rpc('eth_getBalance')), 2)
+    result = 'right'
+    Object.assign(stage.replica, status)
+    await stage.clock.advance(200)
+    assert.equal((await stage.post(rpc('eth_getBalance'))).json.result, 'right')
+  }
+})
+
 test('a coalesced call is cancelled only when its last caller disconnects', async () => {
   await using stage = await rig(() => undefined)
   const cancelled: boolean[] = []

@@ -110,10 +110,21 @@ export function responseFor(
   return { kind: 'response', response, head, from, isCached: true }
 }
 
-/** Returns whether the replica still has the verified block and the settings with which it responded. */
+/**
+ * Returns whether the replica still has the verified block and the settings with which it responded, and has not
+ * found its state to be wrong, or repaired it, since then.
+ */
 export function isCurrent({ from, statusThen }: SharedResponse): boolean {
   const status = statusOf(from)
-  return status?.verifiedNumber === statusThen?.verifiedNumber && status?.settings === statusThen?.settings
+  const isSame =
+    status?.verifiedNumber === statusThen?.verifiedNumber && status?.settings === statusThen?.settings
+  return isSame && trustIn(status) === trustIn(statusThen)
+}
+
+function trustIn(status: ReplicaStatus | undefined): 'wrong' | 'verified' | 'unknown' {
+  if (status?.conditions?.includes('trie/mismatch')) return 'wrong'
+  const isVerified = status?.syncProgress?.some(({ what, permille }) => what === 'trie' && permille === 1_000)
+  return isVerified ? 'verified' : 'unknown'
 }
 
 function statusOf(link: Link): ReplicaStatus | undefined {

@@ -143,13 +143,13 @@ export function storesMore(link: Link, own: Link): boolean {
 function coverageOf({ member: { holds = 'all', keepsTrie = false }, lastStatus }: Link) {
   const reported = lastStatus()?.status
   const status = reported?.kind === 'status' ? reported : undefined
-  const isStateSynced = status?.syncProgress?.some(
-    ({ what, permille }) => what === 'state' && permille === 1_000,
-  )
+  const permilleOf = (wanted: string) => status?.syncProgress?.find(({ what }) => what === wanted)?.permille
+  const triePermille = permilleOf('trie')
   return {
     holds,
-    keepsTrie,
-    isWhole: status?.hasPartialState !== true || isStateSynced === true,
+    // A replica may build its trie, or lose it, long after the handshake.
+    keepsTrie: triePermille === undefined ? keepsTrie : triePermille === 1_000,
+    isWhole: status?.hasPartialState !== true || permilleOf('state') === 1_000,
     historyFrom: status?.historyFrom ?? Infinity,
     chainFrom: holds === 'state' ? Infinity : (status?.backfilledFrom ?? status?.chainFrom ?? Infinity),
   }

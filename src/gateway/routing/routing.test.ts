@@ -75,6 +75,23 @@ test('old state is read from the archive and a proof from the replica with a tri
   }
 })
 
+test('proofs move from the master to a replica once it reports that its trie is built, and back if it loses it', async () => {
+  let permille = 500
+  const prover: StubHandler = () => (permille === 1_000 ? { result: 'proof' } : undefined)
+  await using stage = await openHarness({
+    replicas: [{ respond: () => undefined }, { respond: prover }],
+    masters: [() => ({ result: 'master' })],
+  })
+  for (permille of [500, 1_000, 0]) {
+    Object.assign(stage.replicas[1] ?? {}, { syncProgress: [{ what: 'trie', permille, secondsLeft: 0 }] })
+    await stage.clock.advance(200)
+    for (let i = 0; i < 6; i++) {
+      const { json } = await stage.post(rpc('eth_getProof', [`0x${permille + i}`, [], 'latest']))
+      assert.equal(json.result, permille === 1_000 ? 'proof' : 'master')
+    }
+  }
+})
+
 test('replicas that each store one part share a batch at one head, and the node stands in for a missing part', async () => {
   const holding = (holds: 'state' | 'index') => ({
     holds,

@@ -11,6 +11,7 @@ import { silent } from '#io/logger.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { RpcResponse } from '#rpc/response.ts'
+import type { ReplicaStatus } from '#link/codec/link.ts'
 import { type LinkServer, startLinkServer } from '#link/server.ts'
 import type { LinkServerDeps } from '#link/server-deps.ts'
 
@@ -40,6 +41,7 @@ export interface StubReplica {
   readonly moves: HeadMove[]
   phase: 'ready' | 'catchingUp'
   conditions?: readonly string[]
+  syncProgress?: ReplicaStatus['syncProgress']
   respond: NonNullable<LinkServerDeps['handle']>
 }
 
@@ -125,6 +127,7 @@ export async function startStubReplica(
         chainFrom: options.chainFrom ?? 0,
         passed: [],
         conditions: replica.conditions,
+        syncProgress: replica.syncProgress,
         settings: replica.settings,
       }),
       onChange(changed) {

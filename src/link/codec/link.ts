@@ -165,7 +165,7 @@ export interface ReplicaStatus {
 
 /** Progress of a replica's state sync or backfill of data from before the start of its feed. */
 export interface SyncProgress {
-  /** `state`, `history` or `index`. Another release may define others. */
+  /** `state`, `trie`, `history` or `index`. Another release may define others. */
   readonly what: string
   /** Reaches 1,000 only on completion. */
   readonly permille: number

@@ -107,7 +107,7 @@ export const replicaOptions = {
     flag: 'trie',
     type: 'switch',
     group: 'Verification',
-    help: 'Keep a state trie: verify every state root before serving a block, and serve eth_getProof and eth_simulateV1. Fixed when the store is created',
+    help: 'Keep a state trie: verify every state root before serving a block, and serve eth_getProof and eth_simulateV1. It is built in the background once the store has the full state. Removing the option drops it',
   },
   horizon: {
     flag: 'state-history',

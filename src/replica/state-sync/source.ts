@@ -7,6 +7,7 @@ import type { Header } from '#chain/header/header.ts'
 import { assert } from '#lib/assert.ts'
 import type { Range } from '#store/base-state/entries.ts'
 import type { Snapshot } from '#store/snapshot.ts'
+import type { FetchProof } from '#store/trie/find-wrong-leaves.ts'
 
 /** Every method throws a Fault if the source fails. The syncer then opens the next source. */
 export interface Source {
@@ -26,14 +27,19 @@ export interface Source {
   codes(hashes: readonly Uint8Array[]): Promise<readonly Uint8Array[]>
 }
 
-/** A source that state sync may try. */
-export interface SourceCandidate {
+/** A source from which wrong state can be repaired. */
+export interface ProofSource extends Pick<Source, 'name' | 'codes'> {
+  readonly proof: FetchProof
+}
+
+/** A source that state sync or a repair may try. */
+export interface SourceCandidate<S = Source> {
   /** Identifies the candidate in log lines. It is unique among the candidates. */
   readonly name: string
   /** True if it reads from this machine's disk. */
   readonly isLocal?: boolean
   /** Opens the source. Aborting the signal closes it. */
-  open(signal: AbortSignal): Promise<Source>
+  open(signal: AbortSignal): Promise<S>
 }
 
 /** Ends the rejection with which a replica tells another that it cannot get the state either. */

@@ -14,16 +14,16 @@ import type { Random } from '#io/random.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { createThrottle } from '#store/progress/throttle.ts'
 import { decodeJoinPoint, type FetchJoinPoint } from '#store/base-state/join-point.ts'
-import type { Store } from '#store/store.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
 import { type StateRequester, createStateRequester } from '#link/codec/state-sync.ts'
 import { createBackfillClient } from './serve/backfill.ts'
 import { importSource, type VerifiedDump } from './import/import-source.ts'
-import { memberSource } from './member-source.ts'
+import { memberProofSource, memberSource } from './member-source.ts'
 import type { StateSyncOptions } from './options.ts'
 import { clientSource } from './snap/client-source.ts'
 import { parseEnode, dialCandidates } from './snap/enode.ts'
 import { dialSnap } from './snap/peer.ts'
-import { blockToRead, ownChain, type Source, type SourceCandidate } from './source.ts'
+import { blockToRead, ownChain, type ProofSource, type Source, type SourceCandidate } from './source.ts'
 import { notReady, withSyncedState } from './store-reads.ts'
 
 interface Caller {
@@ -63,19 +63,24 @@ interface CallDeps {
   readonly random: Random
 }
 
-export interface SourceDeps extends CallDeps {
+interface DialDeps extends CallDeps {
   readonly store: Pick<Store, 'snapshot' | 'identity'>
-  readonly copy: KeyValue
   readonly dialer: PeerDialer
+}
+
+export interface SourceDeps extends DialDeps {
+  readonly copy: KeyValue
   readonly dump: VerifiedDump
 }
+
+type NodeSource = Source & ProofSource
 
 /**
  * Returns a function that lists the sources in the order in which to try them. Replicas come before nodes, to
  * spare the nodes. A replica with `--state-sync` turns to replicas from gossip only if no node serves it.
  */
 export function createSources(options: SourceOptions, deps: SourceDeps): () => SourceCandidate[] {
-  const { stateSync, stateFrom, stateSyncEnodes, syncDutyCyclePercent } = options
+  const { stateSync, stateFrom, syncDutyCyclePercent } = options
   const call = (address: string, signal: AbortSignal): Promise<StateRequester> =>
     callMember({ ...options, address, cluster: deps.store.identity()?.cluster }, deps, signal)
   const member = (address: string): SourceCandidate => ({
@@ -86,8 +91,50 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
       return memberSource(address, (name, request) => throttle(() => sendRequest(name, request)), deps)
     },
   })
-  const dial = async (peer: PeerAddress, signal: AbortSignal): Promise<Source> => {
-    const chain = withSyncedState(deps.store, ownChain)
+  const imported = importSource(deps.dump, deps)
+  const nodes = createNodeSources(options, deps)
+  return () => {
+    const { state } = deps.found?.() ?? {}
+    // A copy that was discarded as wrong probably came from the first replica, so the next one starts elsewhere.
+    const first =
+      inSnapshot(deps.store, (snapshot) => snapshot.repairMarker().copyNumberMin) % stateFrom.length
+    const named = [...stateFrom.slice(first), ...stateFrom.slice(0, first)]
+    const sources = [...(deps.dump.exists() ? [imported] : []), ...named.map(member)]
+    if (stateSync)
+      return [
+        ...sources,
+        ...orNone(nodes(), 'no master has been discovered'),
+        ...(state?.full ?? []).map(member),
+      ]
+    if (state === undefined) return sources
+    return [...sources, ...orNone(state.slot.map(member), 'no replica has the state and a free slot')]
+  }
+}
+
+/**
+ * Lists the sources from which wrong state can be repaired. A repair takes only a few requests, so it turns to the
+ * clients of the masters even without `--state-sync`, and is not throttled.
+ */
+export function createProofSources(options: SourceOptions, deps: DialDeps): SourceCandidate<ProofSource>[] {
+  const members = new Set([...options.stateFrom, ...(deps.found?.().state?.servers ?? [])])
+  const { cluster } = deps.store.identity() ?? {}
+  return [
+    ...createNodeSources({ ...options, syncDutyCyclePercent: 100 }, deps)(),
+    ...[...members].map((address) => ({
+      name: `replica ${address}`,
+      open: async (signal: AbortSignal) =>
+        memberProofSource(address, await callMember({ ...options, address, cluster }, deps, signal)),
+    })),
+  ]
+}
+
+/** Returns a function that lists the nodes in `--state-sync-enode`, or else the clients of the masters. */
+function createNodeSources(options: SourceOptions, deps: DialDeps): () => SourceCandidate<NodeSource>[] {
+  const { stateSyncEnodes, syncDutyCyclePercent } = options
+  const call = (address: string, signal: AbortSignal): Promise<StateRequester> =>
+    callMember({ ...options, address, cluster: deps.store.identity()?.cluster }, deps, signal)
+  const dial = async (peer: PeerAddress, signal: AbortSignal): Promise<NodeSource> => {
+    const chain = inSnapshot(deps.store, ownChain)
     const sendRequest = await dialSnap(peer, { ...deps, chain }, signal)
     const throttle = createThrottle(syncDutyCyclePercent, deps.clock, signal)
     return clientSource(
@@ -96,7 +143,7 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
       () => withSyncedState(deps.store, blockToRead),
     )
   }
-  const clientOfMaster = (address: string): SourceCandidate => ({
+  const clientOfMaster = (address: string): SourceCandidate<NodeSource> => ({
     name: `the client of master ${address}`,
     async open(signal) {
       const master = await call(address, signal)
@@ -106,7 +153,7 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
           'peer/address',
           'its P2P address is unknown, because it does not offer admin_nodeInfo to the master. If it serves snap/1, pass its enode to --state-sync-enode',
         )
-      const admitted = (peer: PeerAddress): Promise<Source> =>
+      const admitted = (peer: PeerAddress): Promise<NodeSource> =>
         dial(peer, signal).catch(async (error: unknown) => {
           if (faultCode(error) !== 'peer/full') throw error
           await master('admit', { id: deps.dialer.id })
@@ -124,7 +171,7 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
     },
   })
   const namedPeers = stateSyncEnodes.map(parseEnode).map(
-    (peer): SourceCandidate => ({
+    (peer): SourceCandidate<NodeSource> => ({
       name: `peer ${toHex(peer.id, 0, 4).slice(2)}@${peer.host}:${peer.port}`,
       open: (signal) =>
         dial(peer, signal).catch((error: unknown) => {
@@ -137,20 +184,8 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
         }),
     }),
   )
-  const imported = importSource(deps.dump, deps)
-  return () => {
-    const { masters = options.masters, state } = deps.found?.() ?? {}
-    const sources = [...(deps.dump.exists() ? [imported] : []), ...stateFrom.map(member)]
-    if (stateSync) {
-      const nodes =
-        namedPeers.length > 0
-          ? namedPeers
-          : orNone(masters.map(clientOfMaster), 'no master has been discovered')
-      return [...sources, ...nodes, ...(state?.full ?? []).map(member)]
-    }
-    if (state === undefined) return sources
-    return [...sources, ...orNone(state.slot.map(member), 'no replica has the state and a free slot')]
-  }
+  return () =>
+    namedPeers.length > 0 ? namedPeers : (deps.found?.().masters ?? options.masters).map(clientOfMaster)
 }
 
 /** Returns the candidates or, if gossip has found none, one that fails with the reason. */

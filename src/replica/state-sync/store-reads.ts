@@ -31,6 +31,15 @@ export function withSyncedState<T>(
 }
 
 /**
+ * Keeps state that is known to be wrong from other members.
+ * @throws Fault state-sync/not-ready
+ */
+export function requireTrusted(snapshot: Snapshot): void {
+  if (snapshot.repairMarker().verdict !== 'trusted')
+    throw notReady('replica has found its state to be wrong, and has not repaired it yet')
+}
+
+/**
  * Checks that values read at `block` may be added to the synced state: the block must be on the same chain as
  * all blocks read before.
  * @throws Fault state-sync/not-ready

@@ -9,22 +9,27 @@ import { test } from 'node:test'
 import { refOf } from '#chain/block/frame.ts'
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
-import { toHex } from '#lib/bytes.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { bigintTo, equalBytes, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { createPrng } from '#lib/prng.ts'
 import { type Fields, silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import { type KeyValue, reading } from '#io/storage/key-value.ts'
+import { type KeyValue, reading, type WriteTx } from '#io/storage/key-value.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { encodeState, type FeedState, UNDISPUTED } from '#feed/fork-choice/machine-state.ts'
 import { checkSyncedState } from '#store/base-state/check-synced-state.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
-import { fractionBelow } from '#store/base-state/entries.ts'
+import type { RepairMarker } from '#store/base-state/corrections.ts'
+import { type Entry, FIRST_KEY, fractionBelow, NO_SLOT } from '#store/base-state/entries.ts'
 import { decodeJoinPoint } from '#store/base-state/join-point.ts'
 import { FIRST_ROW, OVERLAY } from '#store/base-state/local-layer.ts'
 import { openStore } from '#store/open-store.ts'
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
+import { removeParts, replaceParts } from '#store/parts.ts'
+import { decodeAccount, encodeAccount } from '#store/rows/rows.ts'
 import { inSnapshot } from '#store/store.ts'
+import { makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { createStateRequester } from '#link/codec/state-sync.ts'
@@ -35,15 +40,17 @@ import { stageDump } from './import/stage-dump.ts'
 import { runStateSyncer } from './syncer.ts'
 import { createStateServer } from './serve/state-server.ts'
 import { stateBefore } from './serve/prestates.ts'
-import { memberSource } from './member-source.ts'
+import { memberProofSource, memberSource } from './member-source.ts'
 import { clientSource } from './snap/client-source.ts'
 import { parseEnode } from './snap/enode.ts'
 import { dialSnap, readPeerHello } from './snap/peer.ts'
-import { blockToRead, ownChain, type SourceCandidate } from './source.ts'
+import { blockToRead, ownChain, type ProofSource, type Source, type SourceCandidate } from './source.ts'
 import { withSyncedState } from './store-reads.ts'
 import { codeOf, createChangingChain, KEYS, type TestBlock, viewOf } from './testing/changing-chain.ts'
 import { dumpOf, rowsOf, textsOf } from './testing/dump.ts'
 import { ENODE, type SnapNode, snapDialer } from './testing/snap-node.ts'
+import { rewriteCopy } from './testing/rewrite-copy.ts'
+import { runTrieBuilder, type TrieBuilderDeps } from './trie/trie-builder.ts'
 
 const SEEDS = Array.from({ length: Number(process.env['SEEDS'] ?? 2) }, (_, i) => i)
 const BLOCK_MS = 1_000
@@ -345,6 +352,160 @@ test('the state server rejects malformed requests with a Fault', async () => {
   await assert.rejects(request('enode', {}), /check its address/)
 })
 
+type Corruption = (entries: readonly Entry[]) => readonly Entry[]
+const [CONTRACT, NEVER_USED] = [keccak256(makeAddress(1)), makeAddress(99)]
+const isContract = ({ account }: Entry): boolean => equalBytes(account, CONTRACT)
+const isOwner = (entry: Entry): boolean => isContract(entry) && entry.slot.length === 0
+const withFlippedField =
+  (at: number): Corruption =>
+  (entries) =>
+    entries.map((entry) => {
+      if (!isOwner(entry)) return entry
+      const fields = new Uint8Array(ACCOUNT_BYTES)
+      decodeAccount(entry.value, fields)
+      fields[at] = (fields[at] as number) ^ 1
+      return {
+        ...entry,
+        value: encodeAccount(fields.subarray(0, 8), fields.subarray(8, 40), fields.subarray(40)),
+      }
+    })
+const lastSlot = (entries: readonly Entry[]): number => entries.findLastIndex(isContract)
+const extra = (account: Uint8Array, slot: Uint8Array = NO_SLOT): Entry => ({
+  account,
+  slot,
+  value: Uint8Array.of(0x01, 0x01),
+})
+const wrongSlot: Corruption = (all) => all.with(lastSlot(all), extra(CONTRACT, all[lastSlot(all)]?.slot))
+const ZERO_SLOT = keccak256(new Uint8Array(32))
+const CORRUPTIONS: Record<string, Corruption> = {
+  'a wrong nonce': withFlippedField(6),
+  'a wrong balance': withFlippedField(20),
+  'a wrong code hash': withFlippedField(50),
+  'a wrong slot': wrongSlot,
+  'a missing slot': (all) => all.toSpliced(lastSlot(all), 1),
+  'an extra slot': (all) => [...all, extra(CONTRACT, keccak256(bigintTo(90n, 32)))],
+  'a missing account whose slots are there': (all) => all.filter((entry) => !isOwner(entry)),
+  'a missing contract': (all) => all.filter((entry) => !isContract(entry)),
+  'an extra contract': (all) => [
+    ...all,
+    extra(keccak256(NEVER_USED)),
+    extra(keccak256(NEVER_USED), ZERO_SLOT),
+  ],
+  'a slot without an account': (all) => [...all, extra(keccak256(NEVER_USED), ZERO_SLOT)],
+  'only wrong values': (all) => all.map(({ account, slot }) => extra(account, slot)),
+}
+
+/** Returns a world whose client responds quickly, and a replica that has a complete copy but no trie yet. */
+async function synced(): Promise<{ world: World; r1: Replica }> {
+  const world = new World(0, { finality: 2, kept: 100 })
+  Object.assign(world.node, { pageSize: () => 200, delayMs: () => 50 })
+  const r1 = new Replica(world).start()
+  await world.clock.advance(3_000)
+  assert.ok(r1.isWhole())
+  return { world, r1 }
+}
+
+for (const [name, corruption] of Object.entries(CORRUPTIONS))
+  test(`the trie's build finds ${name}, and repairs the copy in place for the replica and its peers`, async () => {
+    const { world, r1 } = await synced()
+    rewriteCopy(r1.copy, corruption)
+    await r1.buildTrie().untilVerdict('wrongBase')
+    await assert.rejects(r1.request('range', { from: FIRST_KEY }), /found its state to be wrong/)
+    assert.deepEqual(r1.conditions, ['trie/mismatch'])
+    await r1.untilVerdict('trusted')
+    assert.deepEqual([r1.store.keepsTrie(), r1.conditions], [true, []])
+    assert.ok(r1.warnings.includes('corrected wrong state') && !r1.warnings.join().includes('discarding'))
+    new Replica(world, { first: 0 }).start(r1)
+    await world.untilSynced()
+  })
+
+for (const [name, damage] of Object.entries({
+  missing: (tx: WriteTx, hash: Uint8Array) => removeParts(tx, 'code', hash),
+  damaged: (tx: WriteTx, hash: Uint8Array) => replaceParts(tx, 'code', hash, Uint8Array.of(1)),
+}))
+  test(`${name} code is never served, and the trie's build replaces it`, async () => {
+    const { world, r1 } = await synced()
+    const hash = reading(r1.copy, (tx) => tx.seek('code', FIRST_KEY)?.key.slice(0, 32)) ?? assert.fail()
+    const read = () => inSnapshot(r1.store, (snapshot) => snapshot.stateAt(0).code(hash))
+    r1.copy.write((tx) => damage(tx, hash))
+    assert.equal(read(), undefined)
+    r1.buildTrie()
+    await world.clock.advance(3_000)
+    assert.deepEqual([r1.store.keepsTrie(), read()], [true, codeOf(toHex(hash))])
+  })
+
+test('a repair survives kills, reorgs and a lying node, and takes its proofs from another replica', async () => {
+  const { world, r1 } = await synced()
+  const r2 = new Replica(world).start(r1)
+  r1.buildTrie()
+  await world.clock.advance(3_000)
+  rewriteCopy(r2.copy, CORRUPTIONS['a missing contract'] as Corruption)
+  const liar = r2.peer('liar', {
+    ...world.node,
+    stateOf: () => createChangingChain(createPrng(99)).first.served,
+  })
+  const sources = [liar, r2.proofsOf(r1)]
+  await r2.buildTrie(sources).untilVerdict('wrongBase')
+  for (let i = 0; i < 4; i++) {
+    world.reorg(Math.min(i, 2))
+    await world.clock.advance(100 * i)
+    r2.buildTrie(sources).compare()
+  }
+  await r2.untilVerdict('trusted')
+  assert.ok(r2.warnings.includes('corrected wrong state') && !r2.warnings.join().includes('discarding'))
+})
+
+test('without proofs a replica copies the state again, but only once if its source is wrong itself', async () => {
+  const { world, r1 } = await synced()
+  const [unlucky, r2] = [new Replica(world).start(r1), new Replica(world)]
+  await world.clock.advance(3_000)
+  rewriteCopy(unlucky.copy, wrongSlot)
+  unlucky.buildTrie([unlucky.proofsOf(r1)])
+  await world.clock.advance(5_000)
+  assert.ok(unlucky.store.keepsTrie() && unlucky.warnings.includes('discarding the copy of the state'))
+  unlucky.compare()
+  unlucky.stop()
+
+  rewriteCopy(r1.copy, wrongSlot)
+  world.replicas.delete(r1)
+  const sources = [r2.proofsOf(r1)]
+  r2.start(r1).buildTrie(sources)
+  await world.clock.advance(120_000)
+  assert.equal(r2.warnings.filter((message) => message.startsWith('discarding')).length, 1)
+  assert.match(r2.warnings.join(), /cannot repair the copy/)
+  r2.compare()
+  sources.push(r2.peer('the client', world.node))
+  await world.clock.advance(70_000)
+  assert.ok(r2.store.keepsTrie())
+})
+
+test('a replica goes out of service if the wrong value came with a block', async () => {
+  const { world, r1 } = await synced()
+  const block = world.builder.next(world.builder.first)
+  const { slots } = block.frame?.delta ?? assert.fail()
+  slots.values.fill(0xab, 0, 32)
+  world.chain.push(block)
+  r1.follow()
+  r1.buildTrie()
+  await world.clock.advance(10_000)
+  assert.deepEqual([r1.store.keepsTrie(), r1.conditions], [false, ['replica/wrong-state', 'trie/mismatch']])
+})
+
+test('the trie builder reports that there is no state, or no disk space, until there is', async () => {
+  const world = new World(0)
+  const r1 = new Replica(world).buildTrie()
+  await world.clock.advance(20_000)
+  assert.deepEqual(r1.conditions, ['trie/no-state'])
+  r1.start()
+  await world.clock.advance(1_000)
+  world.hasFreeSpace = false
+  await world.clock.advance(1_000)
+  assert.deepEqual(r1.conditions, ['trie/stalled'])
+  world.hasFreeSpace = true
+  await world.clock.advance(100_000)
+  assert.deepEqual([r1.store.keepsTrie(), r1.conditions], [true, []])
+})
+
 class World {
   readonly clock = createVirtualClock()
   readonly replicas = new Set<Replica>()
@@ -375,6 +536,10 @@ class World {
       pageSize: () => this.prng.between(1, 6),
       delayMs: () => this.prng.between(1, BLOCK_MS),
     }
+  }
+
+  requireFreeSpace(): void {
+    if (!this.hasFreeSpace) throw new Fault('state-sync/disk-low', 'disk is full')
   }
 
   finalized(head = this.chain.length - 1): number {
@@ -418,10 +583,20 @@ class Replica {
   readonly request
   readonly #world: World
   #running = new AbortController()
+  #building = new AbortController()
+  conditions: readonly string[] = []
   problem: SyncProblem | undefined
   /** Sources to try before the one that `start` chooses. */
   preferred: SourceCandidate[] = []
   readonly skipped: string[] = []
+  readonly #log = {
+    ...silent,
+    error: (message: string) => void this.warnings.push(message),
+    warn: (message: string, fields?: Fields) => {
+      this.warnings.push(message)
+      if (fields?.['source']) this.skipped.push(`${fields['source']}: ${fields['code']}`)
+    },
+  }
 
   constructor(
     world: World,
@@ -459,17 +634,9 @@ class Replica {
       ],
       // A kill can come between any two transactions, so reads must be correct there too.
       copy: { ...copy, clear: (table) => (copy.clear(table), this.#world.compareAll()) } satisfies KeyValue,
-      log: {
-        ...silent,
-        warn: (message: string, fields?: Fields) => {
-          this.warnings.push(message)
-          if (fields?.['source']) this.skipped.push(`${fields['source']}: ${fields['code']}`)
-        },
-      },
+      log: this.#log,
       onProblem: (problem: SyncProblem | undefined) => (this.problem = problem),
-      requireFreeSpace: () => {
-        if (!this.#world.hasFreeSpace) throw new Fault('state-sync/disk-low', 'disk is full')
-      },
+      requireFreeSpace: () => this.#world.requireFreeSpace(),
     }
     void runStateSyncer({ joinEveryMs: BLOCK_MS }, deps, signal).catch((error: unknown) => {
       if (!signal.aborted) throw error
@@ -479,11 +646,67 @@ class Replica {
 
   stop(): void {
     this.#running.abort()
+    this.#building.abort()
   }
 
-  peer(name: string, node: SnapNode): SourceCandidate {
+  /** Kills the running trie builder and starts a new one. */
+  buildTrie(sources: SourceCandidate<ProofSource>[] = [this.peer('the client', this.#world.node)]): this {
+    this.#building.abort()
+    const { signal } = (this.#building = new AbortController())
+    const { store } = this
+    if (store.trieStatus().kind === 'none') store.rebuildTrie()
+    const deps: TrieBuilderDeps = {
+      store,
+      commit: (change) => store.commit(change) > 0,
+      canWrite: () => true,
+      sources: () =>
+        sources.map(({ name, open }) => ({
+          name,
+          open: (until) => this.#world.clock.sleep(100, until).then(() => open(until)),
+        })),
+      requireFreeSpace: () => this.#world.requireFreeSpace(),
+      sharedStatus: { setTrieConditions: (codes) => (this.conditions = codes), setTrieSecondsLeft() {} },
+      condition: { set() {} },
+      clock: this.#world.clock,
+      log: this.#log,
+      meter: createMeterRegistry(),
+    }
+    void runTrieBuilder({ syncDutyCyclePercent: 10, mayFindState: true }, deps, signal).catch(
+      (error: unknown) => {
+        if (!signal.aborted) throw error
+      },
+    )
+    return this
+  }
+
+  /** Adds a block every second, and checks all reads from the first mismatch on. */
+  async untilVerdict(wanted: RepairMarker['verdict']): Promise<void> {
+    for (let ticks = 1; this.#verdict() !== wanted; ticks++) {
+      assert.ok(ticks < 1_000, `the verdict becomes ${wanted}`)
+      if (wanted === 'trusted' && ticks % 20 === 0) await this.#world.blocks(1)
+      else await this.#world.clock.advance(50)
+    }
+    this.compare()
+  }
+
+  #verdict(): RepairMarker['verdict'] {
+    return inSnapshot(this.store, (snapshot) => snapshot.repairMarker().verdict)
+  }
+
+  proofsOf(server: Replica): SourceCandidate<ProofSource> {
+    const { node, clock } = this.#world
+    return {
+      name: 'a member',
+      open: async (signal) =>
+        memberProofSource('a member', (name, request) =>
+          clock.sleep(node.delayMs(), signal).then(() => server.request(name, request)),
+        ),
+    }
+  }
+
+  peer(name: string, node: SnapNode): SourceCandidate<Source & ProofSource> {
     const { clock } = this.#world
-    const open: SourceCandidate['open'] = async (signal) => {
+    const open = async (signal: AbortSignal) => {
       const deps = { clock, dialer: snapDialer(node, clock), chain: withSyncedState(this.store, ownChain) }
       const request = await dialSnap(parseEnode(ENODE), deps, signal)
       return clientSource(name, request, () => withSyncedState(this.store, blockToRead))
@@ -540,7 +763,7 @@ class Replica {
   }
 
   isWhole(): boolean {
-    return this.share() === 1
+    return this.share() === 1 && this.#verdict() === 'trusted'
   }
 
   check() {

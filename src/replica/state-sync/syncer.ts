@@ -111,15 +111,22 @@ export async function runStateSyncer(
  * @throws Fault state-sync/not-ready
  */
 function validCursor({ store, copy, log }: StateSyncerDeps): StateSyncMarker {
-  const { valid, first, head } = inSnapshot(store, (snapshot) => {
+  const { valid, first, head, copyNumberMin } = inSnapshot(store, (snapshot) => {
     if (snapshot.catchingUpTo !== undefined)
       throw notReady('store is in the middle of a multi-transaction commit')
     if (snapshot.baseMarker() !== undefined) throw notReady('store is based on a snapshot')
-    return { valid: snapshot.stateSyncMarker(), first: snapshot.first(), head: snapshot.heads.head }
+    const { copyNumberMin } = snapshot.repairMarker()
+    return {
+      valid: snapshot.stateSyncMarker(),
+      first: snapshot.first(),
+      head: snapshot.heads.head,
+      copyNumberMin,
+    }
   })
   if (valid !== undefined) return valid
   const old = reading(copy, readSyncMarker)
   if (old === undefined) log.info('starting state sync')
+  else if (old.copyNumber < copyNumberMin) log.warn('synced state was wrong: restarting state sync')
   else if (first.number > old.since.number)
     log.warn('store was reset to a newer block: restarting state sync', {
       block: describeBlock(first),
@@ -132,7 +139,7 @@ function validCursor({ store, copy, log }: StateSyncerDeps): StateSyncMarker {
     throw notReady(
       `state was synced at block ${old.readAt.number}, but the store is only at block ${head.number}`,
     )
-  return resetSyncedState(copy, first)
+  return resetSyncedState(copy, first, copyNumberMin)
 }
 
 /** Downloads ranges from one source until the state is complete, the source has nothing new, or a better one appears. */

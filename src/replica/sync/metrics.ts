@@ -7,6 +7,7 @@ import type { Meter } from '#io/meter.ts'
 export const REPLICA_CONDITIONS = [
   'store/disk-low',
   'replica/bad-frame',
+  'replica/wrong-state',
   'feed/stale',
   'replica/behind',
   'replica/catching-up',
@@ -24,6 +25,10 @@ export const REPLICA_CONDITIONS = [
   'replica/no-masters',
   'state-sync/stalled',
   'state-sync/no-source',
+  'trie/mismatch',
+  'trie/no-state',
+  'trie/stalled',
+  'snapshot/wrong-state',
 ] as const satisfies readonly ConditionCode[]
 export type ReplicaCondition = (typeof REPLICA_CONDITIONS)[number]
 

@@ -4,8 +4,9 @@
  */
 import type { Repository } from '#snapshot/repository/repository.ts'
 import { type ProgressCallback, withProgress } from '#snapshot/repository/verify.ts'
-import { bytesOf, type Run } from '#store/chunks/manifest.ts'
+import { bytesOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
 import { difference, mergeLayers, type SortedRows } from '#store/chunks/sorted-rows.ts'
+import { consumeTrie, type SnapshotState } from '#store/chunks/trie-rows.ts'
 
 /** Layers above a snapshot's base; beyond it the two newest are merged. */
 const LAYERS_MAX = 3
@@ -24,7 +25,7 @@ export interface LayerDeps {
 export async function writeLayers(
   state: SortedRows,
   before: readonly Run[],
-  { repository, base, step }: LayerDeps,
+  { repository, base, step, filters = 'filters' }: LayerDeps & { readonly filters?: 'filters' | 'none' },
 ): Promise<readonly Run[]> {
   const [bottom, ...layers] = before
   if (bottom === undefined)
@@ -32,7 +33,7 @@ export async function writeLayers(
   const localFirst = base.withFallback(repository)
   const added = await repository.writeRun(
     difference(localFirst.state(before), withProgress('writing an incremental layer', state, step)),
-    'filters',
+    filters,
   )
   if (added.length > 0) layers.push(added)
   if (bytesOf(layers.flat()) > bytesOf(bottom) / 2)
@@ -44,9 +45,24 @@ export async function writeLayers(
     ]
   while (shouldMerge(layers)) {
     const merged = mergeLayers(layers.splice(-2).map((run) => localFirst.rows(run)))
-    layers.push(await repository.writeRun(withProgress('merging layers', merged, step), 'filters'))
+    layers.push(await repository.writeRun(withProgress('merging layers', merged, step), filters))
   }
   return [bottom, ...layers]
+}
+
+/** Derives the trie from `state`, and writes each of its parts in layers on top of the previous snapshot's. */
+export function writeTrie(
+  state: SnapshotState,
+  before: Manifest['trie'],
+  deps: LayerDeps,
+): Promise<Manifest['trie']> {
+  // A trie's keys show no progress, and are too short for Bloom filters.
+  let share = 0
+  const step = (): Promise<void> => deps.step('writing the trie', share)
+  const tracked = withProgress('', state.rows, async (_, done) => void (share = done))
+  return consumeTrie({ ...state, rows: tracked }, (rows, part) =>
+    writeLayers(rows, before?.[part] ?? [], { ...deps, step, filters: 'none' }),
+  )
 }
 
 function shouldMerge(layers: readonly Run[]): boolean {

@@ -67,6 +67,8 @@ function pointOf(view: Snapshot): JoinPoint {
     throw notReady(
       'replica does not have the full state: let state sync finish (--state-sync or --state-from)',
     )
+  if (view.repairMarker().verdict !== 'trusted')
+    throw notReady("replica's state does not match its state root: wait until it has been repaired")
   const point = view.joinPoint()
   if (point === undefined) throw notReady('store has too many non-canonical blocks')
   return point

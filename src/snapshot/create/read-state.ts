@@ -50,9 +50,10 @@ export async function readState(
   deps: StateDeps,
 ): Promise<() => SortedRows> {
   const { kv, copy, base, scratch } = deps
-  const { mark, hasPartialState } = read((view) => ({
+  const { mark, hasPartialState, corrections } = read((view) => ({
     mark: view.baseMarker(),
     hasPartialState: view.hasPartialState,
+    corrections: view.corrections().map((entry) => ({ key: keyOf(entry), value: entry.value })),
   }))
   const layers = mark && (await base.manifest('manifests', mark.id)).layers
   const readKept: PinnedBlock['read'] = (use) =>
@@ -68,7 +69,7 @@ export async function readState(
     if (layers !== undefined) return layers.map((run) => base.rows(run))
     return hasPartialState && copy ? [syncedRows(copy), codesIn(copy)] : []
   }
-  return () => withoutRemoved(mergeLayers([...below(), sortedRows(scratch), codesIn(kv)]))
+  return () => withoutRemoved(mergeLayers([...below(), [corrections], sortedRows(scratch), codesIn(kv)]))
 }
 
 async function sortLocalLayer(

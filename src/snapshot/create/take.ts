@@ -19,7 +19,7 @@ import type { Manifest, Run } from '#store/chunks/manifest.ts'
 import type { SortedRows } from '#store/chunks/sorted-rows.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { writeBlocks } from './blocks.ts'
-import { type LayerDeps, writeLayers } from './layers.ts'
+import { type LayerDeps, writeLayers, writeTrie } from './layers.ts'
 import { changedKeys, readState, type StateDeps } from './read-state.ts'
 import { notReady, type PinnedBlock, pinHead, readForkChoiceState } from './pinned-block.ts'
 
@@ -47,10 +47,15 @@ export interface TakeDeps extends StateDeps, LayerDeps, VerifyDeps {
  *
  * @param waitMs how long to wait for the block to be finalized
  * @param dropsBlocks allows a snapshot that lacks old blocks which the previous one has
+ * @param trie whether to include the state trie
  * @throws Fault snapshot/*
  */
 export async function takeSnapshot(
-  { waitMs, dropsBlocks = false }: { readonly waitMs: number; readonly dropsBlocks?: boolean },
+  {
+    waitMs,
+    dropsBlocks = false,
+    trie = false,
+  }: { readonly waitMs: number; readonly dropsBlocks?: boolean; readonly trie?: boolean },
   deps: TakeDeps,
 ): Promise<Manifest> {
   for (let attempt = 1; ; attempt++) {
@@ -60,7 +65,7 @@ export async function takeSnapshot(
       const state = await readState(pinned.point.header.number, pinned.read, deps)
       await deps.holdHistory(undefined)
       await untilFinalized(pinned, waitMs, deps)
-      return await publish({ pinned, state, takenAtMs, dropsBlocks }, deps)
+      return await publish({ pinned, state, takenAtMs, dropsBlocks, hasTrie: trie }, deps)
     } catch (error) {
       if (faultCode(error) !== 'snapshot/aborted' || attempt === ATTEMPTS_MAX) throw error
       deps.log.warn('restarting snapshot', { reason: messageOf(error) })
@@ -93,10 +98,11 @@ interface Capture {
   readonly state: () => SortedRows
   readonly takenAtMs: number
   readonly dropsBlocks: boolean
+  readonly hasTrie: boolean
 }
 
 async function publish(
-  { pinned, state, takenAtMs, dropsBlocks }: Capture,
+  { pinned, state, takenAtMs, dropsBlocks, hasTrie }: Capture,
   deps: TakeDeps,
 ): Promise<Manifest> {
   const { repository } = deps
@@ -123,13 +129,19 @@ async function publish(
     checkpoint: checkpoint && (await repository.put(checkpoint)),
   }
   const writeOn = async (
-    before: Pick<Manifest, 'layers' | 'blocks'>,
+    before: Pick<Manifest, 'layers' | 'blocks' | 'trie'>,
     target: Repository,
   ): Promise<Omit<Manifest, 'id'>> => {
     const blocks = await writeBlocks(pinned, before.blocks, { ...deps, repository: target })
     if (last !== undefined && !dropsBlocks) requireOldBlocks(blocks, last, pinned)
     const layers = await writeLayers(state(), before.layers, { ...deps, repository: target })
-    const draft = { ...fields, layers, blocks, hot: hotChunks(pinned, layers) }
+    const trie = hasTrie
+      ? await writeTrie({ rows: state(), hasPlainKeys: fields.hasPlainKeys }, before.trie, {
+          ...deps,
+          repository: target,
+        })
+      : undefined
+    const draft = { ...fields, layers, trie, blocks, hot: hotChunks(pinned, layers) }
     await verifySnapshot(draft, deps, before.blocks)
     return draft
   }

@@ -29,11 +29,13 @@ const COOLDOWN_MS = 4_000
 /**
  * Creates the handlers that let peers list objects and download them in pieces. A replica needs a download
  * slot for a chunk that is longer than one piece, and gets `isBusy` if none is free.
+ *
+ * @param isWithheld while it returns true, peers see no objects
  */
 export function objectReadHandlers(
   objects: ObjectStore,
   files: Pick<ObjectFiles, 'read'>,
-  { clock }: { readonly clock: Pick<Clock, 'nowMs'> },
+  { clock, isWithheld }: { readonly clock: Pick<Clock, 'nowMs'>; readonly isWithheld?: () => boolean },
 ): StateHandlers {
   const slots = new Slots<string>(SLOTS)
   let piece: Uint8Array | undefined
@@ -41,7 +43,9 @@ export function objectReadHandlers(
   const isLongChunk = (name: string): boolean =>
     name.startsWith('chunks/') && files.read(name, PIECE_BYTES, new Uint8Array(1)) > 0
   return {
-    listObjects: async ({ folder }) => ({ listed: await objects.list(checked(folder)) }),
+    listObjects: async ({ folder }) => ({
+      listed: isWithheld?.() ? [] : await objects.list(checked(folder)),
+    }),
     getObject({ name, offset, callerName }) {
       checked(name)
       if (
@@ -51,7 +55,7 @@ export function objectReadHandlers(
       )
         return { piece: new Uint8Array(), isLast: false, isBusy: true }
       piece ??= new Uint8Array(PIECE_BYTES)
-      const length = files.read(name, offset, piece)
+      const length = isWithheld?.() ? 0 : files.read(name, offset, piece)
       return { piece: piece.subarray(0, length), isLast: length < piece.length, isBusy: false }
     },
   }

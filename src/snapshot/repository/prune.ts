@@ -5,7 +5,7 @@
  */
 import { Fault } from '#lib/fault.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
-import { blobsOf, chunkName, type Manifest } from '#store/chunks/manifest.ts'
+import { allBlobsOf, blobsOf, chunkName, type Manifest } from '#store/chunks/manifest.ts'
 import type { Lock } from './lock.ts'
 import { type ClientBackup, inParallel, type Repository } from './repository.ts'
 
@@ -51,7 +51,7 @@ export async function prune(
     ...clients.found.filter((one) => !keptClients.includes(one)).map(({ id }) => `clients/${id}`),
   ]
   await inParallel([...old, ...(await unfinishedWrites(repository))], remove)
-  const used = [...keptSnapshots.flatMap(blobsOf), ...keptClients.flatMap(blobsOfClient)]
+  const used = [...keptSnapshots.flatMap(allBlobsOf), ...keptClients.flatMap(blobsOfClient)]
   const freedBytes = await removeUnusedChunks(repository, used, remove)
   return { removed: old.length, kept: keptSnapshots.length + keptClients.length, freedBytes }
 }

@@ -1,6 +1,6 @@
 /**
  * Verifies a snapshot by reading all of it back: the hash of every chunk, the roots and parent hashes of its
- * blocks, and, in one pass, the state root.
+ * blocks, the state root, and that any trie is the trie of that state.
  */
 import { type BlockHash, sameBlock } from '#chain/block/block-ref.ts'
 import type { Frame } from '#chain/block/frame.ts'
@@ -11,8 +11,9 @@ import { fractionBelow } from '#store/base-state/entries.ts'
 import { decodeJoinPoint } from '#store/base-state/join-point.ts'
 import type { Chunk } from '#store/chunks/chunk.ts'
 import type { Manifest, Run } from '#store/chunks/manifest.ts'
-import type { SortedRows } from '#store/chunks/sorted-rows.ts'
+import { difference, type SortedRows } from '#store/chunks/sorted-rows.ts'
 import { type Counts, proveRows } from '#store/chunks/state-root.ts'
+import { consumeTrie, type SnapshotState } from '#store/chunks/trie-rows.ts'
 import { getU32 } from '#store/codec/bytes.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import { findRootMismatch } from '#feed/codec/frame-check.ts'
@@ -50,7 +51,30 @@ export async function verifySnapshot(
     throw new Fault('snapshot/unproven', 'manifest and its join point refer to different blocks')
   if (manifest.checkpoint) await repository.get(manifest.checkpoint)
   await verifyBlocks(manifest, new Set(proven), deps)
-  return proveRows(withProgress('verifying the state', repository.state(manifest.layers), step), manifest)
+  const state = (what: string): SortedRows => withProgress(what, repository.state(manifest.layers), step)
+  const counts = await proveRows(state('verifying the state'), manifest)
+  if (manifest.trie)
+    await verifyTrie(
+      manifest.trie,
+      { rows: state('verifying the trie'), hasPlainKeys: manifest.hasPlainKeys },
+      repository,
+    )
+  return counts
+}
+
+async function verifyTrie(
+  trie: NonNullable<Manifest['trie']>,
+  state: SnapshotState,
+  repository: Repository,
+): Promise<void> {
+  await consumeTrie(state, async (rows, part) => {
+    for await (const [wrong] of difference(repository.state(trie[part]), rows))
+      if (wrong)
+        throw new Fault(
+          'snapshot/unproven',
+          `snapshot's trie differs from its state at row ${toHex(wrong.key)}`,
+        )
+  })
 }
 
 async function verifyBlocks(

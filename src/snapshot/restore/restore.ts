@@ -18,6 +18,7 @@ import { initialiseOnSnapshot, fillFromSnapshot } from '#store/chunks/fill-store
 import { blobsOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
+import { rowsOfTrie } from './import-trie.ts'
 
 /** Blocks per transaction: about 20,000 rows on mainnet. */
 const BLOCKS_AT_ONCE = 16
@@ -35,7 +36,7 @@ export interface RestoreDeps {
  * Replaces the entire contents of the store with a snapshot. A snapshot with plain keys is imported in full;
  * any other becomes the store's base layer, and its chunks are fetched later.
  *
- * @param trie whether to build a state trie, which requires plain keys
+ * @param trie whether a full import includes the state trie. On a base layer, the running replica adds it.
  * @throws Fault snapshot/*, store/*
  */
 export async function restoreStore(
@@ -48,13 +49,13 @@ export async function restoreStore(
   const point = holds === 'all' ? whole : { ...whole, identity: { ...whole.identity, holds } }
   if (manifest.hasPlainKeys) {
     const state = withProgress('restoring the state', repository.state(manifest.layers), step)
-    return fillFromSnapshot(kv, { point, state, blocks: framesIn(manifest.blocks, deps) }, { compress, trie })
-  }
-  if (trie)
-    throw new Fault(
-      'store/no-state',
-      'snapshot has no plain keys, so a state trie cannot be built: omit --trie',
+    const trieRows = trie && manifest.trie ? rowsOfTrie(manifest.trie, repository) : undefined
+    return fillFromSnapshot(
+      kv,
+      { point, state, trieRows, blocks: framesIn(manifest.blocks, deps) },
+      { compress, trie },
     )
+  }
   await deps.base.publish('manifests', manifest)
   initialiseOnSnapshot(kv, manifest.id, point)
 }

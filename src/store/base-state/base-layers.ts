@@ -3,10 +3,13 @@
  *
  * A key is looked up in the synced state first or, if the store is based on a snapshot, in that snapshot's
  * chunks. If these do not cover the key yet, it is looked up in the base store, which caches state fetched on
- * demand.
+ * demand. The store's corrections override the first two, which are skipped while they are known to be wrong.
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { Lookup } from '#chain/state-view.ts'
+import { wordKey } from '#chain/codec/map-key.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { equalBytes } from '#lib/bytes.ts'
 import type { KeyValue, ReadTx } from '#io/storage/key-value.ts'
 import type { BaseMarker } from '#store/chunks/base-marker.ts'
 import { codeKey, kindOf } from '#store/chunks/keys.ts'
@@ -16,11 +19,15 @@ import { decodeAccount, decodeSlot } from '#store/rows/rows.ts'
 import type { BaseReader, ReadonlyBaseStore } from './base.ts'
 import { END_KEY, isEnd, type Range, splitKey } from './entries.ts'
 import { transientAccountKey, transientSlotKey } from './hashed-keys.ts'
+import { readCorrection, readCorrections, readRepairMarker, type RepairMarker } from './corrections.ts'
+import { withChanges } from './local-layer.ts'
 import { decodeRange, readPacks, readSyncedValue } from './synced-state.ts'
 import { type StateSyncMarker, isValidFor, readSyncMarker, type StoreChain } from './sync-marker.ts'
 
 /** The approximate number of entries in a pack of the synced state, or in a page of a chunk. */
 const PAGE_ENTRIES = 32
+/** Hashes of verified code to remember, in about 2 MB. */
+const VERIFIED_CODES_MAX = 16_384
 
 /**
  * The sources of base state: the synced state (`copy`), the base store, and snapshot chunks by manifest id.
@@ -29,7 +36,11 @@ export interface BaseSources {
   readonly copy?: Pick<KeyValue, 'read'> | undefined
   readonly base?: ReadonlyBaseStore | undefined
   readonly chunks?: ((id: string) => ChunkReader) | undefined
+  /** The code that has matched its hash before, and is not hashed again. */
+  readonly verifiedCodes?: Set<string>
 }
+
+type StoreReads = Pick<ReadTx, 'get' | 'seek' | 'next'>
 
 export class BaseLayers implements BaseReader {
   /** The state sync marker, or undefined if there is no synced state that is valid for this chain. */
@@ -37,13 +48,24 @@ export class BaseLayers implements BaseReader {
   readonly #copy: ReadTx | undefined
   readonly #chunks: ChunkReader | undefined
   readonly #openBase: () => BaseReader | undefined
+  readonly #store: StoreReads
+  readonly #repair: RepairMarker
+  readonly #verifiedCodes: Set<string>
   #base: BaseReader | undefined
 
-  constructor({ copy, base, chunks }: BaseSources, chain: StoreChain, snapshot?: BaseMarker) {
+  constructor(
+    { copy, base, chunks, verifiedCodes = new Set() }: BaseSources,
+    chain: StoreChain,
+    { tx: store, snapshot }: { readonly tx: StoreReads; readonly snapshot: BaseMarker | undefined },
+  ) {
+    this.#store = store
+    this.#repair = readRepairMarker(store)
+    this.#verifiedCodes = verifiedCodes
     this.#chunks = snapshot && chunks?.(snapshot.id)
     this.#copy = snapshot ? undefined : copy?.read()
     const marker = this.#copy && readSyncMarker(this.#copy)
-    this.syncMarker = marker && isValidFor(marker, chain) ? marker : undefined
+    const isKept = marker !== undefined && marker.copyNumber >= this.#repair.copyNumberMin
+    this.syncMarker = isKept && isValidFor(marker, chain) ? marker : undefined
     this.#openBase = () => (this.#base ??= base?.reader((snapshot?.block ?? chain.first()).hash))
   }
 
@@ -63,13 +85,14 @@ export class BaseLayers implements BaseReader {
   }
 
   /**
-   * Reads code by hash. Code is content-addressed, so it is valid on every chain and needs no marker check.
+   * Reads code by hash. Code is content-addressed, so it is valid on every chain and needs no marker check. Damaged
+   * code counts as missing, because the EVM would cache it under its hash even after a repair.
    */
   code(codeHash: Hash32): Uint8Array | undefined {
     const code = this.#copy
       ? getParts(this.#copy, 'code', codeHash)
       : this.#chunks?.(codeKey(codeHash))?.slice()
-    return code?.length ? code : this.#openBase()?.code(codeHash)
+    return code?.length && this.#isIntact(code, codeHash) ? code : this.#openBase()?.code(codeHash)
   }
 
   /**
@@ -79,6 +102,16 @@ export class BaseLayers implements BaseReader {
    * @throws Fault state-sync/malformed
    */
   range(from: Uint8Array, entriesMax: number): Range | undefined {
+    const range = this.#uncorrectedRange(from, entriesMax)
+    return range && withChanges(range, readCorrections(this.#store, range))
+  }
+
+  release(): void {
+    this.#copy?.release()
+    this.#base?.release()
+  }
+
+  #uncorrectedRange(from: Uint8Array, entriesMax: number): Range | undefined {
     const pagesMax = Math.ceil(entriesMax / PAGE_ENTRIES)
     if (this.#copy && this.syncMarker && isEnd(this.syncMarker.next))
       return decodeRange(readPacks(this.#copy, this.syncMarker, { from, packsMax: pagesMax }), from)
@@ -90,12 +123,19 @@ export class BaseLayers implements BaseReader {
     return { from, to: found.to ?? END_KEY, entries }
   }
 
-  release(): void {
-    this.#copy?.release()
-    this.#base?.release()
+  #isIntact(code: Uint8Array, hash: Hash32): boolean {
+    const [verified, key] = [this.#verifiedCodes, wordKey(hash)]
+    if (verified.has(key)) return true
+    if (!equalBytes(keccak256(code), hash)) return false
+    if (verified.size === VERIFIED_CODES_MAX) verified.clear()
+    verified.add(key)
+    return true
   }
 
   #value(key: Uint8Array): Uint8Array | undefined {
+    if (this.#repair.verdict !== 'trusted') return undefined
+    const corrected = this.#repair.repairs > 0 ? readCorrection(this.#store, key) : undefined
+    if (corrected !== undefined) return corrected
     return this.#copy && this.syncMarker
       ? readSyncedValue(this.#copy, this.syncMarker, key)
       : this.#chunks?.(key)

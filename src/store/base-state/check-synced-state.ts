@@ -14,7 +14,7 @@ import type { CheckDeps, CheckResult } from '#store/trie/check.ts'
 import type { BaseSources } from './base-layers.ts'
 import { readRange } from './synced-state.ts'
 import { type Entry, FIRST_KEY, isEnd, fractionBelow } from './entries.ts'
-import { FIRST_ROW, applyOverlay, putOverlay } from './local-layer.ts'
+import { FIRST_ROW, applyOverlay, putOverlay, withChanges } from './local-layer.ts'
 
 const ROWS_AT_ONCE = 10_000
 const PACKS_AT_ONCE = 256
@@ -97,7 +97,8 @@ function* entriesAtHead(snapshot: Snapshot, copy: BaseSources['copy'], deps: Che
     from = next
   }
   for (let from = FIRST_KEY; !isEnd(from); ) {
-    const synced = readRange(copy, { from, packsMax: PACKS_AT_ONCE })
+    const stored = readRange(copy, { from, packsMax: PACKS_AT_ONCE })
+    const synced = withChanges(stored, snapshot.corrections(stored))
     const range = reading(scratch, (tx) => applyOverlay(tx, synced, ROWS_AT_ONCE))
     yield* range.entries
     from = range.to

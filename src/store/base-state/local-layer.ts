@@ -103,7 +103,13 @@ export function applyOverlay(tx: ReadTx, range: Range, changesMax: number): Rang
     if (changes.length === changesMax) to = row.key.slice()
     else changes.push({ ...splitKey(row.key.slice()), value: row.value.slice() })
   }
+  return withChanges({ ...range, to }, changes)
+}
+
+/** Merges sorted changes into a range, and drops the entries beyond its end. An empty value deletes its key. */
+export function withChanges(range: Range, changes: readonly Entry[]): Range {
   if (changes.length === 0) return range
+  const { to } = range
   const end = splitKey(to)
   // The sort is stable, so a change precedes the entry that it replaces.
   const entries = [...changes, ...range.entries]

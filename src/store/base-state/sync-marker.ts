@@ -27,6 +27,8 @@ export interface StateSyncMarker {
   readonly secondsLeft: number
   /** The feed position of the join point that this replica offers, or 0 if it has none. */
   readonly joinFrom: number
+  /** Distinguishes this copy from earlier ones that a repair has discarded (corrections.ts). */
+  readonly copyNumber: number
 }
 
 /** The canonical chain of a store, from its start block to its head. */
@@ -69,6 +71,7 @@ export function readSyncMarker(tx: Pick<ReadTx, 'get'>): StateSyncMarker | undef
     packs: from.u32(),
     secondsLeft: from.u32(),
     joinFrom: Number(from.u64()),
+    copyNumber: from.ended ? 0 : from.u32(),
   }
 }
 
@@ -88,5 +91,6 @@ export function encodeSyncMarker(marker: StateSyncMarker): Uint8Array {
   out.u32(marker.packs)
   out.u32(Math.min(0xffff_ffff, Math.ceil(marker.secondsLeft)))
   out.u64(BigInt(marker.joinFrom))
+  out.u32(marker.copyNumber)
   return out.done()
 }

@@ -35,11 +35,11 @@ const ABSENT = new Uint8Array(0)
 const packKey = new Uint8Array(4)
 
 /** Drops all rows and writes the initial sync marker for a store whose start block is `since`. */
-export function resetSyncedState(kv: KeyValue, since: BlockRef): StateSyncMarker {
+export function resetSyncedState(kv: KeyValue, since: BlockRef, copyNumber = 0): StateSyncMarker {
   // Remove the marker first. Otherwise the emptied tables would report every key as absent.
   kv.write((tx) => tx.remove('meta', SYNC_MARKER_KEY))
   emptyTables(kv)
-  const marker = { since, readAt: since, next: FIRST_KEY, packs: 0, secondsLeft: 0, joinFrom: 0 }
+  const marker = { since, readAt: since, next: FIRST_KEY, packs: 0, secondsLeft: 0, joinFrom: 0, copyNumber }
   kv.write((tx) => putSyncMarker(tx, marker))
   return marker
 }

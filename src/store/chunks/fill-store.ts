@@ -4,6 +4,7 @@
  */
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import { concatBytes } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { KeyValue, Row, WriteTx } from '#io/storage/key-value.ts'
 import { HASH_BYTES } from '#store/base-state/entries.ts'
@@ -15,9 +16,11 @@ import {
   putFeedCursor,
   buildFullTrie,
 } from '#store/initialise.ts'
-import { INITIALISING_KEY, putIdentity, putStatus } from '#store/meta.ts'
+import { INITIALISING_KEY, putIdentity, putStatus, readStatus } from '#store/meta.ts'
 import { putParts } from '#store/parts.ts'
 import { putBlock, sinkInto } from '#store/rows/chain-rows.ts'
+import { compareRoot } from '#store/trie/follow-blocks.ts'
+import { putTrie } from '#store/trie/trie-status.ts'
 import { kindOf, splitPlainKey } from './keys.ts'
 import type { SortedRows } from './sorted-rows.ts'
 import { setBaseSnapshot } from './sweep.ts'
@@ -35,6 +38,8 @@ export interface FullSnapshot {
   readonly point: JoinPoint
   /** The state rows, with plain keys. */
   readonly state: SortedRows
+  /** The rows of the state's trie. If they are omitted or cannot be read, the trie is built from the state. */
+  readonly trieRows?: SortedRows | undefined
   /** Blocks in ascending order, up to the join point's block. Each batch is written in one transaction. */
   readonly blocks: AsyncIterable<readonly Frame[]>
 }
@@ -46,7 +51,7 @@ export interface FullSnapshot {
  */
 export async function fillFromSnapshot(
   kv: KeyValue,
-  { point, state, blocks }: FullSnapshot,
+  { point, state, trieRows, blocks }: FullSnapshot,
   { compress, trie }: { readonly compress: Compressor; readonly trie: boolean },
 ): Promise<void> {
   emptyStore(kv)
@@ -67,9 +72,24 @@ export async function fillFromSnapshot(
     putStatus(tx, { ...firstStatus(refOf(point.header)), chainFrom, indexed: Math.max(0, chainFrom - 1) })
     putFeedCursor(tx, point.joined)
   })
+  if (trie && trieRows) await putTrieRows(kv, trieRows)
   if (trie) buildFullTrie(kv)
   kv.write((tx) => {
     putIdentity(tx, point.identity)
     tx.remove('meta', INITIALISING_KEY)
+  })
+}
+
+async function putTrieRows(kv: KeyValue, stream: SortedRows): Promise<void> {
+  try {
+    for await (const rows of stream)
+      kv.write((tx) => rows.forEach(({ key, value }) => tx.append('trie', key, value)))
+  } catch (error) {
+    if (error instanceof Fault && error.code.startsWith('snapshot/')) return
+    throw error
+  }
+  kv.write((tx) => {
+    const status = readStatus(tx)
+    putTrie(tx, status, compareRoot(tx, status))
   })
 }

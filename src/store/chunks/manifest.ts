@@ -37,6 +37,8 @@ export interface Manifest {
    * an empty value deletes its key.
    */
   readonly layers: readonly Run[]
+  /** The rows of the state's trie (trie-rows.ts), in layers like the state. Only stores that keep a trie read it. */
+  readonly trie?: { readonly storage: readonly Run[]; readonly accounts: readonly Run[] } | undefined
   /** Maps a block number (4 bytes) to its frame without the delta. */
   readonly blocks: Run
   /** Hashes of the chunks that the newest blocks accessed, most used first. */
@@ -85,10 +87,15 @@ function objectIn(id: string, bytes: Uint8Array): { readonly schema?: unknown } 
 }
 
 /**
- * Lists every blob that a manifest references: state chunks, block chunks, the join point and any checkpoint.
+ * Lists the blobs that every restore needs: state chunks, block chunks, the join point and any checkpoint.
  */
 export function blobsOf({ layers, blocks, joinPoint, checkpoint }: Omit<Manifest, 'id'>): Blob[] {
   return [...layers.flat(), ...blocks, joinPoint, ...(checkpoint ? [checkpoint] : [])]
+}
+
+/** Lists every blob that a manifest references, including those of its trie. */
+export function allBlobsOf(manifest: Omit<Manifest, 'id'>): Blob[] {
+  return [...blobsOf(manifest), ...Object.values(manifest.trie ?? {}).flat(2)]
 }
 
 /** Returns the total size of the blobs in bytes. */

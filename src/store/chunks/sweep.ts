@@ -6,6 +6,7 @@
 import { assert } from '#lib/assert.ts'
 import { concatBytes, equalBytes } from '#lib/bytes.ts'
 import type { Row, WriteTx } from '#io/storage/key-value.ts'
+import { dropRepairs, readCorrection } from '#store/base-state/corrections.ts'
 import { FIRST_ROW } from '#store/base-state/local-layer.ts'
 import { historyKey, valueBefore } from '#store/history/segments.ts'
 import { statePosition } from '#store/flat-state.ts'
@@ -36,6 +37,7 @@ export function setBaseSnapshot(
     block.number >= (readBaseMarker(tx)?.sweptAt ?? 0),
     'a new base snapshot must not be older than the swept rows',
   )
+  dropRepairs(tx)
   putBaseMarker(tx, { id, block, sweptAt: block.number, next })
 }
 
@@ -51,7 +53,8 @@ export function sweep(
   // rebase sweeps them.
   if (readTrie(tx, status).kind === 'building')
     return putBaseMarker(tx, { ...marker, next: new Uint8Array(0) })
-  const [read, diffLayers] = [chunks(marker.id), cache.at(tx, status)]
+  const [readChunks, diffLayers] = [chunks(marker.id), cache.at(tx, status)]
+  const read: ReadKey = (key) => readCorrection(tx, key) ?? readChunks(key)
   const finalized = statePosition(
     Math.max(status.heads.finalized.number, status.historyFrom),
     status,

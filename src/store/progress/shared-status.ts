@@ -39,6 +39,9 @@ const FIELDS = {
   aheadUntil: 19,
   idleComputeThreads: 20,
   computeThreads: 21,
+  trieConditions: 22,
+  trieSeconds: 23,
+  syncedStateOpen: 24,
 } as const
 const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
 
@@ -78,7 +81,7 @@ export interface SharedStatus {
   /** The replica has reached the end that the feed had at startup. */
   isReady(): boolean
   setReady(): void
-  /** The replica's active conditions, as reported by its applier and its state syncer. */
+  /** The replica's active conditions, as reported by its applier, its state syncer and its trie builder. */
   conditions(): readonly ConditionCode[]
   /** The condition that is shown to callers. Cheap enough to read on every request. */
   shownCondition(): ConditionCode | undefined
@@ -87,6 +90,7 @@ export interface SharedStatus {
   incrementForksRevision(): void
   setConditions(codes: readonly ConditionCode[]): void
   setStateSyncConditions(codes: readonly ConditionCode[]): void
+  setTrieConditions(codes: readonly ConditionCode[]): void
   /**
    * True if the feed has been silent for too long. Local blocks may be outdated, so gateways use other
    * replicas.
@@ -104,6 +108,12 @@ export interface SharedStatus {
   /** How much of the base snapshot is available locally, or undefined if there is none. */
   baseProgress(): DownloadProgress | undefined
   setBaseProgress(progress: DownloadProgress | undefined): void
+  /** The state sync thread has opened the synced state, so other threads may open it too. */
+  isSyncedStateOpen(): boolean
+  setSyncedStateOpen(): void
+  /** The estimated time until the state trie is built. 0 if unknown. */
+  trieSecondsLeft(): number
+  setTrieSecondsLeft(seconds: number): void
   /** The block whose state must stay readable while a snapshot is being created. Otherwise Infinity. */
   pinnedFrom(): number
   setPinnedFrom(number: number | undefined): void
@@ -139,6 +149,11 @@ export function replicaNotReadyReason(
   )
 }
 
+/** Reports whether the replica's base snapshot is known to have wrong values, so that no peer may receive it. */
+export function hasWrongBase(sharedStatus: SharedStatus): boolean {
+  return sharedStatus.conditions().some((code) => code === 'trie/mismatch' || code === 'snapshot/wrong-state')
+}
+
 export interface FeedRetention {
   /** The feed's first retained position. */
   readonly first: number
@@ -167,7 +182,7 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
   const set = (field: keyof typeof FIELDS, value: number | bigint): void =>
     void Atomics.store(numbers, FIELDS[field], BigInt(value))
   const conditions = (): readonly ConditionCode[] =>
-    conditionsIn(load('conditions') | load('stateSyncConditions'))
+    conditionsIn(load('conditions') | load('stateSyncConditions') | load('trieConditions'))
   const ahead = (): number => (get('applied') < get('aheadUntil') ? get('aheadNumber') : 0)
   return {
     settings: new SharedSettings(buffer, FIELDS_BYTES),
@@ -196,6 +211,7 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     incrementForksRevision: () => set('forks', get('forks') + 1),
     setConditions: (codes) => set('conditions', conditionBits(codes)),
     setStateSyncConditions: (codes) => set('stateSyncConditions', conditionBits(codes)),
+    setTrieConditions: (codes) => set('trieConditions', conditionBits(codes)),
     isStale: () => conditions().includes('feed/stale'),
     silentSeconds: () => get('silentSeconds'),
     setSilentSeconds: (seconds) => set('silentSeconds', Math.floor(seconds)),
@@ -215,6 +231,10 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
       set('baseSeconds', Math.min(secondsLeft, 0xffff_ffff))
       set('basePermille', permille + 1)
     },
+    isSyncedStateOpen: () => get('syncedStateOpen') === 1,
+    setSyncedStateOpen: () => set('syncedStateOpen', 1),
+    trieSecondsLeft: () => get('trieSeconds'),
+    setTrieSecondsLeft: (seconds) => set('trieSeconds', Math.min(Math.ceil(seconds), 0xffff_ffff)),
     pinnedFrom: () => (get('heldFrom') || Number.POSITIVE_INFINITY) - 1,
     setPinnedFrom: (number = -1) => set('heldFrom', number + 1),
     indexUs: () => get('indexUs'),

@@ -10,13 +10,13 @@
  */
 import { wordKey } from '#chain/codec/map-key.ts'
 import { leafValue } from '#chain/trie/leaves.ts'
-import { ACCOUNTS, rootKey, storageOwner } from '#chain/trie/rows.ts'
+import { ACCOUNTS, accountOfRow, rootKey, storageOwner } from '#chain/trie/rows.ts'
 import { updateHashedState } from '#chain/trie/state-trie.ts'
 import { BranchRows } from '#chain/trie/update.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { assert } from '#lib/assert.ts'
 import { compareBytes, equalBytes } from '#lib/bytes.ts'
-import { type KeyValue, reading, type ReadTx, type Row, type WriteTx } from '#io/storage/key-value.ts'
+import { type KeyValue, reading, type Row, type WriteTx } from '#io/storage/key-value.ts'
 import { BaseLayers, type BaseSources } from '#store/base-state/base-layers.ts'
 import { afterAccount, type Entry, FIRST_KEY, HASH_BYTES, isKey, keyOf } from '#store/base-state/entries.ts'
 import { FIRST_ROW, readLocalRows } from '#store/base-state/local-layer.ts'
@@ -40,6 +40,7 @@ import {
   newBuild,
   putTrie,
   readTrie,
+  removeTrie,
   type StoredTrie,
   type TrieBuild,
   type TrieStage,
@@ -135,8 +136,21 @@ export class TrieBuilder {
       this.#kv.write((tx) => putTrie(tx, readStatus(tx), { ...newBuild(), stage: 'import' }))
       this.#isImporting = true
     }
-    if (this.#isAt('import'))
-      this.#kv.write((tx) => rows.forEach(({ key, value }) => tx.append('trie', key, value)))
+    const trie = this.#stored()
+    if (trie.kind !== 'building' || trie.stage !== 'import') return
+    this.#kv.write((tx) => {
+      for (const { key, value } of rows) tx.append('trie', key, value)
+      // Only to show progress. An interrupted import starts over.
+      const next = accountOfRow(rows.at(-1)?.key ?? ACCOUNTS) ?? trie.next
+      putTrie(tx, readStatus(tx), { ...trie, next, leaves: trie.leaves + rows.length })
+    })
+  }
+
+  drop(): void {
+    if (this.#stored().kind === 'none') return
+    this.restart() // so that a kill leaves no usable trie with missing rows
+    this.#clear(newBuild())
+    this.#kv.write(removeTrie)
   }
 
   finishImport(): void {
@@ -280,7 +294,7 @@ function recheck({ tx, status }: Step, trie: Extract<StoredTrie, { readonly kind
   return now.kind === 'verified' ? now : trie
 }
 
-function openBase(tx: Pick<ReadTx, 'get'>, { chainFrom, heads }: Status, sources: BaseSources): BaseLayers {
+function openBase(tx: WriteTx, { chainFrom, heads }: Status, sources: BaseSources): BaseLayers {
   const hashAt = (number: number) => {
     const hash = number <= heads.head.number ? readBlockHash(tx, number) : undefined
     return hash && hashText(hash)
@@ -290,7 +304,7 @@ function openBase(tx: Pick<ReadTx, 'get'>, { chainFrom, heads }: Status, sources
     assert(hash !== undefined, 'the header of the start block must be stored')
     return { number: chainFrom - 1, hash }
   }
-  return new BaseLayers(sources, { first, hashAt }, readBaseMarker(tx))
+  return new BaseLayers(sources, { first, hashAt }, { tx, snapshot: readBaseMarker(tx) })
 }
 
 function includes({ from, to }: KeyRange, key: Uint8Array): boolean {

@@ -107,10 +107,21 @@ export function putTrie(tx: WriteTx, status: Status, trie: TrieBuild | BuiltTrie
   tx.remove('meta', OLD_KEY)
 }
 
+/** Records that the store keeps no trie. */
+export function removeTrie(tx: WriteTx): void {
+  tx.remove('meta', KEY)
+}
+
+/** Returns the progress of a trie in thousandths, which reaches 1,000 only when its root has been verified. */
+export function triePermille(status: TrieStatus): number {
+  if (status.kind === 'building') return Math.min(999, Math.floor(1_000 * status.fraction))
+  return { none: 0, mismatch: 999, verified: 1_000 }[status.kind]
+}
+
 /** The part of the whole build that each stage covers, for a state like mainnet's. */
 const FRACTIONS = {
   clear: [0, 0],
-  import: [0, 0],
+  import: [0, 0.9],
   storage: [0, 0.65],
   accounts: [0.65, 0.9],
   local: [0.9, 0.97],

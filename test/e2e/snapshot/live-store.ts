@@ -41,9 +41,9 @@ export async function liveStore(seed: number) {
     })
   }
   const { repository } = location
-  const take = (more: Partial<TakeDeps> = {}): Promise<Manifest> =>
+  const take = (more: Partial<TakeDeps> = {}, trie?: 'trie'): Promise<Manifest> =>
     takeSnapshot(
-      { waitMs: 1 },
+      { waitMs: 1, trie: trie !== undefined },
       {
         store,
         kv,

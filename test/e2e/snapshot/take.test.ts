@@ -69,6 +69,33 @@ test('a snapshot has the state of its block even if new blocks arrive between it
   assertState(openStore(kv, { compress: stored }), blocks[snapshot.block.number] as TestBlock)
 })
 
+test("a snapshot's trie grows in layers, is verified, and restores to the rows that a build gives", async () => {
+  const { take, grow, repository } = await liveStore(1)
+  const first = await take({}, 'trie')
+  await grow()
+  const snapshot = await take({}, 'trie')
+  const trie = snapshot.trie ?? assert.fail()
+  assert.deepEqual([trie.storage.length, trie.storage[0]], [2, first.trie?.storage[0]])
+  const restoredTrie = async (manifest: Manifest): Promise<string[]> => {
+    const kv = memoryKeyValue()
+    await restoreStore(manifest, { trie: true }, { kv, repository, base: repository, compress: stored, step })
+    assert.ok(openStore(kv, { compress: stored }).keepsTrie())
+    const [tx, rows] = [kv.read(), [] as string[]]
+    for (let row = tx.seek('trie', Uint8Array.of(0)); row; row = tx.next('trie'))
+      rows.push(`${row.key} ${row.value}`)
+    return rows
+  }
+  const built = await restoredTrie({ ...snapshot, trie: undefined })
+  assert.deepEqual(await restoredTrie(snapshot), built)
+  const stale = { ...snapshot, trie: { ...trie, storage: trie.storage.slice(0, 1) } }
+  assert.notDeepEqual(await restoredTrie(stale), built)
+  await assert.rejects(verifySnapshot(stale, { repository, compress: stored, step }), {
+    code: 'snapshot/unproven',
+  })
+  await repository.first.remove(chunkName(trie.accounts[0]?.[0]?.hash ?? ''))
+  assert.deepEqual(await restoredTrie(snapshot), built)
+})
+
 test('takeSnapshot starts over when its block is reorged out', async () => {
   const { take, grow, blocks, store } = await liveStore(2)
   const lost = blocks.at(-1)

@@ -39,6 +39,8 @@ import { storedConfig } from '#store/stored-config.ts'
 import { PrefetchPool } from '#cli/shared/prefetch-pool.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
 import { startBackfill } from './backfill.ts'
+import { openBaseSources, startTrieBuilder } from './trie.ts'
+import { usesSnapshots } from '#cli/snapshot/support/locations.ts'
 import { startSnapshotSync } from '#cli/snapshot/support/replica.ts'
 import type { Applier } from '#replica/sync/follow/applier.ts'
 import type { BaseOptions } from '#snapshot/options.ts'
@@ -92,13 +94,21 @@ await runThread('applier', async ({ scope, onCommand }) => {
   const clock = createClock()
   // A master has just read the same rows, to prove the block.
   const prefetchTrie = options.isLocalStore ? undefined : new PrefetchPool(options, log, scope).trie
+  const progress = createSharedStatus(sharedStatus)
+  const trieOptions = { ...options, mayFindState: stateSyncPort !== undefined || usesSnapshots(options) }
+  const sources = await openBaseSources(trieOptions, { sharedStatus: progress, clock }, scope)
   const store = openStore(kv, {
+    ...sources,
     compress,
     prefetchTrie,
     trie: options.trie,
     holds: parseServeOption(options).holds,
   })
-  const progress = createSharedStatus(sharedStatus)
+  if (!options.trie && store.trieStatus().kind !== 'none') {
+    log.info('dropping the state trie, because --trie is not set')
+    store.dropTrie()
+  }
+  const metrics = createApplierMetrics(meter)
   const config = storedConfig(genesis?.config, () => store, progress)
   const found = subscribeToPeers(options.found, scope)
   let applier: Applier | undefined
@@ -106,6 +116,12 @@ await runThread('applier', async ({ scope, onCommand }) => {
   const backgroundDeps = { store, commit, sharedStatus: progress, clock, log }
   startBackfill(options, { ...backgroundDeps, found, config, meter }, scope)
   const restore = startSnapshotSync(options, { ...backgroundDeps, kv, found }, scope)
+  const canWrite = (): boolean => progress.isReady() && applier?.canCommit() === true
+  startTrieBuilder(
+    trieOptions,
+    { ...backgroundDeps, found, meter, canWrite, condition: metrics.condition },
+    scope,
+  )
   scope.spawn('follow the feed', (signal) =>
     followFeed(
       {
@@ -125,7 +141,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
         compress,
         clock,
         log,
-        metrics: createApplierMetrics(meter),
+        metrics,
         genesis,
         fetchJoinPoint:
           stateSyncPort &&

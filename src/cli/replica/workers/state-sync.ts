@@ -70,6 +70,7 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
     meter,
     condition: createApplierMetrics(meter).condition,
   }
+  deps.sharedStatus.setSyncedStateOpen()
   const startChunkFetcher: StateSyncDeps['startChunkFetcher'] = (onStalled) =>
     startChunkService(options, { ...deps, onStalled }, scope)
   const serve = startStateSync(

@@ -14,9 +14,10 @@ import type { BaseOptions } from '#snapshot/options.ts'
 import { objectReadHandlers } from '#snapshot/repository/peer.ts'
 import { type RebaseDeps, runRebaseLoop } from '#snapshot/restore/rebase.ts'
 import { type ChunkFetcherDeps, runChunkFetcher } from '#snapshot/restore/chunk-fetcher.ts'
+import { importTrie, type TrieImportDeps } from '#snapshot/restore/import-trie.ts'
 import { restoreIfNeeded, restoreStore } from '#snapshot/restore/restore.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
-import type { SharedStatus } from '#store/progress/shared-status.ts'
+import { hasWrongBase, type SharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import type { StateHandlers } from '#link/codec/state-sync.ts'
 import { watchHolds } from './hold.ts'
@@ -88,6 +89,26 @@ export function startSnapshotSync(
   }
 }
 
+/** Imports the trie of the store's base snapshot from the replica's locations, if that snapshot has one. */
+export async function importSnapshotTrie(
+  options: Settings,
+  deps: LocationDeps & Omit<TrieImportDeps, 'repository'>,
+  signal: AbortSignal,
+): Promise<void> {
+  if (!usesSnapshots(options)) return
+  const done = new AbortController()
+  try {
+    const remote = await openReplicaRepository(
+      { ...options, pausesMax: BUSY_RETRIES_MAX },
+      deps,
+      anySignal(signal, done.signal),
+    )
+    await importTrie({ ...deps, repository: openLocalChunks(options).withFallback(remote) }, signal)
+  } finally {
+    done.abort()
+  }
+}
+
 /** Starts the chunk fetcher in the state sync thread, and returns the handlers that serve chunks to peers. */
 export function startChunkService(
   options: Settings,
@@ -114,5 +135,5 @@ export function startChunkService(
           signal,
         )
     })
-  return objectReadHandlers(base.first, files, deps)
+  return objectReadHandlers(base.first, files, { ...deps, isWithheld: () => hasWrongBase(deps.sharedStatus) })
 }

@@ -118,17 +118,21 @@ function withoutParams(compute: (context: RpcContext) => Json): Handler {
 function capabilities({ head, snapshot }: RpcContext): never {
   const from = (oldest: number): Json => ({ disabled: false, oldestBlock: quantityText(oldest) })
   const chain = from(Math.min(snapshot.chainFrom, head.head.number))
+  const proofsFrom = snapshot.proofsFrom()
   const hasAllState = !snapshot.hasPartialState || snapshot.baseMarker() !== undefined || isSynced(snapshot)
   throw new ForwardRequired({
     reason: 'client_only',
     result: {
       head: { number: quantityText(head.head.number), hash: head.head.hash },
-      state: hasAllState ? from(snapshot.historyFrom) : { disabled: true },
+      state:
+        hasAllState && snapshot.repairMarker().verdict === 'trusted'
+          ? from(snapshot.historyFrom)
+          : { disabled: true },
       tx: chain,
       logs: chain,
       receipts: chain,
       blocks: chain,
-      stateproofs: snapshot.trieRows() === undefined ? { disabled: true } : from(snapshot.historyFrom),
+      stateproofs: proofsFrom === undefined ? { disabled: true } : from(proofsFrom),
     },
   })
 }

@@ -18,7 +18,7 @@ import {
   strings,
 } from '#rpc/decode/params.ts'
 import type { StateProofs } from '#store/trie/proofs.ts'
-import { noTrie, stateAt } from '#replica/rpc/view/rpc-context.ts'
+import { missingState, noTrie, stateAt } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 
 const ZERO_HASH = toHex(new Uint8Array(32))
@@ -38,14 +38,19 @@ export const proofMethods = {
     const proofs = context.snapshot.proofsAt(header.number, context.pace)
     if (proofs === undefined) throw noTrie(context, 'proofs')
     const record = new Uint8Array(ACCOUNT_BYTES)
-    const exists = view.account(who, record) === Lookup.found
+    // An imported trie may be complete before the snapshot's chunks have arrived.
+    const isFound = (lookup: Lookup): boolean => {
+      if (lookup === Lookup.missing) throw missingState(context)
+      return lookup === Lookup.found
+    }
+    const exists = isFound(view.account(who, record))
     const storageHash = exists ? toHex(proofs.storageRoot(who)) : ZERO_HASH
     const value = new Uint8Array(32)
     const storageProof: Json[] = []
     for (const { key, text } of keys) {
       if (context.isSliceOver?.()) yield storageProof.length * PROOF_BYTES
       context.pace()
-      view.slot(who, key, value)
+      isFound(view.slot(who, key, value))
       storageProof.push({
         key: text,
         value: quantityOfBytes(value, 0, 32),

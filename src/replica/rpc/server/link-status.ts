@@ -8,6 +8,7 @@ import type { StateSyncMarker } from '#store/base-state/sync-marker.ts'
 import { fractionBelow } from '#store/base-state/entries.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
+import { triePermille } from '#store/trie/trie-status.ts'
 import type { SyncProgress, ReplicaStatus } from '#link/codec/link.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { RpcSettings } from '#rpc/settings.ts'
@@ -47,15 +48,20 @@ export function linkStatus({
     const headAtMs = sharedStatus.headAtMs()
     const copied = snapshot.stateSyncMarker()
     const [history, base] = [sharedStatus.backfillProgress(), sharedStatus.baseProgress()]
+    const conditions = sharedStatus.conditions()
     // A progress bar would suggest that waiting helps.
-    const hasSource = !sharedStatus.conditions().includes('state-sync/no-source')
+    const hasSource = !conditions.includes('state-sync/no-source')
+    const state = copied
+      ? hasSource
+        ? stateSyncProgress(copied)
+        : undefined
+      : base && { what: 'state', ...base }
+    const { verdict } = snapshot.repairMarker()
+    const isServing = sharedStatus.isReady() && !sharedStatus.isStale() && verdict !== 'wrongRows'
     const chainFrom = snapshot.hasPartialState ? snapshot.headersFrom + 1 : snapshot.chainFrom
     return {
       kind: 'status',
-      phase:
-        sharedStatus.isReady() && !sharedStatus.isStale() && snapshot.catchingUpTo === undefined
-          ? 'ready'
-          : 'catchingUp',
+      phase: isServing && snapshot.catchingUpTo === undefined ? 'ready' : 'catchingUp',
       applied,
       head,
       announcedNumber: sharedStatus.announcedNumber(),
@@ -66,13 +72,14 @@ export function linkStatus({
       feedFirst: cover?.first,
       feedCoverSeconds: seconds === Number.POSITIVE_INFINITY ? undefined : seconds,
       feedSilentSeconds: sharedStatus.silentSeconds(),
-      conditions: [...(isShort ? ['memory/low'] : []), ...sharedStatus.conditions()],
+      conditions: [...(isShort ? ['memory/low'] : []), ...conditions],
       passed: decided.filter(({ position }) => position < head.position),
       // The wall clock may have been set back.
       headAgeMs: headAtMs === 0 ? undefined : Math.max(0, Math.floor(clock.wallMs() - headAtMs)),
       hasPartialState: snapshot.hasPartialState,
       syncProgress: [
-        copied ? (hasSource ? stateSyncProgress(copied) : undefined) : base && { what: 'state', ...base },
+        verdict === 'trusted' || state?.permille !== 1_000 ? state : undefined,
+        trieProgress(snapshot, sharedStatus),
         history && { what: 'history', ...history },
         indexProgress(snapshot, sharedStatus),
       ].filter((fill) => fill !== undefined),
@@ -88,6 +95,13 @@ export function linkStatus({
 
 function stateSyncProgress({ next, secondsLeft }: StateSyncMarker): SyncProgress {
   return { what: 'state', permille: Math.floor(1_000 * fractionBelow(next)), secondsLeft }
+}
+
+/** Reports the build of the store's trie. Gateways send calls that need a trie once it is complete. */
+function trieProgress(snapshot: Snapshot, sharedStatus: SharedStatus): SyncProgress | undefined {
+  const status = snapshot.trieStatus()
+  if (status.kind === 'none') return undefined
+  return { what: 'trie', permille: triePermille(status), secondsLeft: sharedStatus.trieSecondsLeft() }
 }
 
 /**

@@ -230,6 +230,7 @@ function readOnlyStore(requireStore: () => Store): Store {
     dropAboveHead: rejectWrites,
     flushDiffLayers: rejectWrites,
     finishRestart: rejectWrites,
+    dropTrie: rejectWrites,
     buildTrie: rejectWrites,
     rebuildTrie: rejectWrites,
     importTrie: rejectWrites,

@@ -121,6 +121,8 @@ function facade(underlying: Underlying): Omit<Snapshot, keyof ReturnType<typeof 
     identity: () => underlying.current.identity(),
     first: () => underlying.current.first(),
     baseMarker: () => underlying.current.baseMarker(),
+    repairMarker: () => underlying.current.repairMarker(),
+    corrections: (range) => underlying.current.corrections(range),
     stateSyncMarker: () => underlying.current.stateSyncMarker(),
     localRows: (number, wanted) => underlying.current.localRows(requireRetained(underlying, number), wanted),
     joinPoint: () => underlying.current.joinPoint(),

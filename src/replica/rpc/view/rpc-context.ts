@@ -98,10 +98,17 @@ export function noTrie(
   { snapshot }: Pick<RpcContext, 'snapshot'>,
   needed: 'proofs' | 'state roots',
 ): ForwardRequired {
+  const from = snapshot.proofsFrom()
+  const problem =
+    from !== undefined
+      ? `has only from block ${from} on`
+      : snapshot.trieStatus().kind === 'none'
+        ? 'does not store'
+        : 'has not finished building'
   const remedy = snapshot.hasPartialState
     ? 'they need a gateway that has --masters, and an execution client that serves them'
     : 'see --trie'
-  const message = `${needed} require the state trie, which this replica does not store (${remedy})`
+  const message = `${needed} require the state trie, which this replica ${problem} (${remedy})`
   return new ForwardRequired({ reason: 'no_trie', error: { code: CODE.server, message } })
 }
 

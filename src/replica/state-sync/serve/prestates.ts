@@ -13,7 +13,7 @@ import type { StateView } from '#chain/state-view.ts'
 import { recordPrestate } from '#evm/stateless/prestate.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { unpaced } from '#lib/pace.ts'
-import { notReady, readDisputeState } from '#replica/state-sync/store-reads.ts'
+import { notReady, readDisputeState, requireTrusted } from '#replica/state-sync/store-reads.ts'
 import { isEnd } from '#store/base-state/entries.ts'
 import { type BlockChanges, stateAfter } from '#store/branch-snapshot.ts'
 import type { Snapshot } from '#store/snapshot.ts'
@@ -28,16 +28,20 @@ export function createPrestateHandler(
 ): NonNullable<StateHandlers['prestate']> {
   const recent = new Map<BlockHash, BlockChanges>()
   let recentRevision = 0
+  let recentRepairs = 0
   return ({ rlp, senders, chainConfig, revision }) =>
     inSnapshot(store, (snapshot) => {
       const mark = snapshot.stateSyncMarker()
+      const { repairs } = snapshot.repairMarker()
+      requireTrusted(snapshot)
       if (snapshot.catchingUpTo !== undefined || !(mark ?? snapshot.baseMarker()))
         throw notReady('replica has no synced state for its chain')
       if (snapshot.holds === 'index' || (mark && !isEnd(mark.next))) return { rows: [] }
       if (readDisputeState(snapshot).revision !== revision)
         throw notReady('replica and master have not read the same fences')
-      if (recentRevision !== revision) recent.clear()
+      if (recentRevision !== revision || recentRepairs !== repairs) recent.clear()
       recentRevision = revision
+      recentRepairs = repairs
       const block = { ...blockFromRlp(decodeRlp(rlp)), senders }
       if (senders.length !== block.transactions.length || senders.some(({ length }) => length !== 20))
         throw new Fault('state-sync/malformed', 'request must have one sender for each transaction')

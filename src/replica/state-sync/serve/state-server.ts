@@ -1,21 +1,38 @@
 /**
- * Serves state sync requests from other members: ranges, bytecode, old blocks, prestates and join points.
+ * Serves state sync requests from other members: ranges, bytecode, proofs, old blocks, prestates and join points.
  * Each response is one short read.
  */
+import { describeBlock } from '#chain/block/block-ref.ts'
 import { refOf } from '#chain/block/frame.ts'
+import { prove as proveKey } from '#chain/trie/proof.ts'
+import { ACCOUNTS, storageOwner } from '#chain/trie/rows.ts'
 import type { Exchange } from '#net/exchange.ts'
 import { compareBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { type KeyValue, reading } from '#io/storage/key-value.ts'
-import { readPacks, estimateSlotCount } from '#store/base-state/synced-state.ts'
-import { isValidFor, readSyncMarker } from '#store/base-state/sync-marker.ts'
-import { HASH_BYTES, isEnd, isKey } from '#store/base-state/entries.ts'
+import {
+  decodeRange,
+  estimateSlotCount,
+  type PackedRange,
+  readPacks,
+} from '#store/base-state/synced-state.ts'
+import { isValidFor, readSyncMarker, type StateSyncMarker } from '#store/base-state/sync-marker.ts'
+import { HASH_BYTES, isEnd, isKey, splitKey } from '#store/base-state/entries.ts'
+import { withChanges } from '#store/base-state/local-layer.ts'
+import { pack } from '#store/base-state/packs.ts'
+import { ByteWriter } from '#store/codec/bytes.ts'
 import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES } from '#store/rows/rows.ts'
-import type { Store } from '#store/store.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
 import { createStateResponder, type StateHandlers } from '#link/codec/state-sync.ts'
 import { CODES_MAX } from '#replica/state-sync/limits.ts'
 import { blockToRead, HAS_NO_SOURCE } from '#replica/state-sync/source.ts'
-import { notReady, readDisputeState, withSyncedState } from '#replica/state-sync/store-reads.ts'
+import {
+  notReady,
+  readDisputeState,
+  requireTrusted,
+  withSyncedState,
+} from '#replica/state-sync/store-reads.ts'
 import { offeredJoinPoint } from './join-points.ts'
 import { serveBackfillBlock } from './backfill.ts'
 import { createPrestateHandler } from './prestates.ts'
@@ -53,12 +70,17 @@ export function createStateServer(
       withSyncedState(store, (snapshot) =>
         reading(copy, (tx) => {
           if (!isKey(from)) throw malformed()
+          requireTrusted(snapshot)
           // The syncer may have written since the snapshot read its cursor.
           const mark = readSyncMarker(tx)
           if (mark === undefined || !isValidFor(mark, snapshot))
             throw notReady('synced state changed during the request')
           if (compareBytes(from, mark.next) < 0)
-            return { ...mark, ...readPacks(tx, mark, { from, packsMax: PACKS_MAX }) }
+            return corrected(
+              { ...mark, ...readPacks(tx, mark, { from, packsMax: PACKS_MAX }) },
+              from,
+              snapshot,
+            )
           if (hasNoSource?.()) throw notReady(HAS_NO_SOURCE)
           return { ...mark, packs: NOTHING, to: from }
         }),
@@ -66,6 +88,7 @@ export function createStateServer(
     rows: ({ from }) =>
       withSyncedState(store, (snapshot, mark) => {
         if (from.length !== ACCOUNT_KEY_BYTES && from.length !== SLOT_KEY_BYTES) throw malformed()
+        requireTrusted(snapshot)
         // Only after a complete sync does this replica have the code of every account at the rows' block.
         if (!isEnd(mark.next)) throw notReady('replica has not finished state sync')
         if (readDisputeState(snapshot).isDisputed) throw notReady('masters dispute a block')
@@ -74,10 +97,25 @@ export function createStateServer(
         return { first: snapshot.first().number, readAt: refOf(at), rows, next }
       }),
     codes: ({ hashes }) =>
-      withSyncedState(store, (snapshot) => {
+      inSnapshot(store, (snapshot) => {
         if (hashes.some(({ length }) => length !== HASH_BYTES)) throw malformed()
         const state = snapshot.stateAt(snapshot.heads.head.number)
         return { codes: hashes.slice(0, CODES_MAX).flatMap((hash) => state.code(hash) ?? []) }
+      }),
+    proof: ({ block, key }) =>
+      inSnapshot(store, (snapshot) => {
+        if (!isKey(key) || isEnd(key)) throw malformed()
+        const from = snapshot.proofsFrom()
+        if (from === undefined) return { nodes: [] }
+        const isKept = block.number >= from && snapshot.hashAt(block.number) === block.hash
+        const rows =
+          isKept && snapshot.catchingUpTo === undefined ? snapshot.trieRows(block.number) : undefined
+        if (rows === undefined) throw notReady(`replica has no trie for block ${describeBlock(block)}`)
+        const { account, slot } = splitKey(key)
+        return {
+          nodes:
+            slot.length > 0 ? proveKey(rows, storageOwner(account), slot) : proveKey(rows, ACCOUNTS, account),
+        }
       }),
     slotCount: ({ account }) =>
       withSyncedState(store, (_, mark) => {
@@ -92,6 +130,20 @@ export function createStateServer(
     prestate: prove === 'root' || prove === 'hash' ? () => ({ rows: [] }) : createPrestateHandler(store),
     joinPoint: () => ({ point: reading(copy, offeredJoinPoint) }),
   })
+}
+
+/** Applies the store's corrections to packs that start at the key `from`. */
+function corrected(
+  packed: PackedRange & Pick<StateSyncMarker, 'since' | 'readAt'>,
+  from: Uint8Array,
+  snapshot: Snapshot,
+): typeof packed {
+  const corrections = snapshot.corrections({ from, to: packed.to })
+  if (corrections.length === 0) return packed
+  const out = new ByteWriter()
+  pack(withChanges(decodeRange(packed, from), corrections).entries, (bytes) => out.raw(bytes))
+  // A correction may have been read at a later block than the range.
+  return { ...packed, packs: out.done(), readAt: refOf(blockToRead(snapshot)) }
 }
 
 function malformed(): Fault {

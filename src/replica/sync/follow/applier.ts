@@ -215,9 +215,14 @@ export class Applier {
     return this.#compactor.step((change) => this.#writer.commit(change))
   }
 
+  /** Reports whether other tasks may write the store now. */
+  canCommit(): boolean {
+    return this.#reset === undefined && !this.#writer.hasPlan()
+  }
+
   /** Commits a change that moves no head. Returns false if the store cannot be written now. */
   tryCommit(change: (writer: StoreWriter) => void): boolean {
-    if (this.#reset !== undefined || this.#writer.hasPlan()) return false
+    if (!this.canCommit()) return false
     this.#writer.commit(change)
     return true
   }

@@ -1,0 +1,88 @@
+/**
+ * Starts the trie builder (`--trie`). It runs in the applier thread, because that is the only
+ * writer of the store.
+ */
+import { join } from 'node:path'
+import { openSyncedStateReader, requireFreeSpace } from '#cli/replica/synced-state.ts'
+import { resolveSecret } from '#cli/shared/secret.ts'
+import { transportFor } from '#cli/shared/tls.ts'
+import { type LocationSettings, openChunkReader, usesSnapshots } from '#cli/snapshot/support/locations.ts'
+import { importSnapshotTrie } from '#cli/snapshot/support/replica.ts'
+import { KeccakStream } from '#wasm/keccak-stream.ts'
+import type { Scope } from '#lib/scope.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
+import type { StateSyncOptions } from '#replica/state-sync/options.ts'
+import { createPeerDialer } from '#replica/state-sync/rlpx/dialer.ts'
+import { loadOrCreateNodeKey } from '#replica/state-sync/rlpx/node-key.ts'
+import { createProofSources, type DiscoveredPeers } from '#replica/state-sync/sources.ts'
+import {
+  runTrieBuilder,
+  type TrieBuilderDeps,
+  type TrieBuilderOptions,
+} from '#replica/state-sync/trie/trie-builder.ts'
+import type { BaseOptions } from '#snapshot/options.ts'
+import type { BaseSources } from '#store/base-state/base-layers.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+
+const POLL_INTERVAL_MS = 50
+
+type Settings = ReplicaOptions & StateSyncOptions & BaseOptions & LocationSettings & TrieBuilderOptions
+
+/** Opens the base state, which the applier reads only to build a trie. */
+export async function openBaseSources(
+  options: Settings,
+  { sharedStatus, clock }: Pick<TrieBuilderDeps, 'clock'> & { readonly sharedStatus: SharedStatus },
+  scope: Scope,
+): Promise<BaseSources> {
+  if (!options.trie) return {}
+  // The state sync thread starts at the same time, and must open its database first.
+  while (options.mayFindState && !sharedStatus.isSyncedStateOpen())
+    await clock.sleep(POLL_INTERVAL_MS, scope.signal)
+  return {
+    copy: openSyncedStateReader(options, scope),
+    chunks: usesSnapshots(options) ? openChunkReader(options, scope) : undefined,
+  }
+}
+
+/** Builds the trie in the background once the store is open. Without `--trie`, it only reports earlier findings. */
+export function startTrieBuilder(
+  options: Settings,
+  deps: Omit<TrieBuilderDeps, 'sources' | 'requireFreeSpace' | 'importTrie'> & {
+    readonly store: Store
+    readonly sharedStatus: SharedStatus
+    readonly found: (() => DiscoveredPeers) | undefined
+  },
+  scope: Scope,
+): void {
+  const { store, sharedStatus, clock } = deps
+  const sources: TrieBuilderDeps['sources'] = () =>
+    createProofSources(
+      { ...options, secret: resolveSecret(options) },
+      {
+        ...deps,
+        transport: transportFor(options),
+        random: createRandom(),
+        dialer: createPeerDialer(
+          loadOrCreateNodeKey(join(options.dataPath, 'node.key')),
+          () => new KeccakStream(),
+        ),
+      },
+    )
+  scope.spawn('build the state trie', async (signal) => {
+    while (sharedStatus.sequence() === 0) await clock.sleep(POLL_INTERVAL_MS, signal)
+    const { verdict, repairs } = inSnapshot(store, (snapshot) => snapshot.repairMarker())
+    if (!options.trie && verdict === 'trusted' && repairs === 0) return
+    await runTrieBuilder(
+      options,
+      {
+        ...deps,
+        sources,
+        importTrie: (pace, until) => importSnapshotTrie(options, { ...deps, pace }, until),
+        requireFreeSpace: () => requireFreeSpace(options.dataPath, options),
+      },
+      signal,
+    )
+  })
+}

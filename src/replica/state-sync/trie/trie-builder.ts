@@ -1,0 +1,232 @@
+/**
+ * The trie builder: drives the build of a store's state trie in the background, on the applier's thread,
+ * in steps of a few milliseconds between blocks. The store keeps the build's cursor, so a kill costs one step.
+ *
+ * The root of the finished trie verifies the copy of the state as a whole. If it differs from the header's, readers
+ * skip the copy until it has been repaired (repair.ts) and the roots match.
+ */
+import { Fault } from '#lib/fault.ts'
+import type { LabelledGauge, Meter } from '#io/meter.ts'
+import { type Conditions, createConditions } from '#telemetry/conditions.ts'
+import type { SharedStatus } from '#store/progress/shared-status.ts'
+import { pauseAfter } from '#store/progress/throttle.ts'
+import { inSnapshot } from '#store/store.ts'
+import { type TrieStatus, triePermille } from '#store/trie/trie-status.ts'
+import { Repairer, type RepairDeps } from './repair.ts'
+
+const TRIE_CONDITIONS = [
+  'replica/wrong-state',
+  'trie/mismatch',
+  'trie/no-state',
+  'trie/stalled',
+  'snapshot/wrong-state',
+] as const
+type TrieCondition = (typeof TRIE_CONDITIONS)[number]
+
+/** The time for which a step should run, and so the longest that a new block waits for one. */
+const STEP_MS = 5
+const [STEP_LEAVES_MIN, STEP_LEAVES_MAX] = [64, 8_192]
+/** The build loads only this machine, so it may work more than state sync, which spares its source. */
+const DUTY_CYCLE_PERCENT_MIN = 50
+const POLL_INTERVAL_MS = 250
+/** How long gossip may take to find a source of state. */
+const NO_STATE_GRACE_MS = 15_000
+const LOG_EVERY_MS = 30_000
+
+export interface TrieBuilderOptions {
+  readonly syncDutyCyclePercent: number
+  /** False if no option can give this replica the full state. */
+  readonly mayFindState: boolean
+}
+
+export interface TrieBuilderDeps extends RepairDeps {
+  /** Reports whether the applier has caught up, and is between two commits. */
+  readonly canWrite: () => boolean
+  /** Imports the trie of the store's base snapshot, if it has one. It awaits `pace` before each write. */
+  readonly importTrie?: ((pace: () => Promise<void>, signal: AbortSignal) => Promise<void>) | undefined
+  /** @throws Fault if the store's disk has too little free space */
+  readonly requireFreeSpace: () => void
+  readonly sharedStatus: Pick<SharedStatus, 'setTrieConditions' | 'setTrieSecondsLeft'>
+  readonly condition: LabelledGauge<{ code: TrieCondition[] }>
+  readonly meter: Meter
+}
+
+/**
+ * Builds and repairs the trie of an initialised store, and reports the conditions of its state, even if it keeps
+ * no trie. Throws the signal's reason when it is aborted.
+ */
+export async function runTrieBuilder(
+  options: TrieBuilderOptions,
+  deps: TrieBuilderDeps,
+  signal: AbortSignal,
+): Promise<never> {
+  const builder = new TrieBuilder(options, deps)
+  for (;;) await deps.clock.sleep(await builder.step(signal), signal)
+}
+
+class TrieBuilder {
+  readonly #options: TrieBuilderOptions
+  readonly #deps: TrieBuilderDeps
+  readonly #conditions: Conditions<TrieCondition>
+  readonly #showProgress: (status: TrieStatus) => void
+  /** Identifies the base state. Each one gets its own attempts at a repair and at an import. */
+  #baseId: string | undefined
+  #repairer: Repairer
+  #hasTriedImport = false
+  #withoutStateSinceMs: number | undefined
+  #stepLeaves = STEP_LEAVES_MIN
+
+  constructor(options: TrieBuilderOptions, deps: TrieBuilderDeps) {
+    this.#options = options
+    this.#deps = deps
+    this.#repairer = new Repairer(deps)
+    this.#showProgress = createProgress(deps)
+    this.#conditions = createConditions(TRIE_CONDITIONS, {
+      log: deps.log,
+      gauge: deps.condition,
+      changed: deps.sharedStatus.setTrieConditions,
+    })
+  }
+
+  /** Does the next piece of work, and returns the milliseconds to pause. */
+  async step(signal: AbortSignal): Promise<number> {
+    const { store, canWrite } = this.#deps
+    try {
+      const pauseMs = canWrite() ? await this.#work(signal) : POLL_INTERVAL_MS
+      this.#conditions.set('trie/stalled', false)
+      return pauseMs
+    } catch (error) {
+      if (signal.aborted || !(error instanceof Fault)) throw error
+      this.#conditions.set('trie/stalled', true, { reason: error.message })
+      return 4 * POLL_INTERVAL_MS
+    } finally {
+      this.#showVerdict()
+      this.#showProgress(store.trieStatus())
+    }
+  }
+
+  async #work(signal: AbortSignal): Promise<number> {
+    const { store, clock, importTrie } = this.#deps
+    this.#followBase()
+    const status = store.trieStatus()
+    if (status.kind === 'none') return POLL_INTERVAL_MS
+    if (status.kind === 'building') this.#deps.requireFreeSpace()
+    if (!this.#hasTriedImport && hasNothingToResume(status)) {
+      this.#hasTriedImport = true
+      await importTrie?.(() => this.#paceImport(signal), signal)
+      return 0
+    }
+    const startedMs = clock.nowMs()
+    const step = this.#build()
+    const tookMs = clock.nowMs() - startedMs
+    this.#checkForState(step.kind === 'waiting')
+    switch (step.kind) {
+      case 'building': {
+        const fitting = Math.floor(this.#stepLeaves * Math.min(2, STEP_MS / tookMs))
+        this.#stepLeaves = Math.max(STEP_LEAVES_MIN, Math.min(STEP_LEAVES_MAX, fitting))
+        return pauseAfter(tookMs, Math.max(DUTY_CYCLE_PERCENT_MIN, this.#options.syncDutyCyclePercent))
+      }
+      case 'verified':
+        if (status.kind !== 'verified' || this.#conditions.has('trie/mismatch')) this.#trust(step.from)
+        return POLL_INTERVAL_MS
+      case 'none':
+      case 'waiting':
+        return POLL_INTERVAL_MS
+      default:
+        this.#repairer.distrust(step)
+        this.#showVerdict()
+        return (await this.#repairer.repair(step, signal)) ? 0 : POLL_INTERVAL_MS
+    }
+  }
+
+  async #paceImport(signal: AbortSignal): Promise<void> {
+    const { store, clock, canWrite, requireFreeSpace } = this.#deps
+    this.#showProgress(store.trieStatus())
+    await clock.sleep(0, signal)
+    while (!canWrite()) await clock.sleep(POLL_INTERVAL_MS, signal)
+    requireFreeSpace()
+  }
+
+  #build() {
+    try {
+      return this.#deps.store.buildTrie(this.#stepLeaves)
+    } catch (error) {
+      if (error instanceof Fault && error.code === 'state-sync/malformed')
+        return { kind: 'undecodable' } as const
+      throw error
+    }
+  }
+
+  /** Starts over if the store has replaced a base state that did not match. */
+  #followBase(): void {
+    const { store } = this.#deps
+    const id = inSnapshot(store, (snapshot) => snapshot.baseMarker()?.id ?? snapshot.first().hash)
+    if (id !== (this.#baseId ?? id)) {
+      if (store.trieStatus().kind === 'mismatch') store.rebuildTrie()
+      this.#repairer = new Repairer(this.#deps)
+      this.#hasTriedImport = false
+    }
+    this.#baseId = id
+  }
+
+  /** Makes readers use the copy again. The commit also shows the trie to those that hold an older snapshot. */
+  #trust(block: number): void {
+    const { commit, log } = this.#deps
+    commit((writer) => writer.repair({ kind: 'verdict', verdict: 'trusted' }))
+    log.info('state trie complete: its root matches the header', { block })
+  }
+
+  #checkForState(isWaiting: boolean): void {
+    const { store, clock } = this.#deps
+    const isWithout =
+      isWaiting && inSnapshot(store, (snapshot) => !snapshot.stateSyncMarker() && !snapshot.baseMarker())
+    this.#withoutStateSinceMs = isWithout ? (this.#withoutStateSinceMs ?? clock.nowMs()) : undefined
+    const isLate = clock.nowMs() - (this.#withoutStateSinceMs ?? 0) >= NO_STATE_GRACE_MS
+    this.#conditions.set('trie/no-state', isWithout && (isLate || !this.#options.mayFindState))
+  }
+
+  #showVerdict(): void {
+    const { verdict, repairs, isOnSnapshot } = inSnapshot(this.#deps.store, (snapshot) => ({
+      ...snapshot.repairMarker(),
+      isOnSnapshot: snapshot.baseMarker() !== undefined,
+    }))
+    this.#conditions.set('trie/mismatch', verdict !== 'trusted')
+    this.#conditions.set('replica/wrong-state', verdict === 'wrongRows')
+    this.#conditions.set('snapshot/wrong-state', isOnSnapshot && repairs > 0)
+  }
+}
+
+function hasNothingToResume(status: TrieStatus): boolean {
+  if (status.kind !== 'building') return false
+  return (
+    status.stage === 'clear' ||
+    status.stage === 'import' ||
+    (status.stage === 'storage' && status.leaves === 0)
+  )
+}
+
+/** Creates a function that reports the progress of the build in a metric, the shared status and the log. */
+function createProgress({ clock, log, meter, sharedStatus }: TrieBuilderDeps): (status: TrieStatus) => void {
+  const ratio = meter.gauge(
+    'drover_replica_trie_progress_ratio',
+    'State trie progress: the fraction of the build that is done. It is 1 only once the root has matched a header.',
+  )
+  let start: { readonly fraction: number; readonly atMs: number } | undefined
+  let loggedMs = Number.NEGATIVE_INFINITY
+  return (status) => {
+    ratio.set(triePermille(status) / 1_000)
+    if (status.kind !== 'building' || status.leaves === 0) {
+      start = undefined
+      return sharedStatus.setTrieSecondsLeft(0)
+    }
+    const [{ fraction, leaves, stage }, nowMs] = [status, clock.nowMs()]
+    if (start === undefined || fraction < start.fraction) start = { fraction, atMs: nowMs }
+    const leftMs =
+      fraction > start.fraction ? ((nowMs - start.atMs) * (1 - fraction)) / (fraction - start.fraction) : 0
+    const secondsLeft = Math.ceil(leftMs / 1_000)
+    sharedStatus.setTrieSecondsLeft(secondsLeft)
+    if (nowMs - loggedMs < LOG_EVERY_MS) return
+    loggedMs = nowMs
+    log.info('building the state trie', { stage, leaves, percent: triePermille(status) / 10, secondsLeft })
+  }
+}
