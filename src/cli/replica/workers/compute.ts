@@ -39,10 +39,7 @@ export interface ComputeThreadData {
 
 /** A nice value. It only affects this thread. */
 const PRIORITY = 10
-/** Node has no `sched_yield`, but a minimal sleep has the same effect. */
-const YIELD_MS = 0.01
 
-const neverSet = new Int32Array(new SharedArrayBuffer(4))
 const data = workerData as ComputeThreadData
 const { options, queue } = data
 
@@ -66,7 +63,6 @@ await runThread('compute', async ({ scope }) => {
   startComputeWorker(
     { ...options, clientVersion: data.clientVersion },
     {
-      yieldCpu: () => void Atomics.wait(neverSet, 0, 0, YIELD_MS),
       missed: data.missingKeysPort && ((keys) => data.missingKeysPort?.postMessage(keys)),
       openStore,
       spools: openTraceSpools(options),

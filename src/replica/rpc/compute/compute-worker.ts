@@ -39,11 +39,6 @@ import { currentSettings } from '#replica/rpc/view/current-settings.ts'
 
 /** Size of a compute thread's LRU cache of per-block results. The fees of 1,024 blocks take 5 MB. */
 const RESULT_CACHE_BYTES = 16_000_000
-/**
- * A call yields the CPU after each period of this length. Low priority alone is not enough: Linux may leave a
- * running thread on its core until the next tick, up to 4 ms, and a light read must be scheduled four times.
- */
-const YIELD_EVERY_MS = 1
 /** A scan over many blocks lets the next call in the queue run after this time. */
 const SCAN_TURN_MS = 250
 
@@ -61,8 +56,6 @@ export interface ComputeWorkerDeps {
   readonly meter: Meter
   readonly cancelled: CancelFlag
   readonly queue: Mailbox<ComputeJobResult, ComputeJob>
-  /** Briefly yields the CPU to other threads. */
-  readonly yieldCpu?: () => void
   /** Overrides the handlers of the method table. */
   readonly methods?: Methods
 }
@@ -91,7 +84,6 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
     const untilMs = startMs + timeoutMs
     let sliceEndsMs = startMs + SLICE_MS
     let slices = 1
-    let yieldAtMs = startMs + YIELD_EVERY_MS
     const view = openRenewingSnapshot(store, head.head, clock)
     try {
       const context: RpcContext = {
@@ -117,10 +109,6 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         pace() {
           const nowMs = runningMs()
           if (nowMs > untilMs || cancelled.is(job)) throw new DeadlineExceeded()
-          if (nowMs > yieldAtMs) {
-            deps.yieldCpu?.()
-            yieldAtMs = runningMs() + YIELD_EVERY_MS
-          }
           view.pace()
         },
         // Only counts, so that the RPC thread learns whether this call was long.
