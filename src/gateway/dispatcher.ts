@@ -8,6 +8,7 @@
  */
 import { bodyOf } from '#rpc/subscriptions/response-texts.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
+import { CODE } from '#rpc/errors.ts'
 import type { ResponseItem, ResponseText } from '#rpc/response.ts'
 import { applyPolicy, type Call, type Calls, isSettled, readCalls, type Settled } from './forward/calls.ts'
 import { createFilterLogsRewriter, readsFilterLogs } from './filters/filter-methods.ts'
@@ -64,9 +65,7 @@ export function createDispatcher(deps: DispatcherDeps): Dispatcher {
       if (isRestricted || deps.devNodeOverride.isActive() || deps.coverage.lacksPart)
         return parseAndDispatch(deps, input, { limits })
       const finish = (routed: RouteResult): DispatchResult | string | Promise<DispatchResult> => {
-        // A response without a block means that the body had no calls.
-        const isRead = routed.kind === 'response' && routed.response.block !== undefined
-        const passed = isRead ? passThrough(input, routed) : undefined
+        const passed = confirmsScan(routed) ? passThrough(input, routed) : undefined
         return passed ?? parseAndDispatch(deps, input, { limits, early: routed })
       }
       const routed = deps.cache.route(input, routeOptions(limits, true, input.needs))
@@ -93,6 +92,19 @@ function serveAtOnce(
   const { json, retryLater = false } = rejected ?? result(call, value)
   const jsons = json === undefined ? [] : [json]
   return { batch, jsons, retryLater, forwarded: false, head: rejected ? undefined : head }
+}
+
+const METHOD_NOT_FOUND = `"error":{"code":${CODE.methodNotFound},`
+
+/**
+ * Returns false if a replica has found no calls in a scanned body, or a method that it does not serve. The scan then
+ * took another name for the method, such as the first of two.
+ */
+function confirmsScan(routed: RouteResult): boolean {
+  if (routed.kind !== 'response' || routed.response.block === undefined) return false
+  return !routed.response.items.some(
+    (item) => item.kind === 'responded' && item.json.includes(METHOD_NOT_FOUND),
+  )
 }
 
 function parseAndDispatch(

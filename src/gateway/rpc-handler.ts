@@ -191,7 +191,7 @@ function createPostHandler(dispatch: Dispatch, deps: RpcHandlerDeps): Endpoints<
     minBlock: number,
     caller: Caller,
   ): Promise<RpcHttpResponse> => {
-    const name = spanNameOf(input.body) // read it now: the body's buffer is only borrowed
+    const name = spanNameOf(input.body)
     const response = await dispatch(input, { minBlock, caller }, render)
     const { status } = response
     const attributes = { 'rpc.system': 'jsonrpc', 'http.response.status_code': status }
