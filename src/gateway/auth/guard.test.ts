@@ -25,7 +25,7 @@ const BALANCE = rpc('eth_getBalance')
 const KEYLESS = { target: '/' }
 const UPGRADE = { method: 'GET', headers: { connection: 'upgrade', upgrade: 'websocket' } }
 
-async function rig(terms: KeyPolicy) {
+async function rig(terms: KeyPolicy, role: 'alone' | 'worker' = 'alone') {
   const stage = await openHarness({
     replicas: [{ respond: () => ({ result: 1 }) }],
     masters: [() => ({ result: '0x1' })],
@@ -33,12 +33,17 @@ async function rig(terms: KeyPolicy) {
   const { gateway, clock } = stage
   const accounts = new Accounts()
   accounts.set(new Map([['shop', { ...terms, digest: hashApiKey(KEY) }]]))
+  const claim = async () => {
+    await clock.sleep(1)
+    return { waitMs: 0, hasTooManySockets: false, unitsLeft: 100, allowance: 0 }
+  }
+  const sharedLimits = role === 'worker' ? new SharedLimits({ clock, claim, report() {} }) : undefined
   const lines: string[] = []
   const costs = parseCosts(['eth_call=7'])
   const audit = createAudit({ level: 'events', costs }, { clock, append: (line) => lines.push(line) })
   const guard = new Guard(
     { costs, trustedProxies: ['10.0.0.1'], pages: 'public' },
-    { accounts, audit, clock, random: createPrng(1), metrics: gateway.metrics },
+    { accounts, sharedLimits, audit, clock, random: createPrng(1), metrics: gateway.metrics },
   )
   const socket = createTestSocket()
   const server: WebSocketServer = {
@@ -284,5 +289,16 @@ test('workers that share the limits of a key admit its burst and its rate once, 
     const earned = terms.burst + terms.rate
     const isWithin = admitted >= terms.burst && admitted <= earned + terms.burst / 8
     assert.ok(isWithin, `seed ${seed}: ${admitted} requests with ${JSON.stringify(terms)}`)
+  }
+})
+
+test('a transaction is submitted even if its WebSocket closes right after it', async () => {
+  for (const role of ['alone', 'worker'] as const) {
+    await using edge = await rig({ rate: 100 }, role)
+    assert.equal(await edge.status('', UPGRADE), 101)
+    edge.socket.emitMessage(rpc('eth_sendRawTransaction', ['0x01']))
+    edge.socket.disconnect()
+    await edge.clock.advance(10)
+    assert.deepEqual(edge.masters[0]?.received, ['eth_sendRawTransaction'], role)
   }
 })

@@ -206,7 +206,7 @@ export class Guard {
       const bytes = message.length + MESSAGE_OVERHEAD_BYTES
       addBacklog('unconfirmed', bytes)
       last = Promise.all([cost, last]).then(([confirmed]) => {
-        if (!isRevoked && !isLost && passes(message, confirmed)) take(message)
+        if (!isRevoked && passes(message, confirmed)) take(message)
         addBacklog('unconfirmed', -bytes)
       })
     }
@@ -216,8 +216,10 @@ export class Guard {
       onMessage: (take) => socket.onMessage((message) => isRevoked || receive(message, take)),
       onLost: (lost) =>
         socket.onLost(() => {
-          lost()
           isLost = true
+          // A caller may close right after it has sent a transaction, whose cost is still being confirmed.
+          if (backlog.unconfirmed === 0) lost()
+          else void last?.then(lost)
           if (account?.sockets.delete(revoke)) this.#deps.sharedLimits?.socketsChanged(account)
         }),
     }
