@@ -27,6 +27,7 @@ import type { Tracer } from '#telemetry/tracing/tracer.ts'
 import type { Transport } from '#io/net/transport.ts'
 import { canonicalBody } from '#rpc/dialect/lenient-params.ts'
 import { createGate } from '#rpc/gate.ts'
+import type { SlotUse } from '#rpc/request-slots.ts'
 import type { ForwardLists } from '#link/requests.ts'
 import type { Link, Status } from '#link/client.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
@@ -65,6 +66,8 @@ import { createPendingTransactionFetcher } from './pending/full-transactions.ts'
 import { createPending } from './pending/pending.ts'
 import { createInternalReader } from './routing/internal-reads.ts'
 import { createRouter } from './routing/router.ts'
+import type { SlotDemand, SlotGrants } from './routing/shared-slots.ts'
+import type { SharedChoice } from './shared-choice.ts'
 import { type UsageCounts, UsageSampler } from './routing/usage-sampler.ts'
 import { createDispatcher } from './dispatcher.ts'
 import { describeGateway, type GatewayStatus } from '#gateway/status/status.ts'
@@ -91,6 +94,9 @@ export interface GroupConfig {
 export interface WorkerDeps {
   /** True for the one worker that rebroadcasts transactions, and counts the events that all workers see. */
   readonly isFirst: boolean
+  readonly chain?: SharedChoice<Identity>
+  /** The address of the master that serves reads of `pending`. */
+  readonly pendingMaster?: SharedChoice<string>
   readonly filters: FilterPeers
   readonly tracking: Tracking
   readonly totals: () => Totals | undefined
@@ -136,6 +142,8 @@ export interface Gateway {
   ownStatus(): GatewayStatus
   /** Returns the estimated request counts by method and by contract since the last call. */
   takeUsageSamples(): UsageCounts
+  /** Applies the primary's grants to the limits on requests in flight, and returns how much of them is used. */
+  resizeSlots(grants: SlotGrants): SlotDemand
   /** Subscribes a WebSocket at `/status` to status updates. */
   readonly pushStatus: StatusPush['add']
   /** True while a replica holds the served head. */
@@ -302,6 +310,7 @@ function openLinks(
     { gateway: options.id, secret: options.secret, feeds: deps.sharing ? 'several' : 'one' },
     {
       ...deps,
+      chain: deps.worker?.chain,
       chunks: createBufferPool(CHUNK_BYTES, POOLED_CHUNKS_MAX),
       onStatus(link, status) {
         const { devNodeOverride, pending, coverage, standIn, masters } = listeners()
@@ -379,7 +388,12 @@ function startForwarding(
   scope: Scope,
 ) {
   const { head, links, router, outside, clock, log, metrics, conditions, isShort } = deps
-  const masters = createMasterSelector({ links, clock, served: () => head.served()?.head.number ?? 0 })
+  const masters = createMasterSelector({
+    links,
+    clock,
+    served: () => head.served()?.head.number ?? 0,
+    pendingMaster: deps.worker?.pendingMaster,
+  })
   const endpoints = (kind: 'upstream' | 'relay'): Endpoint[] =>
     outside?.[kind].map(
       (url, index) => new Endpoint(url, { kind, index }, { http: outside.http, clock, log, metrics }),
@@ -480,7 +494,7 @@ function createHandlers(
   options: GatewaySettings,
   components: Components,
   traffic: Traffic & Pick<Gateway, 'status'>,
-): Pick<Gateway, 'handle' | 'sockets' | 'gate' | 'onBroken'> {
+): Pick<Gateway, 'handle' | 'sockets' | 'gate' | 'onBroken' | 'resizeSlots'> {
   const { pins, health, shutdown, gatewayGroup, router, events, pending, pendingObjects, eventMetrics } =
     components
   const { clock, random, log, meter, metrics, tracer, isShort } = components
@@ -528,6 +542,13 @@ function createHandlers(
       metrics: eventMetrics,
     },
     gate,
+    resizeSlots(grants) {
+      const { admission } = traffic
+      admission.resize(grants.get(undefined) ?? options.requestsInFlightMax)
+      const callers: Map<string | undefined, SlotUse> = gate.resize(grants)
+      const wanted = [...callers.values()].reduce((sum, use) => sum + use.wanted, 0)
+      return callers.set(undefined, { held: admission.inFlight(), wanted })
+    },
     onBroken(cause) {
       metrics.responsesAborted.add(1)
       log.warn('response aborted before it was complete', { error: messageOf(cause), code: faultCode(cause) })

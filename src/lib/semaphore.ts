@@ -48,7 +48,7 @@ interface Waiter {
 
 /** Limits the total weight of concurrent work. Permits are released with the caller and weight that acquired them. */
 export class Semaphore {
-  readonly #capacity: number
+  #capacity: number
   /** The permits of each caller. Tracked only for `fairShare`. */
   readonly #heldBy: TransientMap<CallerKey, number> | undefined
   readonly #queue: FairQueue<Waiter>
@@ -118,6 +118,12 @@ export class Semaphore {
   /** Returns permits, and grants them to the waiters whose turn it is. */
   release(caller?: CallerKey, weight = 1): void {
     this.#charge(caller, -weight)
+    if (this.#queue.size > 0) this.#grant()
+  }
+
+  /** Changes the capacity. Permits that are held beyond it stay valid. */
+  resize(capacity: number): void {
+    this.#capacity = capacity
     if (this.#queue.size > 0) this.#grant()
   }
 

@@ -69,6 +69,7 @@ export interface RpcGate {
   clientOf(head: Head): CallerKey
   /** Returns the gate for the messages of a WebSocket that was opened by this request. */
   messagesOf(head: Head): MessageGate
+  readonly resize: RequestSlots['resize']
 }
 
 /** An admitted message. */
@@ -186,6 +187,7 @@ export function createGate(
     },
     clientOf: (head) => toCallerKey(nameOf(head)),
     messagesOf: (head) => messageGate(nameOf(head), slots, subscriptions),
+    resize: (capacities) => slots.resize(capacities),
   }
 }
 

@@ -38,6 +38,12 @@ export interface SlotOptions {
   readonly requestTimeMaxMs: number
 }
 
+export interface SlotUse {
+  readonly held: number
+  /** The requests that hold a slot or wait for one. */
+  readonly wanted: number
+}
+
 interface Usage {
   readonly requests: Semaphore
   bodyBytes?: Semaphore
@@ -108,6 +114,20 @@ export class RequestSlots {
     return new Reservation({ caller: toCallerKey(name), usage }, this.#shared, () =>
       this.#forget(name, usage),
     )
+  }
+
+  /**
+   * Sets the number of slots of each caller that has requests, and returns how many they use.
+   *
+   * @param capacities for the callers that do not get `callerRequestsMax`
+   */
+  resize(capacities: Pick<ReadonlyMap<string, number>, 'get'>): Map<string, SlotUse> {
+    const uses = new Map<string, SlotUse>()
+    for (const [name, { requests }] of this.#callers) {
+      requests.resize(capacities.get(name) ?? this.#shared.callerRequestsMax)
+      if (requests.held > 0) uses.set(name, { held: requests.held, wanted: requests.held + requests.waiting })
+    }
+    return uses
   }
 
   #usageOf(name: string): Usage {

@@ -10,6 +10,7 @@ import type { Clock } from '#io/clock.ts'
 import type { MasterStatus } from '#link/codec/master-status.ts'
 import { CLIENT_QUEUE_WAIT_MS, FORWARD_HEDGE_MS, gatewayLimits } from '#gateway/limits.ts'
 import type { Links } from '#gateway/routing/links.ts'
+import type { SharedChoice } from '#gateway/shared-choice.ts'
 import type { CallLimits } from './endpoint.ts'
 
 const SILENT_MS = gatewayLimits.statusTimeoutMs.value
@@ -55,6 +56,8 @@ export function createMasterSelector(deps: {
   /** Number of the served head. */
   readonly served: () => number
   readonly clock: Clock
+  /** Set in a worker, so that all workers read `pending` from the same execution client. */
+  readonly pendingMaster?: SharedChoice<string> | undefined
 }): MasterSelector {
   const { links, served, clock } = deps
   const alive = (): Link[] =>
@@ -83,9 +86,9 @@ export function createMasterSelector(deps: {
     stalled().length > 0 || (links.members('master').length > 0 && eligible().length === 0 && !isLongOutage())
   const isAtHead = (link: Link): boolean => (statusOf(link)?.client.number ?? -1) >= served()
   /** The master that serves reads of `pending`, and since when its execution client has been lagging. */
-  let first: string | undefined
+  const first = deps.pendingMaster ?? createOwnChoice()
   let lagsSinceMs: number | undefined
-  const isFirst = (link: Link): boolean => link.address === first
+  const isFirst = (link: Link): boolean => link.address === first.get()
 
   const atHead = (): readonly Link[] => {
     const available = eligible()
@@ -93,8 +96,8 @@ export function createMasterSelector(deps: {
     if (found.some(isFirst)) lagsSinceMs = undefined
     else if (available.some(isFirst) && clock.nowMs() - (lagsSinceMs ??= clock.nowMs()) < FORWARD_HEDGE_MS)
       return []
-    else if (found.length > 0) {
-      first = found[0]?.address
+    else if (found[0] !== undefined) {
+      first.propose(found[0].address)
       lagsSinceMs = undefined
     }
     return found.toSorted((a, b) => Number(isFirst(b)) - Number(isFirst(a)))
@@ -135,6 +138,11 @@ export function createMasterSelector(deps: {
       }
     },
   }
+}
+
+function createOwnChoice(): SharedChoice<string> {
+  let chosen: string | undefined
+  return { get: () => chosen, propose: (value) => void (chosen = value) }
 }
 
 function statusOf(link: Link): MasterStatus | undefined {

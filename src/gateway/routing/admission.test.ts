@@ -1,8 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import fc from 'fast-check'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import { Admission, type AdmissionRequest } from './admission.ts'
+import { SlotAllocator } from './shared-slots.ts'
 
 function rig(inFlightMax: number, queuedMax: number) {
   const clock = createVirtualClock()
@@ -75,4 +77,28 @@ test('a longer body takes more places in the admission queue', () => {
   const { enter } = rig(1, 10)
   const outcomes = Array.from({ length: 4 }, () => enter(1, 64 * 1024))
   assert.deepEqual(outcomes, ['runs', 'waits', 'waits', 'rejected'])
+})
+
+test('SlotAllocator lets workers use a whole limit and no more, however the load is spread and moves', () => {
+  const [limit, processes] = [120, 4]
+  const loads = fc.array(fc.constantFrom(0, 5, 30, 500), { minLength: processes, maxLength: processes })
+  const caller = fc.constantFrom(undefined, '192.0.2.1')
+  fc.assert(
+    fc.property(fc.array(loads, { minLength: 1, maxLength: 4 }), caller, (phases, caller) => {
+      const other = caller === undefined ? 'callerRequestsMax' : 'requestsInFlightMax'
+      const limits = { processes, requestsInFlightMax: limit, callerRequestsMax: limit, [other]: 1 }
+      const allocator = new SlotAllocator(limits)
+      for (const wanted of phases) {
+        let held: number[] = []
+        for (let beat = 0; beat < 4; beat++) {
+          held = wanted.map((own, i) => Math.min(own, allocator.grant(i).get(caller) ?? limit / processes))
+          for (const [i, own] of wanted.entries())
+            allocator.report(i, new Map([[caller, { held: held[i] as number, wanted: own }]]))
+        }
+        const total = held.reduce((sum, own) => sum + own)
+        assert.ok(total <= limit, `${total} slots are held`)
+        if (wanted.filter((own) => own > 5).length === 1 && wanted.includes(500)) assert.equal(total, limit)
+      }
+    }),
+  )
 })

@@ -41,6 +41,10 @@ export class Admission {
     return this.#slots.waiting + this.#bodyBytes.waiting
   }
 
+  resize(inFlightMax: number): void {
+    this.#slots.resize(inFlightMax)
+  }
+
   /** Acquires a slot, waiting if necessary. An admitted request must be passed to `release` once. */
   acquire(request: AdmissionRequest): AdmissionOutcome | Promise<AdmissionOutcome> {
     const { bodyBytes, caller } = request

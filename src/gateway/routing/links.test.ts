@@ -13,7 +13,8 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
 import { startStubMaster } from '#gateway/testing/stub-master.ts'
 import { block, headAt, SECRET, startStubReplica } from '#gateway/testing/stub-replica.ts'
-import { Links, type LinksDeps } from './links.ts'
+import { createMasterSelector } from '#gateway/forward/master-selector.ts'
+import { type Identity, Links, type LinksDeps } from './links.ts'
 
 function rig(replica: readonly string[], secret = SECRET) {
   const clock = createVirtualClock()
@@ -161,5 +162,45 @@ test('Links reconnects with backoff to a member that disconnects right after eac
   })
   await clock.advance(10_000)
   assert.ok(opened > 5 && opened < 20, `${opened} times in ten seconds`)
+  await scope.close()
+})
+
+test('the Links of all workers accept the same chain, whichever member each reaches first', async () => {
+  const { clock, transport, scope, open } = rig([])
+  for (const chainId of [1, 2])
+    await startStubReplica({ address: `r${chainId}:1`, at: headAt(5), chainId }, { transport, clock })
+  let chosen: Identity | undefined
+  const chain = { get: () => chosen, propose: (one: Identity) => void clock.after(5, () => (chosen ??= one)) }
+  const addresses = ['r1:1', 'r2:1']
+  const workers = [addresses, addresses.toReversed()].map((replica) =>
+    open({ chain, directory: createDirectory({ replica, master: [] }) }),
+  )
+  await clock.advance(200)
+  for (const links of workers)
+    assert.deepEqual(
+      [links.identity()?.chainId, links.all('replica').map(({ address }) => address)],
+      [1, ['r1:1']],
+    )
+  await scope.close()
+})
+
+test('a worker reads `pending` from the master that another worker has failed over to', async () => {
+  const { clock, transport, scope, open } = rig([])
+  const master = ['m1:1', 'm2:1']
+  const links = open({ directory: createDirectory({ replica: [], master }) })
+  let chosen: string | undefined
+  const pendingMaster = { get: () => chosen, propose: (address: string) => void (chosen = address) }
+  const [one, other] = master.map(() =>
+    createMasterSelector({ links, clock, served: () => 0, pendingMaster }),
+  )
+  await startStubMaster('m2:1', { transport, clock })
+  await clock.advance(200)
+  assert.equal(one?.atHead()[0]?.address, 'm2:1')
+  await startStubMaster('m1:1', { transport, clock })
+  await clock.advance(1_000)
+  assert.deepEqual(
+    other?.atHead().map(({ address }) => address),
+    ['m2:1', 'm1:1'],
+  )
   await scope.close()
 })

@@ -21,6 +21,7 @@ import type { Scope } from '#lib/scope.ts'
 import type { Connection, Transport } from '#io/net/transport.ts'
 import type { Member } from '#link/codec/hello.ts'
 import { streamAddress } from '#link/codec/link.ts'
+import type { SharedChoice } from '#gateway/shared-choice.ts'
 
 /** Timeout for connecting to a replica or master. */
 const CONNECT_TIMEOUT_MS = 1_000
@@ -61,6 +62,8 @@ export interface LinksDeps extends Omit<LinkEvents, 'onOpen'> {
   readonly chunks: BufferPool
   readonly memory?: MemoryGuard
   readonly onLost: (link: Link) => void
+  /** Set in a worker: the first member that connected to any worker. */
+  readonly chain?: SharedChoice<Identity> | undefined
 }
 
 /** One stream that the gateway keeps connected. */
@@ -243,7 +246,7 @@ export class Links {
 
   /** @throws Fault gateway/foreign-member if the member does not match the others */
   #accept(link: Link, { role, left }: Stream): void {
-    const ours = this.#identity ?? link.member
+    const ours = this.#identity ?? this.#firstMember(link.member)
     const reason =
       foreign(link.member, ours, role) ??
       (this.#isOneFeed ? otherFeed(link.member, ours) : undefined) ??
@@ -256,6 +259,16 @@ export class Links {
     this.#knownMembers.set(link.group, link.member)
     this.#deps.log.info(`connected to ${role}`, { address: link.address, name: link.member.name })
     if (link.address === link.group) this.#keepStreams(role, link.group, link.member.streams)
+  }
+
+  /** @throws Fault net/unreachable until the primary has chosen, so that the stream reconnects */
+  #firstMember(member: Identity): Identity {
+    const { chain } = this.#deps
+    if (chain === undefined) return member
+    const chosen = chain.get()
+    if (chosen !== undefined) return chosen
+    chain.propose(member)
+    throw new Fault('net/unreachable', "the gateway's primary has not chosen a chain yet")
   }
 }
 

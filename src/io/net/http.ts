@@ -38,6 +38,8 @@ export interface HttpServer {
 export interface ServerCertificate {
   readonly cert: string
   readonly key: string
+  /** Servers with the same keys can resume each other's TLS sessions. Default: random ones. */
+  readonly ticketKeys?: Uint8Array
 }
 
 export type HttpHandler<Result = HttpResponse> = (request: HttpRequest) => Result | Promise<Result>

@@ -4,7 +4,8 @@
  */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -13,6 +14,7 @@ import { keccak256 } from 'viem'
 import type { GatewayStatus, WorkerSummary } from '#gateway/status/status.ts'
 import { rpc } from '#gateway/testing/harness.ts'
 import { processUsage } from '#io/node/process/usage.ts'
+import { METHODS } from '#rpc/method-table.ts'
 import { Clients } from '#test/consistency/clients.ts'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
@@ -25,39 +27,48 @@ import { waitFor } from '#test/support/wait.ts'
 import { startGatewayGroup } from './gateway-group.ts'
 import { CHANGING_ACCOUNT, openGethRig } from './geth-rig.ts'
 
-const WORKERS = 3
+const WORKERS = sized(2, 3)
+const CALLER_SLOTS = 12
+const SOCKET_UNITS = 10
 const WAIT_MS = 60_000
 const FRESH = { connection: 'close' }
+const JSON_TYPE = { 'content-type': 'application/json' }
 const KEYS = {
   anonymous: {},
   http: { key: 'the-key-for-requests', rate: 1, burst: 12 },
-  messages: { key: 'the-key-for-messages', rate: 1, burst: 42 },
+  messages: { key: 'the-key-for-messages', rate: 1, burst: SOCKET_UNITS * WORKERS + 12 },
   sockets: { key: 'the-key-for-web-sockets', sockets: 2 },
 }
 
 test('a gateway of several processes', needs('geth'), async (t) => {
   await using ends = new AsyncDisposableStack()
-  const { cluster, reference } = await openGethRig({ blockTimeMs: 250, replicas: 1 }, ends)
-  await cluster.gateway.process.stop()
-  const relay = await startRpcServer('http', ({ params }) => ({
-    result: keccak256(params[0] as `0x${string}`),
-  }))
+  /** Runs before the relay responds to a transaction. */
+  let onRelayed = (_raw: unknown): Promise<void> | void => {}
+  const relay = await startRpcServer('http', async ({ params: [raw] }) => {
+    await onRelayed(raw)
+    return { result: keccak256(raw as `0x${string}`) }
+  })
   ends.defer(() => relay.stop())
-  const files = { keys: join(cluster.dir, 'keys.json'), audit: join(cluster.dir, 'audit') }
+  const dir = mkdtempSync(join(tmpdir(), 'drover-processes-'))
+  ends.defer(() => rmSync(dir, { recursive: true, force: true }))
+  const files = { keys: join(dir, 'keys.json'), audit: join(dir, 'audit') }
   writeFileSync(files.keys, JSON.stringify(KEYS))
-  const { url } = cluster.gateway
   const admin = `http://127.0.0.1:${await freePort()}`
-  const common = [...cluster.gateway.process.args, '--processes', String(WORKERS)]
-  const gateway = new DroverProcess(
-    ...[...common, '--keys', files.keys, '--audit-log', files.audit, '--private-relays', relay.url],
-    ...['--admin-port', new URL(admin).port, '--drain-delay', '1s'],
-  )
-  ends.defer(() => gateway.stop())
-  await gateway.start()
+  const gatewayOptions = [
+    ...['--processes', String(WORKERS), '--admin-port', new URL(admin).port, '--drain-delay', '1s'],
+    ...['--keys', files.keys, '--audit-log', files.audit, '--private-relays', relay.url],
+    ...['--max-in-flight-per-caller', String(CALLER_SLOTS), '--max-in-flight', String(1.5 * CALLER_SLOTS)],
+  ]
+  const { cluster, reference } = await openGethRig({ blockTimeMs: 250, replicas: 1, gatewayOptions }, ends)
+  const { url, process: gateway } = cluster.gateway
   await allReady(admin, WORKERS)
 
   await t.test('does not share its port with a gateway that was started separately', async () => {
-    const { code, output } = await DroverProcess.run(...common)
+    const { code, output } = await DroverProcess.run(
+      ...gateway.args.slice(0, -gatewayOptions.length),
+      '--processes',
+      '2',
+    )
     assert.deepEqual([code, output.includes('net/port-in-use')], [1, true], output)
   })
 
@@ -77,6 +88,19 @@ test('a gateway of several processes', needs('geth'), async (t) => {
     for (let i = 0; i < WORKERS; i++) await assert.rejects(call(url, 'eth_getFilterChanges', id), /not found/)
     for (const [i, { requests }] of (await workersAt(admin)).entries())
       assert.ok(requests > (before[i]?.requests ?? 0), `worker ${i + 1} has served a poll`)
+  })
+
+  await t.test('responds to a large call that misleads the method scan as if it had parsed it', async () => {
+    // Leading white space keeps a body from being scanned. Results may differ by their block, so only errors count.
+    const errorOf = async (body: string) => {
+      const response = await fetch(url, { method: 'POST', headers: JSON_TYPE, body })
+      return ((await response.json()) as JsonRpcResponse).error
+    }
+    const start = `{"method":"eth_getCode","jsonrpc":"2.0","id":1,"unused":"${'0'.repeat(70_000)}"`
+    const others = Object.entries(METHODS).flatMap(([name, { where }]) => (where === 'replica' ? [] : name))
+    const endings = [...others, 'admin_peers', 'unknown'].map((name) => `,"m\\u0065thod":"${name}"}`)
+    for (const body of [...endings, '', '}', '}{}'].map((end) => start + end))
+      assert.deepEqual(await errorOf(body), await errorOf(` ${body}`), body.slice(start.length))
   })
 
   // Only the gateway knows the nonces of these transactions, because the relay keeps them to itself.
@@ -108,6 +132,27 @@ test('a gateway of several processes', needs('geth'), async (t) => {
     },
   )
 
+  await t.test("lets a single connection use all of its caller's slots", async () => {
+    const held = new Set<unknown>()
+    const released = Promise.withResolvers<void>()
+    const sent = new Set<unknown>() // the relay may also get a rebroadcast of an earlier transaction
+    onRelayed = (raw) => (sent.has(raw) && held.add(raw) ? released.promise : undefined)
+    const [socket] = (await openSockets(url, 1)) as [WebSocket]
+    const sender = new Wallet('many')
+    try {
+      for (let id = 0; id < CALLER_SLOTS + 2; id++) {
+        const raw = await sender.sign({ to: sender.address })
+        sent.add(raw)
+        socket.send(JSON.stringify(rpc('drover_sendPrivateRawTransaction', [raw], id)))
+      }
+      await waitFor('all slots to be used', WAIT_MS, () => held.size >= CALLER_SLOTS || undefined)
+      await eventually(async () => assert.equal((await statusAt(admin)).inFlight, CALLER_SLOTS))
+    } finally {
+      released.resolve()
+      socket.close()
+    }
+  })
+
   await t.test("enforces a key's rate across all workers, and counts its usage once", async () => {
     const startMs = performance.now()
     const responses = await Promise.all(
@@ -121,14 +166,21 @@ test('a gateway of several processes', needs('geth'), async (t) => {
 
   await t.test("enforces a key's rate across its WebSockets, and their number", async () => {
     const startMs = performance.now()
-    const sockets = await openSockets(`${url}/${KEYS.messages.key}`, WORKERS) // 10 units each
-    const replies = await Promise.all(sockets.map((socket) => sendAll(socket, 8)))
-    assertAdmitted(replies.flat().filter(({ error }) => !error).length, KEYS.messages.burst - 30, startMs)
+    const sockets = await openSockets(`${url}/${KEYS.messages.key}`, WORKERS)
+    const replies = await Promise.all(sockets.map((socket) => sendAll(socket, 12)))
+    assertAdmitted(
+      replies.flat().filter(({ error }) => !error).length,
+      KEYS.messages.burst - SOCKET_UNITS * WORKERS,
+      startMs,
+    )
 
     const limited = await openSockets(`${url}/${KEYS.sockets.key}`, 2 * WORKERS)
     assert.equal(limited.length, KEYS.sockets.sockets)
     await eventually(async () =>
-      assert.match(await page(`${admin}/metrics`), /^drover_websocket_connections 5$/m),
+      assert.match(
+        await page(`${admin}/metrics`),
+        new RegExp(`^drover_websocket_connections ${WORKERS + KEYS.sockets.sockets}$`, 'm'),
+      ),
     )
     limited.pop()?.close()
     limited.push(
@@ -170,7 +222,7 @@ test('a gateway of several processes', needs('geth'), async (t) => {
     reference: reference.http,
     account,
     clients: 4,
-    pauseMs: 10,
+    pauseMs: sized(25, 10),
     connections: 'fresh',
   } as const
   const clients = new Clients({ ...options, urls: [url] })

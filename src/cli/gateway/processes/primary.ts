@@ -12,6 +12,7 @@ import { LimitAuthority } from '#gateway/auth/shared-limits.ts'
 import type { FilterReply } from '#gateway/filters/shared-filters.ts'
 import { createMemoryStore } from '#gateway/group/memory-store.ts'
 import { createGatewayMetrics } from '#gateway/metrics.ts'
+import { SlotAllocator } from '#gateway/routing/shared-slots.ts'
 import type { UsageCounts } from '#gateway/routing/usage-sampler.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import { sumStatuses, type Totals, withTotals } from '#gateway/status/totals.ts'
@@ -30,6 +31,8 @@ import { workerOptions } from './worker-options.ts'
 /** How long `/status` and `/keys` wait for a busy worker, whose previous report is used instead. */
 const GATHER_MS = 250
 const SECRET_BYTES = 16
+/** The size that OpenSSL requires. */
+const TICKET_KEYS_BYTES = 48
 
 /**
  * Opens the ports, and resolves once all workers serve them.
@@ -60,6 +63,7 @@ class Primary {
   readonly #acceptor = new Acceptor(() => this.#supervisor.all())
   readonly #store = createMemoryStore()
   readonly #tracker: TransactionTracker
+  readonly #slots: SlotAllocator
   readonly #groupSecret: string
   readonly #release = ownRelease()
   readonly #startMs: number
@@ -79,6 +83,7 @@ class Primary {
     this.#members = members
     this.#runtime = runtime
     this.#tracker = new TransactionTracker(runtime.clock)
+    this.#slots = new SlotAllocator(values)
     this.#groupSecret = toHex(runtime.random.bytes(SECRET_BYTES))
     this.#startMs = runtime.clock.nowMs()
     this.#supervisor = new Supervisor(
@@ -93,6 +98,7 @@ class Primary {
           this.#subscribers.delete(worker)
           this.#relayed.delete(worker)
           this.#limits?.workerExited(worker.index)
+          this.#slots.workerExited(worker.index)
           this.#exitedRequests += worker.report?.status.requests ?? 0
           this.#acceptor.dispatch()
         },
@@ -109,7 +115,9 @@ class Primary {
     const access = await openAccess(this.#values, { metrics: createGatewayMetrics(meter), onKeys }, runtime)
     this.#access = access
     this.#limits = access.accounts && new LimitAuthority(processes, { accounts: access.accounts, clock })
-    access.watchCertificate((certificate) => this.#update({ certificate }))
+    access.watchCertificate((loaded) =>
+      this.#update({ certificate: { ...loaded, ticketKeys: runtime.random.bytes(TICKET_KEYS_BYTES) } }),
+    )
     for (const role of ['replica', 'master'] as const)
       scope.defer(
         this.#members.directory.watch(role, (addresses) =>
@@ -185,6 +193,9 @@ class Primary {
         worker.phase = 'draining'
         return true
       },
+      propose: (choices) => {
+        if (choices.chain === undefined || this.#settings.chain === undefined) this.#update(choices)
+      },
       listGroup: (prefix) => this.#store.list(prefix),
       writeGroup: (write) => this.#store.write(...write),
       claim: (claim) => {
@@ -212,11 +223,16 @@ class Primary {
 
   async #requestReport(worker: Worker): Promise<void> {
     const checkConfirmed = this.#acceptor.expectConfirmation(worker)
-    const known = { totals: this.#totals(), unlisted: this.#members.unlisted?.() ?? [] }
+    const known = {
+      totals: this.#totals(),
+      unlisted: this.#members.unlisted?.() ?? [],
+      slots: this.#slots.grant(worker.index),
+    }
     const report = await unlessExited(worker.channel.call('report', known))
     if (report === undefined) return
     if (worker.report === undefined) this.#welcome(worker)
     Object.assign(worker, { report, missedBeats: 0, connections: report.connections })
+    this.#slots.report(worker.index, report.slots)
     for (const spending of report.spending) this.#limits?.report(worker.index, spending)
     this.#access?.accounts?.addUsage(report.usage)
     checkConfirmed()

@@ -6,6 +6,8 @@ import type { Claim, ClaimReply, Spending } from '#gateway/auth/shared-limits.ts
 import type { FilterMessage, FilterReply } from '#gateway/filters/shared-filters.ts'
 import type { GroupStore } from '#gateway/group/store.ts'
 import type { Usage } from '#gateway/rate-limit/token-bucket.ts'
+import type { Identity } from '#gateway/routing/links.ts'
+import type { SlotDemand, SlotGrants } from '#gateway/routing/shared-slots.ts'
 import type { UsageCounts } from '#gateway/routing/usage-sampler.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import type { Totals } from '#gateway/status/totals.ts'
@@ -24,8 +26,14 @@ export interface WorkerSetup {
   readonly usesGossip: boolean
 }
 
+/** See `WorkerDeps`. */
+export interface Choices {
+  readonly chain?: Identity
+  readonly pendingMaster?: string
+}
+
 /** The settings that can change while the gateway runs. Only the primary reads their sources. */
-export interface LiveSettings {
+export interface LiveSettings extends Choices {
   readonly members?: Members
   readonly keys?: ApiKeys
   readonly certificate?: ServerCertificate
@@ -35,6 +43,7 @@ export interface WorkerReport {
   readonly status: GatewayStatus
   readonly isReady: boolean
   readonly connections: number
+  readonly slots: SlotDemand
   readonly spending: readonly Spending[]
   readonly usage: ReadonlyMap<string, Usage>
 }
@@ -48,6 +57,8 @@ export interface PrimaryMethods {
   /** The worker was signalled. Returns true if it should drain by itself, and gets no more connections. */
   retire(): boolean
 
+  /** The first chain that is proposed stays, and the last master. */
+  propose(choices: Choices): void
   listGroup(prefix: string): ReturnType<GroupStore['list']>
   writeGroup(write: Parameters<GroupStore['write']>): ReturnType<GroupStore['write']>
   claim(claim: Spending & Claim): ClaimReply
@@ -69,7 +80,11 @@ export interface WorkerMethods {
   filter(received: { readonly from: number; readonly message: FilterMessage }): Promise<FilterReply>
 
   /** Also serves as the heartbeat. */
-  report(known: { readonly totals: Totals | undefined; readonly unlisted: readonly string[] }): WorkerReport
+  report(known: {
+    readonly totals: Totals | undefined
+    readonly unlisted: readonly string[]
+    readonly slots: SlotGrants
+  }): WorkerReport
   metrics(): MetricsSnapshot
   usageSamples(): UsageCounts
 

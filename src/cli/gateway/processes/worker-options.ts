@@ -1,4 +1,5 @@
 /** Derives the options of each worker from those of the gateway, so that its limits hold for all workers together. */
+import { shareOf } from '#gateway/routing/shared-slots.ts'
 import { memoryOptions } from '#io/memory-guard.ts'
 import { Fault } from '#lib/fault.ts'
 import { streamAddress } from '#link/codec/link.ts'
@@ -27,16 +28,15 @@ export function checkProcesses({ processes, consistency, memoryMaxBytes = Infini
 
 export function workerOptions(values: GatewayValues, index: number): GatewayValues {
   const { id, processes, groupListen, memoryMaxBytes } = values
-  const shareOf = (limit: number): number => Math.ceil(limit / processes)
   const isFixed = groupListen !== undefined && !groupListen.endsWith(':0')
   return {
     ...values,
     id: `${id.slice(0, ID_CHARACTERS_MAX)}.${index + 1}`,
     groupListen: isFixed ? streamAddress(groupListen, index) : groupListen,
-    cacheBytes: shareOf(values.cacheBytes),
-    requestsInFlightMax: shareOf(values.requestsInFlightMax),
-    requestsQueuedMax: shareOf(values.requestsQueuedMax),
-    callerRequestsMax: shareOf(values.callerRequestsMax),
+    cacheBytes: shareOf(values.cacheBytes, processes),
+    requestsInFlightMax: shareOf(values.requestsInFlightMax, processes),
+    requestsQueuedMax: shareOf(values.requestsQueuedMax, processes),
+    callerRequestsMax: shareOf(values.callerRequestsMax, processes),
     memoryMaxBytes: memoryMaxBytes && Math.floor(memoryMaxBytes / (processes + 1)),
   }
 }

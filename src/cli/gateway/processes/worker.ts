@@ -24,11 +24,13 @@ import { createDirectory, type SettableDirectory } from '#link/directory.ts'
 import { declareThreadMetrics } from '#telemetry/node/process-meter.ts'
 import { standardSnapshot } from '#telemetry/node/prometheus.ts'
 import type { Channel } from './channel.ts'
-import type { PrimaryMethods, WorkerMethods, WorkerSetup } from './protocol.ts'
+import type { Choices, PrimaryMethods, WorkerMethods, WorkerSetup } from './protocol.ts'
 
 /** A terminal or systemd signals all processes at once. The primary gets this long to notice its own signal. */
 const SIGNAL_DELAY_MS = 200
 const AUDIT_BATCH_MS = 10
+
+type Writable<T> = { -readonly [Key in keyof T]: T[Key] }
 
 export type PrimaryChannel = Channel<WorkerMethods, PrimaryMethods>
 
@@ -52,11 +54,20 @@ export async function runWorker(
   await using scope = runtime.scope
   const stopped = Promise.withResolvers<void>()
   const directory = createDirectory({ replica: [], master: [] })
-  const access = followSettings(setup, { primary, directory }, runtime)
+  const choices: Writable<Choices> = {}
+  const access = followSettings(setup, { primary, directory, choices }, runtime)
   let totals: Totals | undefined
   let unlisted: readonly string[] = []
   const worker: WorkerDeps = {
     ...shareState(setup, primary, runtime),
+    chain: { get: () => choices.chain, propose: (chain) => primary.notify('propose', { chain }) },
+    pendingMaster: {
+      get: () => choices.pendingMaster,
+      propose(pendingMaster) {
+        choices.pendingMaster = pendingMaster // until the primary has replied
+        primary.notify('propose', { pendingMaster })
+      },
+    },
     totals: () => totals,
     refreshTotals: async () => void (totals = await primary.call('totals', undefined)),
   }
@@ -79,6 +90,7 @@ export async function runWorker(
         status: gateway.ownStatus(),
         isReady: gateway.isReady(),
         connections: incoming.count(),
+        slots: gateway.resizeSlots(known.slots),
         spending: access.sharedLimits?.takeSpending() ?? [],
         usage: access.accounts?.takeUsage() ?? new Map(),
       }
@@ -160,17 +172,22 @@ function shareState(
   }
 }
 
-/** Applies the primary's settings to the directory, and to the returned `Access`. */
+/** Applies the primary's settings to the directory, to the choices and to the returned `Access`. */
 function followSettings(
   { values }: WorkerSetup,
-  { primary, directory }: { readonly primary: PrimaryChannel; readonly directory: SettableDirectory },
+  {
+    primary,
+    directory,
+    choices,
+  }: { readonly primary: PrimaryChannel; readonly directory: SettableDirectory; readonly choices: Choices },
   runtime: Runtime,
 ): Access {
   const accounts = values.keys === undefined ? undefined : new Accounts()
   let current: ServerCertificate | undefined
   let onCertificate: ((certificate: ServerCertificate) => void) | undefined
   primary.serve({
-    update({ members, keys, certificate }) {
+    update({ members, keys, certificate, ...chosen }) {
+      Object.assign(choices, chosen)
       if (members !== undefined) directory.set(members)
       if (keys !== undefined) accounts?.set(keys)
       current = certificate ?? current

@@ -149,8 +149,13 @@ function wrapInTls(socket: Socket, secureContext: SecureContext): TLSSocket {
   return new TLSSocket(socket, options)
 }
 
-function contextOf(certificate: ServerCertificate): SecureContext {
-  return createSecureContext({ ...certificate, secureOptions: constants.SSL_OP_NO_RENEGOTIATION })
+function contextOf({ cert, key, ticketKeys }: ServerCertificate): SecureContext {
+  return createSecureContext({
+    cert,
+    key,
+    ticketKeys: ticketKeys && Buffer.from(ticketKeys),
+    secureOptions: constants.SSL_OP_NO_RENEGOTIATION,
+  })
 }
 
 function largestHolder(

@@ -55,7 +55,7 @@ export function createNodeHttpServer(limits: Partial<HttpLimits> = {}): HttpServ
       const server =
         certificate === undefined
           ? createServer(settings, onRequest)
-          : createTlsServer({ ...settings, ...certificate }, onRequest)
+          : createTlsServer({ ...settings, cert: certificate.cert, key: certificate.key }, onRequest)
       server.maxHeadersCount = all.headersMax
       server.maxConnections = all.connectionsMax
       // Disconnect a client that neither sends nor reads for this long, so that unread responses are not held
@@ -66,7 +66,7 @@ export function createNodeHttpServer(limits: Partial<HttpLimits> = {}): HttpServ
       return {
         host,
         port: bound,
-        renew: (renewed) => 'setSecureContext' in server && server.setSecureContext(renewed),
+        renew: ({ cert, key }) => 'setSecureContext' in server && server.setSecureContext({ cert, key }),
         async close({ graceMs, idleGraceMs = 0 }) {
           const closed = Promise.withResolvers<void>()
           draining = true
