@@ -135,16 +135,29 @@ export function createHost(getInstance: () => WasmInstance): Host {
 }
 
 const GAS_USED_BYTES = 4
-const BLAKE2F = 9
+const [MODEXP, BLAKE2F] = [5, 9]
 const [SHA256, RIPEMD160] = [2, 3]
+/** The exponent's length times the square of the operands' length, in bytes: 256 for each. */
+const MODEXP_WORK_MAX = 2 ** 24
 
 /**
- * Returns whether a precompile may run for more than some milliseconds. Only the gas cap limits its input and the
- * rounds of BLAKE2 F, and a client's cap may be far above the default.
+ * Returns whether a precompile may run for more than some milliseconds. Only the gas cap limits its input, the
+ * rounds of BLAKE2 F and the work of MODEXP, and a client's cap may be far above the default.
  */
 function isLongPrecompile(address: number, input: Uint8Array): boolean {
   if (address === BLAKE2F) return input[0] !== 0 || input[1] !== 0
+  if (address === MODEXP && modexpWork(input) > MODEXP_WORK_MAX) return true
   return input.length > (address === SHA256 || address === RIPEMD160 ? 1_048_576 : 16_384)
+}
+
+function modexpWork(input: Uint8Array): number {
+  const lengthAt = (at: number): number =>
+    input.subarray(at, at + 32).reduce((sum, byte) => 256 * sum + byte, 0)
+  const [base, exponent, modulus] = [lengthAt(0), lengthAt(32), lengthAt(64)]
+  // RSA verifiers pad a short exponent with zeros.
+  const digits = input.subarray(96 + base, 96 + base + exponent)
+  const first = digits.findIndex((byte) => byte !== 0)
+  return Math.max(base, modulus) ** 2 * (first < 0 ? 1 : exponent - first)
 }
 
 /** Copies the code into memory that the module allocates and owns. Returns the code's length. */

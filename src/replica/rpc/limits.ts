@@ -16,7 +16,7 @@ export const replicaRpcLimits = {
     value: 64 * 1024 * 1024,
     unit: 'bytes',
     what: 'calls that an RPC thread runs in time slices, each counted as at least 2 MiB; one caller may use 80 %',
-    over: 'a further one runs on a compute thread',
+    over: 'a further one runs on a compute thread. The last 4 MiB are kept for calls that are usually light',
   },
   pausedScanBytesMax: {
     value: 32 * 1024 * 1024,

@@ -3,6 +3,7 @@
  * not delay light calls. A caller with a long queue of them does not delay another.
  */
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { readdirSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
@@ -81,7 +82,9 @@ test('heavy calls share the threads of a replica', rigNeeds(), async (t) => {
           isDeepStrictEqual(await runningAt(replica.url), wanted) ? true : undefined,
         )
       const caller = new AbortController()
-      const sent = Promise.allSettled(bodies.map((body) => post(url, body, {}, caller.signal)))
+      const sent = url.startsWith('ws')
+        ? sendOnSocket(url, bodies, caller.signal)
+        : Promise.allSettled(bodies.map((body) => post(url, body, {}, caller.signal)))
       await until(expected).finally(() => caller.abort())
       await sent
       await until({ sliced: 0, compute: 0 })
@@ -89,8 +92,9 @@ test('heavy calls share the threads of a replica', rigNeeds(), async (t) => {
     const endless = { jsonrpc: '2.0', id: 1, method: 'eth_call', params: [ENDLESS, 'latest'] }
     for (const [name, url] of Object.entries(endpoints))
       await t.test(`two heavy calls to the ${name} run on two threads at once`, async () => {
-        await runsAs(url, [endless, endless], { sliced: 1, compute: 1 })
-        await runsAs(url, [[endless, { ...endless, id: 2 }]], { sliced: 1, compute: 1 })
+        const two = [endless, { ...endless, id: 2 }]
+        for (const to of [url, url.replace('http', 'ws')])
+          for (const bodies of [two, [two]]) await runsAs(to, bodies, { sliced: 1, compute: 1 })
       })
     await t.test('two traces run on two threads at once', { skip: availableParallelism() < 2 }, async () => {
       const params = [ENDLESS, 'latest', { tracer: 'callTracer', timeout: '30s' }]
@@ -146,6 +150,14 @@ test('heavy calls share the threads of a replica', rigNeeds(), async (t) => {
     await rig.close()
   }
 })
+
+/** Sends requests on one WebSocket, and resolves when the signal has closed it. */
+function sendOnSocket(url: string, bodies: readonly object[], signal: AbortSignal): Promise<unknown> {
+  const socket = new WebSocket(url)
+  socket.addEventListener('open', () => bodies.forEach((body) => socket.send(JSON.stringify(body))))
+  signal.addEventListener('abort', () => socket.close())
+  return once(socket, 'close')
+}
 
 /** The calls in progress on the RPC thread and on the compute threads. */
 type Running = Readonly<Record<'sliced' | 'compute', number>>

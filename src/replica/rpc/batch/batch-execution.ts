@@ -338,8 +338,13 @@ export class BatchExecution implements RpcContext {
     const { offload, methods, sliced, pausedScans } = this.#deps
     const { client } = this.#request
     const method = methods.get(call.method)
-    if (method !== undefined && isResumable(method.handler))
-      return offload !== undefined && sliced.shouldOffload(call, client) ? 'compute' : 'slices'
+    if (method !== undefined && isResumable(method.handler)) {
+      // A batch uses one compute thread at a time, so another idle one is of no use to it.
+      const mayUseIdleThread = this.#heavy.length === 0
+      return offload !== undefined && sliced.shouldOffload(call, { client, mayUseIdleThread })
+        ? 'compute'
+        : 'slices'
+    }
     const isHeavy =
       method?.costClass === 'compute' ||
       (call.method === 'eth_getLogs' && !pausedScans.isAvailable(client, JOB_BYTES_MIN))
@@ -388,7 +393,6 @@ export class BatchExecution implements RpcContext {
   }
 
   #markForOffload(at: number, call: HeavyCall): undefined {
-    if (this.#heavy.length === 0) this.#deps.sharedStatus.takeIdleComputeThread()
     this.#heavy.push({ at, call })
     this.#items[at] = failure(call, TIMED_OUT).item
   }
@@ -432,7 +436,7 @@ export class BatchExecution implements RpcContext {
     { at, call }: { readonly at: number; readonly call: HeavyCall },
     isBatch: boolean,
   ): Promise<BatchOutcome | undefined> {
-    const { offload, clock, metrics, sliced, isShort } = this.#deps
+    const { offload, clock, metrics, sliced, sharedStatus, isShort } = this.#deps
     assert(offload !== undefined, 'calls are offloaded only if there is a compute worker')
     const { signal, client, untilMs = Number.POSITIVE_INFINITY } = this.#request
     if (clock.nowMs() >= untilMs) return undefined // the call keeps its timeout error
@@ -440,6 +444,8 @@ export class BatchExecution implements RpcContext {
       return this.#set(at, failure(call, TOO_LARGE).item)
     // Batches are interleaved on the compute workers, so their results accumulate concurrently.
     if (this.#length > FIRST_SLICE_LENGTH_MAX && isShort?.() === true) return BUSY
+    signal.throwIfAborted()
+    sharedStatus.takeIdleComputeThread() // only a call that reaches the queue makes it count again
     // A batch response is sent in one piece, so its large results are not paged.
     const outcome = await offload(isBatch ? call : { ...call, paging: {} }, this.head, {
       signal,

@@ -7,7 +7,7 @@ import type { CallOptions } from '#replica/rpc/call/run-call.ts'
 import { declareCallMetrics } from '#replica/rpc/call/call-metrics.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
-import { withInvalidation } from '#replica/rpc/view/fork-choice-state.ts'
+import { createRevisionReader, withInvalidation } from '#replica/rpc/view/fork-choice-state.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { createSharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
 import {
@@ -42,15 +42,16 @@ export interface BatchExecutor {
 export function createBatchExecutor(options: BatchOptions, deps: BatchDeps): BatchExecutor {
   const snapshots = createSharedSnapshots(deps.store, deps)
   const methods = deps.methods ?? createMethods(options.clientVersion)
+  const revisionOf = createRevisionReader(deps.sharedStatus)
   const shared: ExecutionDeps = {
     ...deps,
     snapshots,
     offload: deps.offload && inTurns(deps.offload, deps.clock),
     methods,
-    sliced: new SlicedCalls({ ...deps, snapshots, methods }),
+    sliced: new SlicedCalls({ ...deps, snapshots, methods, revisionOf }),
     pausedScans: new Semaphore(replicaRpcLimits.pausedScanBytesMax.value, { fairShare: true }),
     metrics: declareCallMetrics(deps.meter),
-    cacheAt: withInvalidation(createResultCache(options.cacheBytes, deps.meter), deps.sharedStatus),
+    cacheAt: withInvalidation(createResultCache(options.cacheBytes, deps.meter), revisionOf),
     currentSettings: currentSettings(options, deps.sharedStatus.settings),
     timeMaxMs: options.callTimeMaxMs,
     longPermits: new Semaphore(replicaRpcLimits.longBatchesMax.value),

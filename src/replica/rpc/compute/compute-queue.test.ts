@@ -161,6 +161,18 @@ test("a call that cannot finish in time yields to its caller's next one, but not
   assert.deepEqual([await doomed, c.ids()], [{ kind: 'late' }, ['1', '3', '4']])
 })
 
+test('one long call does not make the short ones behind it time out', async () => {
+  const { clock, rpcThread, worker } = world()
+  const [{ offload }, one] = [rpcThread(), worker()]
+  for (const id of [1, 2, 3, 4])
+    void offload(call(id, 'trace_block'), HEAD, { signal: neverAborted.signal, timeoutMs: 30_000 })
+  for (const runMs of [10, 12_000, 10]) {
+    await clock.advance(runMs)
+    one.finish()
+  }
+  assert.deepEqual(one.ids(), ['1', '2', '3', '4'])
+})
+
 test('an aborted call is dequeued, or cancelled if it is running', async () => {
   const { rpcThread, worker } = world()
   const [a, c] = [rpcThread(), worker()]
@@ -288,6 +300,19 @@ test('the pool grows up to its limit while all workers stay busy, and an extra w
   assert.equal(stopped, 0)
   await clock.advance(1)
   assert.equal(stopped, 2)
+})
+
+test('a pool for many cores at most doubles at a time', async () => {
+  const { clock, rpcThread, worker, requested } = world(63)
+  const [{ offload }, workers] = [rpcThread(), [worker()]]
+  for (let i = 0; i < 200; i++) void offload(call(i), HEAD, new AbortController())
+  const sizes: number[] = []
+  while (workers.length < 64) {
+    await clock.advance(2 * GROW_AFTER_MS)
+    sizes.push(1 + requested.length)
+    while (workers.length <= requested.length) workers.push(worker(() => {}))
+  }
+  assert.deepEqual(sizes, [3, 6, 12, 24, 48, 64])
 })
 
 test('a trace past the EVM timeout is stopped for another caller only if no further worker can start', async () => {

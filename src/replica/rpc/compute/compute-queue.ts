@@ -47,6 +47,8 @@ const JOBS = 2 ** 31
 export const MAY_OUTLAST_EVM_TIMEOUT = /^(debug_trace|trace_|eth_estimateGas$)/
 /** The pool grows once no worker has been idle for this long. A thread costs about half a second to start. */
 export const GROW_AFTER_MS = 100
+/** The pool grows by this many workers at a time, or doubles. A short burst is then over before it has started dozens. */
+const GROWTH_MIN = 2
 /** An extra worker stops after it has been idle for this long. It is also the pause after one has failed to start. */
 export const IDLE_MS_MAX = 60_000
 
@@ -119,8 +121,8 @@ class Scheduler implements ComputeQueue {
   /** Counts each caller's jobs that are waiting or fetching state. */
   readonly #quota = new Semaphore(QUEUE_BYTES_MAX, { fairShare: true })
   readonly #supplyPermits = new Semaphore(SUPPLIED_JOBS_MAX, { fairShare: true })
-  /** How long the last call of each method ran. */
-  readonly #lastRunMs = new Map<string, number>()
+  /** How long the last two calls of each method ran. A single long one says nothing about the next. */
+  readonly #lastRunsMs = new Map<string, readonly [number, number]>()
   readonly #running = new Map<ComputeWorkerHandle, Job>()
   readonly #fetching = new Map<Job, AbortController>()
   /** In the order in which they became idle. An extra worker has the timer that stops it. */
@@ -184,7 +186,8 @@ class Scheduler implements ComputeQueue {
       if (job?.number !== number) return
       this.#running.delete(worker)
       this.#setIdle(worker)
-      this.#lastRunMs.set(job.call.method, this.#deps.clock.nowMs() - job.startedMs)
+      const runMs = this.#deps.clock.nowMs() - job.startedMs
+      this.#lastRunsMs.set(job.call.method, [runMs, this.#lastRunsMs.get(job.call.method)?.[0] ?? runMs])
       if (need === undefined || worker.cancelled.is(number)) this.#end(job, outcome)
       else void this.#fetchAndRequeue(job, need, outcome)
       this.#dispatch()
@@ -223,7 +226,7 @@ class Scheduler implements ComputeQueue {
     return this.#extra.count < (extraWorkers?.max ?? 0) && clock.nowMs() >= this.#extra.pausedUntilMs
   }
 
-  /** Starts a worker for each waiting job, or one for the next job, if all workers stay busy. */
+  /** Starts workers for the waiting jobs, or one for the next job, if all workers stay busy. */
   #growIfBusy(): void {
     if (this.#idle.size > 0 || this.#running.size === 0 || !this.#canGrow()) {
       this.#growTimer?.cancel()
@@ -232,8 +235,8 @@ class Scheduler implements ComputeQueue {
     }
     this.#growTimer ??= this.#deps.clock.after(GROW_AFTER_MS, () => {
       this.#growTimer = undefined
-      while (this.#canGrow() && this.#extra.starting < Math.max(1, this.#waiting.size))
-        void this.#runExtraWorker()
+      const wanted = Math.min(Math.max(1, this.#waiting.size), Math.max(GROWTH_MIN, this.#running.size))
+      while (this.#canGrow() && this.#extra.starting < wanted) void this.#runExtraWorker()
     })
   }
 
@@ -288,7 +291,7 @@ class Scheduler implements ComputeQueue {
   #takeNext(): Job | undefined {
     const [line, nowMs] = [this.#waiting.nextTurn(), this.#deps.clock.nowMs()]
     for (const job of line ?? []) {
-      const isDoomed = job.untilMs - nowMs < 2 * (this.#lastRunMs.get(job.call.method) ?? 0)
+      const isDoomed = job.untilMs - nowMs < 2 * Math.min(...(this.#lastRunsMs.get(job.call.method) ?? [0]))
       const yields = isDoomed && line?.size !== 1
       this.#dequeue(job)
       if (!yields) return job

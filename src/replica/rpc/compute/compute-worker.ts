@@ -34,7 +34,7 @@ import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { openRenewingSnapshot } from '#replica/rpc/view/renewing-snapshot.ts'
 import { SLICE_MS } from '#replica/rpc/limits.ts'
 import { assert } from '#lib/assert.ts'
-import { withInvalidation } from '#replica/rpc/view/fork-choice-state.ts'
+import { createRevisionReader, withInvalidation } from '#replica/rpc/view/fork-choice-state.ts'
 import { currentSettings } from '#replica/rpc/view/current-settings.ts'
 
 /** Size of a compute thread's LRU cache of per-block results. The fees of 1,024 blocks take 5 MB. */
@@ -69,7 +69,8 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
   const config = storedConfig(deps.config, () => store, sharedStatus)
   const methods = deps.methods ?? createMethods(options.clientVersion)
   const metrics = declareCallMetrics(deps.meter)
-  const cacheAt = withInvalidation(createResultCache(RESULT_CACHE_BYTES, deps.meter), sharedStatus)
+  const revisionOf = createRevisionReader(sharedStatus)
+  const cacheAt = withInvalidation(createResultCache(RESULT_CACHE_BYTES, deps.meter), revisionOf)
   const settings = currentSettings(options, sharedStatus.settings)
   const timeMaxMs = options.callTimeMaxMs
   const scanTurnMs = Math.min(SCAN_TURN_MS, timeMaxMs / 2)
@@ -84,7 +85,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
     const untilMs = startMs + timeoutMs
     let sliceEndsMs = startMs + SLICE_MS
     let slices = 1
-    const view = openRenewingSnapshot(store, head.head, clock)
+    const view = openRenewingSnapshot(head.head, { store, clock, revisionOf })
     try {
       const context: RpcContext = {
         snapshot: view.snapshot,

@@ -34,6 +34,7 @@ import {
 } from './compute-messages.ts'
 import { createComputeQueue } from './compute-queue.ts'
 import { startComputeWorker } from './compute-worker.ts'
+import { LONG_SLICES } from './call-history.ts'
 import { CHARGED_BYTES_MIN } from './sliced-calls.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { RequestContext } from '#replica/rpc/batch/batch-execution.ts'
@@ -262,19 +263,34 @@ test('calls of a few slices stay on the RPC thread, until it has a backlog', asy
   assert.equal(offloaded.length, 1)
 })
 
-test('a caller can suspend only its share of calls, and the others finish in the order of their arrival', async () => {
+test('a call of a shape that is usually short goes to a compute thread while such a call runs for long', async () => {
+  const { add, request, offloaded, hooks } = replica()
+  add()
+  const countdown = (from: string) => ({ data: `0x5b5b5b5b62${from}5b600190038060085700` })
+  await request(countdown('00a120'))
+  let turns = 0
+  let second: Promise<unknown> | undefined
+  hooks.onTurn = () => void (++turns === LONG_SLICES && (second = request(countdown('0fa120'))))
+  await request(countdown('0fa120'))
+  await second
+  assert.equal(offloaded.length, 1)
+})
+
+test('a caller can suspend only its share of calls, which finish in order and leave room for its light ones', async () => {
   const { add, requestAs, offloaded, sharedStatus } = replica(() => async () => ({ kind: 'late' }))
   add()
   sharedStatus.setComputeThreads(0, 1)
   const share = Math.floor((0.8 * replicaRpcLimits.suspendedBytesMax.value) / CHARGED_BYTES_MIN)
+  await requestAs({ client: 1 }, LIGHT)
   const finished: number[] = []
   const calls = Array.from({ length: share + 3 }, async (_, i) => {
     await requestAs({ client: 1 }, { data: `0x60${(16 + i).toString(16)}5061800a5b600190038060065700` })
     finished.push(i)
   })
   const kept = share + 3 - offloaded.length
-  assert.ok(kept === share || kept === share + 1, `${kept} calls were suspended`)
-  assert.deepEqual((await requestAs({ client: 2 }, LIGHT)).numbers, [1])
+  assert.ok(kept === share || kept === share - 1, `${kept} calls were suspended`)
+  for (const { numbers } of await Promise.all([1, 2].map((client) => requestAs({ client }, LIGHT))))
+    assert.deepEqual(numbers, [1])
   await Promise.all(calls)
   assert.deepEqual(finished.slice(-kept), [...Array(kept).keys()])
 })
@@ -297,6 +313,71 @@ test('a suspended call ends at the EVM timeout, at its deadline, or when its cal
   slow.add()
   assert.match((await slow.request(ENDLESS)).answers[0]?.error?.message ?? '', /execution aborted \(timeout/)
   assert.match(meter.render(), /drover_replica_calls_suspended 0/)
+})
+
+test('a suspended call gets a share of a thread whose event loop is slow', async () => {
+  const { add, request, hooks, clock } = replica()
+  add()
+  const turnsFor = async (busyMs: number): Promise<number> => {
+    let turns = 0
+    hooks.onTurn = () => {
+      turns++
+      for (const untilMs = clock.nowMs() + busyMs; clock.nowMs() < untilMs; );
+    }
+    await request(HEAVY)
+    return turns
+  }
+  const [idle, flooded] = [await turnsFor(0), await turnsFor(30)]
+  assert.ok(flooded > 1 && flooded <= idle / 8, `${flooded} turns instead of ${idle}`)
+})
+
+test('a suspended call starts again if a repair or a late fork changes what it may have read', async () => {
+  type Replica = ReturnType<typeof replica>
+  const changes: readonly (readonly [(at: Replica) => void, number])[] = [
+    [({ write }) => write(() => {}), 1],
+    [({ write }) => write((writer) => writer.repair({ kind: 'verdict', verdict: 'wrongBase' })), 2],
+    [({ write }) => write((writer) => writer.repair({ kind: 'code', code: Uint8Array.of(1) })), 2],
+    [({ sharedStatus }) => sharedStatus.incrementForksRevision(), 2],
+  ]
+  for (const [change, expected] of changes) {
+    const at = replica()
+    at.add()
+    at.hooks.onTurn = () => {
+      at.hooks.onTurn = () => {}
+      at.add()
+      change(at)
+    }
+    assert.deepEqual((await at.request(HEAVY)).numbers, [expected])
+  }
+})
+
+test('a call with much to do before its first instruction never starts on the RPC thread', async () => {
+  const { add, request, offloaded } = replica(() => async () => ({ kind: 'late' }))
+  add()
+  const addresses = Array.from({ length: 3_000 }, (_, i) => `0x${String(1_000 + i).padStart(40, '0')}`)
+  const overrides = Object.fromEntries(addresses.map((address) => [address, { nonce: '0x1' }]))
+  const signed = { chainId: '0x0', address: addresses[0], nonce: '0x0', yParity: '0x0', r: '0x1', s: '0x1' }
+  for (const [params, expected] of [
+    [[{ to: addresses[0], data: `0x${'00'.repeat(100_000)}` }], 0],
+    [[{ to: addresses[0], authorizationList: [signed] }], 0],
+    [[{ to: addresses[0], authorizationList: Array(100).fill(signed) }], 1],
+    [[LIGHT, 'latest', overrides], 2],
+  ] as const) {
+    await request({ method: 'eth_call', params })
+    assert.equal(offloaded.length, expected)
+  }
+})
+
+test('a batch that ends before it offloads its call leaves the compute thread idle', async () => {
+  const { add, requestAs, sharedStatus, servedHead, chain, write, hooks } = replica()
+  add()
+  hooks.onTurn = () => {
+    hooks.onTurn = () => {}
+    const other = chain.next({ parent: chain.genesis, extra: 'other' })
+    write((writer) => (writer.undo(), writer.apply(other)))
+  }
+  await assert.rejects(requestAs({ head: servedHead() }, HEAVY, { method: 'test_trace' }, LIGHT))
+  assert.equal(sharedStatus.hasIdleComputeThread(), true)
 })
 
 test('a batch of light and heavy calls keeps its order, uses both threads and reads one block', async () => {
@@ -505,5 +586,17 @@ test('a precompile that may run for long never starts on the RPC thread', async 
   ] as const) {
     const { answers } = await request(blake2f(rounds))
     assert.deepEqual([answers[0]?.result?.length, offloaded], [130, expected])
+  }
+  const modexp = (exponent: string) => ({
+    to: `0x${'5'.padStart(40, '0')}`,
+    data: `0x${'400'.padStart(64, '0').repeat(3)}${'03'.repeat(1_024)}${exponent.padStart(2_048, '0')}${'ff'.repeat(1_024)}`,
+    gas: '0x20000',
+  })
+  for (const [exponent, expected] of [
+    ['010001', 1],
+    ['ff'.repeat(1_024), 2],
+  ] as const) {
+    await request(modexp(exponent))
+    assert.equal(offloaded, expected)
   }
 })

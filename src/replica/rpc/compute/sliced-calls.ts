@@ -1,7 +1,7 @@
 /**
  * Time slicing on an RPC thread. A resumable call, such as eth_call, runs for one slice when it arrives, and most end
- * there. A longer one is suspended and continues later, one slice in each turn of the event loop, so that the thread
- * serves its sockets in between. A suspended call holds no store snapshot.
+ * there. A longer one is suspended and continues later, between turns of the event loop, so that the thread keeps
+ * serving its sockets. A suspended call holds no store snapshot.
  *
  * A call that has started stays on its thread. So while a call is suspended here, each new one is placed before it
  * starts: here if similar calls have been short, and otherwise on a compute thread if they were all long or one is idle.
@@ -23,7 +23,12 @@ import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Methods } from '#replica/rpc/call/handler.ts'
 import { type CallAttempt, failure, internalFailure, runCallInSteps } from '#replica/rpc/call/run-call.ts'
 import { replicaRpcLimits, SLICE_MS } from '#replica/rpc/limits.ts'
-import { openRenewingSnapshot, type RenewingSnapshot } from '#replica/rpc/view/renewing-snapshot.ts'
+import type { RevisionOf } from '#replica/rpc/view/fork-choice-state.ts'
+import {
+  openRenewingSnapshot,
+  type RenewalDeps,
+  type RenewingSnapshot,
+} from '#replica/rpc/view/renewing-snapshot.ts'
 import { DeadlineExceeded, HeadUnavailable, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
 import type { SharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
 import { CallHistory, LONG_SLICES, shapeOf } from './call-history.ts'
@@ -34,14 +39,27 @@ const HELD_BYTES_MAX = replicaRpcLimits.suspendedBytesMax.value
 /** The least that a suspended call counts for, and the most, so that a single one cannot turn all others away. */
 export const CHARGED_BYTES_MIN = 2 * 1024 * 1024
 const CHARGED_BYTES_MAX = HELD_BYTES_MAX / 2
+/** Left free for calls that are usually light, which would otherwise queue behind their caller's heavy ones. */
+const RESERVED_BYTES = 2 * CHARGED_BYTES_MIN
 /** With this many suspended calls, the thread is saturated, and an idle compute thread helps with medium ones too. */
 const BACKLOG_CALLS = 8
 /** Long calls get at least one turn in this many. */
 const TURNS_PER_LONG_TURN = 4
+/**
+ * A flood of light calls makes each turn of the event loop long. Suspended calls then get a slice for every so many
+ * slices' worth of that time, because they cannot move to an idle thread.
+ */
+const OTHER_SLICES_PER_SLICE = 3
+const SLICES_IN_A_ROW_MAX = 16
+/** Recovering this many signers takes about 2 ms. */
+const AUTHORIZATIONS_MAX = 32
+/** Text of a request apart from its calldata. This much can override 2,000 accounts, which must all be read. */
+const SETUP_LENGTH_MAX = 128 * 1024
 
 export interface SlicedCallsDeps {
   readonly snapshots: SharedSnapshots
   readonly sharedStatus: Pick<SharedStatus, 'hasIdleComputeThread' | 'computeThreads'>
+  readonly revisionOf: RevisionOf
   readonly methods: Methods
   readonly clock: Clock
   readonly log: Logger
@@ -62,7 +80,7 @@ export interface Requester {
 /** The resumable calls of one RPC thread. */
 export class SlicedCalls {
   readonly #deps: SlicedCallsDeps
-  readonly #store: { readonly snapshot: SharedSnapshots['acquire'] }
+  readonly #renewal: RenewalDeps
   readonly #gauge: ReturnType<Meter['additiveGauge']>
   readonly #history = new CallHistory()
   readonly #room = new Semaphore(HELD_BYTES_MAX, { fairShare: true })
@@ -71,11 +89,13 @@ export class SlicedCalls {
   readonly #young = new Set<SlicedCall>()
   readonly #long = new WaitingJobs<SlicedCall>()
   #turns = 0
-  #isScheduled = false
+  /** Set while a turn is scheduled. */
+  #scheduledAtMs: number | undefined
 
   constructor(deps: SlicedCallsDeps) {
     this.#deps = deps
-    this.#store = { snapshot: () => deps.snapshots.acquire() }
+    const { snapshots, clock, revisionOf } = deps
+    this.#renewal = { store: { snapshot: () => snapshots.acquire() }, clock, revisionOf }
     this.#gauge = deps.meter.additiveGauge(
       'drover_replica_calls_suspended',
       'Suspended calls: those that RPC threads are running in time slices.',
@@ -83,21 +103,26 @@ export class SlicedCalls {
   }
 
   /** Decides whether a call that has not started should run on a compute thread. */
-  shouldOffload(call: Call, client: CallerKey): boolean {
+  shouldOffload(
+    call: Call,
+    { client, mayUseIdleThread }: { readonly client: CallerKey; readonly mayUseIdleThread: boolean },
+  ): boolean {
     const { sharedStatus } = this.#deps
+    if (isSlowToStart(call)) return true
     if (this.#suspended.size === 0) {
       // If the pool keeps the cores busy, a long call here would only delay the light ones.
       const isPoolBusy = sharedStatus.computeThreads() > 1 && !sharedStatus.hasIdleComputeThread()
       return isPoolBusy && this.#history.lengthOf(shapeOf(call, client)) === 'long'
     }
-    if (!this.#room.isAvailable(client, CHARGED_BYTES_MIN)) return true
     const shape = shapeOf(call, client)
     const length = this.#history.lengthOf(shape)
-    const hasTwin = [...this.#suspended.keys()].some((other) => other.shape === shape)
-    if (length === 'long' || (length === 'unknown' && hasTwin)) return true
-    if (length === 'light' && !hasTwin) return false
-    if (length === 'medium' && this.#suspended.size < BACKLOG_CALLS) return false
-    return sharedStatus.hasIdleComputeThread()
+    const twins = [...this.#suspended.keys()].filter((other) => other.shape === shape)
+    if (length === 'light' && twins.length === 0) return !this.#room.isAvailable(client, CHARGED_BYTES_MIN)
+    if (!this.#room.isAvailable(client, CHARGED_BYTES_MIN + RESERVED_BYTES)) return true
+    if (length === 'long' || (length === 'unknown' && twins.length > 0)) return true
+    const isMedium = length === 'medium' && twins.every(({ slices }) => slices < LONG_SLICES)
+    if (isMedium && this.#suspended.size < BACKLOG_CALLS) return false
+    return mayUseIdleThread && sharedStatus.hasIdleComputeThread()
   }
 
   /** Records how long a call was, wherever it ran. */
@@ -110,8 +135,7 @@ export class SlicedCalls {
    * no room to suspend it, it runs to its end.
    */
   start(call: Call, batch: RpcContext, request: Requester): SlicedOutcome | SlicedCall {
-    const { clock } = this.#deps
-    const view = openRenewingSnapshot(this.#store, batch.head.head, clock, batch.snapshot)
+    const view = openRenewingSnapshot(batch.head.head, this.#renewal, batch.snapshot)
     const sliced = new SlicedCall({ call, batch, request, view }, this.#deps)
     const sliceMs = this.#room.isAvailable(request.client, CHARGED_BYTES_MIN) ? this.#sliceMs() : Infinity
     return this.#runSlice(sliced, sliceMs) ?? sliced
@@ -156,21 +180,25 @@ export class SlicedCalls {
   }
 
   #schedule(): void {
-    if (this.#isScheduled || this.#suspended.size === 0) return
-    this.#isScheduled = true
+    if (this.#scheduledAtMs !== undefined || this.#suspended.size === 0) return
     const { nextTurn, clock } = this.#deps
+    this.#scheduledAtMs = clock.nowMs()
     if (nextTurn === undefined) clock.after(0, this.#turn)
     else nextTurn(this.#turn)
   }
 
   readonly #turn = (): void => {
-    this.#isScheduled = false
     const nowMs = this.#deps.clock.nowMs()
+    const earned = (nowMs - (this.#scheduledAtMs ?? nowMs)) / (OTHER_SLICES_PER_SLICE * this.#sliceMs())
+    const slices = Math.min(Math.max(1, Math.floor(earned)), SLICES_IN_A_ROW_MAX)
     for (const sliced of this.#suspended.keys()) if (sliced.isUnwanted(nowMs)) this.cancel(sliced)
-    const next = this.#next()
-    if (next === undefined) return
-    const outcome = this.#runSlice(next, this.#sliceMs())
-    if (outcome !== undefined && this.#remove(next)) next.ending().resolve(outcome)
+    for (let i = 0; i < slices; i++) {
+      const next = this.#next()
+      if (next === undefined) break
+      const outcome = this.#runSlice(next, this.#sliceMs())
+      if (outcome !== undefined && this.#remove(next)) next.ending().resolve(outcome)
+    }
+    this.#scheduledAtMs = undefined
     this.#schedule()
   }
 
@@ -185,6 +213,20 @@ export class SlicedCalls {
     const [oldest] = this.#long.nextTurn() ?? []
     return oldest
   }
+}
+
+/** Returns true if much work precedes a call's first instruction, before which it cannot be suspended. */
+function isSlowToStart({ params, requestText }: Call): boolean {
+  const first: unknown = Array.isArray(params) ? params[0] : undefined
+  const { input, data, authorizationList } = (first ?? {}) as Readonly<Record<string, unknown>>
+  return (
+    lengthOf(authorizationList) > AUTHORIZATIONS_MAX ||
+    requestText.length - lengthOf(input) - lengthOf(data) > SETUP_LENGTH_MAX
+  )
+}
+
+function lengthOf(value: unknown): number {
+  return typeof value === 'string' || Array.isArray(value) ? value.length : 0
 }
 
 export type SlicedOutcome = CallAttempt | HeadUnavailable

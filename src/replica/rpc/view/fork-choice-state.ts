@@ -1,6 +1,6 @@
 /**
  * Reads what RPC needs from the fork choice state stored with each commit: which blocks are unconfirmed, and
- * when cached results become stale.
+ * when results that were read earlier become stale.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { decodeState, type FeedState } from '#feed/fork-choice/machine-state.ts'
@@ -18,28 +18,40 @@ export function unconfirmedBlocks(snapshot: Stored): ReadonlySet<BlockHash> {
   return state === undefined ? new Set() : blocksAwaitingVotes(state)
 }
 
+/** Two snapshots with the same revision agree about every block that both have. */
+export type RevisionOf = (snapshot: Revised) => string
+type Revised = Stored & Pick<Snapshot, 'repairMarker'>
+
 /**
- * Returns a function that provides the cache for a snapshot, clearing it first if it is stale. The fork
- * choice state is read once per commit.
+ * Returns a function that reads a snapshot's revision, once per commit.
  *
- * Results are keyed by block hash, yet they can go stale in two ways. After a fence, a block may have a
- * different frame, for example with other senders. And a hard fork may be announced after its first block,
- * which changes the blob fees in receipts and in the fee history.
+ * A block's hash does not fix everything that is served for it. After a fence, it may have a different frame, for
+ * example with other senders or state. A repair withdraws or corrects the state below it. And a hard fork may be
+ * announced after its first block, which changes the rules of calls and the blob fees.
  */
-export function withInvalidation(
-  cache: ResultCache,
-  sharedStatus: Pick<SharedStatus, 'forksRevision'>,
-): (snapshot: Stored) => ResultCache {
-  let last = { sequence: -1, revision: 0 }
-  let lastForks = sharedStatus.forksRevision()
+export function createRevisionReader(sharedStatus: Pick<SharedStatus, 'forksRevision'>): RevisionOf {
+  let last = { sequence: -1, forks: 0, revision: '' }
   return (snapshot) => {
     const forks = sharedStatus.forksRevision()
-    if (forks !== lastForks) cache.clear()
-    lastForks = forks
-    if (snapshot.sequence === last.sequence) return cache
-    const revision = stateIn(snapshot)?.revision ?? 0
-    if (revision !== last.revision) cache.clear()
-    last = { sequence: snapshot.sequence, revision }
+    if (snapshot.sequence !== last.sequence || forks !== last.forks) {
+      const { verdict, repairs } = snapshot.repairMarker()
+      const revision = [forks, stateIn(snapshot)?.revision ?? 0, verdict, repairs].join()
+      last = { sequence: snapshot.sequence, forks, revision }
+    }
+    return last.revision
+  }
+}
+
+/** Returns a function that provides the cache for a snapshot, clearing it first if the revision has changed. */
+export function withInvalidation(
+  cache: ResultCache,
+  revisionOf: RevisionOf,
+): (snapshot: Revised) => ResultCache {
+  let last: string | undefined
+  return (snapshot) => {
+    const revision = revisionOf(snapshot)
+    if (revision !== last) cache.clear()
+    last = revision
     return cache
   }
 }

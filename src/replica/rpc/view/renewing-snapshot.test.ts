@@ -10,6 +10,7 @@ import type { Snapshot } from '#store/snapshot.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
+import { createRevisionReader } from './fork-choice-state.ts'
 import { HeadUnavailable } from './rpc-context.ts'
 import { openRenewingSnapshot } from './renewing-snapshot.ts'
 
@@ -45,7 +46,9 @@ function world() {
     store.commit((writer) => writer.apply(frame))
     return refOf(frame.block.header)
   }
-  return { store, counted, add, clock: createVirtualClock(), open: () => open, bound: () => bound }
+  const clock = createVirtualClock()
+  const deps = { store: counted, clock, revisionOf: createRevisionReader({ forksRevision: () => 0 }) }
+  return { store, deps, add, clock, open: () => open, bound: () => bound }
 }
 
 function balance(view: ReturnType<Snapshot['stateAt']>): bigint {
@@ -55,10 +58,10 @@ function balance(view: ReturnType<Snapshot['stateAt']>): bigint {
 }
 
 test('a renewing snapshot stays at its block and holds one recent store snapshot at a time', async () => {
-  const { counted, add, clock, open, bound } = world()
+  const { deps, add, clock, open, bound } = world()
   add()
   const head = add()
-  const renewed = openRenewingSnapshot(counted, head, clock)
+  const renewed = openRenewingSnapshot(head, deps)
   const view = renewed.snapshot.stateAt(1)
   for (let i = 0; i < 5; i++) {
     add()
@@ -73,9 +76,9 @@ test('a renewing snapshot stays at its block and holds one recent store snapshot
 })
 
 test('a renewing snapshot throws and is released once the store cannot serve its head', async () => {
-  const { store, counted, add, clock, open } = world()
+  const { store, deps, add, clock, open } = world()
   add()
-  const renewed = openRenewingSnapshot(counted, add(), clock)
+  const renewed = openRenewingSnapshot(add(), deps)
   store.commit((writer) => void writer.undo())
   renewed.pace() // not due for renewal, and still a correct view of that head
   await clock.advance(OLD_MS)
@@ -85,10 +88,10 @@ test('a renewing snapshot throws and is released once the store cannot serve its
 })
 
 test('openRenewingSnapshot throws for an unavailable head', () => {
-  const { store, counted, add, clock, open } = world()
+  const { store, deps, add, open } = world()
   add()
   const reorged = add()
   store.commit((writer) => void writer.undo())
-  assert.throws(() => openRenewingSnapshot(counted, reorged, clock), HeadUnavailable)
+  assert.throws(() => openRenewingSnapshot(reorged, deps), HeadUnavailable)
   assert.equal(open(), 0)
 })

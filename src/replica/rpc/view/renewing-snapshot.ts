@@ -1,7 +1,7 @@
 /**
  * A self-renewing store snapshot at a fixed head, for calls that run longer than a read transaction may stay
  * open. The underlying snapshot is replaced periodically, and each read uses the newest one. The call is
- * aborted if the store can no longer serve the head.
+ * aborted if the store can no longer serve the head, or has revised what the call may have read.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { StateView } from '#chain/state-view.ts'
@@ -9,6 +9,7 @@ import type { Pace } from '#lib/pace.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
+import type { RevisionOf } from './fork-choice-state.ts'
 import { HeadUnavailable, canServeHead } from './rpc-context.ts'
 import { SNAPSHOT_MS_MAX } from '#replica/rpc/limits.ts'
 
@@ -30,6 +31,12 @@ export interface RenewingSnapshot {
   renew(): void
 }
 
+export interface RenewalDeps {
+  readonly store: Pick<Store, 'snapshot'>
+  readonly clock: Clock
+  readonly revisionOf: RevisionOf
+}
+
 /**
  * Opens a renewing snapshot at `head`. The caller must release it.
  *
@@ -37,12 +44,12 @@ export interface RenewingSnapshot {
  * @throws HeadUnavailable if the store cannot serve that head
  */
 export function openRenewingSnapshot(
-  store: Pick<Store, 'snapshot'>,
   head: BlockRef,
-  clock: Clock,
+  { store, clock, revisionOf }: RenewalDeps,
   borrowed?: Snapshot,
 ): RenewingSnapshot {
   const underlying: Underlying = { current: borrowed ?? openAt(store, head), activeReads: 0, head }
+  const revision = revisionOf(underlying.current)
   let isHeld = borrowed === undefined
   let untilMs = clock.nowMs() + SNAPSHOT_MS_MAX
   const snapshot = Object.assign(facade(underlying), fieldsOf(underlying.current))
@@ -52,6 +59,10 @@ export function openRenewingSnapshot(
   }
   const renew = (): void => {
     const fresh = openAt(store, head)
+    if (revisionOf(fresh) !== revision) {
+      fresh.release()
+      throw new HeadUnavailable(head)
+    }
     release()
     isHeld = true
     if (fresh !== underlying.current) Object.assign(snapshot, fieldsOf(fresh))
@@ -193,8 +204,9 @@ function derived<T>(underlying: Underlying, derive: (from: Snapshot) => T): () =
   let found = derive(from)
   return () => {
     if (from !== underlying.current) {
+      // In this order: the EVM may read again after `derive` has thrown, and the old snapshot is released.
+      found = derive(underlying.current)
       from = underlying.current
-      found = derive(from)
     }
     return found
   }
