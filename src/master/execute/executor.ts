@@ -106,7 +106,7 @@ export function createExecutor(
     if ('rejection' in outcome) return rejectBlock(outcome.rejection, deps)
     const { frame } = outcome
     const proof = proveRoot(frame, store)
-    if ('rejection' in proof) return rejectBlock(proof.rejection, deps)
+    if ('rejection' in proof) return hasFallback ? proof : rejectBlock(proof.rejection, deps)
     const encoded = toEncodedFrame(frame, deps.compress)
     deferred.schedule(encoded.block, () => commit({ frame, ...proof }, store, finalizedNumber))
     metrics.blocksExecuted.add(1)

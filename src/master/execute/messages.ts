@@ -55,8 +55,8 @@ export interface ExecutionInput {
   /** The current chain config as in {@link StatelessStart}, if it may have changed since the start. */
   readonly chainConfig?: string
   /**
-   * Set if the caller will fetch state from the client when the local state or the witness does not fit the
-   * block. A rejection is then not logged as an error.
+   * Set if the caller will try again after a rejection, with other state or with the block as JSON. The
+   * rejection is then not logged as an error.
    */
   readonly hasFallback?: true
 }

@@ -21,6 +21,7 @@ import { deltaFrom } from '#evm/block/block-changes.ts'
 import { transactionFor } from '#evm/block/transaction-runner.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { threadEvm } from '#wasm/evm.ts'
+import { Fault } from '#lib/fault.ts'
 import { decodeResponse } from '#master/decode-response.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { SharedSenders, sendersBuffer } from './shared-senders.ts'
@@ -76,6 +77,7 @@ export function withPrefetch<T>(
  * Does one thread's share of the work for a block.
  *
  * @param snapshot the store to load pages of, or undefined if only the senders are needed
+ * @throws Fault scope/closed if the executor finishes during a long transaction, and the errors of a bad block or store
  */
 export function runPrefetch(
   {
@@ -94,8 +96,12 @@ export function runPrefetch(
 
   const view = snapshot.stateAt(snapshot.heads.head.number)
   const evm = threadEvm()
+  // Nothing has checked these transactions against the header yet, so their gas limits bound nothing.
+  const pace = (): void => {
+    if (isFinished()) throw new Fault('scope/closed', 'the executor has finished the block')
+  }
   // Without the checks of a transaction, because other threads have the earlier nonces of its sender.
-  evm.bind(view, environmentOf(block.header, rules, 'call'))
+  evm.bind(view, environmentOf(block.header, rules, 'call'), pace)
   evm.begin()
   for (let i = Atomics.add(memory.next, 0, 1); i < items.length; i = Atomics.add(memory.next, 0, 1))
     evm.transact(transactionFor(transactionAt(i), senders.at(i)))

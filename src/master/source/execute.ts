@@ -7,6 +7,7 @@ import type { GenesisBlock } from '#chain/fork/genesis.ts'
 import { refOf } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import { toHex } from '#lib/bytes.ts'
+import type { Logger } from '#io/logger.ts'
 import type { Generation } from '#feed/records/records.ts'
 import { fetchBlock, fetchBlockToExecute } from '#master/client/fetch.ts'
 import { executeComplete } from '#master/execute/messages.ts'
@@ -16,6 +17,7 @@ import { applyFromFeed } from '#master/feed/from-feed.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { ProfileTracker } from '#master/profile/tracker.ts'
 import { checkExpectedChain, checkSameChain, type ExpectedChain, foreignFeedFault } from './chain-check.ts'
+import { rawOrJson } from './raw-or-json.ts'
 import { rewindUnpublished } from './rewind-unpublished.ts'
 import { withNetworkId } from './network-id.ts'
 import type { RoundDeps } from './proofs/rounds.ts'
@@ -58,7 +60,9 @@ export function executeSource(
             readBack,
           )
         },
-        ...(isDev ? localWithDevFallback(client, deps) : localStrategy(client, profile, rules)),
+        ...(isDev
+          ? localWithDevFallback(client, deps)
+          : localStrategy(client, { profile, rules, log: deps.log })),
         applyFromFeed,
       }
     },
@@ -67,7 +71,15 @@ export function executeSource(
 
 type LocalStrategy = Pick<ChainSource, 'fetch' | 'execute'>
 
-function localStrategy(client: ExecutionClient, profile: ProfileTracker, rules: RulesTracker): LocalStrategy {
+function localStrategy(
+  client: ExecutionClient,
+  {
+    profile,
+    rules,
+    log,
+  }: { readonly profile: ProfileTracker; readonly rules: RulesTracker; readonly log: Logger },
+): LocalStrategy {
+  const executeRawOrJson = rawOrJson(client, log)
   let lastTimestamp = 0
   return {
     async fetch(hash) {
@@ -81,7 +93,8 @@ function localStrategy(client: ExecutionClient, profile: ProfileTracker, rules: 
       const now = await rules.refresh(lastTimestamp)
       return now.isChanged ? { block, chainConfig: now.text } : { block }
     },
-    execute: executeComplete,
+    execute: async (fetched, executor) =>
+      (await executeRawOrJson(fetched, (input) => executeComplete(input, executor))).outcome,
   }
 }
 

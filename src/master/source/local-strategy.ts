@@ -6,11 +6,13 @@
  */
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchBlockToExecute } from '#master/client/fetch.ts'
 import type { ExecutionInput, ExecutionResult, ExecutorClient } from '#master/execute/messages.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
 import type { LocalStore } from './local-store.ts'
+import { droppedBlock, rawOrJson } from './raw-or-json.ts'
 import type { StateStrategy } from './source.ts'
 
 /** How long a block waits for a starting store before that is reported, if the client offers no state. */
@@ -26,6 +28,7 @@ export interface LocalStrategyDeps {
   /** How long a gap waits for the store. */
   readonly waitMs: number
   readonly clock: Clock
+  readonly log: Logger
 }
 
 /**
@@ -46,15 +49,19 @@ export function preferLocalStore(
 
 function withLocalStore(
   fallback: StateStrategy,
-  { client, profile, store, hasFallback, clock }: LocalStrategyDeps,
+  { client, profile, store, hasFallback, clock, log }: LocalStrategyDeps,
 ): StateStrategy {
-  /** Executes the same response of the client, because a block that fails with a wrong one says nothing about the store. */
+  const executeRawOrJson = rawOrJson(client, log)
+
+  /** Executes the same JSON response, because a block that fails with a wrong one says nothing about the store. */
   const withClientState = async ({ block, chainConfig }: ExecutionInput, executor: ExecutorClient) => {
     const withState = await fallback.fetch(block.header.hash)
     if (withState === 'gap') return 'gap'
-    if (withState === undefined)
-      throw new Fault('master/client-error', `the execution client has dropped block ${block.header.number}`)
-    return fallback.execute({ ...withState, block, ...(chainConfig && { chainConfig }) }, executor)
+    if (withState === undefined) throw droppedBlock(block.header.number)
+    return fallback.execute(
+      { ...withState, ...(!('rlp' in block) && { block }), ...(chainConfig && { chainConfig }) },
+      executor,
+    )
   }
 
   /** Finds out whether the block or the store is wrong. */
@@ -82,10 +89,12 @@ function withLocalStore(
       const block = await fetchBlockToExecute(client, hash, profile.now())
       return block && { block, isLocal }
     },
-    async execute(fetched, executor) {
-      if (!fetched.isLocal) return fallback.execute(fetched, executor)
+    async execute(given, executor) {
+      if (!given.isLocal) return fallback.execute(given, executor)
       const canRetry = hasFallback()
-      const outcome = await executor.request('prove', canRetry ? { ...fetched, hasFallback: true } : fetched)
+      const { input: fetched, outcome } = await executeRawOrJson(given, (input) =>
+        executor.request('prove', canRetry ? { ...input, hasFallback: true } : input),
+      )
       if ('frame' in outcome) return outcome
       if ('rejection' in outcome) return canRetry ? retryRejected(fetched, executor, outcome) : outcome
       store.reportObstacle(outcome)

@@ -73,7 +73,7 @@ export function statelessSource(
         fetchReplicaState ? withReplicaFallback(inner, { client, fetchReplicaState, revision, log }) : inner
       const hasFallback = (): boolean => profile.servesState()
       const storeDeps = store &&
-        !isDev && { client, profile, store, hasFallback, clock, waitMs: local.waitMs }
+        !isDev && { client, profile, store, hasFallback, clock, log, waitMs: local.waitMs }
       const strategy = storeDeps ? preferLocalStore(own, orReplica, storeDeps) : orReplica(own)
       const given = expected?.config && ({ source: '--chain', config: expected.config } as const)
       const chain = { chainId, genesis, genesisHash: genesis.hash, isDev, given }

@@ -31,7 +31,7 @@ import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { type Lie, startProxy } from './proxy.ts'
-import { LIES, startWorld } from './world.ts'
+import { LIES, RAW_BLOCK_LIES, startWorld } from './world.ts'
 
 const PAGE = new URL('../../../../docs/proof.md', import.meta.url)
 const TABLE = /^\| the client … \|.*\n(?:\|.*\n)+/m
@@ -85,6 +85,19 @@ test(
     const page = readFileSync(PAGE, 'utf8')
     if (process.env['UPDATE'] === '1') writeFileSync(PAGE, page.replace(TABLE, table))
     else assert.equal(TABLE.exec(page)?.[0], table)
+
+    // The weakest level, at which no state root would expose a wrong sender.
+    const raw: Setup = { level: 'receipts', source: 'execute', store: 'plain', fixed: {} }
+    const truth = (await follow(net, raw, undefined)).frame?.frameDigest ?? assert.fail()
+    for (const [name, lie] of Object.entries(RAW_BLOCK_LIES)) {
+      const { frame, falsified } = await follow(net, raw, lie)
+      assert.ok(falsified, name)
+      assert.equal(frame?.frameDigest, truth, name)
+    }
+    assert.equal((await follow(net, raw, LIES['changes a sender'])).frame?.frameDigest, truth)
+    const inBoth: Lie = (json, call) =>
+      LIES['changes a transaction'](RAW_BLOCK_LIES['changes a signature'](json, call), call)
+    assert.equal((await follow(net, raw, inBoth)).stop, 'rejected')
 
     for (const lie of [LIES['changes a log'], LIES['changes a receipt']]) {
       const proxy = await startProxy(net.nodes[0]?.http ?? '', lie)

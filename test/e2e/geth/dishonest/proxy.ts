@@ -10,6 +10,9 @@ export interface Proxy extends RpcServer {
   falsified(): number
 }
 
+/** A master that gets a raw block recovers its senders, and never requests the JSON that most lies falsify. */
+const NO_RAW_BLOCKS = { debug_getRawBlock: { error: { code: -32601, message: 'method not found' } } }
+
 /**
  * Starts the proxy.
  *
@@ -18,14 +21,12 @@ export interface Proxy extends RpcServer {
 export async function startProxy(
   client: string,
   lie: Lie = (truth) => truth,
-  fixed: Readonly<Record<string, Reply>> = {},
+  fixed: Readonly<Record<string, Reply>> = NO_RAW_BLOCKS,
 ): Promise<Proxy> {
   let falsified = 0
   const server = await startRpcServer('http', async (call) => {
     const canned = fixed[call.method]
     if (canned !== undefined) return canned
-    // A master that gets a raw block recovers its senders, and never requests the JSON that lies falsify.
-    if (call.method === 'debug_getRawBlock') return { error: { code: -32601, message: 'method not found' } }
     const real = await rpcCall(client, call.method, call.params)
     if (real.error !== undefined) return real
     const truth = JSON.stringify(real.result)

@@ -1,5 +1,5 @@
 /** A small chain, and the ways in which a lying execution client can falsify its second block. */
-import { keccak256, toRlp } from 'viem'
+import { fromRlp, keccak256, toRlp } from 'viem'
 import { type BuiltBlock, Devnet, type Hex } from '#test/e2e/geth/devnet.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
 import type { Lie } from './proxy.ts'
@@ -65,6 +65,31 @@ export const LIES = {
     if (method === 'eth_getBalance') return '"0x7"'
     return json.replace('],"balance":"0x0"', `,"${newcomersLeaf()}"],"balance":"0x7"`)
   },
+} as const satisfies Readonly<Record<string, Lie>>
+
+type Item = Hex | readonly Item[]
+type RawBlock = readonly [header: Item[], transactions: Hex[], ommers: Item[], withdrawals: Item[]]
+
+const inRawBlocks =
+  (change: (block: RawBlock) => Item): Lie =>
+  (json, { method }) =>
+    method === 'debug_getRawBlock'
+      ? JSON.stringify(toRlp(change(fromRlp(JSON.parse(json) as Hex) as unknown as RawBlock)))
+      : json
+/** A master stops requesting raw blocks if its probe cannot decode that of the head, which has transactions. */
+const inEmptyBlocks = (change: (block: RawBlock) => Item): Lie =>
+  inRawBlocks((block) => (block[1].length === 0 ? change(block) : block))
+const flipLastBit = (bytes: Hex): Hex => `${bytes.slice(0, -1)}${bytes.endsWith('0') ? 1 : 0}` as Hex
+
+/** Lies that leave the JSON of a block as it is. */
+export const RAW_BLOCK_LIES = {
+  'changes a signature': inRawBlocks((block) => block.with(1, block[1].map(flipLastBit))),
+  'drops a transaction': inRawBlocks((block) => block.with(1, block[1].slice(0, -1))),
+  'adds an ommer': inRawBlocks((block) => block.with(2, [block[0]])),
+  'adds a withdrawal': inRawBlocks((block) => block.with(3, [['0x01', '0x01', PAYER, '0x01']])),
+  'changes the header': inEmptyBlocks((block) => block.with(0, block[0].with(2, PAYER))),
+  'adds an unknown transaction type': inEmptyBlocks((block) => block.with(1, ['0x6001'])),
+  'appends a field': inEmptyBlocks((block) => [...block, []]),
 } as const satisfies Readonly<Record<string, Lie>>
 
 /** Encodes a trie leaf directly below the root, with a balance of 7. */
