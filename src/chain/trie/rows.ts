@@ -31,6 +31,8 @@ export interface TrieRows extends TrieReader {
    * previous references by ascending nibble, undefined where there was none.
    */
   changed?(key: Uint8Array, nibbles: number, before: readonly (Reference | undefined)[]): void
+  /** Called for each change that meets an existing leaf, with the change's own `key` array and the leaf's reference. */
+  replaced?(key: Uint8Array, leaf: Reference): void
 }
 
 /**

@@ -58,18 +58,29 @@ export function updateHashedState(
   return updateTrie(ACCOUNTS, changes, tries)
 }
 
-/** Groups a delta by account, and hashes and sorts its keys. */
-export function hashDelta({ accounts, slots, cleared }: Delta): HashedChanges[] {
+/**
+ * Groups a delta by account, and hashes and sorts its keys.
+ *
+ * @param keys receives the hashed keys in the order of the delta's columns
+ */
+export function hashDelta(
+  { accounts, slots, cleared }: Delta,
+  keys?: { readonly accounts: Uint8Array[]; readonly slots: Uint8Array[] },
+): HashedChanges[] {
   const hashed = new HashedChangesBuilder()
   for (let at = 0; at < cleared.length; at += 20) hashed.of(cleared.subarray(at, at + 20)).isCleared = true
   for (let i = 0; i < slots.count; ) {
     const address = row(slots.addresses, i, 20)
     const changes = hashed.of(address).slots
-    for (; i < slots.count && hasAt(slots.addresses, 20 * i, address); i++)
-      changes.push({ key: keccak256(row(slots.keys, i, 32)), value: slotLeaf(slots.values, 32 * i) })
+    for (; i < slots.count && hasAt(slots.addresses, 20 * i, address); i++) {
+      const key = keccak256(row(slots.keys, i, 32))
+      changes.push({ key, value: slotLeaf(slots.values, 32 * i) })
+      keys?.slots.push(key)
+    }
   }
   for (let i = 0; i < accounts.count; i++) {
     const changes = hashed.of(row(accounts.addresses, i, 20))
+    keys?.accounts.push(changes.key)
     const account = shortLived(ACCOUNT_BYTES)
     if (readAccount(accounts, i, account) === Lookup.found) changes.account = account
     else Object.assign(changes, { account: 'deleted', isCleared: true, slots: [] })
@@ -178,7 +189,7 @@ export type StagedTries = ReadonlyMap<string, StagedTrie>
 export function stagedRows(
   base: TrieReader,
   earlier?: StagedTries,
-): Required<Omit<TrieRows, 'changed'>> & { readonly tries: StagedTries } {
+): Required<Omit<TrieRows, 'changed' | 'replaced'>> & { readonly tries: StagedTries } {
   const tries = new Map<string, StagedTrie>()
   const rowsOf = (key: Uint8Array): StagedTrie['rows'] => {
     const owner = ownerKey(key)

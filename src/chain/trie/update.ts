@@ -291,6 +291,7 @@ class Update {
     const leaves = this.#writtenLeaves(from, to)
     let own: LeafChange | undefined
     for (let i = from; i < to; i++) if (equalBytes(this.#keyOf(i), key)) own = this.#changes[i]
+    if (own !== undefined) this.#rows.replaced?.(own.key, reference)
     if (own !== undefined && typeof own.value !== 'function') return this.#build(depth, leaves)
     if (own === undefined && leaves.length === 0) return reference
     const current = leafValueOf(reference)

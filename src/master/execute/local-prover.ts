@@ -5,16 +5,21 @@
  * blocks, or be on another master's branch. The blocks between the last common one and the master's head are laid
  * over it in memory, as geth does with its diff layers.
  *
- * Invariant: a frame is returned only if its delta turns the parent's trie into the state root of its header.
+ * Blocks are executed on the flat state, which no root covers. A block that fails there is executed again on the
+ * trie's own leaves, so a wrong account or slot in the flat state only costs time.
+ *
+ * Invariant: a frame is returned only if its previous values are leaves of the parent's trie, and its delta turns
+ * that trie into the state root of its header.
  */
 import type { Address, BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { compareField, type Difference } from '#chain/block/difference.ts'
 import type { Block, Frame } from '#chain/block/frame.ts'
 import { addressKey, wordKey } from '#chain/codec/map-key.ts'
-import type { Delta } from '#chain/delta/delta.ts'
+import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import type { Header } from '#chain/header/header.ts'
-import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
+import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
+import { leafState, replaceLeaves } from '#chain/trie/leaf-state.ts'
 import { storageOwner, type TrieReader } from '#chain/trie/rows.ts'
 import {
   HashedChangesBuilder,
@@ -58,7 +63,10 @@ interface Branch {
   readonly layers: readonly Layer[]
 }
 
-type Proof = { readonly frame: Frame } | { readonly difference: Difference } | StoreObstacle
+type Failure = { readonly difference: Difference } | StoreObstacle
+type Proof = { readonly frame: Frame; readonly isFlatStateWrong: boolean } | Failure
+
+const WRONG_BEFORE = { field: 'before', expected: 'the leaves of the trie', computed: 'other values' }
 
 export class LocalProver {
   readonly #store: Pick<Store, 'snapshot'>
@@ -91,22 +99,15 @@ export class LocalProver {
       if ('obstacle' in trie) return trie
       const stored = snapshot.stateAt(branch.ancestor)
       const view = branch.layers.length === 0 ? stored : stateAfter(stored, branch.layers, unpaced)
-      const checked = checkBlock(block, rules, { parent, view, trie })
-      if (checked.kind === 'different') {
-        if (checked.missing === undefined) return { difference: checked.difference }
-        return { obstacle: 'block', reason: 'the store lacks state that the block reads' }
-      }
-      const { delta } = checked
-      if (delta.cleared.length > 0) return { obstacle: 'block', reason: 'the block clears storage' }
-      const rows = stagedRows(trie)
-      const difference =
-        compareField('stateRoot', toHex(updateStateTrie(rows, delta)), toHex(block.header.stateRoot)) ??
-        withdrawalsDifference(block, rules, {
-          storageRoot: (address) => trieRootOf(rows, storageOwner(keccak256(address))),
-        })?.difference
-      if (difference !== undefined) return { difference }
-      this.#keep({ block: { header: block.header }, delta, rows: rows.tries })
-      return { frame: frameOf(block, checked, { view, source: 'execute' }) }
+      const flat = proveOn(block, rules, { parent, trie, view: withVerifiedCode(view) })
+      const proof =
+        'frame' in flat
+          ? flat
+          : proveOn(block, rules, { parent, trie, view: withVerifiedCode(leafState(trie, view)) })
+      if (!('frame' in proof)) return proof
+      const { frame, rows } = proof
+      this.#keep({ block: { header: block.header }, delta: frame.delta, rows })
+      return { frame, isFlatStateWrong: proof !== flat }
     })
   }
 
@@ -168,6 +169,49 @@ export class LocalProver {
       if (this.#layers.size <= LAYERS_MAX) break
       this.#layers.delete(oldest)
     }
+  }
+}
+
+/** Executes a block on `view`, and checks the result against its header and the parent's trie. */
+function proveOn(
+  block: Block,
+  rules: Rules,
+  state: { readonly parent: BlockRef; readonly view: StateView; readonly trie: TrieReader },
+): { readonly frame: Frame; readonly rows: StagedTries } | Failure {
+  const checked = checkBlock(block, rules, state)
+  if (checked.kind === 'different') {
+    if (checked.missing === undefined) return { difference: checked.difference }
+    return { obstacle: 'block', reason: 'the store lacks state that the block reads' }
+  }
+  if (checked.delta.cleared.length > 0) return { obstacle: 'block', reason: 'the block clears storage' }
+  const frame = frameOf(block, checked, { view: state.view, source: 'execute' })
+  const rows = stagedRows(state.trie)
+  const { root, isBeforeRight } = replaceLeaves(rows, frame.delta, frame.before as ValuesBefore)
+  const difference =
+    compareField('stateRoot', toHex(root), toHex(block.header.stateRoot)) ??
+    (isBeforeRight ? undefined : WRONG_BEFORE) ??
+    withdrawalsDifference(block, rules, {
+      storageRoot: (address) => trieRootOf(rows, storageOwner(keccak256(address))),
+    })?.difference
+  if (difference !== undefined) return { difference }
+  return { frame, rows: rows.tries }
+}
+
+/**
+ * Treats code that does not match its hash as missing. The EVM caches code by hash, so the block would otherwise
+ * fail with its witness too, and so would every later one that runs this code.
+ */
+function withVerifiedCode(view: StateView): StateView {
+  return {
+    account: (address, out) => view.account(address, out),
+    slot: (address, slot, out) => view.slot(address, slot, out),
+    hasStorage: (address) => view.hasStorage?.(address) === true,
+    blockHash: (number, out) => view.blockHash(number, out),
+    code(hash) {
+      const expected = hash.slice() // it may be a view of WebAssembly memory
+      const code = view.code(hash)
+      return code && equalBytes(keccak256(code), expected) ? code : undefined
+    },
   }
 }
 

@@ -4,6 +4,9 @@ import '#test/support/wasm.ts'
 import { type Block, refOf } from '#chain/block/frame.ts'
 import type { Witness } from '#chain/block/witness.ts'
 import { headerFromFields } from '#chain/header/header-rlp.ts'
+import { transactionsRoot } from '#chain/block/roots.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { deriveBlock } from '#evm/block/derive-block.ts'
 import { sealBlock, fullWitness } from '#evm/testing/witness.ts'
 import { address, createWorld, nextBlock } from '#evm/testing/world.ts'
 import { silent } from '#io/logger.ts'
@@ -11,8 +14,13 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { mailboxPair } from '#io/mailbox.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
+import { Lookup, type StateView } from '#chain/state-view.ts'
+import { equalBytes, fromHex } from '#lib/bytes.ts'
+import { openStore } from '#store/open-store.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { decodeFrame, frameDigestOf } from '#feed/codec/frame.ts'
+import { decodeFrame, encodeFrame, frameDigestOf } from '#feed/codec/frame.ts'
 import {
   type EncodedFrame,
   type ExecutorClient,
@@ -23,7 +31,7 @@ import {
   executeComplete,
   createExecutorClient,
 } from './messages.ts'
-import { createStatelessExecutor } from './stateless-executor.ts'
+import { createStatelessExecutor, type StatelessExecutorDeps } from './stateless-executor.ts'
 
 const FORKS = ['shanghaiTime', 'cancunTime', 'pragueTime', 'osakaTime'].map((key) => [key, 0])
 const chainConfig = JSON.stringify({
@@ -33,13 +41,14 @@ const chainConfig = JSON.stringify({
   ...Object.fromEntries(FORKS),
 })
 
-function createExecutor(): ExecutorClient {
+function createExecutor(more: Partial<StatelessExecutorDeps> = {}): ExecutorClient {
   const [mine, theirs] = mailboxPair<ExecutorRequest, ExecutorReply>()
   createStatelessExecutor(theirs, {
     compress: stored,
     clock: createVirtualClock(),
     log: silent,
     metrics: createMasterMetrics(createMeterRegistry()),
+    ...more,
   })
   return createExecutorClient(mine)
 }
@@ -138,4 +147,118 @@ test('the stateless executor uses the chain config that comes with a block', asy
   const outcome = await executeComplete({ ...one, chainConfig: old }, executor)
   assert.equal('rejection' in outcome && outcome.rejection.field, 'fork')
   await frameOf(executor, { ...one, chainConfig })
+})
+
+/** Copies slot 1 to slot 0, and writes 7 to slots 2 and 3 without reading them. */
+const WRITER_CODE = '6001545f5560076002556007600355'
+
+/**
+ * Creates an executor with a local store that stays at genesis, and whose flat state is read through `damage`.
+ *
+ * @param salt makes the code new to the EVM's cache
+ */
+async function withLocalStore(damage: (state: StateView) => Partial<StateView>, salt = '00') {
+  const code = fromHex(`0x${WRITER_CODE}00${salt}`)
+  const accounts = {
+    1: { balance: 10n ** 18n },
+    2: { code, storage: { 0: 1n, 1: 2n, 2: 3n } },
+    3: { balance: 1n },
+  }
+  const world = createWorld(accounts)
+  const { header, config } = world
+  const store = openStore(memoryKeyValue(), { compress: stored, trie: true })
+  const identity = {
+    cluster: 'test',
+    chainId: 1n,
+    genesisHash: header.hash,
+    generation: 1,
+    feed: 'test-feed',
+  }
+  const codes = [{ hash: keccak256(code), code }]
+  store.initialise(identity, { ...world.view.contents(), codes, config, header })
+  const snapshot = (): Snapshot => {
+    const real = store.snapshot()
+    const state = real.stateAt(0)
+    const damaged: StateView = {
+      account: (at, out) => state.account(at, out),
+      slot: (at, slot, out) => state.slot(at, slot, out),
+      code: (hash) => state.code(hash),
+      blockHash: (number, out) => state.blockHash(number, out),
+      ...damage(state),
+    }
+    return {
+      ...real,
+      baseMarker: () => ({ id: 'any', block: refOf(header) }) as never,
+      stateAt: () => damaged,
+    }
+  }
+  let warnings = 0
+  const log = { ...silent, warn: () => void warnings++ }
+  const local = createExecutor({ log, openStore: () => ({ store: { snapshot }, close() {} }) })
+  const start = { base: refOf(header), baseHeader: header.rlp, blocks: [], genesisHash: header.hash }
+  await begin(local, start)
+  assert.equal(await local.request('checkStore', undefined), undefined)
+  const calls = (nonce: number) => [
+    { from: address(1), to: address(2), nonce },
+    { from: address(1), to: address(3), nonce: nonce + 1, value: 1n },
+  ]
+  return { world, local, calls, warnings: () => warnings }
+}
+
+test("a frame proven on the local store equals the witness's, whichever value of the flat state is wrong", async () => {
+  const inAccount = (n: number, change: (out: Uint8Array) => Lookup) => (state: StateView) => ({
+    account(at: Uint8Array, out: Uint8Array) {
+      const found = state.account(at, out)
+      return equalBytes(at, address(n)) ? change(out) : found
+    },
+  })
+  const inSlot = (n: number, change: (out: Uint8Array) => Lookup) => (state: StateView) => ({
+    slot(at: Uint8Array, slot: Uint8Array, out: Uint8Array) {
+      const found = state.slot(at, slot, out)
+      return slot[31] === n ? change(out) : found
+    },
+  })
+  const altered = (at: number) => (out: Uint8Array) => (out.fill(9, at, at + 1), Lookup.found)
+  const lost = [Lookup.absent, Lookup.missing].map((lookup) => (out: Uint8Array) => (out.fill(0), lookup))
+  const damages = [
+    ...[1, 2, 3].flatMap((n) => [altered(7), altered(39), ...lost].map((change) => inAccount(n, change))),
+    ...[0, 1, 2].flatMap((n) => [altered(31), ...lost].map((change) => inSlot(n, change))),
+    inSlot(3, altered(31)),
+  ]
+  const healthy = await withLocalStore(() => ({}))
+  const { world, calls } = healthy
+  const expected: { block: Block; bytes: Uint8Array }[] = []
+  for (const nonce of [0, 2]) {
+    const header = expected.at(-1)?.block.header ?? world.header
+    const witness = fullWitness(header, world.view)
+    const block = sealBlock(nextBlock({ ...world, header }, calls(nonce)), world)
+    const outcome = deriveBlock(block, world.rules, witness)
+    assert.ok('frame' in outcome)
+    expected.push({ block, bytes: encodeFrame({ ...outcome.frame, source: 'execute' }, stored) })
+  }
+  for (const [i, one] of [
+    healthy,
+    ...(await Promise.all(damages.map((each) => withLocalStore(each)))),
+  ].entries()) {
+    for (const { block, bytes } of expected) {
+      const outcome = await one.local.request('prove', { block })
+      assert.deepEqual('frame' in outcome ? outcome.frame.bytes : outcome, bytes, `damage ${i}`)
+    }
+    // The contract's own nonce and balance affect nothing.
+    assert.equal(one.warnings() > 0, ![0, 5, 6].includes(i), `damage ${i}`)
+  }
+})
+
+test('wrong code in the local store does not keep a witness from proving the block', async () => {
+  const { world, local, calls } = await withLocalStore(() => ({ code: () => Uint8Array.of(0) }), '01')
+  const witness = fullWitness(world.header, world.view)
+  const unsealed = nextBlock(world, calls(0))
+  // Only a block that has never been executed finds the EVM's cache empty.
+  const header = headerFromFields({
+    ...unsealed.header,
+    transactionsRoot: transactionsRoot(unsealed.transactions),
+  })
+  const outcome = await local.request('prove', { block: { ...unsealed, header } })
+  assert.equal('obstacle' in outcome && outcome.reason, 'the store lacks state that the block reads')
+  await frameOf(local, { block: sealBlock(unsealed, world), witness })
 })

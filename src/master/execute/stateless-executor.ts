@@ -51,6 +51,9 @@ interface OpenStore {
 
 const STORE_CLOSED = { obstacle: 'unproven', reason: 'the store is not open' } as const
 
+const WRONG_FLAT_STATE =
+  'local store has a wrong or missing value; proved the block on its trie, which is slower. If this recurs, stop the master and delete local-store'
+
 const NEEDS_STORE = {
   kind: 'never',
   reason: 'its payload requires executing it, and this master did not start at genesis',
@@ -124,6 +127,7 @@ export function createStatelessExecutor(
         const rejection = { block: refOf(block.header), ...outcome.difference }
         return hasFallback ? { rejection } : rejectBlock(rejection, deps)
       }
+      if (outcome.isFlatStateWrong) deps.log.warn(WRONG_FLAT_STATE, { block: block.header.number })
       metrics.blocksProvenLocally.add(1)
       return accept(outcome.frame, startedMs)
     },

@@ -3,6 +3,7 @@
  * download of the state is replaced: it is copied from the reference model, in one step.
  */
 import { keccak256 } from '#wasm/keccak.ts'
+import { NO_ROWS } from '#chain/trie/state-trie.ts'
 import { assert } from '#lib/assert.ts'
 import { bigintTo } from '#lib/bytes.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
@@ -42,7 +43,7 @@ export interface LocalStoreDisk {
   isCrashing: boolean
   /** If true, the store reads nothing from the feed. */
   isStalled: boolean
-  /** If true, every balance reads wrong, until the store is deleted. */
+  /** If true, every balance reads wrong, and at odd heads the trie is empty too, until the store is deleted. */
   isCorrupt: boolean
   /** True once a fault has given the master a reason to delete this store. */
   wasHit: boolean
@@ -117,7 +118,7 @@ export function hostLocalStore(
       const { files } = local
       const snapshot = (): Snapshot => {
         assert(local.files === files, 'a store is closed before it is deleted')
-        return local.isCorrupt ? withWrongBalances(store.snapshot()) : store.snapshot()
+        return local.isCorrupt ? corrupted(store.snapshot()) : store.snapshot()
       }
       return { store: { snapshot }, close() {} }
     },
@@ -235,9 +236,10 @@ function copyState(snapshot: Snapshot, copy: KeyValue, consensus: Consensus): vo
   addRange(copy, range, { readAt: snapshot.heads.head, secondsLeft: 0 })
 }
 
-function withWrongBalances(snapshot: Snapshot): Snapshot {
+function corrupted(snapshot: Snapshot): Snapshot {
   return {
     ...snapshot,
+    trieRows: (number) => (snapshot.heads.head.number % 2 === 1 ? NO_ROWS : snapshot.trieRows(number)),
     stateAt(number) {
       const state = snapshot.stateAt(number)
       return {

@@ -1,0 +1,70 @@
+/**
+ * Reads accounts and slots from the leaves of a stored trie. The state root covers these values, whereas it says
+ * nothing about a flat copy of the state.
+ */
+import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
+import { readAccount } from '#chain/delta/delta-builder.ts'
+import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
+import { decodeRlp } from '#chain/codec/rlp.ts'
+import { rlpBytes, rlpList } from '#chain/codec/rlp-fields.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { equalBytes } from '#lib/bytes.ts'
+import { leafValue } from './leaves.ts'
+import { leafValueOf } from './reference.ts'
+import { ACCOUNTS, rootKey, storageOwner, type TrieReader, type TrieRows } from './rows.ts'
+import { accountRlp, hashDelta, slotLeaf, storageRootIn, updateHashedState } from './state-trie.ts'
+
+/** Returns the state in a trie. It is several times slower than the flat state, which must supply the rest. */
+export function leafState(rows: TrieReader, rest: Pick<StateView, 'code' | 'blockHash'>): StateView {
+  return {
+    account(address, out) {
+      const leaf = leafValue(rows, ACCOUNTS, keccak256(address))
+      if (leaf === undefined) return Lookup.absent
+      const fields = rlpList(decodeRlp(leaf), 'an account')
+      const [nonce, balance] = [rlpBytes(fields[0], 'nonce'), rlpBytes(fields[1], 'balance')]
+      out.fill(0, 0, 40)
+      out.set(nonce, 8 - nonce.length)
+      out.set(balance, 40 - balance.length)
+      out.set(rlpBytes(fields[3], 'codeHash'), 40)
+      return Lookup.found
+    },
+    slot(address, slot, out) {
+      const leaf = leafValue(rows, storageOwner(keccak256(address)), keccak256(slot))
+      out.fill(0, 0, 32)
+      if (leaf === undefined) return Lookup.absent
+      const value = rlpBytes(decodeRlp(leaf), 'a slot')
+      out.set(value, 32 - value.length)
+      return Lookup.found
+    },
+    hasStorage: (address) => rows.get(rootKey(storageOwner(keccak256(address)))) !== undefined,
+    code: (hash) => rest.code(hash),
+    blockHash: (number, out) => rest.blockHash(number, out),
+  }
+}
+
+/**
+ * Updates the tries like `updateStateTrie`, and compares `before` with the leaves that the delta replaces. The new
+ * root does not prove those, because a block may overwrite a value without depending on it.
+ */
+export function replaceLeaves(
+  rows: TrieRows,
+  delta: Delta,
+  before: ValuesBefore,
+): { readonly root: Uint8Array; readonly isBeforeRight: boolean } {
+  const keys = { accounts: [] as Uint8Array[], slots: [] as Uint8Array[] }
+  const leaves = new Map<Uint8Array, Uint8Array>()
+  const replaced: TrieRows['replaced'] = (key, leaf) => void leaves.set(key, leafValueOf(leaf))
+  const root = updateHashedState({ ...rows, replaced }, hashDelta(delta, keys))
+  const accounts = { ...delta.accounts, ...before }
+  const record = new Uint8Array(ACCOUNT_BYTES)
+  const isAccountRight = (key: Uint8Array, i: number): boolean => {
+    const leaf = leaves.get(key)
+    if (readAccount(accounts, i, record) !== Lookup.found) return leaf === undefined
+    return leaf !== undefined && equalBytes(leaf, accountRlp(record, storageRootIn(leaf)))
+  }
+  const isSlotRight = (key: Uint8Array, i: number): boolean => {
+    const [leaf, claimed] = [leaves.get(key), slotLeaf(before.slotValues, 32 * i)]
+    return leaf && claimed ? equalBytes(leaf, claimed) : leaf === claimed
+  }
+  return { root, isBeforeRight: keys.accounts.every(isAccountRight) && keys.slots.every(isSlotRight) }
+}
