@@ -172,6 +172,7 @@ export function firstStatus(head: BlockRef): Status {
     widening: NOT_WIDENED,
     diffLayers: NO_DIFF_LAYERS,
     tracksTrie: false,
+    repairedAt: 0,
     heads: { head, safe: head, finalized: head, verified: head },
   }
 }

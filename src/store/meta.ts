@@ -50,6 +50,11 @@ export interface Status {
    * release that would not have updated the trie.
    */
   tracksTrie: boolean
+  /**
+   * The head at which the state was last found to be wrong, or to be right again, or 0. Older state is not read,
+   * because a mismatch does not show which block caused it. Its history is kept for undo.
+   */
+  repairedAt: number
 }
 
 /**
@@ -179,6 +184,7 @@ function decodeStatus(row: Uint8Array): Status {
     olderBlocks: from.u32(),
     diffLayers: readDiffLayerStatus(from),
     tracksTrie: !from.ended && from.u8() === 1,
+    repairedAt: from.ended ? 0 : from.u32(),
     indexed,
     catchingUpTo,
     widening,
@@ -211,7 +217,8 @@ export function putStatus(tx: WriteTx, status: Status): void {
     out.u32(merge.to)
     out.sized(merge.next)
   }
-  if (status.tracksTrie) out.u8(1)
+  if (status.tracksTrie || status.repairedAt > 0) out.u8(Number(status.tracksTrie))
+  if (status.repairedAt > 0) out.u32(status.repairedAt)
   tx.put('meta', STATUS_KEY, out.done())
 }
 

@@ -203,6 +203,7 @@ function bindSnapshot(
   { layers, stateCache }: { readonly layers: BaseSources; readonly stateCache: StateCache },
 ): Snapshot {
   const { head } = status.heads
+  const historyFrom = Math.max(status.historyFrom, status.repairedAt)
   const chainFrom = status.chainFrom - status.olderBlocks
   const hasBlock = (number: number): boolean => number >= chainFrom && number <= head.number
   /** A partial-state store has only the header of its start block. */
@@ -226,7 +227,7 @@ function bindSnapshot(
   const trie = (): StoredTrie => (storedTrie ??= readTrie(tx, status))
   const trieFrom = (kind: 'verified' | 'mismatch'): number | undefined => {
     const found = trie()
-    return found.kind === kind ? Math.max(found.from, status.historyFrom) : undefined
+    return found.kind === kind ? Math.max(found.from, historyFrom) : undefined
   }
   const trieRowsIf = (kind: 'verified' | 'mismatch', number: number, pace?: Pace): TrieReader | undefined =>
     number >= (trieFrom(kind) ?? Number.POSITIVE_INFINITY)
@@ -249,7 +250,9 @@ function bindSnapshot(
     sequence: status.sequence,
     heads: status.heads,
     position: status.position,
-    historyFrom: status.historyFrom,
+    historyFrom,
+    prunedTo: status.historyFrom,
+    repairedAt: status.repairedAt,
     nextMaintenanceTask: () => selectMaintenanceTask(tx, status, policy),
     chainFrom,
     headersFrom,

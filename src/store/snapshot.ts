@@ -37,8 +37,12 @@ export interface Snapshot {
   /** The next feed position to read. `machine` returns the fork-choice state before that position. */
   readonly position: number
   machine(): Uint8Array | undefined
-  /** The oldest block whose state can be read. */
+  /** The oldest block whose state can be read: the later of `prunedTo` and `repairedAt`. */
   readonly historyFrom: number
+  /** The oldest block to which the store can be undone. */
+  readonly prunedTo: number
+  /** The head at which the verdict of the repair marker last changed, or 0. Older state may be wrong. */
+  readonly repairedAt: number
   /** Returns the most urgent task for an idle writer, apart from indexing new blocks. */
   nextMaintenanceTask(): MaintenanceTask | undefined
   /** The oldest block with header, body and receipts in the store (the base). */

@@ -83,6 +83,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
       const parent = readHeader(tx, head.number - 1)
       assert(parent?.hash === frame.block.header.parentHash, 'the parent of the head must be stored')
       status.heads = { ...status.heads, head: refOf(parent) }
+      status.repairedAt = Math.min(status.repairedAt, parent.number)
       if (trieKeys === undefined) undoInTrie(tx, head.number)
       else undoByKeys(tx, status, trieKeys, context)
       return frame
@@ -100,7 +101,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
     setForks: (forks) => putForks(tx, forks),
     setBaseSnapshot: (snapshot) => setBaseSnapshot(tx, snapshot),
     sweep: (chunks, shouldContinue) => sweep(tx, { status, cache }, { chunks, shouldContinue }),
-    repair: (repair) => applyRepair(tx, repair),
+    repair: (repair) => applyRepair(tx, status, repair),
     setFinality(finality: Omit<Heads, 'head'>) {
       status.heads = { ...finality, head: status.heads.head }
     },

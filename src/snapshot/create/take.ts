@@ -60,7 +60,7 @@ export async function takeSnapshot(
 ): Promise<Manifest> {
   for (let attempt = 1; ; attempt++) {
     try {
-      await deps.holdHistory(inSnapshot(deps.store, ({ historyFrom }) => historyFrom))
+      await deps.holdHistory(inSnapshot(deps.store, ({ prunedTo }) => prunedTo))
       const [pinned, takenAtMs] = [pinHead(deps.store), Math.floor(deps.clock.wallMs())]
       const state = await readState(pinned.point.header.number, pinned.read, deps)
       await deps.holdHistory(undefined)

@@ -46,7 +46,7 @@ export interface RebaseDeps extends BlockDeps {
 
 /**
  * Checks whether the store can rebase onto a snapshot. Its state root was verified, so a snapshot from any
- * feed will do if its block is on this chain.
+ * feed will do if its block is on this chain. A snapshot from before a repair may lack what was corrected.
  */
 export function canRebaseOnto(
   { block, hasPlainKeys }: Pick<Manifest, 'block' | 'hasPlainKeys'>,
@@ -57,7 +57,7 @@ export function canRebaseOnto(
   if (mark !== undefined && mark.next.length > 0) return false
   const oldest = mark === undefined ? view.headersFrom : Math.max(mark.sweptAt, mark.block.number + 1)
   return (
-    block.number >= oldest &&
+    block.number >= Math.max(oldest, view.repairedAt) &&
     block.number <= view.heads.finalized.number &&
     view.hashAt(block.number) === block.hash
   )

@@ -7,6 +7,7 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { compareBytes, concatBytes, utf8 } from '#lib/bytes.ts'
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
+import type { Status } from '#store/meta.ts'
 import { replaceParts } from '#store/parts.ts'
 import { END_KEY, type Entry, FIRST_KEY, keyOf, type Range, splitKey } from './entries.ts'
 
@@ -46,10 +47,11 @@ export function readRepairMarker(tx: Pick<ReadTx, 'get'>): RepairMarker {
   return { verdict: VERDICTS[from.u8()] ?? 'wrongBase', repairs: from.u32(), copyNumberMin: from.u32() }
 }
 
-export function applyRepair(tx: WriteTx, repair: Repair): void {
+export function applyRepair(tx: WriteTx, status: Status, repair: Repair): void {
   const marker = readRepairMarker(tx)
   switch (repair.kind) {
     case 'verdict':
+      if (repair.verdict !== marker.verdict) status.repairedAt = status.heads.head.number
       return putMarker(tx, { ...marker, verdict: repair.verdict })
     case 'values':
       for (const entry of repair.entries) tx.put('meta', concatBytes(PREFIX, keyOf(entry)), entry.value)
@@ -61,6 +63,13 @@ export function applyRepair(tx: WriteTx, repair: Repair): void {
       dropRepairs(tx)
       return putMarker(tx, { ...marker, repairs: 0, copyNumberMin: repair.copyNumber + 1 })
   }
+}
+
+/** Drops what is known about a base state that is being replaced. Wrong rows of the store itself stay wrong. */
+export function dropBaseRepairs(tx: WriteTx): void {
+  const { verdict } = readRepairMarker(tx)
+  dropRepairs(tx)
+  if (verdict === 'wrongRows') putMarker(tx, { ...UNREPAIRED, verdict })
 }
 
 /** Removes the marker and all corrections. */

@@ -6,7 +6,7 @@
 import { assert } from '#lib/assert.ts'
 import { concatBytes, equalBytes } from '#lib/bytes.ts'
 import type { Row, WriteTx } from '#io/storage/key-value.ts'
-import { dropRepairs, readCorrection } from '#store/base-state/corrections.ts'
+import { dropBaseRepairs, readCorrection } from '#store/base-state/corrections.ts'
 import { FIRST_ROW } from '#store/base-state/local-layer.ts'
 import { historyKey, valueBefore } from '#store/history/segments.ts'
 import { statePosition } from '#store/flat-state.ts'
@@ -37,7 +37,7 @@ export function setBaseSnapshot(
     block.number >= (readBaseMarker(tx)?.sweptAt ?? 0),
     'a new base snapshot must not be older than the swept rows',
   )
-  dropRepairs(tx)
+  dropBaseRepairs(tx)
   putBaseMarker(tx, { id, block, sweptAt: block.number, next })
 }
 

@@ -54,6 +54,8 @@ const LEAVES_MAX = 8_000
 const [LOCAL_LEAF_COST, OWNER_COST, CODE_BYTES_PER_LEAF] = [4, 2, 500]
 /** Hashes of checked code to remember, because most contracts are copies of a few others. */
 const CHECKED_CODES_MAX = 65_536
+/** A larger trie is deleted in steps, because dropping a table visits its pages in one transaction. */
+const CLEAR_BYTES_MAX = 256 * 2 ** 20
 
 export interface TrieBuilderDeps {
   readonly cache: DiffLayerCache
@@ -113,7 +115,13 @@ export class TrieBuilder {
     if (trie.kind === 'none' || trie.kind === 'verified') return trie
     if (reading(this.#kv, readStatus).catchingUpTo !== undefined)
       return { kind: 'waiting', reason: 'catch-up' }
-    if (trie.kind === 'building' && (trie.stage === 'clear' || trie.stage === 'import')) this.#clear(trie)
+    if (trie.kind === 'building' && (trie.stage === 'clear' || trie.stage === 'import')) {
+      if (isAllKeys(trie.range) && this.#kv.bytes('trie') > CLEAR_BYTES_MAX) {
+        this.#kv.write((tx) => removeFirstRows(tx, leavesMax))
+        return describeTrie(newBuild())
+      }
+      this.#clear(trie)
+    }
     return this.#kv.write((tx) => {
       const status = readStatus(tx)
       const base = readHasPartialState(tx) ? openBase(tx, status, this.#deps.sources) : undefined
@@ -178,7 +186,7 @@ export class TrieBuilder {
     switch (build.stage) {
       case 'clear':
       case 'import':
-        return begin(build, step.base === undefined ? 'local' : 'storage')
+        return begin(newBuild(build.range), step.base === undefined ? 'local' : 'storage')
       case 'storage':
       case 'accounts':
         return this.#addBase(step, build)
@@ -268,6 +276,13 @@ function begin(build: TrieBuild, stage: TrieStage): TrieBuild {
     stage,
     next: stage === 'local' ? FIRST_ROW : stage === 'owners' ? FIRST_KEY : build.range.from,
   }
+}
+
+function removeFirstRows(tx: WriteTx, rowsMax: number): void {
+  const keys: Uint8Array[] = []
+  for (let row = tx.seek('trie', Uint8Array.of(0)); row && keys.length < rowsMax; row = tx.next('trie'))
+    keys.push(row.key.slice())
+  for (const key of keys) tx.remove('trie', key)
 }
 
 function checkOwners({ tx, status, leavesMax }: Step, build: TrieBuild): Progress {

@@ -216,6 +216,20 @@ export const storeMutants: readonly TestedMutant[] = [
     test: [BUILD, 'extra entry'],
   },
   {
+    name: 'trie build: state from before a repair is served',
+    file: 'src/store/open-store.ts',
+    find: 'Math.max(status.historyFrom, status.repairedAt)',
+    replace: 'status.historyFrom',
+    test: ['test/e2e/store/trie-repair.test.ts', 'a delta omitted'],
+  },
+  {
+    name: 'trie build: a second copy of the state is not verified',
+    file: 'src/replica/state-sync/trie/trie-builder.ts',
+    find: 'isCopying && !this.#wasCopying',
+    replace: 'false',
+    test: ['test/e2e/store/trie-repair.test.ts', 'a second copy'],
+  },
+  {
     name: 'trie build: slots without an account are accepted',
     file: 'src/store/trie/build.ts',
     find: 'if (isOrphan(tx, account))',

@@ -26,11 +26,11 @@ export function finalizedHeadFor(
   snapshot: Snapshot,
   position: number,
 ): HeadContext | undefined {
-  const { heads, historyFrom, catchingUpTo } = snapshot
+  const { heads, prunedTo, catchingUpTo } = snapshot
   if (catchingUpTo !== undefined) return undefined
   // A published snapshot's block is finalized, but it carries the older safe and finalized heads from when it
   // was read. The response reports no head, so it cannot flag a block as unverified.
-  const number = Math.min(Math.max(heads.finalized.number, historyFrom), heads.verified.number)
+  const number = Math.min(Math.max(heads.finalized.number, prunedTo), heads.verified.number)
   const isFinalized = (selector: BlockSelector | undefined): boolean => {
     if (selector === undefined || selector.kind === 'tag') return false
     const named = selector.kind === 'number' ? selector.number : snapshot.numberOf(selector.hash)

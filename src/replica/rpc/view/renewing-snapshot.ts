@@ -105,6 +105,8 @@ function fieldsOf(from: Snapshot) {
     heads,
     position,
     historyFrom,
+    prunedTo: from.prunedTo,
+    repairedAt: from.repairedAt,
     chainFrom,
     hasPartialState,
     holds: from.holds,

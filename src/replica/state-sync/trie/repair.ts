@@ -6,7 +6,7 @@
  *    corrections, and rebuilds only those parts of the trie.
  * 3. If no source has proofs, or too much is wrong, it makes state sync download a new copy.
  *
- * Searches and downloads are limited for each run of the process. At the limit, the copy stays unused.
+ * Searches and downloads are limited for each repair. At the limit, the copy stays unused until a restart.
  */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'

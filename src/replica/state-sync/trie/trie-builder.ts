@@ -8,6 +8,7 @@
 import { Fault } from '#lib/fault.ts'
 import type { LabelledGauge, Meter } from '#io/meter.ts'
 import { type Conditions, createConditions } from '#telemetry/conditions.ts'
+import { isEnd } from '#store/base-state/entries.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { pauseAfter } from '#store/progress/throttle.ts'
 import { inSnapshot } from '#store/store.ts'
@@ -73,6 +74,7 @@ class TrieBuilder {
   #baseId: string | undefined
   #repairer: Repairer
   #hasTriedImport = false
+  #wasCopying = false
   #withoutStateSinceMs: number | undefined
   #stepLeaves = STEP_LEAVES_MIN
 
@@ -107,11 +109,16 @@ class TrieBuilder {
 
   async #work(signal: AbortSignal): Promise<number> {
     const { store, clock, importTrie } = this.#deps
+    if (store.trieStatus().kind === 'none') return POLL_INTERVAL_MS
     this.#followBase()
     const status = store.trieStatus()
-    if (status.kind === 'none') return POLL_INTERVAL_MS
     if (status.kind === 'building') this.#deps.requireFreeSpace()
-    if (!this.#hasTriedImport && hasNothingToResume(status)) {
+    if (
+      !this.#hasTriedImport &&
+      status.kind === 'building' &&
+      status.stage === 'storage' &&
+      status.leaves === 0
+    ) {
       this.#hasTriedImport = true
       await importTrie?.(() => this.#paceImport(signal), signal)
       return 0
@@ -122,7 +129,9 @@ class TrieBuilder {
     this.#checkForState(step.kind === 'waiting')
     switch (step.kind) {
       case 'building': {
-        const fitting = Math.floor(this.#stepLeaves * Math.min(2, STEP_MS / tookMs))
+        // The next stage may read pages at random, and be far slower than this one.
+        const isSameStage = status.kind === 'building' && status.stage === step.stage
+        const fitting = isSameStage ? Math.floor(this.#stepLeaves * Math.min(2, STEP_MS / tookMs)) : 0
         this.#stepLeaves = Math.max(STEP_LEAVES_MIN, Math.min(STEP_LEAVES_MAX, fitting))
         return pauseAfter(tookMs, Math.max(DUTY_CYCLE_PERCENT_MIN, this.#options.syncDutyCyclePercent))
       }
@@ -157,9 +166,14 @@ class TrieBuilder {
     }
   }
 
-  /** Starts over if the store has replaced a base state that did not match. */
+  /** Starts over if the state is being copied again, or if a base state that did not match has been replaced. */
   #followBase(): void {
     const { store } = this.#deps
+    const marker = inSnapshot(store, (snapshot) => snapshot.stateSyncMarker())
+    const isCopying = marker !== undefined && !isEnd(marker.next)
+    // A trie verifies only the copy from which it was built.
+    if (isCopying && !this.#wasCopying) store.rebuildTrie()
+    this.#wasCopying = isCopying
     const id = inSnapshot(store, (snapshot) => snapshot.baseMarker()?.id ?? snapshot.first().hash)
     if (id !== (this.#baseId ?? id)) {
       if (store.trieStatus().kind === 'mismatch') store.rebuildTrie()
@@ -173,6 +187,7 @@ class TrieBuilder {
   #trust(block: number): void {
     const { commit, log } = this.#deps
     commit((writer) => writer.repair({ kind: 'verdict', verdict: 'trusted' }))
+    this.#repairer = new Repairer(this.#deps)
     log.info('state trie complete: its root matches the header', { block })
   }
 
@@ -194,15 +209,6 @@ class TrieBuilder {
     this.#conditions.set('replica/wrong-state', verdict === 'wrongRows')
     this.#conditions.set('snapshot/wrong-state', isOnSnapshot && repairs > 0)
   }
-}
-
-function hasNothingToResume(status: TrieStatus): boolean {
-  if (status.kind !== 'building') return false
-  return (
-    status.stage === 'clear' ||
-    status.stage === 'import' ||
-    (status.stage === 'storage' && status.leaves === 0)
-  )
 }
 
 /** Creates a function that reports the progress of the build in a metric, the shared status and the log. */
@@ -227,6 +233,11 @@ function createProgress({ clock, log, meter, sharedStatus }: TrieBuilderDeps): (
     sharedStatus.setTrieSecondsLeft(secondsLeft)
     if (nowMs - loggedMs < LOG_EVERY_MS) return
     loggedMs = nowMs
-    log.info('building the state trie', { stage, leaves, percent: triePermille(status) / 10, secondsLeft })
+    log.info('building the state trie: state roots are not checked until it is complete', {
+      stage,
+      leaves,
+      percent: triePermille(status) / 10,
+      secondsLeft,
+    })
   }
 }

@@ -110,13 +110,15 @@ export class Compactor {
 
   #due() {
     return inSnapshot(this.#store, (snapshot) => {
-      const { historyFrom, indexed, heads } = snapshot
+      const { prunedTo, indexed, heads } = snapshot
       const task = snapshot.nextMaintenanceTask()
       // The size of the history is meaningful only after the old rows are deleted.
-      if (task === 'prune') return { task, from: historyFrom, isAny: true }
-      const wanted = oldestRetained(this.#horizon, snapshot, () => this.#store.historyBytes())
+      if (task === 'prune') return { task, from: prunedTo, isAny: true }
+      const wanted = oldestRetained(this.#horizon, { ...snapshot, historyFrom: prunedTo }, () =>
+        this.#store.historyBytes(),
+      )
       const kept = Math.min(wanted, this.#sharedStatus.pinnedFrom())
-      const from = kept > historyFrom ? kept : undefined
+      const from = kept > prunedTo ? kept : undefined
       return { task, from, isAny: task !== undefined || from !== undefined || indexed < heads.head.number }
     })
   }

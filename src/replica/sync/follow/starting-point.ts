@@ -229,7 +229,7 @@ function restore(snapshot: Snapshot): StartingPoint {
   const { decidedAt, machine: bytes } = decodeFeedProgress(stored)
   const plan = readPlan(snapshot)
   const machine = restoreFeedMachine(bytes, canonicalOf(snapshot, plan))
-  const { position, sequence, heads, historyFrom, indexed } = snapshot
+  const { position, sequence, heads, prunedTo: historyFrom, indexed } = snapshot
   const sideHashes = machine.side().map(({ block }) => block.hash)
   const sideChain = new SideChainStore(snapshot, sideHashes, machine.unfinished())
   return { machine, sideChain, position, decidedAt, sequence, heads, historyFrom, indexed, plan }

@@ -1,0 +1,338 @@
+/** A test fixture: a growing chain with a snap/1 node, and replicas that copy its state in virtual time. */
+import assert from 'node:assert/strict'
+import { refOf } from '#chain/block/frame.ts'
+import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
+import { toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { createPrng } from '#lib/prng.ts'
+import { type Fields, silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import type { KeyValue } from '#io/storage/key-value.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { encodeState, type FeedState, UNDISPUTED } from '#feed/fork-choice/machine-state.ts'
+import { checkSyncedState } from '#store/base-state/check-synced-state.ts'
+import type { RepairMarker } from '#store/base-state/corrections.ts'
+import { fractionBelow } from '#store/base-state/entries.ts'
+import type { ChunkReader } from '#store/chunks/lookup.ts'
+import { openStore } from '#store/open-store.ts'
+import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
+import { inSnapshot } from '#store/store.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import { createStateRequester } from '#link/codec/state-sync.ts'
+import type { SyncProblem } from '#replica/state-sync/failover.ts'
+import { findDumpBlock } from '#replica/state-sync/import/dump-block.ts'
+import { importSource, markVerified } from '#replica/state-sync/import/import-source.ts'
+import { stageDump } from '#replica/state-sync/import/stage-dump.ts'
+import { runStateSyncer } from '#replica/state-sync/syncer.ts'
+import { createStateServer } from '#replica/state-sync/serve/state-server.ts'
+import { memberProofSource, memberSource } from '#replica/state-sync/member-source.ts'
+import { clientSource } from '#replica/state-sync/snap/client-source.ts'
+import { parseEnode } from '#replica/state-sync/snap/enode.ts'
+import { dialSnap } from '#replica/state-sync/snap/peer.ts'
+import {
+  blockToRead,
+  ownChain,
+  type ProofSource,
+  type Source,
+  type SourceCandidate,
+} from '#replica/state-sync/source.ts'
+import { withSyncedState } from '#replica/state-sync/store-reads.ts'
+import { codeOf, createChangingChain, KEYS, type TestBlock, viewOf } from './changing-chain.ts'
+import { dumpOf, rowsOf, textsOf } from './dump.ts'
+import { ENODE, type SnapNode, snapDialer } from './snap-node.ts'
+import { runTrieBuilder, type TrieBuilderDeps } from '#replica/state-sync/trie/trie-builder.ts'
+
+export const BLOCK_MS = 1_000
+const BLOCKS_MAX = 600
+
+export class World {
+  readonly clock = createVirtualClock()
+  readonly replicas = new Set<Replica>()
+  readonly snapshots = new Map<string, ChunkReader>()
+  readonly prng
+  readonly builder
+  readonly chain: TestBlock[]
+  readonly node: SnapNode
+  readonly #finality: number
+  hasFreeSpace = true
+  trust: Partial<FeedState> = UNDISPUTED
+  /** Counts requests for a state that the client had already pruned. */
+  forgotten = 0
+
+  constructor(seed: number, { finality, kept } = { finality: 2, kept: 8 }) {
+    this.prng = createPrng(seed)
+    this.builder = createChangingChain(this.prng.child('chain'))
+    this.chain = [this.builder.first]
+    this.#finality = finality
+    this.node = {
+      genesisHash: this.builder.identity.genesisHash,
+      capabilities: ['eth/69', 'snap/1'],
+      codeOf,
+      stateOf: (root) => {
+        const block = this.chain.slice(-kept).find(({ header }) => toHex(header.stateRoot) === root)
+        if (block === undefined) this.forgotten++
+        return block?.served
+      },
+      pageSize: () => this.prng.between(1, 6),
+      delayMs: () => this.prng.between(1, BLOCK_MS),
+    }
+  }
+
+  requireFreeSpace(): void {
+    if (!this.hasFreeSpace) throw new Fault('state-sync/disk-low', 'disk is full')
+  }
+
+  finalized(head = this.chain.length - 1): number {
+    return Math.max(0, head - this.#finality)
+  }
+
+  /** Replaces the newest `depth` blocks with a branch that is one block longer. */
+  reorg(depth: number): void {
+    const { length } = this.chain
+    this.chain.length = Math.max(1, length - depth)
+    while (this.chain.length <= length) this.chain.push(this.builder.next(this.chain.at(-1) as TestBlock))
+    for (const replica of this.replicas) replica.follow()
+  }
+
+  async blocks(count: number): Promise<void> {
+    for (let i = 0; i < count; i++) {
+      this.reorg(0)
+      await this.clock.advance(BLOCK_MS)
+      this.compareAll()
+    }
+  }
+
+  compareAll(): void {
+    for (const replica of this.replicas) replica.compare()
+  }
+
+  async untilSynced(injectFault = (): void => {}): Promise<void> {
+    while (![...this.replicas].every((replica) => replica.isWhole())) {
+      assert.ok(this.chain.length < BLOCKS_MAX, 'the copy ends')
+      injectFault()
+      await this.blocks(1)
+    }
+    for (const replica of this.replicas) assert.partialDeepStrictEqual(replica.check(), { kind: 'equal' })
+  }
+}
+
+export class Replica {
+  readonly warnings: string[] = []
+  readonly copy: KeyValue
+  readonly store
+  readonly request
+  readonly #world: World
+  #running = new AbortController()
+  #building = new AbortController()
+  conditions: readonly string[] = []
+  problem: SyncProblem | undefined
+  /** Sources to try before the one that `start` chooses. */
+  preferred: SourceCandidate[] = []
+  readonly skipped: string[] = []
+  readonly #log = {
+    ...silent,
+    error: (message: string) => void this.warnings.push(message),
+    warn: (message: string, fields?: Fields) => {
+      this.warnings.push(message)
+      if (fields?.['source']) this.skipped.push(`${fields['source']}: ${fields['code']}`)
+    },
+  }
+
+  constructor(
+    world: World,
+    {
+      first = world.finalized(),
+      copy = memoryKeyValue(),
+      kv = memoryKeyValue(),
+    }: { first?: number | undefined; copy?: KeyValue; kv?: KeyValue } = {},
+  ) {
+    this.#world = world
+    this.copy = copy
+    const chunks = (id: string) => world.snapshots.get(id) ?? assert.fail()
+    this.store = openStore(kv, { compress: stored, copy, chunks })
+    const { header } = world.chain[first] as TestBlock
+    this.store.initialise(world.builder.identity, { header, hashesBelow: new Uint8Array(0) })
+    this.request = createStateRequester(
+      createStateServer(this.store, copy, {
+        prove: 'receipts',
+        hasNoSource: () => this.problem?.kind === 'no-source',
+      }),
+    )
+    world.replicas.add(this)
+  }
+
+  /** Kills the running syncer and starts a new one that syncs from the client or from `server`. */
+  start(server?: Replica): this {
+    this.#running.abort()
+    const { signal } = (this.#running = new AbortController())
+    const { store, copy } = this
+    const deps = {
+      store,
+      clock: this.#world.clock,
+      meter: createMeterRegistry(),
+      sources: () => [
+        ...this.preferred,
+        server ? this.#member(server) : this.peer('the client', this.#world.node),
+      ],
+      // A kill can come between any two transactions, so reads must be correct there too.
+      copy: { ...copy, clear: (table) => (copy.clear(table), this.#world.compareAll()) } satisfies KeyValue,
+      log: this.#log,
+      onProblem: (problem: SyncProblem | undefined) => (this.problem = problem),
+      requireFreeSpace: () => this.#world.requireFreeSpace(),
+    }
+    void runStateSyncer({ joinEveryMs: BLOCK_MS }, deps, signal).catch((error: unknown) => {
+      if (!signal.aborted) throw error
+    })
+    return this
+  }
+
+  stop(): void {
+    this.#running.abort()
+    this.#building.abort()
+  }
+
+  /** Kills the running trie builder and starts a new one. */
+  buildTrie(sources: SourceCandidate<ProofSource>[] = [this.peer('the client', this.#world.node)]): this {
+    this.#building.abort()
+    const { signal } = (this.#building = new AbortController())
+    const { store } = this
+    if (store.trieStatus().kind === 'none') store.rebuildTrie()
+    const deps: TrieBuilderDeps = {
+      store,
+      commit: (change) => store.commit(change) > 0,
+      canWrite: () => true,
+      sources: () =>
+        sources.map(({ name, open }) => ({
+          name,
+          open: (until) => this.#world.clock.sleep(100, until).then(() => open(until)),
+        })),
+      requireFreeSpace: () => this.#world.requireFreeSpace(),
+      sharedStatus: { setTrieConditions: (codes) => (this.conditions = codes), setTrieSecondsLeft() {} },
+      condition: { set() {} },
+      clock: this.#world.clock,
+      log: this.#log,
+      meter: createMeterRegistry(),
+    }
+    void runTrieBuilder({ syncDutyCyclePercent: 10, mayFindState: true }, deps, signal).catch(
+      (error: unknown) => {
+        if (!signal.aborted) throw error
+      },
+    )
+    return this
+  }
+
+  /** Adds a block every second, and checks all reads from the first mismatch on. */
+  async untilVerdict(wanted: RepairMarker['verdict']): Promise<void> {
+    for (let ticks = 1; this.#verdict() !== wanted; ticks++) {
+      assert.ok(ticks < 1_000, `the verdict becomes ${wanted}`)
+      if (wanted === 'trusted' && ticks % 20 === 0) await this.#world.blocks(1)
+      else await this.#world.clock.advance(50)
+    }
+    this.compare()
+  }
+
+  #verdict(): RepairMarker['verdict'] {
+    return inSnapshot(this.store, (snapshot) => snapshot.repairMarker().verdict)
+  }
+
+  proofsOf(server: Replica): SourceCandidate<ProofSource> {
+    const { node, clock } = this.#world
+    return {
+      name: 'a member',
+      open: async (signal) =>
+        memberProofSource('a member', (name, request) =>
+          clock.sleep(node.delayMs(), signal).then(() => server.request(name, request)),
+        ),
+    }
+  }
+
+  peer(name: string, node: SnapNode): SourceCandidate<Source & ProofSource> {
+    const { clock } = this.#world
+    const open = async (signal: AbortSignal) => {
+      const deps = { clock, dialer: snapDialer(node, clock), chain: inSnapshot(this.store, ownChain) }
+      const request = await dialSnap(parseEnode(ENODE), deps, signal)
+      return clientSource(name, request, () => withSyncedState(this.store, blockToRead))
+    }
+    return { name, open }
+  }
+
+  #member(server: Replica): SourceCandidate {
+    const { node, clock } = this.#world
+    const open: SourceCandidate['open'] = async (signal) => {
+      const later = () => clock.sleep(node.delayMs(), signal)
+      return memberSource(
+        'a member',
+        (name, request) => later().then(() => server.request(name, request)),
+        this,
+      )
+    }
+    return { name: 'a member', open }
+  }
+
+  /** Verifies a dump of `block` and offers it to the syncer, as `drover state import` does. */
+  async import(block: TestBlock): Promise<void> {
+    const staging = memoryKeyValue()
+    const state = await stageDump(dumpOf(textsOf(rowsOf(block))), { staging, onProgress() {} })
+    markVerified(staging, refOf(findDumpBlock(this.store, state, undefined)))
+    const dump = { exists: () => true, open: () => staging, remove: () => (this.preferred = []) }
+    this.preferred = [importSource(dump, { store: this.store, clock: this.#world.clock })]
+  }
+
+  follow(to = this.#world.chain.length - 1): void {
+    const { chain } = this.#world
+    this.store.commit((writer) => {
+      while (writer.head().hash !== chain[writer.head().number]?.header.hash) writer.undo()
+      for (const { frame } of chain.slice(writer.head().number + 1, to + 1))
+        writer.apply(frame ?? assert.fail())
+      const finalized = refOf((chain[this.#world.finalized(to)] as TestBlock).header)
+      writer.setFinality({ finalized, safe: finalized, verified: finalized })
+      const machine = encodeState({
+        state: { ...this.#world.trust, producers: new Map() } as FeedState,
+        side: [],
+      })
+      writer.setMachine(
+        to + 1,
+        encodeFeedProgress({ decidedAt: to, lastDigest: new Uint8Array(32), machine }),
+      )
+    })
+  }
+
+  share(): number | undefined {
+    return inSnapshot(this.store, (snapshot) => {
+      const mark = snapshot.stateSyncMarker()
+      return mark && fractionBelow(mark.next)
+    })
+  }
+
+  isWhole(): boolean {
+    return this.share() === 1 && this.#verdict() === 'trusted'
+  }
+
+  check() {
+    const parts = { scratch: memoryKeyValue, onProgress() {} }
+    return inSnapshot(this.store, (snapshot) => checkSyncedState(snapshot, this.copy, parts))
+  }
+
+  /** Checks the replica's state at the head and at its oldest block. */
+  compare(): void {
+    const isWhole = this.isWhole()
+    inSnapshot(this.store, (snapshot) => {
+      for (const number of [snapshot.historyFrom, snapshot.heads.head.number]) {
+        const expected = valuesOf(viewOf(this.#world.chain[number] as TestBlock))
+        for (const [i, value] of valuesOf(snapshot.stateAt(number)).entries())
+          if (isWhole || value !== Lookup.missing)
+            assert.equal(value, expected[i], `key ${i} at block ${number}`)
+      }
+    })
+  }
+}
+
+function valuesOf(view: Pick<StateView, 'account' | 'slot'>): (string | Lookup)[] {
+  const out = new Uint8Array(ACCOUNT_BYTES)
+  const shown = (found: Lookup, length: number) => (found === Lookup.found ? toHex(out, 0, length) : found)
+  return KEYS.flatMap(({ address, slots }) => [
+    shown(view.account(address, out), ACCOUNT_BYTES),
+    ...slots.map((slot) => shown(view.slot(address, slot, out), 32)),
+  ])
+}
