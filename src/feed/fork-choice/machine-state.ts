@@ -85,6 +85,7 @@ export interface StoredState {
   readonly side: readonly SideBlock[]
 }
 
+/** Serialises the fork-choice state and its side blocks. */
 export function encodeState({ state, side }: StoredState): Uint8Array {
   // Written field by field, because the order of an object's keys must not depend on its history.
   const producers = [...state.producers].map(([id, producer]) => {
