@@ -58,7 +58,9 @@ export function readManifest({ folder }: Binary): Compilers & Hashes {
 /** Lists the files that a binary is built from, relative to the repository root. */
 export function sourcesOf({ name, folder }: Binary): string[] {
   if (name === 'lmdb') return [`${folder}/build.sh`, ...globSync(LMDB_SOURCES, { cwd: ROOT }).sort()]
-  const own = globSync([`${folder}/Cargo.*`, `${folder}/src/**/*.rs`], { cwd: ROOT })
+  // The addon contains the EVM too, and cargo loads the whole workspace to build either.
+  const code = name === 'native' ? ['crates/*/src/**/*.rs'] : ['crates/evm/src/**/*.rs']
+  const own = globSync(['crates/Cargo.*', 'crates/*/Cargo.toml', ...code], { cwd: ROOT })
   return ['crates/build.sh', 'crates/rust-toolchain.toml', ...own.sort()]
 }
 

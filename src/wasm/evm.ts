@@ -1,6 +1,7 @@
 /**
- * The TypeScript interface to revm. An `Evm` wraps one WebAssembly instance and runs calls and block sessions
- * on state that the host provides synchronously.
+ * The TypeScript interface to revm. An `Evm` wraps one instance, of the native build if the addon has loaded
+ * and otherwise of the WebAssembly module. It runs calls and block sessions on state that the host provides
+ * synchronously.
  *
  * An exception in a state read aborts the run and is rethrown to the caller. A *missing* key also aborts the
  * run, and is reported in the outcome. A trap destroys the instance, and the next run creates a new one.
@@ -9,7 +10,7 @@ import { assert } from '#lib/assert.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
 import type { Steps } from '#lib/steps.ts'
-import { type WasmInstance, newInstance } from './module.ts'
+import { type EvmInstance, nativeCode, newInstance } from './module.ts'
 import {
   decodeChanges,
   decodeOutcome,
@@ -86,12 +87,14 @@ export interface Evm {
   abandon(): void
   /** Frees the instance's memory, unless a session is open or a call is suspended. */
   drop(): void
+  /** The memory of the instance that V8 does not count. */
+  nativeBytes(): number
 }
 
 type ChangeResult = 'done' | Extract<EvmOutcome, { kind: 'missing' }>
 
-// Part of the thread's only allowed singleton (`module.ts`). An instance costs 9 MB, and its code cache is
-// reused between runs.
+// Part of the thread's only allowed singleton (`module.ts`). An instance costs up to 9 MB, and its code cache
+// is reused between runs.
 let blockEvmInstance: Evm | undefined
 let callEvmInstance: Evm | undefined
 
@@ -105,6 +108,11 @@ export function dropInstances(): void {
     if (evm === undefined) liveEvms.delete(ref)
     else evm.drop()
   }
+}
+
+/** Returns the memory of this thread's instances that V8 does not count, which is that of the native ones. */
+export function nativeEvmBytes(): number {
+  return [...liveEvms].reduce((sum, ref) => sum + (ref.deref()?.nativeBytes() ?? 0), 0)
 }
 
 /**
@@ -182,15 +190,16 @@ export function createEvm(): Evm {
     drop() {
       if (!session) wasm.drop()
     },
+    nativeBytes: () => wasm.nativeBytes(),
   }
   liveEvms.add(new WeakRef(evm))
   return evm
 }
 
-/** A WebAssembly instance that is created on first use, and replaced after a trap. */
+/** An instance that is created on first use, and replaced after a trap. */
 class GuardedInstance {
   readonly host = createHost(() => this.#getInstance())
-  #instance: WasmInstance | undefined
+  #instance: EvmInstance | undefined
   #environment: EvmEnvironment | undefined
   #isRunning = false
   /** The numbers of the suspended calls. */
@@ -204,14 +213,13 @@ class GuardedInstance {
   }
 
   /** Calls into the instance, converting a trap to Fault wasm/trap. */
-  enter<T>(run: (wasm: WasmInstance) => T): T {
+  enter<T>(run: (wasm: EvmInstance) => T): T {
     assert(!this.#isRunning, 'host import must not re-enter the instance')
     this.host.error = undefined
     if (this.host.missing.length > 0) this.host.missing = []
-    const entered = this.#getInstance()
     this.#isRunning = true
     try {
-      return run(entered)
+      return run(this.#getInstance())
     } catch (cause) {
       throw this.#trapped(cause)
     } finally {
@@ -219,7 +227,7 @@ class GuardedInstance {
     }
   }
 
-  outcomeOf(input: Uint8Array, run: (wasm: WasmInstance) => void): EvmOutcome {
+  outcomeOf(input: Uint8Array, run: (wasm: EvmInstance) => void): EvmOutcome {
     const output = this.enter((entered) => {
       entered.input(input)
       run(entered)
@@ -261,10 +269,7 @@ class GuardedInstance {
         this.#suspended.add(id)
         yield heldBytes
         if (this.#instance !== instance)
-          throw new Fault(
-            'wasm/trap',
-            'EVM WebAssembly module trapped in another call while this one was suspended',
-          )
+          throw new Fault('wasm/trap', 'EVM trapped in another call while this one was suspended')
         host.state = state
         host.pace = pace
       }
@@ -312,12 +317,21 @@ class GuardedInstance {
 
   /** Frees the instance, unless it is running or has suspended calls. */
   drop(): void {
-    if (!this.#isRunning && this.#suspended.size === 0) this.#instance = undefined
+    if (!this.#isRunning && this.#suspended.size === 0) this.#free()
   }
 
-  #getInstance(): WasmInstance {
+  nativeBytes(): number {
+    return this.#instance?.nativeBytes?.() ?? 0
+  }
+
+  #free(): void {
+    this.#instance?.free?.()
+    this.#instance = undefined
+  }
+
+  #getInstance(): EvmInstance {
     if (this.#instance === undefined) {
-      this.#instance = newInstance(this.host.imports)
+      this.#instance = nativeCode()?.newEvm?.(this.host.imports) ?? newInstance(this.host.imports)
       this.#instance.exports.code_cache(CODE_CACHE_BYTES)
       // Use a new writer, because the shared one holds the input of the run that needs this instance.
       if (this.#environment !== undefined)
@@ -340,16 +354,16 @@ class GuardedInstance {
    */
   #trapped(cause: unknown): Fault {
     const message = this.#instance?.panicText || messageOf(cause)
-    this.#instance = undefined
-    return new Fault('wasm/trap', `EVM WebAssembly module trapped: ${message}`, {}, { cause })
+    this.#free()
+    return new Fault('wasm/trap', `EVM trapped: ${message}`, {}, { cause })
   }
 }
 
-function send(wasm: WasmInstance, environment: Uint8Array): void {
+function send(wasm: EvmInstance, environment: Uint8Array): void {
   wasm.input(environment)
   expectDone(wasm.exports.set_env(environment.length))
 }
 
 function expectDone(status: number): void {
-  assert(status === 0, 'WebAssembly module rejected the input layout or the call order')
+  assert(status === 0, 'EVM rejected the input layout or the call order')
 }

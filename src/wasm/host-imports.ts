@@ -1,12 +1,12 @@
 /**
- * The host functions that the EVM's WebAssembly module imports. An import never throws into WebAssembly,
+ * The host functions that the EVM imports, in either build. An import never throws into the EVM,
  * because the exception would unwind past Rust frames. Instead, an exception from a state read is stored and
  * rethrown after Rust returns, and a missing key is recorded. Either aborts the run.
  */
 import { assert } from '#lib/assert.ts'
 import { toHex } from '#lib/bytes.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
-import { type WasmImports, type WasmInstance, nativeCode } from './module.ts'
+import { type EvmInstance, type WasmImports, nativeCode } from './module.ts'
 import type { HostState, MissingKey } from './evm-values.ts'
 import { type RunWatcher, dispatchEvents } from './run-watcher.ts'
 
@@ -33,7 +33,7 @@ export interface Host {
  *
  * @param getInstance returns the instance that calls these imports
  */
-export function createHost(getInstance: () => WasmInstance): Host {
+export function createHost(getInstance: () => EvmInstance): Host {
   const bytes = (at: number, length: number): Uint8Array => getInstance().view(at, length)
   /** Code can make many reads without a jump, so each read also calls `pace`. */
   const state = (): HostState => {
@@ -77,9 +77,9 @@ export function createHost(getInstance: () => WasmInstance): Host {
       code(hash, outPointer) {
         try {
           const code = state().code(bytes(hash, 32))
-          return code === undefined
-            ? noted({ kind: 'code', hash: toHex(bytes(hash, 32)) })
-            : copyCodeIn(getInstance(), code, outPointer)
+          if (code === undefined) return noted({ kind: 'code', hash: toHex(bytes(hash, 32)) })
+          if (code.length > 0) getInstance().provideCode(code, outPointer)
+          return code.length
         } catch (by) {
           return failed(by)
         }
@@ -117,12 +117,7 @@ export function createHost(getInstance: () => WasmInstance): Host {
         try {
           host.pace()
           assert(host.watcher !== undefined, 'events must be recorded only for a watched run')
-          dispatchEvents(
-            host.watcher,
-            getInstance()
-              .memory()
-              .subarray(events, events + length),
-          )
+          dispatchEvents(host.watcher, bytes(events, length))
           return 0
         } catch (by) {
           host.error = { by }
@@ -158,14 +153,4 @@ function modexpWork(input: Uint8Array): number {
   const digits = input.subarray(96 + base, 96 + base + exponent)
   const first = digits.findIndex((byte) => byte !== 0)
   return Math.max(base, modulus) ** 2 * (first < 0 ? 1 : exponent - first)
-}
-
-/** Copies the code into memory that the module allocates and owns. Returns the code's length. */
-function copyCodeIn(instance: WasmInstance, code: Uint8Array, outPointer: number): number {
-  if (code.length === 0) return 0
-  const pointer = instance.exports.alloc(code.length)
-  const memory = instance.memory()
-  memory.set(code, pointer)
-  new DataView(memory.buffer).setUint32(outPointer, pointer, true)
-  return code.length
 }

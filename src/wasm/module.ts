@@ -2,25 +2,18 @@
  * Instantiates the WebAssembly module that contains revm and the cryptographic primitives. Each thread
  * installs the module once at startup. It then has one *hash* instance, which never calls a host import, and
  * *EVM* instances, which are replaced after a trap. The module is deterministic: it returns the same results
- * on every platform and in the simulation.
+ * on every platform and in the simulation. Where the native addon loads, EVM instances run in it instead
+ * (`native-instance.ts`).
  */
 import { assert } from '#lib/assert.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
 import { KeccakInstance } from './keccak-instance.ts'
 
 /**
- * The raw exports of `crates/evm/src/`. A returned number is a `Status` of codec.rs (0: done), unless it is a
- * length or a pointer.
+ * The exports of `crates/evm/src/` that both builds have. A returned number is a `Status` of codec.rs (0: done),
+ * unless it is a length.
  */
-export interface WasmExports {
-  readonly memory: WebAssembly.Memory
-  alloc(length: number): number
-  in_buf(length: number): number
-  out_ptr(): number
-  out_len(): number
-  keccak(length: number): void
-  sha256(length: number): void
-  recover(): number
+export interface EvmExports {
   code_cache(limitBytes: number): number
   set_env(length: number): number
   /** Returns 0 if the call has ended, and otherwise the bytes that it holds while it is suspended under `id`. */
@@ -39,8 +32,22 @@ export interface WasmExports {
   block_abandon(): void
 }
 
+/** The exports of the WebAssembly module. */
+export interface WasmExports extends EvmExports {
+  readonly memory: WebAssembly.Memory
+  alloc(length: number): number
+  in_buf(length: number): number
+  out_ptr(): number
+  out_len(): number
+  keccak(length: number): void
+  sha256(length: number): void
+  recover(): number
+  run_precompile(length: number): number
+}
+
 /**
- * The imports of `crates/evm/src/host.rs`: pointers into the instance's memory. A negative result ends the run.
+ * The imports of `crates/evm/src/wasm.rs`. A pointer is an argument for {@link EvmInstance.view}. A negative
+ * result ends the run.
  */
 export interface WasmImports {
   account(address: number, out: number): number
@@ -60,11 +67,30 @@ export interface WasmImports {
   record(events: number, length: number): number
 }
 
+/** An instance of either build of the EVM. It throws after a trap, and must then be freed. */
+export interface EvmInstance {
+  readonly exports: EvmExports
+  /** The message of the last Rust panic. */
+  readonly panicText: string
+  /** Returns the bytes that an import's pointer refers to, valid until the import returns. */
+  view(at: number, length: number): Uint8Array
+  /** Sets the input of the next export. */
+  input(bytes: Uint8Array): void
+  /** Returns the output of the last export, valid until the next run. */
+  outputView(): Uint8Array
+  /** Answers the `code` import. */
+  provideCode(code: Uint8Array, outPointer: number): void
+  /** The memory of the instance that V8 does not count. */
+  nativeBytes?(): number
+  /** Releases the memory, unless that is left to the garbage collector. */
+  free?(): void
+}
+
 /** Number of entries in the view cache. Must be a power of two. */
 const VIEWS = 64
 
 /** An instance and its memory as bytes. The byte array is replaced whenever the memory has grown. */
-export class WasmInstance {
+export class WasmInstance implements EvmInstance {
   readonly exports: WasmExports
   /** The message of the module's last Rust panic. */
   panicText = ''
@@ -107,6 +133,14 @@ export class WasmInstance {
     const at = this.exports.in_buf(bytes.length)
     assert(at !== 0, 'input must not exceed INPUT_BYTES_MAX of the WebAssembly module')
     this.memory().set(bytes, at)
+  }
+
+  /** Copies the code into memory that the module allocates and owns. */
+  provideCode(code: Uint8Array, outPointer: number): void {
+    const pointer = this.exports.alloc(code.length)
+    const memory = this.memory()
+    memory.set(code, pointer)
+    new DataView(memory.buffer).setUint32(outPointer, pointer, true)
   }
 
   /** A copy of the output buffer. */
@@ -157,6 +191,8 @@ export interface NativeCode {
   precompile(spec: number, address: number, gas: number, input: Uint8Array, out: Uint8Array): number
   /** Writes 32 bytes. */
   keccak?(data: Uint8Array, out: Uint8Array): void
+  /** Creates an instance of the native build of the EVM. */
+  newEvm?(imports: WasmImports): EvmInstance
 }
 
 let native: NativeCode | undefined
@@ -182,8 +218,8 @@ export function keccakInstance(): KeccakInstance {
   return installed.keccak
 }
 
-/** A fresh EVM instance (about 0.3 ms). */
-export function newInstance(imports: WasmImports): WasmInstance {
+/** A fresh instance of the WebAssembly module (about 0.3 ms). */
+export function newInstance(imports = unreachableImports): WasmInstance {
   assert(installed !== undefined, 'installWasm must be called in this thread first')
   return new WasmInstance(installed.module, imports)
 }

@@ -5,6 +5,7 @@ import type { NativeCode } from '#wasm/module.ts'
 import { SPEC } from '#wasm/evm-values.ts'
 import { intrinsicGas } from '#evm/intrinsic-gas.ts'
 import { bigintTo, toHex } from '#lib/bytes.ts'
+import { withNativeCode } from '#test/support/evm-builds.ts'
 import { needs, testData } from '#test/support/prerequisites.ts'
 import {
   callPrecompile,
@@ -13,7 +14,6 @@ import {
   readCases,
   vectorFiles,
   IMPLEMENTATIONS,
-  withNativeCode,
 } from '#test/conformance/runner/precompiles.ts'
 
 const dir = testData('precompiles')
@@ -80,7 +80,10 @@ test('no precompile starts a thread pool, which would take CPU from light calls'
 /** Corrupts the implementation's output, and checks whether the call's output changes. */
 function isHandledBy(implementation: NativeCode | undefined, one: Case): boolean {
   assert.ok(implementation !== undefined, 'the native code loads')
-  const spoiled: NativeCode = { precompile: (...given) => Math.min(implementation.precompile(...given), 4) }
+  const spoiled: NativeCode = {
+    ...implementation,
+    precompile: (...given) => Math.min(implementation.precompile(...given), 4),
+  }
   const outcome = withNativeCode(spoiled, () => callPrecompile(one))
   return outcome.kind === 'returned' && outcome.output.length === 0
 }

@@ -1,7 +1,10 @@
 //! 256-bit arithmetic for the fast path. WebAssembly has no 128-bit product or quotient, so revm's integers call a
-//! library function for each pair of limbs. These functions use only 64-bit operations.
+//! library function for each pair of limbs. There these functions use only 64-bit operations.
 use core::mem::transmute;
 use revm::primitives::U256;
+
+/// Native code has 128-bit products and quotients, with which revm's integers are faster.
+const IS_NATIVE: bool = cfg!(not(target_family = "wasm"));
 
 /// A word in base 2^32, least significant digit first.
 type Digits = [u32; 8];
@@ -86,6 +89,9 @@ pub fn sign_extend(word: &U256, index: usize) -> U256 {
 /// Multiplies modulo 2^256.
 #[inline(never)]
 pub fn multiply(a: &U256, b: &U256) -> U256 {
+    if IS_NATIVE {
+        return a.wrapping_mul(*b);
+    }
     let (a, b) = (a.as_limbs(), b.as_limbs());
     let mut product = [0u64; 4];
     for i in 0..4 {
@@ -118,6 +124,7 @@ pub fn divide(a: &U256, divisor: &U256) -> U256 {
     match (a.as_limbs(), divisor.as_limbs()) {
         ([a, 0, 0, 0], [divisor, 0, 0, 0]) => U256::from(a.checked_div(*divisor).unwrap_or(0)),
         _ if is_zero(divisor) || is_less(a, divisor) => U256::ZERO,
+        _ if IS_NATIVE => a.wrapping_div(*divisor),
         _ => {
             let mut digits = widen(a);
             let quotient = long_division(&mut digits, divisor);
@@ -131,6 +138,7 @@ pub fn divide(a: &U256, divisor: &U256) -> U256 {
 pub fn remainder(a: &U256, divisor: &U256) -> U256 {
     match (a.as_limbs(), divisor.as_limbs()) {
         ([a, 0, 0, 0], [divisor, 0, 0, 0]) => U256::from(a.checked_rem(*divisor).unwrap_or(0)),
+        _ if IS_NATIVE => a.checked_rem(*divisor).unwrap_or_default(),
         _ => reduce(widen(a), divisor),
     }
 }
@@ -138,6 +146,9 @@ pub fn remainder(a: &U256, divisor: &U256) -> U256 {
 /// Returns a · b modulo `modulus` without overflow, or 0 if the modulus is 0.
 #[inline(never)]
 pub fn multiply_modulo(a: &U256, b: &U256, modulus: &U256) -> U256 {
+    if IS_NATIVE {
+        return a.mul_mod(*b, *modulus);
+    }
     let (a, b) = (a.as_limbs(), b.as_limbs());
     let mut product = [0u64; 8];
     for i in 0..4 {

@@ -8,12 +8,13 @@ use crate::{
         put_bytes, read_credits, read_environment, read_system_calls, read_transaction, write_failure, write_outcome,
         Environment, HaltContext, Reader, Status,
     },
-    global::{input, output, Global},
-    host::{report_panics, HostDb},
+    host::HostDb,
+    instance::{input, instance, output},
     instructions::{aborted, disable_fast_path, disable_operand_checks, instructions, reset_execution, Ctx},
     operands::{depends_on_operands, operands},
     precompiles::Precompiles,
     rules::{run_transaction, system_calls, Chain, Progress, Run},
+    touched::sorted,
     tracer::{TraceOptions, Tracer, NO_FEES, OPERATIONS, REVM_HALTS, STEPS},
 };
 use alloy_rlp::encode_list;
@@ -38,20 +39,11 @@ use revm::{
     },
     Database, ExecuteCommitEvm, ExecuteEvm,
 };
-use std::collections::BTreeMap;
 
 pub type Evm<DB> =
     revm::context::Evm<Ctx<DB>, Tracer, EthInstructions<EthInterpreter, Ctx<DB>>, Precompiles, EthFrame<EthInterpreter>>;
 
-static ENVIRONMENT: Global<Option<Environment>> = Global::new(None);
-static CALL: Global<Option<Evm<HostDb>>> = Global::new(None);
-static BLOCK: Global<Option<Evm<State<HostDb>>>> = Global::new(None);
-/// The EVM of the last session, kept for reuse, because historical blocks need a session for each transaction.
-static SPARE: Global<Option<Evm<State<HostDb>>>> = Global::new(None);
-/// The suspended calls, by the number that the host gave them.
-static SUSPENDED: Global<BTreeMap<u32, Box<SuspendedCall>>> = Global::new(BTreeMap::new());
-
-struct SuspendedCall {
+pub struct SuspendedCall {
     evm: Evm<HostDb>,
     progress: Progress,
     options: TraceOptions,
@@ -85,15 +77,16 @@ fn reconfigure<DB: Database>(evm: &mut Evm<DB>, Environment { cfg, block, precom
 }
 
 /// Sets the block environment and the chain rules for subsequent executions.
-#[no_mangle]
-pub extern "C" fn set_env(length: usize) -> i32 {
-    report_panics();
+#[cfg_attr(target_family = "wasm", no_mangle)]
+pub extern "C-unwind" fn set_env(length: usize) -> i32 {
+    #[cfg(target_family = "wasm")]
+    crate::wasm::report_panics();
     let Ok(environment) = read_environment(input(length)) else { return Status::Malformed as i32 };
-    let slot = CALL.get();
+    let slot = instance().call.get();
     if !slot.as_mut().is_some_and(|evm| reconfigure(evm, &environment)) {
         *slot = Some(build(HostDb, environment.clone()));
     }
-    *ENVIRONMENT.get() = Some(environment);
+    *instance().environment.get() = Some(environment);
     Status::Success as i32
 }
 
@@ -101,20 +94,20 @@ pub extern "C" fn set_env(length: usize) -> i32 {
 /// to trace (tracer.rs; 0 disables tracing), and `steps_bytes_max` limits the size of the struct logs.
 ///
 /// Returns 0 if the call has ended. If the host has suspended it, keeps it under `id` and returns the bytes that it holds.
-#[no_mangle]
-pub extern "C" fn call(length: usize, kinds: u32, steps_bytes_max: f64, id: u32) -> usize {
-    let (slot, options) = (CALL.get(), TraceOptions { kinds, steps_bytes_max });
+#[cfg_attr(target_family = "wasm", no_mangle)]
+pub extern "C-unwind" fn call(length: usize, kinds: u32, steps_bytes_max: f64, id: u32) -> usize {
+    let (slot, options) = (instance().call.get(), TraceOptions { kinds, steps_bytes_max });
     if slot.is_none() {
-        *slot = ENVIRONMENT.get().clone().map(|environment| build(HostDb, environment));
+        *slot = instance().environment.get().clone().map(|environment| build(HostDb, environment));
     }
     let Some(progress) = load(slot, length).and_then(|evm| run(evm, None, options, discard)) else { return 0 };
     slot.take().map_or(0, |evm| suspend(id, SuspendedCall { evm, progress, options }))
 }
 
 /// Continues a suspended call. The result is that of `call`.
-#[no_mangle]
-pub extern "C" fn call_resume(id: u32) -> usize {
-    let Some(suspended) = SUSPENDED.get().remove(&id) else {
+#[cfg_attr(target_family = "wasm", no_mangle)]
+pub extern "C-unwind" fn call_resume(id: u32) -> usize {
+    let Some(suspended) = instance().suspended.get().remove(&id) else {
         write_failure(output(), Status::Unready, "no such call is suspended");
         return 0;
     };
@@ -122,16 +115,18 @@ pub extern "C" fn call_resume(id: u32) -> usize {
     if let Some(progress) = run(&mut evm, Some(progress), options, discard) {
         return suspend(id, SuspendedCall { evm, progress, options });
     }
-    if CALL.get().is_none() && ENVIRONMENT.get().as_ref().is_some_and(|environment| reconfigure(&mut evm, environment)) {
-        *CALL.get() = Some(evm);
+    if instance().call.get().is_none()
+        && instance().environment.get().as_ref().is_some_and(|environment| reconfigure(&mut evm, environment))
+    {
+        *instance().call.get() = Some(evm);
     }
     0
 }
 
 /// Frees a suspended call.
-#[no_mangle]
-pub extern "C" fn call_abandon(id: u32) {
-    SUSPENDED.get().remove(&id);
+#[cfg_attr(target_family = "wasm", no_mangle)]
+pub extern "C-unwind" fn call_abandon(id: u32) {
+    instance().suspended.get().remove(&id);
 }
 
 fn discard(evm: &mut Evm<HostDb>) {
@@ -149,17 +144,17 @@ fn suspend(id: u32, call: SuspendedCall) -> usize {
         + ctx.tx.data.len()
         + frame_stack.index().map_or(1, |top| top + 1) * FRAME_BYTES
         + ctx.journaled_state.inner.journal.len() * JOURNAL_ENTRY_BYTES;
-    SUSPENDED.get().insert(id, Box::new(call));
+    instance().suspended.get().insert(id, Box::new(call));
     bytes
 }
 
 /// Opens a block session in the current environment, discarding any open one.
-#[no_mangle]
-pub extern "C" fn block_begin() -> i32 {
-    let Some(environment) = ENVIRONMENT.get() else { return Status::Unready as i32 };
+#[cfg_attr(target_family = "wasm", no_mangle)]
+pub extern "C-unwind" fn block_begin() -> i32 {
+    let Some(environment) = instance().environment.get() else { return Status::Unready as i32 };
     block_abandon();
-    let slot = BLOCK.get();
-    *slot = SPARE.get().take();
+    let slot = instance().block.get();
+    *slot = instance().spare.get().take();
     if !slot.as_mut().is_some_and(|evm| reconfigure(evm, environment)) {
         *slot = None;
     }
@@ -172,18 +167,18 @@ pub extern "C" fn block_begin() -> i32 {
 
 /// Sets the block access index (EIP-7928) for subsequent changes: 0 before the transactions, 1 to n for the
 /// transactions, and n + 1 after them.
-#[no_mangle]
-pub extern "C" fn block_access_index(index: u32) -> i32 {
-    let Some(evm) = BLOCK.get() else { return Status::Unready as i32 };
+#[cfg_attr(target_family = "wasm", no_mangle)]
+pub extern "C-unwind" fn block_access_index(index: u32) -> i32 {
+    let Some(evm) = instance().block.get() else { return Status::Unready as i32 };
     evm.ctx.journaled_state.db_mut().set_bal_index(BlockAccessIndex::new(index.into()));
     Status::Success as i32
 }
 
 /// Executes a transaction, commits it to the session and writes the outcome to the output buffer. The tracing
 /// parameters are those of `call`.
-#[no_mangle]
-pub extern "C" fn block_tx(length: usize, kinds: u32, steps_bytes_max: f64) {
-    let Some(evm) = load(BLOCK.get(), length) else { return };
+#[cfg_attr(target_family = "wasm", no_mangle)]
+pub extern "C-unwind" fn block_tx(length: usize, kinds: u32, steps_bytes_max: f64) {
+    let Some(evm) = load(instance().block.get(), length) else { return };
     let suspended = run(evm, None, TraceOptions { kinds, steps_bytes_max }, |evm| {
         keep_storage(evm);
         evm.commit_inner();
@@ -284,10 +279,10 @@ fn halt_context<DB: Database>(evm: &mut Evm<DB>, with_operands: bool) -> HaltCon
 }
 
 /// Executes one or more system calls, commits them to the session and writes the outcome to the output buffer.
-#[no_mangle]
-pub extern "C" fn block_system_call(length: usize) {
+#[cfg_attr(target_family = "wasm", no_mangle)]
+pub extern "C-unwind" fn block_system_call(length: usize) {
     let out = output();
-    let Some(evm) = BLOCK.get() else { return write_failure(out, Status::Unready, "no block session is open") };
+    let Some(evm) = instance().block.get() else { return write_failure(out, Status::Unready, "no block session is open") };
     let mut calls = read_system_calls(input(length)).unwrap_or_default();
     let Some(last) = calls.pop() else { return write_failure(out, Status::Malformed, "malformed or empty list of system calls") };
     reset_execution();
@@ -309,9 +304,9 @@ pub extern "C" fn block_system_call(length: usize) {
 
 /// Credits withdrawals or block rewards. Each account is credited once, because the block access list (EIP-7928) holds
 /// one change per account and index, and revm loses that change if a zero credit follows.
-#[no_mangle]
-pub extern "C" fn block_credit(length: usize) -> i32 {
-    let Some(evm) = BLOCK.get() else { return Status::Unready as i32 };
+#[cfg_attr(target_family = "wasm", no_mangle)]
+pub extern "C-unwind" fn block_credit(length: usize) -> i32 {
+    let Some(evm) = instance().block.get() else { return Status::Unready as i32 };
     let Ok(sums) = read_credits(input(length)) else { return Status::Malformed as i32 };
     match evm.ctx.journaled_state.db_mut().increment_balances(sums) {
         Ok(_) => Status::Success as i32,
@@ -321,10 +316,10 @@ pub extern "C" fn block_credit(length: usize) -> i32 {
 
 /// Reads an account from the session: address 20 -> nonce u64 | balance 32 | code hash 32, big-endian. Returns 1 if
 /// found, 0 if absent, <0 if the host cannot provide it.
-#[no_mangle]
-pub extern "C" fn block_account() -> i32 {
+#[cfg_attr(target_family = "wasm", no_mangle)]
+pub extern "C-unwind" fn block_account() -> i32 {
     let out = output();
-    let Some(evm) = BLOCK.get() else { return -1 };
+    let Some(evm) = instance().block.get() else { return -1 };
     match evm.ctx.journaled_state.db_mut().basic(Address::from_slice(input(20))) {
         Ok(Some(info)) => {
             out.extend_from_slice(&info.nonce.to_be_bytes());
@@ -338,10 +333,10 @@ pub extern "C" fn block_account() -> i32 {
 }
 
 /// Reads a storage slot from the session: address 20 | slot 32 -> value 32. Returns <0 if the host cannot provide it.
-#[no_mangle]
-pub extern "C" fn block_slot() -> i32 {
+#[cfg_attr(target_family = "wasm", no_mangle)]
+pub extern "C-unwind" fn block_slot() -> i32 {
     let out = output();
-    let Some(evm) = BLOCK.get() else { return -1 };
+    let Some(evm) = instance().block.get() else { return -1 };
     let mut reader = Reader(input(20 + 32));
     let (Ok(address), Ok(slot)) = (reader.address(), reader.u256()) else { return -1 };
     let state = evm.ctx.journaled_state.db_mut();
@@ -351,9 +346,9 @@ pub extern "C" fn block_slot() -> i32 {
 }
 
 /// Replaces the code of an account, for a fork's irregular state change. Input: address 20 | code.
-#[no_mangle]
-pub extern "C" fn block_set_code(length: usize) -> i32 {
-    let Some(evm) = BLOCK.get() else { return Status::Unready as i32 };
+#[cfg_attr(target_family = "wasm", no_mangle)]
+pub extern "C-unwind" fn block_set_code(length: usize) -> i32 {
+    let Some(evm) = instance().block.get() else { return Status::Unready as i32 };
     let mut reader = Reader(input(length));
     let Ok(address) = reader.address() else { return Status::Malformed as i32 };
     let Ok(mut account) = evm.ctx.journaled_state.load_account_mut(address) else { return Status::Host as i32 };
@@ -363,9 +358,9 @@ pub extern "C" fn block_set_code(length: usize) -> i32 {
 }
 
 /// Closes the session and discards its changes.
-#[no_mangle]
-pub extern "C" fn block_abandon() {
-    let Some(evm) = BLOCK.get() else { return };
+#[cfg_attr(target_family = "wasm", no_mangle)]
+pub extern "C-unwind" fn block_abandon() {
+    let Some(evm) = instance().block.get() else { return };
     // A used journal has warm precompiles, which must be cold for the system calls at the start of a block.
     evm.ctx.journaled_state.inner = JournalInner::new();
     evm.ctx.journaled_state.set_spec_id(evm.ctx.cfg.spec);
@@ -388,16 +383,16 @@ pub extern "C" fn block_abandon() {
     if block_hashes.iter().next().is_some() {
         *block_hashes = Default::default();
     }
-    *SPARE.get() = BLOCK.get().take();
+    *instance().spare.get() = instance().block.get().take();
 }
 
 /// Closes the session and writes its net state changes to the output buffer.
 ///
 /// Layout: n u32 × (address 20, flags u8, nonce u64, balance 32, code hash 32, n u32 × (key 32, value 32)), n u32 ×
 /// (hash 32, n u32 code), n u32 block access list (RLP; empty before Amsterdam).
-#[no_mangle]
-pub extern "C" fn block_finish() -> i32 {
-    let Some(evm) = BLOCK.get() else { return Status::Unready as i32 };
+#[cfg_attr(target_family = "wasm", no_mangle)]
+pub extern "C-unwind" fn block_finish() -> i32 {
+    let Some(evm) = instance().block.get() else { return Status::Unready as i32 };
     let clears_empty = evm.ctx.cfg.spec.is_enabled_in(SpecId::SPURIOUS_DRAGON);
     let state = evm.ctx.journaled_state.db_mut();
     let access_list = state.take_built_alloy_bal();
@@ -425,7 +420,7 @@ fn write_changes(out: &mut Vec<u8>, state: &State<HostDb>, clears_empty: bool) {
     let mut codes: Vec<(B256, Bytes)> = Vec::new();
     let mut count = 0u32;
     out.extend_from_slice(&count.to_le_bytes());
-    for (address, account) in state.transition_state.iter().flat_map(|all| &all.transitions) {
+    for (address, account) in sorted(state.transition_state.iter().flat_map(|all| &all.transitions)) {
         if write_account(out, address, account, clears_empty) {
             count += 1;
             codes.extend(new_code(account, state));
@@ -476,7 +471,7 @@ fn write_account(out: &mut Vec<u8>, address: &Address, account: &TransitionAccou
     out.extend_from_slice(&info.balance.to_be_bytes::<32>());
     out.extend_from_slice(info.code_hash.as_slice());
     out.extend_from_slice(&(slots.len() as u32).to_le_bytes());
-    for (key, value) in slots {
+    for (key, value) in sorted(slots) {
         out.extend_from_slice(&key.to_be_bytes::<32>());
         out.extend_from_slice(&value.to_be_bytes::<32>());
     }

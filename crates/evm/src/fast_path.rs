@@ -252,10 +252,9 @@ fn small(value: impl Into<u64>) -> U256 {
 #[inline(always)]
 fn saturating_usize(word: &U256) -> usize {
     let [low, a, b, c] = *word.as_limbs();
-    if low >> usize::BITS | a | b | c == 0 {
-        low as usize
-    } else {
-        usize::MAX
+    match usize::try_from(low) {
+        Ok(low) if a | b | c == 0 => low,
+        _ => usize::MAX,
     }
 }
 

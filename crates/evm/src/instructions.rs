@@ -11,8 +11,8 @@
 //! stack height before the first. The overrides of those instructions check all operands first.
 use crate::{
     fast_path::run_fast_path,
-    global::Global,
     host::{self, Poll},
+    instance::instance,
     rules::{Chain, RuleSet},
 };
 use revm::{
@@ -32,7 +32,7 @@ use revm::{
 pub type Ctx<DB> = Context<BlockEnv, TxEnv, CfgEnv, DB, Journal<DB>, Chain>;
 
 /// The number of jumps between two polls of the host.
-const FUEL_PER_POLL: u32 = 4096;
+pub const FUEL_PER_POLL: u32 = 4096;
 /// The fuel that a call, a state access or a long hash consumes.
 const SLOW_FUEL: u32 = 64;
 const JUMPDEST: u8 = 0x5b;
@@ -41,50 +41,44 @@ const CREATE2: u8 = 0xf5;
 const BLOBHASH: u8 = 0x49;
 const BLOBBASEFEE: u8 = 0x4a;
 
-static FUEL: Global<u32> = Global::new(FUEL_PER_POLL);
-static ABORTED: Global<bool> = Global::new(false);
-static SUSPENDING: Global<bool> = Global::new(false);
-static FAST_PATH_ENABLED: Global<bool> = Global::new(true);
-static CHECKS_OPERANDS: Global<bool> = Global::new(true);
-
 /// Disables the fast path until the next `reset_execution`, so that the tracer sees every instruction.
 pub fn disable_fast_path() {
-    *FAST_PATH_ENABLED.get() = false;
+    *instance().fast_path_enabled.get() = false;
 }
 
 /// Leaves stack underflows to revm until the next `reset_execution`, so that frames fail as they do in reth.
 pub fn disable_operand_checks() {
-    *CHECKS_OPERANDS.get() = false;
+    *instance().checks_operands.get() = false;
 }
 
 /// Resets the fuel and the flags before an execution starts or resumes.
 pub fn reset_execution() {
-    *FAST_PATH_ENABLED.get() = true;
-    *CHECKS_OPERANDS.get() = true;
-    *FUEL.get() = FUEL_PER_POLL;
-    *ABORTED.get() = false;
-    *SUSPENDING.get() = false;
+    *instance().fast_path_enabled.get() = true;
+    *instance().checks_operands.get() = true;
+    *instance().fuel.get() = FUEL_PER_POLL;
+    *instance().aborted.get() = false;
+    *instance().suspending.get() = false;
 }
 
 /// Makes the next instruction that consumes fuel poll the host.
 pub fn exhaust_fuel() {
-    *FUEL.get() = 0;
+    *instance().fuel.get() = 0;
 }
 
 /// Returns true if the host has asked to suspend the execution.
 #[inline(always)]
 pub fn is_suspending() -> bool {
-    *SUSPENDING.get()
+    *instance().suspending.get()
 }
 
 /// Returns true if the host aborted the last execution.
 pub fn aborted() -> bool {
-    *ABORTED.get()
+    *instance().aborted.get()
 }
 
 #[inline(always)]
 fn consume_fuel<DB: Database>(amount: u32, context: &mut Ctx<DB>) -> Result<(), InstructionResult> {
-    let fuel = FUEL.get();
+    let fuel = instance().fuel.get();
     if *fuel > amount {
         *fuel -= amount;
         return Ok(());
@@ -95,11 +89,11 @@ fn consume_fuel<DB: Database>(amount: u32, context: &mut Ctx<DB>) -> Result<(), 
 #[cold]
 #[inline(never)]
 fn poll_host<DB: Database>(context: &mut Ctx<DB>) -> Result<(), InstructionResult> {
-    *FUEL.get() = FUEL_PER_POLL;
+    *instance().fuel.get() = FUEL_PER_POLL;
     match host::poll() {
         Poll::Continue => (),
         Poll::Abort => return Err(abort(context)),
-        Poll::Suspend => *SUSPENDING.get() = true,
+        Poll::Suspend => *instance().suspending.get() = true,
     }
     Ok(())
 }
@@ -108,7 +102,7 @@ fn poll_host<DB: Database>(context: &mut Ctx<DB>) -> Result<(), InstructionResul
 /// for an empty frame is the one way to leave it without ending the current frame.
 #[inline(always)]
 fn checkpoint<DB: Database>(amount: u32, op: &mut OpContext<'_, DB>) -> Result<(), InstructionResult> {
-    let fuel = FUEL.get();
+    let fuel = instance().fuel.get();
     if *fuel > amount {
         *fuel -= amount;
         return Ok(());
@@ -129,7 +123,7 @@ fn poll_or_suspend<DB: Database>(interpreter: &mut Interpreter, context: &mut Ct
 
 /// Marks the execution as aborted. Returns the result with which the current frame must halt to unwind all frames.
 pub fn abort<DB: Database>(context: &mut Ctx<DB>) -> InstructionResult {
-    *ABORTED.get() = true;
+    *instance().aborted.get() = true;
     context.error = Err(ContextError::Custom("aborted".into()));
     InstructionResult::FatalExternalError
 }
@@ -162,8 +156,8 @@ macro_rules! then_fast {
 
 #[inline(always)]
 fn enter_fast_path<DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
-    if *FAST_PATH_ENABLED.get() {
-        run_fast_path(op.interpreter, FUEL.get());
+    if *instance().fast_path_enabled.get() {
+        run_fast_path(op.interpreter, instance().fuel.get());
     }
     Ok(())
 }
@@ -172,7 +166,7 @@ type OpContext<'a, DB> = InstructionContext<'a, Ctx<DB>, EthInterpreter>;
 
 #[inline(always)]
 fn require_operands<DB: Database>(operands: usize, op: &OpContext<'_, DB>) -> Result<(), InstructionResult> {
-    if op.interpreter.stack.len() < operands && *CHECKS_OPERANDS.get() {
+    if op.interpreter.stack.len() < operands && *instance().checks_operands.get() {
         Err(InstructionResult::StackUnderflow)
     } else {
         Ok(())

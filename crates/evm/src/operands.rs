@@ -1,6 +1,6 @@
 //! Recovers the operands of a failed instruction. Some of geth's error messages depend on them, but revm has already
 //! popped them from the stack when it halts.
-use crate::{execute::Evm, global::Global};
+use crate::{execute::Evm, instance::instance};
 use revm::{
     context::{
         result::HaltReason::{self, CreateContractSizeLimit, CreateInitCodeSizeLimit, OutOfGas, OutOfOffset},
@@ -11,9 +11,6 @@ use revm::{
     primitives::U256,
     Database,
 };
-
-/// True if the last instruction ran out of gas on its static cost, and therefore popped nothing.
-pub static LACKS_STATIC_GAS: Global<bool> = Global::new(false);
 
 /// Runs the current frame until it makes a call or ends. Replaces revm's loop, which does not record whether the last
 /// instruction had started to execute.
@@ -27,7 +24,7 @@ pub fn run_frame<DB: Database>(evm: &mut Evm<DB>) -> Result<FrameInitOrResult<Et
         }
     };
     // If the static cost was not covered, the remaining gas has wrapped around. The halt below resets it to 0.
-    *LACKS_STATIC_GAS.get() = interpreter.gas.remaining() > interpreter.gas.limit();
+    *instance().lacks_static_gas.get() = interpreter.gas.remaining() > interpreter.gas.limit();
     if interpreter.bytecode.action().is_none() {
         interpreter.halt(stop);
     }
@@ -56,7 +53,7 @@ pub fn operands(interpreter: &mut Interpreter, opcode: u8) -> Vec<U256> {
         0xf1 | 0xf2 => (7, 0),                             // CALL, CALLCODE
         _ => return Vec::new(),
     };
-    if *LACKS_STATIC_GAS.get() {
+    if *instance().lacks_static_gas.get() {
         return Vec::new();
     }
     let stack = interpreter.stack.data_mut();

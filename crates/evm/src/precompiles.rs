@@ -1,6 +1,6 @@
 //! The precompile provider: the fork's precompiles, adjusted by chain-specific rules and by state overrides that move a
 //! precompile or replace it with bytecode. Prefers the host's native implementation where there is one.
-use crate::{codec::PrecompileOverride, global::Global, host, instructions::exhaust_fuel};
+use crate::{codec::PrecompileOverride, host, instance::instance, instructions::exhaust_fuel};
 use revm::{
     context_interface::{
         either::Either,
@@ -12,10 +12,6 @@ use revm::{
     precompile::{self, secp256r1::P256VERIFY, u64_to_address, Precompile, PrecompileHalt, PrecompileOutput},
     primitives::{hardfork::SpecId, Address, AddressSet, U256},
 };
-
-/// The error of the last precompile that failed. revm keeps it only for the outermost call, but traces report it for
-/// every frame.
-pub static LAST_ERROR: Global<String> = Global::new(String::new());
 
 const ECRECOVER: u16 = 1;
 /// The identity precompile only copies, which is cheaper than a call to the host.
@@ -109,9 +105,12 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
             PrecompileOutput::halt(PrecompileHalt::other(format!("input of precompile {number} is too long")), inputs.reservoir)
         } else {
             let input = inputs.input.as_bytes(context);
-            match spec.filter(|_| number != IDENTITY).and_then(|spec| host::precompile(spec, number, inputs.gas_limit, &input)) {
-                Some((gas_used, bytes)) => PrecompileOutput::new(gas_used, bytes, inputs.reservoir),
-                None => precompile.execute(&input, inputs.gas_limit, inputs.reservoir).map_err(|error| error.to_string())?,
+            let spec = spec.filter(|_| number != IDENTITY);
+            match spec.map(|spec| (spec, host::precompile(spec, number, inputs.gas_limit, &input))) {
+                Some((_, Some((gas_used, bytes)))) => PrecompileOutput::new(gas_used, bytes, inputs.reservoir),
+                #[cfg(not(target_family = "wasm"))]
+                Some((spec, None)) => crate::native::run_precompile(spec, number, inputs, &input),
+                _ => precompile.execute(&input, inputs.gas_limit, inputs.reservoir).map_err(|error| error.to_string())?,
             }
         };
         if let Some(reason) = output.halt_reason().filter(|reason| !reason.is_oog()) {
@@ -119,7 +118,7 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
             if context.journal().depth() == 1 {
                 context.local_mut().set_precompile_error_context(text.clone());
             }
-            *LAST_ERROR.get() = text;
+            *instance().precompile_error.get() = text;
         }
         Ok(Some(precompile_output_to_interpreter_result(output, inputs.gas_limit)))
     }

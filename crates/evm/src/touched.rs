@@ -130,7 +130,7 @@ impl Touched {
         for address in context.journaled_state.state.keys() {
             self.accounts.entry(*address).or_default();
         }
-        for (address, access) in core::mem::take(&mut self.accounts) {
+        for (address, access) in sorted(core::mem::take(&mut self.accounts)) {
             let account = match context.journaled_state.state.get(&address) {
                 Some(account) => account.clone(),
                 None => context.journaled_state.database.basic(address)?.map_or_else(not_existing, Account::from),
@@ -150,6 +150,13 @@ impl Touched {
         }
         Ok(())
     }
+}
+
+/// The order of a hash map is random in native code.
+pub fn sorted<K: Ord, V>(entries: impl IntoIterator<Item = (K, V)>) -> Vec<(K, V)> {
+    let mut entries = Vec::from_iter(entries);
+    entries.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+    entries
 }
 
 fn not_existing() -> Account {
@@ -208,7 +215,7 @@ fn write_slots<DB: Database>(
         access.slots.entry(*key).or_default();
     }
     out.extend_from_slice(&(access.slots.len() as u32).to_le_bytes());
-    for (key, flags) in access.slots {
+    for (key, flags) in sorted(access.slots) {
         let (before, after) = match account.storage.get(&key) {
             Some(slot) => (slot.original_value, slot.present_value),
             None => {

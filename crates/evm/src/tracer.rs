@@ -4,9 +4,9 @@
 use crate::{
     codec::{put_bytes, put_operands},
     host,
+    instance::instance,
     instructions::{abort, Ctx},
-    operands::{depends_on_operands, operands, LACKS_STATIC_GAS},
-    precompiles::LAST_ERROR,
+    operands::{depends_on_operands, operands},
     rules::FeeMode,
     struct_logger::StructLogger,
     touched::{original_code, Touched},
@@ -185,7 +185,7 @@ impl Tracer {
             SuccessOrHalt::Success(_) => (0, String::new()),
             SuccessOrHalt::Revert => (1, String::new()),
             SuccessOrHalt::Halt(HaltReason::PrecompileError) => {
-                (2, format!("PrecompileErrorWithContext({:?})", core::mem::take(LAST_ERROR.get())))
+                (2, format!("PrecompileErrorWithContext({:?})", core::mem::take(instance().precompile_error.get())))
             }
             SuccessOrHalt::Halt(reason) => (2, format!("{reason:?}")),
             other => (2, format!("{other:?}")),
@@ -240,7 +240,7 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
             interpreter.halt(abort(context));
             return;
         }
-        *LACKS_STATIC_GAS.get() =
+        *instance().lacks_static_gas.get() =
             interpreter.gas.remaining() < self.struct_logger.costs[interpreter.bytecode.opcode() as usize].into();
         if self.kinds & STEPS != 0 {
             return self.struct_logger.step(interpreter, context);

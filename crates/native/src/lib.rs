@@ -1,8 +1,12 @@
-//! A Node addon that runs revm's precompiles natively, on libsecp256k1 and blst, and provides keccak-256 and a few
-//! system calls. It is stateless, so all threads share it.
+//! A Node addon that runs the EVM and revm's precompiles natively, the latter on libsecp256k1 and blst. It also provides
+//! keccak-256 and a few system calls. Only EVM instances have state, so all threads share the addon.
 //!
 //! It returns only successful precompile results. In every other case the WebAssembly module runs the precompile again,
 //! so errors have a single source (docs/decisions/0018).
+#![feature(alloc_error_hook)]
+
+mod allocator;
+pub mod evm;
 pub mod process;
 pub mod sockets;
 
@@ -16,7 +20,7 @@ use revm_precompile::{
 };
 use std::panic::catch_unwind;
 
-/// Gas bounds a precompile's allocations. A failed allocation aborts the process here, but only traps in WebAssembly.
+/// Gas bounds a precompile's allocations and its time. A thread cannot be terminated while it runs one here.
 const GAS_MAX: u32 = 100_000_000;
 const MODEXP: u32 = 5;
 

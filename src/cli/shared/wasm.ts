@@ -1,11 +1,12 @@
 /**
  * Loads the WebAssembly module (revm) into a thread, together with the fastest native code available on this
  * platform: Drover's addon, else the `secp256k1` package, else none. Results are the same in all three cases;
- * only the speed differs (decision 18 in docs/decisions).
+ * only the speed differs (decisions 18 and 59 in docs/decisions).
  */
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { installWasm, installNativeCode, type NativeCode } from '#wasm/module.ts'
+import { type EvmAddon, NativeInstance } from '#wasm/native-instance.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { ECRECOVER } from '#wasm/recover.ts'
 import { trimZeros } from '#lib/bytes.ts'
@@ -15,6 +16,8 @@ import type { DescriptorTable } from '#io/node/process/descriptors.ts'
 
 const CRATES = '../../../crates'
 
+type Addon = NativeCode & EvmAddon & Allocator & DescriptorTable & BatchSender
+
 /** Installs the prebuilt WebAssembly module and the available native code in this thread. */
 export function installCommittedWasm(): void {
   installWasm(new WebAssembly.Module(readFileSync(new URL(`${CRATES}/evm/drover_evm.wasm`, import.meta.url))))
@@ -22,12 +25,13 @@ export function installCommittedWasm(): void {
 }
 
 /**
- * Loads Drover's native addon, which provides all precompiles, keccak-256 and some system calls.
+ * Loads Drover's native addon, which provides the EVM, all precompiles, keccak-256 and some system calls.
  *
  * @returns undefined if the addon is not available on this platform
  */
-export function loadAddon(): (NativeCode & Allocator & DescriptorTable & BatchSender) | undefined {
-  return tryRequire(`${CRATES}/native/${process.platform}-${process.arch}.node`)
+export function loadAddon(): Addon | undefined {
+  const addon = tryRequire<Addon>(`${CRATES}/native/${process.platform}-${process.arch}.node`)
+  return addon && { ...addon, newEvm: (imports) => new NativeInstance(addon, imports) }
 }
 
 interface Secp256k1 {

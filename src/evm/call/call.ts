@@ -68,9 +68,8 @@ export interface CallRunner {
   callInSteps(input: CallInput, context: CallContext): Steps<CallOutcome>
 }
 
-/** Creates a call runner on this thread's shared call EVM. It must not be used from another thread. */
-export function createCallRunner(): CallRunner {
-  const evm = callEvm()
+/** Creates a call runner, by default on this thread's shared call EVM. It must not be used from another thread. */
+export function createCallRunner(evm = callEvm()): CallRunner {
   const environments = createEnvironments()
   function* callInSteps(input: CallInput, context: CallContext): Steps<CallOutcome> {
     const { gasMax } = context

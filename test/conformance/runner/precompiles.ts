@@ -6,10 +6,11 @@ import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import '#test/support/wasm.ts'
+import { withNativeCode } from '#test/support/evm-builds.ts'
 import type { Fork } from '#chain/fork/rules.ts'
 import { loadAddon, loadSecp256k1 } from '#cli/shared/wasm.ts'
-import { installNativeCode, type NativeCode, nativeCode } from '#wasm/module.ts'
+import { createEvm } from '#wasm/evm.ts'
+import { type NativeCode, nativeCode } from '#wasm/module.ts'
 import { recoverAddress } from '#wasm/recover.ts'
 import { type CallOutcome, createCallRunner } from '#evm/call/call.ts'
 import { createWorld, type World } from '#evm/testing/world.ts'
@@ -123,20 +124,12 @@ export function comparePrecompiles(
   return counts
 }
 
-const runner = createCallRunner()
+/** One for each build, because an EVM keeps the instance that it creates first. */
+const runners = { native: createCallRunner(createEvm()), wasm: createCallRunner(createEvm()) }
 
 export function callPrecompile({ address, world, input, gas }: Case): CallOutcome {
+  const runner = nativeCode()?.newEvm === undefined ? runners.wasm : runners.native
   return runner.call({ to: bigintTo(BigInt(address), 20), input }, { ...world, gasMax: gas, pace: unpaced })
-}
-
-export function withNativeCode<T>(code: NativeCode | undefined, work: () => T): T {
-  const before = nativeCode()
-  installNativeCode(code)
-  try {
-    return work()
-  } finally {
-    installNativeCode(before)
-  }
 }
 
 function judge(one: Case): Verdict {

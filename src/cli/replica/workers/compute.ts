@@ -9,7 +9,7 @@ import { type GenesisSettings, genesisSource } from '#cli/shared/genesis-file.ts
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
 import { openTraceSpools } from '#cli/replica/trace-spools.ts'
 import { createClock } from '#io/node/clock/clock.ts'
-import { dropInstances } from '#wasm/evm.ts'
+import { dropInstances, nativeEvmBytes } from '#wasm/evm.ts'
 import { releaseWhenIdle, threadUsage } from '#io/node/memory/idle-release.ts'
 import { collectGarbage } from '#io/node/memory/memory.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
@@ -58,7 +58,8 @@ await runThread('compute', async ({ scope }) => {
     dropInstances()
     collectGarbage()
   }
-  scope.spawn('release memory', (signal) => releaseWhenIdle({ use: threadUsage, release, clock }, signal))
+  const use = () => threadUsage(nativeEvmBytes())
+  scope.spawn('release memory', (signal) => releaseWhenIdle({ use, release, clock }, signal))
   const openStore = storeOpener(options, { hasBase: data.missingKeysPort !== undefined }, scope)
   startComputeWorker(
     { ...options, clientVersion: data.clientVersion },

@@ -11,7 +11,7 @@ import { resolveSecret, type SecretSettings } from '#cli/shared/secret.ts'
 import { openTraceSpools } from '#cli/replica/trace-spools.ts'
 import { type TlsSettings, transportFor } from '#cli/shared/tls.ts'
 import { tracerFor, type TraceSettings } from '#cli/shared/traces.ts'
-import { dropInstances } from '#wasm/evm.ts'
+import { dropInstances, nativeEvmBytes } from '#wasm/evm.ts'
 import { withSockets } from '#rpc/subscriptions/socket/sockets.ts'
 import { urlOf } from '#lib/url-format.ts'
 import { createClock } from '#io/node/clock/clock.ts'
@@ -105,7 +105,8 @@ await runThread('rpc', async ({ scope, onCommand, emit, stop }) => {
     dropInstances()
     collectGarbage()
   }
-  scope.spawn('release memory', (signal) => releaseWhenIdle({ use: threadUsage, release, clock }, signal))
+  const use = () => threadUsage(nativeEvmBytes())
+  scope.spawn('release memory', (signal) => releaseWhenIdle({ use, release, clock }, signal))
 
   const random = createRandom()
   const sharedStatus = createSharedStatus(data.sharedStatus)

@@ -1,6 +1,6 @@
 /**
  * Releases the memory that a very large call leaves behind in a thread. V8 collects only when a thread
- * allocates again, and the memory of a WebAssembly instance never shrinks, so an idle thread would keep
+ * allocates again, and an EVM instance keeps the memory of its largest run, so an idle thread would keep
  * hundreds of megabytes for hours.
  */
 import { getHeapStatistics } from 'node:v8'
@@ -13,16 +13,19 @@ const IDLE_SHARE = 0.1
 const GROWN_BYTES_MIN = 128 * 1024 * 1024
 
 export interface ThreadUsage {
-  /** Heap size, including buffers and WebAssembly memories. */
+  /** Heap size, including buffers and EVM instances. */
   readonly bytes: number
   /** Event loop busy time since the thread started. */
   readonly busyMs: number
 }
 
-/** Measures the memory use and busy time of the current thread. */
-export function threadUsage(): ThreadUsage {
+/** Measures the memory use and busy time of the current thread. @param nativeBytes what V8 does not count */
+export function threadUsage(nativeBytes: number): ThreadUsage {
   const { used_heap_size, external_memory } = getHeapStatistics()
-  return { bytes: used_heap_size + external_memory, busyMs: performance.eventLoopUtilization().active }
+  return {
+    bytes: used_heap_size + external_memory + nativeBytes,
+    busyMs: performance.eventLoopUtilization().active,
+  }
 }
 
 /**

@@ -1,0 +1,104 @@
+//! The state of an instance, including the input and output buffers that it shares with the host.
+#[cfg(not(target_family = "wasm"))]
+pub use crate::native::instance;
+#[cfg(target_family = "wasm")]
+pub use crate::wasm::instance;
+use crate::{
+    codec::Environment,
+    execute::{Evm, SuspendedCall},
+    host::{CodeCache, HostDb},
+    instructions::FUEL_PER_POLL,
+};
+use revm::database::State;
+use std::{cell::UnsafeCell, collections::BTreeMap};
+
+/// Exceeds any transaction or hash input in a block. Longer input is rejected.
+pub const INPUT_BYTES_MAX: usize = 256 << 20;
+
+/// A mutable field without locking. An instance is single-threaded, and the host never re-enters an export, except for
+/// `alloc`, which uses no state.
+pub struct Field<T>(UnsafeCell<T>);
+#[cfg(target_family = "wasm")]
+unsafe impl<T> Sync for Field<T> {}
+impl<T> Field<T> {
+    pub const fn new(value: T) -> Self {
+        Self(UnsafeCell::new(value))
+    }
+    #[allow(clippy::mut_from_ref)]
+    #[inline(always)]
+    pub fn get(&self) -> &mut T {
+        unsafe { &mut *self.0.get() }
+    }
+}
+
+/// Everything that outlives a call of an export.
+pub struct Instance {
+    pub(crate) input: Field<Vec<u8>>,
+    pub(crate) output: Field<Vec<u8>>,
+    pub(crate) codes: Field<CodeCache>,
+    pub(crate) environment: Field<Option<Environment>>,
+    pub(crate) call: Field<Option<Evm<HostDb>>>,
+    pub(crate) block: Field<Option<Evm<State<HostDb>>>>,
+    /// The EVM of the last session, kept for reuse, because historical blocks need a session for each transaction.
+    pub(crate) spare: Field<Option<Evm<State<HostDb>>>>,
+    /// The suspended calls, by the number that the host gave them.
+    pub(crate) suspended: Field<BTreeMap<u32, Box<SuspendedCall>>>,
+    /// This and the next four control the current execution (instructions.rs).
+    pub(crate) fuel: Field<u32>,
+    pub(crate) aborted: Field<bool>,
+    pub(crate) suspending: Field<bool>,
+    pub(crate) fast_path_enabled: Field<bool>,
+    pub(crate) checks_operands: Field<bool>,
+    /// The error of the last precompile that failed. revm keeps it only for the outermost call, but traces report it for
+    /// every frame.
+    pub(crate) precompile_error: Field<String>,
+    /// True if the last instruction ran out of gas on its static cost, and therefore popped nothing.
+    pub(crate) lacks_static_gas: Field<bool>,
+}
+
+impl Instance {
+    pub const fn empty() -> Self {
+        Self {
+            input: Field::new(Vec::new()),
+            output: Field::new(Vec::new()),
+            codes: Field::new(CodeCache::EMPTY),
+            environment: Field::new(None),
+            call: Field::new(None),
+            block: Field::new(None),
+            spare: Field::new(None),
+            suspended: Field::new(BTreeMap::new()),
+            fuel: Field::new(FUEL_PER_POLL),
+            aborted: Field::new(false),
+            suspending: Field::new(false),
+            fast_path_enabled: Field::new(true),
+            checks_operands: Field::new(true),
+            precompile_error: Field::new(String::new()),
+            lacks_static_gas: Field::new(false),
+        }
+    }
+}
+
+/// Returns the first `length` bytes of the input buffer, or an empty slice if the buffer is shorter than that.
+pub fn input(length: usize) -> &'static [u8] {
+    instance().input.get().get(..length).unwrap_or(&[])
+}
+
+/// Clears the output buffer and returns it.
+pub fn output() -> &'static mut Vec<u8> {
+    let out = instance().output.get();
+    out.clear();
+    out
+}
+
+/// Grows the input buffer to at least `length` bytes and returns its address, or null if `length` exceeds the limit.
+#[cfg_attr(target_family = "wasm", no_mangle)]
+pub extern "C-unwind" fn in_buf(length: usize) -> *mut u8 {
+    if length > INPUT_BYTES_MAX {
+        return core::ptr::null_mut();
+    }
+    let buffer = instance().input.get();
+    if buffer.len() < length {
+        buffer.resize(length, 0);
+    }
+    buffer.as_mut_ptr()
+}

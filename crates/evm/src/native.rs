@@ -1,0 +1,190 @@
+//! What only the native build has: instances that are values, and the exports and imports in a form that the Node addon
+//! can forward (`crates/native/src/evm.rs`). `src/wasm/native-instance.ts` is the other side.
+//!
+//! The host cannot see an instance's memory. Numbers and short values therefore cross in a *window*, a small buffer that
+//! the host owns. Longer ones are *lent*: the host copies them while it answers.
+pub use crate::instance::Instance;
+use crate::{
+    code_cache,
+    execute::*,
+    host::{HostError, RESULT_BYTES},
+    instance::in_buf,
+};
+use revm::{
+    interpreter::CallInputs,
+    precompile::{PrecompileHalt, PrecompileOutput},
+    primitives::{hardfork::SpecId, Bytes, B256},
+};
+use std::{cell::Cell, ptr::null, slice};
+
+/// The window begins with the number of the import and its arguments, as u32.
+const KEY: usize = 32;
+const OUT: usize = 96;
+pub const WINDOW_BYTES: usize = OUT + RESULT_BYTES;
+
+enum Import {
+    Account,
+    Storage,
+    Code,
+    BlockHash,
+    Precompile,
+    Tick,
+    Record,
+    RunPrecompile,
+}
+
+/// Calls the import that the window describes. If the host cannot run any more, these methods unwind.
+pub trait Host {
+    /// The address of `WINDOW_BYTES` bytes.
+    fn window(&self) -> *mut u8;
+    fn number(&self, lent: &[u8]) -> i32;
+    /// For the imports that answer with bytes, or with a number if they fail.
+    fn bytes(&self, lent: &[u8]) -> Option<Vec<u8>>;
+}
+
+thread_local! {
+    static INSTANCE: Cell<*const Instance> = const { Cell::new(null()) };
+    static HOST: Cell<Option<&'static dyn Host>> = const { Cell::new(None) };
+}
+
+/// Returns the instance that is running in this thread.
+#[inline(always)]
+pub fn instance() -> &'static Instance {
+    // SAFETY: this crate's code runs only below `Instance::enter`, which sets the pointer.
+    unsafe { &*INSTANCE.get() }
+}
+
+fn host() -> &'static dyn Host {
+    HOST.get().expect("an instance is running")
+}
+
+/// Restores the previous instance, also after a panic. An import of one instance may enter another.
+struct Outer(*const Instance, Option<&'static dyn Host>);
+impl Drop for Outer {
+    fn drop(&mut self) {
+        INSTANCE.set(self.0);
+        HOST.set(self.1);
+    }
+}
+
+impl Instance {
+    /// Calls the export with this number. After a panic the instance must be dropped.
+    pub fn enter(&mut self, host: &dyn Host, export: u32, input: &[u8], [a, b, c]: [f64; 3]) -> f64 {
+        // SAFETY: `Outer` removes the reference before this function ends.
+        let host = unsafe { core::mem::transmute::<&dyn Host, &'static dyn Host>(host) };
+        let _outer = Outer(INSTANCE.replace(self), HOST.replace(Some(host)));
+        let length = input.len();
+        assert!(!in_buf(length).is_null(), "the input is too long");
+        instance().input.get()[..length].copy_from_slice(input);
+        let done = |()| 0.0;
+        match export {
+            0 => code_cache(a as usize) as f64,
+            1 => set_env(length).into(),
+            2 => call(length, a as u32, b, c as u32) as f64,
+            3 => call_resume(a as u32) as f64,
+            4 => done(call_abandon(a as u32)),
+            5 => block_begin().into(),
+            6 => block_access_index(a as u32).into(),
+            7 => done(block_tx(length, a as u32, b)),
+            8 => done(block_system_call(length)),
+            9 => block_credit(length).into(),
+            10 => block_account().into(),
+            11 => block_slot().into(),
+            12 => block_set_code(length).into(),
+            13 => block_finish().into(),
+            14 => done(block_abandon()),
+            _ => panic!("there is no export {export}"),
+        }
+    }
+
+    pub fn output(&self) -> &[u8] {
+        self.output.get()
+    }
+}
+
+/// Describes an import in the window. `key` has at most 64 bytes.
+#[inline(always)]
+fn prepare<const N: usize>(import: Import, arguments: [u32; N], key: &[&[u8]]) -> &'static dyn Host {
+    let host = host();
+    // SAFETY: the host does not run while the slice exists.
+    let window = unsafe { slice::from_raw_parts_mut(host.window(), OUT) };
+    for (place, number) in window.chunks_exact_mut(4).zip([import as u32].into_iter().chain(arguments)) {
+        place.copy_from_slice(&number.to_le_bytes());
+    }
+    for (place, part) in window[KEY..].chunks_exact_mut(32).zip(key) {
+        place[..part.len()].copy_from_slice(part);
+    }
+    host
+}
+
+/// The imports of wasm.rs, with the same contracts.
+pub(crate) mod imports {
+    use super::*;
+    use slice::from_raw_parts as bytes;
+
+    #[inline(always)]
+    unsafe fn read(host: &dyn Host, out: *mut u8, length: usize) -> i32 {
+        // The host may leave the value of an absent key unwritten.
+        host.window().add(OUT).write_bytes(0, length);
+        let status = host.number(&[]);
+        out.copy_from_nonoverlapping(host.window().add(OUT), length);
+        status
+    }
+
+    pub unsafe fn account(address: *const u8, out: *mut u8) -> i32 {
+        read(prepare(Import::Account, [], &[bytes(address, 20)]), out, 72)
+    }
+
+    pub unsafe fn storage(address: *const u8, slot: *const u8, out: *mut u8) -> i32 {
+        read(prepare(Import::Storage, [], &[bytes(address, 20), bytes(slot, 32)]), out, 32)
+    }
+
+    pub unsafe fn block_hash(low: u32, high: u32, out: *mut u8) -> i32 {
+        read(prepare(Import::BlockHash, [low, high], &[]), out, 32)
+    }
+
+    pub unsafe fn precompile(
+        spec: u32,
+        address: u32,
+        gas: u32,
+        input: *const u8,
+        length: usize,
+        out: *mut u8,
+        capacity: usize,
+    ) -> usize {
+        let host = prepare(Import::Precompile, [spec, address, gas, length as u32], &[]);
+        let written = host.number(bytes(input, length)) as usize;
+        assert!(written <= capacity.min(RESULT_BYTES));
+        out.copy_from_nonoverlapping(host.window().add(OUT), written);
+        written
+    }
+
+    pub unsafe fn tick() -> i32 {
+        prepare(Import::Tick, [], &[]).number(&[])
+    }
+
+    pub unsafe fn record(events: *const u8, length: usize) -> i32 {
+        prepare(Import::Record, [length as u32], &[]).number(bytes(events, length))
+    }
+}
+
+pub(crate) fn read_code(hash: &B256) -> Result<Bytes, HostError> {
+    prepare(Import::Code, [], &[hash.as_slice()]).bytes(&[]).map(Bytes::from).ok_or(HostError)
+}
+
+/// Has the WebAssembly module run a precompile that failed or costs too much for native code. Errors thus have a single
+/// source, and a thread can be terminated during a long precompile (docs/decisions/0018).
+pub(crate) fn run_precompile(spec: SpecId, number: u16, call: &CallInputs, input: &[u8]) -> PrecompileOutput {
+    let request = [&[spec as u8][..], &u32::from(number).to_le_bytes(), &call.gas_limit.to_le_bytes(), input].concat();
+    let answer = prepare(Import::RunPrecompile, [request.len() as u32], &[]).bytes(&request).unwrap_or_default();
+    let halt = match answer.split_first() {
+        Some((0, result)) => {
+            let (gas_used, output) = result.split_first_chunk().expect("a result begins with the gas used");
+            return PrecompileOutput::new(u64::from_le_bytes(*gas_used), Bytes::copy_from_slice(output), call.reservoir);
+        }
+        Some((1, _)) => PrecompileHalt::OutOfGas,
+        Some((_, text)) => PrecompileHalt::other(String::from_utf8_lossy(text).into_owned()),
+        None => panic!("the host did not run the precompile"),
+    };
+    PrecompileOutput::halt(halt, call.reservoir)
+}

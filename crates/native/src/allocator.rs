@@ -1,0 +1,62 @@
+//! Limits the memory of an EVM instance, as the address space does in WebAssembly. An allocation that exceeds the limit,
+//! or that the system refuses, unwinds to the instance's caller instead of aborting the process.
+use std::{
+    alloc::{set_alloc_error_hook, GlobalAlloc, Layout, System},
+    cell::Cell,
+    panic::resume_unwind,
+};
+
+/// The budget outside an instance, which no sequence of allocations and frees exhausts or overflows in practice.
+pub const UNLIMITED: isize = isize::MAX / 2;
+
+thread_local! {
+    /// The bytes that the running code may still allocate.
+    static BUDGET: Cell<isize> = const { Cell::new(UNLIMITED) };
+}
+
+/// Sets this thread's budget, and returns what was left of the previous one.
+pub fn replace_budget(bytes: isize) -> isize {
+    BUDGET.replace(bytes)
+}
+
+/// Makes failed allocations unwind, with a message as the payload.
+pub fn unwind_on_failure() {
+    set_alloc_error_hook(|layout| {
+        // Unwinding allocates too.
+        BUDGET.set(UNLIMITED);
+        resume_unwind(Box::new(format!("cannot allocate {} bytes", layout.size())))
+    });
+}
+
+struct Budgeted;
+
+#[global_allocator]
+static ALLOCATOR: Budgeted = Budgeted;
+
+#[inline(always)]
+fn charged(bytes: isize, allocate: impl FnOnce() -> *mut u8) -> *mut u8 {
+    BUDGET.with(|budget| {
+        let pointer = if bytes <= budget.get() { allocate() } else { std::ptr::null_mut() };
+        if !pointer.is_null() {
+            budget.set(budget.get() - bytes);
+        }
+        pointer
+    })
+}
+
+// SAFETY: every request goes to the system's allocator unchanged, or fails.
+unsafe impl GlobalAlloc for Budgeted {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        charged(layout.size() as isize, || System.alloc(layout))
+    }
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        charged(layout.size() as isize, || System.alloc_zeroed(layout))
+    }
+    unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        charged(size as isize - layout.size() as isize, || System.realloc(pointer, layout, size))
+    }
+    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        BUDGET.set(BUDGET.get() + layout.size() as isize);
+        System.dealloc(pointer, layout)
+    }
+}
