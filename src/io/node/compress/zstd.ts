@@ -2,18 +2,22 @@
 import { constants, zstdCompressSync, zstdDecompressSync, type ZstdOptions } from 'node:zlib'
 import { Fault } from '#lib/fault.ts'
 import type { Compressor } from '#io/compress.ts'
+import { ZstdContext } from './zstd-context.ts'
 
 const LEVEL_1 = { params: { [constants.ZSTD_c_compressionLevel]: 1 } }
 
 /** Creates a synchronous zstd compressor. It also reads `stored` (uncompressed) sections. */
 export function createZstd(): Compressor {
+  const context = new ZstdContext()
+  const decompress = (packed: Uint8Array, rawLength: number): Uint8Array =>
+    context.tryDecompress(packed, rawLength) ?? bytes(zstdDecompressSync(packed, outputLimits(rawLength)))
   return {
     codec: 'zstd',
     compress: (raw) => bytes(zstdCompressSync(raw, LEVEL_1)),
     decompress(codec, packed, rawLength) {
       let raw: Uint8Array
       try {
-        raw = codec === 'stored' ? packed : bytes(zstdDecompressSync(packed, outputLimits(rawLength)))
+        raw = codec === 'stored' ? packed : decompress(packed, rawLength)
       } catch (cause) {
         throw new Fault(
           'compress/damaged',
