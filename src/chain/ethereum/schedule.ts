@@ -89,10 +89,10 @@ function read(config: JsonObject): ChainConfig {
   // All blocks under the same rules share one object, so callers can cache results by object identity.
   let last: Rules | undefined
   const rules = (number: number, timestamp: number, merged: boolean): Rules => {
-    let fork: Fork = 'frontier'
-    for (const entry of blockForks) if (number >= entry.at) fork = entry.fork
-    if (merged) fork = 'merge'
-    if (merged) for (const entry of timeForks) if (timestamp >= entry.at) fork = entry.fork
+    // V8 13 deoptimises `for … of` loops here again and again, and every call at a block gets here.
+    const fork: Fork = merged
+      ? (timeForks.findLast((entry) => timestamp >= entry.at)?.fork ?? 'merge')
+      : (blockForks.findLast((entry) => number >= entry.at)?.fork ?? 'frontier')
     const blob = merged ? blobs.findLast((entry) => timestamp >= entry.at)?.parameters : undefined
     const set = merged ? ETHEREUM : beforeMerge
     if (last?.fork !== fork || last.blob !== blob)
