@@ -35,10 +35,11 @@ const KEY_TOKENS = 32n * TOKENS_PER_BYTE
 type Costs = Pick<Message, 'from' | 'data' | 'value'> &
   Partial<Pick<Message, 'to' | 'accessList' | 'authorizations'>>
 
-export function intrinsicGas(message: Costs, spec: Spec): bigint {
+/** @param nonZeroBytes of the calldata */
+export function intrinsicGas(message: Costs, spec: Spec, nonZeroBytes = countNonZero(message.data)): bigint {
   const { to, data, accessList = [], authorizations = [] } = message
   const creates = to === undefined
-  const { zeros, others } = countBytes(data)
+  const [zeros, others] = [BigInt(data.length - nonZeroBytes), BigInt(nonZeroBytes)]
   const isAmsterdam = spec >= SPEC.amsterdam
   let gas = isAmsterdam
     ? baseGasOfAmsterdam(message)
@@ -63,14 +64,14 @@ export function intrinsicGas(message: Costs, spec: Spec): bigint {
  * Computes the calldata floor: the minimum gas that a transaction pays from Prague on (EIP-7623; Amsterdam:
  * EIP-7976, 7981).
  */
-export function floorDataGas(message: Costs, spec: Spec): bigint {
+export function floorDataGas(message: Costs, spec: Spec, nonZeroBytes = countNonZero(message.data)): bigint {
   const { data, accessList = [] } = message
   if (spec >= SPEC.amsterdam) {
     const ofList = ADDRESS_TOKENS * BigInt(accessList.length) + KEY_TOKENS * keysIn(accessList)
     const tokens = TOKENS_PER_BYTE * BigInt(data.length) + ofList
     return baseGasOfAmsterdam(message) + AMSTERDAM.floorToken * tokens
   }
-  const { zeros, others } = countBytes(data)
+  const [zeros, others] = [BigInt(data.length - nonZeroBytes), BigInt(nonZeroBytes)]
   return TRANSACTION_GAS + FLOOR_TOKEN_GAS * (zeros + TOKENS_PER_BYTE * others)
 }
 
@@ -85,10 +86,10 @@ function keysIn(accessList: NonNullable<Costs['accessList']>): bigint {
   return BigInt(accessList.reduce((sum, { storageKeys }) => sum + storageKeys.length, 0))
 }
 
-function countBytes(data: Uint8Array): { zeros: bigint; others: bigint } {
+export function countNonZero(data: Uint8Array): number {
   const { length } = data
   let others = 0
   // Adding 255 carries into the ninth bit unless the byte is zero. A branch would often be mispredicted.
   for (let i = 0; i < length; i++) others += ((data[i] as number) + 255) >> 8
-  return { zeros: BigInt(length - others), others: BigInt(others) }
+  return others
 }

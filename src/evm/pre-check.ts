@@ -10,7 +10,7 @@ import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
 import { type EvmEnvironment, type MissingKey, SPEC } from '#wasm/evm-values.ts'
 import { bigintFrom, shortLived, toHex } from '#lib/bytes.ts'
 import { initCodeBytesMax } from './code-size.ts'
-import { floorDataGas, intrinsicGas } from './intrinsic-gas.ts'
+import { countNonZero, floorDataGas, intrinsicGas } from './intrinsic-gas.ts'
 import { type Message, rejectCall, type CallRejection } from './message.ts'
 
 export interface MissingOutcome {
@@ -194,12 +194,24 @@ function fieldOf(
   return found === Lookup.absent ? 0n : bigintFrom(account.subarray(bytes.from, bytes.to))
 }
 
-function checkGas(message: Message, { spec, executionGasMax }: EvmEnvironment): CallRejection | undefined {
-  const least = intrinsicGas(message, spec)
+function checkGas(message: Message, environment: EvmEnvironment): CallRejection | undefined {
+  // Most calls could pay for calldata without any zero byte, so theirs need not be scanned.
+  const { data } = message
+  return (
+    checkGasFor(data.length, message, environment) && checkGasFor(countNonZero(data), message, environment)
+  )
+}
+
+function checkGasFor(
+  nonZeroBytes: number,
+  message: Message,
+  { spec, executionGasMax }: EvmEnvironment,
+): CallRejection | undefined {
+  const least = intrinsicGas(message, spec, nonZeroBytes)
   if (message.gas < least)
     return rejectCall(`intrinsic gas too low: have ${message.gas}, want ${least}`, 'intrinsicGas')
   if (spec < SPEC.prague) return undefined
-  const floor = floorDataGas(message, spec)
+  const floor = floorDataGas(message, spec, nonZeroBytes)
   const short = (reason: string): CallRejection =>
     rejectCall(`insufficient gas for floor data gas cost: ${reason}`)
   if (message.gas < floor) return short(`have ${message.gas}, want ${floor}`)
