@@ -41,6 +41,11 @@ const COMPUTE_HEAP_MB = 512
  * until it is full.
  */
 const COMPUTE_YOUNG_MB = 3
+/**
+ * An RPC thread's young generation, and its share of a small memory. V8 would grow it to four times this size,
+ * which costs 65 MB for each thread and saves no CPU.
+ */
+const RPC_YOUNG = { mbMax: 48, share: 0.02 }
 
 export interface ReplicaThreadsOptions {
   readonly replica: ApplierThreadData['options'] & TraceSettings
@@ -214,6 +219,9 @@ function rpcThreadSpec({
   return {
     name: `rpc at ${link.address}`,
     entry: threadFile('rpc'),
+    resourceLimits: {
+      maxYoungGenerationSizeMb: Math.min(RPC_YOUNG.mbMax, Math.ceil(RPC_YOUNG.share * memoryMb(replica))),
+    },
     data,
     transfer: [meterPort, applier, stateSyncPort, heavy?.port2, missingKeysPort].filter(
       (one) => one !== undefined,
@@ -274,10 +282,13 @@ function rpcThreads(replica: ThreadCounts): number {
 }
 
 /** Both the cores and the memory are those that the process's cgroup allows. */
-function computeThreads({ computeThreads: given, memoryMaxBytes = Infinity }: ThreadCounts): number {
-  const memoryBytes = Math.min(memoryMaxBytes, process.constrainedMemory() || Infinity, totalmem())
-  const heaps = Math.floor(memoryBytes / (COMPUTE_HEAP_MB * 1024 * 1024))
-  return given ?? Math.max(1, Math.min(COMPUTE_THREADS_MAX, availableParallelism(), heaps))
+function computeThreads(replica: ThreadCounts): number {
+  const heaps = Math.floor(memoryMb(replica) / COMPUTE_HEAP_MB)
+  return replica.computeThreads ?? Math.max(1, Math.min(COMPUTE_THREADS_MAX, availableParallelism(), heaps))
+}
+
+function memoryMb({ memoryMaxBytes = Infinity }: ThreadCounts): number {
+  return Math.min(memoryMaxBytes, process.constrainedMemory() || Infinity, totalmem()) / (1024 * 1024)
 }
 
 function threadFile(name: string): URL {
