@@ -207,3 +207,9 @@ test('call runs the delegate’s code for a delegated account (EIP-7702)', () =>
   const world = createWorld({ 2: { code: delegating }, 3: { code: returning('ADDRESS') } })
   assert.equal(wordOf(callAt(world, { to: address(2) })), bigintFrom(address(2)))
 })
+
+test('call accepts exactly the gas that calldata of zero bytes needs', () => {
+  const call = { to: address(2), input: new Uint8Array(100) }
+  assert.equal(callAt(createWorld({}), { ...call, gas: 22_000n }).kind, 'returned')
+  assert.equal(callAt(createWorld({}), { ...call, gas: 21_999n }).kind, 'rejected')
+})
