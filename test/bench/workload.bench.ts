@@ -3,7 +3,7 @@
  * beside geth. docs/benchmarks.md describes the method.
  *
  *   --only NAME,…  `heads`, `latency`, `mix`, or kinds of requests (workload/requests.ts)
- *   --beside DIR   also measures the replica and the gateway of another installed checkout
+ *   --beside DIR   also measures the replica of another installed checkout
  *   --keep DIR     works in this new directory, and leaves the data directories and logs there
  */
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'

@@ -9,7 +9,7 @@ import type { BenchRow } from '#test/bench/bench.ts'
 import { median } from '#test/bench/load.ts'
 import type { Bed } from './bed.ts'
 import { type CpuResult, measureCpu, type Server } from './cpu.ts'
-import { type Deployment, type Member, metricOf, pidOf } from './deployment.ts'
+import { type Deployment, type Member, metricOf, pidOf, type Servers } from './deployment.ts'
 import { measureLatency } from './latency.ts'
 import { untilIdle } from './meter.ts'
 import { drawRequests, type Load, needsHistory, type Targets } from './requests.ts'
@@ -49,12 +49,20 @@ export async function measureServing(
     await deployment.announce()
   }
   const history = loads.some(needsHistory)
-  const [own, other] = await Promise.all([
+  // The gateway has a replica of its own. A shared one would get each request twice, and find its state cached.
+  const [own, behind, other] = await Promise.all([
     startServers(deployment, 'replica', { history }),
+    startServers(deployment, 'behind', { history }),
     beside === undefined ? undefined : startServers(deployment, 'beside', { history, project: beside }),
   ])
   await deployment.checkFeed(deployment.blocks)
   const geth: Server = { server: 'geth', url: deployment.node.http, pids: [deployment.node.pid as number] }
+  const replicas = [replicaOf(own), ...(other === undefined ? [] : [replicaOf(other)])]
+  const gateway: Server = {
+    server: 'replica + gateway',
+    url: behind.gateway.url,
+    pids: [pidOf(behind.gateway), pidOf(behind.replica)],
+  }
   const from = { prng: createPrng('requests'), targets: await targetsOf(deployment, bed, plan.recentBlocks) }
   const forwardedCalls = () =>
     metricOf(deployment.masters[0] as Member, 'drover_master_forwarded_calls_total')
@@ -64,7 +72,7 @@ export async function measureServing(
   const rows: BenchRow[] = []
   for (const load of loads) {
     const { connections, turnsPerRound } = load === 'mix' ? MIX : SINGLE_KIND
-    const results = await measureCpu([geth, ...own, ...(other ?? [])], {
+    const results = await measureCpu([geth, ...replicas, gateway], {
       what: load,
       rounds,
       warmUpRounds: load === loads[0] ? FIRST_WARM_UP_ROUNDS : WARM_UP_ROUNDS,
@@ -83,7 +91,6 @@ export async function measureServing(
   if (plan.latencySeconds !== undefined) {
     log('latency beside heavy callers')
     const draw = (load: Load, scale: number): string[] => drawRequests(load, scale, from)
-    const replicas = other === undefined ? [own[0]] : [own[0], other[0]]
     rows.push(...(await measureLatency(replicas, { rounds, seconds: plan.latencySeconds, draw })))
   }
   // No header shows that a replica has fetched state or blocks for a request.
@@ -110,17 +117,18 @@ async function startServers(
   deployment: Deployment,
   id: string,
   options: Parameters<Deployment['addServers']>[1],
-): Promise<readonly [replica: Server, gateway: Server]> {
+): Promise<Servers> {
   const servers = await deployment.addServers(id, options)
-  const { replica, gateway } = servers
+  const { replica } = servers
   // A new process does not hold the memory that filling the store took.
   await replica.process.stop()
   await replica.process.start()
   await deployment.untilServed(servers)
-  return [
-    { server: id, url: replica.url, pids: [pidOf(replica)] },
-    { server: `${id} + gateway`, url: gateway.url, pids: [pidOf(gateway), pidOf(replica)] },
-  ]
+  return servers
+}
+
+function replicaOf({ replica }: Servers): Server {
+  return { server: replica.id, url: replica.url, pids: [pidOf(replica)] }
 }
 
 async function targetsOf({ node, blocks }: Deployment, bed: Bed, count: number): Promise<Targets> {
