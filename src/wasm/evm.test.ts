@@ -345,6 +345,31 @@ testBothBuilds(
 )
 
 testBothBuilds(
+  'a call can be suspended after a bounded amount of gas, whichever instructions spend it',
+  () => {
+    const evm = createEvm()
+    const bodies = {
+      jumps: '',
+      exponentiation: '0xffffffff DUP1 .0a POP '.repeat(50),
+      'the fast path': '7 7 7 .09 POP 32 0 KECCAK256 POP '.repeat(200),
+      "revm's instructions": '7 7 7 .08 TIMESTAMP POP POP '.repeat(200),
+      copies: '50000 0 32 MCOPY',
+      'calls of code without jumps': `0 0 0 0 ${toHex(address(8))} GAS STATICCALL POP `.repeat(9),
+      creations: '0 0 0 CREATE POP '.repeat(9),
+    }
+    for (const [name, body] of Object.entries(bodies)) {
+      const { view } = createWorld({
+        3: { code: code(`JUMPDEST ${body} 0 JUMP`) },
+        8: { code: code('32 0 KECCAK256 POP '.repeat(1_000)) },
+      })
+      evm.bind(view, environment)
+      const slices = [...evm.callInSteps({ ...callTo(3), gas: 3_000_000n }, () => true)].length
+      assert.ok(slices >= 20 && slices <= 45, `${name}: ${slices} slices`)
+    }
+  },
+)
+
+testBothBuilds(
   'a suspended call reports its memory, and leaves the instance usable when it is abandoned or fails',
   () => {
     const evm = createEvm()

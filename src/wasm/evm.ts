@@ -44,8 +44,8 @@ export const CODE_CACHE_BYTES = 64 * 1024 * 1024
  */
 export interface Evm {
   /**
-   * Binds state and block for the runs that follow. `pace` is called at each read of state and every few
-   * thousand jumps. If it throws, the run ends and the exception is rethrown.
+   * Binds state and block for the runs that follow. `pace` is called at each read of state and about every
+   * 100,000 gas. If it throws, the run ends and the exception is rethrown.
    */
   bind(state: HostState, environment: EvmEnvironment, pace?: Pace): void
   /** Runs one transaction and discards its changes. */

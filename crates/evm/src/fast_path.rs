@@ -19,10 +19,9 @@ use revm::{
     primitives::{hardfork::SpecId, U256},
 };
 
-/// Runs instructions from the current program counter for as long as it can. Each JUMPDEST consumes one unit of `fuel`.
-/// The last unit is left for the regular JUMPDEST handler, which polls the host.
+/// Runs instructions from the current program counter for as long as it can, spending at most `gas_max`.
 #[inline(never)]
-pub fn run_fast_path(interpreter: &mut Interpreter, fuel: &mut u32) {
+pub fn run_fast_path(interpreter: &mut Interpreter, gas_max: u64) {
     let Some(targets) = interpreter.bytecode.legacy_jump_table() else { return };
     let spec = interpreter.runtime_flag.spec_id();
     let code = interpreter.bytecode.bytes_slice().as_ptr_range();
@@ -33,7 +32,8 @@ pub fn run_fast_path(interpreter: &mut Interpreter, fuel: &mut u32) {
     if stack.capacity() < STACK_LIMIT {
         return;
     }
-    let mut gas = interpreter.gas.remaining();
+    let mut gas = interpreter.gas.remaining().min(gas_max);
+    let reserved = interpreter.gas.remaining() - gas;
 
     // SAFETY: analysed bytecode is padded with a STOP after the last instruction and its immediate, so the next opcode
     // can always be read, and jump targets are validated. `step!` checks the stack depth before any word is accessed,
@@ -89,10 +89,9 @@ pub fn run_fast_path(interpreter: &mut Interpreter, fuel: &mut u32) {
             macro_rules! jump {
                 ($target:expr) => {{
                     let target = $target;
-                    if !targets.is_valid(target) || *fuel <= 1 {
+                    if !targets.is_valid(target) {
                         break;
                     }
-                    *fuel -= 1;
                     at = code.start.add(target);
                 }};
             }
@@ -160,7 +159,7 @@ pub fn run_fast_path(interpreter: &mut Interpreter, fuel: &mut u32) {
                 JUMP => step!(8 + 1, 1 => 0, jump!(saturating_usize(&word!(1)))),
                 JUMPI if top.wrapping_sub(2) >= bottom && is_zero(&word!(2)) => step!(10, 2 => 0, ()),
                 JUMPI => step!(10 + 1, 2 => 0, jump!(saturating_usize(&word!(1)))),
-                JUMPDEST if *fuel > 1 => step!(1, 0 => 0, *fuel -= 1),
+                JUMPDEST => step!(1, 0 => 0, ()),
                 PUSH0 if spec.is_enabled_in(SpecId::SHANGHAI) => push!(2, U256::ZERO),
                 PUSH1 if top != full => {
                     let value = *at.add(1);
@@ -228,7 +227,7 @@ pub fn run_fast_path(interpreter: &mut Interpreter, fuel: &mut u32) {
         stack.set_len(top.offset_from_unsigned(bottom));
         at.offset_from_unsigned(code.start)
     };
-    interpreter.gas.set_remaining(gas);
+    interpreter.gas.set_remaining(reserved + gas);
     interpreter.bytecode.absolute_jump(pc);
 }
 

@@ -43,8 +43,9 @@ pub struct Instance {
     pub(crate) spare: Field<Option<Evm<State<HostDb>>>>,
     /// The suspended calls, by the number that the host gave them.
     pub(crate) suspended: Field<BTreeMap<u32, Box<SuspendedCall>>>,
-    /// This and the next four control the current execution (instructions.rs).
-    pub(crate) fuel: Field<u32>,
+    /// This and the next five control the current execution (instructions.rs).
+    pub(crate) fuel: Field<u64>,
+    pub(crate) gas_mark: Field<u64>,
     pub(crate) aborted: Field<bool>,
     pub(crate) suspending: Field<bool>,
     pub(crate) fast_path_enabled: Field<bool>,
@@ -68,6 +69,7 @@ impl Instance {
             spare: Field::new(None),
             suspended: Field::new(BTreeMap::new()),
             fuel: Field::new(FUEL_PER_POLL),
+            gas_mark: Field::new(0),
             aborted: Field::new(false),
             suspending: Field::new(false),
             fast_path_enabled: Field::new(true),

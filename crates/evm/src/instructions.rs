@@ -1,8 +1,8 @@
 //! The instruction table: revm's, with overrides for timeouts, the fast path (fast_path.rs) and geth's stack errors.
 //!
-//! Timeouts and time slices use fuel: the host is polled whenever the fuel runs out. Every loop passes a JUMPDEST, so
-//! charging one unit for each bounds the number of jumps between two polls. Instructions that may read from disk or hash
-//! much memory cost more, and a precompile, which may take several milliseconds, uses up all fuel.
+//! Timeouts and time slices use fuel: the host is polled whenever the fuel runs out. Fuel is consumed with gas, across all
+//! frames. It is checked at every JUMPDEST, which each loop passes, at calls, and after instructions that may be slow. A
+//! precompile, which may take several milliseconds, uses up all fuel.
 //!
 //! The host can answer a poll by suspending the execution. revm keeps all frames on the heap, so it is enough to leave
 //! the frame loop between two instructions (rules/mod.rs).
@@ -20,7 +20,7 @@ use revm::{
     context_interface::context::ContextError,
     handler::instructions::EthInstructions,
     interpreter::{
-        instructions::{bitwise, contract, host as host_instructions, memory, stack, system},
+        instructions::{arithmetic, bitwise, contract, host as host_instructions, memory, stack, system},
         interpreter::EthInterpreter,
         interpreter_types::LoopControl,
         FrameInput, Instruction, InstructionContext, InstructionResult, Interpreter, InterpreterAction,
@@ -31,10 +31,11 @@ use revm::{
 
 pub type Ctx<DB> = Context<BlockEnv, TxEnv, CfgEnv, DB, Journal<DB>, Chain>;
 
-/// The number of jumps between two polls of the host.
-pub const FUEL_PER_POLL: u32 = 4096;
-/// The fuel that a call, a state access or a long hash consumes.
-const SLOW_FUEL: u32 = 64;
+/// The gas between two polls of the host: about 2 ms of the slowest instructions, or 50 cold reads of state.
+pub const FUEL_PER_POLL: u64 = 100_000;
+/// The gas of a cold call and of a creation.
+const CALL_FUEL: u64 = 2_600;
+const CREATE_FUEL: u64 = 32_000;
 const JUMPDEST: u8 = 0x5b;
 const JUMPDEST_GAS: u16 = 1;
 const CREATE2: u8 = 0xf5;
@@ -60,7 +61,7 @@ pub fn reset_execution() {
     *instance().suspending.get() = false;
 }
 
-/// Makes the next instruction that consumes fuel poll the host.
+/// Makes the next check of the fuel poll the host.
 pub fn exhaust_fuel() {
     *instance().fuel.get() = 0;
 }
@@ -76,14 +77,30 @@ pub fn aborted() -> bool {
     *instance().aborted.get()
 }
 
+/// Starts counting the gas of a frame that begins or continues with `gas_left`.
 #[inline(always)]
-fn consume_fuel<DB: Database>(amount: u32, context: &mut Ctx<DB>) -> Result<(), InstructionResult> {
+pub fn enter_frame(gas_left: u64) {
+    *instance().gas_mark.get() = gas_left;
+}
+
+/// Consumes as much fuel as the current frame has spent gas since the last time. Returns the fuel that is left.
+#[inline(always)]
+pub fn consume_fuel(gas_left: u64) -> u64 {
+    let spent = core::mem::replace(instance().gas_mark.get(), gas_left).saturating_sub(gas_left);
     let fuel = instance().fuel.get();
-    if *fuel > amount {
-        *fuel -= amount;
-        return Ok(());
+    *fuel = fuel.saturating_sub(spent);
+    *fuel
+}
+
+/// Checks the fuel before a call or a creation, so that the gas which it passes on does not count as spent. The
+/// instruction itself consumes `cost`.
+#[inline(always)]
+fn before_frame<DB: Database>(cost: u64, op: &mut OpContext<'_, DB>) -> Result<(), InstructionResult> {
+    *instance().fuel.get() = instance().fuel.get().saturating_sub(cost);
+    match consume_fuel(op.interpreter.gas.remaining()) {
+        0 => poll_host(op.host),
+        _ => Ok(()),
     }
-    poll_host(context)
 }
 
 #[cold]
@@ -98,16 +115,14 @@ fn poll_host<DB: Database>(context: &mut Ctx<DB>) -> Result<(), InstructionResul
     Ok(())
 }
 
-/// Consumes fuel after an instruction has completed, and leaves the interpreter if the host asks to suspend. A request
+/// Checks the fuel after an instruction has completed, and leaves the interpreter if the host asks to suspend. A request
 /// for an empty frame is the one way to leave it without ending the current frame.
 #[inline(always)]
-fn checkpoint<DB: Database>(amount: u32, op: &mut OpContext<'_, DB>) -> Result<(), InstructionResult> {
-    let fuel = instance().fuel.get();
-    if *fuel > amount {
-        *fuel -= amount;
-        return Ok(());
+fn checkpoint<DB: Database>(op: &mut OpContext<'_, DB>) -> Result<(), InstructionResult> {
+    match consume_fuel(op.interpreter.gas.remaining()) {
+        0 => poll_or_suspend(op.interpreter, op.host),
+        _ => Ok(()),
     }
-    poll_or_suspend(op.interpreter, op.host)
 }
 
 #[cold]
@@ -129,16 +144,16 @@ pub fn abort<DB: Database>(context: &mut Ctx<DB>) -> InstructionResult {
 }
 
 fn jumpdest<DB: Database>(mut op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
-    checkpoint(1, &mut op)?;
+    checkpoint(&mut op)?;
     enter_fast_path(op)
 }
 
-/// Wraps one of revm's instructions so that it consumes `SLOW_FUEL`.
+/// Wraps one of revm's instructions so that the fuel is checked after it.
 macro_rules! slow {
     ($instruction:path) => {
         Instruction::new(|mut op: OpContext<'_, DB>| {
             $instruction(InstructionContext { interpreter: &mut *op.interpreter, host: &mut *op.host })?;
-            checkpoint(SLOW_FUEL, &mut op)?;
+            checkpoint(&mut op)?;
             enter_fast_path(op)
         })
     };
@@ -157,7 +172,7 @@ macro_rules! then_fast {
 #[inline(always)]
 fn enter_fast_path<DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
     if *instance().fast_path_enabled.get() {
-        run_fast_path(op.interpreter, instance().fuel.get());
+        run_fast_path(op.interpreter, consume_fuel(op.interpreter.gas.remaining()));
     }
     Ok(())
 }
@@ -173,14 +188,20 @@ fn require_operands<DB: Database>(operands: usize, op: &OpContext<'_, DB>) -> Re
     }
 }
 
-fn call<const OPCODE: u8, const OPERANDS: usize, DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
+fn call<const OPCODE: u8, const OPERANDS: usize, DB: Database>(mut op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
     require_operands(OPERANDS, &op)?;
-    consume_fuel(SLOW_FUEL, op.host)?;
+    before_frame(CALL_FUEL, &mut op)?;
     contract::call::<OPCODE, _, _>(op)
 }
 
-fn create2<DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
+fn create<DB: Database>(mut op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
+    before_frame(CREATE_FUEL, &mut op)?;
+    contract::create::<false, _, _>(op)
+}
+
+fn create2<DB: Database>(mut op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
     require_operands(4, &op)?;
+    before_frame(CREATE_FUEL, &mut op)?;
     contract::create::<true, _, _>(op)
 }
 
@@ -224,6 +245,7 @@ pub fn instructions<DB: Database>(spec: SpecId, set: RuleSet) -> EthInstructions
         }
     }
     for (opcode, instruction) in [
+        (0x0a, slow!(arithmetic::exp)),
         (0x20, slow!(system::keccak256)),
         (0x31, slow!(host_instructions::balance)),
         (0x3b, slow!(host_instructions::extcodesize)),
@@ -231,6 +253,7 @@ pub fn instructions<DB: Database>(spec: SpecId, set: RuleSet) -> EthInstructions
         (0x3f, slow!(host_instructions::extcodehash)),
         (0x54, slow!(host_instructions::sload)),
         (0x55, slow!(host_instructions::sstore)),
+        (0xf0, Instruction::new(create::<DB>)),
     ] {
         table.insert_instruction(opcode, instruction, gas[opcode as usize]);
     }

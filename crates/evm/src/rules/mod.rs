@@ -9,7 +9,7 @@ pub use op_stack::Surcharge;
 use crate::{
     codec::TxResult,
     execute::Evm,
-    instructions::{is_suspending, Ctx},
+    instructions::{consume_fuel, enter_frame, is_suspending, Ctx},
     operands::run_frame,
     precompiles::PrecompileRule,
 };
@@ -298,6 +298,7 @@ fn frame_loop<const TRACED: bool, DB: Database>(
         evm.ctx.chain.has_frame = true;
     }
     while !is_suspending() {
+        enter_frame(evm.frame_stack.get().interpreter.gas.remaining());
         let finished = match if TRACED { evm.inspect_frame_run()? } else { run_frame(evm)? } {
             // The interpreter was left only to suspend (instructions.rs).
             ItemOrResult::Item(FrameInit { frame_input: FrameInput::Empty, .. }) => {
@@ -305,7 +306,10 @@ fn frame_loop<const TRACED: bool, DB: Database>(
                 None
             }
             ItemOrResult::Item(inner) => init_frame::<TRACED, DB>(evm, inner)?,
-            ItemOrResult::Result(result) => Some(result),
+            ItemOrResult::Result(result) => {
+                consume_fuel(result.gas().remaining());
+                Some(result)
+            }
         };
         let Some(finished) = finished else { continue };
         if let Some(outermost) = evm.frame_return_result(finished)? {
