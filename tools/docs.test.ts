@@ -28,6 +28,7 @@ const JUSTIFIED = {
   'the memory or the file descriptors for waiting are used up, far beyond any ordinary burst': [
     'connectionsMax',
     'newConnectionsMax',
+    'waitingConnectionsMax',
     'heldBytesMax',
     'receivedMessagesBytesMax',
     'requestsQueuedMax',
