@@ -38,6 +38,7 @@ import { openStore } from '#store/open-store.ts'
 import { storedConfig } from '#store/stored-config.ts'
 import { PrefetchPool } from '#cli/shared/prefetch-pool.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
+import { lowerOwnPriority } from '#io/node/thread/priority.ts'
 import { startBackfill } from './backfill.ts'
 import { openBaseSources, startTrieBuilder } from './trie.ts'
 import { usesSnapshots } from '#cli/snapshot/support/locations.ts'
@@ -72,6 +73,8 @@ const MAINTAIN_EVERY_MS = 60_000
 const { options, sharedStatus, meterPort, memory, stateSyncPort } = workerData as ApplierThreadData
 
 await runThread('applier', async ({ scope, onCommand }) => {
+  // No block waits for a master's store, so its upkeep yields to the node, the executor and any replica beside them.
+  if (options.isLocalStore) lowerOwnPriority()
   installCommittedWasm()
   scope.defer(() => stateSyncPort?.close())
   const log = loggerFor(options.id, options)

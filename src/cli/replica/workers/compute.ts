@@ -2,7 +2,6 @@
  * Entry file of a replica's compute thread. It runs heavy calls one at a time, at a lower priority than the
  * RPC threads.
  */
-import { getPriority, setPriority } from 'node:os'
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { type GenesisSettings, genesisSource } from '#cli/shared/genesis-file.ts'
@@ -23,6 +22,7 @@ import {
 import { startComputeWorker } from '#replica/rpc/compute/compute-worker.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
+import { lowerOwnPriority } from '#io/node/thread/priority.ts'
 import type { RepositoryOptions } from '#snapshot/options.ts'
 import { storeOpener } from '#cli/replica/reader-store.ts'
 
@@ -37,16 +37,12 @@ export interface ComputeThreadData {
   readonly missingKeysPort: MessagePort | undefined
 }
 
-/** A nice value. It only affects this thread. */
-const PRIORITY = 10
-
 const data = workerData as ComputeThreadData
 const { options, queue } = data
 
 await runThread('compute', async ({ scope }) => {
-  // Lower the priority only after startup, which the whole replica waits for. If it is already lower, keep
-  // it: only root may raise a priority.
-  setImmediate(() => setPriority(Math.max(PRIORITY, getPriority())))
+  // Lower the priority only after startup, which the whole replica waits for.
+  setImmediate(lowerOwnPriority)
   installCommittedWasm()
   // Open message ports would keep the thread alive.
   scope.defer(() => {

@@ -2,13 +2,13 @@
  * Entry file of a prefetch thread (`prefetch-pool.ts`). It runs at a low priority, so that it uses only cores that
  * would be idle, and replies to each request when it is done.
  */
-import { getPriority, setPriority } from 'node:os'
 import { type MessagePort, workerData } from 'node:worker_threads'
 import type { RawBlock } from '#chain/block/block-rlp.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import { storeOpener } from '#cli/replica/reader-store.ts'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
+import { lowerOwnPriority } from '#io/node/thread/priority.ts'
 import { type PrefetchMemory, runPrefetch } from '#master/execute/prefetch.ts'
 import { createConfigParser } from '#master/execute/shared.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
@@ -31,13 +31,10 @@ export type PrefetchRequest =
     }
   | { readonly kind: 'trie'; readonly delta: Delta; readonly part: number; readonly parts: number }
 
-const PRIORITY = 10
-
 const { port, store: location } = workerData as PrefetchThreadData
 
 await runThread('prefetch', async ({ scope }) => {
-  // Only Linux has a priority for each thread.
-  if (process.platform === 'linux') setPriority(Math.max(PRIORITY, getPriority()))
+  lowerOwnPriority()
   installCommittedWasm()
   scope.defer(() => port.close())
   const configOf = createConfigParser()

@@ -10,6 +10,12 @@ const THREADS = '/proc/self/task'
 export const POOL = /^libuv-worker/
 /** Matches V8's helper threads, which optimise code and collect garbage in the background. */
 export const V8_HELPERS = /^V8Worker/
+const BACKGROUND_NICE = 10
+
+/** Lowers the priority of the calling thread. If it is already lower, it stays so, because only root may raise it. */
+export function lowerOwnPriority(): void {
+  if (process.platform === 'linux') setPriority(Math.max(BACKGROUND_NICE, getPriority()))
+}
 
 /**
  * Lowers the priority of the threads whose name matches, so that they yield to others when all CPUs are busy.
