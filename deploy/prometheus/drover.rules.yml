@@ -361,7 +361,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: the local store cannot be used: this master needs its execution client's state for each block"
-          description: The master's log has the reason, and it retries by itself; free disk space, or do without a store (--local-proving off).
+          description: See the master's log for the reason, such as low disk space; it retries automatically. To run without a local store, pass --local-proving off.
       - alert: DroverForkAhead
         expr: drover_replica_condition{code="fork/ahead"} == 1 or drover_master_condition{code="fork/ahead"} == 1
         for: 5m

@@ -297,7 +297,7 @@ export const CONDITIONS = {
     message: "the local store cannot be used: this master needs its execution client's state for each block",
     resolved: 'the local store is in use or being filled again',
     remedy:
-      "the master's log has the reason, and it retries by itself; free disk space, or do without a store (--local-proving off)",
+      "see the master's log for the reason, such as low disk space; it retries automatically. To run without a local store, pass --local-proving off",
     ready: 'ready',
     level: 'warn',
   },

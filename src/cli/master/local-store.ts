@@ -49,7 +49,7 @@ export const localStoreOptions = {
     default: 'auto',
     value: 'mode',
     group: 'Verification',
-    help: 'Without --genesis: auto copies the state into --datadir if it finds a source and the disk has room, and then proves blocks without witnesses; off always uses the state of the execution client',
+    help: 'With auto, an attached master copies the state into --datadir if it finds a source and the disk has room (about 450 GB on mainnet), and then proves blocks without witnesses. With off, it always uses the state of the execution client',
   },
   stateSync: {
     ...stateSyncOptions.stateSync,

@@ -308,7 +308,7 @@ function rejectTrie({ trie }: Pick<MasterOptions, 'trie'>): void {
   if (trie)
     throw new Fault(
       'options/invalid',
-      '--trie is for a master with --genesis. Any other master proves every state root without it: remove --trie',
+      '--trie is only for a master with --genesis. An attached master verifies state roots without it, and keeps its own trie with --local-proving auto: remove --trie',
     )
 }
 
