@@ -114,6 +114,7 @@ function dumpSnapshot(snapshot: Snapshot, last: number): unknown {
       block: snapshot.block(number),
       raw: snapshot.rawBlock(number),
       receipts: snapshot.receipts(number),
+      receiptList: snapshot.receiptList(number),
       state: number > last ? undefined : stateAt(snapshot, number),
     }
   })

@@ -14,6 +14,7 @@ import { Lookup, type StateView } from '#chain/state-view.ts'
 import { assert } from '#lib/assert.ts'
 import { compareBytes, concatBytes, equalBytes, fromHex } from '#lib/bytes.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
+import { encodeReceipts } from './codec/receipt.ts'
 import { smallestKey } from './history/next-slot.ts'
 import { blockSize } from './rows/block-size.ts'
 import { groupOf } from './rows/body-rows.ts'
@@ -183,7 +184,11 @@ function receiptReaders(snapshot: Snapshot, at: ReadAt) {
     receiptList: (number) =>
       at(
         number,
-        () => new Uint8Array(0),
+        (frame) =>
+          encodeReceipts(
+            frame.receipts,
+            receiptsOf(frame).map(({ contractAddress }) => contractAddress),
+          ),
         (n) => snapshot.receiptList(n),
       ),
     receipt: (number, index, list) =>
