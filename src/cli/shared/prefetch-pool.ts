@@ -22,10 +22,13 @@ const THREADS_PER_CORE = 2
 const YOUNG_MB = 16
 /** For fewer transactions or changed keys, waking a thread takes about as long as it saves. */
 const ITEMS_MIN = 32
-/** Major page faults between two blocks that count as reading from disk. They cost about 10 ms on an SSD. */
-const FAULTS_MIN = 100
-/** Blocks for which pages are still prefetched after that, because busy and quiet blocks alternate. */
-const COLD_BLOCKS = 16
+/**
+ * Major page faults per block that count as reading from disk. They cost about 100 ms on an SSD. With
+ * far fewer, executing each block twice delays it more than they do.
+ */
+const FAULTS_MIN = 1_000
+/** The weight of a block in the moving average of faults. Busy and quiet blocks alternate. */
+const NEWEST_WEIGHT = 1 / 8
 /** Unfinished requests of one thread. A thread that is this far behind cannot help. */
 const QUEUED_MAX = 2
 
@@ -36,7 +39,7 @@ export class PrefetchPool {
   readonly #threads: { readonly port: MessagePort; queued: number }[] = []
   readonly #size = Math.min(THREADS_MAX, THREADS_PER_CORE * availableParallelism())
   #faults: number | undefined
-  #coldBlocksLeft = 0
+  #faultsPerBlock = 0
 
   /** @param scope stops the threads, which have the store open until then */
   constructor({ dataPath, snapshots }: PrefetchThreadData['store'], log: Logger, scope: Scope) {
@@ -71,12 +74,12 @@ export class PrefetchPool {
   /** The count includes the faults of the prefetch threads, so it stays high for as long as they are useful. */
   #isCold(): boolean {
     const faults = process.resourceUsage().majorPageFault
-    const isReading = faults - (this.#faults ?? faults) >= FAULTS_MIN
+    this.#faultsPerBlock += NEWEST_WEIGHT * (faults - (this.#faults ?? faults) - this.#faultsPerBlock)
     this.#faults = faults
-    this.#coldBlocksLeft = isReading ? COLD_BLOCKS : Math.max(0, this.#coldBlocksLeft - 1)
-    if (isReading && this.#threads.length < this.#size)
+    const isCold = this.#faultsPerBlock >= FAULTS_MIN
+    if (isCold && this.#threads.length < this.#size)
       this.#log.info('store is read from disk; prefetching its pages', { threads: this.#size })
-    return this.#coldBlocksLeft > 0
+    return isCold
   }
 
   #send(index: number, request: PrefetchRequest): void {
