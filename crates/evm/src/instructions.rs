@@ -31,11 +31,13 @@ use revm::{
 
 pub type Ctx<DB> = Context<BlockEnv, TxEnv, CfgEnv, DB, Journal<DB>, Chain>;
 
-/// The gas between two polls of the host: about 2 ms of the slowest instructions, or 50 cold reads of state.
+/// The gas between two polls of the host: about 2 ms of the slowest instructions, or up to 64 reads of state.
 pub const FUEL_PER_POLL: u64 = 100_000;
 /// The gas of a cold call and of a creation.
 const CALL_FUEL: u64 = 2_600;
 const CREATE_FUEL: u64 = 32_000;
+/// Added to the gas of a state access, because one that an access list has made cheap may still read from disk.
+const STATE_FUEL: u64 = 1_500;
 const JUMPDEST: u8 = 0x5b;
 const JUMPDEST_GAS: u16 = 1;
 const CREATE2: u8 = 0xf5;
@@ -148,11 +150,12 @@ fn jumpdest<DB: Database>(mut op: OpContext<'_, DB>) -> Result<(), InstructionRe
     enter_fast_path(op)
 }
 
-/// Wraps one of revm's instructions so that the fuel is checked after it.
+/// Wraps one of revm's instructions so that the fuel is checked after it. It may consume some beyond its gas.
 macro_rules! slow {
-    ($instruction:path) => {
+    ($instruction:path $(, $fuel:expr)?) => {
         Instruction::new(|mut op: OpContext<'_, DB>| {
             $instruction(InstructionContext { interpreter: &mut *op.interpreter, host: &mut *op.host })?;
+            $(*instance().fuel.get() = instance().fuel.get().saturating_sub($fuel);)?
             checkpoint(&mut op)?;
             enter_fast_path(op)
         })
@@ -247,12 +250,12 @@ pub fn instructions<DB: Database>(spec: SpecId, set: RuleSet) -> EthInstructions
     for (opcode, instruction) in [
         (0x0a, slow!(arithmetic::exp)),
         (0x20, slow!(system::keccak256)),
-        (0x31, slow!(host_instructions::balance)),
-        (0x3b, slow!(host_instructions::extcodesize)),
-        (0x3c, slow!(host_instructions::extcodecopy)),
-        (0x3f, slow!(host_instructions::extcodehash)),
-        (0x54, slow!(host_instructions::sload)),
-        (0x55, slow!(host_instructions::sstore)),
+        (0x31, slow!(host_instructions::balance, STATE_FUEL)),
+        (0x3b, slow!(host_instructions::extcodesize, STATE_FUEL)),
+        (0x3c, slow!(host_instructions::extcodecopy, STATE_FUEL)),
+        (0x3f, slow!(host_instructions::extcodehash, STATE_FUEL)),
+        (0x54, slow!(host_instructions::sload, STATE_FUEL)),
+        (0x55, slow!(host_instructions::sstore, STATE_FUEL)),
         (0xf0, Instruction::new(create::<DB>)),
     ] {
         table.insert_instruction(opcode, instruction, gas[opcode as usize]);
