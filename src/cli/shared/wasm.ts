@@ -18,6 +18,8 @@ const CRATES = '../../../crates'
 
 type Addon = NativeCode & EvmAddon & Allocator & DescriptorTable & BatchSender
 
+let loaded: Addon | undefined
+
 /** Installs the prebuilt WebAssembly module and the available native code in this thread. */
 export function installCommittedWasm(): void {
   installWasm(new WebAssembly.Module(readFileSync(new URL(`${CRATES}/evm/drover_evm.wasm`, import.meta.url))))
@@ -31,7 +33,7 @@ export function installCommittedWasm(): void {
  */
 export function loadAddon(): Addon | undefined {
   const addon = tryRequire<Addon>(`${CRATES}/native/${process.platform}-${process.arch}.node`)
-  return addon && { ...addon, newEvm: (imports) => new NativeInstance(addon, imports) }
+  return (loaded ??= addon && { ...addon, newEvm: (imports) => new NativeInstance(addon, imports) })
 }
 
 interface Secp256k1 {
