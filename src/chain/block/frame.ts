@@ -49,7 +49,17 @@ export function isProven(level: Level, wanted: Level, agree: number): boolean {
 }
 
 /** The source from which a master computed the delta. */
-export const SOURCES = ['bal', 'witness', 'execute', 'trace', 'file', 'proofs'] as const
+export const SOURCES = [
+  'bal',
+  'witness',
+  'execute',
+  'trace',
+  'file',
+  'proofs',
+  'outcome',
+  'hints',
+  'walk',
+] as const
 export type Source = (typeof SOURCES)[number]
 
 export interface Frame {

@@ -1204,6 +1204,21 @@ export enum Source {
    * @generated from enum value: SOURCE_PROOFS = 6;
    */
   PROOFS = 6,
+
+  /**
+   * @generated from enum value: SOURCE_OUTCOME = 7;
+   */
+  OUTCOME = 7,
+
+  /**
+   * @generated from enum value: SOURCE_HINTS = 8;
+   */
+  HINTS = 8,
+
+  /**
+   * @generated from enum value: SOURCE_WALK = 9;
+   */
+  WALK = 9,
 }
 
 /**
