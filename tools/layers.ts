@@ -12,6 +12,7 @@ export const allowedImports: Record<string, readonly string[]> = {
   telemetry: ['lib', 'io'],
   net: ['lib', 'wasm', 'io'],
   chain: ['lib', 'wasm'],
+  devp2p: ['lib', 'wasm', 'io', 'chain'],
   evm: ['lib', 'wasm', 'chain'],
   rpc: ['lib', 'io', 'telemetry', 'chain'],
   store: [...BASE, 'chain'],
@@ -20,12 +21,12 @@ export const allowedImports: Record<string, readonly string[]> = {
   control: [...BASE, 'net', 'link'],
   gossip: [...BASE, 'net', 'link'],
   snapshot: [...ROLE, 'feed', 'gossip', 'store'],
-  master: [...ROLE, 'evm', 'feed', 'rpc', 'store'],
-  replica: [...ROLE, 'evm', 'feed', 'rpc', 'store'],
+  master: [...ROLE, 'devp2p', 'evm', 'feed', 'rpc', 'store'],
+  replica: [...ROLE, 'devp2p', 'evm', 'feed', 'rpc', 'store'],
   gateway: [...ROLE, 'control', 'rpc'],
   dashboard: [...ROLE, 'feed'],
-  sim: [...ROLE, ...ROLES, 'control', 'evm', 'feed', 'gossip', 'rpc', 'store'],
-  cli: [...ROLE, ...ROLES, 'control', 'dashboard', 'feed', 'gossip', 'rpc', 'snapshot', 'store'],
+  sim: [...ROLE, ...ROLES, 'control', 'devp2p', 'evm', 'feed', 'gossip', 'rpc', 'store'],
+  cli: [...ROLE, ...ROLES, 'control', 'dashboard', 'devp2p', 'feed', 'gossip', 'rpc', 'snapshot', 'store'],
 }
 
 /** Pure state machines. They import `lib`, `chain` and the listed folders, and no I/O, not even its interfaces. */
@@ -48,9 +49,9 @@ export const stateMachines: Record<string, readonly string[]> = {
 export const nodeFolders: readonly string[] = [
   'cli',
   'control/etcd/node',
+  'devp2p/rlpx',
   'feed/kafka',
   'io/node',
-  'replica/state-sync/rlpx',
   'snapshot/storage',
   'store/lmdb',
   'telemetry/node',

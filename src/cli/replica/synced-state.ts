@@ -12,7 +12,7 @@ import { type KeyValue, reading } from '#io/storage/key-value.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { VerifiedDump } from '#replica/state-sync/import/import-source.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
-import { parseEnode } from '#replica/state-sync/snap/enode.ts'
+import { parseEnode } from '#devp2p/enode.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
 
 type DataDirOptions = Pick<ReplicaOptions, 'dataPath'>

@@ -17,10 +17,10 @@ import { inSnapshot } from '#store/store.ts'
 import { createStateRequester } from '#link/codec/state-sync.ts'
 import { createStateServer } from './serve/state-server.ts'
 import { stateBefore } from './serve/prestates.ts'
-import { parseEnode } from './snap/enode.ts'
-import { readPeerHello } from './snap/peer.ts'
+import { parseEnode } from '#devp2p/enode.ts'
+import { readPeerHello } from '#devp2p/peer.ts'
 import { createChangingChain, type TestBlock } from './testing/changing-chain.ts'
-import { ENODE, type SnapNode, snapDialer } from './testing/snap-node.ts'
+import { ENODE, type SnapNode, snapDialer } from '#devp2p/testing/snap-node.ts'
 import { BLOCK_MS, Replica, World } from './testing/world.ts'
 
 const SEEDS = Array.from({ length: Number(process.env['SEEDS'] ?? 2) }, (_, i) => i)

@@ -1,7 +1,7 @@
 /** Test helper: a full trie that serves ranges with proofs, like a snap/1 peer. */
 import { nibbleAt } from '#chain/trie/nibbles.ts'
 import { type TrieEntry, trieRoot } from '#chain/trie/trie-root.ts'
-import { compareBytes } from '#lib/bytes.ts'
+import { compareBytes, equalBytes } from '#lib/bytes.ts'
 import { type NodeAtPath, trieNodes } from './trie-nodes.ts'
 
 export interface ServedTrie {
@@ -10,6 +10,8 @@ export interface ServedTrie {
   readonly leaves: readonly TrieEntry[]
   /** The nodes on the paths to these keys. */
   proof(...keys: readonly Uint8Array[]): Uint8Array[]
+  /** The node at a path of one nibble per byte, unless it is embedded in its parent. */
+  nodeAt(path: Uint8Array): Uint8Array | undefined
   range(origin: Uint8Array, count: number): { origin: Uint8Array; leaves: TrieEntry[]; proof: Uint8Array[] }
 }
 
@@ -23,6 +25,7 @@ export function serveTrie(entries: readonly TrieEntry[]): ServedTrie {
       .map(({ rlp }) => rlp)
   return {
     proof,
+    nodeAt: (path) => (nodes ??= trieNodes(all)).find((node) => equalBytes(node.path, path))?.rlp,
     leaves: all,
     root: trieRoot(all),
     range(origin, count) {

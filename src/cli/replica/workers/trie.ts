@@ -13,8 +13,8 @@ import type { Scope } from '#lib/scope.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
-import { createPeerDialer } from '#replica/state-sync/rlpx/dialer.ts'
-import { loadOrCreateNodeKey } from '#replica/state-sync/rlpx/node-key.ts'
+import { createPeerDialer } from '#devp2p/rlpx/dialer.ts'
+import { loadOrCreateNodeKey } from '#devp2p/rlpx/node-key.ts'
 import { createProofSources, type DiscoveredPeers } from '#replica/state-sync/sources.ts'
 import {
   runTrieBuilder,

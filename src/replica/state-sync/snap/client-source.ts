@@ -31,7 +31,7 @@ import {
   type Page,
   PAGE_BYTES,
 } from './pages.ts'
-import type { SnapRequester } from './peer.ts'
+import type { SnapRequester } from '#devp2p/peer.ts'
 
 /** Contracts whose storage is requested in one snap/1 request. */
 const CONTRACTS_MAX = 512

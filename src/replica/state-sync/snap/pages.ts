@@ -13,7 +13,7 @@ import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { equalBytes, fromHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { type Entry, FIRST_KEY, fractionBelow, splitKey } from '#store/base-state/entries.ts'
-import type { SnapRequester } from './peer.ts'
+import type { SnapRequester } from '#devp2p/peer.ts'
 
 /** Size of the accounts, slots or code requested in one snap/1 request. */
 const RESPONSE_BYTES = 256 << 10

@@ -13,7 +13,7 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { bigintFrom, bigintTo, concatBytes, equalBytes, toHex } from '#lib/bytes.ts'
 import type { Prng } from '#lib/prng.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
-import type { ServedState } from './snap-node.ts'
+import type { ServedState } from '#devp2p/testing/snap-node.ts'
 
 /** The number of slots that each account can have. The first account's slots span several packs. */
 const SLOT_CAPACITIES = [90, 8, 3, 2, 1, 1, 1, ...Array<number>(13).fill(0)]

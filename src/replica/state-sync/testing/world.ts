@@ -28,8 +28,8 @@ import { runStateSyncer } from '#replica/state-sync/syncer.ts'
 import { createStateServer } from '#replica/state-sync/serve/state-server.ts'
 import { memberProofSource, memberSource } from '#replica/state-sync/member-source.ts'
 import { clientSource } from '#replica/state-sync/snap/client-source.ts'
-import { parseEnode } from '#replica/state-sync/snap/enode.ts'
-import { dialSnap } from '#replica/state-sync/snap/peer.ts'
+import { parseEnode } from '#devp2p/enode.ts'
+import { dialSnap } from '#devp2p/peer.ts'
 import {
   blockToRead,
   ownChain,
@@ -40,7 +40,7 @@ import {
 import { withSyncedState } from '#replica/state-sync/store-reads.ts'
 import { codeOf, createChangingChain, KEYS, type TestBlock, viewOf } from './changing-chain.ts'
 import { dumpOf, rowsOf, textsOf } from './dump.ts'
-import { ENODE, type SnapNode, snapDialer } from './snap-node.ts'
+import { ENODE, type SnapNode, snapDialer } from '#devp2p/testing/snap-node.ts'
 import { runTrieBuilder, type TrieBuilderDeps } from '#replica/state-sync/trie/trie-builder.ts'
 
 export const BLOCK_MS = 1_000

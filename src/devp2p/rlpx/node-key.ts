@@ -1,5 +1,5 @@
 /**
- * The replica's devp2p node key. It is kept on disk because an execution client identifies trusted peers by
+ * A process's devp2p node key. It is kept on disk because an execution client identifies trusted peers by
  * key.
  */
 import { randomBytes } from 'node:crypto'

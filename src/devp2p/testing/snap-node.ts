@@ -6,16 +6,18 @@ import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { rlpBytes, rlpList, rlpOf, rlpStrings } from '#chain/codec/rlp-fields.ts'
 import type { ServedTrie } from '#chain/proof/testing/served-trie.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { nibblesOf } from '#chain/trie/nibbles.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { equalBytes, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { PeerDialer, PeerMessage } from '#io/net/peer.ts'
-import { SNAP_REQUESTS } from '#replica/state-sync/snap/peer.ts'
-import { FIRST_KEY } from '#store/base-state/entries.ts'
+import { SNAP_REQUESTS } from '#devp2p/peer.ts'
 
 export const ENODE = `enode://${'ab'.repeat(64)}@127.0.0.1:30303`
+
+const ZERO_HASH = new Uint8Array(32)
 
 export interface ServedState {
   readonly accounts: ServedTrie
@@ -37,7 +39,7 @@ export interface SnapNode {
   /** Returns undefined if the client has pruned the state. */
   stateOf(root: Hex): ServedState | undefined
   codeOf(hash: Hex): Uint8Array | undefined
-  /** Returns the number of leaves in the next page. */
+  /** Returns the number of leaves, trie nodes or codes in the next response. */
   pageSize(): number
   delayMs(): number
   /** Changes or drops what the client sends. */
@@ -104,8 +106,8 @@ export function snapDialer(node: SnapNode, clock: Clock): PeerDialer {
 function statusOf({ genesisHash, keepsDifficulty }: SnapNode, version: number): RlpItem[] {
   const [start, difficulty] = [[rlpOf(version), rlpOf(1)], rlpOf(1_000)]
   const chain = [fromHex(genesisHash), [new Uint8Array(4), rlpOf(0)]]
-  if (version === 68) return [...start, difficulty, FIRST_KEY, ...chain]
-  return [...start, ...(keepsDifficulty ? [difficulty] : []), ...chain, rlpOf(0), rlpOf(0), FIRST_KEY]
+  if (version === 68) return [...start, difficulty, ZERO_HASH, ...chain]
+  return [...start, ...(keepsDifficulty ? [difficulty] : []), ...chain, rlpOf(0), rlpOf(0), ZERO_HASH]
 }
 
 function respond(node: SnapNode, code: number, [first, second, third]: readonly RlpItem[]): RlpItem[] {
@@ -117,6 +119,7 @@ function respond(node: SnapNode, code: number, [first, second, third]: readonly 
         .slice(0, size),
     ]
   const state = node.stateOf(toHex(first as Uint8Array))
+  if (code === SNAP_REQUESTS.nodes) return [state === undefined ? [] : nodesAt(state, second).slice(0, size)]
   if (state === undefined) return [[], []]
   if (code === SNAP_REQUESTS.slots) {
     const storages = rlpStrings(second, 'accounts').flatMap((hash) => state.storages.get(toHex(hash)) ?? [])
@@ -124,6 +127,18 @@ function respond(node: SnapNode, code: number, [first, second, third]: readonly 
   }
   const { leaves, proof } = state.accounts.range(second as Uint8Array, size)
   return [leaves.map(({ key, value }) => [key, rlpStrings(decodeRlp(value), 'an account').map(slim)]), proof]
+}
+
+/** Looks up the path sets of a GetTrieNodes request. As in geth, a path without a node yields an empty string. */
+function nodesAt({ accounts, storages }: ServedState, pathSets: RlpItem | undefined): Uint8Array[] {
+  const nodeAt = (trie: ServedTrie, compact: Uint8Array): Uint8Array =>
+    trie.nodeAt(nibblesOf(compact, (compact[0] ?? 0) & 0x10 ? 1 : 2)) ?? new Uint8Array(0)
+  return rlpList(pathSets, 'path sets').flatMap((pathSet) => {
+    const [first, ...paths] = rlpStrings(pathSet, 'a path set') as [Uint8Array, ...Uint8Array[]]
+    if (paths.length === 0) return [nodeAt(accounts, first)]
+    const storage = storages.get(toHex(first))
+    return storage === undefined ? [] : paths.map((path) => nodeAt(storage, path))
+  })
 }
 
 function slim(field: Uint8Array): Uint8Array {

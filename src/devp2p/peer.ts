@@ -27,7 +27,7 @@ const ETH_VERSIONS = [
   { version: 68, codes: 17 },
 ] as const
 type EthVersion = (typeof ETH_VERSIONS)[number]
-export const SNAP_REQUESTS = { accounts: 0, slots: 2, codes: 4 } as const
+export const SNAP_REQUESTS = { accounts: 0, slots: 2, codes: 4, nodes: 6 } as const
 
 const P2P_VERSION = 5
 /** Timeout of the handshake and of each request; the connection is then reopened. */
