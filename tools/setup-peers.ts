@@ -7,6 +7,7 @@
  *   --libraries   also installs the client libraries and tools that `npm run test:chaos` runs
  *   --programs    installs only geth and the programs that `npm run test:programs` runs
  *   --op-stack    also builds op-geth, and installs the OP Stack's extension of ethers
+ *   --op-revm     also builds the program that runs op-revm for the tests of Karst, which needs Rust
  *   --s3          also builds versitygw, an S3 server for the snapshot tests
  */
 import { spawnSync } from 'node:child_process'
@@ -58,6 +59,7 @@ const { values } = parseArgs({
     libraries: { type: 'boolean' },
     programs: { type: 'boolean' },
     'op-stack': { type: 'boolean' },
+    'op-revm': { type: 'boolean' },
     s3: { type: 'boolean' },
   },
 })
@@ -71,6 +73,13 @@ else {
 }
 if (values.libraries) setUpLibraries(join(peers, 'libraries'))
 if (values['op-stack']) setUpOpStack(join(peers, 'op-stack'))
+if (values['op-revm'])
+  run(
+    'cargo',
+    ['install', '--path', 'test/e2e/chains/op-revm', '--locked', '--debug', '--root', peers],
+    { CARGO_TARGET_DIR: process.env['CARGO_TARGET_DIR'] ?? join(peers, 'op-revm') },
+    'op-revm was not built: `cargo` is not on the PATH. Install Rust 1.94 or newer',
+  )
 if (values.s3 && !existsSync(join(peers, 'bin', 'versitygw')))
   run(
     'go',

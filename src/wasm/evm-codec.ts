@@ -139,7 +139,10 @@ export function encodeTransaction(w: FlatWriter, t: EvmTransaction): Uint8Array 
 }
 
 function encodePayment(w: FlatWriter, payment: Payment): void {
-  if (payment.kind === 'deposit') return w.u256(payment.mint)
+  if (payment.kind === 'deposit') {
+    w.u256(payment.mint)
+    return w.u8(payment.isInvalid ? 1 : 0)
+  }
   w.u256(payment.l1Fee)
   w.u64(payment.operatorPerMillionGas)
   w.u64(payment.operatorConstant)

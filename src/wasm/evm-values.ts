@@ -92,7 +92,8 @@ export interface PrecompileRule {
  * The payment of an OP stack transaction: a deposit's mint, or the fees on top of gas. Amounts are in wei.
  */
 export type Payment =
-  | { readonly kind: 'deposit'; readonly mint: bigint }
+  /** An invalid deposit mints and uses all its gas, but does not run. */
+  | { readonly kind: 'deposit'; readonly mint: bigint; readonly isInvalid: boolean }
   | {
       readonly kind: 'surcharge'
       readonly l1Fee: bigint

@@ -21,6 +21,7 @@ export const PROGRAMS = join(root, '.peers', 'programs')
 export const OP_STACK = join(root, '.peers', 'op-stack')
 export const WORKLOAD_BEDS = join(root, '.peers', 'workload')
 export const ETCD = join(root, '.peers', 'bin', 'etcd')
+export const OP_REVM = join(root, '.peers', 'bin', 'op-revm-oracle')
 export const VERSITYGW = join(root, '.peers', 'bin', 'versitygw')
 export const GETH = process.env['GETH'] ?? join(root, '.peers', 'bin', 'geth')
 /** A reth binary. No registry has one, so most tests that can use it fall back to a stand-in (docs/testing.md). */
@@ -58,6 +59,7 @@ const isInstalled: Record<Program, () => boolean> = {
   geth: () => existsSync(GETH),
   'reth-binary': () => RETH !== undefined && existsSync(RETH),
   'op-geth': () => existsSync(join(OP_STACK, '.done')),
+  'op-revm': () => existsSync(OP_REVM),
   s3: () => existsSync(VERSITYGW),
   etcd: () => existsSync(ETCD),
   anvil: () => anvilPath() !== undefined,
@@ -73,6 +75,7 @@ const remedy: Record<Program, string> = {
   geth: 'geth is not installed: npm run setup:peers',
   'reth-binary': 'DROVER_RETH does not name a reth binary: see docs/testing.md',
   'op-geth': 'op-geth is not installed: npm run setup:peers -- --op-stack',
+  'op-revm': 'op-revm is not installed: npm run setup:peers -- --op-revm',
   s3: 'versitygw is not installed: npm run setup:peers -- --s3',
   etcd: 'etcd is not installed: npm run setup:peers',
   anvil: 'anvil has no package for this platform',
@@ -91,6 +94,7 @@ type Program =
   | 'geth'
   | 'reth-binary'
   | 'op-geth'
+  | 'op-revm'
   | 'anvil'
   | 'kafka'
   | 'etcd'

@@ -3,7 +3,7 @@
  */
 export const EVM_OF = {
   bedrock: 'merge', regolith: 'merge', canyon: 'shanghai', ecotone: 'cancun', fjord: 'cancun', granite: 'cancun',
-  holocene: 'cancun', isthmus: 'prague', jovian: 'prague',
+  holocene: 'cancun', isthmus: 'prague', jovian: 'prague', karst: 'osaka',
 } as const // biome-ignore format: one table
 export type OpFork = keyof typeof EVM_OF
 

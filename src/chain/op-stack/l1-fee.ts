@@ -51,7 +51,8 @@ function storedPrices(fork: OpFork, slot: (key: bigint) => bigint): Prices {
   const baseFee = slot(SLOT.baseFee)
   if (isAtLeast(fork, 'ecotone')) {
     const [scalars, blobBaseFee] = [BigInt.asUintN(64, slot(SLOT.scalars) >> 64n), slot(SLOT.blobBaseFee)]
-    if (scalars !== 0n || blobBaseFee !== 0n)
+    // op-geth takes zeros for the first block of Ecotone, in any fork. op-reth, which alone has Karst, does not.
+    if (scalars !== 0n || blobBaseFee !== 0n || isAtLeast(fork, 'karst'))
       return { baseFee, scalar: scalars >> 32n, blobBaseFee, blobScalar: BigInt.asUintN(32, scalars) }
   }
   return { baseFee, scalar: slot(SLOT.scalar), overhead: slot(SLOT.overhead) }

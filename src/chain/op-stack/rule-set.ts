@@ -1,4 +1,4 @@
-/** The OP stack's rule set for each fork from Bedrock to Jovian, following op-geth 1.101702.3. */
+/** The OP stack's rule set for each fork from Bedrock to Karst, following op-geth 1.101702.3 and op-revm 20. */
 import { type Difference, compareField } from '#chain/block/difference.ts'
 import { nextBaseFee } from '#chain/block/fees.ts'
 import { ETHEREUM } from '#chain/ethereum/rule-set.ts'
@@ -63,7 +63,7 @@ function transactionOptionsOf(
       return { payment: surchargeOf(raw) }
     }
     const { mint, isSystemTx, message } = decodeDeposit(raw)
-    const payment = { kind: 'deposit', mint } as const
+    const payment = { kind: 'deposit', mint, isInvalid: isSystemTx && isAtLeast(fork, 'regolith') } as const
     const nonce = state.nonce(message.from)
     if (!isAtLeast(fork, 'regolith')) return { payment, nonce, gasUsed: isSystemTx ? 0n : message.gasLimit }
     return { payment, nonce, receiptExtra: isAtLeast(fork, 'canyon') ? [nonce, 1n] : [nonce] }
@@ -114,6 +114,7 @@ function baseFeeAfter(parent: Header, { baseFeeMin = 0n, ...market }: FeeMarket)
  * pairing.
  */
 const INPUT_BYTES_MAX: readonly (readonly [OpFork, Readonly<Record<number, number>>])[] = [
+  ['karst', { 8: 57_600, 12: 288_960, 14: 278_784, 15: 156_672 }],
   ['jovian', { 8: 81_984, 12: 288_960, 14: 278_784, 15: 156_672 }],
   ['isthmus', { 8: 112_687, 12: 513_760, 14: 488_448, 15: 235_008 }],
   ['granite', { 8: 112_687 }],
@@ -123,7 +124,7 @@ function precompilesAt(fork: OpFork): PrecompileRule[] {
   if (!isAtLeast(fork, 'fjord')) return []
   const limits = Object.entries(INPUT_BYTES_MAX.find(([first]) => isAtLeast(fork, first))?.[1] ?? {})
   return [
-    { number: 0x100, version: 'rip7212' },
+    { number: 0x100, version: isAtLeast(fork, 'karst') ? 'osaka' : 'rip7212' },
     ...limits.map(([number, inputBytesMax]) => ({
       number: Number(number),
       version: 'fork' as const,

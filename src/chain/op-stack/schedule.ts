@@ -7,8 +7,13 @@ import { Fault } from '#lib/fault.ts'
 import { EVM_OF, isAtLeast, OP_FORKS, type OpFork } from './forks.ts'
 import { type OpParameters, opRuleSet } from './rule-set.ts'
 
-/** Each timestamp-based Ethereum fork activates together with an OP stack fork. */
-const PAIRED_FORKS = { shanghaiTime: 'canyonTime', cancunTime: 'ecotoneTime', pragueTime: 'isthmusTime' }
+/** Each timestamp-based Ethereum fork activates together with an OP stack fork. op-reth needs only the latter's key. */
+const PAIRED_FORKS = {
+  shanghaiTime: 'canyonTime',
+  cancunTime: 'ecotoneTime',
+  pragueTime: 'isthmusTime',
+  osakaTime: 'karstTime',
+}
 /** Headers have the blob fields, but blocks have no blobs and BLOBBASEFEE returns 1. */
 const NO_BLOBS: BlobParameters = { target: 0, max: 0, baseFeeUpdateFraction: 1n }
 
@@ -38,7 +43,7 @@ function read(json: JsonObject): ChainConfig {
     ]
   })
   for (const [theirs, ours] of Object.entries(PAIRED_FORKS))
-    if (activationOf(json, theirs) !== activationOf(json, ours))
+    if (![undefined, activationOf(json, ours)].includes(activationOf(json, theirs)))
       throw new Fault('chain/malformed', `config.${theirs} must equal config.${ours}`)
   const rulesAt = (number: number, timestamp: number): Rules => {
     const found = number < bedrock ? undefined : forks.findLast(({ at }) => timestamp >= at)

@@ -10,11 +10,11 @@ const TO_LONDON = atGenesis(
 /**
  * Builds an OP stack config.
  *
- * @param times activation times of Regolith and later forks; by default all are active from genesis
+ * @param times activation times of Regolith and later forks; by default all up to Jovian are active from genesis
  */
 export function opConfig(
   chainId: number,
-  times: readonly number[] = OP_FORKS.map(() => 0),
+  times: readonly number[] = OP_FORKS.slice(1, OP_FORKS.indexOf('karst')).map(() => 0),
 ): Record<string, unknown> {
   const own = Object.fromEntries(OP_FORKS.slice(1).map((fork, i) => [`${fork}Time`, times[i]]))
   return {
@@ -26,6 +26,7 @@ export function opConfig(
     shanghaiTime: own['canyonTime'],
     cancunTime: own['ecotoneTime'],
     pragueTime: own['isthmusTime'],
+    osakaTime: own['karstTime'],
     optimism: { eip1559Elasticity: 6, eip1559Denominator: 50, eip1559DenominatorCanyon: 250 },
   }
 }

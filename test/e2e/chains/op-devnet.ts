@@ -31,8 +31,11 @@ const GAS_LIMIT = 200_000_000
 const ZERO32: Hex = `0x${'00'.repeat(32)}`
 const SEQUENCER_VAULT = '0x4200000000000000000000000000000000000011'
 
+/** op-geth has no later fork than Jovian. */
+const FORKS = OP_FORKS.filter((fork) => !isAtLeast(fork, 'karst'))
+
 /** The first block of Jovian. */
-export const LAST_FORK_BLOCK = BLOCKS_PER_FORK * (OP_FORKS.length - 1)
+export const LAST_FORK_BLOCK = BLOCKS_PER_FORK * (FORKS.length - 1)
 
 export class OpDevnet implements BlockProducer {
   readonly #dir = mkdtempSync(join(tmpdir(), 'drover-op-'))
@@ -47,7 +50,7 @@ export class OpDevnet implements BlockProducer {
     const geth = join(OP_STACK, 'op-geth')
     const config = opConfig(
       DEVNET_CHAIN_ID,
-      OP_FORKS.map((_, i) => timeOf(BLOCKS_PER_FORK * (i + 1))),
+      FORKS.slice(1).map((_, i) => timeOf(BLOCKS_PER_FORK * (i + 1))),
     )
     const header = { timestamp: toHex(GENESIS_TIME), gasLimit: toHex(GAS_LIMIT), difficulty: '0x0' }
     writeFileSync(
@@ -149,5 +152,5 @@ function timeOf(number: number): number {
 }
 
 function forkAt(number: number): OpFork {
-  return OP_FORKS[Math.floor(number / BLOCKS_PER_FORK)] ?? 'jovian'
+  return FORKS[Math.floor(number / BLOCKS_PER_FORK)] ?? 'jovian'
 }

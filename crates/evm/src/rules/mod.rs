@@ -4,7 +4,7 @@
 mod bor;
 mod op_stack;
 
-pub use op_stack::Surcharge;
+pub use op_stack::{Deposit, Surcharge};
 
 use crate::{
     codec::TxResult,
@@ -19,7 +19,7 @@ use revm::{
         result::{EVMError, ExecutionResult, HaltReason},
         Context, TxEnv,
     },
-    context_interface::{context::take_error, transaction::AuthorizationTr, JournalTr, LocalContextTr},
+    context_interface::{context::take_error, transaction::AuthorizationTr, Cfg, JournalTr, LocalContextTr},
     handler::{execution, post_execution, pre_execution, validation, EvmTr, FrameResult, Handler, ItemOrResult, SystemCallTx},
     inspector::InspectorEvmTr,
     interpreter::{interpreter_action::FrameInit, FrameInput, GasTracker, InitialAndFloorGas},
@@ -51,8 +51,7 @@ pub enum FeeMode {
     #[default]
     Gas,
     GasAndSurcharge(Surcharge),
-    /// An OP Stack deposit, which has paid on L1 and mints this many wei.
-    Deposit(U256),
+    Deposit(Deposit),
     /// A system call, which pays nothing.
     System,
 }
@@ -184,13 +183,21 @@ impl<DB: Database> Handler for ChainHandler<DB> {
         }
     }
 
+    /// Exempts deposits from the gas cap (EIP-7825). revm applies it here too: code could not spend the gas above it.
+    fn tx_gas(&self, evm: &mut Evm<DB>, initial: &InitialAndFloorGas) -> GasTracker {
+        let Context { tx, cfg, chain, .. } = &evm.ctx;
+        let cap = if matches!(chain.fee_mode, FeeMode::Deposit(_)) { u64::MAX } else { cfg.tx_gas_limit_cap() };
+        let (remaining, reservoir) = initial.initial_gas_and_reservoir(tx.gas_limit, cap);
+        GasTracker::new(tx.gas_limit, remaining, reservoir)
+    }
+
     fn validate_against_state_and_deduct_caller(
         &self,
         evm: &mut Evm<DB>,
         _: &mut InitialAndFloorGas,
     ) -> Result<(), HandlerError<DB>> {
         match evm.ctx.chain.fee_mode {
-            FeeMode::Deposit(mint) => return op_stack::begin_deposit(&mut evm.ctx, mint),
+            FeeMode::Deposit(deposit) => return op_stack::begin_deposit(&mut evm.ctx, deposit),
             FeeMode::GasAndSurcharge(surcharge) => surcharge.charge(&mut evm.ctx)?,
             FeeMode::Gas | FeeMode::System => (),
         }
@@ -227,7 +234,7 @@ impl<DB: Database> Handler for ChainHandler<DB> {
         evm.ctx.journaled_state.discard_tx();
         evm.frame_stack.clear();
         match (evm.ctx.chain.fee_mode, &error) {
-            (FeeMode::Deposit(mint), EVMError::Transaction(_)) => op_stack::fail_deposit(&mut evm.ctx, mint),
+            (FeeMode::Deposit(deposit), EVMError::Transaction(_)) => op_stack::fail_deposit(&mut evm.ctx, deposit.mint),
             _ => Err(error),
         }
     }

@@ -12,6 +12,15 @@ use revm::{
 const L1_FEE_VAULT: Address = address!("420000000000000000000000000000000000001a");
 const OPERATOR_FEE_VAULT: Address = address!("420000000000000000000000000000000000001b");
 
+/// A transaction that has paid on L1.
+#[derive(Clone, Copy)]
+pub struct Deposit {
+    /// In wei.
+    pub mint: U256,
+    /// It breaks a rule that the host checks, and fails without running.
+    pub is_invalid: bool,
+}
+
 /// The fees that a transaction pays in addition to gas, in wei.
 #[derive(Clone, Copy)]
 pub struct Surcharge {
@@ -51,8 +60,11 @@ impl Surcharge {
 
 /// Validates a deposit and credits its mint. A deposit has no gas price or nonce to check, and its sender may have code.
 #[inline(never)]
-pub fn begin_deposit<DB: Database>(context: &mut Ctx<DB>, mint: U256) -> Result<(), HandlerError<DB>> {
+pub fn begin_deposit<DB: Database>(context: &mut Ctx<DB>, Deposit { mint, is_invalid }: Deposit) -> Result<(), HandlerError<DB>> {
     let (tx, cfg) = (&context.tx, &context.cfg);
+    if is_invalid {
+        return Err(InvalidTransaction::Str("invalid deposit".into()).into());
+    }
     if tx.kind.is_create() && cfg.spec.is_enabled_in(SpecId::SHANGHAI) && tx.data.len() > cfg.max_initcode_size() {
         return Err(InvalidTransaction::CreateInitCodeSizeLimit.into());
     }
