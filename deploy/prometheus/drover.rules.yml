@@ -376,8 +376,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: a master has stopped before a fork that its release does not support: the head stays at the last pre-fork block"
-          description: Upgrade drover, replicas first; stores and feed are kept.
+          summary: "{{ $labels.instance }}: a master has stopped at a block that no source proves: its head stays at that block's parent, and it keeps retrying"
+          description: The master's log and drover status give the reason for each source; make the execution client offer one of them, or upgrade drover.
       - alert: DroverForkPassed
         expr: drover_replica_condition{code="fork/passed"} == 1
         for: 15s

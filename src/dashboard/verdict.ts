@@ -5,7 +5,7 @@
  * text (problems.ts).
  */
 import { type Condition, conditionOf } from '#telemetry/condition-table.ts'
-import type { DisputeReport } from '#link/codec/master-status.ts'
+import type { DisputeReport, StopReport } from '#link/codec/master-status.ts'
 import type { MemberRole, MemberSummary, Verdict } from './contract.ts'
 import { describeMissingState, describeRejectedRequests, type Problem, PROBLEMS } from './problems.ts'
 
@@ -17,6 +17,7 @@ export interface VerdictInput {
   /** A dev cluster restarts processes that exit. */
   readonly dev: object | null
   readonly dispute?: DisputeReport | undefined
+  readonly stopped?: StopReport | undefined
 }
 
 /** Detects one problem. Returns the affected members, or undefined if the problem is absent. */
@@ -145,6 +146,7 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
   const { served, serving, replicas, dev, chain } = facts
   const condition = about[0] && worstOf(about[0])
   const [message = '', more = ''] = condition?.message.split(': ') ?? []
+  const stop = condition === conditionOf('fork/stopped') ? facts.stopped : undefined
   const times = about.map(({ catchUpMs }) => catchUpMs)
   const text = PROBLEMS[problem]({
     who: names(about),
@@ -155,7 +157,7 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
     left: times.includes(null) ? null : timeLeft(Math.max(...times.map((ms) => ms ?? 0))),
     rejected: describeRejectedRequests(chain.hasPartialState),
     missingState: describeMissingState(chain.hasPartialState),
-    condition: { message, detail: more, remedy: condition?.remedy ?? '' },
+    condition: { message, detail: more, remedy: stop?.text ?? condition?.remedy ?? '' },
     dispute: facts.dispute,
     failures: describeFailures(facts),
     serving: `${serving.length} of ${replicas.length} replicas ${serving.length === 1 ? 'is' : 'are'} serving.`,

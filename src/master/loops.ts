@@ -21,7 +21,7 @@ import type { Publisher } from './publish/publisher.ts'
 import { isRefusal, isTransientClientError, type Session, setPhase } from './session/session.ts'
 import { isBeyondRevertDepth } from './source/dev-node.ts'
 import type { Walker } from './client/chain-walker.ts'
-import { lastSupportedBlock } from './session/next-fork.ts'
+import { reportStopped } from './session/stopped.ts'
 
 /** Lower bound of the interval between heartbeats, however short the block time. */
 const HEARTBEAT_INTERVAL_MIN_MS = 50
@@ -88,12 +88,10 @@ export async function followHeads(
         failing = before
         continue // the next poll tries again
       }
-      const known = await lastSupportedBlock(session, latest)
-      const reached = await walker
-        .advance(known, signal)
-        .catch((error) => leftIfReorged(error, known, client))
-      const outcome = reached === 'reached' && known !== latest ? 'rejected' : reached
-      if (outcome === 'left' || outcome === 'gap') retries.failed(latest)
+      const outcome = await walker
+        .advance(latest, signal)
+        .catch((error) => leftIfReorged(error, latest, client))
+      if (outcome === 'left' || outcome === 'gap' || outcome === 'rejected') retries.failed(latest)
       else retries.succeeded()
       if (outcome === 'left') {
         failed() // usually a reorg, but a client that resyncs from scratch stays in this state for hours
@@ -103,8 +101,10 @@ export async function followHeads(
         setPhase(session, 'syncing') // so that no peer waits for this master
         continue
       }
-      session.processedHead = latest
+      // A rejected block is retried even if no head follows it.
+      session.processedHead = outcome === 'rejected' ? undefined : latest
       problem.resolved()
+      if (outcome === 'reached') reportStopped(session, undefined)
       session.conditions.set('master/block-rejected', outcome === 'rejected')
       session.conditions.set('master/reorg-too-deep', outcome === 'tooDeep')
       setPhase(session, outcome === 'reached' ? 'serving' : 'syncing')
@@ -201,9 +201,7 @@ export function buildHeartbeat(session: Session): Heartbeat {
   const { enode } = session
   const version = session.profile?.now().version ?? 'unknown'
   const client = { id: session.options.clientId, version, ...(enode !== undefined && { enode }) }
-  const forks = (session.rules?.now().forks ?? []).map((fork) =>
-    fork.at === session.unsupportedFork?.at ? { ...fork, isRejected: true as const } : fork,
-  )
+  const forks = session.rules?.now().forks ?? []
   const [settings, suggestedTip] = [session.settings?.now() ?? {}, session.settings?.suggestedTip(head)]
   return {
     kind: 'heartbeat',
@@ -211,6 +209,7 @@ export function buildHeartbeat(session: Session): Heartbeat {
     head,
     client,
     ...(forks.length > 0 && { forks }),
+    ...(session.stopped && { stoppedAt: session.stopped.block }),
     ...(Object.keys(settings).length > 0 && { settings }),
     ...(suggestedTip !== undefined && { suggestedTip }),
   }

@@ -2,7 +2,7 @@
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Row } from '#io/storage/key-value.ts'
-import type { AnnouncedFork } from '#chain/fork/rules.ts'
+import type { ScheduledFork } from '#chain/fork/rules.ts'
 
 /** The cluster, chain, generation and feed of a store. A store is never used with another identity. */
 export interface StoreIdentity {
@@ -39,7 +39,7 @@ export interface StoreStartBlock {
 }
 
 /** A hard fork that a master has reported. */
-export interface StoredFork extends AnnouncedFork {
+export interface StoredFork extends ScheduledFork {
   /** The reporting master's id. Empty for a fork that is already active. */
   readonly by: string
 }

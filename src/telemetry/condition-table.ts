@@ -310,9 +310,10 @@ export const CONDITIONS = {
   },
   'fork/stopped': {
     message:
-      'a master has stopped before a fork that its release does not support: the head stays at the last pre-fork block',
-    resolved: 'the head is no longer held at an unsupported fork',
-    remedy: 'upgrade drover, replicas first; stores and feed are kept',
+      "a master has stopped at a block that no source proves: its head stays at that block's parent, and it keeps retrying",
+    resolved: 'no master is stopped at an unproven block',
+    remedy:
+      "the master's log and drover status give the reason for each source; make the execution client offer one of them, or upgrade drover",
     ready: 'ready',
     level: 'error',
   },

@@ -66,12 +66,6 @@ export interface ScheduledFork {
   readonly blob?: BlobParameters
 }
 
-/** A fork as a master announces it in its heartbeat. */
-export interface AnnouncedFork extends ScheduledFork {
-  /** The master's execution client has reached this fork, and the master does not support it. */
-  readonly isRejected?: true
-}
-
 /** A group of chains that share a config format, such as Ethereum or the OP stack. */
 export interface ChainFamily {
   /** The config keys of all forks that this release supports, as in {@link ScheduledFork}. */

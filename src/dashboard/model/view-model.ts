@@ -152,7 +152,11 @@ export class ViewModel {
       hasPartialState: this.#report !== undefined && hasPartialState(this.#report),
     }
     const input = { chain, members, served, traffic, dev: this.#dev() }
-    const verdict = computeVerdict({ ...input, dispute: this.#report?.dispute })
+    const verdict = computeVerdict({
+      ...input,
+      dispute: this.#report?.dispute,
+      stopped: this.#report?.stopped,
+    })
     if (verdict.title !== this.#currentVerdict.title) this.#currentVerdict = { title: verdict.title, at }
     return {
       at,

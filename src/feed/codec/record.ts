@@ -39,7 +39,7 @@ import {
 } from './gen/drover/feed/v1/feed_pb.js'
 import { create, fromBinary, toBinary } from './protobuf.ts'
 import { isWithin, rangeText, RECORD_VERSIONS_READ } from '#net/versions.ts'
-import { FORK_KEY, type AnnouncedFork } from '#chain/fork/rules.ts'
+import { FORK_KEY, type ScheduledFork } from '#chain/fork/rules.ts'
 import { CLIENT_SETTINGS } from '#chain/client-settings.ts'
 
 /** On the wire, a record's kind is the name of its body field. */
@@ -207,7 +207,7 @@ function decodeKnown(body: BodyMessage): RecordBody {
           startBlockNumber: number(value.startBlockNumber, 'start block'),
         }),
         ...(value.readPosition !== undefined && { readTo: number(value.readPosition, 'read position') }),
-        ...decodeOptional(value, ['suggestedTip']),
+        ...decodeOptional(value, ['suggestedTip', 'stoppedAt']),
         ...(value.settings && { settings: decodeOptional(value.settings, CLIENT_SETTINGS) }),
       }
     }
@@ -379,13 +379,12 @@ function encodeHeartbeat(body: Heartbeat): object {
     clientEnode: body.client.enode ?? '',
     ...(body.startBlockNumber !== undefined && { startBlockNumber: BigInt(body.startBlockNumber) }),
     ...(body.readTo !== undefined && { readPosition: BigInt(body.readTo) }),
-    ...encodeOptional(body, ['suggestedTip']),
+    ...encodeOptional(body, ['suggestedTip', 'stoppedAt']),
     ...(body.settings && { settings: encodeOptional(body.settings, CLIENT_SETTINGS) }),
-    forks: (body.forks ?? []).map(({ key, at, blob, value = '', isRejected = false }) => ({
+    forks: (body.forks ?? []).map(({ key, at, blob, value = '' }) => ({
       key,
       activation: BigInt(at),
       value,
-      unsupported: isRejected,
       ...(blob && {
         blobTarget: blob.target,
         blobMax: blob.max,
@@ -397,7 +396,7 @@ function encodeHeartbeat(body: Heartbeat): object {
 
 const HEARTBEAT_FORKS_MAX = 64
 
-function decodeFork({ key, activation: at, value, unsupported, ...blob }: ForkMessage): AnnouncedFork {
+function decodeFork({ key, activation: at, value, ...blob }: ForkMessage): ScheduledFork {
   if (!FORK_KEY.test(key) || at === 0n) throw malformed('heartbeat contains an invalid fork')
   const { blobTarget: target, blobMax: max, blobBaseFeeUpdateFraction: baseFeeUpdateFraction } = blob
   return {
@@ -405,6 +404,5 @@ function decodeFork({ key, activation: at, value, unsupported, ...blob }: ForkMe
     at: Number(at),
     ...(max > 0 && { blob: { target, max, baseFeeUpdateFraction } }),
     ...(value !== '' && { value }),
-    ...(unsupported && { isRejected: true }),
   }
 }

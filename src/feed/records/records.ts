@@ -5,7 +5,7 @@
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Level } from '#chain/block/frame.ts'
 import type { Hex } from '#lib/bytes.ts'
-import type { AnnouncedFork } from '#chain/fork/rules.ts'
+import type { ScheduledFork } from '#chain/fork/rules.ts'
 import type { ClientSettings } from '#chain/client-settings.ts'
 
 export type FeedRecord = Envelope & { readonly body: RecordBody }
@@ -163,7 +163,9 @@ export interface Heartbeat {
     readonly enode?: string
   }
   /** The forks that the client has scheduled after the feed's first block. Never empty. */
-  readonly forks?: readonly AnnouncedFork[]
+  readonly forks?: readonly ScheduledFork[]
+  /** The number of a block that this master can neither execute nor prove in another way. */
+  readonly stoppedAt?: number
   /** The number of the feed's start block, as far as this master has read. Absent on a feed from genesis. */
   readonly startBlockNumber?: number
   /** Accompanies `startBlockNumber`, which reflects all records below this position. */

@@ -7,7 +7,13 @@ import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Part } from '#chain/part.ts'
 import type { Status } from '#link/client.ts'
 import type { ReplicaStatus } from '#link/codec/link.ts'
-import type { ClientState, ClientSummary, DisputeReport, MasterStatus } from '#link/codec/master-status.ts'
+import type {
+  ClientState,
+  ClientSummary,
+  DisputeReport,
+  MasterStatus,
+  StopReport,
+} from '#link/codec/master-status.ts'
 import { feedPositionOf } from '#gateway/head/leases/messages.ts'
 import type { GroupStatus } from '#gateway/group/gateway-group.ts'
 import { masterStatus } from '#gateway/forward/master-selector.ts'
@@ -47,6 +53,8 @@ export interface GatewayStatus {
   readonly leader: string | null
   /** Present while a dispute between two masters stalls the head. */
   readonly dispute?: DisputeReport | undefined
+  /** Present while a master cannot prove its next block. */
+  readonly stopped?: StopReport | undefined
   /** Codes of the gateway's active conditions (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
   /** Request counts: the total since startup, those in flight, and those in the last full second. */
@@ -178,6 +186,7 @@ export function describeGateway(inputs: StatusInputs): GatewayStatus {
     ...(inputs.unlisted && { unlisted: inputs.unlisted }),
     leader: masters.find(({ leader }) => leader !== undefined)?.leader ?? null,
     dispute: masters.find(({ dispute }) => dispute !== undefined)?.dispute,
+    stopped: masters.find(({ stopped }) => stopped !== undefined)?.stopped,
     conditions: inputs.conditions,
     ...inputs.traffic,
   }

@@ -28,6 +28,14 @@ export interface MasterStatus {
   /** Codes of the active conditions, as in a replica's status. */
   readonly conditions?: readonly string[] | undefined
   readonly dispute?: DisputeReport | undefined
+  readonly stopped?: StopReport | undefined
+}
+
+/** Describes, for operators, a block that a master can neither execute nor prove in another way. */
+export interface StopReport {
+  readonly block: number
+  /** The reason and the remedy for each source. */
+  readonly text: string
 }
 
 /** Describes, for operators, a dispute between masters that stalls the head. */
@@ -74,7 +82,7 @@ export type ClientState = (typeof CLIENT_STATES)[number]
 const PHASES = ['ready', 'draining'] as const
 
 export function writeMasterStatus(out: LinkWriter, status: MasterStatus): Uint8Array {
-  const { head, client, dispute } = status
+  const { head, client, dispute, stopped } = status
   out.u8(PHASES.indexOf(status.phase)).u64(status.applied).u32(status.inFlight)
   out.u8(CLIENT_STATES.indexOf(client.state)).u64(client.number).u64(client.behind)
   out.u8(client.profile === undefined ? 0 : 1)
@@ -85,6 +93,8 @@ export function writeMasterStatus(out: LinkWriter, status: MasterStatus): Uint8A
   out.text(status.leader ?? '').codes(status.conditions)
   out.u8(dispute === undefined ? 0 : 1)
   if (dispute !== undefined) out.u64(dispute.block).text(dispute.text)
+  out.u8(stopped === undefined ? 0 : 1)
+  if (stopped !== undefined) out.u64(stopped.block).text(stopped.text)
   return out.done()
 }
 
@@ -105,6 +115,7 @@ export function readMasterStatus(reader: LinkReader): MasterStatus {
     leader: reader.text() || undefined,
     conditions: reader.codes(),
     ...(reader.flag() && { dispute: { block: reader.u64(), text: reader.text() } }),
+    ...(reader.flag() && { stopped: { block: reader.u64(), text: reader.text() } }),
   }
 }
 

@@ -8,6 +8,8 @@
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { describeBlock, sameBlock } from '#chain/block/block-ref.ts'
+import type { Header } from '#chain/header/header.ts'
+import { Backoff } from '#lib/backoff.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import { type Logger, type ProblemLog, createProblemLog } from '#io/logger.ts'
@@ -38,31 +40,34 @@ const FROM_FEED_BLOCKS = 32
 const HEAD_EVENT_EVERY_BLOCKS = 32
 /** Rejected blocks that are remembered, so that each new head on top of one does not execute it again. */
 const REJECTED_BLOCKS_MAX = 64
-/**
- * Delay before a rejected block is retried. The cause may have been a single bad response from the client.
- */
-const REJECTED_RETRY_MS = 30_000
+/** Delays before a rejected block is retried. The cause may have been a single bad response from the client. */
+const REJECTED_RETRY = { minMs: 1_000, maxMs: 30_000 }
 
 /**
  * The result of advancing to a head:
  * - `reached`: the head is on the local chain.
  * - `left`: the client no longer has that branch, or is far behind. Its next head shows where it went.
- * - `rejected`: a block is invalid.
+ * - `rejected`: a block is invalid, or no source proves it.
  * - `tooDeep`: the branch forks below the oldest block that can be undone.
  * - `gap`: the client no longer has the parent state of the next block.
  * - `held`: the next block is above the ceiling.
  */
 export type AdvanceResult = 'reached' | 'left' | 'rejected' | 'tooDeep' | 'gap' | 'held'
 
-export interface ChainWalkerDeps {
+/** What the walker reads of a fetched block. */
+interface WithHeader {
+  readonly block: { readonly header: Header }
+}
+
+export interface ChainWalkerDeps<Fetched extends WithHeader = ExecutionInput> {
   readonly client: ExecutionClient
   readonly executor: ExecutorClient
   /**
    * Fetches a block with everything needed to execute it. Resolves with undefined if the client does not have
    * it.
    */
-  readonly fetch: (hash: BlockHash) => Promise<ExecutionInput | 'gap' | undefined>
-  readonly execute: (fetched: ExecutionInput) => Promise<ExecutionResult | 'gap'>
+  readonly fetch: (hash: BlockHash) => Promise<Fetched | 'gap' | undefined>
+  readonly execute: (fetched: Fetched) => Promise<ExecutionResult | 'gap'>
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: MasterMetrics
@@ -90,18 +95,18 @@ export interface ChainWalkerDeps {
 export type Walker = Pick<ChainWalker, 'advance' | 'head' | 'restart'>
 
 /** Owns the master's local head, and moves it by executing the branches that lead to the client's heads. */
-export class ChainWalker {
-  readonly #deps: ChainWalkerDeps
+export class ChainWalker<Fetched extends WithHeader = ExecutionInput> {
+  readonly #deps: ChainWalkerDeps<Fetched>
   readonly #finder: BranchFinder
   /** The time at which each rejected block may be retried. */
-  readonly #rejected = new Map<BlockHash, number>()
+  readonly #rejected = new Map<BlockHash, { readonly dueMs: number; readonly backoff: Backoff }>()
   #own: BlockRef
   /** Blocks passed to `onFrame` since the last head event, including those of abandoned branches. */
   #blocksSinceHead = 0
   /** Since when the client has failed to serve what the child of `above` needs. */
   #failing: { readonly above: BlockHash; readonly sinceMs: number } | undefined
 
-  constructor(start: BlockRef, deps: ChainWalkerDeps) {
+  constructor(start: BlockRef, deps: ChainWalkerDeps<Fetched>) {
     this.#deps = deps
     this.#finder = new BranchFinder(() => this.#own, deps)
     this.#own = start
@@ -199,7 +204,7 @@ export class ChainWalker {
   async #executeUnlessRejected(branch: Branch, signal: AbortSignal): Promise<AdvanceResult> {
     const suspect = branch.hashes.find((hash) => this.#rejected.has(hash))
     if (suspect === undefined) return this.#execute(branch, signal)
-    if (this.#deps.clock.nowMs() < (this.#rejected.get(suspect) as number)) return 'rejected'
+    if (this.#deps.clock.nowMs() < (this.#rejected.get(suspect)?.dueMs ?? 0)) return 'rejected'
     const outcome = await this.#execute(branch, signal)
     return outcome === 'gap' && this.#rejected.has(suspect) ? this.#reject(suspect) : outcome
   }
@@ -244,7 +249,8 @@ export class ChainWalker {
 
   #reject(hash: BlockHash): 'rejected' {
     if (this.#rejected.size >= REJECTED_BLOCKS_MAX) this.#rejected.clear()
-    this.#rejected.set(hash, this.#deps.clock.nowMs() + REJECTED_RETRY_MS)
+    const backoff = this.#rejected.get(hash)?.backoff ?? new Backoff(REJECTED_RETRY)
+    this.#rejected.set(hash, { dueMs: this.#deps.clock.nowMs() + backoff.nextMs(), backoff })
     return 'rejected'
   }
 
@@ -391,11 +397,11 @@ class BranchFinder {
 }
 
 /** Yields blocks in order, prefetching the next few while the caller executes the current one. */
-async function* fetchAhead(
-  fetch: ChainWalkerDeps['fetch'],
+async function* fetchAhead<T>(
+  fetch: (hash: BlockHash) => Promise<T>,
   hashes: readonly BlockHash[],
-): AsyncGenerator<Awaited<ReturnType<ChainWalkerDeps['fetch']>>, void, undefined> {
-  const fetching: ReturnType<ChainWalkerDeps['fetch']>[] = []
+): AsyncGenerator<T | undefined, void, undefined> {
+  const fetching: Promise<T>[] = []
   let requested = 0
   for (let i = 0; i < hashes.length; i++) {
     for (; requested < hashes.length && requested < i + PREFETCH_BLOCKS_MAX; requested++) {

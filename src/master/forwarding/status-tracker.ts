@@ -35,6 +35,7 @@ export interface MasterStatusSnapshot {
   readonly leader: string | undefined
   readonly conditions: readonly ConditionCode[]
   readonly dispute?: Session['dispute']
+  readonly stopped?: Session['stopped']
   readonly profile?: ClientProfile | undefined
   readonly settings?: Session['settings'] | undefined
   readonly summary?: ClientSummary | undefined
@@ -73,6 +74,7 @@ export function createStatusTracker(session: () => Session): StatusTracker {
         leader: readBack.leader(),
         conditions: conditions.all(),
         dispute: session().dispute,
+        stopped: session().stopped,
         profile: session().profile?.now(),
         settings: session().settings,
         summary: summarizeClient(session(), clientNumber),

@@ -19,8 +19,7 @@ import type { ExecutorClient } from '#master/execute/messages.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
 import type { Source } from '#master/source/source.ts'
 import type { MasterConditions, MasterMetrics } from '#master/metrics.ts'
-import type { DisputeReport } from '#link/codec/master-status.ts'
-import type { ScheduledFork } from '#chain/fork/rules.ts'
+import type { DisputeReport, StopReport } from '#link/codec/master-status.ts'
 import type { RulesTracker } from '#master/source/chain-config.ts'
 import type { SettingsTracker } from '#master/profile/settings-tracker.ts'
 
@@ -103,12 +102,12 @@ export interface Session {
   clientHeadAtMs?: number
   /** The enode at which other clients reach this one, once it is known. */
   enode?: string
-  /** The last head that was processed, whether it was reached or rejected. */
+  /** The last head that needs no further attempt. */
   processedHead?: BlockRef | undefined
   /** The chain's rules, once the feed is open. */
   rules?: RulesTracker
-  /** The unsupported fork that the client has reached, if any. */
-  unsupportedFork?: ScheduledFork | undefined
+  /** The block that no source proves, if any. Only `reportStopped` changes it. */
+  stopped?: StopReport | undefined
   /** The dispute that is stalling the head, if any. */
   dispute?: DisputeReport | undefined
   /** Sends a heartbeat immediately, if the feed is connected. */
@@ -152,7 +151,6 @@ export function isTransientClientError(error: unknown): boolean {
   return TRANSIENT_CLIENT_ERRORS.has(faultCode(error) ?? '')
 }
 const TRANSIENT_CLIENT_ERRORS: ReadonlySet<string> = new Set([
-  'chain/unknown-fork', // discovered in the middle of a branch; the next attempt stops before it
   'master/client-lost',
   'master/client-timeout',
   'master/client-busy',

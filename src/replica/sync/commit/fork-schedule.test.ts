@@ -3,7 +3,7 @@ import test from 'node:test'
 import '#test/support/wasm.ts'
 import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
 import { configAtFork } from '#chain/fork/reported-rules.ts'
-import type { AnnouncedFork } from '#chain/fork/rules.ts'
+import type { ScheduledFork } from '#chain/fork/rules.ts'
 import { createConditions } from '#telemetry/conditions.ts'
 import { silent } from '#io/logger.ts'
 import { REPLICA_CONDITIONS } from '#replica/sync/metrics.ts'
@@ -39,14 +39,21 @@ function replica(json = configAtFork('prague', 1)) {
   ]
   const conditions = createConditions(REPLICA_CONDITIONS, { log: silent, gauge: { set() {} } })
   const forks = createForkTracker(given, { store, sharedStatus, conditions })
-  const receive = (by: string, ...announced: AnnouncedFork[]) => {
+  const receive = (by: string, ...announced: ScheduledFork[]) => {
     const head = { number: 1, hash: by === 'astray' ? chain.genesis.header.hash : first.block.header.hash }
     forks.onHeartbeat(by, { head, forks: announced }, (change) => store.commit(change) > 0)
     forks.updateConditions()
     return conditions.all()
   }
+  const receiveStop = (stoppedAt: number | undefined) => {
+    const head = { number: 9, hash: chain.genesis.header.hash }
+    forks.onHeartbeat('m1', { head, ...(stoppedAt && { stoppedAt }) }, () => assert.fail('nothing is stored'))
+    forks.updateConditions()
+    return conditions.all()
+  }
   return {
     receive,
+    receiveStop,
     sharedStatus,
     now: first.block.header.timestamp,
     config: storedConfig(given, () => store, sharedStatus),
@@ -127,9 +134,14 @@ test('an upgraded master names a fork that an older one cannot, and further hear
 
 test('the forks of a master that is down expire', () => {
   const { receive } = replica()
-  assert.deepEqual(receive('m1', { key: 'moonTime', at: LATER, isRejected: true }), ['fork/stopped'])
+  assert.deepEqual(receive('m1', { key: 'moonTime', at: LATER }), ['fork/ahead'])
   for (let i = 0; i < MISSED_HEARTBEATS_MAX; i++) receive('m2')
   assert.deepEqual(receive('m2'), [])
+})
+
+test('a stopped master is reported without any fork, unless another master has published its block', () => {
+  const { receiveStop } = replica()
+  assert.deepEqual([2, 1, 2, undefined].map(receiveStop), [['fork/stopped'], [], ['fork/stopped'], []])
 })
 
 test('a fork without its required parameters is unknown', () => {
@@ -140,7 +152,7 @@ test('a fork without its required parameters is unknown', () => {
 
 test('a cancelled fork is not kept just because one client activated it on its own chain', () => {
   const { receive, now } = replica()
-  assert.deepEqual(receive('astray', { key: 'unnamedTime', at: now, isRejected: true }), ['fork/passed'])
+  assert.deepEqual(receive('astray', { key: 'unnamedTime', at: now }), ['fork/passed'])
   assert.deepEqual(receive('astray'), [])
 })
 

@@ -10,7 +10,6 @@
 import { firstDifference, mismatchFrom } from '#chain/fork/announced-forks.ts'
 import { configText, describeFork, UNNAMED_FORK_KEYS, withForks } from '#chain/fork/later-forks.ts'
 import {
-  type AnnouncedFork,
   type ChainConfig,
   hasReached,
   isTimeFork,
@@ -42,7 +41,7 @@ export interface ForkTracker {
    */
   onHeartbeat(
     by: string,
-    heartbeat: Pick<Heartbeat, 'head' | 'forks'>,
+    heartbeat: Pick<Heartbeat, 'head' | 'forks' | 'stoppedAt'>,
     commit: (change: (writer: StoreWriter) => void) => boolean,
     incoming?: IncomingBlocks,
   ): void
@@ -56,6 +55,8 @@ interface Master {
   seenAt: number
   /** The timestamp of the last head of its client that was on the cluster's chain, since it announces `forks`. */
   followedTo: number
+  /** The number of the block that it cannot prove, if any. */
+  stoppedAt?: number | undefined
   /** The config according to this master, once it has been needed. */
   config?: ChainConfig | undefined
 }
@@ -139,7 +140,7 @@ export function createForkTracker(
   }
 
   /** Records a heartbeat. A master whose forks have changed moves to the end, because later entries win. */
-  const record = (by: string, announced: readonly AnnouncedFork[]): Master => {
+  const record = (by: string, announced: readonly ScheduledFork[]): Master => {
     const own = announced.map((fork) => ({ ...fork, by }))
     const known = masters.get(by)
     const isSame = known !== undefined && configText(known.forks) === configText(own)
@@ -155,8 +156,9 @@ export function createForkTracker(
   const set = (code: ReplicaCondition, fork: ScheduledFork | undefined): void =>
     conditions.set(code, fork !== undefined, fork && { fork: describeFork(fork) })
   return {
-    onHeartbeat(by, { head, forks: announced = [] }, commit, incoming) {
+    onHeartbeat(by, { head, forks: announced = [], stoppedAt }, commit, incoming) {
       const master = record(by, announced)
+      master.stoppedAt = stoppedAt
       const isAnyAnnounced = [...masters.values()].some((one) => one.forks.length > 0)
       if (!isAnyAnnounced && forks.length === passed.length && forks.every((fork) => fork.by === '')) return
       const block = incoming?.get(head.hash) ?? headerOf(head)
@@ -164,7 +166,7 @@ export function createForkTracker(
       const confirmed = announced
         .filter((fork) => fork.key !== MISMATCH_KEY && block !== undefined && hasReached(block, fork))
         .filter((fork) => !passed.some(({ key, at }) => key === fork.key && at === fork.at))
-        .map(({ isRejected: _, ...fork }) => ({ ...fork, by: '' }))
+        .map((fork) => ({ ...fork, by: '' }))
       if (confirmed.length > 0) {
         passed = [...passed, ...confirmed].slice(-FORKS_MAX)
         for (const one of [nobody, ...masters.values()]) one.config = undefined
@@ -177,14 +179,21 @@ export function createForkTracker(
     updateConditions() {
       const all = (forks.length > 0 ? config : genesisConfig)?.unknownForks ?? []
       const unknown = all.filter(({ key }) => key !== MISMATCH_KEY)
-      const [stopped, reached, mismatch] = [
-        forks.find((fork) => fork.isRejected && !isReached(fork)),
+      const [reached, mismatch] = [
         unknown.find(isReached),
         all.find((fork) => fork.key === MISMATCH_KEY && isReached(fork)),
       ]
       const conflict = mismatch ? undefined : forks.find(({ by }) => by === ALL_MASTERS)
+      // Another master may have published that block.
+      const stopped = [...masters].find(
+        ([, { stoppedAt }]) => stoppedAt !== undefined && stoppedAt > (headerOf()?.number ?? 0),
+      )
       set('fork/ahead', stopped || reached ? undefined : unknown[0])
-      set('fork/stopped', stopped)
+      conditions.set(
+        'fork/stopped',
+        stopped !== undefined,
+        stopped && { master: stopped[0], block: stopped[1].stoppedAt ?? 0 },
+      )
       set('fork/passed', reached)
       conditions.set('fork/mismatch', mismatch !== undefined)
       conditions.set('fork/schedules-differ', conflict !== undefined, conflict && { timestamp: conflict.at })

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
-import type { AnnouncedFork } from '#chain/fork/rules.ts'
+import type { ScheduledFork } from '#chain/fork/rules.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
@@ -29,7 +29,7 @@ import { storedConfig } from '#store/stored-config.ts'
 const FAR = CATCH_UP_BLOCKS_MIN + 20
 const config = parseChainConfig(configAtFork('prague', 1))
 
-function heartbeatWith(frame: Frame, ...forks: AnnouncedFork[]): Heartbeat {
+function heartbeatWith(frame: Frame, ...forks: ScheduledFork[]): Heartbeat {
   return { ...(heartbeatAt(refOf(frame.block.header)) as Heartbeat), forks }
 }
 

@@ -491,6 +491,13 @@ export declare type Heartbeat = Message<"drover.feed.v1.Heartbeat"> & {
    * @generated from field: drover.feed.v1.ClientSettings settings = 10;
    */
   settings?: ClientSettings | undefined;
+
+  /**
+   * The number of a block that the master can neither execute nor prove in another way.
+   *
+   * @generated from field: optional uint64 stopped_at = 20;
+   */
+  stoppedAt?: bigint | undefined;
 };
 
 /**
@@ -583,13 +590,6 @@ export declare type ScheduledFork = Message<"drover.feed.v1.ScheduledFork"> & {
    * @generated from field: uint64 blob_base_fee_update_fraction = 5;
    */
   blobBaseFeeUpdateFraction: bigint;
-
-  /**
-   * The execution client has reached the fork, but the master does not implement its rules.
-   *
-   * @generated from field: bool unsupported = 6;
-   */
-  unsupported: boolean;
 
   /**
    * Set if only a parameter changes. For example, "bor.coinbaseBlock" carries the entry of "bor.coinbase" for the
