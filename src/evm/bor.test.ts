@@ -7,7 +7,7 @@ import '#test/support/wasm.ts'
 import { parseGenesis } from '#chain/fork/genesis-file.ts'
 import { borConfig } from '#chain/testing/other-configs.ts'
 import type { Log } from '#chain/transaction/receipt.ts'
-import { bigintFrom, fromHex, type Hex, toHex } from '#lib/bytes.ts'
+import { bigintFrom, bigintTo, fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import { executeBlock } from './block/execute-block.ts'
 import { MapState } from './testing/map-state.ts'
 import { address, nextBlock } from './testing/world.ts'
@@ -16,13 +16,15 @@ import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 import { encodeRlp } from '#chain/codec/rlp.ts'
 
 const [USER, CONTRACT, PRODUCER, BURNT] = [1, 2, 3, 4].map((n) => toHex(address(n))) as [Hex, Hex, Hex, Hex]
+/** The contract's slot 0x77 holds 1. */
+const storage = { [toHex(bigintTo(0x77n, 32))]: toHex(bigintTo(1n, 32)) }
 const FUNDS = 10n ** 18n
 const [BASE_FEE, TIP] = [7n, 2n]
 
 /** Block 1, in which the user sends 100 wei to a contract with this code. */
 function execute(code: string, bor: object = {}, last: readonly Transaction[] = []) {
   const config = borConfig(137, { coinbase: { 0: PRODUCER }, burntContract: { 0: BURNT }, ...bor })
-  const alloc = { [USER]: { balance: String(FUNDS) }, [CONTRACT]: { code: `0x${code}` } }
+  const alloc = { [USER]: { balance: String(FUNDS) }, [CONTRACT]: { code: `0x${code}`, storage } }
   const genesis = parseGenesis(
     JSON.stringify({ config, alloc, difficulty: 21, gasLimit: 45e6, baseFeePerGas: String(BASE_FEE) }),
   )
@@ -39,14 +41,15 @@ function execute(code: string, bor: object = {}, last: readonly Transaction[] = 
   if (executed.kind === 'rejected') throw new Error(executed.reason)
   view.applyDelta(executed.delta)
   const { logs, outcome, cumulativeGasUsed: gas } = executed.receipts[0] ?? assert.fail()
-  const [stored] = view.slots.get(CONTRACT)?.values() ?? []
+  const word = new Uint8Array(32)
+  view.slot(fromHex(CONTRACT), new Uint8Array(32), word)
   return {
     receipts: executed.receipts,
     view,
     gas,
     outcome,
     logs: logs.map(wordsOf),
-    stored: stored && bigintFrom(stored),
+    stored: bigintFrom(word) || undefined,
   }
 }
 
@@ -129,18 +132,132 @@ test('the first block of a sprint is rejected before Madhugiri, because no recei
   )
 })
 
-test('state sync calls share warm keys, transient storage and original values', () => {
-  const events = [1, 2].map((id) => [Uint8Array.of(id), address(9), new Uint8Array(0), new Uint8Array(32)])
+test('Chicago reprices storage, and the refunds for it (PIP-88)', () => {
+  const [load, store] = ['607754', (value: number) => `600${value}607755`]
+  const cases: [name: string, code: string, before: number, after: number][] = [
+    ['cold SLOAD', load, 2_100, 5_460],
+    ['warm SLOAD', load + load, 2_100 + 100, 5_460 + 100],
+    ['cold SSTORE of the same value', store(1), 2_100 + 100, 2_940 + 100],
+    ['cold SSTORE to an empty slot', '6001607855', 2_100 + 20_000, 2_940 + 20_000],
+    ['cold SSTORE of another value', store(2), 5_000, 5_000],
+    ['warm SSTORE of another value', load + store(2), 2_100 + 2_900, 5_460 + 2_060],
+    ['clearing a slot', store(0), 5_000 - 4_800, 5_000 - 3_960],
+    ['undoing that', store(0) + store(2), 5_000 + 100, 5_000 + 100],
+    ['restoring a value', store(2) + store(1), 5_000 + 100 - 2_800, 5_000 + 100 - 1_960],
+    ['a cold account', '607731', 2_600, 2_600],
+  ]
+  for (const [name, code, ...expected] of cases) {
+    const pushes = 3 * (code.match(/60../g)?.length ?? 0)
+    const gas = [2, 1].map((chicagoBlock) => Number(execute(code, { chicagoBlock }).gas) - 21_000 - pushes)
+    assert.deepEqual(gas, expected, name)
+  }
+})
+
+test('Chicago reprices BN254, BLAKE2 F and BLS12-381, and no other precompile (PIP-88)', () => {
+  // Zeros are the point at infinity. The fourth byte is the number of BLAKE2 rounds.
+  const cases: [address: number, inputBytes: number, before: number, after: number][] = [
+    [0x01, 128, 3_000, 3_000],
+    [0x02, 32, 72, 72],
+    [0x03, 32, 720, 720],
+    [0x04, 32, 18, 18],
+    [0x05, 96, 500, 500],
+    [0x06, 128, 150, 540],
+    [0x07, 96, 6_000, 12_600],
+    [0x08, 0, 45_000, 67_500],
+    [0x08, 2 * 192, 113_000, 169_500],
+    [0x09, 213, 12, 264],
+    [0x0b, 256, 375, 1_050],
+    [0x0c, 160, 12_000, 73_200],
+    [0x0c, 2 * 160, 22_776, 138_933], // a discount of 0.949
+    [0x0d, 512, 600, 1_620],
+    [0x0e, 288, 22_500, 144_000],
+    [0x0e, 3 * 288, 62_302, 398_736], // 0.923
+    [0x0f, 384, 70_300, 203_870],
+    [0x0f, 2 * 384, 102_900, 298_410],
+    [0x10, 64, 5_500, 15_400],
+    [0x11, 128, 23_800, 66_640],
+    [0x100, 160, 6_900, 6_900],
+  ]
+  const push = (value: number) => `62${value.toString(16).padStart(6, '0')}`
+  for (const [address, bytes, ...prices] of cases)
+    for (const [i, price] of prices.entries()) {
+      const call = (gas: number) =>
+        execute(
+          `${address === 9 ? '600c600353' : ''}5f5f${push(bytes)}5f${push(address)}${push(gas)}fa5f55`,
+          {
+            chicagoBlock: 2 - i,
+          },
+        )
+      const [exact, short, ample] = [call(price), call(price - 1), call(price + 1_000)]
+      assert.deepEqual(
+        [exact.stored, short.stored, ample.gas],
+        [1n, undefined, exact.gas],
+        `${address}: ${price}`,
+      )
+    }
+})
+
+/**
+ * Runs `code` for the user's transaction, and then for the events of a state sync.
+ *
+ * @returns the topics that the events log
+ */
+function syncTopics(code: string, bor: object, ids = [1, 2]): bigint[] {
+  const events = ids.map((id) => [Uint8Array.of(id), address(9), new Uint8Array(0), new Uint8Array(32)])
   const sync = decodeTransaction(Uint8Array.of(0x7f, ...encodeRlp(events)))
-  // Raises a transient counter, stores it, and logs the gas of the SSTORE with 7 more, and the counter.
-  const { receipts } = execute('5f5c600101805f5d5a815f555a90035f5fa2', { stateReceiverContract: CONTRACT }, [
-    sync,
+  const { receipts } = execute(code, { stateReceiverContract: CONTRACT, ...bor }, [sync])
+  return receipts[1]?.logs.flatMap(({ topics }) => topics.map(bigintFrom)) ?? []
+}
+
+const LOG_TOP = '5f5fa1'
+/** Code that logs the gas of `instruction`, and 2 more. The instruction must leave the stack empty. */
+const logGasOf = (instruction: string) => `5a${instruction}5a9003${LOG_TOP}`
+const beforeAndFromAustin = (code: string) => [2, 1].map((austinBlock) => syncTopics(code, { austinBlock }))
+
+test('an event of a state sync inherits transient storage before Austin, and starts without from then on', () => {
+  assert.deepEqual(beforeAndFromAustin(`5f5c600101805f5d${LOG_TOP}`), [
+    [2n, 3n],
+    [1n, 1n],
   ])
-  assert.deepEqual(
-    receipts[1]?.logs.map(({ topics }) => topics.map(bigintFrom)),
-    [
-      [2_907n, 2n],
-      [107n, 3n],
-    ],
-  )
+})
+
+test('an event of a state sync inherits warm keys before Austin, and has those of a new transaction from then on', () => {
+  const balanceOf = (account: string) => `73${account.slice(2).padStart(40, '0')}3150`
+  const [warm, cold] = [100n, 2_600n]
+  const cases: [name: string, code: string, before: bigint, after: bigint][] = [
+    ['a slot', '60775450', warm, 5_460n],
+    ['an account', balanceOf('0xaa'), warm, cold],
+    ['the sender of the last transaction', balanceOf(USER), warm, cold],
+    ['the fee recipient', balanceOf(PRODUCER), warm, cold],
+    ['the system address', balanceOf(`0x${'f'.repeat(39)}e`), warm, warm],
+    ["the header's coinbase", balanceOf('0x0'), warm, warm],
+    ['the receiver', balanceOf(CONTRACT), warm, warm],
+    ['a precompile', balanceOf('0x100'), warm, warm],
+    ['a precompile that was removed', balanceOf('0xa'), warm, cold],
+  ]
+  // PUSH, POP and GAS cost 7.
+  for (const [name, code, ...gas] of cases)
+    assert.deepEqual(
+      beforeAndFromAustin(logGasOf(code)),
+      gas.map((one) => [one + 7n, one + 7n]),
+      name,
+    )
+})
+
+test('the events of a state sync share the original values of slots, also from Austin on', () => {
+  // Stores a counter. PUSH0 twice, PUSH1, ADD and GAS cost 12. The slot is not empty, and the second event finds it dirty.
+  assert.deepEqual(beforeAndFromAustin(logGasOf('5f546001015f55')), [
+    [100n + 2_060n + 12n, 100n + 100n + 12n],
+    [5_460n + 2_060n + 12n, 5_460n + 100n + 12n],
+  ])
+})
+
+test('a system call has 2^25 gas', () => {
+  assert.deepEqual(syncTopics(`5a${LOG_TOP}`, {}), [2n ** 25n - 2n, 2n ** 25n - 2n])
+})
+
+test('an event that fails makes the present values of slots the original ones', () => {
+  // Reverts if the event's id, the third byte of its record, is 2.
+  const code = `6066355f1a60021415600f575f5ffd5b${logGasOf('5f546001015f55')}`
+  assert.deepEqual(syncTopics(code, { austinBlock: 2 }, [1, 2, 3, 4]), [2_172n, 2_172n, 212n])
 })

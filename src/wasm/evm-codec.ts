@@ -82,11 +82,13 @@ export function encodeEnvironment(writer: FlatWriter, e: EvmEnvironment): Uint8A
 
 function encodeRules(
   w: FlatWriter,
-  { baseFeeRecipient, codeBytesMax = 0, precompiles }: EvmChainRules,
+  { baseFeeRecipient, codeBytesMax = 0, storageGas, resetsSystemCalls, precompiles }: EvmChainRules,
 ): void {
   w.u8(baseFeeRecipient === undefined ? 0 : 1)
   w.bytes(baseFeeRecipient ?? new Uint8Array(20), 20)
   w.u32(codeBytesMax)
+  w.u8(storageGas === 'pip88' ? 1 : 0)
+  w.u8(resetsSystemCalls ? 1 : 0)
   w.u32(precompiles.length)
   for (const { number, version, inputBytesMax = 2 ** 32 - 1 } of precompiles) {
     w.u32(number)

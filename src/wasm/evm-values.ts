@@ -74,11 +74,18 @@ export interface EvmChainRules {
   readonly codeBytesMax?: number
   /** Replaces the gas cap of EIP-7825. */
   readonly transactionGasMax?: bigint
+  /** Replaces the prices and refunds of SLOAD and SSTORE. */
+  readonly storageGas?: 'pip88'
+  /** Each of bor's system calls begins with the warm keys and transient storage of a new transaction. */
+  readonly resetsSystemCalls?: true
   readonly precompiles: readonly PrecompileRule[]
 }
 
-/** `fork` is Ethereum's precompile at the same fork. `rip7212` is P256VERIFY at half of Osaka's price. */
-export const PRECOMPILE_VERSIONS = ['absent', 'fork', 'osaka', 'rip7212'] as const
+/**
+ * `fork` is Ethereum's precompile at the same fork, and `pip88` the same at Polygon's price. `rip7212` is P256VERIFY
+ * at half of Osaka's price.
+ */
+export const PRECOMPILE_VERSIONS = ['absent', 'fork', 'osaka', 'rip7212', 'pip88'] as const
 
 export interface PrecompileRule {
   /** The address as a number. */

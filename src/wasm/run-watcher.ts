@@ -89,6 +89,8 @@ export interface RunWatcher {
     exit(left: ExitedFrame): void
     /** A log of the current frame. It is discarded if that frame or an enclosing one fails. */
     log?(log: EvmLog): void
+    /** A log of the frame that has just exited. Polygon has one for a fee, and for a transfer that runs no code. */
+    lateLog?(log: EvmLog): void
   }
   /** Reports touched accounts after the run, provided that the transaction was valid. */
   readonly touched?: { readonly hasCodes?: boolean; account(account: TouchedAccount): void }
@@ -121,7 +123,7 @@ const EVENT_MASK = {
   frames: 1, touched: 2, codes: 4, steps: 8, memory: 16, stack: 32, storage: 64, returnData: 128, operations: 256,
   operationCodes: 512, revmHalts: 1024, noFees: 2048,
 } as const // biome-ignore format: one table
-const EVENT = { enter: 1, exit: 2, log: 3, account: 4, text: 5 } as const
+const EVENT = { enter: 1, exit: 2, log: 3, account: 4, text: 5, lateLog: 6 } as const
 const TOUCH = {
   named: 1, reached: 2, created: 4, destructed: 8, deployed: 16, deleted: 32, absentAfter: 128,
 } as const // biome-ignore format: one table
@@ -171,9 +173,10 @@ export function dispatchEvents(watcher: RunWatcher, record: Uint8Array): void {
       case EVENT.exit:
         watcher.frames?.exit(readExited(r))
         break
-      case EVENT.log: {
+      case EVENT.log:
+      case EVENT.lateLog: {
         const log = readLog(r)
-        watcher.frames?.log?.(log)
+        watcher.frames?.[kind === EVENT.log ? 'log' : 'lateLog']?.(log)
         break
       }
       case EVENT.text:

@@ -1,6 +1,6 @@
 //! The precompile provider: the fork's precompiles, adjusted by chain-specific rules and by state overrides that move a
 //! precompile or replace it with bytecode. Prefers the host's native implementation where there is one.
-use crate::{codec::PrecompileOverride, host, instance::instance, instructions::exhaust_fuel};
+use crate::{codec::PrecompileOverride, host, instance::instance, instructions::exhaust_fuel, rules::pip88_precompile_gas};
 use revm::{
     context_interface::{
         either::Either,
@@ -32,6 +32,8 @@ pub enum Version {
     Osaka,
     /// P256VERIFY at half of Osaka's price.
     Rip7212,
+    /// The fork's precompile at Polygon's price.
+    Pip88,
 }
 
 static RIP_7212: Precompile = P256VERIFY;
@@ -41,6 +43,7 @@ struct Resolved {
     /// The fork in which the host's native code has the same precompile, if any.
     spec: Option<SpecId>,
     input_bytes_max: usize,
+    version: Version,
 }
 
 pub struct Precompiles {
@@ -65,13 +68,14 @@ impl Precompiles {
     }
     fn find(&self, address: Address) -> Option<Resolved> {
         let rule = self.rules.iter().find(|rule| u64_to_address(rule.number.into()) == address);
-        let (precompile, spec) = match rule.map_or(Version::Fork, |rule| rule.version) {
+        let version = rule.map_or(Version::Fork, |rule| rule.version);
+        let (precompile, spec) = match version {
             Version::Absent => return None,
-            Version::Fork => (self.fork.precompiles.get(&address)?, Some(self.fork.spec)),
+            Version::Fork | Version::Pip88 => (self.fork.precompiles.get(&address)?, Some(self.fork.spec)),
             Version::Osaka => (precompile::Precompiles::osaka().get(&address)?, Some(SpecId::OSAKA)),
             Version::Rip7212 => (&RIP_7212, None),
         };
-        Some(Resolved { precompile, spec, input_bytes_max: rule.map_or(usize::MAX, |rule| rule.input_bytes_max) })
+        Some(Resolved { precompile, spec, input_bytes_max: rule.map_or(usize::MAX, |rule| rule.input_bytes_max), version })
     }
     pub fn set_overrides(&mut self, overrides: Vec<PrecompileOverride>) {
         self.overrides = overrides;
@@ -95,13 +99,17 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
 
     fn run(&mut self, context: &mut CTX, inputs: &CallInputs) -> Result<Option<InterpreterResult>, String> {
         let resolved = self.resolve_address(inputs.bytecode_address);
-        let Some(Resolved { precompile, spec, input_bytes_max }) = resolved.and_then(|address| self.find(address)) else {
+        let Some(Resolved { precompile, spec, input_bytes_max, version }) = resolved.and_then(|address| self.find(address))
+        else {
             return Ok(None);
         };
         exhaust_fuel();
         let [.., high, low] = precompile.address().into_array();
         let number = u16::from_be_bytes([high, low]);
-        let output = if inputs.input.len() > input_bytes_max {
+        let price = if version == Version::Pip88 { pip88_precompile_gas(number, &inputs.input.as_bytes(context)) } else { None };
+        let mut output = if price.is_some_and(|gas| gas > inputs.gas_limit) {
+            PrecompileOutput::halt(PrecompileHalt::OutOfGas, inputs.reservoir)
+        } else if inputs.input.len() > input_bytes_max {
             PrecompileOutput::halt(PrecompileHalt::other(format!("input of precompile {number} is too long")), inputs.reservoir)
         } else {
             let input = inputs.input.as_bytes(context);
@@ -113,6 +121,9 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
                 _ => precompile.execute(&input, inputs.gas_limit, inputs.reservoir).map_err(|error| error.to_string())?,
             }
         };
+        if let Some(gas) = price.filter(|_| output.halt_reason().is_none()) {
+            output.gas_used = gas;
+        }
         if let Some(reason) = output.halt_reason().filter(|reason| !reason.is_oog()) {
             let text = reason.to_string();
             if context.journal().depth() == 1 {

@@ -61,6 +61,8 @@ pub const EXIT: u8 = 2;
 pub const LOG: u8 = 3;
 pub const ACCOUNT: u8 = 4;
 pub const TEXT: u8 = 5;
+/// A log of the frame that has just exited: Bor's for a fee, or for a transfer that runs no code.
+pub const LATE_LOG: u8 = 6;
 
 const SELFDESTRUCT: u8 = 0xff;
 
@@ -205,6 +207,22 @@ impl Tracer {
         self.events.end_event();
     }
 
+    /// Emits a `LOG` or `LATE_LOG` event. Layout: kind u8, address 20, n u8 × topic 32, n u32 data.
+    pub fn put_log(&mut self, event: u8, log: &Log) {
+        if self.kinds & FRAMES == 0 {
+            return;
+        }
+        let out = &mut self.events.bytes;
+        out.push(event);
+        out.extend_from_slice(log.address.as_slice());
+        out.push(log.data.topics().len() as u8);
+        for topic in log.data.topics() {
+            out.extend_from_slice(topic.as_slice());
+        }
+        put_bytes(out, &log.data.data);
+        self.events.end_event();
+    }
+
     fn emit_selfdestruct(&mut self, contract: Address) {
         let Some((beneficiary, balance)) = self.beneficiary.take() else { return };
         self.enter(SELFDESTRUCT, contract, beneficiary, Some(balance), (0, 0), &[]);
@@ -288,20 +306,8 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
         }
     }
 
-    /// Emits a `LOG` event. Layout: kind 3, address 20, n u8 × topic 32, n u32 data.
     fn log(&mut self, _context: &mut Ctx<DB>, log: Log) {
-        if self.kinds & FRAMES == 0 {
-            return;
-        }
-        let out = &mut self.events.bytes;
-        out.push(LOG);
-        out.extend_from_slice(log.address.as_slice());
-        out.push(log.data.topics().len() as u8);
-        for topic in log.data.topics() {
-            out.extend_from_slice(topic.as_slice());
-        }
-        put_bytes(out, &log.data.data);
-        self.events.end_event();
+        self.put_log(LOG, &log);
     }
 
     fn call(&mut self, context: &mut Ctx<DB>, inputs: &mut CallInputs) -> Option<CallOutcome> {

@@ -1,6 +1,6 @@
 /**
- * The rule set of Polygon PoS, up to the Giugliano fork. It follows bor's source and is tested against
- * recorded blocks, but has not been run with a live bor node.
+ * The rule set of Polygon PoS, up to the Salvador fork. Up to Dandeli it has followed a real bor node. The later
+ * forks follow bor's source and the PIPs.
  */
 import type { Address } from '#chain/block/block-ref.ts'
 import { compareField } from '#chain/block/difference.ts'
@@ -32,7 +32,15 @@ export const BOR_FORKS = [
   'lisovo',
   'lisovoPro',
   'giugliano',
+  'chicago',
+  // Valencia limits the events that a producer includes. Uburu and Salvador replace code through `blockAlloc`.
+  'valencia',
+  'austin',
+  'uburu',
+  'salvador',
 ] as const
+/** BN254, BLAKE2 F and BLS12-381. */
+const PIP88_PRECOMPILES = [0x06, 0x07, 0x08, 0x09, 0x0b, 0x0c, 0x0d, 0x0e, 0x0f, 0x10, 0x11]
 const VANITY_BYTES = 32
 const SEAL_BYTES = 65
 const EXTRA_FIELD = 12 // biome-ignore format: one table
@@ -114,11 +122,14 @@ function evmRulesOf({ has, burntContract }: BorParameters): EvmChainRules {
   if (!has('madhugiri') || has('lisovoPro')) precompiles.push({ number: 10, version: 'absent' })
   if (has('cancun') && (!has('madhugiri') || has('madhugiriPro')))
     precompiles.push({ number: 0x100, version: has('lisovo') ? 'osaka' : 'rip7212' })
+  if (has('chicago')) for (const number of PIP88_PRECOMPILES) precompiles.push({ number, version: 'pip88' })
   return {
     ruleSet: RULE_SET.bor,
     baseFeeRecipient: burntContract,
     ...(has('ahmedabad') && { codeBytesMax: 32_768 }), // PIP-30
     ...(has('madhugiri') && { transactionGasMax: 2n ** 25n }),
+    ...(has('chicago') && { storageGas: 'pip88' }),
+    ...(has('austin') && { resetsSystemCalls: true }),
     precompiles,
   }
 }

@@ -1,11 +1,17 @@
 //! Polygon PoS (Bor) rules. Every value transfer and every fee emits a log from the native token contract 0x…1010, and
-//! these logs are part of the receipts root.
-use crate::instructions::Ctx;
+//! these logs are part of the receipts root. Also has the gas prices of PIP-88 and the context of system calls.
+use crate::{execute::Evm, instructions::Ctx};
 use revm::{
-    context::TxEnv,
-    context_interface::{JournalTr, Transaction},
-    handler::{FrameResult, SYSTEM_ADDRESS},
+    context_interface::{
+        cfg::gas_params::{GasId, GasParams},
+        JournalTr, Transaction,
+    },
+    handler::{FrameResult, PrecompileProvider, SYSTEM_ADDRESS},
     interpreter::{CallScheme, FrameInput},
+    precompile::{
+        bls12_381_const::{DISCOUNT_TABLE_G1_MSM, DISCOUNT_TABLE_G2_MSM},
+        bls12_381_utils::msm_required_gas,
+    },
     primitives::{address, b256, Address, AddressMap, HashSet, Log, B256, U256},
     state::TransientStorage,
     Database,
@@ -73,8 +79,47 @@ pub fn log_fee<DB: Database>(context: &mut Ctx<DB>, gas_used: u64) {
     fee.emit(context, LOG_FEE_TRANSFER, [wei, from, to, from - wei, to + wei]);
 }
 
-/// The access list and transient storage that carry over to system calls. Bor resets both only at the start of a
-/// transaction, so a system call inherits those of the preceding execution.
+/// Applies the storage prices of PIP-88. revm's table holds each of them less the cost of a warm access, where it charges
+/// that separately.
+pub fn reprice_storage(prices: &mut GasParams) {
+    const COLD_SLOAD: u64 = 5_460;
+    const COLD_SSTORE: u64 = 2_940;
+    const RESET: u64 = 5_000 - COLD_SSTORE;
+    const WARM: u64 = 100;
+    const ACCESS_LIST_KEY: u64 = 1_900;
+    prices.override_gas([
+        (GasId::cold_storage_additional_cost(), COLD_SLOAD - WARM),
+        (GasId::cold_storage_cost(), COLD_SSTORE),
+        (GasId::sstore_reset_without_cold_load_cost(), RESET - WARM),
+        (GasId::sstore_reset_refund(), RESET - WARM),
+        (GasId::sstore_clearing_slot_refund(), RESET + ACCESS_LIST_KEY),
+    ]);
+}
+
+/// Returns the price of a precompile under PIP-88, which is never below Ethereum's, or `None` if it has not changed.
+pub fn precompile_gas(number: u16, input: &[u8]) -> Option<u64> {
+    let pairs = |bytes: usize| (input.len() / bytes) as u64;
+    Some(match number {
+        0x06 => 540,
+        0x07 => 12_600,
+        0x08 => 67_500 + 51_000 * pairs(192),
+        // An input of another length is free, and fails.
+        0x09 => {
+            input.first_chunk().filter(|_| input.len() == 213).map_or(0, |rounds| 22 * u64::from(u32::from_be_bytes(*rounds)))
+        }
+        0x0b => 1_050,
+        0x0c => msm_required_gas(input.len() / 160, &DISCOUNT_TABLE_G1_MSM, 73_200),
+        0x0d => 1_620,
+        0x0e => msm_required_gas(input.len() / 288, &DISCOUNT_TABLE_G2_MSM, 144_000),
+        0x0f => 109_330 + 94_540 * pairs(384),
+        0x10 => 15_400,
+        0x11 => 66_640,
+        _ => return None,
+    })
+}
+
+/// The access list and transient storage that carry over to system calls. Before Austin, Bor resets both only at the
+/// start of a transaction, so a system call inherits those of the preceding execution.
 #[derive(Default)]
 pub struct CarriedState {
     warm: AddressMap<HashSet<U256>>,
@@ -107,10 +152,34 @@ pub fn begin_system_calls<DB: Database>(context: &mut Ctx<DB>) {
     context.block.beneficiary = Address::ZERO;
 }
 
+/// Makes the present values of all slots their original values, because Bor finalises the state after a system call that
+/// fails. Warm keys and transient storage remain.
+pub fn finalise<DB: Database>(context: &mut Ctx<DB>) {
+    context.journaled_state.inner.transaction_id.increment();
+    begin_system_calls(context);
+}
+
 /// Sets the gas limit and the origin. A system call is not a transaction, so ORIGIN returns zero.
-pub fn prepare_system_call(call: &mut TxEnv) {
-    call.gas_limit = u64::MAX / 2;
-    call.caller = Address::ZERO;
+pub fn prepare_system_call<DB: Database>(evm: &mut Evm<DB>) {
+    evm.ctx.tx.gas_limit = 1 << 25;
+    evm.ctx.tx.caller = Address::ZERO;
+    if evm.ctx.chain.rules.resets_system_calls {
+        reset_access(evm);
+    }
+}
+
+/// Clears transient storage and the access list, as at the start of a transaction (Austin). Slots keep their original
+/// values. Unlike Bor, revm forgets that a cold account is new, which only matters to a SELFDESTRUCT in a later call.
+fn reset_access<DB: Database>(evm: &mut Evm<DB>) {
+    let journal = &mut evm.ctx.journaled_state;
+    for account in journal.inner.state.values_mut() {
+        account.mark_cold();
+        account.storage.values_mut().for_each(|slot| slot.mark_cold());
+    }
+    journal.inner.transient_storage.clear();
+    // The recipient is warmed by the call itself.
+    journal.warm_access_list([SYSTEM_ADDRESS, Address::ZERO].into_iter().map(|address| (address, HashSet::default())).collect());
+    journal.warm_precompiles(PrecompileProvider::<Ctx<DB>>::warm_addresses(&evm.precompiles));
 }
 
 /// Makes CALLER return the system address, although ORIGIN is zero.

@@ -4,6 +4,7 @@
 mod bor;
 mod op_stack;
 
+pub use bor::{precompile_gas as pip88_precompile_gas, reprice_storage as apply_pip88_storage_gas};
 pub use op_stack::{Deposit, Surcharge};
 
 use crate::{
@@ -12,6 +13,7 @@ use crate::{
     instructions::{consume_fuel, enter_frame, is_suspending, Ctx},
     operands::run_frame,
     precompiles::PrecompileRule,
+    tracer::{LATE_LOG, LOG},
 };
 use core::marker::PhantomData;
 use revm::{
@@ -43,6 +45,8 @@ pub struct ChainRules {
     /// `None` if the base fee is burnt.
     pub base_fee_recipient: Option<Address>,
     pub precompiles: Vec<PrecompileRule>,
+    /// Each of Bor's system calls begins with the access list and transient storage of a new transaction.
+    pub resets_system_calls: bool,
 }
 
 /// How the current transaction pays its fees.
@@ -115,8 +119,19 @@ fn run_steps<const TRACED: bool, DB: Database>(evm: &mut Evm<DB>, resumed: Optio
     } else {
         handler.runtime_oog_result(evm, &progress.initial, &mut progress.gas)?
     };
+    let logs = evm.ctx.journaled_state.logs().len();
     let gas = handler.post_execution(evm, &mut result, progress.initial, progress.refund)?;
+    if TRACED && evm.ctx.chain.rules.set == RuleSet::Bor {
+        trace_logs(evm, logs, LATE_LOG);
+    }
     handler.execution_result(evm, result, gas).map(Run::Finished)
+}
+
+/// Reports the journal's logs from index `first` on to the tracer, which sees only those of instructions by itself.
+fn trace_logs<DB: Database>(evm: &mut Evm<DB>, first: usize, event: u8) {
+    for log in &evm.ctx.journaled_state.logs()[first..] {
+        evm.inspector.put_log(event, log);
+    }
 }
 
 /// Validates the transaction and charges what precedes its code. There is no first frame if that used up the gas (EIP-2780).
@@ -143,7 +158,7 @@ pub fn system_calls<DB: Database>(evm: &mut Evm<DB>, first: Vec<SystemCall>, las
     }
     let result = match first.into_iter().try_for_each(|call| run_without_commit(evm, call)) {
         Ok(()) => {
-            set_call(&mut evm.ctx, last);
+            set_call(evm, last);
             handler().run_system_call(evm)
         }
         Err(error) => handler().catch_error(evm, error),
@@ -154,18 +169,21 @@ pub fn system_calls<DB: Database>(evm: &mut Evm<DB>, first: Vec<SystemCall>, las
 
 pub type SystemCall = (Address, Bytes);
 
-fn set_call<DB: Database>(context: &mut Ctx<DB>, (address, data): SystemCall) {
-    context.tx = TxEnv::new_system_tx(address, data);
-    if context.chain.rules.set == RuleSet::Bor {
-        bor::prepare_system_call(&mut context.tx);
+fn set_call<DB: Database>(evm: &mut Evm<DB>, (address, data): SystemCall) {
+    evm.ctx.tx = TxEnv::new_system_tx(address, data);
+    if evm.ctx.chain.rules.set == RuleSet::Bor {
+        bor::prepare_system_call(evm);
     }
 }
 
 fn run_without_commit<DB: Database>(evm: &mut Evm<DB>, call: SystemCall) -> Result<(), HandlerError<DB>> {
-    set_call(&mut evm.ctx, call);
+    set_call(evm, call);
     let mut gas = handler().tx_gas(evm, &InitialAndFloorGas::new(0, 0));
     let checkpoint = evm.ctx.journaled_state.checkpoint();
-    handler().execution(evm, checkpoint, &mut gas)?;
+    let result = handler().execution(evm, checkpoint, &mut gas)?;
+    if evm.ctx.chain.rules.set == RuleSet::Bor && !result.is_some_and(|result| result.instruction_result().is_ok()) {
+        bor::finalise(&mut evm.ctx);
+    }
     evm.ctx.local.clear();
     evm.frame_stack.clear();
     take_error(&mut evm.ctx.error)
@@ -339,7 +357,11 @@ fn init_frame<const TRACED: bool, DB: Database>(
         ItemOrResult::Result(result) => Some(result),
     };
     if let Some(transfer) = transfer {
+        let logs = evm.ctx.journaled_state.logs().len();
         transfer.log(&mut evm.ctx, finished.as_ref());
+        if TRACED {
+            trace_logs(evm, logs, if finished.is_some() { LATE_LOG } else { LOG });
+        }
     }
     Ok(finished)
 }

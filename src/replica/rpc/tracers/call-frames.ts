@@ -53,7 +53,14 @@ export function watchFrames(
   let root: Frame | undefined
   const open: { readonly frame: Frame; readonly logsBefore: number }[] = []
   let logs = traced.logsBefore ?? 0
-  const isKept = (): boolean => options.hasCalls || open.length === 1
+  let exited: Frame | undefined
+  const isKept = (depth = open.length): boolean => options.hasCalls || depth === 1
+  const addLog = (log: EvmLog, frame: Frame | undefined, depth: number): void => {
+    const index = logs++
+    if (frame === undefined || frame.error !== undefined || !options.hasLogs || !isKept(depth)) return
+    budget.reserve(LOG_BYTES + 2 * log.data.length)
+    frame.logs.push({ ...log, index, position: frame.calls.length })
+  }
   return {
     root: () => root,
     frames: {
@@ -79,6 +86,7 @@ export function watchFrames(
         const parent = open.at(-2)?.frame
         if (isKept()) budget.reserve(2 * left.output.length)
         open.pop()
+        exited = frame
         finish(frame, left, traced.spec)
         if (frame.error !== undefined) {
           logs = logsBefore
@@ -87,13 +95,8 @@ export function watchFrames(
         if (parent === undefined) root = frame
         else if (options.hasCalls && options.keeps?.(frame) !== false) parent.calls.push(frame)
       },
-      log(log) {
-        const frame = open.at(-1)?.frame
-        const index = logs++
-        if (frame === undefined || !options.hasLogs || !isKept()) return
-        budget.reserve(LOG_BYTES + 2 * log.data.length)
-        frame.logs.push({ ...log, index, position: frame.calls.length })
-      },
+      log: (log) => addLog(log, open.at(-1)?.frame, open.length),
+      lateLog: (log) => addLog(log, exited, open.length + 1),
     },
   }
 }
