@@ -27,6 +27,11 @@ export interface StateView {
    * a delta's `cleared` list needs it.
    */
   hasStorage?(address: Address): boolean
+  /**
+   * Lists the account's non-zero slots by hash, and by plain key too if the view knows it. Only a full state can. A
+   * delta needs them if its block destroys an account with storage and creates it again.
+   */
+  slotKeys?(address: Address): Iterable<{ readonly hash: Hash32; readonly key?: Hash32 }>
   /** Returns the code with this hash, or undefined if it is not available locally (missing). */
   code(codeHash: Hash32): Uint8Array | undefined
   /**

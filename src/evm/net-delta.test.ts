@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { SigningKey } from 'ethers'
 import '#test/support/wasm.ts'
-import { accountAt, slotAt } from '#chain/delta/delta-builder.ts'
+import { accountAt, preimagesOf, slotAt } from '#chain/delta/delta-builder.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpOf } from '#chain/codec/rlp-fields.ts'
@@ -42,7 +42,8 @@ function slotsOf(delta: Delta) {
     return `${toHex(who)} ${bigintFrom(key)} ${bigintFrom(value)}`
   })
 }
-function clearedOf({ cleared }: Delta): string[] {
+function clearedOf(delta: Delta): string[] {
+  const { cleared } = preimagesOf(delta)
   return Array.from({ length: cleared.length / 20 }, (_, i) => toHex(cleared, 20 * i, 20 * i + 20))
 }
 const word = (n: number): Uint8Array => fromHex(`0x${n.toString(16).padStart(64, '0')}`)
@@ -106,7 +107,7 @@ test('before Cancun, SELFDESTRUCT deletes the contract and clears any storage', 
   assert.deepEqual([slotsOf(delta), clearedOf(delta)], [[], [toHex(address(2))]])
 })
 
-test('the delta marks a destroyed and recreated contract as cleared and lists all its slots', () => {
+test('the delta lists only the changed slots of a destroyed and recreated contract', () => {
   // The factory deploys its input with CREATE2. The init code stores 1 in slot 7.
   const factory = code('CALLDATASIZE 0 0 CALLDATACOPY 0 CALLDATASIZE 0 0 CREATE2 STOP')
   const init = concatBytes(code('1 7 SSTORE'), shifted(DIE, 5))
@@ -119,13 +120,30 @@ test('the delta marks a destroyed and recreated contract as cleared and lists al
   assert.deepEqual(slotsOf(first.delta), [`${toHex(created)} 7 1`])
   assert.equal(clearedOf(first.delta).length, 0)
   world.view.applyDelta(first.delta)
-  const again = execute(world, [
+  const recreate = [
     { from: sender, nonce: 1, to: created },
     { ...deploy, nonce: 2 },
+  ]
+  const again = execute(world, recreate).delta
+  assert.deepEqual([slotsOf(again), clearedOf(again)], [[], []])
+  assert.ok(!accountsOf(again).has(toHex(created)), 'nonce, balance and code are what they were')
+
+  const { view } = world
+  view.slots
+    .get(toHex(created))
+    ?.set(toHex(word(7)), word(5))
+    .set(toHex(word(8)), word(5))
+  const { preimages, ...hashed } = execute(world, recreate).delta
+  assert.ok(preimages)
+  assert.deepEqual(slotsOf({ ...hashed, preimages }).sort(), [
+    `${toHex(created)} 7 1`,
+    `${toHex(created)} 8 0`,
   ])
-  assert.deepEqual(clearedOf(again.delta), [toHex(created)])
-  assert.deepEqual(slotsOf(again.delta), [`${toHex(created)} 7 1`])
-  assert.ok(!accountsOf(again.delta).has(toHex(created)), 'nonce, balance and code are what they were')
+  const keys = [...view.slotKeys(created)]
+  Object.assign(view, { slotKeys: () => keys.map(({ hash }) => ({ hash })) })
+  assert.deepEqual(execute(world, recreate).delta, hashed, 'a store knows only the hashes of the old keys')
+  Object.assign(view, { slotKeys: undefined })
+  assert.throws(() => execute(world, recreate), /destroyed and created again/)
 })
 
 test('a reverted SELFDESTRUCT has no effect', () => {

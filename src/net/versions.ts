@@ -19,7 +19,7 @@ const NEWEST = {
   gossip: 1,
   headSwitch: 1,
   feedHost: 1,
-  feedRecord: 1,
+  feedRecord: 2,
 }
 
 /**
@@ -38,10 +38,16 @@ export const CONTROL_VERSIONS = newestTwo('control')
 export const GOSSIP_VERSIONS = newestTwo('gossip')
 export const HEAD_SWITCH_VERSIONS = newestTwo('headSwitch')
 export const FEED_HOST_VERSIONS = newestTwo('feedHost')
-/** Records stay on a feed for years, so every release reads all versions since the first. */
-export const RECORD_VERSIONS_READ: Versions = { from: 1, to: NEWEST.feedRecord }
+/**
+ * Records stay on a feed for years, so every release reads all versions since the first release's. Only development
+ * builds wrote version 1.
+ */
+export const RECORD_VERSIONS_READ: Versions = { from: 2, to: NEWEST.feedRecord }
 /** A master writes the version that its feed has (docs/upgrading.md). */
-export const RECORD_VERSIONS_WRITTEN = newestTwo('feedRecord')
+export const RECORD_VERSIONS_WRITTEN: Versions = {
+  from: Math.max(RECORD_VERSIONS_READ.from, NEWEST.feedRecord - 1),
+  to: NEWEST.feedRecord,
+}
 
 function newestTwo(format: keyof typeof NEWEST): Versions {
   return { from: Math.max(1, NEWEST[format] - 1), to: NEWEST[format] }

@@ -6,8 +6,9 @@
 import type { Address, BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import { createdAddress } from '#chain/transaction/sender.ts'
-import { slotAt } from '#chain/delta/delta-builder.ts'
-import { StagedState } from '#chain/delta/staged-state.ts'
+import { row } from '#chain/delta/delta-builder.ts'
+import { LayeredState } from '#chain/delta/layered-state.ts'
+import { toPlain } from './plain-delta.ts'
 import type { TrieReader } from '#chain/trie/rows.ts'
 import { stagedRows, updateStateTrie } from '#chain/trie/state-trie.ts'
 import { Lookup, type StateView } from '#chain/state-view.ts'
@@ -209,12 +210,16 @@ function receiptReaders(snapshot: Snapshot, at: ReadAt) {
 const NO_CHANGES: ChangedKeys = { accounts: [], slots: [] }
 
 function keysOf(delta: Frame['delta']): ChangedKeys {
-  const { accounts, slots } = delta
+  const { accounts, slots } = toPlain(delta).delta
   return {
     accounts: Array.from({ length: accounts.count }, (_, i) =>
       accounts.addresses.subarray(20 * i, 20 * i + 20),
     ),
-    slots: Array.from({ length: slots.count }, (_, i) => slotAt(delta, i)),
+    slots: Array.from({ length: slots.count }, (_, i) => ({
+      address: row(slots.addresses, i, 20),
+      key: row(slots.keys, i, 32),
+      value: row(slots.values, i, 32),
+    })),
   }
 }
 
@@ -227,7 +232,7 @@ export interface BlockChanges extends Pick<Frame, 'delta'> {
  * called before each block.
  */
 export function stateAfter(base: StateView, frames: readonly BlockChanges[], pace: Pace): StateView {
-  const state = new StagedState(base)
+  const state = new LayeredState(base)
   for (const { delta } of frames) {
     pace()
     state.apply(delta)

@@ -150,6 +150,7 @@ function flatten(recorded: RecordedBlock, all: Codes): Workload {
     blockHash: (number, out) => whole.blockHash(number, out),
     code: (hash) => whole.code(hash),
     hasStorage: (address) => whole.hasStorage?.(address) ?? false,
+    slotKeys: (address) => whole.slotKeys?.(address) ?? [],
   }
   execute(recorded, {
     ...state,

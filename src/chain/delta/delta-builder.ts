@@ -2,72 +2,125 @@
  * Builds canonical deltas from unordered changes, validates untrusted deltas, and reads single entries from a
  * delta's columns.
  */
+import { keccak256 } from '#wasm/keccak.ts'
 import { assert } from '#lib/assert.ts'
-import { bigintFrom, bigintTo, compareBytes, copyOf, sortedBy } from '#lib/bytes.ts'
+import { bigintFrom, bigintTo, compareBytes, copyOf, equalBytes, shortLived, sortedBy } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import type { Address } from '#chain/block/block-ref.ts'
-import { Lookup } from '#chain/state-view.ts'
-import { codeHashProblem, deltaProblem } from './delta-check.ts'
-import type { AccountChange, AccountColumns, Code, Delta, SlotChange, SlotColumns } from './delta.ts'
+import type { Address, Hash32 } from '#chain/block/block-ref.ts'
+import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
+import { codeHashProblem, deletionProblem, deltaProblem } from './delta-check.ts'
+import type {
+  AccountChange,
+  AccountColumns,
+  AccountFields,
+  Code,
+  Delta,
+  DeltaPreimages,
+  SlotChange,
+  StateChanges,
+} from './delta.ts'
 
-/** An integer, or its big-endian bytes in the width of its column. */
-type Quantity = bigint | Uint8Array
-
-/** An {@link AccountChange} whose numbers may be bytes already. */
-export interface AccountPart {
-  readonly address: Address
-  readonly after:
-    | { readonly nonce: Quantity; readonly balance: Quantity; readonly codeHash: Uint8Array }
-    | undefined
-}
-
-export interface DeltaChanges {
-  readonly accounts: readonly AccountPart[]
-  readonly slots: readonly SlotChange[]
-  readonly cleared: readonly Address[]
+/** State changes under their hashed keys, in any order. A row also has its plain key, if that is known. */
+export interface HashedStateChanges {
+  readonly accounts: readonly HashedAccount[]
+  readonly slots: readonly HashedSlot[]
+  readonly cleared: readonly AccountKey[]
   readonly codes: readonly Code[]
 }
 
-/** Returns a zero-filled array of the given length. */
-export type Allocate = (length: number) => Uint8Array
+interface AccountKey {
+  readonly hash: Hash32
+  readonly address?: Address | undefined
+}
 
-const zeros: Allocate = (length) => new Uint8Array(length)
+interface HashedAccount extends AccountKey {
+  readonly after: AccountFields | undefined
+}
+
+export interface HashedSlot {
+  readonly accountHash: Hash32
+  readonly hash: Hash32
+  readonly address?: Address | undefined
+  readonly key?: Hash32 | undefined
+  /** Big-endian, with or without leading zeros. */
+  readonly value: Uint8Array
+}
 
 const NO_BYTES = new Uint8Array(0)
-/** Bytes per account and per slot, summed over their columns. */
-const ACCOUNT_ROW_BYTES = 20 + 1 + 8 + 32 + 32
-const SLOT_ROW_BYTES = 20 + 32 + 32
 
-/** Returns a bump allocator over one array. A view costs less than an array with its own buffer. */
-function bumpAllocator({ buffer, byteOffset }: Uint8Array): Allocate {
-  let end = byteOffset
-  return (length) => (length === 0 ? NO_BYTES : new Uint8Array(buffer, (end += length) - length, length))
+/** Builds a canonical delta with preimages from changes under plain keys. See {@link makeHashedDelta}. */
+export function makeDelta(changes: StateChanges): Delta {
+  return makeHashedDelta(hashKeys(changes))
+}
+
+/** Hashes the keys of state changes. */
+export function hashKeys({ accounts, slots, cleared, codes }: StateChanges): HashedStateChanges {
+  // The slots of an account usually follow each other.
+  let owner: Address | undefined
+  let accountHash: Hash32 = NO_BYTES
+  return {
+    accounts: accounts.map(({ address, after }) => ({ hash: keccak256(address), address, after })),
+    slots: slots.map(({ address, key, value }) => {
+      if (owner === undefined || !equalBytes(owner, address)) accountHash = keccak256((owner = address))
+      return { accountHash, hash: keccak256(key), address, key, value }
+    }),
+    cleared: cleared.map((address) => ({ hash: keccak256(address), address })),
+    codes,
+  }
 }
 
 /**
- * Builds a canonical delta, sorting the changes by unsigned bytes. Keys must be distinct, but the same code
- * may be listed once for each account.
- *
- * @param allocate allocates the single array that backs the account and slot columns
+ * Builds a canonical delta, which has preimages if every row has its plain key. Keys must be distinct, but the same
+ * code may be listed once for each account.
  */
-export function makeDelta(changes: DeltaChanges, allocate = zeros): Delta {
-  const byAddress = (a: { address: Address }, b: { address: Address }): number =>
-    compareBytes(a.address, b.address)
-  const codes = sortedBy(changes.codes, (a, b) => compareBytes(a.hash, b.hash))
-  const bytes = ACCOUNT_ROW_BYTES * changes.accounts.length + SLOT_ROW_BYTES * changes.slots.length
-  const part = bumpAllocator(allocate(bytes))
+export function makeHashedDelta(changes: HashedStateChanges): Delta {
+  const accounts = sortedBy(changes.accounts, byHash)
+  const slots = sortedBy(changes.slots, bySlot)
+  const cleared = sortedBy(changes.cleared, byHash)
+  const codes = sortedBy(changes.codes, byHash)
+  const hasPreimages =
+    accounts.every(hasAddress) &&
+    cleared.every(hasAddress) &&
+    slots.every((slot) => hasAddress(slot) && slot.key !== undefined)
   const delta: Delta = {
-    accounts: accountColumns(sortedBy(changes.accounts, byAddress), part),
-    slots: slotColumns(
-      sortedBy(changes.slots, (a, b) => byAddress(a, b) || compareBytes(a.key, b.key)),
-      part,
-    ),
-    cleared: column(sortedBy(changes.cleared, compareBytes), 20),
-    codes: codes.filter((code, i) => i === 0 || compareBytes(code.hash, (codes[i - 1] as Code).hash) !== 0),
+    accounts: {
+      count: accounts.length,
+      hashes: column(accounts, 32, ({ hash }) => hash),
+      ...accountFieldColumns(accounts.map(({ after }) => after)),
+    },
+    slots: {
+      count: slots.length,
+      accountHashes: column(slots, 32, ({ accountHash }) => accountHash),
+      hashes: column(slots, 32, ({ hash }) => hash),
+      values: column(slots, 32, ({ value }) => value),
+    },
+    cleared: column(cleared, 32, ({ hash }) => hash),
+    codes: codes.filter((code, i) => i === 0 || byHash(code, codes[i - 1] as Code) !== 0),
+    ...(hasPreimages && {
+      preimages: {
+        addresses: column(accounts, 20, ({ address }) => address),
+        slotAddresses: column(slots, 20, ({ address }) => address),
+        slotKeys: column(slots, 32, ({ key }) => key),
+        cleared: column(cleared, 20, ({ address }) => address),
+      },
+    }),
   }
   const problem = deltaProblem(delta)
   assert(problem === undefined, `delta must be built from distinct, complete changes: ${problem}`)
   return delta
+}
+
+/** Compares two accounts or codes in a delta's order. */
+export function byHash(a: { readonly hash: Hash32 }, b: { readonly hash: Hash32 }): number {
+  return compareBytes(a.hash, b.hash)
+}
+
+function bySlot(a: HashedSlot, b: HashedSlot): number {
+  return (a.accountHash === b.accountHash ? 0 : compareBytes(a.accountHash, b.accountHash)) || byHash(a, b)
+}
+
+function hasAddress({ address }: { readonly address?: Address | undefined }): boolean {
+  return address !== undefined
 }
 
 /**
@@ -76,13 +129,20 @@ export function makeDelta(changes: DeltaChanges, allocate = zeros): Delta {
  * @throws Fault chain/delta if the delta is not canonical or a code does not match its hash
  */
 export function checkDelta(delta: Delta): void {
-  const problem = deltaProblem(delta) ?? codeHashProblem(delta)
+  const problem = deltaProblem(delta) ?? deletionProblem(delta) ?? codeHashProblem(delta)
   if (problem !== undefined) throw new Fault('chain/delta', `delta is not canonical: ${problem}`)
 }
 
-/** Returns a copy of the account change at index `i` of a delta. */
-export function accountAt({ accounts }: Delta, i: number): AccountChange & { readonly address: Address } {
-  const address = row(accounts.addresses, i, 20)
+/** Returns the plain keys of a delta that must have them, such as one that was built by {@link makeDelta}. */
+export function preimagesOf({ preimages }: Delta): DeltaPreimages {
+  assert(preimages !== undefined, 'delta must have preimages')
+  return preimages
+}
+
+/** Returns a copy of the account change at index `i` of a delta with preimages. */
+export function accountAt(delta: Delta, i: number): AccountChange {
+  const { accounts } = delta
+  const address = row(preimagesOf(delta).addresses, i, 20)
   if (accounts.exists[i] !== 1) return { address, after: undefined }
   return {
     address,
@@ -91,6 +151,16 @@ export function accountAt({ accounts }: Delta, i: number): AccountChange & { rea
       balance: bigintFrom(row(accounts.balances, i, 32)),
       codeHash: row(accounts.codeHashes, i, 32),
     },
+  }
+}
+
+/** Returns a copy of the slot change at index `i` of a delta with preimages. */
+export function slotAt(delta: Delta, i: number): SlotChange {
+  const { slotAddresses, slotKeys } = preimagesOf(delta)
+  return {
+    address: row(slotAddresses, i, 20),
+    key: row(slotKeys, i, 32),
+    value: row(delta.slots.values, i, 32),
   }
 }
 
@@ -107,72 +177,44 @@ export function readAccount(columns: AccountColumns, i: number, out: Uint8Array)
   return Lookup.found
 }
 
-/** Returns a copy of the slot change at index `i` of a delta. */
-export function slotAt({ slots }: Delta, i: number): SlotChange {
+/** Encodes an account in the layout of `StateView.account`. */
+export function accountRecord({ nonce, balance, codeHash }: AccountFields): Uint8Array {
+  const record = shortLived(ACCOUNT_BYTES)
+  putEndingAt(record, 8, nonce, 8)
+  putEndingAt(record, 40, balance, 32)
+  putEndingAt(record, ACCOUNT_BYTES, codeHash, 32)
+  return record
+}
+
+/** Builds the columns of accounts, with zeros for those that do not exist. */
+export function accountFieldColumns(
+  accounts: readonly (AccountFields | undefined)[],
+): Omit<AccountColumns, 'count' | 'hashes'> {
   return {
-    address: row(slots.addresses, i, 20),
-    key: row(slots.keys, i, 32),
-    value: row(slots.values, i, 32),
+    exists: Uint8Array.from(accounts, (account) => (account === undefined ? 0 : 1)),
+    nonces: column(accounts, 8, (account) => account?.nonce),
+    balances: column(accounts, 32, (account) => account?.balance),
+    codeHashes: column(accounts, 32, (account) => account?.codeHash),
   }
 }
 
-/** Allocates zero-filled columns for `count` accounts, for the caller to fill in. */
-export function zeroAccountColumns(count: number, allocate = zeros): AccountColumns {
-  return {
-    count,
-    addresses: allocate(20 * count),
-    exists: allocate(count),
-    nonces: allocate(8 * count),
-    balances: allocate(32 * count),
-    codeHashes: allocate(32 * count),
-  }
-}
-
-function accountColumns(changes: readonly AccountPart[], allocate: Allocate): AccountColumns {
-  const columns = zeroAccountColumns(changes.length, allocate)
-  for (let i = 0; i < changes.length; i++) {
-    const { address, after } = changes[i] as AccountPart
-    put(columns.addresses, i, address, 20)
-    if (after === undefined) continue
-    columns.exists[i] = 1
-    put(columns.nonces, i, bytesOf(after.nonce, 8), 8)
-    put(columns.balances, i, bytesOf(after.balance, 32), 32)
-    put(columns.codeHashes, i, after.codeHash, 32)
-  }
-  return columns
-}
-
-function bytesOf(quantity: Quantity, width: number): Uint8Array {
-  return typeof quantity === 'bigint' ? bigintTo(quantity, width) : quantity
-}
-
-function slotColumns(changes: readonly SlotChange[], allocate: Allocate): SlotColumns {
-  const count = changes.length
-  const columns = {
-    count,
-    addresses: allocate(20 * count),
-    keys: allocate(32 * count),
-    values: allocate(32 * count),
-  }
-  for (let i = 0; i < count; i++) {
-    const { address, key, value } = changes[i] as SlotChange
-    put(columns.addresses, i, address, 20)
-    put(columns.keys, i, key, 32)
-    put(columns.values, i, value, 32)
-  }
-  return columns
-}
-
-function column(rows: readonly Uint8Array[], width: number): Uint8Array {
+/** Builds a column from one field of each row. Shorter values get leading zeros, and undefined is zero. */
+export function column<Row>(
+  rows: readonly Row[],
+  width: number,
+  field: (row: Row) => bigint | Uint8Array | undefined,
+): Uint8Array {
   if (rows.length === 0) return NO_BYTES
   const out = new Uint8Array(rows.length * width)
-  rows.forEach((bytes, i) => put(out, i, bytes, width))
+  for (let i = 0; i < rows.length; i++)
+    putEndingAt(out, (i + 1) * width, field(rows[i] as Row) ?? NO_BYTES, width)
   return out
 }
 
-function put(into: Uint8Array, i: number, bytes: Uint8Array, width: number): void {
-  assert(bytes.length === width, 'row length must equal the column width')
-  into.set(bytes, i * width)
+function putEndingAt(into: Uint8Array, end: number, value: bigint | Uint8Array, width: number): void {
+  const bytes = typeof value === 'bigint' ? bigintTo(value, width) : value
+  assert(bytes.length <= width, 'value must fit the width of its column')
+  into.set(bytes, end - bytes.length)
 }
 
 /** Returns a copy of entry `i` of a column. */

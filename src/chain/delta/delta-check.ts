@@ -4,6 +4,7 @@
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import { compareBytes, equalBytes, toHex } from '#lib/bytes.ts'
+import { wordKey } from '#chain/codec/map-key.ts'
 import type { AccountColumns, Code, Delta, ValuesBefore } from './delta.ts'
 
 /** Returns a description of the first violation, or undefined if the delta is canonical. */
@@ -11,15 +12,14 @@ export function deltaProblem(delta: Delta): string | undefined {
   const { accounts, slots, cleared, codes } = delta
   return (
     lengthProblem(delta) ??
-    orderProblem('accounts', accounts.count, (i, j) => compareRows(accounts.addresses, 20, i, j)) ??
+    orderProblem('accounts', accounts.count, (i, j) => compareRows(accounts.hashes, 32, i, j)) ??
     accountProblem(accounts) ??
     orderProblem(
       'slots',
       slots.count,
-      (i, j) => compareRows(slots.addresses, 20, i, j) || compareRows(slots.keys, 32, i, j),
+      (i, j) => compareRows(slots.accountHashes, 32, i, j) || compareRows(slots.hashes, 32, i, j),
     ) ??
-    orderProblem('cleared', cleared.length / 20, (i, j) => compareRows(cleared, 20, i, j)) ??
-    clearedProblem(delta) ??
+    orderProblem('cleared', cleared.length / 32, (i, j) => compareRows(cleared, 32, i, j)) ??
     orderProblem('codes', codes.length, (i, j) =>
       compareBytes((codes[i] as Code).hash, (codes[j] as Code).hash),
     ) ??
@@ -46,16 +46,16 @@ function lengthProblem({ accounts, slots, cleared, codes }: Delta): string | und
   const a = accounts.count
   const s = slots.count
   const fits =
-    accounts.addresses.length === 20 * a &&
+    accounts.hashes.length === 32 * a &&
     accounts.exists.length === a &&
     accounts.nonces.length === 8 * a &&
     accounts.balances.length === 32 * a &&
     accounts.codeHashes.length === 32 * a &&
-    slots.addresses.length === 20 * s &&
-    slots.keys.length === 32 * s &&
+    slots.accountHashes.length === 32 * s &&
+    slots.hashes.length === 32 * s &&
     slots.values.length === 32 * s
   if (!fits) return 'the length of a column does not match its count'
-  if (cleared.length % 20 !== 0) return 'length of cleared is not a multiple of 20 bytes'
+  if (cleared.length % 32 !== 0) return 'length of cleared is not a multiple of 32 bytes'
   return codes.every(({ hash }) => hash.length === 32) ? undefined : 'a code hash is not 32 bytes'
 }
 
@@ -78,15 +78,15 @@ function accountProblem({ count, exists, nonces, balances, codeHashes }: Account
   return undefined
 }
 
-/** A cleared account lists all its non-zero slots after the block, and no others. */
-function clearedProblem({ slots, cleared }: Delta): string | undefined {
-  if (cleared.length === 0) return undefined
-  const addresses = new Set<string>()
-  for (let i = 0; i < cleared.length / 20; i++) addresses.add(toHex(row(cleared, 20, i)))
-  for (let i = 0; i < slots.count; i++) {
-    if (isZero(row(slots.values, 32, i)) && addresses.has(toHex(row(slots.addresses, 20, i))))
-      return 'a cleared account lists a slot with the value zero'
-  }
+/** Checks that only deleted accounts are cleared, and that they list no slots. */
+export function deletionProblem({ accounts, slots, cleared }: Delta): string | undefined {
+  const deleted = new Set<string>()
+  for (let i = 0; i < accounts.count; i++)
+    if (accounts.exists[i] === 0) deleted.add(wordKey(accounts.hashes, 32 * i))
+  for (let at = 0; at < cleared.length; at += 32)
+    if (!deleted.has(wordKey(cleared, at))) return 'a cleared account is not listed as deleted'
+  for (let i = 0; deleted.size > 0 && i < slots.count; i++)
+    if (deleted.has(wordKey(slots.accountHashes, 32 * i))) return 'a deleted account lists a slot'
   return undefined
 }
 

@@ -21,7 +21,7 @@ function deltaOf(balances: Record<number, bigint>, slots: Record<number, number>
   }).delta
 }
 
-test('firstDifference reports the lowest differing account, even if only one delta has it, before any slot', () => {
+test('firstDifference reports a differing account, even if only one delta has it, before any slot', () => {
   const one = deltaOf({ 1: 5n, 3: 5n }, { 1: 1, 2: 2 })
   const text = (other: typeof one): string =>
     Object.values(firstDifference(one, other) ?? {})
@@ -29,9 +29,11 @@ test('firstDifference reports the lowest differing account, even if only one del
       .join(' / ')
   assert.equal(text(one), '')
   assert.match(
-    text(deltaOf({ 1: 5n, 2: 7n, 3: 6n }, {})),
+    text(deltaOf({ 1: 5n, 2: 7n, 3: 5n }, {})),
     /^the account 0x(02)+ \/ no change \/ nonce 0, balance 7,/,
   )
+  const { preimages: _, ...hashed } = deltaOf({ 1: 5n, 2: 7n, 3: 5n }, { 1: 1, 2: 2 })
+  assert.match(text(hashed), /^the account with address hash 0x\w{64} \/ no change \/ nonce 0, balance 7,/)
   assert.match(
     text(deltaOf({ 1: 5n, 3: 5n }, { 1: 1, 2: 4 })),
     /^the storage of 0x(01)+ at slot 0x(02)+ \/ 0x(02)+ \/ 0x(04)+$/,

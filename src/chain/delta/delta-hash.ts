@@ -6,7 +6,7 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { shortLivedJoin, utf8 } from '#lib/bytes.ts'
 import type { Delta } from './delta.ts'
 
-const DOMAIN = utf8('drover/delta/1')
+const DOMAIN = utf8('drover/delta/2')
 
 /** Computes the 32-byte hash that identifies a delta. */
 export function deltaHash(delta: Delta): Uint8Array {
@@ -20,14 +20,14 @@ export function deltaHash(delta: Delta): Uint8Array {
 export function deltaBytes({ accounts, slots, cleared, codes }: Delta): Uint8Array {
   return shortLivedJoin([
     DOMAIN,
-    u32s([accounts.count, slots.count, cleared.length / 20, codes.length]),
-    accounts.addresses,
+    u32s([accounts.count, slots.count, cleared.length / 32, codes.length]),
+    accounts.hashes,
     accounts.exists,
     accounts.nonces,
     accounts.balances,
     accounts.codeHashes,
-    slots.addresses,
-    slots.keys,
+    slots.accountHashes,
+    slots.hashes,
     slots.values,
     cleared,
     ...codes.map(({ hash }) => hash),

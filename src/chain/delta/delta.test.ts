@@ -7,8 +7,8 @@ import '#test/support/wasm.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, equalBytes, fromHex, toHex } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
-import type { AccountChange, Delta } from './delta.ts'
-import { accountAt, checkDelta, type DeltaChanges, makeDelta, slotAt } from './delta-builder.ts'
+import type { AccountChange, Delta, StateChanges } from './delta.ts'
+import { accountAt, checkDelta, hashKeys, makeDelta, makeHashedDelta, slotAt } from './delta-builder.ts'
 import { deltaBytes, deltaHash } from './delta-hash.ts'
 
 interface Vector {
@@ -25,7 +25,7 @@ const vectors = JSON.parse(
   readFileSync(join(import.meta.dirname, '..', 'testdata', 'delta-vectors.json'), 'utf8'),
 ) as Vector[]
 
-function partsOf({ accounts, slots, cleared, codes }: Vector): DeltaChanges {
+function partsOf({ accounts, slots, cleared, codes }: Vector): StateChanges {
   return {
     accounts: accounts.map(({ address, nonce, balance, codeHash }) => ({
       address: fromHex(address),
@@ -62,7 +62,7 @@ const hex = (bytes: Uint8Array): string => toHex(bytes)
 const uint = (bits: number): fc.Arbitrary<bigint> => fc.bigInt({ min: 0n, max: 2n ** BigInt(bits) - 1n })
 
 const after = fc.record({ nonce: uint(64), balance: uint(256), code: fc.option(code, { nil: undefined }) })
-const someParts: fc.Arbitrary<DeltaChanges> = fc
+const someParts: fc.Arbitrary<StateChanges> = fc
   .record({
     accounts: fc.uniqueArray(fc.record({ address, after: fc.option(after, { nil: undefined }) }), {
       selector: (change) => hex(change.address),
@@ -85,12 +85,13 @@ const someParts: fc.Arbitrary<DeltaChanges> = fc
         ? []
         : [{ hash: keccak256(change.after.code), code: change.after.code }],
     ),
-    slots: slots.filter(
-      ({ address: of, value }) =>
-        value.some((byte) => byte !== 0) || !cleared.some((each) => equalBytes(each, of)),
-    ),
-    cleared,
+    slots: slots.filter(({ address: of }) => !isDeleted(accounts, of)),
+    cleared: cleared.filter((of) => isDeleted(accounts, of)),
   }))
+
+function isDeleted(accounts: readonly { address: Uint8Array; after: unknown }[], of: Uint8Array): boolean {
+  return accounts.some((change) => change.after === undefined && equalBytes(change.address, of))
+}
 
 test('deltaBytes and deltaHash match the published test vectors', () => {
   assert.ok(vectors.length >= 6)
@@ -167,10 +168,26 @@ test('makeDelta preserves every change', () => {
   )
 })
 
+test('a delta has the same hash without its preimages, and has them only if all are known', () => {
+  fc.assert(
+    fc.property(someParts, fc.nat(), (changes, seed) => {
+      const hashed = hashKeys(changes)
+      const rows = [...hashed.accounts, ...hashed.slots, ...hashed.cleared]
+      fc.pre(rows.length > 0)
+      const row = rows[seed % rows.length] as object
+      Object.assign(row, { ['key' in row && seed % 3 > 0 ? 'key' : 'address']: undefined })
+      const { preimages, ...expected } = makeDelta(changes)
+      assert.ok(preimages)
+      assert.deepEqual(makeHashedDelta(hashed), expected)
+      assert.deepEqual(deltaHash(expected), deltaHash(makeDelta(changes)))
+    }),
+  )
+})
+
 test('deltaHash changes if any byte of the delta changes', () => {
   const columns = (delta: Delta): Uint8Array[] => [
-    delta.accounts.addresses, delta.accounts.exists, delta.accounts.nonces, delta.accounts.balances, delta.accounts.codeHashes,
-    delta.slots.addresses, delta.slots.keys, delta.slots.values, delta.cleared, ...delta.codes.flatMap(({ hash, code: bytes }) => [hash, bytes]),
+    delta.accounts.hashes, delta.accounts.exists, delta.accounts.nonces, delta.accounts.balances, delta.accounts.codeHashes,
+    delta.slots.accountHashes, delta.slots.hashes, delta.slots.values, delta.cleared, ...delta.codes.flatMap(({ hash, code: bytes }) => [hash, bytes]),
   ] // biome-ignore format: one table
   for (const vector of vectors) {
     const delta = structuredClone(makeDelta(partsOf(vector)))
@@ -193,7 +210,7 @@ test('deltaHash covers the entry counts', () => {
   const address20 = new Uint8Array(20).fill(7)
   const empty = makeDelta({ accounts: [], slots: [], cleared: [], codes: [] })
   const cleared = makeDelta({ accounts: [], slots: [], cleared: [address20], codes: [] })
-  const slots = { ...empty, slots: { ...empty.slots, count: 1, addresses: address20 } }
+  const slots = { ...empty, slots: { ...empty.slots, count: 1, accountHashes: cleared.cleared } }
   assert.notEqual(toHex(deltaHash(cleared)), toHex(deltaHash(slots)))
 })
 
@@ -210,6 +227,7 @@ test('makeDelta asserts on duplicate changes', () => {
 
 test('checkDelta rejects non-canonical deltas', () => {
   const everything = (): Delta => structuredClone(makeDelta(partsOf(vectors.at(-1) as Vector)))
+  const deleted = everything().accounts.exists.indexOf(0)
   const rows = (bytes: Uint8Array, width: number): Uint8Array => {
     const [first, second] = [bytes.slice(0, width), bytes.slice(width, 2 * width)]
     bytes.set(second)
@@ -217,21 +235,23 @@ test('checkDelta rejects non-canonical deltas', () => {
     return bytes
   }
   const spoil: Record<string, (delta: Delta) => Delta | Uint8Array | void> = {
-    'accounts out of order': (delta) => rows(delta.accounts.addresses, 20),
-    'slots out of order': (delta) => rows(delta.slots.addresses, 20),
-    'an account twice': (delta) => delta.accounts.addresses.copyWithin(20, 0, 20),
+    'accounts out of order': (delta) => rows(delta.accounts.hashes, 32),
+    'slots out of order': (delta) => rows(delta.slots.accountHashes, 32),
+    'an account twice': (delta) => delta.accounts.hashes.copyWithin(32, 0, 32),
     'existence of 2': (delta) => void (delta.accounts.exists[0] = 2),
-    'a nonce of an absent account': (delta) => void (delta.accounts.nonces[7] = 1),
-    'a code hash of an absent account': (delta) => void (delta.accounts.codeHashes[31] = 1),
+    'a nonce of an absent account': (delta) => void (delta.accounts.nonces[8 * deleted] = 1),
+    'a code hash of an absent account': (delta) => void (delta.accounts.codeHashes[32 * deleted] = 1),
     'a column too short': (delta) => ({
       ...delta,
       accounts: { ...delta.accounts, balances: delta.accounts.balances.slice(1) },
     }),
     'a count too high': (delta) => ({ ...delta, slots: { ...delta.slots, count: delta.slots.count + 1 } }),
     'half a cleared address': (delta) => ({ ...delta, cleared: delta.cleared.slice(10) }),
-    'a cleared account with a slot of zero': (delta) => ({
+    'a cleared account that is not listed': (delta) => ({ ...delta, cleared: new Uint8Array(32) }),
+    'a cleared account that exists': (delta) => void (delta.accounts.exists[deleted] = 1),
+    'a slot of a deleted account': (delta) => ({
       ...delta,
-      cleared: fromHex(`0x53${'00'.repeat(19)}`),
+      slots: { count: 1, accountHashes: delta.cleared, hashes: delta.cleared, values: delta.cleared },
     }),
     'a code with another hash': (delta) => void (delta.codes[0] as { code: Uint8Array }).code.fill(9),
     'a code of no account': (delta) => ({

@@ -1,18 +1,20 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
+import '#test/support/wasm.ts'
 import { ACCOUNT_BYTES, type StateView } from '#chain/state-view.ts'
 import { MapState } from '#evm/testing/map-state.ts'
 import { bigintTo } from '#lib/bytes.ts'
 import { makeDelta } from './delta-builder.ts'
-import type { Delta } from './delta.ts'
+import type { StateChanges } from './delta.ts'
+import { LayeredState } from './layered-state.ts'
 import { StagedState } from './staged-state.ts'
 
 /** Few distinct keys and values, so that steps collide and undo each other. */
 const FEW = [0n, 1n, 2n]
 const few = fc.constantFrom(...FEW)
 const word = (value: bigint): Uint8Array => bigintTo(value, 32)
-const delta = fc
+const changes = fc
   .uniqueArray(
     fc.record({
       who: few,
@@ -22,20 +24,20 @@ const delta = fc
     }),
     { selector: ({ who }) => who },
   )
-  .map((changes) => {
-    const all = changes.map((change) => ({ ...change, address: bigintTo(change.who, 20) }))
+  .map((drawn) => {
+    const all = drawn.map((change) => ({ ...change, address: bigintTo(change.who, 20) }))
     const slots = all.flatMap(({ address, clears, slots: pairs }) =>
       pairs
         .filter(([, value]) => !clears || value !== 0n)
         .map(([key, value]) => ({ address, key: word(key), value: word(value) })),
     )
     const cleared = all.filter(({ clears }) => clears).map(({ address }) => address)
-    return makeDelta({ accounts: all, slots, cleared, codes: [] })
+    return { accounts: all, slots, cleared, codes: [] }
   })
 
-function stateOf(deltas: readonly Delta[]): MapState {
+function stateOf(steps: readonly StateChanges[]): MapState {
   const state = new MapState()
-  for (const each of deltas) state.applyDelta(each)
+  for (const each of steps) state.applyDelta(makeDelta(each))
   return state
 }
 
@@ -50,13 +52,16 @@ function readAll(view: StateView): unknown[] {
   })
 }
 
-test('StagedState and its net delta match applying the deltas one by one', () => {
+test('StagedState, its net changes and LayeredState match applying the changes one by one', () => {
   fc.assert(
-    fc.property(delta, fc.array(delta, { maxLength: 4 }), (first, steps) => {
+    fc.property(changes, fc.array(changes, { maxLength: 4 }), (first, steps) => {
       const staged = new StagedState(stateOf([first]))
       for (const step of steps) staged.apply(step)
       const expected = readAll(stateOf([first, ...steps]))
       assert.deepEqual(readAll(staged), expected)
+      const layered = new LayeredState(stateOf([first]))
+      for (const step of steps) layered.apply(makeDelta(step))
+      assert.deepEqual(readAll(layered), expected)
       assert.deepEqual(readAll(stateOf([first, staged.net()])), expected)
     }),
     { numRuns: 500 },
@@ -65,12 +70,12 @@ test('StagedState and its net delta match applying the deltas one by one', () =>
 
 test('StagedState.net omits values that end up unchanged', () => {
   fc.assert(
-    fc.property(delta, (step) => {
-      const withoutClears = { ...step, cleared: new Uint8Array(0) }
+    fc.property(changes, (step) => {
+      const withoutClears = { ...step, cleared: [] }
       const staged = new StagedState(stateOf([withoutClears]))
       staged.apply(withoutClears)
       const { accounts, slots } = staged.net()
-      assert.equal(accounts.count + slots.count, 0)
+      assert.equal(accounts.length + slots.length, 0)
     }),
   )
 })

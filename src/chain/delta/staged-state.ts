@@ -1,33 +1,34 @@
 /**
- * An in-memory state overlay for changes that are not stored yet, such as those of a partly executed block.
+ * An in-memory state overlay for changes that are not stored, such as state overrides or those of a partly executed
+ * block. Keys stay plain, so nothing is hashed.
  */
 import { copyOf, equalBytes, shortLived } from '#lib/bytes.ts'
 import { addressKey, wordKey } from '#chain/codec/map-key.ts'
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
-import { type AccountPart, makeDelta, readAccount, row } from './delta-builder.ts'
-import type { AccountColumns, Code, Delta, SlotChange, SlotColumns } from './delta.ts'
+import { accountRecord } from './delta-builder.ts'
+import type { Code, SlotChange, StateChanges } from './delta.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 
-/** The latest change to a key: entry `i` in the columns of an applied delta. */
-interface Entry<Columns> {
-  readonly columns: Columns
-  readonly i: number
+interface Account {
+  readonly address: Address
+  /** `ACCOUNT_BYTES`, or undefined if the account was deleted. */
+  readonly record: Uint8Array | undefined
 }
 
 interface Storage {
   readonly address: Address
-  readonly slots: Map<string, Entry<SlotColumns>>
+  readonly slots: Map<string, SlotChange>
   /** The account's storage in the base state was deleted. */
   readonly isCleared: boolean
 }
 
 /**
- * Layers deltas over a base state, serves reads of the result, and computes the net delta. Applied deltas are
+ * Layers changes over a base state, serves reads of the result, and computes the net changes. Applied changes are
  * read in place, so the caller must not modify them.
  */
 export class StagedState implements StateView {
   readonly #base: StateView
-  readonly #accounts = new Map<string, Entry<AccountColumns>>()
+  readonly #accounts = new Map<string, Account>()
   readonly #storages = new Map<string, Storage>()
   readonly #codes = new Map<string, Code>()
 
@@ -35,15 +36,13 @@ export class StagedState implements StateView {
     this.#base = base
   }
 
-  apply({ accounts, slots, cleared, codes }: Delta): void {
-    for (let at = 0; at < cleared.length; at += 20) this.#newStorage(cleared.slice(at, at + 20), true)
-    for (let i = 0; i < accounts.count; i++)
-      this.#accounts.set(addressKey(accounts.addresses, 20 * i), { columns: accounts, i })
-    for (let i = 0; i < slots.count; i++) {
-      const storage =
-        this.#storages.get(addressKey(slots.addresses, 20 * i)) ??
-        this.#newStorage(row(slots.addresses, i, 20), false)
-      storage.slots.set(wordKey(slots.keys, 32 * i), { columns: slots, i })
+  apply({ accounts, slots, cleared, codes }: StateChanges): void {
+    for (const address of cleared) this.#newStorage(address, true)
+    for (const { address, after } of accounts)
+      this.#accounts.set(addressKey(address), { address, record: after && accountRecord(after) })
+    for (const slot of slots) {
+      const storage = this.#storages.get(addressKey(slot.address)) ?? this.#newStorage(slot.address, false)
+      storage.slots.set(wordKey(slot.key), slot)
     }
     for (const code of codes) this.#codes.set(wordKey(code.hash), code)
   }
@@ -55,17 +54,19 @@ export class StagedState implements StateView {
   }
 
   account(address: Address, out: Uint8Array): Lookup {
-    const entry = this.#accounts.size === 0 ? undefined : this.#accounts.get(addressKey(address))
-    return entry === undefined ? this.#base.account(address, out) : readAccount(entry.columns, entry.i, out)
+    const account = this.#accounts.size === 0 ? undefined : this.#accounts.get(addressKey(address))
+    if (account === undefined) return this.#base.account(address, out)
+    if (account.record === undefined) return Lookup.absent
+    out.set(account.record)
+    return Lookup.found
   }
 
   slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
     const storage = this.#storages.size === 0 ? undefined : this.#storages.get(addressKey(address))
-    const entry = storage?.slots.get(wordKey(slot))
-    if (entry !== undefined) {
-      const { columns, i } = entry
-      for (let k = 0; k < 32; k++) out[k] = columns.values[32 * i + k] as number
-      return isZero(entry) ? Lookup.absent : Lookup.found
+    const change = storage?.slots.get(wordKey(slot))
+    if (change !== undefined) {
+      out.set(change.value)
+      return isZero(change) ? Lookup.absent : Lookup.found
     }
     if (storage?.isCleared !== true) return this.#base.slot(address, slot, out)
     out.fill(0, 0, 32)
@@ -90,8 +91,8 @@ export class StagedState implements StateView {
     return this.#base.blockHash(number, out)
   }
 
-  /** Returns all differences from the base state as one delta. */
-  net(): Delta {
+  /** Returns all differences from the base state. */
+  net(): StateChanges {
     const cleared: Address[] = []
     const slots: SlotChange[] = []
     const before = new Uint8Array(32)
@@ -99,25 +100,23 @@ export class StagedState implements StateView {
       const { address } = storage
       const clears = storage.isCleared && this.#hadStorage(address)
       if (clears) cleared.push(address)
-      for (const { columns, i } of storage.slots.values()) {
-        const [key, value] = [row(columns.keys, i, 32), row(columns.values, i, 32)]
+      for (const slot of storage.slots.values()) {
         if (clears) before.fill(0)
-        else this.#base.slot(address, key, before)
-        if (!equalBytes(before, value)) slots.push({ address, key, value })
+        else this.#base.slot(address, slot.key, before)
+        if (!equalBytes(before, slot.value)) slots.push(slot)
       }
     }
     const { accounts, codes } = this.#netAccounts()
-    return makeDelta({ accounts, slots, cleared, codes })
+    return { accounts, slots, cleared, codes }
   }
 
-  #netAccounts(): { accounts: AccountPart[]; codes: Code[] } {
-    const accounts: AccountPart[] = []
+  #netAccounts(): Pick<StateChanges, 'accounts' | 'codes'> {
+    const accounts: StateChanges['accounts'][number][] = []
     const codes: Code[] = []
-    const [before, after] = [shortLived(ACCOUNT_BYTES), shortLived(ACCOUNT_BYTES)]
-    for (const { columns, i } of this.#accounts.values()) {
-      const address = row(columns.addresses, i, 20)
+    const before = shortLived(ACCOUNT_BYTES)
+    for (const { address, record: after } of this.#accounts.values()) {
       const existed = this.#base.account(address, before) === Lookup.found
-      if (readAccount(columns, i, after) !== Lookup.found) {
+      if (after === undefined) {
         if (existed) accounts.push({ address, after: undefined })
         continue
       }
@@ -131,7 +130,7 @@ export class StagedState implements StateView {
   }
 }
 
-function isZero({ columns, i }: Entry<SlotColumns>): boolean {
-  for (let k = 31; k >= 0; k--) if (columns.values[32 * i + k] !== 0) return false
+function isZero({ value }: SlotChange): boolean {
+  for (let k = 31; k >= 0; k--) if (value[k] !== 0) return false
   return true
 }

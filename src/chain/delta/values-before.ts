@@ -1,17 +1,17 @@
 /** Reads the values that a delta replaces. */
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { assert } from '#lib/assert.ts'
+import { preimagesOf } from './delta-builder.ts'
 import type { Delta, ValuesBefore } from './delta.ts'
 
 /**
- * Reads the previous value of every account and slot that a delta changes.
+ * Reads the previous value of every account and slot that a delta with preimages changes.
  *
  * @param view the state before the delta; none of the delta's keys may be missing from it
  */
-export function valuesBefore(
-  { accounts, slots }: Delta,
-  view: Pick<StateView, 'account' | 'slot'>,
-): ValuesBefore {
+export function valuesBefore(delta: Delta, view: Pick<StateView, 'account' | 'slot'>): ValuesBefore {
+  const { accounts, slots } = delta
+  const { addresses, slotAddresses, slotKeys } = preimagesOf(delta)
   const before = {
     exists: new Uint8Array(accounts.count),
     nonces: new Uint8Array(8 * accounts.count),
@@ -21,7 +21,7 @@ export function valuesBefore(
   }
   const record = new Uint8Array(ACCOUNT_BYTES)
   for (let i = 0; i < accounts.count; i++) {
-    const found = view.account(accounts.addresses.subarray(20 * i, 20 * i + 20), record)
+    const found = view.account(addresses.subarray(20 * i, 20 * i + 20), record)
     assert(found !== Lookup.missing, 'parent state must contain every account that the block changes')
     if (found === Lookup.absent) continue
     before.exists[i] = 1
@@ -30,8 +30,8 @@ export function valuesBefore(
     before.codeHashes.set(record.subarray(40), 32 * i)
   }
   for (let i = 0; i < slots.count; i++) {
-    const address = slots.addresses.subarray(20 * i, 20 * i + 20)
-    const key = slots.keys.subarray(32 * i, 32 * i + 32)
+    const address = slotAddresses.subarray(20 * i, 20 * i + 20)
+    const key = slotKeys.subarray(32 * i, 32 * i + 32)
     const found = view.slot(address, key, before.slotValues.subarray(32 * i, 32 * i + 32))
     assert(found !== Lookup.missing, 'parent state must contain every slot that the block changes')
   }

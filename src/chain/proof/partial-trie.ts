@@ -3,6 +3,7 @@
  * witness. Reads and updates resolve nodes from the root down. If a required node was not supplied, they
  * throw {@link MissingNode}, because an unknown leaf must never be treated as absent.
  */
+import { wordKey } from '#chain/codec/map-key.ts'
 import { nibbleAt, nibblesOf, setNibble, sharedNibbles } from '#chain/trie/nibbles.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { concatBytes, equalBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
@@ -33,7 +34,7 @@ export class PartialTrie {
   readonly #nodes: Preimages
   #root: Child | undefined
   /** Hashes of unknown siblings that replaced a collapsed branch, by deleted key. See `#collapse`. */
-  readonly #assumed = new Map<Uint8Array, Hex>()
+  readonly #assumed = new Map<string, Hex>()
 
   constructor(root: Uint8Array, nodes: Preimages) {
     this.#nodes = nodes
@@ -76,10 +77,10 @@ export class PartialTrie {
   }
 
   /**
-   * Hashes of unknown nodes that were assumed to be branches, keyed by the deleted sibling's key. If an
+   * Hashes of unknown nodes that were assumed to be branches, by the `wordKey` of the deleted sibling. If an
    * assumption is false, the root is wrong.
    */
-  get assumed(): ReadonlyMap<Uint8Array, Hex> {
+  get assumed(): ReadonlyMap<string, Hex> {
     return this.#assumed
   }
 
@@ -142,7 +143,7 @@ export class PartialTrie {
   #resolveSibling(path: Uint8Array, child: Child, key: Uint8Array, depth: number): Child {
     if (!(child instanceof Uint8Array)) return child
     if (child.length === HASH_BYTES && this.#nodes.get(child) === undefined) {
-      this.#assumed.set(key, toHex(child))
+      this.#assumed.set(wordKey(key), toHex(child))
       return child
     }
     const whole = key.slice()

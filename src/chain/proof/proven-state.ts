@@ -1,18 +1,19 @@
 /**
  * The partial state of a block, backed by the trie nodes in a witness. It serves reads to the EVM and
- * computes the state root after a delta. Each account and slot is hashed and looked up only once.
+ * computes the state root after a delta. Each account and slot is looked up only once.
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import type { Witness } from '#chain/block/witness.ts'
+import { wordKey } from '#chain/codec/map-key.ts'
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpBytes } from '#chain/codec/rlp-fields.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
-import { slotLeaf } from '#chain/trie/state-trie.ts'
+import { accountRlp, groupByAccount } from '#chain/trie/state-trie.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { assert } from '#lib/assert.ts'
-import { equalBytes, fromHex, type Hex, toHex, trimZeros } from '#lib/bytes.ts'
+import { equalBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import { type AccountLeaf, accountLeaf } from './account-leaf.ts'
 import type { Ancestors } from './ancestors.ts'
 import { type LeafChange, MissingNode, PartialTrie } from './partial-trie.ts'
@@ -35,7 +36,6 @@ interface Account {
 }
 
 interface Slot {
-  readonly hashedKey: Uint8Array
   /** Without leading zeros; undefined where the slot is zero. */
   readonly value: Uint8Array | undefined
 }
@@ -57,6 +57,7 @@ export class ProvenState implements StateView {
   readonly #ancestors: Ancestors
   readonly #trie: PartialTrie
   readonly #accounts = new Map<Hex, Account>()
+  readonly #accountsByHash = new Map<string, Account>()
 
   /** @param root the state root of the block */
   constructor(root: Uint8Array, witness: Pick<Witness, 'state' | 'codes'>, ancestors: Ancestors) {
@@ -105,30 +106,19 @@ export class ProvenState implements StateView {
   }
 
   /**
-   * Computes the state root after a block's delta. Only for blocks from Cancun on, which clear no storage
-   * (EIP-6780). Call it only once, because it modifies the view's tries.
+   * Computes the state root after a block's delta. Call it only once, because it modifies the view's tries.
    *
    * @throws MissingNode
    */
   rootAfter(delta: Delta): Uint8Array {
-    assert(delta.cleared.length === 0, 'delta must not clear storage from Cancun on')
-    const written = this.#writeSlots(delta)
-    const { count, addresses, exists, nonces, balances, codeHashes } = delta.accounts
-    const changes: LeafChange[] = []
-    for (let i = 0; i < count; i++) {
-      const account = this.#account(addresses.subarray(20 * i, 20 * i + 20))
-      written.delete(account)
-      const leaf = {
-        nonce: trimZeros(nonces.subarray(8 * i, 8 * i + 8)),
-        balance: trimZeros(balances.subarray(32 * i, 32 * i + 32)),
-        codeHash: codeHashes.subarray(32 * i, 32 * i + 32),
-      }
-      changes.push(leafChange(account, exists[i] === 1 ? leaf : undefined))
-    }
-    for (const account of written) {
-      assert(account.leaf !== undefined, 'account with a changed slot must exist')
-      changes.push(leafChange(account, account.leaf))
-    }
+    const changes = groupByAccount(delta).map(({ key, account: record, slots }): LeafChange => {
+      if (record === 'deleted') return { key, value: undefined }
+      const { leaf, storage } = this.#accountByHash(key)
+      storage.change(slots)
+      if (record !== 'unchanged') return { key, value: accountRlp(record, storage.root()) }
+      assert(leaf !== undefined, 'account with a changed slot must exist')
+      return { key, value: encodeRlp([leaf.nonce, leaf.balance, storage.root(), leaf.codeHash]) }
+    })
     this.#trie.change(changes)
     return this.#trie.root()
   }
@@ -149,40 +139,32 @@ export class ProvenState implements StateView {
   assumed(): readonly AssumedNode[] {
     const all: AssumedNode[] = []
     for (const [address, { hashedAddress, storage, slots }] of this.#accounts) {
-      const hash = this.#trie.assumed.get(hashedAddress)
+      const hash = this.#trie.assumed.get(wordKey(hashedAddress))
       if (hash !== undefined) all.push({ hash, address })
-      for (const [slot, { hashedKey }] of storage.assumed.size === 0 ? [] : slots) {
-        const siblingHash = storage.assumed.get(hashedKey)
+      for (const slot of storage.assumed.size === 0 ? [] : slots.keys()) {
+        const siblingHash = storage.assumed.get(wordKey(keccak256(fromHex(slot))))
         if (siblingHash !== undefined) all.push({ hash: siblingHash, address, slot })
       }
     }
     return all
   }
 
-  /** Returns the accounts whose storage has changed. */
-  #writeSlots({ slots: { count, addresses, keys, values } }: Delta): Set<Account> {
-    const written = new Map<Account, LeafChange[]>()
-    for (let i = 0; i < count; i++) {
-      const account = this.#account(addresses.subarray(20 * i, 20 * i + 20))
-      const changes = written.get(account) ?? []
-      if (changes.length === 0) written.set(account, changes)
-      const key = this.#slot(account, keys.subarray(32 * i, 32 * i + 32)).hashedKey
-      changes.push({ key, value: slotLeaf(values.subarray(32 * i, 32 * i + 32)) })
-    }
-    for (const [{ storage }, changes] of written) storage.change(changes)
-    return new Set(written.keys())
-  }
-
   #account(address: Address): Account {
     const text = toHex(address)
     let account = this.#accounts.get(text)
+    if (account === undefined) this.#accounts.set(text, (account = this.#accountByHash(keccak256(address))))
+    return account
+  }
+
+  #accountByHash(hashedAddress: Hash32): Account {
+    const text = wordKey(hashedAddress)
+    let account = this.#accountsByHash.get(text)
     if (account === undefined) {
-      const hashedAddress = keccak256(address)
       const rlp = this.#trie.get(hashedAddress)
       const leaf = rlp && accountLeaf(rlp)
       const storage = new PartialTrie(leaf?.storageRoot ?? EMPTY_ROOT, this.#nodes)
       account = { hashedAddress, leaf, storage, slots: new Map() }
-      this.#accounts.set(text, account)
+      this.#accountsByHash.set(text, account)
     }
     return account
   }
@@ -191,22 +173,12 @@ export class ProvenState implements StateView {
     const text = toHex(key)
     let slot = slots.get(text)
     if (slot === undefined) {
-      const hashedKey = keccak256(key)
-      const rlp = storage.get(hashedKey)
-      slot = { hashedKey, value: rlp && rlpBytes(decodeRlp(rlp), 'a slot') }
+      const rlp = storage.get(keccak256(key))
+      slot = { value: rlp && rlpBytes(decodeRlp(rlp), 'a slot') }
       slots.set(text, slot)
     }
     return slot
   }
-}
-
-/** @param leaf undefined where the account does not exist any more */
-function leafChange(
-  { hashedAddress, storage }: Account,
-  leaf: Omit<AccountLeaf, 'storageRoot'> | undefined,
-): LeafChange {
-  const value = leaf && encodeRlp([leaf.nonce, leaf.balance, storage.root(), leaf.codeHash])
-  return { key: hashedAddress, value }
 }
 
 function orMissing(read: () => Lookup): Lookup {

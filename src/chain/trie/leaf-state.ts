@@ -12,7 +12,7 @@ import { equalBytes } from '#lib/bytes.ts'
 import { leafValue } from './leaves.ts'
 import { leafValueOf } from './reference.ts'
 import { ACCOUNTS, rootKey, storageOwner, type TrieReader, type TrieRows } from './rows.ts'
-import { accountRlp, hashDelta, slotLeaf, storageRootIn, updateHashedState } from './state-trie.ts'
+import { accountRlp, groupByAccount, slotLeaf, storageRootIn, updateHashedState } from './state-trie.ts'
 
 /** Returns the state in a trie. It is several times slower than the flat state, which must supply the rest. */
 export function leafState(rows: TrieReader, rest: Pick<StateView, 'code' | 'blockHash'>): StateView {
@@ -54,7 +54,7 @@ export function replaceLeaves(
   const keys = { accounts: [] as Uint8Array[], slots: [] as Uint8Array[] }
   const leaves = new Map<Uint8Array, Uint8Array>()
   const replaced: TrieRows['replaced'] = (key, leaf) => void leaves.set(key, leafValueOf(leaf))
-  const root = updateHashedState({ ...rows, replaced }, hashDelta(delta, keys))
+  const root = updateHashedState({ ...rows, replaced }, groupByAccount(delta, keys))
   const accounts = { ...delta.accounts, ...before }
   const record = new Uint8Array(ACCOUNT_BYTES)
   const isAccountRight = (key: Uint8Array, i: number): boolean => {

@@ -4,8 +4,8 @@
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import type { Address } from '#chain/block/block-ref.ts'
-import type { Delta } from '#chain/delta/delta.ts'
-import { readAccount, row } from '#chain/delta/delta-builder.ts'
+import type { Delta, StateChanges } from '#chain/delta/delta.ts'
+import { accountRecord, readAccount, row } from '#chain/delta/delta-builder.ts'
 import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
 import { compareBytes, shortLived, shortLivedCopy, sortedBy } from '#lib/bytes.ts'
 import { addressKey } from '#chain/codec/map-key.ts'
@@ -24,16 +24,12 @@ export interface HashedChanges {
   /** If true, the storage is removed before `slots` are applied. */
   isCleared: boolean
   /** By strictly ascending hashed key. */
-  slots: LeafChange[]
+  slots: { readonly key: Uint8Array; readonly value: Uint8Array | undefined }[]
 }
 
-/**
- * Updates the tries with a delta and returns the new 32-byte state root.
- *
- * @param branches scratch buffers, which a caller with many small deltas may reuse
- */
-export function updateStateTrie(rows: TrieRows, delta: Delta, branches = new BranchRows()): Uint8Array {
-  return updateHashedState(rows, hashDelta(delta), branches)
+/** Updates the tries with a delta and returns the new 32-byte state root. */
+export function updateStateTrie(rows: TrieRows, delta: Delta): Uint8Array {
+  return updateHashedState(rows, groupByAccount(delta))
 }
 
 /**
@@ -41,6 +37,7 @@ export function updateStateTrie(rows: TrieRows, delta: Delta, branches = new Bra
  * because an account takes the root of its storage when it is written.
  *
  * @param accounts by strictly ascending key
+ * @param branches scratch buffers, which a caller with many small updates may reuse
  */
 export function updateHashedState(
   rows: TrieRows,
@@ -59,33 +56,47 @@ export function updateHashedState(
 }
 
 /**
- * Groups a delta by account, and hashes and sorts its keys.
+ * Groups a delta by account, in the order of the trie.
  *
- * @param keys receives the hashed keys in the order of the delta's columns
+ * @param keys receives the key arrays of the result, in the order of the delta's rows
  */
-export function hashDelta(
-  { accounts, slots, cleared }: Delta,
+export function groupByAccount(
+  { accounts, slots }: Delta,
   keys?: { readonly accounts: Uint8Array[]; readonly slots: Uint8Array[] },
 ): HashedChanges[] {
-  const hashed = new HashedChangesBuilder()
-  for (let at = 0; at < cleared.length; at += 20) hashed.of(cleared.subarray(at, at + 20)).isCleared = true
-  for (let i = 0; i < slots.count; ) {
-    const address = row(slots.addresses, i, 20)
-    const changes = hashed.of(address).slots
-    for (; i < slots.count && hasAt(slots.addresses, 20 * i, address); i++) {
-      const key = keccak256(row(slots.keys, i, 32))
-      changes.push({ key, value: slotLeaf(slots.values, 32 * i) })
+  const grouped: HashedChanges[] = []
+  for (let a = 0, s = 0; a < accounts.count || s < slots.count; ) {
+    const isListed =
+      s === slots.count || (a < accounts.count && compareAt(accounts.hashes, a, slots.accountHashes, s) <= 0)
+    const changes = noChanges(isListed ? row(accounts.hashes, a, 32) : row(slots.accountHashes, s, 32))
+    for (; s < slots.count && compareAt(changes.key, 0, slots.accountHashes, s) === 0; s++) {
+      const key = row(slots.hashes, s, 32)
+      changes.slots.push({ key, value: slotLeaf(slots.values, 32 * s) })
       keys?.slots.push(key)
     }
+    if (isListed) {
+      keys?.accounts.push(changes.key)
+      const record = shortLived(ACCOUNT_BYTES)
+      setAccount(changes, readAccount(accounts, a++, record) === Lookup.found ? record : undefined)
+    }
+    grouped.push(changes)
   }
-  for (let i = 0; i < accounts.count; i++) {
-    const changes = hashed.of(row(accounts.addresses, i, 20))
-    keys?.accounts.push(changes.key)
-    const account = shortLived(ACCOUNT_BYTES)
-    if (readAccount(accounts, i, account) === Lookup.found) changes.account = account
-    else Object.assign(changes, { account: 'deleted', isCleared: true, slots: [] })
-  }
+  return grouped
+}
+
+/** Groups plain changes by account, and hashes and sorts their keys. */
+export function hashChanges({ accounts, slots, cleared }: StateChanges): HashedChanges[] {
+  const hashed = new HashedChangesBuilder()
+  for (const address of cleared) hashed.of(address).isCleared = true
+  for (const { address, key, value } of slots)
+    hashed.of(address).slots.push({ key: keccak256(key), value: slotLeaf(value) })
+  for (const { address, after } of accounts) setAccount(hashed.of(address), after && accountRecord(after))
   return hashed.sorted()
+}
+
+function setAccount(changes: HashedChanges, record: Uint8Array | undefined): void {
+  if (record !== undefined) changes.account = record
+  else Object.assign(changes, { account: 'deleted', isCleared: true, slots: [] })
 }
 
 /** Collects changes by address in any order, and hashes each address once. */
@@ -167,9 +178,13 @@ function writeQuantity(bytes: Uint8Array, from: number, to: number, out: Uint8Ar
   return at + 1 + digits
 }
 
-function hasAt(bytes: Uint8Array, at: number, part: Uint8Array): boolean {
-  for (let i = 0; i < part.length; i++) if (bytes[at + i] !== part[i]) return false
-  return true
+/** Compares entries of two columns of hashes. */
+function compareAt(a: Uint8Array, i: number, b: Uint8Array, j: number): number {
+  for (let k = 0; k < 32; k++) {
+    const difference = (a[32 * i + k] as number) - (b[32 * j + k] as number)
+    if (difference !== 0) return difference
+  }
+  return 0
 }
 
 function byKey(a: { readonly key: Uint8Array }, b: { readonly key: Uint8Array }): number {

@@ -65,10 +65,15 @@ export class PrefetchPool {
   }
 
   /** Prefetches the trie rows for a delta that is about to be applied. */
-  readonly trie = (delta: Delta): void => {
-    if (delta.accounts.count + delta.slots.count < ITEMS_MIN || !this.#isCold()) return
+  readonly trie = ({ accounts, slots, cleared }: Delta): void => {
+    if (accounts.count + slots.count < ITEMS_MIN || !this.#isCold()) return
     for (let part = 0; part < this.#size; part++)
-      this.#send(part, { kind: 'trie', delta: { ...delta, codes: [] }, part, parts: this.#size })
+      this.#send(part, {
+        kind: 'trie',
+        delta: { accounts, slots, cleared, codes: [] },
+        part,
+        parts: this.#size,
+      })
   }
 
   /** The count includes the faults of the prefetch threads, so it stays high for as long as they are useful. */

@@ -1,18 +1,55 @@
 /** Converts the EVM's state changes for a block into a canonical delta, as defined in `docs/feed.md` §3. */
 import type { Address } from '#chain/block/block-ref.ts'
-import { type AccountPart, type Allocate, makeDelta } from '#chain/delta/delta-builder.ts'
-import type { Delta, SlotChange } from '#chain/delta/delta.ts'
+import { wordKey } from '#chain/codec/map-key.ts'
+import { type HashedSlot, hashKeys, makeHashedDelta } from '#chain/delta/delta-builder.ts'
+import type { Delta, SlotChange, StateChanges } from '#chain/delta/delta.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import type { BlockChange, BlockChanges } from '#wasm/evm-values.ts'
+import { equalBytes, toHex } from '#lib/bytes.ts'
+import type { Failure } from './system-calls.ts'
+
+const ZERO = new Uint8Array(32)
 
 /**
- * Builds a block's delta from the changes of an EVM session.
+ * Builds a block's delta from its net changes. An account that was destroyed and created again is not `cleared` in a
+ * delta, which lists the slots that differ instead. That fails if the view cannot list the old ones.
  *
  * @param view the parent state
  */
-export function deltaFrom(changes: BlockChanges, view: StateView, rules: Rules, allocate?: Allocate): Delta {
-  const accounts: AccountPart[] = []
+export function deltaFrom(changes: StateChanges, view: StateView): Delta | Failure {
+  const hashed = hashKeys(changes)
+  if (hashed.cleared.length === 0) return makeHashedDelta(hashed)
+  const deleted = new Set(hashed.accounts.flatMap(({ hash, after }) => (after ? [] : [wordKey(hash)])))
+  const recreated = hashed.cleared.filter(({ hash }) => !deleted.has(wordKey(hash)))
+  const byAccount = Map.groupBy(hashed.slots, ({ accountHash }) => wordKey(accountHash))
+  const before = new Uint8Array(32)
+  for (const { hash: accountHash, address: known } of recreated) {
+    const address = known as Address
+    const oldKeys = view.slotKeys?.(address)
+    if (oldKeys === undefined)
+      return { reason: `${toHex(address)} is destroyed and created again, which requires all of its storage` }
+    const slots = new Map<string, HashedSlot>()
+    for (const { hash, key } of oldKeys)
+      slots.set(wordKey(hash), { accountHash, hash, address, key, value: ZERO })
+    for (const slot of byAccount.get(wordKey(accountHash)) ?? []) {
+      view.slot(address, slot.key as Uint8Array, before)
+      if (equalBytes(before, slot.value)) slots.delete(wordKey(slot.hash))
+      else slots.set(wordKey(slot.hash), slot)
+    }
+    byAccount.set(wordKey(accountHash), [...slots.values()])
+  }
+  const cleared = hashed.cleared.filter(({ hash }) => deleted.has(wordKey(hash)))
+  return makeHashedDelta({ ...hashed, slots: [...byAccount.values()].flat(), cleared })
+}
+
+/**
+ * Returns the net changes of an EVM session. For an account in `cleared`, they list all non-zero slots.
+ *
+ * @param view the state before the session
+ */
+export function changesFrom(changes: BlockChanges, view: StateView, rules: Rules): StateChanges {
+  const accounts: StateChanges['accounts'][number][] = []
   const slots: SlotChange[] = []
   const cleared: Address[] = []
   for (const change of changes.accounts) {
@@ -23,7 +60,7 @@ export function deltaFrom(changes: BlockChanges, view: StateView, rules: Rules, 
     if (clears(change, view, rules)) cleared.push(address)
     for (const { key, value } of change.slots) slots.push({ address, key, value })
   }
-  return makeDelta({ accounts, slots, cleared, codes: changes.codes }, allocate)
+  return { accounts, slots, cleared, codes: changes.codes }
 }
 
 /**

@@ -3,19 +3,18 @@
  * left. This is needed for receipts with intermediate state roots (before Byzantium), and for state changes
  * outside transactions (the DAO fork).
  */
-import type { Delta } from '#chain/delta/delta.ts'
+import type { StateChanges } from '#chain/delta/delta.ts'
 import type { Block } from '#chain/block/frame.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import { StagedState } from '#chain/delta/staged-state.ts'
 import type { StateView } from '#chain/state-view.ts'
 import type { TrieReader } from '#chain/trie/rows.ts'
-import { stagedRows, updateStateTrie } from '#chain/trie/state-trie.ts'
+import { hashChanges, stagedRows, updateHashedState } from '#chain/trie/state-trie.ts'
 import { BranchRows } from '#chain/trie/update.ts'
 import { threadEvm } from '#wasm/evm.ts'
-import { shortLived } from '#lib/bytes.ts'
 import type { Pace } from '#lib/pace.ts'
-import { deltaFrom } from './block-changes.ts'
+import { changesFrom } from './block-changes.ts'
 import { creditBlock } from './block-credits.ts'
 import { transact } from './block-transaction.ts'
 import { daoTransition } from './dao-fork.ts'
@@ -28,7 +27,7 @@ export interface BlockResult {
   readonly receipts: readonly Receipt[]
   /** Execution requests (EIP-7685), each as type ‖ data, ordered by type. Undefined before Prague. */
   readonly requests: readonly Uint8Array[] | undefined
-  readonly delta: Delta
+  readonly changes: StateChanges
   readonly gasUsed: bigint
   /** RLP of the block access list (EIP-7928), from Amsterdam on. */
   readonly accessList?: Uint8Array | undefined
@@ -56,16 +55,17 @@ export function runInSteps(
   const state = new StagedState(view)
   const rows = stagedRows(trie ?? { get: () => undefined })
   const branches = new BranchRows()
-  const rootAfter = (delta: Delta) => (hasRoots ? updateStateTrie(rows, delta, branches) : undefined)
+  const rootAfter = (changes: StateChanges) =>
+    hasRoots ? updateHashedState(rows, hashChanges(changes), branches) : undefined
   if (rules.isDaoFork === true) {
-    const delta = daoTransition(state, rules)
-    state.apply(delta)
-    rootAfter(delta)
+    const changes = daoTransition(state, rules)
+    state.apply(changes)
+    rootAfter(changes)
   }
 
   const evm = threadEvm()
   evm.bind(state, environmentOf(block.header, rules, 'transaction'), pace)
-  const step = (run: () => Failure | undefined): Failure | Delta => {
+  const step = (run: () => Failure | undefined): Failure | StateChanges => {
     evm.begin()
     let isComplete = false
     try {
@@ -75,21 +75,21 @@ export function runInSteps(
     } finally {
       if (!isComplete) evm.abandon()
     }
-    const delta = deltaFrom(evm.finish(), state, rules, shortLived)
-    state.apply(delta)
-    return delta
+    const changes = changesFrom(evm.finish(), state, rules)
+    state.apply(changes)
+    return changes
   }
   const run = transactionRunner(evm, block, rules)
   const receipts: Receipt[] = []
   for (const [i] of block.transactions.entries()) {
     pace()
-    const delta = step(() => transact(run, block, i, { receipts, gas: { regular: 0n, state: 0n } }, rules))
-    if ('reason' in delta) return delta
-    const stateRoot = rootAfter(delta)
+    const changes = step(() => transact(run, block, i, { receipts, gas: { regular: 0n, state: 0n } }, rules))
+    if ('reason' in changes) return changes
+    const stateRoot = rootAfter(changes)
     if (stateRoot !== undefined) receipts.push({ ...(receipts.pop() as Receipt), outcome: { stateRoot } })
   }
   const rewards = step(() => creditBlock(evm, block, rules)) // no receipt has the post-reward root
   if ('reason' in rewards) return rewards
   const gasUsed = receipts.at(-1)?.cumulativeGasUsed ?? 0n
-  return { receipts, requests: undefined, delta: state.net(), gasUsed }
+  return { receipts, requests: undefined, changes: state.net(), gasUsed }
 }

@@ -4,8 +4,7 @@
  */
 import type { Address } from '#chain/block/block-ref.ts'
 import { bigintFrom, fromHex, toHex } from '#lib/bytes.ts'
-import { makeDelta } from '#chain/delta/delta-builder.ts'
-import type { AccountChange, Delta } from '#chain/delta/delta.ts'
+import type { AccountChange, StateChanges } from '#chain/delta/delta.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#chain/state-view.ts'
 
@@ -15,7 +14,7 @@ const REFUNDS = fromHex('0xbf4ed7b27f1d666546e30d74d50d173d20bca754')
  * Computes the fork's account changes on top of `view`. As in geth, non-existent accounts are created unless
  * EIP-161 forbids it.
  */
-export function daoTransition(view: StateView, rules: Rules): Delta {
+export function daoTransition(view: StateView, rules: Rules): StateChanges {
   let moved = 0n
   const changes: AccountChange[] = []
   for (const text of DRAINED) {
@@ -29,7 +28,7 @@ export function daoTransition(view: StateView, rules: Rules): Delta {
   const { account } = accountAt(view, REFUNDS)
   const after = { ...account, balance: account.balance + moved }
   if (!isActive(rules, 'spuriousDragon') || !isEmpty(after)) changes.push({ address: REFUNDS, after })
-  return makeDelta({ accounts: changes, slots: [], cleared: [], codes: [] })
+  return { accounts: changes, slots: [], cleared: [], codes: [] }
 }
 
 type Account = Exclude<AccountChange['after'], undefined>

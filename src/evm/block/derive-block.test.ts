@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/wasm.ts'
+import { keccak256 } from '#wasm/keccak.ts'
 import type { Block, Frame } from '#chain/block/frame.ts'
 import type { Difference } from '#chain/block/verify-block.ts'
 import type { Witness } from '#chain/block/witness.ts'
@@ -139,14 +140,16 @@ test('deriveBlock rejects a wrong header field or a pre-Cancun block and names t
   })
 })
 
-test('touching an empty account clears its storage, which a witness cannot prove', () => {
+test('touching an empty account clears its storage, also on a witness', () => {
   for (const fork of ['shanghai', 'osaka'] as const) {
     const world = createWorld({ 1: { balance: ETHER }, 77: { storage: { 1: 1n } } }, fork)
     const witness = fullWitness(world.header, world.view)
     const block = nextBlock(world, [{ from: address(1), nonce: 0, to: address(77) }])
     const executed = executeBlock(block, world.rules, world.view)
-    assert.deepEqual(executed.kind === 'executed' && executed.delta.cleared, address(77), fork)
+    assert.deepEqual(executed.kind === 'executed' && executed.delta.preimages?.cleared, address(77), fork)
     if (fork === 'shanghai') continue
-    assert.equal(differenceOf(deriveBlock(sealBlock(block, world), world.rules, witness)).field, 'storage')
+    assert.partialDeepStrictEqual(deriveBlock(sealBlock(block, world), world.rules, witness), {
+      frame: { delta: { cleared: keccak256(address(77)) } },
+    })
   }
 })

@@ -54,7 +54,7 @@ export function stateBefore(
   rules: Rules,
   witness: Witness,
 ): { readonly parent: BlockRef; readonly view: ProvenState } | { readonly difference: Difference } {
-  // Earlier blocks may clear an account's storage, and a witness does not list the keys of those slots.
+  // Earlier blocks may destroy a contract and create it again, and a witness does not list its old slots.
   if (!isActive(rules, 'cancun'))
     return { difference: { field: 'fork', expected: 'cancun or later', computed: rules.fork } }
   const ancestors = ancestorsOf(header, witness.headers)
@@ -87,11 +87,6 @@ export function frameOf(
  * Compares the state root after `delta` with the header's. Call it only once, because it modifies the view.
  */
 export function rootDifference({ header }: Block, view: ProvenState, delta: Delta): Difference | undefined {
-  // A witness does not list the keys of the slots. geth rejects such a block as well.
-  if (delta.cleared.length > 0) {
-    const computed = `the deletion of ${toHex(delta.cleared, 0, 20)}, which has storage but no code`
-    return { field: 'storage', expected: 'no cleared storage from Cancun on', computed }
-  }
   try {
     const root = view.rootAfter(delta)
     if (equalBytes(root, header.stateRoot)) return undefined

@@ -13,7 +13,7 @@ import type { TrieReader } from '#chain/trie/rows.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
 import { type Evm, threadEvm } from '#wasm/evm.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
-import { deltaFrom } from './block-changes.ts'
+import { changesFrom, deltaFrom } from './block-changes.ts'
 import { creditBlock } from './block-credits.ts'
 import { needsSteps, type BlockResult, runInSteps } from './block-steps.ts'
 import { transact } from './block-transaction.ts'
@@ -74,7 +74,9 @@ export function executeBlock(
     : runAtOnce(block, rules, view, pace)
   if ('reason' in run) return { kind: 'rejected', ...run }
   // Fields are listed explicitly here and below, because spreading `run` measurably slows an empty block.
-  const { receipts, requests, gasUsed, delta, accessList } = run
+  const { receipts, requests, gasUsed, changes, accessList } = run
+  const delta = deltaFrom(changes, view)
+  if ('reason' in delta) return { kind: 'rejected', ...delta }
   const hash = deltaHash(delta)
   return {
     kind: 'executed',
@@ -91,7 +93,7 @@ function runAtOnce(block: Block, rules: Rules, view: StateView, pace: Pace): Fai
   const evm = threadEvm()
   evm.bind(view, environmentOf(block.header, rules, 'transaction'), pace)
   evm.begin()
-  let run: Failure | Omit<BlockResult, 'delta'> | undefined
+  let run: Failure | Omit<BlockResult, 'changes'> | undefined
   try {
     run = runBlock(evm, block, rules, pace)
   } finally {
@@ -104,12 +106,12 @@ function runAtOnce(block: Block, rules: Rules, view: StateView, pace: Pace): Fai
     receipts,
     requests,
     gasUsed,
-    delta: deltaFrom(changes, view, rules),
+    changes: changesFrom(changes, view, rules),
     accessList: changes.accessList,
   }
 }
 
-function runBlock(evm: Evm, block: Block, rules: Rules, pace: Pace): Failure | Omit<BlockResult, 'delta'> {
+function runBlock(evm: Evm, block: Block, rules: Rules, pace: Pace): Failure | Omit<BlockResult, 'changes'> {
   const before = callBeforeTransactions(evm, block.header, rules)
   if (before !== undefined) return before
   const run = transactionRunner(evm, block, rules)

@@ -3,8 +3,7 @@
  * internal/ethapi/override.
  */
 import { checksumAddress } from '#chain/codec/checksum.ts'
-import { makeDelta } from '#chain/delta/delta-builder.ts'
-import type { AccountChange, Code, Delta, SlotChange } from '#chain/delta/delta.ts'
+import type { AccountChange, Code, SlotChange, StateChanges } from '#chain/delta/delta.ts'
 import { StagedState } from '#chain/delta/staged-state.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { type EvmEnvironment, type PrecompileChange, SPEC } from '#wasm/evm-values.ts'
@@ -32,13 +31,13 @@ export function overrideEnvironment(environment: EvmEnvironment, overrides: Bloc
 }
 
 export interface Overridden {
-  readonly delta: Delta
+  readonly changes: StateChanges
   /** Precompile changes, for the environment of calls on the overridden state. */
   readonly precompiles: readonly PrecompileChange[]
 }
 
 /**
- * Converts state overrides to a delta and a list of precompile changes, or rejects them.
+ * Converts state overrides to state changes and a list of precompile changes, or rejects them.
  *
  * @param version if undefined, precompiles are unaffected by overrides of their accounts
  */
@@ -64,8 +63,8 @@ export function readOverrides(
     if (override.state && override.stateDiff)
       return rejectCall(`${name(at)} has both 'state' and 'stateDiff'`)
   }
-  const delta = deltaOf(view, overrides)
-  return 'kind' in delta ? delta : { delta, precompiles }
+  const changes = changesOf(view, overrides)
+  return 'kind' in changes ? changes : { changes, precompiles }
 }
 
 export interface OverriddenState extends Pick<Overridden, 'precompiles'> {
@@ -87,7 +86,7 @@ export function overrideState(
   const overridden = readOverrides(view, overrides, version)
   if ('kind' in overridden) return overridden
   const staged = new StagedState(view)
-  staged.apply(overridden.delta)
+  staged.apply(overridden.changes)
   return { view: staged, precompiles: overridden.precompiles }
 }
 
@@ -95,7 +94,7 @@ export function overrideState(
  * As in geth, overriding any field creates the account, even if it is empty. An empty `stateDiff` overrides
  * nothing.
  */
-function deltaOf(view: StateView, overrides: StateOverrides): Delta | MissingOutcome {
+function changesOf(view: StateView, overrides: StateOverrides): StateChanges | MissingOutcome {
   const accounts: AccountChange[] = []
   const slots: SlotChange[] = []
   const codes: Code[] = []
@@ -122,7 +121,7 @@ function deltaOf(view: StateView, overrides: StateOverrides): Delta | MissingOut
     for (const [slot, value] of state ?? stateDiff ?? [])
       if (state === undefined || bigintFrom(value) !== 0n) slots.push({ address, key: fromHex(slot), value })
   }
-  return makeDelta({ accounts, slots, codes, cleared })
+  return { accounts, slots, codes, cleared }
 }
 
 const NO_CODE = new Uint8Array(0)

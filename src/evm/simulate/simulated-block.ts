@@ -14,7 +14,7 @@ import { Lookup, type StateView } from '#chain/state-view.ts'
 import { type Evm, threadEvm } from '#wasm/evm.ts'
 import type { EvmEnvironment } from '#wasm/evm-values.ts'
 import { keccak256 } from '#wasm/keccak.ts'
-import { deltaFrom } from '#evm/block/block-changes.ts'
+import { changesFrom } from '#evm/block/block-changes.ts'
 import { creditBlock } from '#evm/block/block-credits.ts'
 import { daoTransition } from '#evm/block/dao-fork.ts'
 import { collectRequests, withDeposits } from '#evm/block/requests.ts'
@@ -103,8 +103,8 @@ function applyOverrides(
   if (overrides.size === 0) return environment
   const overridden = readOverrides(view, overrides, environment)
   if ('kind' in overridden) return overridden.kind === 'rejected' ? failureOf(overridden) : overridden
-  const { delta, precompiles } = overridden
-  chain.change(delta)
+  const { changes, precompiles } = overridden
+  chain.change(changes)
   return precompiles.length === 0 ? environment : { ...environment, precompiles }
 }
 
@@ -198,7 +198,7 @@ function commitSession(
   { rules, run: { chain } }: Session,
 ): Pick<SessionResult, 'stateRoot' | 'accessList'> {
   const changes = evm.finish()
-  return { stateRoot: chain.change(deltaFrom(changes, chain.state, rules)), accessList: changes.accessList }
+  return { stateRoot: chain.change(changesFrom(changes, chain.state, rules)), accessList: changes.accessList }
 }
 
 function failed({ reason, missing }: Failure): SimulationFailure | MissingOutcome {

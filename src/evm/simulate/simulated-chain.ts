@@ -2,12 +2,12 @@
  * The in-memory chain that a simulation builds on its base block: the latest header, the state after it and
  * that state's trie. Nothing is persisted.
  */
-import type { Delta } from '#chain/delta/delta.ts'
+import type { StateChanges } from '#chain/delta/delta.ts'
 import { StagedState } from '#chain/delta/staged-state.ts'
 import type { Header } from '#chain/header/header.ts'
 import { Lookup, type StateView } from '#chain/state-view.ts'
 import type { TrieReader, TrieRows } from '#chain/trie/rows.ts'
-import { stagedRows, type StagedTries, updateStateTrie } from '#chain/trie/state-trie.ts'
+import { hashChanges, stagedRows, type StagedTries, updateHashedState } from '#chain/trie/state-trie.ts'
 import { BranchRows } from '#chain/trie/update.ts'
 import { fromHex } from '#lib/bytes.ts'
 import type { Pace } from '#lib/pace.ts'
@@ -21,7 +21,7 @@ export interface SimulationBase {
 
 /** The changes that simulated blocks have made to a base. Holds no reference to the base. */
 export interface ChainChanges {
-  readonly delta: Delta
+  readonly state: StateChanges
   readonly tries: StagedTries
   /** Buffers to reuse. */
   readonly branches: BranchRows
@@ -39,7 +39,7 @@ export class SimulatedChain {
   constructor({ header, view, trie }: SimulationBase, pace: Pace, earlier?: ChainChanges) {
     this.#head = header
     this.state = new StagedState(withHashes(view, this.#hashes))
-    if (earlier !== undefined) this.state.apply(earlier.delta)
+    if (earlier !== undefined) this.state.apply(earlier.state)
     const rows = stagedRows(trie, earlier?.tries)
     this.#tries = rows.tries
     this.#branches = earlier?.branches ?? new BranchRows()
@@ -61,14 +61,14 @@ export class SimulatedChain {
     return this.#head
   }
 
-  /** Applies a delta and returns the new 32-byte state root. */
-  change(delta: Delta): Uint8Array {
-    this.state.apply(delta)
-    return updateStateTrie(this.#rows, delta, this.#branches)
+  /** Applies state changes and returns the new 32-byte state root. */
+  change(changes: StateChanges): Uint8Array {
+    this.state.apply(changes)
+    return updateHashedState(this.#rows, hashChanges(changes), this.#branches)
   }
 
   changes(): ChainChanges {
-    return { delta: this.state.net(), tries: this.#tries, branches: this.#branches }
+    return { state: this.state.net(), tries: this.#tries, branches: this.#branches }
   }
 
   extend(header: Header): void {

@@ -1,9 +1,10 @@
 /** A full state held in memory, for tests and small tools. */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
-import { accountAt, slotAt } from '#chain/delta/delta-builder.ts'
+import { accountAt, preimagesOf, slotAt } from '#chain/delta/delta-builder.ts'
 import type { AccountChange, Delta, SlotChange } from '#chain/delta/delta.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { Lookup, type StateView } from '#chain/state-view.ts'
+import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, fromHex, toHex } from '#lib/bytes.ts'
 
 type Account = Exclude<AccountChange['after'], undefined>
@@ -25,7 +26,8 @@ export class MapState implements StateView {
   }
 
   applyDelta(delta: Delta): void {
-    for (let i = 0; i < delta.cleared.length; i += 20) this.slots.delete(toHex(delta.cleared, i, i + 20))
+    const { cleared } = preimagesOf(delta)
+    for (let i = 0; i < cleared.length; i += 20) this.slots.delete(toHex(cleared, i, i + 20))
     for (let i = 0; i < delta.accounts.count; i++) {
       const { address, after } = accountAt(delta, i)
       if (after === undefined) this.accounts.delete(toHex(address))
@@ -61,6 +63,10 @@ export class MapState implements StateView {
   }
   hasStorage(address: Address): boolean {
     return (this.slots.get(toHex(address))?.size ?? 0) > 0
+  }
+  *slotKeys(address: Address): Iterable<{ hash: Hash32; key: Hash32 }> {
+    for (const key of this.slots.get(toHex(address))?.keys() ?? [])
+      yield { hash: keccak256(fromHex(key)), key: fromHex(key) }
   }
   code(codeHash: Hash32): Uint8Array | undefined {
     return this.codes.get(toHex(codeHash))

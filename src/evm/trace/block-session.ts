@@ -9,7 +9,7 @@ import type { StateView } from '#chain/state-view.ts'
 import { type Evm, threadEvm } from '#wasm/evm.ts'
 import type { EvmOutcome } from '#wasm/evm-values.ts'
 import type { RunWatcher } from '#wasm/run-watcher.ts'
-import { deltaFrom } from '#evm/block/block-changes.ts'
+import { changesFrom } from '#evm/block/block-changes.ts'
 import { daoTransition } from '#evm/block/dao-fork.ts'
 import { transactionRunner } from '#evm/block/transaction-runner.ts'
 import { callBeforeTransactions, type Failure } from '#evm/block/system-calls.ts'
@@ -76,7 +76,7 @@ export function stateBeforeTransaction(
     if (!isComplete) evm.abandon()
   }
   const state = new StagedState(view)
-  state.apply(deltaFrom(evm.finish(), view, rules))
+  state.apply(changesFrom(evm.finish(), view, rules))
   return { view: state, logs }
 }
 

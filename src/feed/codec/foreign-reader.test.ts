@@ -28,8 +28,8 @@ function open(section: Section | undefined): Uint8Array {
   return raw
 }
 
-test('a recorded schema 1 frame can be decoded with only the generated types', () => {
-  const frame = fromBinary(FrameSchema, readFileSync(join(import.meta.dirname, 'testdata', 'frame-v1.bin')))
+test('a recorded schema 2 frame can be decoded with only the generated types', () => {
+  const frame = fromBinary(FrameSchema, readFileSync(join(import.meta.dirname, 'testdata', 'frame-v2.bin')))
   const transactions = fromBinary(TransactionsSectionSchema, open(frame.transactions))
   const delta = fromBinary(DeltaSectionSchema, open(frame.delta))
 
@@ -37,7 +37,7 @@ test('a recorded schema 1 frame can be decoded with only the generated types', (
     hex(keccak256(frame.header)),
     '80ff4bcc419824bd390db2036cec7e10036fb2076e16e77811153b6c073101fb',
   )
-  assert.equal(hex(frame.deltaHash), '028edbe91e6a79ef6269563ec05d548e34c6b1e0e29a794e868397aff5f58019')
+  assert.equal(hex(frame.deltaHash), '9dbe550ce8e30167009ebd412a8ed8be19a0241a3fc313b1fbeb446c7efd199f')
   assert.equal(frame.sendersClaimed, true)
   const [length = 0] = transactions.lengths
   assert.equal(hex(keccak256(transactions.raw.subarray(0, length))), hex(transactions.hashes.subarray(0, 32)))
@@ -51,16 +51,22 @@ test('a recorded schema 1 frame can be decoded with only the generated types', (
   const u32 = (...values: number[]): Buffer =>
     Buffer.concat(values.map((value) => Buffer.from([value >>> 24, value >>> 16, value >>> 8, value])))
   const parts = [
-    Buffer.from('drover/delta/1'),
+    Buffer.from('drover/delta/2'),
     u32(2, 1, 0, delta.codes.length),
     ...[
-      delta.accountAddresses,
+      ...[0, 20].map((at) => keccak256(delta.accountAddresses.subarray(at, at + 20))),
       delta.accountExists,
       delta.accountNonces,
       delta.accountBalances,
       delta.accountCodeHashes,
     ],
-    ...[delta.slotAddresses, delta.slotKeys, delta.slotValues, delta.cleared, delta.codeHashes],
+    ...[
+      keccak256(delta.slotAddresses),
+      keccak256(delta.slotKeys),
+      delta.slotValues,
+      delta.cleared,
+      delta.codeHashes,
+    ],
     u32(...delta.codes.map((code) => code.length)),
     ...delta.codes,
   ]

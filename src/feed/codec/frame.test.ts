@@ -6,7 +6,7 @@ import fc from 'fast-check'
 import '#test/support/wasm.ts'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { headerFromFields } from '#chain/header/header-rlp.ts'
-import { makeDelta } from '#chain/delta/delta-builder.ts'
+import { makeDelta, preimagesOf } from '#chain/delta/delta-builder.ts'
 import type { ValuesBefore } from '#chain/delta/delta.ts'
 import { deltaHash } from '#chain/delta/delta-hash.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
@@ -97,6 +97,25 @@ test('encodeFrame and decodeFrame round-trip a frame', () => {
   assert.deepEqual(decodeFrame(encodeFrame(frame, zstd), zstd), frame)
 })
 
+test('a frame without preimages round-trips with hashed keys', () => {
+  const { delta, ...frame } = sample(utf8('payload'))
+  const { preimages: _, ...hashed } = delta
+  const expected = { ...frame, delta: hashed, before }
+  assert.deepEqual(decodeFrame(encodeFrame(expected, zstd), zstd), expected)
+})
+
+test('decodeFrame rejects preimages that are altered, missing or truncated', () => {
+  const frame = sample(utf8('payload'))
+  const preimages = preimagesOf(frame.delta)
+  for (const name of ['addresses', 'slotAddresses', 'slotKeys'] as const) {
+    const keys = preimages[name]
+    for (const spoiled of [keys.with(0, 1), keys.subarray(1), new Uint8Array()]) {
+      const delta = { ...frame.delta, preimages: { ...preimages, [name]: spoiled } }
+      assert.throws(() => decodeFrame(encodeFrame({ ...frame, delta }, zstd), zstd), Fault, name)
+    }
+  }
+})
+
 test('checkFrame rejects a frame whose feed records have another block, parent, delta or digest', () => {
   const frame = sample(utf8('payload'))
   const bytes = encodeFrame(frame, zstd)
@@ -141,8 +160,8 @@ test('decodeFrame rejects previous values that do not match the delta', () => {
   rejected({ exists: Uint8Array.of(0, 0) }, /a non-existent account has non-zero fields/)
 })
 
-test('encodeFrame reproduces the recorded frame of schema 1 byte for byte', () => {
-  const recorded = readFileSync(join(import.meta.dirname, 'testdata', 'frame-v1.bin'))
+test('encodeFrame reproduces the recorded frame of schema 2 byte for byte', () => {
+  const recorded = readFileSync(join(import.meta.dirname, 'testdata', 'frame-v2.bin'))
   // Returns the recorded bytes of each section, because another version of zstd may compress differently.
   const sections = new Map<string, Uint8Array>()
   const remembering: Compressor = {
@@ -332,7 +351,7 @@ test('decodeRecord rejects truncated or excess ancestor hashes of a start block'
   }
 })
 
-test('decodeRecord has distinct Faults for a newer schema, an unknown kind and random bytes', () => {
+test('decodeRecord has distinct Faults for a newer or older schema, an unknown kind and random bytes', () => {
   const code = (act: () => unknown): string => {
     try {
       act()
@@ -342,10 +361,17 @@ test('decodeRecord has distinct Faults for a newer schema, an unknown kind and r
     return 'nothing was thrown'
   }
   const made = (fields: object) =>
-    toBinary(RecordSchema, create(RecordSchema, { schema: 1, kind: 'heartbeat', ...fields }))
+    toBinary(
+      RecordSchema,
+      create(RecordSchema, { schema: RECORD_VERSIONS_READ.to, kind: 'heartbeat', ...fields }),
+    )
   assert.equal(
     code(() => decodeRecord(made({ schema: RECORD_VERSIONS_READ.to + 1 }))),
     'codec/newer-schema',
+  )
+  assert.equal(
+    code(() => decodeRecord(made({ schema: 1 }))),
+    'codec/old-schema',
   )
   assert.equal(
     code(() => decodeRecord(made({ kind: 'settings' }))),

@@ -4,7 +4,6 @@
  * the form and hash of the delta.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { checkDelta } from '#chain/delta/delta-builder.ts'
 import { beforeProblem } from '#chain/delta/delta-check.ts'
 import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
 import { deltaHash } from '#chain/delta/delta-hash.ts'
@@ -18,10 +17,9 @@ import { concatBytes, equalBytes, type Hex, toHex } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { FramePart } from '#feed/records/records.ts'
 import { fixed, level, malformed, enumName, enumValue } from './convert.ts'
+import { decodeDelta, encodeDelta } from './delta-section.ts'
 import {
   BeforeSectionSchema,
-  type DeltaSection,
-  DeltaSectionSchema,
   type Frame as FrameMessage,
   FrameSchema,
   ReceiptsSectionSchema,
@@ -67,7 +65,7 @@ export function encodeFrame(frame: Frame, compressor: Compressor): Uint8Array {
           }),
         ),
       ),
-      delta: pack(toBinary(DeltaSectionSchema, create(DeltaSectionSchema, deltaFields(delta)))),
+      delta: pack(encodeDelta(delta)),
       ommers: block.ommers.map(({ rlp }) => rlp),
       ...(block.withdrawals && { withdrawals: withdrawalFields(block.withdrawals) as never }),
       ...(before && { before: pack(encodeBefore(before)) }),
@@ -84,9 +82,7 @@ export function encodeFrame(frame: Frame, compressor: Compressor): Uint8Array {
  */
 export function decodeFrame(bytes: Uint8Array, compressor: Compressor, digests: DigestMode = 'check'): Frame {
   const message = parse(bytes)
-  const delta = decodeDelta(
-    fromBinary(DeltaSectionSchema, openSection(message.delta, 'delta', compressor, digests)),
-  )
+  const delta = decodeDelta(openSection(message.delta, 'delta', compressor, digests))
   const hash = deltaHash(delta)
   if (!equalBytes(hash, message.deltaHash))
     throw malformed(`the delta hashes to ${toHex(hash)}, not to ${toHex(message.deltaHash)}`)
@@ -189,51 +185,6 @@ function splitByLengths(bytes: Uint8Array, lengths: readonly number[], what: str
   if (at !== bytes.length)
     throw malformed(`the ${what} are ${bytes.length} bytes, but their lengths add up to ${at}`)
   return pieces
-}
-
-function deltaFields({ accounts, slots, cleared, codes }: Delta): object {
-  return {
-    accountAddresses: accounts.addresses,
-    accountExists: accounts.exists,
-    accountNonces: accounts.nonces,
-    accountBalances: accounts.balances,
-    accountCodeHashes: accounts.codeHashes,
-    slotAddresses: slots.addresses,
-    slotKeys: slots.keys,
-    slotValues: slots.values,
-    cleared,
-    codeHashes: concatBytes(...codes.map(({ hash }) => hash)),
-    codes: codes.map(({ code }) => code),
-  }
-}
-
-function decodeDelta(message: DeltaSection): Delta {
-  fixed(message.codeHashes, 32 * message.codes.length, 'code hashes')
-  const codes = message.codes.map((code, i) => {
-    const hash = message.codeHashes.subarray(32 * i, 32 * i + 32)
-    if (!equalBytes(keccak256(code), hash)) throw malformed(`code ${i} does not have the hash in the frame`)
-    return { hash, code }
-  })
-  const delta: Delta = {
-    accounts: {
-      count: message.accountExists.length,
-      addresses: message.accountAddresses,
-      exists: message.accountExists,
-      nonces: message.accountNonces,
-      balances: message.accountBalances,
-      codeHashes: message.accountCodeHashes,
-    },
-    slots: {
-      count: Math.floor(message.slotKeys.length / 32),
-      addresses: message.slotAddresses,
-      keys: message.slotKeys,
-      values: message.slotValues,
-    },
-    cleared: message.cleared,
-    codes,
-  }
-  checkDelta(delta)
-  return delta
 }
 
 function encodeBefore({ exists, nonces, balances, codeHashes, slotValues }: ValuesBefore): Uint8Array {

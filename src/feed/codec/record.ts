@@ -38,7 +38,7 @@ import {
   type StartBlock as StartBlockMessage,
 } from './gen/drover/feed/v1/feed_pb.js'
 import { create, fromBinary, toBinary } from './protobuf.ts'
-import { isWithin, rangeText, RECORD_VERSIONS_READ } from '#net/versions.ts'
+import { rangeText, RECORD_VERSIONS_READ } from '#net/versions.ts'
 import { FORK_KEY, type ScheduledFork } from '#chain/fork/rules.ts'
 import { CLIENT_SETTINGS } from '#chain/client-settings.ts'
 
@@ -76,12 +76,20 @@ export function encodeRecord(record: FeedRecord): Uint8Array {
 /**
  * Decodes and validates a feed record.
  *
- * @throws Fault codec/newer-schema or codec/unknown-kind if this release is too old to read it; codec/malformed
+ * @throws Fault codec/newer-schema or codec/unknown-kind if this release is too old to read it;
+ *   codec/old-schema, codec/malformed
  */
 export function decodeRecord(bytes: Uint8Array): FeedRecord {
   const message = parse(bytes)
   const { schema } = message
-  if (!isWithin(schema, RECORD_VERSIONS_READ)) {
+  if (schema < RECORD_VERSIONS_READ.from) {
+    throw new Fault(
+      'codec/old-schema',
+      `a record has schema ${schema}, from a development build that this release cannot follow: start the cluster on a new feed, with empty data directories`,
+      { schema },
+    )
+  }
+  if (schema > RECORD_VERSIONS_READ.to) {
     throw new Fault(
       'codec/newer-schema',
       `a record has schema ${schema}, but this release reads ${rangeText(RECORD_VERSIONS_READ)}: upgrade this process`,

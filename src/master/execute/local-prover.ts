@@ -89,7 +89,7 @@ export class LocalProver {
 
   /** Executes a block on the state of `parent`, and checks it against its header, including the state root. */
   prove(block: Block, rules: Rules, parent: BlockRef): Proof {
-    // Before Cancun a block may clear storage, and the store knows the keys of old slots only by their hashes.
+    // Before Cancun a block may destroy a contract and create it again, which requires listing its old slots.
     if (!isActive(rules, 'cancun')) return { obstacle: 'block', reason: 'the block predates Cancun' }
     return this.#read((snapshot): Proof => {
       const branch = this.#branchTo(parent, snapshot)
@@ -183,7 +183,6 @@ function proveOn(
     if (checked.missing === undefined) return { difference: checked.difference }
     return { obstacle: 'block', reason: 'the store lacks state that the block reads' }
   }
-  if (checked.delta.cleared.length > 0) return { obstacle: 'block', reason: 'the block clears storage' }
   const frame = frameOf(block, checked, { view: state.view, source: 'execute' })
   const rows = stagedRows(state.trie)
   const { root, isBeforeRight } = replaceLeaves(rows, frame.delta, frame.before as ValuesBefore)

@@ -16,8 +16,8 @@ import type { Block } from '#chain/block/frame.ts'
 import { decodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import type { ChainConfig, Rules } from '#chain/fork/rules.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
-import { stagedRows, updateStateTrie } from '#chain/trie/state-trie.ts'
-import { deltaFrom } from '#evm/block/block-changes.ts'
+import { hashChanges, stagedRows, updateHashedState } from '#chain/trie/state-trie.ts'
+import { changesFrom } from '#evm/block/block-changes.ts'
 import { transactionFor } from '#evm/block/transaction-runner.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { threadEvm } from '#wasm/evm.ts'
@@ -105,7 +105,7 @@ export function runPrefetch(
   evm.begin()
   for (let i = Atomics.add(memory.next, 0, 1); i < items.length; i = Atomics.add(memory.next, 0, 1))
     evm.transact(transactionFor(transactionAt(i), senders.at(i)))
-  const delta = deltaFrom(evm.finish(), view, rules)
+  const changes = changesFrom(evm.finish(), view, rules)
   const rows = snapshot.trieRows()
-  if (rows !== undefined && !isFinished()) updateStateTrie(stagedRows(rows), delta)
+  if (rows !== undefined && !isFinished()) updateHashedState(stagedRows(rows), hashChanges(changes))
 }

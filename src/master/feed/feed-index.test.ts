@@ -44,7 +44,7 @@ class Feed {
   async append(producer: string, body: RecordBody): Promise<void> {
     this.#sequence++
     const incarnation = { epoch: 1, incarnation: 1n, sequence: this.#sequence }
-    const envelope = { schema: 1, cluster: 'test', producer, ...incarnation }
+    const envelope = { schema: 2, cluster: 'test', producer, ...incarnation }
     const [position] = await this.log.append([encodeRecord({ ...envelope, body })])
     assert.ok(position !== undefined)
     const record = decodeRecord(encodeRecord({ ...envelope, body }))
@@ -156,7 +156,7 @@ test('FeedIndex handles 200,000 blocks that are finalized in one step, as in an 
     baseStateRoot: base.hash,
     settings: { agree: 1 },
   }
-  const by = { schema: 1, cluster: 'test', producer: 'm1', epoch: 1, incarnation: 1n, sequence: 1 }
+  const by = { schema: 2, cluster: 'test', producer: 'm1', epoch: 1, incarnation: 1n, sequence: 1 }
   const here = { head: base, safe: base, finalized: base }
   index.add(0, { ...by, body: generation }, [{ kind: 'adopted', cluster: 'test', generation }], here, 0)
   for (let number = 1; number <= 200_000; number++) {

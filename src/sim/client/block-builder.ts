@@ -292,6 +292,7 @@ function recordReads(state: Required<StateView>): {
     },
     slot: (address, slot, out) => state.slot(address, slot, out),
     hasStorage: (address) => state.hasStorage(address),
+    slotKeys: (address) => state.slotKeys(address),
     code: (codeHash) => state.code(codeHash),
     blockHash: (number, out) => state.blockHash(number, out),
   }

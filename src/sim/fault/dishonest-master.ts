@@ -3,9 +3,11 @@
  * it.
  */
 import type { Frame } from '#chain/block/frame.ts'
+import { row } from '#chain/delta/delta-builder.ts'
 import { deltaHash } from '#chain/delta/delta-hash.ts'
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
-import { bigintTo, concatBytes, fromHex } from '#lib/bytes.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { bigintTo, compareBytes, concatBytes, fromHex } from '#lib/bytes.ts'
 import type { Prng } from '#lib/prng.ts'
 import { toEncodedFrame } from '#master/execute/shared.ts'
 import type { Source } from '#master/source/source.ts'
@@ -13,7 +15,7 @@ import { noCompression } from '#sim/storage/no-compression.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 
-/** Address of the forged account. No block touches it, and it sorts last in every delta. */
+/** Address of the forged account. No block touches it. */
 const FORGED_ADDRESS = new Uint8Array(20).fill(0xff)
 
 export interface Dishonesty {
@@ -62,17 +64,28 @@ export function forgingSource(honest: Source, from: number): Source {
 }
 
 function withForgedAccount(frame: Frame): Frame {
-  const { accounts } = frame.delta
-  const extended = (columns: Omit<typeof accounts, 'count' | 'addresses'>, balance: bigint) => ({
-    exists: concatBytes(columns.exists, Uint8Array.of(1)),
-    nonces: concatBytes(columns.nonces, new Uint8Array(8)),
-    balances: concatBytes(columns.balances, bigintTo(balance, 32)),
-    codeHashes: concatBytes(columns.codeHashes, fromHex(EMPTY_CODE_HASH)),
+  const { accounts, preimages } = frame.delta
+  const hash = keccak256(FORGED_ADDRESS)
+  let at = 0
+  while (at < accounts.count && compareBytes(row(accounts.hashes, at, 32), hash) < 0) at++
+  const inserted = (column: Uint8Array, value: Uint8Array): Uint8Array =>
+    concatBytes(column.subarray(0, at * value.length), value, column.subarray(at * value.length))
+  const extended = (columns: Omit<typeof accounts, 'count' | 'hashes'>, balance: bigint) => ({
+    exists: inserted(columns.exists, Uint8Array.of(1)),
+    nonces: inserted(columns.nonces, new Uint8Array(8)),
+    balances: inserted(columns.balances, bigintTo(balance, 32)),
+    codeHashes: inserted(columns.codeHashes, fromHex(EMPTY_CODE_HASH)),
   })
-  const addresses = concatBytes(accounts.addresses, FORGED_ADDRESS)
   const delta = {
     ...frame.delta,
-    accounts: { count: accounts.count + 1, addresses, ...extended(accounts, 2n) },
+    accounts: {
+      count: accounts.count + 1,
+      hashes: inserted(accounts.hashes, hash),
+      ...extended(accounts, 2n),
+    },
+    ...(preimages && {
+      preimages: { ...preimages, addresses: inserted(preimages.addresses, FORGED_ADDRESS) },
+    }),
   }
   const before = frame.before && { ...frame.before, ...extended(frame.before, 1n) }
   return { ...frame, delta, deltaHash: deltaHash(delta), level: 'receipts', ...(before && { before }) }

@@ -4,7 +4,8 @@
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Frame } from '#chain/block/frame.ts'
-import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
+import type { ValuesBefore } from '#chain/delta/delta.ts'
+import { type PlainDelta as Delta, toPlain } from '#store/plain-delta.ts'
 import { assert } from '#lib/assert.ts'
 import { compareBytes, concatBytes } from '#lib/bytes.ts'
 import type { WriteTx } from '#io/storage/key-value.ts'
@@ -26,9 +27,10 @@ const values = new ValuePacker()
 export function applyDelta(
   tx: WriteTx,
   status: Status,
-  { head, delta, before }: Pick<Frame, 'delta' | 'before'> & { readonly head: BlockRef },
+  { head, ...changes }: Pick<Frame, 'delta' | 'before'> & { readonly head: BlockRef },
   context: MergeContext,
 ): void {
+  const { delta, before } = toPlain(changes.delta, changes.before)
   const { hasPartialState } = context
   assert(
     !hasPartialState || before !== undefined,

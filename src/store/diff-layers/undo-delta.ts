@@ -11,6 +11,7 @@ import { newestRun } from '#store/history/segments.ts'
 import { u32 } from '#store/codec/bytes.ts'
 import { Entry, isStateKey, readChanges } from '#store/history/history.ts'
 import type { Status } from '#store/meta.ts'
+import { fromPlain, type PlainDelta } from '#store/plain-delta.ts'
 import { getParts, removeParts } from '#store/parts.ts'
 import { decodeAccount, decodeSlot, tableOf, Tag, taggedBytes } from '#store/rows/rows.ts'
 import { blockOf, STATE_HISTORY, valueOf } from '#store/history/history-runs.ts'
@@ -56,7 +57,7 @@ export function undoDelta(
     cleared: concatBytes(...cleared),
     codes,
   }
-  return context.hasPartialState ? { delta, before: valuesBefore(restored) } : { delta }
+  return fromPlain(delta, context.hasPartialState ? valuesBefore(restored) : undefined)
 }
 
 interface KeyAfter {
@@ -117,7 +118,7 @@ function readCode(tx: WriteTx, hash: Uint8Array): Delta['codes'][number] {
   return { hash, code }
 }
 
-function accountColumns(rows: readonly KeyAfter[]): Delta['accounts'] {
+function accountColumns(rows: readonly KeyAfter[]): PlainDelta['accounts'] {
   const count = rows.length
   const addresses = concatBytes(...rows.map(({ tagged }) => tagged.subarray(1)))
   const exists = new Uint8Array(count)
@@ -136,7 +137,7 @@ function accountColumns(rows: readonly KeyAfter[]): Delta['accounts'] {
   return { count, addresses, exists, nonces, balances, codeHashes }
 }
 
-function slotColumns(rows: readonly KeyAfter[]): Delta['slots'] {
+function slotColumns(rows: readonly KeyAfter[]): PlainDelta['slots'] {
   const count = rows.length
   const addresses = concatBytes(...rows.map(({ tagged }) => tagged.subarray(1, 21)))
   const keys = concatBytes(...rows.map(({ tagged }) => tagged.subarray(21)))

@@ -9,6 +9,7 @@ import type { Compressor } from '#io/compress.ts'
 import { putBlock } from './chain-rows.ts'
 import { accountRow, fillAddress, fillSlotKey, slotRow } from './delta-columns.ts'
 import { RowPacker, ValuePacker } from './packed-rows.ts'
+import { type PlainDelta, toPlain } from '#store/plain-delta.ts'
 import { insertParts } from '#store/parts.ts'
 
 export interface BlockRows {
@@ -38,6 +39,7 @@ const values = new ValuePacker()
 /** Encodes a frame as packed chain rows and latest state values. */
 export function blockRows(frame: Frame, compress: Compressor): BlockRows {
   const { header } = frame.block
+  const { delta } = toPlain(frame.delta)
   chain.clear() // an earlier frame may have thrown
   putBlock(chain, frame, compress)
   for (const { hash, code } of frame.delta.codes) insertParts(chain, 'code', hash, code)
@@ -49,9 +51,9 @@ export function blockRows(frame: Frame, compress: Compressor): BlockRows {
     stateRoot: header.stateRoot.slice(),
     chain: chain.done(),
     chainCount: chain.count(),
-    accounts: packAccounts(frame),
-    slots: packSlots(frame),
-    cleared: frame.delta.cleared.slice(),
+    accounts: packAccounts(delta),
+    slots: packSlots(delta),
+    cleared: delta.cleared.slice(),
   }
 }
 
@@ -68,7 +70,7 @@ export function buffersOfRows({ chain, accounts, slots, cleared }: BlockRows): A
   return [chain, accounts, slots, cleared].map(({ buffer }) => buffer as ArrayBuffer)
 }
 
-function packAccounts({ delta: { accounts } }: Frame): Uint8Array {
+function packAccounts({ accounts }: PlainDelta): Uint8Array {
   values.clear()
   const address = new Uint8Array(ACCOUNT_KEY)
   for (let i = 0; i < accounts.count; i++) {
@@ -78,7 +80,7 @@ function packAccounts({ delta: { accounts } }: Frame): Uint8Array {
   return values.done()
 }
 
-function packSlots({ delta: { slots } }: Frame): Uint8Array {
+function packSlots({ slots }: PlainDelta): Uint8Array {
   values.clear()
   const key = new Uint8Array(SLOT_KEY)
   for (let i = 0; i < slots.count; i++) {

@@ -2,8 +2,11 @@
  * Converts the columns of a delta to store rows. It copies with loops instead of creating views, because keys
  * are short and a block has thousands of them.
  */
-import type { AccountColumns, SlotColumns } from '#chain/delta/delta.ts'
+import type { PlainDelta } from '#store/plain-delta.ts'
 import { encodeAccount, encodeSlot } from './rows.ts'
+
+type AccountColumns = PlainDelta['accounts']
+type SlotColumns = PlainDelta['slots']
 
 const ABSENT = new Uint8Array()
 

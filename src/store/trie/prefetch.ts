@@ -1,6 +1,6 @@
 /** Loads the trie rows that a delta will change into the page cache, ahead of the writer that applies it. */
 import type { Delta } from '#chain/delta/delta.ts'
-import { hashDelta, stagedRows, updateHashedState } from '#chain/trie/state-trie.ts'
+import { groupByAccount, stagedRows, updateHashedState } from '#chain/trie/state-trie.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 
 /**
@@ -15,7 +15,7 @@ export function prefetchTrie(
   if (rows === undefined) return
   // By the last byte of the hash, so that each part is spread over the trie and stays ahead of the writer.
   const isOwn = ({ key }: { readonly key: Uint8Array }): boolean => (key[31] as number) % parts === part
-  const changes = hashDelta(delta)
+  const changes = groupByAccount(delta)
     .map((account) => ({ ...account, slots: account.slots.filter(isOwn) }))
     .filter((account) => account.slots.length > 0 || isOwn(account))
   updateHashedState(stagedRows(rows), changes)

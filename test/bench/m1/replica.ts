@@ -26,7 +26,7 @@ let sequence = 0
 
 export function record(body: RecordBody): Uint8Array {
   sequence += 1
-  const envelope = { schema: 1, cluster: 'bench', producer: 'm1', epoch: 1, incarnation: 1n, sequence }
+  const envelope = { schema: 2, cluster: 'bench', producer: 'm1', epoch: 1, incarnation: 1n, sequence }
   return encodeRecord({ ...envelope, body })
 }
 

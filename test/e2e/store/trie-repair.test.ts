@@ -2,6 +2,7 @@
 import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { preimagesOf } from '#chain/delta/delta-builder.ts'
 import { refOf } from '#chain/block/frame.ts'
 import { ACCOUNT_BYTES } from '#chain/state-view.ts'
 import { keccak256 } from '#wasm/keccak.ts'
@@ -189,7 +190,11 @@ test('after a repair, no state from before a change that a delta omitted is serv
   const before = frame.before ?? assert.fail()
   assert.ok(slots.count > 0)
   const none = new Uint8Array(0)
-  const delta = { ...frame.delta, slots: { count: 0, addresses: none, keys: none, values: none } }
+  const delta = {
+    ...frame.delta,
+    slots: { count: 0, accountHashes: none, hashes: none, values: none },
+    preimages: { ...preimagesOf(frame.delta), slotAddresses: none, slotKeys: none },
+  }
   world.chain.push({ ...block, frame: { ...frame, delta, before: { ...before, slotValues: none } } })
   r1.follow()
   await r1.buildTrie().untilVerdict('wrongBase')

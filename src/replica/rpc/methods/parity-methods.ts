@@ -9,7 +9,7 @@ import { rewardsOf } from '#evm/block/block-credits.ts'
 import { type CallContext, createCallRunner } from '#evm/call/call.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { balanceOf } from '#evm/pre-check.ts'
-import { deltaOfTouched } from '#evm/trace/touched-delta.ts'
+import { changesOfTouched } from '#evm/trace/touched-changes.ts'
 import { isActive } from '#chain/fork/rules.ts'
 import { toHex } from '#lib/bytes.ts'
 import { type CallObject, callObject } from '#rpc/decode/call-object.ts'
@@ -176,7 +176,7 @@ export function parityMethods() {
         start()
         tracer.write(executionResultOf(runner.call({ ...call, gas }, { ...at, watcher }), context))
         output.budget.endTransaction()
-        if (i < calls.length - 1) view.apply(deltaOfTouched(touched))
+        if (i < calls.length - 1) view.apply(changesOfTouched(touched))
       }
     })
   }

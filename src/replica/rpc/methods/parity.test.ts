@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/wasm.ts'
 import type { TouchedAccount } from '#wasm/run-watcher.ts'
-import { deltaOfTouched } from '#evm/trace/touched-delta.ts'
+import { changesOfTouched } from '#evm/trace/touched-changes.ts'
 import { createCallRunner } from '#evm/call/call.ts'
 import { code } from '#evm/testing/bytecode.ts'
 import { address, createWorld } from '#evm/testing/world.ts'
@@ -51,7 +51,7 @@ test('stateDiff marks only a contract at an address without ether as new, and no
     [nameOf(3)]: { balance: { '+': '0x0' }, code: { '+': '0x' }, nonce: { '+': '0x1' }, storage: {} },
     [nameOf(4)]: { balance: '=', code: changed('0x', '0x'), nonce: changed('0x0', '0x1'), storage: {} },
   })
-  assert.equal(deltaOfTouched(accounts).accounts.count, 4)
+  assert.equal(changesOfTouched(accounts).accounts.length, 4)
 })
 
 test('return data and touched accounts count towards the trace size limit', () => {

@@ -212,7 +212,7 @@ test("the store's lag behind the masters is measured in blocks", async () => {
 test("while the applier is stalled, the feed's last record still announces its block", async () => {
   const { sharedStatus, clock, feed, end } = replica()
   const body = heartbeatAt({ number: 20, hash: `0x${'11'.repeat(32)}` as BlockHash })
-  const envelope = { schema: 1, cluster: 'test', producer: 'm1', epoch: 1, incarnation: 1n, sequence: 1 }
+  const envelope = { schema: 2, cluster: 'test', producer: 'm1', epoch: 1, incarnation: 1n, sequence: 1 }
   feed.last = [{ position: 9, bytes: encodeRecord({ ...envelope, body }) }]
   feed.next = 10
   await clock.advance(5_000)

@@ -939,7 +939,8 @@ export declare type ReceiptsSection = Message<"drover.feed.v1.ReceiptsSection"> 
 export declare const ReceiptsSectionSchema: GenMessage<ReceiptsSection>;
 
 /**
- * The columns of the delta (docs/feed.md §3).
+ * The columns of the delta (docs/feed.md §3). Its keys are either all plain (fields 1, 6, 7 and 9) or all hashed
+ * (fields 12 to 15). Rows are sorted by hashed key in both cases.
  *
  * @generated from message drover.feed.v1.DeltaSection
  */
@@ -1006,6 +1007,28 @@ export declare type DeltaSection = Message<"drover.feed.v1.DeltaSection"> & {
    * @generated from field: repeated bytes codes = 11;
    */
   codes: Uint8Array[];
+
+  /**
+   * n × 32, m × 32, m × 32, k × 32: keccak-256 of the addresses and keys, if the master did not know them all.
+   *
+   * @generated from field: bytes account_hashes = 12;
+   */
+  accountHashes: Uint8Array;
+
+  /**
+   * @generated from field: bytes slot_account_hashes = 13;
+   */
+  slotAccountHashes: Uint8Array;
+
+  /**
+   * @generated from field: bytes slot_hashes = 14;
+   */
+  slotHashes: Uint8Array;
+
+  /**
+   * @generated from field: bytes cleared_hashes = 15;
+   */
+  clearedHashes: Uint8Array;
 };
 
 /**

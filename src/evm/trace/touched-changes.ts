@@ -1,9 +1,8 @@
 /**
- * Converts the accounts that a traced run touched into a delta, so that the next run can start from the
+ * Converts the accounts that a traced run touched into state changes, so that the next run can start from the
  * resulting state.
  */
-import { makeDelta } from '#chain/delta/delta-builder.ts'
-import type { Delta } from '#chain/delta/delta.ts'
+import type { StateChanges } from '#chain/delta/delta.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import type { AccountValues, TouchedAccount } from '#wasm/run-watcher.ts'
 import { equalBytes, toHex } from '#lib/bytes.ts'
@@ -14,15 +13,15 @@ export function exists({ nonce, balance, codeHash }: AccountValues): boolean {
 }
 
 /**
- * Builds the delta of a traced run.
+ * Returns the state changes of a traced run.
  *
  * @param accounts every account that the run touched, including its code
  */
-export function deltaOfTouched(accounts: readonly TouchedAccount[]): Delta {
+export function changesOfTouched(accounts: readonly TouchedAccount[]): StateChanges {
   const changed = accounts.filter(({ before, after }) => !isSame(before, after))
   const deleted = changed.filter(({ before, after }) => exists(before) && !exists(after))
   const kept = accounts.filter(({ after }) => exists(after))
-  return makeDelta({
+  return {
     accounts: changed.map(({ address, after }) => ({ address, after: exists(after) ? after : undefined })),
     slots: kept.flatMap(({ address, slots }) =>
       slots
@@ -33,7 +32,7 @@ export function deltaOfTouched(accounts: readonly TouchedAccount[]): Delta {
     codes: changed
       .filter(({ before, after }) => after.code.length > 0 && !equalBytes(before.codeHash, after.codeHash))
       .map(({ after }) => ({ hash: after.codeHash, code: after.code })),
-  })
+  }
 }
 
 function isSame(a: AccountValues, b: AccountValues): boolean {
