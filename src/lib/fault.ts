@@ -35,3 +35,13 @@ export function faultCode(error: unknown): string | undefined {
 export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error)
 }
+
+/** Returns the result of `attempt`, or undefined if it throws a Fault. Any other error is rethrown. */
+export function unlessFault<T>(attempt: () => T): T | undefined {
+  try {
+    return attempt()
+  } catch (error) {
+    if (error instanceof Fault) return undefined
+    throw error
+  }
+}

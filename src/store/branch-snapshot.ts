@@ -4,8 +4,8 @@
  * snapshot, but transactions cannot be looked up by hash.
  */
 import type { Address, BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { type Frame, refOf } from '#chain/block/frame.ts'
-import { createdAddress } from '#chain/transaction/sender.ts'
+import { type BlockFrame, type Frame, refOf } from '#chain/block/frame.ts'
+import { contractAddressOf } from '#chain/transaction/sender.ts'
 import { row } from '#chain/delta/delta-builder.ts'
 import { LayeredState } from '#chain/delta/layered-state.ts'
 import { toPlain } from './plain-delta.ts'
@@ -15,6 +15,7 @@ import { Lookup, type StateView } from '#chain/state-view.ts'
 import { assert } from '#lib/assert.ts'
 import { compareBytes, concatBytes, equalBytes, fromHex } from '#lib/bytes.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
+import { blockAnnexOf, encodeTransactionAnnexes } from './codec/annex.ts'
 import { encodeReceipts } from './codec/receipt.ts'
 import { smallestKey } from './history/next-slot.ts'
 import { blockSize } from './rows/block-size.ts'
@@ -22,7 +23,6 @@ import { groupOf } from './rows/body-rows.ts'
 import { encodeLog, LOG_ADDRESS_AT, LOG_FIXED_BYTES } from './codec/receipt.ts'
 import type { ChangedKeys, RawBlock, Snapshot, StoredLog, StoredReceipt } from './snapshot.ts'
 import { proofsOf } from './trie/proofs.ts'
-import { effectiveNonce } from '#chain/transaction/system-types.ts'
 
 const TOPIC_BYTES = 32
 const ADDRESS_BYTES = 20
@@ -131,12 +131,20 @@ function blockReaders(snapshot: Snapshot, at: ReadAt) {
         ({ block }) => ({ ...block, size: rawOf(block).size }),
         (n) => snapshot.block(n),
       ),
-    rawBlock: (number, header) =>
+    blockFrame: (number) =>
+      at<BlockFrame>(
+        number,
+        (frame) => frame,
+        (n) => snapshot.blockFrame(n),
+      ),
+    isWithoutRules: (number) =>
       at(
         number,
-        ({ block }) => rawOf(block),
-        (n) => snapshot.rawBlock(n, header),
-      ),
+        ({ withoutRules }) => withoutRules === true,
+        (n) => snapshot.isWithoutRules(n),
+      ) ?? false,
+    annex: (number) => at(number, blockAnnexOf, (n) => snapshot.annex(n)),
+    rawBlock: (number, header) => at(number, annexedRawOf, (n) => snapshot.rawBlock(n, header)),
     visitTransactions: (number, visit) =>
       at(
         number,
@@ -149,7 +157,7 @@ function blockReaders(snapshot: Snapshot, at: ReadAt) {
     transactionGroup: (number, group) =>
       at(
         number,
-        ({ block }) => groupOf(rawOf(block), group),
+        (frame) => groupOf(annexedRawOf(frame), group),
         (n) => snapshot.transactionGroup(n, group),
       ),
     transactionHashes: (number) =>
@@ -161,10 +169,11 @@ function blockReaders(snapshot: Snapshot, at: ReadAt) {
     logContext: (number) =>
       at(
         number,
-        ({ block: { header, transactions } }) => ({
+        ({ block: { header, transactions }, clientJson }) => ({
           hash: header.hash,
           number,
           timestamp: header.timestamp,
+          changes: clientJson?.logs,
           transactionHash: (index: number) => transactions[index]?.hash,
         }),
         (n) => snapshot.logContext(n),
@@ -267,15 +276,19 @@ function rawOf({ transactions, ...block }: Frame['block']): RawBlock {
   return { ...raw, hashes: transactions.map(({ hash }) => hash), size: blockSize(raw) }
 }
 
+function annexedRawOf(frame: Frame): RawBlock {
+  const raw = rawOf(frame.block)
+  return blockAnnexOf(frame) ? { ...raw, annexes: encodeTransactionAnnexes(frame) } : raw
+}
+
 function receiptsOf({ block: { transactions, senders }, receipts }: Frame): readonly StoredReceipt[] {
   let before = 0n
   let firstLogIndex = 0
   return receipts.map((receipt, i): StoredReceipt => {
     const transaction = transactions[i]
     assert(transaction !== undefined, 'every receipt must have a transaction')
-    const created = transaction.to === undefined && {
-      contractAddress: createdAddress(senders[i] as Address, effectiveNonce(transaction, receipt.extra)),
-    }
+    const contractAddress = contractAddressOf(transaction, senders[i] as Address, receipt)
+    const created = contractAddress && { contractAddress }
     const stored = { ...receipt, ...created, gasUsed: receipt.cumulativeGasUsed - before, firstLogIndex }
     before = receipt.cumulativeGasUsed
     firstLogIndex += receipt.logs.length

@@ -87,7 +87,7 @@ function putFirstBlock(tx: WriteTx, { header, hashesBelow }: StoreStartBlock): v
   assert(count <= header.number, 'the start block must not have more ancestor hashes than ancestors')
   for (let i = 0; i < count; i++)
     putHash(tx, header.number - count + i, hashesBelow.subarray(HASH_BYTES * i, HASH_BYTES * (i + 1)))
-  putHeader(sinkInto(tx), header, [])
+  putHeader(sinkInto(tx), header)
 }
 
 function statusAtStartBlock({ header }: StoreStartBlock): Status {

@@ -16,6 +16,8 @@ import {
   BlockHashes,
   findTransaction,
   hashText,
+  isWithoutRules,
+  readBlockAnnex,
   readBlockHash,
   readHeader,
   readNumber,
@@ -55,7 +57,13 @@ import { getParts } from './parts.ts'
 import type { MaintenanceTask, LogContext, Snapshot } from './snapshot.ts'
 import { StateCache } from './state-cache.ts'
 import type { Store } from './store.ts'
-import { readRawBlock, readStoredBlock, readStoredReceipt, readStoredReceipts } from './stored-block.ts'
+import {
+  readBlockFrame,
+  readRawBlock,
+  readStoredBlock,
+  readStoredReceipt,
+  readStoredReceipts,
+} from './stored-block.ts'
 import { TrieBuilder } from './trie/build.ts'
 import { proofsOf, trieAt } from './trie/proofs.ts'
 import { describeTrie, newBuild, readTrie, type StoredTrie, type TrieStatus } from './trie/trie-status.ts'
@@ -295,6 +303,9 @@ function bindSnapshot(
       return number !== undefined && hasHeader(number) ? number : undefined
     },
     block: (number) => (hasBlock(number) ? readStoredBlock(tx, number, compress) : undefined),
+    blockFrame: (number) => (hasBlock(number) ? readBlockFrame(tx, number, compress)?.frame : undefined),
+    isWithoutRules: (number) => hasHeader(number) && isWithoutRules(tx, number),
+    annex: (number) => (hasHeader(number) ? readBlockAnnex(tx, number) : undefined),
     rawBlock: (number, header) => (hasBlock(number) ? readRawBlock(tx, number, compress, header) : undefined),
     visitTransactions(number, visit) {
       for (const group of hasBlock(number) ? readGroups(tx, number, compress) : [])
@@ -377,6 +388,7 @@ function readLogContext(tx: ReadTx, number: number): LogContext {
     hash: hashText(hash),
     number,
     timestamp,
+    changes: readBlockAnnex(tx, number)?.changes?.logs,
     transactionHash: (index) => hashes.transaction(index),
   }
 }

@@ -4,7 +4,8 @@
  */
 import type { Part } from '#chain/part.ts'
 import type { Address, BlockHash, BlockRef, Hash32 } from '#chain/block/block-ref.ts'
-import type { Withdrawal } from '#chain/block/frame.ts'
+import type { FieldChanges } from '#chain/block/client-json.ts'
+import type { BlockFrame, Withdrawal } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
 import type { StateView } from '#chain/state-view.ts'
@@ -17,6 +18,7 @@ import type { RepairMarker } from './base-state/corrections.ts'
 import type { Entry, Range } from './base-state/entries.ts'
 import type { JoinPoint } from './base-state/join-point.ts'
 import type { LocalRows } from './base-state/local-layer.ts'
+import type { BlockAnnex } from './codec/annex.ts'
 import type { TransactionVisitor } from './codec/body.ts'
 import type { Heads, StoreIdentity } from './identity.ts'
 import type { LogSearch } from './log-index/log-search.ts'
@@ -115,6 +117,15 @@ export interface Snapshot {
   /** The number of a canonical block. */
   numberOf(hash: BlockHash): number | undefined
   block(number: number): StoredBlock | undefined
+  /** Reads a block with its receipts, as its frame had them. */
+  blockFrame(number: number): BlockFrame | undefined
+  /**
+   * Returns whether the master had no trusted rules for a block. It is false for a block of which only the header is
+   * stored.
+   */
+  isWithoutRules(number: number): boolean
+  /** Returns the annex of a block that is without rules or has parts of unknown layout, and otherwise undefined. */
+  annex(number: number): BlockAnnex | undefined
   /**
    * Reads a block without decoding its transactions, which is much cheaper and enough for most responses.
    * Pass `header` if it is known.
@@ -126,7 +137,10 @@ export interface Snapshot {
    * Reads the nth group of `GROUP_TRANSACTIONS` transactions without reading the others. Empty past the last
    * group.
    */
-  transactionGroup(number: number, group: number): Pick<RawBlock, 'senders' | 'transactions'> | undefined
+  transactionGroup(
+    number: number,
+    group: number,
+  ): Pick<RawBlock, 'senders' | 'transactions' | 'annexes'> | undefined
   /** Reads the block-level fields that all logs of a block share. */
   logContext(number: number): LogContext | undefined
   /** The transaction hashes in order. Cheaper than reading the block. */
@@ -180,6 +194,7 @@ export interface StoredBlock {
   readonly senders: readonly Address[]
   readonly ommers: readonly Header[]
   readonly withdrawals?: readonly Withdrawal[]
+  readonly extraElements?: readonly Uint8Array[]
   /** Length of the block's RLP, for `size` in eth_getBlock. */
   readonly size: number
 }
@@ -188,6 +203,8 @@ export interface RawBlock extends Omit<StoredBlock, 'transactions'> {
   /** Each transaction in its canonical encoding. */
   readonly transactions: readonly Uint8Array[]
   readonly hashes: readonly Hash32[]
+  /** Only if the block has an annex: the encoded annex of each transaction. */
+  readonly annexes?: readonly Uint8Array[]
 }
 
 export interface StoredReceipt extends Receipt {
@@ -217,5 +234,7 @@ export interface LogContext {
   readonly number: number
   /** Unix time in seconds. */
   readonly timestamp: number
+  /** How the client's logs differ from Drover's, in a block without rules. */
+  readonly changes?: FieldChanges | undefined
   transactionHash(index: number): Hash32 | undefined
 }

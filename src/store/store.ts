@@ -4,7 +4,7 @@
  * writer applies each block in one transaction, and readers use snapshots.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { Frame } from '#chain/block/frame.ts'
+import type { BlockFrame, Frame } from '#chain/block/frame.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import type { Row } from '#io/storage/key-value.ts'
 import type { Repair } from './base-state/corrections.ts'
@@ -132,7 +132,7 @@ export interface StoreWriter {
   /**
    * Backfills one block: stores and indexes the proven parent of the oldest block, without its state changes.
    */
-  prepend(older: Pick<Frame, 'block' | 'receipts'>): void
+  prepend(older: BlockFrame): void
   setForks(forks: readonly StoredFork[]): void
   /**
    * Makes a snapshot the base layer of a partial-state store. Its block must be finalized and canonical

@@ -1,19 +1,19 @@
 /**
- * Reassembles blocks, receipts and frames from the stored chain rows. Hashes that can be computed from stored
- * bytes are not stored.
+ * Reassembles blocks, receipts and frames from the stored chain rows.
  */
 
-import type { Block, Frame } from '#chain/block/frame.ts'
+import type { Block, BlockFrame, Frame } from '#chain/block/frame.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
 import type { Log, Receipt } from '#chain/transaction/receipt.ts'
-import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
+import { decodeAnyTransaction } from '#chain/transaction/transaction-rlp.ts'
 import { assert } from '#lib/assert.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { ReadTx } from '#io/storage/key-value.ts'
 import { blockSize } from './rows/block-size.ts'
 import { type Provenance, readBody } from './rows/body-rows.ts'
-import { readHeader, readReceiptRows, readTransactionHashes } from './rows/chain-rows.ts'
+import { decodeTransactionAnnex, withRawReceipt } from './codec/annex.ts'
+import { readBlockAnnex, readHeader, readReceiptRows, readTransactionHashes } from './rows/chain-rows.ts'
 import { decodeReceipt } from './codec/receipt.ts'
 import { copyLog, type LogRow, visitLogs, visitSomeLogs } from './log-index/log-rows.ts'
 import type { RawBlock, StoredBlock, StoredReceipt } from './snapshot.ts'
@@ -100,43 +100,59 @@ export function readFrame(
   compress: Compressor,
   delta: () => Pick<Frame, 'delta' | 'before'>,
 ): Frame {
+  const found = readBlockFrame(tx, number, compress)
+  assert(found !== undefined, 'a block above the base must have its body and receipts stored')
+  return { ...found.frame, ...delta(), ...found.provenance }
+}
+
+/** Reads all of a stored block's frame except its state changes. */
+export function readBlockFrame(
+  tx: Reads,
+  number: number,
+  compress: Compressor,
+): { frame: BlockFrame; provenance: Provenance } | undefined {
   const found = readBlock(tx, number, compress)
-  const stored = readStoredReceipts(tx, number, { compress })
-  assert(
-    found !== undefined && stored !== undefined,
-    'a block above the base must have its body and receipts stored',
-  )
+  const stored = found && readStoredReceipts(tx, number, { compress })
+  if (found === undefined || stored === undefined) return undefined
+  const annexes = stored.map((_, i) => decodeTransactionAnnex(found.annexes?.[i]))
   const receipts = stored.map(
-    ({ type, outcome, cumulativeGasUsed, logs, extra }): Receipt => ({
-      type,
-      outcome,
-      cumulativeGasUsed,
-      logs,
-      ...(extra && { extra }),
-    }),
+    ({ type, outcome, cumulativeGasUsed, logs, extra }, i): Receipt =>
+      withRawReceipt({ type, outcome, cumulativeGasUsed, logs, ...(extra && { extra }) }, annexes[i] ?? {}),
   )
-  return { block: found.block, receipts, ...delta(), ...found.provenance }
+  const { withoutRules, changes } = readBlockAnnex(tx, number) ?? {}
+  const clientJson = changes && {
+    ...changes,
+    transactions: annexes.map(({ transaction = {} }) => transaction),
+    receipts: annexes.map(({ receipt = {} }) => receipt),
+  }
+  return {
+    frame: {
+      block: found.block,
+      receipts,
+      ...(withoutRules && { withoutRules }),
+      ...(clientJson && { clientJson }),
+    },
+    provenance: found.provenance,
+  }
 }
 
 function readBlock(
   tx: Reads,
   number: number,
   compress: Compressor,
-): { block: Block; provenance: Provenance } | undefined {
+): { block: Block; provenance: Provenance; annexes: readonly Uint8Array[] | undefined } | undefined {
   const header = readHeader(tx, number)
   const stored = header && readBody(tx, number, compress)
   if (header === undefined || stored === undefined) return undefined
-  const { senders, transactions, ommers, withdrawals } = stored.body
+  const { transactions, ommers, annexes, ...rest } = stored.body
+  const hashes = readTransactionHashes(tx, number)
   const block = {
+    ...rest,
     header,
-    transactions: transactions.map((raw) => decodeTransaction(raw)),
-    senders,
+    transactions: transactions.map((raw, i) => decodeAnyTransaction(raw, hashes?.[i])),
     ommers: ommers.map((rlp) => headerFromRlp(rlp)),
   }
-  return {
-    block: withdrawals === undefined ? block : { ...block, withdrawals },
-    provenance: stored.provenance,
-  }
+  return { block, provenance: stored.provenance, annexes }
 }
 
 function readLogs(tx: Reads, number: number, pace: Pace = unpaced): Log[] {

@@ -2,15 +2,16 @@
  * Encodes and decodes blocks as RLP: [header, transactions, ommers, withdrawals?], as in eth/68 and chain
  * files.
  */
-import { Fault } from '#lib/fault.ts'
+import { Fault, unlessFault } from '#lib/fault.ts'
 import type { Block, Withdrawal } from './frame.ts'
 import type { Header } from '#chain/header/header.ts'
-import { headerFromRlp } from '#chain/header/header-rlp.ts'
+import { headerFromRlp, knownHeaderFromRlp } from '#chain/header/header-rlp.ts'
+import { isUntyped } from './envelope.ts'
 import { withdrawalRlp } from './roots.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { rlpBigint, rlpFixed, rlpList } from '#chain/codec/rlp-fields.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
-import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
+import { decodeAnyTransaction, decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 
 /** A block without the senders of its transactions. */
 export type SenderlessBlock = Omit<Block, 'senders'>
@@ -31,10 +32,32 @@ export function blockFromRlp(item: RlpItem): SenderlessBlock {
   const [header, transactions, ommers, withdrawals, ...rest] = rlpList(item, 'a block')
   if (rest.length > 0) throw new Fault('chain/malformed', 'block RLP must have at most four elements')
   return {
-    header: headerFromRlp(encodeRlp(rlpList(header, 'a header'))),
+    header: knownHeaderFromRlp(encodeRlp(rlpList(header, 'a header'))),
     transactions: rlpList(transactions, 'transactions').map(transactionFromItem),
     ommers: rlpList(ommers, 'ommers').map((ommer) => headerFromRlp(encodeRlp(ommer))),
     ...(withdrawals && { withdrawals: rlpList(withdrawals, 'withdrawals').map(withdrawalFromItem) }),
+  }
+}
+
+/**
+ * Decodes a block like {@link blockFromRlp}, but keeps whatever has an unknown layout as opaque bytes.
+ *
+ * @throws Fault chain/rlp, chain/malformed
+ */
+export function anyBlockFromRlp(item: RlpItem): SenderlessBlock {
+  const [header, transactions, ommers, ...rest] = rlpList(item, 'a block')
+  const withdrawals = rest[0] && unlessFault(() => rlpList(rest[0], 'withdrawals').map(withdrawalFromItem))
+  const extra = rest.slice(withdrawals === undefined ? 0 : 1)
+  return {
+    header: headerFromRlp(encodeRlp(rlpList(header, 'a header'))),
+    transactions: rlpList(transactions, 'transactions').map((one) => {
+      if (!(one instanceof Uint8Array)) return decodeAnyTransaction(encodeRlp(one))
+      if (one.length > 0 && !isUntyped(one)) return decodeAnyTransaction(one)
+      throw new Fault('chain/malformed', 'a transaction must be an RLP list, or begin with a type byte')
+    }),
+    ommers: rlpList(ommers, 'ommers').map((ommer) => headerFromRlp(encodeRlp(ommer))),
+    ...(withdrawals && { withdrawals }),
+    ...(extra.length > 0 && { extraElements: extra.map((element) => encodeRlp(element)) }),
   }
 }
 
@@ -74,27 +97,36 @@ function withdrawalFromItem(item: RlpItem): Withdrawal {
 
 /** Encodes a block as RLP. The withdrawals list is included only if the block has one. */
 export function encodeBlock(block: SenderlessBlock): Uint8Array {
-  const transactions = block.transactions.map(({ type, raw }): RlpItem => (type === 0 ? decodeRlp(raw) : raw))
+  const transactions = block.transactions.map(({ raw }): RlpItem => (isUntyped(raw) ? decodeRlp(raw) : raw))
   const parts: RlpItem[] = [
     decodeRlp(block.header.rlp),
     transactions,
     block.ommers.map(({ rlp }) => decodeRlp(rlp)),
   ]
   if (block.withdrawals !== undefined) parts.push(block.withdrawals.map(withdrawalRlp))
-  return encodeRlp(parts)
+  return encodeRlp([...parts, ...(block.extraElements ?? []).map((element) => decodeRlp(element))])
 }
 
 /**
  * Computes the length of the block's RLP in bytes without encoding it, for the `size` field of JSON-RPC
  * blocks.
  */
-export function blockSize({ header, transactions, ommers, withdrawals }: SenderlessBlock): number {
+export function blockSize(block: SenderlessBlock): number {
+  const { header, transactions, ommers, withdrawals, extraElements = [] } = block
   const list = (length: number): number =>
     length + (length < 56 ? 1 : length < 0x100 ? 2 : length < 0x10000 ? 3 : length < 0x1000000 ? 4 : 5)
   const text = ({ length }: Uint8Array): number => list(length)
   const sum = (lengths: readonly number[]): number => lengths.reduce((total, length) => total + length, 0)
-  const body = sum(transactions.map(({ type, raw }) => (type === 0 ? raw.length : text(raw))))
+  const body = sum(transactions.map(({ raw }) => (isUntyped(raw) || isOwnRlp(raw) ? raw.length : text(raw))))
   const credits =
     withdrawals === undefined ? 0 : list(sum(withdrawals.map((w) => encodeRlp(withdrawalRlp(w)).length)))
-  return list(header.rlp.length + list(body) + list(sum(ommers.map(({ rlp }) => rlp.length))) + credits)
+  const extra = sum(extraElements.map(({ length }) => length))
+  return list(
+    header.rlp.length + list(body) + list(sum(ommers.map(({ rlp }) => rlp.length))) + credits + extra,
+  )
+}
+
+/** Returns whether a byte string is its own RLP, without a prefix, as a bare type byte is. */
+export function isOwnRlp(bytes: Uint8Array): boolean {
+  return bytes.length === 1 && (bytes[0] as number) < 0x80
 }

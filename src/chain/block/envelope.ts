@@ -1,6 +1,16 @@
 /** The typed envelope of transactions and receipts (EIP-2718): type ‖ payload, or a bare list for type 0. */
 import { Fault } from '#lib/fault.ts'
 
+/** Returns whether an encoded transaction or receipt is a bare RLP list, as one of type 0 is. */
+export function isUntyped(bytes: Uint8Array): boolean {
+  return (bytes[0] ?? 0) >= 0xc0
+}
+
+/** Returns the type of an encoded transaction or receipt, without validating it. */
+export function envelopeType(bytes: Uint8Array): number {
+  return isUntyped(bytes) ? 0 : (bytes[0] ?? 0)
+}
+
 /**
  * Splits an encoded transaction or receipt into its type and its RLP payload.
  *

@@ -3,6 +3,7 @@
  * publish frames, and replicas apply them without any other input.
  */
 import type { Address, BlockRef } from './block-ref.ts'
+import type { ClientJson } from './client-json.ts'
 import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
@@ -28,6 +29,8 @@ export interface Block {
   readonly ommers: readonly Header[]
   /** From Shanghai on. */
   readonly withdrawals?: readonly Withdrawal[]
+  /** The RLP of each further element of the body, whose layout is unknown. Never empty. */
+  readonly extraElements?: readonly Uint8Array[]
   /**
    * System calls that the consensus engine made but that the block does not record. Never part of a frame.
    */
@@ -75,11 +78,23 @@ export interface Frame {
    * block.
    */
   readonly before?: ValuesBefore
-  /** `claimed`: the senders may have come from the execution client, and executing the block verified them. */
+  /**
+   * `claimed`: the senders may have come from the execution client, and executing the block verified them. Without
+   * rules, it means that some have no signature that Drover can read, and those are unproven.
+   */
   readonly senders: 'recovered' | 'claimed'
   readonly source: Source
   readonly level: Level
+  /**
+   * The master had no trusted rules for this block. A replica runs no code at it and applies no fee or header rule.
+   */
+  readonly withoutRules?: true
+  /** Only with `withoutRules`. */
+  readonly clientJson?: ClientJson
 }
+
+/** A frame without its state changes, as backfill and snapshots store older blocks. */
+export type BlockFrame = Pick<Frame, 'block' | 'receipts' | 'withoutRules' | 'clientJson'>
 
 /** Returns the number and hash of a header as a block reference. */
 export function refOf(header: Header): BlockRef {

@@ -7,6 +7,7 @@ import { equalBytes, toHex } from '#lib/bytes.ts'
 import type { Block } from './frame.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
 import { receiptsRootAndBloom, ommersHash, requestsHash, transactionsRoot, withdrawalsRoot } from './roots.ts'
+import { hasUnknownParts } from './opaque.ts'
 import type { Difference } from './difference.ts'
 import { systemTypeOf } from '#chain/transaction/system-types.ts'
 
@@ -23,6 +24,8 @@ export const GAS_PER_BLOB = 131_072n
  */
 export function blockDifference(block: Block): Difference | undefined {
   const { header, transactions, ommers, withdrawals } = block
+  if (hasUnknownParts({ block, receipts: [] }))
+    return { field: 'layout', expected: 'unknown fields or transactions', computed: 'those of a known fork' }
   const own = systemTypeOf(transactions[0]?.type ?? 0)?.commitments?.(block)
   // A genesis has no withdrawals, so any `withdrawalsRoot` is accepted.
   const isGenesis = header.number === 0 && withdrawals?.length === 0

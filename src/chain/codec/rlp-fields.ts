@@ -2,7 +2,7 @@
  * Converts between RLP items and typed values. Integers are big-endian without leading zeros, and zero is
  * empty. In each decoder, `what` names the field for the error message.
  */
-import { bigintFrom, fromHex, toHex, trimZeros, bigintTo } from '#lib/bytes.ts'
+import { bigintFrom, fromHex, toHex, trimZeros, tryFromHex, bigintTo } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { RlpItem } from './rlp.ts'
@@ -74,6 +74,16 @@ export function rlpOf(value: bigint | number): Uint8Array {
   const bytes = new Uint8Array(length)
   for (let left = small; length > 0; left = Math.floor(left / 256)) bytes[--length] = left % 256
   return bytes
+}
+
+/**
+ * Converts a JSON-RPC quantity or hex data to its RLP item, without knowing which it is: a quantity has no leading
+ * zeros, so only `0x0` needs to be told apart. Returns undefined for any other value.
+ */
+export function rlpOfHex(value: unknown): Uint8Array | undefined {
+  if (typeof value !== 'string' || !value.startsWith('0x')) return undefined
+  if (value === '0x0') return ZERO
+  return tryFromHex(value.length % 2 === 0 ? value : `0x0${value.slice(2)}`)
 }
 
 /**

@@ -5,7 +5,9 @@
 import { Fault } from '#lib/fault.ts'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Header } from './header.ts'
-import { headerFromFields, type HeaderFields } from './header-rlp.ts'
+import { encodeRlp } from '#chain/codec/rlp.ts'
+import { rlpOfHex } from '#chain/codec/rlp-fields.ts'
+import { headerFromFields, headerFromRlp, headerItems, type HeaderFields } from './header-rlp.ts'
 import {
   jsonBigint,
   jsonBytes,
@@ -25,16 +27,34 @@ const KNOWN = new Set([
 ]) // biome-ignore format: one table
 
 /**
- * Decodes the header of a JSON-RPC block and verifies it against the block's `hash` field.
+ * Decodes the header of a JSON-RPC block and verifies it against the block's `hash` field. If the known fields
+ * do not have that hash, the unknown ones are appended in every order, because forks append their fields.
  *
  * @throws Fault chain/malformed, chain/header-mismatch
  */
 export function headerFromJson(value: unknown): Header {
   const json = jsonObject(value, 'a block')
-  const header = unverifiedHeaderFromJson(json)
+  const items = headerItems({ ...requiredFields(json), ...laterFields(json) })
+  const header = headerFromRlp(encodeRlp(items))
   const claimed = jsonHash(json['hash'], 'hash')
-  if (header.hash !== claimed) throw mismatch(json, header, claimed)
-  return header
+  if (header.hash === claimed) return header
+  const unknown = Object.keys(json).flatMap((name) => (KNOWN.has(name) ? [] : (rlpOfHex(json[name]) ?? [])))
+  for (const appended of sequencesOf(unknown.slice(0, UNKNOWN_FIELDS_MAX))) {
+    const longer = headerFromRlp(encodeRlp([...items, ...appended]))
+    if (longer.hash === claimed) return longer
+  }
+  throw mismatch(json, header, claimed)
+}
+
+/** Four fields form 64 sequences. A master reads a header with more as RLP. */
+const UNKNOWN_FIELDS_MAX = 4
+
+/** Yields every non-empty sequence of distinct items. */
+function* sequencesOf<T>(items: readonly T[]): Generator<readonly T[]> {
+  for (const [i, first] of items.entries()) {
+    yield [first]
+    for (const rest of sequencesOf(items.toSpliced(i, 1))) yield [first, ...rest]
+  }
 }
 
 /**

@@ -3,17 +3,18 @@
  * them.
  */
 import { keccak256 } from '#wasm/keccak.ts'
-import { fromHex } from '#lib/bytes.ts'
+import { bigintFrom, fromHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Header } from './header.ts'
 import { decodeRlp, encodeRlp, type RlpItem, shortLivedRlp } from '#chain/codec/rlp.ts'
 import { payloadFrom, payloadTo } from '#chain/codec/rlp-scan.ts'
 import { toBlockHash, rlpBigint, rlpBytes, rlpFixed, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
 
-export type HeaderFields = Omit<Header, 'hash' | 'rlp'>
+export type HeaderFields = Omit<Header, 'hash' | 'rlp' | 'hasUnknownFields'>
 
 const FIXED_FIELDS = 15
-const FIELDS_MAX = 23
+/** The fields up to `extraData`, which are in the same positions on every chain. */
+const FIELDS_MIN = 13
 /**
  * Ethereum's limit is 32 and geth's is 1,024 on some chains, but the genesis blocks of proof-of-authority
  * chains have more. Polygon lists validators and the dependencies of transactions there.
@@ -21,25 +22,41 @@ const FIELDS_MAX = 23
 const EXTRA_BYTES_MAX = 102_400
 
 /**
- * Decodes a header from RLP and computes its hash.
+ * Decodes a header from RLP and computes its hash. Fields of an unknown layout stay in `rlp`, and set
+ * `hasUnknownFields`.
  *
  * @throws Fault chain/rlp, chain/malformed
  */
 export function headerFromRlp(rlp: Uint8Array): Header {
   const list = decodeRlp(rlp)
   if (list instanceof Uint8Array) throw new Fault('chain/malformed', 'header must be an RLP list')
-  if (list.length < FIXED_FIELDS || list.length > FIELDS_MAX) {
-    throw new Fault(
-      'chain/malformed',
-      `header must have ${FIXED_FIELDS} to ${FIELDS_MAX} fields, got ${list.length}`,
-    )
-  }
+  if (list.length < FIELDS_MIN)
+    throw new Fault('chain/malformed', `header must have at least ${FIELDS_MIN} fields, got ${list.length}`)
   const header: Record<string, unknown> & Header = fixedFields(list, rlp)
-  for (let i = FIXED_FIELDS; i < list.length; i++) {
-    const [name, read] = LATER[i - FIXED_FIELDS] as (typeof LATER)[number]
-    header[name as string] = read(list[i])
+  let read = FIXED_FIELDS
+  for (; read < list.length; read++) {
+    const later = LATER[read - FIXED_FIELDS]
+    const value = later?.read(list[read])
+    if (later === undefined || value === undefined) break
+    header[later.name as string] = value
   }
-  return header
+  const isKnown =
+    read === list.length &&
+    header.logsBloom === list[6] &&
+    header.mixHash === list[13] &&
+    header.nonce === list[14]
+  return isKnown ? header : { ...header, hasUnknownFields: true }
+}
+
+/**
+ * Decodes a header like {@link headerFromRlp}, but accepts only the layouts of Ethereum's forks.
+ *
+ * @throws Fault chain/rlp, chain/malformed
+ */
+export function knownHeaderFromRlp(rlp: Uint8Array): Header {
+  const header = headerFromRlp(rlp)
+  if (header.hasUnknownFields === undefined) return header
+  throw new Fault('chain/malformed', 'header has fields of an unknown layout')
 }
 
 /**
@@ -48,7 +65,7 @@ export function headerFromRlp(rlp: Uint8Array): Header {
  * @throws Fault chain/malformed if the fields do not form a header
  */
 export function headerFromFields(fields: HeaderFields): Header {
-  return headerFromRlp(encodeRlp(itemsOf(fields)))
+  return knownHeaderFromRlp(encodeRlp(gaplessItemsOf(fields)))
 }
 
 /**
@@ -56,11 +73,20 @@ export function headerFromFields(fields: HeaderFields): Header {
  * shortLivedRlp}.
  */
 export function withHash(fields: HeaderFields): Header {
-  const rlp = shortLivedRlp(itemsOf(fields))
+  const rlp = shortLivedRlp(gaplessItemsOf(fields))
   return { ...fields, hash: toBlockHash(keccak256(rlp)), rlp }
 }
 
-function itemsOf(fields: HeaderFields): RlpItem {
+function gaplessItemsOf(fields: HeaderFields): RlpItem {
+  const items = headerItems(fields)
+  for (let i = FIXED_FIELDS; i < items.length; i++)
+    if (fields[(LATER[i - FIXED_FIELDS] as Later).name] === undefined)
+      throw new Fault('chain/malformed', 'header has an optional field but lacks an earlier one')
+  return items
+}
+
+/** Lists the RLP items of a header. Optional fields that are absent are skipped. */
+export function headerItems(fields: HeaderFields): RlpItem[] {
   return [
     fromHex(fields.parentHash),
     fields.ommersHash,
@@ -77,7 +103,10 @@ function itemsOf(fields: HeaderFields): RlpItem {
     fields.extraData,
     fields.mixHash,
     fields.nonce,
-    ...laterValues(fields),
+    ...LATER.flatMap(({ name }) => {
+      const value = fields[name]
+      return value === undefined ? [] : [typeof value === 'bigint' ? rlpOf(value) : value]
+    }),
   ]
 }
 
@@ -107,36 +136,43 @@ function fixedFields(list: readonly RlpItem[], rlp: Uint8Array) {
     stateRoot: rlpFixed(list[3], 32, 'stateRoot'),
     transactionsRoot: rlpFixed(list[4], 32, 'transactionsRoot'),
     receiptsRoot: rlpFixed(list[5], 32, 'receiptsRoot'),
-    logsBloom: rlpFixed(list[6], 256, 'logsBloom'),
+    logsBloom: fixedOrZeros(list[6], 256),
     difficulty: rlpBigint(list[7], 'difficulty'),
     number: rlpNumber(list[8], 'number'),
     gasLimit: rlpBigint(list[9], 'gasLimit', 8),
     gasUsed: rlpBigint(list[10], 'gasUsed', 8),
     timestamp: rlpNumber(list[11], 'timestamp'),
     extraData,
-    mixHash: rlpFixed(list[13], 32, 'mixHash'),
-    nonce: rlpFixed(list[14], 8, 'nonce'),
+    mixHash: fixedOrZeros(list[13], 32),
+    nonce: fixedOrZeros(list[14], 8),
   }
 }
 
-/** The optional fields in RLP order, each with its decoder. */
+function fixedOrZeros(item: RlpItem | undefined, length: number): Uint8Array {
+  return item instanceof Uint8Array && item.length === length ? item : new Uint8Array(length)
+}
+
+function readHash(item: RlpItem | undefined): Uint8Array | undefined {
+  return item instanceof Uint8Array && item.length === 32 ? item : undefined
+}
+
+function readInteger(bytesMax: number): (item: RlpItem | undefined) => bigint | undefined {
+  return (item) =>
+    item instanceof Uint8Array && item.length <= bytesMax && item[0] !== 0 ? bigintFrom(item) : undefined
+}
+
+/** The optional fields in RLP order. A decoder returns undefined for an item of another shape. */
 const LATER = [
-  ['baseFeePerGas', (item: RlpItem | undefined) => rlpBigint(item, 'baseFeePerGas')],
-  ['withdrawalsRoot', (item: RlpItem | undefined) => rlpFixed(item, 32, 'withdrawalsRoot')],
-  ['blobGasUsed', (item: RlpItem | undefined) => rlpBigint(item, 'blobGasUsed', 8)],
-  ['excessBlobGas', (item: RlpItem | undefined) => rlpBigint(item, 'excessBlobGas', 8)],
-  ['parentBeaconBlockRoot', (item: RlpItem | undefined) => rlpFixed(item, 32, 'parentBeaconBlockRoot')],
-  ['requestsHash', (item: RlpItem | undefined) => rlpFixed(item, 32, 'requestsHash')],
-  ['blockAccessListHash', (item: RlpItem | undefined) => rlpFixed(item, 32, 'blockAccessListHash')],
-  ['slotNumber', (item: RlpItem | undefined) => rlpBigint(item, 'slotNumber', 8)],
+  { name: 'baseFeePerGas', read: readInteger(32) },
+  { name: 'withdrawalsRoot', read: readHash },
+  { name: 'blobGasUsed', read: readInteger(8) },
+  { name: 'excessBlobGas', read: readInteger(8) },
+  { name: 'parentBeaconBlockRoot', read: readHash },
+  { name: 'requestsHash', read: readHash },
+  { name: 'blockAccessListHash', read: readHash },
+  { name: 'slotNumber', read: readInteger(8) },
 ] as const
+type Later = (typeof LATER)[number]
 
-function laterValues(fields: HeaderFields): RlpItem[] {
-  const values = LATER.map(([name]) => fields[name])
-  const count = values.findIndex((value) => value === undefined)
-  const present = count < 0 ? values : values.slice(0, count)
-  if (values.slice(present.length).some((value) => value !== undefined)) {
-    throw new Fault('chain/malformed', 'header has an optional field but lacks an earlier one')
-  }
-  return present.map((value) => (typeof value === 'bigint' ? rlpOf(value) : (value as Uint8Array)))
-}
+/** The names of the optional fields, which are the same in JSON. */
+export const OPTIONAL_HEADER_FIELDS: readonly string[] = LATER.map(({ name }) => name)

@@ -5,7 +5,13 @@ import { fromHex, toHex } from '#lib/bytes.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { headerFromJson } from './header-json.ts'
-import { headerFromFields, headerFromRlp, type HeaderFields, timestampIn } from './header-rlp.ts'
+import {
+  headerFromFields,
+  headerFromRlp,
+  type HeaderFields,
+  knownHeaderFromRlp,
+  timestampIn,
+} from './header-rlp.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { ommersHash } from '#chain/block/roots.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
@@ -129,13 +135,30 @@ test('headerFromJson rejects malformed JSON and names the field', () => {
 test('headerFromRlp rejects malformed headers', () => {
   const list = decodeRlp(headerFromFields({ ...MAINNET, ...LATER }).rlp) as RlpItem[]
   const wrong: RlpItem[] = [
-    list.slice(0, 14),
-    [...list, new Uint8Array(0)],
+    list.slice(0, 12),
     list.with(0, new Uint8Array(31)),
     list.with(8, new Uint8Array(8).fill(255)),
     list.with(12, new Uint8Array(102_401)),
-    list.with(17, new Uint8Array(9).fill(1)),
     new Uint8Array(60),
   ]
   for (const item of wrong) assert.throws(() => headerFromRlp(encodeRlp(item)), rejectedAs('chain/malformed'))
+})
+
+test('headerFromRlp keeps a header of unknown layout, which knownHeaderFromRlp rejects', () => {
+  const known = headerFromFields({ ...MAINNET, ...LATER })
+  const list = decodeRlp(known.rlp) as RlpItem[]
+  assert.equal(known.hasUnknownFields, undefined)
+  for (const item of [
+    list.slice(0, 14),
+    [...list, new Uint8Array(0)],
+    list.with(6, new Uint8Array(0)),
+    list.with(14, new Uint8Array(65)),
+    list.with(15, [list[15] as RlpItem]),
+    list.with(17, new Uint8Array(9).fill(1)),
+  ]) {
+    const rlp = encodeRlp(item)
+    const { hasUnknownFields, stateRoot, ...header } = headerFromRlp(rlp)
+    assert.deepEqual([hasUnknownFields, stateRoot, header.rlp], [true, known.stateRoot, rlp])
+    assert.throws(() => knownHeaderFromRlp(rlp), rejectedAs('chain/malformed'))
+  }
 })

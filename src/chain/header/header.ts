@@ -40,4 +40,9 @@ export interface Header {
   readonly blockAccessListHash?: Hash32
   /** EIP-7843 (Amsterdam). */
   readonly slotNumber?: bigint
+  /**
+   * `rlp` has more fields than those above, or fields of another shape. A bloom, mix hash or nonce of another shape
+   * reads as zeros, and the optional fields end before the first that does not fit.
+   */
+  readonly hasUnknownFields?: true
 }

@@ -2,10 +2,10 @@
  * Encodes and decodes receipts in their consensus form: type ‖ rlp([status or root, cumulative gas, bloom,
  * logs]).
  */
-import { shortLived } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
+import { equalBytes, shortLived } from '#lib/bytes.ts'
+import { Fault, unlessFault } from '#lib/fault.ts'
 import { BLOOM_BYTES, logsBloom } from './bloom.ts'
-import { splitEnvelope } from '#chain/block/envelope.ts'
+import { envelopeType, isUntyped, splitEnvelope } from '#chain/block/envelope.ts'
 import type { Log, Receipt } from './receipt.ts'
 import { decodeRlp, type RlpItem, typedRlp } from '#chain/codec/rlp.ts'
 import { rlpBigint, rlpBytes, rlpFixed, rlpList, rlpOf } from '#chain/codec/rlp-fields.ts'
@@ -13,6 +13,8 @@ import { systemTypeOf } from './system-types.ts'
 
 /** LOG4. */
 const TOPICS_MAX = 4
+/** The store counts a log's topics in one byte. */
+const OPAQUE_TOPICS_MAX = 255
 
 /** Encodes a receipt in its consensus form, computing its bloom from the logs. */
 export function encodeReceipt(receipt: Receipt): Uint8Array {
@@ -21,6 +23,7 @@ export function encodeReceipt(receipt: Receipt): Uint8Array {
 
 /** Encodes a receipt whose bloom is already known. See {@link shortLived}. */
 export function shortLivedReceipt(receipt: Receipt, bloom: Uint8Array): Uint8Array {
+  if (receipt.raw !== undefined) return receipt.raw
   const { outcome, logs } = receipt
   const fields: RlpItem[] = [
     'status' in outcome ? rlpOf(outcome.status) : outcome.stateRoot,
@@ -53,6 +56,61 @@ export function decodeReceipt(bytes: Uint8Array): Receipt {
   }
   if (list.length === 4) return receipt
   return { ...receipt, extra: list.slice(4).map((item) => rlpBigint(item, 'a field after the logs', 8)) }
+}
+
+/**
+ * Decodes a receipt of any layout, so that `encodeReceipt` returns the same bytes. In an unknown layout, the logs are
+ * all lists that have the shape of a log, in order.
+ */
+export function decodeAnyReceipt(raw: Uint8Array): Receipt {
+  const known = unlessFault(() => decodeReceipt(raw))
+  if (known !== undefined) return equalBytes(encodeReceipt(known), raw) ? known : { ...known, raw }
+  const fields = fieldsIn(raw)
+  const leading = leadingFields(fields)
+  return {
+    type: envelopeType(raw),
+    outcome: leading?.outcome ?? { status: 0 },
+    cumulativeGasUsed: leading?.cumulativeGasUsed ?? 0n,
+    logs: logsIn(leading === undefined ? fields : (fields[3] as RlpItem)),
+    raw,
+  }
+}
+
+/**
+ * Returns the bloom of a receipt that begins with Ethereum's four fields. If it does not, the result is undefined, and
+ * the outcome and gas from {@link decodeAnyReceipt} are placeholders.
+ */
+export function bloomIn(raw: Uint8Array): Uint8Array | undefined {
+  return leadingFields(fieldsIn(raw))?.bloom
+}
+
+function fieldsIn(raw: Uint8Array): readonly RlpItem[] {
+  return unlessFault(() => rlpList(decodeRlp(isUntyped(raw) ? raw : raw.subarray(1)), 'a receipt')) ?? []
+}
+
+function leadingFields([outcome, gas, bloom, logs]: readonly RlpItem[]) {
+  if (!Array.isArray(logs) || !logs.every((log) => asLog(log) !== undefined)) return undefined
+  return unlessFault(() => ({
+    outcome: decodeOutcome(rlpBytes(outcome, 'status')),
+    cumulativeGasUsed: rlpBigint(gas, 'cumulativeGasUsed', 8),
+    bloom: rlpBytes(bloom, 'logsBloom'),
+  }))
+}
+
+function logsIn(item: RlpItem): Log[] {
+  if (item instanceof Uint8Array) return []
+  return item.flatMap((inner) => asLog(inner) ?? logsIn(inner))
+}
+
+/** Reads a list that begins with an address, topics and data. */
+function asLog(item: RlpItem): Log | undefined {
+  if (item instanceof Uint8Array) return undefined
+  const [address, topics, data] = item
+  const isFixed = (field: RlpItem | undefined, length: number): field is Uint8Array =>
+    field instanceof Uint8Array && field.length === length
+  if (!isFixed(address, 20) || !(data instanceof Uint8Array) || !Array.isArray(topics)) return undefined
+  const areTopics = topics.length <= OPAQUE_TOPICS_MAX && topics.every((topic) => isFixed(topic, 32))
+  return areTopics ? { address, topics, data } : undefined
 }
 
 /** A status (EIP-658), or a state root before Byzantium. */

@@ -17,4 +17,9 @@ export interface Receipt {
   readonly logs: readonly Log[]
   /** Chain-specific 64-bit integers after the logs, named by `SystemType.receiptExtra`. Never empty. */
   readonly extra?: readonly bigint[]
+  /**
+   * The consensus bytes of a receipt of unknown layout, which the other fields do not reproduce. Those are then read
+   * as far as they can be recognised.
+   */
+  readonly raw?: Uint8Array
 }

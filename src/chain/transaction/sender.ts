@@ -9,7 +9,9 @@ import type { Address } from '#chain/block/block-ref.ts'
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpOf } from '#chain/codec/rlp-fields.ts'
 import type { Fork } from '#chain/fork/rules.ts'
-import { type Authorization, isSystem, type Transaction } from './transaction.ts'
+import { type Authorization, isOpaque, isSystem, type Transaction } from './transaction.ts'
+import type { Receipt } from './receipt.ts'
+import { effectiveNonce } from './system-types.ts'
 import { signingHash, yParityOf } from './transaction-rlp.ts'
 
 /**
@@ -20,10 +22,10 @@ const S_MAX = 0x7fffffffffffffffffffffffffffffff5d576e7357a4501ddfe92f46681b20a0
 /**
  * Recovers the sender from a transaction's signature. A system transaction carries its sender explicitly.
  *
- * @returns undefined if the signature is invalid under the rules of `fork`
+ * @returns undefined if the signature is invalid under the rules of `fork`, or the transaction is opaque
  */
 export function recoverSender(transaction: Transaction, fork: Fork = 'homestead'): Address | undefined {
-  if (isSystem(transaction)) return transaction.from
+  if (isSystem(transaction)) return isOpaque(transaction) ? undefined : transaction.from
   if (transaction.s > S_MAX && fork !== 'frontier') return undefined
   return recoverAddress(signingHash(transaction), yParityOf(transaction), transaction.r, transaction.s)
 }
@@ -46,6 +48,16 @@ export function recoverAuthority({
 }
 /** The first byte of a signed authorization, so that it cannot be mistaken for a transaction. */
 const AUTHORIZATION = 0x05
+
+/** Computes the address of the contract that a transaction creates, or returns undefined if it is no creation. */
+export function contractAddressOf(
+  transaction: Transaction,
+  sender: Address,
+  receipt: Receipt | undefined,
+): Address | undefined {
+  if (transaction.to !== undefined || isOpaque(transaction)) return undefined
+  return createdAddress(sender, effectiveNonce(transaction, receipt?.extra))
+}
 
 /** Computes the address of the contract that `creator` deploys with CREATE at `nonce`. */
 export function createdAddress(creator: Address, nonce: bigint): Address {

@@ -1,17 +1,31 @@
 /** Encodes and decodes transactions in their canonical form (EIP-2718 and the EIP of each type). */
 import { keccak256 } from '#wasm/keccak.ts'
 import { shortLived } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
+import { Fault, unlessFault } from '#lib/fault.ts'
 import type { Address } from '#chain/block/block-ref.ts'
 import { splitEnvelope } from '#chain/block/envelope.ts'
 import { decodeRlp, type RlpItem, typedRlp } from '#chain/codec/rlp.ts'
 import { rlpBigint, rlpBytes, rlpFixed, rlpList, rlpOf } from '#chain/codec/rlp-fields.ts'
-import type { AccessListItem, Authorization, SignedTransaction, Transaction } from './transaction.ts'
+import {
+  type AccessListItem,
+  type Authorization,
+  OPAQUE_TYPE,
+  type SignedTransaction,
+  type Transaction,
+} from './transaction.ts'
 import { systemTypeOf } from './system-types.ts'
 
 /** Number of RLP fields, by transaction type. */
 const FIELDS: Record<SignedTransaction['type'], number> = { 0: 9, 1: 11, 2: 12, 3: 14, 4: 13 }
 const UNSIGNED = { nonce: 0n, gasPrice: 0n, v: 0n, r: 0n, s: 0n }
+const OPAQUE = {
+  ...UNSIGNED,
+  type: OPAQUE_TYPE,
+  from: new Uint8Array(20),
+  gasLimit: 0n,
+  value: 0n,
+  data: new Uint8Array(0),
+} as const
 
 /**
  * Decodes a transaction from its canonical bytes and computes its hash. The network form of a blob
@@ -21,6 +35,11 @@ const UNSIGNED = { nonce: 0n, gasPrice: 0n, v: 0n, r: 0n, s: 0n }
  */
 export function decodeTransaction(raw: Uint8Array): Transaction {
   return decodeKnownTransaction(raw, keccak256(raw))
+}
+
+/** Decodes a transaction of a proven block. One of unknown type or layout is returned as opaque. */
+export function decodeAnyTransaction(raw: Uint8Array, hash = keccak256(raw)): Transaction {
+  return unlessFault(() => decodeKnownTransaction(raw, hash)) ?? { raw, hash, ...OPAQUE }
 }
 
 /** Decodes a transaction like {@link decodeTransaction}, given its hash. */

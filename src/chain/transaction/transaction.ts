@@ -25,7 +25,7 @@ interface Common {
    * blobs.
    */
   readonly raw: Uint8Array
-  /** keccak-256 of `raw`. */
+  /** keccak-256 of `raw`. In a block without rules, a transaction without a signature has the client's hash. */
   readonly hash: Hash32
   readonly nonce: bigint
   readonly gasLimit: bigint
@@ -88,9 +88,25 @@ export interface SystemTransaction extends Common {
   readonly gasPrice: bigint
   readonly chainId?: never
 }
-export type Transaction = SignedTransaction | SystemTransaction
 
-/** Returns whether a transaction is a chain-specific system transaction rather than a signed one. */
-export function isSystem(transaction: Transaction): transaction is SystemTransaction {
+/** Stands for the type of an opaque transaction, whose own may be a known number. No envelope has it (EIP-2718). */
+export const OPAQUE_TYPE = 0xff
+
+/**
+ * A transaction of unknown type or layout. It cannot be executed. Only `raw` and `hash` have a meaning, and the other
+ * fields are zero.
+ */
+export interface OpaqueTransaction extends Omit<SystemTransaction, 'type'> {
+  readonly type: typeof OPAQUE_TYPE
+}
+export type Transaction = SignedTransaction | SystemTransaction | OpaqueTransaction
+
+/** Returns whether the type or layout of a transaction is unknown. */
+export function isOpaque(transaction: Transaction): transaction is OpaqueTransaction {
+  return transaction.type === OPAQUE_TYPE
+}
+
+/** Returns whether a transaction is a system transaction or an opaque one, and so has no signature to read. */
+export function isSystem(transaction: Transaction): transaction is SystemTransaction | OpaqueTransaction {
   return transaction.type > 4
 }

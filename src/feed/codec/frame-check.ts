@@ -1,5 +1,6 @@
 /** Verifies a complete frame against its feed records and against the commitments in its block header. */
-import type { Frame } from '#chain/block/frame.ts'
+import type { BlockFrame, Frame } from '#chain/block/frame.ts'
+import { hasUnknownParts, opaqueBodyDifference, opaqueReceiptsDifference } from '#chain/block/opaque.ts'
 import { blockDifference, receiptsDifference } from '#chain/block/verify-block.ts'
 import { toHex } from '#lib/bytes.ts'
 import { messageOf } from '#lib/fault.ts'
@@ -57,12 +58,17 @@ function findIdentityMismatch(
 }
 
 /**
- * Checks a frame's body and receipts against the roots in its header.
+ * Checks a frame's body and receipts against the roots in its header. Gas and the bloom are compared too, unless
+ * the block is without rules or has parts that this release does not know.
  *
  * @returns a description of the first mismatch, or undefined if all match.
  */
-export function findRootMismatch({ block, receipts }: Frame): string | undefined {
-  const difference = blockDifference(block) ?? receiptsDifference(block, receipts)
+export function findRootMismatch(frame: BlockFrame): string | undefined {
+  const { block, receipts } = frame
+  const difference =
+    frame.withoutRules || hasUnknownParts(frame)
+      ? (opaqueBodyDifference(block, frame.clientJson?.block) ?? opaqueReceiptsDifference(block, receipts))
+      : (blockDifference(block) ?? receiptsDifference(block, receipts))
   return (
     difference && `${difference.field} is ${difference.computed}, but its header has ${difference.expected}`
   )

@@ -8,13 +8,15 @@ import { beforeProblem } from '#chain/delta/delta-check.ts'
 import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
 import { deltaHash } from '#chain/delta/delta-hash.ts'
 import { type Frame, LEVELS, type Level, SOURCES, type Withdrawal } from '#chain/block/frame.ts'
+import { parseClientJson } from '#chain/block/client-json.ts'
+import { decodeRlp } from '#chain/codec/rlp.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
-import { decodeReceipt, encodeReceipt } from '#chain/transaction/receipt-rlp.ts'
-import type { Transaction } from '#chain/transaction/transaction.ts'
-import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
+import { decodeAnyReceipt, decodeReceipt, encodeReceipt } from '#chain/transaction/receipt-rlp.ts'
+import { isOpaque, isSystem, type Transaction } from '#chain/transaction/transaction.ts'
+import { decodeAnyTransaction } from '#chain/transaction/transaction-rlp.ts'
 import { keccak256 } from '#wasm/keccak.ts'
-import { concatBytes, equalBytes, type Hex, toHex } from '#lib/bytes.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
+import { concatBytes, equalBytes, fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes.ts'
+import { Fault, messageOf, unlessFault } from '#lib/fault.ts'
 import type { FramePart } from '#feed/records/records.ts'
 import { fixed, level, malformed, enumName, enumValue } from './convert.ts'
 import { decodeDelta, encodeDelta } from './delta-section.ts'
@@ -69,6 +71,9 @@ export function encodeFrame(frame: Frame, compressor: Compressor): Uint8Array {
       ommers: block.ommers.map(({ rlp }) => rlp),
       ...(block.withdrawals && { withdrawals: withdrawalFields(block.withdrawals) as never }),
       ...(before && { before: pack(encodeBefore(before)) }),
+      withoutRules: frame.withoutRules === true,
+      ...(frame.clientJson && { clientJson: pack(utf8(JSON.stringify(frame.clientJson))) }),
+      extraElements: [...(block.extraElements ?? [])],
     }),
   )
 }
@@ -92,10 +97,15 @@ export function decodeFrame(bytes: Uint8Array, compressor: Compressor, digests: 
     openSection(message.receipts, 'receipts', compressor, digests),
   )
   const receipts = splitByLengths(receiptsSection.encoded, receiptsSection.lengths, 'receipts').map(
-    decodeReceipt,
+    (raw) =>
+      // A master that knows the rules has computed the receipts, but they may be of a fork that this release lacks.
+      (message.withoutRules ? undefined : unlessFault(() => decodeReceipt(raw))) ?? decodeAnyReceipt(raw),
   )
   if (receipts.length !== transactions.length)
     throw malformed(`${transactions.length} transactions and ${receipts.length} receipts`)
+  if (message.clientJson && !message.withoutRules) throw malformed("a block with rules has the client's JSON")
+  const clientJson =
+    message.clientJson && openSection(message.clientJson, "client's fields", compressor, digests)
   return {
     block: {
       header: headerFromRlp(message.header),
@@ -103,6 +113,7 @@ export function decodeFrame(bytes: Uint8Array, compressor: Compressor, digests: 
       senders,
       ommers: message.ommers.map(headerFromRlp),
       ...(message.withdrawals && { withdrawals: decodeWithdrawals(message.withdrawals) }),
+      ...(message.extraElements.length > 0 && { extraElements: message.extraElements.map(checkedRlp) }),
     },
     receipts,
     delta,
@@ -113,7 +124,14 @@ export function decodeFrame(bytes: Uint8Array, compressor: Compressor, digests: 
     senders: message.sendersClaimed ? 'claimed' : 'recovered',
     source: enumName(SOURCES, message.source, 'source'),
     level: level(message.level),
+    ...(message.withoutRules && { withoutRules: true }),
+    ...(clientJson && { clientJson: parseClientJson(fromUtf8(clientJson), transactions.length) }),
   }
+}
+
+function checkedRlp(bytes: Uint8Array): Uint8Array {
+  decodeRlp(bytes)
+  return bytes
 }
 
 /** The identity of a frame, which each of its parts contains. */
@@ -169,12 +187,18 @@ function decodeTransactions(
     TransactionsSectionSchema,
     openSection(message.transactions, 'transactions', compressor, digests),
   )
-  const transactions = splitByLengths(section.raw, section.lengths, 'transactions').map(decodeTransaction)
+  const transactions = splitByLengths(section.raw, section.lengths, 'transactions').map((raw) =>
+    decodeAnyTransaction(raw),
+  )
   fixed(section.senders, 20 * transactions.length, 'senders')
   fixed(section.hashes, 32 * transactions.length, 'transaction hashes')
-  for (const [i, { hash }] of transactions.entries()) {
-    if (!equalBytes(hash, section.hashes.subarray(32 * i, 32 * i + 32)))
+  for (const [i, transaction] of transactions.entries()) {
+    const hash = section.hashes.subarray(32 * i, 32 * i + 32)
+    if (equalBytes(transaction.hash, hash)) continue
+    // How a chain names a transaction that has no signature is one of its rules.
+    if (!isOpaque(transaction) && !(message.withoutRules && isSystem(transaction)))
       throw malformed(`transaction ${i} does not have the hash in the frame`)
+    transactions[i] = { ...transaction, hash }
   }
   return { transactions, senders: transactions.map((_, i) => section.senders.subarray(20 * i, 20 * i + 20)) }
 }

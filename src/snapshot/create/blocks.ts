@@ -48,13 +48,12 @@ export async function writeBlocks(
 }
 
 function frameOf(view: Snapshot, number: number): Uint8Array {
-  const [block, receipts] = [view.block(number), view.receipts(number)]
-  assert(block !== undefined && receipts !== undefined, 'a store has its blocks from chainFrom on')
+  const frame = view.blockFrame(number)
+  assert(frame !== undefined, 'a store has its blocks from chainFrom on')
   const delta = makeDelta({ accounts: [], slots: [], cleared: [], codes: [] })
   return encodeFrame(
     {
-      block,
-      receipts,
+      ...frame,
       delta,
       deltaHash: deltaHash(delta),
       senders: 'claimed',

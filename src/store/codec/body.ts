@@ -1,6 +1,7 @@
 /**
  * Storage encoding of a block body: senders, transactions in their canonical encoding, ommers and
- * withdrawals. All other fields are derived from these.
+ * withdrawals. All other fields are derived from these. An opaque block continues with the annexes of its
+ * transactions and its extra elements.
  */
 import type { Address } from '#chain/block/block-ref.ts'
 import type { Block, Withdrawal } from '#chain/block/frame.ts'
@@ -14,13 +15,16 @@ export interface Body {
   /** The RLP of each ommer header. */
   readonly ommers: readonly Uint8Array[]
   readonly withdrawals?: readonly Withdrawal[]
+  readonly extraElements?: readonly Uint8Array[]
+  /** Only in an opaque block: the encoded annex of each transaction (annex.ts). */
+  readonly annexes?: readonly Uint8Array[]
 }
 
 /** Initial capacity for everything except transactions, which in most blocks means withdrawals. */
 const INITIAL_BYTES = 256
 const ADDRESS_BYTES = 20
 
-export function encodeBody(block: Block): Uint8Array {
+export function encodeBody(block: Block & Pick<Body, 'annexes'>): Uint8Array {
   const out = new ByteWriter(
     block.transactions.reduce((sum, { raw }) => sum + 24 + raw.length, INITIAL_BYTES),
   )
@@ -33,6 +37,10 @@ export function encodeBody(block: Block): Uint8Array {
   if (block.withdrawals !== undefined) {
     out.u32(block.withdrawals.length)
     for (const withdrawal of block.withdrawals) writeWithdrawal(out, withdrawal)
+  }
+  if (block.annexes !== undefined) {
+    for (const annex of block.annexes) out.sized(annex)
+    for (const element of block.extraElements ?? []) out.sized(element)
   }
   return out.done()
 }
@@ -58,9 +66,15 @@ export function decodeBody(bytes: Uint8Array): Body {
   const senders = times(count, () => from.raw(20))
   const transactions = times(count, () => from.sized())
   const ommers = times(from.u32(), () => from.sized())
-  const body = { senders, transactions, ommers }
-  if (from.u8() === 0) return body
-  return { ...body, withdrawals: times(from.u32(), () => readWithdrawal(from)) }
+  const body: Body =
+    from.u8() === 0
+      ? { senders, transactions, ommers }
+      : { senders, transactions, ommers, withdrawals: times(from.u32(), () => readWithdrawal(from)) }
+  if (from.ended) return body
+  const annexes = times(count, () => from.sized())
+  const extraElements: Uint8Array[] = []
+  while (!from.ended) extraElements.push(from.sized())
+  return { ...body, annexes, ...(extraElements.length > 0 && { extraElements }) }
 }
 
 function writeWithdrawal(out: ByteWriter, withdrawal: Withdrawal): void {

@@ -2,14 +2,13 @@
  * Computes the `size` field of eth_getBlock responses, the length of the block's RLP, without encoding the
  * block.
  */
+import { isOwnRlp } from '#chain/block/block-rlp.ts'
+import { isUntyped } from '#chain/block/envelope.ts'
 import type { Block, Withdrawal } from '#chain/block/frame.ts'
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpOf } from '#chain/codec/rlp-fields.ts'
 
-/** First byte of an RLP list, and so of a legacy transaction. */
-const LIST = 0xc0
-
-export type Sized = Pick<Block, 'header' | 'ommers' | 'withdrawals'> & {
+export type Sized = Pick<Block, 'header' | 'ommers' | 'withdrawals' | 'extraElements'> & {
   /** Each transaction in its canonical encoding. */
   readonly transactions: readonly Uint8Array[]
 }
@@ -19,10 +18,11 @@ export function blockSize(block: Sized): number {
   let content = block.header.rlp.length
   // In the list, a typed transaction is a byte string and a legacy transaction is an RLP list (EIP-2718).
   content += listLength(
-    block.transactions.map((raw) => ((raw[0] as number) >= LIST ? raw.length : withPrefix(raw.length))),
+    block.transactions.map((raw) => (isUntyped(raw) || isOwnRlp(raw) ? raw.length : withPrefix(raw.length))),
   )
   content += listLength(block.ommers.map(({ rlp }) => rlp.length))
   if (block.withdrawals !== undefined) content += listLength(block.withdrawals.map(withdrawalLength))
+  for (const element of block.extraElements ?? []) content += element.length
   return withPrefix(content)
 }
 

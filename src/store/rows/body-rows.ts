@@ -25,10 +25,18 @@ const OFFSETS_AT = PROVENANCE_BYTES + 5
 
 type Gets = Pick<ReadTx, 'get'>
 
+/** The parts of a body that have one entry for each transaction. */
+export interface Group<T = Uint8Array> extends Pick<Body, 'senders' | 'annexes'> {
+  readonly transactions: readonly T[]
+}
+
 /** Facts about a frame that are stored so that undo can return the original frame. */
 export type Provenance = Pick<Frame, 'senders' | 'source' | 'level' | 'deltaHash'>
 
-export function bodyValue(frame: Provenance & { readonly block: Block }, compress: Compressor): Uint8Array {
+export function bodyValue(
+  frame: Provenance & { readonly block: Block & Pick<Body, 'annexes'> },
+  compress: Compressor,
+): Uint8Array {
   const { block } = frame
   const count = Math.max(1, Math.ceil(block.transactions.length / GROUP_TRANSACTIONS))
   const groups = Array.from({ length: count }, (_, i) => {
@@ -55,12 +63,13 @@ export function readBody(
   const value = getParts(tx, 'bodies', u32(number))
   if (value === undefined) return undefined
   const groups = groupsIn(value, compress).map(decodeBody)
-  const joined = (list: 'senders' | 'transactions') =>
-    new Array<Uint8Array>().concat(...groups.map((group) => group[list]))
+  const joined = (list: keyof Group) =>
+    new Array<Uint8Array>().concat(...groups.map((group) => group[list] ?? []))
   const body = {
     ...(groups.at(-1) as Body),
     senders: joined('senders'),
     transactions: joined('transactions'),
+    ...(groups[0]?.annexes && { annexes: joined('annexes') }),
   }
   return { body, provenance: decodeProvenance(value) }
 }
@@ -76,7 +85,7 @@ export function readGroup(
   tx: Gets,
   { number, group }: { readonly number: number; readonly group: number },
   compress: Compressor,
-): Pick<Body, 'senders' | 'transactions'> {
+): Group {
   const range = (from: number, to: number): Uint8Array => getRange(tx, 'bodies', u32(number), { from, to })
   const head = range(PROVENANCE_BYTES, OFFSETS_AT)
   const isGrouped = head[0] === GROUPED
@@ -86,12 +95,13 @@ export function readGroup(
   return decodeBody(unpack(range(getU32(offsets, 0), getU32(offsets, 4)), compress))
 }
 
-export function groupOf<T>(
-  { senders, transactions }: { readonly senders: readonly Uint8Array[]; readonly transactions: readonly T[] },
-  group: number,
-): { readonly senders: readonly Uint8Array[]; readonly transactions: readonly T[] } {
+export function groupOf<T>({ senders, transactions, annexes }: Group<T>, group: number): Group<T> {
   const [from, to] = [group * GROUP_TRANSACTIONS, (group + 1) * GROUP_TRANSACTIONS]
-  return { senders: senders.slice(from, to), transactions: transactions.slice(from, to) }
+  return {
+    senders: senders.slice(from, to),
+    transactions: transactions.slice(from, to),
+    ...(annexes && { annexes: annexes.slice(from, to) }),
+  }
 }
 
 function groupsIn(value: Uint8Array, compress: Compressor): Uint8Array[] {

@@ -4,7 +4,7 @@
  * transaction hashes. BLOCKHASH and responses without full transactions read only this row.
  */
 import type { Address, BlockHash, Hash32 } from '#chain/block/block-ref.ts'
-import { createdAddress } from '#chain/transaction/sender.ts'
+import { contractAddressOf } from '#chain/transaction/sender.ts'
 import type { Frame } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import { headerFromRlp, timestampIn } from '#chain/header/header-rlp.ts'
@@ -16,7 +16,14 @@ import { getU32, putU32, u32 } from '#store/codec/bytes.ts'
 import { decodeReceipts, encodeLog, encodeReceipts, type ReceiptRow } from '#store/codec/receipt.ts'
 import { getParts, getRange, PART_BYTES, partKey, appendParts, removeParts } from '#store/parts.ts'
 import { bodyValue, pack, unpack } from './body-rows.ts'
-import { effectiveNonce } from '#chain/transaction/system-types.ts'
+import {
+  type BlockAnnex,
+  blockAnnexIn,
+  blockAnnexOf,
+  encodeHeaderRow,
+  encodeTransactionAnnexes,
+  headerLengthIn,
+} from '#store/codec/annex.ts'
 
 type Gets = Pick<ReadTx, 'get'>
 
@@ -42,16 +49,12 @@ export function sinkInto(tx: WriteTx): BlockSink {
 export function putBlock(into: BlockSink, frame: Omit<Frame, 'delta'>, compress: Compressor): void {
   const { header, transactions, senders } = frame.block
   const block = u32(header.number)
-  putHeader(
-    into,
-    header,
-    transactions.map((transaction) => transaction.hash),
-  )
-  appendParts(into, 'bodies', block, bodyValue(frame, compress))
+  const annex = blockAnnexOf(frame)
+  putHeader(into, header, { hashes: transactions.map((transaction) => transaction.hash), annex })
+  const body = annex ? { ...frame.block, annexes: encodeTransactionAnnexes(frame) } : frame.block
+  appendParts(into, 'bodies', block, bodyValue({ ...frame, block: body }, compress))
   const created = transactions.map((transaction, i) =>
-    transaction.to === undefined
-      ? createdAddress(senders[i] as Address, effectiveNonce(transaction, frame.receipts[i]?.extra))
-      : undefined,
+    contractAddressOf(transaction, senders[i] as Address, frame.receipts[i]),
   )
   // Not compressed: a receipt takes 15 bytes here, and decompressing the list would cost more than the rest
   // of a response.
@@ -77,11 +80,18 @@ export function putHash(tx: Pick<WriteTx, 'append'>, number: number, hash: Uint8
   appendParts(tx, 'blockHashes', u32(number), hash)
 }
 
-export function putHeader(into: BlockSink, header: Header, transactionHashes: readonly Hash32[]): void {
+export function putHeader(
+  into: BlockSink,
+  header: Header,
+  {
+    hashes = [],
+    annex,
+  }: { readonly hashes?: readonly Hash32[]; readonly annex?: BlockAnnex | undefined } = {},
+): void {
   const block = u32(header.number)
   const hash = fromHex(header.hash)
-  appendParts(into, 'headers', block, header.rlp)
-  appendParts(into, 'blockHashes', block, concatBytes(hash, ...transactionHashes))
+  appendParts(into, 'headers', block, encodeHeaderRow(header.rlp, annex))
+  appendParts(into, 'blockHashes', block, concatBytes(hash, ...hashes))
   into.put('hashes', hash, block)
 }
 
@@ -100,8 +110,27 @@ export function removeBlock(tx: WriteTx, header: Header, receipts: readonly Pick
 }
 
 export function readHeader(tx: Gets, number: number): Header | undefined {
-  const rlp = getParts(tx, 'headers', u32(number))
-  return rlp && headerFromRlp(rlp)
+  const row = getParts(tx, 'headers', u32(number))
+  return row && headerFromRlp(row.subarray(0, headerLengthIn(row)))
+}
+
+/** Reads the annex of a block, or returns undefined if the block is not opaque. */
+export function readBlockAnnex(tx: Gets, number: number): BlockAnnex | undefined {
+  const row = readAnnexedRow(tx, number)
+  return row && blockAnnexIn(row)
+}
+
+export function isWithoutRules(tx: Gets, number: number): boolean {
+  const row = readAnnexedRow(tx, number)
+  return row !== undefined && row[headerLengthIn(row)] === 1
+}
+
+/** Reads a header's row, unless its first part shows that it has no annex. */
+function readAnnexedRow(tx: Gets, number: number): Uint8Array | undefined {
+  const first = tx.get('headers', partKey(u32(number), 0))
+  if (first === undefined) return undefined
+  if (first.length === PART_BYTES) return getParts(tx, 'headers', u32(number))
+  return headerLengthIn(first) < first.length ? first : undefined
 }
 
 /** Returns a copy of a block's 32-byte hash. */

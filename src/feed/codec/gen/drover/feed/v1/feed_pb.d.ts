@@ -833,6 +833,28 @@ export declare type Frame = Message<"drover.feed.v1.Frame"> & {
    * @generated from field: drover.feed.v1.Section before = 11;
    */
   before?: Section | undefined;
+
+  /**
+   * The master had no trusted rules for this block, so readers must not run code at it or apply fee or header rules.
+   *
+   * @generated from field: bool without_rules = 12;
+   */
+  withoutRules: boolean;
+
+  /**
+   * Only with without_rules. Contains UTF-8 JSON: the unproven fields of the execution client's responses
+   * (docs/feed.md, "Blocks without rules").
+   *
+   * @generated from field: drover.feed.v1.Section client_json = 13;
+   */
+  clientJson?: Section | undefined;
+
+  /**
+   * RLP of each body element that follows the ommers and withdrawals, and whose layout is unknown.
+   *
+   * @generated from field: repeated bytes extra_elements = 14;
+   */
+  extraElements: Uint8Array[];
 };
 
 /**

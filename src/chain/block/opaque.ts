@@ -1,0 +1,79 @@
+/**
+ * Proves a block without applying any rule of its chain. The transactions, receipts, ommers and withdrawals are
+ * hashed as opaque bytes and compared with the header's roots. Gas, blob gas and the bloom are not compared with the
+ * body: the header's hash proves them, and how they follow from the body is a rule.
+ */
+import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
+import { systemTypeOf } from '#chain/transaction/system-types.ts'
+import { isOpaque } from '#chain/transaction/transaction.ts'
+import { orderedTrieRoot } from '#chain/trie/trie-root.ts'
+import { toHex } from '#lib/bytes.ts'
+import type { SenderlessBlock } from './block-rlp.ts'
+import type { FieldChanges } from './client-json.ts'
+import { compareField, type Difference } from './difference.ts'
+import type { Frame } from './frame.ts'
+import { ommersHash, receiptsRootAndBloom, transactionsRoot, withdrawalsRoot } from './roots.ts'
+
+/** Returns whether a block has a header field, body element, transaction or receipt of unknown layout. */
+export function hasUnknownParts({
+  block,
+  receipts,
+}: { readonly block: SenderlessBlock } & Pick<Frame, 'receipts'>): boolean {
+  return (
+    block.header.hasUnknownFields === true ||
+    block.extraElements !== undefined ||
+    block.transactions.some(isOpaque) ||
+    receipts.some(({ raw }) => raw !== undefined)
+  )
+}
+
+/**
+ * Checks a body against the roots in its header.
+ *
+ * @param named how the client's JSON names the header's fields, where it departs from Ethereum's order
+ * @returns the first mismatch, or undefined
+ */
+export function opaqueBodyDifference(
+  block: SenderlessBlock,
+  named: FieldChanges = {},
+): Difference | undefined {
+  const { header, transactions, ommers } = block
+  return (
+    compareField('transactionsRoot', toHex(transactionsRoot(transactions)), toHex(header.transactionsRoot)) ??
+    compareField('ommersHash', toHex(ommersHash(ommers)), toHex(header.ommersHash)) ??
+    withdrawalsDifference(block, named)
+  )
+}
+
+/**
+ * Checks receipts against the receipts root.
+ *
+ * @returns the mismatch, or undefined
+ */
+export function opaqueReceiptsDifference(
+  { header }: SenderlessBlock,
+  receipts: Frame['receipts'],
+): Difference | undefined {
+  return compareField('receiptsRoot', toHex(receiptsRootAndBloom(receipts).root), toHex(header.receiptsRoot))
+}
+
+function withdrawalsDifference(block: SenderlessBlock, { set, omit }: FieldChanges): Difference | undefined {
+  const { header, transactions, withdrawals } = block
+  const inPosition = omit?.includes('withdrawalsRoot') ? undefined : header.withdrawalsRoot
+  const root = set?.['withdrawalsRoot'] ?? (inPosition && toHex(inPosition))
+  if (withdrawals?.length === 0) {
+    // An empty list cannot show that the root has another meaning, or hiding withdrawals would pass. The type of the
+    // first transaction can, and the transactions root proves it.
+    const isRedefined = systemTypeOf(transactions[0]?.raw[0] ?? 0)?.commitments !== undefined
+    if (isRedefined || header.number === 0) return undefined
+  }
+  if (typeof root !== 'string' && !withdrawals?.length) return undefined
+  const computed = withdrawals === undefined ? rootOfUnknownList(block) : withdrawalsRoot(withdrawals)
+  return compareField('withdrawalsRoot', toHex(computed), String(root ?? 'none'))
+}
+
+/** Computes the root of withdrawals that have an unknown layout, or of none if the body has no such list. */
+function rootOfUnknownList({ extraElements }: SenderlessBlock): Uint8Array {
+  const list = extraElements?.[0] && decodeRlp(extraElements[0])
+  return orderedTrieRoot(Array.isArray(list) ? list.map((item) => encodeRlp(item)) : [])
+}

@@ -1,0 +1,72 @@
+/**
+ * Storage encoding of what only an opaque block has: one that is without rules, or has parts of unknown layout. The
+ * block's annex follows the RLP in its header's row, so a block with rules pays nothing for it. The annex of a
+ * transaction is compressed with its group.
+ *
+ *     header row = RLP ‖ without rules 1 ‖ JSON of the BlockAnnex
+ */
+import type { BlockJsonChanges, FieldChanges } from '#chain/block/client-json.ts'
+import type { BlockFrame } from '#chain/block/frame.ts'
+import { hasUnknownParts } from '#chain/block/opaque.ts'
+import { payloadTo } from '#chain/codec/rlp-scan.ts'
+import { concatBytes, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes.ts'
+
+export interface BlockAnnex {
+  readonly withoutRules: boolean
+  readonly hasUnknownParts: boolean
+  /** Absent if the frame had no `clientJson`. */
+  readonly changes?: BlockJsonChanges
+}
+
+export interface TransactionAnnex {
+  readonly transaction?: FieldChanges | undefined
+  readonly receipt?: FieldChanges | undefined
+  /** See `Receipt.raw`. */
+  readonly rawReceipt?: Hex | undefined
+}
+
+/** Returns the annex of a block, or undefined if it is not opaque. */
+export function blockAnnexOf(frame: BlockFrame): BlockAnnex | undefined {
+  const annex = { withoutRules: frame.withoutRules === true, hasUnknownParts: hasUnknownParts(frame) }
+  if (!annex.withoutRules && !annex.hasUnknownParts) return undefined
+  if (frame.clientJson === undefined) return annex
+  const { block, header, logs } = frame.clientJson
+  return { ...annex, changes: { block, header, logs } }
+}
+
+export function encodeHeaderRow(rlp: Uint8Array, annex: BlockAnnex | undefined): Uint8Array {
+  if (annex === undefined) return rlp
+  return concatBytes(rlp, Uint8Array.of(Number(annex.withoutRules)), utf8(JSON.stringify(annex)))
+}
+
+/** Returns the length of the RLP in a header's row. The row's first bytes are enough. */
+export function headerLengthIn(row: Uint8Array): number {
+  return payloadTo(row, 0)
+}
+
+export function blockAnnexIn(row: Uint8Array): BlockAnnex | undefined {
+  const at = headerLengthIn(row)
+  return at === row.length ? undefined : JSON.parse(fromUtf8(row.subarray(at + 1)))
+}
+
+/** Encodes the annex of each transaction of an opaque block. */
+export function encodeTransactionAnnexes({ receipts, clientJson }: BlockFrame): Uint8Array[] {
+  return receipts.map(({ raw }, i) => {
+    const annex: TransactionAnnex = {
+      transaction: clientJson?.transactions[i],
+      receipt: clientJson?.receipts[i],
+      rawReceipt: raw && toHex(raw),
+    }
+    return utf8(JSON.stringify(annex))
+  })
+}
+
+/** Decodes the annex of one transaction. */
+export function decodeTransactionAnnex(bytes: Uint8Array | undefined): TransactionAnnex {
+  return bytes === undefined ? {} : JSON.parse(fromUtf8(bytes))
+}
+
+/** Restores the consensus bytes of a stored receipt, if it has an unknown layout. */
+export function withRawReceipt<T extends object>(receipt: T, { rawReceipt }: TransactionAnnex): T {
+  return rawReceipt === undefined ? receipt : { ...receipt, raw: fromHex(rawReceipt) }
+}
