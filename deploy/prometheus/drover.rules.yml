@@ -368,8 +368,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the chain has scheduled a fork that this release does not support"
-          description: Upgrade drover before the fork, replicas first; drover status shows its name and date.
+          summary: "{{ $labels.instance }}: the chain has scheduled a fork for which this release has no trusted rules"
+          description: Upgrade drover before the fork, replicas first, or make sure that the execution clients can serve all calls; drover status shows its name and date.
       - alert: DroverForkStopped
         expr: drover_replica_condition{code="fork/stopped"} == 1 or drover_master_condition{code="fork/stopped"} == 1
         for: 15s
@@ -378,22 +378,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a master has stopped at a block that no source proves: its head stays at that block's parent, and it keeps retrying"
           description: The master's log and drover status give the reason for each source; make the execution client offer one of them, or upgrade drover.
+      - alert: DroverForkNoRules
+        expr: drover_replica_condition{code="fork/no-rules"} == 1 or drover_master_condition{code="fork/no-rules"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: blocks are followed without trusted rules: execution clients serve calls, estimates, traces and fees"
+          description: Drover status shows the reason, and whether to upgrade drover or set --trust-rules-at.
       - alert: DroverForkPassed
         expr: drover_replica_condition{code="fork/passed"} == 1
         for: 15s
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: the head is past a fork that this release does not support: execution clients serve calls, fees, transactions and receipts"
+          summary: "{{ $labels.instance }}: the masters have rules for the head that this replica lacks: execution clients serve calls, fees, transactions and receipts"
           description: Upgrade this replica; its store is kept.
-      - alert: DroverForkMismatch
-        expr: drover_replica_condition{code="fork/mismatch"} == 1 or drover_master_condition{code="fork/mismatch"} == 1
-        for: 15s
-        labels:
-          severity: critical
-        annotations:
-          summary: "{{ $labels.instance }}: the chain's rules disagree with an execution client's: execution clients serve calls, fees, transactions and receipts"
-          description: The master's log names the difference; correct the client's config, pass it to the master with --chain FILE, or upgrade drover.
       - alert: DroverForkClientOutdated
         expr: drover_master_condition{code="fork/client-outdated"} == 1
         for: 5m

@@ -57,7 +57,7 @@ import { retryingClient } from './client/retrying-client.ts'
 import { type PublishFence, createFencePublisher } from './disputes/fence-endpoint.ts'
 import { rewindToTrusted, executionCeiling, enforceFences } from './disputes/enforce.ts'
 import { watchAgreement } from './disputes/watch.ts'
-import { watchForks } from './session/next-fork.ts'
+import { reportForks, watchForks } from './session/next-fork.ts'
 import { SettingsTracker } from './profile/settings-tracker.ts'
 
 /** How long a stopping master waits for its last records to reach the feed. */
@@ -202,7 +202,10 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   const localHead = await retryForever(session, () => chain.open(joined, deps.executor), signal)
   session.clientHead = localHead
   session.rules = chain.rules()
-  session.rules.onChange(() => session.heartbeatNow())
+  session.rules.onChange(() => {
+    session.heartbeatNow()
+    reportForks(session)
+  })
   statusSource.join(identity, readBack)
   const onSwitch = (): void => {
     session.statusChanged()

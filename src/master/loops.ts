@@ -202,6 +202,7 @@ export function buildHeartbeat(session: Session): Heartbeat {
   const version = session.profile?.now().version ?? 'unknown'
   const client = { id: session.options.clientId, version, ...(enode !== undefined && { enode }) }
   const forks = session.rules?.now().forks ?? []
+  const rules = session.rules?.record()
   const [settings, suggestedTip] = [session.settings?.now() ?? {}, session.settings?.suggestedTip(head)]
   return {
     kind: 'heartbeat',
@@ -210,6 +211,7 @@ export function buildHeartbeat(session: Session): Heartbeat {
     client,
     ...(forks.length > 0 && { forks }),
     ...(session.stopped && { stoppedAt: session.stopped.block }),
+    ...(rules && { rules }),
     ...(Object.keys(settings).length > 0 && { settings }),
     ...(suggestedTip !== undefined && { suggestedTip }),
   }

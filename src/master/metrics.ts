@@ -16,7 +16,7 @@ export const MASTER_CONDITIONS = [
   'master/reorg-too-deep',
   'master/local-store',
   'fork/stopped',
-  'fork/mismatch',
+  'fork/no-rules',
   'fork/ahead',
   'fork/client-outdated',
   'store/disk-low',
@@ -53,11 +53,15 @@ export function createMasterMetrics(meter: Meter) {
     ),
     unknownForkSeconds: meter.gauge(
       'drover_master_unknown_fork_timestamp_seconds',
-      'Activation time of an unknown fork: the first fork of the execution client that this release does not support, or 0.',
+      'Activation time of an unknown fork: the next fork of the execution client for which this release has no trusted rules, or 0.',
     ),
     unknownForkBlock: meter.gauge(
       'drover_master_unknown_fork_block',
       'Activation block of an unknown fork, on chains that schedule forks by block number, or 0.',
+    ),
+    rulesMatched: meter.gauge(
+      'drover_master_untrusted_rules_matched_blocks',
+      'Blocks matched by untrusted rules, since the last unknown fork or failed execution. It is 0 while the rules are trusted.',
     ),
     blocksExecuted: meter.counter('drover_master_blocks_executed_total', 'Blocks executed and proven.'),
     blocksProvenLocally: meter.counter(

@@ -80,6 +80,14 @@ export const masterOptions = {
     group: 'Verification',
     help: 'With --genesis, keep a state trie and verify every state root (proof level `root`). Uses more disk, and stays on once it has been set',
   },
+  trustRulesAt: {
+    flag: 'trust-rules-at',
+    type: 'integer',
+    min: 0,
+    value: 'block',
+    group: 'Verification',
+    help: 'Trust the nearest rules as they are at this block, so that replicas run calls again: despite unknown forks, untested rule sets and failed executions up to it. A block that fails execution afterwards withdraws the trust. Check with `drover compare --untrusted-rules` first',
+  },
   feed: {
     flag: 'feed',
     type: 'text',

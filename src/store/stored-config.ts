@@ -3,7 +3,7 @@
  * chain, or the config in the feed's first record, and adds the forks that masters have reported since. The
  * config is loaded lazily, because an RPC thread starts before its store exists.
  */
-import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
+import { parseChainConfig, withoutUntestedRules } from '#chain/fork/fork-schedule.ts'
 import { parseConfigText } from '#chain/fork/genesis-file.ts'
 import { presetOf } from '#chain/fork/presets.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
@@ -32,7 +32,9 @@ export function storedConfig(
     if (read?.revision !== revision)
       read = {
         revision,
-        config: withForks(given ?? initialConfig(store()?.identity()), store()?.forks() ?? []),
+        config: withoutUntestedRules(
+          withForks(given ?? initialConfig(store()?.identity()), store()?.forks() ?? []),
+        ),
       }
     return read.config
   }
@@ -42,6 +44,9 @@ export function storedConfig(
     },
     get unknownForks() {
       return config().unknownForks
+    },
+    get noRules() {
+      return config().noRules
     },
     get chainId() {
       return (given ?? read?.config ?? config()).chainId

@@ -302,9 +302,10 @@ export const CONDITIONS = {
     level: 'warn',
   },
   'fork/ahead': {
-    message: 'the chain has scheduled a fork that this release does not support',
-    resolved: 'no unsupported fork is scheduled',
-    remedy: 'upgrade drover before the fork, replicas first; drover status shows its name and date',
+    message: 'the chain has scheduled a fork for which this release has no trusted rules',
+    resolved: 'no fork without trusted rules is scheduled',
+    remedy:
+      'upgrade drover before the fork, replicas first, or make sure that the execution clients can serve all calls; drover status shows its name and date',
     ready: 'ready',
     level: 'warn',
   },
@@ -317,20 +318,19 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'error',
   },
+  'fork/no-rules': {
+    message:
+      'blocks are followed without trusted rules: execution clients serve calls, estimates, traces and fees',
+    resolved: 'the rules at the head are trusted again',
+    remedy: 'drover status shows the reason, and whether to upgrade drover or set --trust-rules-at',
+    ready: 'ready',
+    level: 'warn',
+  },
   'fork/passed': {
     message:
-      'the head is past a fork that this release does not support: execution clients serve calls, fees, transactions and receipts',
-    resolved: 'the fork at the head is supported again',
+      'the masters have rules for the head that this replica lacks: execution clients serve calls, fees, transactions and receipts',
+    resolved: 'this replica has the rules for the head again',
     remedy: 'upgrade this replica; its store is kept',
-    ready: 'ready',
-    level: 'error',
-  },
-  'fork/mismatch': {
-    message:
-      "the chain's rules disagree with an execution client's: execution clients serve calls, fees, transactions and receipts",
-    resolved: "the chain's rules agree with the execution clients' again",
-    remedy:
-      "the master's log names the difference; correct the client's config, pass it to the master with --chain FILE, or upgrade drover",
     ready: 'ready',
     level: 'error',
   },
@@ -367,7 +367,7 @@ const CODES = Object.keys(CONDITIONS) as readonly ConditionCode[]
  * Conditions that callers see. The first active one appears in `/ready` and in the X-Drover-Condition header
  * of each response.
  */
-export const PUBLIC_CONDITIONS: readonly ConditionCode[] = ['fork/stopped', 'fork/passed', 'fork/mismatch']
+export const PUBLIC_CONDITIONS: readonly ConditionCode[] = ['fork/stopped', 'fork/no-rules', 'fork/passed']
 
 /** Looks up a condition. Returns undefined for an unknown code, which another release may send. */
 export function conditionOf(code: string): Condition | undefined {

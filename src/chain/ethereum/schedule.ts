@@ -13,6 +13,7 @@ import type {
   Fork,
   Rules,
   Schedule,
+  ScheduledFork,
   TimeFork,
 } from '#chain/fork/rules.ts'
 import { BEFORE_UNKNOWN_MERGE, CLIQUE, ETHEREUM } from './rule-set.ts'
@@ -43,7 +44,7 @@ const OPTIONAL = new Set([
 
 const LATE_BPO_FORKS = ['bpo3Time', 'bpo4Time', 'bpo5Time']
 
-/** Keys that look like forks but do not change the rules of execution. `checkEip170` ensures that for EIP-170. */
+/** Keys that look like forks but do not change the rules of execution. For EIP-170, see `separateEip170`. */
 const OTHER_KEYS = ['mergeNetsplitBlock', 'eip170Block', 'eip170Time']
 const FORK_KEYS = [...BLOCK_FORKS, ...TIME_FORKS].map(([key]) => key)
 const KNOWN = [...new Set([...FORK_KEYS, ...BLOB_FORKS, ...OTHER_KEYS])]
@@ -113,22 +114,18 @@ function read(config: JsonObject): ChainConfig {
 }
 
 /**
- * Checks that the code size limit (EIP-170) activates together with EIP-158, as it does in Drover's EVM. geth
- * 1.17.11 can schedule it separately.
- * @throws Fault chain/unsupported-rules, chain/malformed
+ * Returns an unknown fork if the code size limit (EIP-170) does not activate together with EIP-158, as it does in
+ * Drover's EVM. geth 1.17.11 can schedule it separately.
+ *
+ * @throws Fault chain/malformed
  */
-export function checkEip170(config: JsonObject): void {
-  for (const key of ['eip170Block', 'eip170Time']) {
-    const at = activationOf(config, key)
-    if (at === undefined) continue
-    // A timestamp and a block number are comparable only at genesis.
-    if (at === activationOf(config, 'eip158Block') && (key === 'eip170Block' || at === 0)) continue
-    throw new Fault(
-      'chain/unsupported-rules',
-      `config.${key} is ${at}, but this release can activate EIP-170 only together with config.eip158Block`,
-      { key },
-    )
-  }
+export function separateEip170(config: JsonObject): ScheduledFork[] {
+  const eip158 = activationOf(config, 'eip158Block')
+  const [block, time] = [activationOf(config, 'eip170Block'), activationOf(config, 'eip170Time')]
+  const key = 'separateEip170Block'
+  // A timestamp and a block number are comparable only at genesis.
+  if (time !== undefined && (time !== 0 || eip158 !== 0)) return [{ key, at: 0 }]
+  return block === undefined || block === eip158 ? [] : [{ key, at: Math.min(block, eip158 ?? block) }]
 }
 
 /**

@@ -13,8 +13,9 @@ import { ethereumFamily } from '#chain/ethereum/schedule.ts'
 import type { Header } from '#chain/header/header.ts'
 import { fromHex, toHex } from '#lib/bytes.ts'
 import { forkId, forkIdAfter } from './fork-id.ts'
-import { forksIn, parseChainConfig } from './fork-schedule.ts'
-import { forksAfter, isSameBlob, NEVER, UNNAMED_FORK_KEYS, withForks } from './later-forks.ts'
+import { forksIn } from './fork-keys.ts'
+import { parseChainConfig } from './fork-schedule.ts'
+import { forksAfter, isSameBlob, isUnnamed, NEVER, UNNAMED_FORK_KEYS, withForks } from './later-forks.ts'
 import { forksUpTo, type Report, type ReportEntry, reportedSince } from './reported-rules.ts'
 import { type ChainConfig, isActive, isTimeFork, type Rules, type ScheduledFork } from './rules.ts'
 
@@ -27,30 +28,49 @@ export type Agreement =
   /** Why the config cannot be the client's, as a clause about the config. */
   | { readonly difference: string }
 
+interface ReportContext {
+  readonly genesis: Pick<Header, 'hash' | 'timestamp'>
+  /** `trusted` skips the fork id of the current fork, for a config that is known to lack earlier forks. */
+  readonly history: 'checked' | 'trusted'
+}
+
 /**
  * Returns `candidate` as completed from `report`, or the reason why the two disagree.
  *
- * @param history `trusted` skips the fork id of the current fork, for a config that is known to lack earlier
- *   forks
  * @throws Fault chain/malformed, chain/unsupported-rules
  */
-export function agreeWithReport(
-  candidate: ChainConfig,
-  { current, upcoming }: Report,
-  {
-    genesis,
-    history,
-  }: { readonly genesis: Pick<Header, 'hash' | 'timestamp'>; readonly history: 'checked' | 'trusted' },
-): Agreement {
+export function agreeWithReport(candidate: ChainConfig, report: Report, chain: ReportContext): Agreement {
+  const { current } = report
   if (candidate.chainId !== current.chainId)
     return { difference: `its chain ID is ${candidate.chainId}, but eth_config has ${current.chainId}` }
-  const now = Math.max(current.at, genesis.timestamp)
-  if (isUnknownAt(candidate, now)) return { config: candidate }
+  const start = chain.genesis.timestamp
+  const now = Math.max(current.at, start)
+  const unknown = candidate.unknownForks.filter((fork) => isTimeFork(fork) && fork.at <= now)
+  const isCurrent = unknown.some(({ at }) => Math.max(at, start) === now)
+  const agreement = isCurrent ? undefined : complete(candidate, report, chain)
+  if (agreement !== undefined && ('config' in agreement || unknown.length === 0)) return agreement
+  // An unknown fork may explain any difference. The operator can trust it, so later forks must still be seen.
+  const entries = [current, ...report.upcoming].filter(({ at }) => at > start)
+  return { config: withUnnamedForks(candidate, entries) }
+}
 
+/** Adds an unknown fork for each entry at whose time the config has none. */
+export function withUnnamedForks(config: ChainConfig, entries: readonly ReportEntry[]): ChainConfig {
+  return withForks(
+    config,
+    entries.map(({ at }) => ({ key: UNNAMED_FORK_KEYS.unknown, at })),
+  )
+}
+
+function complete(
+  candidate: ChainConfig,
+  { current, upcoming }: Report,
+  { genesis, history }: ReportContext,
+): Agreement {
+  const now = Math.max(current.at, genesis.timestamp)
   // An unknown fork that has a name stays, because `eth_config` does not show every kind of fork.
   const later = forksAfter(candidate.json, { number: NEVER, timestamp: now }).filter(
-    ({ key }) =>
-      key === UNNAMED_FORK_KEYS.unknown || !candidate.unknownForks.some((fork) => fork.key === key),
+    (fork) => isUnnamed(fork) || !candidate.unknownForks.some(({ key }) => key === fork.key),
   )
   const past = parseChainConfig({
     ...candidate.json,
@@ -59,15 +79,15 @@ export function agreeWithReport(
   const isFirst = now <= Math.max(genesis.timestamp, reportedSince(candidate) ?? 0)
   const active = withEntry(past, { ...current, at: now }, isFirst ? 'first' : 'later')
   if (typeof active === 'string') return { difference: active }
-  const own = forkIdOf(active, genesis, now)
-  if (history === 'checked' && current.forkId !== undefined && own !== current.forkId)
-    return { difference: `its fork ID is ${own}, but eth_config has ${current.forkId}` }
+  const own = forkIdsOf(active, genesis, now)
+  if (history === 'checked' && current.forkId !== undefined && !own.includes(current.forkId))
+    return { difference: `its fork ID is ${own[0]}, but eth_config has ${current.forkId}` }
 
-  const known = later.filter(({ key }) => key !== UNNAMED_FORK_KEYS.unknown)
+  const known = later.filter((fork) => !isUnnamed(fork))
   let config = active
   let previous = { ...current, at: now }
   for (const entry of upcoming) {
-    if (isUnknownAt(config, previous.at)) break
+    if (isUnknownAt(config, previous.at)) return { config: withUnnamedForks(config, [entry]) }
     const isNext = entry === upcoming[0]
     const between = known.filter(
       ({ key, at }) => at > previous.at && at <= entry.at && config.json[key] === undefined,
@@ -78,9 +98,10 @@ export function agreeWithReport(
       .find((one) => one !== undefined)
     if (extended === undefined) return { config, uncertainFrom: isNext ? entry.at : previous.at + 1 }
     // A fork id confirms the times of the forks between the next and the last, but not what they change.
-    const unconfirmed = timesOf(extended).find((at) => at > previous.at && at < entry.at)
-    if (unconfirmed !== undefined && !isUnknownAt(extended, unconfirmed))
-      return { config: extended, uncertainFrom: unconfirmed }
+    const unconfirmed = timesOf(extended).find(
+      (at) => at > previous.at && at < entry.at && !isUnknownAt(extended, at),
+    )
+    if (unconfirmed !== undefined) return { config: extended, uncertainFrom: unconfirmed }
     config = extended
     previous = entry
   }
@@ -163,8 +184,9 @@ function rulesAt({ json }: ChainConfig, timestamp: number): Rules {
   return ethereumFamily.read(json).simulatedRules({ number: NEVER, timestamp, merged: true })
 }
 
+/** Returns whether an unknown fork activates at exactly this time. */
 function isUnknownAt({ unknownForks }: ChainConfig, timestamp: number): boolean {
-  return unknownForks.some((fork) => isTimeFork(fork) && fork.at <= timestamp)
+  return unknownForks.some((fork) => isTimeFork(fork) && fork.at === timestamp)
 }
 
 /** Lists the distinct activation times in ascending order, including those of unknown forks. */
@@ -172,13 +194,18 @@ function timesOf({ json }: ChainConfig): number[] {
   return [...new Set(forksIn(json).flatMap((fork) => (isTimeFork(fork) ? fork.at : [])))]
 }
 
-function forkIdOf(
+/** Lists the fork ids that a config may have. An unknown key need not be a fork, and a block may lie ahead. */
+function forkIdsOf(
   config: ChainConfig,
   genesis: Pick<Header, 'hash' | 'timestamp'>,
   timestamp: number,
-): string {
+): string[] {
   const unknown = config.unknownForks.flatMap((fork) => (isTimeFork(fork) ? [] : fork.at))
-  const blocks = [...new Set([...config.schedule.blocks, ...unknown])].sort((a, b) => a - b)
-  const times = timesOf(config).map((at) => ({ at }))
-  return forkId({ ...genesis, hash: fromHex(genesis.hash) }, { blocks, times }, timestamp)
+  const start = { ...genesis, hash: fromHex(genesis.hash) }
+  return [config.schedule.times, timesOf(config).map((at) => ({ at }))].flatMap((times) =>
+    Array.from({ length: unknown.length + 1 }, (_, count) => {
+      const blocks = [...new Set([...config.schedule.blocks, ...unknown.slice(0, count)])]
+      return forkId(start, { blocks: blocks.sort((a, b) => a - b), times }, timestamp)
+    }),
+  )
 }

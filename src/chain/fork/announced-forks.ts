@@ -2,10 +2,12 @@
  * Computes the forks that a master announces in its heartbeats, so that replicas arrive at its client's rules
  * from the config that they started with.
  */
-import { parseBlobSchedule } from '#chain/ethereum/blob-schedule.ts'
 import { faultCode } from '#lib/fault.ts'
-import { forksIn, isEthereumConfig } from './fork-schedule.ts'
+import { forksIn } from './fork-keys.ts'
+import { nearestConfig } from './fork-schedule.ts'
 import {
+  configText,
+  configUpTo,
   forksAfter,
   hasIncompleteForks,
   isSameBlob,
@@ -16,12 +18,19 @@ import {
 import { reportedSince } from './reported-rules.ts'
 import {
   type ChainConfig,
+  CONFIG_KEY,
+  describeFork,
   hasReached,
   isTimeFork,
   MISMATCH_KEY,
   type Rules,
   type ScheduledFork,
 } from './rules.ts'
+
+/** The number of entries in a heartbeat. */
+export const ANNOUNCED_FORKS_MAX = 64
+/** The length of a config that heartbeats repeat. Polygon's is longer, because it contains contracts. */
+const CONFIG_LENGTH_MAX = 8_192
 
 /** What replicas know without heartbeats. */
 export interface FeedRules {
@@ -32,9 +41,10 @@ export interface FeedRules {
 }
 
 /**
- * Lists the forks that turn the feed's config into `config`. Usually these are the forks after the feed's
- * first block, and the cancellation of those that `config` lacks. If the feed's config has other rules than that, they are the whole schedule. If even that does
- * not correct it, they end with a mismatch, from which on replicas forward calls.
+ * Lists the forks that turn the feed's config into `config`: those after the feed's first block, the unknown and
+ * untested ones, and the cancellation of those that `config` lacks. If the feed's config has other rules than that,
+ * a replacement for it comes first. If even that does not help, they end with a mismatch, from which on replicas
+ * forward calls. There is always room for one more entry.
  *
  * @param known.named forks whose keys the client has confirmed. Any other blob-parameter fork was numbered by
  *   this master, which may have missed one, so it is announced without its number.
@@ -52,37 +62,38 @@ export function forksToAnnounce(
   const since = Math.max(reportedSince(config) ?? 0, reportedSince(feed.config) ?? 0)
   const differenceAfter = (forks: readonly ScheduledFork[]): number | undefined => {
     const result = withForks(feed.config, forks)
-    if (hasIncompleteForks(result)) return since
-    // A fork of the feed's config would hide an unnamed one at the same time.
-    const hidden = config.unknownForks.find(
-      (fork) => isTimeFork(fork) && typeof rulesAt(result, fork.at) === 'object',
+    if (hasIncompleteForks(result) || result.noRules !== config.noRules) return since
+    // A fork of the feed's config would hide an unnamed one at the same time, or add an unknown one.
+    const [theirs, ours] = [result, config].map(({ unknownForks }) => unknownForks.map(describeFork))
+    const odd = [...config.unknownForks, ...result.unknownForks].find(
+      (fork) => !theirs?.includes(describeFork(fork)) || !ours?.includes(describeFork(fork)),
     )
-    return firstDifference(result, config, since) ?? hidden?.at
+    const oddFrom = odd && (isTimeFork(odd) ? odd.at : since)
+    return firstDifference(nearestConfig(result), nearestConfig(config), since) ?? oddFrom
   }
 
   const schedule = forksIn(config.json).filter(isTimeFork)
   const cancelled = [...new Set([...feedForks.filter(isTimeFork).map(({ key }) => key), ...known.activated])]
     .filter((key) => !schedule.some((fork) => fork.key === key))
     .map((key) => ({ key, at: NEVER }))
-  const later = forksAfter(config.json, feed.base).map(announced)
-  const unknown = config.unknownForks.filter((fork) => hasReached(feed.base, fork))
-  const usual = [...unknown, ...later, ...cancelled]
+  const later = config.noRules === undefined ? forksAfter(config.json, feed.base).map(announced) : []
+  const open = [...config.unknownForks, ...(config.untestedForks ?? [])].filter(
+    (fork) => hasReached(feed.base, fork) || !later.some(({ key }) => key === fork.key),
+  )
+  const usual = [...open, ...later, ...cancelled]
+  if (usual.length > ANNOUNCED_FORKS_MAX - 2) return [mismatchFrom(0)]
   const differsFrom = differenceAfter(usual)
   if (differsFrom === undefined) return usual
 
-  const blobs = isEthereumConfig(config.json) ? parseBlobSchedule(config.json) : []
-  const restated = schedule.map((fork) => {
-    const blob = blobs.find(({ key }) => key === fork.key)?.parameters
-    // The feed's format has no fork at 0, so that time is sent as a value.
-    return announced({ ...fork, ...(fork.at === 0 && { at: 1, value: '0' }), ...(blob && { blob }) })
-  })
-  const whole = [...later.filter((fork) => !isTimeFork(fork)), ...restated, ...cancelled]
-  return differenceAfter(whole) === undefined ? whole : [...usual, mismatchFrom(differsFrom)]
+  const value = configText(config.noRules === undefined ? configUpTo(config.json, feed.base) : config.json)
+  const whole = [{ key: CONFIG_KEY, at: 0, value }, ...usual]
+  const isEnough = value.length <= CONFIG_LENGTH_MAX && differenceAfter(whole) === undefined
+  return isEnough ? whole : [...usual, mismatchFrom(differsFrom)]
 }
 
 /** Returns the entry that makes replicas forward calls from a timestamp on. */
 export function mismatchFrom(timestamp: number): ScheduledFork {
-  return { key: MISMATCH_KEY, at: Math.max(1, timestamp) }
+  return { key: MISMATCH_KEY, at: timestamp }
 }
 
 /**

@@ -2,8 +2,9 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import { checkForkOrder } from '#chain/ethereum/schedule.ts'
-import { parseChainConfig } from './fork-schedule.ts'
-import { forksAfter } from './later-forks.ts'
+import { nearestConfig, parseChainConfig } from './fork-schedule.ts'
+import { configText, forksAfter, NEVER, withForks } from './later-forks.ts'
+import { describeFork } from './rules.ts'
 import { presetConfig } from './presets.ts'
 
 const MAINNET = {
@@ -81,18 +82,44 @@ test('parseChainConfig takes the Merge block from the config and never guesses i
   assert.equal(parseChainConfig(sepolia).rulesAt(1_450_409, 9).fork, 'merge')
 })
 
-test('parseChainConfig rejects unsupported chains and names the config key', () => {
-  for (const key of ['arbitrum', 'clique', 'parlia']) {
-    assert.match(
-      rejection({ ...TEN, terminalTotalDifficulty: 5, [key]: {} }),
-      new RegExp(`^chain/unsupported-rules: .*config\\.${key}`),
-      key,
+test('a chain without a rule set has no rules for any block, and the reason names the config key', () => {
+  for (const key of ['arbitrum', 'clique', 'parlia', 'aura']) {
+    const { noRules, rulesAt } = nearestConfig(
+      parseChainConfig({ ...TEN, terminalTotalDifficulty: 5, [key]: {} }),
     )
+    assert.match(noRules ?? '', new RegExp(`config\\.${key}`))
+    assert.throws(() => rulesAt(0, 0), { code: 'chain/unknown-fork' })
+  }
+  assert.equal(parseChainConfig({ ...TEN, clique: { period: 1 } }).noRules, undefined) // it has merged
+})
+
+test('forks are found at any depth and without a suffix, and parameters are not taken for forks', () => {
+  const at = 1_790_791_200
+  const range = [{ startBlock: 5, endBlock: 9, value: 0 }]
+  const cases: [Record<string, unknown>, string[]][] = [
+    [{ base: { azul: at, beryl: 0, cobalt: null } }, ['base.berylTime 0', `base.azulTime ${at}`]],
+    [{ a: { b: { moon: 7, sunTime: '0x9' } } }, ['a.b.moonBlock 7', 'a.b.sunTime 9']],
+    [
+      { moon: at, sunTimestamp: 8, starHeight: 9 },
+      ['sunTimestampTime 8', 'starHeightBlock 9', `moonTime ${at}`],
+    ],
+    [{ ethash: { moon: at, next: { sunBlock: 3 } } }, ['ethash.next.sunBlock 3', `ethash.moonTime ${at}`]],
+    [{ networkId: at, contractSizeLimit: 24_576, clique: { period: 2, epoch: 30_000 } }, []],
+    [{ base: { admin: `0x${'00'.repeat(19)}01`, on: true, range, byNumber: { 5: at }, never: 2 ** 64 } }, []],
+  ]
+  for (const [extra, expected] of cases) {
+    const config = parseChainConfig({ ...TEN, ...extra })
+    assert.deepEqual(config.unknownForks.map(describeFork), expected)
+    assert.deepEqual(parseChainConfig(JSON.parse(configText(config.json))).unknownForks, config.unknownForks)
+    const cancelled = config.unknownForks.map(({ key }) => ({ key, at: NEVER }))
+    assert.deepEqual(withForks(config, cancelled).unknownForks, [])
   }
 })
 
-test('an unknown fork is rejected from its first block on and ignored if unscheduled', () => {
-  assert.match(rejection({ ...TEN, regolithTime: 0 }), /^chain\/unsupported-rules: .*config\.regolithTime/)
+test('there are no rules from an unknown fork on, but nearest ones, and an unscheduled fork is ignored', () => {
+  const atGenesis = parseChainConfig({ ...TEN, bogotaTime: 0 })
+  assert.throws(() => atGenesis.rulesAt(0, 0), { code: 'chain/unknown-fork', message: /bogotaTime 0/ })
+  assert.equal(nearestConfig(atGenesis).rulesAt(0, 0).fork, parseChainConfig(TEN).rulesAt(0, 0).fork)
   const { rulesAt, simulatedRules } = parseChainConfig({ ...TEN, moonBlock: 7, sunTime: 900 })
   assert.equal(rulesAt(6, 899).fork, parseChainConfig(TEN).rulesAt(6, 899).fork)
   assert.throws(() => rulesAt(7, 0), { code: 'chain/unknown-fork', message: /moonBlock 7/ })
@@ -168,7 +195,7 @@ test('EIP-170 keys are accepted when they coincide with eip158Block', () => {
   }
 })
 
-test('EIP-170 keys are refused when they differ from eip158Block', () => {
+test('EIP-170 keys are an unknown fork when they differ from eip158Block', () => {
   for (const config of [
     { ...MAINNET, eip170Block: 0 },
     { ...MAINNET, eip170Block: 2_675_001 },
@@ -177,7 +204,7 @@ test('EIP-170 keys are refused when they differ from eip158Block', () => {
     { ...presetConfig('hoodi'), eip170Time: 1 },
     { ...TEN, eip170Block: 0 },
   ])
-    assert.match(rejection(config), /^chain\/unsupported-rules: config.eip170/)
+    assert.throws(() => parseChainConfig(config).rulesAt(2_675_000, 0), /separateEip170Block/)
 })
 
 test('the Hoodi preset activates Amsterdam', () => {

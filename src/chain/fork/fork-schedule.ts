@@ -1,17 +1,18 @@
 /**
- * Parses a genesis `config` in geth's format into the chain's rules. Guessing a rule would produce wrong
- * state, so a chain without a rule set is rejected, and a fork that this release does not support is rejected
- * from its first block on.
+ * Parses a genesis `config` in geth's format into the chain's rules. No rule is guessed: from an unknown fork on, and
+ * on a chain without a rule set, `rulesAt` throws. Such blocks are followed without rules (docs/chains.md).
  */
 import { borFamily } from '#chain/bor/schedule.ts'
 import { jsonBigint, type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
-import { checkEip170, ethereumFamily, normalizeConfig, schedulesMerge } from '#chain/ethereum/schedule.ts'
+import { ethereumFamily, normalizeConfig, schedulesMerge, separateEip170 } from '#chain/ethereum/schedule.ts'
 import { opStackFamily } from '#chain/op-stack/schedule.ts'
 import { Fault } from '#lib/fault.ts'
+import { toJsonInteger } from '#lib/json-integer.ts'
+import { forksIn, withForkSuffixes } from './fork-keys.ts'
 import {
   type ChainConfig,
   type ChainFamily,
-  FORK_KEY,
+  describeFork,
   hasReached,
   MISMATCH_KEY,
   type ScheduledFork,
@@ -23,7 +24,7 @@ import {
  */
 const FAMILIES: Record<string, ChainFamily> = { optimism: opStackFamily, bor: borFamily }
 
-/** Config keys that identify unsupported chains. */
+/** Config keys that identify chains without a rule set. */
 const OTHER_RULES: Record<string, string> = {
   arbitrum: 'Arbitrum', parlia: 'BNB Smart Chain', congress: 'proof of authority (congress)',
   clique: 'proof of authority (clique)', aura: 'proof of authority (aura)', istanbul: 'Istanbul BFT', ibft2: 'IBFT 2', qbft: 'QBFT',
@@ -31,26 +32,54 @@ const OTHER_RULES: Record<string, string> = {
 } // biome-ignore format: one table
 
 /**
- * Parses a genesis `config` object. If it schedules an unknown fork after genesis, the result's `rulesAt`
- * throws from that fork on.
+ * Parses a genesis `config` object. Besides geth's keys it reads two of Drover's own: `trustedForks` (see
+ * `withTrustedForks`), and `noRules` (see `configWithoutRules`).
  *
- * @throws Fault chain/unsupported-rules, chain/malformed
+ * @throws Fault chain/unsupported-rules for a chain ID beyond 64 bits, chain/malformed
  */
 export function parseChainConfig(value: unknown): ChainConfig {
-  const json = normalizeConfig(value)
-  rejectUnsupportedChain(json)
-  checkChainId(jsonBigint(json['chainId'], 'config.chainId'))
-  checkEip170(json)
-  const family = FAMILIES[familyKey(json) ?? ''] ?? ethereumFamily
-  const unknownForks = forksIn(json).filter(({ key }) => !family.forkKeys.includes(key))
-  const [first] = unknownForks
-  if (first === undefined) return family.read(json)
-  if (first.at > 0) return knownUntil(unknownForks, family.read(json))
-  throw new Fault(
-    'chain/unsupported-rules',
-    `genesis activates a fork that this release does not support: config.${first.key}. Upgrade drover, or create a test chain without that key (docs/operations.md, "A geth test chain")`,
-    { key: first.key },
+  const json = withForkSuffixes(normalizeConfig(value))
+  const chainId = jsonBigint(json['chainId'], 'config.chainId')
+  checkChainId(chainId)
+  const noRules = typeof json['noRules'] === 'string' ? json['noRules'] : otherChain(json)
+  if (noRules !== undefined) return withoutRuleSet(json, chainId, noRules)
+  const family = familyOf(json)
+  const trusted = trustedForksOf({ json })
+  const forks = new Map([...forksIn(json), ...separateEip170(json)].map((fork) => [fork.key, fork]))
+  const open = [...forks.values()].filter((fork) => !trusted.includes(describeFork(fork)))
+  const untestedForks = open.filter(({ key }) => family.untestedKeys?.includes(key))
+  return knownUntil(
+    open.filter(({ key }) => !family.forkKeys.includes(key)),
+    { ...family.read(json), ...(untestedForks.length > 0 && { untestedForks }) },
   )
+}
+
+/** Builds the config of a chain whose own config cannot be read. `reason` is a clause for the operator. */
+export function configWithoutRules(chainId: bigint, reason: string): ChainConfig {
+  return parseChainConfig({ chainId: toJsonInteger(chainId), noRules: reason })
+}
+
+/** Returns the config in which these unknown forks change nothing, and these untested ones are enabled. */
+export function withTrustedForks(config: ChainConfig, forks: readonly ScheduledFork[]): ChainConfig {
+  if (forks.length === 0) return config
+  const trustedForks = [...new Set([...trustedForksOf(config), ...forks.map(describeFork)])]
+  return parseChainConfig({ ...config.json, trustedForks })
+}
+
+/** Lists the forks that `withTrustedForks` has marked, as `describeFork` formats them. */
+export function trustedForksOf({ json }: Pick<ChainConfig, 'json'>): readonly unknown[] {
+  return Array.isArray(json['trustedForks']) ? json['trustedForks'] : []
+}
+
+/** Returns the config that ignores all unknown forks, and so gives each block the nearest rules of this release. */
+export function nearestConfig(config: ChainConfig): ChainConfig {
+  return withTrustedForks(config, config.unknownForks)
+}
+
+/** Returns the config in which untested forks count as unknown, as they do for calls. */
+export function withoutUntestedRules(config: ChainConfig): ChainConfig {
+  const { unknownForks, untestedForks = [] } = config
+  return untestedForks.length === 0 ? config : knownUntil([...unknownForks, ...untestedForks], config)
 }
 
 /**
@@ -67,17 +96,10 @@ export function checkChainId(chainId: bigint): void {
   )
 }
 
-/**
- * Lists all forks in a config, known or not, by ascending block number or timestamp.
- *
- * @throws Fault chain/malformed
- */
-export function forksIn(json: JsonObject): ScheduledFork[] {
-  return [...Object.entries(json), ...ownEntries(json)]
-    .filter(([key, at]) => FORK_KEY.test(key) && at !== null && at !== undefined)
-    .map(([key, at]) => ({ key, at: Number(at) }))
-    .filter(({ at }) => Number.isSafeInteger(at)) // some clients write 2^64 − 1 for never
-    .sort((a, b) => a.at - b.at)
+/** Lists the forks of a config that this release knows. */
+export function knownForksIn(json: JsonObject): ScheduledFork[] {
+  const { forkKeys } = familyOf(json)
+  return forksIn(json).filter(({ key }) => forkKeys.includes(key))
 }
 
 /**
@@ -112,19 +134,30 @@ function familyKey(json: JsonObject): string | undefined {
   return Object.keys(FAMILIES).find((key) => json[key] !== undefined && json[key] !== null)
 }
 
-function rejectUnsupportedChain(json: JsonObject): void {
+function familyOf(json: JsonObject): ChainFamily {
+  return FAMILIES[familyKey(json) ?? ''] ?? ethereumFamily
+}
+
+function otherChain(json: JsonObject): string | undefined {
   for (const [key, name] of Object.entries(OTHER_RULES)) {
     if (json[key] === undefined || json[key] === null || json[key] === false) continue
     if (key === 'clique' && schedulesMerge(json)) continue // it only describes the chain's past
-    throw new Fault(
-      'chain/unsupported-rules',
-      `this release does not support the chain in the genesis: ${name} (config.${key})`,
-      { key },
-    )
+    return `this release has no rule set for ${name} (config.${key})`
   }
+  return undefined
 }
 
-function knownUntil(unknownForks: readonly ScheduledFork[], known: ChainConfig): ChainConfig {
+function withoutRuleSet(json: JsonObject, chainId: bigint, noRules: string): ChainConfig {
+  const fail = (): never => {
+    throw new Fault('chain/unknown-fork', noRules)
+  }
+  const schedule = { blocks: [], times: [] }
+  return { json, chainId, noRules, unknownForks: [], schedule, rulesAt: fail, simulatedRules: fail }
+}
+
+function knownUntil(forks: readonly ScheduledFork[], known: ChainConfig): ChainConfig {
+  if (forks.length === 0) return known
+  const unknownForks = forks.toSorted((a, b) => a.at - b.at)
   const check = (block: { readonly number: number; readonly timestamp: number }): void => {
     const fork = unknownForks.find((one) => hasReached(block, one))
     if (fork === undefined) return
@@ -132,7 +165,7 @@ function knownUntil(unknownForks: readonly ScheduledFork[], known: ChainConfig):
       'chain/unknown-fork',
       fork.key === MISMATCH_KEY
         ? 'the execution client may have other rules for this block: use a gateway that is linked to a master'
-        : `this release does not support the fork at ${fork.key} ${fork.at}: upgrade drover`,
+        : `there are no trusted rules for the fork ${describeFork(fork)}: use a gateway that is linked to a master`,
       { ...fork },
     )
   }

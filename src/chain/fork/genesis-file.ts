@@ -5,9 +5,9 @@
 import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, fromHex, utf8 } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import { checkForkOrder } from '#chain/ethereum/schedule.ts'
+import { checkForkOrder, ethereumFamily } from '#chain/ethereum/schedule.ts'
 import { activationOf } from './activation.ts'
-import { parseChainConfig } from './fork-schedule.ts'
+import { nearestConfig, parseChainConfig } from './fork-schedule.ts'
 import type { Genesis } from './genesis.ts'
 import { GenesisAlloc } from './genesis-alloc.ts'
 import { GenesisFields } from './genesis-fields.ts'
@@ -90,7 +90,9 @@ function validate(file: Uint8Array): { config: ChainConfig; header: HeaderFields
     const config = parseChainConfig(json)
     const alloc = new GenesisAlloc(document, fields.field('alloc'))
     const first = firstFields(fields, config)
-    const rules = config.rulesAt(0, first.timestamp)
+    // Without rules, block 0 most likely has the fields of the known forks. A master compares it with its client's.
+    const nearest = config.noRules === undefined ? nearestConfig(config) : ethereumFamily.read(config.json)
+    const rules = nearest.rulesAt(0, first.timestamp)
     checkLondon(config, rules)
     return { config, alloc, header: headerFromFields({ ...first, ...ownFields(fields, rules, alloc) }) }
   })

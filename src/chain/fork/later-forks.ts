@@ -4,14 +4,17 @@
  * process merges them into that config.
  */
 import { toJsonInteger } from '#lib/json-integer.ts'
-import { type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
+import type { JsonObject } from '#chain/codec/json-fields.ts'
 import { blobParameters, blobScheduleIn } from '#chain/ethereum/blob-schedule.ts'
 import { ethereumFamily } from '#chain/ethereum/schedule.ts'
 import { faultCode } from '#lib/fault.ts'
-import { forksIn, parseChainConfig, scheduledValuesIn } from './fork-schedule.ts'
+import { forksIn, withValue } from './fork-keys.ts'
+import { configWithoutRules, parseChainConfig, scheduledValuesIn, withTrustedForks } from './fork-schedule.ts'
 import {
   type BlobParameters,
   type ChainConfig,
+  CONFIG_KEY,
+  describeFork,
   hasReached,
   MISMATCH_KEY,
   type ScheduledFork,
@@ -22,6 +25,11 @@ import {
  * activation time takes precedence.
  */
 export const UNNAMED_FORK_KEYS = { blobs: 'bpoTime', unknown: 'unnamedTime' } as const
+
+/** Returns whether a fork is unknown and has no name. All but the first have their time in the key. */
+export function isUnnamed({ key }: ScheduledFork): boolean {
+  return /^unnamed\d*Time$/.test(key)
+}
 
 /** The activation time with which a master announces that a fork is cancelled. */
 export const NEVER = Number.MAX_SAFE_INTEGER
@@ -48,12 +56,35 @@ export function forksAfter(
 
 /**
  * Returns the config with `forks` added. If two forks have the same name, the later one in the list wins, but of
- * several mismatches the earliest. If the result would be malformed, the new forks are added as unknown forks.
+ * several mismatches the earliest. If the result would be malformed, the new forks are added as unknown forks. A
+ * fork is trusted only if all its entries say so.
  */
-export function withForks(config: ChainConfig, forks: readonly ScheduledFork[]): ChainConfig {
-  if (forks.length === 0) return config
+export function withForks(config: ChainConfig, entries: readonly ScheduledFork[]): ChainConfig {
+  const forks = entries.filter(({ key }) => key !== CONFIG_KEY)
+  const base = replacement(config, entries)
+  if (forks.length === 0) return base
+  const doubted = new Set(forks.filter(({ isTrusted }) => !isTrusted).map(describeFork))
+  const trusted = forks.filter((fork) => !doubted.has(describeFork(fork)))
+  return withTrustedForks(addForks(base, forks), trusted)
+}
+
+/** Returns the config that the last master has announced in place of `config`, or else that one. */
+function replacement(config: ChainConfig, entries: readonly ScheduledFork[]): ChainConfig {
+  const text = entries.findLast(({ key }) => key === CONFIG_KEY)?.value
+  try {
+    return text === undefined ? config : parseChainConfig(JSON.parse(text))
+  } catch (error) {
+    if (!(error instanceof SyntaxError) && !faultCode(error)?.startsWith('chain/')) throw error
+    return configWithoutRules(config.chainId, "this release cannot read the masters' chain config")
+  }
+}
+
+function addForks(config: ChainConfig, forks: readonly ScheduledFork[]): ChainConfig {
   const withKey = (key: string) => forks.filter((fork) => fork.key === key).sort((a, b) => a.at - b.at)
-  const unnamed = [...withKey(UNNAMED_FORK_KEYS.blobs), ...withKey(UNNAMED_FORK_KEYS.unknown)]
+  const unnamed = [
+    ...withKey(UNNAMED_FORK_KEYS.blobs),
+    ...forks.filter(isUnnamed).sort((a, b) => a.at - b.at),
+  ]
   const named = [...forks.filter((fork) => !unnamed.includes(fork)), ...withKey(MISMATCH_KEY).slice(0, 1)]
   try {
     return parseChainConfig(unnamed.reduce(addUnnamed, named.reduce(add, config.json)))
@@ -88,11 +119,6 @@ export function configText(value: JsonObject | readonly ScheduledFork[]): string
   )
 }
 
-/** Formats a fork for logs, such as `osakaTime 1764798551`. */
-export function describeFork({ key, at }: ScheduledFork): string {
-  return `${key} ${at}`
-}
-
 /** Returns whether two sets of blob parameters are equal, or both absent. */
 export function isSameBlob(one: BlobParameters | undefined, other: BlobParameters | undefined): boolean {
   return (['target', 'max', 'baseFeeUpdateFraction'] as const).every((key) => one?.[key] === other?.[key])
@@ -107,19 +133,15 @@ function add(json: JsonObject, fork: ScheduledFork): JsonObject {
 
 function addUnnamed(json: JsonObject, fork: ScheduledFork): JsonObject {
   const times = forksIn(json).filter(({ key }) => key.endsWith('Time'))
-  if (times.some(({ key, at }) => at === fork.at || key === fork.key)) return json
+  if (times.some(({ at }) => at === fork.at)) return json
+  if (isUnnamed(fork)) {
+    const key = UNNAMED_FORK_KEYS.unknown
+    return { ...json, [json[key] === undefined ? key : `unnamed${fork.at}Time`]: fork.at }
+  }
   const last = Math.max(0, ...times.map(({ key }) => Number(/^bpo(\d+)/.exec(key)?.[1] ?? 0)))
-  return add(json, fork.key === UNNAMED_FORK_KEYS.blobs ? { ...fork, key: `bpo${last + 1}Time` } : fork)
+  return add(json, { ...fork, key: `bpo${last + 1}Time` })
 }
 
 function pathOf({ key, at, value }: ScheduledFork): string {
   return value === undefined ? key : key.replace(/Block$/, `.${at}`)
-}
-
-function withValue(json: JsonObject, path: string, value: unknown): JsonObject {
-  const [key = '', ...inner] = path.split('.')
-  return {
-    ...json,
-    [key]: inner.length === 0 ? value : withValue(jsonObject(json[key] ?? {}, key), inner.join('.'), value),
-  }
 }

@@ -54,6 +54,12 @@ export const FORK_KEY = /^.{1,100}(Time|Block)$/
  */
 export const MISMATCH_KEY = 'mismatchTime'
 
+/**
+ * The key of an entry that is announced like a fork, but whose value is a whole config as JSON. It replaces the
+ * feed's config for as long as it is announced.
+ */
+export const CONFIG_KEY = 'configTime'
+
 /** A fork as a config names it. */
 export interface ScheduledFork {
   /** Its path in the config: `osakaTime`, `bor.rioBlock`. */
@@ -64,12 +70,19 @@ export interface ScheduledFork {
   readonly value?: string
   /** Present where the fork sets blob parameters. */
   readonly blob?: BlobParameters
+  /**
+   * Present where a master announces a fork that is unknown to it or untested. True if it trusts the nearest
+   * rules all the same (`trust.ts`).
+   */
+  readonly isTrusted?: boolean
 }
 
 /** A group of chains that share a config format, such as Ethereum or the OP stack. */
 export interface ChainFamily {
   /** The config keys of all forks that this release supports, as in {@link ScheduledFork}. */
   readonly forkKeys: readonly string[]
+  /** Those of `forkKeys` whose rules have never run against a real client. The operator must enable them. */
+  readonly untestedKeys?: readonly string[]
   /** @throws Fault chain/malformed */
   read(config: JsonObject): ChainConfig
 }
@@ -77,8 +90,12 @@ export interface ChainFamily {
 export interface ChainConfig {
   /** The `config` that was read. */
   readonly json: JsonObject
-  /** Scheduled forks that this release does not support. */
+  /** Scheduled forks that this release does not know, except for those that the config marks as trusted. */
   readonly unknownForks: readonly ScheduledFork[]
+  /** Scheduled forks whose rules have never run against a real client, with the same exception. */
+  readonly untestedForks?: readonly ScheduledFork[] | undefined
+  /** Why the chain has no rule set at all, if that is so. `rulesAt` then throws for every block. */
+  readonly noRules?: string | undefined
   readonly chainId: bigint
   readonly schedule: Schedule
   /**
@@ -101,6 +118,11 @@ export interface ChainConfig {
 /** Returns whether `fork` is active under `rules`. */
 export function isActive(rules: Pick<Rules, 'fork'>, fork: Fork): boolean {
   return FORK_INDEX[rules.fork] >= FORK_INDEX[fork]
+}
+
+/** Formats a fork for logs, such as `osakaTime 1764798551`. The text also identifies the fork. */
+export function describeFork({ key, at }: ScheduledFork): string {
+  return `${key.replace(/^unnamed\d+/, 'unnamed')} ${at}`
 }
 
 /** Returns whether a fork activates by timestamp, and not by block number. */

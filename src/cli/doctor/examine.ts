@@ -3,7 +3,7 @@
  * reads from the client.
  */
 import type { GenesisBlock } from '#chain/fork/genesis.ts'
-import { describeFork } from '#chain/fork/later-forks.ts'
+import { describeFork, hasReached } from '#chain/fork/rules.ts'
 import { presetNameOf } from '#chain/fork/presets.ts'
 import { createSocketClient } from '#cli/shared/client-address.ts'
 import { aborted, anySignal } from '#lib/abort.ts'
@@ -22,7 +22,7 @@ import { type Finding, settingsFindings, findingsOf } from '#master/profile/find
 import type { ClientProfile } from '#master/profile/profile.ts'
 import { ProfileTracker } from '#master/profile/tracker.ts'
 import { checkExpectedChain, type ExpectedChain } from '#master/source/chain-check.ts'
-import { fetchRules, requireAgreement, requireSupported } from '#master/source/chain-config.ts'
+import { fetchRules, requireAgreement } from '#master/source/chain-config.ts'
 import { describeRejections } from '#master/source/choose-rules.ts'
 import { isTransientClientError } from '#master/session/session.ts'
 import { checkHeadAge } from './head-age.ts'
@@ -105,7 +105,7 @@ async function checkHead(client: ExecutionClient, wallMs: number): Promise<Findi
   return finding ? [finding] : []
 }
 
-/** Checks the client's chain, and that a new feed could be created under rules that agree with the client's. */
+/** Checks the client's chain, and whether a new feed would have trusted rules. */
 async function checkRules(
   client: ExecutionClient,
   { isDev, notReadyReason }: ClientProfile,
@@ -126,9 +126,11 @@ async function checkRules(
       : expected?.config && ({ source: '--chain', config: expected.config } as const)
     const verdict = await fetchRules(client, { chainId, genesis, isDev, given })
     requireAgreement(verdict)
-    requireSupported(verdict, verdict.head)
     const text = `${name}; source: ${verdict.source}; confirmed by: ${verdict.confirmedBy}`
-    const [unknown] = verdict.config.unknownForks
+    const { noRules, unknownForks, untestedForks = [] } = verdict.config
+    const open = [...unknownForks, ...untestedForks]
+    const passed = open.findLast((fork) => hasReached(verdict.head, fork))
+    const [unknown] = open
     const [missing] = verdict.missingAtClient
     const limited = (why: string, remedy?: string): Finding => ({
       topic,
@@ -136,6 +138,16 @@ async function checkRules(
       text: `${text}; ${why}`,
       remedy,
     })
+    if (noRules !== undefined || verdict.confirmedBy === 'nothing')
+      return limited(
+        `${noRules ?? describeRejections(verdict)}, so the client would serve all calls`,
+        "if drover supports this chain, pass the client's config or genesis file (--chain FILE)",
+      )
+    if (passed)
+      return limited(
+        `this release has no trusted rules for ${describeFork(passed)}, so the client may serve all calls`,
+        'upgrade drover, or see --trust-rules-at',
+      )
     if (unknown)
       return limited(`the client schedules ${describeFork(unknown)}`, 'upgrade drover before that fork')
     if (missing)

@@ -185,10 +185,11 @@ export const masterCommand = defineCommand({
                 fetchReplicaState,
                 local: localHost && { host: localHost, waitMs: values.stateWaitMs },
                 expected,
+                trustRulesAt: values.trustRulesAt,
                 clock,
                 log,
               })
-            : executeSource(genesis, { expected, clock, log }),
+            : executeSource(genesis, { expected, trustRulesAt: values.trustRulesAt, clock, log }),
         async openLog(chainId) {
           openLog ??= openerFor(chainId)
           if (!isRestored) {

@@ -4,6 +4,8 @@
  * diverge from the rest of its cluster.
  */
 import { LEVELS } from '#chain/block/frame.ts'
+import { ANNOUNCED_FORKS_MAX } from '#chain/fork/announced-forks.ts'
+import { type ChainPoint, DOUBTED_FORKS_MAX, type RulesRecord } from '#chain/fork/trust.ts'
 import { bigintFrom, bigintTo, fromHex, trimZeros } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import {
@@ -31,6 +33,8 @@ import {
 } from './convert.ts'
 import {
   type HeadEvent as HeadEventMessage,
+  type ChainPoint as PointMessage,
+  type RulesRecord as RulesMessage,
   type ScheduledFork as ForkMessage,
   type Rebase as RebaseMessage,
   type Record as RecordMessage,
@@ -210,13 +214,14 @@ function decodeKnown(body: BodyMessage): RecordBody {
           version: value.clientVersion,
           ...(value.clientEnode !== '' && { enode: value.clientEnode }),
         },
-        ...(value.forks.length > 0 && { forks: value.forks.slice(-HEARTBEAT_FORKS_MAX).map(decodeFork) }),
+        ...(value.forks.length > 0 && { forks: value.forks.slice(-ANNOUNCED_FORKS_MAX).map(decodeFork) }),
         ...(value.startBlockNumber !== undefined && {
           startBlockNumber: number(value.startBlockNumber, 'start block'),
         }),
         ...(value.readPosition !== undefined && { readTo: number(value.readPosition, 'read position') }),
         ...decodeOptional(value, ['suggestedTip', 'stoppedAt']),
         ...(value.settings && { settings: decodeOptional(value.settings, CLIENT_SETTINGS) }),
+        ...(value.rules && { rules: decodeRules(value.rules) }),
       }
     }
     case 'maintenanceLease': {
@@ -389,10 +394,12 @@ function encodeHeartbeat(body: Heartbeat): object {
     ...(body.readTo !== undefined && { readPosition: BigInt(body.readTo) }),
     ...encodeOptional(body, ['suggestedTip', 'stoppedAt']),
     ...(body.settings && { settings: encodeOptional(body.settings, CLIENT_SETTINGS) }),
-    forks: (body.forks ?? []).map(({ key, at, blob, value = '' }) => ({
+    ...(body.rules && { rules: encodeRules(body.rules) }),
+    forks: (body.forks ?? []).map(({ key, at, blob, value = '', isTrusted }) => ({
       key,
       activation: BigInt(at),
       value,
+      ...(isTrusted !== undefined && { trusted: isTrusted }),
       ...(blob && {
         blobTarget: blob.target,
         blobMax: blob.max,
@@ -402,15 +409,41 @@ function encodeHeartbeat(body: Heartbeat): object {
   }
 }
 
-const HEARTBEAT_FORKS_MAX = 64
+function encodeRules({ proven, failed, doubted, matched }: RulesRecord): object {
+  const point = (block: ChainPoint) => encodeOptional(block, ['number', 'timestamp'])
+  return {
+    ...(proven && { proven: point(proven) }),
+    ...(failed && { failed: point(failed), failedRules: failed.rules }),
+    ...(failed?.trustedAt !== undefined && { failedTrustedAt: BigInt(failed.trustedAt) }),
+    doubted: doubted.map(({ key, at }) => ({ key, activation: BigInt(at) })),
+    matched: BigInt(matched),
+  }
+}
 
-function decodeFork({ key, activation: at, value, ...blob }: ForkMessage): ScheduledFork {
-  if (!FORK_KEY.test(key) || at === 0n) throw malformed('heartbeat contains an invalid fork')
+function decodeRules(message: RulesMessage): RulesRecord {
+  const { proven, failed, failedRules: rules, failedTrustedAt, doubted } = message
+  if (doubted.length > DOUBTED_FORKS_MAX) throw malformed('heartbeat contains too many unknown forks')
+  const point = (block: PointMessage): ChainPoint => ({
+    number: number(block.number, 'number'),
+    timestamp: number(block.timestamp, 'timestamp'),
+  })
+  const withdrawn = decodeOptional({ trustedAt: failedTrustedAt }, ['trustedAt'])
+  return {
+    ...(proven && { proven: point(proven) }),
+    ...(failed && { failed: { ...point(failed), rules, ...withdrawn } }),
+    doubted: doubted.map(decodeFork),
+    matched: number(message.matched, 'matched'),
+  }
+}
+
+function decodeFork({ key, activation: at, value, trusted, ...blob }: ForkMessage): ScheduledFork {
+  if (!FORK_KEY.test(key)) throw malformed('heartbeat contains an invalid fork')
   const { blobTarget: target, blobMax: max, blobBaseFeeUpdateFraction: baseFeeUpdateFraction } = blob
   return {
     key,
     at: Number(at),
     ...(max > 0 && { blob: { target, max, baseFeeUpdateFraction } }),
     ...(value !== '' && { value }),
+    ...(trusted !== undefined && { isTrusted: trusted }),
   }
 }

@@ -6,6 +6,7 @@ import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Level } from '#chain/block/frame.ts'
 import type { Hex } from '#lib/bytes.ts'
 import type { ScheduledFork } from '#chain/fork/rules.ts'
+import type { RulesRecord } from '#chain/fork/trust.ts'
 import type { ClientSettings } from '#chain/client-settings.ts'
 
 export type FeedRecord = Envelope & { readonly body: RecordBody }
@@ -162,7 +163,7 @@ export interface Heartbeat {
     /** The address for other clients (enode://…), as configured at its master. */
     readonly enode?: string
   }
-  /** The forks that the client has scheduled after the feed's first block. Never empty. */
+  /** The forks that the client has scheduled after the feed's first block, and all that need trust. Never empty. */
   readonly forks?: readonly ScheduledFork[]
   /** The number of a block that this master can neither execute nor prove in another way. */
   readonly stoppedAt?: number
@@ -174,6 +175,7 @@ export interface Heartbeat {
   readonly suggestedTip?: number
   /** Never empty. */
   readonly settings?: ClientSettings
+  readonly rules?: RulesRecord
 }
 
 /** A master requests a maintenance lease, during which its client may stall. `leases.ts` decides. */

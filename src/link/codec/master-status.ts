@@ -29,6 +29,7 @@ export interface MasterStatus {
   readonly conditions?: readonly string[] | undefined
   readonly dispute?: DisputeReport | undefined
   readonly stopped?: StopReport | undefined
+  readonly rules?: UntrustedRules | undefined
 }
 
 /** Describes, for operators, a block that a master can neither execute nor prove in another way. */
@@ -36,6 +37,14 @@ export interface StopReport {
   readonly block: number
   /** The reason and the remedy for each source. */
   readonly text: string
+}
+
+/** Describes, for operators, why a master has no trusted rules for its client's head. */
+export interface UntrustedRules {
+  readonly reason: string
+  /** The number of blocks in a row that the nearest rules have matched, if the operator can trust them. */
+  readonly matched?: number | undefined
+  readonly remedy: string
 }
 
 /** Describes, for operators, a dispute between masters that stalls the head. */
@@ -82,7 +91,7 @@ export type ClientState = (typeof CLIENT_STATES)[number]
 const PHASES = ['ready', 'draining'] as const
 
 export function writeMasterStatus(out: LinkWriter, status: MasterStatus): Uint8Array {
-  const { head, client, dispute, stopped } = status
+  const { head, client, dispute, stopped, rules } = status
   out.u8(PHASES.indexOf(status.phase)).u64(status.applied).u32(status.inFlight)
   out.u8(CLIENT_STATES.indexOf(client.state)).u64(client.number).u64(client.behind)
   out.u8(client.profile === undefined ? 0 : 1)
@@ -95,6 +104,8 @@ export function writeMasterStatus(out: LinkWriter, status: MasterStatus): Uint8A
   if (dispute !== undefined) out.u64(dispute.block).text(dispute.text)
   out.u8(stopped === undefined ? 0 : 1)
   if (stopped !== undefined) out.u64(stopped.block).text(stopped.text)
+  out.u8(rules === undefined ? 0 : 1)
+  if (rules !== undefined) out.text(rules.reason).text(rules.remedy).optionalU64(rules.matched)
   return out.done()
 }
 
@@ -116,7 +127,12 @@ export function readMasterStatus(reader: LinkReader): MasterStatus {
     conditions: reader.codes(),
     ...(reader.flag() && { dispute: { block: reader.u64(), text: reader.text() } }),
     ...(reader.flag() && { stopped: { block: reader.u64(), text: reader.text() } }),
+    ...(reader.flag() && { rules: readUntrustedRules(reader) }),
   }
+}
+
+function readUntrustedRules(reader: LinkReader): UntrustedRules {
+  return { reason: reader.text(), remedy: reader.text(), ...(reader.flag() && { matched: reader.u64() }) }
 }
 
 function writeClientSummary(out: LinkWriter, { version, source, sideChains, oldest }: ClientSummary): void {

@@ -8,6 +8,7 @@
  * process with the same id.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import type { FeedRecords, RulesRecord } from '#chain/fork/trust.ts'
 import { assert } from '#lib/assert.ts'
 import { bigintFrom, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -59,6 +60,7 @@ export interface ReadBackState {
   readonly leases: LeasesState
   readonly index: FeedIndexState
   readonly clients: readonly (readonly [string, Heartbeat['client']])[]
+  readonly rules?: readonly (readonly [string, RulesRecord])[]
   readonly redo?: Redo | undefined
 }
 
@@ -87,6 +89,7 @@ export class ReadBack {
   #leases = new Leases()
   #index = new FeedIndex()
   #clients = new Map<string, Heartbeat['client']>()
+  #rules = new Map<string, RulesRecord>()
   #newest: LogRecord | undefined
   readonly #decided: (Heads & { readonly position: number })[] = []
   readonly #incarnation: bigint
@@ -124,6 +127,7 @@ export class ReadBack {
         leases: this.#leases.state(),
         index: this.#index.state(CHECKPOINT_BLOCKS_MAX),
         clients: [...this.#clients],
+        rules: [...this.#rules],
         redo: this.#redo,
       }
     )
@@ -142,6 +146,7 @@ export class ReadBack {
     this.#leases = new Leases(state.leases)
     this.#index = new FeedIndex(state.index)
     this.#clients = new Map(state.clients)
+    this.#rules = new Map(state.rules)
     this.#redo = state.redo
   }
 
@@ -351,6 +356,12 @@ export class ReadBack {
     return this.#clients
   }
 
+  /** Returns what the masters have learned about the chain's rules, from their latest heartbeats. */
+  rulesRecords(): FeedRecords {
+    const others = [...this.#rules].flatMap(([master, record]) => (master === this.#id ? [] : record))
+    return { own: this.#rules.get(this.#id), others }
+  }
+
   /** Applies an effect of fork choice. `bytes` is the record that caused it. */
   #applyEffect(effect: FeedEffect, bytes: Uint8Array): void {
     switch (effect.kind) {
@@ -366,6 +377,7 @@ export class ReadBack {
       case 'fenced':
         this.#frames.keepOnly(this.canonical())
         this.#clients.delete(effect.master)
+        this.#rules.delete(effect.master)
         this.#redo = { from: Math.min(effect.from, this.#redo?.from ?? effect.from) }
         break
       case 'rebased':
@@ -398,7 +410,7 @@ export class ReadBack {
     this.#frames.setHeads(heads)
     for (const effect of this.#leases.step(position, record, heads.head.number))
       this.#callbacks.onLease(effect)
-    if (record.body.kind === 'heartbeat') this.#trackClient(record.producer, record.body.client)
+    if (record.body.kind === 'heartbeat') this.#trackClient(record.producer, record.body)
   }
 
   #isFilling(master: string): boolean {
@@ -422,10 +434,14 @@ export class ReadBack {
   }
 
   /** Records a master's client. Above the limit, the master with the oldest heartbeat is evicted. */
-  #trackClient(master: string, client: Heartbeat['client']): void {
+  #trackClient(master: string, { client, rules }: Heartbeat): void {
     this.#clients.delete(master)
     this.#clients.set(master, client)
-    if (this.#clients.size > CLIENTS_MAX) this.#clients.delete(this.#clients.keys().next().value as string)
+    if (rules !== undefined) this.#rules.set(master, rules)
+    if (this.#clients.size <= CLIENTS_MAX) return
+    const oldest = this.#clients.keys().next().value as string
+    this.#clients.delete(oldest)
+    this.#rules.delete(oldest)
   }
 }
 

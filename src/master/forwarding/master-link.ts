@@ -81,6 +81,7 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
         leader: now.leader,
         conditions: now.conditions,
         dispute: now.dispute,
+        rules: now.rules,
         stopped: now.stopped,
       }
     )

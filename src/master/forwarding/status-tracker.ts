@@ -36,6 +36,7 @@ export interface MasterStatusSnapshot {
   readonly conditions: readonly ConditionCode[]
   readonly dispute?: Session['dispute']
   readonly stopped?: Session['stopped']
+  readonly rules?: Session['untrustedRules']
   readonly profile?: ClientProfile | undefined
   readonly settings?: Session['settings'] | undefined
   readonly summary?: ClientSummary | undefined
@@ -75,6 +76,7 @@ export function createStatusTracker(session: () => Session): StatusTracker {
         conditions: conditions.all(),
         dispute: session().dispute,
         stopped: session().stopped,
+        rules: session().untrustedRules,
         profile: session().profile?.now(),
         settings: session().settings,
         summary: summarizeClient(session(), clientNumber),

@@ -55,8 +55,8 @@ export class Publisher {
   readonly #capacity = createWaiters()
   readonly #readBacks: ReturnType<typeof createReadBackWatch>
   #waitingHeartbeat: Heartbeat | undefined
-  /** The forks of the last appended heartbeat, as JSON. */
-  #announcedForks = '[]'
+  /** The forks and the failed block of the last appended heartbeat, as JSON. */
+  #announcedForks = '{}'
   /**
    * Records queued by `append`. They are resent if the outcome is unknown; readers count only the first copy.
    */
@@ -184,8 +184,11 @@ export class Publisher {
       next.kind === 'append' ? next.items.flatMap((item) => bodiesOf(item, this.#deps.partBytesMax)) : []
     const sending = this.#queuedRecords
     bodies.push(...sending.map(({ body }) => body))
-    const forks = heartbeat === undefined ? this.#announcedForks : configText(heartbeat.forks ?? [])
-    // Replicas must learn of other rules before they serve a block under them.
+    const forks =
+      heartbeat === undefined
+        ? this.#announcedForks
+        : configText({ forks: heartbeat.forks, failed: heartbeat.rules?.failed })
+    // Replicas must learn of other rules before they serve a block under them, and masters of a failure.
     if (heartbeat !== undefined)
       bodies.splice(forks === this.#announcedForks ? bodies.length : 0, 0, heartbeat)
     if (bodies.length === 0) {

@@ -1,8 +1,8 @@
 /**
- * Handles a fork that the execution client has scheduled but this release does not support. The master warns
- * as soon as it learns of the fork.
+ * Reports on the chain's rules: an upcoming fork for which this release has no trusted rules, as soon as the master
+ * learns of it, and why the rules at the head are not trusted.
  */
-import { describeFork } from '#chain/fork/later-forks.ts'
+import { describeFork, isTimeFork } from '#chain/fork/rules.ts'
 import { isTransientClientError, type Session } from './session.ts'
 
 const CHECK_INTERVAL_MS = 5_000
@@ -18,13 +18,20 @@ export async function watchForks(session: Session, signal: AbortSignal): Promise
   }
 }
 
-function reportForks({ rules, conditions, deps }: Session): void {
-  const { mismatch, missingAtClient: [missing] = [] } = rules?.now() ?? {}
-  conditions.set('fork/mismatch', mismatch !== undefined, mismatch === undefined ? {} : { reason: mismatch })
+/** Updates the fork conditions, their metrics and the status. */
+export function reportForks(session: Session): void {
+  const { rules, conditions, deps } = session
+  if (rules === undefined) return
+  const untrusted = rules.untrusted()
+  const [missing] = rules.now().missingAtClient
+  const ahead = rules.ahead()
+  const [next] = ahead
+  session.untrustedRules = untrusted
+  const { reason = '', remedy = '', matched = 0 } = untrusted ?? {}
+  conditions.set('fork/no-rules', untrusted !== undefined, untrusted && { reason, remedy })
   conditions.set('fork/client-outdated', missing !== undefined, missing && { fork: describeFork(missing) })
-  const unknown = rules?.now().config.unknownForks ?? []
-  const [next] = unknown
   conditions.set('fork/ahead', next !== undefined, next && { fork: describeFork(next) })
-  deps.metrics.unknownForkSeconds.set(unknown.find(({ key }) => key.endsWith('Time'))?.at ?? 0)
-  deps.metrics.unknownForkBlock.set(unknown.find(({ key }) => key.endsWith('Block'))?.at ?? 0)
+  deps.metrics.rulesMatched.set(matched)
+  deps.metrics.unknownForkSeconds.set(ahead.find(isTimeFork)?.at ?? 0)
+  deps.metrics.unknownForkBlock.set(ahead.find((fork) => !isTimeFork(fork))?.at ?? 0)
 }

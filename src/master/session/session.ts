@@ -19,7 +19,7 @@ import type { ExecutorClient } from '#master/execute/messages.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
 import type { Source } from '#master/source/source.ts'
 import type { MasterConditions, MasterMetrics } from '#master/metrics.ts'
-import type { DisputeReport, StopReport } from '#link/codec/master-status.ts'
+import type { DisputeReport, StopReport, UntrustedRules } from '#link/codec/master-status.ts'
 import type { RulesTracker } from '#master/source/chain-config.ts'
 import type { SettingsTracker } from '#master/profile/settings-tracker.ts'
 
@@ -108,6 +108,8 @@ export interface Session {
   rules?: RulesTracker
   /** The block that no source proves, if any. Only `reportStopped` changes it. */
   stopped?: StopReport | undefined
+  /** Why the rules at the client's head are not trusted, if that is so. */
+  untrustedRules?: UntrustedRules | undefined
   /** The dispute that is stalling the head, if any. */
   dispute?: DisputeReport | undefined
   /** Sends a heartbeat immediately, if the feed is connected. */

@@ -4,24 +4,26 @@ import { crc32 } from 'node:zlib'
 import fc from 'fast-check'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { JsonObject } from '#chain/codec/json-fields.ts'
-import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
-import { withForks } from '#chain/fork/later-forks.ts'
+import { nearestConfig, parseChainConfig, withoutUntestedRules } from '#chain/fork/fork-schedule.ts'
+import { configText, withForks } from '#chain/fork/later-forks.ts'
 import { presetConfig, presetGenesisHash } from '#chain/fork/presets.ts'
 import { configAtFork, precompilesOf, systemContractsOf } from '#chain/fork/reported-rules.ts'
 import { type ChainConfig, isActive } from '#chain/fork/rules.ts'
+import type { ChainPoint, RulesRecord } from '#chain/fork/trust.ts'
 import { opConfig } from '#chain/testing/other-configs.ts'
 import { faultCode } from '#lib/fault.ts'
 import { silent } from '#io/logger.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import { sized } from '#test/support/size.ts'
 import { fetchRules, requireAgreement, trackRules } from './chain-config.ts'
-import type { ClientChain } from './choose-rules.ts'
+import { type ClientChain, describeRejections } from './choose-rules.ts'
 import { rememberRefusals } from './rules-evidence.ts'
 
 const CUSTOM = { hash: `0x${'ab'.repeat(32)}` as BlockHash, timestamp: 50 }
 const HOODI = { hash: presetGenesisHash('hoodi') as BlockHash, timestamp: 1_742_212_800 }
 const HEAD = 1_000
 const blobs = (max: number) => ({ target: 1, max, baseFeeUpdateFraction: 5_007_716 })
+const NO_RECORDS = { own: undefined, others: [] }
 const NO_METHOD = { error: { code: -32601, message: 'Method not found' } }
 
 /** An execution client whose real config is `config`. A key `moonTime` is a fork that changes only opcodes. */
@@ -29,6 +31,8 @@ interface Node {
   config: JsonObject
   now: number
   genesis?: typeof CUSTOM
+  /** Its newest blocks, if their numbers matter. */
+  blocks?: readonly ChainPoint[]
   /** What it returns from `admin_nodeInfo`. */
   own?: unknown
   /** `eth_config`, as a function of the correct response. */
@@ -42,7 +46,7 @@ const timesIn = (json: JsonObject): number[] =>
     ),
   ].sort((a, b) => a - b)
 const knownRules = (json: JsonObject, timestamp: number) =>
-  parseChainConfig({ ...json, moonTime: undefined }).rulesAt(HEAD, timestamp)
+  nearestConfig(parseChainConfig(json)).rulesAt(HEAD, timestamp)
 
 function ethConfig({ config, now, genesis = CUSTOM }: Node): JsonObject {
   const times = timesIn(config)
@@ -87,7 +91,9 @@ function clientOf(node: Node) {
       const fields = { baseFeePerGas: '0x7', withdrawalsRoot: '0x', excessBlobGas: '0x0' }
       const requestsHash = isActive(rules, 'prague') ? '0x' : undefined
       const blockAccessListHash = isActive(rules, 'amsterdam') ? '0x' : undefined
-      return { result: { number: HEAD, timestamp: node.now, ...fields, requestsHash, blockAccessListHash } }
+      const named = node.blocks?.find(({ number }) => number === Number(params[0]))
+      const block = named ?? { number: node.blocks?.at(-1)?.number ?? HEAD, timestamp: node.now }
+      return { result: { ...block, ...fields, requestsHash, blockAccessListHash } }
     },
   }
 }
@@ -106,13 +112,13 @@ function chainOf(node: Node, file?: JsonObject): ClientChain {
 function follow(node: Node, first: JsonObject, file?: JsonObject) {
   const config = parseChainConfig(first)
   const feed = { source: 'feed', config, base: { number: 10, timestamp: node.now } } as const
-  const tracker = trackRules(clientOf(node), { chain: chainOf(node, file), feed }, silent)
+  const tracker = trackRules(
+    clientOf(node),
+    { chain: chainOf(node, file), feed, records: () => NO_RECORDS },
+    silent,
+  )
   return async () => {
     const master = await tracker.refresh()
-    assert.ok(
-      master.forks.every(({ at }) => at > 0),
-      'the feed has no fork at 0',
-    )
     return { ...master, replica: withForks(config, master.forks) }
   }
 }
@@ -285,7 +291,7 @@ test('a preset comes first, is completed by a newer client, and yields to an ove
   assert.deepEqual(await outcome(moved, amsterdam), ['preset', 'forwarded', 'mismatch'])
 })
 
-test('without eth_config, a fork that only the header or the EVM shows refuses a new feed and forwards calls', async () => {
+test('without eth_config, a fork that only the header or the EVM shows makes replicas forward calls', async () => {
   const cases = [
     [CANCUN, 'pragueTime', /has requestsHash/],
     [PRAGUE, 'osakaTime', /EVM has Osaka's CLZ/],
@@ -298,7 +304,8 @@ test('without eth_config, a fork that only the header or the EVM shows refuses a
     node.now = 100
     assert.equal(describe((await refresh()).replica, 100), 'forwarded')
     const verdict = await fetchRules(clientOf(node), chainOf(node))
-    assert.throws(() => requireAgreement(verdict), { code: 'master/rules-mismatch', message })
+    requireAgreement(verdict)
+    assert.match(describeRejections(verdict), message)
     node.own = node.config
     assert.equal(describe((await refresh()).replica, 100), describe(parseChainConfig(node.config), 100))
   }
@@ -344,7 +351,7 @@ test('eth_config confirms no fork whose header field the latest block lacks, as 
     report: () => ethConfig({ config: { ...config, amsterdamTime: 0 }, now: 60 }),
   }
   const verdict = await fetchRules(clientOf(node), chainOf(node))
-  assert.throws(() => requireAgreement(verdict), { message: /at amsterdam .* lacks blockAccessListHash/ })
+  assert.match(describeRejections(verdict), /at amsterdam .* lacks blockAccessListHash/)
   assert.equal(describe((await follow(node, config)()).replica, 60), 'forwarded')
 })
 
@@ -364,7 +371,10 @@ test('a file is refused if it has a fork that the client lacks, or another depos
 test("a feed that was created with an incomplete config gets the client's rules", async () => {
   const node = { config: { ...PRAGUE, osakaTime: 0 }, now: 60, own: PRAGUE }
   assert.equal(describe((await follow(node, PRAGUE)()).replica, 0), 'osaka 9')
-  const { replica, config, mismatch } = await follow(node, { chainId: 7 })()
+  for (const first of [{ chainId: 7 }, { chainId: 7, noRules: 'the client had no config' }])
+    assert.equal(describe((await follow(node, first)()).replica, 60), 'osaka 9')
+  const large = { ...node.config, comment: 'x'.repeat(10_000) }
+  const { replica, config, mismatch } = await follow(node, { chainId: 7 }, large)()
   assert.deepEqual([describe(config, 60), describe(replica, 60)], ['osaka 9', 'forwarded'])
   assert.match(mismatch ?? '', /feed was created with other rules/)
 })
@@ -377,6 +387,139 @@ test('on the OP Stack, a fork that only eth_config shows is unknown', async () =
     [config.json['optimism'], config.unknownForks],
     [own['optimism'], [{ key: 'unnamedTime', at: 900 }]],
   )
+})
+
+/** A cluster whose masters come and go. They share only the feed: its config and their last heartbeats. */
+function cluster(node: Node, first = node.config) {
+  const feed = {
+    source: 'feed',
+    config: parseChainConfig(first),
+    base: { number: 10, timestamp: node.now },
+  } as const
+  const records = new Map<string, RulesRecord>()
+  let number = 10
+  return (id: string, trustRulesAt?: number) => {
+    const others = () => [...records].flatMap(([master, record]) => (master === id ? [] : record))
+    const subject = { chain: chainOf(node), feed, trustRulesAt }
+    const tracker = trackRules(
+      clientOf(node),
+      { ...subject, records: () => ({ own: records.get(id), others: others() }) },
+      silent,
+    )
+    /** Follows a block at `timestamp`. Returns whether a replica runs calls there, or else the master's reason. */
+    const next = async (timestamp: number, outcome: 'matched' | 'failed' = 'matched'): Promise<string> => {
+      const block = { number: ++number, timestamp }
+      node.blocks = [...(node.blocks ?? []), block]
+      node.now = timestamp
+      await tracker.refresh()
+      if (tracker.rulesFor(block).kind !== 'none') tracker.report(block, outcome)
+      records.set(id, tracker.record() ?? assert.fail())
+      const rules = tracker.rulesFor(block)
+      if (rules.kind !== 'trusted') return rules.reason
+      const replica = withoutUntestedRules(withForks(feed.config, tracker.now().forks))
+      const [ours, theirs] = [replica, parseChainConfig(JSON.parse(rules.chainConfig))].map(
+        (config) => config.rulesAt(block.number, timestamp).fork,
+      )
+      assert.equal(ours, theirs)
+      return 'trusted'
+    }
+    return { next, matched: () => tracker.untrusted()?.matched, head: () => number }
+  }
+}
+
+const T = 1_700_000_000
+const UNKNOWN_KEYS = [
+  (at: number) => ({ moonTime: at }),
+  (at: number) => ({ base: { moon: at } }),
+  (at: number) => ({ a: { b: { moonTimestamp: at } } }),
+]
+
+test('an unknown fork ends the trust until the operator declares it, and a failure withdraws that', async () => {
+  const forms = [...UNKNOWN_KEYS.map((key) => key(T + 10)), { moonBlock: 12 }, undefined]
+  for (const key of forms) {
+    // Without a key, only eth_config shows the fork.
+    const node: Node = { config: { ...PRAGUE, ...(key ?? { moonTime: T + 10 }) }, now: T }
+    node.own = { ...PRAGUE, ...key }
+    const start = cluster(node, PRAGUE)
+    assert.equal(await start('m1').next(T + 1), 'trusted')
+    for (const [i, id] of ['m1', 'm1', 'm2'].entries())
+      assert.match(await start(id).next(T + 10 + i), /does not know the fork .*(moon|unnamed)/)
+    const counting = start('m1')
+    await counting.next(T + 13)
+    assert.equal(counting.matched(), 3)
+
+    const at = counting.head()
+    assert.equal(await start('m1', at).next(T + 14), 'trusted')
+    assert.match(await start('m1').next(T + 15), /does not know/, 'the setting leaves no evidence behind')
+    await start('m1', at).next(T + 16, 'failed')
+    for (const id of ['m1', 'm3']) assert.notEqual(await start(id, at).next(T + 17), 'trusted')
+    assert.equal(await start('m1', counting.head()).next(T + 18), 'trusted')
+  }
+})
+
+test('a key that turns up below a proven block is harmless, also after a restart', async () => {
+  const keys = [...UNKNOWN_KEYS.flatMap((key) => [key(0), key(T)]), { moonBlock: 3 }, { eip170Block: 3 }]
+  for (const key of keys) {
+    const node: Node = { config: PRAGUE, own: PRAGUE, now: T }
+    const start = cluster(node)
+    const master = start('m1')
+    await master.next(T + 1)
+    node.own = { ...PRAGUE, ...key }
+    for (const one of [master, start('m1'), start('m2')])
+      assert.equal(await one.next(T + 2), 'trusted', JSON.stringify(key))
+    const fresh = cluster({ ...node, blocks: [] }, node.own as JsonObject)
+    assert.match(await fresh('m1').next(T + 3), /does not know/, JSON.stringify(key))
+  }
+})
+
+test('an unknown fork is harmless once a known one has followed it, but not after new blob limits', async () => {
+  const config = { ...PRAGUE, osakaTime: 100, moonTime: 200, bpo1Time: 300, amsterdamTime: 400 }
+  const master = cluster({ config, own: config, now: 250 })('m1')
+  for (const timestamp of [251, 300]) assert.match(await master.next(timestamp), /moonTime 200/)
+  assert.equal(await master.next(400), 'trusted')
+})
+
+test('a trusted fork hides no later one, and a fork that the client stops naming still counts', async () => {
+  const node: Node = { config: { ...PRAGUE, moonTime: 100, sunTime: 200 }, now: 60 }
+  const start = cluster(node, PRAGUE)
+  assert.match(await start('m1').next(100), /unnamedTime 100/)
+  const trusting = start('m1', 11)
+  assert.equal(await trusting.next(101), 'trusted')
+  assert.match(await trusting.next(200), /unnamedTime 200/)
+  node.report = () => undefined
+  assert.match(await start('m1', 11).next(201), /unnamedTime 200/)
+})
+
+test('a failed block ends the trust until other rules apply to it, and no setting accepts it in advance', async () => {
+  const node: Node = { config: PRAGUE, own: PRAGUE, now: 60, report: () => undefined }
+  const start = cluster(node)
+  assert.match(await start('m1', 999).next(100, 'failed'), /block 11 is valid, but failed execution/)
+  for (const master of [start('m1', 999), start('m2'), start('m3', 10)])
+    assert.match(await master.next(101), /block 11/)
+  node.own = node.config = { ...PRAGUE, osakaTime: 100 }
+  assert.equal(await start('m1').next(102), 'trusted')
+})
+
+test('every config that gives no rules is followed without them, with the reason', async () => {
+  const cases: [unknown, RegExp][] = [
+    [{ ...PRAGUE, arbitrum: { EnableArbOS: true } }, /Arbitrum/],
+    [{ ...PRAGUE, parlia: {} }, /BNB Smart Chain/],
+    [{ ...PRAGUE, aura: {} }, /aura/],
+    [{ chainId: 7, londonBlock: 0, clique: { period: 2 } }, /clique/],
+    [{ ...PRAGUE, optimism: {} }, /cannot be read.*config.optimism/],
+    [{ ...PRAGUE, cancunTime: 'soon' }, /cannot be read.*cancunTime/],
+    [CANCUN, /no config agrees.*requestsHash/],
+    [undefined, /does not report its chain config/],
+  ]
+  for (const [own, reason] of cases) {
+    const node: Node = { config: PRAGUE, own, now: 60, report: () => undefined }
+    const verdict = await fetchRules(clientOf(node), chainOf(node))
+    requireAgreement(verdict)
+    const start = cluster(node, JSON.parse(configText(verdict.config.json)))
+    assert.match(await start('m1', 999).next(61), reason)
+    node.own = PRAGUE
+    assert.equal(await start('m1').next(62), 'trusted', 'a better config needs no new feed')
+  }
 })
 
 test('rememberRefusals rarely repeats a refused config call until the client reconnects', async () => {

@@ -1,15 +1,26 @@
 /**
  * Determines the chain's rules (`choose-rules.ts`) and keeps them current, because the execution client may be
- * upgraded or replaced. A new feed needs rules that agree with the client's. A running master that has none
- * keeps proving blocks under its last ones, and tells replicas to forward calls.
+ * upgraded or replaced. For each block it says whether those rules are trusted (`chain/fork/trust.ts`). No config
+ * stops a master: without trusted rules it proves blocks by other means, and replicas forward calls.
  */
 import { type FeedRules, forksToAnnounce, mismatchFrom } from '#chain/fork/announced-forks.ts'
-import { forksIn } from '#chain/fork/fork-schedule.ts'
-import { configText, describeFork, UNNAMED_FORK_KEYS } from '#chain/fork/later-forks.ts'
+import { forksIn } from '#chain/fork/fork-keys.ts'
+import { nearestConfig } from '#chain/fork/fork-schedule.ts'
+import { configText, isUnnamed, UNNAMED_FORK_KEYS } from '#chain/fork/later-forks.ts'
 import { reportedSince } from '#chain/fork/reported-rules.ts'
-import { hasReached, isTimeFork, MISMATCH_KEY, type ScheduledFork } from '#chain/fork/rules.ts'
-import { Fault } from '#lib/fault.ts'
+import {
+  type ChainConfig,
+  CONFIG_KEY,
+  describeFork,
+  hasReached,
+  isTimeFork,
+  MISMATCH_KEY,
+  type ScheduledFork,
+} from '#chain/fork/rules.ts'
+import { type ChainPoint, type FeedRecords, type RulesRecord, RulesTrust } from '#chain/fork/trust.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { type Logger, createProblemLog } from '#io/logger.ts'
+import type { UntrustedRules } from '#link/codec/master-status.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import {
   type Candidate,
@@ -20,17 +31,12 @@ import {
   isDecidedByReport,
   type RulesVerdict,
 } from './choose-rules.ts'
-import {
-  fetchRulesEvidence,
-  rememberRefusals,
-  type RulesEvidence,
-  unlessMalformed,
-} from './rules-evidence.ts'
+import { fetchPoint, fetchRulesEvidence, rememberRefusals, type RulesEvidence } from './rules-evidence.ts'
 
 type Client = Pick<ExecutionClient, 'request' | 'connection'>
 
 export interface ClientRules extends RulesVerdict {
-  /** The config as JSON, for the executor. */
+  /** The config as JSON, for the executor. It gives each block the nearest rules, also after an unknown fork. */
   readonly text: string
   /** False while this is still the feed's config. */
   readonly isChanged: boolean
@@ -39,6 +45,12 @@ export interface ClientRules extends RulesVerdict {
   /** Why replicas cannot run calls under the client's current rules, if that is so. */
   readonly mismatch: string | undefined
 }
+
+/** The rules for one block. Its frame is `withoutRules` unless they are trusted. */
+export type BlockRules =
+  | { readonly kind: 'trusted'; readonly chainConfig: string }
+  | { readonly kind: 'untrusted'; readonly chainConfig: string; readonly reason: string }
+  | { readonly kind: 'none'; readonly reason: string }
 
 export interface RulesTracker {
   now(): ClientRules
@@ -49,25 +61,48 @@ export interface RulesTracker {
    * @throws Fault master/client-error, and the errors of ExecutionClient.request
    */
   refresh(timestamp?: number): Promise<ClientRules>
-  /** Sets the function that is called after each change, before `refresh` returns. */
+  /** Returns the rules for a block of the client's chain. Call it after its parent has been reported. */
+  rulesFor(block: ChainPoint): BlockRules
+  /**
+   * Records the outcome of executing a block. Call it before the block is published. `failed` is only for a
+   * block that another source has proven.
+   */
+  report(block: ChainPoint, outcome: 'matched' | 'failed'): void
+  /** Returns the evidence for heartbeats, once the feed has been read. */
+  record(): RulesRecord | undefined
+  /** Describes the rules at the client's head for the operator, unless they are trusted. */
+  untrusted(): UntrustedRules | undefined
+  /** Lists the unknown and untested forks that the client has yet to reach, and that would end the trust. */
+  ahead(): readonly ScheduledFork[]
+  /** Sets the function that is called after each change that replicas or other masters must learn of. */
   onChange(listener: () => void): void
+}
+
+export interface RulesSubject {
+  readonly chain: ClientChain
+  readonly feed: FeedRules & Candidate
+  /** The value of `--trust-rules-at`. */
+  readonly trustRulesAt?: number | undefined
+  /** Returns the evidence on the feed, or undefined until the feed has been read. */
+  records(): FeedRecords | undefined
 }
 
 /** What a tracker remembers of its last check. */
 interface Check {
   readonly round: number
-  /** `eth_config` and the client's own config, as text. */
-  readonly responses: string
+  /** `eth_config`, the client's own config and the unknown forks that were reached, as text. */
+  readonly inputs: string
   readonly hasReport: boolean
-  /** The timestamp of the client's head. */
-  readonly timestamp: number
+  readonly head: ChainPoint
 }
+
+const PASS_CONFIG =
+  "pass the client's config or genesis file to the masters (--chain FILE), or connect them over IPC (--client ipc:PATH), or upgrade drover"
 
 /**
  * Returns the verdict on a client's rules, with the block at which it was reached.
  *
- * @throws Fault master/no-chain-config, chain/unsupported-rules, master/client-error, and the errors of
- *   ExecutionClient.request
+ * @throws Fault master/no-chain-config, master/client-error, and the errors of ExecutionClient.request
  */
 export async function fetchRules(
   client: Client,
@@ -78,112 +113,223 @@ export async function fetchRules(
 }
 
 /**
- * Checks that a new feed can be created with these rules.
+ * Checks that the file from `--chain`, if there is one, agrees with the client. A new feed requires that.
  *
  * @throws Fault master/rules-mismatch
  */
 export function requireAgreement(verdict: RulesVerdict): void {
-  const isFileRejected = verdict.rejected.some(({ source }) => source === '--chain')
-  if (verdict.confirmedBy !== 'nothing' && !isFileRejected) return
-  const remedy = verdict.rejected.some(({ source }) => source === '--chain' || source === '--genesis')
-    ? "make the file's config equal to the client's"
-    : "pass the client's config or genesis file (--chain FILE), or upgrade drover if the client has a newer fork"
+  if (!verdict.rejected.some(({ source }) => source === '--chain')) return
   throw new Fault(
     'master/rules-mismatch',
-    `the chain's rules disagree with the execution client's (${describeRejections(verdict)}): ${remedy}`,
-  )
-}
-
-/**
- * Checks that the client has not reached an unknown fork.
- *
- * @throws Fault chain/unsupported-rules
- */
-export function requireSupported({ config }: Candidate, head: FeedRules['base']): void {
-  const passed = config.unknownForks.find((fork) => hasReached(head, fork))
-  if (passed === undefined) return
-  throw new Fault(
-    'chain/unsupported-rules',
-    `the chain is past a fork that this release does not support (${describeFork(passed)}): upgrade drover`,
-    { key: passed.key },
+    `the chain's rules disagree with the execution client's (${describeRejections(verdict)}): make the file's config equal to the client's, or pass only the chain ID`,
   )
 }
 
 /** Creates the tracker for a feed. Until its first `refresh`, it has the feed's config. */
-export function trackRules(
-  client: Client,
-  { chain, feed }: { readonly chain: ClientChain; readonly feed: FeedRules & Candidate },
-  log: Logger,
-): RulesTracker {
-  const problem = createProblemLog(log, {
-    message: 'cannot read fork schedule from execution client; a new fork would activate without warning',
-    resolved: 'fork schedule of execution client is readable again',
-  })
-  const evidenceClient = rememberRefusals(client)
-  const activated = new Set<string>()
-  const feedText = configText(feed.config.json)
-  const rulesOf = (verdict: RulesVerdict, evidence?: RulesEvidence): ClientRules => {
-    const own = unlessMalformed(() => forksIn(evidence?.ownConfig ?? {})) ?? []
-    const named = [...own, ...forksIn(chain.given?.config.json ?? {})]
-    const announced = forksToAnnounce(verdict.config, feed, { named, activated })
-    const uncertainFrom = verdict.confirmedBy === 'nothing' ? 0 : verdict.uncertainFrom
-    const text = configText(verdict.config.json)
-    const mismatch =
-      verdict.confirmedBy === 'nothing'
-        ? describeRejections(verdict)
-        : announced.some(({ key }) => key === MISMATCH_KEY)
-          ? 'the feed was created with other rules'
-          : undefined
-    const forks = uncertainFrom === undefined ? announced : [...announced, mismatchFrom(uncertainFrom)]
-    return { ...verdict, text, isChanged: text !== feedText, forks, mismatch }
-  }
-  let rules = rulesOf({ ...feed, confirmedBy: 'latest block', rejected: [], missingAtClient: [] })
-  let last: Check | undefined
-  let rounds = 0
-  let listener = (): void => {}
+export function trackRules(client: Client, subject: RulesSubject, log: Logger): RulesTracker {
+  return new Tracker(client, subject, log)
+}
 
-  const stillHolds = async (evidence: RulesEvidence): Promise<boolean> =>
+class Tracker implements RulesTracker {
+  readonly #client: Client
+  readonly #subject: RulesSubject
+  readonly #log: Logger
+  readonly #problem: ReturnType<typeof createProblemLog>
+  readonly #trust: RulesTrust
+  readonly #feedText: string
+  /** Keys of the forks that replicas may have stored as active. */
+  readonly #activated = new Set<string>()
+  #rules: ClientRules & { readonly nearest: ChainConfig }
+  #last: Check | undefined
+  #rounds = 0
+  /** The block that `--trust-rules-at` names, once the client has it. */
+  #trustedBlock: ChainPoint | undefined
+  #listener = (): void => {}
+  /** What the listener has last been called for. */
+  #announced = ''
+
+  constructor(client: Client, subject: RulesSubject, log: Logger) {
+    this.#client = rememberRefusals(client)
+    this.#subject = subject
+    this.#log = log
+    this.#problem = createProblemLog(log, {
+      message: 'cannot read fork schedule from execution client; a new fork would activate without warning',
+      resolved: 'fork schedule of execution client is readable again',
+    })
+    this.#trust = new RulesTrust(subject.trustRulesAt)
+    this.#feedText = configText(subject.feed.config.json)
+    this.#rules = this.#rulesOf({
+      ...subject.feed,
+      confirmedBy: 'latest block',
+      rejected: [],
+      missingAtClient: [],
+    })
+  }
+
+  now(): ClientRules {
+    return { ...this.#rules, forks: this.#forks() }
+  }
+
+  onChange(listener: () => void): void {
+    this.#listener = listener
+  }
+
+  async refresh(timestamp = Number.POSITIVE_INFINITY): Promise<ClientRules> {
+    const last = this.#last
+    // A dev node schedules no forks.
+    if (last === undefined || !(this.#subject.chain.isDev || timestamp <= last.head.timestamp))
+      await this.#check()
+    if (this.#last !== undefined) this.#observe(this.#last.head)
+    return this.now()
+  }
+
+  rulesFor(block: ChainPoint): BlockRules {
+    this.#observe(block)
+    const { config, nearest, text: chainConfig } = this.#rules
+    try {
+      nearest.rulesAt(block.number, block.timestamp)
+    } catch (error) {
+      if (faultCode(error) !== 'chain/unknown-fork') throw error
+      return { kind: 'none', reason: messageOf(error) }
+    }
+    const reason = this.#mismatchAt(block) ?? this.#trust.objection(config, block)
+    return reason === undefined
+      ? { kind: 'trusted', chainConfig }
+      : { kind: 'untrusted', chainConfig, reason }
+  }
+
+  report(block: ChainPoint, outcome: 'matched' | 'failed'): void {
+    const { config } = this.#rules
+    const wasTrusted = this.rulesFor(block).kind === 'trusted'
+    if (outcome === 'matched') this.#trust.matched(config, block, { wasTrusted })
+    // A mismatch explains the failure, and ends when the config is corrected.
+    else if (this.#mismatchAt(block) === undefined) this.#trust.failed(config, block)
+    this.#announce()
+  }
+
+  record(): RulesRecord | undefined {
+    return this.#merge() ? this.#trust.record(this.#rules.config) : undefined
+  }
+
+  untrusted(): UntrustedRules | undefined {
+    const head = this.#last?.head
+    const rules = head && this.rulesFor(head)
+    if (head === undefined || rules === undefined || rules.kind === 'trusted') return undefined
+    const { reason } = rules
+    if (rules.kind === 'none') {
+      const isReadable = this.#rules.source === 'client config'
+      return { reason, remedy: isReadable ? 'upgrade drover once it supports this chain' : PASS_CONFIG }
+    }
+    if (this.#mismatchAt(head) !== undefined) return { reason, remedy: PASS_CONFIG }
+    return {
+      reason,
+      matched: this.#trust.record(this.#rules.config).matched,
+      remedy: `upgrade drover, or run \`drover compare --untrusted-rules\` and, if it finds no difference, restart the masters with --trust-rules-at ${head.number}`,
+    }
+  }
+
+  ahead(): readonly ScheduledFork[] {
+    const head = this.#last?.head
+    return this.#forks().filter((fork) => fork.isTrusted === false && !(head && hasReached(head, fork)))
+  }
+
+  async #check(): Promise<void> {
+    const round = ++this.#rounds
+    const { chainId, isDev } = this.#subject.chain
+    const evidence = await fetchRulesEvidence(this.#client, chainId)
+    const { head, report, ownConfig } = evidence
+    const { trustRulesAt = Number.POSITIVE_INFINITY } = this.#subject
+    if (head.number >= trustRulesAt) this.#trustedBlock ??= await fetchPoint(this.#client, trustRulesAt)
+    if (isDev || (report ?? ownConfig)) this.#problem.resolved()
+    else this.#problem.report({ reason: 'the client serves neither eth_config nor its chain config' })
+    const [rules, last] = [this.#rules, this.#last]
+    // A client that syncs again reports forks from before the time that the config describes.
+    if (!isDev && head.timestamp < (reportedSince(rules.config) ?? 0)) return
+    // Headers cannot show what `eth_config` has shown, so only that method can end a mismatch that it caused.
+    if (report === undefined && last?.hasReport && rules.confirmedBy === 'nothing') return
+    this.#merge()
+    const chain = { ...this.#subject.chain, reached: this.#trust.reachedForks() }
+    const inputs = configText({ report, ownConfig, reached: chain.reached })
+    const isSame = inputs === last?.inputs && (await stillHolds(rules, evidence, chain))
+    const verdict = isSame ? undefined : await chooseRules(evidence, chain, rules)
+    if (round < (this.#last?.round ?? 0)) return // a later call has finished first
+    const before = this.#last && this.#rules
+    this.#last = { round, inputs, hasReport: report !== undefined, head }
+    if (verdict !== undefined) this.#rules = this.#rulesOf(verdict, evidence)
+    for (const fork of this.#rules.forks)
+      if (isNamed(fork) && hasReached(head, fork)) this.#activated.add(fork.key)
+    if (before !== this.#rules && (before === undefined || summaryOf(before) !== summaryOf(this.#rules)))
+      logVerdict(this.#rules, this.#log)
+  }
+
+  #rulesOf(verdict: RulesVerdict, evidence?: RulesEvidence) {
+    const { chain, feed } = this.#subject
+    const { config } = verdict
+    const named = [...forksIn(evidence?.ownConfig ?? {}), ...forksIn(chain.given?.config.json ?? {})]
+    const announced = forksToAnnounce(config, feed, { named, activated: this.#activated })
+    const isRejected = verdict.confirmedBy === 'nothing' && config.noRules === undefined
+    const uncertainFrom = isRejected ? 0 : verdict.uncertainFrom
+    const nearest = nearestConfig(config)
+    const text = configText(nearest.json)
+    const mismatch = isRejected
+      ? `no config agrees with the execution client (${describeRejections(verdict)})`
+      : announced.some(({ key }) => key === MISMATCH_KEY)
+        ? 'the feed was created with other rules, which only a new feed can correct'
+        : undefined
+    const forks = uncertainFrom === undefined ? announced : [...announced, mismatchFrom(uncertainFrom)]
+    return { ...verdict, nearest, text, isChanged: text !== this.#feedText, forks, mismatch }
+  }
+
+  #mismatchAt(block: ChainPoint): string | undefined {
+    const { forks, mismatch = 'the execution client has not confirmed the rules' } = this.#rules
+    return forks.some((fork) => fork.key === MISMATCH_KEY && hasReached(block, fork)) ? mismatch : undefined
+  }
+
+  /** Returns the forks to announce, in which those that need trust say whether they have it. */
+  #forks(): readonly ScheduledFork[] {
+    const { config, forks } = this.#rules
+    const open = [...config.unknownForks, ...(config.untestedForks ?? [])]
+    return forks.map((fork) => {
+      const found = open.find((one) => describeFork(one) === describeFork(fork))
+      return found === undefined ? fork : { ...fork, isTrusted: this.#trust.trusts(config, found) }
+    })
+  }
+
+  /** Merges the evidence on the feed. Returns false if the feed has not been read yet. */
+  #merge(): boolean {
+    const records = this.#subject.records()
+    if (records !== undefined) this.#trust.merge(records)
+    return records !== undefined
+  }
+
+  #observe(block: ChainPoint): void {
+    // Without the feed's evidence, a harmless fork would be doubted for good.
+    if (this.#merge())
+      for (const one of [this.#trustedBlock ?? block, block]) this.#trust.observe(this.#rules.config, one)
+    this.#announce()
+  }
+
+  #announce(): void {
+    const { failed } = this.#trust.record(this.#rules.config)
+    const summary = configText({ forks: this.#forks(), failed })
+    if (summary === this.#announced) return
+    this.#announced = summary
+    this.#listener()
+  }
+}
+
+async function stillHolds(rules: ClientRules, evidence: RulesEvidence, chain: ClientChain): Promise<boolean> {
+  return (
     rules.confirmedBy !== 'nothing' &&
     evidence.head.timestamp < (rules.uncertainFrom ?? Number.POSITIVE_INFINITY) &&
     (isDecidedByReport(rules.config, evidence, chain) ||
       (await differenceAtHead(rules.config, evidence, chain)) === undefined)
-
-  return {
-    now: () => rules,
-    onChange(given) {
-      listener = given
-    },
-    async refresh(timestamp) {
-      // A dev node schedules no forks.
-      if (last !== undefined && (chain.isDev || (timestamp ?? Number.POSITIVE_INFINITY) <= last.timestamp))
-        return rules
-      const round = ++rounds
-      const evidence = await fetchRulesEvidence(evidenceClient, chain.chainId)
-      const { head, report, ownConfig } = evidence
-      if (chain.isDev || (report ?? ownConfig)) problem.resolved()
-      else problem.report({ reason: 'the client serves neither eth_config nor its chain config' })
-      // A client that syncs again reports forks from before the time that the config describes.
-      if (!chain.isDev && head.timestamp < (reportedSince(rules.config) ?? 0)) return rules
-      // Headers cannot show what `eth_config` has shown, so only that method can end a mismatch that it caused.
-      if (report === undefined && last?.hasReport && rules.confirmedBy === 'nothing') return rules
-      const responses = configText({ report, ownConfig })
-      const isSame = responses === last?.responses && (await stillHolds(evidence))
-      const verdict = isSame ? undefined : await chooseRules(evidence, chain, rules)
-      if (round < (last?.round ?? 0)) return rules // a later call has finished first
-      const before = last && rules
-      last = { round, responses, hasReport: report !== undefined, timestamp: head.timestamp }
-      if (verdict !== undefined) rules = rulesOf(verdict, evidence)
-      for (const fork of rules.forks) if (isNamed(fork) && hasReached(head, fork)) activated.add(fork.key)
-      if (before !== undefined && summaryOf(before) === summaryOf(rules)) return rules
-      logVerdict(rules, log)
-      listener()
-      return rules
-    },
-  }
+  )
 }
 
 function isNamed(fork: ScheduledFork): boolean {
-  return isTimeFork(fork) && ![MISMATCH_KEY, ...Object.values(UNNAMED_FORK_KEYS)].includes(fork.key)
+  const placeholders: readonly string[] = [MISMATCH_KEY, CONFIG_KEY, UNNAMED_FORK_KEYS.blobs]
+  return isTimeFork(fork) && !isUnnamed(fork) && !placeholders.includes(fork.key)
 }
 
 function summaryOf({ text, forks, source, missingAtClient }: ClientRules): string {
@@ -192,7 +338,7 @@ function summaryOf({ text, forks, source, missingAtClient }: ClientRules): strin
 
 function logVerdict(verdict: RulesVerdict, log: Logger): void {
   const { source, confirmedBy, rejected } = verdict
-  if (confirmedBy === 'nothing') return // the condition `fork/mismatch` reports it
+  if (confirmedBy === 'nothing') return // the condition `fork/no-rules` reports it
   // An incomplete config from the client is common, and no reason to act.
   const isExpected = rejected.every((one) => one.source === 'client config')
   const fields = {

@@ -3,30 +3,23 @@
  * known genesis, the client's own config, and the config in use. The first that agrees with `eth_config` wins
  * (`chain/fork/agreement.ts`), if it also matches the client's latest header. Where `eth_config` cannot decide,
  * a candidate must match that header and the client's EVM. A chain without a file or a preset may also run on
- * `eth_config` alone.
+ * `eth_config` alone. If there is no candidate at all, the chain is followed without rules.
  */
 import type { JsonObject } from '#chain/codec/json-fields.ts'
-import { type Agreement, agreeWithReport } from '#chain/fork/agreement.ts'
+import { type Agreement, agreeWithReport, withUnnamedForks } from '#chain/fork/agreement.ts'
 import { firstDifference } from '#chain/fork/announced-forks.ts'
-import { forksIn, isEthereumConfig, parseChainConfig } from '#chain/fork/fork-schedule.ts'
+import { forksIn } from '#chain/fork/fork-keys.ts'
 import {
-  forksAfter,
-  hasIncompleteForks,
-  NEVER,
-  UNNAMED_FORK_KEYS,
-  withForks,
-} from '#chain/fork/later-forks.ts'
+  configWithoutRules,
+  isEthereumConfig,
+  knownForksIn,
+  parseChainConfig,
+} from '#chain/fork/fork-schedule.ts'
+import { forksAfter, hasIncompleteForks, isUnnamed, NEVER, withForks } from '#chain/fork/later-forks.ts'
 import { presetOf } from '#chain/fork/presets.ts'
 import { configAtFork, reportedConfig } from '#chain/fork/reported-rules.ts'
-import {
-  type ChainConfig,
-  hasReached,
-  isActive,
-  isTimeFork,
-  type Rules,
-  type ScheduledFork,
-} from '#chain/fork/rules.ts'
-import { ethereumFamily } from '#chain/ethereum/schedule.ts'
+import { type ChainConfig, isActive, isTimeFork, type Rules, type ScheduledFork } from '#chain/fork/rules.ts'
+import { ethereumFamily, normalizeConfig, separateEip170 } from '#chain/ethereum/schedule.ts'
 import type { Header } from '#chain/header/header.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { type RulesEvidence, unlessMalformed } from './rules-evidence.ts'
@@ -39,6 +32,7 @@ export type RulesSource =
   | 'feed'
   | 'eth_config'
   | 'latest block'
+  | 'none'
 
 export interface Candidate {
   readonly source: RulesSource
@@ -53,6 +47,8 @@ export interface ClientChain {
   readonly isDev: boolean
   /** The config from the operator's file. */
   readonly given?: Candidate | undefined
+  /** The unknown forks that the chain is known to have reached. They are added to every candidate. */
+  readonly reached?: readonly ScheduledFork[]
 }
 
 export interface RulesVerdict extends Candidate {
@@ -76,7 +72,7 @@ const HEADER_FIELDS = [
  * Chooses the rules for a client.
  *
  * @param inUse the previous verdict, or the feed's config
- * @throws Fault master/no-chain-config or chain/unsupported-rules if there is no candidate, and the errors of
+ * @throws Fault master/no-chain-config for a dev node without a candidate, and the errors of
  *   ExecutionClient.request
  */
 export async function chooseRules(
@@ -87,7 +83,7 @@ export async function chooseRules(
   const presetJson = presetOf(chain.genesis.hash)
   const preset = presetJson && ({ source: 'preset', config: parseChainConfig(presetJson) } as const)
   const expected = chain.given ?? preset
-  const ownJson = withoutHarmlessKeys(evidence, preset?.config)
+  const ownJson = withoutRestatedForks(evidence, preset?.config)
   const own = parseOwn(ownJson)
   const rejected: RulesVerdict['rejected'][number][] = []
   const unconfirmed = ({ source, config }: Candidate): RulesVerdict => ({
@@ -97,15 +93,11 @@ export async function chooseRules(
     rejected,
     missingAtClient: [],
   })
-  if (own instanceof Fault && own.code === 'chain/unsupported-rules' && preset === undefined) {
-    // The client names rules that `eth_config` cannot show, such as another chain's.
-    const fallback = inUse ?? expected
-    if (fallback === undefined) throw own
-    rejected.push({ source: 'client config', reason: own.message })
-    return unconfirmed(fallback)
-  }
-
   const parsed = own instanceof Fault ? undefined : own
+  // `eth_config` cannot show that a chain has another chain's rules.
+  const foreign = [preset ? undefined : parsed, chain.given].find((one) => one?.config.noRules !== undefined)
+  if (foreign !== undefined) return unconfirmed(foreign)
+
   const candidates = [
     // What `eth_config` has confirmed still holds while the client cannot serve that method.
     evidence.report === undefined && inUse?.confirmedBy === 'eth_config' ? inUse : undefined,
@@ -115,11 +107,11 @@ export async function chooseRules(
     preset,
     parsed,
     inUse,
-  ].filter((candidate) => candidate !== undefined)
-  const ownForks = unlessMalformed(() => forksAfter(ownJson ?? {}, { ...chain.genesis, number: 0 })) ?? []
+  ].filter((candidate): candidate is Candidate => candidate !== undefined && !candidate.config.noRules)
+  const ownForks = forksOfClient(ownJson ?? {}, chain)
   const attempt = async (candidate: Candidate, history: 'checked' | 'trusted') => {
     const { source, config } = candidate
-    const checked = await check(config, ownForks, { evidence, chain, history })
+    const checked = await check(withReached(config, chain), ownForks, { evidence, chain, history })
     const outcome = candidate === parsed ? unlessHistoryUnknown(config, checked, evidence, chain) : checked
     if ('difference' in outcome) {
       if (!rejected.some((one) => one.source === source))
@@ -145,13 +137,36 @@ export async function chooseRules(
     candidates.push(candidate)
   }
 
-  const fallback = inUse ?? candidates[0]
+  const fallback = inUse?.config.noRules === undefined ? (inUse ?? candidates[0]) : candidates[0]
   if (fallback !== undefined) return unconfirmed(fallback)
-  const reason = own instanceof Fault ? ` (${own.message})` : ''
-  throw new Fault(
-    'master/no-chain-config',
-    `cannot read the config of chain ${chain.chainId} with genesis ${chain.genesis.hash} from the execution client${reason}: pass the chain's config or genesis file (--chain FILE), or connect over IPC (--client ipc:PATH)`,
-    { chainId: String(chain.chainId), genesis: chain.genesis.hash },
+  const problem =
+    own instanceof Fault
+      ? `the execution client's chain config cannot be read (${own.message})`
+      : 'the execution client does not report its chain config'
+  if (!chain.isDev)
+    return unconfirmed(inUse ?? { source: 'none', config: configWithoutRules(chain.chainId, problem) })
+  throw new Fault('master/no-chain-config', `${problem}: pass its config or genesis file (--chain FILE)`, {
+    chainId: String(chain.chainId),
+    genesis: chain.genesis.hash,
+  })
+}
+
+/** Lists the forks that the client's config adds to any candidate: those after genesis, and all unknown ones. */
+function forksOfClient(json: JsonObject, { genesis }: ClientChain): ScheduledFork[] {
+  const later = unlessMalformed(() => forksAfter(json, { ...genesis, number: 0 })) ?? []
+  const listed = new Set([...later, ...knownForksIn(json)].map(({ key }) => key))
+  const eip170 = unlessMalformed(() => separateEip170(json)) ?? []
+  return [...forksIn(json).filter(({ key }) => !listed.has(key)), ...eip170, ...later]
+}
+
+/** Adds the reached forks that a config lacks, unless this release knows them and can rely on the client. */
+function withReached(config: ChainConfig, { reached = [] }: ClientChain): ChainConfig {
+  const named = new Set(forksIn(config.json).map(({ key }) => key))
+  const lacking = reached.filter((fork) => isUnnamed(fork) || !named.has(fork.key))
+  const known = new Set(knownForksIn(withForks(config, lacking).json).map(({ key }) => key))
+  return withForks(
+    config,
+    lacking.filter(({ key }) => !known.has(key)),
   )
 }
 
@@ -198,10 +213,7 @@ async function check(
     // On other chains `eth_config` still shows when there is a fork.
     const entries = report === undefined || chain.isDev ? [] : [report.current, ...report.upcoming]
     const unnamed = entries.filter(({ at }) => at > chain.genesis.timestamp)
-    const result = withForks(
-      merged,
-      unnamed.map(({ at }) => ({ key: UNNAMED_FORK_KEYS.unknown, at })),
-    )
+    const result = withUnnamedForks(merged, unnamed)
     const difference = await differenceAtHead(result, evidence, chain)
     if (difference !== undefined) return { difference }
     const isConfirmed = ({ at }: ScheduledFork) => [...ownForks, ...entries].some((fork) => fork.at === at)
@@ -293,16 +305,24 @@ async function derivedCandidates(
 }
 
 /**
- * Returns the client's own config without the unknown keys that only restate the past, such as Erigon's
- * `mergeBlock`. Ethereum no longer forks by block number, and a fork id or a preset accounts for those that it
- * had.
+ * Returns the client's own config without the unknown keys that only restate a known fork, such as Erigon's
+ * `mergeBlock`: those at the time of a preset's fork, or at a block up to the Merge. A fork id does not include them.
  */
-function withoutHarmlessKeys({ ownConfig, report, head }: RulesEvidence, preset: ChainConfig | undefined) {
+function withoutRestatedForks(
+  { ownConfig: given, report, head }: RulesEvidence,
+  preset: ChainConfig | undefined,
+) {
+  const ownConfig = given && normalizeConfig(given)
   if (ownConfig === undefined || !isEthereumConfig(ownConfig) || !(report ?? preset)) return ownConfig
-  const known = new Set(ethereumFamily.forkKeys.map((key) => key.toLowerCase()))
-  const harmless = forksIn(ownConfig)
-    .filter((fork) => !known.has(fork.key.toLowerCase()) && hasReached(head, fork))
-    .filter((fork) => !isTimeFork(fork) || preset?.schedule.times.some(({ at }) => at === fork.at))
+  const isRestated = ({ key, at }: ScheduledFork): boolean =>
+    isTimeFork({ key, at })
+      ? preset?.schedule.times.some((fork) => fork.at === at && at <= head.timestamp) === true
+      : preset === undefined
+        ? at === 0 && key === 'mergeBlock'
+        : at === 0 || !isActive(preset.rulesAt(at - 1, 0), 'merge')
+  const harmless = forksIn(ownConfig).filter(
+    (fork) => !ethereumFamily.forkKeys.includes(fork.key) && isRestated(fork),
+  )
   // Besu omits the terminal total difficulty, without which `clique` would seem to be the present.
   const past = [
     ...harmless.map(({ key }) => key),

@@ -22,13 +22,16 @@ import { rewindUnpublished } from './rewind-unpublished.ts'
 import { withNetworkId } from './network-id.ts'
 import type { RoundDeps } from './proofs/rounds.ts'
 import { unprovenStrategy } from './proofs/unproven-strategy.ts'
-import type { ChainSource, Source } from './source.ts'
+import type { ChainSource, OpenFeed, Source } from './source.ts'
 import { requireAgreement, type RulesTracker, trackRules } from './chain-config.ts'
 
 /** Creates the source of a master that has its own store, initialised from `genesis`. */
 export function executeSource(
   genesis: GenesisBlock,
-  deps: Omit<RoundDeps, 'executor'> & { readonly expected?: ExpectedChain | undefined },
+  deps: Omit<RoundDeps, 'executor'> & {
+    readonly expected?: ExpectedChain | undefined
+    readonly trustRulesAt?: number | undefined
+  },
 ): Source {
   return {
     async identify(connection) {
@@ -41,7 +44,9 @@ export function executeSource(
       checkExpectedChain(deps.expected, { chainId, genesis: baseHeader })
       const given = { source: '--genesis', config: genesis.config } as const
       const chain = { chainId, genesis: baseHeader, isDev, given }
-      const rules = trackRules(client, { chain, feed: { ...given, base: baseHeader } }, deps.log)
+      let opened: OpenFeed['readBack'] | undefined
+      const trust = { trustRulesAt: deps.trustRulesAt, records: () => opened?.rulesRecords() }
+      const rules = trackRules(client, { chain, feed: { ...given, base: baseHeader }, ...trust }, deps.log)
       await rules.refresh()
       return {
         chainId,
@@ -54,6 +59,8 @@ export function executeSource(
         accept,
         rules: () => rules,
         async open({ identity, readBack }, executor) {
+          opened = readBack
+          await rules.refresh()
           return rewindUnpublished(
             await executor.request('open', { identity, baseHeader: baseHeader.rlp }),
             executor,

@@ -47,14 +47,7 @@ export async function fetchRulesEvidence(client: Client, chainId: bigint): Promi
     objectFrom(client, 'eth_config'),
     fetchOwnConfig(client, chainId),
   ])
-  const head = unlessMalformed(() => {
-    const json = jsonObject(block, 'block')
-    return {
-      json,
-      number: jsonNumber(json['number'], 'number'),
-      timestamp: jsonNumber(json['timestamp'], 'timestamp'),
-    }
-  })
+  const head = pointOf(block)
   if (head === undefined)
     throw new Fault('master/client-error', 'the execution client returned no latest block')
   let probe: Promise<boolean | undefined> | undefined
@@ -73,6 +66,26 @@ export async function fetchRulesEvidence(client: Client, chainId: bigint): Promi
       return !systemTypeOf(Number((full['transactions'] as JsonObject[] | undefined)?.[0]?.['type']))
     },
   }
+}
+
+/**
+ * Fetches the number and timestamp of a block, or undefined if the client does not have it.
+ *
+ * @throws the errors of ExecutionClient.request
+ */
+export async function fetchPoint(client: Client, number: number): Promise<RulesEvidence['head'] | undefined> {
+  return pointOf(await objectFrom(client, 'eth_getBlockByNumber', [`0x${number.toString(16)}`, false]))
+}
+
+function pointOf(block: unknown): RulesEvidence['head'] | undefined {
+  return unlessMalformed(() => {
+    const json = jsonObject(block, 'block')
+    return {
+      json,
+      number: jsonNumber(json['number'], 'number'),
+      timestamp: jsonNumber(json['timestamp'], 'timestamp'),
+    }
+  })
 }
 
 /**

@@ -8,6 +8,7 @@ import type { Header } from '#chain/header/header.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { fromHex, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
+import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
 import { silent } from '#io/logger.ts'
 import type { Generation } from '#feed/records/records.ts'
 import { blockJson } from '#rpc/encode/encode.ts'
@@ -121,6 +122,7 @@ async function opened(client: ReturnType<typeof runningNode>) {
     canonical: () => [body.base],
     heads: () => ({ head: body.base }),
     base: () => body,
+    rulesRecords: () => ({ own: undefined, others: [] }),
     generation: () => ({ body }),
   }
   await chain.open(
@@ -183,20 +185,23 @@ test('newFeed fails with a retryable error if the chain changes while its hashes
   await assert.rejects(begin(), { code: 'master/client-error', message: /block 20 is not the parent/ })
 })
 
-test('identify names the remedy if the client serves no state or no chain config', async () => {
+test('identify names the remedy if the client serves no state', async () => {
   const nothing = { debug_executionWitness: noMethod, eth_getProof: noMethod }
   await assert.rejects(runningNode({ head: 5 }, nothing).identify(), {
     code: 'master/no-state',
     message: /--client ipc:PATH.*--http\.api eth,net,web3,debug/,
   })
-  await assert.rejects(runningNode({ head: 5 }, { admin_nodeInfo: noMethod }).identify(), {
-    code: 'master/no-chain-config',
-    message: /--chain FILE/,
-  })
+})
+
+test('a feed is created for a client without a config, and for a chain without a rule set', async () => {
   const arbitrum = () => ({ result: { protocols: { eth: { config: { ...CONFIG, arbitrum: {} } } } } })
-  await assert.rejects(runningNode({ head: 5 }, { admin_nodeInfo: arbitrum }).identify(), {
-    code: 'chain/unsupported-rules',
-  })
+  for (const [admin_nodeInfo, reason] of [
+    [noMethod, /does not report its chain config/],
+    [arbitrum, /Arbitrum/],
+  ] as const) {
+    const { startBlock } = await (await runningNode({ head: 5 }, { admin_nodeInfo }).identify()).newFeed()
+    assert.match(parseChainConfig(JSON.parse(startBlock?.chainConfig ?? '')).noRules ?? '', reason)
+  }
 })
 
 test('identify falls back to proofs without witnesses, if they lead to the latest state root', async () => {
@@ -445,31 +450,11 @@ test('fetch picks up a fork that an upgraded client schedules, even an unsupport
   config = upgraded
   assert.deepEqual(await reportedConfig(), upgraded)
   config = { ...upgraded, unknownForkTime: 2_000_000_000 }
-  assert.deepEqual(await reportedConfig(), config)
+  assert.deepEqual(await reportedConfig(), { ...config, trustedForks: ['unknownForkTime 2000000000'] })
   assert.deepEqual(chain.rules().now().config.unknownForks, [{ key: 'unknownForkTime', at: 2_000_000_000 }])
   assert.deepEqual(JSON.parse((await chain.newFeed()).startBlock?.chainConfig ?? ''), CONFIG)
   config = { ...upgraded, unknownForkBlock: 9 }
-  await assert.rejects(chain.newFeed(), { code: 'chain/unsupported-rules', message: /unknownForkBlock 9/ })
-})
-
-test('a running master accepts the eip170Block of an upgraded client, and forwards calls if that differs from EIP-158', async () => {
-  let config: object = CONFIG
-  const client = runningNode(
-    { head: 10 },
-    { admin_nodeInfo: () => ({ result: { protocols: { eth: { config } } } }) },
-  )
-  const chain = await opened(client)
-  for (const eip170Block of [0, 5]) {
-    config = { ...CONFIG, eip170Block }
-    const fetched = await chain.fetch(client.headers[10]?.hash ?? assert.fail())
-    assert(typeof fetched === 'object')
-    assert.deepEqual(JSON.parse(fetched.chainConfig ?? ''), { ...CONFIG, eip170Block: 0 })
-    const { config: rules, forks } = chain.rules().now()
-    assert.deepEqual(
-      [rules.unknownForks, forks],
-      [[], eip170Block === 0 ? [] : [{ key: 'mismatchTime', at: 1 }]],
-    )
-  }
+  assert.match((await chain.newFeed()).startBlock?.chainConfig ?? '', /"unknownForkBlock":9/)
 })
 
 test("the executor opens at the end of the cluster's chain, and reopens where other masters have advanced it", async () => {
@@ -487,6 +472,7 @@ test("the executor opens at the end of the cluster's chain, and reopens where ot
     readBack: {
       canonical: () => canonical,
       base: () => generation,
+      rulesRecords: () => ({ own: undefined, others: [] }),
       generation: () => ({ body: generation }),
     } as unknown as ReadBack,
   } as OpenFeed

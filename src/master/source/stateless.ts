@@ -11,13 +11,7 @@ import { fetchChainId, fetchGenesisHeader, fetchHead, fetchRef } from '#master/c
 import { retryingClient } from '#master/client/retrying-client.ts'
 import type { ExecutorClient } from '#master/execute/messages.ts'
 import { masterLimits } from '#master/limits.ts'
-import {
-  fetchRules,
-  requireAgreement,
-  requireSupported,
-  type RulesTracker,
-  trackRules,
-} from './chain-config.ts'
+import { fetchRules, requireAgreement, type RulesTracker, trackRules } from './chain-config.ts'
 import type { Candidate, ClientChain } from './choose-rules.ts'
 import { chooseStrategy, noStateFault, type StrategyDeps } from './choose-strategy.ts'
 import { LocalStore, type LocalStoreHost } from './local-store.ts'
@@ -51,6 +45,7 @@ export function statelessSource(
     /** `waitMs` is how long a gap waits for the store. */
     readonly local?: { readonly host: LocalStoreHost; readonly waitMs: number } | undefined
     readonly expected?: ExpectedChain | undefined
+    readonly trustRulesAt?: number | undefined
   },
 ): Source {
   const { clock, log, fetchReplicaState, local, expected } = deps
@@ -77,11 +72,13 @@ export function statelessSource(
       const strategy = storeDeps ? preferLocalStore(own, orReplica, storeDeps) : orReplica(own)
       const given = expected?.config && ({ source: '--chain', config: expected.config } as const)
       const chain = { chainId, genesis, genesisHash: genesis.hash, isDev, given }
-      await fetchRules(client, chain) // fails before a feed is opened if there is no config at all
+      if (isDev) await fetchRules(client, chain) // fails before a feed is opened if there is no config at all
       let followed: RulesTracker | undefined
       const follow = (): RulesTracker => {
         assert(opened !== undefined, 'the feed is opened before the rules are tracked')
-        followed ??= trackRules(client, { chain, feed: feedRules(opened, genesis.hash) }, log)
+        const { readBack } = opened
+        const trust = { trustRulesAt: deps.trustRulesAt, records: () => readBack.rulesRecords() }
+        followed ??= trackRules(client, { chain, feed: feedRules(opened, genesis.hash), ...trust }, log)
         return followed
       }
       const rules = async (): Promise<string> => (await follow().refresh()).text
@@ -129,7 +126,7 @@ async function hasSyncedSinceGenesis(client: ExecutionClient, { readBack }: Open
 /**
  * Returns the rules for the first record of a feed, or for a rebase if the master has a tracker.
  *
- * @throws Fault master/rules-mismatch, chain/unsupported-rules
+ * @throws Fault master/rules-mismatch
  */
 async function firstRules(client: ExecutionClient, chain: ClientChain, tracker: RulesTracker | undefined) {
   const verdict = await (tracker?.refresh() ?? fetchRules(client, chain))
@@ -137,7 +134,6 @@ async function firstRules(client: ExecutionClient, chain: ClientChain, tracker: 
   if (head === undefined)
     throw new Fault('master/client-error', 'the execution client returned no latest block')
   if (tracker === undefined) requireAgreement(verdict)
-  requireSupported(verdict, head)
   const { config } = verdict
   return { chainConfig: configText(configUpTo(config.json, head)), rulesSince: reportedSince(config) }
 }

@@ -89,7 +89,7 @@ test("a client that follows the cluster's chain overrules one that has left it a
   assert.equal(postponed.config.rulesAt(1, postponed.now).fork, 'prague')
 
   const missed = replica({ ...configAtFork('prague', 1), osakaTime: postponed.now })
-  assert.deepEqual(missed.receive('astray', { ...osaka, at: NEVER }), ['fork/mismatch'])
+  assert.deepEqual(missed.receive('astray', { ...osaka, at: NEVER }), ['fork/no-rules'])
   assert.deepEqual(missed.receive('m1'), [])
   assert.equal(missed.config.rulesAt(1, missed.now).fork, 'osaka')
 })
@@ -98,7 +98,7 @@ test("calls are forwarded if a client on the cluster's chain denies a fork that 
   const { receive, config, now } = replica()
   receive('m1', { key: 'osakaTime', at: now })
   for (const at of [NEVER, LATER])
-    assert.deepEqual(receive('m1', { key: 'osakaTime', at }), ['fork/mismatch'])
+    assert.deepEqual(receive('m1', { key: 'osakaTime', at }), ['fork/no-rules'])
   assert.throws(() => config.rulesAt(1, now), { code: 'chain/unknown-fork' })
 })
 
@@ -106,7 +106,7 @@ test('a mismatch lasts only as long as a master announces it', () => {
   const { receive, config, now } = replica()
   receive('m2')
   for (let i = 0; i < 2; i++)
-    assert.deepEqual(receive('m1', { key: 'mismatchTime', at: 1 }), ['fork/mismatch'])
+    assert.deepEqual(receive('m1', { key: 'mismatchTime', at: 1 }), ['fork/no-rules'])
   assert.throws(() => config.rulesAt(1, now), { code: 'chain/unknown-fork', message: /may have other rules/ })
   assert.deepEqual(receive('m1'), [])
   assert.equal(config.rulesAt(1, now).fork, 'prague')

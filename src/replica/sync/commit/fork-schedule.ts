@@ -3,14 +3,16 @@
  * that was scheduled after its feed started.
  *
  * A fork counts while a live master announces it. It becomes permanent once that master's execution client
- * has activated it on the cluster's chain. If the masters' schedules differ from some time on, calls at later
+ * has activated it on the cluster's chain, unless the master does not know it or must be told to trust it. If the masters' schedules differ from some time on, calls at later
  * timestamps are forwarded, until the chain decides: a master whose client has followed the cluster's chain
  * past that time overrules one whose client has not.
  */
 import { firstDifference, mismatchFrom } from '#chain/fork/announced-forks.ts'
-import { configText, describeFork, UNNAMED_FORK_KEYS, withForks } from '#chain/fork/later-forks.ts'
+import { configText, UNNAMED_FORK_KEYS, withForks } from '#chain/fork/later-forks.ts'
 import {
   type ChainConfig,
+  CONFIG_KEY,
+  describeFork,
   hasReached,
   isTimeFork,
   MISMATCH_KEY,
@@ -80,8 +82,7 @@ export function createForkTracker(
   const config = storedConfig(genesisConfig, () => store, sharedStatus)
   let forks = store.forks()
   let heartbeats = 0
-  // An older release may have stored a mismatch as permanent.
-  let passed = forks.filter(({ by, key }) => by === '' && key !== MISMATCH_KEY)
+  let passed = forks.filter(({ by }) => by === '')
   const masters = new Map<string, Master>()
   for (const [by, own] of Map.groupBy(forks, (fork) => fork.by))
     if (by !== '' && by !== ALL_MASTERS) masters.set(by, { forks: own, seenAt: 0, followedTo: -1 })
@@ -135,7 +136,7 @@ export function createForkTracker(
     const own = counted.flatMap((master) => master.forks)
     const conflicts = pairs.filter(({ one, other }) => counted.includes(one) && counted.includes(other))
     const from = Math.min(...conflicts.map(({ at }) => at), ...counted.flatMap(denials))
-    const isCovered = own.some(({ key, at }) => key === MISMATCH_KEY && at <= Math.max(1, from))
+    const isCovered = own.some(({ key, at }) => key === MISMATCH_KEY && at <= from)
     return Number.isFinite(from) && !isCovered ? [...own, { ...mismatchFrom(from), by: ALL_MASTERS }] : own
   }
 
@@ -164,7 +165,8 @@ export function createForkTracker(
       const block = incoming?.get(head.hash) ?? headerOf(head)
       if (block !== undefined) master.followedTo = block.timestamp
       const confirmed = announced
-        .filter((fork) => fork.key !== MISMATCH_KEY && block !== undefined && hasReached(block, fork))
+        .filter(({ key, isTrusted }) => key !== MISMATCH_KEY && key !== CONFIG_KEY && isTrusted === undefined)
+        .filter((fork) => block !== undefined && hasReached(block, fork))
         .filter((fork) => !passed.some(({ key, at }) => key === fork.key && at === fork.at))
         .map((fork) => ({ ...fork, by: '' }))
       if (confirmed.length > 0) {
@@ -177,25 +179,32 @@ export function createForkTracker(
       sharedStatus.incrementForksRevision()
     },
     updateConditions() {
-      const all = (forks.length > 0 ? config : genesisConfig)?.unknownForks ?? []
+      const isKnown = genesisConfig !== undefined || store.identity()?.chainConfig !== undefined
+      const all = isKnown ? config.unknownForks : []
       const unknown = all.filter(({ key }) => key !== MISMATCH_KEY)
-      const [reached, mismatch] = [
-        unknown.find(isReached),
-        all.find((fork) => fork.key === MISMATCH_KEY && isReached(fork)),
-      ]
-      const conflict = mismatch ? undefined : forks.find(({ by }) => by === ALL_MASTERS)
+      const isDoubted = (fork: ScheduledFork): boolean =>
+        forks.some((one) => one.isTrusted === false && describeFork(one) === describeFork(fork))
+      const reached = all.filter(isReached)
+      const hasNoRules =
+        (isKnown && config.noRules !== undefined) ||
+        reached.some((fork) => fork.key === MISMATCH_KEY || isDoubted(fork))
+      const conflict = forks.find((fork) => fork.by === ALL_MASTERS && !isReached(fork))
       // Another master may have published that block.
       const stopped = [...masters].find(
         ([, { stoppedAt }]) => stoppedAt !== undefined && stoppedAt > (headerOf()?.number ?? 0),
       )
-      set('fork/ahead', stopped || reached ? undefined : unknown[0])
+      set(
+        'fork/ahead',
+        unknown.find((fork) => !reached.includes(fork)),
+      )
       conditions.set(
         'fork/stopped',
         stopped !== undefined,
         stopped && { master: stopped[0], block: stopped[1].stoppedAt ?? 0 },
       )
-      set('fork/passed', reached)
-      conditions.set('fork/mismatch', mismatch !== undefined)
+      conditions.set('fork/no-rules', hasNoRules)
+      // Before the first heartbeat, nothing shows that the masters know more.
+      set('fork/passed', hasNoRules || (heartbeats === 0 && forks.length === 0) ? undefined : reached[0])
       conditions.set('fork/schedules-differ', conflict !== undefined, conflict && { timestamp: conflict.at })
     },
   }

@@ -460,7 +460,7 @@ export declare type Heartbeat = Message<"drover.feed.v1.Heartbeat"> & {
   clientEnode: string;
 
   /**
-   * The forks that the execution client schedules after the feed's first block, including those already active.
+   * The forks that the execution client schedules after the feed's first block, and all unknown or untested ones.
    *
    * @generated from field: repeated drover.feed.v1.ScheduledFork forks = 6;
    */
@@ -493,6 +493,11 @@ export declare type Heartbeat = Message<"drover.feed.v1.Heartbeat"> & {
   settings?: ClientSettings | undefined;
 
   /**
+   * @generated from field: drover.feed.v1.RulesRecord rules = 12;
+   */
+  rules?: RulesRecord | undefined;
+
+  /**
    * The number of a block that the master can neither execute nor prove in another way.
    *
    * @generated from field: optional uint64 stopped_at = 20;
@@ -505,6 +510,82 @@ export declare type Heartbeat = Message<"drover.feed.v1.Heartbeat"> & {
  * Use `create(HeartbeatSchema)` to create a new message.
  */
 export declare const HeartbeatSchema: GenMessage<Heartbeat>;
+
+/**
+ * What a master has learned about its rules by executing blocks. Masters merge these records when they read the feed.
+ *
+ * @generated from message drover.feed.v1.RulesRecord
+ */
+export declare type RulesRecord = Message<"drover.feed.v1.RulesRecord"> & {
+  /**
+   * The newest block that was executed and proven under trusted rules.
+   *
+   * @generated from field: drover.feed.v1.ChainPoint proven = 1;
+   */
+  proven?: ChainPoint | undefined;
+
+  /**
+   * The newest block that failed execution, but was proven by other means.
+   *
+   * @generated from field: drover.feed.v1.ChainPoint failed = 2;
+   */
+  failed?: ChainPoint | undefined;
+
+  /**
+   * Identifies the rules under which that block failed.
+   *
+   * @generated from field: string failed_rules = 3;
+   */
+  failedRules: string;
+
+  /**
+   * The value of --trust-rules-at that the failure has withdrawn.
+   *
+   * @generated from field: optional uint64 failed_trusted_at = 4;
+   */
+  failedTrustedAt?: bigint | undefined;
+
+  /**
+   * The unknown forks that the chain has reached, and that `proven` is no evidence for.
+   *
+   * @generated from field: repeated drover.feed.v1.ScheduledFork doubted = 5;
+   */
+  doubted: ScheduledFork[];
+
+  /**
+   * The number of blocks that untrusted rules have matched since the last fork or failure.
+   *
+   * @generated from field: uint64 matched = 6;
+   */
+  matched: bigint;
+};
+
+/**
+ * Describes the message drover.feed.v1.RulesRecord.
+ * Use `create(RulesRecordSchema)` to create a new message.
+ */
+export declare const RulesRecordSchema: GenMessage<RulesRecord>;
+
+/**
+ * @generated from message drover.feed.v1.ChainPoint
+ */
+export declare type ChainPoint = Message<"drover.feed.v1.ChainPoint"> & {
+  /**
+   * @generated from field: uint64 number = 1;
+   */
+  number: bigint;
+
+  /**
+   * @generated from field: uint64 timestamp = 2;
+   */
+  timestamp: bigint;
+};
+
+/**
+ * Describes the message drover.feed.v1.ChainPoint.
+ * Use `create(ChainPointSchema)` to create a new message.
+ */
+export declare const ChainPointSchema: GenMessage<ChainPoint>;
 
 /**
  * The JSON-RPC settings of an execution client. A limit of 0 means none, and a setting that is not known is unset.
@@ -593,11 +674,18 @@ export declare type ScheduledFork = Message<"drover.feed.v1.ScheduledFork"> & {
 
   /**
    * Set if only a parameter changes. For example, "bor.coinbaseBlock" carries the entry of "bor.coinbase" for the
-   * activation block. For a timestamp fork, "0" means that it is active from genesis.
+   * activation block. The entry "configTime" carries a config as JSON, which replaces the feed's.
    *
    * @generated from field: string value = 7;
    */
   value: string;
+
+  /**
+   * Set if the fork is unknown to the master, or its rules are untested. True if the master trusts its rules all the same.
+   *
+   * @generated from field: optional bool trusted = 8;
+   */
+  trusted?: boolean | undefined;
 };
 
 /**

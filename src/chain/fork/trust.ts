@@ -1,0 +1,202 @@
+/**
+ * Decides whether the rules of a block are trusted, so that replicas may run calls under them. Blocks are proven
+ * against their headers with or without rules, but nothing verifies the result of a call.
+ *
+ * Rules are trusted unless the block has reached a fork that is unknown or has never run against a real client, or
+ * an earlier block failed execution although it was valid. An unknown fork is harmless by evidence if blocks after it
+ * had been executed under trusted rules before it was first seen, or if a known fork has followed it. Matches after a
+ * fork that was already known to be unknown are only counted: blocks need not use what the fork has changed. The
+ * operator then decides (`--trust-rules-at`), and the next failure withdraws that decision.
+ *
+ * The evidence is a `RulesRecord`. Every master publishes its own in its heartbeats and merges those on the feed,
+ * so it outlives restarts and lost data directories.
+ */
+import { faultCode } from '#lib/fault.ts'
+import { knownForksIn, nearestConfig } from './fork-schedule.ts'
+import { type ChainConfig, describeFork, hasReached, isTimeFork, type ScheduledFork } from './rules.ts'
+
+/** Bounds the unknown forks in a record. The oldest are dropped. */
+export const DOUBTED_FORKS_MAX = 64
+
+export interface ChainPoint {
+  readonly number: number
+  readonly timestamp: number
+}
+
+/** A block that failed execution, but that another source of state changes has proven. */
+export interface FailedBlock extends ChainPoint {
+  /** Identifies the rules under which it failed. The failure says nothing about other rules. */
+  readonly rules: string
+  /** The value of `--trust-rules-at` that the failure has withdrawn. */
+  readonly trustedAt?: number
+}
+
+/** What a master has learned about its rules by executing blocks. */
+export interface RulesRecord {
+  /** The newest block that was executed and proven under trusted rules. */
+  readonly proven?: ChainPoint
+  readonly failed?: FailedBlock
+  /** The unknown forks that the chain has reached, and that `proven` is no evidence for. */
+  readonly doubted: readonly ScheduledFork[]
+  /** The number of blocks that untrusted rules have matched since the last fork or failure. */
+  readonly matched: number
+}
+
+/** The records on the feed. `own` is from this master's previous run. */
+export interface FeedRecords {
+  readonly own: RulesRecord | undefined
+  readonly others: readonly RulesRecord[]
+}
+
+/** The trust of one master in its rules. Each method takes the config that the master currently has. */
+export class RulesTrust {
+  readonly #trustedAt: number | undefined
+  /** The timestamp of block `#trustedAt`, or of the newest block below it that has been seen. */
+  #trustedTime = -1
+  #proven: ChainPoint | undefined
+  #failures: FailedBlock[] = []
+  /** Includes upcoming forks, which `record` leaves out because they may still be cancelled. */
+  readonly #doubted = new Map<string, ScheduledFork & { isReached: boolean }>()
+  #nearest: { readonly of: ChainConfig; readonly config: ChainConfig } | undefined
+  #matched: { readonly count: number; readonly forks?: number } | undefined
+
+  /** @param trustedAt the value of `--trust-rules-at` */
+  constructor(trustedAt: number | undefined) {
+    this.#trustedAt = trustedAt
+  }
+
+  /** Merges the records on the feed. Call it before the first `observe`. */
+  merge({ own, others }: FeedRecords): void {
+    const isFirst = this.#matched === undefined
+    this.#matched ??= { count: own?.matched ?? 0 }
+    for (const { proven, failed, doubted } of isFirst && own ? [own, ...others] : others) {
+      if (proven !== undefined && proven.number > (this.#proven?.number ?? -1)) this.#proven = proven
+      if (failed !== undefined) this.#addFailure(failed)
+      for (const fork of doubted) this.#doubt(fork, { isReached: true })
+    }
+  }
+
+  /** Notes a block of the client's chain, and the unknown forks that are known by now. */
+  observe(config: ChainConfig, block: ChainPoint): void {
+    if (block.number <= (this.#trustedAt ?? -1))
+      this.#trustedTime = Math.max(this.#trustedTime, block.timestamp)
+    for (const fork of config.unknownForks)
+      if (!this.#isProvenHarmless(fork)) this.#doubt(fork, { isReached: hasReached(block, fork) })
+  }
+
+  /** Returns why the nearest rules are not trusted for a block, or undefined if they are. */
+  objection(config: ChainConfig, block: ChainPoint): string | undefined {
+    const isOpen = (fork: ScheduledFork) => hasReached(block, fork) && !this.trusts(config, fork, block)
+    const [unknown, untested] = [config.unknownForks.find(isOpen), config.untestedForks?.findLast(isOpen)]
+    const failure = this.#openFailure(config)
+    if (unknown !== undefined) return `this release does not know the fork ${describeFork(unknown)}`
+    if (failure !== undefined) return `block ${failure.number} is valid, but failed execution`
+    if (untested === undefined) return undefined
+    return `the rules of the fork ${describeFork(untested)} have never run against a real client`
+  }
+
+  /** Returns whether an unknown or untested fork is no obstacle, at `block` or else at the last proven one. */
+  trusts(config: ChainConfig, fork: ScheduledFork, block = this.#proven): boolean {
+    const declared = { number: this.#trustedAt ?? -1, timestamp: this.#trustedTime }
+    if (hasReached(declared, fork) && this.#openFailure(config) === undefined) return true
+    if (!config.unknownForks.includes(fork)) return false
+    return this.#isProvenHarmless(fork) || (block !== undefined && isSuperseded(config, fork, block))
+  }
+
+  /** Records that execution has reproduced a block's header. */
+  matched(config: ChainConfig, block: ChainPoint, { wasTrusted }: { readonly wasTrusted: boolean }): void {
+    if (wasTrusted && block.number > (this.#proven?.number ?? -1))
+      this.#proven = { number: block.number, timestamp: block.timestamp }
+    const forks = [...config.unknownForks, ...(config.untestedForks ?? [])].filter((fork) =>
+      hasReached(block, fork),
+    ).length
+    const { count = 0, forks: before = forks } = this.#matched ?? {}
+    this.#matched = { forks, count: wasTrusted ? 0 : before === forks ? count + 1 : 1 }
+  }
+
+  /** Records that a valid block has failed execution. */
+  failed(config: ChainConfig, { number, timestamp }: ChainPoint): void {
+    const rules = this.#nameOfRules(config, { number, timestamp })
+    const trustedAt = this.#trustedAt
+    this.#addFailure({ number, timestamp, rules, ...(trustedAt !== undefined && { trustedAt }) })
+    this.#matched = { count: 0 }
+  }
+
+  /** Returns the unknown forks that the chain has reached. They count even if the client no longer names them. */
+  reachedForks(): ScheduledFork[] {
+    return [...this.#doubted.values()].flatMap(({ key, at, isReached }) => (isReached ? { key, at } : []))
+  }
+
+  record(config: ChainConfig): RulesRecord {
+    const failed = this.#openFailure(config) ?? this.#failuresUnder(config)[0]
+    return {
+      ...(this.#proven && { proven: this.#proven }),
+      ...(failed && { failed }),
+      doubted: this.reachedForks(),
+      matched: this.#matched?.count ?? 0,
+    }
+  }
+
+  #isProvenHarmless(fork: ScheduledFork): boolean {
+    if (this.#proven === undefined || this.#doubted.has(describeFork(fork))) return false
+    return hasReached(this.#proven, fork)
+  }
+
+  #doubt({ key, at }: ScheduledFork, { isReached }: { readonly isReached: boolean }): void {
+    const name = describeFork({ key, at })
+    if (this.#doubted.get(name)?.isReached) return
+    this.#doubted.set(name, { key, at, isReached })
+    if (this.#doubted.size > DOUBTED_FORKS_MAX)
+      this.#doubted.delete(this.#doubted.keys().next().value as string)
+  }
+
+  /** Keeps the newest failure for each combination of rules and setting, of which a cluster has only a few. */
+  #addFailure(failure: FailedBlock): void {
+    const isAlike = ({ rules, trustedAt }: FailedBlock) =>
+      rules === failure.rules && trustedAt === failure.trustedAt
+    if (this.#failures.some((one) => isAlike(one) && one.number >= failure.number)) return
+    this.#failures = [failure, ...this.#failures.filter((one) => !isAlike(one))]
+      .sort((a, b) => b.number - a.number)
+      .slice(0, DOUBTED_FORKS_MAX)
+  }
+
+  #nameOfRules(config: ChainConfig, block: ChainPoint): string {
+    if (this.#nearest?.of !== config) this.#nearest = { of: config, config: nearestConfig(config) }
+    return nameOfRules(this.#nearest.config, block)
+  }
+
+  #failuresUnder(config: ChainConfig): FailedBlock[] {
+    return this.#failures.filter((failure) => failure.rules === this.#nameOfRules(config, failure))
+  }
+
+  /** Returns the newest failure that the operator has not accepted. A value cannot accept one in advance. */
+  #openFailure(config: ChainConfig): FailedBlock | undefined {
+    return this.#failuresUnder(config).find(
+      ({ number, trustedAt }) => number > (this.#trustedAt ?? -1) || trustedAt === this.#trustedAt,
+    )
+  }
+}
+
+/** Returns whether a block has reached a known fork that came after `fork`, and that changes more than blob limits. */
+function isSuperseded(config: ChainConfig, fork: ScheduledFork, block: ChainPoint): boolean {
+  return knownForksIn(config.json).some(
+    (known) =>
+      isTimeFork(known) === isTimeFork(fork) &&
+      known.at > fork.at &&
+      hasReached(block, known) &&
+      !/^(bpo\d|eip170|mergeNetsplit)/.test(known.key),
+  )
+}
+
+/** Returns a text that changes when a release or a config gives the block other nearest rules. */
+function nameOfRules(config: ChainConfig, { number, timestamp }: ChainPoint): string {
+  const lastBlock = config.schedule.blocks.findLast((at) => at <= number) ?? 0
+  const lastTime = config.schedule.times.findLast(({ at }) => at <= timestamp)?.at ?? 0
+  try {
+    const { fork, blob } = config.rulesAt(number, timestamp)
+    return `${fork} ${blob?.max ?? 0} ${lastBlock} ${lastTime}`
+  } catch (error) {
+    if (faultCode(error) !== 'chain/unknown-fork') throw error
+    return 'none'
+  }
+}
