@@ -1,6 +1,11 @@
 /** Renders docs/forwarded-methods.md from the pass-through table. */
 import { parseCosts } from '#gateway/rate-limit/costs.ts'
-import { type BlockParam, CLIENT_TRACERS, PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import {
+  type BlockParam,
+  CLIENT_SUBSCRIPTIONS,
+  CLIENT_TRACERS,
+  PASS_THROUGH,
+} from '#rpc/pass-through/table.ts'
 
 export function renderForwardedMethods(): string {
   const costs = parseCosts([])
@@ -12,9 +17,12 @@ export function renderForwardedMethods(): string {
     ([name, { clients, isJavaScript }]) =>
       `| \`${name}\` | ${clients} | ${isJavaScript ? 'off: JavaScript' : 'on'} |`,
   )
+  const subscriptions = [...CLIENT_SUBSCRIPTIONS].map(
+    ([name, clients]) => `| \`${name}\` | ${clients} | on |`,
+  )
   return `# Forwarded methods and tracers
 
-This page lists the methods and tracers that only execution clients have, and that a gateway
+This page lists the methods, tracers and subscriptions that only execution clients have, and that a gateway
 [passes through](pass-through.md). It is generated from the pass-through table by \`node tools/docs.ts\`.
 
 "Block" gives the positions of the parameters that select a block, counted from 0. With \`?\`, a missing value means the
@@ -29,6 +37,10 @@ ${methods.join('\n')}
 |---|---|---|
 ${tracers.join('\n')}
 | any script (\`jsTracers\`) | geth, reth, Erigon, Nethermind, bor | off: JavaScript |
+
+| subscription | clients | default |
+|---|---|---|
+${subscriptions.join('\n')}
 `
 }
 

@@ -45,7 +45,8 @@ import type { ResponseCache } from './cache/cache.ts'
 import { UNKNOWN } from './transactions/pending-queries.ts'
 import { type NonceRequest, nonceRequestOf } from './transactions/next-nonce.ts'
 import type { Transactions } from './transactions/transactions.ts'
-import type { Caller, ForwardLists } from '#link/requests.ts'
+import type { Caller } from '#link/requests.ts'
+import type { ForwardLists } from '#rpc/pass-through/table.ts'
 import type { RouteResult, Router } from './routing/router.ts'
 import { gatewayLimits } from './limits.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
@@ -92,6 +93,7 @@ export interface DispatcherDeps {
   readonly router: Router
   readonly forward: Forwarder
   readonly forwardLists: ForwardLists
+  readonly preconfirmations?: boolean | undefined
   readonly holds: Holds
   readonly devNodeOverride: DevNodeOverride
   readonly transactions: Transactions
@@ -216,6 +218,8 @@ export class BatchExecution {
         return {}
       case 'responded':
       case 'encoded':
+        if (call.method === 'eth_getTransactionReceipt' && mayBePreconfirmed(item, this.#deps))
+          return this.#preconfirmed(call, routed.head)
         return this.#confirmed(call, item, routed.head)
       case 'streamed':
         return { json: item.stream }
@@ -224,6 +228,15 @@ export class BatchExecution {
       case 'forward':
         return this.#forwardUnserved(call, item, routed)
     }
+  }
+
+  /** Asks an execution client for a receipt that no block up to `head` has. */
+  async #preconfirmed(call: Call, head: HeadContext): Promise<Settled> {
+    const response = await this.#forward({ method: call.method, params: call.params, hasFallback: true })
+    if (response?.kind !== 'result') return success(call, { kind: 'result', json: 'null' })
+    this.#forwards.set(call, originOfForward('unknown_transaction', response))
+    const searched = { head, chainFrom: 0, preconfirmations: true }
+    return this.#forwardedResponse(call, atServedHead(call.method, response, searched))
   }
 
   /** Returns the replica's response, unless a dev node overrides it. */
@@ -323,7 +336,10 @@ export class BatchExecution {
       if (request.isReplicaStalled === true) this.staleHead = head // repeat the body until that replica is back
       return fallback
     }
-    return this.#forwardedResponse(call, atServedHead(call.method, response, searched))
+    return this.#forwardedResponse(
+      call,
+      atServedHead(call.method, response, { ...searched, preconfirmations: this.#deps.preconfirmations }),
+    )
   }
 
   /** A client that proves only its own head can supply the state at the next served head. */
@@ -429,6 +445,11 @@ function isStale(
   if (errorKind === 'prunedState') return JSON.stringify(request.params).includes(head.hash)
   const number = oldestBlockOf(call)
   return errorKind === 'unknownBlock' && !(typeof number === 'number' && number <= finalized.number)
+}
+
+/** Returns true for a replica's null, which with `--preconfirmations` is not the last word on a receipt. */
+export function mayBePreconfirmed(item: ResponseItem, { preconfirmations }: DispatcherDeps): boolean {
+  return preconfirmations === true && item.kind === 'responded' && item.json.endsWith('"result":null}')
 }
 
 function isFinalError(response: string): boolean {

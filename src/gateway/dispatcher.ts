@@ -19,6 +19,7 @@ import type { RouteResult } from './routing/router.ts'
 import {
   type RequestLimits,
   type DispatcherDeps,
+  mayBePreconfirmed,
   validateLocalCall,
   result,
   BatchExecution,
@@ -65,7 +66,7 @@ export function createDispatcher(deps: DispatcherDeps): Dispatcher {
       if (isRestricted || deps.devNodeOverride.isActive() || deps.coverage.lacksPart)
         return parseAndDispatch(deps, input, { limits })
       const finish = (routed: RouteResult): DispatchResult | string | Promise<DispatchResult> => {
-        const passed = confirmsScan(routed) ? passThrough(input, routed) : undefined
+        const passed = confirmsScan(routed) ? passThrough(deps, input, routed) : undefined
         return passed ?? parseAndDispatch(deps, input, { limits, early: routed })
       }
       const routed = deps.cache.route(input, routeOptions(limits, true, input.needs))
@@ -136,7 +137,7 @@ async function dispatchCalls(
   if (toReplicas.length < calls.items.length) return dispatchEach(deps, calls, { limits })
   const isConfirmed = toReplicas.some(deps.devNodeOverride.isActive)
   const routed = early ?? (await routeCalls(deps, { ...calls, toReplicas }, limits))
-  const passed = isConfirmed ? undefined : passThrough(calls, routed)
+  const passed = isConfirmed ? undefined : passThrough(deps, calls, routed)
   return passed ?? dispatchEach(deps, calls, { limits, early: routed })
 }
 
@@ -183,6 +184,7 @@ function routeOptions(
 
 /** Returns the replica's responses if all of them can be passed through unchanged, otherwise undefined. */
 function passThrough(
+  deps: DispatcherDeps,
   { batch, count }: Pick<MethodScan | Calls, 'batch' | 'count'>,
   routed: RouteResult,
 ): DispatchResult | undefined {
@@ -191,7 +193,7 @@ function passThrough(
   const outcomes: Settled[] = []
   let retryLater = true
   for (const item of routed.response.items) {
-    if (item.kind === 'forward') return undefined
+    if (item.kind === 'forward' || mayBePreconfirmed(item, deps)) return undefined
     const json = textOf(item)
     outcomes.push({ json, origin: originOfItem(item, routed) })
     if (json === undefined) continue

@@ -28,7 +28,7 @@ import type { Transport } from '#io/net/transport.ts'
 import { canonicalBody } from '#rpc/dialect/lenient-params.ts'
 import { createGate } from '#rpc/gate.ts'
 import type { SlotUse } from '#rpc/request-slots.ts'
-import type { ForwardLists } from '#link/requests.ts'
+import type { ForwardLists } from '#rpc/pass-through/table.ts'
 import type { Link, Status } from '#link/client.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
 import { Admission } from './routing/admission.ts'
@@ -61,6 +61,7 @@ import { Health } from '#gateway/status/health.ts'
 import { createRate } from '#gateway/status/rate.ts'
 import { startTransactions } from './transactions/transactions.ts'
 import type { Tracking } from './transactions/tracker.ts'
+import { createClientSubscriptions } from './pending/client-subscriptions.ts'
 import { createPendingEvents } from './pending/pending-events.ts'
 import { createPendingTransactionFetcher } from './pending/full-transactions.ts'
 import { createPending } from './pending/pending.ts'
@@ -174,6 +175,8 @@ export interface GatewaySettings
   readonly id: string
   /** Size of the response cache. Undefined disables it. */
   readonly cacheBytes?: number
+  /** Whether receipts are returned before their block is served. */
+  readonly preconfirmations?: boolean
   /** The lag beyond which `/ready` fails. */
   readonly maxLag?: MaxLag | undefined
   readonly lenientParams?: boolean
@@ -405,6 +408,7 @@ function startForwarding(
   const transactions = startTransactions(
     {
       syncTimeoutMs: options.syncSendTimeoutMs,
+      preconfirmations: options.preconfirmations,
       tracking: deps.worker?.tracking,
       masters,
       relays: endpoints('relay'),
@@ -475,6 +479,7 @@ function createDispatch(options: GatewaySettings, components: Components) {
     router,
     forward,
     forwardLists: options,
+    preconfirmations: options.preconfirmations,
     holds: components.holds,
     devNodeOverride,
     transactions,
@@ -533,6 +538,7 @@ function createHandlers(
       settings: components.settings.now,
       rewrite,
       pending: createPendingEvents({ pending, objects: pendingObjects, clock, metrics }),
+      clientSubscriptions: createClientSubscriptions({ ...components, forwardLists: options }),
       watchSyncStatus: health.watch,
       events,
       gate,

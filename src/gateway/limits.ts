@@ -25,6 +25,18 @@ export const gatewayLimits = {
     what: 'time without a replica that has the served head',
     over: 'execution clients serve its reads, except with --serve verified',
   },
+  clientSubscriptionsMax: {
+    value: 1_024,
+    unit: 'subscriptions',
+    what: 'subscriptions that only the execution client has, counting equal ones once; one caller may open 80 %',
+    over: 'rejected with -32005',
+  },
+  clientSubscriptionBytesMax: {
+    value: 64 * 1024,
+    unit: 'bytes',
+    what: 'parameters of a subscription that only the execution client has',
+    over: 'rejected with -32602',
+  },
   heldRequestsMax: {
     value: 512,
     unit: 'requests',

@@ -6,14 +6,18 @@
  * has a deadline and can be cancelled, and the number of requests in flight is limited.
  */
 import type { ByteStream } from '#lib/byte-stream.ts'
+import { utf8 } from '#lib/bytes.ts'
 import { messageOf } from '#lib/fault.ts'
 import type { Connection } from '#io/net/transport.ts'
+import type { RpcError } from '#rpc/errors.ts'
 import type { RpcResponse } from '#rpc/response.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 import {
   decodeToServer,
   encodeToCaller,
   type LinkRequest,
   type RejectReason,
+  type SubscriptionEvent,
   type ToCaller,
   type ToServer,
 } from '#link/codec/link.ts'
@@ -41,6 +45,8 @@ export const OUTBOX_BYTES_MAX = 48 * 1024 * 1024
 export const UNREAD_BYTES_MAX = 8 * 1024 * 1024
 /** Unread bytes at which pending transactions wait for a link. */
 const PENDING_UNREAD_BYTES_MAX = 1024 * 1024
+/** A subscription ends if its notification would leave more than this unread, so that it never closes the link. */
+const NOTIFIED_UNREAD_BYTES_MAX = UNREAD_BYTES_MAX - 1024 * 1024
 
 type CallerDeps = LinkServerDeps & {
   readonly isDraining: () => boolean
@@ -59,6 +65,8 @@ export class LinkCaller {
   readonly #moves: MoveSender
   readonly #memo = createHeadMemo()
   readonly #blockMemo = new BlockMemo()
+  /** The function that closes each of the caller's subscriptions, by id. */
+  readonly #subscriptions = new Map<number, () => void>()
   #pending: PendingFollower | undefined
 
   /** @param name the caller's name, for the log */
@@ -116,6 +124,10 @@ export class LinkCaller {
         return this.#moves.start()
       case 'wantPending':
         return this.#followPending(message.form)
+      case 'subscribe':
+        return this.#subscribe(message.id, message.params)
+      case 'unsubscribe':
+        return this.#unsubscribe(message.id)
       case 'requestFeedEnd':
         return void this.#sendFeedEnd(message.nonce)
     }
@@ -218,6 +230,32 @@ export class LinkCaller {
     else this.#pending.want(form)
   }
 
+  #subscribe(id: number, params: string): void {
+    const send = (event: SubscriptionEvent['event'], json: Uint8Array): void =>
+      this.#sendMessage({ kind: 'subscription', id, event, json })
+    const onEnded = (error: RpcError): void => {
+      this.#unsubscribe(id)
+      send('ended', utf8(JSON.stringify(error)))
+    }
+    const { subscribe } = this.#deps
+    if (subscribe === undefined || this.#subscriptions.has(id))
+      return onEnded(retryError('client_unavailable'))
+    const close = subscribe(params, {
+      onStarted: () => send('started', new Uint8Array(0)),
+      onNotification: (result) =>
+        this.#connection.queuedBytes() + result.length > NOTIFIED_UNREAD_BYTES_MAX
+          ? onEnded(retryError('client_unavailable', 'too many notifications'))
+          : send('notified', result),
+      onEnded,
+    })
+    this.#subscriptions.set(id, close)
+  }
+
+  #unsubscribe(id: number): void {
+    this.#subscriptions.get(id)?.()
+    this.#subscriptions.delete(id)
+  }
+
   async #sendFeedEnd(nonce: number): Promise<void> {
     const { feedEnd, log } = this.#deps
     if (feedEnd === undefined) return
@@ -238,6 +276,7 @@ export class LinkCaller {
     for (const request of this.#running.values()) request.abort('caller disconnected')
     this.#running.clear()
     this.#pending?.stop()
+    for (const id of [...this.#subscriptions.keys()]) this.#unsubscribe(id)
     this.#deps.onClose()
   }
 }

@@ -10,9 +10,18 @@ import type { HeadMove } from '#chain/block/head-move.ts'
 import type { Connection } from '#io/net/transport.ts'
 import type { Random } from '#io/random.ts'
 import { decodeMember, type Member } from '#link/codec/hello.ts'
-import { decodeToCaller, encodeToServer, type ReplicaStatus } from '#link/codec/link.ts'
+import {
+  decodeToCaller,
+  encodeToServer,
+  type ReplicaStatus,
+  type SubscriptionEvent,
+} from '#link/codec/link.ts'
 import type { MasterStatus, PendingForm, PendingTransaction } from '#link/codec/master-status.ts'
 import { LINK_VERSIONS } from '#net/versions.ts'
+import { fromUtf8 } from '#lib/bytes.ts'
+import type { RpcError } from '#rpc/errors.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
+import type { Subscribe, SubscriptionReader } from './shared-subscriptions.ts'
 import { type SendRequest, PendingRequests, type RequestDeps } from './requests.ts'
 
 export type Status = ReplicaStatus | MasterStatus
@@ -29,6 +38,8 @@ export interface Link {
   requestFeedEnd(nonce: number): void
   /** Subscribes to a master's pending transactions, changes their form, or unsubscribes. */
   wantPending(form: PendingForm | 'none'): void
+  /** Opens a subscription at a master's execution client. It ends with the connection. */
+  readonly subscribe: Subscribe
   /** Resolves all pending requests as `silent`. Responses that arrive later are dropped. */
   abortRequests(): void
   /** Resolves when the connection has closed. */
@@ -88,6 +99,7 @@ function createLink(
 ): Link {
   const ended = Promise.withResolvers<unknown>()
   const requests = new PendingRequests(connection, deps)
+  const subscriptions = trackSubscriptions(connection)
   let lastStatus: ReturnType<Link['lastStatus']>
   const link: Link = {
     ...endpoint,
@@ -97,12 +109,14 @@ function createLink(
     request: (request, caller) => requests.send(request, caller),
     requestFeedEnd: (nonce) => connection.send(encodeToServer({ kind: 'requestFeedEnd', nonce })),
     wantPending: (form) => connection.send(encodeToServer({ kind: 'wantPending', form })),
+    subscribe: subscriptions.subscribe,
     abortRequests: () => requests.endAll('silent'),
     ended: ended.promise,
     close: () => connection.close(),
   }
   connection.onLost((cause) => {
     requests.end()
+    subscriptions.endAll()
     ended.resolve(cause)
   })
   connection.onMessage((bytes) => {
@@ -113,9 +127,40 @@ function createLink(
     } else if (message.kind === 'feedEnd') deps.onFeedEnd(message.nonce, message.next, link)
     else if (message.kind === 'headMoved') deps.onMove?.(message, link)
     else if (message.kind === 'pending') deps.onPending?.(link, message.transactions)
+    else if (message.kind === 'subscription') subscriptions.receive(message)
     else requests.onMessage(message)
   }, 'borrowed')
   deps.onOpen(link)
   if (deps.onMove !== undefined) connection.send(encodeToServer({ kind: 'wantMoves' }))
   return link
+}
+
+function trackSubscriptions(connection: Connection) {
+  const readers = new Map<number, SubscriptionReader>()
+  let lastId = 0
+  const subscribe: Subscribe = (params, reader) => {
+    const id = (lastId = (lastId + 1) >>> 0)
+    readers.set(id, reader)
+    connection.send(encodeToServer({ kind: 'subscribe', id, params }))
+    return () => {
+      if (readers.delete(id)) connection.send(encodeToServer({ kind: 'unsubscribe', id }))
+    }
+  }
+  const end = (id: number, error: RpcError): void => {
+    const reader = readers.get(id)
+    readers.delete(id)
+    reader?.onEnded(error)
+  }
+  return {
+    subscribe,
+    receive({ id, event, json }: SubscriptionEvent): void {
+      if (event === 'started') readers.get(id)?.onStarted()
+      else if (event === 'notified')
+        readers.get(id)?.onNotification(new Uint8Array(json)) // the message is borrowed
+      else end(id, JSON.parse(fromUtf8(json)) as RpcError)
+    },
+    endAll(): void {
+      for (const id of [...readers.keys()]) end(id, retryError('no_master'))
+    },
+  }
 }

@@ -12,6 +12,7 @@ import { TransientMap } from '#lib/transient-map.ts'
 import type { Clock } from '#io/clock.ts'
 import type { MemoryGuard } from '#io/memory-guard.ts'
 import { type Connection, MESSAGE_BYTES_MAX } from '#io/net/transport.ts'
+import type { ForwardLists } from '#rpc/pass-through/table.ts'
 import { encodeRequestEnvelope, encodeToServer, type RejectReason, type ToCaller } from '#link/codec/link.ts'
 import {
   createResponseCollector,
@@ -62,12 +63,6 @@ export interface Caller {
   readonly forwardLists?: ForwardLists | undefined
   /** Marks a read on behalf of all subscribers. Its response is buffered even under memory pressure. */
   readonly isShared?: boolean | undefined
-}
-
-/** The values of `--forward-methods` and `--deny-methods`. */
-export interface ForwardLists {
-  readonly forwardMethods?: readonly string[] | undefined
-  readonly denyMethods?: readonly string[] | undefined
 }
 
 export interface OutgoingRequest {
@@ -221,9 +216,7 @@ export class PendingRequests {
     this.#deadlines.close()
   }
 
-  onMessage(
-    message: Exclude<ToCaller, { kind: 'status' | 'masterStatus' | 'feedEnd' | 'headMoved' | 'pending' }>,
-  ): void {
+  onMessage(message: Extract<ToCaller, { kind: 'piece' | 'notHeld' | 'rejected' }>): void {
     if (this.#streams.deliver(message)) return
     const request = this.#pending.get(message.id)
     if (request === undefined) return // cancelled or late

@@ -12,6 +12,7 @@ import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Member } from '#link/codec/hello.ts'
 import type { ReplicaStatus } from '#link/codec/link.ts'
 import type { MasterStatus, PendingForm, PendingTransaction } from '#link/codec/master-status.ts'
+import type { Subscribe } from './shared-subscriptions.ts'
 
 export interface LinkServerOptions {
   /** `host:port` or `unix:PATH`. */
@@ -83,6 +84,8 @@ export interface LinkServerDeps {
   readonly moves?: (() => readonly HeadMove[]) | undefined
   /** Masters only: the pending transactions of the execution client. */
   readonly pending?: PendingSource | undefined
+  /** Masters only: opens a subscription that only the execution client has. */
+  readonly subscribe?: Subscribe | undefined
   /** Undefined if tracing is disabled. */
   readonly tracer?: Tracer | undefined
   /** Returns true under memory pressure, when new requests are rejected. */

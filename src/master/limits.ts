@@ -64,6 +64,12 @@ export const masterLimits = {
     what: 'recent pending transactions buffered for gateways that read slowly or reconnect',
     over: 'the oldest are skipped and counted',
   },
+  clientSubscriptionsMax: {
+    value: 1_024,
+    unit: 'subscriptions',
+    what: 'distinct subscriptions that only the execution client has, for all gateways',
+    over: 'another master is tried, or the subscription is rejected with -32005',
+  },
   ...linkServerLimits,
 } as const satisfies LimitTable
 

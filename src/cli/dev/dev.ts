@@ -136,6 +136,7 @@ const options = {
   lenientParams: gatewayOptions.lenientParams,
   forwardMethods: { ...routeOptions.forwardMethods, group: 'JSON-RPC' },
   denyMethods: { ...routeOptions.denyMethods, group: 'JSON-RPC' },
+  preconfirmations: { ...routeOptions.preconfirmations, group: 'JSON-RPC' },
   ...rpcSettingsOptions,
   ...gatewaySettings,
   ...backfillOptions,
@@ -304,6 +305,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     gatewayArgs: [
       ...argsOf(gatewaySettings, values),
       ...(values.lenientParams ? ['--lenient-params'] : []),
+      ...(values.preconfirmations ? ['--preconfirmations'] : []),
       ...(values.forwardMethods.length > 0 ? ['--forward-methods', values.forwardMethods.join()] : []),
       ...(values.denyMethods.length > 0 ? ['--deny-methods', values.denyMethods.join()] : []),
     ],

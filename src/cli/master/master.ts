@@ -50,6 +50,7 @@ import { ACCESS_LIST_TIMEOUT_MS, ADMIN_BODY_BYTES_MAX, masterLimits } from '#mas
 import { type ExecutorReply, type ExecutorRequest, createExecutorClient } from '#master/execute/messages.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { createAdminHandler } from '#master/admin-server.ts'
+import { createClientSubscriptions } from '#master/pending/client-subscriptions.ts'
 import { createPendingListener } from '#master/pending/listen.ts'
 import { createPendingSource } from '#master/pending/source.ts'
 import { type MasterOptions, masterOptions } from '#master/options.ts'
@@ -129,7 +130,10 @@ export const masterCommand = defineCommand({
     const localHost = createLocalStoreHost(values, member, runtime)
     const start = async () => {
       const metrics = createMasterMetrics(runtime.meter)
-      const { client, heavy, bestEffortCalls, engine, listenForPending } = connectClient(values, runtime)
+      const { client, heavy, bestEffortCalls, engine, listenForPending, subscribe } = connectClient(
+        values,
+        runtime,
+      )
       const fetchReplicaState = createReplicaStateFetcher(
         { ...values, secret, findStateServers: member?.findStateServers },
         runtime,
@@ -221,6 +225,7 @@ export const masterCommand = defineCommand({
           log,
           metrics,
           pending,
+          subscribe,
         },
         scope,
       )
@@ -254,7 +259,11 @@ function connectClient(values: MasterOptions, { clock, random, log, scope }: Run
   const engine = openEngineClient(values, { http, clock })
   const listenForPending = () =>
     createPendingListener({ ...clientUrls, timeoutMs: values.clientTimeoutMs }, { ...clientDeps, client })
-  return { client, heavy, bestEffortCalls, engine, listenForPending }
+  const subscribe = createClientSubscriptions(
+    { ...clientUrls, timeoutMs: values.clientTimeoutMs },
+    clientDeps,
+  )
+  return { client, heavy, bestEffortCalls, engine, listenForPending, subscribe }
 }
 
 /** Creates the clients for forwarded calls. They share no connection, queue or timeout with the master's own. */

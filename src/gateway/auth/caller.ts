@@ -4,7 +4,8 @@
  */
 import { ANONYMOUS, API_KEY_PATTERN } from '#control/client/api-keys.ts'
 import type { HttpHead, HttpRequest } from '#io/net/http.ts'
-import type { Caller, ForwardLists } from '#link/requests.ts'
+import type { Caller } from '#link/requests.ts'
+import type { ForwardLists } from '#rpc/pass-through/table.ts'
 import type { Account } from '#gateway/rate-limit/token-bucket.ts'
 
 const REQUEST_ID = /^[\w.:=/+-]{1,128}$/

@@ -237,6 +237,7 @@ export class Guard {
       {
         ...deps,
         handle: handleMessage,
+        forwardLists: request.forwardLists,
         charge: async (body) => (await this.#charge(body, request.caller)).rejection?.error,
       },
     ]

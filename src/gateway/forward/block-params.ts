@@ -50,28 +50,25 @@ export function parentSelectors(rlp: string): readonly string[] {
  * Makes the checks of a valid call that depend on its tags, which pinning replaces.
  *
  * @returns true if the call reads `pending`
- * @throws RpcFailure if a tag has no served block yet, or is not allowed there
+ * @throws RpcFailure if a tag has no served block yet, or a range is invalid
  */
 export function checkTags(
   { method, params }: { readonly method: string; readonly params: readonly unknown[] },
   head: HeadContext,
   logQueryLimit: number,
 ): boolean {
-  if (method === 'eth_getLogs') checkFilter(logFilter(params[0], 0), head, logQueryLimit)
+  if (method === 'eth_getLogs') return checkFilter(logFilter(params[0], 0), head, logQueryLimit)
   const tag = tagOf(selectorOf(method, params))
   if ((tag === 'safe' || tag === 'finalized') && head[tag].number === 0)
     throw failed('server', `${tag} block not found`)
-  if (tag === 'pending' && method === 'debug_traceCall')
-    throw failed('server', 'tracing on top of pending is not supported')
   return tag === 'pending'
 }
 
-function checkFilter(filter: LogFilter, head: HeadContext, logQueryLimit: number): void {
+function checkFilter(filter: LogFilter, head: HeadContext, logQueryLimit: number): boolean {
   checkAlternatives(filter, logQueryLimit)
-  if (filter.where.kind === 'block') return
+  if (filter.where.kind === 'block') return false
   const { from = LATEST, to = LATEST } = filter.where
-  if ([from, to].some((end) => tagOf(end) === 'pending'))
-    throw failed('invalidParams', 'pending logs are not supported')
+  if ([from, to].some((end) => tagOf(end) === 'pending')) return true
   const [first = 0, last = 0] = [from, to].map((end) => {
     if (end.kind === 'number') return end.number
     // `latest` counts as higher than any number, even the head's.
@@ -81,6 +78,7 @@ function checkFilter(filter: LogFilter, head: HeadContext, logQueryLimit: number
   })
   if (first > last || (last === Infinity && first !== last && first > head.head.number))
     throw failed('invalidParams', 'invalid block range params')
+  return false
 }
 
 function selectorOf(method: string, params: readonly unknown[]): BlockSelector | undefined {

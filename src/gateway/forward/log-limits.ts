@@ -20,7 +20,7 @@ export function withinLogLimits(
   const range = request.method === 'eth_getLogs' ? rangeOf(request.params) : undefined
   if (range === undefined || range.from >= range.to) return response
   const { from, to } = range
-  if (response.errorKind === 'tooLarge')
+  if (response.errorKind === 'tooLarge' && to < Infinity)
     return toForwardResponse({ error: logsTooLarge({ from, to: Math.floor((from + to) / 2) }).error })
   if (response.kind !== 'result' || !exceeds(response.json.length / LOG_CHARACTERS_MIN, logsMax))
     return response
@@ -33,6 +33,11 @@ export function withinLogLimits(
 
 function rangeOf(params: unknown): BlockRange | undefined {
   const { fromBlock, toBlock } = (Array.isArray(params) && params[0]) || {}
-  const [from, to] = [fromBlock === 'earliest' ? 0 : Number(fromBlock), Number(toBlock)]
-  return Number.isSafeInteger(from) && Number.isSafeInteger(to) ? { from, to } : undefined
+  const [from, to] = [
+    fromBlock === 'earliest' ? 0 : Number(fromBlock),
+    toBlock === 'pending' ? Infinity : Number(toBlock),
+  ]
+  return Number.isSafeInteger(from) && (Number.isSafeInteger(to) || toBlock === 'pending')
+    ? { from, to }
+    : undefined
 }

@@ -2,8 +2,7 @@
  * `rpc_modules` of the cluster. Proxies read it to learn what a backend serves, so the gateway adds those
  * namespaces of the execution client in which the caller can use a pass-through method.
  */
-import type { ForwardLists } from '#link/requests.ts'
-import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import { PASS_THROUGH, type ForwardLists } from '#rpc/pass-through/table.ts'
 import type { ForwardResponse } from './master-request.ts'
 import { forwardingError } from './policy.ts'
 

@@ -28,7 +28,7 @@ export const routeOptions = {
     default: '',
     value: 'method,...',
     group: 'Routing',
-    help: 'Also forward these methods of the execution client: patterns such as debug_* for those that are off by default, exact names for unlisted ones, and jsTracers for JavaScript tracers',
+    help: 'Also forward these methods of the execution client: patterns such as debug_* for those that are off by default, exact names for unlisted ones, jsTracers for JavaScript tracers, and eth_subscribe:NAME for an unlisted subscription',
   },
   denyMethods: {
     flag: 'deny-methods',
@@ -37,6 +37,12 @@ export const routeOptions = {
     value: 'method,...',
     group: 'Routing',
     help: 'Reject these methods, whoever serves them, and these tracers of the execution client, such as debug_* or erc7562Tracer. A bare * stands for all that only the client has',
+  },
+  preconfirmations: {
+    flag: 'preconfirmations',
+    type: 'switch',
+    group: 'Routing',
+    help: 'Return a receipt as soon as the execution client has it, as from a flashblock. Its block may then be unknown to the next request, or never exist',
   },
   cacheBytes: {
     flag: 'cache-size',

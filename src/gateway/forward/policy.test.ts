@@ -1,10 +1,14 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import type { ForwardLists } from '#link/requests.ts'
-import { PASS_THROUGH, TRACER_OPTIONS, WITH_CLIENT_TRACER } from '#rpc/pass-through/table.ts'
+import {
+  PASS_THROUGH,
+  TRACER_OPTIONS,
+  WITH_CLIENT_TRACER,
+  type ForwardLists,
+} from '#rpc/pass-through/table.ts'
 import { METHODS } from '#rpc/method-table.ts'
-import { checkForwardLists, deniesServedMethod, forwardingError } from './policy.ts'
+import { checkForwardLists, deniesServedMethod, forwardingError, isForwardedSubscription } from './policy.ts'
 
 const SCRIPT = '{fault(){},result(){return 1}}'
 const errorOf = (method: string, params: unknown[], ...lists: ForwardLists[]) =>
@@ -119,10 +123,21 @@ test('every method of a replica that takes trace options is in the tables of tra
     )
 })
 
+test('a listed subscription is on, another needs its exact name, and a denial wins', () => {
+  for (const [name, lists, isOn] of [
+    ['pendingLogs', [], true],
+    ['pendingLogs', [{}, { denyMethods: ['eth_subscribe:pendingLogs'] }], false],
+    ['pendingLogs', [{ denyMethods: ['*'] }], false],
+    ['newDeposits', [{ forwardMethods: ['*'] }], false],
+    ['newDeposits', [{}, { forwardMethods: ['eth_subscribe:newDeposits'] }], true],
+  ] as const)
+    assert.equal(isForwardedSubscription(name, lists), isOn)
+})
+
 test('checkForwardLists rejects an entry that is forbidden or would have no effect', () => {
   checkForwardLists({
-    forwardMethods: ['*', 'jsTracers', 'admin_peers', 'l2_a'],
-    denyMethods: ['ots_*', 'l2_a'],
+    forwardMethods: ['*', 'jsTracers', 'admin_peers', 'l2_a', 'eth_subscribe:newDeposits'],
+    denyMethods: ['ots_*', 'l2_a', 'eth_subscribe:pendingLogs'],
   })
   for (const [lists, message] of [
     [{ forwardMethods: ['debug_setHead'] }, /controls the node, so it is never forwarded/],
@@ -131,6 +146,8 @@ test('checkForwardLists rejects an entry that is forbidden or would have no effe
     [{ forwardMethods: ['debug_getbadblocks'] }, /only in case/],
     [{ forwardMethods: ['admin_*'] }, /exact name/],
     [{ forwardMethods: ['debug_traceCall'] }, /Drover serves it/],
+    [{ forwardMethods: ['eth_subscribe:logs'] }, /Drover serves it/],
+    [{ denyMethods: ['eth_subscribe:logs'] }, /Drover serves it/],
     [{ denyMethods: ['callTracer'] }, /Drover serves it/],
     [{ denyMethods: ['eth_subscribe'] }, /API key/],
     [{ denyMethods: ['*_call'] }, /only at the end/],

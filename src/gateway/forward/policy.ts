@@ -1,24 +1,32 @@
 /**
- * The forwarding policy: which of the methods and tracers that only execution clients have a caller may use.
+ * The forwarding policy: which of the methods, tracers and subscriptions that only execution clients have a caller may use.
  *
  * The pass-through table sets the defaults. The gateway's lists and those of the caller's API key add to them, and
  * a denial in either wins. Wildcards enable only what is in the table, and never JavaScript. A denial also applies
  * to the methods that Drover serves, except that a bare `*` leaves those alone.
  */
 import { Fault } from '#lib/fault.ts'
-import type { ForwardLists } from '#link/requests.ts'
 import type { Call } from '#rpc/envelope.ts'
+import { isOwnSubscription } from '#rpc/decode/subscription.ts'
 import { methodNotFound } from '#rpc/dialect/client-errors.ts'
 import { CODE, type RpcError } from '#rpc/errors.ts'
 import { METHODS, methodOf } from '#rpc/method-table.ts'
 import { forbiddenBecause, hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
-import { CLIENT_TRACERS, PASS_THROUGH, REPLICA_TRACERS } from '#rpc/pass-through/table.ts'
+import {
+  CLIENT_SUBSCRIPTIONS,
+  CLIENT_TRACERS,
+  PASS_THROUGH,
+  REPLICA_TRACERS,
+  type ForwardLists,
+} from '#rpc/pass-through/table.ts'
 import { clientTracersOf, unknownTracerError } from '#rpc/pass-through/tracers.ts'
 import { unknownMethod } from '#rpc/unknown-method.ts'
 import { matches } from '#gateway/rate-limit/costs.ts'
 
 /** The name that stands for all JavaScript tracers in the lists. */
 const JS_TRACERS = 'jsTracers'
+/** The prefix of a subscription's name in the lists. */
+const SUBSCRIPTION = 'eth_subscribe:'
 /** The name of a tracer that a client may have built in. */
 const TRACER_NAME = /^[a-z\d]{1,58}Tracer$/i
 
@@ -95,6 +103,12 @@ function tracerError(name: string, lists: readonly ForwardLists[]): RpcError | u
   return unknownTracerError(name) ?? { code: CODE.server, message }
 }
 
+/** Returns whether a caller may open this subscription of an execution client. */
+export function isForwardedSubscription(name: string, lists: readonly ForwardLists[]): boolean {
+  const entry = `${SUBSCRIPTION}${name}`
+  return (CLIENT_SUBSCRIPTIONS.has(name) || isNamed(entry, lists)) && !isDenied(entry, lists)
+}
+
 function isNamed(name: string, lists: readonly ForwardLists[]): boolean {
   return lists.some(({ forwardMethods }) => forwardMethods?.includes(name))
 }
@@ -142,8 +156,11 @@ export function checkForwardLists({ forwardMethods = [], denyMethods = [] }: For
 function problemOf(entry: string, flag: string, forwarded: readonly string[]): string | undefined {
   const isDenial = flag === '--deny-methods'
   const served = isDenial ? [...Object.keys(METHODS), ...forwarded.filter((name) => !name.includes('*'))] : []
-  const names = [...SELECTABLE, ...CLIENT_TRACERS.keys(), JS_TRACERS, ...served]
+  const subscriptions = [...CLIENT_SUBSCRIPTIONS.keys()].map((name) => `${SUBSCRIPTION}${name}`)
+  const names = [...SELECTABLE, ...CLIENT_TRACERS.keys(), JS_TRACERS, ...subscriptions, ...served]
   if (names.some((name) => matches(entry, name))) return undefined
+  if (entry.startsWith(SUBSCRIPTION) && !entry.includes('*'))
+    return isOwnSubscription(entry.slice(SUBSCRIPTION.length)) ? 'Drover serves it by itself' : undefined
   if (isDenial && /^(eth|debug)_(un)?subscribe$/.test(entry))
     return 'subscriptions can be denied only with `deny` of an API key (docs/edge.md)'
   const reason = TRACER_NAME.test(entry) ? undefined : forbiddenBecause(entry)

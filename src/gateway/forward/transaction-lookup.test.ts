@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import '#test/support/wasm.ts'
+import { openHarness, rpc } from '#gateway/testing/harness.ts'
 import { headAt } from '#gateway/testing/stub-replica.ts'
 import { atServedHead } from './transaction-lookup.ts'
 
@@ -20,4 +22,24 @@ test("atServedHead keeps a transaction's block position only if it is older than
   const position = (number: number): unknown =>
     (JSON.parse(at('eth_getTransactionByHash', number, 50).json) as { blockHash: unknown }).blockHash
   assert.deepEqual([49, 50, 106].map(position), ['0x1', null, null])
+})
+
+test('with preconfirmations, a receipt or position from a later block passes, but none from another branch', async () => {
+  const { number } = headAt(5).head
+  for (const preconfirmations of [false, true]) {
+    const found = (block: number) => ({ blockNumber: `0x${block.toString(16)}` })
+    await using cluster = await openHarness({
+      preconfirmations,
+      // It has searched all blocks for a receipt, but refers the other lookups to a master.
+      replicas: [
+        { respond: (method) => (method === 'eth_getTransactionReceipt' ? { result: null } : undefined) },
+      ],
+      masters: [(_, [block]) => ({ result: found(block as number) })],
+    })
+    for (const method of ['eth_getTransactionReceipt', 'eth_getTransactionByHash'])
+      for (const block of [number, number + 1]) {
+        const { result } = (await cluster.post(rpc(method, [block]))).json
+        assert.equal(result?.blockNumber != null, preconfirmations && block > number)
+      }
+  }
 })

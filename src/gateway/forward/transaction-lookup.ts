@@ -45,17 +45,28 @@ export function mayBeFalseNegative(
 /**
  * Rewrites a lookup response as of `head`. The replica has searched every block from `chainFrom` up to the
  * head, so if the execution client returns a block in that range, it is on another branch.
+ *
+ * With `preconfirmations`, a response from a later block than `head` stays as it is.
  */
 export function atServedHead(
   method: string,
   response: ForwardResponse,
-  { head, chainFrom }: { readonly head: HeadContext; readonly chainFrom: number },
+  {
+    head,
+    chainFrom,
+    preconfirmations,
+  }: {
+    readonly head: HeadContext
+    readonly chainFrom: number
+    readonly preconfirmations?: boolean | undefined
+  },
 ): ForwardResponse {
   if (response.kind === 'error' || !WITH_BLOCK_POSITION.has(method)) return response
   const found = JSON.parse(response.json) as Record<string, unknown> | null
   const { blockNumber } = found ?? {}
   if (found === null || typeof blockNumber !== 'string') return response
   if (Number(blockNumber) < Math.min(chainFrom, head.head.number + 1)) return response
+  if (preconfirmations && Number(blockNumber) > head.head.number) return response
   if (method === 'eth_getTransactionReceipt') return { ...response, json: 'null' }
   return { ...response, json: JSON.stringify(pendingObject(found)) }
 }

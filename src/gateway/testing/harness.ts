@@ -2,6 +2,8 @@
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
 import { createDirectory } from '#link/directory.ts'
+import type { Subscribe } from '#link/shared-subscriptions.ts'
+import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { type HttpClient, type HttpRequest, bodyToBytes } from '#io/net/http.ts'
@@ -24,6 +26,9 @@ interface HarnessOptions {
     readonly respond: StubHandler
   })[]
   readonly masters?: readonly StubHandler[]
+  /** Returns the client subscriptions of the master with this index. */
+  readonly subscribeAt?: (index: number, clock: Clock) => Subscribe
+  readonly preconfirmations?: boolean
   readonly upstream?: readonly StubHandler[]
   readonly relay?: readonly StubHandler[]
   readonly cacheBytes?: number
@@ -68,7 +73,12 @@ export async function openHarness(config: HarnessOptions) {
   }
   const masters: StubMaster[] = []
   for (const [i, response] of (config.masters ?? []).entries())
-    masters.push(Object.assign(await startStubMaster(`m${i}:1`, deps), { respond: response }))
+    masters.push(
+      Object.assign(
+        await startStubMaster(`m${i}:1`, { ...deps, subscribe: config.subscribeAt?.(i, clock) }),
+        { respond: response },
+      ),
+    )
   const directory = createDirectory({
     replica: replicas.map((_, i) => `r${i}:1`),
     master: masters.map((_, i) => `m${i}:1`),
@@ -88,6 +98,7 @@ export async function openHarness(config: HarnessOptions) {
       ...LIMITS,
       cacheBytes: config.cacheBytes ?? 0,
       maxLag: config.maxLag,
+      preconfirmations: config.preconfirmations ?? false,
       lenientParams: config.lenientParams ?? false,
     },
     { ...deps, ...own },

@@ -7,6 +7,7 @@ import { fromUtf8 } from '#lib/bytes.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import { type LinkServer, startLinkServer } from '#link/server.ts'
 import type { LinkHandler, PendingSource } from '#link/server-deps.ts'
+import type { Subscribe } from '#link/shared-subscriptions.ts'
 import { createPrng } from '#lib/prng.ts'
 import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'
@@ -49,6 +50,7 @@ export async function startStubMaster(
     readonly transport: Transport
     readonly clock: Clock
     readonly pending?: PendingSource
+    readonly subscribe?: Subscribe | undefined
     readonly headOptions?: Readonly<Record<string, string>>
   },
 ): Promise<StubMaster> {

@@ -1,10 +1,11 @@
 /**
  * `eth_sendRawTransaction` and its variants. `send` submits a transaction to all masters and tracks it until
  * a block includes it; `sendSync` also waits for that block. The receipt comes from a replica at the served
- * head, so the caller's next request sees the block too.
+ * head, so the caller's next request sees the block too. With `--preconfirmations` it comes from whoever has it first.
  */
 import { resultOf } from '#rpc/subscriptions/read-block.ts'
 import { orAborted } from '#lib/abort.ts'
+import { Backoff } from '#lib/backoff.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import { anyBytes, cannotUnmarshal, goKind } from '#rpc/decode/geth-hex.ts'
@@ -26,6 +27,8 @@ const TIMEOUT_MS = 20_000
 const SPARE_MS = 1_000
 /** geth's error code for a transaction that was not included in time. */
 const NOT_IN_TIME = 4
+/** Intervals at which a client is asked for a preconfirmed receipt. It has a new flashblock about every 200 ms. */
+const RECEIPT_POLL = { minMs: 20, maxMs: 100 }
 
 interface Limits {
   readonly untilMs: number
@@ -55,6 +58,7 @@ export interface TransactionSender {
 export function createTransactionSender(deps: {
   /** For a call that states no timeout. Default: geth's. */
   readonly syncTimeoutMs?: number | undefined
+  readonly preconfirmations?: boolean | undefined
   readonly lanes: Readonly<Record<Visibility, Submit>>
   readonly commit: Tracking['commit']
   readonly router: Router
@@ -64,7 +68,7 @@ export function createTransactionSender(deps: {
   /** Ends all waits for receipts. */
   readonly stopping: AbortSignal
 }): TransactionSender {
-  const { clock, router } = deps
+  const { clock, router, preconfirmations } = deps
 
   /** Returns the hash and the receipt of a transaction whose nonce is used, if it has used that nonce itself. */
   const findIncluded = async (params: unknown, limits: Limits): Promise<Sent | undefined> => {
@@ -100,9 +104,13 @@ export function createTransactionSender(deps: {
    * Polls for a receipt and returns its JSON, or undefined if no served block includes the transaction in
    * time.
    */
-  const receiptOf = async ({ json, receipt }: Sent, limits: Limits): Promise<string | undefined> => {
+  const receiptOf = async (
+    { json, receipt: included }: Sent,
+    limits: Limits,
+  ): Promise<string | undefined> => {
     const call = { jsonrpc: '2.0', id: 1, method: 'eth_getTransactionReceipt', params: [JSON.parse(json)] }
     const body = utf8(JSON.stringify(call))
+    const poll = new Backoff(RECEIPT_POLL)
     while (clock.nowMs() < limits.untilMs && !limits.caller.signal.aborted) {
       const routed = await router.route(body, {
         ...limits,
@@ -112,16 +120,20 @@ export function createTransactionSender(deps: {
       })
       const found = routed.kind === 'response' ? await resultOf(routed.response) : undefined
       if (found !== undefined && found !== 'null') return found
-      if (receipt !== undefined && routed.kind === 'response') {
+      const receipt =
+        included ??
+        (preconfirmations ? await deps.forward.request({ ...call, hasFallback: true }, limits) : undefined)
+      if (receipt?.kind === 'result' && routed.kind === 'response') {
         const status = routed.from?.lastStatus()?.status
         const searched = { head: routed.head, chainFrom: status?.kind === 'status' ? status.chainFrom : 0 }
         // No replica has the receipts from before its feed.
-        if (!isAbsent(atServedHead(call.method, receipt, searched))) return receipt.json
+        if (!isAbsent(atServedHead(call.method, receipt, { ...searched, preconfirmations })))
+          return receipt.json
       }
       // Wait for the next block, but at most half a second: after a reorg, the next block may have the same
       // number.
       const next = routed.kind === 'response' ? routed.head.head.number + 1 : Number.MAX_SAFE_INTEGER
-      await router.head(next, limits.caller)
+      await (preconfirmations ? clock.sleep(poll.nextMs()) : router.head(next, limits.caller))
     }
     return undefined
   }

@@ -111,9 +111,17 @@ const toServer: fc.Arbitrary<ToServer> = fc.oneof(
   record({ kind: fc.constant('requestFeedEnd'), nonce: u32 }),
   record({ kind: fc.constant('consumed'), id: u32, bytes: u32 }),
   record({ kind: fc.constant('wantMoves') }),
+  record({ kind: fc.constant('subscribe'), id: u32, params: fc.string() }),
+  record({ kind: fc.constant('unsubscribe'), id: u32 }),
   record({ kind: fc.constant('wantPending'), form: fc.constantFrom('none', 'hash', 'full') }),
 )
 const toCaller: fc.Arbitrary<ToCaller> = fc.oneof(
+  record({
+    kind: fc.constant('subscription'),
+    id: u32,
+    event: fc.constantFrom('started', 'notified', 'ended'),
+    json: bytes,
+  }),
   record({
     kind: fc.constant('status'),
     phase: fc.constantFrom(...LINK_PHASES),

@@ -56,6 +56,9 @@ export type ToServer =
    * ones.
    */
   | { readonly kind: 'wantPending'; readonly form: PendingForm | 'none' }
+  /** Opens a subscription at a master's execution client (link/shared-subscriptions.ts). `params` is JSON. */
+  | { readonly kind: 'subscribe'; readonly id: number; readonly params: string }
+  | { readonly kind: 'unsubscribe'; readonly id: number }
 
 export interface LinkRequest {
   readonly kind: 'request'
@@ -91,6 +94,15 @@ export type ToCaller =
   | ({ readonly kind: 'headMoved' } & HeadMove)
   /** The first message may be empty; it confirms that the master is listening to its client. */
   | { readonly kind: 'pending'; readonly transactions: readonly PendingTransaction[] }
+  | SubscriptionEvent
+
+/** `json` is empty if the subscription has `started`, the result if it is `notified`, and the error if it has `ended`. */
+export interface SubscriptionEvent {
+  readonly kind: 'subscription'
+  readonly id: number
+  readonly event: (typeof SUBSCRIPTION_EVENTS)[number]
+  readonly json: Uint8Array
+}
 
 /** Maximum number of link connections per member. */
 export const STREAMS_MAX = 64
@@ -191,7 +203,17 @@ const HAS_CLIENT = 4
 const ENVELOPE_BYTES = 160
 
 const PENDING_FORMS = ['none', 'hash', 'full'] as const
-const TO_SERVER = ['request', 'cancel', 'requestFeedEnd', 'consumed', 'wantMoves', 'wantPending'] as const
+const SUBSCRIPTION_EVENTS = ['started', 'notified', 'ended'] as const
+const TO_SERVER = [
+  'request',
+  'cancel',
+  'requestFeedEnd',
+  'consumed',
+  'wantMoves',
+  'wantPending',
+  'subscribe',
+  'unsubscribe',
+] as const
 const TO_CALLER = [
   'status',
   'piece',
@@ -201,6 +223,7 @@ const TO_CALLER = [
   'masterStatus',
   'headMoved',
   'pending',
+  'subscription',
 ] as const
 
 /** Encodes a request without its body, which must follow in the same message. This spares a copy of the body. */
@@ -225,7 +248,10 @@ export function encodeToServer(message: ToServer, memo?: HeadMemo): Uint8Array {
   const out = new LinkWriter(ENVELOPE_BYTES).u8(TO_SERVER.indexOf(message.kind))
   switch (message.kind) {
     case 'cancel':
+    case 'unsubscribe':
       return out.u32(message.id).done()
+    case 'subscribe':
+      return out.u32(message.id).text(message.params).done()
     case 'consumed':
       return out.u32(message.id).u32(message.bytes).done()
     case 'requestFeedEnd':
@@ -263,7 +289,10 @@ function readToServer(reader: LinkReader, memo: HeadMemo | undefined): ToServer 
       return { kind, id, deadlineMs, head, client, body: reader.sized(), ...traced }
     }
     case 'cancel':
+    case 'unsubscribe':
       return { kind, id: reader.u32() }
+    case 'subscribe':
+      return { kind, id: reader.u32(), params: reader.text() }
     case 'consumed':
       return { kind, id: reader.u32(), bytes: reader.u32() }
     case 'requestFeedEnd':
@@ -294,6 +323,8 @@ export function encodeToCaller(message: Exclude<ToCaller, { kind: 'piece' }>): U
       return out.done()
     case 'pending':
       return writePending(out, message.transactions)
+    case 'subscription':
+      return out.u32(message.id).u8(SUBSCRIPTION_EVENTS.indexOf(message.event)).sized(message.json).done()
   }
 }
 
@@ -343,6 +374,8 @@ function readToCaller(reader: LinkReader): ToCaller {
       return { kind, ...readMove(reader) }
     case 'pending':
       return { kind, transactions: readPending(reader) }
+    case 'subscription':
+      return { kind, id: reader.u32(), event: reader.oneOf(SUBSCRIPTION_EVENTS), json: reader.sized() }
   }
 }
 

@@ -90,7 +90,7 @@ export function createCallTracker(
       }
     },
     receive(text, id) {
-      const response = parse(text)
+      const response = parseMessage(text)
       const pendingCall = pending.get(id ?? response?.id ?? 0)
       if (pendingCall === undefined) return
       if (response === undefined)
@@ -141,10 +141,15 @@ export function isResponseTooLarge(error: unknown): boolean {
 /**
  * Parses an `eth_subscription` notification, or returns undefined for any other message. A substring search
  * is not enough, because a response may quote arbitrary text from a caller.
+ *
+ * @param charactersMax a longer message is taken for a response, which saves parsing it twice
  */
-export function parseNotification(text: string): { readonly result: unknown } | undefined {
-  if (text.length > NOTIFICATION_CHARACTERS_MAX || !text.includes('"eth_subscription"')) return undefined
-  const { method, params } = parse(text) ?? {}
+export function parseNotification(
+  text: string,
+  charactersMax = NOTIFICATION_CHARACTERS_MAX,
+): { readonly result: unknown } | undefined {
+  if (text.length > charactersMax || !text.includes('"eth_subscription"')) return undefined
+  const { method, params } = parseMessage(text) ?? {}
   return method === 'eth_subscription' ? { result: params?.result } : undefined
 }
 
@@ -156,10 +161,11 @@ interface Message {
   readonly result?: unknown
   readonly error?: RpcError | null
   readonly method?: unknown
-  readonly params?: { readonly result?: unknown } | null
+  readonly params?: { readonly subscription?: unknown; readonly result?: unknown } | null
 }
 
-function parse(text: string): Message | undefined {
+/** Parses a response or a notification, or returns undefined if the text is neither. */
+export function parseMessage(text: string): Message | undefined {
   try {
     const parsed: unknown = JSON.parse(text)
     const value: unknown = Array.isArray(parsed) ? parsed[0] : parsed // see `batchCalls`

@@ -7,6 +7,7 @@ import { toJsonInteger } from '#lib/json-integer.ts'
 import { requireSecretUnlessLocal } from '#net/listen.ts'
 import { startLinkServer } from '#link/server.ts'
 import type { PendingSource } from '#link/server-deps.ts'
+import type { Subscribe } from '#link/shared-subscriptions.ts'
 import { orAborted } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
@@ -51,6 +52,7 @@ export interface MasterLinkDeps {
   readonly metrics: MasterMetrics
   /** Undefined if the client reports no pending transactions. */
   readonly pending?: PendingSource | undefined
+  readonly subscribe?: Subscribe | undefined
 }
 
 /**

@@ -50,7 +50,8 @@ test('the pending listener asks for full transactions, and accepts hashes from a
       if (isFull && client === 'rejects')
         return deliver(JSON.stringify({ id, error: { code: -32602, message: 'too many arguments' } }))
       deliver(JSON.stringify({ id, result: '0x1' }))
-      const result = isFull && client === 'supports' ? { hash, nonce: '0x7' } : hash
+      const result =
+        isFull && client === 'supports' ? { hash, nonce: '0x7', input: `0x${'00'.repeat(20_000)}` } : hash
       deliver(JSON.stringify({ method: 'eth_subscription', params: { subscription: '0x1', result } }))
     }
     const webSocket: WebSocketClient = {

@@ -101,7 +101,7 @@ async function subscribe(
     )
     const calls = createCallTracker({ timeoutMs }, clock, async (text) => connection.send(text))
     connection.onMessage((text) => {
-      if (!report(parseNotification(text)?.result, events)) calls.receive(text)
+      if (!report(parseNotification(text, Infinity)?.result, events)) calls.receive(text)
     })
     const request = (...params: unknown[]) =>
       orAborted(Promise.race([ended, calls.request('eth_subscribe', params)]), signal)

@@ -101,8 +101,13 @@ export function decodeSubscribe(
     )
     return { kind: 'traceChain', start, end, config: params[3] }
   }
-  if (namespace !== 'eth' || !Object.hasOwn(KINDS, name)) throw noSubscription(name, namespace)
+  if (namespace !== 'eth' || !isOwnSubscription(name)) throw noSubscription(name, namespace)
   return KINDS[name as SubscriptionRequest['kind']](params, logQueryLimit)
+}
+
+/** Returns whether Drover itself serves this subscription of `eth_subscribe`. */
+export function isOwnSubscription(name: string): boolean {
+  return Object.hasOwn(KINDS, name)
 }
 
 function noSubscription(name: string, namespace: string): RpcFailure {

@@ -6,6 +6,12 @@
  * add a method, read its handler in each client that has it, and look for parameters that name a file.
  */
 
+/** The values of `--forward-methods` and `--deny-methods`. */
+export interface ForwardLists {
+  readonly forwardMethods?: readonly string[] | undefined
+  readonly denyMethods?: readonly string[] | undefined
+}
+
 export interface PassThroughMethod {
   /** The clients that have it. Only the docs use this, because a client that lacks a method says so itself. */
   readonly clients: string
@@ -279,5 +285,15 @@ export const CLIENT_TRACERS: ReadonlyMap<string, ClientTracer> = new Map(
     prestateTracerLegacy: script,
     trigramTracer: { ...script, clients: 'geth, bor' },
     unigramTracer: script,
+  }),
+)
+
+/** The subscriptions of `eth_subscribe` that only clients have, with those clients. None reports a finished block. */
+export const CLIENT_SUBSCRIPTIONS: ReadonlyMap<string, string> = new Map(
+  Object.entries({
+    newFlashblocks: 'base-reth',
+    newFlashblockTransactions: 'base-reth',
+    pendingLogs: 'base-reth',
+    droppedPendingTransactions: 'Nethermind, Besu',
   }),
 )

@@ -1,4 +1,5 @@
-/** Interface to the source of pending transactions for subscriptions. */
+/** Interfaces to the sources of subscriptions that need an execution client. */
+import type { ForwardLists } from '#rpc/pass-through/table.ts'
 import type { Backpressure } from './broadcast.ts'
 import type { Consumer } from './chain-events.ts'
 
@@ -18,6 +19,18 @@ export interface PendingEvents {
   whenActive(): Promise<void> | undefined
 }
 
-export interface PendingReader extends Pick<Consumer, 'onLost' | 'owner'> {
+/** Relays the subscriptions that only an execution client has, such as `newFlashblocks`. */
+export interface ClientSubscriptions {
+  /** Returns whether a subscription of `eth_subscribe` is relayed, for an API key with these lists. */
+  has(name: string, keyLists?: ForwardLists): boolean
+  /**
+   * Reports each result until `stop` is called, once. `started` rejects with an RpcFailure if no client accepts.
+   *
+   * @throws RpcFailure at a limit
+   */
+  open(params: readonly unknown[], reader: PendingReader): { readonly started: Promise<void>; stop(): void }
+}
+
+export interface PendingReader extends Pick<Consumer, 'onLost' | 'owner' | 'client'> {
   readonly notify: (result: Uint8Array) => Backpressure
 }

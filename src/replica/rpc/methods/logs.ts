@@ -18,7 +18,9 @@ import {
   type RpcContext,
   earliestNumber,
   findNumber,
+  ForwardRequired,
   headerAt,
+  isUnsetFinalityTag,
   PAUSED_BYTES_MAX,
   ScanPaused,
 } from '#replica/rpc/view/rpc-context.ts'
@@ -188,7 +190,7 @@ function rangeOf(filter: LogFilter, context: RpcContext): BlockRange {
   // As in geth, a reversed range of numbers is invalid at any head.
   if (begin.kind === 'number' && end.kind === 'number' && begin.number > end.number) throw invalidRange()
   if ([begin, end].some((selector) => selector.kind === 'tag' && selector.tag === 'pending'))
-    throw failed('invalidParams', 'pending logs are not supported')
+    forwardPending(begin, context)
   // `latest` counts as higher than any number, even the head's.
   if (height(begin, context) > height(end, context)) throw invalidRange()
   // Check the length first, because a range that starts before the store is forwarded.
@@ -202,6 +204,15 @@ function rangeOf(filter: LogFilter, context: RpcContext): BlockRange {
   if (from === undefined || to === undefined)
     throw failed('invalidParams', 'block range extends beyond current head block')
   return { from, to }
+}
+
+/** Leaves a range with `pending` to the execution client, which may have flashblocks. geth rejects it with this error. */
+function forwardPending(begin: NumberSelector, context: RpcContext): never {
+  const refusal = failed('invalidParams', 'pending logs are not supported')
+  if (isUnsetFinalityTag(context, begin)) throw refusal
+  const to = context.head.head.number
+  checkLength({ from: Math.min(height(begin, context), to), to }, context)
+  throw new ForwardRequired({ reason: 'pending', error: refusal.error })
 }
 
 function checkLength({ from, to }: BlockRange, { settings }: RpcContext): void {

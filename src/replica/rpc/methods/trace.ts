@@ -88,7 +88,10 @@ export function traceMethods() {
     debug_traceCall: (params, context) => {
       const [call, where, config] = readParams(params, required(callObject), AT, CALL_CONFIG)
       if (where.kind === 'tag' && where.tag === 'pending')
-        throw failed('server', 'tracing on top of pending is not supported')
+        throw new ForwardRequired({
+          reason: 'pending',
+          error: { code: CODE.server, message: 'tracing on top of pending is not supported' },
+        })
       const { blockOverrides: block = {}, stateOverrides: state = new Map(), txIndex } = config
       const number = numberOf(context, where)
       const [written, , options] = params as readonly [unknown, unknown, object?]

@@ -29,7 +29,8 @@ import {
 import type { Backpressure } from '#rpc/subscriptions/broadcast.ts'
 import type { ChainEvents } from '#rpc/subscriptions/chain-events.ts'
 import type { CloseReason, EventMetrics } from '#rpc/subscriptions/metrics.ts'
-import type { PendingEvents } from '#rpc/subscriptions/pending-events.ts'
+import type { ForwardLists } from '#rpc/pass-through/table.ts'
+import type { ClientSubscriptions, PendingEvents } from '#rpc/subscriptions/pending-events.ts'
 import { Inbox } from './inbox.ts'
 import { runMessage } from './message-order.ts'
 import { SocketSubscriptions } from './socket-subscriptions.ts'
@@ -68,6 +69,10 @@ export interface SocketDeps {
   readonly events: ChainEvents
   /** Undefined on a replica, which receives no pending transactions. */
   readonly pending?: PendingEvents | undefined
+  /** Undefined on a replica. */
+  readonly clientSubscriptions?: ClientSubscriptions | undefined
+  /** The lists of the caller's API key. */
+  readonly forwardLists?: ForwardLists | undefined
   /** Undefined on a replica, where a `syncing` subscription gets no notifications. */
   readonly watchSyncStatus?: WatchSyncStatus | undefined
   /**

@@ -26,7 +26,8 @@ import {
   unknownCursor,
 } from '#rpc/subscriptions/resume/cursor.ts'
 import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
-import type { PendingEvents } from '#rpc/subscriptions/pending-events.ts'
+import type { ForwardLists } from '#rpc/pass-through/table.ts'
+import type { ClientSubscriptions, PendingEvents } from '#rpc/subscriptions/pending-events.ts'
 import {
   openTraceChain,
   type TraceChainDeps,
@@ -66,6 +67,8 @@ export interface SocketSubscriptionsDeps {
   readonly settings: () => Pick<RpcSettings, 'logQueryLimit'>
   readonly events: ChainEvents
   readonly pending?: PendingEvents | undefined
+  readonly clientSubscriptions?: ClientSubscriptions | undefined
+  readonly forwardLists?: ForwardLists | undefined
   readonly watchSyncStatus?: WatchSyncStatus | undefined
   /**
    * Resolves with false if other gateways may have served later heads, in which case the first events would
@@ -122,7 +125,11 @@ export class SocketSubscriptions {
   }
 
   async #subscribe({ method, params: given, requestText }: Call): Promise<SubscriptionResult> {
-    const { pending, canStart, gate, random, events } = this.#deps
+    const { pending, clientSubscriptions, forwardLists, canStart, gate, events } = this.#deps
+    const callBytes = requestText.length // retaining the text itself would keep its whole message in memory
+    const [name]: unknown[] = method === 'eth_subscribe' && Array.isArray(given) ? given : []
+    if (typeof name === 'string' && clientSubscriptions?.has(name, forwardLists))
+      return this.#relay(clientSubscriptions, given as readonly unknown[], callBytes)
     const { params, cursor } = splitCursorOption(given)
     const request = decodeSubscribe(method, params, this.#deps.settings().logQueryLimit)
     const resumeAfter = typeof cursor === 'string' ? cursorParam(cursor, 1) : undefined
@@ -134,11 +141,7 @@ export class SocketSubscriptions {
     const needsHead = request.kind !== 'newPendingTransactions' && request.kind !== 'syncing'
     if (canStart !== undefined && needsHead && !(await canStart())) throw retryFailure('no_read_lease')
     this.#checkLimits(request)
-    const callBytes = requestText.length // retaining the text itself would keep its whole message in memory
-    const rejection = gate.subscribe(callBytes)
-    if (rejection !== undefined) throw new RpcFailure(rejection)
-    const id = randomId(random)
-    this.#held.begin(id)
+    const id = this.#admit(callBytes)
     if (request.kind === 'traceChain') return this.#traceChain(id, request, callBytes)
     const consumer = this.#createConsumer(id, { wantsCursors: cursor !== undefined })
     const stop = resumeAfter !== undefined ? () => events.close(id) : this.#start(id, request, consumer)
@@ -149,6 +152,36 @@ export class SocketSubscriptions {
     if (resumeAfter !== undefined) await this.#resume(id, request as ChainSubscription, consumer, resumeAfter)
     // Wait, so that the caller is notified of the next transaction that it sends.
     if (request.kind === 'newPendingTransactions') await pending?.whenActive()
+    return { result: JSON.stringify(id), newId: id }
+  }
+
+  /** Counts a new subscription towards the caller's limits, and returns its id. */
+  #admit(callBytes: number): string {
+    const rejection = this.#deps.gate.subscribe(callBytes)
+    if (rejection !== undefined) throw new RpcFailure(rejection)
+    const id = randomId(this.#deps.random)
+    this.#held.begin(id)
+    return id
+  }
+
+  async #relay(
+    source: ClientSubscriptions,
+    params: readonly unknown[],
+    callBytes: number,
+  ): Promise<SubscriptionResult> {
+    const id = this.#admit(callBytes)
+    let opened: ReturnType<ClientSubscriptions['open']> | undefined
+    this.#open.set(id, () => {
+      opened?.stop()
+      this.#deps.gate.ended(callBytes)
+    })
+    try {
+      opened = source.open(params, this.#createConsumer(id, { wantsCursors: false }))
+      await opened.started
+    } catch (error) {
+      this.#end(id)
+      throw error
+    }
     return { result: JSON.stringify(id), newId: id }
   }
 

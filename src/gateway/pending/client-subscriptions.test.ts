@@ -1,0 +1,166 @@
+/** Runs relayed subscriptions from a caller's WebSocket, over production links, to simulated execution clients. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/wasm.ts'
+import type { WebSocketClient } from '#io/net/web-socket.ts'
+import { createClientSubscriptions } from '#master/pending/client-subscriptions.ts'
+import { sessionDeps, SocketSession } from '#rpc/subscriptions/socket/socket-session.ts'
+import { createTestSocket, UPGRADE } from '#rpc/subscriptions/testing/test-socket.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import { openHarness, rpc } from '#gateway/testing/harness.ts'
+
+const REFUSAL = { code: -32602, message: 'Invalid params' }
+const MISSED = [[1013, 'notifications were missed, subscribe again']]
+
+/** An execution client that sends a first notification, `hello`, right after it has accepted a subscription. */
+function createNode(kind: 'accepts' | 'refuses' | 'silent') {
+  const subscriptions = new Map<string, string>()
+  let deliver = (_text: string): void => {}
+  let lose = (): void => {}
+  const notify = (subscription: string, result: unknown): void =>
+    deliver(JSON.stringify({ method: 'eth_subscription', params: { subscription, result } }))
+  const send = (text: string): void => {
+    const { id, method, params } = JSON.parse(text)
+    if (kind === 'silent') return
+    if (kind === 'refuses') return deliver(JSON.stringify({ id, error: REFUSAL }))
+    if (method === 'eth_unsubscribe')
+      return deliver(JSON.stringify({ id, result: subscriptions.delete(params[0]) }))
+    subscriptions.set(`0x${id}`, JSON.stringify(params))
+    deliver(JSON.stringify({ id, result: `0x${id}` }))
+    notify(`0x${id}`, 'hello')
+  }
+  const webSocket: WebSocketClient = {
+    connect: async () => ({
+      send: (text) => void Promise.resolve(text).then(send),
+      onMessage: (handler) => void (deliver = handler),
+      onLost: (handler) => void (lose = () => handler('stopped')),
+      close: () => subscriptions.clear(),
+    }),
+  }
+  return {
+    webSocket,
+    subscribed: () => [...subscriptions.values()],
+    publish(part: string, result: unknown): void {
+      for (const [id, params] of subscriptions) if (params.includes(part)) notify(id, result)
+    },
+    stop(): void {
+      kind = 'refuses'
+      lose()
+    },
+  }
+}
+
+async function rig(...nodes: readonly ReturnType<typeof createNode>[]) {
+  const harness = await openHarness({
+    replicas: [{ respond: () => undefined }],
+    masters: nodes.map(() => () => undefined),
+    subscribeAt: (i, clock) =>
+      createClientSubscriptions(
+        { url: 'ws://client', timeoutMs: 1_000 },
+        { clock, ...(nodes[i] ?? assert.fail()) },
+      ),
+  })
+  const deps = sessionDeps(harness.gateway.sockets)
+  const connect = (remote = UPGRADE.remote) => {
+    const socket = createTestSocket()
+    new SocketSession(socket, deps.gate.messagesOf({ ...UPGRADE, remote }), deps, () => {})
+    const messages = socket.received as {
+      result?: string
+      error?: typeof REFUSAL
+      params?: { result: unknown }
+    }[]
+    return {
+      socket,
+      results: () => messages.flatMap(({ params }) => (params ? [params.result] : [])),
+      async call(method: string, ...params: unknown[]) {
+        const index = messages.length
+        socket.emitMessage(rpc(method, params))
+        while (messages.length === index) await harness.clock.advance(5)
+        await harness.clock.advance(5)
+        return messages[index] ?? {}
+      },
+    }
+  }
+  return { ...harness, connect }
+}
+
+test('callers with equal parameters share a subscription, which ends with the last of them', async () => {
+  const node = createNode('accepts')
+  await using cluster = await rig(node)
+  const [first, second, other] = [cluster.connect(), cluster.connect(), cluster.connect()]
+  const { result: id } = await first.call('eth_subscribe', 'pendingLogs', { address: 'a' })
+  await second.call('eth_subscribe', 'pendingLogs', { address: 'a' })
+  await other.call('eth_subscribe', 'newFlashblocks')
+  assert.equal(node.subscribed().length, 2)
+  const large = 'x'.repeat(100_000)
+  node.publish('pendingLogs', 1)
+  node.publish('newFlashblocks', large)
+  await cluster.clock.advance(10)
+  await first.call('eth_unsubscribe', id)
+  node.publish('pendingLogs', 2)
+  await cluster.clock.advance(10)
+  assert.deepEqual(
+    [first.results(), second.results(), other.results()],
+    [
+      ['hello', 1],
+      [1, 2],
+      ['hello', large],
+    ],
+  )
+  second.socket.disconnect()
+  await cluster.clock.advance(10)
+  assert.deepEqual(node.subscribed(), ['["newFlashblocks"]'])
+  other.socket.disconnect()
+  await cluster.clock.advance(10)
+  assert.deepEqual(node.subscribed(), [])
+})
+
+test("a subscription passes over clients that refuse or stay silent, and otherwise gets a client's error", async () => {
+  const node = createNode('accepts')
+  await using cluster = await rig(createNode('refuses'), createNode('silent'), node)
+  const caller = cluster.connect()
+  assert.ok((await caller.call('eth_subscribe', 'newFlashblocks')).result)
+  assert.equal((await caller.call('eth_subscribe', 'unlisted')).error?.code, -32601)
+  node.stop()
+  await cluster.clock.advance(10)
+  assert.deepEqual((await cluster.connect().call('eth_subscribe', 'newFlashblocks')).error, REFUSAL)
+})
+
+for (const loss of [
+  'client',
+  'master',
+  'response from the client',
+  'notification that is too large',
+] as const)
+  test(`the loss of a ${loss} closes the WebSocket, and a new subscription works`, async () => {
+    const [first, second] = [createNode('accepts'), createNode('accepts')]
+    await using cluster = await rig(first, second)
+    const master = cluster.masters[0] ?? assert.fail()
+    const caller = cluster.connect()
+    await caller.call('eth_subscribe', 'newFlashblocks')
+    await cluster.clock.advance(6_000)
+    assert.deepEqual([first.subscribed().length, caller.socket.closed], [1, []])
+    if (loss === 'client') first.stop()
+    else if (loss === 'master') master.port.close()
+    else if (loss === 'response from the client') master.client = { ...master.client, state: 'silent' }
+    else first.publish('', 'x'.repeat(8 * 1024 * 1024))
+    await cluster.clock.advance(loss === 'response from the client' ? 6_000 : 10)
+    assert.deepEqual([first.subscribed(), caller.socket.closed], [[], MISSED])
+    const next = cluster.connect()
+    await next.call('eth_subscribe', 'newFlashblocks')
+    assert.deepEqual(next.results(), ['hello'])
+  })
+
+test('one caller can neither take all subscriptions nor send parameters that would close the connection', async () => {
+  await using cluster = await rig(createNode('accepts'))
+  const [greedy, other] = [cluster.connect(), cluster.connect('10.0.0.2')]
+  const count = gatewayLimits.clientSubscriptionsMax.value
+  for (let i = 0; i < count; i++) greedy.socket.emitMessage(rpc('eth_subscribe', ['pendingLogs', i]))
+  await cluster.clock.advance(200)
+  assert.equal((await greedy.call('eth_subscribe', 'newFlashblocks')).error?.code, -32005)
+  assert.ok((await other.call('eth_subscribe', 'newFlashblocks')).result)
+  assert.ok((await greedy.call('eth_subscribe', 'newFlashblocks')).result, 'joining costs no permit')
+  assert.equal((await other.call('eth_subscribe', 'pendingLogs', 'x'.repeat(70_000))).error?.code, -32602)
+  greedy.socket.disconnect()
+  assert.ok((await cluster.connect().call('eth_subscribe', 'pendingLogs')).result)
+})

@@ -1,0 +1,129 @@
+/**
+ * Relays the subscriptions that only an execution client has (link/shared-subscriptions.ts). Each runs at the first
+ * master whose client accepts it. If that master or its client goes away, the callers' connections are closed, as
+ * the client's own would be, because another client could not continue at the same notification.
+ */
+import { Semaphore } from '#lib/semaphore.ts'
+import type { Clock, Timer } from '#io/clock.ts'
+import type { Link } from '#link/client.ts'
+import type { ForwardLists } from '#rpc/pass-through/table.ts'
+import { shareSubscriptions, type SubscriptionReader } from '#link/shared-subscriptions.ts'
+import { failed, type RpcError, RpcFailure } from '#rpc/errors.ts'
+import { retryError, retryFailure } from '#rpc/retry-reasons.ts'
+import { Broadcast, type OwnerQueue } from '#rpc/subscriptions/broadcast.ts'
+import type { ClientSubscriptions, PendingReader } from '#rpc/subscriptions/pending-events.ts'
+import { wellFormed } from '#gateway/forward/master-request.ts'
+import type { MasterSelector } from '#gateway/forward/master-selector.ts'
+import { isForwardedSubscription } from '#gateway/forward/policy.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import type { Coverage } from '#gateway/routing/coverage.ts'
+
+const PARAMS_BYTES_MAX = gatewayLimits.clientSubscriptionBytesMax.value
+const OUTAGE_MS_MAX = gatewayLimits.outageWaitMaxMs.value
+const CHECK_INTERVAL_MS = 500
+
+interface Deps {
+  readonly masters: Pick<MasterSelector, 'atHead' | 'count' | 'ordered' | 'wait'>
+  readonly coverage: Pick<Coverage, 'masterError'>
+  readonly forwardLists: ForwardLists
+  readonly clock: Clock
+}
+
+interface Reader extends Omit<SubscriptionReader, 'onNotification'> {
+  readonly consumer: PendingReader
+  /** Undefined once the reader is closed. */
+  line: OwnerQueue<Reader, undefined> | undefined
+}
+
+export function createClientSubscriptions(deps: Deps): ClientSubscriptions {
+  const broadcast = new Broadcast<Reader, undefined>(deps.clock, {
+    queueOf: ({ line }) => line,
+    deliver: ({ consumer }, result) => consumer.notify(result),
+    onOverflow: ({ consumer }) => consumer.onLost('slow'),
+  })
+  const subscribe = shareSubscriptions<Reader>(
+    (params, reader) => subscribeAtMaster(params, reader, deps),
+    (readers, result) => broadcast.publish(readers, [{ result, at: undefined }]),
+  )
+  const permits = new Semaphore(gatewayLimits.clientSubscriptionsMax.value, { fairShare: true })
+  /** For each distinct subscription, its readers and the caller whose permit it holds. */
+  const usage = new Map<string, { readers: number; readonly client: PendingReader['client'] }>()
+  return {
+    has: (name, keyLists = {}) =>
+      deps.masters.count() > 0 && isForwardedSubscription(name, [deps.forwardLists, keyLists]),
+    open(given, consumer) {
+      const params = wellFormed(JSON.stringify(given))
+      // A client may close its connection for a large message, and with it everybody's subscriptions.
+      if (params.length > PARAMS_BYTES_MAX)
+        throw failed('invalidParams', `the parameters of this subscription exceed ${PARAMS_BYTES_MAX} bytes`)
+      if (!usage.has(params) && !permits.tryAcquire(consumer.client)) throw retryFailure('subscription_limit')
+      const used = usage.get(params) ?? { readers: 0, client: consumer.client }
+      usage.set(params, used)
+      used.readers++
+      const { promise: started, resolve, reject } = Promise.withResolvers<void>()
+      let isStarted = false
+      const reader: Reader = {
+        consumer,
+        line: broadcast.queueOf(consumer.owner ?? consumer),
+        onStarted() {
+          isStarted = true
+          resolve()
+        },
+        onEnded: (error) => (isStarted ? consumer.onLost('unreadable') : reject(new RpcFailure(error))),
+      }
+      const close = subscribe(params, reader)
+      const stop = (): void => {
+        reader.line = undefined
+        close()
+        resolve()
+        if (--used.readers === 0 && usage.delete(params)) permits.release(used.client)
+      }
+      return { started, stop }
+    },
+  }
+}
+
+/** Subscribes at one master after another until a client accepts, and ends if that one stays unavailable. */
+function subscribeAtMaster(
+  params: string,
+  reader: SubscriptionReader,
+  { masters, coverage, clock }: Deps,
+): () => void {
+  const closed = new AbortController()
+  let unsubscribe: (() => void) | undefined
+  let timer: Timer | undefined
+  const stop = (): void => {
+    timer?.cancel()
+    unsubscribe?.()
+  }
+  /** @param refusal the error of the first master */
+  const attempt = ([link, ...others]: readonly Link[], refusal?: RpcError): void => {
+    if (link === undefined) return reader.onEnded(refusal ?? coverage.masterError())
+    let isStarted = false
+    const onEnded = (error: RpcError): void => {
+      stop()
+      if (isStarted) reader.onEnded(error)
+      else attempt(others, refusal ?? error)
+    }
+    const check = (availableMs: number): void => {
+      if (clock.nowMs() - availableMs >= OUTAGE_MS_MAX) return onEnded(retryError('client_unavailable'))
+      timer = clock.after(CHECK_INTERVAL_MS, () =>
+        check(masters.ordered().includes(link) ? clock.nowMs() : availableMs),
+      )
+    }
+    check(clock.nowMs())
+    const onStarted = (): void => {
+      isStarted = true
+      reader.onStarted()
+    }
+    unsubscribe = link.subscribe(params, { onStarted, onEnded, onNotification: reader.onNotification })
+  }
+  void masters.wait(masters.ordered, Infinity, closed.signal).then(() => {
+    // The client that serves reads of `pending` comes first, so that these agree with the notifications.
+    if (!closed.signal.aborted) attempt([...new Set([...masters.atHead(), ...masters.ordered()])])
+  })
+  return () => {
+    closed.abort()
+    stop()
+  }
+}

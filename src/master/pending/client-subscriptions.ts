@@ -1,0 +1,142 @@
+/**
+ * Opens the subscriptions that only the execution client has, for gateways (link/shared-subscriptions.ts). They use
+ * a dedicated connection, which is open while there are any, so that they delay neither heads nor calls.
+ */
+import { utf8 } from '#lib/bytes.ts'
+import type { Timer } from '#io/clock.ts'
+import type { WebSocketConnection } from '#io/net/web-socket.ts'
+import { shareSubscriptions, type Subscribe, type SubscriptionReader } from '#link/shared-subscriptions.ts'
+import { CODE, type RpcError } from '#rpc/errors.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
+import { parseMessage } from '#master/client/calls.ts'
+import type { ClientOptions, ExecutionClientDeps } from '#master/client/client.ts'
+import * as limits from '#master/client-limits.ts'
+import { masterLimits } from '#master/limits.ts'
+
+const SUBSCRIPTIONS_MAX = masterLimits.clientSubscriptionsMax.value
+const NO_SOCKET: RpcError = {
+  code: CODE.methodNotFound,
+  message: 'notifications not supported: a master has no WebSocket or IPC connection to its execution client',
+}
+
+type Deps = Pick<ExecutionClientDeps, 'clock' | 'webSocket'>
+
+/** Creates the source of a master's client subscriptions. It connects on demand. */
+export function createClientSubscriptions(options: ClientOptions, deps: Deps): Subscribe {
+  let session: Session | undefined
+  return shareSubscriptions<SubscriptionReader>(
+    (params, reader) => {
+      if (session === undefined || session.isClosed) session = new Session(options, deps)
+      return session.subscribe(params, reader)
+    },
+    (readers, result) => {
+      for (const reader of readers) reader.onNotification(result)
+    },
+  )
+}
+
+interface Subscription {
+  readonly params: string
+  readonly reader: SubscriptionReader
+  /** Ends the wait for the client's response. */
+  readonly timer: Timer
+  /** The client's id, once it has responded. */
+  id?: unknown
+}
+
+/** One connection. It closes with its last subscription, and all of them end with it. */
+class Session {
+  isClosed = false
+  readonly #timeoutMs: number
+  readonly #clock: Deps['clock']
+  /** By the id of the call that opened them. */
+  readonly #subscriptions = new Map<number, Subscription>()
+  readonly #byClientId = new Map<unknown, Subscription>()
+  #connection: WebSocketConnection | undefined
+  #lastCallId = 0
+
+  constructor({ url, headsUrl, timeoutMs }: ClientOptions, { clock, webSocket }: Deps) {
+    this.#timeoutMs = timeoutMs
+    this.#clock = clock
+    const mayLackSocket = headsUrl === undefined && url.startsWith('http')
+    webSocket
+      .connect(headsUrl ?? url.replace(/^http/, 'ws'), {
+        timeoutMs: limits.CONNECT_TIMEOUT_MS,
+        messageBytesMax: limits.RESPONSE_BYTES_MAX,
+      })
+      .then(
+        (connection) => this.#onConnected(connection),
+        () => this.#endAll(mayLackSocket ? NO_SOCKET : retryError('client_unavailable', 'unreachable')),
+      )
+  }
+
+  subscribe(params: string, reader: SubscriptionReader): () => void {
+    if (this.#subscriptions.size >= SUBSCRIPTIONS_MAX) {
+      const refusal = this.#clock.after(0, () => reader.onEnded(retryError('subscription_limit')))
+      return () => refusal.cancel()
+    }
+    const callId = ++this.#lastCallId
+    const timer = this.#clock.after(this.#timeoutMs, () =>
+      this.#end(callId, retryError('client_unavailable', 'silent')),
+    )
+    this.#subscriptions.set(callId, { params, reader, timer })
+    this.#send(callId, 'eth_subscribe', params)
+    return () => this.#end(callId)
+  }
+
+  #onConnected(connection: WebSocketConnection): void {
+    if (this.isClosed) return connection.close()
+    this.#connection = connection
+    connection.onLost(() => this.#endAll(retryError('client_unavailable', 'unreachable')))
+    connection.onMessage((text) => this.#receive(text))
+    for (const [callId, { params }] of this.#subscriptions) this.#send(callId, 'eth_subscribe', params)
+  }
+
+  /** Handles responses synchronously, because the first notification may be the next message. */
+  #receive(text: string): void {
+    const { id: callId = 0, result: id, error, params } = parseMessage(text) ?? {}
+    if (params?.result !== undefined)
+      return this.#byClientId
+        .get(params.subscription)
+        ?.reader.onNotification(utf8(JSON.stringify(params.result)))
+    if (error) return this.#end(callId, error)
+    if (typeof id !== 'string' && typeof id !== 'number') return // the response to eth_unsubscribe
+    const subscription = this.#subscriptions.get(callId)
+    if (subscription === undefined) return this.#unsubscribe(id) // it was closed in the meantime
+    subscription.timer.cancel()
+    subscription.id = id
+    this.#byClientId.set(id, subscription)
+    subscription.reader.onStarted()
+  }
+
+  /** @param error absent if the reader has closed the subscription */
+  #end(callId: number, error?: RpcError): void {
+    const subscription = this.#subscriptions.get(callId)
+    if (subscription === undefined) return
+    this.#subscriptions.delete(callId)
+    subscription.timer.cancel()
+    if (this.#subscriptions.size === 0) this.#close()
+    if (this.#byClientId.delete(subscription.id)) this.#unsubscribe(subscription.id)
+    if (error !== undefined) subscription.reader.onEnded(error)
+  }
+
+  #endAll(error: RpcError): void {
+    this.#close()
+    for (const callId of [...this.#subscriptions.keys()]) this.#end(callId, error)
+  }
+
+  #close(): void {
+    const connection = this.#connection
+    this.isClosed = true
+    this.#connection = undefined
+    connection?.close()
+  }
+
+  #unsubscribe(id: unknown): void {
+    this.#send(++this.#lastCallId, 'eth_unsubscribe', JSON.stringify([id]))
+  }
+
+  #send(callId: number, method: string, params: string): void {
+    this.#connection?.send(`{"jsonrpc":"2.0","id":${callId},"method":"${method}","params":${params}}`)
+  }
+}

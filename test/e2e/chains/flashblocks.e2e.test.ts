@@ -1,0 +1,136 @@
+/**
+ * A cluster on a real geth, behind a proxy that adds what a node with flashblocks has: results at `pending`, receipts
+ * before their block, and subscriptions of its own.
+ */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import test from 'node:test'
+import { keccak256 } from 'viem'
+import { WebSocket } from 'ws'
+import { METHODS } from '#rpc/method-table.ts'
+import { signatureOf, type TypeName } from '#rpc/signature.ts'
+import { Devnet, type Hex } from '#test/e2e/geth/devnet.ts'
+import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
+import { startCluster } from '#test/support/cluster.ts'
+import { result, rpcCall } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/prerequisites.ts'
+import { type Connection, startRpcServer } from '#test/support/rpc-server.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
+
+const WAIT_MS = 60_000
+const user = new Wallet('flashblocks')
+const PENDING_RANGE = { fromBlock: 'latest', toBlock: 'pending' }
+const SAMPLES: Partial<Record<TypeName, unknown>> = {
+  address: user.address, block: 'pending', number: 'pending', filter: PENDING_RANGE, traceFilter: PENDING_RANGE, boolean: false,
+  call: {}, quantity: '0x1', slot: '0x0',
+} // biome-ignore format: one table
+const OBJECTS: Readonly<Record<string, unknown>> = {
+  slots: { [user.address]: [`0x${'00'.repeat(32)}`] },
+  simulation: { blockStateCalls: [{}] },
+}
+
+test('flashblocks are passed through', { ...needs('geth'), timeout: scaled(400_000) }, async (t) => {
+  await using stack = new AsyncDisposableStack()
+  const net = stack.adopt(await Devnet.start({ alloc: fund(user) }), (one) => one.stop())
+  const geth = net.nodes[0] ?? assert.fail()
+  const node = stack.adopt(await startFlashblocksNode(geth.http), (one) => one.stop())
+  await net.produce()
+  const cluster = await startCluster({
+    client: node.url,
+    genesisFile: net.genesisFile,
+    replicas: 1,
+    gatewayOptions: ['--preconfirmations'],
+  })
+  stack.defer(cluster.stop)
+  const { url } = cluster.gateway
+  await waitFor(
+    'block 1',
+    WAIT_MS,
+    async () => (await result(url, 'eth_blockNumber', [])) === '0x1' || undefined,
+  )
+
+  await t.test('every method that takes a block gets the newest flashblock at pending', async () => {
+    const stale = []
+    for (const [method, params] of callsAtPending())
+      for (let i = 0; i < 3; i++) {
+        const expected = `0x${(++node.flashblock).toString(16)}`
+        const response = await rpcCall(url, method, params)
+        if (response.result !== expected) stale.push([method, response])
+      }
+    assert.deepEqual(stale, [])
+  })
+
+  await t.test('a receipt comes before its block, and then from that block', async () => {
+    const raw = await user.sign({ to: user.address })
+    const hash = keccak256(raw)
+    assert.equal(await result(url, 'eth_getTransactionReceipt', [hash]), null)
+    assert.deepEqual(await result(url, 'eth_sendRawTransactionSync', [raw]), earlyReceipt(hash))
+    assert.deepEqual(await result(url, 'eth_getTransactionReceipt', [hash]), earlyReceipt(hash))
+    const block = await net.produce({ txs: [raw] })
+    await waitFor(
+      'block 2',
+      WAIT_MS,
+      async () => (await result(url, 'eth_blockNumber', [])) === '0x2' || undefined,
+    )
+    const receipt = (await result(url, 'eth_getTransactionReceipt', [hash])) as { blockHash: Hex }
+    assert.equal(receipt.blockHash, block.hash)
+  })
+
+  await t.test('a subscription is relayed until the node disconnects', async () => {
+    const socket = new WebSocket(url.replace(/^http/, 'ws'))
+    const next = async () => JSON.parse(String((await once(socket, 'message'))[0]))
+    await once(socket, 'open')
+    socket.send(
+      JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_subscribe', params: ['newFlashblocks'] }),
+    )
+    const { result: subscription } = await next()
+    const flashblock = { number: '0x3', transactions: ['x'.repeat(2_000_000)] }
+    node.subscriber?.send({
+      jsonrpc: '2.0',
+      method: 'eth_subscription',
+      params: { subscription: '0xf', result: flashblock },
+    })
+    assert.deepEqual((await next()).params, { subscription, result: flashblock })
+    node.subscriber?.close()
+    assert.equal((await once(socket, 'close'))[0], 1013)
+  })
+})
+
+/** Lists a call at `pending` for each method that takes a block, except for filters and Drover's own methods. */
+function callsAtPending(): (readonly [method: string, params: unknown[]])[] {
+  return Object.entries(METHODS).flatMap(([name, method]) => {
+    const { params } = signatureOf(method)
+    const last = params.findLastIndex(
+      ({ type, isList, mayBeNull }) => !mayBeNull || isList || type === 'block',
+    )
+    const values = params
+      .slice(0, last + 1)
+      .map(({ name: param, type, isList }) => (isList ? [] : (SAMPLES[type] ?? OBJECTS[param])))
+    const isOfNode = method.where === 'replica' && !name.startsWith('drover_')
+    return isOfNode && JSON.stringify(values).includes('pending') ? [[name, values] as const] : []
+  })
+}
+
+function earlyReceipt(transactionHash: Hex): object {
+  return { transactionHash, blockNumber: '0x2', blockHash: `0x${'00'.repeat(32)}`, status: '0x1' }
+}
+
+/** Starts the proxy. Every result at `pending` is the number of its newest flashblock. */
+async function startFlashblocksNode(geth: string) {
+  const sequenced = new Set<unknown>()
+  const state: { flashblock: number; subscriber?: Connection | undefined } = { flashblock: 0 }
+  const server = await startRpcServer('ws', async ({ method, params }, connection) => {
+    if (JSON.stringify(params).includes('"pending"')) return { result: `0x${state.flashblock.toString(16)}` }
+    if (method === 'trace_transaction') return { result: null } // as in reth
+    if (method === 'eth_subscribe' && params[0] === 'newFlashblocks') {
+      state.subscriber = connection
+      return { result: '0xf' }
+    }
+    if (method === 'eth_getTransactionReceipt' && sequenced.has(params[0]))
+      return { result: earlyReceipt(params[0] as Hex) }
+    const reply = await rpcCall(geth, method, params)
+    if (method === 'eth_sendRawTransaction') setTimeout(() => sequenced.add(reply.result), 200)
+    return reply
+  })
+  return Object.assign(state, server)
+}
