@@ -4,7 +4,8 @@
  *
  * It builds a random chain on its own geth, mixing all the difficult kinds of state change. Drover executes
  * each block and compares the result with the header (state root, receipts root, requests hash, gas and
- * bloom), and its proofs with geth's. A failure reports the seed, the block and its contents. --out saves the
+ * bloom), and its proofs with geth's. The sources `walk` and `hints` must find the same changes, and must not accept
+ * others from a lying proxy or peer. A failure reports the seed, the block and its contents. --out saves the
  * chain as chain.rlp and genesis.json.
  */
 import { runAdversarial } from '#test/e2e/geth/adversarial/run.ts'
@@ -34,3 +35,4 @@ console.log(
     `${outcome.mgas.toFixed(0)} Mgas, ${outcome.requests} requests, ${outcome.vectors.size} vectors, each at least ${rare?.[1]} times, ` +
     `${outcome.proofs} accounts' proofs: all equal`,
 )
+console.table(Object.fromEntries(outcome.sources))

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseEnode, dialCandidates } from './enode.ts'
+import { dialCandidates, hostOfLink, parseEnode } from './enode.ts'
 
 const enode = (address: string): string => `enode://${'aB'.repeat(64)}@${address}`
 
 test("dialCandidates lists the master's host first, then the address that the client advertises", () => {
   const hosts = (address: string, link: string): string =>
-    dialCandidates(parseEnode(enode(address)), link)
+    dialCandidates(parseEnode(enode(address)), hostOfLink(link))
       .map(({ host, port }) => `${host} ${port}`)
       .join(', ')
   assert.equal(hosts('127.0.0.1:30303?discport=0', 'unix:m1'), '127.0.0.1 30303')

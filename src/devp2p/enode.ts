@@ -16,16 +16,21 @@ export function parseEnode(enode: string): PeerAddress {
     return { id: fromHex(`0x${key}`), host, port: Number(port) }
   throw new Fault(
     'peer/address',
-    `"${enode}" is not the address of an open P2P port: expected enode://KEY@HOST:PORT, as in the node's log. State cannot be synced from a node without one, such as geth --dev`,
+    `"${enode}" is not the address of an open P2P port: expected enode://KEY@HOST:PORT, as in the node's log. A node without one, such as geth --dev, serves no state to peers`,
   )
 }
 
 /**
  * Lists the addresses to dial, in order. A client advertises its public address, which is often unreachable
- * from its own network. It runs next to its master, so the master's host is tried first. A wrong host cannot
- * complete the handshake, because it lacks the key.
+ * from its own network. So `nearHost`, which is its master's or that of its RPC endpoint, is tried first. A wrong
+ * host cannot complete the handshake, because it lacks the key.
  */
-export function dialCandidates(peer: PeerAddress, masterLink: string): [PeerAddress, ...PeerAddress[]] {
-  const host = masterLink.startsWith('unix:') ? '127.0.0.1' : masterLink.replace(/^\[|\]?:\d+$/g, '')
+export function dialCandidates(peer: PeerAddress, nearHost: string): [PeerAddress, ...PeerAddress[]] {
+  const host = nearHost.replace(/^\[|\]$/g, '')
   return host === peer.host ? [peer] : [{ ...peer, host }, peer]
+}
+
+/** Returns the host of a link address, which is `HOST:PORT` or `unix:PATH`. */
+export function hostOfLink(address: string): string {
+  return address.startsWith('unix:') ? '127.0.0.1' : address.replace(/:\d+$/, '')
 }

@@ -18,6 +18,8 @@ const [HELLO, DISCONNECT, PING, PONG] = [0, 1, 2, 3]
 /** The message codes of eth start here, and those of snap follow. A response's code is its request's plus one. */
 const STATUS = 16
 const [GET_HEADERS, GET_BODIES, GET_RECEIPTS, GET_ACCESS_LISTS] = [3, 5, 15, 18]
+/** BNB Smart Chain's second handshake message, whose code eth leaves unused. */
+const UPGRADE_STATUS = 11
 /** The supported versions of eth, newest first, with the number of message codes that each occupies. */
 const ETH_VERSIONS = [
   { version: 72, codes: 22 },
@@ -56,8 +58,7 @@ export interface PeerHello {
 }
 
 /**
- * Sends a snap request and returns the fields of the response, both without the request ID. Only one call may
- * be in flight.
+ * Sends a snap request and returns the fields of the response, both without the request ID.
  * @throws Fault peer/*, chain/rlp, chain/malformed
  */
 export type SnapRequester = (
@@ -67,7 +68,8 @@ export type SnapRequester = (
 
 /** The chain that a peer must be on. */
 export interface OwnChain {
-  readonly genesisHash: BlockHash
+  /** If undefined, any chain is accepted. */
+  readonly genesisHash?: BlockHash
   /** The block to announce as the latest. Besu and Nethermind disconnect a peer that cannot return its header. */
   readonly header: Pick<Header, 'hash' | 'number' | 'rlp'>
 }
@@ -92,32 +94,36 @@ export async function dialSnap(
     send(connection, DISCONNECT, [rlpOf(REQUESTED)])
     throw new Fault(
       'peer/no-snap',
-      `${hello.clientId} does not serve state: it offers ${hello.capabilities.join(', ') || 'no protocol'}, but state sync needs snap/1 and one of eth/68 to eth/72`,
+      `${hello.clientId} does not serve state: it offers ${hello.capabilities.join(', ') || 'no protocol'}, but Drover needs snap/1 and one of eth/68 to eth/72`,
     )
   }
   send(connection, STATUS, ownStatus(await withTimeout(expect(connection, STATUS)), chain))
 
-  let id = 0
-  let pending: (PromiseWithResolvers<readonly RlpItem[]> & { readonly code: number }) | undefined
+  const snapFrom = STATUS + eth.codes
+  let lastId = 0
+  const pending = new Map<number, PromiseWithResolvers<readonly RlpItem[]> & { readonly code: number }>()
   const listen = async (): Promise<never> => {
     for (;;) {
       const message = await receive(connection)
-      if (message.code < STATUS + eth.codes) respondToEth(connection, message, { eth, header: chain.header })
-      if (message.code !== pending?.code) continue
-      const [responseId, ...fields] = rlpList(decodeRlp(message.data), 'a response')
-      if (rlpNumber(responseId, 'the id of a response') === id) pending.resolve(fields)
+      if (message.code < snapFrom) respondToEth(connection, message, { eth, header: chain.header })
+      else if (pending.size > 0) {
+        const [id, ...fields] = rlpList(decodeRlp(message.data), 'a response')
+        const request = pending.get(rlpNumber(id, 'the id of a response'))
+        if (request?.code === message.code) request.resolve(fields)
+      }
     }
   }
   listen().catch((error: unknown) => {
     failed.abort(error)
-    pending?.reject(error)
+    for (const request of pending.values()) request.reject(error)
   })
   return async (what, fields) => {
     failed.signal.throwIfAborted()
-    const code = STATUS + eth.codes + SNAP_REQUESTS[what]
-    pending = { ...Promise.withResolvers(), code: code + 1 }
-    send(connection, code, [rlpOf(++id), ...fields])
-    return withTimeout(pending.promise)
+    const [id, code] = [++lastId, snapFrom + SNAP_REQUESTS[what]]
+    const request = { ...Promise.withResolvers<readonly RlpItem[]>(), code: code + 1 }
+    pending.set(id, request)
+    send(connection, code, [rlpOf(id), ...fields])
+    return withTimeout(request.promise).finally(() => pending.delete(id))
   }
 }
 
@@ -187,12 +193,14 @@ function sharedEth(capabilities: readonly string[]): EthVersion | undefined {
  *   eth/68        version, network, total difficulty, head hash, genesis, fork ID
  *   from eth/69   version, network, genesis, fork ID, earliest block, latest block, latest hash
  *   bor's eth/69  the same, with the total difficulty before the genesis
+ *
+ * Any further fields are repeated too.
  */
 function ownStatus(theirs: readonly RlpItem[], { genesisHash, header }: OwnChain): RlpItem[] {
   const forkIdAt = theirs.findIndex((field) => Array.isArray(field))
   if (forkIdAt < 3) throw new Fault('peer/protocol', 'peer sent a Status message without a fork ID')
   const genesis = toHex(rlpFixed(theirs[forkIdAt - 1], 32, 'the genesis hash'))
-  if (genesis !== genesisHash)
+  if (genesisHash !== undefined && genesis !== genesisHash)
     throw new Fault(
       'peer/other-chain',
       `peer is on another chain: its network ID is ${rlpNumber(theirs[1], 'the network ID')}, and its genesis is ${genesis} instead of ${genesisHash}`,
@@ -200,12 +208,10 @@ function ownStatus(theirs: readonly RlpItem[], { genesisHash, header }: OwnChain
   const [number, hash] = [rlpOf(header.number), fromHex(header.hash)]
   // A minimal total difficulty keeps the peer from trying to sync from us.
   const difficulty = rlpOf(Math.min(1, theirs[2]?.length ?? 0))
-  return [
-    ...theirs.slice(0, 2),
-    ...[difficulty, hash].slice(0, forkIdAt - 3),
-    ...theirs.slice(forkIdAt - 1, forkIdAt + 1),
-    ...[number, number, hash].slice(0, theirs.length - forkIdAt - 1),
-  ]
+  const [chainFields, blockRange] = [[difficulty, hash].slice(0, forkIdAt - 3), [number, number, hash]]
+  return theirs.map(
+    (field, at) => (at > forkIdAt ? blockRange[at - forkIdAt - 1] : chainFields[at - 2]) ?? field,
+  )
 }
 
 /** Responds to a request for the announced header with that header, and to other requests with nothing. */
@@ -215,6 +221,8 @@ function respondToEth(
   { eth, header }: { readonly eth: EthVersion; readonly header: OwnChain['header'] },
 ): void {
   const what = code - STATUS
+  // The peer waits for ours before it completes the handshake. The flag asks it not to broadcast transactions.
+  if (what === UPGRADE_STATUS) return send(connection, code, [[rlpOf(1)]])
   if (![GET_HEADERS, GET_BODIES, GET_RECEIPTS, GET_ACCESS_LISTS].includes(what)) return
   const [id, query] = rlpList(decodeRlp(data), 'a request')
   const origin = what === GET_HEADERS ? rlpBytes(rlpList(query, 'a query')[0], 'its origin') : undefined

@@ -1,6 +1,9 @@
 /** Decodes an account from its leaf in the state trie (Yellow Paper §4.1). */
 import { decodeRlp } from '#chain/codec/rlp.ts'
 import { rlpBytes, rlpFixed, rlpList } from '#chain/codec/rlp-fields.ts'
+import { Fault } from '#lib/fault.ts'
+
+const ACCOUNT_FIELDS = 4
 
 export interface AccountLeaf {
   readonly nonce: Uint8Array
@@ -16,6 +19,11 @@ export interface AccountLeaf {
  */
 export function accountLeaf(rlp: Uint8Array): AccountLeaf {
   const list = rlpList(decodeRlp(rlp), 'an account')
+  if (list.length > ACCOUNT_FIELDS)
+    throw new Fault(
+      'chain/malformed',
+      `this chain's accounts are not supported: one has ${list.length} fields, but Drover stores only nonce, balance, storage and code`,
+    )
   return {
     nonce: rlpBytes(list[0], 'nonce'),
     balance: rlpBytes(list[1], 'balance'),

@@ -22,9 +22,11 @@ export function decodeNode(rlp: Uint8Array, reference: NodeRef, key: Uint8Array,
   const valueAt = payloadTo(rlp, pathAt)
   if (payloadTo(rlp, valueAt) !== rlp.length) {
     if (itemsOf(rlp) !== BRANCH_ITEMS) throw malformed('has neither 2 nor 17 items')
+    if (depth >= KEY_NIBBLES) throw malformed('is a branch below the end of a key')
     return new Branch(rlp, reference)
   }
   const prefix = rlp.subarray(payloadFrom(rlp, pathAt), valueAt)
+  if (prefix.length === 0) throw malformed('has no path')
   const flags = (prefix[0] as number) >> 4
   const path = nibblesOf(prefix, flags & ODD ? 1 : 2)
   const isLeaf = (flags & LEAF) !== 0

@@ -1,9 +1,9 @@
 /**
- * Finds the leaves in which two tries differ, given only their Merkle proofs. Like geth's trie healing, it
- * descends only where two references differ, so one leaf costs a proof per level, whatever the size of the tries.
+ * Finds the leaves in which two tries differ. Like geth's trie healing, it descends only where two references
+ * differ, so it needs only the nodes on the paths to those leaves, whatever the size of the tries.
  *
- * Nodes are looked up by hash, starting at the root. A wrong proof can therefore fail the search, but cannot
- * change its result.
+ * `descend` is one step of that search, and the caller chooses the order of the steps. Nodes are looked up by hash,
+ * starting at the root. A wrong node can therefore fail the search, but cannot change its result.
  */
 import { nibbleAt, setNibble } from '#chain/trie/nibbles.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
@@ -17,10 +17,13 @@ const HASH_BYTES = 32
 /** Completes a path to a key. It is not zero, because snap/1 peers omit the proof of a range that starts there. */
 const PADDING = 0x88
 
-export interface ProvableTrie {
-  readonly root: Uint8Array
-  /** Returns at least the nodes on the path to a hashed key, in any order. */
-  proof(key: Uint8Array): Promise<readonly Uint8Array[]> | readonly Uint8Array[]
+/** Two subtrees that differ, at the same path of two tries. One of them may be empty. */
+export interface SubtreePair {
+  /** A 32-byte key whose first `depth` nibbles are the path. */
+  readonly path: Uint8Array
+  readonly depth: number
+  readonly ours: Child | undefined
+  readonly theirs: Child | undefined
 }
 
 export interface LeafDifference {
@@ -30,34 +33,78 @@ export interface LeafDifference {
   readonly theirs: Uint8Array | undefined
 }
 
+/** Returns the pair with which the comparison of two tries starts, or undefined if their roots are equal. */
+export function rootPair(ours: Uint8Array, theirs: Uint8Array): SubtreePair | undefined {
+  if (equalBytes(ours, theirs)) return undefined
+  return {
+    path: new Uint8Array(HASH_BYTES).fill(PADDING),
+    depth: 0,
+    ours: topOf(ours),
+    theirs: topOf(theirs),
+  }
+}
+
+/** Returns the hash of the node that `descend` needs for one side of a pair, or undefined if it needs none. */
+export function neededHash(subtree: Child | undefined): Uint8Array | undefined {
+  return subtree instanceof Uint8Array && subtree.length === HASH_BYTES ? subtree : undefined
+}
+
 /**
- * Yields every leaf that is not the same in both tries.
+ * Compares the top nodes of a pair, and returns either the leaves that differ or the pairs one nibble below.
+ *
+ * A leaf or an extension that an insertion has moved down is recognised by its hash at the new depth, so the other
+ * trie's copy of it is never needed.
+ *
+ * @param ourNode the RLP of the node with the `neededHash` of that side, which the caller has verified
+ * @throws Fault chain/malformed
+ */
+export function descend(
+  { path, depth, ours, theirs }: SubtreePair,
+  ourNode: Uint8Array | undefined,
+  theirNode: Uint8Array | undefined,
+): (SubtreePair | LeafDifference)[] {
+  const a = ours && nodeOf(ours, ourNode, { path, depth })
+  const b = theirs && nodeOf(theirs, theirNode, { path, depth })
+  if ((a === undefined || a instanceof Leaf) && (b === undefined || b instanceof Leaf)) {
+    if (a && b && equalBytes(a.key, b.key)) return [{ key: a.key, ours: a.value, theirs: b.value }]
+    return [
+      ...(a ? [{ key: a.key, ours: a.value, theirs: undefined }] : []),
+      ...(b ? [{ key: b.key, ours: undefined, theirs: b.value }] : []),
+    ]
+  }
+  const pairs: SubtreePair[] = []
+  for (let nibble = 0; nibble < 16; nibble++) {
+    const left = a && childOf(a, depth, nibble)
+    const right = b && childOf(b, depth, nibble)
+    if (left && right ? equalBytes(referenceOf(left), referenceOf(right)) : left === right) continue
+    const below = path.slice()
+    setNibble(below, depth, nibble)
+    pairs.push({ path: below, depth: depth + 1, ours: left, theirs: right })
+  }
+  return pairs
+}
+
+export interface ProvableTrie {
+  readonly root: Uint8Array
+  /** Returns at least the nodes on the path to a hashed key, in any order. */
+  proof(key: Uint8Array): Promise<readonly Uint8Array[]> | readonly Uint8Array[]
+}
+
+/**
+ * Yields every leaf that is not the same in both tries, depth first, so that it holds only one path at a time.
  *
  * @throws Fault chain/trie-proof if a proof lacks a node; chain/malformed; and whatever `proof` throws
  */
 export async function* diffTries(ours: ProvableTrie, theirs: ProvableTrie): AsyncGenerator<LeafDifference> {
-  const [resolveOurs, resolveTheirs] = [createResolver(ours), createResolver(theirs)]
-  async function* compare(
-    [left, right]: readonly (Child | undefined)[],
-    path: Uint8Array,
-    depth: number,
-  ): AsyncGenerator<LeafDifference> {
-    if (left && right ? equalBytes(referenceOf(left), referenceOf(right)) : left === right) return
-    const a = left && (await resolveOurs(left, path, depth))
-    const b = right && (await resolveTheirs(right, path, depth))
-    if ((a === undefined || a instanceof Leaf) && (b === undefined || b instanceof Leaf)) {
-      if (a && b && equalBytes(a.key, b.key)) return yield { key: a.key, ours: a.value, theirs: b.value }
-      if (a) yield { key: a.key, ours: a.value, theirs: undefined }
-      if (b) yield { key: b.key, ours: undefined, theirs: b.value }
-      return
-    }
-    for (let nibble = 0; nibble < 16; nibble++) {
-      const below = path.slice()
-      setNibble(below, depth, nibble)
-      yield* compare([a && childOf(a, depth, nibble), b && childOf(b, depth, nibble)], below, depth + 1)
+  const [fetchOurs, fetchTheirs] = [createNodeFetcher(ours), createNodeFetcher(theirs)]
+  const stack: (SubtreePair | LeafDifference | undefined)[] = [rootPair(ours.root, theirs.root)]
+  for (let next = stack.pop(); next !== undefined; next = stack.pop()) {
+    if ('key' in next) yield next
+    else {
+      const ourNode = await fetchOurs(next.ours, next.path)
+      stack.push(...descend(next, ourNode, await fetchTheirs(next.theirs, next.path)).reverse())
     }
   }
-  yield* compare([ours, theirs].map(topOf), new Uint8Array(HASH_BYTES).fill(PADDING), 0)
 }
 
 /**
@@ -66,32 +113,41 @@ export async function* diffTries(ours: ProvableTrie, theirs: ProvableTrie): Asyn
  * @throws the same Faults as {@link diffTries}
  */
 export async function readLeaf(trie: ProvableTrie, key: Uint8Array): Promise<Uint8Array | undefined> {
-  const resolve = createResolver(trie)
-  for (let [child, depth] = [topOf(trie), 0]; child !== undefined; depth++) {
-    const node = await resolve(child, key, depth)
+  const fetchNode = createNodeFetcher(trie)
+  for (let [child, depth] = [topOf(trie.root), 0]; child !== undefined; depth++) {
+    const node = nodeOf(child, await fetchNode(child, key), { path: key, depth })
     if (node instanceof Leaf) return equalBytes(node.key, key) ? node.value : undefined
     child = childOf(node, depth, nibbleAt(key, depth))
   }
   return undefined
 }
 
-function topOf({ root }: ProvableTrie): Child | undefined {
+function topOf(root: Uint8Array): Child | undefined {
   return toHex(root) === EMPTY_TRIE_ROOT ? undefined : root
 }
 
-/** Creates a function that decodes the node at a path. It keeps the last proof, which may have the next node too. */
-function createResolver({ proof }: ProvableTrie) {
+/** Creates a function that fetches a subtree's top node. It keeps the last proof, which may have the next node too. */
+function createNodeFetcher({ proof }: ProvableTrie) {
   let nodes = new Map<Hex, Uint8Array>()
-  return async (child: Child, path: Uint8Array, depth: number): Promise<Node> => {
-    if (!(child instanceof Uint8Array)) return child
-    if (child.length < HASH_BYTES) return decodeNode(child, child, path, depth)
-    const hash = toHex(child)
+  return async (subtree: Child | undefined, path: Uint8Array): Promise<Uint8Array | undefined> => {
+    const needed = neededHash(subtree)
+    if (needed === undefined) return undefined
+    const hash = toHex(needed)
     if (!nodes.has(hash)) nodes = new Map((await proof(path)).map((node) => [toHex(keccak256(node)), node]))
     const rlp = nodes.get(hash)
     if (rlp === undefined)
       throw new Fault('chain/trie-proof', `invalid proof: it lacks the trie node ${hash}`)
-    return decodeNode(rlp, child, path, depth)
+    return rlp
   }
+}
+
+/** Decodes a subtree's top node. A reference that is shorter than a hash is the node itself. */
+function nodeOf(
+  subtree: Child,
+  rlp: Uint8Array | undefined,
+  { path, depth }: Pick<SubtreePair, 'path' | 'depth'>,
+): Node {
+  return subtree instanceof Uint8Array ? decodeNode(rlp ?? subtree, subtree, path, depth) : subtree
 }
 
 /** Returns the subtree one nibble below a node, treating a leaf or an extension as a branch with one child. */

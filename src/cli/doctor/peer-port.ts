@@ -38,7 +38,7 @@ export async function checkPeerPort(
         'the client serves no admin_nodeInfo, which has its P2P address',
         enableSnap && remedyFor('admin', profile),
       )
-    const [nearest, advertised] = dialCandidates(parseEnode(enode), `${clientHostOf(url)}:0`)
+    const [nearest, advertised] = dialCandidates(parseEnode(enode), clientHostOf(url))
     const greet = (address: typeof nearest) =>
       readPeerHello(address as NonNullable<typeof nearest>, { dialer, clock }, signal)
     const { servesState, capabilities } = await greet(nearest).catch((error: unknown) => {

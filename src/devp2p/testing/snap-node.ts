@@ -12,7 +12,7 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { equalBytes, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
-import type { PeerDialer, PeerMessage } from '#io/net/peer.ts'
+import type { PeerAddress, PeerDialer, PeerMessage } from '#io/net/peer.ts'
 import { SNAP_REQUESTS } from '#devp2p/peer.ts'
 
 export const ENODE = `enode://${'ab'.repeat(64)}@127.0.0.1:30303`
@@ -34,8 +34,12 @@ export interface SnapNode {
   capabilities: readonly string[]
   /** Whether its Status has a total difficulty from eth/69 on, like bor's. */
   readonly keepsDifficulty?: boolean
+  /** Fields at the end of its Status that no specification has. */
+  readonly extraStatus?: readonly RlpItem[]
+  /** Whether it follows its Status with an UpgradeStatus and expects one, like BNB Smart Chain. */
+  readonly upgradesStatus?: boolean
   /** Called for each connection. */
-  readonly onDial?: () => void
+  readonly onDial?: (address: PeerAddress, signal: AbortSignal) => void
   /** Returns undefined if the client has pruned the state. */
   stateOf(root: Hex): ServedState | undefined
   codeOf(hash: Hex): Uint8Array | undefined
@@ -46,11 +50,12 @@ export interface SnapNode {
   tamper?: (message: PeerMessage) => PeerMessage | undefined
 }
 
+/** Creates a dialer that reaches `node` at any address. */
 export function snapDialer(node: SnapNode, clock: Clock): PeerDialer {
   return {
     id: new Uint8Array(64),
-    async dial(_, signal) {
-      node.onDial?.()
+    async dial(address, signal) {
+      node.onDial?.(address, signal)
       let version = 0
       let announced: Uint8Array | undefined
       let isAccepted = false
@@ -61,6 +66,7 @@ export function snapDialer(node: SnapNode, clock: Clock): PeerDialer {
         if (message !== undefined) sent.push(message)
         notify.resolve()
       }
+      const requestHeader = () => emit(19, [rlpOf(7), [announced ?? [], rlpOf(1), rlpOf(0), rlpOf(0)]])
       signal.addEventListener('abort', () => notify.resolve())
       const offered = node.capabilities.map((one) => one.split('/'))
       emit(0, [rlpOf(5), utf8('Node/v1'), offered.map(([name = '', at]) => [utf8(name), rlpOf(Number(at))])])
@@ -79,8 +85,11 @@ export function snapDialer(node: SnapNode, clock: Clock): PeerDialer {
             const forkIdAt = own.findIndex((field) => Array.isArray(field))
             if (fields.length !== own.length || ![0, 1, forkIdAt - 1, forkIdAt].every(isSame))
               return emit(1, [rlpOf(2)])
-            announced = rlpBytes(fields.at(version === 68 ? 3 : -1), 'the latest hash')
-            emit(19, [rlpOf(7), [announced, rlpOf(1), rlpOf(0), rlpOf(0)]])
+            announced = rlpBytes(fields[version === 68 ? 3 : forkIdAt + 3], 'the latest hash')
+            if (node.upgradesStatus) emit(27, [[rlpOf(0)]])
+            else requestHeader()
+          } else if (code === 27 && node.upgradesStatus && rlpList(fields[0], 'an extension').length === 1) {
+            requestHeader()
           } else if (code === 20) {
             const [header = []] = rlpList(fields[1], 'headers')
             isAccepted = announced !== undefined && equalBytes(keccak256(encodeRlp(header)), announced)
@@ -103,11 +112,19 @@ export function snapDialer(node: SnapNode, clock: Clock): PeerDialer {
   }
 }
 
-function statusOf({ genesisHash, keepsDifficulty }: SnapNode, version: number): RlpItem[] {
+function statusOf({ genesisHash, keepsDifficulty, extraStatus = [] }: SnapNode, version: number): RlpItem[] {
   const [start, difficulty] = [[rlpOf(version), rlpOf(1)], rlpOf(1_000)]
   const chain = [fromHex(genesisHash), [new Uint8Array(4), rlpOf(0)]]
   if (version === 68) return [...start, difficulty, ZERO_HASH, ...chain]
-  return [...start, ...(keepsDifficulty ? [difficulty] : []), ...chain, rlpOf(0), rlpOf(0), ZERO_HASH]
+  return [
+    ...start,
+    ...(keepsDifficulty ? [difficulty] : []),
+    ...chain,
+    rlpOf(0),
+    rlpOf(0),
+    ZERO_HASH,
+    ...extraStatus,
+  ]
 }
 
 function respond(node: SnapNode, code: number, [first, second, third]: readonly RlpItem[]): RlpItem[] {

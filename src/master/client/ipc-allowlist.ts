@@ -21,7 +21,7 @@ const MASTER_METHODS: ReadonlySet<string> = new Set([
   'debug_setHead',
   'admin_nodeInfo',
   'debug_chainConfig',
-  // For a replica's state sync, and only if the client has no free peer slot.
+  // For a replica's state sync or the master's walk of the tries, and only if the client has no free peer slot.
   'admin_addTrustedPeer',
   // With --peer-clients only.
   'admin_peers',

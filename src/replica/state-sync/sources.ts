@@ -21,7 +21,8 @@ import { importSource, type VerifiedDump } from './import/import-source.ts'
 import { memberProofSource, memberSource } from './member-source.ts'
 import type { StateSyncOptions } from './options.ts'
 import { clientSource } from './snap/client-source.ts'
-import { parseEnode, dialCandidates } from '#devp2p/enode.ts'
+import { dialClient } from '#devp2p/dial-client.ts'
+import { hostOfLink, parseEnode } from '#devp2p/enode.ts'
 import { dialSnap } from '#devp2p/peer.ts'
 import { blockToRead, ownChain, type ProofSource, type Source, type SourceCandidate } from './source.ts'
 import { notReady, withSyncedState } from './store-reads.ts'
@@ -153,20 +154,9 @@ function createNodeSources(options: SourceOptions, deps: DialDeps): () => Source
           'peer/address',
           'its P2P address is unknown, because it does not offer admin_nodeInfo to the master. If it serves snap/1, pass its enode to --state-sync-enode',
         )
-      const admitted = (peer: PeerAddress): Promise<NodeSource> =>
-        dial(peer, signal).catch(async (error: unknown) => {
-          if (faultCode(error) !== 'peer/full') throw error
-          await master('admit', { id: deps.dialer.id })
-          return dial(peer, signal)
-        })
-      const [near, advertised] = dialCandidates(parseEnode(enode), address)
-      return admitted(near).catch((error: unknown) => {
-        const isWrongHost = faultCode(error) === 'peer/lost' || faultCode(error) === 'peer/protocol'
-        if (advertised === undefined || !isWrongHost) throw error
-        return admitted(advertised).catch((second: unknown) => {
-          if (faultCode(second) !== 'peer/lost') throw second
-          throw new Fault('peer/lost', `${messageOf(error)}; ${messageOf(second)}`)
-        })
+      return dialClient(enode, hostOfLink(address), {
+        dial: (peer) => dial(peer, signal),
+        admit: () => master('admit', { id: deps.dialer.id }),
       })
     },
   })

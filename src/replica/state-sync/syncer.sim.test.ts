@@ -125,6 +125,8 @@ const HANDSHAKES: Record<string, Partial<SnapNode>> = {
   ),
   'newer and other protocols': { capabilities: ['eth/67', 'eth/71', 'eth/73', 'snap/1', 'snap/2', 'wit/1'] },
   "bor's Status": { keepsDifficulty: true },
+  "BNB Smart Chain's UpgradeStatus": { capabilities: ['bsc/2', 'eth/68', 'snap/1'], upgradesStatus: true },
+  'further fields in its Status': { keepsDifficulty: true, extraStatus: [Uint8Array.of(7), []] },
 }
 for (const [name, handshake] of Object.entries(HANDSHAKES))
   test(`state sync completes the handshake with a peer that has ${name}`, async () => {

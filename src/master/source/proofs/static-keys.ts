@@ -4,6 +4,7 @@
  */
 import type { Block } from '#chain/block/frame.ts'
 import { jsonFixed, jsonHash, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
+import type { Header } from '#chain/header/header.ts'
 import { KeySet } from '#chain/proof/state-keys.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
@@ -23,12 +24,7 @@ const COUNTERS = [0, 1, 2, 3]
 
 /** Returns the keys that appear in a block or that its system calls access. */
 export function staticKeys({ header, transactions, senders, withdrawals = [] }: Block): KeySet {
-  const keys = new KeySet()
-  keys.add(toHex(header.beneficiary))
-  const second = header.timestamp % RING_SLOTS
-  keys.add(BEACON_ROOTS, [second, second + RING_SLOTS].map(slotAt))
-  keys.add(BLOCK_HASHES, [slotAt((header.number - 1) % RING_SLOTS)])
-  for (const queue of QUEUES) keys.add(queue, COUNTERS.map(slotAt))
+  const keys = systemKeys(header)
   for (const sender of senders) keys.add(toHex(sender))
   for (const { address } of withdrawals) keys.add(toHex(address))
   for (const transaction of transactions) {
@@ -39,6 +35,17 @@ export function staticKeys({ header, transactions, senders, withdrawals = [] }: 
         storageKeys.map((key) => toHex(key)),
       )
   }
+  return keys
+}
+
+/** Returns the fee recipient and the keys that Ethereum's system calls access. */
+export function systemKeys(header: Header): KeySet {
+  const keys = new KeySet()
+  keys.add(toHex(header.beneficiary))
+  const second = header.timestamp % RING_SLOTS
+  keys.add(BEACON_ROOTS, [second, second + RING_SLOTS].map(slotAt))
+  keys.add(BLOCK_HASHES, [slotAt((header.number - 1) % RING_SLOTS)])
+  for (const queue of QUEUES) keys.add(queue, COUNTERS.map(slotAt))
   return keys
 }
 

@@ -1,21 +1,32 @@
-/** A short run of `npm run adversarial`. */
+/** Runs `npm run adversarial`, briefly unless the size is full. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { needs } from '#test/support/prerequisites.ts'
+import { sized } from '#test/support/size.ts'
 import { scaled } from '#test/support/wait.ts'
 import { runAdversarial } from './run.ts'
 
 for (const { fork, blocks } of [
-  { fork: 'osaka', blocks: 80 },
-  { fork: 'amsterdam', blocks: 50 },
+  { fork: 'osaka', blocks: sized(80, 1_000) },
+  { fork: 'amsterdam', blocks: sized(50, 1_000) },
 ] as const)
-  test(`${fork}: roots, requests hash and proofs match geth’s for blocks with random mixtures of all vectors`, {
+  test(`${fork}: roots, requests hash, proofs and changes match geth’s for blocks with random mixtures of all vectors`, {
     ...needs('geth'),
-    timeout: scaled(300_000),
+    timeout: scaled(sized(300_000, 1_200_000)),
   }, async () => {
-    const { vectors, requests, failedTransactions } = await runAdversarial({ blocks, seed: 1, fork })
+    const { vectors, requests, failedTransactions, sources } = await runAdversarial({ blocks, seed: 1, fork })
     assert.ok(
       vectors.size > 40 && requests > 5 && failedTransactions > 5,
       `${vectors.size} vectors, ${requests} requests`,
     )
+    assert.deepEqual(sources.get('hints'), { runs: blocks, plain: blocks, hashed: 0 })
+    assert.ok(sources.get('hints without a tracer')?.hashed, 'the peer completes the hints')
+    for (const liar of [
+      'a proxy that alters trie nodes',
+      'a proxy that alters code',
+      'a peer that alters an item',
+    ]) {
+      const { runs = 0, plain = 0, hashed = 0 } = sources.get(liar) ?? {}
+      assert.ok(plain + hashed < runs, `${liar} is refused`)
+    }
   })

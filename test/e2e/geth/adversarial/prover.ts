@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict'
 import { blockFromRlp } from '#chain/block/block-rlp.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
+import { valuesBefore } from '#chain/delta/values-before.ts'
 import { parseGenesis } from '#chain/fork/genesis-file.ts'
 import type { Header } from '#chain/header/header.ts'
 import { headerDifference } from '#chain/header/header-rules.ts'
@@ -14,6 +15,7 @@ import { blockDifference, executionDifference } from '#chain/block/verify-block.
 import { executeBlock } from '#evm/block/execute-block.ts'
 import { fromHex, type Hex } from '#lib/bytes.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
+import type { ProvenChanges } from '#master/source/changes/change-source.ts'
 import { openStore } from '#store/open-store.ts'
 import type { StateProofs } from '#store/trie/proofs.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
@@ -25,7 +27,7 @@ export interface Prover {
    *
    * @throws an assertion error that names the block and the field
    */
-  prove(rlp: Hex): Header
+  prove(rlp: Hex): ProvenChanges & { readonly header: Header }
   /** Provides proofs of the state after the last block. They are only valid until `read` returns. */
   proofs<T>(read: (proofs: StateProofs) => T): T
   gasUsed(): bigint
@@ -62,8 +64,9 @@ export function createProver(genesisText: string): Prover {
       const executed = executeBlock(block, rules, snapshot.stateAt(parent.number), {
         trie: snapshot.trieRows(),
       })
-      snapshot.release()
       if (executed.kind === 'rejected') assert.fail(`${what}: ${executed.reason}`)
+      const before = valuesBefore(executed.delta, snapshot.stateAt(parent.number))
+      snapshot.release()
       const { receipts, delta, deltaHash } = executed
       assert.equal(executionDifference(block, executed), undefined, what)
       const frame: Frame = {
@@ -82,7 +85,7 @@ export function createProver(genesisText: string): Prover {
       })
       parent = header
       gasUsed += header.gasUsed
-      return header
+      return { header, delta, before }
     },
     proofs(read) {
       const snapshot = store.snapshot()

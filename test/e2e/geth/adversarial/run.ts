@@ -1,6 +1,6 @@
 /**
  * Builds blocks with random mixtures of adversarial vectors on a geth, verifies each block, and compares the
- * proofs of some accounts with geth's.
+ * proofs of some accounts with geth's. The sources that execute nothing must find the same changes as execution.
  */
 import assert from 'node:assert/strict'
 import { appendFileSync, copyFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -13,6 +13,7 @@ import type { GethNode } from '#test/e2e/geth/node.ts'
 import { mixture, combineVectors } from './mixture.ts'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
 import { createProver, type Prover } from './prover.ts'
+import { TrieSources } from './trie-sources.ts'
 import { createVectors, type VectorContent } from './vectors.ts'
 
 export interface Outcome {
@@ -23,9 +24,11 @@ export interface Outcome {
   readonly vectors: ReadonlyMap<string, number>
   readonly proofs: number
   readonly mgas: number
+  readonly sources: TrieSources['tally']
 }
 
 const PROVEN_PER_BLOCK = 3
+const TAMPER_EVERY_BLOCKS = 16
 
 /**
  * Runs the adversarial test.
@@ -53,6 +56,9 @@ export async function runAdversarial(options: {
   const tally = { transactions: 0, failedTransactions: 0, requests: 0, proofs: 0 }
   try {
     ;[node] = net.nodes
+    // It has the default state scheme and no free peer slot.
+    const ordinary = await net.addNode({ kind: 'ordinary', args: ['--maxpeers', '0', '--nat', 'none'] })
+    await using sources = new TrieSources(`ipc:${ordinary.ipc}`)
     const prover = createProver(readFileSync(net.genesisFile, 'utf8'))
     if (options.out !== undefined) {
       mkdirSync(options.out, { recursive: true })
@@ -71,9 +77,12 @@ export async function runAdversarial(options: {
         const block = await net.produce(combineVectors(parts))
         tally.requests += block.requests.length
         const raw = (await rpc('debug_getRawBlock', block.hash)) as Hex
-        const header = prover.prove(raw)
+        const { header, ...changes } = prover.prove(raw)
         if (options.out !== undefined) appendFileSync(join(options.out, 'chain.rlp'), fromHex(raw))
         assert.equal(header.hash, block.hash)
+        await sources.compare(block.hash, changes)
+        if (number % TAMPER_EVERY_BLOCKS === 1)
+          await sources.tamper(block.hash, changes, prng.child(`lies ${number}`))
         const receipts = (await rpc('eth_getBlockReceipts', block.hash)) as {
           status: Hex
           from: Hex
@@ -93,7 +102,8 @@ export async function runAdversarial(options: {
       }
       options.onBlock?.(number)
     }
-    return { ...tally, blocks: options.blocks, vectors: counts, mgas: Number(prover.gasUsed()) / 1e6 }
+    const mgas = Number(prover.gasUsed()) / 1e6
+    return { ...tally, blocks: options.blocks, vectors: counts, mgas, sources: sources.tally }
   } finally {
     await net.stop()
   }

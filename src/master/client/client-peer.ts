@@ -1,0 +1,154 @@
+/**
+ * The master's snap/1 connection to the P2P port of its own execution client, whose address it takes from
+ * `admin_nodeInfo`. The connection is opened by the first request. It is closed when idle, because it occupies a
+ * peer slot and receives the client's transaction broadcasts.
+ */
+import type { RlpItem } from '#chain/codec/rlp.ts'
+import { dialClient } from '#devp2p/dial-client.ts'
+import { dialSnap, type OwnChain, type SnapRequester } from '#devp2p/peer.ts'
+import { anySignal } from '#lib/abort.ts'
+import { Backoff } from '#lib/backoff.ts'
+import { toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Clock, Timer } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { PeerDialer } from '#io/net/peer.ts'
+import type { ExecutionClient } from './client.ts'
+
+const IDLE_MS = 120_000
+/**
+ * After a failed dial, requests fail at once for this long. geth accepts one connection in 30 s from a public address,
+ * and the attempts that it rejects do not prolong that.
+ */
+const REDIAL = { minMs: 500, maxMs: 8_000 }
+
+const REMEDIES: Readonly<Record<string, string>> = {
+  'peer/address': 'Run a client that has a P2P port, and connect to it over IPC or enable its admin API',
+  'peer/full': 'Free a peer slot, or let the master call admin_addTrustedPeer',
+  'peer/no-snap': "Enable the client's snap server, if it has one",
+}
+const OPEN_THE_PORT =
+  "Let the master reach that port: check the firewall, published ports and geth's --netrestrict"
+
+export interface ClientPeerOptions {
+  readonly dialer: PeerDialer
+  /** The host at which the master reaches the client. It is tried before the host that the client advertises. */
+  readonly clientHost: string
+}
+
+interface ClientPeerDeps {
+  readonly clock: Clock
+  readonly log: Logger
+  readonly peer?: ClientPeerOptions | undefined
+}
+
+interface Connection {
+  readonly opened: Promise<SnapRequester>
+  readonly closed: AbortController
+  /** Whether it has answered a request. */
+  hasWorked: boolean
+}
+
+export class ClientPeer {
+  readonly #client: ExecutionClient
+  readonly #deps: ClientPeerDeps
+  readonly #lifetime: AbortSignal
+  readonly #backoff = new Backoff(REDIAL)
+  #connection: Connection | undefined
+  #failure: { readonly fault: Fault; readonly untilMs: number } | undefined
+  #idle: Timer | undefined
+
+  constructor(client: ExecutionClient, deps: ClientPeerDeps, lifetime: AbortSignal) {
+    this.#client = client
+    this.#deps = deps
+    this.#lifetime = lifetime
+  }
+
+  /**
+   * Sends a snap request. If a connection that used to work is lost, as after a restart of the client, the request is
+   * repeated on a new one.
+   *
+   * @param header the block to announce as the latest, if a connection must be opened
+   * @throws Fault peer/*, whose message says what to do; and the errors of ExecutionClient.request
+   */
+  async request(
+    header: OwnChain['header'],
+    what: Parameters<SnapRequester>[0],
+    fields: readonly RlpItem[],
+  ): ReturnType<SnapRequester> {
+    for (let attempt = 1; ; attempt++) {
+      const connection = this.#connect(header)
+      try {
+        const response = await (await connection.opened)(what, fields)
+        connection.hasWorked = true
+        this.#backoff.reset()
+        return response
+      } catch (error) {
+        const isCurrent = this.#connection === connection
+        if (isCurrent) this.#connection = undefined
+        connection.closed.abort()
+        if (!(error instanceof Fault) || !/^(peer|chain)\//.test(error.code)) throw error
+        if (connection.hasWorked && attempt === 1) continue
+        const fault = withRemedy(error)
+        if (isCurrent) this.#failure = { fault, untilMs: this.#deps.clock.nowMs() + this.#backoff.nextMs() }
+        throw fault
+      }
+    }
+  }
+
+  #connect(header: OwnChain['header']): Connection {
+    const { clock } = this.#deps
+    this.#lifetime.throwIfAborted()
+    if (this.#connection === undefined) {
+      if (this.#failure !== undefined && clock.nowMs() < this.#failure.untilMs) throw this.#failure.fault
+      const closed = new AbortController()
+      const signal = anySignal(this.#lifetime, closed.signal)
+      signal.addEventListener('abort', () => this.#idle?.cancel())
+      this.#connection = { opened: this.#dial(header, signal), closed, hasWorked: false }
+    }
+    this.#idle?.cancel()
+    this.#idle = clock.after(IDLE_MS, () => {
+      this.#connection?.closed.abort()
+      this.#connection = undefined
+    })
+    return this.#connection
+  }
+
+  async #dial(header: OwnChain['header'], signal: AbortSignal): Promise<SnapRequester> {
+    const { clock, log, peer } = this.#deps
+    const info = peer && (await this.#client.request('admin_nodeInfo', []))
+    const enode =
+      info && 'result' in info ? (info.result as { readonly enode?: unknown } | null)?.enode : undefined
+    if (peer === undefined || typeof enode !== 'string')
+      throw new Fault(
+        'peer/address',
+        'its address is unknown, because the client does not serve admin_nodeInfo',
+      )
+    return dialClient(enode, peer.clientHost, {
+      dial: async (address) => {
+        // The client's key identifies it, so its genesis need not be compared.
+        const sendRequest = await dialSnap(address, { dialer: peer.dialer, clock, chain: { header } }, signal)
+        log.info('connected to P2P port of execution client', { address: `${address.host}:${address.port}` })
+        return sendRequest
+      },
+      admit: async () => {
+        const own = `enode://${toHex(peer.dialer.id).slice(2)}`
+        const outcome = await this.#client.request('admin_addTrustedPeer', [own])
+        if ('error' in outcome)
+          throw new Fault(
+            'peer/full',
+            `it has no free peer slot, and rejects admin_addTrustedPeer (${outcome.error.message})`,
+          )
+        log.info('execution client has no free peer slot; added this master as a trusted peer', {
+          enode: own,
+        })
+      },
+    })
+  }
+}
+
+function withRemedy(cause: Fault): Fault {
+  const code = cause.code.startsWith('peer/') ? cause.code : 'peer/protocol'
+  const message = `the client's P2P port is not available: ${cause.message}. ${REMEDIES[code] ?? OPEN_THE_PORT}`
+  return new Fault(code, message, cause.detail, { cause })
+}
