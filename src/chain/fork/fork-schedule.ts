@@ -49,7 +49,7 @@ export function parseChainConfig(value: unknown): ChainConfig {
   const open = [...forks.values()].filter((fork) => !trusted.includes(describeFork(fork)))
   const untestedForks = open.filter(({ key }) => family.untestedKeys?.includes(key))
   return knownUntil(
-    open.filter(({ key }) => !family.forkKeys.includes(key)),
+    open.filter((fork) => !isKnown(fork, json)),
     { ...family.read(json), ...(untestedForks.length > 0 && { untestedForks }) },
   )
 }
@@ -98,8 +98,16 @@ export function checkChainId(chainId: bigint): void {
 
 /** Lists the forks of a config that this release knows. */
 export function knownForksIn(json: JsonObject): ScheduledFork[] {
-  const { forkKeys } = familyOf(json)
-  return forksIn(json).filter(({ key }) => forkKeys.includes(key))
+  return forksIn(json).filter((fork) => isKnown(fork, json))
+}
+
+function isKnown(fork: ScheduledFork, json: JsonObject): boolean {
+  return familyOf(json).forkKeys.includes(fork.key) && !lacksRules(fork, json)
+}
+
+/** Returns whether a fork is known to bring rules that this release lacks. */
+export function lacksRules({ key }: ScheduledFork, json: JsonObject): boolean {
+  return familyOf(json).lacksRules?.(key, json) === true
 }
 
 /**

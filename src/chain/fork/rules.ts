@@ -83,6 +83,11 @@ export interface ChainFamily {
   readonly forkKeys: readonly string[]
   /** Those of `forkKeys` whose rules have never run against a real client. The operator must enable them. */
   readonly untestedKeys?: readonly string[]
+  /**
+   * Returns whether a fork of this config is known to bring rules that this release lacks. It is then unknown even
+   * if it is among `forkKeys`, and no evidence makes it harmless.
+   */
+  lacksRules?(key: string, config: JsonObject): boolean
   /** @throws Fault chain/malformed */
   read(config: JsonObject): ChainConfig
 }

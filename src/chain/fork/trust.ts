@@ -12,7 +12,7 @@
  * so it outlives restarts and lost data directories.
  */
 import { faultCode } from '#lib/fault.ts'
-import { knownForksIn, nearestConfig } from './fork-schedule.ts'
+import { knownForksIn, lacksRules, nearestConfig } from './fork-schedule.ts'
 import { type ChainConfig, describeFork, hasReached, isTimeFork, type ScheduledFork } from './rules.ts'
 
 /** Bounds the unknown forks in a record. The oldest are dropped. */
@@ -53,6 +53,7 @@ export class RulesTrust {
   readonly #trustedAt: number | undefined
   /** The timestamp of block `#trustedAt`, or of the newest block below it that has been seen. */
   #trustedTime = -1
+  #hasReachedTrusted = false
   #proven: ChainPoint | undefined
   #failures: FailedBlock[] = []
   /** Includes upcoming forks, which `record` leaves out because they may still be cancelled. */
@@ -80,8 +81,10 @@ export class RulesTrust {
   observe(config: ChainConfig, block: ChainPoint): void {
     if (block.number <= (this.#trustedAt ?? -1))
       this.#trustedTime = Math.max(this.#trustedTime, block.timestamp)
+    this.#hasReachedTrusted ||= block.number >= (this.#trustedAt ?? Infinity)
     for (const fork of config.unknownForks)
-      if (!this.#isProvenHarmless(fork)) this.#doubt(fork, { isReached: hasReached(block, fork) })
+      if (lacksRules(fork, config.json) || !this.#isProvenHarmless(fork))
+        this.#doubt(fork, { isReached: hasReached(block, fork) })
   }
 
   /** Returns why the nearest rules are not trusted for a block, or undefined if they are. */
@@ -98,7 +101,10 @@ export class RulesTrust {
   /** Returns whether an unknown or untested fork is no obstacle, at `block` or else at the last proven one. */
   trusts(config: ChainConfig, fork: ScheduledFork, block = this.#proven): boolean {
     const declared = { number: this.#trustedAt ?? -1, timestamp: this.#trustedTime }
-    if (hasReached(declared, fork) && this.#openFailure(config) === undefined) return true
+    const isDeclared = hasReached(declared, fork) && this.#openFailure(config) === undefined
+    // A value far ahead, which was meant for another fork, does not cover one that is known to change the rules.
+    if (lacksRules(fork, config.json)) return isDeclared && this.#hasReachedTrusted
+    if (isDeclared) return true
     if (!config.unknownForks.includes(fork)) return false
     return this.#isProvenHarmless(fork) || (block !== undefined && isSuperseded(config, fork, block))
   }

@@ -8,12 +8,17 @@ import { EVM_OF, isAtLeast, OP_FORKS, type OpFork } from './forks.ts'
 import { type OpParameters, opRuleSet } from './rule-set.ts'
 
 /** Each timestamp-based Ethereum fork activates together with an OP stack fork. op-reth needs only the latter's key. */
-const PAIRED_FORKS = {
+const PAIRED_FORKS: Readonly<Record<string, string>> = {
   shanghaiTime: 'canyonTime',
   cancunTime: 'ecotoneTime',
   pragueTime: 'isthmusTime',
   osakaTime: 'karstTime',
 }
+/**
+ * Lagoon, first called Interop, refunds gas after execution. Base's forks add precompiles with state. Many of their
+ * blocks execute under the earlier rules all the same.
+ */
+const WITHOUT_RULE_SET = /^(lagoonTime$|interopTime$|base\.)/
 /** Headers have the blob fields, but blocks have no blobs and BLOBBASEFEE returns 1. */
 const NO_BLOBS: BlobParameters = { target: 0, max: 0, baseFeeUpdateFraction: 1n }
 
@@ -25,6 +30,14 @@ export const opStackFamily: ChainFamily = {
     'deltaTime', // changes only the batches on L1
     ...OP_FORKS.map((fork) => `${fork}Time`),
   ],
+  untestedKeys: ['karstTime'],
+  lacksRules(key, json) {
+    const own = PAIRED_FORKS[key]
+    // Base has Osaka without Karst, and on its built-in chains reth names no OP stack fork after Regolith.
+    return own === undefined
+      ? WITHOUT_RULE_SET.test(key)
+      : activationOf(json, key) !== activationOf(json, own)
+  },
   read,
 }
 
@@ -42,9 +55,6 @@ function read(json: JsonObject): ChainConfig {
       },
     ]
   })
-  for (const [theirs, ours] of Object.entries(PAIRED_FORKS))
-    if (![undefined, activationOf(json, ours)].includes(activationOf(json, theirs)))
-      throw new Fault('chain/malformed', `config.${theirs} must equal config.${ours}`)
   const rulesAt = (number: number, timestamp: number): Rules => {
     const found = number < bedrock ? undefined : forks.findLast(({ at }) => timestamp >= at)
     if (found !== undefined) return found.rules
@@ -70,9 +80,11 @@ function parametersAt(fork: OpFork, json: JsonObject): OpParameters {
     if (value === 0n) throw new Fault('chain/malformed', `config.optimism.${key} must not be 0`)
     return value
   }
+  // op-reth keeps the first denominator if there is no second.
+  const hasCanyonDenominator = isAtLeast(fork, 'canyon') && own['eip1559DenominatorCanyon'] != null
   return {
     elasticity: positive('eip1559Elasticity'),
-    denominator: positive(isAtLeast(fork, 'canyon') ? 'eip1559DenominatorCanyon' : 'eip1559Denominator'),
+    denominator: positive(hasCanyonDenominator ? 'eip1559DenominatorCanyon' : 'eip1559Denominator'),
     canyonTime: activationOf(json, 'canyonTime'),
   }
 }

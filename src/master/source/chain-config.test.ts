@@ -522,6 +522,71 @@ test('every config that gives no rules is followed without them, with the reason
   }
 })
 
+const JOVIAN = opConfig(10)
+const KARST = { ...JOVIAN, karstTime: T, osakaTime: T }
+/** An OP Stack node with Osaka's EVM that serves no `eth_config`. */
+const opNode = (own: JsonObject): Node => ({
+  config: { ...PRAGUE, chainId: 10, osakaTime: T },
+  own,
+  now: T,
+  report: () => undefined,
+})
+
+test('Karst needs the operator, in each form in which op-reth reports it', async () => {
+  const forms = [
+    KARST,
+    { ...KARST, shanghaiTime: undefined, cancunTime: undefined, pragueTime: undefined, osakaTime: undefined },
+    { ...KARST, optimism: { eip1559Elasticity: 6, eip1559Denominator: 50, eip1559DenominatorCanyon: null } },
+    // OP Mainnet's forks by number, scaled down.
+    {
+      ...KARST,
+      berlinBlock: 2,
+      londonBlock: 5,
+      grayGlacierBlock: 5,
+      mergeNetsplitBlock: 5,
+      bedrockBlock: 5,
+      deltaTime: 0,
+    },
+  ]
+  for (const own of forms) {
+    const start = cluster(opNode(own), own)
+    assert.match(await start('m1').next(T + 1), /karstTime \d+ have never run against a real client/)
+    assert.equal(await start('m1', 11).next(T + 2), 'trusted')
+  }
+})
+
+test("Lagoon and Base's forks are named, and no evidence or setting for another fork makes them harmless", async () => {
+  for (const [key, name] of [
+    [{ lagoonTime: T + 2 }, /lagoonTime/],
+    [{ base: { beryl: T + 2 } }, /base.berylTime/],
+    [{ base: { azul: T - 9 } }, /base.azulTime/], // a known fork follows it
+  ] as const) {
+    const node = opNode(KARST)
+    const start = cluster(node, KARST)
+    const master = start('m1', 1e9)
+    assert.equal(await master.next(T + 2), 'trusted')
+    node.own = { ...KARST, ...key }
+    for (const one of [master, start('m1', 1e9), start('m2')]) assert.match(await one.next(T + 3), name)
+    assert.equal(
+      await start('m1', master.head()).next(T + 4),
+      'trusted',
+      'the operator names a block after it',
+    )
+  }
+})
+
+test('Base gets no OP Stack rules, whether or not its node names its forks', async () => {
+  const bedrock = opConfig(10, [0])
+  for (const [own, reason] of [
+    [{ ...JOVIAN, osakaTime: T, base: { azul: T } }, /does not know the fork (osaka|base.azul)Time/],
+    [{ ...JOVIAN, osakaTime: T }, /does not know the fork osakaTime/],
+    // On its built-in chains, reth reports the genesis file, and adds Ethereum's forks in admin_nodeInfo.
+    [{ ...bedrock, shanghaiTime: 1, cancunTime: 2, pragueTime: 3 }, /does not know the fork shanghaiTime/],
+    [bedrock, /CLZ/],
+  ] as const)
+    assert.match(await cluster(opNode(own), own)('m1', 1e9).next(T + 1), reason)
+})
+
 test('rememberRefusals rarely repeats a refused config call until the client reconnects', async () => {
   let [calls, id] = [0, 1]
   let outcome: RpcOutcome = NO_METHOD
