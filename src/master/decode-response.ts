@@ -6,8 +6,12 @@ export function decodeResponse<T>(block: string, decoder: () => T): T {
   try {
     return decoder()
   } catch (cause) {
-    if (!(cause instanceof Fault)) throw cause
-    const message = `cannot decode block ${block} from execution client: ${messageOf(cause)}`
-    throw new Fault('master/client-bad-response', message, { block }, { cause })
+    throw cause instanceof Fault ? badResponse(block, cause) : cause
   }
+}
+
+/** Wraps the fault of a decoder. */
+export function badResponse(block: string, cause: Fault): Fault {
+  const message = `cannot decode block ${block} from execution client: ${messageOf(cause)}`
+  return new Fault('master/client-bad-response', message, { block }, { cause })
 }

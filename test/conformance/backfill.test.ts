@@ -7,6 +7,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
 import { parseGenesis } from '#chain/fork/genesis-file.ts'
+import { decodeFrame, encodeFrame } from '#feed/codec/frame.ts'
 import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { silent } from '#io/logger.ts'
@@ -215,7 +216,10 @@ test('backfill also verifies blocks from another replica', skip, async () => {
   let first: BackfillBlock | undefined
   for (const alter of [
     (given: BackfillBlock) => (first ??= given),
-    (given: BackfillBlock) => ({ ...given, receipts: given.receipts.toReversed() }),
+    (given: BackfillBlock) => {
+      const frame = decodeFrame(given.frame, compress)
+      return { ...given, frame: encodeFrame({ ...frame, receipts: frame.receipts.toReversed() }, compress) }
+    },
   ]) {
     const { kv, whole, run } = backfillingFrom((hash) => alter(serveBackfillBlock(source.store, hash, false)))
     await run(70_000, untampered)

@@ -69,11 +69,11 @@ function withdrawalsDifference(block: SenderlessBlock, { set, omit }: FieldChang
   }
   if (typeof root !== 'string' && !withdrawals?.length) return undefined
   const computed = withdrawals === undefined ? rootOfUnknownList(block) : withdrawalsRoot(withdrawals)
-  return compareField('withdrawalsRoot', toHex(computed), String(root ?? 'none'))
+  return compareField('withdrawalsRoot', computed ? toHex(computed) : 'none', String(root ?? 'none'))
 }
 
-/** Computes the root of withdrawals that have an unknown layout, or of none if the body has no such list. */
-function rootOfUnknownList({ extraElements }: SenderlessBlock): Uint8Array {
-  const list = extraElements?.[0] && decodeRlp(extraElements[0])
-  return orderedTrieRoot(Array.isArray(list) ? list.map((item) => encodeRlp(item)) : [])
+/** Computes the root of withdrawals that have an unknown layout, or of none if the body ends before them. */
+function rootOfUnknownList({ extraElements }: SenderlessBlock): Uint8Array | undefined {
+  const list = extraElements?.[0] ? decodeRlp(extraElements[0]) : []
+  return list instanceof Uint8Array ? undefined : orderedTrieRoot(list.map((item) => encodeRlp(item)))
 }

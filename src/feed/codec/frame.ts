@@ -6,8 +6,16 @@
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { beforeProblem } from '#chain/delta/delta-check.ts'
 import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
+import { makeDelta } from '#chain/delta/delta-builder.ts'
 import { deltaHash } from '#chain/delta/delta-hash.ts'
-import { type Frame, LEVELS, type Level, SOURCES, type Withdrawal } from '#chain/block/frame.ts'
+import {
+  type BlockFrame,
+  type Frame,
+  LEVELS,
+  type Level,
+  SOURCES,
+  type Withdrawal,
+} from '#chain/block/frame.ts'
 import { parseClientJson } from '#chain/block/client-json.ts'
 import { decodeRlp } from '#chain/codec/rlp.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
@@ -75,6 +83,15 @@ export function encodeFrame(frame: Frame, compressor: Compressor): Uint8Array {
       ...(frame.clientJson && { clientJson: pack(utf8(JSON.stringify(frame.clientJson))) }),
       extraElements: [...(block.extraElements ?? [])],
     }),
+  )
+}
+
+/** Encodes a block and its receipts as a frame with an empty delta, for snapshots and backfill. */
+export function encodeBlockFrame(frame: BlockFrame, compressor: Compressor): Uint8Array {
+  const delta = makeDelta({ accounts: [], slots: [], cleared: [], codes: [] })
+  return encodeFrame(
+    { ...frame, delta, deltaHash: deltaHash(delta), senders: 'claimed', source: 'file', level: 'none' },
+    compressor,
   )
 }
 

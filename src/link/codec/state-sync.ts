@@ -68,10 +68,10 @@ const MESSAGES = {
   /** Served by a replica: the approximate number of storage slots of the contract with this address hash. */
   slotCount: { request: { account: bytes }, response: { slots: number } },
   /**
-   * Served by a replica: a block and its receipts in consensus encoding. `rlp` is empty if the replica lacks
-   * the block.
+   * Served by a replica: a block and its receipts, as a frame with an empty delta. `frame` is empty if the replica
+   * lacks the block.
    */
-  block: { request: { hash: bytes }, response: { rlp: bytes, receipts: list, isPending: flag } },
+  block: { request: { hash: bytes }, response: { frame: bytes, isPending: flag } },
   /** Served by a replica: see store/base-state/join-point.ts. */
   joinPoint: { request: {}, response: { point: bytes } },
   /**

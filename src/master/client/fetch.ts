@@ -13,8 +13,8 @@ import { headerFromRlp } from '#chain/header/header-rlp.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { rlpList } from '#chain/codec/rlp-fields.ts'
 import { jsonBytes, jsonHash, jsonList, jsonNumber, jsonObject } from '#chain/codec/json-fields.ts'
-import { Fault, faultCode, messageOf } from '#lib/fault.ts'
-import { decodeResponse } from '#master/decode-response.ts'
+import { Fault, faultCode, messageOf, unlessFault } from '#lib/fault.ts'
+import { badResponse, decodeResponse } from '#master/decode-response.ts'
 import type { ExecutionClient } from './client.ts'
 
 const RLP_EMPTY = 0x80
@@ -97,7 +97,46 @@ async function fetchRlpOf(client: ExecutionClient, hash: BlockHash, json: unknow
 /** Fetches only a block's header, for following parent hashes. */
 export async function fetchHeader(client: ExecutionClient, hash: BlockHash): Promise<Header | undefined> {
   const json = await client.call('eth_getBlockByHash', [hash, false])
-  return json === null ? undefined : decodeResponse(hash, () => checkedHeaderFromJson(json, hash))
+  return json === null ? undefined : headerOf(client, json, hash)
+}
+
+/**
+ * Rebuilds a header from JSON. One of an unknown layout may not have its hash then, and is fetched as RLP.
+ *
+ * @param wanted the requested hash; by default, the one in the JSON
+ */
+async function headerOf(client: ExecutionClient, json: unknown, wanted?: BlockHash): Promise<Header> {
+  const { number, hash: claimed } = decodeResponse(wanted ?? 'header', () => refIn(jsonObject(json, 'block')))
+  const hash = wanted ?? claimed
+  try {
+    return checkedHeaderFromJson(json, hash)
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    // Some clients serve raw forms only by number.
+    for (const selector of [hash, `0x${number.toString(16)}`])
+      for (const method of ['debug_getRawHeader', 'debug_getRawBlock']) {
+        const raw = await fetchOptional(client, method, [selector])
+        const header = unlessFault(() => headerIn(decodeRlp(jsonBytes(raw, method))))
+        if (header?.hash === hash) return header
+      }
+    throw badResponse(wanted ?? String(number), error)
+  }
+}
+
+/** Decodes a header, or the header of a block. */
+function headerIn(item: RlpItem): Header {
+  const [first] = rlpList(item, 'a header or block')
+  return headerFromRlp(encodeRlp(Array.isArray(first) ? first : item))
+}
+
+/** Calls a method that the client may lack. Returns undefined if it responds with an error. */
+export async function fetchOptional(
+  client: ExecutionClient,
+  method: string,
+  params: readonly unknown[],
+): Promise<unknown> {
+  const outcome = await client.request(method, params)
+  return 'result' in outcome ? outcome.result : undefined
 }
 
 /**
@@ -136,7 +175,7 @@ export async function fetchHead(client: ExecutionClient, number?: number): Promi
 /** Fetches a header by number, for a block whose hash is not known yet. */
 export async function fetchHeaderAt(client: ExecutionClient, number: number): Promise<Header | undefined> {
   const json = await client.call('eth_getBlockByNumber', [`0x${number.toString(16)}`, false])
-  return json === null ? undefined : decodeResponse(String(number), () => headerFromJson(json))
+  return json === null ? undefined : headerOf(client, json)
 }
 
 /**
@@ -157,7 +196,7 @@ export async function fetchGenesisHeader(client: ExecutionClient): Promise<Heade
   const outcome = await client.request('eth_getHeaderByNumber', ['0x0'])
   if ('error' in outcome || outcome.result === null)
     throw new Fault('master/client-error', `the execution client has no block 0: ${reason}`)
-  return decodeResponse('0', () => headerFromJson(outcome.result))
+  return headerOf(client, outcome.result)
 }
 
 /** Fetches a block's ommer headers. Only pre-Merge blocks have any. */

@@ -9,10 +9,11 @@ const FIELDS = [
 
 /**
  * Formats a header for `newHeads`. Unlike a block, the result has every header field that geth defines, with
- * null for those of later forks.
+ * null for those of later forks. Fields that this release does not know follow them.
  *
  * @param header the result of `eth_getHeaderByHash`
  */
 export function newHeadJson(header: Readonly<Record<string, unknown>>): string {
-  return JSON.stringify(Object.fromEntries(FIELDS.map((name) => [name, header[name] ?? null])))
+  const known = Object.fromEntries(FIELDS.map((name) => [name, null]))
+  return JSON.stringify({ ...known, ...header, size: undefined, totalDifficulty: undefined })
 }

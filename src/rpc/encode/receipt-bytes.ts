@@ -2,12 +2,14 @@
  * Fast path that encodes receipts and logs directly as JSON bytes. It must produce the same fields in the
  * same order as the reference encoders, `receiptJson` and `logJson` in encode.ts.
  */
+import type { FieldChanges } from '#chain/block/client-json.ts'
 import { addLogs, BLOOM_BYTES } from '#chain/transaction/bloom.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Log } from '#chain/transaction/receipt.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
 import { fieldsJson, receiptJson, type ReceiptData } from './encode.ts'
 import { JSON_TEXT, type JsonBytes, type Literal, literal, memberNames } from './json-bytes.ts'
+import { sharedLogFields } from './opaque-json.ts'
 import { blobCount, writePriceOf, writeRecipientOf } from './transaction-bytes.ts'
 import type { RpcFields } from '#chain/transaction/system-type.ts'
 import { systemTypeOf } from '#chain/transaction/system-types.ts'
@@ -52,16 +54,25 @@ export interface ReceiptContext extends LogContext {
   readonly fieldsOf: ((raw: Uint8Array) => RpcFields | undefined) | undefined
 }
 
-/** Precomputes the JSON fragments that all logs of a block share. */
+/**
+ * Precomputes the JSON fragments that all logs of a block share.
+ *
+ * @param block.changes how the client's logs differ, in a block without rules
+ */
 export function createLogContext({
   hash,
   number,
   timestamp,
-}: Pick<Header, 'hash' | 'number' | 'timestamp'>): LogContext {
+  changes,
+}: Pick<Header, 'hash' | 'number' | 'timestamp'> & {
+  readonly changes?: FieldChanges | undefined
+}): LogContext {
   const [block, time] = [number, timestamp].map((n) => `"0x${n.toString(16)}"`)
   return {
     block: literal(`,"blockNumber":${block},"transactionHash":`),
-    time: literal(`,"blockHash":"${hash}","blockTimestamp":${time},"logIndex":`),
+    time: literal(
+      `,"blockHash":"${hash}"${changes ? sharedLogFields(timestamp, changes) : `,"blockTimestamp":${time}`},"logIndex":`,
+    ),
   }
 }
 

@@ -2,8 +2,6 @@
  * Writes the blocks of a snapshot. They are encoded as frames without a delta, because every release can read
  * all frame versions.
  */
-import { makeDelta } from '#chain/delta/delta-builder.ts'
-import { deltaHash } from '#chain/delta/delta-hash.ts'
 import { assert } from '#lib/assert.ts'
 import { CHUNK_BYTES_MAX } from '#snapshot/limits.ts'
 import type { Chunk } from '#store/chunks/chunk.ts'
@@ -11,7 +9,7 @@ import type { Run } from '#store/chunks/manifest.ts'
 import type { SortedRows } from '#store/chunks/sorted-rows.ts'
 import { u32 } from '#store/codec/bytes.ts'
 import type { Snapshot } from '#store/snapshot.ts'
-import { encodeFrame } from '#feed/codec/frame.ts'
+import { encodeBlockFrame } from '#feed/codec/frame.ts'
 import type { LayerDeps } from './layers.ts'
 import type { PinnedBlock } from './pinned-block.ts'
 
@@ -50,16 +48,5 @@ export async function writeBlocks(
 function frameOf(view: Snapshot, number: number): Uint8Array {
   const frame = view.blockFrame(number)
   assert(frame !== undefined, 'a store has its blocks from chainFrom on')
-  const delta = makeDelta({ accounts: [], slots: [], cleared: [], codes: [] })
-  return encodeFrame(
-    {
-      ...frame,
-      delta,
-      deltaHash: deltaHash(delta),
-      senders: 'claimed',
-      source: 'file',
-      level: 'none',
-    },
-    view.compress,
-  )
+  return encodeBlockFrame(frame, view.compress)
 }

@@ -21,8 +21,22 @@ import { type ReceiptContext, createReceiptContext, writeReceipt } from '#rpc/en
 import { countReceiptsAndLogs } from '#store/codec/receipt.ts'
 import { GROUP_TRANSACTIONS } from '#store/rows/body-rows.ts'
 import type { RawBlock, StoredReceipt } from '#store/snapshot.ts'
-import { type RpcContext, findNumber, headerAt, isUnsetFinalityTag } from '#replica/rpc/view/rpc-context.ts'
+import {
+  type RpcContext,
+  findNumber,
+  headerAt,
+  isUnsetFinalityTag,
+  needsExecutionClient,
+} from '#replica/rpc/view/rpc-context.ts'
 import type { Handler, Handlers } from '#replica/rpc/call/handler.ts'
+import {
+  type AnnexedHeader,
+  type AnnexedTransaction,
+  encodedOpaqueBlock,
+  opaqueHeaderJson,
+  opaqueReceiptText,
+  transactionOf,
+} from './opaque-block.ts'
 
 export const NUMBER = required<BlockSelector>(numberSelector)
 export const HASH = required<BlockSelector>((value, index) => ({
@@ -63,8 +77,17 @@ export function blockAt(context: RpcContext, selector: BlockSelector): RawBlock 
   if (number === undefined) return undefined
   return cache.get(`block ${snapshot.hashAt(number)}`, () => {
     const block = snapshot.rawBlock(number)
-    return block && { ...block, heldBytes: block.size + block.transactions.length * TRANSACTION_VIEWS_BYTES }
+    return (
+      block && {
+        ...block,
+        heldBytes: block.size + annexBytes(block) + block.transactions.length * TRANSACTION_VIEWS_BYTES,
+      }
+    )
   })
+}
+
+function annexBytes({ annexes = [] }: RawBlock): number {
+  return annexes.reduce((sum, { length }) => sum + length, 0)
 }
 
 /**
@@ -79,13 +102,49 @@ export interface LoadedTransaction {
   readonly raw: Uint8Array
   readonly sender: Uint8Array
   readonly index: number
-  readonly block: {
-    readonly header: Header
+  readonly annex: Uint8Array | undefined
+  readonly block: BlockEncoding & {
     /** The block's receipts in their stored encoding. */
     readonly receipts: Uint8Array
-    readonly receiptContext: ReceiptContext
-    readonly blobGasPrice: bigint | undefined
   }
+}
+
+/** What the receipts of a block are encoded with: the block's annex if it has one, and otherwise its rules. */
+type BlockEncoding =
+  | AnnexedHeader
+  | {
+      readonly header: Header
+      readonly annex?: undefined
+      readonly receiptContext: ReceiptContext
+      readonly blobGasPrice: bigint | undefined
+    }
+
+function encodingOf(context: RpcContext, header: Header): BlockEncoding {
+  const annex = context.snapshot.annex(header.number)
+  if (annex !== undefined) return { header, annex }
+  return {
+    header,
+    receiptContext: receiptContextOf(context, header),
+    blobGasPrice: blobPriceOf(context, header),
+  }
+}
+
+function writeStoredReceipt(
+  out: JsonBytes,
+  block: BlockEncoding,
+  transaction: AnnexedTransaction,
+  receipt: StoredReceipt,
+): void {
+  if (block.annex !== undefined) return void out.text(opaqueReceiptText(block, transaction, receipt))
+  const { raw, hash, sender, index } = transaction
+  writeReceipt(out, block.receiptContext, {
+    raw,
+    hash,
+    sender,
+    index,
+    receipt,
+    blobGasPrice: block.blobGasPrice,
+  })
 }
 
 /** Reads one transaction. Only the storage group that contains it is loaded and cached. */
@@ -97,25 +156,20 @@ export function transactionAt(
   const { cache, snapshot } = context
   const group = Math.floor(index / GROUP_TRANSACTIONS)
   const cached = cache.get(`group ${group} ${snapshot.hashAt(number)}`, () => {
-    const { senders, transactions } = snapshot.transactionGroup(number, group) ?? {}
+    const { senders, transactions, annexes } = snapshot.transactionGroup(number, group) ?? {}
     if (senders === undefined || transactions?.[0] === undefined) return undefined
     const [header, receipts] = [headerAt(context, number), snapshot.receiptList(number)]
     if (receipts === undefined) throw missingReceipts(number)
     const views = transactions.length * TRANSACTION_VIEWS_BYTES
     const heldBytes = GROUP_BYTES + transactions[0].buffer.byteLength + receipts.length + views
-    const block = {
-      header,
-      receipts,
-      receiptContext: receiptContextOf(context, header),
-      blobGasPrice: blobPriceOf(context, header),
-    }
-    return { senders, transactions, block, heldBytes }
+    return { senders, transactions, annexes, block: { receipts, ...encodingOf(context, header) }, heldBytes }
   })
   const [raw, sender] = [
     cached?.transactions[index % GROUP_TRANSACTIONS],
     cached?.senders[index % GROUP_TRANSACTIONS],
   ]
-  return cached && raw && sender && { raw, sender, index, block: cached.block }
+  const annex = cached?.annexes?.[index % GROUP_TRANSACTIONS]
+  return cached && raw && sender && { raw, sender, index, annex, block: cached.block }
 }
 
 function missingReceipts(number: number): Error {
@@ -124,13 +178,10 @@ function missingReceipts(number: number): Error {
 
 /** Encodes the receipt of one transaction without building the block's other receipts. */
 export function receiptOf(context: RpcContext, transaction: LoadedTransaction, hash: Uint8Array): Uint8Array {
-  const { raw, sender, index } = transaction
-  const { header, receipts, receiptContext, blobGasPrice } = transaction.block
-  const receipt = context.snapshot.receipt(header.number, index, receipts)
+  const { raw, sender, index, annex, block } = transaction
+  const receipt = context.snapshot.receipt(block.header.number, index, block.receipts)
   assert(receipt !== undefined, 'a transaction has its receipt')
-  return jsonBytes((out) =>
-    writeReceipt(out, receiptContext, { raw, hash, sender, index, receipt, blobGasPrice }),
-  )
+  return jsonBytes((out) => writeStoredReceipt(out, block, { raw, hash, sender, index, annex }, receipt))
 }
 
 /** Encodes all receipts of a block as a JSON array. */
@@ -142,13 +193,13 @@ function receiptsOf(context: RpcContext, number: number): EncodedResult | undefi
     if (block === undefined) return undefined
     const receipts = snapshot.receipts(number, pace)
     if (receipts === undefined) throw missingReceipts(number)
+    const encoding = encodingOf(context, block.header)
     return encodedJson((out) => {
-      const write = receiptWriter(out, context, block)
       out.text('[')
       receipts.forEach((receipt, index) => {
         pace()
         if (index > 0) out.text(',')
-        write(receipt, index)
+        writeStoredReceipt(out, encoding, transactionOf(block, index), receipt)
       })
       out.text(']')
     })
@@ -189,19 +240,6 @@ function blobPriceOf({ config }: RpcContext, header: Header): bigint | undefined
   return blob && header.excessBlobGas !== undefined ? blobBaseFee(header.excessBlobGas, blob) : undefined
 }
 
-function receiptWriter(
-  out: JsonBytes,
-  context: RpcContext,
-  { header, hashes, transactions, senders }: RawBlock,
-): (receipt: StoredReceipt, index: number) => void {
-  const [receiptContext, blobGasPrice] = [receiptContextOf(context, header), blobPriceOf(context, header)]
-  return (receipt, index) => {
-    const [raw, hash, sender] = [transactions[index], hashes[index], senders[index]]
-    assert(raw !== undefined && hash !== undefined && sender !== undefined, 'a receipt has its transaction')
-    writeReceipt(out, receiptContext, { raw, hash, sender, index, receipt, blobGasPrice })
-  }
-}
-
 function blockResult(context: RpcContext, selector: BlockSelector, full: boolean): Json | EncodedResult {
   const number = findNumber(context, selector)
   if (number === undefined) return null
@@ -209,9 +247,11 @@ function blockResult(context: RpcContext, selector: BlockSelector, full: boolean
   const encoded = context.cache.encoded(`${transactions} ${context.snapshot.hashAt(number)}`, () => {
     if (full) offloadLargeBlock(context, number)
     const block = context.snapshot.rawBlock(number)
-    return (
-      block && encodedBlock({ ...block, extraOf: extraReader(context, number) }, transactions, context.pace)
-    )
+    if (block === undefined) return undefined
+    const [annex, extraOf] = [context.snapshot.annex(number), extraReader(context, number)]
+    return annex === undefined
+      ? encodedBlock({ ...block, extraOf }, transactions, context.pace)
+      : encodedOpaqueBlock({ ...block, annex }, transactions, { extraOf, pace: context.pace })
   })
   return encoded ?? null
 }
@@ -227,11 +267,14 @@ export function offloadLargeBlock(context: RpcContext, number: number): void {
 
 function headerOf(context: RpcContext, selector: BlockSelector): Json {
   const number = findNumber(context, selector)
-  return number === undefined ? null : headerJson(headerAt(context, number))
+  if (number === undefined) return null
+  const [header, annex] = [headerAt(context, number), context.snapshot.annex(number)]
+  return annex === undefined ? headerJson(header) : opaqueHeaderJson({ header, annex })
 }
 
 function ommerAt(context: RpcContext, selector: BlockSelector, index: number): Json {
   const ommer = blockAt(context, selector)?.ommers[index]
+  if (ommer?.hasUnknownFields) throw needsExecutionClient('the fields of uncles')
   return ommer === undefined ? null : ommerJson(ommer)
 }
 

@@ -198,16 +198,18 @@ function writeSegments(
       to: Math.min(segment.to, highest),
     }
     let block: LogContext | undefined
+    let shared: ReturnType<typeof createLogContext> | undefined
     let lastIndex = 0
     const isComplete = visitCandidates(filter, range, { snapshot, pace }, (number, log) => {
       pace()
       const { transactionIndex, logIndex } = log
       if ((number === segment.from && logIndex <= afterIndex) || !matches(filter, log)) return true
-      if (block?.number !== number) block = snapshot.logContext(number)
+      if (block?.number !== number) [block, shared] = [snapshot.logContext(number), undefined]
       const transactionHash = block?.transactionHash(transactionIndex)
       assert(block !== undefined && transactionHash !== undefined, 'the transaction of a log is stored')
       if (count++ > 0) out.text(',')
-      writeRawLog(out, createLogContext(block), log, {
+      shared ??= createLogContext(block)
+      writeRawLog(out, shared, log, {
         transactionHash,
         transactionIndex,
         logIndex,

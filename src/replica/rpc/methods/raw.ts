@@ -1,9 +1,11 @@
 /** debug_getRaw…: blocks, headers, receipts and transactions in their consensus encoding. */
 import { encodeBlock } from '#chain/block/block-rlp.ts'
+import type { Receipt } from '#chain/transaction/receipt.ts'
 import { encodeReceipt } from '#chain/transaction/receipt-rlp.ts'
 import { fromHex, toHex } from '#lib/bytes.ts'
 import { failed } from '#rpc/errors.ts'
 import { type BlockSelector, blockSelector, hash32, readParams, required } from '#rpc/decode/params.ts'
+import { decodeTransactionAnnex, withRawReceipt } from '#store/codec/annex.ts'
 import { type RpcContext, findNumber, headerAt } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { offloadLargeBlock, offloadManyReceipts } from './block.ts'
@@ -26,7 +28,7 @@ export const rawMethods = {
     const [selector] = readParams(params, SELECTOR)
     const number = findLocal(context, selector)
     if (number !== undefined) offloadManyReceipts(context, number)
-    const receipts = number === undefined ? undefined : context.snapshot.receipts(number, context.pace)
+    const receipts = number === undefined ? undefined : receiptsOf(context, number)
     // As in geth: an unknown number gives null, and an unknown hash gives an empty list.
     if (receipts === undefined) return selector.kind === 'hash' ? [] : null
     return receipts.map((receipt) => {
@@ -37,6 +39,15 @@ export const rawMethods = {
   debug_getRawTransaction: (params, context) =>
     rawTransaction(context, ...readParams(params, required(hash32))),
 } satisfies Handlers
+
+/** Reads a block's receipts. Those of an unknown layout are stored with the body. */
+function receiptsOf({ snapshot, pace }: RpcContext, number: number): readonly Receipt[] | undefined {
+  const receipts = snapshot.receipts(number, pace)
+  const annexes = snapshot.annex(number)?.hasUnknownParts ? snapshot.rawBlock(number)?.annexes : undefined
+  return annexes
+    ? receipts?.map((receipt, i) => withRawReceipt(receipt, decodeTransactionAnnex(annexes[i])))
+    : receipts
+}
 
 /** Resolves a block. For an unknown hash, the error prints its bytes as decimal numbers, as geth does. */
 function numberOf(what: string, context: RpcContext, selector: BlockSelector): number | undefined {

@@ -14,13 +14,13 @@ test('the backfill client keeps only its connection to the replica that has the 
     connections.set(address, signal)
     return (async () => {
       if (address === 'fails') throw new Fault('net/timeout', 'no answer came')
-      return { rlp: new Uint8Array(address === 'has' ? 1 : 0), receipts: [], isPending: false }
+      return { frame: new Uint8Array(address === 'has' ? 1 : 0), isPending: false }
     }) as StateRequester
   }
   const deps = { call, clock: createVirtualClock() }
   const take = createBackfillClient(() => ['lacks', 'fails', 'has'], deps, new AbortController().signal)
 
-  assert.equal((await take(HASH))?.rlp.length, 1)
+  assert.equal((await take(HASH))?.frame.length, 1)
 
   const open = [...connections].filter(([, signal]) => !signal.aborted).map(([address]) => address)
   assert.deepEqual(open, ['has'])

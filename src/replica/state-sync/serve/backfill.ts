@@ -3,8 +3,7 @@
  * execution client. The receiver verifies each block.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
-import { encodeBlock } from '#chain/block/block-rlp.ts'
-import { encodeReceipt } from '#chain/transaction/receipt-rlp.ts'
+import { encodeBlockFrame } from '#feed/codec/frame.ts'
 import { fromHex, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { anySignal } from '#lib/abort.ts'
@@ -25,10 +24,9 @@ export function serveBackfillBlock(
 ): BackfillBlock {
   return inSnapshot(store, (snapshot) => {
     const number = snapshot.numberOf(toHex(hash) as BlockHash) ?? -1
-    const block = number >= snapshot.chainFrom ? snapshot.block(number) : undefined
-    if (block === undefined) return { rlp: new Uint8Array(0), receipts: [], isPending: isBackfilling }
-    const receipts = (snapshot.receipts(number) ?? []).map(encodeReceipt)
-    return { rlp: encodeBlock(block), receipts, isPending: false }
+    const frame = number >= snapshot.chainFrom ? snapshot.blockFrame(number) : undefined
+    if (frame === undefined) return { frame: new Uint8Array(0), isPending: isBackfilling }
+    return { frame: encodeBlockFrame(frame, snapshot.compress), isPending: false }
   })
 }
 
@@ -62,7 +60,7 @@ export function createBackfillClient(
       connection ??= dial(address)
       try {
         const response = await (await connection.request)('block', { hash: fromHex(hash) })
-        if (response.rlp.length > 0 || response.isPending) return response
+        if (response.frame.length > 0 || response.isPending) return response
       } catch (error) {
         if (!(error instanceof Fault)) throw error
       }

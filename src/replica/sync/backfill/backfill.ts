@@ -15,7 +15,7 @@ import { type Logger, createProblemLog } from '#io/logger.ts'
 import type { Meter } from '#io/meter.ts'
 import { pauseAfter } from '#store/progress/throttle.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
-import type { Store, StoreWriter } from '#store/store.ts'
+import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import type { BackfillBlock } from '#link/codec/state-sync.ts'
 import { type CallClient, fetchVerifiedBlock, verifyReplicaBlock } from './fetch-block.ts'
 import { createProgress } from './progress.ts'
@@ -63,7 +63,6 @@ export async function runBackfill(
     message: 'cannot backfill block: retrying at each master in turn',
     resolved: 'backfill resumed',
   })
-  const yieldToApplier = (): Promise<void> => clock.sleep(0)
   const backoff = new Backoff({ minMs: IDLE_MS, maxMs: RETRY_MS_MAX })
   let failures = 0
   let turn = 0
@@ -78,9 +77,13 @@ export async function runBackfill(
       const callClient = clients[turn % clients.length] as CallClient
       fromMember = tryMembers ? await deps.members?.(block.hash) : undefined
       if (fromMember?.isPending) return IDLE_MS
+      const { compress, isChildWithoutRules } = inSnapshot(store, (snapshot) => ({
+        compress: snapshot.compress,
+        isChildWithoutRules: snapshot.isWithoutRules(block.number + 1),
+      }))
       const older = await (fromMember
-        ? verifyReplicaBlock(block.hash, fromMember, yieldToApplier)
-        : fetchVerifiedBlock(block.hash, { callClient, config }, yieldToApplier))
+        ? verifyReplicaBlock(block.hash, fromMember, { compress, clock })
+        : fetchVerifiedBlock({ hash: block.hash, isChildWithoutRules }, { callClient, config, clock }))
       // The store may have been reset in the meantime.
       if (signal.aborted || findMissing(store, blocks)?.next?.hash !== block.hash) return 0
       if (!deps.commit((writer) => writer.prepend(older))) return IDLE_MS

@@ -1,7 +1,7 @@
 /**
  * Fetches a block for backfill and verifies all of it. The expected hash is its child's parent hash. The
  * header must have that hash, the body and receipts must match the header's roots, and senders are recovered
- * from the signatures.
+ * from the signatures. A block without known rules is stored as such, with the client's JSON.
  */
 import {
   blockFromJson,
@@ -10,18 +10,20 @@ import {
   receiptFromJson,
 } from '#chain/block/block-json.ts'
 import type { Address, BlockHash } from '#chain/block/block-ref.ts'
-import { blockFromRlp } from '#chain/block/block-rlp.ts'
 import { blobBaseFee } from '#chain/block/fees.ts'
-import type { Block, Frame } from '#chain/block/frame.ts'
+import type { Block, BlockFrame } from '#chain/block/frame.ts'
 import { blockDifference, type Difference, receiptsDifference } from '#chain/block/verify-block.ts'
 import { jsonBigint, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
-import { decodeRlp } from '#chain/codec/rlp.ts'
-import type { ChainConfig } from '#chain/fork/rules.ts'
+import { type ChainConfig, MISMATCH_KEY } from '#chain/fork/rules.ts'
 import { headerFromJson } from '#chain/header/header-json.ts'
-import { decodeReceipt } from '#chain/transaction/receipt-rlp.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
-import { Fault } from '#lib/fault.ts'
+import { decodeFrame } from '#feed/codec/frame.ts'
+import { findRootMismatch } from '#feed/codec/frame-check.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Compressor } from '#io/compress.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
 import type { BackfillBlock } from '#link/codec/state-sync.ts'
+import { fetchOpaqueBlock } from '#rpc/fetch-opaque-block.ts'
 
 /** Yellow Paper §11.1. */
 const OMMERS_MAX = 2
@@ -33,31 +35,70 @@ const SENDERS_PER_YIELD = 16
 /** Calls a JSON-RPC method on an execution client. Returns undefined if no result is available now. */
 export type CallClient = (method: string, params: readonly unknown[]) => Promise<unknown>
 
+export interface FetchDeps {
+  readonly callClient: CallClient
+  readonly config: Pick<ChainConfig, 'rulesAt'>
+  /** Sleeping lets the thread apply a new block in the meantime. */
+  readonly clock: Clock
+}
+
 /**
  * Fetches a block and its receipts from an execution client, and verifies them.
- * @param yieldToApplier lets the thread apply a new block in the meantime
+ *
+ * @param isChildWithoutRules if so, the block is too, because it is not known since when the rules have been wrong
  * @throws Fault backfill/unavailable, backfill/unproven, backfill/rules-mismatch, chain/*
  */
 export async function fetchVerifiedBlock(
+  { hash, isChildWithoutRules }: { readonly hash: BlockHash; readonly isChildWithoutRules: boolean },
+  deps: FetchDeps,
+): Promise<BlockFrame> {
+  try {
+    const frame = isChildWithoutRules ? undefined : await fetchWithRules(hash, deps)
+    if (frame !== undefined) return frame
+  } catch (error) {
+    if (!isUnknownRule(error)) throw error
+  }
+  const fetched = await fetchOpaqueBlock(hash, { call: deps.callClient, clock: deps.clock })
+  if (fetched === undefined) throw unavailable('eth_getBlockByHash or eth_getBlockReceipts')
+  if (fetched.ignored.includes('transactions') || fetched.ignored.includes('receipts'))
+    throw unprovenTransactions()
+  return fetched.frame
+}
+
+/** Returns whether an error shows a fork, header or transaction that this release does not know. */
+function isUnknownRule(error: unknown): boolean {
+  if (!(error instanceof Fault)) return false
+  if (error.code === 'chain/unknown-fork')
+    return error.detail['key'] !== MISMATCH_KEY && !error.detail['isFinal']
+  return error.code === 'chain/unknown-transaction-type' || error.code === 'chain/header-mismatch'
+}
+
+function unavailable(method: string): Fault {
+  return new Fault(
+    'backfill/unavailable',
+    `${method} returned no result: the master or its execution client is unreachable, or the client does not have the block`,
+  )
+}
+
+function unprovenTransactions(): Fault {
+  const message = 'execution client reports transactions that no header root commits to'
+  return new Fault('chain/unknown-fork', message, { isFinal: true })
+}
+
+/** Returns undefined if the header has unknown fields. */
+async function fetchWithRules(
   hash: BlockHash,
-  { callClient, config }: { readonly callClient: CallClient; readonly config: Pick<ChainConfig, 'rulesAt'> },
-  yieldToApplier: () => Promise<void>,
-): Promise<Pick<Frame, 'block' | 'receipts'>> {
+  { callClient, config, clock }: FetchDeps,
+): Promise<BlockFrame | undefined> {
   const need = async (method: string, ...more: readonly unknown[]): Promise<unknown> => {
     const result = await callClient(method, [hash, ...more])
     if (result !== undefined && result !== null) return result
-    throw new Fault(
-      'backfill/unavailable',
-      `${method} returned no result: the master or its execution client is unreachable, or the client does not have the block`,
-    )
+    throw unavailable(method)
   }
   const json = await need('eth_getBlockByHash', true)
-  const { number, timestamp } = checkedHeaderFromJson(json, hash)
-  if (config.rulesAt(number, timestamp).set.hasUnprovenTransactions)
-    throw new Fault(
-      'chain/unknown-fork',
-      'execution client reports transactions that no header root commits to',
-    )
+  const { number, timestamp, hasUnknownFields } = checkedHeaderFromJson(json, hash)
+  if (hasUnknownFields) return undefined
+  if (config.rulesAt(number, timestamp).set.hasUnprovenTransactions) throw unprovenTransactions()
   const named = jsonList(jsonObject(json, 'block')['uncles'] ?? [], 'uncles').slice(0, OMMERS_MAX)
   const ommers = await Promise.all(named.map((_, i) => need('eth_getUncleByBlockHashAndIndex', `0x${i}`)))
   const raw = needsRawBlock(json) ? await need('debug_getRawBlock') : undefined
@@ -68,7 +109,7 @@ export async function fetchVerifiedBlock(
   const receipts = block.transactions.map(({ type }, i) => receiptFromJson(receiptsJson[i], type))
   rejectIfDifferent(receiptsDifference(block, receipts))
   checkBlobPrice(block, receiptsJson, config)
-  return { block: { ...block, senders: await recoverSenders(block, yieldToApplier) }, receipts }
+  return { block: { ...block, senders: await recoverSenders({ block }, clock) }, receipts }
 }
 
 /**
@@ -78,14 +119,29 @@ export async function fetchVerifiedBlock(
 export async function verifyReplicaBlock(
   hash: BlockHash,
   received: BackfillBlock,
-  yieldToApplier: () => Promise<void>,
-): Promise<Pick<Frame, 'block' | 'receipts'>> {
-  const block = { ...blockFromRlp(decodeRlp(received.rlp)), senders: [] }
-  if (block.header.hash !== hash)
+  { compress, clock }: { readonly compress: Compressor; readonly clock: Clock },
+): Promise<BlockFrame> {
+  const frame = decodeReceived(received, compress)
+  if (frame.block.header.hash !== hash)
     throw new Fault('backfill/unproven', 'another replica returned a different block')
-  const receipts = received.receipts.map(decodeReceipt)
-  rejectIfDifferent(blockDifference(block) ?? receiptsDifference(block, receipts))
-  return { block: { ...block, senders: await recoverSenders(block, yieldToApplier) }, receipts }
+  const reason = findRootMismatch(frame)
+  if (reason !== undefined)
+    throw new Fault('backfill/unproven', `another replica returned a block whose ${reason}`)
+  return { ...frame, block: { ...frame.block, senders: await recoverSenders(frame, clock) } }
+}
+
+function decodeReceived({ frame }: BackfillBlock, compress: Compressor): BlockFrame {
+  try {
+    return decodeFrame(frame, compress)
+  } catch (cause) {
+    // The protobuf decoder throws plain errors.
+    throw new Fault(
+      'backfill/unproven',
+      `another replica returned an invalid block: ${messageOf(cause)}`,
+      {},
+      { cause },
+    )
+  }
 }
 
 function rejectIfDifferent(difference: Difference | undefined): void {
@@ -118,14 +174,14 @@ function checkBlobPrice(
 }
 
 async function recoverSenders(
-  { transactions }: Block,
-  yieldToApplier: () => Promise<void>,
+  { block, withoutRules }: Pick<BlockFrame, 'block' | 'withoutRules'>,
+  clock: Clock,
 ): Promise<Address[]> {
   const senders: Address[] = []
-  for (const [i, transaction] of transactions.entries()) {
-    if (i % SENDERS_PER_YIELD === 0) await yieldToApplier()
+  for (const [i, transaction] of block.transactions.entries()) {
+    if (i % SENDERS_PER_YIELD === 0) await clock.sleep(0)
     // Frontier rules accept every signature that a later fork does.
-    const sender = recoverSender(transaction, 'frontier')
+    const sender = recoverSender(transaction, 'frontier') ?? (withoutRules && block.senders[i])
     if (sender === undefined)
       throw new Fault('backfill/unproven', `transaction ${i} has an invalid signature`)
     senders.push(sender)

@@ -1,0 +1,47 @@
+/** Fetches and proves a block for which the master has no trusted rules. */
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { Clock } from '#io/clock.ts'
+import { Fault } from '#lib/fault.ts'
+import { badResponse } from '#master/decode-response.ts'
+import { fetchOpaqueBlock, type OpaqueBlock } from '#rpc/fetch-opaque-block.ts'
+import type { ExecutionClient } from './client.ts'
+import { fetchOptional } from './fetch.ts'
+
+type Selector = 'hash' | 'number' | 'none'
+
+/**
+ * Fetches a block and its receipts, and proves them against the header's roots without applying any rule.
+ *
+ * @returns undefined if the client does not have the block
+ * @throws Fault master/client-bad-response if it does not prove, and the errors of ExecutionClient.call
+ */
+export async function fetchBlockWithoutRules(
+  client: ExecutionClient,
+  hash: BlockHash,
+  deps: { readonly profile: Readonly<Record<'rawBlocks' | 'rawReceipts', Selector>>; readonly clock: Clock },
+): Promise<OpaqueBlock | undefined> {
+  const { profile, clock } = deps
+  const block = client.call('eth_getBlockByHash', [hash, true])
+  const selectors: Readonly<Record<string, Selector>> = {
+    debug_getRawBlock: profile.rawBlocks,
+    debug_getRawReceipts: profile.rawReceipts,
+  }
+  const call = async (method: string, params: readonly unknown[]): Promise<unknown> => {
+    if (method === 'eth_getBlockByHash') return block
+    if (method === 'eth_getBlockReceipts') {
+      const receipts = client.call(method, params)
+      // Some clients return an error for the receipts of a block that they do not have.
+      return receipts.catch(async (error) => ((await block) === null ? null : Promise.reject(error)))
+    }
+    if (selectors[method] === 'none') return undefined
+    if (selectors[method] !== 'number') return fetchOptional(client, method, params)
+    // The roots expose a block of another branch.
+    const number = ((await block) as { readonly number?: unknown } | null)?.number
+    return number && fetchOptional(client, method, [number])
+  }
+  try {
+    return await fetchOpaqueBlock(hash, { call, clock })
+  } catch (error) {
+    throw error instanceof Fault && error.code.startsWith('chain/') ? badResponse(hash, error) : error
+  }
+}
