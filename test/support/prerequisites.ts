@@ -28,6 +28,7 @@ export const GETH = process.env['GETH'] ?? join(root, '.peers', 'bin', 'geth')
 export const RETH = process.env['DROVER_RETH'] ? resolve(process.env['DROVER_RETH']) : undefined
 
 const SUITES = [
+  'bor-devnet',
   'etcd-raft',
   'execution-apis',
   'execution-apis-schema',

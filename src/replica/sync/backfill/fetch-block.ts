@@ -52,22 +52,25 @@ export async function fetchVerifiedBlock(
   { hash, isChildWithoutRules }: { readonly hash: BlockHash; readonly isChildWithoutRules: boolean },
   deps: FetchDeps,
 ): Promise<BlockFrame> {
+  let cause: Fault | undefined
   try {
     const frame = isChildWithoutRules ? undefined : await fetchWithRules(hash, deps)
     if (frame !== undefined) return frame
   } catch (error) {
-    if (!isUnknownRule(error)) throw error
+    if (!(error instanceof Fault) || !isUnknownRule(error)) throw error
+    cause = error
   }
   const fetched = await fetchOpaqueBlock(hash, { call: deps.callClient, clock: deps.clock })
   if (fetched === undefined) throw unavailable('eth_getBlockByHash or eth_getBlockReceipts')
   if (fetched.ignored.includes('transactions') || fetched.ignored.includes('receipts'))
     throw unprovenTransactions()
+  // The JSON was wrong, not of an unknown layout.
+  if (cause !== undefined && cause.code !== 'chain/unknown-fork' && fetched.ignored.length > 0) throw cause
   return fetched.frame
 }
 
 /** Returns whether an error shows a fork, header or transaction that this release does not know. */
-function isUnknownRule(error: unknown): boolean {
-  if (!(error instanceof Fault)) return false
+function isUnknownRule(error: Fault): boolean {
   if (error.code === 'chain/unknown-fork')
     return error.detail['key'] !== MISMATCH_KEY && !error.detail['isFinal']
   return error.code === 'chain/unknown-transaction-type' || error.code === 'chain/header-mismatch'

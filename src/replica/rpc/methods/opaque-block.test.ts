@@ -1,0 +1,244 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import fc from 'fast-check'
+import type { Frame } from '#chain/block/frame.ts'
+import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
+import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { newHeadJson } from '#rpc/encode/new-head.ts'
+import { branchSnapshot } from '#store/branch-snapshot.ts'
+import { openStore } from '#store/open-store.ts'
+import { GROUP_TRANSACTIONS } from '#store/rows/body-rows.ts'
+import { trimFrame } from '#store/rows/trim-frame.ts'
+import { inSnapshot } from '#store/store.ts'
+import { createChainBuilder } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import { sized } from '#test/support/size.ts'
+import { anyBlockShape, type BlockShape, buildBlock } from '#test/support/unknown-blocks.ts'
+import {
+  assertSameAnswers,
+  type ClientBlock,
+  FORWARDED,
+  fetchFrom,
+  frameOf,
+  overFeed,
+  replicaOn,
+  storeWith,
+} from '#test/support/without-rules.ts'
+
+const { genesis, identity } = createChainBuilder()
+const runs = { numRuns: sized(25, 3_000) }
+
+function storeAfter(frame: Frame) {
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  store.initialise(identity, genesis)
+  store.commit((writer) => writer.apply(frame))
+  return store
+}
+
+const TRANSACTION: BlockShape['transactions'][number] = {
+  kind: 'signed',
+  type: 0,
+  hasOwnHash: false,
+  from: new Uint8Array(20).fill(1),
+  transactionFields: {},
+  receipt: 'plain',
+  logs: [{ address: new Uint8Array(20), topics: [new Uint8Array(32)], data: Uint8Array.of(1) }],
+  cumulativeGas: 21_000,
+  gasUsed: 21_000,
+  price: 20_000_000_000,
+  contractAddress: null,
+  receiptFields: {},
+}
+/** A block in Prague's layout. */
+const KNOWN: BlockShape = {
+  knownFields: [0, 1, 2, 3, 4, 5],
+  unknownFields: [],
+  seal: 'mixHash',
+  hasBloom: true,
+  withdrawals: 'known',
+  extraElements: [],
+  hasBlockTimestamp: true,
+  headerFields: {},
+  logFields: {},
+  transactions: [TRANSACTION],
+}
+const UNKNOWN_TRANSACTION = { ...TRANSACTION, kind: 'unknown type', receipt: 'extra fields' } as const
+const build = (shape: Partial<BlockShape> = {}) => buildBlock({ ...KNOWN, ...shape }, genesis.header)
+
+test('a replica responds as the client does for a block of any unknown shape, and undo returns its frame', async () => {
+  const manyGroups = Array.from({ length: GROUP_TRANSACTIONS + 1 }, () => UNKNOWN_TRANSACTION)
+  await fc.assert(
+    fc.asyncProperty(anyBlockShape, async (shape) => {
+      const client = build(shape)
+      const frame = await frameOf(client)
+      const store = storeAfter(frame)
+      assert.ok(inSnapshot(store, (snapshot) => snapshot.isWithoutRules(1) && !snapshot.isWithoutRules(0)))
+      await assertSameAnswers(replicaOn(store), client)
+      store.commit((writer) => {
+        const { block, receipts, withoutRules, clientJson } = writer.undo()
+        assert.deepEqual({ ...frame, block, receipts, withoutRules, clientJson }, frame)
+      })
+      const branch = () => ({ ...branchSnapshot(store.snapshot(), [frame]) })
+      await assertSameAnswers(replicaOn({ ...store, snapshot: branch }), client, 'side')
+    }),
+    {
+      ...runs,
+      examples: [[{ ...KNOWN, extraElements: [Uint8Array.of(1, 2, 3)], transactions: manyGroups }]],
+    },
+  )
+})
+
+test('a block in a known layout needs no client JSON, and is rebuilt from JSON if the client has no raw forms', async () => {
+  const client = build({ transactions: [{ ...TRANSACTION }] })
+  const frame = await frameOf({ block: client.block, receipts: client.receipts })
+  assert.deepEqual(frame.clientJson, { block: {}, header: {}, logs: {}, transactions: [{}], receipts: [{}] })
+  await assertSameAnswers(replicaOn(storeWith(frame)), client)
+})
+
+test('a header with appended fields is rebuilt from JSON, and newHeads has those fields', async () => {
+  const field = (value: number) => (name: string) =>
+    [name, `0x${value}`, value ? Uint8Array.of(value) : new Uint8Array(0)] as const
+  const client = build({
+    knownFields: [0, 1, 2, 3, 4, 5, 6, 7],
+    unknownFields: [
+      [8, field(1)],
+      [8, field(0)],
+    ],
+  })
+  const sorted = Object.fromEntries(Object.entries(client.block).sort()) as ClientBlock['block']
+  const frame = await frameOf({ block: sorted, receipts: client.receipts })
+  const ask = replicaOn(storeAfter(trimFrame(frame, 'state')))
+  const header = (await ask('eth_getHeaderByNumber', 'latest')) as Record<string, unknown>
+  assert.deepEqual(JSON.parse(newHeadJson(header)), client.header)
+})
+
+const isUnproven = (error: unknown): boolean =>
+  error instanceof Fault && /cannot prove the block/.test(error.message)
+
+test('a change of any byte under a root is refused', async () => {
+  // Its transaction cannot be rebuilt from JSON, which would prove the true block.
+  const withOpaque = anyBlockShape.map((shape) => ({
+    ...shape,
+    extraElements: [],
+    transactions: [...shape.transactions, UNKNOWN_TRANSACTION],
+  }))
+  const flipped = (hex: string, at: number, mask: number): Hex => {
+    const bytes = fromHex(hex as Hex)
+    return toHex(bytes.with(at % bytes.length, (bytes[at % bytes.length] as number) ^ mask))
+  }
+  await fc.assert(
+    fc.asyncProperty(withOpaque, fc.nat(), fc.integer({ min: 1, max: 255 }), async (shape, at, mask) => {
+      const client = build(shape)
+      const rawReceipts = client.rawReceipts.map((raw, i, { length }) =>
+        i === at % length ? flipped(raw, at, mask) : raw,
+      )
+      await assert.rejects(fetchFrom({ ...client, raw: flipped(client.raw, at, mask) }), isUnproven)
+      await assert.rejects(fetchFrom({ ...client, rawReceipts }), isUnproven)
+    }),
+    runs,
+  )
+})
+
+test('hidden or added withdrawals, ommers and receipts are refused by a master and by a strict replica', async () => {
+  const client = build({ transactions: [TRANSACTION, UNKNOWN_TRANSACTION] })
+  const body = decodeRlp(fromHex(client.raw as Hex)) as readonly RlpItem[]
+  const { withdrawals: _, withdrawalsRoot: __, ...hidden } = client.block
+  for (const item of [
+    body.with(3, []),
+    body.slice(0, 3),
+    body.with(3, new Uint8Array(0)),
+    body.with(2, [body[0] as RlpItem]),
+  ])
+    for (const block of [client.block, hidden])
+      await assert.rejects(fetchFrom({ ...client, block, raw: toHex(encodeRlp(item)) }), isUnproven)
+  await assert.rejects(fetchFrom({ ...client, rawReceipts: client.rawReceipts.slice(1) }), isUnproven)
+  const london = build({ knownFields: [0], transactions: [UNKNOWN_TRANSACTION] })
+  const added = [...(decodeRlp(fromHex(london.raw as Hex)) as readonly RlpItem[]), body[3] as RlpItem]
+  await assert.rejects(fetchFrom({ ...london, raw: toHex(encodeRlp(added)) }), isUnproven)
+
+  const frame = await frameOf(client)
+  const { block, receipts } = frame
+  for (const [root, changed] of Object.entries({
+    withdrawalsRoot: { block: { ...block, withdrawals: [] } },
+    ommersHash: { block: { ...block, ommers: [block.header] } },
+    transactionsRoot: { block: { ...block, transactions: block.transactions.toReversed() } },
+    receiptsRoot: { receipts: receipts.toReversed() },
+  }))
+    assert.match((overFeed({ ...frame, ...changed }) as { reason: string }).reason, new RegExp(`^${root} is`))
+})
+
+test('neither a client nor a frame can change or hide a proven field', async () => {
+  const client = build({ transactions: [{ ...TRANSACTION, receipt: 'extra fields' }] })
+  const [transaction = {}, receipt = {}] = [client.block.transactions[0], client.receipts[0]]
+  const [log = {}] = receipt['logs'] as object[]
+  const free = ['size', 'transactions', 'logs', 'gasUsed', 'effectiveGasPrice', 'contractAddress']
+  // Each wrong value is one that the object has in another field, or would be believable there.
+  const wrong = (json: object, added: object = {}) => ({
+    ...Object.fromEntries(
+      Object.keys(json).flatMap((name) => (free.includes(name) ? [] : [[name, '0x3ea']])),
+    ),
+    ...added,
+  })
+  const lies = {
+    block: wrong(client.block, {
+      hash: client.block['hash'],
+      uncles: [],
+      gasUsed: '0x9',
+      slotNumber: '0x3ea',
+    }),
+    transaction: wrong(transaction, { authorizationList: [{}] }),
+    receipt: wrong(receipt, { root: client.block['hash'] }),
+    log: wrong(log),
+  }
+  const { frame, ignored } = await fetchFrom({
+    ...client,
+    header: { ...client.header, baseFeePerGas: '0x3eb', excessBlobGas: '0x3e9' },
+    block: { ...client.block, ...lies.block, transactions: [{ ...transaction, ...lies.transaction }] },
+    receipts: [{ ...receipt, ...lies.receipt, logs: [{ ...log, ...lies.log }] }],
+  })
+  assert.deepEqual(frame.clientJson, (await frameOf(client)).clientJson)
+  for (const name of [
+    'block.stateRoot',
+    'header.baseFeePerGas',
+    'transaction.from',
+    'receipt.status',
+    'log.data',
+  ])
+    assert.ok(ignored.includes(name), name)
+
+  const optional = ['blockTimestamp', 'chainId', 'type', 'v']
+  for (const change of [
+    (set: Record<string, unknown>) => ({ set }),
+    (set: object) => ({ omit: Object.keys(set).filter((name) => !optional.includes(name)) }),
+  ]) {
+    const clientJson = {
+      block: change(lies.block),
+      header: change(wrong(client.header ?? {})),
+      logs: change(lies.log),
+      transactions: [change(lies.transaction)],
+      receipts: [change({ ...lies.receipt, logs: [] })],
+    }
+    await assertSameAnswers(replicaOn(storeWith({ ...(await frameOf(client)), clientJson })), client)
+  }
+})
+
+test('a block is refused if the logs in a receipt of unknown layout are not those of its JSON', async () => {
+  const client = build({ transactions: [{ ...TRANSACTION, receipt: 'nested' }] })
+  const receipts = client.receipts.map((receipt) => ({ ...receipt, logs: [] }))
+  await assert.rejects(fetchFrom({ ...client, receipts }), /logs found in receipt 0 differ/)
+})
+
+test('of a block that a newer master has executed, a replica forwards only what has unknown parts', async () => {
+  const client = build({ transactions: [UNKNOWN_TRANSACTION] })
+  const { block, receipts } = await frameOf(client)
+  const frame = overFeed({ block, receipts })
+  const ask = replicaOn(storeAfter('reason' in frame ? assert.fail(frame.reason) : frame))
+  const hashes = client.block.transactions.map(({ hash }) => hash)
+  assert.deepEqual(await ask('eth_getBlockByNumber', '0x1', false), { ...client.block, transactions: hashes })
+  assert.deepEqual(await ask('eth_getLogs', { fromBlock: '0x1' }), client.receipts[0]?.['logs'])
+  assert.equal(await ask('debug_getRawBlock', '0x1'), client.raw)
+  assert.equal(await ask('eth_getBlockByNumber', '0x1', true), FORWARDED)
+  assert.equal(await ask('eth_getTransactionReceipt', hashes[0]), FORWARDED)
+})

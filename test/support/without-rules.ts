@@ -1,0 +1,161 @@
+/**
+ * Takes a client's responses for a block through the path of a block without rules (fetch, frame, store, JSON-RPC),
+ * and compares a replica's responses with them.
+ */
+import assert from 'node:assert/strict'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import type { JsonObject } from '#chain/codec/json-fields.ts'
+import { encodeBlockFrame, frameDigestOf, decodeFrame } from '#feed/codec/frame.ts'
+import { checkFrame } from '#feed/codec/frame-check.ts'
+import { silent } from '#io/logger.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { fromUtf8, joinParts, toHex, utf8 } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
+import { fetchOpaqueBlock, type OpaqueBlock } from '#rpc/fetch-opaque-block.ts'
+import { openStore } from '#store/open-store.ts'
+import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
+import type { Store } from '#store/store.ts'
+import { createChainBuilder } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import '#test/support/wasm.ts'
+
+/** A client's results for one block. It does not serve those that are absent. */
+export interface ClientBlock {
+  readonly block: JsonObject & { readonly transactions: readonly JsonObject[] }
+  readonly receipts: readonly JsonObject[]
+  readonly header?: JsonObject | undefined
+  readonly raw?: string | undefined
+  readonly rawReceipts?: readonly string[] | undefined
+}
+
+/** Returns the result of a call, or `FORWARDED`. */
+export type Ask = (method: string, ...params: readonly unknown[]) => Promise<unknown>
+export const FORWARDED = Symbol('forwarded')
+
+/** Returns a client that has only this block. */
+export function clientOf(results: ClientBlock): (method: string) => Promise<unknown> {
+  const byMethod: Record<string, unknown> = {
+    eth_getBlockByHash: results.block,
+    eth_getBlockReceipts: results.receipts,
+    eth_getHeaderByHash: results.header,
+    debug_getRawBlock: results.raw,
+    debug_getRawReceipts: results.rawReceipts,
+  }
+  return async (method) => byMethod[method]
+}
+
+/** Reads a block from a running client. */
+export async function readClientBlock(ask: Ask, number: number): Promise<ClientBlock> {
+  const block = (await ask('eth_getBlockByNumber', `0x${number.toString(16)}`, true)) as ClientBlock['block']
+  const [receipts, header, raw, rawReceipts] = await Promise.all(
+    ['eth_getBlockReceipts', 'eth_getHeaderByHash', 'debug_getRawBlock', 'debug_getRawReceipts'].map(
+      (method) => ask(method, block['hash']),
+    ),
+  )
+  return { block, receipts, header, raw, rawReceipts } as ClientBlock
+}
+
+export async function fetchFrom(results: ClientBlock): Promise<OpaqueBlock> {
+  const deps = { call: clientOf(results), clock: createVirtualClock() }
+  return (await fetchOpaqueBlock(results.block['hash'] as BlockHash, deps)) ?? assert.fail('no block')
+}
+
+/** Encodes a frame, and checks it as a replica with `--verify strict` does. */
+export function overFeed(frame: Parameters<typeof encodeBlockFrame>[0]): Frame | { readonly reason: string } {
+  const bytes = encodeBlockFrame(frame, stored)
+  const { header } = frame.block
+  const { deltaHash, level } = decodeFrame(bytes, stored)
+  const named = { block: refOf(header), parent: header.parentHash, level, deltaHash: toHex(deltaHash) }
+  const verdict = checkFrame(bytes, { ...named, frameDigest: frameDigestOf(bytes) }, 'strict', stored)
+  return verdict.kind === 'good' ? verdict.frame : verdict
+}
+
+/** Fetches a block, and returns its frame as a replica decodes it. The client must contradict nothing. */
+export async function frameOf(results: ClientBlock): Promise<Frame> {
+  const { frame, ignored } = await fetchFrom(results)
+  assert.deepEqual(ignored, [])
+  const received = overFeed(frame)
+  return 'reason' in received ? assert.fail(received.reason) : received
+}
+
+/** Creates a store whose only block is this one. */
+export function storeWith(frame: Frame): Store {
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  store.initialise(createChainBuilder().identity, {
+    header: frame.block.header,
+    hashesBelow: new Uint8Array(),
+  })
+  store.commit((writer) => writer.prepend(frame))
+  return store
+}
+
+/** Serves a store as a replica that has no rules for any block. */
+export function replicaOn(store: Store): Ask {
+  const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
+  sharedStatus.setReady()
+  const noRules = (): never => {
+    throw new Fault('chain/unknown-fork', 'the chain has no rule set')
+  }
+  const config = { ...createChainBuilder().genesis.config, rulesAt: noRules, simulatedRules: noRules }
+  const { handle } = createRpcHandler(
+    { clientVersion: 'test', serve: 'eager', cacheBytes: 1_000_000, callGasMax: 0, callTimeMaxMs: 60_000 },
+    {
+      store,
+      sharedStatus,
+      config,
+      clock: createVirtualClock(),
+      log: silent,
+      meter: createMeterRegistry(),
+      onceChanged: () => () => {},
+    },
+  )
+  return async (method, ...params) => {
+    const got = await handle(
+      utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params })),
+      new AbortController(),
+    )
+    const item = 'items' in got ? got.items[0] : undefined
+    if (item?.kind === 'forward') return FORWARDED
+    const text =
+      item?.kind === 'encoded' ? fromUtf8(joinParts(item.parts)) : item?.kind === 'responded' && item.json
+    const { result, error } = JSON.parse(text || assert.fail(`${method}: ${JSON.stringify(got)}`))
+    return error ?? result
+  }
+}
+
+/** Asserts that a replica responds as the client did, in every method that returns a part of the block. */
+export async function assertSameAnswers(
+  ask: Ask,
+  { block, receipts, header, raw, rawReceipts }: ClientBlock,
+  chain: 'canonical' | 'side' = 'canonical',
+): Promise<void> {
+  const { hash, number, transactions } = block
+  const expect = async (result: unknown, method: string, ...params: readonly unknown[]): Promise<void> => {
+    if (result === undefined) return
+    assert.deepEqual({ [method]: await ask(method, ...params) }, { [method]: result })
+  }
+  const logs = receipts.flatMap((receipt) => receipt['logs'])
+  await expect(block, 'eth_getBlockByHash', hash, true)
+  await expect(
+    { ...block, transactions: transactions.map((one) => one['hash']) },
+    'eth_getBlockByHash',
+    hash,
+    false,
+  )
+  await expect(header, 'eth_getHeaderByHash', hash)
+  await expect(receipts, 'eth_getBlockReceipts', hash)
+  await expect(raw, 'debug_getRawBlock', hash)
+  await expect(rawReceipts, 'debug_getRawReceipts', hash)
+  await expect(logs, 'eth_getLogs', { blockHash: hash })
+  if (chain === 'canonical') await expect(logs, 'eth_getLogs', { fromBlock: number, toBlock: number })
+  for (const [i, transaction] of transactions.entries()) {
+    await expect(transaction, 'eth_getTransactionByBlockHashAndIndex', hash, `0x${i.toString(16)}`)
+    if (chain === 'side') continue
+    await expect(transaction, 'eth_getTransactionByHash', transaction['hash'])
+    await expect(receipts[i], 'eth_getTransactionReceipt', transaction['hash'])
+  }
+}
