@@ -59,6 +59,30 @@ export class PartialTrie {
   }
 
   /**
+   * Yields all hashed keys, which requires every node of the trie.
+   *
+   * @throws MissingNode
+   */
+  *keys(): Generator<Uint8Array> {
+    const path = new Uint8Array(HASH_BYTES)
+    yield* this.#keysBelow(this.#resolveRoot(path), path, 0)
+  }
+
+  *#keysBelow(node: Node | undefined, path: Uint8Array, depth: number): Generator<Uint8Array> {
+    if (node instanceof Leaf) yield node.key
+    else if (node instanceof Extension) {
+      node.path.forEach((nibble, i) => setNibble(path, depth + i, nibble))
+      const at = depth + node.path.length
+      yield* this.#keysBelow(this.#resolveExtension(node, path, at), path, at)
+    } else if (node instanceof Branch) {
+      for (let nibble = 0; nibble < 16; nibble++) {
+        setNibble(path, depth, nibble)
+        yield* this.#keysBelow(this.#resolveChild(node, path, depth), path, depth + 1)
+      }
+    }
+  }
+
+  /**
    * Applies the changes, deletions last. A branch that has gained a child by then does not collapse, so fewer
    * nodes are required.
    *

@@ -16,12 +16,14 @@ export class Preimages {
   /** Keyed by hash prefix, because small integers are much faster map keys than hex strings. */
   readonly #byPrefix = new Map<number, Preimage>()
 
-  constructor(all: readonly Uint8Array[]) {
-    for (const bytes of all) {
-      const hash = keccak256(bytes)
-      const prefix = prefixOf(hash)
-      this.#byPrefix.set(prefix, { hash, bytes, next: this.#byPrefix.get(prefix) })
-    }
+  constructor(all: readonly Uint8Array[] = []) {
+    for (const bytes of all) this.add(bytes)
+  }
+
+  add(bytes: Uint8Array): void {
+    const hash = keccak256(bytes)
+    const prefix = prefixOf(hash)
+    this.#byPrefix.set(prefix, { hash, bytes, next: this.#byPrefix.get(prefix) })
   }
 
   get(hash: Uint8Array): Uint8Array | undefined {

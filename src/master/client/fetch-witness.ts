@@ -4,6 +4,7 @@
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { type Witness, witnessFromJson } from '#chain/block/witness.ts'
+import { jsonBytes, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { classifyError } from '#rpc/dialect/client-errors.ts'
 import { CODE } from '#rpc/errors.ts'
@@ -14,18 +15,40 @@ import type { ExecutionClient } from './client.ts'
 export const WITNESS_METHODS = ['debug_executionWitness', 'debug_executionWitnessByBlockHash'] as const
 export type WitnessMethod = (typeof WITNESS_METHODS)[number]
 
-export type WitnessOutcome = { readonly witness: Witness } | { readonly error: RpcError }
+export type WitnessOutcome<T = Witness> = { readonly witness: T } | { readonly error: RpcError }
 
 /**
  * Fetches the witness of a block, or the client's JSON-RPC error.
  *
  * @throws Fault master/client-bad-response, and the errors of ExecutionClient.request
  */
-export async function fetchWitness(
+export function fetchWitness(
   client: ExecutionClient,
   hash: BlockHash,
-  method: WitnessMethod = 'debug_executionWitness',
+  method?: WitnessMethod,
 ): Promise<WitnessOutcome> {
+  return requestWitness(client, hash, { method, decode: witnessFromJson })
+}
+
+/** Like {@link fetchWitness}, but decodes only the trie nodes, whose form does not depend on the block's fork. */
+export function fetchWitnessNodes(
+  client: ExecutionClient,
+  hash: BlockHash,
+  method?: WitnessMethod,
+): Promise<WitnessOutcome<readonly Uint8Array[]>> {
+  const decode = (json: unknown): Uint8Array[] =>
+    jsonList(jsonObject(json, 'a witness')['state'], 'state').map((node) => jsonBytes(node, 'state'))
+  return requestWitness(client, hash, { method, decode })
+}
+
+async function requestWitness<T>(
+  client: ExecutionClient,
+  hash: BlockHash,
+  {
+    method = 'debug_executionWitness',
+    decode,
+  }: { readonly method: WitnessMethod | undefined; readonly decode: (json: unknown) => T },
+): Promise<WitnessOutcome<T>> {
   const outcome = await client.request(method, [hash]).catch((error) => {
     // This includes the other witnesses on a WebSocket that an oversized one has closed. Retrying them together
     // would close it again, so they all fall back to proofs.
@@ -39,7 +62,7 @@ export async function fetchWitness(
   }
   if (outcome.result === null) return { error: { code: CODE.server, message: 'it returned null' } }
   try {
-    return { witness: witnessFromJson(outcome.result) }
+    return { witness: decode(outcome.result) }
   } catch (cause) {
     if (!(cause instanceof Fault)) throw cause
     const message = `cannot decode witness of block ${hash} from execution client: ${messageOf(cause)}`

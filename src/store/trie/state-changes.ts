@@ -2,7 +2,6 @@
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { ACCOUNT_BYTES } from '#chain/state-view.ts'
 import { type HashedChanges, HashedChangesBuilder, noChanges } from '#chain/trie/state-trie.ts'
-import type { LeafChange } from '#chain/trie/update.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { equalBytes, shortLived } from '#lib/bytes.ts'
 import type { Row } from '#io/storage/key-value.ts'
@@ -46,6 +45,6 @@ function accountOf(stored: Uint8Array): HashedChanges['account'] {
   return account
 }
 
-function slotOf(key: Uint8Array, stored: Uint8Array): LeafChange {
+function slotOf(key: Uint8Array, stored: Uint8Array): HashedChanges['slots'][number] {
   return { key, value: stored.length === 0 ? undefined : encodeRlp(stored) }
 }

@@ -7,6 +7,8 @@ import type { SenderlessBlock } from '#chain/block/block-rlp.ts'
 import type { Source } from '#chain/block/frame.ts'
 import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
 import type { Header } from '#chain/header/header.ts'
+import { Fault } from '#lib/fault.ts'
+import { isResponseTooLarge } from '#master/client/calls.ts'
 
 export interface ChangeSource {
   readonly name: Source
@@ -14,7 +16,7 @@ export interface ChangeSource {
    * Returns the block's changes, proven complete against both headers' state roots.
    *
    * @returns `gap` if the client has pruned the state that the proof needs
-   * @throws the errors of ExecutionClient.call that mean that the client is unreachable
+   * @throws Fault master/client-lost, master/client-busy, and the signal's reason
    */
   fetch(block: BlockWithParent, signal: AbortSignal): Promise<ProvenChanges | Unavailable | 'gap'>
 }
@@ -34,4 +36,16 @@ export interface ProvenChanges {
 export interface Unavailable {
   /** The reason, for operators: the client does not offer the source, or its response is incomplete or wrong. */
   readonly unavailable: string
+}
+
+/**
+ * Returns the reason for which an error makes a source unavailable. That includes a timeout and an oversized response,
+ * which would recur with the same block.
+ *
+ * @throws `error` if it is a bug, or would affect every other source too
+ */
+export function reasonOf(error: unknown): string {
+  if (!(error instanceof Fault) || error.code === 'master/client-busy') throw error
+  if (error.code === 'master/client-lost' && !isResponseTooLarge(error)) throw error
+  return error.message
 }

@@ -9,10 +9,9 @@ import { anySignal, orAborted } from '#lib/abort.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
-import { isResponseTooLarge } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { ClientPeer, type ClientPeerOptions } from '#master/client/client-peer.ts'
-import type { BlockWithParent, ChangeSource } from './change-source.ts'
+import { type BlockWithParent, type ChangeSource, reasonOf } from './change-source.ts'
 import { createNodeCache, diffStates, type NodeSource } from './diff-states.ts'
 import { HintedNodes, KnownKeys } from './hinted-nodes.ts'
 import { snapNodes } from './snap-nodes.ts'
@@ -73,8 +72,8 @@ export function createTrieSources(
         if (accounts === undefined) throw signal.reason
         return deltaFromDiffs(accounts)
       } catch (error) {
-        if (cancelled.aborted || !(error instanceof Fault) || isUnreachable(error)) throw error
-        return { unavailable: error.message }
+        if (cancelled.aborted) throw error
+        return { unavailable: reasonOf(error) }
       } finally {
         timer.cancel()
         ended.abort()
@@ -89,11 +88,4 @@ export function createTrieSources(
     }),
     walk: sourceOf('walk', ({ overSnap, diff }) => diff(overSnap)),
   }
-}
-
-/** A timeout or an oversized response would recur with the same block, so the next source should be tried. */
-function isUnreachable(fault: Fault): boolean {
-  return (
-    (fault.code === 'master/client-lost' && !isResponseTooLarge(fault)) || fault.code === 'master/client-busy'
-  )
 }

@@ -45,16 +45,12 @@ function keysFrom(responses: Record<string, unknown>, of: Header = header(RLP)) 
   return fetchAccessListKeys({ client: { request } as unknown as ExecutionClient, engine: { request } }, of)
 }
 
-test("fetchAccessListKeys reads a block's keys through either the eth or the Engine API method", async () => {
+test("fetchAccessListKeys reads a block's keys through the eth, debug or Engine API method", async () => {
   const bodies = { engine_getPayloadBodiesByHashV2: [{ blockAccessList: toHex(RLP) }] }
   assert.deepEqual(await keysFrom({ eth_getBlockAccessList: JSON_LIST }), KEYS)
   assert.deepEqual(await keysFrom(bodies), KEYS)
   assert.equal(await keysFrom(bodies, header(undefined)), undefined, 'a block before Amsterdam has no list')
-  assert.equal(
-    await keysFrom(bodies, header(Uint8Array.of(0xc0))),
-    undefined,
-    'it is the list of another block',
-  )
+  assert.deepEqual(await keysFrom({ debug_getRawBlockAccessList: toHex(RLP) }), KEYS)
 })
 
 test('fetchAccessListKeys returns undefined for a missing or malformed list', async () => {

@@ -5,11 +5,13 @@
 import assert from 'node:assert/strict'
 import { appendFileSync, copyFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { headerFromJson } from '#chain/header/header-json.ts'
 import { createPrng } from '#lib/prng.ts'
 import { toHex as hexOf } from '#lib/bytes.ts'
 import { fromHex } from '#lib/bytes.ts'
 import { Devnet, type Hex, toHex } from '#test/e2e/geth/devnet.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
+import { type ClaimTally, compareClaims } from './claim-sources.ts'
 import { mixture, combineVectors } from './mixture.ts'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
 import { createProver, type Prover } from './prover.ts'
@@ -25,6 +27,7 @@ export interface Outcome {
   readonly proofs: number
   readonly mgas: number
   readonly sources: TrieSources['tally']
+  readonly claims: ReadonlyMap<string, ClaimTally>
 }
 
 const PROVEN_PER_BLOCK = 3
@@ -39,6 +42,8 @@ export async function runAdversarial(options: {
   readonly blocks: number
   readonly seed: number
   readonly fork: 'osaka' | 'amsterdam'
+  /** Also gives each block to reth, and compares the changes that it claims. */
+  readonly withReth?: boolean
   readonly onBlock?: (number: number) => void
   /** Output directory for the chain (`chain.rlp`) and its `genesis.json`. */
   readonly out?: string
@@ -59,6 +64,11 @@ export async function runAdversarial(options: {
     // It has the default state scheme and no free peer slot.
     const ordinary = await net.addNode({ kind: 'ordinary', args: ['--maxpeers', '0', '--nat', 'none'] })
     await using sources = new TrieSources(`ipc:${ordinary.ipc}`)
+    // geth has access lists from Amsterdam on, whereas reth builds one for any block.
+    const claimants = options.fork === 'amsterdam' ? [ordinary] : []
+    if (options.withReth) claimants.push(await net.addNode({ kind: 'reth' }))
+    const claims = new Map<string, ClaimTally>()
+    let parent = headerFromJson(await rpc('eth_getBlockByNumber', '0x0', false))
     const prover = createProver(readFileSync(net.genesisFile, 'utf8'))
     if (options.out !== undefined) {
       mkdirSync(options.out, { recursive: true })
@@ -83,6 +93,13 @@ export async function runAdversarial(options: {
         await sources.compare(block.hash, changes)
         if (number % TAMPER_EVERY_BLOCKS === 1)
           await sources.tamper(block.hash, changes, prng.child(`lies ${number}`))
+        for (const claimant of claimants)
+          await compareClaims(
+            claimant,
+            { header, parent, expected: changes },
+            { prng: prng.child(`claims ${number}`), tally: claims },
+          )
+        parent = header
         const receipts = (await rpc('eth_getBlockReceipts', block.hash)) as {
           status: Hex
           from: Hex
@@ -103,7 +120,7 @@ export async function runAdversarial(options: {
       options.onBlock?.(number)
     }
     const mgas = Number(prover.gasUsed()) / 1e6
-    return { ...tally, blocks: options.blocks, vectors: counts, mgas, sources: sources.tally }
+    return { ...tally, blocks: options.blocks, vectors: counts, mgas, sources: sources.tally, claims }
   } finally {
     await net.stop()
   }

@@ -1,0 +1,96 @@
+/**
+ * Fetches reth's execution outcome of a block (`reth_getBlockExecutionOutcome`), which is revm's `BundleState` as
+ * JSON. It is only decoded here. reth executes the canonical block of the same number, so after a reorg the outcome
+ * may belong to another block.
+ */
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import {
+  type JsonObject,
+  jsonBigint,
+  jsonBytes,
+  jsonFixed,
+  jsonNumber,
+  jsonObject,
+} from '#chain/codec/json-fields.ts'
+import type { AccountClaim } from '#chain/proof/claims.ts'
+import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { bigintTo, concatBytes, toHex } from '#lib/bytes.ts'
+import type { ExecutionClient } from './client.ts'
+import { decodeState, fetchCodes } from './fetch-proofs.ts'
+
+/** EIP-7702. */
+const DELEGATION_PREFIX = Uint8Array.of(0xef, 0x01, 0x00)
+const WIPED_STATUSES: readonly unknown[] = ['Destroyed', 'DestroyedChanged', 'DestroyedAgain']
+
+/**
+ * Fetches the accounts that a block has written. New code that the outcome omits is fetched with `eth_getCode`.
+ *
+ * @throws Fault master/client-bad-response, and the errors of ExecutionClient.call
+ */
+export async function fetchOutcome(
+  client: ExecutionClient,
+  hash: BlockHash,
+): Promise<readonly AccountClaim[]> {
+  const outcome = await client.call('reth_getBlockExecutionOutcome', [hash])
+  const claims = decodeState(`block ${hash}`, () => {
+    const { state, contracts } = jsonObject(jsonObject(outcome, 'the outcome')['bundle'], 'bundle')
+    return Object.entries(jsonObject(state, 'state')).map(([address, account]) =>
+      claimOf(address, jsonObject(account, 'an account'), jsonObject(contracts ?? {}, 'contracts')),
+    )
+  })
+  const lacking = claims.filter(({ needsCode }) => needsCode)
+  const codes = await fetchCodes(
+    client,
+    lacking.map(({ claim }) => toHex(claim.address)),
+    hash,
+  )
+  for (const [i, entry] of lacking.entries()) entry.claim = { ...entry.claim, code: codes[i] }
+  return claims.map(({ claim }) => claim)
+}
+
+function claimOf(
+  text: string,
+  account: JsonObject,
+  contracts: JsonObject,
+): { claim: AccountClaim; readonly needsCode: boolean } {
+  const address = jsonFixed(text, 20, 'an address')
+  if (account['info'] === null)
+    return { claim: { address, exists: false, slots: new Map() }, needsCode: false }
+  const info = jsonObject(account['info'], 'info')
+  const codeHash = jsonFixed(info['code_hash'], 32, 'code_hash')
+  const original = jsonObject(account['original_info'] ?? {}, 'original_info')
+  // The outcome also has the code of every written contract, which is not worth decoding.
+  const isNewCode = info['code_hash'] !== original['code_hash'] && toHex(codeHash) !== EMPTY_CODE_HASH
+  const code = isNewCode ? codeOf(info['code'] ?? contracts[toHex(codeHash)]) : undefined
+  const slots = Object.entries(jsonObject(account['storage'], 'storage')).map(
+    ([key, slot]) => [toHex(wordOf(key)), wordOf(jsonObject(slot, 'a slot')['present_value'])] as const,
+  )
+  const claim = {
+    address,
+    exists: true,
+    // A nonce is a JSON number, which is rounded above 2^53. Only a genesis sets one that high.
+    nonce: info['nonce'] === original['nonce'] ? undefined : BigInt(jsonNumber(info['nonce'], 'nonce')),
+    balance: jsonBigint(info['balance'], 'balance'),
+    codeHash,
+    code,
+    slots: new Map(slots),
+    isWiped: WIPED_STATUSES.includes(account['status']),
+  }
+  return { claim, needsCode: isNewCode && code === undefined }
+}
+
+/** Returns undefined for a form of revm's `Bytecode` that is not known here. Analysed code is padded at its end. */
+function codeOf(bytecode: unknown): Uint8Array | undefined {
+  const { LegacyAnalyzed: analysed, Eip7702: delegation } = jsonObject(bytecode ?? {}, 'code')
+  if (delegation !== undefined) {
+    const target = jsonObject(delegation, 'a delegation')['delegated_address']
+    return concatBytes(DELEGATION_PREFIX, jsonFixed(target, 20, 'delegated_address'))
+  }
+  if (analysed === undefined) return undefined
+  const { bytecode: padded, original_len: length } = jsonObject(analysed, 'code')
+  return jsonBytes(padded, 'bytecode').subarray(0, jsonNumber(length, 'original_len'))
+}
+
+function wordOf(value: unknown): Uint8Array {
+  return bigintTo(jsonBigint(value, 'a storage word'), 32)
+}

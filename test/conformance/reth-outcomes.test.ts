@@ -1,0 +1,60 @@
+/** Proves the execution outcomes that were recorded from reth 2.5.1, and compares them with Drover's execution. */
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import test from 'node:test'
+import { blockFromRlp } from '#chain/block/block-rlp.ts'
+import { witnessFromJson } from '#chain/block/witness.ts'
+import { decodeRlp } from '#chain/codec/rlp.ts'
+import { parseGenesis } from '#chain/fork/genesis-file.ts'
+import type { Header } from '#chain/header/header.ts'
+import { recoverSender } from '#chain/transaction/sender.ts'
+import { deriveBlock } from '#evm/block/derive-block.ts'
+import { fromHex, type Hex } from '#lib/bytes.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { createClaimSources } from '#master/source/changes/claim-sources.ts'
+import { RethReplay } from '#test/e2e/execution-clients/replay.ts'
+import { needs, testData } from '#test/support/prerequisites.ts'
+import '#test/support/wasm.ts'
+
+test(
+  'every recorded outcome of reth yields the changes of execution, also after reorgs',
+  needs('reth'),
+  async () => {
+    const genesis = parseGenesis(readFileSync(join(testData('reth'), 'genesis.json'), 'utf8'))
+    const reth = new RethReplay('ipc')
+    const resultOf = (method: string, params: readonly unknown[]): unknown =>
+      reth.recorded({ method, params: [...params] })?.result ?? assert.fail(`${method} is not recorded`)
+    const client = {
+      call: async (method, params) => resultOf(method, params),
+      request: async (method, params) => ({ result: resultOf(method, params) }),
+    } as ExecutionClient
+    const { outcome } = createClaimSources(client, {
+      clock: createClock(),
+      profile: { now: () => ({ witness: { kind: 'offered', method: 'debug_executionWitness' } }) },
+    })
+    const headers = new Map<string, Header>([[genesis.header.hash, genesis.header]])
+    const seen = { codes: 0, slots: 0 }
+    for (const _ of reth.steps.slice(1)) {
+      reth.advance()
+      for (const hash of reth.chain().filter((each) => !headers.has(each))) {
+        const body = blockFromRlp(decodeRlp(fromHex(resultOf('debug_getRawBlock', [hash]) as Hex)))
+        const { header } = body
+        headers.set(hash, header)
+        const executed = deriveBlock(
+          { ...body, senders: body.transactions.map((each) => recoverSender(each) ?? assert.fail()) },
+          genesis.config.rulesAt(header.number, header.timestamp),
+          witnessFromJson(resultOf('debug_executionWitness', [hash])),
+        )
+        assert.ok('frame' in executed)
+        const { delta, before } = executed.frame
+        const block = { header, parent: headers.get(header.parentHash) ?? assert.fail(), body }
+        assert.deepEqual(await outcome.fetch(block, new AbortController().signal), { delta, before }, hash)
+        seen.codes += delta.codes.length
+        seen.slots += delta.slots.count
+      }
+    }
+    assert.ok(headers.size > 34 && seen.codes > 0 && seen.slots > 100, JSON.stringify([headers.size, seen]))
+  },
+)
