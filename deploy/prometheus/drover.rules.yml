@@ -122,6 +122,14 @@ groups:
         annotations:
           summary: Master {{ $labels.instance }} is down
           description: Another master is publishing new blocks. Restart it before the other one fails.
+      - alert: DroverFollowingWithoutRules
+        expr: max by (cluster) (drover_master_condition{code="fork/no-rules"} or drover_replica_condition{code="fork/no-rules"}) == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Following without rules
+          description: The execution client serves calls, estimates, traces and fees. See drover status or a master's log for the reason, and whether to upgrade drover or set --trust-rules-at.
       - alert: DroverStateSyncNoSource
         expr: drover_replica_condition{code="state-sync/no-source"} == 1
         for: 5m
@@ -378,14 +386,6 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a master has stopped at a block that no source proves: its head stays at that block's parent, and it keeps retrying"
           description: The master's log and drover status give the reason for each source; make the execution client offer one of them, or upgrade drover.
-      - alert: DroverForkNoRules
-        expr: drover_replica_condition{code="fork/no-rules"} == 1 or drover_master_condition{code="fork/no-rules"} == 1
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ $labels.instance }}: blocks are followed without trusted rules: execution clients serve calls, estimates, traces and fees"
-          description: Drover status shows the reason, and whether to upgrade drover or set --trust-rules-at.
       - alert: DroverForkPassed
         expr: drover_replica_condition{code="fork/passed"} == 1
         for: 15s

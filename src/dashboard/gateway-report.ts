@@ -4,7 +4,7 @@
  */
 import type { JsonInteger } from '#lib/json-integer.ts'
 import type { SyncProgress } from '#link/codec/link.ts'
-import type { DisputeReport, StopReport } from '#link/codec/master-status.ts'
+import type { DisputeReport, StopReport, UntrustedRules } from '#link/codec/master-status.ts'
 import type { ClientPhase, ReplicaPhase } from './states.ts'
 
 export interface GatewayReport {
@@ -28,6 +28,11 @@ export interface GatewayReport {
   readonly leader: string | null
   readonly dispute?: DisputeReport | undefined
   readonly stopped?: StopReport | undefined
+  readonly rules?: RulesReport | undefined
+}
+
+export interface RulesReport extends UntrustedRules {
+  readonly source?: string | undefined
 }
 
 interface ReplicaReport {

@@ -8,6 +8,7 @@
 import type { DisputeReport } from '#link/codec/master-status.ts'
 import { CONDITIONS } from '#telemetry/condition-table.ts'
 import type { Verdict } from './contract.ts'
+import type { RulesReport } from './gateway-report.ts'
 
 export interface ProblemValues {
   /** The affected members: `r1 and r2`. */
@@ -39,6 +40,7 @@ export interface ProblemValues {
   readonly isDev: boolean
   /** Present if a master has reported it. */
   readonly dispute?: DisputeReport | undefined
+  readonly rules?: RulesReport | undefined
 }
 
 export type ProblemText = Omit<Verdict, 'since'>
@@ -165,6 +167,15 @@ export const PROBLEMS = {
     effect: sentences(failures, 'Another master is publishing new blocks.'),
     advice: isDev ? 'No action needed: it restarts automatically.' : 'Restart it before the other one fails.',
   }),
+  noRules: ({ rules }) => ({
+    level: 'warning',
+    title: 'Following without rules',
+    effect: sentences(
+      'The execution client serves calls, estimates, traces and fees.',
+      rules === undefined ? '' : describeRules(rules),
+    ),
+    advice: sentence(rules?.remedy ?? CONDITIONS['fork/no-rules'].remedy),
+  }),
   noStateSource: ({ who }) => ({
     level: 'warning',
     title: `${who}: state sync has no source`,
@@ -207,4 +218,15 @@ function timeLeft(left: string | null): string {
 
 function sentences(...all: readonly string[]): string {
   return all.filter((one) => one !== '').join(' ')
+}
+
+/** Says why the rules are not trusted, how blocks are proven meanwhile, and how well the rules have matched. */
+export function describeRules({ reason, source, matched }: RulesReport): string {
+  return sentences(
+    sentence(reason),
+    source === undefined ? '' : `The source in use is ${source}.`,
+    matched === undefined
+      ? ''
+      : `Blocks that the nearest rules have matched in a row: ${matched.toLocaleString('en')}.`,
+  )
 }

@@ -42,12 +42,29 @@ const has = (...conditions: readonly string[]): Partial<MemberSummary> => ({ con
 /** A cluster that is attached to a running node. */
 const ATTACHED = { chain: { hasPartialState: true } }
 
+const UNTRUSTED = {
+  reason: 'this release does not know the fork moonTime 9',
+  source: 'walk',
+  matched: 1_200,
+  remedy: 'upgrade drover',
+}
+
 const format = ({ level, title, effect, advice }: Verdict): string =>
   [`${level}: ${title}.`, effect, ...(advice === null ? [] : [`→ ${advice}`])].join(' ')
 
 /** Each situation with the full text of its verdict. */
 const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   ['a healthy cluster', cluster(), 'ok: Healthy. All 3 replicas are serving the latest block.'],
+  [
+    'blocks without trusted rules',
+    cluster({ m1: has('fork/no-rules'), r1: has('fork/no-rules') }, { rules: UNTRUSTED }),
+    'warning: Following without rules. The execution client serves calls, estimates, traces and fees. This release does not know the fork moonTime 9. The source in use is walk. Blocks that the nearest rules have matched in a row: 1,200. → Upgrade drover.',
+  ],
+  [
+    'a master that is down, which the lack of rules does not hide',
+    cluster({ m1: has('fork/no-rules'), m2: down() }, { rules: UNTRUSTED }),
+    'warning: Master m2 is down. No request failed in the last minute. Another master is publishing new blocks. → Restart it before the other one fails.',
+  ],
   [
     'a healthy cluster of one replica',
     { ...cluster(), members: [member('r1', 'replica')] },

@@ -7,6 +7,7 @@
 import { type Condition, conditionOf } from '#telemetry/condition-table.ts'
 import type { DisputeReport, StopReport } from '#link/codec/master-status.ts'
 import type { MemberRole, MemberSummary, Verdict } from './contract.ts'
+import type { RulesReport } from './gateway-report.ts'
 import { describeMissingState, describeRejectedRequests, type Problem, PROBLEMS } from './problems.ts'
 
 export interface VerdictInput {
@@ -18,6 +19,7 @@ export interface VerdictInput {
   readonly dev: object | null
   readonly dispute?: DisputeReport | undefined
   readonly stopped?: StopReport | undefined
+  readonly rules?: RulesReport | undefined
 }
 
 /** Detects one problem. Returns the affected members, or undefined if the problem is absent. */
@@ -91,7 +93,8 @@ const RULES = {
   replicaDown: ({ replicas }) => nonEmpty(replicas.filter(isDown)),
   replicaCatchesUp: ({ replicas }) => nonEmpty(replicas.filter(({ state }) => state === 'catching up')),
   oneMasterDown: ({ masters }) => nonEmpty(masters.filter(isDown)),
-  // It can last for months, so it must not hide another problem.
+  // These can last for months, so they must not hide another problem.
+  noRules: ({ members }) => notDown(members.filter(({ conditions }) => conditions.includes('fork/no-rules'))),
   noStateSource: ({ replicas }) =>
     notDown(replicas.filter(({ conditions }) => conditions.includes('state-sync/no-source'))),
 } as const satisfies Readonly<Record<Problem, Rule>>
@@ -117,6 +120,7 @@ const BY_CONDITION: readonly Problem[] = [
   'headBehind',
   'headStale',
   'impaired',
+  'noRules',
   'noStateSource',
 ]
 
@@ -127,6 +131,7 @@ const COVERED_CONDITIONS = [
   'chain/stalled',
   'head/stale',
   'gateway/head-behind',
+  'fork/no-rules',
   'state-sync/no-source',
 ]
 
@@ -159,6 +164,7 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
     missingState: describeMissingState(chain.hasPartialState),
     condition: { message, detail: more, remedy: stop?.text ?? condition?.remedy ?? '' },
     dispute: facts.dispute,
+    rules: facts.rules,
     failures: describeFailures(facts),
     serving: `${serving.length} of ${replicas.length} replicas ${serving.length === 1 ? 'is' : 'are'} serving.`,
   })

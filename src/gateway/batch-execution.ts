@@ -61,6 +61,8 @@ import {
 import { prefersFallback } from './forward/fallback.ts'
 import type { Coverage } from './routing/coverage.ts'
 import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
+import { FEE_METHODS, feeResponse } from './forward/stand-in-settings.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
 import { withinLogLimits } from './forward/log-limits.ts'
 
 /** Forwarded responses that a batch may hold while it waits for memory. */
@@ -291,7 +293,9 @@ export class BatchExecution {
         const response = await this.#deps.transactions.status((params as [string])[0], searched, limits)
         return request.isAtReplica === true && response === UNKNOWN ? undefined : response // see mayBeFalseNegative
       })
-    let response = await this.#forwardRead(request)
+    let response = await (request.reason === 'no_rules' && FEE_METHODS.test(call.method)
+      ? this.#forwardFee(request, head)
+      : this.#forwardRead(request))
     if (response !== undefined || !request.hasFallback)
       this.#forwards.set(call, originOfForward(reasonOf(request), response))
     response &&= withinLogLimits(request, response, this.#deps.settings().logsMax)
@@ -340,6 +344,25 @@ export class BatchExecution {
       call,
       atServedHead(call.method, response, { ...searched, preconfirmations: this.#deps.preconfirmations }),
     )
+  }
+
+  /** These methods name no block, so their results are derived from calls that can be pinned to the served head. */
+  async #forwardFee(request: ForwardRequest, head: HeadContext): Promise<ForwardResponse | undefined> {
+    const at = { number: quantityText(head.head.number), hash: head.head.hash }
+    const responses: (ForwardResponse | undefined)[] = []
+    const derived = await feeResponse(request.method, {
+      head,
+      settings: this.#deps.settings(),
+      request: async (method, params) => {
+        responses.push(await this.#forward({ method, params, at, reason: request.reason }))
+        return responses.at(-1)
+      },
+    })
+    if (derived === undefined) {
+      const last = responses.at(-1)
+      return last === undefined || last.isOwn ? last : this.#forward(request)
+    }
+    return responses.every((one) => one?.isShared) ? { ...derived, isShared: true } : derived
   }
 
   /** A client that proves only its own head can supply the state at the next served head. */

@@ -33,7 +33,7 @@ import type { Link, Status } from '#link/client.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
 import { Admission } from './routing/admission.ts'
 import { createForwarder } from './forward/forward.ts'
-import { createDevNodeOverride } from './forward/dev-node-override.ts'
+import { createDevNodeOverride, type DevNodeOverride } from './forward/dev-node-override.ts'
 import { createHolds } from './forward/hold.ts'
 import { createStandIn, type StandIn } from './forward/stand-in.ts'
 import { createMasterSelector } from './forward/master-selector.ts'
@@ -403,8 +403,13 @@ function startForwarding(
     ) ?? []
   const upstreams = createUpstreams(endpoints('upstream'), { links, clock, log, metrics })
   const direct = createForwarder({ masters, upstreams, clock, isShort })
-  const forward = options.cacheBytes ? coalesceForwards(direct) : direct
-  const devNodeOverride = createDevNodeOverride({ forward, head, clock, conditions })
+  // A dev node can change its state without a block.
+  const headOfCache = () => (devNodeOverride.isActive() ? undefined : head.served())
+  const { cacheBytes: bytesMax } = options
+  const forward = bytesMax
+    ? coalesceForwards(direct, { bytesMax, head: headOfCache })
+    : { ...direct, clear() {} }
+  const devNodeOverride: DevNodeOverride = createDevNodeOverride({ forward, head, clock, conditions })
   const transactions = startTransactions(
     {
       syncTimeoutMs: options.syncSendTimeoutMs,
@@ -510,7 +515,7 @@ function createHandlers(
     clock,
     onWait(reason) {
       metrics.requestsDelayed.add(1, { reason })
-      if (reason === 'memory') cache.clear()
+      if (reason === 'memory') for (const one of [cache, components.forward]) one.clear()
     },
   })
   const rewrite = options.lenientParams ? canonicalBody : undefined

@@ -10,6 +10,7 @@ import { callObject, checkBlobFeeCap } from './decode/call-object.ts'
 import { feeHistoryParams } from './decode/fee-history.ts'
 import { logFilter } from './decode/filter.ts'
 import { anyBytes } from './decode/geth-hex.ts'
+import { nearestRulesParams } from './decode/nearest-rules.ts'
 import { blockOverrides, stateOverrides } from './decode/overrides.ts'
 import {
   address,
@@ -77,6 +78,7 @@ const OWN_CHECKS: Readonly<Record<string, Check>> = {
   eth_getProof: (params) => proofKeys(readParams(params, required(address), required(strings), AT)[1]),
   eth_getStorageValues: (params) => checkSlotCount(readParams(params, required(slotsByAddress), AT)[0]),
   eth_simulateV1: (params) => checkSimulationSize(readParams(params, required(simulationRequest), AT)[0]),
+  drover_callWithNearestRules: nearestRulesParams,
   debug_traceBlock: (params) =>
     tracedBlock(readParams(params, required(bytes), optional(traceConfig, {}))[0]),
   debug_traceCall: (params) => readParams(params, CALL, AT, optional(traceCallConfig, {})),

@@ -15,6 +15,7 @@ export const FORWARD_REASONS = {
   not_stored: 'no replica stores that part of the chain',
   replica_down: 'the replica that has the data is down',
   client_only: 'only a client can compute it',
+  no_rules: 'block has no trusted rules',
   pass_through: 'replicas lack the method or tracer',
   stand_in: 'no replica is available',
   dev_node: 'compared with the dev node',
@@ -28,4 +29,9 @@ export function toForwardReason(value: unknown): ForwardReason {
   return typeof value === 'string' && Object.hasOwn(FORWARD_REASONS, value)
     ? (value as ForwardReason)
     : 'other'
+}
+
+/** Returns whether a replica has forwarded a request, given as its JSON text, for the reason `no_rules`. */
+export function lacksRules(request: string): boolean {
+  return request.endsWith(',"reason":"no_rules"}')
 }

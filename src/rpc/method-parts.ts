@@ -12,6 +12,7 @@ const NAMES: readonly (readonly [NeededPart, RegExp])[] = [
   ['headers', /^eth_(accounts|pendingTransactions|sign|signTransaction|sendTransaction|resend)$/],
   ['state', /^eth_get(Balance|TransactionCount|Code|StorageAt|StorageValues|Proof)$/],
   ['state', /^(eth_(call|estimateGas|simulateV1)|trace_call(Many)?|drover_get(BlockDelta|StorageRange))$/],
+  ['state', /^drover_callWithNearestRules$/],
   ['index', /^(eth_get(Block|Uncle|TransactionBy|RawTransaction|TransactionReceipt|Logs)|debug_getRaw)/],
   ['index', /^(eth_(gasPrice|maxPriorityFeePerGas|feeHistory)|drover_(getLogs|transactionStatus))$/],
 ]

@@ -127,7 +127,7 @@ export const METHODS = {
     about:
       'simulation:object, block? → object[]: simulated blocks on top of a block, with the result of each call',
   },
-  eth_baseFee: { ...own, about: '→ quantity: base fee of the next block in wei' },
+  eth_baseFee: { ...light, about: '→ quantity: base fee of the next block in wei' },
   eth_gasPrice: { ...scan, about: '→ quantity: suggested gas price in wei' },
   eth_maxPriorityFeePerGas: { ...scan, about: '→ quantity: suggested priority fee in wei' },
   eth_feeHistory: {
@@ -323,6 +323,12 @@ export const METHODS = {
     costClass: 'compute',
     about:
       'address, start:slot?, limit:quantity?, block? → object: `storage` in the order of its keys, and the `next` start or null',
+  },
+  drover_callWithNearestRules: {
+    ...own,
+    costClass: 'compute',
+    about:
+      'method:text, params:object[] → bytes: `eth_call` or `eth_estimateGas` under rules that are not trusted. The result may be wrong, and is only for `drover compare`',
   },
   drover_getLogs: {
     ...own,

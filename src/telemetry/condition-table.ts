@@ -322,7 +322,8 @@ export const CONDITIONS = {
     message:
       'blocks are followed without trusted rules: execution clients serve calls, estimates, traces and fees',
     resolved: 'the rules at the head are trusted again',
-    remedy: 'drover status shows the reason, and whether to upgrade drover or set --trust-rules-at',
+    remedy:
+      "see drover status or a master's log for the reason, and whether to upgrade drover or set --trust-rules-at",
     ready: 'ready',
     level: 'warn',
   },

@@ -122,6 +122,12 @@ const RULES = {
     expression: `${up('master')} == 0 and on (cluster) ${byCluster('max', up('master'))} == 1`,
     for: '30s',
   },
+  noRules: {
+    name: 'DroverFollowingWithoutRules',
+    // One alert for the cluster. A single block may lack rules because its witness was incomplete.
+    expression: `${byCluster('max', `${condition('master', 'fork/no-rules')} or ${condition('replica', 'fork/no-rules')}`)} == 1`,
+    for: '1m',
+  },
   noStateSource: {
     name: 'DroverStateSyncNoSource',
     expression: `${condition('replica', 'state-sync/no-source')} == 1`,
@@ -139,6 +145,7 @@ const COVERED: readonly ConditionCode[] = [
   'state-sync/no-source',
   'master/block-rejected',
   'feed/disputed',
+  'fork/no-rules',
 ]
 const CONDITION_FOR = { error: '15s', warn: '5m', info: '15m' } as const
 

@@ -90,6 +90,7 @@ function validate(file: Uint8Array): { config: ChainConfig; header: HeaderFields
     const config = parseChainConfig(json)
     const alloc = new GenesisAlloc(document, fields.field('alloc'))
     const first = firstFields(fields, config)
+    checkTrie(config, first.timestamp)
     // Without rules, block 0 most likely has the fields of the known forks. A master compares it with its client's.
     const nearest = config.noRules === undefined ? nearestConfig(config) : ethereumFamily.read(config.json)
     const rules = nearest.rulesAt(0, first.timestamp)
@@ -121,6 +122,19 @@ function firstFields(fields: GenesisFields, { json }: ChainConfig): HeaderFields
     mixHash,
     nonce: bigintTo(fields.quantity('nonce', 64) ?? 0n, 8),
   }
+}
+
+/** Rejects a state that is not in a Merkle Patricia trie, because the genesis hash depends on its root. */
+function checkTrie({ json }: ChainConfig, timestamp: number): void {
+  const key =
+    ['enableVerkleAtGenesis', 'enableUBTAtGenesis'].find((one) => json[one] === true) ??
+    ['binaryTrieTime'].find((one) => (activationOf(json, one) ?? Infinity) <= timestamp)
+  if (key === undefined) return
+  throw new Fault(
+    'chain/unsupported-rules',
+    `config.${key} selects a state trie that this release cannot compute or prove`,
+    { key },
+  )
 }
 
 /** Rejects proof of stake under rules older than London's. geth allows it, but the EVM has no such fork. */

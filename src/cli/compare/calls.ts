@@ -1,4 +1,5 @@
 /** Decides whether a call may be sent to a production node, and pins it to one block. */
+import { runsWithNearestRules } from '#rpc/decode/nearest-rules.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import { hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
@@ -12,16 +13,19 @@ const UNPINNABLE =
 /** The block numbers, as quantities, that replace the tags. A tag that is absent is left as it is. */
 export type Tags = Readonly<Partial<Record<'latest' | 'safe' | 'finalized', string>>>
 
+export interface Mode {
+  readonly sendsTransactions: boolean
+  readonly untrustedRules?: boolean
+}
+
 /** Returns true if the method submits a signed transaction to a node's pool. */
 export function isSubmission(method: string): boolean {
   return method === 'eth_sendRawTransaction' || method === 'eth_sendRawTransactionSync'
 }
 
 /** Returns why a call is not sent, or undefined if it is. Only methods that are known to be reads are sent. */
-export function whyNotSent(
-  { method, params }: Call,
-  allowed: { readonly sendsTransactions: boolean },
-): string | undefined {
+export function whyNotSent({ method, params }: Call, allowed: Mode): string | undefined {
+  if (allowed.untrustedRules && !runsWithNearestRules(method)) return '--untrusted-rules compares only calls'
   if (isSubmission(method)) return allowed.sendsTransactions ? undefined : 'it needs --send-transactions'
   const known = methodOf(method)
   if (known?.where === 'filter' || /_(un)?subscribe$/.test(method)) return 'it keeps state in the server'

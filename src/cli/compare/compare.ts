@@ -6,12 +6,15 @@ import { createPrng } from '#lib/prng.ts'
 import { readCapturedRequests } from './captured-requests.ts'
 import { Comparison, type Pair } from './comparison.ts'
 import { Endpoint, type Request } from './endpoint.ts'
-import { generateRequests } from './generated-requests.ts'
+import { generateCalls, generateRequests } from './generated-requests.ts'
 import { CLIENT_FAILED } from './judge.ts'
+import { ruleProbes } from './rule-probes.ts'
 import { renderSummary, Report } from './report.ts'
 
 /** The run stops after this many calls in a row that the client has failed, so that it does not add to an overload. */
 const CLIENT_FAILURES_MAX = 20
+/** Nearly all of `ruleProbes`. */
+const EVIDENCE_CALLS_MIN = 500
 
 const options = {
   clientUrl: {
@@ -68,6 +71,11 @@ const options = {
     type: 'switch',
     help: 'Also replay the signed transactions in --file, one request at a time. They are broadcast and may be mined',
   },
+  untrustedRules: {
+    flag: 'untrusted-rules',
+    type: 'switch',
+    help: 'Compare only calls, which replicas run under the nearest rules although these are not trusted, and say whether to set --trust-rules-at',
+  },
   json: { flag: 'json', type: 'switch', help: 'Print JSON' },
 } as const satisfies OptionTable
 
@@ -88,6 +96,7 @@ export const compareCommand = defineCommand({
     'concurrency',
     'timeout',
     'send-transactions',
+    'untrusted-rules',
     'json',
   ],
   options,
@@ -96,10 +105,20 @@ export const compareCommand = defineCommand({
     const { same, different, refused, known } = summary.total
     if (same + different + refused + known === 0) notes.push('No call could be compared.')
     const ok = same + known > 0 && different + refused === 0 && !run.isAborted
+    const mayTrust = values.untrustedRules && ok && same + known >= EVIDENCE_CALLS_MIN
+    if (values.untrustedRules)
+      notes.push(
+        mayTrust
+          ? `The nearest rules gave the client's results. If \`drover status\` shows that they also match blocks, restart the masters with --trust-rules-at ${run.firstBlock}.`
+          : different > 0
+            ? "The nearest rules differ from the client's. Do not set --trust-rules-at: upgrade drover."
+            : `This run is no evidence, which takes ${EVIDENCE_CALLS_MIN} compared calls and no refusal. Do not set --trust-rules-at yet.`,
+      )
+    const trust = values.untrustedRules && { trustRulesAt: mayTrust ? run.firstBlock : null }
     const title = `Compared ${run.requests} requests, from block ${run.firstBlock} on.`
     process.stdout.write(
       values.json
-        ? `${JSON.stringify({ ok, requests: run.requests, firstBlock: run.firstBlock, notes, ...summary }, null, 2)}\n`
+        ? `${JSON.stringify({ ok, requests: run.requests, firstBlock: run.firstBlock, ...trust, notes, ...summary }, null, 2)}\n`
         : `${[title, '', renderSummary(summary), ...notes].join('\n')}\n`,
     )
     process.exitCode = ok ? 0 : 1
@@ -151,10 +170,15 @@ async function runComparison(values: OptionValues<typeof options>) {
     const block = await comparison.commonBlock(first)
     await requireGateway(first)
     if (block.lag > 2) notes.push(`The gateway was ${block.lag} blocks behind the client.`)
-    source =
+    const given =
       path === undefined
-        ? generateRequests(first.client, block.number, createPrng(block.hash))
+        ? (values.untrustedRules ? generateCalls : generateRequests)(
+            first.client,
+            block.number,
+            createPrng(block.hash),
+          )
         : readCapturedRequests(path, (line) => invalid.count++ === 0 && (invalid.firstLine = line))
+    source = values.untrustedRules ? withProbes(given) : given
     await Promise.all(pairs.map(work))
     if (invalid.count > 0)
       notes.push(
@@ -174,6 +198,11 @@ async function runComparison(values: OptionValues<typeof options>) {
     await source?.return(undefined)
     for (const { client, gateway } of pairs) [client, gateway].forEach((side) => side.close())
   }
+}
+
+async function* withProbes(requests: AsyncGenerator<Request>): AsyncGenerator<Request> {
+  for (const call of ruleProbes()) yield { isBatch: false, calls: [call] }
+  yield* requests
 }
 
 /**

@@ -7,7 +7,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault } from '#lib/fault.ts'
-import { isSubmission, pinCall, type Tags, whyNotSent } from './calls.ts'
+import { isSubmission, type Mode, pinCall, type Tags, whyNotSent } from './calls.ts'
 import type { Call, Endpoint, Reply, Request } from './endpoint.ts'
 import { quantity } from './generated-requests.ts'
 import { judge, type Verdict } from './judge.ts'
@@ -39,12 +39,12 @@ export interface Observer {
 }
 
 export class Comparison {
-  readonly #sendsTransactions: boolean
+  readonly #mode: Mode
   readonly #observer: Observer
   #common: { readonly block: Promise<CommonBlock>; atMs: number } | undefined
 
-  constructor({ sendsTransactions }: { readonly sendsTransactions: boolean }, observer: Observer) {
-    this.#sendsTransactions = sendsTransactions
+  constructor(mode: Mode, observer: Observer) {
+    this.#mode = mode
     this.#observer = observer
   }
 
@@ -67,7 +67,7 @@ export class Comparison {
   /** Compares one request. @throws the errors of `commonBlock` */
   async compare(given: Request, pair: Pair): Promise<void> {
     const calls = given.calls.filter((call) => {
-      const reason = whyNotSent(call, { sendsTransactions: this.#sendsTransactions })
+      const reason = whyNotSent(call, this.#mode)
       if (reason !== undefined)
         this.#observer.verdict(call, { kind: 'skipped', reason: `not sent: ${reason}` }, given)
       return reason === undefined
@@ -79,7 +79,10 @@ export class Comparison {
       const sent = pair.client.send(request)
       // The client would reject a transaction that the gateway has just given it.
       if (hasSubmission) await sent
-      const [client, gateway] = await Promise.all([sent, pair.gateway.send(request)])
+      const [client, gateway] = await Promise.all([
+        sent,
+        pair.gateway.send(this.#mode.untrustedRules ? wrapped(request) : request),
+      ])
       if (attempt === 1)
         this.#observer.latency(given.isBatch ? '(batch)' : (calls[0] as Call).method, {
           client: client.ms,
@@ -130,6 +133,12 @@ export class Comparison {
       if ((await headOf(pair.gateway, '--gateway')) >= clientHead) return 'ahead'
     return 'behind'
   }
+}
+
+/** Makes a replica run the calls itself, which it would otherwise forward to the client that it is compared with. */
+function wrapped({ isBatch, calls }: Request): Request {
+  const method = 'drover_callWithNearestRules'
+  return { isBatch, calls: calls.map((call) => ({ method, params: [call.method, call.params] })) }
 }
 
 interface Mismatch {

@@ -26,11 +26,7 @@ interface Block {
 
 /** Yields requests without end, or none if the client returns no block. */
 export async function* generateRequests(client: Endpoint, head: number, prng: Prng): AsyncGenerator<Request> {
-  const blocks: Block[] = []
-  for (const depth of DEPTHS.filter((depth) => depth <= head)) {
-    const { result } = await client.call('eth_getBlockByNumber', quantity(head - depth), true)
-    if (Array.isArray((result as Block | null | undefined)?.transactions)) blocks.push(result as Block)
-  }
+  const blocks = await sampleBlocks(client, head)
   const draw = (): Call => {
     const [method, ...params] = prng.pick(callsAbout(prng.pick(blocks), prng))
     return { method, params }
@@ -39,6 +35,29 @@ export async function* generateRequests(client: Endpoint, head: number, prng: Pr
     const isBatch = prng.chance(BATCH_SHARE)
     yield { isBatch, calls: Array.from({ length: isBatch ? prng.between(2, 8) : 1 }, draw) }
   }
+}
+
+/** Yields each transaction of the sampled blocks as a call at the latest block, in random order. */
+export async function* generateCalls(client: Endpoint, head: number, prng: Prng): AsyncGenerator<Request> {
+  const left = (await sampleBlocks(client, head)).flatMap(({ transactions }) => transactions)
+  while (left.length > 0) {
+    const [{ from, to, input, value, gas }] = left.splice(prng.between(0, left.length - 1), 1) as [
+      Transaction,
+    ]
+    yield {
+      isBatch: false,
+      calls: [{ method: 'eth_call', params: [{ from, to, input, value, gas }, 'latest'] }],
+    }
+  }
+}
+
+async function sampleBlocks(client: Endpoint, head: number): Promise<Block[]> {
+  const blocks: Block[] = []
+  for (const depth of DEPTHS.filter((depth) => depth <= head)) {
+    const { result } = await client.call('eth_getBlockByNumber', quantity(head - depth), true)
+    if (Array.isArray((result as Block | null | undefined)?.transactions)) blocks.push(result as Block)
+  }
+  return blocks
 }
 
 /** Lists calls that are cheap for a node. The only trace is that of one transaction. */

@@ -10,6 +10,7 @@ import { renderReads, renderSyncProgress } from './status-view.ts'
 import { type MasterPosition, findMissingMasters } from '#cli/feed/master-positions.ts'
 import type { SyncStatus } from '#rpc/sync-status.ts'
 import type { ScheduledFork } from '#chain/fork/rules.ts'
+import { describeRules } from '#dashboard/problems.ts'
 import { readsOf } from '#dashboard/model/reads.ts'
 
 const TIMEOUT_MS = 5_000
@@ -95,6 +96,9 @@ export function renderStatus(
     `finalized  ${status.finalized ?? '–'}`,
     `verified   ${status.verified ?? '–'}`,
     `requests   ${status.requests}`,
+    ...(status.rules
+      ? [`rules      ${describeRules(status.rules)}`, `           Next: ${status.rules.remedy}.`]
+      : []),
     ...nextForks.map(forkLine),
     ...conditionLines('gateway', status.conditions),
     '',

@@ -156,6 +156,7 @@ export class ViewModel {
       ...input,
       dispute: this.#report?.dispute,
       stopped: this.#report?.stopped,
+      rules: this.#report?.rules,
     })
     if (verdict.title !== this.#currentVerdict.title) this.#currentVerdict = { title: verdict.title, at }
     return {

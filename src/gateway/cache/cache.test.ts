@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/wasm.ts'
+import { fromUtf8 } from '#lib/bytes.ts'
 import { openHarness, requestOf, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import { block, echoHead } from '#gateway/testing/stub-replica.ts'
 import { coalesceForwards } from './coalesce-forwards.ts'
@@ -143,10 +144,13 @@ test('ResponseCache does not store a response that arrives after the head has mo
 
 test('identical forwarded calls are coalesced only if they are pinned to the same block', async () => {
   let requests = 0
-  const forward = coalesceForwards({
-    request: async () => ({ kind: 'result', json: String(++requests) }),
-    requestAll: async () => [],
-  })
+  const forward = coalesceForwards(
+    {
+      request: async () => ({ kind: 'result', json: String(++requests) }),
+      requestAll: async () => [],
+    },
+    { bytesMax: 1_000, head: () => undefined },
+  )
   const limits = { untilMs: 1_000, caller: new AbortController() }
   const responses = await Promise.all(
     [block(105), block(105), block(105, 1), block(106)].map(({ number, hash }) =>
@@ -160,6 +164,48 @@ test('identical forwarded calls are coalesced only if they are pinned to the sam
     responses.map((response) => response?.json),
     ['1', '1', '2', '3'],
   )
+})
+
+test('without rules, a repeated call reaches neither a replica nor the node again until the head moves', async () => {
+  const atNode: string[] = []
+  const results: Record<string, unknown> = {
+    eth_feeHistory: { baseFeePerGas: ['0x7', '0x8'] },
+    eth_maxPriorityFeePerGas: '0x2',
+  }
+  const node: StubHandler = (method) => {
+    atNode.push(method)
+    if (method === 'eth_estimateGas') return { error: { code: -32000, message: 'execution aborted' } }
+    return { result: results[method] ?? `0x0${atNode.length}` }
+  }
+  await using stage = await openHarness({
+    replicas: [{ respond: () => undefined }],
+    masters: [node],
+    cacheBytes: 1_000_000,
+  })
+  const replica = stage.replicas[0] ?? assert.fail()
+  replica.respond = async (body, { head: { head } }) => {
+    const { id, method, params } = JSON.parse(fromUtf8(body))
+    const pinned = params.length > 0 && { params: [params[0], { blockHash: head.hash }], held: true }
+    const request = JSON.stringify({ method, ...pinned, reason: 'no_rules' })
+    const otherwise = JSON.stringify({ jsonrpc: '2.0', id, error: { code: -32000, message: 'no rules' } })
+    return { batch: false, items: [{ kind: 'forward', request, otherwise }], block: head }
+  }
+  const repeat = async (method: string, ...params: unknown[]) => {
+    const [nodeBefore, replicaBefore] = [atNode.length, replica.received.length]
+    const responses = new Set<unknown>()
+    for (let id = 0; id < 5; id++) {
+      const { json } = await stage.post(rpc(method, params, id))
+      assert.equal(json.id, id)
+      responses.add(json.result ?? json.error.message)
+    }
+    return [...responses, atNode.length - nodeBefore, replica.received.length - replicaBefore]
+  }
+  assert.deepEqual(await repeat('eth_call', {}), ['0x01', 1, 2])
+  await stage.grow()
+  assert.deepEqual(await repeat('eth_call', {}), ['0x02', 1, 2])
+  assert.deepEqual(await repeat('eth_estimateGas', {}), ['execution aborted', 5, 2])
+  assert.deepEqual(await repeat('eth_gasPrice'), ['0x9', 2, 2])
+  assert.deepEqual(await repeat('eth_baseFee'), ['0x8', 0, 2])
 })
 
 test('ResponseCache is cleared under memory pressure', async () => {

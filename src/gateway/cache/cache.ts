@@ -12,6 +12,7 @@ import { sameBlock } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { MethodScan } from '#gateway/forward/method-scan.ts'
 import type { RouteOptions, RouteResult, Router } from '#gateway/routing/router.ts'
+import { Generations } from './generations.ts'
 import { SingleFlight } from './single-flight.ts'
 import {
   responseFor,
@@ -27,8 +28,6 @@ const FINGERPRINTS = 16_384
 const FINGERPRINT_BYTES_MAX = 512
 /** A longer call is neither shared nor cached, because its key would be as long. */
 const CALL_BYTES_MAX = 64 * 1024
-/** Memory overhead of one entry. */
-const ENTRY_BYTES = 256
 
 interface InFlightCall {
   readonly print: number
@@ -53,22 +52,17 @@ export class ResponseCache {
    */
   readonly #flights = Array<InFlightCall | undefined>(FINGERPRINTS).fill(undefined)
   #head: HeadContext | undefined
-  /**
-   * Two generations, each with at most half of the bytes. When the young one is full, the old one is dropped.
-   */
-  #young = new Map<string, SharedResponse>()
-  #old = new Map<string, SharedResponse>()
-  #youngBytes = 0
+  readonly #responses: Generations<SharedResponse>
 
   /** @param bytesMax 0 disables the cache */
   constructor(bytesMax: number, deps: CacheDeps) {
     this.#bytesMax = bytesMax
     this.#deps = deps
+    this.#responses = new Generations(bytesMax, bytesOf)
   }
 
   clear(): void {
-    this.#age()
-    this.#old.clear()
+    this.#responses.clear()
   }
 
   /**
@@ -123,7 +117,8 @@ export class ResponseCache {
       if (this.#flights[print % FINGERPRINTS] === own) this.#flights[print % FINGERPRINTS] = undefined
       const { call } = own
       const shared = call && toSharedResponse(call, routed)
-      if (call && shared?.isCacheable && isSameHead(shared.head, this.#head)) this.#store(call.key, shared)
+      if (call && shared?.isCacheable && isSameHead(shared.head, this.#head))
+        this.#responses.set(call.key, shared)
       flight.complete(shared)
       return routed
     })
@@ -146,34 +141,19 @@ export class ResponseCache {
    * verified block and settings.
    */
   #find(key: string): SharedResponse | undefined {
-    const young = this.#young.get(key)
-    const cached = young ?? this.#old.get(key)
+    const cached = this.#responses.get(key)
     if (cached === undefined || !isCurrent(cached)) return undefined
-    if (!this.#deps.head.holders().includes(cached.from.address)) return undefined
-    if (young === undefined) this.#store(key, cached)
-    return cached
-  }
-
-  #store(key: string, shared: SharedResponse): void {
-    // A string may take two bytes per character.
-    const bytes =
-      ENTRY_BYTES + 2 * key.length + (typeof shared.rest === 'string' ? 2 : 1) * shared.rest.length
-    if (bytes > this.#bytesMax / 2) return
-    if (this.#youngBytes + bytes > this.#bytesMax / 2) this.#age()
-    this.#young.set(key, shared)
-    this.#youngBytes += bytes
-  }
-
-  #age(): void {
-    this.#old = this.#young
-    this.#young = new Map()
-    this.#youngBytes = 0
+    return this.#deps.head.holders().includes(cached.from.address) ? cached : undefined
   }
 
   #moveTo(head: HeadContext): void {
     this.#head = head
     this.clear()
   }
+}
+
+function bytesOf({ rest, request = '' }: SharedResponse): number {
+  return (typeof rest === 'string' ? 2 : 1) * rest.length + 2 * request.length
 }
 
 function isSameHead(a: HeadContext, b: HeadContext | undefined): boolean {

@@ -1,15 +1,29 @@
 /**
- * Coalesces identical concurrent calls to masters and upstreams. Their responses are unproven, so none is
- * cached.
+ * Coalesces identical concurrent calls to masters and upstreams. Their responses are unproven, so they are cached
+ * only for blocks without trusted rules, where an execution client serves every call, and only until the head moves.
  */
+import type { HeadContext } from '#chain/block/head-context.ts'
 import type { ForwardResponse } from '#gateway/forward/master-request.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'
 import { searchesPool } from '#gateway/forward/transaction-lookup.ts'
+import { Generations } from './generations.ts'
 import { SingleFlight } from './single-flight.ts'
 
-export function coalesceForwards(forward: Forwarder): Forwarder {
+/** The same limit as for a replica's response. */
+const RESPONSE_CHARACTERS_MAX = 1024 * 1024
+
+/**
+ * @param cache.head returns the served head, or undefined while nothing may be cached
+ */
+export function coalesceForwards(
+  forward: Forwarder,
+  cache: { readonly bytesMax: number; readonly head: () => HeadContext | undefined },
+): Forwarder & { clear(): void } {
+  const responses = new Generations<ForwardResponse>(cache.bytesMax, ({ json }) => 2 * json.length)
+  let position: number | undefined
   const flights = new Map<string, SingleFlight<ForwardResponse>>()
   return {
+    clear: () => responses.clear(),
     requestAll: forward.requestAll,
     async request(call, limits) {
       // Coalesce only calls that are pinned to a block: a later read of the pool must see later transactions.
@@ -18,6 +32,14 @@ export function coalesceForwards(forward: Forwarder): Forwarder {
           ? JSON.stringify([call.method, call.params, call.at])
           : undefined
       if (key === undefined || key.includes('"pending"')) return forward.request(call, limits)
+      const head = call.reason === 'no_rules' ? cache.head() : undefined
+      if (head !== undefined && head.position !== position) responses.clear()
+      position = head?.position ?? position
+      const cached = head && responses.get(key)
+      if (cached !== undefined) {
+        limits.caller.explain?.("from the cache of the execution client's responses")
+        return cached
+      }
       const running = flights.get(key)
       if (running !== undefined) {
         const shared = await running.join(limits.caller)
@@ -30,13 +52,20 @@ export function coalesceForwards(forward: Forwarder): Forwarder {
       flights.set(key, flight)
       let response: ForwardResponse | undefined
       try {
-        return (response = await forward.request(call, { untilMs: limits.untilMs, caller: flight }))
+        response = await forward.request(call, { untilMs: limits.untilMs, caller: flight })
+        if (head && response && isCacheable(response)) responses.set(key, { ...response, isShared: true })
+        return response
       } finally {
         flights.delete(key)
         flight.complete(response)
       }
     },
   }
+}
+
+function isCacheable({ kind, json, errorKind, isOwn, isUpstream, clientHead }: ForwardResponse): boolean {
+  if (isOwn || isUpstream || clientHead !== undefined || json.length > RESPONSE_CHARACTERS_MAX) return false
+  return kind === 'result' ? json !== 'null' : errorKind === 'reverted'
 }
 
 function readsPool(method: string): boolean {

@@ -9,6 +9,7 @@ import type { RouteResult } from '#gateway/routing/router.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import { readBody } from '#rpc/envelope.ts'
 import { CODE } from '#rpc/errors.ts'
+import { lacksRules } from '#rpc/forward-reasons.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import type { ReplicaStatus } from '#link/codec/link.ts'
 
@@ -23,6 +24,8 @@ export interface KeyedCall {
 export interface SharedResponse {
   /** The response object after its id. */
   readonly rest: string | Uint8Array
+  /** Present if the replica has no rules for the call and has pinned it for forwarding. `rest` is then its fallback. */
+  readonly request?: string | undefined
   /** True if the response depends on the head alone, so that later callers may receive it too. */
   readonly isCacheable: boolean
   readonly head: HeadContext
@@ -68,7 +71,9 @@ export function toSharedResponse(
   if (routed.kind !== 'response' || routed.response.block === undefined) return undefined
   const { response, head, from } = routed
   if (from === undefined) return undefined // an execution client stood in
-  const rest = restOf(response.items[0], start)
+  const [item] = response.items
+  const request = item?.kind === 'forward' ? item.request : undefined
+  const rest = restOf(item, start)
   if (rest === undefined) return undefined
   const text = typeof rest === 'string' ? rest : String.fromCharCode(...rest.subarray(0, PREFIX_CHARACTERS))
   const failsWith = (code: number): boolean => text.startsWith(`,"error":{"code":${code},`)
@@ -78,7 +83,8 @@ export function toSharedResponse(
   const isCacheable = text.startsWith(',"result":') ? !mayCome : failsWith(CODE.reverted)
   return {
     rest,
-    isCacheable,
+    request,
+    isCacheable: isCacheable || request !== undefined,
     head,
     from,
     verifiedNumber: response.verifiedNumber,
@@ -88,19 +94,23 @@ export function toSharedResponse(
 
 function restOf(item: ResponseItem | undefined, start: string): string | Uint8Array | undefined {
   if (item?.kind === 'responded') return item.json.slice(start.length)
+  if (item?.kind === 'forward')
+    return lacksRules(item.request) ? item.otherwise.slice(start.length) : undefined
   // Copy the bytes, because a view would keep a long id in memory.
   return item?.kind === 'encoded' ? joinParts(item.parts).slice(utf8(start).length) : undefined
 }
 
 export function responseFor(
   { start }: KeyedCall,
-  { rest, from, verifiedNumber }: SharedResponse,
+  { rest, request, from, verifiedNumber }: SharedResponse,
   head: HeadContext,
 ): RouteResult {
   const items: ResponseItem[] = [
-    typeof rest === 'string'
-      ? { kind: 'responded', json: start + rest }
-      : { kind: 'encoded', parts: [start, rest] },
+    typeof rest !== 'string'
+      ? { kind: 'encoded', parts: [start, rest] }
+      : request === undefined
+        ? { kind: 'responded', json: start + rest }
+        : { kind: 'forward', request, otherwise: start + rest },
   ]
   const block = head.head
   const response =

@@ -61,7 +61,7 @@ export interface ForwardResponse {
   readonly errorKind?: ErrorKind
   /** The response comes from outside the cluster. */
   readonly isUpstream?: true
-  /** The response is that of an identical call in flight, so this call was not sent. */
+  /** The response is that of an identical call, so this call was not sent. */
   readonly isShared?: true
   /** The gateway generated the response itself. */
   readonly isOwn?: true

@@ -9,6 +9,7 @@ import { Fault } from '#lib/fault.ts'
 import type { Call } from '#rpc/envelope.ts'
 import { isOwnSubscription } from '#rpc/decode/subscription.ts'
 import { methodNotFound } from '#rpc/dialect/client-errors.ts'
+import { runsWithNearestRules } from '#rpc/decode/nearest-rules.ts'
 import { CODE, type RpcError } from '#rpc/errors.ts'
 import { METHODS, methodOf } from '#rpc/method-table.ts'
 import { forbiddenBecause, hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
@@ -50,6 +51,9 @@ export function forwardingError(
 ): RpcError | undefined {
   const error = methodError(call, lists)
   if (error !== undefined) return error
+  const [wrapped] =
+    call.method === 'drover_callWithNearestRules' && Array.isArray(call.params) ? call.params : []
+  if (runsWithNearestRules(wrapped)) return methodError({ method: wrapped, params: [] }, lists)
   for (const name of clientTracersOf(call)) {
     const rejection = tracerError(name, lists)
     if (rejection !== undefined) return rejection

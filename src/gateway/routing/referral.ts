@@ -11,6 +11,7 @@ import type { Link } from '#link/client.ts'
 import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
 import { type Call, readBody } from '#rpc/envelope.ts'
 import { errorText } from '#rpc/errors.ts'
+import { lacksRules } from '#rpc/forward-reasons.ts'
 import { partReadBy } from '#rpc/method-parts.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
@@ -103,10 +104,15 @@ function toRetry({ request }: Referred, { idText }: Call, state: 'stalled' | 'un
 function openCalls(body: Uint8Array, { response, from }: ReplicaResponse): UnservedCall[] {
   const read = readBody(body)
   return (read.kind === 'calls' ? read.items : []).flatMap((item, index) =>
-    item.kind === 'call' && response.items[index]?.kind === 'forward'
+    item.kind === 'call' && isReferred(response.items[index])
       ? { index, call: item.call, part: partReadBy(item.call.method), by: from }
       : [],
   )
+}
+
+/** No replica has more rules for a block than the master had. */
+function isReferred(item: ResponseItem | undefined): boolean {
+  return item?.kind === 'forward' && !lacksRules(item.request)
 }
 
 function lacksItsPart({ by, part }: UnservedCall): boolean {

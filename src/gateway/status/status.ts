@@ -13,6 +13,7 @@ import type {
   DisputeReport,
   MasterStatus,
   StopReport,
+  UntrustedRules,
 } from '#link/codec/master-status.ts'
 import { feedPositionOf } from '#gateway/head/leases/messages.ts'
 import type { GroupStatus } from '#gateway/group/gateway-group.ts'
@@ -55,6 +56,8 @@ export interface GatewayStatus {
   readonly dispute?: DisputeReport | undefined
   /** Present while a master cannot prove its next block. */
   readonly stopped?: StopReport | undefined
+  /** Present while a master has no trusted rules for its client's head. `source` is where its state comes from. */
+  readonly rules?: (UntrustedRules & { readonly source?: string | undefined }) | undefined
   /** Codes of the gateway's active conditions (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
   /** Request counts: the total since startup, those in flight, and those in the last full second. */
@@ -187,6 +190,9 @@ export function describeGateway(inputs: StatusInputs): GatewayStatus {
     leader: masters.find(({ leader }) => leader !== undefined)?.leader ?? null,
     dispute: masters.find(({ dispute }) => dispute !== undefined)?.dispute,
     stopped: masters.find(({ stopped }) => stopped !== undefined)?.stopped,
+    rules: masters.flatMap(({ rules, client }) =>
+      rules ? { ...rules, source: client.profile?.source } : [],
+    )[0],
     conditions: inputs.conditions,
     ...inputs.traffic,
   }

@@ -7,6 +7,8 @@ import { concatBytes, type Hex, toHex, tryFromHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 
 const BLOB_TYPE = 3
+/** The newest type that this release decodes (EIP-7702). */
+const TYPE_MAX = 4
 const RLP_LIMITS = { bytesMax: 8 * 1024 * 1024, itemsMax: 16_384 }
 
 /** A sender and a nonce. The chain can include only one transaction for each such pair. */
@@ -33,6 +35,13 @@ export function senderNonceOf(params: unknown): SenderNonce | undefined {
     const from = recoverSender(transaction)
     return from && { from: toHex(from), nonce: Number(transaction.nonce) }
   })
+}
+
+/** Returns whether the parameters contain a typed transaction (EIP-2718) that only the chain's clients can read. */
+export function hasUnknownType(params: unknown): boolean {
+  return (
+    withRawBytes(params, ([type = 0, list = 0]) => type > TYPE_MAX && type < 0x80 && list >= 0xc0) === true
+  )
 }
 
 function withRawBytes<T>(params: unknown, read: (canonical: Uint8Array) => T): T | undefined {

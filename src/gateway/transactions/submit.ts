@@ -18,7 +18,7 @@ import type { MasterSelector } from '#gateway/forward/master-selector.ts'
 import type { CallLimits, Endpoint } from '#gateway/forward/endpoint.ts'
 import { CODE } from '#rpc/errors.ts'
 import { DeliveryOrder } from './delivery-order.ts'
-import { senderNonceOf, transactionHash } from './raw-transaction.ts'
+import { hasUnknownType, senderNonceOf, transactionHash } from './raw-transaction.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 
 /** Rejections that reflect one execution client's pool or settings rather than the transaction itself. */
@@ -139,7 +139,7 @@ export function createPrivateSubmit(
   const order = new DeliveryOrder<Endpoint>()
   return async (params, untilMs, { client, explain, batch, reportHeadFrom: from }) => {
     if (relays.length === 0) return NO_RELAY
-    if (senderNonceOf(params) === undefined) return UNSIGNED
+    if (senderNonceOf(params) === undefined && !hasUnknownType(params)) return UNSIGNED
     explain?.(`sent to ${relays.length} private relays`)
     const accepted = Promise.withResolvers<ForwardResponse>()
     const hash = JSON.stringify(transactionHash(params))

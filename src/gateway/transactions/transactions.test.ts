@@ -206,6 +206,16 @@ test('a private transaction is sent and resent only to relays, and is visible on
   )
 })
 
+test('a transaction of an unknown type reaches the node and the relays', async () => {
+  const [atMaster, atRelay]: [unknown[], unknown[]] = [[], []]
+  await using stage = await rig([forgetful(atMaster)], [forgetful(atRelay)])
+  const [open, secret] = ['0x7ac20102', '0x7ac20103']
+  assert.equal(await stage.call('eth_sendRawTransaction', [open]), hashOf(open))
+  assert.equal(await stage.call('drover_sendPrivateRawTransaction', [secret]), hashOf(secret))
+  assert.match(await stage.call('drover_sendPrivateRawTransaction', ['0x02c20102']), /not a signed/)
+  assert.deepEqual([atMaster, atRelay], [[open], [secret]])
+})
+
 test('a private transaction is rejected, not sent publicly, if no relay works', async () => {
   for (const relays of [[], [() => undefined]]) {
     await using stage = await rig([forgetful([])], relays)

@@ -109,10 +109,10 @@ test(
     // The rules change before the first block under them is served.
     assert.equal((await headersWith('x-block-hash', hash)).get('x-drover-forwarded'), '1')
     await headersWith('x-drover-condition', 'fork/no-rules')
-    await cluster.master.waitForLog(/rules disagree.*match no fork of this release/)
+    await cluster.master.waitForLog(/no config agrees.*match no fork of this release/)
     assert.equal(await result(cluster.gateway.url, 'eth_call', CLZ), word(255))
     const refused = await rpcCall(cluster.replicas[0]?.url ?? '', 'eth_call', CLZ)
-    assert.match(refused.error?.message ?? '', /may have other rules/)
+    assert.match(refused.error?.message ?? '', /no trusted rules|may have other rules/)
 
     hasOtherRules = false
     await waitForOsakaCalls(cluster)

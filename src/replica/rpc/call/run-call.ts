@@ -40,6 +40,7 @@ import {
 } from '#replica/rpc/view/rpc-context.ts'
 import { BY_BLOCK_HASH, BY_TRANSACTION, forwardedRequest, plainRequest } from './forwarded-request.ts'
 import { type Handler, isResumable, type Methods, type Result } from './handler.ts'
+import { requireRules } from '#replica/rpc/view/block-rules.ts'
 import { passThroughRequest } from './pass-through.ts'
 import { numberOf } from '#replica/rpc/tracers/replayed-block.ts'
 import { ClientTracerRequired } from '#replica/rpc/tracers/create-tracer.ts'
@@ -120,6 +121,8 @@ export function* runCallInSteps(
   try {
     const { holds } = context.snapshot
     if (holds !== 'all' && !covers(holds, partReadBy(call.method))) return forwardUnstored(call, context)
+    // Its parameter is a block, whose layout may have changed with the rules.
+    if (call.method === 'debug_traceBlock') requireRules(context, context.head.head.number)
     const result = yield* invokeHandler(handler, call, context)
     if (result instanceof SpooledResult) return { item: SILENT, spool: result.name }
     return result instanceof ResultPage ? page(call, result, context.paging) : success(call, result)
@@ -188,10 +191,10 @@ function isUnfetchable({ fallback }: ForwardRequired, { missed, supplied }: RpcC
   return fallback.reason === 'missing_state' && missed === undefined && supplied === undefined
 }
 
-/** Forwards a call on a fork that this release does not implement, since the execution client does. */
+/** Forwards a call that needs the rules of a block for which there are none, or none that are trusted. */
 function unknownRules(fault: unknown): ForwardRequired {
   return new ForwardRequired({
-    reason: 'client_only',
+    reason: 'no_rules',
     error: { code: CODE.server, message: messageOf(fault) },
   })
 }

@@ -5,6 +5,7 @@
  */
 import { tipOf } from '#rpc/encode/transaction-bytes.ts'
 import { type RpcContext, headerAt } from '#replica/rpc/view/rpc-context.ts'
+import { requireRules } from '#replica/rpc/view/block-rules.ts'
 
 /** Wei per gas; a bigint if it is not a safe integer. */
 export type Tip = number | bigint
@@ -36,6 +37,7 @@ interface Paid {
 }
 
 function readTips(context: RpcContext, number: number): BlockTips {
+  requireRules(context, number)
   const { baseFeePerGas = 0n, beneficiary } = headerAt(context, number)
   const gasUsed = context.snapshot.gasUsed(number)
   const paid: Paid[] = []

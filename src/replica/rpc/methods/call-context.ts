@@ -24,6 +24,7 @@ import {
   stateAt,
 } from '#replica/rpc/view/rpc-context.ts'
 import { stateOfCalls } from '#replica/rpc/trace-state/traced-state.ts'
+import { requireRules } from '#replica/rpc/view/block-rules.ts'
 
 export interface CallOverrides {
   readonly state: StateOverrides
@@ -65,6 +66,8 @@ export function callContext(
   const timestamp = block.timestamp ?? header.timestamp
   if (timestamp < (reportedSince(context.config) ?? 0))
     throw needsExecutionClient('the rules of earlier forks')
+  // No config says when a fork activated that only a failed block has shown.
+  if (number > header.number || timestamp > header.timestamp) requireRules(context, context.head.head.number)
   const merged = isMerged(header)
   const rules = context.config.simulatedRules({ number, timestamp, merged })
   // geth decides this by block number and timestamp alone.

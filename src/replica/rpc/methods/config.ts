@@ -1,5 +1,6 @@
 /** eth_config (EIP-7910): returns the configuration of the chain's current, next and last known fork. */
 import { forkId } from '#chain/fork/fork-id.ts'
+import { trustedForksOf } from '#chain/fork/fork-schedule.ts'
 import type { Header } from '#chain/header/header.ts'
 import { precompilesOf, reportedSince, systemContractsOf } from '#chain/fork/reported-rules.ts'
 import type { TimeFork } from '#chain/fork/rules.ts'
@@ -19,7 +20,8 @@ export const configMethods = {
   eth_config: (params, context) => {
     readParams(params)
     forwardByRules(context, 'eth_config')
-    if (context.config.unknownForks.length > 0) throw needsExecutionClient('the rules of the next fork')
+    if (context.config.unknownForks.length + trustedForksOf(context.config).length > 0)
+      throw needsExecutionClient('the rules of all forks')
     if (reportedSince(context.config) !== undefined) throw needsExecutionClient('the history of forks')
     const { times } = context.config.schedule
     const { timestamp } = headerAt(context, context.head.head.number)

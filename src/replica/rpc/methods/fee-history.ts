@@ -18,6 +18,7 @@ import {
   prunedHistory,
 } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
+import { rulesOfBlock } from '#replica/rpc/view/block-rules.ts'
 import { tipsAt } from './block-tips.ts'
 import { nextBlobFee, nextFee } from './fees.ts'
 
@@ -118,13 +119,13 @@ interface BlockFees {
 const FEES_BYTES = 150
 
 function feesAt(context: RpcContext, number: number): BlockFees {
-  const { cache, config, snapshot } = context
+  const { cache, snapshot } = context
   const make = (): BlockFees => {
     const { baseFeePerGas, gasUsed, gasLimit, excessBlobGas, blobGasUsed, timestamp } = headerAt(
       context,
       number,
     )
-    const { blob } = config.rulesAt(number, timestamp)
+    const { blob } = rulesOfBlock(context, number, timestamp)
     return {
       baseFee: quantityText(baseFeePerGas ?? 0n),
       gasUsed: Number(gasUsed),

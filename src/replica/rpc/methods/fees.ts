@@ -15,6 +15,7 @@ import {
   prunedHistory,
 } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
+import { rulesOfBlock } from '#replica/rpc/view/block-rules.ts'
 import { type Tip, tipsAt } from './block-tips.ts'
 
 /** geth's defaults: the 60th percentile of the lowest tips of each of the last 20 blocks. */
@@ -36,7 +37,9 @@ export function createTipOracle(): TipOracle {
     return memo.tip
   }
   return (context) => {
-    const tip = BigInt(context.clientTip?.(context.head.head.number) ?? fromBlocks(context))
+    const { number, timestamp } = headerAt(context, context.head.head.number)
+    rulesOfBlock(context, number, timestamp) // throws if there are none
+    const tip = BigInt(context.clientTip?.(number) ?? fromBlocks(context))
     const floor = BigInt(context.settings.minPriorityFee)
     return tip < floor ? floor : tip
   }
@@ -68,7 +71,7 @@ export function feeMethods(suggestedTip: TipOracle) {
 
 function suggestTip(context: RpcContext): bigint {
   const header = headerAt(context, context.head.head.number)
-  const { by, min } = context.config.rulesAt(header.number, header.timestamp).set.tips
+  const { by, min } = rulesOfBlock(context, header.number, header.timestamp).set.tips
   const tip = by === 'capacity' ? tipByCapacity(context, header) : tipByPercentile(context)
   return tip > ORACLE.max ? ORACLE.max : tip < min ? min : tip
 }
@@ -107,8 +110,8 @@ function tipByPercentile(context: RpcContext): bigint {
 }
 
 /** Returns the base fee of the block after `header`. */
-export function nextFee({ config }: RpcContext, header: Header): bigint {
-  const { fork, set } = config.rulesAt(header.number + 1, header.timestamp)
+export function nextFee(context: RpcContext, header: Header): bigint {
+  const { fork, set } = rulesOfBlock(context, header.number + 1, header.timestamp)
   const beforeLondon =
     header.baseFeePerGas === undefined && !['london', 'arrowGlacier', 'grayGlacier', 'merge'].includes(fork)
   const fee = beforeLondon ? 0n : set.nextBaseFee(header)
@@ -117,7 +120,7 @@ export function nextFee({ config }: RpcContext, header: Header): bigint {
 }
 
 /** Returns the blob base fee of the block after `header`, or undefined before blobs are enabled. */
-export function nextBlobFee({ config }: RpcContext, header: Header): bigint | undefined {
-  const rules = config.rulesAt(header.number + 1, header.timestamp)
+export function nextBlobFee(context: RpcContext, header: Header): bigint | undefined {
+  const rules = rulesOfBlock(context, header.number + 1, header.timestamp)
   return rules.blob && blobBaseFee(nextExcessBlobGas(header, rules, rules.blob), rules.blob)
 }

@@ -14,6 +14,7 @@ import { readParams, required } from '#rpc/decode/params.ts'
 import { createAccessList } from './access-list.ts'
 import { callMethods } from './calls.ts'
 import { fillTransaction } from './fill-transaction.ts'
+import { createNearestRulesCall } from './nearest-rules.ts'
 import { createSimulate } from './simulate.ts'
 import { type RpcContext, ForwardRequired } from '#replica/rpc/view/rpc-context.ts'
 import { END_KEY } from '#store/base-state/entries.ts'
@@ -145,8 +146,10 @@ function isSynced(snapshot: Snapshot): boolean {
 /** Assembles the methods that run the EVM. Those that run a single call share one EVM instance. */
 function executionMethods(suggestedTip: (context: RpcContext) => bigint) {
   const runner = createCallRunner()
+  const calls = callMethods(runner)
   return {
-    ...callMethods(runner),
+    ...calls,
+    drover_callWithNearestRules: createNearestRulesCall(calls),
     eth_createAccessList: createAccessList(runner, suggestedTip),
     eth_fillTransaction: fillTransaction(runner, suggestedTip),
     eth_simulateV1: createSimulate(),

@@ -22,6 +22,7 @@ import {
   notSynced,
   type RpcContext,
 } from '#replica/rpc/view/rpc-context.ts'
+import { rulesOfBlock } from '#replica/rpc/view/block-rules.ts'
 import { prestateCalls, type TraceSource, withSource } from './parity-sources.ts'
 
 const zeros = (bytes: number): string => `0x${'00'.repeat(bytes)}`
@@ -59,7 +60,7 @@ function forwarded(): ForwardRequired {
 function pendingSource(context: RpcContext, client: ClientCalls): TraceSource {
   const block = pendingBlock(context, client)
   const { header, transactions } = block
-  const rules = context.config.rulesAt(header.number, header.timestamp)
+  const rules = rulesOfBlock(context, header.number, header.timestamp)
   return {
     findBlock: () => header.number,
     findTransaction: () => undefined,

@@ -34,6 +34,7 @@ import {
   type RpcContext,
 } from '#replica/rpc/view/rpc-context.ts'
 import type { TraceOutput } from '#replica/rpc/view/trace-output.ts'
+import { requireRules, rulesOfBlock } from '#replica/rpc/view/block-rules.ts'
 import type { FlatTrace } from './parity-tracer.ts'
 
 export interface TransactionLocation {
@@ -200,12 +201,13 @@ class ClientSource implements TraceSource {
 
   replay(number: number, index?: number): Replayable {
     const [context, client] = [this.#context, this.#client]
+    requireRules(context, number) // before the block is decoded
     const hash = this.#hashAt(number)
     const json = this.#block(hash, true)
     const [raw] = needsRawBlock(json) ? client.results(['debug_getRawBlock', [hash]]) : []
     const block = blockFromJson(json, hash, raw)
     const { header } = block
-    const rules = context.config.rulesAt(number, header.timestamp)
+    const rules = rulesOfBlock(context, number, header.timestamp)
     const inputs = this.#inputsOf(block, index)
     const ommerCalls = jsonList(jsonObject(json, 'a block')['uncles'] ?? [], 'uncles').map(
       (_, i): ClientCall => ['eth_getUncleByBlockHashAndIndex', [hash, quantityText(i)]],
@@ -245,7 +247,7 @@ class ClientSource implements TraceSource {
     // A call may be valid only after the preceding ones. The view then reads its keys one by one.
     const known = prestates.filter((prestate) => prestate !== undefined)
     const view = new PrestateView(known, this.#positionOf(header), this.#client)
-    const rules = this.#context.config.rulesAt(number, header.timestamp)
+    const rules = rulesOfBlock(this.#context, number, header.timestamp)
     this.#client.speculate(() => trace({ view, header, rules }))
   }
 

@@ -18,7 +18,7 @@ import {
   strings,
 } from '#rpc/decode/params.ts'
 import type { StateProofs } from '#store/trie/proofs.ts'
-import { missingState, noTrie, stateAt } from '#replica/rpc/view/rpc-context.ts'
+import { missingState, noTrie, viewAndHeaderAt } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 
 const ZERO_HASH = toHex(new Uint8Array(32))
@@ -34,7 +34,7 @@ export const proofMethods = {
       optional<BlockSelector>(blockSelector, LATEST),
     )
     const keys = proofKeys(texts)
-    const { view, header } = stateAt(context, where)
+    const { view, header } = viewAndHeaderAt(context, where)
     const proofs = context.snapshot.proofsAt(header.number, context.pace)
     if (proofs === undefined) throw noTrie(context, 'proofs')
     const record = new Uint8Array(ACCOUNT_BYTES)

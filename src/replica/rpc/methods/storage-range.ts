@@ -17,7 +17,7 @@ import {
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { type RpcContext, stateAt } from '#replica/rpc/view/rpc-context.ts'
+import { type RpcContext, viewAndHeaderAt } from '#replica/rpc/view/rpc-context.ts'
 
 const SLOTS_MAX = replicaRpcLimits.rangeSlotsMax.value
 /** Keys scanned per page, including those of other blocks; at this limit the page ends early. */
@@ -33,7 +33,7 @@ const SHAPE = [
 /**
  * Returns one page of slots and the key at which the next page starts.
  *
- * @throws RpcFailure, and whatever `stateAt` throws
+ * @throws RpcFailure, and whatever `viewAndHeaderAt` throws
  */
 export function storageRange(params: unknown, context: RpcContext): Json {
   const [account, start, limit, selector] = readParams(params, ...SHAPE)
@@ -45,7 +45,7 @@ export function storageRange(params: unknown, context: RpcContext): Json {
       'server',
       'listing storage keys requires a cluster that started at genesis: read known slots with eth_getStorageValues',
     )
-  const { view, header } = stateAt(context, selector)
+  const { view, header } = viewAndHeaderAt(context, selector)
   const storage: [Hex, Hex][] = []
   const value = new Uint8Array(32)
   let key = snapshot.nextSlot(account, storageKey(start), header.number)

@@ -18,8 +18,10 @@ import {
   missingState,
   prunedHistory,
   stateAt,
+  viewAt,
   type BlockState,
 } from '#replica/rpc/view/rpc-context.ts'
+import { requireRules, rulesOfBlock } from '#replica/rpc/view/block-rules.ts'
 import { createDeadline } from './deadline.ts'
 import type { TracedResult } from './tracer.ts'
 
@@ -56,13 +58,14 @@ export function replayOf(
 ): Omit<Replay, 'pace'> {
   if (number === 0) throw failed('server', 'genesis is not traceable')
   const parent = { kind: 'number', number: number - 1 } as const
-  const { snapshot, config } = context
+  const { snapshot } = context
+  requireRules(context, number) // before the block is decoded
   // A partial-state store has the state of its start block, but not its body.
   const isFirst =
     snapshot.hasPartialState &&
     parent.number === snapshot.headersFrom &&
     parent.number >= snapshot.historyFrom
-  const view = isFirst ? snapshot.stateAt(parent.number) : stateAt(context, parent).view
+  const view = isFirst ? snapshot.stateAt(parent.number) : viewAt(context, parent)
   // A witness is requested once for a block, so all of the state that it proves is kept.
   const block = cachedBlock(
     context,
@@ -70,7 +73,7 @@ export function replayOf(
     context.supplied?.kind === 'witness' ? Number.POSITIVE_INFINITY : last,
   )
   if (block === undefined) throw prunedHistory(context)
-  const replay = { block, view, rules: config.rulesAt(number, block.header.timestamp) }
+  const replay = { block, view, rules: rulesOfBlock(context, number, block.header.timestamp) }
   return { ...replay, view: stateOfBlock(context, replay) }
 }
 
@@ -106,7 +109,7 @@ export function replayOfRlp(context: RpcContext, rlp: Uint8Array): Omit<Replay, 
   const { header, transactions } = tracedBlock(rlp)
   const number = numberOf(context, { kind: 'hash', hash: header.parentHash, requireCanonical: false })
   const { view, header: parent } = stateAfter(context, number, [])
-  const rules = context.config.rulesAt(header.number, header.timestamp)
+  const rules = rulesOfBlock(context, header.number, header.timestamp)
   const wrong = headerDifference(header, parent, rules)
   if (wrong !== undefined)
     throw failed(

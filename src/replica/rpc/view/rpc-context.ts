@@ -24,6 +24,7 @@ import type { Snapshot } from '#store/snapshot.ts'
 import type { MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
 import { PartialStateView } from '#replica/rpc/state-fetch/partial-state-view.ts'
 import type { StateNeed, SuppliedState } from '#replica/rpc/state-fetch/state-need.ts'
+import { rulesOfBlock } from './block-rules.ts'
 import { type Branch, branchTo } from './side-chain.ts'
 import type { ResultCache } from './result-cache.ts'
 import type { Paging } from './result-page.ts'
@@ -213,6 +214,8 @@ export interface RpcContext {
   /** True in the condition `head/stale`. */
   readonly isHeadStale?: boolean
   readonly config: ChainConfig
+  /** If true, `config` also applies to blocks for which the master had no trusted rules. */
+  readonly usesNearestRules?: boolean
   /** Reports state that this replica lacks. Present if the replica fetches missing state. */
   readonly missed?: ((missing: MissingKeys) => void) | undefined
   /** Present if the call may wait for missing state. */
@@ -291,6 +294,11 @@ function requireStored(context: RpcContext, number: number): number {
 /** Returns a view of the same chain in which an unknown block hash is reported as not found. */
 export function withUnknownHashAbsent(context: RpcContext): RpcContext {
   return inBranch(context, { snapshot: context.snapshot, head: context.head.head })
+}
+
+/** Returns a view of the same chain in which calls run under `config`, although it is not trusted. */
+export function withNearestRules(context: RpcContext, config: ChainConfig): RpcContext {
+  return { ...withUnknownHashAbsent(context), config, usesNearestRules: true }
 }
 
 function inBranch(context: RpcContext, { snapshot, head }: Branch): RpcContext {
@@ -381,7 +389,7 @@ export function needsExecutionClient(what: string): ForwardRequired {
  */
 export function forwardByRules(context: RpcContext, method: Rules['set']['forwarded'][number]): void {
   const { number, timestamp } = headerAt(context, context.head.head.number)
-  if (context.config.rulesAt(number, timestamp).set.forwarded.includes(method))
+  if (rulesOfBlock(context, number, timestamp).set.forwarded.includes(method))
     throw needsExecutionClient(method)
 }
 
@@ -394,13 +402,23 @@ export interface BlockState {
 /**
  * Returns the state at a block, with the header and fork rules needed to execute on it.
  *
- * @throws as `viewAt` does
+ * @throws Fault chain/unknown-fork, and as `viewAt` does
  */
 export function stateAt(context: RpcContext, selector: BlockSelector): BlockState {
   const number = stateNumber(context, selector)
   const header = headerAt(context, number)
-  const rules = context.config.rulesAt(number, header.timestamp)
+  const rules = rulesOfBlock(context, number, header.timestamp)
   return { view: viewOf(context, number), header, rules }
+}
+
+/**
+ * Returns the state at a block with its header, for a method that needs no rules.
+ *
+ * @throws as `viewAt` does
+ */
+export function viewAndHeaderAt(context: RpcContext, selector: BlockSelector): Omit<BlockState, 'rules'> {
+  const number = stateNumber(context, selector)
+  return { view: viewOf(context, number), header: headerAt(context, number) }
 }
 
 /**

@@ -68,6 +68,7 @@ export function createSharedSnapshots(
 function share(snapshot: Snapshot, release: () => void): Shared {
   const headers = new Map<number, Header | undefined>()
   let lastState: { readonly number: number; readonly view: StateView } | undefined
+  let lastFlag: { readonly number: number; readonly isWithoutRules: boolean } | undefined
   const facade: Snapshot = {
     ...snapshot,
     header(number) {
@@ -78,6 +79,10 @@ function share(snapshot: Snapshot, release: () => void): Shared {
       return header
     },
     rawBlock: (number) => snapshot.rawBlock(number, facade.header(number)),
+    isWithoutRules(number) {
+      if (lastFlag?.number !== number) lastFlag = { number, isWithoutRules: snapshot.isWithoutRules(number) }
+      return lastFlag.isWithoutRules
+    },
     stateAt(number) {
       if (lastState?.number !== number) lastState = { number, view: snapshot.stateAt(number) }
       return lastState.view

@@ -106,6 +106,9 @@ export function createForkTracker(
     return head !== undefined && hasReached(head, fork)
   }
 
+  const isHeadWithoutRules = (): boolean =>
+    inSnapshot(store, (snapshot) => snapshot.isWithoutRules(snapshot.heads.head.number))
+
   /** Returns the timestamps from which a master denies a fork that the cluster's chain has passed. */
   const denials = (master: Master): number[] => {
     const isDenied = ({ key, at }: ScheduledFork): boolean =>
@@ -187,6 +190,7 @@ export function createForkTracker(
       const reached = all.filter(isReached)
       const hasNoRules =
         (isKnown && config.noRules !== undefined) ||
+        isHeadWithoutRules() ||
         reached.some((fork) => fork.key === MISMATCH_KEY || isDoubted(fork))
       const conflict = forks.find((fork) => fork.by === ALL_MASTERS && !isReached(fork))
       // Another master may have published that block.

@@ -1,0 +1,165 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/wasm.ts'
+import { refOf } from '#chain/block/frame.ts'
+import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
+import { configAtFork } from '#chain/fork/reported-rules.ts'
+import { silent } from '#io/logger.ts'
+import { toHex } from '#lib/bytes.ts'
+import { unpaced } from '#lib/pace.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
+import { METHODS } from '#rpc/method-table.ts'
+import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
+import { openStore } from '#store/open-store.ts'
+import { inSnapshot } from '#store/store.ts'
+import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createMethods } from '#replica/rpc/methods/methods.ts'
+import { createResultCache } from '#replica/rpc/view/result-cache.ts'
+import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
+import { runCall } from './run-call.ts'
+
+const SHANGHAI = configAtFork('shanghai', 31_337)
+
+/** A replica with five blocks. It returns what happens to a call: `answered`, or the reason for forwarding it. */
+function replica(withoutRules: readonly number[], json: object = SHANGHAI) {
+  const [chain, methods] = [createChainBuilder(), createMethods('test')]
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  store.initialise(chain.identity, chain.genesis)
+  const frames = [1, 2, 3, 4, 5].map(() => chain.next({ logs: [[]] }))
+  for (const [i, frame] of frames.entries())
+    store.commit((writer) =>
+      writer.apply(withoutRules.includes(i + 1) ? { ...frame, withoutRules: true } : frame),
+    )
+  const last = frames.at(-1)?.block ?? assert.fail()
+  const head = refOf(last.header)
+  const attempt = (method: string, params: readonly unknown[]) =>
+    inSnapshot(store, (snapshot) => {
+      const context: RpcContext = {
+        snapshot,
+        head: { position: 5, head, safe: head, finalized: refOf(chain.genesis.header) },
+        announcedNumber: head.number,
+        config: parseChainConfig(json),
+        cache: createResultCache(1e6, createMeterRegistry()),
+        settings: DEFAULT_SETTINGS,
+        gasMax: 1_000_000n,
+        timeMaxMs: 1_000,
+        nowMs: () => 0,
+        pace: unpaced,
+      }
+      const call = { idText: '1', method, params, requestText: '', notification: false }
+      const attempted = runCall(call, context, methods, silent)
+      return attempted instanceof Error ? assert.fail(attempted) : attempted
+    })
+  const outcome = (method: string, ...params: unknown[]): string => {
+    const { item, errorCode } = attempt(method, params)
+    return item.kind === 'forward' ? JSON.parse(item.request).reason : `answered${errorCode ?? ''}`
+  }
+  return { attempt, outcome, last }
+}
+
+const WHO = toHex(makeAddress(1))
+const CALL = { to: WHO }
+const [AT, HASH, TRANSACTION, RLP] = ['0x5', 'hash', 'transaction', 'rlp']
+
+type Served = {
+  [M in keyof typeof METHODS]: (typeof METHODS)[M]['where'] extends 'master' | 'filter' ? never : M
+}[keyof typeof METHODS]
+
+/** Every method that a replica serves: its outcome at a block without rules, and then its parameters. */
+const OUTCOMES = {
+  eth_call: ['no_rules', CALL], eth_estimateGas: ['no_rules', CALL], eth_createAccessList: ['no_rules', CALL],
+  eth_simulateV1: ['no_rules', { blockStateCalls: [{}] }], eth_fillTransaction: ['no_rules', { ...CALL, nonce: '0x0' }],
+  eth_config: ['no_rules'], eth_baseFee: ['no_rules'], eth_blobBaseFee: ['no_rules'], eth_gasPrice: ['no_rules'],
+  eth_maxPriorityFeePerGas: ['no_rules'], eth_feeHistory: ['no_rules', '0x1', AT, []],
+  debug_traceCall: ['no_rules', CALL, AT], debug_traceTransaction: ['no_rules', TRANSACTION], debug_traceBlock: ['no_rules', RLP],
+  debug_traceBlockByNumber: ['no_rules', AT], debug_traceBlockByHash: ['no_rules', HASH],
+  trace_block: ['no_rules', AT], trace_transaction: ['no_rules', TRANSACTION], trace_get: ['no_rules', TRANSACTION, ['0x0']],
+  trace_filter: ['no_rules', { fromBlock: AT }], trace_call: ['no_rules', CALL, ['trace']], trace_callMany: ['no_rules', [[CALL, ['trace']]]],
+  trace_replayTransaction: ['no_rules', TRANSACTION, ['trace']], trace_replayBlockTransactions: ['no_rules', AT, ['trace']],
+
+  eth_getBalance: ['answered', WHO], eth_getTransactionCount: ['answered', WHO], eth_getCode: ['answered', WHO],
+  eth_getStorageAt: ['answered', WHO, '0x0'], eth_getStorageValues: ['answered', { [WHO]: [`0x${'00'.repeat(32)}`] }],
+  eth_getBlockByNumber: ['answered', AT, true], eth_getBlockByHash: ['answered', HASH, true],
+  eth_getHeaderByNumber: ['answered', AT], eth_getHeaderByHash: ['answered', HASH],
+  eth_getBlockTransactionCountByNumber: ['answered', AT], eth_getBlockTransactionCountByHash: ['answered', HASH],
+  eth_getUncleCountByBlockNumber: ['answered', AT], eth_getUncleCountByBlockHash: ['answered', HASH],
+  eth_getUncleByBlockNumberAndIndex: ['answered', AT, '0x0'], eth_getUncleByBlockHashAndIndex: ['answered', HASH, '0x0'],
+  eth_getTransactionByHash: ['answered', TRANSACTION], eth_getRawTransactionByHash: ['answered', TRANSACTION],
+  eth_getTransactionByBlockHashAndIndex: ['answered', HASH, '0x0'], eth_getTransactionByBlockNumberAndIndex: ['answered', AT, '0x0'],
+  eth_getRawTransactionByBlockHashAndIndex: ['answered', HASH, '0x0'], eth_getRawTransactionByBlockNumberAndIndex: ['answered', AT, '0x0'],
+  eth_getTransactionReceipt: ['answered', TRANSACTION], eth_getBlockReceipts: ['answered', AT], eth_getLogs: ['answered', {}],
+  debug_getRawBlock: ['answered', AT], debug_getRawHeader: ['answered', AT], debug_getRawReceipts: ['answered', AT],
+  debug_getRawTransaction: ['answered', TRANSACTION],
+  drover_status: ['answered'], drover_getBlockDelta: ['answered', AT], drover_getStorageRange: ['answered', WHO],
+  drover_getLogs: ['answered', {}], drover_transactionStatus: ['answered', TRANSACTION],
+  drover_callWithNearestRules: ['answered', 'eth_call', [CALL]],
+  web3_clientVersion: ['answered'], web3_sha3: ['answered', '0x'], net_listening: ['answered'], net_version: ['answered'],
+  eth_chainId: ['answered'], eth_blockNumber: ['answered'], eth_syncing: ['answered'], eth_accounts: ['answered'], 'rpc.discover': ['answered'],
+
+  // These have the same outcome with rules.
+  eth_getProof: ['no_trie', WHO, []], net_peerCount: ['client_only'], eth_pendingTransactions: ['client_only'],
+  eth_capabilities: ['client_only'], rpc_modules: ['client_only'],
+  debug_traceBadBlock: ['client_only', HASH], debug_intermediateRoots: ['client_only', HASH],
+  eth_sign: ['answered-32000', WHO, '0x'], eth_signTransaction: ['answered-32000', CALL],
+  eth_sendTransaction: ['answered-32000', CALL], eth_resend: ['answered-32000', CALL],
+} satisfies Record<Served, readonly [string, ...unknown[]]> // biome-ignore format: one table
+
+test('at a block without rules, exactly the methods that run code or apply a fee rule are forwarded', () => {
+  const [without, withRules] = [replica([4, 5]), replica([])]
+  const { header, transactions } = without.last
+  const named = new Map<unknown, unknown>([
+    [HASH, header.hash],
+    [TRANSACTION, toHex(transactions[0]?.hash ?? assert.fail())],
+    [RLP, '0xc0'], // its layout may be unknown too
+  ])
+  for (const [method, [expected, ...given]] of Object.entries(OUTCOMES)) {
+    const params = given.map((value) => named.get(value) ?? value)
+    assert.equal(without.outcome(method, ...params), expected, method)
+    assert.notEqual(withRules.outcome(method, ...params), 'no_rules', method)
+  }
+})
+
+test('a call needs the rules of every block that it touches, and of no other', () => {
+  const past = replica([4, 5])
+  const over = replica([2, 3])
+  const later = { time: quantityText(past.last.header.timestamp) }
+  const cases = [
+    [past, 'answered', 'eth_call', CALL, '0x3'],
+    [past, 'no_rules', 'eth_call', CALL, '0x3', {}, later],
+    [past, 'no_rules', 'eth_call', CALL, '0x3', {}, { number: '0x9' }],
+    [past, 'no_rules', 'eth_call', CALL, '0x4', {}, { number: '0x1' }],
+    [past, 'pending', 'eth_call', CALL, 'pending'],
+    [past, 'answered', 'eth_feeHistory', '0x2', '0x2', [50]],
+    [past, 'no_rules', 'eth_feeHistory', '0x1', '0x3', []], // it includes the fees of the next block
+    [over, 'no_rules', 'eth_feeHistory', '0x5', 'latest', []],
+    [over, 'answered', 'eth_feeHistory', '0x2', 'latest', [50]],
+    [over, 'no_rules', 'eth_maxPriorityFeePerGas'],
+    [over, 'no_rules', 'trace_filter', { fromBlock: '0x3', toBlock: '0x5' }],
+    [over, 'no_rules', 'eth_call', CALL, '0x2'],
+    [over, 'answered', 'eth_call', CALL, 'latest', {}, later],
+  ] as const
+  for (const [one, expected, method, ...params] of cases)
+    assert.equal(one.outcome(method, ...params), expected, `${method} ${JSON.stringify(params)}`)
+  assert.notEqual(over.outcome('debug_traceBlockByNumber', '0x4'), 'no_rules')
+})
+
+test('a forwarded call is pinned to the served block, and a replica by itself says what it lacks', () => {
+  const { attempt, last } = replica([5])
+  const { item } = attempt('eth_call', [CALL])
+  assert(item.kind === 'forward')
+  assert.deepEqual(JSON.parse(item.request).params[1], { blockHash: last.header.hash })
+  assert.match(item.otherwise, /no trusted rules for block 5/)
+})
+
+test('only drover_callWithNearestRules runs a call after an unknown fork, and not without a rule set', () => {
+  const unknown = replica([], { ...SHANGHAI, moonBlock: 2 })
+  assert.equal(unknown.outcome('drover_callWithNearestRules', 'eth_estimateGas', [CALL]), 'answered')
+  assert.equal(unknown.outcome('eth_estimateGas', CALL), 'no_rules')
+  assert.equal(unknown.outcome('drover_callWithNearestRules', 'debug_traceCall', [CALL]), 'answered-32602')
+  const other = replica([], { ...SHANGHAI, parlia: {} })
+  assert.equal(other.outcome('drover_callWithNearestRules', 'eth_call', [CALL]), 'answered-32000')
+  assert.equal(other.outcome('eth_getBalance', WHO), 'answered')
+})

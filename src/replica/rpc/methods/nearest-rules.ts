@@ -1,0 +1,23 @@
+/**
+ * drover_callWithNearestRules: runs a call under the nearest rules of this release, whether or not they are trusted.
+ * `drover compare` checks the result against the node's. It is a method of its own, so that no cache or proxy can hand
+ * that result to a caller of `eth_call`.
+ */
+import { nearestConfig } from '#chain/fork/fork-schedule.ts'
+import type { ChainConfig } from '#chain/fork/rules.ts'
+import type { Steps } from '#lib/steps.ts'
+import { nearestRulesParams, type NearestRulesMethod } from '#rpc/decode/nearest-rules.ts'
+import type { Handler, Result } from '#replica/rpc/call/handler.ts'
+import { type RpcContext, withNearestRules } from '#replica/rpc/view/rpc-context.ts'
+
+export function createNearestRulesCall(
+  handlers: Record<NearestRulesMethod, (params: unknown, context: RpcContext) => Steps<Result>>,
+): Handler {
+  let last: { readonly json: unknown; readonly config: ChainConfig } | undefined
+  return function* (params, context) {
+    const [method, inner] = nearestRulesParams(params)
+    const { json } = context.config
+    if (last?.json !== json) last = { json, config: nearestConfig(context.config) }
+    return yield* handlers[method](inner, withNearestRules(context, last.config))
+  }
+}
