@@ -46,8 +46,12 @@ export function agreeWithReport(candidate: ChainConfig, report: Report, chain: R
   const start = chain.genesis.timestamp
   const now = Math.max(current.at, start)
   const unknown = candidate.unknownForks.filter((fork) => isTimeFork(fork) && fork.at <= now)
-  const isCurrent = unknown.some(({ at }) => Math.max(at, start) === now)
-  const agreement = isCurrent ? undefined : complete(candidate, report, chain)
+  const newest = unknown.filter(({ at }) => Math.max(at, start) === now)
+  // An unnamed fork is identified again, because an older release may have added it.
+  const cancelled = newest.map(({ key }) => ({ key, at: NEVER }))
+  const agreement = newest.every(isUnnamed)
+    ? complete(withForks(candidate, cancelled), report, chain)
+    : undefined
   if (agreement !== undefined && ('config' in agreement || unknown.length === 0)) return agreement
   // An unknown fork may explain any difference. The operator can trust it, so later forks must still be seen.
   const entries = [current, ...report.upcoming].filter(({ at }) => at > start)

@@ -83,7 +83,7 @@ function addForks(config: ChainConfig, forks: readonly ScheduledFork[]): ChainCo
   const withKey = (key: string) => forks.filter((fork) => fork.key === key).sort((a, b) => a.at - b.at)
   const unnamed = [
     ...withKey(UNNAMED_FORK_KEYS.blobs),
-    ...forks.filter(isUnnamed).sort((a, b) => a.at - b.at),
+    ...forks.filter((fork) => isUnnamed(fork) && fork.at !== NEVER).sort((a, b) => a.at - b.at),
   ]
   const named = [...forks.filter((fork) => !unnamed.includes(fork)), ...withKey(MISMATCH_KEY).slice(0, 1)]
   try {

@@ -54,6 +54,8 @@ export class RulesTrust {
   /** The timestamp of block `#trustedAt`, or of the newest block below it that has been seen. */
   #trustedTime = -1
   #hasReachedTrusted = false
+  /** By block number. They relate blocks to forks that activate by time. */
+  readonly #timestamps = new Map<number, number>()
   #proven: ChainPoint | undefined
   #failures: FailedBlock[] = []
   /** Includes upcoming forks, which `record` leaves out because they may still be cancelled. */
@@ -75,6 +77,19 @@ export class RulesTrust {
       if (failed !== undefined) this.#addFailure(failed)
       for (const fork of doubted) this.#doubt(fork, { isReached: true })
     }
+  }
+
+  /** Lists the blocks up to `head` whose timestamps are needed. Pass each to `locate`. */
+  blocksToLocate({ unknownForks }: ChainConfig, head: number): number[] {
+    const numbers = unknownForks.flatMap((fork) => (isTimeFork(fork) ? [] : fork.at))
+    return [...new Set([this.#trustedAt ?? 0, ...numbers])].filter(
+      (number) => number <= head && !this.#timestamps.has(number),
+    )
+  }
+
+  locate(block: ChainPoint): void {
+    this.#timestamps.set(block.number, block.timestamp)
+    if (block.number === this.#trustedAt) this.#trustedTime = block.timestamp
   }
 
   /** Notes a block of the client's chain, and the unknown forks that are known by now. */
@@ -106,7 +121,7 @@ export class RulesTrust {
     if (lacksRules(fork, config.json)) return isDeclared && this.#hasReachedTrusted
     if (isDeclared) return true
     if (!config.unknownForks.includes(fork)) return false
-    return this.#isProvenHarmless(fork) || (block !== undefined && isSuperseded(config, fork, block))
+    return this.#isProvenHarmless(fork) || (block !== undefined && this.#isSuperseded(config, fork, block))
   }
 
   /** Records that execution has reproduced a block's header. */
@@ -141,6 +156,19 @@ export class RulesTrust {
       doubted: this.reachedForks(),
       matched: this.#matched?.count ?? 0,
     }
+  }
+
+  /** Returns whether a block has reached a known fork that came after `fork`, and that changes more than blob limits. */
+  #isSuperseded(config: ChainConfig, fork: ScheduledFork, block: ChainPoint): boolean {
+    const activation = isTimeFork(fork)
+      ? { number: Infinity, timestamp: Math.max(fork.at, this.#timestamps.get(0) ?? 0) }
+      : { number: fork.at, timestamp: this.#timestamps.get(fork.at) ?? Infinity }
+    return knownForksIn(config.json).some(
+      (known) =>
+        hasReached(block, known) &&
+        !hasReached(activation, known) &&
+        !/^(bpo\d|eip170|mergeNetsplit)/.test(known.key),
+    )
   }
 
   #isProvenHarmless(fork: ScheduledFork): boolean {
@@ -181,17 +209,6 @@ export class RulesTrust {
       ({ number, trustedAt }) => number > (this.#trustedAt ?? -1) || trustedAt === this.#trustedAt,
     )
   }
-}
-
-/** Returns whether a block has reached a known fork that came after `fork`, and that changes more than blob limits. */
-function isSuperseded(config: ChainConfig, fork: ScheduledFork, block: ChainPoint): boolean {
-  return knownForksIn(config.json).some(
-    (known) =>
-      isTimeFork(known) === isTimeFork(fork) &&
-      known.at > fork.at &&
-      hasReached(block, known) &&
-      !/^(bpo\d|eip170|mergeNetsplit)/.test(known.key),
-  )
 }
 
 /** Returns a text that changes when a release or a config gives the block other nearest rules. */

@@ -390,13 +390,12 @@ test('on the OP Stack, a fork that only eth_config shows is unknown', async () =
 })
 
 /** A cluster whose masters come and go. They share only the feed: its config and their last heartbeats. */
-function cluster(node: Node, first = node.config) {
+function cluster(node: Node, first = node.config, records = new Map<string, RulesRecord>()) {
   const feed = {
     source: 'feed',
     config: parseChainConfig(first),
     base: { number: 10, timestamp: node.now },
   } as const
-  const records = new Map<string, RulesRecord>()
   let number = 10
   return (id: string, trustRulesAt?: number) => {
     const others = () => [...records].flatMap(([master, record]) => (master === id ? [] : record))
@@ -477,6 +476,34 @@ test('an unknown fork is harmless once a known one has followed it, but not afte
   const master = cluster({ config, own: config, now: 250 })('m1')
   for (const timestamp of [251, 300]) assert.match(await master.next(timestamp), /moonTime 200/)
   assert.equal(await master.next(400), 'trusted')
+})
+
+test('a key by block number is harmless on a new feed if a known fork by time has followed that block', async () => {
+  const config = { ...PRAGUE, osakaTime: 100 }
+  for (const [timestamp, expected] of [
+    [99, /^trusted/],
+    [100, /moonBlock 3/],
+  ] as const) {
+    const node = { config, own: { ...config, moonBlock: 3 }, now: 150, blocks: [{ number: 3, timestamp }] }
+    assert.match(await cluster(node, node.own)('m1').next(151), expected)
+  }
+})
+
+test('a release that knows a fork resumes by itself, also on a feed that began with that fork unnamed', async () => {
+  const config = { ...PRAGUE, osakaTime: 100 }
+  const record = { doubted: [{ key: 'unnamedTime', at: 100 }], matched: 0 }
+  const failed = { number: 10, timestamp: 150, rules: 'prague 9 0 0' }
+  for (const own of [config, undefined])
+    for (const first of [PRAGUE, { ...PRAGUE, unnamedTime: 100 }]) {
+      const start = cluster({ config, own, now: 150 }, first, new Map([['m1', { ...record, failed }]]))
+      assert.equal(await start('m1').next(151), 'trusted')
+    }
+  const unchanged = cluster(
+    { config: PRAGUE, now: 150 },
+    PRAGUE,
+    new Map([['m1', { doubted: [], matched: 0, failed }]]),
+  )
+  assert.match(await unchanged('m1').next(151), /block 10 is valid/)
 })
 
 test('a trusted fork hides no later one, and a fork that the client stops naming still counts', async () => {

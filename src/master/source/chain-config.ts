@@ -142,8 +142,6 @@ class Tracker implements RulesTracker {
   #rules: ClientRules & { readonly nearest: ChainConfig }
   #last: Check | undefined
   #rounds = 0
-  /** The block that `--trust-rules-at` names, once the client has it. */
-  #trustedBlock: ChainPoint | undefined
   #listener = (): void => {}
   /** What the listener has last been called for. */
   #announced = ''
@@ -157,6 +155,7 @@ class Tracker implements RulesTracker {
       resolved: 'fork schedule of execution client is readable again',
     })
     this.#trust = new RulesTrust(subject.trustRulesAt)
+    this.#trust.locate({ number: 0, timestamp: subject.chain.genesis.timestamp })
     this.#feedText = configText(subject.feed.config.json)
     this.#rules = this.#rulesOf({
       ...subject.feed,
@@ -238,8 +237,6 @@ class Tracker implements RulesTracker {
     const { chainId, isDev } = this.#subject.chain
     const evidence = await fetchRulesEvidence(this.#client, chainId)
     const { head, report, ownConfig } = evidence
-    const { trustRulesAt = Number.POSITIVE_INFINITY } = this.#subject
-    if (head.number >= trustRulesAt) this.#trustedBlock ??= await fetchPoint(this.#client, trustRulesAt)
     if (isDev || (report ?? ownConfig)) this.#problem.resolved()
     else this.#problem.report({ reason: 'the client serves neither eth_config nor its chain config' })
     const [rules, last] = [this.#rules, this.#last]
@@ -252,6 +249,10 @@ class Tracker implements RulesTracker {
     const inputs = configText({ report, ownConfig, reached: chain.reached })
     const isSame = inputs === last?.inputs && (await stillHolds(rules, evidence, chain))
     const verdict = isSame ? undefined : await chooseRules(evidence, chain, rules)
+    for (const number of this.#trust.blocksToLocate((verdict ?? rules).config, head.number)) {
+      const block = await fetchPoint(this.#client, number)
+      if (block?.number === number) this.#trust.locate(block)
+    }
     if (round < (this.#last?.round ?? 0)) return // a later call has finished first
     const before = this.#last && this.#rules
     this.#last = { round, inputs, hasReport: report !== undefined, head }
@@ -304,8 +305,7 @@ class Tracker implements RulesTracker {
 
   #observe(block: ChainPoint): void {
     // Without the feed's evidence, a harmless fork would be doubted for good.
-    if (this.#merge())
-      for (const one of [this.#trustedBlock ?? block, block]) this.#trust.observe(this.#rules.config, one)
+    if (this.#merge()) this.#trust.observe(this.#rules.config, block)
     this.#announce()
   }
 
