@@ -7,8 +7,10 @@ import type { Frame } from '#chain/block/frame.ts'
 import type { Log } from '#chain/transaction/receipt.ts'
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { bigintTo, fromHex, toHex } from '#lib/bytes.ts'
+import { transientAccountKey, transientSlotKey } from './base-state/hashed-keys.ts'
 import { branchSnapshot } from './branch-snapshot.ts'
 import { openStore } from './open-store.ts'
+import { Tag, withTag } from './rows/rows.ts'
 import type { Snapshot } from './snapshot.ts'
 import type { Store } from './store.ts'
 import { createChainBuilder, makeAddress, type NextBlock } from './testing/frame-builder.ts'
@@ -33,11 +35,13 @@ const plan = fc.record<Plan>({
 const plans = fc.array(plan, { minLength: 1, maxLength: 4 })
 
 function blockOf({ balances, values, cleared, logs }: Plan, extra: string): NextBlock {
-  const accounts = balances.map((balance, i): AccountChange => {
-    const codeHash = fromHex(EMPTY_CODE_HASH)
-    const after = balance === undefined ? undefined : { nonce: 1n, balance: BigInt(balance), codeHash }
-    return { address: ADDRESSES[i] as Uint8Array, after }
-  })
+  const accounts = balances
+    .with(0, cleared ? undefined : (balances[0] ?? 0))
+    .map((balance, i): AccountChange => {
+      const codeHash = fromHex(EMPTY_CODE_HASH)
+      const after = balance === undefined ? undefined : { nonce: 1n, balance: BigInt(balance), codeHash }
+      return { address: ADDRESSES[i] as Uint8Array, after }
+    })
   const slots = values.map((value, i): SlotChange => {
     return {
       address: ADDRESSES[0] as Uint8Array,
@@ -51,8 +55,7 @@ function blockOf({ balances, values, cleared, logs }: Plan, extra: string): Next
   }
   return {
     accounts,
-    // For a cleared account, only the slots that exist afterwards are listed.
-    slots: cleared ? slots.filter((_, i) => values[i] !== 0) : slots,
+    slots: cleared ? [] : slots,
     ...(cleared && { cleared: [ADDRESSES[0] as Uint8Array] }),
     logs: logs.map((count) => Array.from({ length: count }, (_, i) => log(i))),
     extra,
@@ -116,6 +119,7 @@ function dumpSnapshot(snapshot: Snapshot, last: number): unknown {
       receipts: snapshot.receipts(number),
       receiptList: snapshot.receiptList(number),
       state: number > last ? undefined : stateAt(snapshot, number),
+      preimages: number > last || number === 0 ? undefined : snapshot.changedBy(number).preimages,
     }
   })
 }
@@ -130,6 +134,10 @@ function stateAt(snapshot: Snapshot, number: number): unknown {
       view.slot(ADDRESSES[0] as Uint8Array, key, word)
       return toHex(word)
     }),
+    ADDRESSES.map((address) => snapshot.valueAt(number, withTag(Tag.account, transientAccountKey(address)))),
+    KEYS.map((key) =>
+      snapshot.valueAt(number, withTag(Tag.slot, transientSlotKey(ADDRESSES[0] as Uint8Array, key))),
+    ),
     Array.from({ length: number + 1 }, (_, at) => [view.blockHash(at, word), toHex(word)]),
   ]
 }

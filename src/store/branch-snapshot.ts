@@ -6,18 +6,20 @@
 import type { Address, BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { type BlockFrame, type Frame, refOf } from '#chain/block/frame.ts'
 import { contractAddressOf } from '#chain/transaction/sender.ts'
+import type { Delta } from '#chain/delta/delta.ts'
 import { row } from '#chain/delta/delta-builder.ts'
 import { LayeredState } from '#chain/delta/layered-state.ts'
-import { toPlain } from './plain-delta.ts'
 import type { TrieReader } from '#chain/trie/rows.ts'
 import { stagedRows, updateStateTrie } from '#chain/trie/state-trie.ts'
 import { Lookup, type StateView } from '#chain/state-view.ts'
 import { assert } from '#lib/assert.ts'
-import { compareBytes, concatBytes, equalBytes, fromHex } from '#lib/bytes.ts'
+import { compareBytes, concatBytes, fromHex } from '#lib/bytes.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
 import { blockAnnexOf, encodeTransactionAnnexes } from './codec/annex.ts'
 import { encodeReceipts } from './codec/receipt.ts'
-import { smallestKey } from './history/next-slot.ts'
+import { firstSlots } from './preimages.ts'
+import { accountRow, cellsOf, slotRow } from './rows/delta-columns.ts'
+import { ACCOUNT_KEY_BYTES, accountIn, Tag, withTag } from './rows/rows.ts'
 import { blockSize } from './rows/block-size.ts'
 import { groupOf } from './rows/body-rows.ts'
 import { encodeLog, LOG_ADDRESS_AT, LOG_FIXED_BYTES } from './codec/receipt.ts'
@@ -49,7 +51,8 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
   const at = createReadAt(frames, from)
   const hashAt = (number: number): BlockHash | undefined =>
     at(number, ({ block }) => block.header.hash, snapshot.hashAt)
-  let changedSlots: ChangedKeys['slots'] | undefined
+  const framesTo = (number: number): readonly Frame[] => frames.slice(0, Math.max(0, number - from + 1))
+  const lastClearing = frames.findLast(({ delta }) => delta.cleared.length > 0)
   return {
     ...snapshot,
     // Every state of the branch is built on the state at the fork point.
@@ -77,16 +80,24 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
         ({ delta }) => keysOf(delta),
         (n) => snapshot.changedBy(n),
       ) ?? NO_CHANGES,
-    nextSlot(address, first, number) {
-      changedSlots ??= frames.flatMap(({ delta }) => keysOf(delta).slots)
-      const own = changedSlots.filter(
-        (slot) => equalBytes(slot.address, address) && compareBytes(slot.key, first) >= 0,
-      )
-      return smallestKey([
-        snapshot.nextSlot(address, first, Math.min(number, from - 1)),
-        ...own.map(({ key }) => key),
-      ])
+    valueAt(number, tagged) {
+      for (const { delta } of framesTo(number).toReversed()) {
+        const value = valueIn(delta, tagged)
+        if (value !== undefined) return value
+      }
+      return snapshot.valueAt(Math.min(number, from - 1), tagged)
     },
+    lastClearedAt: Math.max(snapshot.lastClearedAt, lastClearing?.block.header.number ?? 0),
+    plainSlots: (range) =>
+      firstSlots(
+        [...snapshot.plainSlots(range), ...frames.flatMap(({ delta }) => plainSlotsIn(delta))],
+        range,
+      ),
+    hasHashOnlySlots: (account, number) =>
+      snapshot.hasHashOnlySlots(account, Math.min(number, from - 1)) ||
+      framesTo(number).some(
+        ({ delta }) => !delta.preimages && rowOf(delta.slots.accountHashes, account) !== undefined,
+      ),
     proofsAt(number, readPace) {
       const rows = this.trieRows(number, readPace)
       return rows && proofsOf(rows)
@@ -216,20 +227,46 @@ function receiptReaders(snapshot: Snapshot, at: ReadAt) {
   } satisfies Partial<Snapshot>
 }
 
-const NO_CHANGES: ChangedKeys = { accounts: [], slots: [] }
+const NO_CHANGES: ChangedKeys = { keys: [], cleared: [] }
 
-function keysOf(delta: Frame['delta']): ChangedKeys {
-  const { accounts, slots } = toPlain(delta).delta
-  return {
-    accounts: Array.from({ length: accounts.count }, (_, i) =>
-      accounts.addresses.subarray(20 * i, 20 * i + 20),
+function keysOf({ accounts, slots, cleared, preimages }: Delta): ChangedKeys {
+  const keys = [
+    ...cellsOf(accounts.hashes, 32).map((hash) => withTag(Tag.account, hash)),
+    ...cellsOf(slots.hashes, 32).map((hash, i) =>
+      withTag(Tag.slot, concatBytes(row(slots.accountHashes, i, 32), hash)),
     ),
-    slots: Array.from({ length: slots.count }, (_, i) => ({
-      address: row(slots.addresses, i, 20),
-      key: row(slots.keys, i, 32),
-      value: row(slots.values, i, 32),
-    })),
+  ]
+  return { keys, cleared: cellsOf(cleared, 32), ...(preimages && { preimages }) }
+}
+
+function plainSlotsIn({ slots, preimages }: Delta): Uint8Array[] {
+  if (preimages === undefined) return []
+  return cellsOf(preimages.slotKeys, 32).map((key, i) => concatBytes(row(slots.accountHashes, i, 32), key))
+}
+
+/** Returns the stored value that a delta gives to a tagged key, or undefined if it leaves the key alone. */
+function valueIn({ accounts, slots, cleared }: Delta, tagged: Uint8Array): Uint8Array | undefined {
+  const account = accountIn(tagged)
+  if (tagged[0] === Tag.account) {
+    const i = rowOf(accounts.hashes, account)
+    return i === undefined ? undefined : accountRow(accounts, i)
   }
+  const slot = tagged.subarray(ACCOUNT_KEY_BYTES)
+  const i = rowOf(slots.accountHashes, account, (at) => compareBytes(row(slots.hashes, at, 32), slot))
+  if (i !== undefined) return slotRow(slots, i)
+  return rowOf(cleared, account) === undefined ? undefined : new Uint8Array(0)
+}
+
+/** Finds a hash in a sorted column. `then` orders the rows that have the same hash. */
+function rowOf(column: Uint8Array, hash: Uint8Array, then = (_i: number): number => 0): number | undefined {
+  for (let [low, high] = [0, column.length / 32]; low < high; ) {
+    const middle = (low + high) >>> 1
+    const order = compareBytes(row(column, middle, 32), hash) || then(middle)
+    if (order === 0) return middle
+    if (order < 0) low = middle + 1
+    else high = middle
+  }
+  return undefined
 }
 
 export interface BlockChanges extends Pick<Frame, 'delta'> {

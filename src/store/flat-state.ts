@@ -5,18 +5,34 @@
  * change. A read therefore checks, in this order:
  * 1. the diff layers up to B, newest first;
  * 2. the first history entry above B;
- * 3. the state tables.
+ * 3. the state tables;
+ * 4. in a partial-state store, the base state.
+ *
+ * All of these have hashed keys, so a read hashes its key once.
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
+import { wordKey } from '#chain/codec/map-key.ts'
 import { Lookup, type StateView } from '#chain/state-view.ts'
-import { bigintFrom, bigintTo } from '#lib/bytes.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { concatBytes } from '#lib/bytes.ts'
 import type { ReadTx } from '#io/storage/key-value.ts'
 import { readBlockHash } from './rows/chain-rows.ts'
-import type { BaseReader } from './base-state/base.ts'
+import type { BaseLayers } from './base-state/base-layers.ts'
+import { HASH_BYTES } from './base-state/entries.ts'
+import { transientAccountKey, transientSlotKey } from './base-state/hashed-keys.ts'
+import { clearedAt, isNoRow } from './cleared-storage.ts'
 import { getParts } from './parts.ts'
-import { ACCOUNT_KEY_BYTES, decodeAccount, decodeSlot, SLOT_KEY_BYTES, Tag } from './rows/rows.ts'
+import { hashOnlySlots, plainSlots, slotsOf } from './preimages.ts'
+import {
+  ACCOUNT_KEY_BYTES,
+  accountIn,
+  lookUpAccount,
+  lookUpSlot,
+  SLOT_KEY_BYTES,
+  Tag,
+  withTag,
+} from './rows/rows.ts'
 import { valueBefore, type Widening } from './history/segments.ts'
-import { nextSlot } from './history/next-slot.ts'
 import { mergedTo, type Status } from './meta.ts'
 import {
   nonZeroSlots,
@@ -25,112 +41,107 @@ import {
   type DiffLayers,
 } from './diff-layers/diff-layers.ts'
 
-export function flatState(
-  tx: Pick<ReadTx, 'get' | 'seek' | 'next'>,
-  position: StatePosition,
-  partialState: PartialState = FULL_STATE,
-): StateView {
-  return new FlatState(tx, position, partialState)
+/** Dead slots that `hasHashOnlySlots` skips before it assumes that a live one follows. */
+const HASH_ONLY_SLOTS_MAX = 16_384
+const ABSENT = new Uint8Array(0)
+
+type Reads = Pick<ReadTx, 'get' | 'seek' | 'next'>
+
+export interface StatePosition extends Pick<Status, 'lastClearedAt'> {
+  readonly number: number
+  /** The newest block of which the tables contain any change. */
+  readonly head: number
+  readonly widening: Widening
+  readonly diffLayers: DiffLayers
+  /** If true, a key without a row is missing, unless the base layers have it. */
+  readonly hasPartialState: boolean
+}
+
+/**
+ * Returns the state at a position. Only the view of a full state can list an account's slots.
+ *
+ * @param below opens the base layers, which are read only for keys without a row
+ */
+export function flatState(tx: Reads, position: StatePosition, below: () => BaseLayers): StateView {
+  return new FlatState(tx, position, below)
 }
 
 /** Returns the position from which {@link flatState} reads the state after block `number`. */
 export function statePosition(
   number: number,
   status: Readonly<Status>,
-  diffLayers: DiffLayers,
+  { diffLayers, hasPartialState }: Pick<StatePosition, 'diffLayers' | 'hasPartialState'>,
 ): StatePosition {
   return {
     number,
     head: status.diffLayers.merge?.to ?? mergedTo(status),
     widening: status.widening,
+    lastClearedAt: status.lastClearedAt,
     diffLayers,
+    hasPartialState,
   }
 }
 
-const FULL_STATE: PartialState = { hasPartialState: false }
-const SLOTS = 1n << 256n
-
-interface StatePosition {
-  readonly number: number
-  /** The newest block of which the tables contain any change. */
-  readonly head: number
-  readonly widening: Widening
-  readonly diffLayers: DiffLayers
+/**
+ * Reads a copy of a tagged key's value in its stored encoding, without the base state. The result is empty if the
+ * key is absent, and undefined if a partial-state store has no row for it at this position.
+ */
+export function localValue(tx: Reads, position: StatePosition, tagged: Uint8Array): Uint8Array | undefined {
+  return readLocal(tx, position, probeOf(tagged))?.slice()
 }
 
-interface PartialState {
-  /** If true, a key without a row is missing, unless the base layers have it. */
-  readonly hasPartialState: boolean
-  /** Opens the base layers, which are read only for keys without a row. */
-  readonly below?: (() => BaseReader) | undefined
+/** Reads a copy of a tagged key's value like {@link localValue}, but falls back to the base state. */
+export function readValue(
+  tx: Reads,
+  position: StatePosition,
+  { tagged, below }: { readonly tagged: Uint8Array; readonly below: () => BaseLayers },
+): Uint8Array | undefined {
+  const probe = probeOf(tagged)
+  return (readLocal(tx, position, probe) ?? readBase(tx, position, probe, below))?.slice()
+}
+
+/** Implements `Snapshot.hasHashOnlySlots`. */
+export function hasHashOnlySlots(tx: Reads, position: StatePosition, account: Hash32): boolean {
+  let seen = 0
+  for (const hash of hashOnlySlots(tx, position.diffLayers, account))
+    if (++seen > HASH_ONLY_SLOTS_MAX || isNonZero(tx, position, { account, hash })) return true
+  return false
 }
 
 // Shared by all views, which is safe because each read fills and uses a probe synchronously.
-const accountProbe = makeProbe(ACCOUNT_KEY_BYTES, Tag.account)
-const slotProbe = makeProbe(SLOT_KEY_BYTES, Tag.slot)
+const accountProbe = makeProbe('accounts', ACCOUNT_KEY_BYTES, Tag.account)
+const slotProbe = makeProbe('storage', SLOT_KEY_BYTES, Tag.slot)
+const slotOwner = accountIn(slotProbe.tagged)
 
 class FlatState implements StateView {
-  readonly #tx: Pick<ReadTx, 'get' | 'seek' | 'next'>
+  readonly hasStorage?: NonNullable<StateView['hasStorage']>
+  readonly slotKeys?: NonNullable<StateView['slotKeys']>
+  readonly #tx: Reads
   readonly #position: StatePosition
-  readonly #partialState: PartialState
-  /** True if a key without a row may have its value in the diff layer of a later block. */
-  readonly #mayChangeLater: boolean
+  readonly #below: () => BaseLayers
 
-  constructor(
-    tx: Pick<ReadTx, 'get' | 'seek' | 'next'>,
-    position: StatePosition,
-    partialState: PartialState,
-  ) {
+  constructor(tx: Reads, position: StatePosition, below: () => BaseLayers) {
     this.#tx = tx
     this.#position = position
-    this.#partialState = partialState
-    this.#mayChangeLater =
-      partialState.hasPartialState && (position.diffLayers.at(-1)?.number ?? 0) > position.number
+    this.#below = below
+    if (position.hasPartialState) return
+    this.hasStorage = (address) => hasStorage(tx, position, keccak256(address))
+    this.slotKeys = (address) => slotKeys(tx, position, keccak256(address))
   }
 
   account(address: Address, out: Uint8Array): Lookup {
-    accountProbe.key.set(address)
-    const row = this.#read('accounts', accountProbe)
-    if (row === undefined) {
-      const { hasPartialState, below } = this.#partialState
-      return hasPartialState ? (below?.().account(address, out) ?? Lookup.missing) : Lookup.absent
-    }
-    if (row.length === 0) return Lookup.absent
-    decodeAccount(row, out)
-    return Lookup.found
+    accountProbe.key.set(transientAccountKey(address))
+    return lookUpAccount(this.#read(accountProbe), out)
   }
 
   slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
-    slotProbe.key.set(address)
-    slotProbe.key.set(slot, 20)
-    const row = this.#read('storage', slotProbe)
-    if (row === undefined && this.#partialState.hasPartialState && this.#partialState.below !== undefined)
-      return this.#partialState.below().slot(address, slot, out)
-    if (row === undefined || row.length === 0) {
-      out.fill(0, 0, 32)
-      return row === undefined && this.#partialState.hasPartialState ? Lookup.missing : Lookup.absent
-    }
-    decodeSlot(row, out)
-    return Lookup.found
-  }
-
-  hasStorage(address: Address): boolean {
-    const { number, head, diffLayers } = this.#position
-    if (number >= head) return nonZeroSlots(this.#tx, diffLayers, { address, number }).next().done !== true
-    // Only a master that re-derives an old block gets here, and its short history bounds the scan.
-    const position = { ...this.#position, diffLayers: diffLayers.filter((block) => block.number <= number) }
-    const value = new Uint8Array(32)
-    for (let from = 0n; from < SLOTS; ) {
-      const slot = nextSlot(this.#tx, { address, from: bigintTo(from, 32) }, position)
-      if (slot === undefined) break
-      if (this.slot(address, slot, value) === Lookup.found) return true
-      from = bigintFrom(slot) + 1n
-    }
-    return false
+    slotProbe.key.set(transientSlotKey(address, slot))
+    return lookUpSlot(this.#read(slotProbe), out)
   }
 
   code(codeHash: Hash32): Uint8Array | undefined {
-    return getParts(this.#tx, 'code', codeHash) ?? this.#partialState.below?.().code(codeHash)
+    const code = getParts(this.#tx, 'code', codeHash)
+    return code ?? (this.#position.hasPartialState ? this.#below().code(codeHash) : undefined)
   }
 
   blockHash(number: number, out: Uint8Array): Lookup {
@@ -140,26 +151,80 @@ class FlatState implements StateView {
     return Lookup.found
   }
 
-  #read(table: 'accounts' | 'storage', probe: Probe): Uint8Array | undefined {
-    const { number, head, diffLayers } = this.#position
-    return (
-      valueAfterLayers(diffLayers, probe.tagged, number) ??
-      (number < head ? valueBefore(this.#tx, 'history', probe.history, this.#position) : undefined) ??
-      this.#tx.get(table, probe.key) ??
-      (this.#mayChangeLater ? valueBeforeLayers(diffLayers, probe.tagged) : undefined)
-    )
+  #read(probe: Probe): Uint8Array | undefined {
+    const [tx, position] = [this.#tx, this.#position]
+    return readLocal(tx, position, probe) ?? readBase(tx, position, probe, this.#below)
   }
+}
+
+function hasStorage(tx: Reads, position: StatePosition, account: Hash32): boolean {
+  const { number, head, diffLayers } = position
+  // Only a master that re-derives an old block reads below the tables.
+  if (number < head) return slotKeys(tx, position, account).length > 0
+  return nonZeroSlots(tx, diffLayers, { account, number }).next().done !== true
+}
+
+function slotKeys(tx: Reads, position: StatePosition, account: Hash32): { hash: Hash32; key?: Hash32 }[] {
+  const named = plainSlots(tx, position.diffLayers, slotsOf(account))
+    .map((plain) => plain.subarray(HASH_BYTES))
+    .map((key) => ({ hash: keccak256(key), key }))
+  const others = [...hashOnlySlots(tx, position.diffLayers, account)].map((hash) => ({ hash }))
+  const distinct = new Map([...others, ...named].map((slot) => [wordKey(slot.hash), slot]))
+  return [...distinct.values()].filter(({ hash }) => isNonZero(tx, position, { account, hash }))
+}
+
+function isNonZero(
+  tx: Reads,
+  position: StatePosition,
+  { account, hash }: Record<'account' | 'hash', Hash32>,
+): boolean {
+  return Boolean(localValue(tx, position, withTag(Tag.slot, concatBytes(account, hash)))?.length)
+}
+
+function readLocal(tx: Reads, position: StatePosition, probe: Probe): Uint8Array | undefined {
+  const { number, head, diffLayers, hasPartialState } = position
+  const row =
+    valueAfterLayers(diffLayers, probe.tagged, number) ??
+    (number < head ? valueBefore(tx, 'history', probe.history, position) : undefined) ??
+    tx.get(probe.table, probe.key)
+  if (!hasPartialState) return row ?? ABSENT
+  // A key without a row may have its value in the diff layer of a later block.
+  const mayChangeLater = (diffLayers.at(-1)?.number ?? 0) > number
+  const value = row ?? (mayChangeLater ? valueBeforeLayers(diffLayers, probe.tagged) : undefined)
+  return value && isNoRow(probe.tagged, value) ? undefined : value
+}
+
+function readBase(
+  tx: Reads,
+  position: StatePosition,
+  probe: Probe,
+  below: () => BaseLayers,
+): Uint8Array | undefined {
+  const cleared = probe === slotProbe ? clearedAt(tx, position, slotOwner) : undefined
+  return cleared !== undefined && cleared <= position.number ? ABSENT : below().value(probe.key, cleared)
+}
+
+function probeOf(tagged: Uint8Array): Probe {
+  const probe = tagged[0] === Tag.slot ? slotProbe : accountProbe
+  probe.tagged.set(tagged)
+  return probe
 }
 
 /** A reusable history key. `key` is the part of it that is also the key of the latest value. */
 interface Probe {
+  readonly table: 'accounts' | 'storage'
   readonly history: Uint8Array
   readonly tagged: Uint8Array
   readonly key: Uint8Array
 }
 
-function makeProbe(taggedBytes: number, tag: number): Probe {
+function makeProbe(table: Probe['table'], taggedBytes: number, tag: number): Probe {
   const history = new Uint8Array(8 + taggedBytes)
   history[4] = tag
-  return { history, tagged: history.subarray(4, 4 + taggedBytes), key: history.subarray(5, 4 + taggedBytes) }
+  return {
+    table,
+    history,
+    tagged: history.subarray(4, 4 + taggedBytes),
+    key: history.subarray(5, 4 + taggedBytes),
+  }
 }

@@ -7,12 +7,13 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import { type Block, refOf } from '#chain/block/frame.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { assert } from '#lib/assert.ts'
-import { bigintTo, concatBytes, toHex, utf8 } from '#lib/bytes.ts'
+import { bigintTo, toHex, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Compressor } from '#io/compress.ts'
 import { type KeyValue, reading, type WriteTx } from '#io/storage/key-value.ts'
 import { dropRepairs } from './base-state/corrections.ts'
 import { emptyTables } from './base-state/empty-tables.ts'
+import { transientAccountKey, transientSlotKey } from './base-state/hashed-keys.ts'
 import { putBlock, putHash, putHeader, readHeader, sinkInto } from './rows/chain-rows.ts'
 import type { FeedCursor, StoreStartBlock, StoreIdentity } from './identity.ts'
 import {
@@ -35,6 +36,7 @@ import {
 import { DiffLayerCache } from './diff-layers/diff-layers.ts'
 import { removeValues } from './diff-layers/diff-layer.ts'
 import { putParts, removeParts } from './parts.ts'
+import { putSlot } from './preimages.ts'
 import { encodeAccount, encodeSlot } from './rows/rows.ts'
 import { stateRootOf } from './trie/block-trie.ts'
 import { TrieBuilder } from './trie/build.ts'
@@ -142,11 +144,11 @@ function writeGenesis(
   inChunks(kv, genesis.accounts, (tx, { address, after }) => {
     if (after === undefined) return
     const row = encodeAccount(bigintTo(after.nonce, 8), bigintTo(after.balance, 32), after.codeHash)
-    tx.put('accounts', address, row)
+    tx.put('accounts', transientAccountKey(address), row)
   })
   inChunks(kv, genesis.slots, (tx, { address, key, value }) => {
     const row = encodeSlot(value)
-    if (row.length > 0) tx.put('storage', concatBytes(address, key), row)
+    if (row.length > 0) putSlot(tx, transientSlotKey(address, key), row, key)
   })
   inChunks(kv, genesis.codes, (tx, { hash, code }) => putParts(tx, 'code', hash, code), CODES_MAX)
   kv.write((tx) => {
@@ -173,6 +175,7 @@ export function firstStatus(head: BlockRef): Status {
     diffLayers: NO_DIFF_LAYERS,
     tracksTrie: false,
     repairedAt: 0,
+    lastClearedAt: 0,
     heads: { head, safe: head, finalized: head, verified: head },
   }
 }

@@ -16,7 +16,7 @@ import { NOT_WIDENED, type Widening } from './history/segments.ts'
 import { configText } from '#chain/fork/later-forks.ts'
 
 /** Schema version of the store's row layouts. */
-export const SCHEMA = 1
+export const SCHEMA = 2
 
 export const IDENTITY_KEY = utf8('identity')
 export const INITIALISING_KEY = utf8('initialising')
@@ -55,6 +55,8 @@ export interface Status {
    * because a mismatch does not show which block caused it. Its history is kept for undo.
    */
   repairedAt: number
+  /** No marker of cleared storage (cleared-storage.ts) has a higher block than this. 0 if there is no marker. */
+  lastClearedAt: number
 }
 
 /**
@@ -182,6 +184,7 @@ function decodeStatus(row: Uint8Array): Status {
     historyFrom,
     chainFrom,
     olderBlocks: from.u32(),
+    lastClearedAt: from.u32(),
     diffLayers: readDiffLayerStatus(from),
     tracksTrie: !from.ended && from.u8() === 1,
     repairedAt: from.ended ? 0 : from.u32(),
@@ -210,6 +213,7 @@ export function putStatus(tx: WriteTx, status: Status): void {
     out.raw(fromHex(ref.hash))
   }
   out.u32(status.olderBlocks)
+  out.u32(status.lastClearedAt)
   const { blocks, changes, undone, merge } = status.diffLayers
   for (const count of [blocks, changes, undone]) out.u32(count)
   out.u8(merge === undefined ? 0 : 1)

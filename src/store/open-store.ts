@@ -5,7 +5,6 @@
 import type { Part } from '#chain/part.ts'
 import type { BlockHash, BlockRef, Hash32 } from '#chain/block/block-ref.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
-import type { StateView } from '#chain/state-view.ts'
 import type { TrieReader } from '#chain/trie/rows.ts'
 import { assert } from '#lib/assert.ts'
 import { Fault } from '#lib/fault.ts'
@@ -34,11 +33,10 @@ import { BulkRun, dropAboveHead } from './bulk/bulk-apply.ts'
 import { visitTransactions } from './codec/body.ts'
 import { decodeGasUsed } from './codec/receipt.ts'
 import { countSegments } from './history/segments.ts'
-import { flatState, statePosition } from './flat-state.ts'
+import { flatState, hasHashOnlySlots, readValue, type StatePosition, statePosition } from './flat-state.ts'
 import { shouldPrune } from './history/pruning.ts'
 import { runsToJoin } from './log-index/log-postings.ts'
-import { changedKeys } from './history/history.ts'
-import { nextSlot } from './history/next-slot.ts'
+import { changedKeys, readChanges } from './history/history.ts'
 import type { StoreStartBlock, StoreIdentity } from './identity.ts'
 import { buildFullTrie, finishRestart, initialiseStore } from './initialise.ts'
 import { LogRow, visitLogs, visitSomeLogs } from './log-index/log-rows.ts'
@@ -54,6 +52,7 @@ import {
   type Status,
 } from './meta.ts'
 import { getParts } from './parts.ts'
+import { plainSlots } from './preimages.ts'
 import type { MaintenanceTask, LogContext, Snapshot } from './snapshot.ts'
 import { StateCache } from './state-cache.ts'
 import type { Store } from './store.ts'
@@ -244,15 +243,12 @@ function bindSnapshot(
   const revision = once(() =>
     stateCache.revisionOf(status, hasPartialState ? baseLayers().syncMarker : undefined),
   )
-  const uncachedState = (number: number): StateView => {
+  const positionOf = (number: number): StatePosition => {
     assert(
       number >= status.historyFrom && number <= head.number,
       'state must be read within the state history window',
     )
-    return flatState(tx, statePosition(number, status, diffLayers()), {
-      hasPartialState,
-      below: hasPartialState ? baseLayers : undefined,
-    })
+    return statePosition(number, status, { diffLayers: diffLayers(), hasPartialState })
   }
   return {
     sequence: status.sequence,
@@ -267,17 +263,20 @@ function bindSnapshot(
     hasPartialState,
     holds,
     machine: () => readMachine(tx),
-    stateAt: (number) => stateCache.view(uncachedState(number), number, revision),
+    stateAt: (number) => stateCache.view(flatState(tx, positionOf(number), baseLayers), number, revision),
     seeksAt: (number) => countSegments({ number, head: head.number, widening: status.widening }),
     changedBy(number) {
       assert(
         number > status.historyFrom && number <= head.number,
         'changes must be read within the state history window',
       )
-      return changedKeys(tx, number)
+      return changedKeys(readChanges(tx, number))
     },
-    nextSlot: (address, from, number) =>
-      nextSlot(tx, { address, from }, statePosition(number, status, diffLayers())),
+    valueAt: (number, tagged) => readValue(tx, positionOf(number), { tagged, below: baseLayers }),
+    lastClearedAt: status.lastClearedAt,
+    plainSlots: (range) => plainSlots(tx, diffLayers(), range),
+    hasHashOnlySlots: (account, number) =>
+      hasPartialState || hasHashOnlySlots(tx, positionOf(number), account),
     proofsAt(number, pace) {
       const rows = this.trieRows(number, pace)
       return rows && proofsOf(rows)
@@ -292,9 +291,7 @@ function bindSnapshot(
     corrections: (range) => readCorrections(tx, range),
     stateSyncMarker: () =>
       hasPartialState && status.catchingUpTo === undefined ? baseLayers().syncMarker : undefined,
-    localRows(number, wanted) {
-      return readLocalRows(tx, { state: uncachedState(number), diffLayers: diffLayers() }, wanted)
-    },
+    localRows: (number, wanted) => readLocalRows(tx, positionOf(number), wanted),
     joinPoint: () => readJoinPoint(tx),
     hashAt,
     header: (number) => (hasHeader(number) ? readHeader(tx, number) : undefined),

@@ -2,7 +2,8 @@ import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import type { AccountChange, SlotChange, ValuesBefore } from '#chain/delta/delta.ts'
+import type { AccountChange, SlotChange } from '#chain/delta/delta.ts'
+import { valuesBefore } from '#chain/delta/values-before.ts'
 import type { Frame } from '#chain/block/frame.ts'
 import { EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
 import { bigintFrom, bigintTo, concatBytes, fromHex, toHex } from '#lib/bytes.ts'
@@ -326,13 +327,18 @@ function frameBetween(
       value: bigintTo(after.values[i] as bigint, 32),
     })),
   })
-  const old = accounts.map((i) => before.balances[i] as bigint)
-  const valuesBefore: ValuesBefore = {
-    exists: Uint8Array.from(old, (balance) => Number(balance !== 0n)),
-    nonces: new Uint8Array(8 * old.length),
-    balances: concatBytes(...old.map((balance) => bigintTo(balance, 32))),
-    codeHashes: concatBytes(...old.map((balance) => (balance === 0n ? new Uint8Array(32) : CODE_HASH))),
-    slotValues: concatBytes(...slots.map((i) => bigintTo(before.values[i] as bigint, 32))),
-  }
-  return { ...frame, before: valuesBefore }
+  const holderOf = (address: Uint8Array): number => Number(bigintFrom(address))
+  const values = valuesBefore(frame.delta, {
+    account(address, out) {
+      const balance = before.balances[holderOf(address)] as bigint
+      out.set(concatBytes(new Uint8Array(8), bigintTo(balance, 32), CODE_HASH))
+      return lookupOf(balance)
+    },
+    slot(address, _, out) {
+      const value = before.values[holderOf(address)] as bigint
+      out.set(bigintTo(value, 32))
+      return lookupOf(value)
+    },
+  })
+  return { ...frame, before: values }
 }

@@ -6,6 +6,7 @@ import type { Part } from '#chain/part.ts'
 import type { Address, BlockHash, BlockRef, Hash32 } from '#chain/block/block-ref.ts'
 import type { FieldChanges } from '#chain/block/client-json.ts'
 import type { BlockFrame, Withdrawal } from '#chain/block/frame.ts'
+import type { DeltaPreimages } from '#chain/delta/delta.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
 import type { StateView } from '#chain/state-view.ts'
@@ -22,6 +23,7 @@ import type { BlockAnnex } from './codec/annex.ts'
 import type { TransactionVisitor } from './codec/body.ts'
 import type { Heads, StoreIdentity } from './identity.ts'
 import type { LogSearch } from './log-index/log-search.ts'
+import type { SlotRange } from './preimages.ts'
 import type { StateProofs } from './trie/proofs.ts'
 import type { TrieStatus } from './trie/trie-status.ts'
 import type { BaseMarker } from './chunks/base-marker.ts'
@@ -95,10 +97,19 @@ export interface Snapshot {
   /** Lists the state keys that block `number` changed. The block must be above `historyFrom`. */
   changedBy(number: number): ChangedKeys
   /**
-   * Returns the smallest key at or after `from` that the account's storage may contain after block `number`.
-   * Its value at that block may be zero. Keys that exist only in the base layers are not found.
+   * Reads a tagged hashed key after block `number`, for callers that lack its preimage. The value has its stored
+   * encoding (rows/rows.ts), and is undefined if the key is missing.
    */
-  nextSlot(address: Address, from: Hash32, number: number): Hash32 | undefined
+  valueAt(number: number, tagged: Uint8Array): Uint8Array | undefined
+  /** No block above this one has cleared storage that is in the base state. */
+  readonly lastClearedAt: number
+  /**
+   * Lists slots as `account hash ‖ slot`, in ascending order. These include every slot with a known preimage that is
+   * non-zero at any retained block. A partial-state store lists none.
+   */
+  plainSlots(range: SlotRange): Uint8Array[]
+  /** Reports whether `plainSlots` may omit a slot that the account with this hash has after block `number`. */
+  hasHashOnlySlots(account: Hash32, number: number): boolean
   /**
    * Returns Merkle proofs of the state after block `number`, or undefined if it is below `proofsFrom`.
    * `pace` is called while history is searched.
@@ -184,8 +195,12 @@ export interface Snapshot {
  * slots.
  */
 export interface ChangedKeys {
-  readonly accounts: readonly Address[]
-  readonly slots: readonly { readonly address: Address; readonly key: Hash32 }[]
+  /** Tagged hashed keys (rows/rows.ts) in ascending order. They may include slots of the cleared accounts. */
+  readonly keys: readonly Uint8Array[]
+  /** The hashes of the accounts whose storage it cleared. */
+  readonly cleared: readonly Hash32[]
+  /** The plain keys of the block's delta, if its frame had them. */
+  readonly preimages?: DeltaPreimages | undefined
 }
 
 export interface StoredBlock {

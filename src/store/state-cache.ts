@@ -62,12 +62,16 @@ interface Source {
 }
 
 class CachedState implements StateView {
+  readonly hasStorage?: NonNullable<StateView['hasStorage']>
+  readonly slotKeys?: NonNullable<StateView['slotKeys']>
   readonly #state: StateView
   readonly #source: Source
 
   constructor(state: StateView, source: Source) {
     this.#state = state
     this.#source = source
+    if (state.hasStorage) this.hasStorage = state.hasStorage.bind(state)
+    if (state.slotKeys) this.slotKeys = state.slotKeys.bind(state)
   }
 
   account(address: Address, out: Uint8Array): Lookup {
@@ -85,10 +89,6 @@ class CachedState implements StateView {
     if (found === Lookup.missing) out.fill(0, 0, SLOT_BYTES)
     else out.set(slots.value)
     return found
-  }
-
-  hasStorage(address: Address): boolean {
-    return this.#state.hasStorage?.(address) === true
   }
 
   code(codeHash: Hash32): Uint8Array | undefined {

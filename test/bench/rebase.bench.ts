@@ -10,12 +10,12 @@ import { refOf } from '#chain/block/frame.ts'
 import { Lookup } from '#chain/state-view.ts'
 import { openChunkReader, openLocalChunks } from '#cli/snapshot/support/locations.ts'
 import { assert } from '#lib/assert.ts'
-import { concatBytes } from '#lib/bytes.ts'
 import { openScratch } from '#store/lmdb/scratch.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { writeLayers } from '#snapshot/create/layers.ts'
 import { readState } from '#snapshot/create/read-state.ts'
 import type { Manifest, Run } from '#store/chunks/manifest.ts'
+import { transientSlotKey } from '#store/base-state/hashed-keys.ts'
 import { openStore } from '#store/open-store.ts'
 import { encodeSlot } from '#store/rows/rows.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
@@ -92,7 +92,7 @@ function storeIn(dataPath: string, name: string, scope: Scope) {
     write: (slots: readonly number[], day: number) =>
       kv.write((tx) =>
         slots.forEach((slot) =>
-          tx.put('storage', concatBytes(...keyOf(slot)), encodeSlot(slotValue(0, slot, day))),
+          tx.put('storage', transientSlotKey(...keyOf(slot)), encodeSlot(slotValue(0, slot, day))),
         ),
       ),
     async rebase(before: readonly Run[]): Promise<Manifest> {

@@ -100,7 +100,7 @@ function setAccount(changes: HashedChanges, record: Uint8Array | undefined): voi
 }
 
 /** Collects changes by address in any order, and hashes each address once. */
-export class HashedChangesBuilder {
+class HashedChangesBuilder {
   readonly #byAddress = new Map<string, HashedChanges>()
 
   /** Returns the changes of an account, for the caller to fill in. */

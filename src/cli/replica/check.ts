@@ -36,7 +36,7 @@ const options = {
 export const checkCommand = defineCommand({
   name: 'check',
   description:
-    'Flushes the diff layers, then reads every account and storage slot. If the store has a state trie, reports the first key at which the two differ; otherwise builds a temporary trie. The store must hold the full state.',
+    'Flushes the diff layers, then reads every account and storage slot. If the store has a state trie, reports the first key at which the two differ; otherwise compares only the root. The store must hold the full state.',
   examples: ['drover check --datadir ./r1'],
   options,
   async run({ values }) {

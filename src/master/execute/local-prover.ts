@@ -11,24 +11,16 @@
  * Invariant: a frame is returned only if its previous values are leaves of the parent's trie, and its delta turns
  * that trie into the state root of its header.
  */
-import type { Address, BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { compareField, type Difference } from '#chain/block/difference.ts'
 import type { Block, Frame } from '#chain/block/frame.ts'
-import { addressKey, wordKey } from '#chain/codec/map-key.ts'
 import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
-import { isActive, type Rules } from '#chain/fork/rules.ts'
+import type { Rules } from '#chain/fork/rules.ts'
 import type { Header } from '#chain/header/header.ts'
-import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
+import type { StateView } from '#chain/state-view.ts'
 import { leafState, replaceLeaves } from '#chain/trie/leaf-state.ts'
-import { storageOwner, type TrieReader } from '#chain/trie/rows.ts'
-import {
-  HashedChangesBuilder,
-  slotLeaf,
-  type StagedTries,
-  stagedRows,
-  updateHashedState,
-  updateStateTrie,
-} from '#chain/trie/state-trie.ts'
+import { rootKey, storageOwner, type TrieReader } from '#chain/trie/rows.ts'
+import { type StagedTries, stagedRows, updateHashedState, updateStateTrie } from '#chain/trie/state-trie.ts'
 import { trieRootOf } from '#chain/trie/update.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { checkBlock } from '#evm/block/check-block.ts'
@@ -38,10 +30,12 @@ import { equalBytes, fromHex, toHex } from '#lib/bytes.ts'
 import { messageOf } from '#lib/fault.ts'
 import { unpaced } from '#lib/pace.ts'
 import type { Compressor } from '#io/compress.ts'
+import type { Row } from '#io/storage/key-value.ts'
 import { FIRST_KEY, isEnd } from '#store/base-state/entries.ts'
 import { stateAfter } from '#store/branch-snapshot.ts'
-import type { ChangedKeys, Snapshot } from '#store/snapshot.ts'
+import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
+import { changesOfRows } from '#store/trie/state-changes.ts'
 import type { StoreObstacle } from './messages.ts'
 
 /** More than a master executes while it waits for a quorum. */
@@ -89,8 +83,6 @@ export class LocalProver {
 
   /** Executes a block on the state of `parent`, and checks it against its header, including the state root. */
   prove(block: Block, rules: Rules, parent: BlockRef): Proof {
-    // Before Cancun a block may destroy a contract and create it again, which requires listing its old slots.
-    if (!isActive(rules, 'cancun')) return { obstacle: 'block', reason: 'the block predates Cancun' }
     return this.#read((snapshot): Proof => {
       const branch = this.#branchTo(parent, snapshot)
       if ('obstacle' in branch) return branch
@@ -99,11 +91,11 @@ export class LocalProver {
       if ('obstacle' in trie) return trie
       const stored = snapshot.stateAt(branch.ancestor)
       const view = branch.layers.length === 0 ? stored : stateAfter(stored, branch.layers, unpaced)
-      const flat = proveOn(block, rules, { parent, trie, view: withVerifiedCode(view) })
+      const flat = proveOn(block, rules, { parent, trie, view: withVerifiedCode(view, trie) })
       const proof =
         'frame' in flat
           ? flat
-          : proveOn(block, rules, { parent, trie, view: withVerifiedCode(leafState(trie, view)) })
+          : proveOn(block, rules, { parent, trie, view: withVerifiedCode(leafState(trie, view), trie) })
       if (!('frame' in proof)) return proof
       const { frame, rows } = proof
       this.#keep({ block: { header: block.header }, delta: frame.delta, rows })
@@ -178,7 +170,12 @@ function proveOn(
   rules: Rules,
   state: { readonly parent: BlockRef; readonly view: StateView; readonly trie: TrieReader },
 ): { readonly frame: Frame; readonly rows: StagedTries } | Failure {
-  const checked = checkBlock(block, rules, state)
+  let recreatesStorage = false
+  const slotKeys = (): never[] => ((recreatesStorage = true), [])
+  const checked = checkBlock(block, rules, { ...state, view: { ...state.view, slotKeys } })
+  // Its delta must list the contract's old slots, which the store has only by hash.
+  if (recreatesStorage)
+    return { obstacle: 'block', reason: 'the block destroys a contract and creates it again' }
   if (checked.kind === 'different') {
     if (checked.missing === undefined) return { difference: checked.difference }
     return { obstacle: 'block', reason: 'the store lacks state that the block reads' }
@@ -200,11 +197,11 @@ function proveOn(
  * Treats code that does not match its hash as missing. The EVM caches code by hash, so the block would otherwise
  * fail with its witness too, and so would every later one that runs this code.
  */
-function withVerifiedCode(view: StateView): StateView {
+function withVerifiedCode(view: StateView, trie: TrieReader): StateView {
   return {
     account: (address, out) => view.account(address, out),
     slot: (address, slot, out) => view.slot(address, slot, out),
-    hasStorage: (address) => view.hasStorage?.(address) === true,
+    hasStorage: (address) => trie.get(rootKey(storageOwner(keccak256(address)))) !== undefined,
     blockHash: (number, out) => view.blockHash(number, out),
     code(hash) {
       const expected = hash.slice() // it may be a view of WebAssembly memory
@@ -221,26 +218,19 @@ function withVerifiedCode(view: StateView): StateView {
 function rewoundTrie(snapshot: Snapshot, number: number): TrieReader | StoreObstacle {
   const from = snapshot.proofsFrom() as number
   const obstacle = { obstacle: 'block', reason: `the store has no trie as old as block ${number}` } as const
-  const [addresses, keys] = [new Map<string, Address>(), new Map<string, ChangedKeys['slots'][number]>()]
+  const changed = new Map<string, Row>()
   for (let at = number + 1; at <= from; at++) {
-    const { accounts, slots } = snapshot.changedBy(at)
-    for (const address of accounts) addresses.set(addressKey(address), address)
-    for (const slot of slots) keys.set(addressKey(slot.address) + wordKey(slot.key), slot)
-    if (addresses.size + keys.size > LAYER_CHANGES_MAX) return obstacle
-  }
-  const state = snapshot.stateAt(number)
-  const changes = new HashedChangesBuilder()
-  for (const address of addresses.values()) {
-    const record = new Uint8Array(ACCOUNT_BYTES)
-    changes.of(address).account = state.account(address, record) === Lookup.found ? record : 'deleted'
-  }
-  const word = new Uint8Array(32)
-  for (const { address, key } of keys.values()) {
-    state.slot(address, key, word)
-    changes.of(address).slots.push({ key: keccak256(key), value: slotLeaf(word) })
+    const { keys, cleared } = snapshot.changedBy(at)
+    // The store does not list the slots that a cleared account had in the base state.
+    if (cleared.length > 0) return obstacle
+    for (const tagged of keys) {
+      const value = snapshot.valueAt(number, tagged)
+      if (value === undefined || changed.size > LAYER_CHANGES_MAX) return obstacle
+      changed.set(toHex(tagged), { key: tagged.subarray(1), value })
+    }
   }
   const rows = stagedRows(snapshot.trieRows(from) as TrieReader)
-  const root = updateHashedState(rows, changes.sorted())
+  const root = updateHashedState(rows, changesOfRows([...changed.values()]))
   return equalBytes(root, (snapshot.header(number) as Header).stateRoot) ? rows : obstacle
 }
 

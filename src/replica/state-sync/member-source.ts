@@ -14,7 +14,7 @@ import { equalBytes, utf8 } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { type KeyValue, reading, type ReadTx } from '#io/storage/key-value.ts'
 import { recordReadBlock, decodeRange } from '#store/base-state/synced-state.ts'
-import { FIRST_ROW, applyOverlay, putOverlay } from '#store/base-state/local-layer.ts'
+import { FIRST_ROW, applyOverlay, clearOverlay, putOverlay } from '#store/base-state/local-layer.ts'
 import { SLOT_KEY_BYTES } from '#store/rows/rows.ts'
 import type { Store } from '#store/store.ts'
 import type { StateRequester } from '#link/codec/state-sync.ts'
@@ -23,7 +23,16 @@ import { notReady, requireApplied, withSyncedState } from './store-reads.ts'
 
 /** Changed accounts and slots merged into one range; the range ends early at this limit. */
 const OVERLAY_ROWS_MAX = 16_384
-const OVERLAY_KEY = utf8('overlay')
+const CURSOR_KEY = utf8('overlay-cursor')
+
+interface OverlayCursor {
+  /** The start block of the store whose rows are in the overlay. */
+  readonly first: number | undefined
+  /** The key at which filling the overlay resumes, or an empty key if it is complete. */
+  readonly next: Uint8Array
+}
+
+const NEW_OVERLAY: OverlayCursor = { first: undefined, next: FIRST_ROW }
 
 interface Deps {
   readonly store: Pick<Store, 'snapshot'>
@@ -79,29 +88,42 @@ async function fillOverlay(
   sendRequest: StateRequester,
   { store, copy, preparing }: Deps & { readonly preparing: () => void },
 ): Promise<void> {
-  for (let from = reading(copy, (tx) => nextRow(tx, since)); from.length > 0; ) {
+  const cursor = reading(copy, readCursor)
+  // An overlay that was built for a block after `since` lacks keys.
+  let { next: from, first: startedWith } = cursor && cursor.madeFor <= since.number ? cursor : NEW_OVERLAY
+  while (from.length > 0) {
     const { first, readAt, rows, next } = await sendRequest('rows', { from })
     if (first > since.number) throw notReady('source replica has reset its store')
     requireApplied(store, readAt)
     if (next.length > SLOT_KEY_BYTES)
       throw new Fault('state-sync/malformed', 'response contains a key that is too long')
     preparing()
+    // A marker of cleared storage needs all slots written since, which a store that started later may lack.
+    if (startedWith !== undefined && startedWith !== first) {
+      ;({ next: from, first: startedWith } = NEW_OVERLAY)
+      continue
+    }
+    if (startedWith === undefined) {
+      copy.write((tx) => tx.remove('meta', CURSOR_KEY))
+      clearOverlay(copy)
+    }
     copy.write((tx) => {
       putOverlay(tx, rows)
       recordReadBlock(tx, readAt)
-      tx.put('meta', OVERLAY_KEY, encodeRlp([rlpOf(since.number), next]))
+      tx.put('meta', CURSOR_KEY, encodeRlp([rlpOf(since.number), rlpOf(first), next]))
     })
     from = next
+    startedWith = first
   }
 }
 
-/**
- * Returns the key at which filling the overlay resumes, or an empty key if it is complete. An overlay built
- * for a block after `since` lacks keys, so it starts over.
- */
-function nextRow(tx: ReadTx, since: BlockRef): Uint8Array {
-  const row = tx.get('meta', OVERLAY_KEY)?.slice()
-  if (row === undefined) return FIRST_ROW
-  const [madeFor, next] = rlpList(decodeRlp(row), 'the local layer cursor')
-  return rlpNumber(madeFor, 'its block') <= since.number ? rlpBytes(next, 'its next key') : FIRST_ROW
+function readCursor(tx: ReadTx): (OverlayCursor & { readonly madeFor: number }) | undefined {
+  const row = tx.get('meta', CURSOR_KEY)?.slice()
+  if (row === undefined) return undefined
+  const [madeFor, first, next] = rlpList(decodeRlp(row), 'the local layer cursor')
+  return {
+    madeFor: rlpNumber(madeFor, 'its block'),
+    first: rlpNumber(first, 'the start block of its source'),
+    next: rlpBytes(next, 'its next key'),
+  }
 }

@@ -5,8 +5,8 @@ import type { Meter } from '#io/meter.ts'
 import type { StateSyncMarker } from '#store/base-state/sync-marker.ts'
 import { isEnd, type Range, fractionBelow } from '#store/base-state/entries.ts'
 import { type Store, inSnapshot } from '#store/store.ts'
-import { keccak256 } from '#wasm/keccak.ts'
 import { compareBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
+import { accountIn, Tag } from '#store/rows/rows.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { EtaEstimator } from './eta.ts'
 import type { Source } from './source.ts'
@@ -114,9 +114,10 @@ function createSizeSampler(store: Pick<Store, 'snapshot'>, estimate: EtaEstimato
     if (number === lastNumber || number <= snapshot.historyFrom || snapshot.catchingUpTo !== undefined)
       return []
     lastNumber = number
-    return [...Map.groupBy(snapshot.changedBy(number).slots, ({ address }) => toHex(address))]
+    const slots = snapshot.changedBy(number).keys.filter(([tag]) => tag === Tag.slot)
+    return [...Map.groupBy(slots, (tagged) => toHex(accountIn(tagged)))]
       .sort(([, a], [, b]) => b.length - a.length)
-      .map(([address]) => keccak256(fromHex(address)))
+      .map(([account]) => fromHex(account))
   }
   return async (source, next) => {
     if (seen.size >= CONTRACTS_MAX) return

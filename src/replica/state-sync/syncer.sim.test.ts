@@ -65,6 +65,17 @@ for (const seed of SEEDS) {
       await world.untilSynced()
     }
   })
+
+  test(`state that is copied while blocks clear storage is exact, also when it is passed on (${seed})`, async () => {
+    const world = new World(seed, { finality: 4, clearChance: 0.04 })
+    let older: Replica | undefined
+    for (let generation = 0; generation < 3; generation++) {
+      older = new Replica(world).start(older)
+      await world.untilSynced(() => world.prng.chance(0.2) && world.reorg(world.prng.between(1, 4)))
+      await world.blocks(10)
+    }
+    assert.ok(world.chain.some(({ frame }) => frame?.delta.cleared.length))
+  })
 }
 
 test('a store that is filled again ignores the synced state until it has applied the blocks it was read at', async () => {

@@ -20,7 +20,7 @@ import { type KeyValue, reading } from '#io/storage/key-value.ts'
 import { addCodes, addRange, resetSyncedState, hasCode } from '#store/base-state/synced-state.ts'
 import { type StateSyncMarker, readSyncMarker } from '#store/base-state/sync-marker.ts'
 import { FIRST_KEY, isEnd, type Range } from '#store/base-state/entries.ts'
-import { OVERLAY } from '#store/base-state/local-layer.ts'
+import { clearOverlay } from '#store/base-state/local-layer.ts'
 import { codeHashIn } from '#store/rows/rows.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { createJoinPointUpdater } from './serve/join-points.ts'
@@ -84,7 +84,7 @@ export async function runStateSyncer(
       const mark = validCursor(deps)
       progress.show(mark)
       if (isEnd(mark.next)) {
-        dropOverlay(deps.copy)
+        clearOverlay(deps.copy) // all its rows have been merged
         updateJoinPoint()
         deps.onComplete?.()
         failover.succeeded()
@@ -174,11 +174,6 @@ async function syncFrom(
     }
     if (next === from) return failover.hadNothingNew(candidate)
   }
-}
-
-/** Clears the overlay. Once state sync is complete, all its rows have been merged. */
-function dropOverlay(copy: KeyValue): void {
-  if (reading(copy, (tx) => tx.seek(OVERLAY, FIRST_KEY) !== undefined)) copy.clear(OVERLAY)
 }
 
 async function fetchCodes({ entries }: Range, source: Source, copy: KeyValue): Promise<void> {

@@ -7,6 +7,7 @@ import { noCompression } from '#sim/storage/no-compression.ts'
 import { openReadonlyBaseStore } from '#store/base-state/base.ts'
 import { openStore } from '#store/open-store.ts'
 import type { Snapshot } from '#store/snapshot.ts'
+import { baseView } from '#store/testing/base-view.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { stateAvailabilityOf } from '#sim/expected/state-availability.ts'
 import { isStateQuery, resolveSelector, type StateQuery, expectedValue } from '#sim/expected/state-query.ts'
@@ -33,7 +34,7 @@ export function createFetchedStateChecker(deps: CheckerDeps): FetchedStateChecke
       snapshot.release()
       if (first === undefined) return
       const reader = openReadonlyBaseStore(base.kv).reader(first.hash)
-      const difference = stateDifference(reader, first.model, first.model)
+      const difference = stateDifference(baseView(reader), first.model, first.model)
       reader.release()
       if (difference !== undefined)
         world.violate('P1', `${process.name} has incorrect state in its base store: ${difference}`)

@@ -1,19 +1,35 @@
 /**
- * Reads the full state of a running store at one block, ordered by hashed key. The store's own rows have
- * plain keys, so they are first sorted in a scratch database. Only that step needs the block's state history.
+ * Reads the full state of a running store at one block, ordered by hashed key. The store's own rows are
+ * first copied to a scratch database, so that only that step needs the block's state history.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
+import { keccak256 } from '#wasm/keccak.ts'
 import { concatBytes } from '#lib/bytes.ts'
 import { type KeyValue, reading, type Row } from '#io/storage/key-value.ts'
 import type { Repository } from '#snapshot/repository/repository.ts'
 import type { ProgressCallback } from '#snapshot/repository/verify.ts'
 import { readPacks, decodeRange } from '#store/base-state/synced-state.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
-import { FIRST_KEY, HASH_BYTES, isEnd, keyOf, fractionBelow } from '#store/base-state/entries.ts'
-import { FIRST_ROW, OVERLAY, readEncodedValue } from '#store/base-state/local-layer.ts'
-import { codeKey, hashedKey, withPlainKey } from '#store/chunks/keys.ts'
+import {
+  END_KEY,
+  FIRST_KEY,
+  HASH_BYTES,
+  isEnd,
+  keyOf,
+  fractionBelow,
+  splitKey,
+} from '#store/base-state/entries.ts'
+import {
+  clearedInOverlay,
+  clearOverlay,
+  FIRST_ROW,
+  OVERLAY,
+  putOverlay,
+} from '#store/base-state/local-layer.ts'
+import { codeKey, kindOf } from '#store/chunks/keys.ts'
 import { mergeLayers, type SortedRows, withoutRemoved } from '#store/chunks/sorted-rows.ts'
 import { getParts } from '#store/parts.ts'
+import { withPreimage } from '#store/preimages.ts'
 import { Tag } from '#store/rows/rows.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { storeMoved, type PinnedBlock } from './pinned-block.ts'
@@ -38,7 +54,7 @@ export interface StateDeps {
 }
 
 /**
- * Sorts the store's own rows at block `number` into the scratch database. After that, the store may prune the
+ * Copies the store's own rows at block `number` into the scratch database. After that, the store may prune the
  * block's history.
  *
  * @returns a function that streams the full state in order of hashed keys, and can be called repeatedly
@@ -64,15 +80,19 @@ export async function readState(
         throw storeMoved('replica has rebased onto another snapshot')
       return use(view)
     })
-  await sortLocalLayer({ number, hasPartialState }, readKept, deps)
+  await copyLocalLayer({ number, hasPartialState }, readKept, deps)
+  if (!hasPartialState) await addPreimages(readKept, deps)
   const below = (): SortedRows[] => {
     if (layers !== undefined) return layers.map((run) => base.rows(run))
     return hasPartialState && copy ? [syncedRows(copy), codesIn(copy)] : []
   }
-  return () => withoutRemoved(mergeLayers([...below(), [corrections], sortedRows(scratch), codesIn(kv)]))
+  return () => {
+    const baseRows = withoutCleared(mergeLayers([...below(), [corrections]]), scratch)
+    return withoutRemoved(mergeLayers([baseRows, sortedRows(scratch), codesIn(kv)]))
+  }
 }
 
-async function sortLocalLayer(
+async function copyLocalLayer(
   { number, hasPartialState }: { readonly number: number; readonly hasPartialState: boolean },
   read: PinnedBlock['read'],
   { scratch, step, rowsMax = ROWS_MAX }: StateDeps,
@@ -84,45 +104,57 @@ async function sortLocalLayer(
     let later = view.heads.head.number + 1
     while (!hasPartialState && later - 1 > number && !seen.has(view.hashAt(later - 1))) later--
     let rows: Row[] = []
-    for (const state = view.stateAt(number); later <= view.heads.head.number; later++) {
+    for (; later <= view.heads.head.number; later++) {
       if (rows.length >= ROWS_MAX) return { rows, next: from }
       seen.add(view.hashAt(later))
-      rows = rows.concat(
-        changedKeys(view, later).map((key) => ({ key, value: readEncodedValue(state, key) })),
-      )
+      const { keys } = view.changedBy(later)
+      rows = rows.concat(keys.map((key) => ({ key, value: view.valueAt(number, key) as Uint8Array })))
     }
     const local = view.localRows(number, { from, rowsMax })
     return { rows: rows.concat(local.rows), next: local.next }
   }
-  scratch.clear(OVERLAY)
+  clearOverlay(scratch)
   for (let next: Uint8Array | undefined = FIRST_ROW; next !== undefined; ) {
     const from: Uint8Array = next
-    const share = fractionBelow(from.slice(1))
+    const share = from[0] === Tag.cleared ? 0 : fractionBelow(from.slice(1))
     await step(
       "reading the replica's state",
       from[0] === Tag.slot ? ACCOUNTS_SHARE + (1 - ACCOUNTS_SHARE) * share : ACCOUNTS_SHARE * share,
     )
     const page = read((view) => nextRows(view, from))
     for (let at = 0; at < page.rows.length; at += ROWS_MAX)
-      scratch.write((tx) => {
-        for (const row of page.rows.slice(at, at + ROWS_MAX))
-          tx.put(
-            OVERLAY,
-            hashedKey(row.key),
-            hasPartialState || row.value.length === 0 ? row.value : withPlainKey(row),
-          )
-      })
+      scratch.write((tx) => putOverlay(tx, page.rows.slice(at, at + ROWS_MAX)))
     next = page.next
   }
 }
 
-/** Returns the keys that a block changed, each prefixed with its tag. */
-export function changedKeys(view: Snapshot, number: number): Uint8Array[] {
-  const { accounts, slots } = view.changedBy(number)
-  return [
-    ...accounts.map((address) => concatBytes(Uint8Array.of(Tag.account), address)),
-    ...slots.map(({ address, key }) => concatBytes(Uint8Array.of(Tag.slot), address, key)),
-  ]
+/** Puts the plain key in front of each slot's value, where the store has it. */
+async function addPreimages(
+  read: PinnedBlock['read'],
+  { scratch, step, rowsMax = ROWS_MAX }: StateDeps,
+): Promise<void> {
+  for (let next: Uint8Array | undefined = FIRST_KEY; next !== undefined; ) {
+    const from: Uint8Array = next
+    await step('reading the keys of slots', fractionBelow(from))
+    const slots = read((view) => view.plainSlots({ from, to: END_KEY, count: rowsMax + 1 }))
+    ;[next] = slots.splice(rowsMax)
+    scratch.write((tx) => {
+      for (const { account, slot } of slots.map(splitKey)) {
+        const key = concatBytes(account, keccak256(slot))
+        const value = tx.get(OVERLAY, key)
+        if (value?.length) tx.put(OVERLAY, key, withPreimage(value, slot))
+      }
+    })
+  }
+}
+
+/** Drops the slots of the accounts whose storage the local layer has cleared. */
+async function* withoutCleared(stream: SortedRows, scratch: Reads): SortedRows {
+  for await (const rows of stream)
+    yield reading(scratch, (tx) => {
+      const isCleared = clearedInOverlay(tx)
+      return rows.filter(({ key }) => kindOf(key) !== 'slot' || !isCleared(key))
+    })
 }
 
 function* sortedRows(scratch: Reads): SortedRows {

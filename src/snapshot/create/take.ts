@@ -13,14 +13,13 @@ import { collectFault, type Repository } from '#snapshot/repository/repository.t
 import { verifySnapshot, type VerifyDeps } from '#snapshot/repository/verify.ts'
 import { encodeJoinPoint, type JoinPoint } from '#store/base-state/join-point.ts'
 import type { Chunk } from '#store/chunks/chunk.ts'
-import { hashedKey } from '#store/chunks/keys.ts'
 import { chunkFinder } from '#store/chunks/lookup.ts'
 import type { Manifest, Run } from '#store/chunks/manifest.ts'
 import type { SortedRows } from '#store/chunks/sorted-rows.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { writeBlocks } from './blocks.ts'
 import { type LayerDeps, writeLayers, writeTrie } from './layers.ts'
-import { changedKeys, readState, type StateDeps } from './read-state.ts'
+import { readState, type StateDeps } from './read-state.ts'
 import { notReady, type PinnedBlock, pinHead, readForkChoiceState } from './pinned-block.ts'
 
 /** Attempts at one snapshot, whose block may be removed by a reorg before it is finalized. */
@@ -189,9 +188,9 @@ function hotChunks({ read }: PinnedBlock, layers: readonly Run[]): string[] {
   for (let depth = 0; depth < HOT_BLOCKS; depth++) {
     const keys = read((view) => {
       const number = view.heads.head.number - depth
-      return number > view.historyFrom ? changedKeys(view, number) : []
+      return number > view.historyFrom ? view.changedBy(number).keys : []
     })
-    for (const { hash } of keys.map(hashedKey).flatMap((key) => finders.flatMap((find) => find(key) ?? [])))
+    for (const { hash } of keys.flatMap((key) => finders.flatMap((find) => find(key.subarray(1)) ?? [])))
       uses.set(hash, (uses.get(hash) ?? 0) + 1)
   }
   return [...uses]

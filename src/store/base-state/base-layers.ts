@@ -5,8 +5,7 @@
  * chunks. If these do not cover the key yet, it is looked up in the base store, which caches state fetched on
  * demand. The store's corrections override the first two, which are skipped while they are known to be wrong.
  */
-import type { Address, Hash32 } from '#chain/block/block-ref.ts'
-import { Lookup } from '#chain/state-view.ts'
+import type { Hash32 } from '#chain/block/block-ref.ts'
 import { wordKey } from '#chain/codec/map-key.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { equalBytes } from '#lib/bytes.ts'
@@ -15,12 +14,9 @@ import type { BaseMarker } from '#store/chunks/base-marker.ts'
 import { codeKey, kindOf } from '#store/chunks/keys.ts'
 import type { ChunkReader } from '#store/chunks/lookup.ts'
 import { getParts } from '#store/parts.ts'
-import { decodeAccount, decodeSlot } from '#store/rows/rows.ts'
 import type { BaseReader, ReadonlyBaseStore } from './base.ts'
-import { END_KEY, isEnd, type Range, splitKey } from './entries.ts'
-import { transientAccountKey, transientSlotKey } from './hashed-keys.ts'
+import { END_KEY, isEnd, type Range, splitKey, withChanges } from './entries.ts'
 import { readCorrection, readCorrections, readRepairMarker, type RepairMarker } from './corrections.ts'
-import { withChanges } from './local-layer.ts'
 import { decodeRange, readPacks, readSyncedValue } from './synced-state.ts'
 import { type StateSyncMarker, isValidFor, readSyncMarker, type StoreChain } from './sync-marker.ts'
 
@@ -51,6 +47,8 @@ export class BaseLayers implements BaseReader {
   readonly #store: StoreReads
   readonly #repair: RepairMarker
   readonly #verifiedCodes: Set<string>
+  /** The newest block at which a part of the synced state or the snapshot was read. */
+  readonly #readAt: number
   #base: BaseReader | undefined
 
   constructor(
@@ -66,22 +64,17 @@ export class BaseLayers implements BaseReader {
     const marker = this.#copy && readSyncMarker(this.#copy)
     const isKept = marker !== undefined && marker.copyNumber >= this.#repair.copyNumberMin
     this.syncMarker = isKept && isValidFor(marker, chain) ? marker : undefined
+    this.#readAt = (snapshot?.block ?? this.syncMarker?.readAt)?.number ?? 0
     this.#openBase = () => (this.#base ??= base?.reader((snapshot?.block ?? chain.first()).hash))
   }
 
-  account(address: Address, out: Uint8Array): Lookup {
-    const row = this.#value(transientAccountKey(address))
-    if (row === undefined) return this.#openBase()?.account(address, out) ?? Lookup.missing
-    if (row.length === 0) return Lookup.absent
-    decodeAccount(row, out)
-    return Lookup.found
-  }
-
-  slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
-    const row = this.#value(transientSlotKey(address, slot))
-    if (row === undefined) return this.#openBase()?.slot(address, slot, out) ?? Lookup.missing
-    decodeSlot(row, out)
-    return row.length === 0 ? Lookup.absent : Lookup.found
+  /**
+   * Reads a hashed key, as `BaseReader` does.
+   *
+   * @param clearedAt a later block that clears the key's storage. Copies of the state from then on lack its value.
+   */
+  value(key: Uint8Array, clearedAt = Number.POSITIVE_INFINITY): Uint8Array | undefined {
+    return (this.#readAt < clearedAt ? this.#value(key) : undefined) ?? this.#openBase()?.value(key)
   }
 
   /**

@@ -2,18 +2,21 @@ import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
-import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
+import { ACCOUNT_BYTES } from '#chain/state-view.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, utf8 } from '#lib/bytes.ts'
+import { decodeAccount } from '#store/rows/rows.ts'
 import { makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { type BaseReader, openBaseStore } from './base.ts'
+import { transientAccountKey, transientSlotKey } from './hashed-keys.ts'
 
 const FIRST = `0x${'01'.repeat(32)}` as BlockHash
 const OTHER = `0x${'02'.repeat(32)}` as BlockHash
 const [ALICE, NOBODY, STRANGER] = [1, 2, 3].map(makeAddress) as [Uint8Array, Uint8Array, Uint8Array]
 const KEY = bigintTo(7n, 32)
 const CODE = utf8('a code that takes more than one row '.repeat(100))
+const ABSENT = new Uint8Array(0)
 const HASH = keccak256(CODE)
 
 test('the base store returns inserted values and distinguishes absent keys from missing ones', () => {
@@ -26,17 +29,15 @@ test('the base store returns inserted values and distinguishes absent keys from 
     { kind: 'slot', address: NOBODY, slot: KEY, value: new Uint8Array(32) },
     { kind: 'code', hash: HASH, code: CODE },
   ])
-  const out = new Uint8Array(ACCOUNT_BYTES)
-  const word = new Uint8Array(32)
   reading(base.reader(FIRST), (reader) => {
-    assert.equal(reader.account(ALICE, out), Lookup.found)
+    const out = new Uint8Array(ACCOUNT_BYTES)
+    decodeAccount(reader.value(transientAccountKey(ALICE)) as Uint8Array, out)
     assert.deepEqual(out, account)
-    assert.equal(reader.account(NOBODY, out), Lookup.absent)
-    assert.equal(reader.account(STRANGER, out), Lookup.missing)
-    assert.equal(reader.slot(ALICE, KEY, word), Lookup.found)
-    assert.deepEqual(word, bigintTo(9n, 32))
-    assert.equal(reader.slot(NOBODY, KEY, word), Lookup.absent)
-    assert.equal(reader.slot(STRANGER, KEY, word), Lookup.missing)
+    assert.deepEqual(reader.value(transientAccountKey(NOBODY)), ABSENT)
+    assert.equal(reader.value(transientAccountKey(STRANGER)), undefined)
+    assert.deepEqual(reader.value(transientSlotKey(ALICE, KEY)), Uint8Array.of(9))
+    assert.deepEqual(reader.value(transientSlotKey(NOBODY, KEY)), ABSENT)
+    assert.equal(reader.value(transientSlotKey(STRANGER, KEY)), undefined)
     assert.deepEqual(reader.code(HASH), CODE)
     assert.equal(reader.code(KEY), undefined)
   })
@@ -45,12 +46,11 @@ test('the base store returns inserted values and distinguishes absent keys from 
 test('the base store ignores rows of another start block and drops them on the next insert', () => {
   const base = openBaseStore(memoryKeyValue())
   base.insert(OTHER, [{ kind: 'account', address: ALICE, account: undefined }])
-  const out = new Uint8Array(ACCOUNT_BYTES)
-  reading(base.reader(FIRST), (reader) => assert.equal(reader.account(ALICE, out), Lookup.missing))
+  reading(base.reader(FIRST), (reader) => assert.equal(reader.value(transientAccountKey(ALICE)), undefined))
   base.insert(FIRST, [{ kind: 'account', address: NOBODY, account: undefined }])
   reading(base.reader(FIRST), (reader) => {
-    assert.equal(reader.account(ALICE, out), Lookup.missing)
-    assert.equal(reader.account(NOBODY, out), Lookup.absent)
+    assert.equal(reader.value(transientAccountKey(ALICE)), undefined)
+    assert.deepEqual(reader.value(transientAccountKey(NOBODY)), ABSENT)
   })
 })
 

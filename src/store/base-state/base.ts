@@ -5,16 +5,17 @@
  *
  * Every row was proven against a header of the chain and never changes. One row serves all blocks, because a
  * key that no block has changed has the same value in each of them. Any other key has a row in the main
- * store.
+ * store, or is hidden there by a marker of cleared storage.
  */
 import type { Address, BlockHash, Hash32 } from '#chain/block/block-ref.ts'
-import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
+import { ACCOUNT_BYTES } from '#chain/state-view.ts'
 import { assert } from '#lib/assert.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { type KeyValue, reading, type ReadTx, type WriteTx } from '#io/storage/key-value.ts'
 import { getParts, insertParts } from '#store/parts.ts'
-import { decodeAccount, decodeSlot, encodeAccount, encodeSlot } from '#store/rows/rows.ts'
+import { encodeAccount, encodeSlot } from '#store/rows/rows.ts'
 import { emptyTables } from './empty-tables.ts'
+import { HASH_BYTES } from './entries.ts'
 import { transientAccountKey, transientSlotKey } from './hashed-keys.ts'
 
 /** Version of the row format. A base store outlives releases, so a later release must migrate older rows. */
@@ -40,9 +41,8 @@ export interface ReadonlyBaseStore {
 
 /** Reads base state from one database snapshot. The caller must release it within a second. */
 export interface BaseReader {
-  /** Reads an account into `out`, as `StateView.account` does. */
-  account(address: Address, out: Uint8Array): Lookup
-  slot(address: Address, slot: Hash32, out: Uint8Array): Lookup
+  /** Reads a hashed key's value in its stored encoding: empty if it is absent, and undefined if it is missing. */
+  value(key: Uint8Array): Uint8Array | undefined
   code(codeHash: Hash32): Uint8Array | undefined
   release(): void
 }
@@ -95,8 +95,7 @@ function nameIn(tx: ReadTx): string | undefined {
 }
 
 function bindEmpty(tx: ReadTx): BaseReader {
-  const missing = (): Lookup => Lookup.missing
-  return { account: missing, slot: missing, code: () => undefined, release: () => tx.release() }
+  return { value: () => undefined, code: () => undefined, release: () => tx.release() }
 }
 
 function insertValue(tx: WriteTx, one: FetchedValue): void {
@@ -123,24 +122,8 @@ function insertValue(tx: WriteTx, one: FetchedValue): void {
 
 function bind(tx: ReadTx): BaseReader {
   return {
-    account(address, out) {
-      const row = tx.get('accounts', transientAccountKey(address))
-      if (row === undefined) return Lookup.missing
-      if (row.length === 0) return Lookup.absent
-      decodeAccount(row, out)
-      return Lookup.found
-    },
-    slot(address, slot, out) {
-      const row = tx.get('storage', transientSlotKey(address, slot))
-      decodeSlot(row ?? ABSENT, out)
-      if (row === undefined) return Lookup.missing
-      return row.length === 0 ? Lookup.absent : Lookup.found
-    },
+    value: (key) => tx.get(key.length === HASH_BYTES ? 'accounts' : 'storage', key),
     code: (codeHash) => getParts(tx, 'code', codeHash),
     release: () => tx.release(),
   }
-}
-
-export function slotKey(address: Address, slot: Hash32): Uint8Array {
-  return transientSlotKey(address, slot).slice()
 }

@@ -80,3 +80,16 @@ export function keyAfter(key: Uint8Array): Uint8Array {
 export function fractionBelow(key: Uint8Array): number {
   return isEnd(key) ? 1 : key.slice(0, 4).reduce((sum, byte) => 256 * sum + byte, 0) / 2 ** 32
 }
+
+/** Merges sorted changes into a range, and drops the entries beyond its end. An empty value deletes its key. */
+export function withChanges(range: Range, changes: readonly Entry[]): Range {
+  if (changes.length === 0) return range
+  const { to } = range
+  const end = splitKey(to)
+  // The sort is stable, so a change precedes the entry that it replaces.
+  const entries = [...changes, ...range.entries]
+    .sort(compareEntries)
+    .filter((entry, i, all) => i === 0 || compareEntries(entry, all[i - 1] as Entry) !== 0)
+    .filter((entry) => entry.value.length > 0 && compareEntries(entry, end) < 0)
+  return { from: range.from, to, entries }
+}

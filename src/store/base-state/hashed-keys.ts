@@ -1,5 +1,5 @@
 /**
- * Builds the hashed keys of the base state (entries.ts) without allocating. A result is valid until the next
+ * Builds the hashed keys of the state (entries.ts) without allocating. A result is valid until the next
  * call of the same function.
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'

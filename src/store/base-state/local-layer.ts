@@ -1,95 +1,83 @@
 /**
- * Advances ranges of the synced state to a later block by overlaying the store's local layer. The local layer
- * has every key that has changed since the sync, but is ordered by plain key. Its rows are therefore first
- * sorted by hash in an overlay table, and then merged into the ranges.
+ * Advances ranges of the base state to a later block by overlaying a store's local layer, which has every key that
+ * has changed since. Its rows are first copied to an overlay, because they may come from another replica, and
+ * because the store may prune the block before the last range is read.
  */
-import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { compareBytes, concatBytes } from '#lib/bytes.ts'
+import { compareBytes, equalBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import type { ReadTx, Row, WriteTx } from '#io/storage/key-value.ts'
-import {
-  ACCOUNT_KEY_BYTES,
-  ACCOUNT_VALUE_BYTES_MAX,
-  encodeAccount,
-  encodeSlot,
-  SLOT_KEY_BYTES,
-  Tag,
-} from '#store/rows/rows.ts'
-import { type DiffLayers, keysInLayers } from '#store/diff-layers/diff-layers.ts'
-import { compareEntries, type Entry, keyOf, NO_SLOT, type Range, splitKey } from './entries.ts'
+import { type KeyValue, reading, type ReadTx, type Row, type WriteTx } from '#io/storage/key-value.ts'
+import { clearedAt } from '#store/cleared-storage.ts'
+import { keysInLayers } from '#store/diff-layers/diff-layers.ts'
+import { localValue, type StatePosition } from '#store/flat-state.ts'
+import { ACCOUNT_VALUE_BYTES_MAX, accountIn, Tag, taggedBytes, withTag } from '#store/rows/rows.ts'
+import { type Entry, FIRST_KEY, HASH_BYTES, type Range, splitKey, withChanges } from './entries.ts'
 
 export const OVERLAY = 'changes'
 /** The lowest tagged key (rows/rows.ts). */
-export const FIRST_ROW: Uint8Array = concatBytes(Uint8Array.of(Tag.account), new Uint8Array(20))
+export const FIRST_ROW: Uint8Array = withTag(Tag.cleared, FIRST_KEY)
 
+/** In the order of their tags. */
 const TABLES = [
-  [Tag.account, 'accounts'],
-  [Tag.slot, 'storage'],
+  { tag: Tag.cleared, table: 'cleared', valueBytesMax: 0 },
+  { tag: Tag.account, table: 'accounts', valueBytesMax: ACCOUNT_VALUE_BYTES_MAX },
+  { tag: Tag.slot, table: 'storage', valueBytesMax: 32 },
 ] as const
+const EMPTY = new Uint8Array(0)
 
 export interface LocalRows {
-  /** Tagged plain keys. An empty value means absent. */
+  /**
+   * Tagged keys: first the accounts whose slots in the base state are hidden, then accounts, then slots. An empty
+   * value means absent.
+   */
   readonly rows: readonly Row[]
   /** The key at which the next page starts, or undefined on the last page. */
   readonly next: Uint8Array | undefined
 }
 
-/**
- * Reads one page of the keys in a store's tables and diff layers, starting at a tagged key, with their values
- * in `state`.
- */
+/** Reads one page of the keys in a store's tables and diff layers, from a tagged key on, with their values. */
 export function readLocalRows(
-  tx: Pick<ReadTx, 'seek' | 'next'>,
-  { state, diffLayers }: { readonly state: StateView; readonly diffLayers: DiffLayers },
+  tx: Pick<ReadTx, 'get' | 'seek' | 'next'>,
+  position: StatePosition,
   { from, rowsMax }: { readonly from: Uint8Array; readonly rowsMax: number },
 ): LocalRows {
   const merged: Uint8Array[] = []
-  for (const [tag, table] of TABLES) {
+  for (const { tag, table } of TABLES) {
     if (tag < (from[0] as number)) continue
-    let row = tx.seek(table, (tag === from[0] ? from : FIRST_ROW).subarray(1))
+    let row = tx.seek(table, tag === from[0] ? from.subarray(1) : FIRST_KEY)
     for (; row !== undefined && merged.length <= rowsMax; row = tx.next(table))
-      merged.push(concatBytes(Uint8Array.of(tag), row.key))
+      merged.push(withTag(tag, row.key))
   }
-  const keys = [...merged, ...keysInLayers(diffLayers, from, rowsMax + 1)]
+  const keys = [...merged, ...keysInLayers(position.diffLayers, from, rowsMax + 1)]
     .sort(compareBytes)
     .filter((key, i, all) => i === 0 || compareBytes(key, all[i - 1] as Uint8Array) !== 0)
-  return {
-    rows: keys.slice(0, rowsMax).map((key) => ({ key, value: readEncodedValue(state, key) })),
-    next: keys[rowsMax],
+  const valueOf = (key: Uint8Array): Uint8Array | undefined => {
+    if (key[0] !== Tag.cleared) return localValue(tx, position, key)
+    return (clearedAt(tx, position, accountIn(key)) as number) <= position.number ? EMPTY : undefined
   }
+  const rows = keys.slice(0, rowsMax).flatMap((key) => {
+    const value = valueOf(key)
+    return value === undefined ? [] : { key, value }
+  })
+  return { rows, next: keys[rowsMax] }
 }
 
 /**
- * Reads the value of a tagged key from `state` in its stored encoding. The result is empty if the key is
- * absent.
- */
-export function readEncodedValue(state: StateView, tagged: Uint8Array): Uint8Array {
-  const address = tagged.slice(1, ACCOUNT_KEY_BYTES)
-  const out = new Uint8Array(ACCOUNT_BYTES)
-  if (tagged[0] === Tag.slot) {
-    state.slot(address, tagged.slice(ACCOUNT_KEY_BYTES), out)
-    return encodeSlot(out.subarray(0, 32))
-  }
-  if (state.account(address, out) !== Lookup.found) return new Uint8Array(0)
-  return encodeAccount(out.subarray(0, 8), out.subarray(8, 40), out.subarray(40))
-}
-
-/**
- * Writes rows with tagged plain keys to the overlay table, under their hashed keys.
+ * Writes local rows to the overlay.
  *
  * @throws Fault state-sync/malformed if a key or value has the wrong length
  */
 export function putOverlay(tx: WriteTx, rows: readonly Row[]): void {
   for (const { key, value } of rows) {
-    const [keyBytes, valueBytesMax] =
-      key[0] === Tag.slot ? [SLOT_KEY_BYTES, 32] : [ACCOUNT_KEY_BYTES, ACCOUNT_VALUE_BYTES_MAX]
-    if (key.length !== keyBytes || value.length > valueBytesMax)
+    if (key.length !== taggedBytes(key, 0) || value.length > (TABLES[key[0] as number]?.valueBytesMax ?? -1))
       throw new Fault('state-sync/malformed', 'invalid state change: account or slot has the wrong length')
-    const account = keccak256(key.subarray(1, ACCOUNT_KEY_BYTES))
-    const slot = key[0] === Tag.slot ? keccak256(key.subarray(ACCOUNT_KEY_BYTES)) : NO_SLOT
-    tx.put(OVERLAY, keyOf({ account, slot }), value)
+    tx.put(key[0] === Tag.cleared ? 'cleared' : OVERLAY, key.subarray(1), value)
   }
+}
+
+/** Removes all rows of the overlay. It writes nothing if there are none. */
+export function clearOverlay(kv: KeyValue): void {
+  for (const table of ['cleared', OVERLAY] as const)
+    if (reading(kv, (tx) => tx.seek(table, FIRST_KEY) !== undefined)) kv.clear(table)
 }
 
 /**
@@ -103,18 +91,19 @@ export function applyOverlay(tx: ReadTx, range: Range, changesMax: number): Rang
     if (changes.length === changesMax) to = row.key.slice()
     else changes.push({ ...splitKey(row.key.slice()), value: row.value.slice() })
   }
-  return withChanges({ ...range, to }, changes)
+  const isCleared = clearedInOverlay(tx)
+  const entries = range.entries.filter(({ account, slot }) => slot.length === 0 || !isCleared(account))
+  return withChanges({ from: range.from, to, entries }, changes)
 }
 
-/** Merges sorted changes into a range, and drops the entries beyond its end. An empty value deletes its key. */
-export function withChanges(range: Range, changes: readonly Entry[]): Range {
-  if (changes.length === 0) return range
-  const { to } = range
-  const end = splitKey(to)
-  // The sort is stable, so a change precedes the entry that it replaces.
-  const entries = [...changes, ...range.entries]
-    .sort(compareEntries)
-    .filter((entry, i, all) => i === 0 || compareEntries(entry, all[i - 1] as Entry) !== 0)
-    .filter((entry) => entry.value.length > 0 && compareEntries(entry, end) < 0)
-  return { from: range.from, to, entries }
+/** Creates a test of whether the overlay hides the base slots of an account. It is fastest in key order. */
+export function clearedInOverlay(tx: Pick<ReadTx, 'get' | 'seek'>): (key: Uint8Array) => boolean {
+  if (tx.seek('cleared', FIRST_KEY) === undefined) return () => false
+  let last = { account: EMPTY as Uint8Array, isCleared: false }
+  return (key) => {
+    const account = key.subarray(0, HASH_BYTES)
+    if (!equalBytes(account, last.account))
+      last = { account, isCleared: tx.get('cleared', account) !== undefined }
+    return last.isCleared
+  }
 }

@@ -15,7 +15,7 @@
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { updateHashedState } from '#chain/trie/state-trie.ts'
 import { assert } from '#lib/assert.ts'
-import { concatBytes, equalBytes, fromHex, release, toHex } from '#lib/bytes.ts'
+import { equalBytes, fromHex, release, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Compressor } from '#io/compress.ts'
 import { type KeyValue, reading, type Row, type WriteTx } from '#io/storage/key-value.ts'
@@ -23,6 +23,8 @@ import { readBlockHash, readHeader, removeBlock } from '#store/rows/chain-rows.t
 import { readStoredReceipts } from '#store/stored-block.ts'
 import { ACCOUNT_KEY, SLOT_KEY } from '#store/rows/block-rows.ts'
 import { CHANGES_MAX, type LatestValue, LatestValues } from './latest-values.ts'
+import { markCleared } from '#store/cleared-storage.ts'
+import { putSlot, splitPreimage } from '#store/preimages.ts'
 import { putStatus, readStatus } from '#store/meta.ts'
 import { writePacked } from '#store/rows/packed-rows.ts'
 import { prune } from '#store/history/pruning.ts'
@@ -31,7 +33,6 @@ import { rowsWithoutHistory, stateRootOf } from '#store/trie/block-trie.ts'
 import {
   BATCH_LEAVES_MAX,
   clearStorageTrie,
-  type LatestState,
   stageBatches,
   type StagedBatches,
 } from '#store/trie/bulk-trie.ts'
@@ -69,7 +70,7 @@ export class BulkRun implements BulkApply {
   readonly #options: BulkOptions
   readonly #accounts = new LatestValues(ACCOUNT_KEY)
   readonly #slots = new LatestValues(SLOT_KEY)
-  /** Addresses whose storage was wiped, with the number of slot changes before that. */
+  /** Hashes of the accounts whose storage was wiped, with the number of slot changes before that. */
   readonly #cleared = new Map<string, number>()
   /** The packed rows of the blocks that are not written yet. */
   #pending: Uint8Array[] = []
@@ -79,7 +80,7 @@ export class BulkRun implements BulkApply {
   /** True if the root can be checked only after the state has been written. */
   #checksLate: boolean
   /** The values and trie rows to write at the end, after their root was computed. */
-  #proven: { readonly latest: LatestState; readonly trie: StagedBatches } | undefined
+  #proven: { readonly latest: StateValues; readonly trie: StagedBatches } | undefined
 
   constructor({ kv, ...context }: BulkDeps, options: BulkOptions) {
     this.#kv = kv
@@ -101,8 +102,8 @@ export class BulkRun implements BulkApply {
       this.#writeState(this.#takeValues())
       this.#checksLate = true
     }
-    for (let at = 0; at < values.cleared.length; at += 20)
-      this.#cleared.set(toHex(values.cleared, at, at + 20), this.#slots.count())
+    for (let at = 0; at < values.cleared.length; at += 32)
+      this.#cleared.set(toHex(values.cleared, at, at + 32), this.#slots.count())
     this.#accounts.add(values.accounts)
     this.#slots.add(values.slots)
     for (const rows of [values.accounts, values.slots]) release(rows)
@@ -129,7 +130,7 @@ export class BulkRun implements BulkApply {
       slots: [...this.#slots.take()].filter((value) => !this.#isWiped(value)),
       cleared: [...this.#cleared.keys()].map(fromHex),
     }
-    const trie = stageBatches(this.#kv, latest)
+    const trie = stageBatches(this.#kv, { ...latest, slots: latest.slots.map(withoutPreimage) })
     this.#proven = { latest, trie }
     return equalBytes(trie.root, this.#lastRoot)
   }
@@ -153,7 +154,7 @@ export class BulkRun implements BulkApply {
   }
 
   #isWiped({ key, index }: LatestValue): boolean {
-    return this.#cleared.size > 0 && index < (this.#cleared.get(toHex(key, 0, 20)) ?? 0)
+    return this.#cleared.size > 0 && index < (this.#cleared.get(toHex(key, 0, 32)) ?? 0)
   }
 
   #writeBlocks(): void {
@@ -170,6 +171,10 @@ export class BulkRun implements BulkApply {
       const status = readStatus(tx)
       status.catchingUpTo = Math.max(this.#last.number, status.catchingUpTo ?? 0)
       status.sequence += 1
+      // No block before the last one of the run will be read, so the exact block does not matter.
+      if (this.#context.hasPartialState)
+        for (const account of this.#cleared.keys())
+          markCleared(tx, status, fromHex(account), this.#last.number)
       putStatus(tx, status)
     })
   }
@@ -178,9 +183,9 @@ export class BulkRun implements BulkApply {
     const updatesTrie = this.#proven === undefined && followsBlocks(this.#trie())
     const target = { kv: this.#kv, hasPartialState: this.#context.hasPartialState, updatesTrie }
     this.#writeMarker()
-    for (const address of this.#cleared.keys()) {
-      clearStorage(this.#kv, fromHex(address))
-      if (updatesTrie) this.#kv.write((tx) => clearStorageTrie(rowsWithoutHistory(tx), fromHex(address)))
+    for (const account of [...this.#cleared.keys()].map(fromHex)) {
+      clearStorage(this.#kv, account)
+      if (updatesTrie) this.#kv.write((tx) => clearStorageTrie(rowsWithoutHistory(tx), account))
     }
     writeValues(target, 'accounts', accounts)
     writeValues(target, 'storage', slots, (value) => this.#isWiped(value))
@@ -240,6 +245,10 @@ function moveHead(
   return status.sequence
 }
 
+function withoutPreimage({ key, value }: Row): Row {
+  return { key, value: splitPreimage(value).value }
+}
+
 function writeValues(
   {
     kv,
@@ -260,9 +269,13 @@ function writeValues(
           more = false
           break
         }
-        if ((value.value.length === 0 && !hasPartialState) || isWiped(value)) tx.remove(table, value.key)
-        else tx.put(table, value.key, value.value)
-        if (updatesTrie && !isWiped(value)) leaves.push(value)
+        const { key } = value
+        const { value: row, preimage } =
+          table === 'storage' ? splitPreimage(value.value) : { value: value.value }
+        if ((row.length === 0 && !hasPartialState) || isWiped(value)) tx.remove(table, key)
+        else if (table === 'storage' && !hasPartialState) putSlot(tx, key, row, preimage)
+        else tx.put(table, key, row)
+        if (updatesTrie && !isWiped(value)) leaves.push({ key, value: row })
       }
       if (updatesTrie) updateHashedState(rowsWithoutHistory(tx), changesOfRows(leaves))
     })
@@ -283,16 +296,15 @@ function verifyStateRoot(root: Uint8Array, last: BlockRef, expected: Uint8Array)
   )
 }
 
-/** Removes all slots of an address, in several transactions if needed. */
-function clearStorage(kv: KeyValue, address: Uint8Array): void {
-  while (kv.write((tx) => removeSlots(tx, address)) === ROWS_MAX);
+/** Removes all slots of an account, in several transactions if needed. */
+function clearStorage(kv: KeyValue, account: Uint8Array): void {
+  while (kv.write((tx) => removeSlots(tx, account)) === ROWS_MAX);
 }
 
-function removeSlots(tx: WriteTx, address: Uint8Array): number {
+function removeSlots(tx: WriteTx, account: Uint8Array): number {
   const keys: Uint8Array[] = []
-  const first = concatBytes(address, new Uint8Array(32))
-  for (let row = tx.seek('storage', first); row && keys.length < ROWS_MAX; row = tx.next('storage')) {
-    if (!equalBytes(row.key.subarray(0, 20), address)) break
+  for (let row = tx.seek('storage', account); row && keys.length < ROWS_MAX; row = tx.next('storage')) {
+    if (!equalBytes(row.key.subarray(0, 32), account)) break
     keys.push(row.key.slice())
   }
   for (const key of keys) tx.remove('storage', key)

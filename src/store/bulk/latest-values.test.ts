@@ -16,12 +16,12 @@ const keyOf = (bytes: number) =>
   fc.record({ first: fc.nat(2), middle: fc.nat(40), last: fc.nat(2) }).map(({ first, middle, last }) => {
     const key = new Uint8Array(bytes)
     key[0] = first * 100
-    key[21 % bytes] = middle * 6
+    key[bytes > 32 ? 33 : 1] = middle * 6
     key[bytes - 1] = last
     return key
   })
 
-for (const bytes of [20, 52])
+for (const bytes of [32, 64])
   test(`LatestValues returns the same last values as a Map for keys of ${bytes} bytes`, () => {
     const latest = new LatestValues(bytes)
     const change = fc.tuple(keyOf(bytes), fc.uint8Array({ maxLength: 73 }))

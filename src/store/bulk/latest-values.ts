@@ -100,8 +100,8 @@ export class LatestValues {
   #order(): BigUint64Array {
     const order = new BigUint64Array(this.#count)
     const words = new Uint32Array(order.buffer)
-    // Slots are sorted by the start of the address, then by the start of the slot's own key.
-    const second = this.#keyBytes > 20 ? 20 : 4
+    // Slots are sorted by the start of the account hash, then by the start of their own hash.
+    const second = this.#keyBytes > 32 ? 32 : 4
     for (let i = 0; i < this.#count; i++) {
       const start = this.#starts[i] as number
       const bytes = this.#buffers[start >>> BUFFER_BITS] as Uint8Array

@@ -3,7 +3,6 @@
  * interrupted counts as empty.
  */
 import { type Frame, refOf } from '#chain/block/frame.ts'
-import { concatBytes } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { KeyValue, Row, WriteTx } from '#io/storage/key-value.ts'
@@ -18,6 +17,7 @@ import {
 } from '#store/initialise.ts'
 import { INITIALISING_KEY, putIdentity, putStatus, readStatus } from '#store/meta.ts'
 import { putParts } from '#store/parts.ts'
+import { putSlot } from '#store/preimages.ts'
 import { putBlock, sinkInto } from '#store/rows/chain-rows.ts'
 import { compareRoot } from '#store/trie/follow-blocks.ts'
 import { putTrie } from '#store/trie/trie-status.ts'
@@ -55,12 +55,11 @@ export async function fillFromSnapshot(
   { compress, trie }: { readonly compress: Compressor; readonly trie: boolean },
 ): Promise<void> {
   emptyStore(kv)
-  let owner: Uint8Array = new Uint8Array(0)
   const put = (tx: WriteTx, row: Row): void => {
     if (kindOf(row.key) === 'code') return putParts(tx, 'code', row.key.slice(0, HASH_BYTES), row.value)
-    const { plain, value } = splitPlainKey(row)
-    if (kindOf(row.key) === 'slot') tx.put('storage', concatBytes(owner, plain), value)
-    else tx.put('accounts', (owner = plain), value)
+    const { value, preimage } = splitPlainKey(row)
+    if (kindOf(row.key) === 'slot') putSlot(tx, row.key, value, preimage)
+    else tx.put('accounts', row.key, value)
   }
   for await (const rows of state) kv.write((tx) => rows.forEach((row) => put(tx, row)))
   let chainFrom = point.header.number

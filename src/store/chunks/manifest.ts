@@ -9,7 +9,7 @@ import { Fault } from '#lib/fault.ts'
 import type { Blob, Chunk } from './chunk.ts'
 
 /** Format version of manifests and chunks. It is independent of the store's schema. */
-const SCHEMA = 1
+const SCHEMA = 2
 
 /** Chunks whose keys ascend from one to the next. */
 export type Run = readonly Chunk[]
@@ -29,7 +29,7 @@ export interface Manifest {
   /** Unix time in milliseconds. */
   readonly takenAtMs: number
   /**
-   * True if each account or slot value starts with its plain key, as in a cluster that started from genesis.
+   * True for a cluster that started from genesis. A slot's value then starts with its plain key, if that is known.
    */
   readonly hasPlainKeys: boolean
   /**
@@ -73,7 +73,7 @@ export function decodeManifest<T = Manifest>(id: string, bytes: Uint8Array): T {
   if (schema === SCHEMA) return { ...fields, id } as T
   throw new Fault(
     'snapshot/schema',
-    `snapshot ${id} has unsupported schema ${schema} (this release reads ${SCHEMA}): use the release that wrote it`,
+    `snapshot ${id} has unsupported schema ${schema} (this release reads ${SCHEMA}): use the release that wrote it, or create a new snapshot`,
     { id },
   )
 }

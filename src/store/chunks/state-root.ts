@@ -8,9 +8,9 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { equalBytes, type Hex, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Row } from '#io/storage/key-value.ts'
-import { encodeAccountLeaf } from '#store/base-state/check-synced-state.ts'
 import { HASH_BYTES } from '#store/base-state/entries.ts'
 import { codeHashIn } from '#store/rows/rows.ts'
+import { encodeAccountLeaf } from '#store/trie/compute-root.ts'
 import { kindOf, splitPlainKey } from './keys.ts'
 import type { Manifest } from './manifest.ts'
 import { sharedBytes } from './page.ts'
@@ -82,9 +82,9 @@ class Prover {
 }
 
 function provenValue(row: Row): Uint8Array {
-  const { plain, value } = splitPlainKey(row)
-  if (equalBytes(keccak256(plain), row.key.slice(-HASH_BYTES))) return value
-  throw unproven(`plain key ${toHex(plain)} does not match its hashed key`)
+  const { preimage, value } = splitPlainKey(row)
+  if (preimage === undefined || equalBytes(keccak256(preimage), row.key.slice(-HASH_BYTES))) return value
+  throw unproven(`plain key ${toHex(preimage)} does not match its hashed key`)
 }
 
 function unproven(reason: string): Fault {

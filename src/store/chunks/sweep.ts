@@ -7,15 +7,15 @@ import { assert } from '#lib/assert.ts'
 import { concatBytes, equalBytes } from '#lib/bytes.ts'
 import type { Row, WriteTx } from '#io/storage/key-value.ts'
 import { dropBaseRepairs, readCorrection } from '#store/base-state/corrections.ts'
-import { FIRST_ROW } from '#store/base-state/local-layer.ts'
+import { FIRST_KEY } from '#store/base-state/entries.ts'
+import { clearedAt } from '#store/cleared-storage.ts'
 import { historyKey, valueBefore } from '#store/history/segments.ts'
 import { statePosition } from '#store/flat-state.ts'
 import type { Status } from '#store/meta.ts'
-import { tableOf, Tag } from '#store/rows/rows.ts'
+import { accountIn, tableOf, Tag, withTag } from '#store/rows/rows.ts'
 import { valueBeforeLayers, type DiffLayerCache } from '#store/diff-layers/diff-layers.ts'
 import { readTrie } from '#store/trie/trie-status.ts'
 import { type BaseMarker, putBaseMarker, readBaseMarker } from './base-marker.ts'
-import { hashedKey } from './keys.ts'
 import type { ReadKey } from './lookup.ts'
 
 export interface SweepOptions {
@@ -31,7 +31,7 @@ export interface SweepOptions {
 export function setBaseSnapshot(
   tx: WriteTx,
   { id, block }: Pick<BaseMarker, 'id' | 'block'>,
-  next = FIRST_ROW,
+  next = withTag(Tag.account, FIRST_KEY),
 ): void {
   assert(
     block.number >= (readBaseMarker(tx)?.sweptAt ?? 0),
@@ -55,20 +55,22 @@ export function sweep(
     return putBaseMarker(tx, { ...marker, next: new Uint8Array(0) })
   const [readChunks, diffLayers] = [chunks(marker.id), cache.at(tx, status)]
   const read: ReadKey = (key) => readCorrection(tx, key) ?? readChunks(key)
-  const finalized = statePosition(
-    Math.max(status.heads.finalized.number, status.historyFrom),
-    status,
+  const finalized = statePosition(Math.max(status.heads.finalized.number, status.historyFrom), status, {
     diffLayers,
-  )
+    hasPartialState: true,
+  })
   // Undo needs the row of a key that changed above the finalized block, and a key in a diff layer would get
   // its row back at the next merge.
   const isFinalized = (key: Uint8Array): boolean =>
     valueBeforeLayers(diffLayers, key) === undefined &&
     valueBefore(tx, 'history', historyKey(key, 0), finalized) === undefined
+  // A marker of cleared storage hides the snapshot's slots, so without its row a slot would be zero.
+  const isHidden = ({ key, value }: Row): boolean =>
+    key[0] === Tag.slot && value.length > 0 && clearedAt(tx, status, accountIn(key)) !== undefined
   let { sweptAt } = marker
   let row = rowFrom(tx, marker.next)
   for (let isOn = true; row !== undefined && isOn; isOn = shouldContinue()) {
-    const below = isFinalized(row.key) ? read(hashedKey(row.key)) : undefined
+    const below = isFinalized(row.key) && !isHidden(row) ? read(row.key.subarray(1)) : undefined
     if (below !== undefined && equalBytes(below, row.value)) {
       tx.remove(tableOf(row.key), row.key.subarray(1))
       sweptAt = Math.max(sweptAt, finalized.number)

@@ -4,17 +4,18 @@
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Frame } from '#chain/block/frame.ts'
-import type { ValuesBefore } from '#chain/delta/delta.ts'
-import { type PlainDelta as Delta, toPlain } from '#store/plain-delta.ts'
+import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
+import { row } from '#chain/delta/delta-builder.ts'
 import { assert } from '#lib/assert.ts'
-import { compareBytes, concatBytes } from '#lib/bytes.ts'
+import { compareBytes, equalBytes } from '#lib/bytes.ts'
 import type { WriteTx } from '#io/storage/key-value.ts'
+import { clearedAt, markCleared, NO_ROW } from '#store/cleared-storage.ts'
 import { ChangesWriter, Entry } from '#store/history/history.ts'
 import type { Status } from '#store/meta.ts'
 import { partKey, putParts } from '#store/parts.ts'
-import { accountRow, fillAddress, fillSlotKey, slotRow } from '#store/rows/delta-columns.ts'
+import { accountRow, cellsOf, fillAccountKey, fillSlotKey, slotRow } from '#store/rows/delta-columns.ts'
 import { ValuePacker } from '#store/rows/packed-rows.ts'
-import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES, Tag } from '#store/rows/rows.ts'
+import { ACCOUNT_KEY_BYTES, accountIn, SLOT_KEY_BYTES, Tag, withTag } from '#store/rows/rows.ts'
 import { enforceLimits, mergeAll, type MergeContext } from './merge.ts'
 import { putValues } from './diff-layer.ts'
 import { nonZeroSlots } from './diff-layers.ts'
@@ -27,28 +28,29 @@ const values = new ValuePacker()
 export function applyDelta(
   tx: WriteTx,
   status: Status,
-  { head, ...changes }: Pick<Frame, 'delta' | 'before'> & { readonly head: BlockRef },
+  { head, delta, before }: Pick<Frame, 'delta' | 'before'> & { readonly head: BlockRef },
   context: MergeContext,
 ): void {
-  const { delta, before } = toPlain(changes.delta, changes.before)
   const { hasPartialState } = context
   assert(
     !hasPartialState || before !== undefined,
     'a frame for a partial-state store must include the previous values',
   )
-  assert(
-    !hasPartialState || delta.cleared.length === 0,
-    'a partial-state store must not see cleared storage, which Cancun removed (EIP-6780)',
-  )
-  const wiped = clearedBy(delta)
-    .flatMap((address) => [
-      ...nonZeroSlots(tx, context.cache.at(tx, status), { address, number: head.number }),
+  const cleared = cellsOf(delta.cleared, 32)
+  const wiped = cleared
+    .flatMap((account) => [
+      ...nonZeroSlots(tx, context.cache.at(tx, status), { account, number: head.number }),
     ])
     .sort(compareBytes)
   const listed = delta.accounts.count + delta.slots.count + wiped.length
   enforceLimits(tx, status, context, Math.min(listed, context.policy.changesMax))
   const layer = { number: head.number, undone: status.diffLayers.undone }
-  const count = writeChanges(tx, layer, delta, { previous: hasPartialState ? before : undefined, wiped })
+  const count = writeChanges(tx, layer, delta, {
+    previous: hasPartialState ? before : undefined,
+    wiped,
+    isHidden: (tagged) => status.lastClearedAt > 0 && clearedAt(tx, status, accountIn(tagged)) !== undefined,
+  })
+  if (hasPartialState) for (const account of cleared) markCleared(tx, status, account, head.number)
   const { diffLayers } = status
   status.heads = { ...status.heads, head }
   status.diffLayers = { ...diffLayers, blocks: diffLayers.blocks + 1, changes: diffLayers.changes + count }
@@ -57,11 +59,13 @@ export function applyDelta(
 
 interface DeltaExtras {
   readonly previous: ValuesBefore | undefined
-  /** Ascending tagged keys, which become zero unless the delta lists them. */
+  /** The tagged keys of the cleared accounts' local slots, in ascending order. They become zero. */
   readonly wiped: readonly Uint8Array[]
+  /** Reports whether an earlier block has cleared the account of a slot, so that its base state is hidden. */
+  readonly isHidden: (tagged: Uint8Array) => boolean
 }
 
-type Add = (tagged: Uint8Array, after: Uint8Array, before?: Uint8Array) => void
+type Add = (tagged: Uint8Array, after: Uint8Array, before?: Uint8Array, preimage?: Uint8Array) => void
 
 /**
  * Writes a block's change list and values, with the sorted state keys first. Returns the number of state
@@ -76,20 +80,22 @@ function writeChanges(
   const changes = new ChangesWriter(tx, number)
   const sizes = { count: 0, keyBytes: 0, undone }
   values.clear()
-  const add: Add = (tagged, after, before = NONE) => {
+  const add: Add = (tagged, after, before = NONE, preimage = NONE) => {
     changes.list(tagged)
     values.add(NONE, after)
     values.add(NONE, before)
+    values.add(NONE, preimage)
     sizes.count += 1
     sizes.keyBytes += tagged.length
   }
   addAccounts(delta, extras.previous, add)
   addSlots(delta, extras, add)
-  for (const address of clearedBy(delta)) changes.list(concatBytes(Uint8Array.of(Entry.cleared), address))
+  for (const account of cellsOf(delta.cleared, 32)) changes.list(withTag(Entry.cleared, account))
   for (const { hash, code } of delta.codes) {
-    changes.list(concatBytes(Uint8Array.of(Entry.code), hash))
+    changes.list(withTag(Entry.code, hash))
     if (tx.get('code', partKey(hash, 0)) === undefined) putParts(tx, 'code', hash, code)
   }
+  if (delta.preimages) changes.listPreimages(delta.preimages)
   changes.end()
   putValues(tx, number, sizes, values.done())
   return sizes.count
@@ -97,29 +103,33 @@ function writeChanges(
 
 function addAccounts({ accounts }: Delta, previous: ValuesBefore | undefined, add: Add): void {
   const tagged = new Uint8Array(ACCOUNT_KEY_BYTES).fill(Tag.account)
-  const address = tagged.subarray(1)
+  const key = tagged.subarray(1)
   for (let i = 0; i < accounts.count; i++) {
-    fillAddress(address, accounts, i)
+    fillAccountKey(key, accounts, i)
     add(tagged, accountRow(accounts, i), previous && accountRow(previous, i))
   }
 }
 
-function addSlots({ slots }: Delta, { previous, wiped }: DeltaExtras, add: Add): void {
+function addSlots({ slots, preimages }: Delta, { previous, wiped, isHidden }: DeltaExtras, add: Add): void {
   const tagged = new Uint8Array(SLOT_KEY_BYTES).fill(Tag.slot)
   const key = tagged.subarray(1)
   let next = 0
   for (let i = 0; i < slots.count; i++) {
     fillSlotKey(key, slots, i)
-    for (; next < wiped.length; next++) {
-      const order = compareBytes(wiped[next] as Uint8Array, tagged)
-      if (order > 0) break
-      if (order < 0) add(wiped[next] as Uint8Array, NONE)
+    while (next < wiped.length && compareBytes(wiped[next] as Uint8Array, tagged) < 0)
+      add(wiped[next++] as Uint8Array, NONE)
+    assert(
+      next === wiped.length || !equalBytes(wiped[next] as Uint8Array, tagged),
+      'a delta must list no slots of a cleared account',
+    )
+    const after = slotRow(slots, i)
+    if (previous === undefined) {
+      add(tagged, after, NONE, preimages && after.length > 0 ? row(preimages.slotKeys, i, 32) : NONE)
+      continue
     }
-    add(tagged, slotRow(slots, i), previous && slotRow({ values: previous.slotValues }, i))
+    // If the slot has a row after all, that takes precedence over the value before.
+    const before = slotRow({ values: previous.slotValues }, i)
+    add(tagged, after, before.length === 0 && isHidden(tagged) ? NO_ROW : before)
   }
   for (const rest of wiped.slice(next)) add(rest, NONE)
-}
-
-function clearedBy({ cleared }: Delta): Uint8Array[] {
-  return Array.from({ length: cleared.length / 20 }, (_, i) => cleared.subarray(20 * i, 20 * i + 20))
 }

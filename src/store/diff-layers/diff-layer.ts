@@ -3,8 +3,8 @@
  * tables.
  *
  * Its sorted keys are in the `changes` table, like those of every block. Its values form one list in the same
- * order, stored in `meta`: `length 1 ‖ value after ‖ length 1 ‖ value before`. Only a partial-state store
- * fills in the values before.
+ * order, stored in `meta`: `length 1 ‖ value after ‖ length 1 ‖ value before ‖ length 1 ‖ preimage`. Only a
+ * partial-state store fills in the values before, and only a store with the full state the preimages of slots.
  */
 import { assert } from '#lib/assert.ts'
 import { concatBytes, utf8 } from '#lib/bytes.ts'
@@ -78,7 +78,7 @@ export class DiffLayer {
       const word = hash & (filter.length - 1)
       filter[word] = (filter[word] as number) | bitsOf(hash)
       keyAt += taggedBytes(keys, keyAt)
-      valueAt = skipValue(values, skipValue(values, valueAt))
+      valueAt = skipValue(values, skipValue(values, skipValue(values, valueAt)))
     }
   }
 
@@ -126,6 +126,12 @@ export class DiffLayer {
     return this.#value(skipValue(this.#values, this.#valueAt[i] as number))
   }
 
+  /** Returns the plain key of a slot that change `i` sets to a non-zero value, if the layer has it. */
+  preimage(i: number): Uint8Array | undefined {
+    const key = this.#value(skipValue(this.#values, skipValue(this.#values, this.#valueAt[i] as number)))
+    return key.length > 0 ? key : undefined
+  }
+
   #value(at: number): Uint8Array {
     return this.#values.subarray(at + 1, skipValue(this.#values, at))
   }
@@ -144,7 +150,7 @@ export class DiffLayer {
 }
 
 /**
- * Hashes a tagged key from the last four bytes of its address and its own last four bytes. A collision only
+ * Hashes a tagged key from four bytes of its account hash and its own last four bytes. A collision only
  * costs a binary search.
  */
 export function hashOfKey(bytes: Uint8Array, at: number): number {

@@ -10,17 +10,26 @@ import { type Frame, refOf } from '#chain/block/frame.ts'
 import { stateRoot } from '#chain/block/roots.ts'
 import { valuesBefore } from '#chain/delta/values-before.ts'
 import { EMPTY_CODE_HASH, Lookup, type StateView } from '#chain/state-view.ts'
-import { bigintFrom, bigintTo, concatBytes, fromHex, toHex } from '#lib/bytes.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { bigintFrom, bigintTo, concatBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import { createPrng, type Prng } from '#lib/prng.ts'
 import { reading } from '#io/storage/key-value.ts'
+import { transientSlotKey } from '#store/base-state/hashed-keys.ts'
 import { FIRST_ROW } from '#store/base-state/local-layer.ts'
 import { readStatus, type DiffLayerStatus } from '#store/meta.ts'
 import { openStore } from '#store/open-store.ts'
+import { slotsOf } from '#store/preimages.ts'
 import { blockRows } from '#store/rows/block-rows.ts'
+import { Tag, withTag } from '#store/rows/rows.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import { dumpRows } from '#store/testing/dump.ts'
-import { type ChainBuilder, createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
+import {
+  type ChainBuilder,
+  createChainBuilder,
+  makeAddress,
+  withoutPreimages,
+} from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { MERGE_POLICY, type MergePolicy } from './limits.ts'
@@ -28,14 +37,17 @@ import { MERGE_POLICY, type MergePolicy } from './limits.ts'
 const SCRIPTS = Number(process.env['SCRIPTS'] ?? 40)
 const KINDS = ['full state', 'a base', 'a trie'] as const
 const ADDRESSES = [makeAddress(1), makeAddress(2)]
-/** In the store's key order. A key without a slot represents the account's balance. */
+/** A key without a slot represents the account's balance, which is 0 if the account does not exist. */
 const KEYS: readonly { readonly address: Uint8Array; readonly slot?: Uint8Array }[] = [
   ...ADDRESSES.map((address) => ({ address })),
   ...ADDRESSES.flatMap((address) =>
     [0n, 1n, 2n ** 200n, 2n ** 256n - 1n].map((n) => ({ address, slot: bigintTo(n, 32) })),
   ),
 ]
-const FIRST: State = KEYS.map((_, i) => BigInt(i % 3))
+const TAGGED = KEYS.map(({ address, slot }) =>
+  toHex(slot ? withTag(Tag.slot, transientSlotKey(address, slot)) : withTag(Tag.account, keccak256(address))),
+)
+const FIRST: State = KEYS.map((_, i) => BigInt((i + 1) % 3))
 const codeHash = fromHex(EMPTY_CODE_HASH)
 
 /** A value for each key. */
@@ -46,6 +58,8 @@ interface Expected {
   readonly states: readonly State[]
   /** Keys that the store must have locally. All others are missing. */
   readonly known: ReadonlySet<number>
+  /** By account, the first block that cleared its storage. */
+  readonly clearedAt: readonly number[]
 }
 
 for (const kind of KINDS)
@@ -142,7 +156,7 @@ class Pair {
     this.#kind = kind
     this.#prng = prng
     this.#builder = createChainBuilder({
-      ...changesOf(FIRST, (i) => FIRST[i] !== 0n || i < 2),
+      ...changesOf(FIRST, (i) => FIRST[i] !== 0n),
       stateRoot: rootOf(FIRST),
     })
     const { identity, genesis } = this.#builder
@@ -155,13 +169,14 @@ class Pair {
   }
 
   expected(): Expected {
-    return { states: [...this.#states], known: new Set(this.#kind === 'a base' ? this.#known : KEYS.keys()) }
+    const known = new Set(this.#kind === 'a base' ? this.#known : KEYS.keys())
+    return { states: [...this.#states], known, clearedAt: this.#clearedAt() }
   }
   waiting(): DiffLayerStatus {
     return reading(this.kv, readStatus).diffLayers
   }
   apply({ clears = false } = {}): void {
-    this.store.commit((writer) => writer.apply(this.#keep(this.#next(clears && this.#kind !== 'a base'))))
+    this.store.commit((writer) => writer.apply(this.#keep(this.#next(clears))))
   }
   merge(): void {
     this.store.commit((writer) => writer.merge())
@@ -192,7 +207,7 @@ class Pair {
     this.store.commit((writer) => void writer.pruneHistory(Math.max(0, writer.head().number - kept), 9))
   }
   catchUp(): void {
-    const [bulk, frame] = [this.store.bulk(), this.#keep(this.#next(false))]
+    const [bulk, frame] = [this.store.bulk(), this.#keep(this.#next(this.#prng.chance(0.3)))]
     bulk.add(blockRows(frame, stored))
     bulk.finish((writer) => assert.deepEqual(writer.head(), refOf(frame.block.header)))
   }
@@ -200,75 +215,109 @@ class Pair {
   #next(clears: boolean): { frame: Frame; after: State } {
     const prng = this.#prng
     const before = this.#states.at(-1) as State
-    const cleared = clears ? ADDRESSES.filter(() => prng.chance(0.7)) : []
-    const start = KEYS.map(({ address, slot }, i) =>
-      slot && cleared.includes(address) ? 0n : (before[i] as bigint),
+    const drawn = before.map((value, i) =>
+      prng.chance(i % 2 ? 0.7 : 0.15)
+        ? prng.pick([i < 2 ? 2n : 0n, i < 2 ? 3n : 0n, 1n, 300n, 2n ** 255n])
+        : value,
     )
-    const after = start.map((value, i) =>
-      prng.chance(i % 2 ? 0.7 : 0.15) ? prng.pick([0n, 0n, 1n, 300n, 2n ** 255n]) : value,
-    )
-    const frame = this.#builder.next({
+    const isAbsent = ADDRESSES.map((_, i) => drawn[i] === 0n || (clears && prng.chance(0.7)))
+    const after = drawn.map((value, i) => (isAbsent[ownerOf(i)] ? 0n : value))
+    const plain = this.#builder.next({
       parent: this.#frames.at(-1) ?? this.#builder.genesis,
-      cleared,
-      ...changesOf(after, (i) => after[i] !== start[i]),
+      cleared: ADDRESSES.filter((_, who) => clearsStorage(before, after, who)),
+      ...changesOf(after, (i) => isListed(before, after, i)),
       ...(this.#kind === 'a trie' && { stateRoot: rootOf(after) }),
     })
-    return {
-      after,
-      frame:
-        this.#kind === 'a base' ? { ...frame, before: valuesBefore(frame.delta, viewOf(before)) } : frame,
-    }
+    const frame =
+      this.#kind === 'a base' ? { ...plain, before: valuesBefore(plain.delta, viewOf(before)) } : plain
+    return { after, frame: prng.chance(0.3) ? withoutPreimages(frame) : frame }
   }
 
   #keep({ frame, after }: { frame: Frame; after: State }): Frame {
-    for (const i of KEYS.keys()) if (after[i] !== this.#states.at(-1)?.[i]) this.#known.add(i)
+    const [before, clearedAt] = [this.#states.at(-1) as State, this.#clearedAt()]
+    // A change after a clearing says nothing about the blocks before it.
+    for (const [i, { slot }] of KEYS.entries())
+      if (isListed(before, after, i) && !(slot && Number.isFinite(clearedAt[ownerOf(i)]))) this.#known.add(i)
     this.#frames.push(frame)
     this.#states.push(after)
     return frame
   }
+
+  #clearedAt(): number[] {
+    const states = this.#states
+    return ADDRESSES.map((_, who) => {
+      const number = states.findIndex(
+        (state, i) => i > 0 && clearsStorage(states[i - 1] as State, state, who),
+      )
+      return number < 0 ? Number.POSITIVE_INFINITY : number
+    })
+  }
 }
 
-function compare(snapshot: Snapshot, { states, known }: Expected, prng: Prng): void {
+function ownerOf(key: number): number {
+  return ADDRESSES.indexOf(KEYS[key]?.address as Uint8Array)
+}
+
+function clearsStorage(before: State, after: State, who: number): boolean {
+  return after[who] === 0n && KEYS.some(({ slot }, i) => slot && ownerOf(i) === who && before[i] !== 0n)
+}
+
+function isListed(before: State, after: State, i: number): boolean {
+  return after[i] !== before[i] && (KEYS[i]?.slot === undefined || after[ownerOf(i)] !== 0n)
+}
+
+function compare(snapshot: Snapshot, { states, known, clearedAt }: Expected, prng: Prng): void {
   const out = new Uint8Array(72)
+  const isHidden = (i: number, number: number): boolean =>
+    KEYS[i]?.slot !== undefined && (clearedAt[ownerOf(i)] as number) <= number
   for (let number = snapshot.historyFrom; number < states.length; number++) {
     const view = snapshot.stateAt(number)
     KEYS.forEach(({ address, slot }, i) => {
-      const found = slot ? view.slot(address, slot, out.subarray(8)) : view.account(address, out)
+      const found = slot ? view.slot(address, slot, out.subarray(8)) : view.account(address, out.fill(0))
       const value = found === Lookup.missing ? undefined : bigintFrom(out.subarray(8, 40))
-      assert.equal(value, known.has(i) ? states[number]?.[i] : undefined, `key ${i} at block ${number}`)
+      const expected = known.has(i) || isHidden(i, number) ? states[number]?.[i] : undefined
+      assert.equal(value, expected, `key ${i} at block ${number}`)
     })
   }
   const number = prng.between(snapshot.historyFrom, states.length - 1)
-  const filled = KEYS.filter(({ slot }, i) => slot && known.has(i) && states[number]?.[i] !== 0n)
-  for (const { address, slot } of filled)
-    assert.deepEqual(snapshot.nextSlot(address, slot as Uint8Array, number), slot)
-  for (const address of snapshot.hasPartialState ? [] : ADDRESSES)
-    assert.equal(
-      snapshot.stateAt(number).hasStorage?.(address),
-      filled.some((key) => key.address === address),
-    )
+  const state = states[number] as State
+  for (const address of snapshot.hasPartialState ? [] : ADDRESSES) {
+    const filled = KEYS.filter((key, i) => key.slot && key.address === address && state[i] !== 0n)
+    const view = snapshot.stateAt(number)
+    assert.equal(view.hasStorage?.(address), filled.length > 0)
+    assert.equal([...(view.slotKeys?.(address) ?? [])].length, filled.length)
+    if (snapshot.hasHashOnlySlots(keccak256(address), number)) continue
+    const listed = snapshot.plainSlots(slotsOf(keccak256(address))).map((key) => toHex(key, 32))
+    for (const { slot } of filled) assert.ok(listed.includes(toHex(slot as Uint8Array)))
+  }
   if (!snapshot.hasPartialState) return
   const listed: string[] = []
   for (let from: Uint8Array | undefined = FIRST_ROW; from !== undefined; ) {
     const { rows, next } = snapshot.localRows(number, { from, rowsMax: 3 })
-    listed.push(...rows.map(({ key }) => toHex(key, 1)))
+    listed.push(...rows.map(({ key }) => toHex(key)))
     from = next
   }
-  assert.deepEqual(
-    listed,
-    KEYS.filter((_, i) => known.has(i)).map(({ address, slot }) => textOf(address, slot)),
-  )
+  // A slot that a marker hides needs a row only if it is not zero.
+  const optional = TAGGED.filter((_, i) => isHidden(i, number) && state[i] === 0n)
+  const expected = [
+    ...ADDRESSES.flatMap((address, who) =>
+      (clearedAt[who] as number) <= number ? toHex(withTag(Tag.cleared, keccak256(address))) : [],
+    ),
+    ...TAGGED.filter((_, i) => known.has(i) || isHidden(i, number)),
+  ]
+  const isRequired = (key: string): boolean => !optional.includes(key as Hex)
+  assert.deepEqual(listed.filter(isRequired), expected.filter(isRequired).sort())
 }
 
 function textOf(address: Uint8Array, slot: Uint8Array = new Uint8Array()): string {
   return toHex(concatBytes(address, slot))
 }
 
-function changesOf(state: State, isListed: (i: number) => boolean) {
-  const listed = KEYS.flatMap((key, i) => (isListed(i) ? [{ ...key, value: state[i] as bigint }] : []))
+function changesOf(state: State, includes: (i: number) => boolean) {
+  const listed = KEYS.flatMap((key, i) => (includes(i) ? [{ ...key, value: state[i] as bigint }] : []))
   return {
     accounts: listed.flatMap(({ address, slot, value }) =>
-      slot ? [] : [{ address, after: { nonce: 1n, balance: value, codeHash } }],
+      slot ? [] : [{ address, after: value === 0n ? undefined : { nonce: 1n, balance: value, codeHash } }],
     ),
     slots: listed.flatMap(({ address, slot, value }) =>
       slot ? [{ address, key: slot, value: bigintTo(value, 32) }] : [],
@@ -277,7 +326,7 @@ function changesOf(state: State, isListed: (i: number) => boolean) {
 }
 
 function rootOf(state: State): Uint8Array {
-  const { accounts, slots } = changesOf(state, () => true)
+  const { accounts, slots } = changesOf(state, (i) => state[i] !== 0n)
   return stateRoot(accounts, slots)
 }
 
@@ -288,7 +337,10 @@ function viewOf(state: State): StateView {
       32,
     )
   return {
-    account: (address, out) => (out.set(concatBytes(bigintTo(1n, 8), word(address), codeHash)), Lookup.found),
+    account(address, out) {
+      out.set(concatBytes(bigintTo(1n, 8), word(address), codeHash))
+      return word(address).some(Boolean) ? Lookup.found : Lookup.absent
+    },
     slot: (address, slot, out) => (out.set(word(address, slot)), Lookup.found),
     code: () => undefined,
     blockHash: () => Lookup.absent,

@@ -80,16 +80,16 @@ export function keysInLayers(blocks: DiffLayers, from: Uint8Array, count: number
 }
 
 /**
- * Yields the tagged keys of an account's non-zero slots after block `number`, in no particular order. The
+ * Yields the tagged keys of an account's local non-zero slots after block `number`, in no particular order. The
  * tables must contain no change of a later block. Between two results it skips only keys that a diff layer
  * changed.
  */
 export function* nonZeroSlots(
   tx: Pick<ReadTx, 'seek' | 'next'>,
   blocks: DiffLayers,
-  { address, number }: { readonly address: Uint8Array; readonly number: number },
+  { account, number }: { readonly account: Uint8Array; readonly number: number },
 ): Generator<Uint8Array> {
-  const prefix = concatBytes(SLOT_TAG, address)
+  const prefix = concatBytes(SLOT_TAG, account)
   const changes = new SortedChanges(
     blocks.filter((block) => block.number <= number),
     prefix,
@@ -100,7 +100,7 @@ export function* nonZeroSlots(
     const isNewest = change === undefined || !equalBytes(change.key, key)
     if (isNewest && block.after(index).length > 0) yield key
   }
-  for (let row = tx.seek('storage', address); row && rowIn(address, row); row = tx.next('storage')) {
+  for (let row = tx.seek('storage', account); row && rowIn(account, row); row = tx.next('storage')) {
     const tagged = concatBytes(SLOT_TAG, row.key)
     if (row.value.length > 0 && valueAfterLayers(blocks, tagged, number) === undefined) yield tagged
   }

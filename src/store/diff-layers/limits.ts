@@ -15,6 +15,6 @@ export interface MergePolicy {
 export const MERGE_POLICY: MergePolicy = {
   runBlocks: 16,
   blocksMax: 48,
-  changesMax: 131_072, // about 12 MB in each thread that reads state
+  changesMax: 131_072, // about 16 MB in each thread that reads state
   stepChanges: 600, // a few milliseconds, so that a new block waits little
 }

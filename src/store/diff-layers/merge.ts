@@ -7,7 +7,8 @@ import { equalBytes } from '#lib/bytes.ts'
 import { type KeyValue, reading, type WriteTx } from '#io/storage/key-value.ts'
 import { newestRun } from '#store/history/segments.ts'
 import { mergedTo, putStatus, readStatus, type Status } from '#store/meta.ts'
-import { tableOf } from '#store/rows/rows.ts'
+import { putPreimage } from '#store/preimages.ts'
+import { tableOf, Tag } from '#store/rows/rows.ts'
 import { HistoryEntries, STATE_HISTORY } from '#store/history/history-runs.ts'
 import { addToRun } from '#store/history/runs.ts'
 import type { MergePolicy } from './limits.ts'
@@ -55,6 +56,9 @@ export function mergeStep(tx: WriteTx, status: Status, context: MergeContext, ch
     let value = tx.get(tableOf(tagged), tagged.subarray(1)) ?? change.block.before(change.index)
     do {
       history.add(tagged, change.block.number, value)
+      const isCreated = value.length === 0 && change.block.after(change.index).length > 0
+      if (isCreated && tagged[0] === Tag.slot && !context.hasPartialState)
+        putPreimage(tx, tagged.subarray(1), change.block.preimage(change.index))
       value = change.block.after(change.index)
       change = changes.next()
     } while (change !== undefined && equalBytes(change.key, tagged))

@@ -2,18 +2,27 @@
  * Reverts the state changes of the head block and rebuilds its original delta. If the block is still a diff
  * layer, the layer is dropped. If it has been merged, the state tables are restored from history.
  */
+import { wordKey } from '#chain/codec/map-key.ts'
 import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
 import { ACCOUNT_BYTES } from '#chain/state-view.ts'
 import { assert } from '#lib/assert.ts'
-import { concatBytes, toHex } from '#lib/bytes.ts'
 import type { WriteTx } from '#io/storage/key-value.ts'
 import { newestRun } from '#store/history/segments.ts'
+import { isNoRow, unmarkCleared } from '#store/cleared-storage.ts'
 import { u32 } from '#store/codec/bytes.ts'
-import { Entry, isStateKey, readChanges } from '#store/history/history.ts'
+import { changedKeys, entriesWith, Entry, readChanges } from '#store/history/history.ts'
 import type { Status } from '#store/meta.ts'
-import { fromPlain, type PlainDelta } from '#store/plain-delta.ts'
 import { getParts, removeParts } from '#store/parts.ts'
-import { decodeAccount, decodeSlot, tableOf, Tag, taggedBytes } from '#store/rows/rows.ts'
+import { columnOf } from '#store/rows/delta-columns.ts'
+import {
+  ACCOUNT_KEY_BYTES,
+  accountIn,
+  decodeAccount,
+  decodeSlot,
+  tableOf,
+  Tag,
+  taggedBytes,
+} from '#store/rows/rows.ts'
 import { blockOf, STATE_HISTORY, valueOf } from '#store/history/history-runs.ts'
 import { takeFromRun } from '#store/history/runs.ts'
 import { removeDiffLayer, mergeAll, type MergeContext, putLatest } from './merge.ts'
@@ -34,30 +43,22 @@ export function undoDelta(
     status.diffLayers.blocks > 0 ? dropDiffLayer(tx, status, context) : restore(tx, number, context)
   status.diffLayers = { ...status.diffLayers, undone: (status.diffLayers.undone + 1) >>> 0 }
   const entries = readChanges(tx, number)
-  assert(
-    entries.filter(isStateKey).length === restored.length,
-    'every listed change must have a history entry',
-  )
+  const { keys, cleared, preimages } = changedKeys(entries)
+  assert(keys.length === restored.length, 'every listed change must have a history entry')
   removeParts(tx, 'changes', u32(number))
-  const cleared = entries.filter((entry) => entry[0] === Entry.cleared).map((entry) => entry.subarray(1))
-  const codes = entries
-    .filter((entry) => entry[0] === Entry.code)
-    .map((entry) => readCode(tx, entry.subarray(1)))
-  const after = restored.map(({ tagged, after: value }) => ({ tagged, value }))
-  const wiped = new Set(cleared.map((address) => toHex(address)))
+  unmarkCleared(tx, status, cleared)
+  // A delta lists no slots of a cleared account.
+  const wiped = new Set(cleared.map((account) => wordKey(account)))
+  const listed = restored.filter(({ tagged }) => tagged[0] !== Tag.slot || !wiped.has(wordKey(tagged, 1)))
+  const after = listed.map(({ tagged, after: value }) => ({ tagged, value }))
   const delta = {
     accounts: accountColumns(after.filter(({ tagged }) => tagged[0] === Tag.account)),
-    // For a cleared account, the delta lists only the slots that are not zero after the block.
-    slots: slotColumns(
-      after.filter(
-        ({ tagged, value }) =>
-          tagged[0] === Tag.slot && (value.length > 0 || !wiped.has(toHex(tagged, 1, 21))),
-      ),
-    ),
-    cleared: concatBytes(...cleared),
-    codes,
+    slots: slotColumns(after.filter(({ tagged }) => tagged[0] === Tag.slot)),
+    cleared: columnOf(cleared, 32),
+    codes: entriesWith(Entry.code, entries).map((hash) => readCode(tx, hash)),
+    ...(preimages && { preimages }),
   }
-  return fromPlain(delta, context.hasPartialState ? valuesBefore(restored) : undefined)
+  return context.hasPartialState ? { delta, before: valuesBefore(listed) } : { delta }
 }
 
 interface KeyAfter {
@@ -84,7 +85,7 @@ function dropDiffLayer(tx: WriteTx, status: Status, { hasPartialState, cache }: 
     // Keep the previous values, so that a key that was known once never becomes missing again.
     const older = cache.at(tx, status).slice(0, -1)
     for (const { tagged, before } of restored)
-      if (valueBeforeLayers(older, tagged) === undefined)
+      if (valueBeforeLayers(older, tagged) === undefined && !isNoRow(tagged, before))
         tx.insert(tableOf(tagged), tagged.subarray(1), before)
   }
   removeDiffLayer(tx, status, block)
@@ -98,7 +99,8 @@ function restore(tx: WriteTx, number: number, context: MergeContext): Restored[]
   return entries.map((entry) => {
     const [tagged, before] = [entry.subarray(0, taggedBytes(entry, 0)), valueOf(entry)]
     const after = tx.get(tableOf(tagged), tagged.subarray(1))?.slice() ?? ABSENT
-    putLatest(tx, tagged, before, context)
+    if (isNoRow(tagged, before)) tx.remove('storage', tagged.subarray(1))
+    else putLatest(tx, tagged, before, context)
     return { tagged, before, after }
   })
 }
@@ -118,9 +120,12 @@ function readCode(tx: WriteTx, hash: Uint8Array): Delta['codes'][number] {
   return { hash, code }
 }
 
-function accountColumns(rows: readonly KeyAfter[]): PlainDelta['accounts'] {
+function accountColumns(rows: readonly KeyAfter[]): Delta['accounts'] {
   const count = rows.length
-  const addresses = concatBytes(...rows.map(({ tagged }) => tagged.subarray(1)))
+  const hashes = columnOf(
+    rows.map(({ tagged }) => accountIn(tagged)),
+    32,
+  )
   const exists = new Uint8Array(count)
   const nonces = new Uint8Array(8 * count)
   const balances = new Uint8Array(32 * count)
@@ -134,14 +139,20 @@ function accountColumns(rows: readonly KeyAfter[]): PlainDelta['accounts'] {
     balances.set(account.subarray(8, 40), 32 * i)
     codeHashes.set(account.subarray(40, 72), 32 * i)
   })
-  return { count, addresses, exists, nonces, balances, codeHashes }
+  return { count, hashes, exists, nonces, balances, codeHashes }
 }
 
-function slotColumns(rows: readonly KeyAfter[]): PlainDelta['slots'] {
+function slotColumns(rows: readonly KeyAfter[]): Delta['slots'] {
   const count = rows.length
-  const addresses = concatBytes(...rows.map(({ tagged }) => tagged.subarray(1, 21)))
-  const keys = concatBytes(...rows.map(({ tagged }) => tagged.subarray(21)))
+  const accountHashes = columnOf(
+    rows.map(({ tagged }) => accountIn(tagged)),
+    32,
+  )
+  const hashes = columnOf(
+    rows.map(({ tagged }) => tagged.subarray(ACCOUNT_KEY_BYTES)),
+    32,
+  )
   const values = new Uint8Array(32 * count)
   rows.forEach(({ value }, i) => decodeSlot(value, values.subarray(32 * i, 32 * i + 32)))
-  return { count, addresses, keys, values }
+  return { count, accountHashes, hashes, values }
 }

@@ -56,16 +56,17 @@ class Pair {
     return this.#chain.length - 1
   }
 
-  /** Builds the next block. Some blocks clear an account's storage, and some delete an account. */
+  /** Builds the next block. Some blocks delete an account with its storage. */
   #next(): Frame {
     const before = (this.#chain.at(-1) as { state: State }).state
     const after = new Map(before)
-    const wiped = this.#random() < 0.05 ? Math.floor(this.#random() * ADDRESSES.length) : undefined
-    const isWiped = [...before.keys()].some((key) => key.startsWith(`${wiped}/`))
-    if (isWiped) for (const key of before.keys()) if (key.startsWith(`${wiped}/`)) after.delete(key)
     ADDRESSES.forEach((_, i) => {
-      if (this.#random() < 0.1) after.delete(String(i))
-      else if (this.#random() < 0.5) after.set(String(i), BigInt(1 + Math.floor(this.#random() * 1e6)))
+      if (this.#random() < 0.03) {
+        for (const key of before.keys()) if (key.startsWith(String(i))) after.delete(key)
+        return
+      }
+      if (!after.has(String(i)) || this.#random() < 0.5)
+        after.set(String(i), BigInt(1 + Math.floor(this.#random() * 1e6)))
       SLOTS.forEach((__, j) => {
         // The first slot changes often, the last one rarely.
         if (this.#random() > (CHANGES[j] as number)) return
@@ -86,11 +87,13 @@ class Pair {
       slots: ADDRESSES.flatMap((address, i) =>
         SLOTS.flatMap((key, j) => {
           const [was, is] = [before.get(`${i}/${j}`), after.get(`${i}/${j}`)]
-          const isListed = isWiped && wiped === i ? is !== undefined : was !== is
+          const isListed = after.has(String(i)) && was !== is
           return isListed ? [{ address, key, value: bigintTo(is ?? 0n, 32) }] : []
         }),
       ),
-      cleared: isWiped ? [ADDRESSES[wiped as number] as Uint8Array] : [],
+      cleared: ADDRESSES.filter(
+        (_, i) => !after.has(String(i)) && SLOTS.some((__, j) => before.has(`${i}/${j}`)),
+      ),
       extra: `${this.#built++}`,
     })
     this.#chain.push({ frame, state: after })

@@ -3,24 +3,30 @@
  * their previous values. Undo reads both, and pruning (pruning.ts) deletes both. Every row of `changes` can
  * be decoded on its own.
  */
+import type { DeltaPreimages } from '#chain/delta/delta.ts'
 import { assert } from '#lib/assert.ts'
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { u32 } from '#store/codec/bytes.ts'
 import { PART_BYTES, partKey } from '#store/parts.ts'
 import type { ChangedKeys } from '#store/snapshot.ts'
+import { columnOf } from '#store/rows/delta-columns.ts'
 import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES, Tag } from '#store/rows/rows.ts'
 
 /**
  * Entry tags of a `changes` row. An entry is a tagged state key, or another part of the delta that undo
  * returns.
  */
-export const Entry = { ...Tag, cleared: 3, code: 4 } as const
+export const Entry = { ...Tag, code: 3, address: 4, slotAddress: 5, slotKey: 6, clearedAddress: 7 } as const
 
 const ENTRY_BYTES: Readonly<Record<number, number>> = {
+  [Entry.cleared]: ACCOUNT_KEY_BYTES,
   [Entry.account]: ACCOUNT_KEY_BYTES,
   [Entry.slot]: SLOT_KEY_BYTES,
-  [Entry.cleared]: 21,
   [Entry.code]: 33,
+  [Entry.address]: 21,
+  [Entry.slotAddress]: 21,
+  [Entry.slotKey]: 33,
+  [Entry.clearedAddress]: 21,
 }
 
 const FIRST_ROW_BYTES = 256
@@ -39,10 +45,34 @@ export class ChangesWriter {
   }
 
   list(entry: Uint8Array): void {
-    if (this.#length + entry.length > PART_BYTES) this.end()
-    if (this.#length + entry.length > this.#row.length) this.#widen()
+    this.#reserve(entry.length)
     this.#row.set(entry, this.#length)
     this.#length += entry.length
+  }
+
+  /** Lists a delta's preimages in the order of its columns. Consecutive slots share one entry for their address. */
+  listPreimages({ addresses, slotAddresses, slotKeys, cleared }: DeltaPreimages): void {
+    for (let i = 0; i < addresses.length / 20; i++) this.#listCell(Entry.address, addresses, i)
+    for (let i = 0; i < slotAddresses.length / 20; i++) {
+      if (i === 0 || !repeatsAddress(slotAddresses, 20 * i))
+        this.#listCell(Entry.slotAddress, slotAddresses, i)
+      this.#listCell(Entry.slotKey, slotKeys, i)
+    }
+    for (let i = 0; i < cleared.length / 20; i++) this.#listCell(Entry.clearedAddress, cleared, i)
+  }
+
+  #listCell(tag: number, column: Uint8Array, i: number): void {
+    const width = (ENTRY_BYTES[tag] as number) - 1
+    this.#reserve(1 + width)
+    const [row, start] = [this.#row, this.#length + 1]
+    row[start - 1] = tag
+    for (let k = 0; k < width; k++) row[start + k] = column[width * i + k] as number
+    this.#length = start + width
+  }
+
+  #reserve(bytes: number): void {
+    if (this.#length + bytes > PART_BYTES) this.end()
+    if (this.#length + bytes > this.#row.length) this.#widen()
   }
 
   /** Grows the row buffer to full size. It starts small, because most blocks have few changes. */
@@ -60,6 +90,11 @@ export class ChangesWriter {
   }
 }
 
+function repeatsAddress(column: Uint8Array, at: number): boolean {
+  for (let k = at; k < at + 20; k++) if (column[k] !== column[k - 20]) return false
+  return true
+}
+
 /** Returns copies of a block's change entries, in their original order. */
 export function readChanges(tx: Pick<ReadTx, 'get'>, block: number): Uint8Array[] {
   const entries: Uint8Array[] = []
@@ -70,18 +105,29 @@ export function readChanges(tx: Pick<ReadTx, 'get'>, block: number): Uint8Array[
   }
 }
 
-export function changedKeys(tx: Pick<ReadTx, 'get'>, block: number): ChangedKeys {
-  const entries = readChanges(tx, block)
-  return {
-    accounts: entries.filter(([tag]) => tag === Entry.account).map((entry) => entry.subarray(1)),
-    slots: entries
-      .filter(([tag]) => tag === Entry.slot)
-      .map((entry) => ({ address: entry.subarray(1, 21), key: entry.subarray(21) })),
+/** Decodes the result of {@link readChanges}. */
+export function changedKeys(entries: readonly Uint8Array[]): ChangedKeys {
+  const keys = entries.filter(([tag]) => tag === Entry.account || tag === Entry.slot)
+  const cleared = entriesWith(Entry.cleared, entries)
+  const [addresses, slotKeys] = [entriesWith(Entry.address, entries), entriesWith(Entry.slotKey, entries)]
+  if (keys.length > 0 && addresses.length + slotKeys.length === 0) return { keys, cleared }
+  const slotAddresses: Uint8Array[] = []
+  let address: Uint8Array = new Uint8Array(0)
+  for (const entry of entries)
+    if (entry[0] === Entry.slotAddress) address = entry.subarray(1)
+    else if (entry[0] === Entry.slotKey) slotAddresses.push(address)
+  const preimages = {
+    addresses: columnOf(addresses, 20),
+    slotAddresses: columnOf(slotAddresses, 20),
+    slotKeys: columnOf(slotKeys, 32),
+    cleared: columnOf(entriesWith(Entry.clearedAddress, entries), 20),
   }
+  return { keys, cleared, preimages }
 }
 
-export function isStateKey(entry: Uint8Array): boolean {
-  return entry[0] === Entry.account || entry[0] === Entry.slot
+/** Returns the entries that have this tag, without it. */
+export function entriesWith(tag: number, entries: readonly Uint8Array[]): Uint8Array[] {
+  return entries.filter((entry) => entry[0] === tag).map((entry) => entry.subarray(1))
 }
 
 function entriesOf(row: Uint8Array): Uint8Array[] {

@@ -135,18 +135,6 @@ export function countSegments({ number, head, widening }: Parameters<typeof valu
   return count
 }
 
-/** Lists every segment that may hold rows of the blocks above `number`. */
-export function segmentsAbove({ number, head, widening }: Parameters<typeof valueBefore>[3]): number[] {
-  const up = widening.moving
-  const segments = up === 0 ? [] : [segmentOf(nextOf(up, widening), up)]
-  for (let block = number + 1; block <= head; ) {
-    const level = levelOf(block, widening)
-    segments.push(segmentOf(block, level))
-    block = ((block >>> (SHIFTS[level] as number)) + 1) * blocksOf(level)
-  }
-  return segments
-}
-
 function firstOf(
   tx: Pick<ReadTx, 'seek'>,
   table: HistoryTable,

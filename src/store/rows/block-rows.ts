@@ -5,12 +5,13 @@
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { type Frame, type Level, refOf } from '#chain/block/frame.ts'
+import { row } from '#chain/delta/delta-builder.ts'
 import type { Compressor } from '#io/compress.ts'
 import { putBlock } from './chain-rows.ts'
-import { accountRow, fillAddress, fillSlotKey, slotRow } from './delta-columns.ts'
+import { accountRow, fillAccountKey, fillSlotKey, slotRow } from './delta-columns.ts'
 import { RowPacker, ValuePacker } from './packed-rows.ts'
-import { type PlainDelta, toPlain } from '#store/plain-delta.ts'
 import { insertParts } from '#store/parts.ts'
+import { withPreimage } from '#store/preimages.ts'
 
 export interface BlockRows {
   readonly block: BlockRef
@@ -22,15 +23,15 @@ export interface BlockRows {
   /** Packed rows of the chain's tables and of `code`, and their number. */
   readonly chain: Uint8Array
   readonly chainCount: number
-  /** Packed latest values. Keys are addresses in `accounts`, and address and slot in `slots`. */
+  /** Packed latest values. Keys are hashed, and slot values are encoded by `withPreimage`. */
   readonly accounts: Uint8Array
   readonly slots: Uint8Array
-  /** n × 20: addresses whose previous slots are deleted. */
+  /** n × 32: hashes of the accounts whose previous slots are deleted. */
   readonly cleared: Uint8Array
 }
 
-export const ACCOUNT_KEY = 20
-export const SLOT_KEY = 52
+export const ACCOUNT_KEY = 32
+export const SLOT_KEY = 64
 
 /** Reused for every block, because new arrays per block would create as much garbage as there are rows. */
 const chain = new RowPacker()
@@ -39,7 +40,6 @@ const values = new ValuePacker()
 /** Encodes a frame as packed chain rows and latest state values. */
 export function blockRows(frame: Frame, compress: Compressor): BlockRows {
   const { header } = frame.block
-  const { delta } = toPlain(frame.delta)
   chain.clear() // an earlier frame may have thrown
   putBlock(chain, frame, compress)
   for (const { hash, code } of frame.delta.codes) insertParts(chain, 'code', hash, code)
@@ -51,9 +51,9 @@ export function blockRows(frame: Frame, compress: Compressor): BlockRows {
     stateRoot: header.stateRoot.slice(),
     chain: chain.done(),
     chainCount: chain.count(),
-    accounts: packAccounts(delta),
-    slots: packSlots(delta),
-    cleared: delta.cleared.slice(),
+    accounts: packAccounts(frame),
+    slots: packSlots(frame),
+    cleared: frame.delta.cleared.slice(),
   }
 }
 
@@ -70,22 +70,22 @@ export function buffersOfRows({ chain, accounts, slots, cleared }: BlockRows): A
   return [chain, accounts, slots, cleared].map(({ buffer }) => buffer as ArrayBuffer)
 }
 
-function packAccounts({ accounts }: PlainDelta): Uint8Array {
+function packAccounts({ delta: { accounts } }: Frame): Uint8Array {
   values.clear()
-  const address = new Uint8Array(ACCOUNT_KEY)
+  const key = new Uint8Array(ACCOUNT_KEY)
   for (let i = 0; i < accounts.count; i++) {
-    fillAddress(address, accounts, i)
-    values.add(address, accountRow(accounts, i))
+    fillAccountKey(key, accounts, i)
+    values.add(key, accountRow(accounts, i))
   }
   return values.done()
 }
 
-function packSlots({ slots }: PlainDelta): Uint8Array {
+function packSlots({ delta: { slots, preimages } }: Frame): Uint8Array {
   values.clear()
   const key = new Uint8Array(SLOT_KEY)
   for (let i = 0; i < slots.count; i++) {
     fillSlotKey(key, slots, i)
-    values.add(key, slotRow(slots, i))
+    values.add(key, withPreimage(slotRow(slots, i), preimages && row(preimages.slotKeys, i, 32)))
   }
   return values.done()
 }

@@ -1,17 +1,19 @@
 /**
- * Encodes the keys and values of the state tables, `accounts` and `storage`. History and change lists mix
- * both kinds of keys, so there each key is prefixed with a tag.
+ * Encodes the keys and values of the state tables, `accounts` and `storage`. Addresses and slots are hashed with
+ * keccak-256, as in Ethereum's tries. History and change lists mix both kinds of keys, so there each key
+ * is prefixed with a tag.
  */
-import { ACCOUNT_BYTES, EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
 import { assert } from '#lib/assert.ts'
-import { copyOf, fromHex } from '#lib/bytes.ts'
+import { concatBytes, copyOf, fromHex } from '#lib/bytes.ts'
 
 /**
- * A tagged key is `tag ‖ address` or `tag ‖ address ‖ slot`. `changes` and `history` contain the same bytes.
+ * A tagged key is `tag ‖ account hash` or `tag ‖ account hash ‖ slot hash`. `changes` and `history` contain the same
+ * bytes. `cleared` stands for an account's whole storage (cleared-storage.ts), and has no history.
  */
-export const Tag = { account: 1, slot: 2 } as const
-export const ACCOUNT_KEY_BYTES = 21
-export const SLOT_KEY_BYTES = 53
+export const Tag = { cleared: 0, account: 1, slot: 2 } as const
+export const ACCOUNT_KEY_BYTES = 33
+export const SLOT_KEY_BYTES = 65
 
 export const ACCOUNT_VALUE_BYTES_MAX = 73
 const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)
@@ -19,7 +21,17 @@ const CONTRACT = 0x80
 
 /** Returns the length of the tagged key that starts at `at`. */
 export function taggedBytes(bytes: Uint8Array, at: number): number {
-  return bytes[at] === Tag.account ? ACCOUNT_KEY_BYTES : SLOT_KEY_BYTES
+  return bytes[at] === Tag.slot ? SLOT_KEY_BYTES : ACCOUNT_KEY_BYTES
+}
+
+/** Prefixes a hashed key with a tag. */
+export function withTag(tag: number, key: Uint8Array): Uint8Array {
+  return concatBytes(Uint8Array.of(tag), key)
+}
+
+/** Returns a view of the account hash in a tagged key. */
+export function accountIn(tagged: Uint8Array): Uint8Array {
+  return tagged.subarray(1, ACCOUNT_KEY_BYTES)
 }
 
 /** Returns the table that holds the latest value of a tagged key. */
@@ -92,6 +104,24 @@ export function encodeSlot(value: Uint8Array, i = 0): Uint8Array {
 export function decodeSlot(row: Uint8Array, out: Uint8Array): void {
   out.fill(0, 0, 32 - row.length)
   copy(row, 0, row.length, out, 32)
+}
+
+/** Answers `StateView.account` from a stored value, which is undefined if the account is missing. */
+export function lookUpAccount(row: Uint8Array | undefined, out: Uint8Array): Lookup {
+  if (row === undefined) return Lookup.missing
+  if (row.length === 0) return Lookup.absent
+  decodeAccount(row, out)
+  return Lookup.found
+}
+
+/** Answers `StateView.slot` from a stored value, which is undefined if the slot is missing. */
+export function lookUpSlot(row: Uint8Array | undefined, out: Uint8Array): Lookup {
+  if (row === undefined || row.length === 0) {
+    out.fill(0, 0, 32)
+    return row === undefined ? Lookup.missing : Lookup.absent
+  }
+  decodeSlot(row, out)
+  return Lookup.found
 }
 
 /**

@@ -65,10 +65,10 @@ function rowsOf(kv: KeyValue, table: Table): Row[] {
 
 /**
  * Selects the tables that must be equal in two stores at the same block with the same history window. It
- * omits `meta` (commit sequence and fork-choice state), side-chain frames, and code, which undone blocks
- * leave behind.
+ * omits `meta` (commit sequence and fork-choice state), side-chain frames, and code and preimages, which
+ * undone blocks leave behind.
  */
-export function comparable(dump: Dump): Omit<Dump, 'meta' | 'side' | 'code'> {
-  const { meta: _meta, side: _side, code: _code, ...same } = dump
+export function comparable(dump: Dump): Omit<Dump, 'meta' | 'side' | 'code' | 'preimages'> {
+  const { meta: _meta, side: _side, code: _code, preimages: _preimages, ...same } = dump
   return same
 }

@@ -88,6 +88,12 @@ export function createChainBuilder(state: FirstBlock = {}): ChainBuilder {
   }
 }
 
+/** Returns the frame as a source that knows only hashed keys would make it. An empty delta lacks no preimage. */
+export function withoutPreimages(frame: Frame): Frame {
+  const { preimages: _, ...delta } = frame.delta
+  return delta.accounts.count + delta.slots.count === 0 ? frame : { ...frame, delta }
+}
+
 export function headerOf(parent: Frame | Pick<Genesis, 'header'>): Header {
   return 'block' in parent ? parent.block.header : parent.header
 }

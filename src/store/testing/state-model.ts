@@ -10,12 +10,14 @@ import { deltaHash } from '#chain/delta/delta-hash.ts'
 import type { Frame } from '#chain/block/frame.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
+import { keccak256 } from '#wasm/keccak.ts'
 import { bigintFrom, bigintTo, concatBytes, fromHex, toHex } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
 import { copyLog } from '#store/log-index/log-rows.ts'
+import { slotsOf } from '#store/preimages.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
-import { createChainBuilder, headerOf, makeAddress } from './frame-builder.ts'
+import { createChainBuilder, headerOf, makeAddress, withoutPreimages } from './frame-builder.ts'
 
 const ADDRESSES = [makeAddress(1), makeAddress(0x100), makeAddress(0xff00_0000)]
 const SLOTS = [bigintTo(0n, 32), bigintTo(1n, 32), bigintTo(2n ** 255n, 32)]
@@ -58,6 +60,7 @@ export type Command =
       readonly edits: readonly Edit[]
       readonly clear: number | undefined
       readonly logs: number
+      readonly hasPreimages: boolean
     }
   | { readonly kind: 'undo' }
   | { readonly kind: 'undoAndReapply' }
@@ -88,6 +91,7 @@ export const command: fc.Arbitrary<Command> = fc.oneof(
       edits: fc.array(edit, { maxLength: 5 }),
       clear: fc.option(fc.nat(ADDRESSES.length - 1), { nil: undefined, freq: 3 }),
       logs: fc.nat(3),
+      hasPreimages: fc.constantFrom(true, true, false),
     }),
   },
   { weight: 2, arbitrary: fc.constant({ kind: 'undo' as const }) },
@@ -140,6 +144,7 @@ class Model {
   #historyFrom = FIRST_NUMBER
   #sequence = 1
   #built = 0
+  #hasHashedFrames = false
 
   run(store: Store, each: Exclude<Command, { kind: 'reopen' }>): void {
     switch (each.kind) {
@@ -176,7 +181,10 @@ class Model {
     assert.equal(snapshot.heads.head.number, this.#head().number)
     this.#blocks.forEach(({ made, state }) => {
       compareChain(snapshot, made)
-      if (headerOf(made).number >= this.#historyFrom) compareState(snapshot, headerOf(made).number, state)
+      const { number } = headerOf(made)
+      if (number < this.#historyFrom) return
+      compareState(snapshot, number, state)
+      compareSlotKeys(snapshot, number, { state, hasHashedFrames: this.#hasHashedFrames })
     })
     assert.equal(snapshot.header(this.#head().number + 1), undefined)
     assert.equal(snapshot.hashAt(FIRST_NUMBER - 1), undefined)
@@ -199,25 +207,26 @@ class Model {
     assert.equal(store.commit(change), this.#sequence)
   }
 
-  #apply(store: Store, { edits, clear, logs }: Extract<Command, { kind: 'apply' }>): void {
+  #apply(store: Store, { edits, clear, logs, hasPreimages }: Extract<Command, { kind: 'apply' }>): void {
     const before = this.#head().state
     const after: State = { accounts: new Map(before.accounts), slots: new Map(before.slots) }
-    const cleared = new Set<number>()
-    if (clear !== undefined) {
-      for (const key of before.slots.keys()) {
-        if (addressOf(key) !== clear) continue
-        after.slots.delete(key)
-        cleared.add(clear)
-      }
-    }
     for (const each of edits) edited(after, each)
-    const frame = this.builder.next({
+    if (clear !== undefined) after.accounts.delete(clear)
+    const cleared = new Set<number>()
+    for (const key of [...before.slots.keys(), ...after.slots.keys()]) {
+      if (after.accounts.has(addressOf(key))) continue
+      after.slots.delete(key)
+      if (before.slots.has(key)) cleared.add(addressOf(key))
+    }
+    const plain = this.builder.next({
       parent: this.#head().made,
       ...difference(before, after, cleared),
       cleared: [...cleared].map((i) => ADDRESSES[i] as Uint8Array),
       logs: someLogs(logs),
       extra: `${this.#built++}`,
     })
+    const frame = hasPreimages ? plain : withoutPreimages(plain)
+    this.#hasHashedFrames ||= frame !== plain
     this.#commit(store, (writer) => writer.apply(frame))
     this.#blocks.push({ made: frame, state: after })
   }
@@ -257,7 +266,11 @@ function edited(state: State, { part, address, account, slot, value }: Edit): vo
     if (account === undefined) state.accounts.delete(address)
     else state.accounts.set(address, account)
   } else if (value === 0n) state.slots.delete(`${address}/${slot}`)
-  else state.slots.set(`${address}/${slot}`, value)
+  else {
+    state.slots.set(`${address}/${slot}`, value)
+    if (!state.accounts.has(address))
+      state.accounts.set(address, account ?? { nonce: 1, balance: 0n, code: 0 })
+  }
 }
 
 function addressOf(key: string): number {
@@ -285,7 +298,7 @@ function difference(
   ADDRESSES.forEach((address, i) =>
     SLOTS.forEach((key, j) => {
       const [was, is] = [before.slots.get(`${i}/${j}`) ?? 0n, after.slots.get(`${i}/${j}`) ?? 0n]
-      if (cleared.has(i) ? is !== 0n : is !== was) slots.push({ address, key, value: bigintTo(is, 32) })
+      if (!cleared.has(i) && is !== was) slots.push({ address, key, value: bigintTo(is, 32) })
     }),
   )
   return { accounts, slots, codes: [...codes.values()] }
@@ -314,6 +327,27 @@ function compareState(snapshot: Snapshot, number: number, state: State): void {
       assert.equal(view.slot(address, slot, out), value === undefined ? Lookup.absent : Lookup.found)
       assert.equal(bigintFrom(out.subarray(0, 32)), value ?? 0n)
     })
+  })
+}
+
+/** Every slot is listed by its hash. It is also listed by its key, unless the store says that it cannot. */
+function compareSlotKeys(
+  snapshot: Snapshot,
+  number: number,
+  { state, hasHashedFrames }: { readonly state: State; readonly hasHashedFrames: boolean },
+): void {
+  const view = snapshot.stateAt(number)
+  ADDRESSES.forEach((address, i) => {
+    const slots = SLOTS.filter((_, j) => state.slots.has(`${i}/${j}`))
+    assert.equal(view.hasStorage?.(address), slots.length > 0)
+    assert.deepEqual(
+      [...(view.slotKeys?.(address) ?? [])].map(({ hash }) => toHex(hash)).sort(),
+      slots.map((slot) => toHex(keccak256(slot))).sort(),
+    )
+    const account = keccak256(address)
+    if (snapshot.hasHashOnlySlots(account, number)) return assert.ok(hasHashedFrames && slots.length > 0)
+    const listed = snapshot.plainSlots(slotsOf(account)).map((key) => toHex(key, 32))
+    for (const slot of slots) assert.ok(listed.includes(toHex(slot)))
   })
 }
 

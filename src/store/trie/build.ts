@@ -5,7 +5,7 @@
  * The stages `storage` and `accounts` add the base state in hash order, `local` overwrites it with the store's own
  * rows, and `owners` checks that every storage trie has an account. Then the root is compared with the head's.
  *
- * Invariant: a key without a local row has the same value in every base state that is valid for the store. Blocks
+ * Invariant: a key without a local row or a marker has the same value in every valid base state. Blocks
  * can therefore be ignored until `local` begins, and from then on they update the trie themselves.
  */
 import { wordKey } from '#chain/codec/map-key.ts'
@@ -21,15 +21,15 @@ import { BaseLayers, type BaseSources } from '#store/base-state/base-layers.ts'
 import { afterAccount, type Entry, FIRST_KEY, HASH_BYTES, isKey, keyOf } from '#store/base-state/entries.ts'
 import { FIRST_ROW, readLocalRows } from '#store/base-state/local-layer.ts'
 import { readBaseMarker } from '#store/chunks/base-marker.ts'
-import { hashedKey } from '#store/chunks/keys.ts'
+import { clearedAt } from '#store/cleared-storage.ts'
 import type { DiffLayerCache } from '#store/diff-layers/diff-layers.ts'
 import { readHasPartialState, readStatus, type Status } from '#store/meta.ts'
 import { getParts } from '#store/parts.ts'
 import { hashText, readBlockHash } from '#store/rows/chain-rows.ts'
-import { codeHashIn, Tag } from '#store/rows/rows.ts'
+import { accountIn, codeHashIn, Tag } from '#store/rows/rows.ts'
 import { trieReader } from './block-trie.ts'
 import { changesFromBase, firstStorageOwner } from './base-changes.ts'
-import { compareRoot, localState, putLocalRows } from './follow-blocks.ts'
+import { compareRoot, headPosition, putLocalRows } from './follow-blocks.ts'
 import { RowBuffer } from './row-buffer.ts'
 import { changesOfEntries } from './state-changes.ts'
 import {
@@ -40,6 +40,7 @@ import {
   newBuild,
   putTrie,
   readTrie,
+  rebuildOf,
   removeTrie,
   type StoredTrie,
   type TrieBuild,
@@ -97,8 +98,11 @@ export class TrieBuilder {
     this.#kv.write((tx) => {
       const status = readStatus(tx)
       const trie = readTrie(tx, status)
-      const range = trie.kind === 'building' ? union(trie.range, wanted) : wanted
-      putTrie(tx, status, newBuild(trie.kind !== 'none' && readHasPartialState(tx) ? range : ALL_KEYS))
+      putTrie(
+        tx,
+        status,
+        trie.kind !== 'none' && readHasPartialState(tx) ? rebuildOf(trie, wanted) : newBuild(),
+      )
     })
   }
 
@@ -230,21 +234,23 @@ export class TrieBuilder {
   #addLocal(step: Step, build: TrieBuild): Progress | Pause {
     const { tx, status, base } = step
     const { cache } = this.#deps
-    const state = localState(tx, status, { cache, hasPartialState: base !== undefined })
+    const position = headPosition(tx, status, { cache, hasPartialState: base !== undefined })
     const wanted = { from: build.next, rowsMax: Math.ceil(step.leavesMax / LOCAL_LEAF_COST) }
-    const page = readLocalRows(tx, { state, diffLayers: cache.at(tx, status) }, wanted)
-    let rows = isAllKeys(build.range)
-      ? page.rows
-      : page.rows.filter(({ key }) => includes(build.range, hashedKey(key)))
+    const page = readLocalRows(tx, position, wanted)
+    // A marker removes all slots of its account, including those outside the range.
+    const isNeeded = ({ key }: Row): boolean =>
+      includes(build.range, key.subarray(1)) || clearedAt(tx, status, accountIn(key)) !== undefined
+    let rows = isAllKeys(build.range) ? page.rows : page.rows.filter(isNeeded)
     let { next } = page
     if (base !== undefined) {
       const accounts = rows.filter(({ key }) => key[0] === Tag.account)
       const count = this.#checkCode(
         step,
-        accounts.map(({ key, value }) => ({ account: hashedKey(key), value })),
+        accounts.map(({ key, value }) => ({ account: accountIn(key), value })),
       )
       if (typeof count !== 'number') return count
-      if (count < accounts.length) [rows, next] = [rows.slice(0, count), (rows[count] as Row).key]
+      const unchecked = accounts[count]
+      if (unchecked) [rows, next] = [rows.slice(0, rows.indexOf(unchecked)), unchecked.key]
     }
     putLocalRows(tx, rows)
     const advanced = { ...build, leaves: build.leaves + rows.length }
@@ -324,11 +330,4 @@ function openBase(tx: WriteTx, { chainFrom, heads }: Status, sources: BaseSource
 
 function includes({ from, to }: KeyRange, key: Uint8Array): boolean {
   return compareBytes(from, key) <= 0 && compareBytes(key, to) < 0
-}
-
-function union(a: KeyRange, b: KeyRange): KeyRange {
-  return {
-    from: compareBytes(a.from, b.from) < 0 ? a.from : b.from,
-    to: compareBytes(a.to, b.to) > 0 ? a.to : b.to,
-  }
 }

@@ -9,9 +9,7 @@
 import { ACCOUNTS, type TrieRows } from '#chain/trie/rows.ts'
 import { noChanges, updateHashedState } from '#chain/trie/state-trie.ts'
 import { trieRootOf } from '#chain/trie/update.ts'
-import { keccak256 } from '#wasm/keccak.ts'
-import { type KeyValue, reading } from '#io/storage/key-value.ts'
-import type { LatestValue } from '#store/bulk/latest-values.ts'
+import { type KeyValue, reading, type Row } from '#io/storage/key-value.ts'
 import { trieReader } from './block-trie.ts'
 import { RowBuffer, type RowWrite } from './row-buffer.ts'
 import { changesOfRows } from './state-changes.ts'
@@ -21,9 +19,9 @@ export const BATCH_LEAVES_MAX = 8_000
 
 /** The last value of each key in its stored form, without slots that were wiped later. */
 export interface LatestState {
-  readonly accounts: readonly LatestValue[]
-  readonly slots: readonly LatestValue[]
-  /** Addresses whose storage was wiped, before all changes in `slots`. */
+  readonly accounts: readonly Row[]
+  readonly slots: readonly Row[]
+  /** Hashes of the accounts whose storage was wiped, before all changes in `slots`. */
   readonly cleared: readonly Uint8Array[]
 }
 
@@ -36,8 +34,8 @@ export interface StagedBatches {
 export function stageBatches(kv: KeyValue, { accounts, slots, cleared }: LatestState): StagedBatches {
   return reading(kv, (tx) => {
     const buffer = new RowBuffer(trieReader(tx))
-    const batches = cleared.map((address) => {
-      clearStorageTrie(buffer, address)
+    const batches = cleared.map((account) => {
+      clearStorageTrie(buffer, account)
       return buffer.take()
     })
     const rows = [...slots, ...accounts]
@@ -49,6 +47,6 @@ export function stageBatches(kv: KeyValue, { accounts, slots, cleared }: LatestS
   })
 }
 
-export function clearStorageTrie(rows: TrieRows, address: Uint8Array): void {
-  updateHashedState(rows, [{ ...noChanges(keccak256(address)), isCleared: true }])
+export function clearStorageTrie(rows: TrieRows, account: Uint8Array): void {
+  updateHashedState(rows, [{ ...noChanges(account), isCleared: true }])
 }

@@ -15,6 +15,7 @@ import { stored } from '#store/testing/stored.ts'
 import { checkState, type CheckResult } from './check.ts'
 
 const word = (n: number): Uint8Array => bigintTo(BigInt(n), 32)
+const hashOf = (n: number): Uint8Array => keccak256(makeAddress(n))
 const accounts: AccountChange[] = Array.from({ length: 300 }, (_, i) => ({
   address: makeAddress(i + 1),
   after: { nonce: 1n, balance: BigInt(i), codeHash: fromHex(EMPTY_CODE_HASH) },
@@ -36,7 +37,6 @@ function check(kv: KeyValue): { verdict: CheckResult; reported: number } {
   const tx = kv.read()
   let reported = 0
   const verdict = checkState(tx, {
-    scratch: memoryKeyValue,
     onProgress(leaves, of) {
       assert.ok(Math.abs(of - accounts.length - slots.length) <= 1)
       reported = leaves
@@ -57,35 +57,30 @@ test('checkState accepts a correct store, with and without a trie', () => {
 })
 
 test('checkState identifies a changed, missing or extra slot or account', () => {
-  const slotKey = concatBytes(makeAddress(3), word(2))
+  const slotKey = concatBytes(hashOf(3), keccak256(word(2)))
+  const slotName = (n: number) =>
+    new RegExp(`^slot hash ${toHex(keccak256(word(n)))} of account hash ${toHex(hashOf(3))}$`)
+  const accountName = (n: number) => new RegExp(`^account hash ${toHex(hashOf(n))}$`)
   const damages: [string, (kv: KeyValue) => void, RegExp][] = [
-    [
-      'a slot',
-      (kv) => kv.write((tx) => tx.put('storage', slotKey, Uint8Array.of(99))),
-      /^0x0+2 in the storage of 0x0+3$/,
-    ],
-    [
-      'a missing slot',
-      (kv) => kv.write((tx) => void tx.remove('storage', slotKey)),
-      new RegExp(
-        `^slot hash ${toHex(keccak256(word(2)))} of account hash ${toHex(keccak256(makeAddress(3)))}$`,
-      ),
-    ],
+    ['a slot', (kv) => kv.write((tx) => tx.put('storage', slotKey, Uint8Array.of(99))), slotName(2)],
+    ['a missing slot', (kv) => kv.write((tx) => void tx.remove('storage', slotKey)), slotName(2)],
     [
       'a slot too many',
       (kv) =>
-        kv.write((tx) => tx.put('storage', concatBytes(makeAddress(3), word(1_000_000)), Uint8Array.of(1))),
-      /^0x0+f4240 in the storage of 0x0+3$/,
+        kv.write((tx) =>
+          tx.put('storage', concatBytes(hashOf(3), keccak256(word(1_000_000))), Uint8Array.of(1)),
+        ),
+      slotName(1_000_000),
     ],
     [
       'an account',
-      (kv) => kv.write((tx) => tx.put('accounts', makeAddress(9), Uint8Array.of(1, 1, 77))),
-      /^0x0+9 in the accounts$/,
+      (kv) => kv.write((tx) => tx.put('accounts', hashOf(9), Uint8Array.of(1, 1, 77))),
+      accountName(9),
     ],
     [
       'an account too many',
-      (kv) => kv.write((tx) => tx.put('accounts', makeAddress(4_096), Uint8Array.of(1, 1, 77))),
-      /^0x0+1000 in the accounts$/,
+      (kv) => kv.write((tx) => tx.put('accounts', hashOf(4_096), Uint8Array.of(1, 1, 77))),
+      accountName(4_096),
     ],
     [
       'a missing row of the trie',
@@ -104,7 +99,7 @@ test('checkState identifies a changed, missing or extra slot or account', () => 
 
 test('checkState without a trie detects a changed value by the root, and reports both roots', () => {
   const kv = makeStore(false)
-  kv.write((tx) => tx.put('accounts', makeAddress(9), Uint8Array.of(1, 1, 77)))
+  kv.write((tx) => tx.put('accounts', hashOf(9), Uint8Array.of(1, 1, 77)))
   const { verdict } = check(kv)
   assert.ok(verdict.kind === 'differs')
   assert.equal(verdict.what, 'the state root of block 0')

@@ -1,22 +1,22 @@
 /**
  * Integrity check of a store with the full state in its tables. If the store has a state trie, the trie is verified
  * against the head's header and compared with the flat state, which identifies the first key that differs.
- * Otherwise a temporary trie is built, and only its root is compared.
+ * Otherwise only the root of the flat state is compared.
  */
 import { leafValue } from '#chain/trie/leaves.ts'
 import { ACCOUNTS, storageOwner, type TrieReader } from '#chain/trie/rows.ts'
-import { accountRlp, type HashedChanges, updateHashedState } from '#chain/trie/state-trie.ts'
+import { accountRlp, type HashedChanges } from '#chain/trie/state-trie.ts'
 import { trieRootOf } from '#chain/trie/update.ts'
 import { assert } from '#lib/assert.ts'
-import { concatBytes, equalBytes, toHex } from '#lib/bytes.ts'
-import { type KeyValue, reading, type ReadTx, type Row } from '#io/storage/key-value.ts'
-import { slotKey } from '#store/base-state/base.ts'
-import { keccak256 } from '#wasm/keccak.ts'
+import { compareBytes, equalBytes, toHex } from '#lib/bytes.ts'
+import type { KeyValue, ReadTx, Row } from '#io/storage/key-value.ts'
+import { type Entry, FIRST_KEY, keyOf, NO_SLOT, splitKey } from '#store/base-state/entries.ts'
 import { readHeader } from '#store/rows/chain-rows.ts'
 import { readStatus } from '#store/meta.ts'
-import { rowsWithoutHistory, stateRootOf, trieReader } from './block-trie.ts'
+import { trieReader } from './block-trie.ts'
 import { checkTrie, type Difference, difference } from './check-trie.ts'
-import { changesOfRows } from './state-changes.ts'
+import { computeStateRoot } from './compute-root.ts'
+import { changesOfEntries } from './state-changes.ts'
 import { readTrie } from './trie-status.ts'
 
 export type CheckResult =
@@ -35,9 +35,8 @@ export interface CheckDeps {
   readonly onProgress: (leaves: number, of: number) => void
 }
 
-/** Maximum rows per transaction of the temporary store. */
-const ROWS_MAX = 8_000
-const ADDRESS_BYTES = 20
+/** Number of rows between two progress reports. */
+const PROGRESS_INTERVAL = 1_000
 
 /**
  * Verifies the flat state, and the trie if there is one, against the head's state root. The store must have
@@ -45,32 +44,33 @@ const ADDRESS_BYTES = 20
  *
  * @returns `equal` with the account and slot counts, or `differs` with the first difference
  */
-export function checkState(tx: ReadTx, { scratch, onProgress }: CheckDeps): CheckResult {
+export function checkState(tx: ReadTx, { onProgress }: Pick<CheckDeps, 'onProgress'>): CheckResult {
   const status = readStatus(tx)
   const { head } = status.heads
   assert(status.diffLayers.blocks === 0, 'diff layers must be flushed before a store is checked')
   const expected = readHeader(tx, head.number)?.stateRoot ?? new Uint8Array(32)
   const [accounts, slots] = [countRows(tx, 'accounts'), countRows(tx, 'storage')]
-  let done = 0
-  function* pages(): Generator<Row[]> {
-    for (const rows of statePages(tx)) {
-      yield rows
-      onProgress((done += rows.length), accounts + slots)
+  function* entries(): Generator<Entry> {
+    let done = 0
+    for (const entry of stateEntries(tx)) {
+      yield entry
+      if (++done % PROGRESS_INTERVAL === 0) onProgress(done, accounts + slots)
     }
   }
   const equal = { kind: 'equal', block: head.number, root: expected, accounts, slots } as const
   if (readTrie(tx, status).kind !== 'verified') {
-    const root = temporaryRoot(pages(), scratch())
-    return equalBytes(root, expected)
+    const result = computeStateRoot(entries(), () => true)
+    if (result.kind === 'differs') return result
+    return equalBytes(result.root, expected)
       ? equal
-      : difference(`the state root of block ${head.number}`, expected, root)
+      : difference(`the state root of block ${head.number}`, expected, result.root)
   }
   const trie = trieReader(tx)
   let leaves = 0
   return (
     checkTrie(trie, expected, () => leaves++) ??
-    compareRows(pages(), trie) ??
-    (leaves === accounts + slots ? equal : findExtraLeaf(tx, expected, scratch()))
+    compareEntries(entries(), trie) ??
+    (leaves === accounts + slots ? equal : findExtraLeaf(tx, expected))
   )
 }
 
@@ -80,64 +80,45 @@ function countRows(tx: ReadTx, table: 'accounts' | 'storage'): number {
   return count
 }
 
-/** Yields copies of all rows of the state tables, the slots first. */
-function* statePages(tx: ReadTx): Generator<Row[]> {
-  for (const table of ['storage', 'accounts'] as const)
-    for (let from: Uint8Array | undefined = new Uint8Array(1); from !== undefined; ) {
-      const rows: Row[] = []
-      let row = tx.seek(table, from)
-      for (; row !== undefined && rows.length < ROWS_MAX; row = tx.next(table))
-        rows.push({ key: row.key.slice(), value: row.value.slice() })
-      from = row?.key.slice()
-      yield rows
-    }
+/** Yields copies of all rows of the state tables, each account before its slots. */
+function* stateEntries(tx: ReadTx): Generator<Entry> {
+  const copy = (row: Row | undefined) => row && { key: row.key.slice(), value: row.value.slice() }
+  let account = copy(tx.seek('accounts', FIRST_KEY))
+  let slot = copy(tx.seek('storage', FIRST_KEY))
+  while (account ?? slot) {
+    const isSlot = account === undefined || (slot !== undefined && compareBytes(slot.key, account.key) < 0)
+    const { key, value } = (isSlot ? slot : account) as Row
+    yield { ...splitKey(key), value }
+    if (isSlot) slot = copy(tx.next('storage'))
+    else account = copy(tx.next('accounts'))
+  }
 }
 
-function temporaryRoot(pages: Iterable<Row[]>, scratch: KeyValue): Uint8Array {
-  for (const rows of pages)
-    scratch.write((tx) => updateHashedState(rowsWithoutHistory(tx), changesOfRows(rows)))
-  return reading(scratch, stateRootOf)
-}
-
-/** Finds the first row of the flat state whose leaf is missing or has another value. */
-function compareRows(pages: Iterable<Row[]>, trie: TrieReader): Difference | undefined {
-  for (const rows of pages)
-    for (const row of rows) {
-      const { key, account, slots } = changesOfRows([row])[0] as HashedChanges
-      const [owner, slot] = [storageOwner(key), slots[0]]
-      const stored = slot ? leafValue(trie, owner, slot.key) : leafValue(trie, ACCOUNTS, key)
-      const flat = typeof account === 'object' ? accountRlp(account, trieRootOf(trie, owner)) : slot?.value
-      if (stored !== undefined && typeof flat === 'object' && equalBytes(stored, flat)) continue
-      const address = toHex(row.key, 0, ADDRESS_BYTES)
-      const what = slot
-        ? `${toHex(row.key, ADDRESS_BYTES)} in the storage of ${address}`
-        : `${address} in the accounts`
-      return difference(what, stored, typeof flat === 'object' ? flat : undefined)
-    }
+/** Finds the first entry of the flat state whose leaf is missing or has another value. */
+function compareEntries(entries: Iterable<Entry>, trie: TrieReader): Difference | undefined {
+  for (const entry of entries) {
+    const { key, account, slots } = changesOfEntries([entry])[0] as HashedChanges
+    const [owner, slot] = [storageOwner(key), slots[0]]
+    const stored = slot ? leafValue(trie, owner, slot.key) : leafValue(trie, ACCOUNTS, key)
+    const flat = typeof account === 'object' ? accountRlp(account, trieRootOf(trie, owner)) : slot?.value
+    if (stored !== undefined && typeof flat === 'object' && equalBytes(stored, flat)) continue
+    return difference(describeKey(entry), stored, typeof flat === 'object' ? flat : undefined)
+  }
   return undefined
 }
 
-/** Finds the first leaf that has no row in the flat state. Its key is known only by hash. */
-function findExtraLeaf(tx: ReadTx, root: Uint8Array, scratch: KeyValue): Difference {
-  for (const rows of statePages(tx))
-    scratch.write((hashed) => {
-      for (const { key } of rows) {
-        const [address, slot] = [key.subarray(0, ADDRESS_BYTES), key.subarray(ADDRESS_BYTES)]
-        hashed.put(
-          'storage',
-          slot.length > 0 ? slotKey(address, slot) : keccak256(address),
-          new Uint8Array(0),
-        )
-      }
-    })
+/** Finds the first leaf that has no row in the flat state. */
+function findExtraLeaf(tx: ReadTx, root: Uint8Array): Difference {
   let what: string | undefined
-  reading(scratch, (hashed) =>
-    checkTrie(trieReader(tx), root, (account, slot) => {
-      if (hashed.get('storage', slot ? concatBytes(account, slot) : account) === undefined)
-        what ??= `${slot ? `slot hash ${toHex(slot)} of ` : ''}account hash ${toHex(account)}`
-    }),
-  )
+  checkTrie(trieReader(tx), root, (account, slot = NO_SLOT) => {
+    if (tx.get(slot.length > 0 ? 'storage' : 'accounts', keyOf({ account, slot })) === undefined)
+      what ??= describeKey({ account, slot })
+  })
   return what === undefined
     ? { kind: 'differs', what: 'the number of slots without an account', expected: '0', computed: 'more' }
     : { kind: 'differs', what, expected: 'a leaf of the trie', computed: 'nothing' }
+}
+
+function describeKey({ account, slot }: Omit<Entry, 'value'>): string {
+  return `${slot.length > 0 ? `slot hash ${toHex(slot)} of ` : ''}account hash ${toHex(account)}`
 }

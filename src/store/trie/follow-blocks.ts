@@ -5,7 +5,6 @@
  */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
-import type { StateView } from '#chain/state-view.ts'
 import { updateHashedState, updateStateTrie } from '#chain/trie/state-trie.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { assert } from '#lib/assert.ts'
@@ -13,16 +12,19 @@ import type { Delta } from '#chain/delta/delta.ts'
 import { equalBytes, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Row, WriteTx } from '#io/storage/key-value.ts'
-import { readEncodedValue } from '#store/base-state/local-layer.ts'
+import { afterAccount } from '#store/base-state/entries.ts'
+import { markedByHead } from '#store/cleared-storage.ts'
 import type { MergeContext } from '#store/diff-layers/merge.ts'
-import { flatState, statePosition } from '#store/flat-state.ts'
-import { isStateKey, readChanges } from '#store/history/history.ts'
+import { localValue, type StatePosition, statePosition } from '#store/flat-state.ts'
+import { changedKeys, readChanges } from '#store/history/history.ts'
 import { readHasPartialState, type Status } from '#store/meta.ts'
 import { readHeader } from '#store/rows/chain-rows.ts'
+import { Tag } from '#store/rows/rows.ts'
 import { applyToTrie, rowsWithoutHistory, stateRootOf } from './block-trie.ts'
+import { clearStorageTrie } from './bulk-trie.ts'
 import { firstChangeSetRow } from './change-sets.ts'
 import { changesOfRows } from './state-changes.ts'
-import { followsBlocks, putTrie, readTrie } from './trie-status.ts'
+import { followsBlocks, putTrie, readTrie, rebuildOf } from './trie-status.ts'
 
 type LocalContext = Pick<MergeContext, 'cache' | 'hasPartialState'>
 
@@ -51,21 +53,30 @@ export function followBlock(
   )
 }
 
+interface KeysToUndo {
+  /** The tagged keys that the block changed. */
+  readonly keys: readonly Uint8Array[]
+  /** The hashes of the accounts whose slots in the base state it hid, in ascending order. */
+  readonly hidden: readonly Uint8Array[]
+}
+
 /**
- * Returns the tagged keys that {@link undoByKeys} needs in order to undo the head block, or undefined if the block
- * has a change set. Call it before the block's delta is undone.
+ * Returns what {@link undoByKeys} needs in order to undo the head block, or undefined if the block has a change set.
+ * Call it before the block's delta is undone.
  */
-export function keysToUndo(tx: WriteTx, status: Status): Uint8Array[] | undefined {
+export function keysToUndo(tx: WriteTx, status: Status): KeysToUndo | undefined {
   const [trie, { number }] = [readTrie(tx, status), status.heads.head]
   if ('from' in trie && number > trie.from) return undefined
-  return followsBlocks(trie) ? readChanges(tx, number).filter(isStateKey) : []
+  if (trie.kind === 'none') return { keys: [], hidden: [] }
+  const { keys, cleared } = changedKeys(readChanges(tx, number))
+  return { keys: followsBlocks(trie) ? keys : [], hidden: markedByHead(tx, status, cleared) }
 }
 
 /** Undoes a block that has no valid change set. The head must already be its parent. */
 export function undoByKeys(
   tx: WriteTx,
   status: Status,
-  keys: readonly Uint8Array[],
+  { keys, hidden }: KeysToUndo,
   context: LocalContext,
 ): void {
   const { number } = status.heads.head
@@ -73,28 +84,39 @@ export function undoByKeys(
   for (let row = firstChangeSetRow(tx, number + 1); row; row = firstChangeSetRow(tx, number + 1))
     tx.remove('trieChanges', row.key)
   if (keys.length > 0) {
-    const state = localState(tx, status, context)
+    const position = headPosition(tx, status, context)
     putLocalRows(
       tx,
-      keys.map((key) => ({ key, value: readEncodedValue(state, key) })),
+      keys.map((key) => ({ key, value: localValue(tx, position, key) ?? new Uint8Array(0) })),
     )
   }
   const trie = readTrie(tx, status)
-  if (trie.kind === 'verified') putTrie(tx, status, compareRoot(tx, status))
+  const [from, last] = [hidden[0], hidden.at(-1)]
+  // Only the base state has the slots that are visible again.
+  if (from && last) putTrie(tx, status, rebuildOf(trie, { from, to: afterAccount(last) }))
+  else if (trie.kind === 'verified') putTrie(tx, status, compareRoot(tx, status))
   else if (trie.kind === 'mismatch') putTrie(tx, status, { ...trie, from: number })
 }
 
-/** Returns the state at the head, for reading keys that have local rows. */
-export function localState(tx: WriteTx, status: Status, { cache, hasPartialState }: LocalContext): StateView {
-  return flatState(tx, statePosition(status.heads.head.number, status, cache.at(tx, status)), {
+/** Returns the position of the state at the head. */
+export function headPosition(
+  tx: WriteTx,
+  status: Status,
+  { cache, hasPartialState }: LocalContext,
+): StatePosition {
+  return statePosition(status.heads.head.number, status, {
+    diffLayers: cache.at(tx, status),
     hasPartialState,
   })
 }
 
-/** Writes rows with tagged plain keys to the trie, without a change set. */
+/** Writes local rows (`LocalRows`) to the trie, without a change set. */
 export function putLocalRows(tx: WriteTx, rows: readonly Row[]): void {
-  const changes = changesOfRows(rows.map(({ key, value }) => ({ key: key.subarray(1), value })))
-  updateHashedState(rowsWithoutHistory(tx), changes)
+  const leaves: Row[] = []
+  for (const { key, value } of rows)
+    if (key[0] === Tag.cleared) clearStorageTrie(rowsWithoutHistory(tx), key.subarray(1))
+    else leaves.push({ key: key.subarray(1), value })
+  updateHashedState(rowsWithoutHistory(tx), changesOfRows(leaves))
 }
 
 /** Compares the trie's root with the head's header, and returns the resulting status. */

@@ -1,28 +1,19 @@
 /** Converts the store's encodings of accounts and slots (rows/rows.ts) into changes to the state trie. */
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { ACCOUNT_BYTES } from '#chain/state-view.ts'
-import { type HashedChanges, HashedChangesBuilder, noChanges } from '#chain/trie/state-trie.ts'
-import { keccak256 } from '#wasm/keccak.ts'
+import { type HashedChanges, noChanges } from '#chain/trie/state-trie.ts'
 import { equalBytes, shortLived } from '#lib/bytes.ts'
 import type { Row } from '#io/storage/key-value.ts'
-import type { Entry } from '#store/base-state/entries.ts'
+import { compareEntries, type Entry, splitKey } from '#store/base-state/entries.ts'
 import { decodeAccount } from '#store/rows/rows.ts'
 
-const ADDRESS_BYTES = 20
-
 /**
- * Hashes and sorts rows of the state tables. An empty value removes a leaf.
+ * Sorts rows of the state tables and groups them by account. An empty value removes a leaf.
  *
- * @param rows with distinct keys, each an address or an address followed by a slot
+ * @param rows with distinct hashed keys
  */
 export function changesOfRows(rows: readonly Row[]): HashedChanges[] {
-  const hashed = new HashedChangesBuilder()
-  for (const { key, value } of rows) {
-    const changes = hashed.of(key.subarray(0, ADDRESS_BYTES))
-    if (key.length === ADDRESS_BYTES) changes.account = accountOf(value)
-    else changes.slots.push(slotOf(keccak256(key.subarray(ADDRESS_BYTES)), value))
-  }
-  return hashed.sorted()
+  return changesOfEntries(rows.map(({ key, value }) => ({ ...splitKey(key), value })).sort(compareEntries))
 }
 
 /** Groups entries, which must be in key order, by account. An empty value removes a leaf. */

@@ -3,7 +3,7 @@
  * block it can be used. It is one row of `meta`, written in the same transaction as the rows that it describes.
  */
 import type { Hash32 } from '#chain/block/block-ref.ts'
-import { equalBytes, utf8 } from '#lib/bytes.ts'
+import { compareBytes, equalBytes, utf8 } from '#lib/bytes.ts'
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { END_KEY, FIRST_KEY, fractionBelow, isEnd, type Range } from '#store/base-state/entries.ts'
 import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
@@ -57,7 +57,7 @@ export interface TrieBuild {
   readonly stage: TrieStage
   /** The keys that are being built. The trie's other leaves are up to date. */
   readonly range: KeyRange
-  /** The key at which the stage resumes: a tagged plain key in `local`, otherwise a hashed one. */
+  /** The key at which the stage resumes: a hashed key, which is tagged in `local`. */
   readonly next: Uint8Array
   readonly leaves: number
 }
@@ -66,6 +66,15 @@ export type StoredTrie = { readonly kind: 'none' } | TrieBuild | BuiltTrie
 
 export function newBuild(range = ALL_KEYS): TrieBuild {
   return { kind: 'building', stage: 'clear', range, next: range.from, leaves: 0 }
+}
+
+/** Returns the build that repeats the stages for a range, and completes any build that is in progress. */
+export function rebuildOf(trie: StoredTrie, wanted: KeyRange): TrieBuild {
+  const { from, to } = trie.kind === 'building' ? trie.range : wanted
+  return newBuild({
+    from: compareBytes(from, wanted.from) < 0 ? from : wanted.from,
+    to: compareBytes(to, wanted.to) > 0 ? to : wanted.to,
+  })
 }
 
 export function isAllKeys({ from, to }: KeyRange): boolean {
@@ -134,7 +143,7 @@ export function describeTrie(trie: StoredTrie): TrieStatus {
   const { kind, stage, next, leaves } = trie
   const done =
     stage === 'local'
-      ? (Number(next[0] === Tag.slot) + fractionBelow(next.subarray(1))) / 2
+      ? Math.max(0, (next[0] as number) - Tag.account + fractionBelow(next.subarray(1))) / 2
       : fractionBelow(next)
   const [from, to] = FRACTIONS[stage]
   return { kind, stage, fraction: from + done * (to - from), leaves }

@@ -19,6 +19,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, concatBytes, fromHex } from '#lib/bytes.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
@@ -135,16 +136,21 @@ function* accountRows(world: World): Generator<StateRow> {
   const nonce = bigintTo(1n, 8)
   const balance = bigintTo(10n ** 18n, 32)
   const none = fromHex(EMPTY_CODE_HASH)
-  for (const i of inOrder(world.accounts, addressOf))
-    yield [addressOf(i), encodeAccount(nonce, balance, i < world.contracts ? codeHashOf(i) : none)]
+  for (const i of inOrder(world.accounts, accountKey))
+    yield [accountKey(i), encodeAccount(nonce, balance, i < world.contracts ? codeHashOf(i) : none)]
 }
 
 function* slotRows(world: World): Generator<StateRow> {
-  for (const contract of inOrder(world.contracts, addressOf)) {
-    const address = addressOf(contract)
-    for (const slot of inOrder(world.slotsOf[contract] as number, (i) => slotKey(contract, i)))
-      yield [concatBytes(address, slotKey(contract, slot)), encodeSlot(slotValue(contract, slot, 0))]
+  for (const contract of inOrder(world.contracts, accountKey)) {
+    const account = accountKey(contract)
+    const hashOf = (slot: number): Uint8Array => keccak256(slotKey(contract, slot))
+    for (const slot of inOrder(world.slotsOf[contract] as number, hashOf))
+      yield [concatBytes(account, hashOf(slot)), encodeSlot(slotValue(contract, slot, 0))]
   }
+}
+
+function accountKey(account: number): Uint8Array {
+  return keccak256(addressOf(account))
 }
 
 function writeInChunks(kv: KeyValue, table: 'accounts' | 'storage', rows: Generator<StateRow>): void {

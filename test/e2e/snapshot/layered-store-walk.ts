@@ -1,23 +1,24 @@
 /**
  * Differential random walk: a snapshot-based store and a flat store get the same blocks, reorgs, merges and
  * prunes. In between, the first one takes snapshots, rebases and sweeps. There are few keys and values, so
- * keys often return to an earlier value.
+ * keys often return to an earlier value, and accounts are often deleted and created again.
  */
 import assert from 'node:assert/strict'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import { valuesBefore } from '#chain/delta/values-before.ts'
-import { ACCOUNT_BYTES, EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
 import { bigintTo, equalBytes, fromHex } from '#lib/bytes.ts'
 import { createPrng, type Prng } from '#lib/prng.ts'
 import { canRebaseOnto } from '#snapshot/restore/rebase.ts'
 import { writeLayers } from '#snapshot/create/layers.ts'
 import { readState } from '#snapshot/create/read-state.ts'
+import { openBaseStore } from '#store/base-state/base.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type StoreWriter } from '#store/store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
-import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
+import { createChainBuilder, makeAddress, withoutPreimages } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import '#test/support/wasm.ts'
@@ -54,15 +55,21 @@ export async function walkLayeredStore(seed: number, operations: number): Promis
 }
 
 class Walk {
-  readonly counts = { reads: 0, rebases: 0, layered: 0, sweeps: 0 }
+  readonly counts = { reads: 0, rebases: 0, layered: 0, sweeps: 0, fetches: 0 }
   readonly #prng: Prng
   readonly #location = memoryRepository(300)
   readonly #chunks = this.#location.chunks()
   readonly #chain = createChainBuilder()
   readonly #kv = memoryKeyValue()
   readonly #scratch = memoryKeyValue()
+  readonly #base = openBaseStore(memoryKeyValue())
   readonly #flat = openStore(memoryKeyValue(), { compress: stored })
-  readonly #top = openStore(this.#kv, { compress: stored, policy: EAGER_MERGES, chunks: this.#chunks })
+  readonly #top = openStore(this.#kv, {
+    compress: stored,
+    policy: EAGER_MERGES,
+    chunks: this.#chunks,
+    base: this.#base,
+  })
   readonly #frames: Frame[] = []
   readonly #snapshots: Manifest[] = []
   #final = 0
@@ -80,29 +87,37 @@ class Walk {
   }
 
   block(): void {
-    const { pick, between } = this.#prng
-    const balance = BigInt(between(0, 2))
-    const frame = this.#chain.next({
-      parent: this.#frames.at(-1) ?? this.#chain.genesis,
-      extra: `${between(0, 1e9)}`,
-      accounts:
-        between(0, 2) > 0
-          ? []
-          : [{ address: pick(ADDRESSES), after: balance ? { nonce: 1n, balance, codeHash } : undefined }],
-      slots: [{ address: pick(ADDRESSES), key: pick(WORDS), value: pick(WORDS) }],
+    const { pick, between, chance } = this.#prng
+    const frame = inSnapshot(this.#flat, (view) => {
+      const state = view.stateAt(this.#frames.length)
+      const [address, key, value] = [pick(ADDRESSES), pick(WORDS), pick(WORDS)]
+      const exists = state.account(address, new Uint8Array(ACCOUNT_BYTES)) === Lookup.found
+      const isDeleted = exists && address === this.#doomed() && chance(0.3)
+      const after = isDeleted ? undefined : { nonce: 1n, balance: BigInt(between(1, 2)), codeHash }
+      const made = this.#chain.next({
+        parent: this.#frames.at(-1) ?? this.#chain.genesis,
+        extra: `${between(0, 1e9)}`,
+        accounts: isDeleted || !exists || chance(0.3) ? [{ address, after }] : [],
+        slots: isDeleted ? [] : [{ address, key, value }],
+        cleared: isDeleted && state.hasStorage?.(address) ? [address] : [],
+      })
+      return { ...made, before: valuesBefore(made.delta, state) }
     })
-    const before = inSnapshot(this.#flat, (view) =>
-      valuesBefore(frame.delta, view.stateAt(this.#frames.length)),
-    )
-    this.#frames.push(frame)
-    this.#both((writer) => writer.apply({ ...frame, before }))
+    const applied = chance(0.3) ? withoutPreimages(frame) : frame
+    this.#frames.push(applied)
+    this.#both((writer) => writer.apply(applied))
+  }
+
+  /** The account that blocks may delete now. Each gets its turn after snapshots have its slots. */
+  #doomed(): Uint8Array | undefined {
+    return ADDRESSES[Math.floor(this.#frames.length / 30) - 1]
   }
 
   undo(): void {
     for (let left = this.#prng.between(1, 6); left > 0 && this.#frames.length > this.#final; left--) {
       const frame = this.#frames.pop()
       this.#flat.commit((writer) => writer.undo())
-      this.#top.commit((writer) => assert.deepEqual(writer.undo().delta, frame?.delta))
+      this.#top.commit((writer) => assert.deepEqual(writer.undo(), frame))
     }
   }
 
@@ -159,6 +174,7 @@ class Walk {
     const number = inSnapshot(this.#top, ({ historyFrom }) =>
       this.#prng.between(historyFrom, this.#frames.length),
     )
+    this.#fetchMissing(number)
     const all = (view: Snapshot): Uint8Array => {
       const [state, out] = [view.stateAt(number), new Uint8Array(ACCOUNT_BYTES)]
       return Uint8Array.from(
@@ -173,6 +189,23 @@ class Walk {
       `the state of block ${number} differs`,
     )
     this.counts.reads++
+  }
+
+  /** Fetches what a snapshot from after a clearing lacks. Nothing else may be missing. */
+  #fetchMissing(number: number): void {
+    inSnapshot(this.#top, (view) => {
+      if (view.lastClearedAt <= number) return
+      for (const address of ADDRESSES)
+        for (const slot of WORDS) {
+          const value = new Uint8Array(32)
+          if (view.stateAt(number).slot(address, slot, value) !== Lookup.missing) continue
+          inSnapshot(this.#flat, (flat) => flat.stateAt(number).slot(address, slot, value))
+          this.#base.insert(view.baseMarker()?.block.hash ?? assert.fail(), [
+            { kind: 'slot', address, slot, value },
+          ])
+          this.counts.fetches++
+        }
+    })
   }
 
   #refAt(number: number) {

@@ -350,9 +350,11 @@ test('a feed cannot be joined at a snapshot from before a gap or from another fe
   assert.equal(reason({ ...snapshot, position: snapshot.position + 1 }), undefined)
 })
 
-test('a snapshot from a later release is rejected with a specific Fault', () => {
-  const { id, bytes } = encodeManifest({ schema: 2 })
-  assert.throws(() => decodeManifest(id, bytes), { code: 'snapshot/schema' })
+test('a snapshot with another schema is rejected with a specific Fault', () => {
+  for (const schema of [1, 3]) {
+    const { id, bytes } = encodeManifest({ schema })
+    assert.throws(() => decodeManifest(id, bytes), { code: 'snapshot/schema' })
+  }
 })
 
 test('a peer serves no file outside its repository', () => {

@@ -47,7 +47,8 @@ const inStages = (events: string[], stages: string[]) =>
 const ATTACHED = [
   'range',
   'undo below the build',
-  ...inStages(['block', 'undo', 'kill', 'new base'], ['storage', 'accounts', 'local', 'verified']),
+  'wipe undone without a change set',
+  ...inStages(['block', 'undo', 'wipe', 'kill', 'new base'], ['storage', 'accounts', 'local', 'verified']),
 ]
 const CASES: Record<Base, string[]> = {
   genesis: [
@@ -297,8 +298,5 @@ test('a bulk run that is killed between two batches of trie rows is completed by
   assert.throws(() => run(openStore({ ...kv, write }, { compress: stored })), Killed)
   assert.notDeepEqual(reading(kv, stateRootOf), frame.block.header.stateRoot)
   run(store)
-  assert.equal(
-    reading(kv, (tx) => checkState(tx, { scratch: memoryKeyValue, onProgress() {} })).kind,
-    'equal',
-  )
+  assert.equal(reading(kv, (tx) => checkState(tx, { onProgress() {} })).kind, 'equal')
 })

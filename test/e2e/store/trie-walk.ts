@@ -7,8 +7,9 @@ import assert from 'node:assert/strict'
 import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import { valuesBefore } from '#chain/delta/values-before.ts'
+import { Lookup } from '#chain/state-view.ts'
 import { updateHashedState } from '#chain/trie/state-trie.ts'
-import { compareBytes, toHex } from '#lib/bytes.ts'
+import { bigintFrom, compareBytes, toHex } from '#lib/bytes.ts'
 import { createPrng, type Prng } from '#lib/prng.ts'
 import { type KeyValue, reading } from '#io/storage/key-value.ts'
 import { END_KEY, FIRST_KEY, isEnd, keyOf } from '#store/base-state/entries.ts'
@@ -16,8 +17,10 @@ import { addRange, resetSyncedState } from '#store/base-state/synced-state.ts'
 import type { ChunkReader } from '#store/chunks/lookup.ts'
 import { openStore } from '#store/open-store.ts'
 import { blockRows } from '#store/rows/block-rows.ts'
+import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
+import { withoutPreimages } from '#store/testing/frame-builder.ts'
 import { killAfter, Killed } from '#store/testing/kill-after.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -113,9 +116,12 @@ class Walk {
       this.#note('undo')
       const was = this.#store.trieStatus()
       if (was.kind === 'verified' && was.from === this.#head().number) this.#seen.add('undo below the build')
-      this.#chain.pop()
+      const { frame } = this.#chain.pop() as Link
       for (const store of [this.#flat, this.#store]) store.commit((writer) => void writer.undo())
-      assert.equal(this.#store.trieStatus().kind, was.kind)
+      const hasChangeSet = was.kind === 'verified' && was.from <= this.#head().number
+      const needsBase = frame?.delta.cleared.length && this.#base !== 'genesis' && !hasChangeSet
+      if (needsBase) this.#seen.add('wipe undone without a change set')
+      else assert.equal(this.#store.trieStatus().kind, was.kind)
       this.#check()
     }
   }
@@ -279,24 +285,23 @@ class Walk {
     const values = inSnapshot(this.#flat, (view) =>
       valuesBefore(made.delta, view.stateAt(this.#head().number)),
     )
-    const frame = this.#base === 'genesis' ? made : { ...made, before: values }
+    const plain = this.#base === 'genesis' ? made : { ...made, before: values }
+    const frame = this.#prng.chance(0.3) ? withoutPreimages(plain) : plain
     this.#flat.commit((writer) => writer.apply(made))
     this.#chain.push({ world, frame })
     return frame
   }
 
-  /** Only a store with the full state sees a storage wipe. */
   #edited(world: World): World {
     const { between } = this.#prng
     let edited = world
     for (let left = between(0, 4); left > 0; left--) {
       const who = between(0, ADDRESSES.length - 1)
-      const canDelete = this.#base === 'genesis' || !world.get(who)?.slots.size
       const slots = Array.from(
         { length: who < 16 ? between(0, 6) : 0 },
         () => [between(0, SLOTS.length - 1), between(0, 2)] as const,
       )
-      edited = after(edited, [{ who, balance: between(canDelete ? 0 : 1, 3), slots }])
+      edited = after(edited, [{ who, balance: between(0, 3), slots }])
     }
     return edited
   }
@@ -306,6 +311,7 @@ class Walk {
       const { kind } = view.trieStatus()
       assert.notEqual(kind, 'mismatch')
       assert.equal(view.trieRows() !== undefined, kind === 'verified', 'only a verified trie is used')
+      this.#checkState(view)
       const from = view.proofsFrom()
       if (from === undefined) return
       assert.equal(view.proofsAt(from - 1), undefined)
@@ -325,6 +331,16 @@ class Walk {
         expected.map(({ key, value }) => toHex(key) + toHex(value)),
       )
     })
+  }
+
+  /** Compares one account's slots at one block. They may be missing, but never wrong. */
+  #checkState(view: Snapshot): void {
+    const number = this.#prng.between(view.historyFrom, view.heads.head.number)
+    const [who, out] = [this.#prng.between(0, 15), new Uint8Array(32)]
+    const [state, account] = [view.stateAt(number), this.#chain[number - FIRST]?.world.get(who)]
+    for (const [i, slot] of SLOTS.entries())
+      if (state.slot(ADDRESSES[who] as Uint8Array, slot, out) !== Lookup.missing)
+        assert.equal(bigintFrom(out), account?.slots.get(i) ?? 0n, `slot ${i} of ${who} at block ${number}`)
   }
 
   #note(event: string): void {

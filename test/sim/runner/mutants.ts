@@ -672,7 +672,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'undoing a block deletes its keys from a partial-state store',
     file: 'src/store/diff-layers/undo-delta.ts',
-    find: 'if (valueBeforeLayers(older, tagged) === undefined)\n        tx.insert(',
+    find: 'if (valueBeforeLayers(older, tagged) === undefined && !isNoRow(tagged, before))\n        tx.insert(',
     replace: 'tx.remove(',
     caughtBy: ['P1', 'bug'],
     scenario: 'attached',

@@ -101,8 +101,8 @@ export const stateSyncMutants: readonly TestedMutant[] = [
   {
     name: 'state-sync: a deleted key stays in the state of a replica that started later',
     file: 'src/store/base-state/local-layer.ts',
-    find: '    tx.put(OVERLAY',
-    replace: '    if (value.length > 0) tx.put(OVERLAY',
+    find: '    tx.put(key[0]',
+    replace: '    if (value.length > 0 || key[0] === Tag.cleared) tx.put(key[0]',
     test: [TESTS, 'starts later'],
   },
   {

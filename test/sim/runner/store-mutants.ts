@@ -1,5 +1,5 @@
 /**
- * Mutants (deliberate bugs) of the store's diff layers, sorted runs and trie build. The rule numbers refer to
+ * Mutants (deliberate bugs) of the store's diff layers, sorted runs, cleared storage and trie build. The rule numbers refer to
  * src/store/diff-layers/README.md.
  */
 import type { TestedMutant } from './mutants.ts'
@@ -9,6 +9,8 @@ const FULL_STATE = [TESTS, 'full state'] as const
 const BASE = [TESTS, 'a base'] as const
 const TRIE = [TESTS, 'a trie'] as const
 const BUILD = 'test/e2e/store/trie-build.test.ts'
+const SYNC = ['src/replica/state-sync/syncer.sim.test.ts', 'clear storage'] as const
+const LAYERED = ['test/e2e/snapshot/chunks.test.ts', 'a local layer on top of snapshots eq'] as const
 const CACHED = ['src/store/partial-state.test.ts', 'cached reads'] as const
 
 export const storeMutants: readonly TestedMutant[] = [
@@ -112,23 +114,23 @@ export const storeMutants: readonly TestedMutant[] = [
   },
   {
     name: 'store: rule 12: the trie ignores the diff layers',
-    file: 'src/store/trie/build.ts',
-    find: 'diffLayers: cache.at(tx, status) }',
-    replace: 'diffLayers: [] }',
+    file: 'src/store/trie/follow-blocks.ts',
+    find: 'diffLayers: cache.at(tx, status),',
+    replace: 'diffLayers: [],',
     test: [BUILD, 'over a synced state'],
   },
   {
     name: 'store: rule 12: rows sent to another replica omit the diff layers',
     file: 'src/store/base-state/local-layer.ts',
-    find: ', ...keysInLayers(diffLayers, from, rowsMax + 1)',
+    find: ', ...keysInLayers(position.diffLayers, from, rowsMax + 1)',
     replace: '',
     test: BASE,
   },
   {
     name: 'store: rule 12: a storage range omits slots in diff layers',
-    file: 'src/store/history/next-slot.ts',
-    find: 'slotIn(keysInLayers(position.diffLayers, tagged, 1)[0]),',
-    replace: '',
+    file: 'src/store/preimages.ts',
+    find: 'slotsInLayers(layers, range.from, last)',
+    replace: 'slotsInLayers([], range.from, last)',
     test: FULL_STATE,
   },
   {
@@ -148,7 +150,7 @@ export const storeMutants: readonly TestedMutant[] = [
   {
     name: 'store: undo keeps a value of an older diff layer',
     file: 'src/store/diff-layers/undo-delta.ts',
-    find: 'if (valueBeforeLayers(older, tagged) === undefined)',
+    find: 'valueBeforeLayers(older, tagged) === undefined && ',
     replace: '',
     test: BASE,
   },
@@ -172,6 +174,90 @@ export const storeMutants: readonly TestedMutant[] = [
     find: 'of RUN_BLOCKS.keys()',
     replace: 'of [0, 1]',
     test: ['src/store/log-index/log-postings.test.ts', 'exactly'],
+  },
+  {
+    name: 'cleared storage: a later change records zero for the blocks before the clearing',
+    file: 'src/store/diff-layers/apply-delta.ts',
+    find: '? NO_ROW : before',
+    replace: '? before : before',
+    test: BASE,
+  },
+  {
+    name: 'cleared storage: undo keeps the row of a hidden slot',
+    file: 'src/store/diff-layers/undo-delta.ts',
+    find: ' && !isNoRow(tagged, before)',
+    replace: '',
+    test: BASE,
+  },
+  {
+    name: 'cleared storage: undo of a second clearing removes the marker',
+    file: 'src/store/cleared-storage.ts',
+    find: '=== status.heads.head.number',
+    replace: '!== undefined',
+    test: BASE,
+  },
+  {
+    name: 'cleared storage: a bulk run writes no marker',
+    file: 'src/store/bulk/bulk-apply.ts',
+    find: 'if (this.#context.hasPartialState)',
+    replace: 'if (false)',
+    test: BASE,
+  },
+  {
+    name: 'cleared storage: a base from after the clearing is read before it',
+    file: 'src/store/base-state/base-layers.ts',
+    find: 'this.#readAt < clearedAt',
+    replace: 'true',
+    test: LAYERED,
+  },
+  {
+    name: 'cleared storage: the sweep deletes a slot that the marker hides',
+    file: 'src/store/chunks/sweep.ts',
+    find: ' && !isHidden(row)',
+    replace: '',
+    test: LAYERED,
+  },
+  {
+    name: 'cleared storage: a snapshot keeps the hidden slots',
+    file: 'src/snapshot/create/read-state.ts',
+    find: ' || !isCleared(key)',
+    replace: ' || true',
+    test: LAYERED,
+  },
+  {
+    name: 'cleared storage: another replica receives the hidden slots',
+    file: 'src/store/base-state/local-layer.ts',
+    find: ' || !isCleared(account)',
+    replace: ' || true',
+    test: SYNC,
+  },
+  {
+    name: 'cleared storage: a slot is fetched after its clearing',
+    file: 'src/replica/rpc/view/rpc-context.ts',
+    find: 'snapshot.lastClearedAt > number',
+    replace: 'false',
+    test: ['src/replica/rpc/batch/partial-state.test.ts', 'a cleared slot'],
+  },
+  {
+    name: 'cleared storage: the trie keeps the hidden slots',
+    file: 'src/store/trie/follow-blocks.ts',
+    find: 'clearStorageTrie(rowsWithoutHistory(tx), key.subarray(1))',
+    replace: 'continue',
+    test: [BUILD, 'over a snapshot'],
+  },
+  {
+    name: 'cleared storage: undo does not return the base slots to the trie',
+    file: 'src/store/trie/follow-blocks.ts',
+    find: 'if (from && last)',
+    replace: 'if (false)',
+    test: [BUILD, 'over a snapshot'],
+  },
+  {
+    name: 'cleared storage: a range build drops the slots outside its range',
+    file: 'src/store/trie/build.ts',
+    find: 'clearedAt(tx, status, accountIn(key)) !== undefined',
+    replace: 'key[0] === Tag.cleared',
+    test: [BUILD, 'over a snapshot'],
   },
   {
     name: 'trie build: blocks are ignored while local rows are added',

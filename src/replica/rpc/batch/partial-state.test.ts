@@ -2,7 +2,8 @@ import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { bigintTo, fromHex, toHex, utf8 } from '#lib/bytes.ts'
-import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { valuesBefore } from '#chain/delta/values-before.ts'
+import { EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
@@ -22,7 +23,7 @@ const MISSING = toHex(makeAddress(2))
 /**
  * A partial-state store that starts at block 100. Block 101 pays one account, and an empty block may follow.
  */
-function replica({ isFurther = false, hasMasters = true, first = FIRST } = {}) {
+function replica({ isFurther = false, hasMasters = true, first = FIRST, clears = false } = {}) {
   const chain = createChainBuilder({ number: first })
   const store = openStore(memoryKeyValue(), { compress: stored })
   store.initialise(chain.identity, { header: chain.genesis.header, hashesBelow: new Uint8Array(0) })
@@ -37,11 +38,15 @@ function replica({ isFurther = false, hasMasters = true, first = FIRST } = {}) {
     slotValues: new Uint8Array(0),
   }
   store.commit((writer) => writer.apply({ ...frame, before }))
-  const further = chain.next({ parent: frame })
-  const nothing = new Uint8Array(0)
-  const unchanged = { exists: nothing, nonces: nothing, balances: nothing, codeHashes: nothing }
+  const deleted = clears ? [fromHex(MISSING)] : []
+  const further = chain.next({
+    parent: frame,
+    accounts: deleted.map((address) => ({ address, after: undefined })),
+    cleared: deleted,
+  })
+  const existed = { account: () => Lookup.found, slot: () => Lookup.absent }
   if (isFurther)
-    store.commit((writer) => writer.apply({ ...further, before: { ...unchanged, slotValues: nothing } }))
+    store.commit((writer) => writer.apply({ ...further, before: valuesBefore(further.delta, existed) }))
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   sharedStatus.setReady()
   sharedStatus.setSequence(isFurther ? 3 : 2)
@@ -78,7 +83,12 @@ function replica({ isFurther = false, hasMasters = true, first = FIRST } = {}) {
     const { params: requested, tracerParams } = JSON.parse(item.request)
     return { requested, ...(tracerParams && { tracerParams }), otherwise: JSON.parse(item.otherwise) }
   }
-  return { request, missed, head: (isFurther ? further : frame).block.header.hash }
+  return {
+    request,
+    missed,
+    paidAt: frame.block.header.hash,
+    head: (isFurther ? further : frame).block.header.hash,
+  }
 }
 
 test('state written since the start block is served locally, and other state is forwarded at the same block', async () => {
@@ -183,4 +193,19 @@ test('eth_getLogs enforces its block range limit on forwarded queries too', asyn
     assert.match((await request('eth_getLogs', { fromBlock })).error.message, /max block range 10000/)
   for (const range of [{ fromBlock: '0x2712' }, { fromBlock: '0x1', toBlock: '0x2710' }])
     assert.equal((await request('eth_getLogs', range)).requested[0].fromBlock, range.fromBlock)
+})
+
+test('a cleared slot is zero from that block on, and is fetched at an earlier block for earlier reads', async () => {
+  const { request, missed, paidAt } = replica({ isFurther: true, clears: true })
+  assert.equal(
+    (await request('eth_getStorageAt', MISSING, '0x0', 'latest')).result,
+    toHex(new Uint8Array(32)),
+  )
+  const { requested } = await request('eth_getStorageAt', MISSING, '0x0', '0x65')
+  assert.deepEqual(requested.at(-1), { blockHash: paidAt })
+  assert.deepEqual(
+    missed.map(({ block }) => block),
+    [paidAt],
+  )
+  assert.deepEqual((await request('drover_getBlockDelta', 'latest')).result.clearedStorage, [MISSING])
 })

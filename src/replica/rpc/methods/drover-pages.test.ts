@@ -3,18 +3,26 @@ import test from 'node:test'
 import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import { cursorText } from '#rpc/subscriptions/resume/cursor.ts'
+import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, fromUtf8, toHex } from '#lib/bytes.ts'
 import { unpaced } from '#lib/pace.ts'
 import { createPrng } from '#lib/prng.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { openStore } from '#store/open-store.ts'
 import { pruneRemoved, retainRemoved } from '#store/progress/removed-blocks.ts'
-import { createChainBuilder, headerOf, makeAddress, type NextBlock } from '#store/testing/frame-builder.ts'
+import {
+  createChainBuilder,
+  headerOf,
+  makeAddress,
+  type NextBlock,
+  withoutPreimages,
+} from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { encodeFrame } from '#feed/codec/frame.ts'
 import { type RpcContext, NonCanonicalBlock, type ForwardRequired } from '#replica/rpc/view/rpc-context.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
+import { droverMethods } from './drover.ts'
 import { parityMethods } from './parity-methods.ts'
 import { pagedLogs } from './paged-logs.ts'
 import { storageRange } from './storage-range.ts'
@@ -69,12 +77,13 @@ function replica(base?: Frame) {
     chain,
     store,
     within,
-    add(block: NextBlock) {
-      const frame = builder.next({
+    add(block: NextBlock, keys: 'plain' | 'hashed' = 'plain') {
+      const plain = builder.next({
         ...block,
         parent: chain.at(-1) ?? builder.genesis,
         extra: `${++position}`,
       })
+      const frame = keys === 'plain' ? plain : withoutPreimages(plain)
       store.commit((writer) => writer.apply(frame))
       chain.push(frame)
       return refOf(headerOf(frame))
@@ -88,6 +97,14 @@ function replica(base?: Frame) {
     },
     page: (...params: unknown[]): Page =>
       within((context) => JSON.parse(fromUtf8(pagedLogs(params, context).bytes))),
+    delta: (block: string) =>
+      within((context) => {
+        const steps = droverMethods.drover_getBlockDelta([block], context)
+        for (;;) {
+          const { done, value } = steps.next()
+          if (done) return value
+        }
+      }),
     range: (...params: unknown[]) =>
       within((context) => storageRange([toHex(WHO), ...params], context)) as {
         storage: object
@@ -173,6 +190,43 @@ test('drover_getStorageRange returns the slots of its block, including ones dele
   assert.throws(() => range(null, '0x0'), /limit must be between 1/)
   store.commit((writer) => void writer.pruneHistory(37, 1_000))
   assert.throws(() => range(null, null, blocks.at(-1)?.hash), { name: 'ForwardRequired' })
+})
+
+test('slots without preimages are named by hash in a delta, and fail a storage range while they exist', () => {
+  const hashOf = (key: Uint8Array): string => toHex(keccak256(key))
+  const slot = (key: number, value: number): NextBlock => ({
+    slots: [{ address: WHO, key: word(key), value: word(value) }],
+  })
+  const deletion = { accounts: [{ address: WHO, after: undefined }], cleared: [WHO] }
+  for (const place of ['diff layers', 'tables', 'side chain']) {
+    const { add, undo, range, delta, store } = replica()
+    const [, rewritten, created, zeroed, deleted] = [
+      add(slot(1, 5)),
+      add(slot(1, 6), 'hashed'),
+      add(slot(2, 7), 'hashed'),
+      add(slot(2, 0), 'hashed'),
+      add(deletion),
+    ].map(({ number, hash }) => ({ number: `0x${number}`, hash }))
+    assert.ok(rewritten && created && zeroed && deleted)
+    if (place === 'tables') store.flushDiffLayers()
+    if (place === 'side chain') {
+      undo(3)
+      for (let i = 0; i < 3; i++) add({})
+    }
+    assert.deepEqual(range(null, null, rewritten.hash).storage, { [toHex(word(1))]: toHex(word(6)) }, place)
+    assert.throws(() => range(null, null, created.hash), /known only by their hashes/, place)
+    assert.deepEqual(delta(created.hash), {
+      ...created,
+      hashedAccounts: {},
+      hashedStorage: { [hashOf(WHO)]: { [hashOf(word(2))]: toHex(word(7)) } },
+    })
+    // A side chain does not track whether such slots still exist.
+    const slots =
+      place === 'side chain'
+        ? { storage: {}, clearedStorage: [toHex(WHO)] }
+        : { storage: { [toHex(WHO)]: { [toHex(word(1))]: toHex(word(0)) } } }
+    assert.deepEqual(delta(deleted.hash), { ...deleted, accounts: { [toHex(WHO)]: null }, ...slots }, place)
+  }
 })
 
 test('drover_getLogs without a client rejects a cursor inside the start block, and accepts one after it', () => {

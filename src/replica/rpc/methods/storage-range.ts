@@ -1,6 +1,7 @@
 /** drover_getStorageRange: pages through an account's storage slots at a block, in key order. */
 import { Lookup } from '#chain/state-view.ts'
-import { bigintFrom, bigintTo, type Hex, toHex } from '#lib/bytes.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { concatBytes, type Hex, toHex } from '#lib/bytes.ts'
 import { invalidArgument } from '#rpc/decode/geth-hex.ts'
 import {
   address,
@@ -16,13 +17,14 @@ import {
 } from '#rpc/decode/params.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
+import { slotsOf } from '#store/preimages.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { type RpcContext, viewAndHeaderAt } from '#replica/rpc/view/rpc-context.ts'
 
 const SLOTS_MAX = replicaRpcLimits.rangeSlotsMax.value
 /** Keys scanned per page, including those of other blocks; at this limit the page ends early. */
 const KEYS_MAX = 16_384
-const LAST_KEY = 2n ** 256n - 1n
+const BATCH_KEYS_MIN = 256
 const SHAPE = [
   required(address),
   optional(string, '0x0'),
@@ -46,22 +48,42 @@ export function storageRange(params: unknown, context: RpcContext): Json {
       'listing storage keys requires a cluster that started at genesis: read known slots with eth_getStorageValues',
     )
   const { view, header } = viewAndHeaderAt(context, selector)
+  const hash = keccak256(account)
+  if (snapshot.hasHashOnlySlots(hash, header.number))
+    throw failed(
+      'server',
+      'some storage keys of this account are known only by their hashes: read known slots with eth_getStorageValues',
+    )
   const storage: [Hex, Hex][] = []
   const value = new Uint8Array(32)
-  let key = snapshot.nextSlot(account, storageKey(start), header.number)
+  const keys = keysFrom(concatBytes(hash, storageKey(start)), limit + 1, context)
+  let key = keys.next().value
   for (let seen = 0; key !== undefined && seen < KEYS_MAX; seen++) {
     pace()
     if (view.slot(account, key, value) === Lookup.found) {
       if (storage.length === limit) break
       storage.push([toHex(key), toHex(value)])
     }
-    const at = bigintFrom(key)
-    key = at === LAST_KEY ? undefined : snapshot.nextSlot(account, bigintTo(at + 1n, 32), header.number)
+    key = keys.next().value
   }
   return {
     number: quantityText(header.number),
     hash: header.hash,
     storage: Object.fromEntries(storage),
     next: key === undefined ? null : toHex(key),
+  }
+}
+
+/** Yields the slots that an account may have, from `account hash ‖ slot` on. It reads at least `count` at a time. */
+function* keysFrom(
+  first: Uint8Array,
+  count: number,
+  { snapshot }: RpcContext,
+): Generator<Uint8Array, undefined> {
+  const range = slotsOf(first, Math.max(count, BATCH_KEYS_MIN) + 1)
+  for (let from: Uint8Array | undefined = first; from !== undefined; ) {
+    const keys = snapshot.plainSlots({ ...range, from })
+    from = keys.length === range.count ? keys.pop() : undefined
+    for (const key of keys) yield key.subarray(32)
   }
 }

@@ -11,6 +11,7 @@ import { bigintTo, fromHex, type Hex, toHex, utf8 } from '#lib/bytes.ts'
 import { silent } from '#io/logger.ts'
 import { openBaseStore } from '#store/base-state/base.ts'
 import { makeAddress } from '#store/testing/frame-builder.ts'
+import { baseView } from '#store/testing/base-view.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import type { MissingKey } from './missing-keys.ts'
 import { type ExecutionClientRpc, createStateFetcher } from './state-fetcher.ts'
@@ -54,9 +55,9 @@ async function kept(
   const account = new Uint8Array(ACCOUNT_BYTES)
   const value = new Uint8Array(32)
   const found = {
-    contract: reader.account(CONTRACT, account),
-    nobody: reader.account(NOBODY, new Uint8Array(ACCOUNT_BYTES)),
-    slot: reader.slot(CONTRACT, SLOT, value),
+    contract: baseView(reader).account(CONTRACT, account),
+    nobody: baseView(reader).account(NOBODY, new Uint8Array(ACCOUNT_BYTES)),
+    slot: baseView(reader).slot(CONTRACT, SLOT, value),
     code: reader.code(keccak256(CODE)),
   }
   reader.release()

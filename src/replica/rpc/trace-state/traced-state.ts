@@ -42,7 +42,7 @@ const CODE_HASH_AT = 40
  */
 export function stateOfBlock(context: RpcContext, replay: Omit<Replay, 'pace'>): StateView {
   const { supplied, snapshot } = context
-  const target = supplied && fetchTarget(context)
+  const target = supplied && fetchTarget(context, replay.block.header.number - 1)
   if (supplied === undefined || target === undefined) return replay.view
   const { number: of, hash: block } = replay.block.header
   const view = snapshot.stateAt(of - 1)
@@ -83,7 +83,7 @@ export function stateOfCalls(
   rawCalls: readonly RawCall[],
 ): StateView | undefined {
   const { supplied, snapshot } = context
-  const target = supplied && fetchTarget(context)
+  const target = supplied && fetchTarget(context, number)
   if (supplied === undefined || target === undefined) return undefined
   const view = snapshot.stateAt(number)
   const of = 'calls'

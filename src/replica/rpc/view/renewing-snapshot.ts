@@ -107,6 +107,7 @@ function fieldsOf(from: Snapshot) {
     historyFrom,
     prunedTo: from.prunedTo,
     repairedAt: from.repairedAt,
+    lastClearedAt: from.lastClearedAt,
     chainFrom,
     hasPartialState,
     holds: from.holds,
@@ -144,8 +145,10 @@ function facade(underlying: Underlying): Omit<Snapshot, keyof ReturnType<typeof 
     stateAt: (number) => stateAt(underlying, number),
     seeksAt: (number) => underlying.current.seeksAt(number),
     changedBy: (number) => underlying.current.changedBy(requireRetained(underlying, number - 1) + 1),
-    nextSlot: (address, from, number) =>
-      underlying.current.nextSlot(address, from, requireRetained(underlying, number)),
+    valueAt: (number, tagged) => underlying.current.valueAt(requireRetained(underlying, number), tagged),
+    plainSlots: (range) => underlying.current.plainSlots(range),
+    hasHashOnlySlots: (account, number) =>
+      underlying.current.hasHashOnlySlots(account, requireRetained(underlying, number)),
     proofsAt(number, pace) {
       const proofs = derived(underlying, (from) => from.proofsAt(requireRetained(underlying, number), pace))
       if (proofs() === undefined) return undefined

@@ -438,18 +438,22 @@ function viewOf(context: RpcContext, number: number): StateView {
   if (offloadNow !== undefined && number < context.head.head.number && snapshot.seeksAt(number) > SEEKS_MAX)
     return { account: offloadNow, slot: offloadNow, code: offloadNow, blockHash: offloadNow }
   const view = snapshot.stateAt(number)
-  const target = missed && fetchTarget(context)
+  const target = missed && fetchTarget(context, number)
   return target === undefined || missed === undefined ? view : new PartialStateView(view, target, missed)
 }
 
 /**
- * Returns the block at which to fetch missing state, or undefined if none can be fetched. This is always the
- * head: a key that is missing at an old block has not changed since, and execution clients prune old state.
+ * Returns the block at which to fetch state that is missing at block `number`, or undefined if none can be fetched.
+ * This is normally the head: a key that is missing at an old block has not changed since, and execution clients
+ * prune old state. The exception is a slot whose account a later block has cleared.
  */
-export function fetchTarget(context: RpcContext): Omit<MissingKeys, 'keys'> | undefined {
+export function fetchTarget(context: RpcContext, number: number): Omit<MissingKeys, 'keys'> | undefined {
   const { snapshot, head } = context
   if (!snapshot.hasPartialState) return undefined
-  const { hash: block, stateRoot } = headerAt(context, head.head.number)
+  const { hash: block, stateRoot } = headerAt(
+    context,
+    snapshot.lastClearedAt > number ? number : head.head.number,
+  )
   // anvil's block 0 has the empty state root, which proves nothing.
   if (equalBytes(stateRoot, EMPTY_ROOT)) return undefined
   return { first: (snapshot.baseMarker()?.block ?? snapshot.first()).hash, block, stateRoot }

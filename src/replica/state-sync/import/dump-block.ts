@@ -5,7 +5,7 @@
 import type { Header } from '#chain/header/header.ts'
 import { equalBytes, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import type { StateRoot } from '#store/base-state/check-synced-state.ts'
+import type { StateRoot } from '#store/trie/compute-root.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { settledNumber } from '#replica/state-sync/source.ts'

@@ -11,7 +11,7 @@ import { rlpList, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
 import { toHex, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { type KeyValue, reading } from '#io/storage/key-value.ts'
-import { computeStateRoot, type StateRoot } from '#store/base-state/check-synced-state.ts'
+import { computeStateRoot, type StateRoot } from '#store/trie/compute-root.ts'
 import {
   compareEntries,
   END_KEY,

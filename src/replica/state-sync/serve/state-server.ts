@@ -17,8 +17,7 @@ import {
   readPacks,
 } from '#store/base-state/synced-state.ts'
 import { isValidFor, readSyncMarker, type StateSyncMarker } from '#store/base-state/sync-marker.ts'
-import { HASH_BYTES, isEnd, isKey, splitKey } from '#store/base-state/entries.ts'
-import { withChanges } from '#store/base-state/local-layer.ts'
+import { HASH_BYTES, isEnd, isKey, splitKey, withChanges } from '#store/base-state/entries.ts'
 import { pack } from '#store/base-state/packs.ts'
 import { ByteWriter } from '#store/codec/bytes.ts'
 import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES } from '#store/rows/rows.ts'

@@ -12,7 +12,7 @@ import { Lookup, type StateView } from '#chain/state-view.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { bigintFrom, bigintTo, concatBytes, equalBytes, toHex } from '#lib/bytes.ts'
 import type { Prng } from '#lib/prng.ts'
-import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
+import { createChainBuilder, makeAddress, withoutPreimages } from '#store/testing/frame-builder.ts'
 import type { ServedState } from '#devp2p/testing/snap-node.ts'
 
 /** The number of slots that each account can have. The first account's slots span several packs. */
@@ -24,10 +24,7 @@ export const KEYS = SLOT_CAPACITIES.map((capacity, i) => ({
   slots: Array.from({ length: capacity + 1 }, (_, slot) => bigintTo(BigInt(slot), 32)),
 }))
 
-/**
- * A balance of 0 means that the account does not exist. Accounts that can have slots are never deleted, as
- * since Cancun.
- */
+/** A balance of 0 means that the account does not exist. */
 interface Account {
   readonly balance: bigint
   readonly code: Uint8Array
@@ -46,7 +43,8 @@ export function codeOf(hash: string): Uint8Array | undefined {
   return CODES.find((code) => toHex(keccak256(code)) === hash)
 }
 
-export function createChangingChain(prng: Prng) {
+/** @param clearChance the chance that a block deletes a given contract, which a later one may create again */
+export function createChangingChain(prng: Prng, clearChance = 0) {
   const word = (): bigint => bigintFrom(prng.bytes(prng.pick([0, 0, 1, 20, 32])))
   const changed = (account: Account, chance: number): Account => ({
     balance: prng.chance(chance) ? word() | BigInt(account.slots.length) : account.balance,
@@ -58,13 +56,19 @@ export function createChangingChain(prng: Prng) {
     code: new Uint8Array(0),
     slots: Array(capacity).fill(0n),
   })
+  const evolved = (account: Account): Account => {
+    const capacity = account.slots.length
+    if (clearChance === 0 || capacity === 0) return changed(account, 0.02)
+    if (account.balance === 0n) return prng.chance(0.5) ? account : { ...changed(account, 0.3), balance: 1n }
+    return prng.chance(clearChance) ? empty(capacity) : changed(account, 0.02)
+  }
   const first = withTries(SLOT_CAPACITIES.map((capacity) => changed(empty(capacity), 1)))
   const builder = createChainBuilder({ stateRoot: first.served.accounts.root })
   return {
     identity: builder.identity,
     first: { ...first, header: builder.genesis.header } as TestBlock,
     next(parent: TestBlock): TestBlock {
-      const state = withTries(parent.accounts.map((account) => changed(account, 0.02)))
+      const state = withTries(parent.accounts.map(evolved))
       const frame = builder.next({
         ...changesOf(parent.accounts, state.accounts),
         parent,
@@ -72,7 +76,8 @@ export function createChangingChain(prng: Prng) {
         extra: toHex(prng.bytes(4)),
       })
       const before = valuesBefore(frame.delta, viewOf(parent))
-      return { ...state, header: frame.block.header, frame: { ...frame, before } }
+      const sent = frame.block.header.number % 3 === 0 ? withoutPreimages(frame) : frame
+      return { ...state, header: frame.block.header, frame: { ...sent, before } }
     },
   }
 }
@@ -110,10 +115,15 @@ function changesOf(before: readonly Account[], after: readonly Account[]) {
       address,
       after: balance === 0n ? undefined : { nonce: 1n, balance, codeHash: keccak256(code) },
     })),
-    slots: pairs.flatMap(({ address, was, slots }) =>
+    slots: pairs.flatMap(({ address, was, slots, balance }) =>
       slots.flatMap((value, i) =>
-        value === was.slots[i] ? [] : { address, key: bigintTo(BigInt(i), 32), value: bigintTo(value, 32) },
+        balance === 0n || value === was.slots[i]
+          ? []
+          : { address, key: bigintTo(BigInt(i), 32), value: bigintTo(value, 32) },
       ),
+    ),
+    cleared: pairs.flatMap(({ address, was, balance }) =>
+      balance === 0n && was.slots.some(Boolean) ? [address] : [],
     ),
     codes: [...new Set(codes.map(({ code }) => code))].map((code) => ({ hash: keccak256(code), code })),
   }

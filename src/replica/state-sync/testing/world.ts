@@ -60,9 +60,9 @@ export class World {
   /** Counts requests for a state that the client had already pruned. */
   forgotten = 0
 
-  constructor(seed: number, { finality, kept } = { finality: 2, kept: 8 }) {
+  constructor(seed: number, { finality = 2, kept = 8, clearChance = 0 } = {}) {
     this.prng = createPrng(seed)
-    this.builder = createChangingChain(this.prng.child('chain'))
+    this.builder = createChangingChain(this.prng.child('chain'), clearChance)
     this.chain = [this.builder.first]
     this.#finality = finality
     this.node = {
@@ -321,7 +321,7 @@ export class Replica {
       for (const number of [snapshot.historyFrom, snapshot.heads.head.number]) {
         const expected = valuesOf(viewOf(this.#world.chain[number] as TestBlock))
         for (const [i, value] of valuesOf(snapshot.stateAt(number)).entries())
-          if (isWhole || value !== Lookup.missing)
+          if ((isWhole && snapshot.lastClearedAt <= number) || value !== Lookup.missing)
             assert.equal(value, expected[i], `key ${i} at block ${number}`)
       }
     })

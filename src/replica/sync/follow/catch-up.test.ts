@@ -250,17 +250,16 @@ for (const reader of [undefined, {}])
 
 /**
  * Builds an attached feed with blocks 301 to 312, whose start block has no state. Blocks up to 305 are
- * finalized.
+ * finalized, some clear storage, and block `unfit` lacks its previous values.
  */
-async function attachedFeed(unfit: number, fault: 'clears storage' | 'values from before'): Promise<Feed> {
+async function attachedFeed(unfit: number): Promise<Feed> {
   const feed = new Feed(createChainBuilder({ number: 300 }))
   await feed.begin(1, false, { chainConfig: '{"chainId":1}', hashesBelow: new Uint8Array(255 * 32) })
   const frames = Array.from({ length: 12 }, (_, i) => {
-    const isUnfit = 301 + i === unfit
-    const cleared = isUnfit && fault === 'clears storage' ? [address(1)] : []
+    const cleared = i % 3 === 0 ? [address(1)] : []
     const frame = feed.chain.next({ accounts: [{ address: address(1), after: undefined }], cleared })
     const before = valuesBefore(frame.delta, { account: () => Lookup.absent, slot: () => Lookup.absent })
-    return isUnfit && fault === 'values from before' ? frame : { ...frame, before }
+    return 301 + i === unfit ? frame : { ...frame, before }
   })
   const [settled, last] = [frames[4], frames[11]] as [Frame, Frame]
   await feed.publish('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(settled, settled))
@@ -270,14 +269,13 @@ async function attachedFeed(unfit: number, fault: 'clears storage' | 'values fro
 
 test('a partial-state store rejects the same frames in batches and one by one', async () => {
   const atOnce = { batchBlocks: 20, blocksMin: 1 }
-  for (const fault of ['clears storage', 'values from before'] as const)
-    for (const unfit of [303, 310])
-      for (const [limits, reader] of [['block by block'], [atOnce], [atOnce, {}]] as const) {
-        const applier = await runReplica(await attachedFeed(unfit, fault), memoryKeyValue(), limits, {
-          reader,
-        })
-        assert.match(applier.halted() ?? '', new RegExp(`^block ${unfit} .*${fault}`))
-      }
+  for (const unfit of [303, 310])
+    for (const [limits, reader] of [['block by block'], [atOnce], [atOnce, {}]] as const) {
+      const applier = await runReplica(await attachedFeed(unfit), memoryKeyValue(), limits, {
+        reader,
+      })
+      assert.match(applier.halted() ?? '', new RegExp(`^block ${unfit} .*values from before`))
+    }
 })
 
 test('a bad frame above the last block of a catch-up halts the applier later', async () => {

@@ -17,9 +17,7 @@ export function verifyFrameForStore(
 ): FrameVerdict {
   const verdict = checkFrame(bytes, named, verify, compress)
   if (verdict.kind === 'bad' || !hasPartialState) return verdict
-  const { before, delta } = verdict.frame
-  if (before === undefined) return { kind: 'bad', reason: 'frame lacks the values from before the block' }
-  if (delta.cleared.length > 0)
-    return { kind: 'bad', reason: 'frame clears storage that this store does not have' }
-  return verdict
+  return verdict.frame.before === undefined
+    ? { kind: 'bad', reason: 'frame lacks the values from before the block' }
+    : verdict
 }

@@ -55,7 +55,7 @@ export const plansOf = (maxLength: number) =>
 
 /** All rows except the commit counter and the code table, in which undone blocks may leave code. */
 export function allRows(kv: KeyValue) {
-  const { meta, code: _code, ...rest } = dumpTables(kv)
+  const { meta, code: _code, preimages: _preimages, ...rest } = dumpTables(kv)
   const status = '0x737461747573 0x' // "status", then the counter
   return { ...rest, meta: meta.map((row) => (row.startsWith(status) ? row.slice(status.length + 16) : row)) }
 }

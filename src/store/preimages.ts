@@ -1,0 +1,104 @@
+/**
+ * The preimages of slot hashes, from which a store with the full state lists an account's slots in key order.
+ *
+ *     0 ‖ account hash ‖ slot          a slot that a frame has named
+ *     1 ‖ account hash ‖ slot hash     a slot that is known only by its hash
+ *
+ * A row is written when a slot is created in the `storage` table, and as in geth it stays when the slot is deleted.
+ * Together with the diff layers, the table therefore has every slot that is non-zero at any retained block.
+ */
+import type { Hash32 } from '#chain/block/block-ref.ts'
+import { wordKey } from '#chain/codec/map-key.ts'
+import { compareBytes, concatBytes, equalBytes } from '#lib/bytes.ts'
+import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import { afterAccount, HASH_BYTES, type Range } from './base-state/entries.ts'
+import type { DiffLayers } from './diff-layers/diff-layers.ts'
+import { rowIn } from './history/runs.ts'
+import { ACCOUNT_KEY_BYTES, accountIn, Tag, withTag } from './rows/rows.ts'
+
+const [KNOWN, UNKNOWN] = [0, 1]
+const EMPTY = new Uint8Array(0)
+
+type Reads = Pick<ReadTx, 'get' | 'seek' | 'next'>
+
+/** Selects the first `count` keys of the form `account hash ‖ slot` within a range. */
+export interface SlotRange extends Pick<Range, 'from' | 'to'> {
+  readonly count: number
+}
+
+/** Writes a non-zero slot to the tables of a store with the full state. */
+export function putSlot(tx: WriteTx, key: Uint8Array, value: Uint8Array, preimage: Hash32 | undefined): void {
+  if (tx.insert('storage', key, value)) putPreimage(tx, key, preimage)
+  else tx.put('storage', key, value)
+}
+
+/** Records that the slot with this hashed key is created. */
+export function putPreimage(tx: WriteTx, key: Uint8Array, preimage: Hash32 | undefined): void {
+  if (preimage === undefined) return tx.put('preimages', withTag(UNKNOWN, key), EMPTY)
+  tx.insert('preimages', concatBytes(Uint8Array.of(KNOWN), key.subarray(0, HASH_BYTES), preimage), EMPTY)
+  tx.remove('preimages', withTag(UNKNOWN, key))
+}
+
+/** Implements `Snapshot.plainSlots`. */
+export function plainSlots(tx: Reads, layers: DiffLayers, range: SlotRange): Uint8Array[] {
+  const keys: Uint8Array[] = []
+  const end = withTag(KNOWN, range.to)
+  let row = tx.seek('preimages', withTag(KNOWN, range.from))
+  for (; row && keys.length < range.count && compareBytes(row.key, end) < 0; row = tx.next('preimages'))
+    keys.push(row.key.slice(1))
+  const last = keys[range.count - 1] ?? range.to
+  for (const { tagged, preimage } of slotsInLayers(layers, range.from, last))
+    if (preimage !== undefined) keys.push(concatBytes(accountIn(tagged), preimage))
+  return firstSlots(keys, range)
+}
+
+/** Sorts keys, and returns the distinct ones that the range selects. */
+export function firstSlots(keys: readonly Uint8Array[], { from, to, count }: SlotRange): Uint8Array[] {
+  return keys
+    .filter((key) => compareBytes(from, key) <= 0 && compareBytes(key, to) < 0)
+    .sort(compareBytes)
+    .filter((key, i, all) => i === 0 || !equalBytes(key, all[i - 1] as Uint8Array))
+    .slice(0, count)
+}
+
+/** Returns the range of all slots of the account with this hash. */
+export function slotsOf(account: Hash32, count = Number.POSITIVE_INFINITY): SlotRange {
+  return { from: account, to: afterAccount(account), count }
+}
+
+/** Yields the hashes of an account's slots whose preimages the store may lack. Some of these slots may be zero. */
+export function* hashOnlySlots(tx: Reads, layers: DiffLayers, account: Hash32): Generator<Hash32> {
+  const changes = [...slotsInLayers(layers, account, account)]
+  const hashOf = (tagged: Uint8Array): string => wordKey(tagged, ACCOUNT_KEY_BYTES)
+  const named = new Set(changes.flatMap(({ tagged, preimage }) => (preimage ? [hashOf(tagged)] : [])))
+  for (const { tagged } of changes)
+    if (!named.has(hashOf(tagged)) && tx.get('storage', tagged.subarray(1)) === undefined)
+      yield tagged.subarray(ACCOUNT_KEY_BYTES)
+  const prefix = withTag(UNKNOWN, account)
+  for (let row = tx.seek('preimages', prefix); row && rowIn(prefix, row); row = tx.next('preimages'))
+    if (!named.has(hashOf(row.key))) yield row.key.slice(ACCOUNT_KEY_BYTES)
+}
+
+/** Yields the changes to non-zero values, for the accounts from that of the key `first` to that of `last`. */
+function* slotsInLayers(layers: DiffLayers, first: Uint8Array, last: Uint8Array) {
+  const from = withTag(Tag.slot, first.subarray(0, HASH_BYTES))
+  const lastAccount = last.subarray(0, HASH_BYTES)
+  for (const layer of layers)
+    for (let i = layer.firstFrom(from); i < layer.count; i++) {
+      const tagged = layer.key(i)
+      if (compareBytes(accountIn(tagged), lastAccount) > 0) break
+      if (layer.after(i).length > 0) yield { tagged, preimage: layer.preimage(i) }
+    }
+}
+
+/** Encodes a stored slot value with its preimage in front, if that is known and the value is not zero. */
+export function withPreimage(value: Uint8Array, preimage: Hash32 | undefined): Uint8Array {
+  return preimage === undefined || value.length === 0 ? value : concatBytes(preimage, value)
+}
+
+/** Splits the result of {@link withPreimage} into views. A value by itself has at most 32 bytes. */
+export function splitPreimage(bytes: Uint8Array): { readonly value: Uint8Array; readonly preimage?: Hash32 } {
+  return bytes.length <= HASH_BYTES
+    ? { value: bytes }
+    : { value: bytes.subarray(HASH_BYTES), preimage: bytes.subarray(0, HASH_BYTES) }
+}
