@@ -5,20 +5,10 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { brotliDecompressSync } from 'node:zlib'
 import { needs, type Suite, testData } from '#test/support/prerequisites.ts'
-import {
-  assertSameAnswers,
-  type ClientBlock,
-  frameOf,
-  replicaOn,
-  storeWith,
-} from '#test/support/without-rules.ts'
+import { assertServed, type ClientBlock } from '#test/support/without-rules.ts'
 
 function read<T>(suite: Suite, file: string): T {
   return JSON.parse(brotliDecompressSync(readFileSync(join(testData(suite), file))).toString())
-}
-
-async function assertServed(client: ClientBlock): Promise<void> {
-  await assertSameAnswers(replicaOn(storeWith(await frameOf(client))), client)
 }
 
 test(

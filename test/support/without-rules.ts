@@ -12,8 +12,10 @@ import { silent } from '#io/logger.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { fromUtf8, joinParts, toHex, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { fetchBlockWithoutRules } from '#master/client/fetch-without-rules.ts'
 import { createRpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
-import { fetchOpaqueBlock, type OpaqueBlock } from '#rpc/fetch-opaque-block.ts'
+import type { OpaqueBlock } from '#rpc/fetch-opaque-block.ts'
 import { openStore } from '#store/open-store.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
@@ -36,16 +38,26 @@ export interface ClientBlock {
 export type Ask = (method: string, ...params: readonly unknown[]) => Promise<unknown>
 export const FORWARDED = Symbol('forwarded')
 
-/** Returns a client that has only this block. */
-export function clientOf(results: ClientBlock): (method: string) => Promise<unknown> {
-  const byMethod: Record<string, unknown> = {
-    eth_getBlockByHash: results.block,
-    eth_getBlockReceipts: results.receipts,
-    eth_getHeaderByHash: results.header,
-    debug_getRawBlock: results.raw,
-    debug_getRawReceipts: results.rawReceipts,
+/** Returns a client that has only this block. Like some real ones, it serves raw receipts only by number. */
+export function clientOf(results: ClientBlock): ExecutionClient {
+  const { hash, number } = results.block
+  const byCall: Record<string, unknown> = {
+    [`eth_getBlockByHash ${hash}`]: results.block,
+    [`eth_getBlockByNumber ${number}`]: results.block,
+    [`eth_getBlockReceipts ${hash}`]: results.receipts,
+    [`eth_getHeaderByHash ${hash}`]: results.header,
+    [`debug_getRawBlock ${hash}`]: results.raw,
+    [`debug_getRawReceipts ${number}`]: results.rawReceipts,
   }
-  return async (method) => byMethod[method]
+  return {
+    call: async (method, [block]) => byCall[`${method} ${block}`] ?? null,
+    async request(method, [block]) {
+      const result = byCall[`${method} ${block}`]
+      return result === undefined ? { error: { code: -32601, message: 'method not found' } } : { result }
+    },
+    connected: () => true,
+    run: async () => {},
+  }
 }
 
 /** Reads a block from a running client. */
@@ -60,8 +72,11 @@ export async function readClientBlock(ask: Ask, number: number): Promise<ClientB
 }
 
 export async function fetchFrom(results: ClientBlock): Promise<OpaqueBlock> {
-  const deps = { call: clientOf(results), clock: createVirtualClock() }
-  return (await fetchOpaqueBlock(results.block['hash'] as BlockHash, deps)) ?? assert.fail('no block')
+  const deps = { profile: { rawBlocks: 'hash', rawReceipts: 'number' } as const, clock: createVirtualClock() }
+  return (
+    (await fetchBlockWithoutRules(clientOf(results), results.block['hash'] as BlockHash, deps)) ??
+    assert.fail('no block')
+  )
 }
 
 /** Encodes a frame, and checks it as a replica with `--verify strict` does. */
@@ -158,4 +173,9 @@ export async function assertSameAnswers(
     await expect(transaction, 'eth_getTransactionByHash', transaction['hash'])
     await expect(receipts[i], 'eth_getTransactionReceipt', transaction['hash'])
   }
+}
+
+/** Asserts that a replica responds as `client` did, after a master has fetched the block from `source`. */
+export async function assertServed(client: ClientBlock, source = client): Promise<void> {
+  await assertSameAnswers(replicaOn(storeWith(await frameOf(source))), client)
 }

@@ -7,7 +7,7 @@
  * costs the client one witness and about 25 small calls, and up to 16 more for each resource whose range
  * `eth_capabilities` does not state correctly.
  */
-import { blockFromRlp } from '#chain/block/block-rlp.ts'
+import { anyBlockFromRlp } from '#chain/block/block-rlp.ts'
 import { witnessFromJson } from '#chain/block/witness.ts'
 import {
   jsonBigint,
@@ -324,7 +324,7 @@ async function probeSelector(
 }
 
 function isRlpOf(raw: unknown, { hash }: ProbedBlock): boolean {
-  return blockFromRlp(decodeRlp(jsonBytes(raw, 'a raw block'))).header.hash === hash
+  return anyBlockFromRlp(decodeRlp(jsonBytes(raw, 'a raw block'))).header.hash === hash
 }
 
 /**

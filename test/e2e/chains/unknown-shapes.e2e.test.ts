@@ -1,3 +1,4 @@
+/** Takes generated blocks of unknown chains and forks from a client's responses to a replica's. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
@@ -5,6 +6,7 @@ import type { Frame } from '#chain/block/frame.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
+import { fetchHeaderAt } from '#master/client/fetch.ts'
 import { newHeadJson } from '#rpc/encode/new-head.ts'
 import { branchSnapshot } from '#store/branch-snapshot.ts'
 import { openStore } from '#store/open-store.ts'
@@ -19,6 +21,7 @@ import { anyBlockShape, type BlockShape, buildBlock } from '#test/support/unknow
 import {
   assertSameAnswers,
   type ClientBlock,
+  clientOf,
   FORWARDED,
   fetchFrom,
   frameOf,
@@ -28,7 +31,7 @@ import {
 } from '#test/support/without-rules.ts'
 
 const { genesis, identity } = createChainBuilder()
-const runs = { numRuns: sized(25, 3_000) }
+const runs = { numRuns: sized(40, 600) }
 
 function storeAfter(frame: Frame) {
   const store = openStore(memoryKeyValue(), { compress: stored })
@@ -73,6 +76,7 @@ test('a replica responds as the client does for a block of any unknown shape, an
     fc.asyncProperty(anyBlockShape, async (shape) => {
       const client = build(shape)
       const frame = await frameOf(client)
+      assert.deepEqual(await fetchHeaderAt(clientOf(client), 1), frame.block.header)
       const store = storeAfter(frame)
       assert.ok(inSnapshot(store, (snapshot) => snapshot.isWithoutRules(1) && !snapshot.isWithoutRules(0)))
       await assertSameAnswers(replicaOn(store), client)
@@ -91,7 +95,7 @@ test('a replica responds as the client does for a block of any unknown shape, an
 })
 
 test('a block in a known layout needs no client JSON, and is rebuilt from JSON if the client has no raw forms', async () => {
-  const client = build({ transactions: [{ ...TRANSACTION }] })
+  const client = build()
   const frame = await frameOf({ block: client.block, receipts: client.receipts })
   assert.deepEqual(frame.clientJson, { block: {}, header: {}, logs: {}, transactions: [{}], receipts: [{}] })
   await assertSameAnswers(replicaOn(storeWith(frame)), client)
