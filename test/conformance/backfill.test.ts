@@ -25,6 +25,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { serveBackfillBlock, createBackfillClient } from '#replica/state-sync/serve/backfill.ts'
 import { createStateResponder, createStateRequester, type BackfillBlock } from '#link/codec/state-sync.ts'
 import { needs } from '#test/support/prerequisites.ts'
+import { assertSameAnswers, NO_RULES, readClientBlock, replicaOn } from '#test/support/without-rules.ts'
 import { SUITE, suiteChain } from './suite-handler.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 
@@ -79,6 +80,7 @@ function attached() {
     clock,
     start,
     whole: chain.kv,
+    ask: (method: string, ...params: readonly unknown[]) => client(untampered)(method, params),
     /** Runs the replica from start to stop, and returns the last values of its gauges. */
     async run(
       ms: number,
@@ -86,13 +88,15 @@ function attached() {
         blocks = Number.POSITIVE_INFINITY,
         lies = [untampered],
         hasSpace = true,
+        hasRules = true,
         members = undefined as BackfillDeps['members'],
       } = {},
     ) {
       const [meter, abort] = [createMeterRegistry(), new AbortController()]
+      const { config } = parseGenesis(readFileSync(join(SUITE, 'genesis.json'), 'utf8'))
       const deps = {
         store,
-        config: parseGenesis(readFileSync(join(SUITE, 'genesis.json'), 'utf8')).config,
+        config: hasRules ? config : NO_RULES,
         clock,
         meter,
         log: silent,
@@ -226,3 +230,17 @@ test('backfill also verifies blocks from another replica', skip, async () => {
     assert.deepEqual(chainOf(kv), chainOf(whole))
   }
 })
+
+test(
+  'blocks without rules are backfilled from a client, and from there by another replica',
+  skip,
+  async () => {
+    const source = attached()
+    assert.equal((await source.run(8_000, { hasRules: false })).oldest, 0)
+    const target = backfillingFrom((hash) => serveBackfillBlock(source.store, hash, false))
+    assert.equal((await target.run(8_000, () => assert.fail('the client is asked'))).oldest, 0)
+    const replica = replicaOn(target.store)
+    for (let number = 0; number <= BASE; number++)
+      await assertSameAnswers(replica, await readClientBlock(source.ask, number))
+  },
+)

@@ -108,20 +108,21 @@ export function storeWith(frame: Frame): Store {
   return store
 }
 
+function noRules(): never {
+  throw new Fault('chain/unknown-fork', 'the chain has no rule set')
+}
+export const NO_RULES = { ...createChainBuilder().genesis.config, rulesAt: noRules, simulatedRules: noRules }
+
 /** Serves a store as a replica that has no rules for any block. */
 export function replicaOn(store: Store): Ask {
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   sharedStatus.setReady()
-  const noRules = (): never => {
-    throw new Fault('chain/unknown-fork', 'the chain has no rule set')
-  }
-  const config = { ...createChainBuilder().genesis.config, rulesAt: noRules, simulatedRules: noRules }
   const { handle } = createRpcHandler(
     { clientVersion: 'test', serve: 'eager', cacheBytes: 1_000_000, callGasMax: 0, callTimeMaxMs: 60_000 },
     {
       store,
       sharedStatus,
-      config,
+      config: NO_RULES,
       clock: createVirtualClock(),
       log: silent,
       meter: createMeterRegistry(),
