@@ -4,8 +4,8 @@
  * and the link. The executor (`execute/executor.ts`) runs the EVM and is the store's only writer.
  *
  * At startup the follower reads the feed to its end and undoes local blocks whose frames are not complete
- * there. Then, for each new head of the client, it fetches the branch, has the executor verify it, and
- * publishes it.
+ * there. Then, for each new head of the client, it fetches the branch, proves each block
+ * (`source/block-prover.ts`), and publishes it.
  */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
@@ -58,6 +58,9 @@ import { type PublishFence, createFencePublisher } from './disputes/fence-endpoi
 import { rewindToTrusted, executionCeiling, enforceFences } from './disputes/enforce.ts'
 import { watchAgreement } from './disputes/watch.ts'
 import { reportForks, watchForks } from './session/next-fork.ts'
+import { reportStopped } from './session/stopped.ts'
+import { BlockProver } from './source/block-prover.ts'
+import type { StopReport } from '#link/codec/master-status.ts'
 import { SettingsTracker } from './profile/settings-tracker.ts'
 
 /** How long a stopping master waits for its last records to reach the feed. */
@@ -231,16 +234,20 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     client: chain.profile.now().version,
     head: describeBlock(start),
   })
+  const client = retryingClient(deps.client, deps.clock)
+  const onStop = (report: StopReport | undefined): void => reportStopped(session, report)
+  const prover = new BlockProver(chain, { ...deps, client, onStop }, signal)
+  session.source = () => prover.source()
   const walker = new ChainWalker(start, {
     ...deps,
-    client: retryingClient(deps.client, deps.clock),
+    client,
     announced,
     onReorg: (dropped) => chain.profile.observeReorg(dropped),
     onFrame: (frame, role) => publisher.frame(frame, role),
     onHead: (head) => publisher.head(head),
     ceiling: () => executionCeiling(readBack),
-    fetch: chain.fetch,
-    execute: (fetched) => chain.execute(fetched, deps.executor),
+    fetch: (hash) => prover.fetch(hash),
+    execute: (fetched) => prover.prove(fetched),
     fromFeed: (own, upTo, until) => chain.applyFromFeed(own, upTo, feed, until),
   })
   startBackgroundTasks(session, { ...joinedFeed, maintenance, walker }, scope)
@@ -322,7 +329,7 @@ function startPublishing(
 /** Starts the tasks that run beside block execution: polling, client care, and watching the other masters. */
 function startBackgroundTasks(
   session: Session,
-  feed: JoinedFeed & { readonly maintenance: Maintenance; readonly walker: ChainWalker },
+  feed: JoinedFeed & { readonly maintenance: Maintenance; readonly walker: Pick<ChainWalker, 'head'> },
   scope: Scope,
 ): void {
   const { link, readBack, publisher, blockTime, maintenance, walker } = feed

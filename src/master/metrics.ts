@@ -1,4 +1,5 @@
 /** Metrics and health conditions of a master. */
+import { SOURCES } from '#chain/block/frame.ts'
 import type { ConditionCode } from '#telemetry/condition-table.ts'
 import { type Conditions, createConditions } from '#telemetry/conditions.ts'
 import type { Logger } from '#io/logger.ts'
@@ -49,7 +50,7 @@ export function createMasterMetrics(meter: Meter) {
     ),
     head: meter.gauge(
       'drover_master_head_block',
-      'Master head: the number of the last block that was executed or imported from the feed.',
+      'Master head: the number of the last block that was proven or imported from the feed.',
     ),
     unknownForkSeconds: meter.gauge(
       'drover_master_unknown_fork_timestamp_seconds',
@@ -64,6 +65,11 @@ export function createMasterMetrics(meter: Meter) {
       'Blocks matched by untrusted rules, since the last unknown fork or failed execution. It is 0 while the rules are trusted.',
     ),
     blocksExecuted: meter.counter('drover_master_blocks_executed_total', 'Blocks executed and proven.'),
+    blocksProven: meter.counter(
+      'drover_master_blocks_proven_total',
+      'Blocks proven, by the source of their state or of their state changes.',
+      { source: SOURCES },
+    ),
     blocksProvenLocally: meter.counter(
       'drover_master_blocks_proven_locally_total',
       'Blocks proven on the local store, without state from the execution client.',
@@ -87,7 +93,7 @@ export function createMasterMetrics(meter: Meter) {
     ),
     blocksRejected: meter.counter(
       'drover_master_blocks_rejected_total',
-      'Rejected blocks: those that failed verification against their header.',
+      'Rejected blocks: those that neither execution nor a source of state changes has proven.',
     ),
     reorgs: meter.counter('drover_master_reorgs_total', 'Reorgs of the execution client.'),
     blocksReverted: meter.counter('drover_master_blocks_reverted_total', 'Blocks reverted by reorgs.'),

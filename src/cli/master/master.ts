@@ -2,6 +2,7 @@
  * `drover master`: wires up a master process. The main thread follows the execution client, publishes to the
  * feed and serves the link. An executor thread executes and verifies blocks. Two more threads may keep a local store.
  */
+import { randomBytes } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
 import { resolveClientId, clientHostOf, createSocketClient } from '#cli/shared/client-address.ts'
@@ -27,6 +28,8 @@ import { prepareJoin } from '#cli/gossip/join.ts'
 import { createMasterMember } from '#cli/gossip/master.ts'
 import { startThread } from '#cli/shared/worker.ts'
 import { checkLinkIsFree, requireSecretUnlessLocal } from '#net/listen.ts'
+import { createPeerDialer } from '#devp2p/rlpx/dialer.ts'
+import { KeccakStream } from '#wasm/keccak-stream.ts'
 import { tryFromHex } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { urlOf, redactUrl } from '#lib/url-format.ts'
@@ -130,7 +133,7 @@ export const masterCommand = defineCommand({
     const localHost = createLocalStoreHost(values, member, runtime)
     const start = async () => {
       const metrics = createMasterMetrics(runtime.meter)
-      const { client, heavy, bestEffortCalls, engine, listenForPending, subscribe } = connectClient(
+      const { client, heavy, bestEffortCalls, engine, peer, listenForPending, subscribe } = connectClient(
         values,
         runtime,
       )
@@ -189,11 +192,19 @@ export const masterCommand = defineCommand({
                 fetchReplicaState,
                 local: localHost && { host: localHost, waitMs: values.stateWaitMs },
                 expected,
+                peer,
                 trustRulesAt: values.trustRulesAt,
                 clock,
                 log,
               })
-            : executeSource(genesis, { expected, trustRulesAt: values.trustRulesAt, clock, log }),
+            : executeSource(genesis, {
+                expected,
+                peer,
+                engine,
+                trustRulesAt: values.trustRulesAt,
+                clock,
+                log,
+              }),
         async openLog(chainId) {
           openLog ??= openerFor(chainId)
           if (!isRestored) {
@@ -263,7 +274,9 @@ function connectClient(values: MasterOptions, { clock, random, log, scope }: Run
     { ...clientUrls, timeoutMs: values.clientTimeoutMs },
     clientDeps,
   )
-  return { client, heavy, bestEffortCalls, engine, listenForPending, subscribe }
+  const dialer = createPeerDialer(randomBytes(32), () => new KeccakStream())
+  const peer = { dialer, clientHost: clientHostOf(values.clientUrl) }
+  return { client, heavy, bestEffortCalls, engine, peer, listenForPending, subscribe }
 }
 
 /** Creates the clients for forwarded calls. They share no connection, queue or timeout with the master's own. */

@@ -118,7 +118,7 @@ test('deriveBlock fails on altered or missing witness entries and ignores extra 
     }
 })
 
-test('deriveBlock rejects a wrong header field or a pre-Cancun block and names the field', () => {
+test('deriveBlock rejects a wrong header field and names the field', () => {
   const { block: unsealed, witness, world, rules } = scene()
   const block = sealBlock(unsealed, world)
   const changed = (fields: object): Block => ({
@@ -132,12 +132,6 @@ test('deriveBlock rejects a wrong header field or a pre-Cancun block and names t
     )
   for (const fields of [{ gasUsed: 1n }, { number: 5 }])
     assert.equal(differenceOf(deriveBlock(changed(fields), rules, witness)).field, Object.keys(fields)[0])
-  const old = scene('shanghai')
-  assert.deepEqual(differenceOf(deriveBlock(old.block, old.rules, old.witness)), {
-    field: 'fork',
-    expected: 'cancun or later',
-    computed: 'shanghai',
-  })
 })
 
 test('touching an empty account clears its storage, also on a witness', () => {
@@ -147,7 +141,6 @@ test('touching an empty account clears its storage, also on a witness', () => {
     const block = nextBlock(world, [{ from: address(1), nonce: 0, to: address(77) }])
     const executed = executeBlock(block, world.rules, world.view)
     assert.deepEqual(executed.kind === 'executed' && executed.delta.preimages?.cleared, address(77), fork)
-    if (fork === 'shanghai') continue
     assert.partialDeepStrictEqual(deriveBlock(sealBlock(block, world), world.rules, witness), {
       frame: { delta: { cleared: keccak256(address(77)) } },
     })

@@ -9,7 +9,7 @@ import { type Difference, compareField } from '#chain/block/difference.ts'
 import type { Witness } from '#chain/block/witness.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import { valuesBefore } from '#chain/delta/values-before.ts'
-import { isActive, type Rules } from '#chain/fork/rules.ts'
+import type { Rules } from '#chain/fork/rules.ts'
 import { ancestorsOf } from '#chain/proof/ancestors.ts'
 import { MissingNode } from '#chain/proof/partial-trie.ts'
 import { ProvenState } from '#chain/proof/proven-state.ts'
@@ -18,6 +18,12 @@ import type { MissingKey } from '#wasm/evm-values.ts'
 import { equalBytes, toHex } from '#lib/bytes.ts'
 import { checkBlock } from './check-block.ts'
 import type { ExecutedBlock } from './execute-block.ts'
+
+/** The first mismatch of a block. `deltaHash` is set if only the state root is wrong or could not be computed. */
+export interface Mismatch {
+  readonly difference: Difference
+  readonly deltaHash?: Uint8Array
+}
 
 /**
  * Executes a block on a witness and verifies it against its header, including the state root.
@@ -30,8 +36,8 @@ export function deriveBlock(
   block: Block,
   rules: Rules,
   witness: Witness,
-): { readonly frame: Frame } | { readonly difference: Difference } {
-  const begun = stateBefore(block, rules, witness)
+): { readonly frame: Frame } | Mismatch {
+  const begun = stateBefore(block, witness)
   if ('difference' in begun) return begun
   const { parent, view } = begun
   const checked = checkBlock(block, rules, { parent, view })
@@ -45,18 +51,15 @@ export function deriveBlock(
   const [assumed] = view.assumed()
   return {
     difference: assumed === undefined ? difference : missingFromWitness(`the trie node ${assumed.hash}`),
+    deltaHash: checked.deltaHash,
   }
 }
 
 /** Builds a view of the parent state from a witness. */
 export function stateBefore(
   { header }: Block,
-  rules: Rules,
   witness: Witness,
 ): { readonly parent: BlockRef; readonly view: ProvenState } | { readonly difference: Difference } {
-  // Earlier blocks may destroy a contract and create it again, and a witness does not list its old slots.
-  if (!isActive(rules, 'cancun'))
-    return { difference: { field: 'fork', expected: 'cancun or later', computed: rules.fork } }
   const ancestors = ancestorsOf(header, witness.headers)
   const { parent } = ancestors
   if (parent === undefined) return { difference: missingFromWitness(`the header ${header.parentHash}`) }

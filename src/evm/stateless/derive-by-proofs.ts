@@ -3,14 +3,19 @@
  * only after it has run, so each run reports what is missing and the caller retries with more proofs.
  */
 import type { Block, Frame } from '#chain/block/frame.ts'
-import type { Difference } from '#chain/block/verify-block.ts'
 import type { Witness } from '#chain/block/witness.ts'
 import type { Rules } from '#chain/fork/rules.ts'
 import { nodesBeforeCollapse } from '#chain/proof/collapsed-nodes.ts'
 import type { ProvenState } from '#chain/proof/proven-state.ts'
 import { KeySet } from '#chain/proof/state-keys.ts'
 import { checkBlock } from '#evm/block/check-block.ts'
-import { frameOf, rootDifference, stateBefore, withdrawalsDifference } from '#evm/block/derive-block.ts'
+import {
+  frameOf,
+  type Mismatch,
+  rootDifference,
+  stateBefore,
+  withdrawalsDifference,
+} from '#evm/block/derive-block.ts'
 import { SpeculativeState, type MissingState } from './speculative-state.ts'
 
 export interface Proofs extends Witness {
@@ -32,10 +37,10 @@ export function deriveByProofs(
   block: Block,
   rules: Rules,
   proofs: Proofs & { readonly source?: KeySource },
-): { readonly frame: Frame } | { readonly difference: Difference } | { readonly missing: MissingState } {
+): { readonly frame: Frame } | Mismatch | { readonly missing: MissingState } {
   const { after, source = 'proofs', ...before } = proofs
   const state = after === undefined ? before.state : [...before.state, ...after.flatMap(nodesBeforeCollapse)]
-  const begun = stateBefore(block, rules, { ...before, state })
+  const begun = stateBefore(block, { ...before, state })
   if ('difference' in begun) return begun
   const { parent, view } = begun
   const speculative = new SpeculativeState(view)
@@ -48,9 +53,8 @@ export function deriveByProofs(
   const difference = rootDifference(block, view, checked.delta)
   if (difference === undefined) return withdrawalsDifference(block, rules, view) ?? { frame: frame as Frame }
   const removed = deletedKeysWithUnknownSibling(view)
-  return after === undefined && removed.size > 0
-    ? { missing: { keys: new KeySet(), codes: [], removed } }
-    : { difference }
+  if (after === undefined && removed.size > 0) return { missing: { keys: new KeySet(), codes: [], removed } }
+  return { difference, deltaHash: checked.deltaHash }
 }
 
 function deletedKeysWithUnknownSibling(view: ProvenState): KeySet {

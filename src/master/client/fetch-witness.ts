@@ -18,9 +18,9 @@ export type WitnessMethod = (typeof WITNESS_METHODS)[number]
 export type WitnessOutcome<T = Witness> = { readonly witness: T } | { readonly error: RpcError }
 
 /**
- * Fetches the witness of a block, or the client's JSON-RPC error.
+ * Fetches the witness of a block, or the client's JSON-RPC error. A witness that cannot be decoded counts as one.
  *
- * @throws Fault master/client-bad-response, and the errors of ExecutionClient.request
+ * @throws the errors of ExecutionClient.request
  */
 export function fetchWitness(
   client: ExecutionClient,
@@ -65,7 +65,6 @@ async function requestWitness<T>(
     return { witness: decode(outcome.result) }
   } catch (cause) {
     if (!(cause instanceof Fault)) throw cause
-    const message = `cannot decode witness of block ${hash} from execution client: ${messageOf(cause)}`
-    throw new Fault('master/client-bad-response', message, { block: hash }, { cause })
+    return { error: { code: CODE.server, message: `it has an unknown format: ${messageOf(cause)}` } }
   }
 }

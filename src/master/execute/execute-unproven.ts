@@ -2,14 +2,14 @@
  * Executes a block on unproven state reported by a dev node, when the master's own store does not have that
  * state.
  */
-import { type Block, type Frame, refOf } from '#chain/block/frame.ts'
+import type { Difference } from '#chain/block/difference.ts'
+import type { Block, Frame } from '#chain/block/frame.ts'
 import { deltaHash } from '#chain/delta/delta-hash.ts'
 import type { Rules } from '#chain/fork/rules.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { deriveUnproven, type UnprovenState } from '#evm/stateless/derive-unproven.ts'
 import type { MissingState } from '#evm/stateless/speculative-state.ts'
 import { compareBytes, toHex } from '#lib/bytes.ts'
-import type { BlockRejection } from './messages.ts'
 
 /**
  * Derives a block's frame from unproven state, or returns the mismatch or the state that is still missing.
@@ -23,9 +23,8 @@ export function executeUnproven(
     unprovenState,
     hasCode,
   }: { rules: Rules; unprovenState: UnprovenState; hasCode: (hash: Uint8Array) => boolean },
-): { readonly frame: Frame } | { readonly rejection: BlockRejection } | { readonly missing: MissingState } {
+): { readonly frame: Frame } | { readonly difference: Difference } | { readonly missing: MissingState } {
   const outcome = deriveUnproven(block, rules, unprovenState)
-  if ('difference' in outcome) return { rejection: { block: refOf(block.header), ...outcome.difference } }
   return 'frame' in outcome ? { frame: withNewCodes(outcome.frame, unprovenState, hasCode) } : outcome
 }
 

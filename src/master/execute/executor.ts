@@ -14,10 +14,14 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { type Block, type Frame, refOf } from '#chain/block/frame.ts'
 import { type GenesisSource, loadGenesis } from '#chain/fork/genesis.ts'
+import type { Rules } from '#chain/fork/rules.ts'
+import type { Header } from '#chain/header/header.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
-import { executionDifference } from '#chain/block/verify-block.ts'
+import { type Difference, executionDifference } from '#chain/block/verify-block.ts'
 import { checkBlock } from '#evm/block/check-block.ts'
 import { executeBlock } from '#evm/block/execute-block.ts'
+import type { MissingState } from '#evm/stateless/speculative-state.ts'
+import { assert } from '#lib/assert.ts'
 import { equalBytes, toHex } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Compressor } from '#io/compress.ts'
@@ -32,7 +36,8 @@ import {
   toEncodedFrame,
   buildPayload,
   checkFeedFrame,
-  rejectBlock,
+  executeOrReject,
+  provenFrame,
   createConfigParser,
 } from './shared.ts'
 import type { PayloadExtras } from './engine-payload.ts'
@@ -41,10 +46,10 @@ import {
   type ExecutorReply,
   type ExecutorRequest,
   type BlockRejection,
-  type DecodedInput,
+  type ExecutionResult,
   serveExecutor,
 } from './messages.ts'
-import { type PrefetchBlock, withPrefetch } from './prefetch.ts'
+import type { PrefetchBlock } from './prefetch.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 
 /** The master's store can always undo at least this many blocks, finalized or not. */
@@ -61,9 +66,6 @@ export interface ExecutorDeps {
   readonly metrics: MasterMetrics
   readonly prefetch?: PrefetchBlock | undefined
 }
-
-/** The default: blocks come from a client, and only their execution vouches for their senders. */
-const CLAIMED = { senders: 'claimed', source: 'execute' } as const
 
 const NO_STATE = { accounts: [], slots: [], codes: [] } as const
 
@@ -86,33 +88,19 @@ export function createExecutor(
   const { store, genesis, metrics } = deps
   let finalizedNumber = 0
   const deferred = new DeferredCommit(deps)
-  const execute = ({ block, unprovenState, hasFallback, ...more }: DecodedInput) => {
-    const startedMs = deps.clock.nowMs()
-    const outcome =
-      unprovenState === undefined
-        ? verifyBlock(block, { ...CLAIMED, ...more }, deps)
-        : withSnapshot(store, (snapshot) => {
-            const { number, timestamp } = block.header
-            const view = snapshot.stateAt(number - 1)
-            const hasCode = (hash: Uint8Array): boolean => view.code(hash) !== undefined
-            return executeUnproven(block, {
-              rules: genesis.config.rulesAt(number, timestamp),
-              unprovenState,
-              hasCode,
-            })
-          })
-    if ('missing' in outcome) return outcome
-    if ('rejection' in outcome && hasFallback) return outcome
-    if ('rejection' in outcome) return rejectBlock(outcome.rejection, deps)
-    const { frame } = outcome
+  /** Checks the state root of a child of the head, and schedules its commit. */
+  const extend = (frame: Frame): ExecutionResult => {
     const proof = proveRoot(frame, store)
-    if ('rejection' in proof) return hasFallback ? proof : rejectBlock(proof.rejection, deps)
+    if ('rejection' in proof) return proof
     const encoded = toEncodedFrame(frame, deps.compress)
     deferred.schedule(encoded.block, () => commit({ frame, ...proof }, store, finalizedNumber))
-    metrics.blocksExecuted.add(1)
-    metrics.head.set(block.header.number)
-    metrics.blockExecutionDuration.observe((deps.clock.nowMs() - startedMs) / 1_000)
+    metrics.blocksProven.add(1, { source: frame.source })
+    metrics.head.set(encoded.block.number)
     return { frame: encoded }
+  }
+  const commitParentOf = ({ parentHash }: Header): void => {
+    deferred.flush()
+    assert(parentHash === headOf(store).hash, 'a block is proven on its parent')
   }
   serveExecutor(mailbox, {
     open({ identity, baseHeader }) {
@@ -122,11 +110,33 @@ export function createExecutor(
       store.initialise(identity, { ...state, config: genesis.config, header: headerFromRlp(baseHeader) })
       return headOf(store)
     },
-    execute({ chainConfig, ...input }) {
-      deferred.flush()
+    execute(input) {
+      const { chainConfig, unprovenState, senders = 'claimed', source = 'execute' } = input
+      commitParentOf(input.block.header)
+      const startedMs = deps.clock.nowMs()
       genesis.config = chainConfig === undefined ? given.genesis.config : configOf(chainConfig)
       const prefetching = { config: genesis.config, prefetch: deps.prefetch }
-      return withPrefetch(input.block, prefetching, (block) => execute({ ...input, block }))
+      const outcome = executeOrReject<{ readonly missing: MissingState }>(
+        input,
+        prefetching,
+        (block, rules) =>
+          withSnapshot(store, (snapshot) => {
+            if (unprovenState === undefined) return verifyBlock(block, { rules, senders, source }, snapshot)
+            const view = snapshot.stateAt(block.header.number - 1)
+            const hasCode = (hash: Uint8Array): boolean => view.code(hash) !== undefined
+            return executeUnproven(block, { rules, unprovenState, hasCode })
+          }),
+      )
+      if (!('frame' in outcome)) return outcome
+      const result = extend(outcome.frame)
+      if ('rejection' in result) return result
+      metrics.blocksExecuted.add(1)
+      metrics.blockExecutionDuration.observe((deps.clock.nowMs() - startedMs) / 1_000)
+      return result
+    },
+    accept({ before: _, ...proven }) {
+      commitParentOf(proven.block.header)
+      return extend(provenFrame(proven))
     },
     apply(named) {
       deferred.flush()
@@ -201,36 +211,30 @@ function commit(
   })
 }
 
-/**
- * Executes a block on the store's head and checks it against its header. An invalid block is a normal result;
- * an exception means a bug or a corrupt store.
- */
+/** Executes a block on the store's head and checks it against its header. */
 function verifyBlock(
   block: Block,
-  origin: Pick<Frame, 'senders' | 'source'>,
-  { store, genesis }: ExecutorDeps,
-): { frame: Frame } | { rejection: BlockRejection } {
-  const { header } = block
-  return withSnapshot(store, (snapshot) => {
-    const { head } = snapshot.heads
-    const checked = checkBlock(block, genesis.config.rulesAt(header.number, header.timestamp), {
-      parent: head,
-      view: snapshot.stateAt(head.number),
-      trie: snapshot.trieRows(),
-    })
-    if (checked.kind === 'different') return { rejection: { block: refOf(header), ...checked.difference } }
-    const frame: Frame = {
-      block,
-      receipts: checked.receipts,
-      encodedReceipts: checked.encodedReceipts,
-      delta: checked.delta,
-      deltaHash: checked.deltaHash,
-      ...origin,
-      // The caller verifies the state root.
-      level: snapshot.trieRows() === undefined ? 'receipts' : 'root',
-    }
-    return { frame }
+  { rules, ...origin }: Pick<Frame, 'senders' | 'source'> & { readonly rules: Rules },
+  snapshot: Snapshot,
+): { readonly frame: Frame } | { readonly difference: Difference } {
+  const { head } = snapshot.heads
+  const checked = checkBlock(block, rules, {
+    parent: head,
+    view: snapshot.stateAt(head.number),
+    trie: snapshot.trieRows(),
   })
+  if (checked.kind === 'different') return { difference: checked.difference }
+  const frame: Frame = {
+    block,
+    receipts: checked.receipts,
+    encodedReceipts: checked.encodedReceipts,
+    delta: checked.delta,
+    deltaHash: checked.deltaHash,
+    ...origin,
+    // The caller verifies the state root.
+    level: snapshot.trieRows() === undefined ? 'receipts' : 'root',
+  }
+  return { frame }
 }
 
 /**

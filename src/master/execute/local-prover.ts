@@ -27,7 +27,7 @@ import { checkBlock } from '#evm/block/check-block.ts'
 import { frameOf, withdrawalsDifference } from '#evm/block/derive-block.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import { equalBytes, fromHex, toHex } from '#lib/bytes.ts'
-import { messageOf } from '#lib/fault.ts'
+import { faultCode, messageOf } from '#lib/fault.ts'
 import { unpaced } from '#lib/pace.ts'
 import type { Compressor } from '#io/compress.ts'
 import type { Row } from '#io/storage/key-value.ts'
@@ -113,6 +113,7 @@ export class LocalProver {
     try {
       return inSnapshot(this.#store, read)
     } catch (error) {
+      if (faultCode(error) === 'wasm/trap') throw error // the EVM has failed, not the store
       return { obstacle: 'error', reason: `cannot read the store: ${messageOf(error)}` }
     }
   }

@@ -4,7 +4,7 @@
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { RawBlock } from '#chain/block/block-rlp.ts'
-import type { Block, Level } from '#chain/block/frame.ts'
+import type { Block, Frame, Level } from '#chain/block/frame.ts'
 import type { UnprovenState } from '#evm/stateless/derive-unproven.ts'
 import type { Proofs } from '#evm/stateless/derive-by-proofs.ts'
 import type { MissingState } from '#evm/stateless/speculative-state.ts'
@@ -30,15 +30,18 @@ export interface EncodedFrame {
 export type FeedFrame = Omit<FramePart, 'kind' | 'index' | 'count'>
 
 /**
- * Why a block was rejected. `field` names the mismatching header field, and the values are hex or decimal
- * text. Two values of `field` do not mean that the block is invalid: `witness` reports state that its witness
- * lacks, and `fork` a fork that is too old for witnesses.
+ * Why execution has not reproduced a block. `field` names the mismatching header field, and the values are hex or
+ * decimal text. `witness` reports state that the witness lacks, and `execution` an error that was thrown.
  */
 export interface BlockRejection {
   readonly block: BlockRef
   readonly field: string
   readonly expected: string
   readonly computed: string
+  /** Set if execution lacked some of its input, so that the failure says nothing about the block or the rules. */
+  readonly isInconclusive?: true
+  /** The delta that execution has produced, if only its state root is wrong or could not be computed. */
+  readonly deltaHash?: Hex
 }
 
 export interface ExecutionInput {
@@ -54,12 +57,12 @@ export interface ExecutionInput {
   readonly isLocal?: true
   /** The current chain config as in {@link StatelessStart}, if it may have changed since the start. */
   readonly chainConfig?: string
-  /**
-   * Set if the caller will try again after a rejection, with other state or with the block as JSON. The
-   * rejection is then not logged as an error.
-   */
-  readonly hasFallback?: true
+  /** Set if the rules are not trusted. The frame is then marked, and must prove its state root. */
+  readonly withoutRules?: { readonly clientJson: Frame['clientJson'] }
 }
+
+/** A block whose parts have been proven without executing it. */
+export type ProvenBlock = Omit<Frame, 'deltaHash' | 'level'>
 
 export type DecodedInput = Omit<ExecutionInput, 'block'> & { readonly block: Block }
 
@@ -110,6 +113,8 @@ interface ExecutorMethods extends LocalStoreMethods {
    * `trace` cause it.
    */
   execute: { params: ExecutionInput; result: ExecutionResult | { missing: MissingState } }
+  /** Makes a proven child of the head the new head. A store with a trie checks the state root again. */
+  accept: { params: ProvenBlock; result: ExecutionResult }
   /** Applies another master's verified frame on top of the head. `why` is set if it was rejected. */
   apply: { params: FeedFrame; result: { reason?: string } }
   /**

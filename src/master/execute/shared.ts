@@ -2,20 +2,29 @@
  * Request handling shared by the stateful and stateless executors: encoding, checking and comparing frames,
  * rejecting blocks, and building Engine API payloads.
  */
-import { describeBlock } from '#chain/block/block-ref.ts'
 import { type Block, type Frame, refOf } from '#chain/block/frame.ts'
+import { hasUnknownParts } from '#chain/block/opaque.ts'
 import { requestsHash } from '#chain/block/roots.ts'
-import { type ChainConfig, hasReached } from '#chain/fork/rules.ts'
+import { deltaHash } from '#chain/delta/delta-hash.ts'
+import { type ChainConfig, hasReached, isActive, type Rules } from '#chain/fork/rules.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
+import type { Mismatch } from '#evm/block/derive-block.ts'
 import { depositsIn } from '#evm/block/requests.ts'
 import { concatBytes, equalBytes, toHex } from '#lib/bytes.ts'
+import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Compressor } from '#io/compress.ts'
-import type { Logger } from '#io/logger.ts'
-import type { MasterMetrics } from '#master/metrics.ts'
 import { encodeFrame } from '#feed/codec/frame.ts'
 import { checkFrame } from '#feed/codec/frame-check.ts'
 import { newPayload, type PayloadExtras, noPayloadReason } from './engine-payload.ts'
-import type { EncodedFrame, FeedFrame, PayloadResult, BlockRejection } from './messages.ts'
+import type {
+  BlockRejection,
+  EncodedFrame,
+  ExecutionInput,
+  FeedFrame,
+  PayloadResult,
+  ProvenBlock,
+} from './messages.ts'
+import { withPrefetch } from './prefetch.ts'
 import { type DeltaDifference, firstDifference } from '#chain/delta/delta-difference.ts'
 import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
 
@@ -31,19 +40,77 @@ export function toEncodedFrame(frame: Frame, compress: Compressor): EncodedFrame
   }
 }
 
-const WRONG_BLOCK = 'block does not match its header; not publishing it, and staying at its parent'
-const WRONG_WITNESS = 'witness from execution client lacks state that the block reads; staying at its parent'
+/** Builds the frame of a block that was proven without executing it. */
+export function provenFrame(proven: ProvenBlock): Frame {
+  return { ...proven, deltaHash: deltaHash(proven.delta), level: 'root' }
+}
 
-/** Logs and counts a rejected block. */
-export function rejectBlock(
-  rejection: BlockRejection,
-  { log, metrics }: { readonly log: Logger; readonly metrics: MasterMetrics },
-): { rejection: BlockRejection } {
-  metrics.blocksRejected.add(1)
-  const { block, field, expected, computed } = rejection
-  const fields = { block: describeBlock(block), field, expected, computed }
-  log.error(field === 'witness' ? WRONG_WITNESS : WRONG_BLOCK, fields)
-  return { rejection }
+/**
+ * Decodes a block and calls `execute` with it and its rules. An error in execution rejects the block instead of
+ * ending the master, which can still prove it in another way.
+ *
+ * @throws Fault master/client-bad-response, store/*
+ */
+export function executeOrReject<T extends object>(
+  { block, withoutRules }: ExecutionInput,
+  deps: Parameters<typeof withPrefetch>[1],
+  execute: (block: Block, rules: Rules) => T | Executed | Mismatch,
+): T | Executed | { readonly rejection: BlockRejection } {
+  const { header } = block
+  const reject = (details: Omit<BlockRejection, 'block'>) => ({
+    rejection: { block: refOf(header), ...details },
+  })
+  try {
+    const rules = deps.config.rulesAt(header.number, header.timestamp)
+    const outcome = withPrefetch(block, deps, (decoded) => execute(decoded, rules))
+    if (isMismatch(outcome)) {
+      return reject({
+        ...outcome.difference,
+        ...(outcome.deltaHash && { deltaHash: toHex(outcome.deltaHash) }),
+        ...(lacksInput(outcome, rules) && { isInconclusive: true }),
+      })
+    }
+    if (withoutRules === undefined || !isExecuted(outcome)) return outcome
+    const { frame } = outcome
+    if (frame.level !== 'root') {
+      const computed = 'none, because the store has no trie (--trie)'
+      return reject({
+        field: 'stateRoot',
+        expected: toHex(header.stateRoot),
+        computed,
+        deltaHash: toHex(frame.deltaHash),
+      })
+    }
+    const { clientJson } = withoutRules
+    return { ...outcome, frame: { ...frame, withoutRules: true, ...(clientJson && { clientJson }) } }
+  } catch (error) {
+    if (/^(master|store)\//.test(faultCode(error) ?? '')) throw error
+    return reject({ field: 'execution', expected: 'a result', computed: messageOf(error) })
+  }
+}
+
+interface Executed {
+  readonly frame: Frame
+}
+
+function isExecuted(outcome: object): outcome is Executed {
+  return 'frame' in outcome
+}
+
+function isMismatch(outcome: object): outcome is Mismatch {
+  return 'difference' in outcome
+}
+
+/**
+ * Returns whether a mismatch may be due to input that the master does not have. `before` means a corrupt local store.
+ * Before Cancun a block may need all slots of a contract that it creates again, and some chains change state by
+ * transactions that no block contains.
+ */
+function lacksInput({ difference: { field }, ...executed }: Mismatch, rules: Rules): boolean {
+  if ((field === 'witness' && executed.deltaHash === undefined) || field === 'before') return true
+  return (
+    (field === 'transactions' && !isActive(rules, 'cancun')) || rules.set.hasUnprovenTransactions === true
+  )
 }
 
 /** Checks and decodes another master's frame, or returns why it cannot be applied. */
@@ -83,7 +150,8 @@ export function buildPayload(
   const verdict = checkFrame(feedFrame.bytes, feedFrame, 'strict', parts.compress)
   if (verdict.kind === 'bad') return { kind: 'never', reason: verdict.reason }
   const { block, receipts } = verdict.frame
-  const isUnknown = parts.config.unknownForks.some((fork) => hasReached(block.header, fork))
+  const isUnknown =
+    hasUnknownParts(verdict.frame) || parts.config.unknownForks.some((fork) => hasReached(block.header, fork))
   const reason = isUnknown ? 'this release does not support its fork' : noPayloadReason(block)
   if (reason !== undefined) return { kind: 'never', reason }
   const outside = withoutExecution(block, receipts, parts.config) ?? parts.execute(block)

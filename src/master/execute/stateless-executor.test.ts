@@ -145,8 +145,24 @@ test('the stateless executor uses the chain config that comes with a block', asy
   await begin(executor, chain)
   const old = JSON.stringify({ ...JSON.parse(chainConfig), cancunTime: 9e9, pragueTime: 9e9, osakaTime: 9e9 })
   const outcome = await executeComplete({ ...one, chainConfig: old }, executor)
-  assert.equal('rejection' in outcome && outcome.rejection.field, 'fork')
+  assert.equal('rejection' in outcome && outcome.rejection.field, 'requestsHash')
   await frameOf(executor, { ...one, chainConfig })
+})
+
+test('the stateless executor rejects a block whose execution throws, and accepts it once it is proven', async () => {
+  const chain = createChain(2)
+  const [one, two] = chain.blocks
+  assert.ok(one)
+  const [executor, reference] = [createExecutor(), createExecutor()]
+  await Promise.all([begin(executor, chain), begin(reference, chain)])
+  const unknown = JSON.stringify({ ...JSON.parse(chainConfig), moonTime: 1 })
+  assert.partialDeepStrictEqual(await executeComplete({ ...one, chainConfig: unknown }, executor), {
+    rejection: { field: 'execution' },
+  })
+  const executed = await frameOf(reference, one)
+  assert.deepEqual(await executor.request('accept', decodeFrame(executed.bytes, stored)), { frame: executed })
+  assert.ok(two)
+  await frameOf(executor, { ...two, chainConfig })
 })
 
 /** Copies slot 1 to slot 0, and writes 7 to slots 2 and 3 without reading them. */

@@ -3,11 +3,12 @@
  * comes with the state that it reads, such as its witness, or is proven on the local store (`local-prover.ts`).
  * A restart or a long outage therefore costs nothing: the follower supplies the chain to continue from.
  */
-import { type Frame, refOf } from '#chain/block/frame.ts'
+import type { Frame } from '#chain/block/frame.ts'
 import type { ChainConfig, Rules } from '#chain/fork/rules.ts'
 import { deriveBlock } from '#evm/block/derive-block.ts'
 import { deriveByProofs } from '#evm/stateless/derive-by-proofs.ts'
 import { deriveUnproven } from '#evm/stateless/derive-unproven.ts'
+import type { MissingState } from '#evm/stateless/speculative-state.ts'
 import { assert } from '#lib/assert.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Compressor } from '#io/compress.ts'
@@ -20,7 +21,8 @@ import {
   toEncodedFrame,
   buildPayload,
   checkFeedFrame,
-  rejectBlock,
+  executeOrReject,
+  provenFrame,
   createConfigParser,
 } from './shared.ts'
 import {
@@ -29,9 +31,10 @@ import {
   serveExecutor,
   type DecodedInput,
   type ExecutionInput,
+  type StoreObstacle,
 } from './messages.ts'
 import { LocalProver } from './local-prover.ts'
-import { type PrefetchBlock, withPrefetch } from './prefetch.ts'
+import type { PrefetchBlock } from './prefetch.ts'
 import { RecentChain } from './recent-chain.ts'
 
 export interface StatelessExecutorDeps {
@@ -74,19 +77,25 @@ export function createStatelessExecutor(
     return opened
   }
   let local: (Omit<OpenStore, 'store'> & { readonly prover: LocalProver }) | undefined
-  const rulesFor = ({ block: { header }, chainConfig }: ExecutionInput): Rules => {
+  /** Returns the config for a child of the head. */
+  const configFor = ({ block, chainConfig }: Pick<ExecutionInput, 'block' | 'chainConfig'>): ChainConfig => {
     const { chain } = current()
-    assert(header.parentHash === chain.head.hash, 'a block is executed on its parent')
+    assert(block.header.parentHash === chain.head.hash, 'a block is executed on its parent')
     if (chainConfig !== undefined) opened = { config: configOf(chainConfig), chain }
-    return current().config.rulesAt(header.number, header.timestamp)
+    return current().config
   }
-  const accept = (verified: Frame, startedMs: number) => {
+  const extend = (verified: Frame) => {
     const frame = toEncodedFrame(verified, compress)
     current().chain.add(frame.block)
-    metrics.blocksExecuted.add(1)
+    metrics.blocksProven.add(1, { source: verified.source })
     metrics.head.set(frame.block.number)
-    metrics.blockExecutionDuration.observe((clock.nowMs() - startedMs) / 1_000)
     return { frame }
+  }
+  const extendExecuted = (verified: Frame, startedMs: number) => {
+    const result = extend(verified)
+    metrics.blocksExecuted.add(1)
+    metrics.blockExecutionDuration.observe((clock.nowMs() - startedMs) / 1_000)
+    return result
   }
   serveExecutor(mailbox, {
     open({ statelessStart }) {
@@ -98,38 +107,41 @@ export function createStatelessExecutor(
     },
     execute(requested) {
       const startedMs = clock.nowMs()
-      const rules = rulesFor(requested)
-      const outcome = withPrefetch(requested.block, current(), (block) =>
-        derive({ ...requested, block }, rules),
+      const outcome = executeOrReject<{ readonly missing: MissingState }>(
+        requested,
+        { config: configFor(requested) },
+        (block, rules) => derive({ ...requested, block }, rules),
       )
-      if ('missing' in outcome) return outcome
-      if ('difference' in outcome) {
-        const rejection = { block: refOf(requested.block.header), ...outcome.difference }
-        return requested.hasFallback && rejection.field === 'witness'
-          ? { rejection }
-          : rejectBlock(rejection, deps)
-      }
+      if (!('frame' in outcome)) return outcome
       local?.prover.remember(outcome.frame)
-      return accept(outcome.frame, startedMs)
+      return extendExecuted(outcome.frame, startedMs)
     },
     prove(requested) {
-      const { block, hasFallback } = requested
       const startedMs = clock.nowMs()
       if (local === undefined) return STORE_CLOSED
       const { prover, prefetch } = local
-      const rules = rulesFor(requested)
-      const { config, chain } = current()
-      const outcome = withPrefetch(block, { config, prefetch }, (decoded) =>
-        prover.prove(decoded, rules, chain.head),
+      const outcome = executeOrReject<StoreObstacle>(
+        requested,
+        { config: configFor(requested), prefetch },
+        (block, rules) => {
+          const proof = prover.prove(block, rules, current().chain.head)
+          if ('frame' in proof && proof.isFlatStateWrong)
+            deps.log.warn(WRONG_FLAT_STATE, { block: block.header.number })
+          return proof
+        },
       )
-      if ('obstacle' in outcome) return outcome
-      if ('difference' in outcome) {
-        const rejection = { block: refOf(block.header), ...outcome.difference }
-        return hasFallback ? { rejection } : rejectBlock(rejection, deps)
-      }
-      if (outcome.isFlatStateWrong) deps.log.warn(WRONG_FLAT_STATE, { block: block.header.number })
+      if (!('frame' in outcome)) return outcome
       metrics.blocksProvenLocally.add(1)
-      return accept(outcome.frame, startedMs)
+      return extendExecuted(outcome.frame, startedMs)
+    },
+    accept(proven) {
+      assert(
+        proven.block.header.parentHash === current().chain.head.hash,
+        'a block is accepted on its parent',
+      )
+      const frame = provenFrame(proven)
+      local?.prover.remember(frame)
+      return extend(frame)
     },
     checkStore() {
       if (local === undefined) {

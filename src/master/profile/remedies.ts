@@ -2,6 +2,7 @@
  * Remedies: how to make each execution client offer what it lacks. This is the only place where anything depends
  * on a client's name, and it yields only text. `npm run check` enforces that.
  */
+import type { Source } from '#chain/block/frame.ts'
 import {
   type ClientProfile,
   lacksRecentBlocks,
@@ -128,6 +129,29 @@ export function explainNoState(profile: ClientProfile): {
     problem: `the execution client serves no debug_executionWitness${'reason' in witness ? ` (${witness.reason})` : ''}, and ${proofs}`,
     remedy: `${remedyFor('witness', profile)}; or ${remedyFor('proofs', profile)}`,
   }
+}
+
+/** Why a step has not proven a block. `block` is the proof of its body and receipts, and `store` the master's trie. */
+export interface ProofFailure {
+  readonly source: Source | 'execution' | 'block' | 'store'
+  readonly reason: string
+}
+
+/** Explains why nothing proves a block, with a remedy for each step that was tried. */
+export function explainStop(
+  failures: readonly ProofFailure[],
+  profile: Pick<ClientProfile, 'version'>,
+): string {
+  const remedies: Partial<Record<ProofFailure['source'], string | undefined>> = {
+    execution: "upgrade drover if the chain has forked, or else compare the chain's config with the client's",
+    block: `check the client's database and any proxy in front of it; for raw blocks and receipts, ${remedyFor('debug', profile)}`,
+    bal: 'none before a fork has added block access lists',
+    outcome: 'with reth, connect over IPC, or add reth and debug to its --http.api',
+    walk: remedyFor('snap', profile) ?? 'none, because this client has no snap/1',
+    hints: `${remedyFor('debug', profile)}, and ${remedyFor('proofs', profile)}`,
+    store: "stop the master and delete its store, whose state is not the chain's",
+  }
+  return failures.map(({ source, reason }) => `${source}: ${reason} (remedy: ${remedies[source]})`).join('; ')
 }
 
 /** Describes a window of recent blocks. */

@@ -15,7 +15,10 @@ import { retryingClient } from '#master/client/retrying-client.ts'
 import { identify } from '#master/client/identify.ts'
 import { applyFromFeed } from '#master/feed/from-feed.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
+import type { ClientPeerOptions } from '#master/client/client-peer.ts'
+import type { EngineClient } from '#master/client/engine-client.ts'
 import { ProfileTracker } from '#master/profile/tracker.ts'
+import { createChangeSources } from './change-sources.ts'
 import { checkExpectedChain, checkSameChain, type ExpectedChain, foreignFeedFault } from './chain-check.ts'
 import { rawOrJson } from './raw-or-json.ts'
 import { rewindUnpublished } from './rewind-unpublished.ts'
@@ -30,6 +33,8 @@ export function executeSource(
   genesis: GenesisBlock,
   deps: Omit<RoundDeps, 'executor'> & {
     readonly expected?: ExpectedChain | undefined
+    readonly peer?: ClientPeerOptions | undefined
+    readonly engine?: EngineClient | undefined
     readonly trustRulesAt?: number | undefined
   },
 ): Source {
@@ -70,6 +75,7 @@ export function executeSource(
         ...(isDev
           ? localWithDevFallback(client, deps)
           : localStrategy(client, { profile, rules, log: deps.log })),
+        changeSources: (signal) => createChangeSources(client, { ...deps, profile }, signal),
         applyFromFeed,
       }
     },
@@ -116,7 +122,7 @@ function localWithDevFallback(client: ExecutionClient, deps: Omit<RoundDeps, 'ex
     },
     async execute(fetched, executor) {
       if (fetched.unprovenState !== undefined) return fallback.execute(fetched, executor)
-      const outcome = await executeComplete({ ...fetched, hasFallback: true }, executor)
+      const outcome = await executeComplete(fetched, executor)
       if ('frame' in outcome) return outcome
       const { number, hash } = fetched.block.header
       const unproven = await fallback.fetch(hash)

@@ -2,7 +2,7 @@
  * The switch between a master's local store and its client's state. It is made for each block: a block that the
  * store cannot prove is fetched again with its witness, so no block is lost or delayed by more than that.
  *
- * Invariant: a block that has failed on the store is published only after its witness has proven it.
+ * Invariant: a block that has failed on the store is published only after the client's data has proven it.
  */
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
@@ -54,24 +54,20 @@ function withLocalStore(
   const executeRawOrJson = rawOrJson(client, log)
 
   /** Executes the same JSON response, because a block that fails with a wrong one says nothing about the store. */
-  const withClientState = async ({ block, chainConfig }: ExecutionInput, executor: ExecutorClient) => {
+  const withClientState = async (
+    { block, isLocal: _, ...rest }: ExecutionInput,
+    executor: ExecutorClient,
+  ) => {
     const withState = await fallback.fetch(block.header.hash)
     if (withState === 'gap') return 'gap'
     if (withState === undefined) throw droppedBlock(block.header.number)
-    return fallback.execute(
-      { ...withState, ...(!('rlp' in block) && { block }), ...(chainConfig && { chainConfig }) },
-      executor,
-    )
+    return fallback.execute({ ...withState, ...rest, ...(!('rlp' in block) && { block }) }, executor)
   }
 
   /** Finds out whether the block or the store is wrong. */
   const retryRejected = async (input: ExecutionInput, executor: ExecutorClient, failed: ExecutionResult) => {
     const outcome = await withClientState(input, executor)
-    if (outcome === 'gap') {
-      // It must not be skipped or published without a root. This attempt logs the rejection.
-      const last = await executor.request('prove', input)
-      return 'obstacle' in last ? failed : last
-    }
+    if (outcome === 'gap') return failed // it must not be skipped, or published without a root
     if ('frame' in outcome)
       store.reportWrongState(`block ${input.block.header.number} is valid, but fails on the store's state`)
     return outcome
@@ -93,9 +89,11 @@ function withLocalStore(
       if (!given.isLocal) return fallback.execute(given, executor)
       const canRetry = hasFallback()
       const { input: fetched, outcome } = await executeRawOrJson(given, (input) =>
-        executor.request('prove', canRetry ? { ...input, hasFallback: true } : input),
+        executor.request('prove', input),
       )
       if ('frame' in outcome) return outcome
+      // Rules that are not trusted are a likelier cause than the store, and a witness costs the client an execution.
+      if ('rejection' in outcome && given.withoutRules) return outcome
       if ('rejection' in outcome) return canRetry ? retryRejected(fetched, executor, outcome) : outcome
       store.reportObstacle(outcome)
       if (!canRetry) throw notReady(outcome.reason)

@@ -27,7 +27,7 @@ export function rawOrJson(client: ExecutionClient, log: Logger): ExecuteRawOrJso
   return async (given, execute) => {
     if (!('rlp' in given.block)) return { input: given, outcome: await execute(given) }
     try {
-      const outcome = await execute({ ...given, hasFallback: true })
+      const outcome = await execute(given)
       if ('frame' in outcome) wrongRaw.resolved()
       if (!('rejection' in outcome)) return { input: given, outcome }
     } catch (error) {

@@ -14,7 +14,9 @@ import type { ReadBack } from '#master/feed/read-back.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
 import type { StoreIdentity } from '#store/identity.ts'
 import type { RulesTracker } from './chain-config.ts'
+import type { ChangeSource } from './changes/change-source.ts'
 import type { LocalStoreDeps } from './local-store.ts'
+import type { StateRetention } from './state-retention.ts'
 
 /** How a stateless master fetches the parent state that a block reads. */
 export interface StateStrategy extends Pick<ChainSource, 'fetch' | 'execute'> {
@@ -66,6 +68,10 @@ export interface ChainSource {
    * `fetch`.
    */
   execute(fetched: ExecutionInput, executor: ExecutorClient): Promise<ExecutionResult | 'gap'>
+  /** Creates the sources of state changes for blocks that are not executed, in the order of preference. */
+  changeSources(signal: AbortSignal): readonly ChangeSource[]
+  /** Undefined for a master with `--genesis`, whose feed cannot skip a gap. */
+  readonly retention?: Pick<StateRetention, 'gapIfPruned'>
   /**
    * Advances the executor along the cluster's chain up to `upTo` without executing blocks, and returns its
    * head.

@@ -11,7 +11,7 @@ import type { Clock } from '#io/clock.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchRef } from '#master/client/fetch.ts'
 import { fetchClaims } from '#master/profile/probe.ts'
-import { oldestAt } from '#master/profile/profile.ts'
+import { oldestAt, PROOF_WINDOW_BLOCKS_MIN } from '#master/profile/profile.ts'
 import type { ProfileTracker } from '#master/profile/tracker.ts'
 
 /** How long a block must be refused before it counts as a gap. */
@@ -22,6 +22,7 @@ const REFUSED_BLOCKS_MAX = 1_024
 
 /** Block numbers. A client may have the values of all blocks, but only the recent tries. */
 interface Oldest {
+  readonly head: number
   /** By the client's own report, or 0 if it makes none. */
   readonly claimed: number
   readonly withValues: number
@@ -54,7 +55,7 @@ export class StateRetention {
     const claimed = claims.state?.oldest ?? 0
     const withValues = Math.max(claimed, state.kind === 'refused' ? 0 : oldestAt(state, head))
     const withProofs = Math.max(withValues, claims.stateproofs?.oldest ?? 0, oldestAt(stateproofs, head))
-    return { claimed, withValues, withProofs }
+    return { head, claimed, withValues, withProofs }
   }
 
   /** Returns the result of `read`, or `gap` if it fails because the client has pruned the block's parent state. */
@@ -66,6 +67,16 @@ export class StateRetention {
       if (faultCode(error) !== 'master/client-error') throw error
       return this.gapOrThrow(block, error as Fault)
     }
+  }
+
+  /**
+   * Works like `gapOrThrow` for a block that no source proves, but returns undefined if pruning is not the cause. A
+   * client that has proofs only near its head may still offer other sources, so that window does not count.
+   */
+  async gapIfPruned(block: BlockRef, refusal: Fault): Promise<'gap' | undefined> {
+    const { head, withValues, withProofs } = await this.oldest()
+    const oldest = head - withProofs >= PROOF_WINDOW_BLOCKS_MIN ? withProofs : withValues
+    return block.number > oldest ? undefined : this.gapOrThrow(block, refusal)
   }
 
   /**

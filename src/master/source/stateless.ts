@@ -7,11 +7,13 @@ import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block
 import { Fault } from '#lib/fault.ts'
 import type { Generation } from '#feed/records/records.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
+import type { ClientPeerOptions } from '#master/client/client-peer.ts'
 import { fetchChainId, fetchGenesisHeader, fetchHead, fetchRef } from '#master/client/fetch.ts'
 import { retryingClient } from '#master/client/retrying-client.ts'
 import type { ExecutorClient } from '#master/execute/messages.ts'
 import { masterLimits } from '#master/limits.ts'
 import { fetchRules, requireAgreement, type RulesTracker, trackRules } from './chain-config.ts'
+import { createChangeSources } from './change-sources.ts'
 import type { Candidate, ClientChain } from './choose-rules.ts'
 import { chooseStrategy, noStateFault, type StrategyDeps } from './choose-strategy.ts'
 import { LocalStore, type LocalStoreHost } from './local-store.ts'
@@ -45,6 +47,7 @@ export function statelessSource(
     /** `waitMs` is how long a gap waits for the store. */
     readonly local?: { readonly host: LocalStoreHost; readonly waitMs: number } | undefined
     readonly expected?: ExpectedChain | undefined
+    readonly peer?: ClientPeerOptions | undefined
     readonly trustRulesAt?: number | undefined
   },
 ): Source {
@@ -102,6 +105,8 @@ export function statelessSource(
           return typeof fetched === 'object' ? { ...fetched, chainConfig } : fetched
         },
         execute: strategy.execute,
+        changeSources: (signal) => createChangeSources(client, { ...deps, heavy, profile }, signal),
+        retention,
         async applyFromFeed(own, upTo, feed) {
           const further = feed.readBack.canonical().findLast(({ number }) => number <= upTo)
           if (further === undefined || further.number <= own.number) return own

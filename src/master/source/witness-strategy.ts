@@ -85,7 +85,7 @@ export function witnessStrategy(
     },
     async execute(fetched, executor) {
       if (fetched.source !== undefined) return proofs.execute(fetched, executor)
-      const outcome = await executeComplete({ ...fetched, hasFallback: true }, executor)
+      const outcome = await executeComplete(fetched, executor)
       if (!('rejection' in outcome) || outcome.rejection.field !== 'witness') return outcome
       const { block, expected } = outcome.rejection
       log.debug('completing witness with eth_getProof', { block: block.number, missing: expected })

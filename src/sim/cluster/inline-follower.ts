@@ -37,7 +37,9 @@ type StatelessDeps = StatelessExecutorDeps &
  */
 export function createInlineFollower(
   { forgeFrom, ...options }: FollowerOptions & { readonly forgeFrom: number | undefined },
-  deps: Omit<FollowerDeps, 'executor' | 'source'> & (ExecutorDeps | StatelessDeps),
+  deps: Omit<FollowerDeps, 'executor' | 'source'> &
+    Pick<Parameters<typeof executeSource>[1], 'peer'> &
+    (ExecutorDeps | StatelessDeps),
 ): Follower {
   const [followerEnd, executorEnd] = mailboxPair<ExecutorRequest, ExecutorReply>()
   if ('store' in deps) createExecutor(executorEnd, deps)

@@ -63,6 +63,7 @@ export function withReplicaFallback(
         gap.resolved()
         return result
       }
+      if (fetched.withoutRules) return 'gap' // only a state root would prove the result
       const block = withRecoveredSenders(fetched.block)
       const unprovenState = await fetchReplicaState({ ...fetched, block }, revision())
       if (unprovenState === undefined) return 'gap'

@@ -17,8 +17,15 @@ const COUNTER_CODE = '0x5f546001015f556001545f5260205fa0'
 
 const word = (digits: string): string => `0x${digits.padStart(64, '0')}`
 
-/** Starts a real geth with one empty, finalized block. `pay` adds the block that the lies falsify. */
-export async function startWorld(): Promise<{ readonly net: Devnet; pay(): Promise<BuiltBlock> }> {
+/**
+ * Starts a real geth with one empty, finalized block. `pay` adds the block that the lies falsify.
+ *
+ * @param options.hasPeerPort if true, geth also serves snap/1
+ */
+export async function startWorld({ hasPeerPort = false } = {}): Promise<{
+  readonly net: Devnet
+  pay(): Promise<BuiltBlock>
+}> {
   const payer = new Wallet('payer')
   const storage = { [word('0')]: word(COUNT), [word('1')]: word(LOGGED) }
   const net = await Devnet.start({
@@ -27,7 +34,11 @@ export async function startWorld(): Promise<{ readonly net: Devnet; pay(): Promi
       [PAYEE]: { balance: `0x${BALANCE}` },
       [COUNTER]: { balance: '0x0', code: COUNTER_CODE, storage },
     },
+    nodes: 0,
   })
+  await net.addNode(
+    hasPeerPort ? { kind: 'ordinary', args: ['--http.api', 'eth,net,web3,debug,admin,testing'] } : {},
+  )
   const { hash } = await net.produce()
   return {
     net,
@@ -90,6 +101,28 @@ export const RAW_BLOCK_LIES = {
   'changes the header': inEmptyBlocks((block) => block.with(0, block[0].with(2, PAYER))),
   'adds an unknown transaction type': inEmptyBlocks((block) => block.with(1, ['0x6001'])),
   'appends a field': inEmptyBlocks((block) => [...block, []]),
+} as const satisfies Readonly<Record<string, Lie>>
+
+/** Changes the chain config that the client reports. */
+export const inConfig =
+  (change: object): Lie =>
+  (json, { method }) =>
+    method === 'admin_nodeInfo' || method === 'debug_chainConfig'
+      ? JSON.stringify(JSON.parse(json), (_, value) => (value?.chainId ? { ...value, ...change } : value))
+      : json
+
+/** Makes the chain one for which no release has rules. */
+export const WITHOUT_RULES = inConfig({ parlia: {} })
+
+const inRawReceipts =
+  (change: (receipts: Hex[]) => Hex[]): Lie =>
+  (json, { method }) =>
+    method === 'debug_getRawReceipts' ? JSON.stringify(change(JSON.parse(json))) : json
+
+/** Lies that leave the JSON of receipts as it is. */
+export const RAW_RECEIPT_LIES = {
+  'changes a raw log': inRawReceipts((all) => all.map((one) => one.replace(LOGGED, COUNT) as Hex)),
+  'drops a raw receipt': inRawReceipts((all) => all.slice(0, -1)),
 } as const satisfies Readonly<Record<string, Lie>>
 
 /** Encodes a trie leaf directly below the root, with a balance of 7. */

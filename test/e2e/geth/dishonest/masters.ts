@@ -1,0 +1,145 @@
+/** Production masters in the test's process, on a feed in memory that shows what replicas would receive. */
+import { randomBytes } from 'node:crypto'
+import { readFileSync } from 'node:fs'
+import '#test/support/wasm.ts'
+import type { Frame } from '#chain/block/frame.ts'
+import { parseGenesis } from '#chain/fork/genesis-file.ts'
+import { createPeerDialer } from '#devp2p/rlpx/dialer.ts'
+import { KeccakStream } from '#wasm/keccak-stream.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createHttpClient } from '#io/node/http/client.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { createWebSocketClient } from '#io/node/web-socket/client.ts'
+import { type Logger, silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
+import { decodeFrame } from '#feed/codec/frame.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
+import { createFeedMachine } from '#feed/fork-choice/machine.ts'
+import { createExecutionClient } from '#master/client/client.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import { createInlineFollower } from '#sim/cluster/inline-follower.ts'
+import { openStore } from '#store/open-store.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import { waitFor } from '#test/support/wait.ts'
+
+export interface MasterSetup {
+  readonly clientUrl: string
+  /** Whether it may connect to the client's P2P port. */
+  readonly hasPeer?: boolean
+  /** For a master with `--genesis`. `edit` changes the text of the file. */
+  readonly store?:
+    | {
+        readonly genesisFile: string
+        readonly hasTrie: boolean
+        readonly edit?: ((text: string) => string) | undefined
+      }
+    | undefined
+}
+
+export interface FeedView {
+  readonly head: number | undefined
+  readonly isDisputed: boolean
+  /** The block at which the last heartbeat says that its master has stopped. */
+  readonly stoppedAt: number | undefined
+  /** The first frame of each block number. */
+  readonly frames: ReadonlyMap<number, Frame>
+}
+
+/** Starts the masters of a new feed, whose quorum is all of them. */
+export function startMasters(setups: readonly MasterSetup[]) {
+  const feed = createMemoryRecordLog()
+  const read = createFeedReader(feed)
+  const lines: string[] = []
+  const note: Logger['error'] = (message, fields) => void lines.push(`${message} ${JSON.stringify(fields)}`)
+  const log = { ...silent, error: note, warn: note, info: note }
+  const abort = new AbortController()
+  const shared = { feed, log, agree: setups.length, signal: abort.signal }
+  const running = Promise.all(setups.map((setup) => runMaster(setup, shared)))
+  return {
+    logs: (): string => lines.join('\n'),
+    /** Resolves with the first result of `check` that is not undefined. */
+    async until<T>(what: string, check: (view: FeedView) => T | undefined): Promise<T> {
+      const waiting = waitFor(what, 60_000, async () => check(await read()))
+      return Promise.race([waiting, running.then(() => waiting)]).catch((cause: unknown) => {
+        throw new Error(`${what}:\n${lines.join('\n')}`, { cause })
+      })
+    },
+    async [Symbol.asyncDispose]() {
+      abort.abort()
+      await running
+    },
+  }
+}
+
+/** Returns all that a frame claims to have proven, whatever its source. */
+export function provenPartOf({ block, receipts, deltaHash, before }: Frame): object {
+  const { header, transactions, senders, ommers, withdrawals } = block
+  const raw = transactions.map((transaction) => transaction.raw)
+  return { header: header.rlp, raw, senders, ommers, withdrawals, receipts, deltaHash, before }
+}
+
+/** Returns a function that reads the new records and reports what fork choice has decided. */
+function createFeedReader(feed: RecordLog): () => Promise<FeedView> {
+  const machine = createFeedMachine()
+  const frames = new Map<number, Frame>()
+  let next = 0
+  let stoppedAt: number | undefined
+  return async () => {
+    for (const { bytes } of await feed.read(next, { maxBytes: 1e9 })) {
+      const record = decodeRecord(bytes)
+      machine.step(next++, record)
+      const { body } = record
+      if (body.kind === 'heartbeat') stoppedAt = body.stoppedAt
+      if (body.kind === 'framePart' && !frames.has(body.block.number))
+        frames.set(body.block.number, decodeFrame(body.bytes, stored))
+    }
+    return {
+      head: machine.heads()?.head.number,
+      isDisputed: machine.dispute() !== undefined,
+      stoppedAt,
+      frames,
+    }
+  }
+}
+
+async function runMaster(
+  { clientUrl: url, store, hasPeer }: MasterSetup,
+  { feed, log, agree, signal }: { feed: RecordLog; log: Logger; agree: number; signal: AbortSignal },
+): Promise<void> {
+  const [clock, random, http] = [createClock(), createRandom(), createHttpClient()]
+  const client = createExecutionClient(
+    { url, timeoutMs: 30_000 },
+    { clock, random, http, webSocket: createWebSocketClient(), log },
+  )
+  const edit = store?.edit ?? ((text: string) => text)
+  const state =
+    store === undefined
+      ? { heavy: client }
+      : {
+          store: openStore(memoryKeyValue(), { compress: stored, trie: store.hasTrie }),
+          genesis: parseGenesis(edit(readFileSync(store.genesisFile, 'utf8'))),
+        }
+  const master = createInlineFollower(
+    { id: url, clientId: url, cluster: 'lied-to', heartbeatMs: 500, agree, forgeFrom: undefined },
+    {
+      ...state,
+      client,
+      ...(hasPeer && {
+        peer: {
+          dialer: createPeerDialer(randomBytes(32), () => new KeccakStream()),
+          clientHost: '127.0.0.1',
+        },
+      }),
+      clock,
+      random,
+      log,
+      compress: stored,
+      metrics: createMasterMetrics(createMeterRegistry()),
+      openLog: async () => ({ ...feed, close: async () => {} }),
+    },
+  )
+  await master.run(signal).finally(() => http.close())
+}

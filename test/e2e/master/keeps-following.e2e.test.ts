@@ -1,0 +1,174 @@
+/**
+ * Promise P10 on a real geth: for every kind of master, and every reason why it may be unable to execute a block,
+ * the head moves and the frames prove the same as those of execution. A proxy causes each reason at block 2.
+ */
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { type MasterSetup, provenPartOf, startMasters } from '#test/e2e/geth/dishonest/masters.ts'
+import type { Lie } from '#test/e2e/geth/dishonest/proxy.ts'
+import { inConfig, WITHOUT_RULES } from '#test/e2e/geth/dishonest/world.ts'
+import { type BuiltBlock, Devnet, type Hex } from '#test/e2e/geth/devnet.ts'
+import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
+import { rpcCall } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/prerequisites.ts'
+import { type Call, startRpcServer } from '#test/support/rpc-server.ts'
+
+const HEAD = 3
+const REFUSAL = { error: { code: -32601, message: 'the method does not exist' } }
+/** Stores the result of CLZ, an opcode that Osaka has added. */
+const [CLZ, CLZ_CODE] = [`0x${'c1'.repeat(20)}` as Hex, '0x60011e5f55']
+const KINDS = ['witness', 'proofs', 'store', 'store with trie'] as const
+type Kind = (typeof KINDS)[number]
+
+interface Cause {
+  readonly kinds?: readonly Kind[]
+  readonly lie?: Lie
+  readonly refuses?: (call: Call) => boolean
+  /** Changes the genesis file of a master with a store. */
+  readonly edit?: (text: string) => string
+  /** The numbers of the blocks whose frames are without rules. */
+  readonly withoutRules: readonly number[]
+}
+
+function causesAt({ hash, parentHash, timestamp }: BuiltBlock): Record<string, Cause> {
+  const inBlock =
+    (method: string, change: (json: string) => string): Lie =>
+    (json, call) =>
+      call.method === method && call.params[0] === hash ? change(json) : json
+  const isProofBefore = ({ method, params }: Call): boolean =>
+    method === 'eth_getProof' && JSON.stringify(params).includes(parentHash)
+  const isWitness = ({ method, params }: Call): boolean =>
+    method === 'debug_executionWitness' && params[0] === hash
+  return {
+    'an unknown fork': { lie: inConfig({ moonTime: timestamp }), withoutRules: [2, 3] },
+    'a chain without a rule set': {
+      lie: WITHOUT_RULES,
+      edit: (text) => text.replace('"chainId"', '"parlia":{},$&'),
+      withoutRules: [1, 2, 3],
+    },
+    'a fork that no config names': {
+      lie: inConfig({ osakaTime: undefined }),
+      refuses: ({ method }) => method === 'eth_config' || method === 'eth_call',
+      edit: (text) => text.replace('"osakaTime":0,', ''),
+      withoutRules: [2, 3],
+    },
+    'a wrong sender': {
+      lie: inBlock('eth_getBlockByHash', (json) => json.replaceAll(/(?<="from":"0x)\w{4}/g, 'dead')),
+      withoutRules: [],
+    },
+    'JSON that cannot be decoded': {
+      kinds: ['witness', 'proofs'],
+      lie: inBlock('eth_getBlockByHash', (json) => json.replaceAll('"type":"0x2"', '"type":"0x60"')),
+      withoutRules: [2],
+    },
+    'a witness in an unknown format': {
+      kinds: ['witness'],
+      lie: inBlock('debug_executionWitness', () => '{"state":7}'),
+      withoutRules: [],
+    },
+    'an incomplete witness, and no proofs': {
+      kinds: ['witness'],
+      lie: inBlock('debug_executionWitness', (json) => JSON.stringify({ ...JSON.parse(json), state: [] })),
+      refuses: isProofBefore,
+      withoutRules: [2],
+    },
+    'neither a witness nor proofs': {
+      kinds: ['witness'],
+      refuses: (call) => isWitness(call) || isProofBefore(call),
+      withoutRules: [2],
+    },
+  }
+}
+
+test('the head moves although a block cannot be executed', needs('geth'), async (t) => {
+  const user = new Wallet('keeps following')
+  const net = await Devnet.start({
+    alloc: { ...fund(user), [CLZ]: { balance: '0x0', code: CLZ_CODE } },
+    nodes: 0,
+  })
+  t.after(() => net.stop())
+  const args = ['--http.api', 'eth,net,web3,debug,admin,testing']
+  const geth = await net.addNode({ kind: 'ordinary', args })
+  const produce = async (to: Hex) => net.produce({ txs: [await user.sign({ to, gas: 100_000n })] })
+  await produce(user.address)
+  const second = await produce(CLZ)
+  await produce(user.address)
+
+  const setupOf = async (kind: Kind, { lie, refuses, edit }: Partial<Cause>): Promise<MasterSetup> => {
+    const proxy = await startRpcServer('http', async (call) => {
+      if (refuses?.(call) || (kind === 'proofs' && call.method.startsWith('debug_executionWitness')))
+        return REFUSAL
+      const real = await rpcCall(geth.http, call.method, call.params)
+      return real.error || !lie ? real : { result: JSON.parse(lie(JSON.stringify(real.result), call)) }
+    })
+    t.after(() => proxy.stop())
+    const store = { genesisFile: net.genesisFile, hasTrie: kind === 'store with trie', edit }
+    return { clientUrl: proxy.url, hasPeer: true, store: kind.startsWith('store') ? store : undefined }
+  }
+  const framesAtHead = async (masters: ReturnType<typeof startMasters>) => [
+    ...(await masters.until('the head', ({ head, frames }) => (head === HEAD ? frames : undefined))).values(),
+  ]
+  const follow = async (...setups: MasterSetup[]) => {
+    await using masters = startMasters(setups)
+    return await framesAtHead(masters)
+  }
+
+  for (const kind of KINDS) {
+    const executed = (await follow(await setupOf(kind, {}))).map(provenPartOf)
+    for (const [name, cause] of Object.entries(causesAt(second)))
+      if ((cause.kinds ?? KINDS).includes(kind))
+        await t.test(`${kind}: ${name}`, async () => {
+          const frames = await follow(await setupOf(kind, cause))
+          assert.deepEqual(frames.map(provenPartOf), executed)
+          const flagged = frames.filter(({ withoutRules }) => withoutRules)
+          assert.deepEqual(
+            flagged.map(({ block, level }) => [block.header.number, level]),
+            cause.withoutRules.map((number) => [number, 'root']),
+          )
+        })
+  }
+
+  await t.test('a master with rules and one without agree in a quorum', async () => {
+    await follow(await setupOf('witness', {}), await setupOf('witness', { lie: WITHOUT_RULES }))
+  })
+
+  for (const kind of ['witness', 'store'] as const)
+    await t.test(`${kind}: a block that no source proves stops the head, until one does`, async () => {
+      let isRefusing = true
+      const refuses = ({ method, params }: Call): boolean =>
+        isRefusing && method === 'eth_getProof' && JSON.stringify(params).includes(second.parentHash)
+      const cause = causesAt(second)['a fork that no config names'] as Cause
+      const setup = await setupOf(kind, {
+        ...cause,
+        refuses: (call) => refuses(call) || !!cause.refuses?.(call),
+      })
+      await using masters = startMasters([{ ...setup, hasPeer: false }])
+      const stopped = await masters.until('the stop', (view) =>
+        view.stoppedAt && view.head === 1 ? view : undefined,
+      )
+      assert.deepEqual([stopped.stoppedAt, [...stopped.frames.keys()]], [2, [1]])
+      for (const source of ['execution', 'bal', 'outcome', 'walk', 'hints'])
+        assert.match(masters.logs(), new RegExp(`fork/stopped.*${source}: .*\\(remedy: `))
+      isRefusing = false
+      assert.equal((await framesAtHead(masters))[1]?.source, 'hints')
+      await masters.until('the end of the stop', ({ stoppedAt }) => stoppedAt === undefined || undefined)
+    })
+
+  await t.test('the sources of consecutive blocks are requested together', async () => {
+    const traced = new Set<unknown>()
+    const together = Promise.withResolvers<void>()
+    const { clientUrl } = await setupOf('witness', { lie: WITHOUT_RULES })
+    const proxy = await startRpcServer('http', async ({ method, params }) => {
+      if (method === 'debug_traceBlockByHash') {
+        if (traced.add(params[0]).size === HEAD) together.resolve()
+        await together.promise
+      }
+      return rpcCall(clientUrl, method, params)
+    })
+    t.after(() => proxy.stop())
+    await using masters = startMasters([{ clientUrl: proxy.url }])
+    await framesAtHead(masters)
+    assert.equal(traced.size, HEAD)
+    assert.equal(masters.logs().match(/changed the source/g)?.length, 1)
+  })
+})
