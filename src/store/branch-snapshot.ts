@@ -287,7 +287,7 @@ export function stateAfter(base: StateView, frames: readonly BlockChanges[], pac
   return {
     account: (address, out) => state.account(address, out),
     slot: (address, slot, out) => state.slot(address, slot, out),
-    hasStorage: (address) => state.hasStorage(address),
+    ...(base.hasStorage && { hasStorage: (address: Address) => state.hasStorage(address) }),
     code: (hash) => state.code(hash),
     blockHash(number, out) {
       const hash = hashes.get(number)

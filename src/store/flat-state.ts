@@ -152,8 +152,9 @@ class FlatState implements StateView {
   }
 
   #read(probe: Probe): Uint8Array | undefined {
-    const [tx, position] = [this.#tx, this.#position]
-    return readLocal(tx, position, probe) ?? readBase(tx, position, probe, this.#below)
+    return (
+      readLocal(this.#tx, this.#position, probe) ?? readBase(this.#tx, this.#position, probe, this.#below)
+    )
   }
 }
 

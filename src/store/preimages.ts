@@ -14,10 +14,12 @@ import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { afterAccount, HASH_BYTES, type Range } from './base-state/entries.ts'
 import type { DiffLayers } from './diff-layers/diff-layers.ts'
 import { rowIn } from './history/runs.ts'
-import { ACCOUNT_KEY_BYTES, accountIn, Tag, withTag } from './rows/rows.ts'
+import { ACCOUNT_KEY_BYTES, accountIn, SLOT_KEY_BYTES, Tag, withTag } from './rows/rows.ts'
 
 const [KNOWN, UNKNOWN] = [0, 1]
 const EMPTY = new Uint8Array(0)
+/** Reused for every row, because V8 allocates each array over 64 bytes outside its heap. */
+const rowKey = new Uint8Array(SLOT_KEY_BYTES)
 
 type Reads = Pick<ReadTx, 'get' | 'seek' | 'next'>
 
@@ -34,9 +36,13 @@ export function putSlot(tx: WriteTx, key: Uint8Array, value: Uint8Array, preimag
 
 /** Records that the slot with this hashed key is created. */
 export function putPreimage(tx: WriteTx, key: Uint8Array, preimage: Hash32 | undefined): void {
-  if (preimage === undefined) return tx.put('preimages', withTag(UNKNOWN, key), EMPTY)
-  tx.insert('preimages', concatBytes(Uint8Array.of(KNOWN), key.subarray(0, HASH_BYTES), preimage), EMPTY)
-  tx.remove('preimages', withTag(UNKNOWN, key))
+  rowKey[0] = UNKNOWN
+  rowKey.set(key, 1)
+  if (preimage === undefined) return tx.put('preimages', rowKey, EMPTY)
+  tx.remove('preimages', rowKey)
+  rowKey[0] = KNOWN
+  rowKey.set(preimage, ACCOUNT_KEY_BYTES)
+  tx.insert('preimages', rowKey, EMPTY)
 }
 
 /** Implements `Snapshot.plainSlots`. */

@@ -69,6 +69,25 @@ test('a snapshot has the state of its block even if new blocks arrive between it
   assertState(openStore(kv, { compress: stored }), blocks[snapshot.block.number] as TestBlock)
 })
 
+test('a restored store lists the same slots by key, and knows which ones it has only by hash', async () => {
+  const { take, grow, store, repository } = await liveStore(1)
+  for (let i = 0; i < 20; i++) await grow()
+  const snapshot = await take({ rowsMax: 7 })
+  const kv = memoryKeyValue()
+  await restoreStore(snapshot, { trie: false }, { kv, repository, base: repository, compress: stored, step })
+  const slotsIn = (from: Store) =>
+    inSnapshot(from, (view) =>
+      KEYS.flatMap(({ address }) =>
+        [...(view.stateAt(snapshot.block.number).slotKeys?.(address) ?? [])]
+          .map(({ hash, key }) => `${toHex(hash)} ${key ? toHex(key) : 'unknown'}`)
+          .sort(),
+      ),
+    )
+  const slots = slotsIn(store)
+  assert.deepEqual(slotsIn(openStore(kv, { compress: stored })), slots)
+  assert.equal(new Set(slots.map((slot) => slot.endsWith('unknown'))).size, 2, 'both kinds must occur')
+})
+
 test("a snapshot's trie grows in layers, is verified, and restores to the rows that a build gives", async () => {
   const { take, grow, repository } = await liveStore(1)
   const first = await take({}, 'trie')
