@@ -15,6 +15,7 @@ import { readState } from '#snapshot/create/read-state.ts'
 import { openBaseStore } from '#store/base-state/base.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
+import { Tag, withTag } from '#store/rows/rows.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type StoreWriter } from '#store/store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
@@ -147,6 +148,15 @@ class Walk {
       step: async () => {},
     }
     const state = await readState(this.#final, (read) => inSnapshot(this.#top, read), parts)
+    // The store's own markers would hide a cleared slot that the snapshot has kept.
+    for await (const rows of state())
+      for (const { key, value } of rows) {
+        const tagged = withTag(key.length === 64 ? Tag.slot : Tag.account, key)
+        assert.deepEqual(
+          value,
+          inSnapshot(this.#flat, (view) => view.valueAt(this.#final, tagged)),
+        )
+      }
     const layers = await writeLayers(state(), this.#snapshots.at(-1)?.layers ?? [], parts)
     this.#snapshots.push(
       await repository.publish('manifests', { layers, block: this.#refAt(this.#final) } as Manifest),

@@ -165,11 +165,12 @@ test('a snapshot of a store with a wrong transaction is not published', async ()
 test('a snapshot of a store with an orphan among its blocks is not published', async () => {
   const { take, store, grow } = await liveStore(3)
   await grow()
-  const block = inSnapshot(store, (view) => view.block(1)) ?? assert.fail()
-  const orphan = { ...block, header: headerFromFields({ ...block.header, extraData: Uint8Array.of(1) }) }
+  const frame = inSnapshot(store, (view) => view.blockFrame(1)) ?? assert.fail()
+  const header = headerFromFields({ ...frame.block.header, extraData: Uint8Array.of(1) })
+  const orphan = { ...frame, block: { ...frame.block, header } }
   const snapshot: Store['snapshot'] = () => {
     const view = store.snapshot()
-    return { ...view, block: (number) => (number === 1 ? orphan : view.block(number)) }
+    return { ...view, blockFrame: (number) => (number === 1 ? orphan : view.blockFrame(number)) }
   }
   await assert.rejects(take({ store: { snapshot } }), {
     code: 'snapshot/unproven',

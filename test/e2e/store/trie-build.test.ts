@@ -129,6 +129,36 @@ test('the build finds any changed, missing or extra entry, and its range alone r
   }
 })
 
+test('building any range again keeps the slots of an account that was cleared and created again', () => {
+  const builder = worldBuilder()
+  const { store } = attached(builder, entriesOf(genesisWorld))
+  const flat = openStore(memoryKeyValue(), { compress: stored })
+  flat.initialise(builder.identity, builder.genesis)
+  let world = genesisWorld
+  for (const balance of [0, 1]) {
+    const next = after(world, [
+      {
+        who: 5,
+        balance,
+        slots: [
+          [1, 2],
+          [9, 2],
+        ],
+      },
+    ])
+    const frame = builder.next({ ...difference(world, next), stateRoot: rootOf(next) })
+    const before = inSnapshot(flat, (view) => valuesBefore(frame.delta, view.stateAt(view.heads.head.number)))
+    for (const each of [flat, store]) each.commit((writer) => writer.apply({ ...frame, before }))
+    world = next
+  }
+  assert.equal(build(store).kind, 'verified')
+  const keys = entriesOf(genesisWorld).map(keyOf)
+  for (const [i, from] of keys.entries()) {
+    store.rebuildTrie({ from, to: keys[i + 1] ?? END_KEY })
+    assert.equal(build(store).kind, 'verified', toHex(from))
+  }
+})
+
 test('a mismatched trie follows blocks, and is verified only while a block hides the wrong value', () => {
   const builder = worldBuilder()
   const { kv, store } = attached(

@@ -185,8 +185,8 @@ export const storeMutants: readonly TestedMutant[] = [
   {
     name: 'cleared storage: undo keeps the row of a hidden slot',
     file: 'src/store/diff-layers/undo-delta.ts',
-    find: ' && !isNoRow(tagged, before)',
-    replace: '',
+    find: "tx.remove('storage', tagged.subarray(1))",
+    replace: 'putLatest(tx, tagged, ABSENT, context)',
     test: BASE,
   },
   {
@@ -257,7 +257,7 @@ export const storeMutants: readonly TestedMutant[] = [
     file: 'src/store/trie/build.ts',
     find: 'clearedAt(tx, status, accountIn(key)) !== undefined',
     replace: 'key[0] === Tag.cleared',
-    test: [BUILD, 'over a snapshot'],
+    test: [BUILD, 'created again'],
   },
   {
     name: 'trie build: blocks are ignored while local rows are added',
