@@ -80,7 +80,8 @@ function finalityAt(base: BlockRef, startBlock: StartBlock | undefined, before: 
   const upToBase = (block: BlockRef): BlockRef => (block.number < base.number ? block : base)
   const finalized = higher(before.finalized, upToBase(startBlock?.finalized ?? before.finalized))
   const safe = higher(before.safe, upToBase(startBlock?.safe ?? before.safe))
-  return { safe: higher(finalized, safe), finalized }
+  const hasSafe = startBlock?.safe !== undefined || safe.number > 0
+  return { safe: hasSafe ? higher(finalized, safe) : safe, finalized }
 }
 
 /** Returns the higher block, or `a` if the numbers are equal. */

@@ -158,7 +158,9 @@ function updateFinality(state: FeedState, tree: BlockTree, event: StoredHeadEven
   // The safe block only moves up. A restarted client may report a lower one, but readers have already seen
   // the higher one (P3 in docs/promises.md).
   else if (onChain(event.safe) && event.safe.number > state.safe.number) state.safe = event.safe
-  if (state.safe.number < state.finalized.number) state.safe = state.finalized
+  // bor finalizes blocks, but never has a safe one.
+  const hasSafe = event.safe !== undefined || safe.number > 0
+  if (hasSafe && state.safe.number < state.finalized.number) state.safe = state.finalized
   if (sameBlock(safe, state.safe) && sameBlock(finalized, state.finalized)) return []
   return [{ kind: 'finalityMoved', safe: state.safe, finalized: state.finalized }]
 }

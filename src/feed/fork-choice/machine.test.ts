@@ -207,7 +207,7 @@ test('FeedMachine applies only complete frames, never reverts finality, and keep
         const [base] = canonical as [BlockRef]
         for (const mark of [heads.finalized, heads.safe, heads.floor])
           if (mark.number >= base.number) assert.deepEqual(canonical[mark.number - base.number], mark)
-        assert.ok(heads.safe.number >= finalized)
+        assert.ok(heads.safe.number === 0 || heads.safe.number >= finalized)
         assert.deepEqual(heads.floor, finalized > base.number ? heads.finalized : base)
       }
     }),

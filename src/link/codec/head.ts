@@ -61,7 +61,8 @@ export function readHead(reader: LinkReader): LinkHead {
   const head = reader.block()
   const safe = reader.block()
   const finalized = reader.block()
-  if (finalized.number > safe.number || safe.number > head.number)
+  // The safe block stays at 0 on a chain that has none.
+  if (finalized.number > (safe.number || head.number) || safe.number > head.number)
     throw malformed('head is below its safe or finalized block')
   return { position, head, safe, finalized }
 }

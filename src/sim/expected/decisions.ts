@@ -178,7 +178,8 @@ class ReferenceForkChoice {
     }
     const final = higherOf(startBlock.finalized, finalized)
     const safeNow = higherOf(startBlock.safe, safe)
-    this.current = { head: first, finalized: final, safe: safeNow.number > final.number ? safeNow : final }
+    const isRaised = safeNow.number <= final.number && (startBlock.safe !== undefined || safe.number > 0)
+    this.current = { head: first, finalized: final, safe: isRaised ? final : safeNow }
     this.#base = first
     this.#completeBlocks = new Set([first])
     this.#deltas.clear()
@@ -322,7 +323,8 @@ class ReferenceForkChoice {
     const theirSafe = onChain(event.safe)
     if (!isOnChain(head, safe)) safe = theirSafe ?? finalized
     else if (theirSafe !== undefined && theirSafe.number > safe.number) safe = theirSafe
-    if (safe.number < finalized.number) safe = finalized
+    const hasSafe = event.safe !== undefined || this.current.safe.number > 0
+    if (hasSafe && safe.number < finalized.number) safe = finalized
     const { current } = this
     if (head !== current.head || safe !== current.safe || finalized !== current.finalized)
       this.current = { head, safe, finalized }

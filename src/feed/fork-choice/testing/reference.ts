@@ -41,7 +41,7 @@ export function decideSlowly(records: readonly FeedRecord[]): Decisions {
   const finalized = startBlock?.finalized ?? { number: 0, hash: genesisHash }
   const now: ReferenceState = {
     head: base,
-    safe: startBlock?.safe ?? finalized,
+    safe: startBlock?.safe ?? { number: 0, hash: genesisHash },
     finalized,
     floor: base,
     leader: undefined,
@@ -198,7 +198,8 @@ function rebase(now: ReferenceState, { base, startBlock }: Rebase): void {
   const highest = (of: typeof candidates): BlockRef =>
     of.reduce((a, b) => (b && b.number > (a as BlockRef).number ? b : a)) as BlockRef
   now.finalized = highest(candidates.slice(0, 2))
-  now.safe = highest([now.finalized, ...candidates.slice(2)])
+  if (startBlock.safe !== undefined || now.safe.number > 0)
+    now.safe = highest([now.finalized, ...candidates.slice(2)])
   Object.assign(now, { head: base, floor: base, top: base.number, leader: undefined })
   Object.assign(now, { chain: [base], kept: [], isVoid: false })
 }
@@ -290,9 +291,10 @@ function evaluateSlowly(
   const { chain } = now
   const { safe, finalized } = event
   if (finalized && on(chain, finalized) && finalized.number > now.finalized.number) now.finalized = finalized
+  const hasSafe = safe !== undefined || now.safe.number > 0
   if (!on(chain, now.safe)) now.safe = safe && on(chain, safe) ? safe : now.finalized
   else if (safe && on(chain, safe) && safe.number > now.safe.number) now.safe = safe
-  if (now.safe.number < now.finalized.number) now.safe = now.finalized
+  if (hasSafe && now.safe.number < now.finalized.number) now.safe = now.finalized
   if (now.finalized.number > now.floor.number) now.floor = now.finalized
 
   function isRewind(): boolean {
