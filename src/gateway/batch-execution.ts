@@ -64,6 +64,7 @@ import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
 import { FEE_METHODS, feeResponse } from './forward/stand-in-settings.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { withinLogLimits } from './forward/log-limits.ts'
+import { isConditionalSend } from '#rpc/method-table.ts'
 
 /** Forwarded responses that a batch may hold while it waits for memory. */
 const WAITING_BYTES_MAX = 1024 * 1024
@@ -162,6 +163,8 @@ export class BatchExecution {
     const rejected = shape && paramsError(call.params, shape)
     if (rejected !== undefined) return failure(call, rejected)
     const { transactions } = this.#deps
+    if (isConditionalSend(call.method))
+      return this.#fromMaster(call, (params, limits) => transactions.send(params, limits, call.method))
     switch (call.method) {
       case 'eth_sendRawTransaction':
         return this.#fromMaster(call, transactions.send)

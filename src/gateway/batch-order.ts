@@ -21,10 +21,11 @@ import { searchesPool } from './forward/transaction-lookup.ts'
 import { FORWARD_CONCURRENCY } from './limits.ts'
 import type { RouteResult } from './routing/router.ts'
 import { transactionHash } from './transactions/raw-transaction.ts'
+import { isSend } from '#rpc/method-table.ts'
 
 const WAITS_FOR_INCLUSION = /^eth_send\w*Sync$/
-const SENDS_TRANSACTION = /^(eth_send|drover_sendPrivate)/
-const SENDS_RAW_TRANSACTION = /^(eth_sendRawTransaction(Sync)?|drover_sendPrivateRawTransaction)$/
+const SENDS_RAW_TRANSACTION =
+  /^((eth|bor)_sendRawTransaction(Sync|Conditional)?|drover_sendPrivateRawTransaction)$/
 
 export interface BatchContext extends Pick<DispatcherDeps, 'holds' | 'devNodeOverride'> {
   readonly execution: BatchExecution
@@ -154,7 +155,7 @@ class Section {
     }
     const ahead = this.#calls.filter(isAhead)
     // A filter continues from the earlier block and loses nothing, but `nonce too low` without a receipt is a loss.
-    const mayLeaveFilters = ahead.some(({ method }) => SENDS_TRANSACTION.test(method))
+    const mayLeaveFilters = ahead.some(({ method }) => isSend(method))
     const allowsMove = (effect: Call): boolean =>
       effect.where === 'filter' ? mayLeaveFilters : SENDS_RAW_TRANSACTION.test(effect.method)
     const effects = this.#effectsAfterRead()
@@ -212,7 +213,7 @@ class Section {
 
   /** Of the responses to a transaction, only a rejection comes with the client's head. */
   #tookEffect(call: Call): boolean {
-    const isRejected = SENDS_TRANSACTION.test(call.method) && this.#clientHeadOf(call) !== undefined
+    const isRejected = isSend(call.method) && this.#clientHeadOf(call) !== undefined
     const response = this.#responses.get(call)
     return hasSideEffect(call) && response !== undefined && !response.wasIncluded && !isRejected
   }

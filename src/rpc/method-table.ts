@@ -287,6 +287,15 @@ export const METHODS = {
     about:
       'transaction:bytes, timeoutMs:decimal? → Receipt: submits a signed transaction and waits until it is in a served block',
   },
+  eth_sendRawTransactionConditional: {
+    ...submission,
+    about:
+      'transaction:bytes, conditions:object → hash: submits a signed transaction once, with its conditions (ERC-7796)',
+  },
+  bor_sendRawTransactionConditional: {
+    ...submission,
+    about: "transaction:bytes, conditions:object → hash: the same under Polygon's name (PIP-15)",
+  },
   eth_fillTransaction: {
     ...scan,
     about: 'call → object: a transaction with nonce, gas and fees, ready to be signed',
@@ -353,7 +362,7 @@ export const METHODS = {
 /** The namespaces common to all chains, with the version that geth reports for all of its own. */
 export const MODULES = Object.fromEntries(
   Object.keys(METHODS)
-    .filter((name) => name.includes('_'))
+    .filter((name) => name.includes('_') && !name.startsWith('bor_'))
     .map((name) => [name.split('_')[0], '1.0']),
 )
 
@@ -368,4 +377,14 @@ const BY_NAME: ReadonlyMap<string, Method> = new Map([
 /** Looks up a method by name, here and in the pass-through table. Returns undefined if neither has it. */
 export function methodOf(name: string): Method | undefined {
   return BY_NAME.get(name)
+}
+
+/** Returns true if a method submits transactions. It need not be in the table. */
+export function isSend(method: string): boolean {
+  return /^(eth|bor|drover)_send/.test(method)
+}
+
+/** Returns true if a method submits a transaction that may be included only while its conditions hold. */
+export function isConditionalSend(method: string): boolean {
+  return method === 'eth_sendRawTransactionConditional' || method === 'bor_sendRawTransactionConditional'
 }

@@ -8,7 +8,7 @@
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { classifyError, isIndependentOfHead, isMissingData } from '#rpc/dialect/client-errors.ts'
 import type { RpcError } from './errors.ts'
-import { methodOf } from './method-table.ts'
+import { isSend, methodOf } from './method-table.ts'
 import { PASS_THROUGH } from './pass-through/table.ts'
 
 /** A JSON-RPC response, with its error in geth's words. */
@@ -36,7 +36,7 @@ export async function mayRevealBlock(
   request: Request,
 ): Promise<boolean> {
   if (error !== undefined && isIndependentOfHead(error)) return false
-  if (method.startsWith('eth_send')) return error !== undefined
+  if (isSend(method)) return error !== undefined
   const hash = hashIn(method, params)
   if (hash === undefined) return true
   if (error === undefined ? result === null : isMissingData(classifyError(error))) return false

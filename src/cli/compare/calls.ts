@@ -1,6 +1,6 @@
 /** Decides whether a call may be sent to a production node, and pins it to one block. */
 import { runsWithNearestRules } from '#rpc/decode/nearest-rules.ts'
-import { methodOf } from '#rpc/method-table.ts'
+import { isConditionalSend, methodOf } from '#rpc/method-table.ts'
 import { hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import type { Call } from './endpoint.ts'
@@ -20,7 +20,11 @@ export interface Mode {
 
 /** Returns true if the method submits a signed transaction to a node's pool. */
 export function isSubmission(method: string): boolean {
-  return method === 'eth_sendRawTransaction' || method === 'eth_sendRawTransactionSync'
+  return (
+    method === 'eth_sendRawTransaction' ||
+    method === 'eth_sendRawTransactionSync' ||
+    isConditionalSend(method)
+  )
 }
 
 /** Returns why a call is not sent, or undefined if it is. Only methods that are known to be reads are sent. */

@@ -42,8 +42,10 @@ export interface TransactionSender {
   /**
    * Submits a transaction and returns its hash, or an execution client's rejection. Returns undefined if no
    * master is available. A transaction that a client already has in a block counts as accepted.
+   *
+   * @param method a conditional variant. Such a transaction is not tracked: its sender decides whether to repeat it.
    */
-  send(params: unknown, limits: Limits): Promise<ForwardResponse | undefined>
+  send(params: unknown, limits: Limits, method?: string): Promise<ForwardResponse | undefined>
   /**
    * Like `send`, but through the private relays. `send` does the same for a caller whose API key is private.
    */
@@ -79,11 +81,16 @@ export function createTransactionSender(deps: {
     return { kind: 'result', json: JSON.stringify(hash), receipt, wasIncluded: true }
   }
 
-  const sendIn = async (lane: Visibility, params: unknown, limits: Limits): Promise<Sent | undefined> => {
+  const sendIn = async (
+    lane: Visibility,
+    params: unknown,
+    limits: Limits,
+    method?: string,
+  ): Promise<Sent | undefined> => {
     const { untilMs, caller } = limits
     const { client, explain } = caller
     // A WebSocket may pass one batch on in several parts, which share their burst.
-    const sender = { client, explain, batch: caller.burst ?? caller, reportHeadFrom: 0 }
+    const sender = { client, explain, batch: caller.burst ?? caller, reportHeadFrom: 0, method }
     const reply = await deps.lanes[lane](params, untilMs, sender)
     const included = reply?.errorKind === 'nonceTooLow' ? await findIncluded(params, limits) : undefined
     const response = included ?? reply
@@ -91,14 +98,19 @@ export function createTransactionSender(deps: {
       response === undefined ? 'unavailable' : response.kind === 'result' ? 'accepted' : 'rejected'
     deps.metrics.transactionsSent.add(1, { outcome })
     const raw: unknown = Array.isArray(params) ? params[0] : undefined
-    if (included === undefined && response?.kind === 'result' && typeof raw === 'string') {
+    if (
+      method === undefined &&
+      included === undefined &&
+      response?.kind === 'result' &&
+      typeof raw === 'string'
+    ) {
       const accepted = { hash: JSON.parse(response.json), senderNonce: senderNonceOf(params), lane, client }
       await deps.commit({ kind: 'accept', accepted, raw })
     }
     return response
   }
-  const send = (params: unknown, limits: Limits): Promise<Sent | undefined> =>
-    sendIn(limits.caller.isPrivate ? 'private' : 'public', params, limits)
+  const send = (params: unknown, limits: Limits, method?: string): Promise<Sent | undefined> =>
+    sendIn(limits.caller.isPrivate ? 'private' : 'public', params, limits, method)
 
   /**
    * Polls for a receipt and returns its JSON, or undefined if no served block includes the transaction in

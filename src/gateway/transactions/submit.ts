@@ -21,6 +21,7 @@ import { DeliveryOrder } from './delivery-order.ts'
 import { hasUnknownType, senderNonceOf, transactionHash } from './raw-transaction.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 
+const SEND = 'eth_sendRawTransaction'
 /** Rejections that reflect one execution client's pool or settings rather than the transaction itself. */
 const CLIENT_SPECIFIC: readonly ForwardResponse['errorKind'][] = ['poolPolicy', 'unsupported']
 export const RELAYS_UNREACHABLE = gatewayError(retryError('no_relay'))
@@ -45,6 +46,8 @@ export interface Sender extends Pick<Caller, 'client' | 'explain'> {
   readonly batch: object
   /** Set to 0 if a caller will see a rejection. See `ForwardRequest.reportHeadFrom`. */
   readonly reportHeadFrom?: number
+  /** Default: `eth_sendRawTransaction`. */
+  readonly method?: string | undefined
 }
 
 interface SubmitDeps {
@@ -68,11 +71,12 @@ export function createSubmit(deps: SubmitDeps): Submit {
 
 function createBroadcast({ masters, clock }: SubmitDeps) {
   const order = new DeliveryOrder<Link>()
-  return async (params: unknown, untilMs: number, { client, explain, batch, reportHeadFrom }: Sender) => {
+  return async (params: unknown, untilMs: number, sender: Sender) => {
+    const { client, explain, batch, reportHeadFrom, method = SEND } = sender
     const leading = await masters.wait(masters.atHead, untilMs)
     const [first] = leading
     const links = [...leading, ...masters.alive().filter((link) => !leading.includes(link))]
-    const body = encodeCall('eth_sendRawTransaction', params, { reportHeadFrom })
+    const body = encodeCall(method, params, { reportHeadFrom })
     for (const { member } of links) explain?.(`sent to the execution client of ${member.name}`)
     const responses = links.map((): ForwardResponse | undefined => undefined)
     const changed = new Set<() => void>()
@@ -137,13 +141,12 @@ export function createPrivateSubmit(
   clientHead: (limits: CallLimits) => Promise<BlockRef | undefined>,
 ): Submit {
   const order = new DeliveryOrder<Endpoint>()
-  return async (params, untilMs, { client, explain, batch, reportHeadFrom: from }) => {
+  return async (params, untilMs, { client, explain, batch, reportHeadFrom: from, method = SEND }) => {
     if (relays.length === 0) return NO_RELAY
     if (senderNonceOf(params) === undefined && !hasUnknownType(params)) return UNSIGNED
     explain?.(`sent to ${relays.length} private relays`)
     const accepted = Promise.withResolvers<ForwardResponse>()
     const hash = JSON.stringify(transactionHash(params))
-    const method = 'eth_sendRawTransaction'
     const limits = { untilMs, caller: { signal: new AbortController().signal, client } }
     const requests = relays.map((relay) =>
       order.send(batch, relay, () => relay.request(method, params, limits)),

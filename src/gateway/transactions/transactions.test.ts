@@ -12,6 +12,9 @@ import { UNSTREAMED_BYTES_MAX } from '#link/codec/response.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { ENDED_MAX, TransactionTracker } from './tracker.ts'
 import { transactionHash } from './raw-transaction.ts'
+import { toGethError } from '#rpc/dialect/client-errors.ts'
+import { parseCosts } from '#gateway/rate-limit/costs.ts'
+import { forwardingError } from '#gateway/forward/policy.ts'
 
 const wallet = new Wallet('sender')
 const hashOf = (raw: unknown) => toHex(keccak256(fromHex(String(raw))))
@@ -91,6 +94,45 @@ test('a transaction is rebroadcast until its sender or a block replaces it', asy
   await stage.grow(1_000)
   assert.equal((await stage.status(second)).status, 'replaced')
   assert.deepEqual(got, [first, second, second])
+})
+
+test('a conditional transaction reaches every client once, with its conditions, and a failed condition keeps its code', async () => {
+  for (const method of ['bor_sendRawTransactionConditional', 'eth_sendRawTransactionConditional']) {
+    const got: unknown[] = []
+    const accepting: StubHandler = (name, params) =>
+      name.includes('_send') && got.push([name, params]) ? { result: hashOf(params[0]) } : { result: null }
+    await using stage = await rig([accepting, accepting])
+    const params = [await signed(0), { blockNumberMax: 9 }]
+    assert.equal(await stage.call(method, params), hashOf(params[0]))
+    await stage.grow(1_000)
+    assert.deepEqual(got, [
+      [method, params],
+      [method, params],
+    ])
+    for (const error of [
+      { code: -32003, message: 'out of block range. err: current block number 10 is greater than 9' },
+      {
+        code: -32005,
+        message: 'limit exceeded. err: number of slots/accounts in KnownAccounts 1001 exceeds 1000',
+      },
+    ]) {
+      assert.deepEqual(toGethError(method, error), error)
+      for (const master of stage.masters) master.respond = () => ({ error })
+      assert.deepEqual((await stage.post(rpc(method, params))).json.error, error)
+    }
+  }
+})
+
+test('the patterns that cover eth_sendRawTransaction also cover its conditional variants', () => {
+  for (const method of ['bor_sendRawTransactionConditional', 'eth_sendRawTransactionConditional']) {
+    assert.equal(parseCosts(['eth_sendRawTransaction=77']).get(method), 77)
+    assert.equal(forwardingError({ method, params: [] }, [{}]), undefined)
+    for (const pattern of ['eth_sendRawTransaction', 'eth_send*', method])
+      assert.match(
+        forwardingError({ method, params: [] }, [{ denyMethods: [pattern] }])?.message ?? '',
+        /denied/,
+      )
+  }
 })
 
 test('the most informative of several rejections is returned, and no status is invented without an execution client', async () => {

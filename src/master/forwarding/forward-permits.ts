@@ -7,7 +7,7 @@
 import { anySignal } from '#lib/abort.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import { Semaphore } from '#lib/semaphore.ts'
-import { methodOf } from '#rpc/method-table.ts'
+import { isSend, methodOf } from '#rpc/method-table.ts'
 
 const RESERVED_SHARE = 1 / 8
 const PROOFS = /^(eth_getProof|debug_executionWitness)$/
@@ -36,7 +36,7 @@ export class ForwardPermits {
   }
 
   #poolsFor(method: string): readonly Semaphore[] {
-    if (method.startsWith('eth_send')) return [this.#transactions, this.#open]
+    if (isSend(method)) return [this.#transactions, this.#open]
     return PROOFS.test(method) ? [this.#proofs, this.#open] : [this.#open]
   }
 }

@@ -15,7 +15,7 @@ import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { LinkHandler } from '#link/server-deps.ts'
 import type { RpcResponse } from '#rpc/response.ts'
 import { CODE } from '#rpc/errors.ts'
-import { methodOf } from '#rpc/method-table.ts'
+import { isSend, methodOf } from '#rpc/method-table.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
 import { mayRevealBlock, type Outcome } from '#rpc/revealed-head.ts'
@@ -116,7 +116,7 @@ export function createForwarder(deps: {
         const response = toResponse('responded', `${RESULT_PREFIX}${JSON.stringify(result)}}`)
         return await withHead(response, call, { result })
       }
-      if (method.startsWith('eth_send')) deps.onTransactionRejected?.(String(outcome.error.message))
+      if (isSend(method)) deps.onTransactionRejected?.(String(outcome.error.message))
       const error = toGethError(method, outcome.error, list)
       const kind = classifyError(error)
       return kind === 'overloaded' || kind === 'unavailable'

@@ -9,7 +9,7 @@
 import { fromHex } from '#lib/bytes.ts'
 import { revertMessage } from '#rpc/encode/revert.ts'
 import { CODE, type RpcError } from '#rpc/errors.ts'
-import { methodOf } from '#rpc/method-table.ts'
+import { isConditionalSend, methodOf } from '#rpc/method-table.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { ERROR_TABLE, HEAD_INDEPENDENT, type ErrorKind } from './error-table.ts'
 
@@ -67,6 +67,8 @@ export function toGethError(method: string, error: RpcError, params?: unknown): 
   const { kind, message } = lookUp(error, method)
   // No replica has such a method, so callers expect the words of the client that does.
   if (PASS_THROUGH.has(method) && !ABOUT_THE_SERVER.includes(kind)) return error
+  // Bundlers recognise a failed condition by its code.
+  if (kind === 'other' && isConditionalSend(method)) return error
   const reverted = revertOf(error)
   if (reverted !== undefined) return reverted
   switch (kind) {
