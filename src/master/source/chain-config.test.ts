@@ -17,7 +17,7 @@ import type { RpcOutcome } from '#master/client/calls.ts'
 import { sized } from '#test/support/size.ts'
 import { fetchRules, requireAgreement, trackRules } from './chain-config.ts'
 import { type ClientChain, describeRejections } from './choose-rules.ts'
-import { rememberRefusals } from './rules-evidence.ts'
+import { reuseConfigResponses } from './rules-evidence.ts'
 
 const CUSTOM = { hash: `0x${'ab'.repeat(32)}` as BlockHash, timestamp: 50 }
 const HOODI = { hash: presetGenesisHash('hoodi') as BlockHash, timestamp: 1_742_212_800 }
@@ -614,10 +614,10 @@ test('Base gets no OP Stack rules, whether or not its node names its forks', asy
     assert.match(await cluster(opNode(own), own)('m1', 1e9).next(T + 1), reason)
 })
 
-test('rememberRefusals rarely repeats a refused config call until the client reconnects', async () => {
+test('reuseConfigResponses rarely repeats a refused config call until the client reconnects', async () => {
   let [calls, id] = [0, 1]
   let outcome: RpcOutcome = NO_METHOD
-  const client = rememberRefusals({
+  const client = reuseConfigResponses({
     async request() {
       calls++
       return outcome
@@ -630,4 +630,22 @@ test('rememberRefusals rarely repeats a refused config call until the client rec
   outcome = { result: {} }
   id++
   assert.equal(await client.request('admin_nodeInfo', []), outcome)
+})
+
+test('a large admin_nodeInfo is rarely fetched again until the client reconnects, and a small one always', async () => {
+  for (const [characters, expected] of [
+    [100, 101],
+    [100_000, 5],
+  ] as const) {
+    let [calls, id] = [0, 1]
+    const client = reuseConfigResponses({
+      request: async () => ({ result: { id, call: ++calls, code: '0'.repeat(characters) } }),
+      connection: () => ({ id, heads: 'subscription' }),
+    })
+    for (let block = 0; block < 100; block++) await client.request('admin_nodeInfo', [])
+    id++
+    assert.partialDeepStrictEqual(await client.request('admin_nodeInfo', []), {
+      result: { id, call: expected },
+    })
+  }
 })

@@ -31,7 +31,7 @@ import {
   isDecidedByReport,
   type RulesVerdict,
 } from './choose-rules.ts'
-import { fetchPoint, fetchRulesEvidence, rememberRefusals, type RulesEvidence } from './rules-evidence.ts'
+import { fetchPoint, fetchRulesEvidence, reuseConfigResponses, type RulesEvidence } from './rules-evidence.ts'
 
 type Client = Pick<ExecutionClient, 'request' | 'connection'>
 
@@ -147,7 +147,7 @@ class Tracker implements RulesTracker {
   #announced = ''
 
   constructor(client: Client, subject: RulesSubject, log: Logger) {
-    this.#client = rememberRefusals(client)
+    this.#client = reuseConfigResponses(client)
     this.#subject = subject
     this.#log = log
     this.#problem = createProblemLog(log, {

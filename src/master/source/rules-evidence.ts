@@ -34,7 +34,9 @@ const IS_ZERO = '0x60011560005260206000f3'
 const EXTRA_DIGITS_MAX = 66
 const CONFIG_METHODS = ['eth_config', 'admin_nodeInfo', 'debug_chainConfig']
 /** A refused method is tried this many more times at once, and after that once in `every` calls. */
-const REFUSED_RETRIES = { atOnce: 2, every: 64 }
+const RETRIES = { atOnce: 2, every: 64 }
+/** A result longer than this is reused like a refusal. On Polygon it has all the code of `blockAlloc`. */
+const LARGE_CHARACTERS = 8_192
 
 /**
  * Fetches the evidence. Its functions make further calls, and only when they are used.
@@ -89,22 +91,26 @@ function pointOf(block: unknown): RulesEvidence['head'] | undefined {
 }
 
 /**
- * Wraps a client whose evidence is fetched for every block. A config method that it keeps refusing is rarely
- * called again until it reconnects, and the last refusal is returned instead.
+ * Wraps a client whose evidence is fetched for every block. A config method that it keeps refusing, or whose result
+ * is large, is rarely called again until it reconnects, as it does after an upgrade. The last response is returned instead.
  */
-export function rememberRefusals(client: Client): Client {
-  const refusals = new Map<string, { outcome: RpcOutcome; connection: number | undefined; calls: number }>()
+export function reuseConfigResponses(client: Client): Client {
+  const responses = new Map<string, { outcome: RpcOutcome; connection: number | undefined; calls: number }>()
   return {
     async request(method, params) {
       if (!CONFIG_METHODS.includes(method)) return client.request(method, params)
       const connection = client.connection?.().id
-      if (refusals.get(method)?.connection !== connection) refusals.delete(method)
-      const known = refusals.get(method)
-      if (known && ++known.calls > REFUSED_RETRIES.atOnce && known.calls % REFUSED_RETRIES.every !== 0)
-        return known.outcome
+      if (responses.get(method)?.connection !== connection) responses.delete(method)
+      const known = responses.get(method)
+      if (known && ++known.calls > RETRIES.atOnce && known.calls % RETRIES.every !== 0) return known.outcome
       const outcome = await client.request(method, params)
-      if ('result' in outcome && outcome.result !== null) refusals.delete(method)
-      else if (!refusals.has(method)) refusals.set(method, { outcome, connection, calls: 0 })
+      const result = 'result' in outcome ? (outcome.result ?? undefined) : undefined
+      if (result !== undefined && JSON.stringify(result).length <= LARGE_CHARACTERS) responses.delete(method)
+      else {
+        // One failure must not hide a result for long.
+        const isRepeated = known !== undefined && 'result' in known.outcome === 'result' in outcome
+        responses.set(method, { outcome, connection, calls: isRepeated ? known.calls : 0 })
+      }
       return outcome
     },
   }
