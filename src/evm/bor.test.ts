@@ -3,7 +3,7 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import '#test/support/wasm.ts'
+import { testBothBuilds } from '#test/support/evm-builds.ts'
 import { parseGenesis } from '#chain/fork/genesis-file.ts'
 import { borConfig } from '#chain/testing/other-configs.ts'
 import type { Log } from '#chain/transaction/receipt.ts'
@@ -132,7 +132,7 @@ test('the first block of a sprint is rejected before Madhugiri, because no recei
   )
 })
 
-test('Chicago reprices storage, and the refunds for it (PIP-88)', () => {
+testBothBuilds('Chicago reprices storage, and the refunds for it (PIP-88)', () => {
   const [load, store] = ['607754', (value: number) => `600${value}607755`]
   const cases: [name: string, code: string, before: number, after: number][] = [
     ['cold SLOAD', load, 2_100, 5_460],
@@ -153,7 +153,7 @@ test('Chicago reprices storage, and the refunds for it (PIP-88)', () => {
   }
 })
 
-test('Chicago reprices BN254, BLAKE2 F and BLS12-381, and no other precompile (PIP-88)', () => {
+testBothBuilds('Chicago reprices BN254, BLAKE2 F and BLS12-381, and no other precompile (PIP-88)', () => {
   // Zeros are the point at infinity. The fourth byte is the number of BLAKE2 rounds.
   const cases: [address: number, inputBytes: number, before: number, after: number][] = [
     [0x01, 128, 3_000, 3_000],

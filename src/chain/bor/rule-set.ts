@@ -96,7 +96,7 @@ export function borRuleSet(parameters: BorParameters): RuleSet {
     hasUnprovenTransactions: !has('madhugiri'),
     requests: 'absent',
     tips: { by: 'percentile', min: 25_000_000_000n }, // PIP-35
-    forwarded: ['eth_config', 'eth_simulateV1'],
+    forwarded: ['eth_config', 'eth_simulateV1', 'block options'],
   }
 }
 

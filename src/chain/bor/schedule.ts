@@ -24,6 +24,7 @@ export const borFamily: ChainFamily = {
     ...SHARED_FORKS.map((fork) => `${fork}Block`),
     ...BOR_FORKS.map((fork) => `bor.${fork}Block`),
   ],
+  untestedKeys: BOR_FORKS.slice(BOR_FORKS.indexOf('lisovo')).map((fork) => `bor.${fork}Block`),
   read,
 }
 

@@ -18,6 +18,7 @@ export const STATE_SYNC: SystemType = {
     eventsIn(raw)
     return { from: new Uint8Array(20), to: new Uint8Array(20), gasLimit: 0n, value: 0n, data: NO_BYTES }
   },
+  rpcFields: () => ({ maxFeePerGas: 0n, maxPriorityFeePerGas: 0n, yParity: 0n }),
   isUntraced: true,
   receiptExtra: [],
 }

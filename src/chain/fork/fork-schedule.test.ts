@@ -6,6 +6,7 @@ import { nearestConfig, parseChainConfig } from './fork-schedule.ts'
 import { configText, forksAfter, NEVER, withForks } from './later-forks.ts'
 import { describeFork } from './rules.ts'
 import { presetConfig } from './presets.ts'
+import { borConfig } from '#chain/testing/other-configs.ts'
 
 const MAINNET = {
   chainId: 1, homesteadBlock: 1_150_000, daoForkBlock: 1_920_000, daoForkSupport: true, eip150Block: 2_463_000, eip155Block: 2_675_000,
@@ -225,4 +226,29 @@ test('BPO3 may follow or precede Amsterdam, but not precede BPO2', () => {
     assert.equal(rulesAt(30_000_000, amsterdamTime + 10).fork, 'amsterdam')
   }
   assert.match(rejection({ ...base, bpo3Time: 1 }, checkForkOrder), /bpo3Time is at 1, but config.bpo2Time/)
+})
+
+test("every fork of Polygon's mainnet is known, and those from Lisovo on are untested", () => {
+  const later = { lisovo: 83_756_500, lisovoPro: 83_756_500, giugliano: 85_268_500, chicago: 87_218_600 }
+  const newest = { valencia: 89_531_000, austin: 91_949_700, uburu: 96_787_900, salvador: 98_350_200 }
+  const forks = Object.entries({ ...later, ...newest }).map(([name, at]) => [`${name}Block`, at] as const)
+  const { unknownForks, untestedForks } = parseChainConfig(
+    borConfig(137, {
+      ...Object.fromEntries(forks),
+      hampiBlock: null,
+      period: { 0: 2, 80_084_800: 1 },
+      overrideStateSyncRecords: { 14_949_120: 8 },
+      overrideStateSyncRecordsInRange: [{ startBlock: 73_812_433, endBlock: 73_826_700, value: 0 }],
+      overrideValidatorSetInRange: [{ startBlock: 80_440_819, endBlock: 80_440_834, validators: [] }],
+      skipValidatorByteCheck: [26_160_367],
+      blockAlloc: {
+        96_787_900: { '0000000000000000000000000000000000001001': { balance: '0x0', code: '0x00' } },
+      },
+    }),
+  )
+  assert.deepEqual(unknownForks, [])
+  assert.deepEqual(
+    untestedForks?.map(({ key, at }) => [key, at]),
+    forks.map(([key, at]) => [`bor.${key}`, at]),
+  )
 })

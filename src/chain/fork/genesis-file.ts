@@ -152,10 +152,10 @@ function checkLondon({ json }: ChainConfig, rules: Rules): void {
 
 /** Adjusts the later header fields to the chain's rule set. */
 function ownFields(fields: GenesisFields, rules: Rules, alloc: GenesisAlloc): Partial<HeaderFields> {
-  const { absentFields, withdrawalsAccount } = rules.set
-  const kept = Object.fromEntries(
-    Object.entries(laterFields(fields, rules)).filter(([name]) => !absentFields.some((one) => one === name)),
-  )
+  const { requests, withdrawalsAccount } = rules.set
+  const { requestsHash: hash, ...others } = laterFields(fields, rules)
+  // bor gives block 0 the other fields of Shanghai and Cancun, although no later header has them.
+  const kept = hash === undefined || requests === 'absent' ? others : { ...others, requestsHash: hash }
   if (withdrawalsAccount === undefined) return kept
   return { ...kept, withdrawalsRoot: alloc.storageRoot(withdrawalsAccount) ?? new Uint8Array(32) }
 }

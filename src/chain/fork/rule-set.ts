@@ -65,8 +65,11 @@ export interface RuleSet {
   receiptFields?(first: Uint8Array): (transaction: Uint8Array) => RpcFields | undefined
   /** How the chain's client suggests a tip, and its minimum in wei per gas. */
   readonly tips: { readonly by: 'percentile' | 'capacity'; readonly min: bigint }
-  /** Methods to forward, because only the chain's execution client can serve them exactly. */
-  readonly forwarded: readonly ('eth_config' | 'eth_simulateV1')[]
+  /**
+   * Methods to forward, because only the chain's execution client can serve them exactly. `block options` are the
+   * parameters of `eth_getBlockByNumber` and `eth_getBlockByHash` beyond the usual two.
+   */
+  readonly forwarded: readonly ('eth_config' | 'eth_simulateV1' | 'block options')[]
 }
 
 /** The state between two transactions. A missing key reads as 0, and the transaction does not run. */

@@ -46,7 +46,8 @@ export function createPeerDialer(secret: Uint8Array, keccak: () => IncrementalHa
   }
 }
 
-function wireOf(socket: Socket, address: string): Wire {
+/** Wraps a socket, whose `address` appears in errors. */
+export function wireOf(socket: Socket, address: string): Wire {
   const chunks: AsyncIterator<Buffer> = socket[Symbol.asyncIterator]()
   const lost = (reason: string): never => {
     throw new Fault('peer/lost', `connection to P2P port ${address} failed: ${reason}`, { address })
@@ -73,7 +74,8 @@ function wireOf(socket: Socket, address: string): Wire {
   }
 }
 
-function frames(wire: Wire, secrets: Secrets): PeerConnection {
+/** Sends and receives messages after the handshake. */
+export function frames(wire: Wire, secrets: Secrets): PeerConnection {
   const [egress, ingress] = [direction(secrets, secrets.egress), direction(secrets, secrets.ingress)]
   const open = async (length: number, macOf: (text: Uint8Array) => Uint8Array): Promise<Buffer> => {
     const bytes = await wire.read(length + BLOCK_BYTES)

@@ -53,7 +53,6 @@ export async function initiateHandshake(
   wire: Wire,
   keccak: () => IncrementalHash,
 ): Promise<Secrets> {
-  const hash = (a: Uint8Array, b: Uint8Array): Uint8Array => keccak().update(a).update(b).digest()
   const [ephemeral, nonce] = [randomBytes(32), randomBytes(32)]
   const signed = await signAsync(xor(sharedSecret(own, remoteId), nonce), ephemeral, {
     prehash: false,
@@ -71,14 +70,24 @@ export async function initiateHandshake(
   const size = await wire.read(2)
   const ack = await wire.read(size.readUInt16BE())
   const remote = readAck(decrypt(ack, size, own))
-  const agreed = sharedSecret(keyPair(ephemeral), remote.ephemeralId)
-  const aes = hash(agreed, hash(agreed, hash(remote.nonce, nonce)))
+  const sent = { auth, ack: concatBytes(size, ack), initiatorNonce: nonce, recipientNonce: remote.nonce }
+  return secretsOf(sharedSecret(keyPair(ephemeral), remote.ephemeralId), sent, keccak)
+}
+
+/** Derives the initiator's session secrets from the secret of the ephemeral keys. */
+export function secretsOf(
+  agreed: Uint8Array,
+  sent: Readonly<Record<'auth' | 'ack' | 'initiatorNonce' | 'recipientNonce', Uint8Array>>,
+  keccak: () => IncrementalHash,
+): Secrets {
+  const hash = (a: Uint8Array, b: Uint8Array): Uint8Array => keccak().update(a).update(b).digest()
+  const aes = hash(agreed, hash(agreed, hash(sent.recipientNonce, sent.initiatorNonce)))
   const mac = hash(agreed, aes)
   return {
     aes,
     mac,
-    egress: keccak().update(xor(mac, remote.nonce)).update(auth),
-    ingress: keccak().update(xor(mac, nonce)).update(size).update(ack),
+    egress: keccak().update(xor(mac, sent.recipientNonce)).update(sent.auth),
+    ingress: keccak().update(xor(mac, sent.initiatorNonce)).update(sent.ack),
   }
 }
 
@@ -90,7 +99,8 @@ function readAck(body: Uint8Array): { readonly ephemeralId: Uint8Array; readonly
   return { ephemeralId: items.subarray(2, 66), nonce: items.subarray(67, 99) }
 }
 
-function encrypt(plain: Uint8Array, remoteId: Uint8Array): Uint8Array {
+/** Encrypts a handshake message with ECIES, and puts its size before it. */
+export function encrypt(plain: Uint8Array, remoteId: Uint8Array): Uint8Array {
   const once = keyPair()
   const size = Buffer.alloc(2)
   size.writeUInt16BE(KEY_BYTES + IV_BYTES + plain.length + TAG_BYTES)
@@ -100,7 +110,8 @@ function encrypt(plain: Uint8Array, remoteId: Uint8Array): Uint8Array {
   return concatBytes(size, once.getPublicKey(), iv, text, tag(text))
 }
 
-function decrypt(message: Uint8Array, size: Uint8Array, own: ECDH): Uint8Array {
+/** Decrypts the handshake message that followed `size`. */
+export function decrypt(message: Uint8Array, size: Uint8Array, own: ECDH): Uint8Array {
   if (message.length < KEY_BYTES + IV_BYTES + TAG_BYTES) throw protocolFault('handshake is too short')
   const iv = message.subarray(KEY_BYTES, KEY_BYTES + IV_BYTES)
   const text = message.subarray(KEY_BYTES + IV_BYTES, -TAG_BYTES)
@@ -123,7 +134,8 @@ function ecies(agreed: Uint8Array, iv: Uint8Array, size: Uint8Array) {
   }
 }
 
-function sharedSecret(own: ECDH, id: Uint8Array): Uint8Array {
+/** Computes the ECDH secret with the node that has this id. */
+export function sharedSecret(own: ECDH, id: Uint8Array): Uint8Array {
   try {
     return own.computeSecret(concatBytes(UNCOMPRESSED, id))
   } catch (cause) {

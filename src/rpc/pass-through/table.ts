@@ -288,12 +288,13 @@ export const CLIENT_TRACERS: ReadonlyMap<string, ClientTracer> = new Map(
   }),
 )
 
-/** The subscriptions of `eth_subscribe` that only clients have, with those clients. None reports a finished block. */
+/** The subscriptions of `eth_subscribe` that only clients have, with those clients. None names a finished block. */
 export const CLIENT_SUBSCRIPTIONS: ReadonlyMap<string, string> = new Map(
   Object.entries({
     newFlashblocks: 'base-reth',
     newFlashblockTransactions: 'base-reth',
     pendingLogs: 'base-reth',
+    newDeposits: 'bor',
     droppedPendingTransactions: 'Nethermind, Besu',
   }),
 )

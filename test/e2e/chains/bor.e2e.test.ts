@@ -43,6 +43,8 @@ test('a cluster attached to a simulated bor serves fee logs and state syncs, and
     genesisFile,
     isAttached: true,
     replicas: 1,
+    // The forks from Lisovo on have never run against a real bor.
+    masterOptions: () => ['--trust-rules-at', '3'],
     replicaOptions: ['--verify', 'strict', '--block-history', 'all'],
   })
   t.after(cluster.stop)

@@ -20,8 +20,12 @@ import { proofNodes, sealBlock } from '#evm/testing/witness.ts'
 import { concatBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import { blockJson, quantityText } from '#rpc/encode/encode.ts'
 import type { Wallet } from '#test/e2e/geth/wallet.ts'
+import { encodeRlp } from '#chain/codec/rlp.ts'
+import { rlpOf } from '#chain/codec/rlp-fields.ts'
 
 const BLOCK_SECONDS = 2
+/** Validators, gas target and base fee denominator. From Austin on, no dependencies of transactions are among them. */
+const EXTRA = encodeRlp([new Uint8Array(0), rlpOf(30_000_000), rlpOf(64)])
 
 type Built = Block & { readonly state: MapState }
 
@@ -45,16 +49,18 @@ export async function startSimulatedBor(genesisText: string, producer: Wallet) {
   const produce = async (raws: readonly Hex[]): Promise<void> => {
     const parent = (blocks.at(-1) as Block).header
     const [number, timestamp] = [parent.number + 1, parent.timestamp + BLOCK_SECONDS]
+    const own = genesis.config.rulesAt(number, timestamp)
+    const isAbsent = (name: string) => own.set.absentFields.some((absent) => absent === name)
     const header = headerFromFields({
-      ...parent,
+      // Only block 0 has the fields of Shanghai and Cancun.
+      ...(Object.fromEntries(Object.entries(parent).filter(([name]) => !isAbsent(name))) as typeof parent),
       parentHash: parent.hash,
       number,
       timestamp,
-      extraData: new Uint8Array(32),
+      extraData: concatBytes(new Uint8Array(32), EXTRA),
     })
     const transactions = raws.map((raw) => decodeTransaction(fromHex(raw)))
     const senders = transactions.map((one) => recoverSender(one) as Uint8Array)
-    const own = genesis.config.rulesAt(number, timestamp)
     // The producer's address is needed before there is a seal to recover it from.
     const rules = { ...own, set: { ...own.set, feeRecipient: () => fromHex(producer.address) } }
     const block = sealBlock({ header, transactions, senders, ommers: [] }, { ...genesis, rules, view })

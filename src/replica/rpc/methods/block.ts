@@ -22,6 +22,7 @@ import { countReceiptsAndLogs } from '#store/codec/receipt.ts'
 import { GROUP_TRANSACTIONS } from '#store/rows/body-rows.ts'
 import type { RawBlock, StoredReceipt } from '#store/snapshot.ts'
 import {
+  forwardByRules,
   type RpcContext,
   findNumber,
   headerAt,
@@ -50,8 +51,8 @@ const INLINE_GAS_MAX = 64_000_000n
 const INLINE_RECEIPTS_AND_LOGS_MAX = 1_500
 
 export const blockMethods = {
-  eth_getBlockByNumber: (params, context) => blockResult(context, ...readParams(params, NUMBER, FULL)),
-  eth_getBlockByHash: (params, context) => blockResult(context, ...readParams(params, HASH, FULL)),
+  eth_getBlockByNumber: (params, context) => requestedBlock(context, params, NUMBER),
+  eth_getBlockByHash: (params, context) => requestedBlock(context, params, HASH),
   eth_getHeaderByNumber: (params, context) => {
     const [selector] = readParams(params, NUMBER)
     return isUnsetFinalityTag(context, selector) ? null : headerOf(context, selector)
@@ -70,6 +71,11 @@ export const blockMethods = {
     return (number === undefined ? undefined : receiptsOf(context, number)) ?? null
   },
 } satisfies Handlers
+
+function requestedBlock(context: RpcContext, params: unknown, selector: typeof NUMBER) {
+  if (Array.isArray(params) && params.length > 2) forwardByRules(context, 'block options')
+  return blockResult(context, ...readParams(params, selector, FULL))
+}
 
 export function blockAt(context: RpcContext, selector: BlockSelector): RawBlock | undefined {
   const { cache, snapshot } = context

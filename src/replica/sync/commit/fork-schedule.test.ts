@@ -158,8 +158,9 @@ test('a cancelled fork is not kept just because one client activated it on its o
 
 test('an address that bor schedules by block number is propagated like a fork', () => {
   const [first, second] = ['11', '22'].map((byte) => `0x${byte.repeat(20)}`)
-  const { receive, config } = replica(borConfig(137, { burntContract: { 0: first } }))
-  const upgraded = borConfig(137, { burntContract: { 0: first, 50: second } })
+  const burning = (burntContract: object) => ({ ...borConfig(137), bor: { burntContract } })
+  const { receive, config } = replica(burning({ 0: first }))
+  const upgraded = burning({ 0: first, 50: second })
   assert.deepEqual(receive('m1', ...forksAfter(upgraded, { number: 0, timestamp: 0 })), [])
   assert.deepEqual(
     [49, 50].map((number) => config.rulesAt(number, 0).set.evmRules?.baseFeeRecipient?.[0]),
