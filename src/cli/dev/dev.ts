@@ -112,6 +112,7 @@ const options = {
     help: 'Follow this execution client instead of anvil: ipc:PATH, ws:// or http://',
   },
   chain: masterOptions.chain,
+  trustRulesAt: masterOptions.trustRulesAt,
   genesisPath: {
     flag: 'genesis',
     type: 'text',
@@ -295,6 +296,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     ports,
     genesisPath,
     chain: values.chain,
+    trustRulesAt: values.trustRulesAt,
     blockHistory: values.history,
     localProving: values.localProving,
     syncArgs: [

@@ -20,6 +20,8 @@ export interface RolesPlan {
   readonly genesisPath: string | undefined
   /** The masters' `--chain`. */
   readonly chain: string | undefined
+  /** The masters' `--trust-rules-at`. */
+  readonly trustRulesAt: number | undefined
   /** Whether replicas fetch missing state on demand and store it. */
   readonly fetchesMissingState: boolean
   /**
@@ -88,6 +90,7 @@ export async function startRoles(
     const link = `unix:${join(sockets, id)}`
     const instanceArgs = ['--id', id, '--datadir', join(dir, id), '--port', port, '--link', link]
     const expected = plan.chain === undefined ? [] : ['--chain', plan.chain]
+    if (plan.trustRulesAt !== undefined) expected.push(`--trust-rules-at=${plan.trustRulesAt}`)
     const local = usesStateSync
       ? ['--local-proving', plan.localProving, ...plan.syncArgs]
       : ['--local-proving=off']

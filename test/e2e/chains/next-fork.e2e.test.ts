@@ -22,7 +22,7 @@ const user = new Wallet('next fork')
 const TO_SELF = [{ from: user.address, to: user.address }, 'latest']
 
 test(
-  'a cluster reports an unknown fork, stops before it, and passes it after an in-place upgrade',
+  'a cluster reports an unknown fork, follows it without rules, and resumes calls after an in-place upgrade',
   needs('geth'),
   async (t) => {
     const net = await Devnet.start({ alloc: fund(user), nodes: 0, fork: 'amsterdam' })
@@ -54,7 +54,7 @@ test(
     await waitFor('the fork in the status', WAIT_MS, async () => {
       const { output } = await DroverProcess.run('status', '--gateway', gateway.url)
       assert.match(output, /next fork {2}unnamed, .*, in 21 days/)
-      assert.match(output, /m1: the chain has scheduled a fork that this release does not support/)
+      assert.match(output, /m1: the chain has scheduled a fork for which this release has no trusted rules/)
       return true
     })
 
@@ -64,20 +64,25 @@ test(
     net.fork = 'amsterdam'
     for (let i = 0; i < 4; i++) await produce(FORK_TIME + 12 * i)
     master.signal('SIGCONT')
-    await serves(3, 'fork/stopped')
-    await master.waitForLog(new RegExp(`stopped before a fork.*unnamedTime ${FORK_TIME}`))
-    await waitForText(`${replica.url}/ready`, 'ready, but a master has stopped before a fork')
-    assert.equal(await result(gateway.url, 'eth_getTransactionCount', [user.address, 'latest']), '0x3')
-    assert.equal(Number(await result(gateway.url, 'eth_estimateGas', TO_SELF)), 21_000)
+    await serves(7, 'fork/no-rules')
+    await master.waitForLog(new RegExp(`without trusted rules.*unnamedTime ${FORK_TIME}`))
+    await waitForText(`${replica.url}/ready`, 'ready, but blocks are followed without trusted rules')
+    assert.equal(await result(replica.url, 'eth_getTransactionCount', [user.address, 'latest']), '0x7')
+    assert.equal(Number(await result(gateway.url, 'eth_estimateGas', TO_SELF)), 12_000)
+    const beforeFork = [TO_SELF[0], '0x3']
+    assert.equal(
+      Number(await waitFor('the state', WAIT_MS, () => result(replica.url, 'eth_estimateGas', beforeFork))),
+      21_000,
+    )
 
     // Upgrading in the wrong order, masters first, must not cause a wrong response either.
     await upgrade(master)
-    await serves(7, 'fork/passed')
+    await produce(FORK_TIME + 60)
+    await serves(8, 'fork/passed')
     assert.match(
       JSON.stringify(await rpcCall(replica.url, 'eth_estimateGas', TO_SELF)),
-      /does not support the fork at amsterdamTime/,
+      /no trusted rules for the fork amsterdamTime/,
     )
-    assert.equal(await result(replica.url, 'eth_getTransactionCount', [user.address, 'latest']), '0x7')
     assert.equal(
       Number(await waitFor('a client', WAIT_MS, () => result(gateway.url, 'eth_estimateGas', TO_SELF))),
       12_000,
@@ -86,9 +91,15 @@ test(
     // With no master to report it, the replica finds the fork in its store.
     await master.stop()
     await upgrade(replica.process)
-    await serves(7, null)
+    await serves(8, null)
     assert.equal(Number(await result(replica.url, 'eth_estimateGas', TO_SELF)), 12_000)
-    await compareChains(node, replica.url, 1, 7)
+    await compareChains(node, replica.url, 1, 8)
+
+    // Under the right rules, the probes of every opcode and precompile raise no false alarm.
+    await master.start()
+    const compared = ['--client', node.http, '--gateway', gateway.url]
+    const { output } = await DroverProcess.run('compare', '--untrusted-rules', ...compared)
+    assert.match(output, /restart the masters with --trust-rules-at 8\./)
   },
 )
 

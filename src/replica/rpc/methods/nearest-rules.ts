@@ -5,7 +5,7 @@
  */
 import { nearestConfig } from '#chain/fork/fork-schedule.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
-import type { Steps } from '#lib/steps.ts'
+import { complete, type Steps } from '#lib/steps.ts'
 import { nearestRulesParams, type NearestRulesMethod } from '#rpc/decode/nearest-rules.ts'
 import type { Handler, Result } from '#replica/rpc/call/handler.ts'
 import { type RpcContext, withNearestRules } from '#replica/rpc/view/rpc-context.ts'
@@ -14,10 +14,11 @@ export function createNearestRulesCall(
   handlers: Record<NearestRulesMethod, (params: unknown, context: RpcContext) => Steps<Result>>,
 ): Handler {
   let last: { readonly json: unknown; readonly config: ChainConfig } | undefined
-  return function* (params, context) {
+  // Not resumable, so that it runs on a compute thread, where it can wait for missing state.
+  return (params, context) => {
     const [method, inner] = nearestRulesParams(params)
     const { json } = context.config
     if (last?.json !== json) last = { json, config: nearestConfig(context.config) }
-    return yield* handlers[method](inner, withNearestRules(context, last.config))
+    return complete(handlers[method](inner, withNearestRules(context, last.config)))
   }
 }
