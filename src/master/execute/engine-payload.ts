@@ -3,7 +3,6 @@
  * every field except the requests (EIP-7685) and the block access list (EIP-7928), which come from executing
  * the block. Pre-Merge blocks have no payload.
  */
-import { hasUnknownParts } from '#chain/block/opaque.ts'
 import type { Block, Withdrawal } from '#chain/block/frame.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
 
@@ -13,9 +12,8 @@ export interface EngineCall {
 }
 
 /** Returns why a block has no payload, or undefined if it has one. */
-export function noPayloadReason(block: Block): string | undefined {
-  if (hasUnknownParts({ block, receipts: [] })) return 'this release does not know its layout'
-  return block.header.difficulty === 0n ? undefined : 'blocks from before the Merge have no payload'
+export function noPayloadReason({ header }: Block): string | undefined {
+  return header.difficulty === 0n ? undefined : 'blocks from before the Merge have no payload'
 }
 
 /** The payload fields that a frame does not carry. */

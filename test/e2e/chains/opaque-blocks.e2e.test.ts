@@ -3,12 +3,22 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { JsonObject } from '#chain/codec/json-fields.ts'
 import { Devnet } from '#test/e2e/geth/devnet.ts'
+import { WITHOUT_RULES } from '#test/e2e/geth/dishonest/world.ts'
 import { createMixedChain } from '#test/e2e/geth/mixed-chain.ts'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
+import { startCluster } from '#test/support/cluster.ts'
+import { result, rpcCall } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
+import { startRpcServer } from '#test/support/rpc-server.ts'
 import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
-import { scaled } from '#test/support/wait.ts'
-import { assertServed, type ClientBlock, readClientBlock } from '#test/support/without-rules.ts'
+import { KINDS, subscribe } from '#test/support/subscriber.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
+import {
+  assertSameAnswers,
+  assertServed,
+  type ClientBlock,
+  readClientBlock,
+} from '#test/support/without-rules.ts'
 import { LAST_FORK_BLOCK, OpDevnet } from './op-devnet.ts'
 
 /** Gives Amsterdam's header fields names that no release knows, in the reverse of their order. */
@@ -56,4 +66,78 @@ test('a replica without rules responds as op-geth does, from Bedrock to Jovian',
     await assertServedFromEitherForm(
       await readClientBlock((method, ...params) => node.rpc(method, ...params), number),
     )
+})
+
+/** Renames a header field, and adds timestamps in milliseconds to blocks, transactions and logs. */
+function ofAnotherChain<T>(value: T): T {
+  const json = JSON.stringify(value)
+    .replaceAll('"slotNumber":', '"nextNumber":')
+    .replaceAll(/"(timestamp|blockTimestamp)":"(\w+)"/g, '$&,"$1Ms":"$2000"')
+  return JSON.parse(json)
+}
+
+test('responses, subscriptions and filters of a cluster without rules have the fields of its client', {
+  ...needs('geth'),
+  ...FULL_SIZE_ONLY,
+  timeout: scaled(300_000),
+}, async () => {
+  await using stack = new AsyncDisposableStack()
+  Wallet.gasScale = 5n
+  const chain = createMixedChain('cluster', { isYoung: true })
+  const net = stack.adopt(await Devnet.start({ alloc: chain.alloc, fork: 'amsterdam' }), (one) => one.stop())
+  const [geth = assert.fail()] = net.nodes
+  const proxy = await startRpcServer('http', async (call) => {
+    const reply = await rpcCall(geth.http, call.method, call.params)
+    return reply.error
+      ? reply
+      : { result: ofAnotherChain(JSON.parse(WITHOUT_RULES(JSON.stringify(reply.result), call))) }
+  })
+  stack.defer(() => proxy.stop())
+  await chain.block(net)
+  const cluster = await startCluster({
+    client: proxy.url,
+    genesisFile: net.genesisFile,
+    isAttached: true,
+    replicas: 1,
+  })
+  stack.defer(cluster.stop)
+  const { url } = cluster.gateway
+  const addBlock = async (): Promise<void> => {
+    await chain.block(net)
+    const isServed = async () => Number(await result(url, 'eth_blockNumber', [])) === chain.chain.length
+    await waitFor('the block', 120_000, async () => (await isServed()) || undefined)
+  }
+  await addBlock()
+  const ours = stack.adopt(await subscribe(url), (one) => one.close())
+  const theirs = stack.adopt(await subscribe(geth.webSocket), (one) => one.close())
+  const filters = await Promise.all(
+    [url, geth.http].map(async (at) => [at, await result(at, 'eth_newFilter', [{}])] as const),
+  )
+  for (let i = 0; i < 3; i++) await addBlock()
+
+  const [changes, expected] = await Promise.all(
+    filters.map(([at, id]) => result(at, 'eth_getFilterChanges', [id])),
+  )
+  assert.deepEqual(changes, ofAnotherChain(expected))
+  const counts = { newHeads: 3, logs: (expected as unknown[]).length, transactionReceipts: 3 }
+  assert.ok(counts.logs > 0)
+  for (const kind of KINDS) {
+    const hasAll = async () =>
+      [ours, theirs].every(({ events }) => events[kind].length >= counts[kind]) || undefined
+    await waitFor(kind, 60_000, hasAll)
+    // As from geth, a head has null for each known field that it lacks.
+    const events = ofAnotherChain(theirs.events[kind]).map((event) =>
+      kind === 'newHeads' ? { ...(event as object), slotNumber: null } : event,
+    )
+    assert.deepEqual(ours.events[kind], events)
+  }
+  const client = await readClientBlock(
+    (method, ...params) => result(proxy.url, method, params),
+    chain.chain.length,
+  )
+  // A replica cannot forward a call.
+  await assertSameAnswers(
+    (method, ...params) => result(cluster.replicas[0]?.url ?? '', method, params),
+    client,
+  )
 })

@@ -111,7 +111,9 @@ test('a header with appended fields is rebuilt from JSON, and newHeads has those
       [8, field(0)],
     ],
   })
-  const sorted = Object.fromEntries(Object.entries(client.block).sort()) as ClientBlock['block']
+  const sorted = Object.fromEntries(
+    Object.entries(client.block).sort(([a], [b]) => a.localeCompare(b)),
+  ) as ClientBlock['block']
   const frame = await frameOf({ block: sorted, receipts: client.receipts })
   const ask = replicaOn(storeAfter(trimFrame(frame, 'state')))
   const header = (await ask('eth_getHeaderByNumber', 'latest')) as Record<string, unknown>

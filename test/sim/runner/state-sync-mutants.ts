@@ -143,8 +143,8 @@ export const stateSyncMutants: readonly TestedMutant[] = [
   {
     name: 'state-sync: receipts backfilled from a replica are not verified',
     file: 'src/replica/sync/backfill/fetch-block.ts',
-    find: ' ?? receiptsDifference(block, receipts)',
-    replace: '',
+    find: 'const reason = findRootMismatch(frame)',
+    replace: 'const reason = undefined',
     test: ['test/conformance/backfill.test.ts', 'verifies blocks'],
   },
   {

@@ -4,7 +4,7 @@
  * stored bytes, because decoding the transactions costs ten times as much.
  */
 import { tipOf } from '#rpc/encode/transaction-bytes.ts'
-import { type RpcContext, headerAt } from '#replica/rpc/view/rpc-context.ts'
+import { type RpcContext, headerAt, needsExecutionClient } from '#replica/rpc/view/rpc-context.ts'
 import { requireRules } from '#replica/rpc/view/block-rules.ts'
 
 /** Wei per gas; a bigint if it is not a safe integer. */
@@ -38,6 +38,8 @@ interface Paid {
 
 function readTips(context: RpcContext, number: number): BlockTips {
   requireRules(context, number)
+  if (context.snapshot.annex(number)?.hasUnknownParts)
+    throw needsExecutionClient('the fees of new transaction types')
   const { baseFeePerGas = 0n, beneficiary } = headerAt(context, number)
   const gasUsed = context.snapshot.gasUsed(number)
   const paid: Paid[] = []
