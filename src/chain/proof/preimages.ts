@@ -12,6 +12,7 @@ interface Preimage {
   readonly next: Preimage | undefined
 }
 
+/** Hashes trie nodes or code as they are added, and finds them by hash. */
 export class Preimages {
   /** Keyed by hash prefix, because small integers are much faster map keys than hex strings. */
   readonly #byPrefix = new Map<number, Preimage>()

@@ -67,6 +67,7 @@ export function* proveClaims(
   if (first !== undefined)
     return { kind: 'missingPaths', keys: missing, reason: `trie nodes of account ${first} are missing` }
   const { delta, before } = deltaFromDiffs(diffs)
+  yield
   const root = yield* state.rootAfter(delta)
   if (equalBytes(root, roots.after)) return { kind: 'proven', delta, before }
   const reason = `the changes lead to state root ${toHex(root)}, but the header has ${toHex(roots.after)}`
