@@ -14,6 +14,7 @@
  *     --blocks N        length of the generated chain
  *     --moves N         changes of head under subscriptions and filters; default: one for 1,000 requests
  *     --fork op-stack   op-geth, on a chain with all forks from Bedrock to Jovian
+ *       --without-rules   the cluster attaches at Jovian and has no rule set. All requests go through its gateway
  *     --young           the chain was never told what is safe or final
  *     --suite DIR       uses the chain of a conformance suite instead, which covers all forks
  *     --from N          number of the first request of the seed
@@ -67,6 +68,7 @@ const values = readFlags('differential', {
   url: { type: 'string' },
   replica: { type: 'string' },
   gateway: { type: 'string' },
+  'without-rules': { type: 'boolean', default: false },
   young: { type: 'boolean', default: false },
   keep: { type: 'boolean', default: false },
   attached: { type: 'boolean', default: false },
@@ -96,6 +98,9 @@ const isFullRun =
 const moves = integerFlag(values, 'moves', isFullRun ? Math.ceil(requests / 1_000) : 0, 0)
 
 if (values.url === undefined && values.fork !== 'op-stack') checkGethVersion()
+
+if (values['without-rules'] && values.fork !== 'op-stack')
+  exitWithError('differential', '--without-rules requires --fork op-stack')
 
 if (values.attached) {
   const subject = choiceFlag(values, 'subject', SUBJECTS) ?? 'attached'
@@ -134,6 +139,7 @@ try {
       only: values.only,
       urls: cluster.urls,
       facts: cluster.facts,
+      attached: values['without-rules'] ? { archive: cluster.urls.geth } : undefined,
     },
     (line) => console.log(`${line}\n`),
   )
@@ -219,7 +225,14 @@ async function openCluster(): Promise<JudgedCluster> {
   if (fork !== 'osaka' && fork !== 'amsterdam' && fork !== 'op-stack')
     exitWithError('differential', '--fork must be osaka, amsterdam or op-stack')
   if (values.suite !== undefined) return startJudgedSuite(resolve(values.suite))
-  if (url === undefined) return startJudgedCluster({ seed: values.seed, blocks, fork, isYoung: values.young })
+  if (url === undefined)
+    return startJudgedCluster({
+      seed: values.seed,
+      blocks,
+      fork,
+      isYoung: values.young,
+      isWithoutRules: values['without-rules'],
+    })
   if (replica === undefined || gateway === undefined)
     return exitWithError(
       'differential',

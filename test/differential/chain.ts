@@ -36,6 +36,8 @@ export async function startJudgedCluster(options: {
   readonly fork: 'osaka' | 'amsterdam' | 'op-stack'
   /** If true, no block is ever marked safe or finalized. */
   readonly isYoung?: boolean
+  /** For `op-stack`: the cluster attaches before the chain grows, and has no rules. */
+  readonly isWithoutRules?: boolean
 }): Promise<JudgedCluster> {
   Wallet.gasScale = options.fork === 'amsterdam' ? 5n : 1n
   const { fork, seed } = options
@@ -51,17 +53,19 @@ export async function startJudgedCluster(options: {
   }
   try {
     if (node === undefined) throw new Error('the devnet has no node')
+    const common = {
+      client: node.webSocket,
+      genesisFile: net.genesisFile,
+      replicas: 1,
+      horizon: options.blocks + HORIZON_OVER,
+    }
+    if (options.isWithoutRules && net instanceof OpDevnet)
+      cluster = await startCluster({ ...common, ...net.withoutRules() })
     while (mixed.chain.length < options.blocks) {
       await mixed.block(net)
       if (mixed.chain.length % REORG_EVERY === 0) await mixed.reorg(net, REORG_DEPTH)
     }
-    cluster = await startCluster({
-      client: node.webSocket,
-      genesisFile: net.genesisFile,
-      replicas: 1,
-      lastReplica: ['--trie'],
-      horizon: mixed.chain.length + HORIZON_OVER,
-    })
+    cluster ??= await startCluster({ ...common, lastReplica: ['--trie'] })
     const urls = { geth: node.http, replica: cluster.replicas[0]?.url ?? '', gateway: cluster.gateway.url }
     await waitUntilInSync(urls, options)
     // The cluster sees these blocks being reorged out, and keeps them until their numbers are finalized. The

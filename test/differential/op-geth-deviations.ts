@@ -3,6 +3,7 @@
  * 1.17.2, while Drover responds like 1.17.11 on every chain. docs/chains.md describes each difference.
  */
 import { isDeepStrictEqual } from 'node:util'
+import { BLOCKS_PER_FORK, LAST_FORK_BLOCK } from '#test/e2e/chains/op-devnet.ts'
 import type { RpcReply, ResponsePair } from './deviations.ts'
 import { jsonText } from './json-text.ts'
 
@@ -42,6 +43,11 @@ export const OP_GETH_DEVIATIONS = {
     errorMatches(geth, /^insufficient gas to process all authorizations$/) ||
     (geth.error !== undefined &&
       errorMatches(ours, /^blob transaction of type create$|^EIP-7702 transaction cannot be used/)),
+  'fee-race': ({ request, geth, ours, by }) =>
+    by === 'gateway' &&
+    request.method === 'eth_feeHistory' &&
+    [geth, ours].every(({ result }) => result != null) &&
+    isDeepStrictEqual(withoutFeesAtForks(geth.result), withoutFeesAtForks(ours.result)),
   'memory-address': ({ geth, ours }) =>
     [geth, ours].every((one) => errorMatches(one, /empty withdrawals operation list/)),
   'newer-checks': ({ request, geth, ours }) =>
@@ -140,6 +146,17 @@ function withoutFailedDeposit(node: Node): Node {
   const isFailed =
     node['error'] === 'failed deposit transaction' || (node['action'] as Node)?.['callType'] === 'stop'
   return isFailed && 'action' in node ? without(node, ['action', 'error', 'result', 'type']) : node
+}
+
+/** Two goroutines write each inner entry: one with its block's fee, and one with the fee that the parent's rules predict. */
+function withoutFeesAtForks(history: unknown): Node {
+  const { oldestBlock, baseFeePerGas, baseFeePerBlobGas, ...rest } = history as Node
+  const isAtFork = (number: number): boolean => number % BLOCKS_PER_FORK === 0 && number <= LAST_FORK_BLOCK
+  const steady = (fees: unknown = []) =>
+    (fees as unknown[]).filter(
+      (_, i, { length }) => i === 0 || i === length - 1 || !isAtFork(Number(oldestBlock) + i),
+    )
+  return { ...rest, oldestBlock, fees: [steady(baseFeePerGas), steady(baseFeePerBlobGas)] }
 }
 
 function without(node: Node, keys: readonly string[]): Node {

@@ -22,6 +22,15 @@ test('fetchGenesisHeader falls back to eth_getHeaderByNumber if the client has p
     await assert.rejects(fetchGenesisHeader(pruned(outcome)), /no block 0: pruned history unavailable/)
 })
 
+test("fetchGenesisHeader keeps the client's hash for a block 0 that does not have it, as on op-reth", async () => {
+  const { header } = createChainBuilder().genesis
+  const client = {
+    call: async () => ({ ...headerJson(header), stateRoot: `0x${'11'.repeat(32)}` }),
+    request: async () => ({ result: null }),
+  } as unknown as ExecutionClient
+  assert.equal((await fetchGenesisHeader(client)).hash, header.hash)
+})
+
 test('fetchBlockToExecute asks for JSON unless the client serves the requested block raw, and with signatures', async () => {
   const builder = createChainBuilder()
   const { header } = builder.genesis

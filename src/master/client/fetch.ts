@@ -8,7 +8,7 @@ import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { type RawBlock, transactionItemsOf } from '#chain/block/block-rlp.ts'
 import type { Block } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
-import { headerFromJson } from '#chain/header/header-json.ts'
+import { headerFromJson, unverifiedHeaderFromJson } from '#chain/header/header-json.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { rlpList } from '#chain/codec/rlp-fields.ts'
@@ -182,13 +182,16 @@ export async function fetchHeaderAt(client: ExecutionClient, number: number): Pr
  * Fetches the header of block 0. geth prunes that block's body with the rest of its old history (EIP-4444),
  * and then serves only the header.
  *
+ * The hash names the chain, and is the client's even if the header does not have it: op-reth lacks the genesis state
+ * of OP Mainnet, and reports that block with another state root.
+ *
  * @throws Fault master/client-error, master/client-bad-response, and the errors of ExecutionClient.call
  */
 export async function fetchGenesisHeader(client: ExecutionClient): Promise<Header> {
   let reason = 'is it still starting?'
   try {
-    const header = await fetchHeaderAt(client, 0)
-    if (header !== undefined) return header
+    const json = await client.call('eth_getBlockByNumber', ['0x0', false])
+    if (json !== null) return await genesisHeaderOf(client, json)
   } catch (error) {
     if (faultCode(error) !== 'master/client-error') throw error
     reason = messageOf(error)
@@ -196,7 +199,17 @@ export async function fetchGenesisHeader(client: ExecutionClient): Promise<Heade
   const outcome = await client.request('eth_getHeaderByNumber', ['0x0'])
   if ('error' in outcome || outcome.result === null)
     throw new Fault('master/client-error', `the execution client has no block 0: ${reason}`)
-  return headerOf(client, outcome.result)
+  return genesisHeaderOf(client, outcome.result)
+}
+
+function genesisHeaderOf(client: ExecutionClient, json: unknown): Promise<Header> {
+  return headerOf(client, json).catch((error: unknown) => {
+    if (faultCode(error) !== 'master/client-bad-response') throw error
+    return decodeResponse('0', () => ({
+      ...unverifiedHeaderFromJson(json),
+      ...refIn(jsonObject(json, 'block')),
+    }))
+  })
 }
 
 /** Fetches a block's ommer headers. Only pre-Merge blocks have any. */

@@ -34,7 +34,8 @@ export async function identify(
         genesis: genesis.header.hash,
       },
     )
-  return baseHeader
+  // The client's header may only claim that hash.
+  return baseHeader.hash === genesis.header.hash ? genesis.header : baseHeader
 }
 
 /**

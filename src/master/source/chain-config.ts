@@ -5,7 +5,7 @@
  */
 import { type FeedRules, forksToAnnounce, mismatchFrom } from '#chain/fork/announced-forks.ts'
 import { forksIn } from '#chain/fork/fork-keys.ts'
-import { nearestConfig } from '#chain/fork/fork-schedule.ts'
+import { lacksRules, nearestConfig } from '#chain/fork/fork-schedule.ts'
 import { configText, isUnnamed, UNNAMED_FORK_KEYS } from '#chain/fork/later-forks.ts'
 import { reportedSince } from '#chain/fork/reported-rules.ts'
 import {
@@ -220,9 +220,17 @@ class Tracker implements RulesTracker {
       return { reason, remedy: isReadable ? 'upgrade drover once it supports this chain' : PASS_CONFIG }
     }
     if (this.#mismatchAt(head) !== undefined) return { reason, remedy: PASS_CONFIG }
+    const { config } = this.#rules
+    const { matched } = this.#trust.record(config)
+    if (config.unknownForks.some((fork) => hasReached(head, fork) && lacksRules(fork, config.json)))
+      return {
+        reason,
+        matched,
+        remedy: 'upgrade drover once it has rules for this fork, which changes execution',
+      }
     return {
       reason,
-      matched: this.#trust.record(this.#rules.config).matched,
+      matched,
       remedy: `upgrade drover, or run \`drover compare --untrusted-rules\` and, if it finds no difference, restart the masters with --trust-rules-at ${head.number}`,
     }
   }

@@ -26,7 +26,7 @@ import { deposits, opAlloc, opUser, userTransactions } from './op-traffic.ts'
 
 const GENESIS_TIME = 1_750_000_000
 const BLOCK_SECONDS = 2
-const BLOCKS_PER_FORK = 5
+export const BLOCKS_PER_FORK = 5
 const GAS_LIMIT = 200_000_000
 const ZERO32: Hex = `0x${'00'.repeat(32)}`
 const SEQUENCER_VAULT = '0x4200000000000000000000000000000000000011'
@@ -138,6 +138,17 @@ export class OpDevnet implements BlockProducer {
         eip1559Params: prng.pick(['0x000000fa00000006', '0x0000003200000028']),
       }),
       ...(isAtLeast(fork, 'jovian') && { minBaseFee: prng.chance(0.05) ? 800_000_000 : 7 }),
+    }
+  }
+
+  /** Returns the options of a cluster that attaches to the node, and whose master is told that there are no rules. */
+  withoutRules() {
+    const file = join(this.#dir, 'no-rules.json')
+    writeFileSync(file, JSON.stringify({ chainId: DEVNET_CHAIN_ID, noRules: 'the test withholds them' }))
+    return {
+      isAttached: true,
+      masterOptions: () => ['--chain', file],
+      replicaOptions: ['--block-history', 'all'],
     }
   }
 

@@ -163,6 +163,6 @@ function changesOf(change: BlockChange, view: StateView): [key: string, value: s
 }
 
 function summaryOf({ status, gasUsed = 0, output, logs, changes = {} }: Outcome): string {
-  const rest = JSON.stringify([output, logs, Object.entries(changes).sort()])
+  const rest = JSON.stringify([output, logs, Object.entries(changes).sort(([a], [b]) => (a < b ? -1 : 1))])
   return `${status} ${gasUsed} ${hash('sha256', rest).slice(0, 12)}`
 }

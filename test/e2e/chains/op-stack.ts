@@ -1,13 +1,17 @@
 /**
- * Compares two clusters with the real op-geth that they follow: one runs from genesis with a state trie, and
- * one attaches late.
+ * Compares three clusters with the real op-geth that they follow: one runs from genesis with a state trie, one
+ * attaches late, and one has no rules.
  */
 import assert from 'node:assert/strict'
+import { createZstd } from '#io/node/compress/zstd.ts'
 import { compareChains, compareStates } from '#test/e2e/geth/compare.ts'
 import { createMixedChain } from '#test/e2e/geth/mixed-chain.ts'
-import type { GethNode } from '#test/e2e/geth/node.ts'
+import type { GethNode, Json } from '#test/e2e/geth/node.ts'
+import { toHex } from '#test/e2e/geth/devnet.ts'
+import { framesOf } from '#test/e2e/master/feed.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { rpcCall, result } from '#test/support/json-rpc.ts'
+import { type Subscriber, subscribe } from '#test/support/subscriber.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { LAST_FORK_BLOCK, OpDevnet } from './op-devnet.ts'
 import { readByEthers, readByViem } from './op-libraries.ts'
@@ -42,7 +46,7 @@ export async function runOpStack(
     })
     clusters.push(started.adopt(cluster, cluster.stop))
     await waitForSync(node, clusters)
-    return { gateway: cluster.gateway.url, replica: cluster.replicas[0]?.url ?? '' }
+    return { cluster, gateway: cluster.gateway.url, replica: cluster.replicas[0]?.url ?? '' }
   }
   const head = (): number => LAST_FORK_BLOCK + mixed.chain.length
   const growTo = async (number: number): Promise<void> => {
@@ -57,6 +61,8 @@ export async function runOpStack(
   const whole = await start({ replicaOptions: ['--trie', '--verify', 'strict'], horizon: blocks + 128 })
   await compareForks(node, whole.replica)
   log('all forks from Bedrock to Jovian: states, next base fees and traces are equal')
+  const unruled = await start({ ...net.withoutRules(), horizon: blocks + 128 })
+  const subscriber = started.adopt(await subscribe(unruled.gateway), (one) => one.close())
   await growTo(head() + 15)
   await compareUsers(node, whole.gateway, head())
   log('viem and ethers read the same fees and deposits, and blobs are rejected')
@@ -66,12 +72,18 @@ export async function runOpStack(
   await growTo(blocks)
   await compareChains(node, whole.replica, 0, head())
   log(`${head()} blocks with their receipts and logs are equal, and each state root is proven`)
-  for (const url of [whole.replica, late.gateway])
+  for (const url of [whole.replica, late.gateway, unruled.gateway])
     log(`${await compareStates(node, url, head(), head())} state values are equal`)
   await waitFor('the older blocks', WAIT_MS, () => result(late.replica, 'eth_getBlockReceipts', ['0x0']))
   await compareChains(node, late.replica, 0, LAST_FORK_BLOCK)
   await compareChains(node, late.replica, attachedAt, head())
   log(`the cluster that attached at block ${attachedAt} matches too`)
+  await waitFor('the older blocks', WAIT_MS, () => result(unruled.replica, 'eth_getBlockReceipts', ['0x0']))
+  await compareChains(node, unruled.replica, 0, head())
+  await compareEvents(node, subscriber, head())
+  log(
+    `without rules, blocks and notifications are equal, and ${await compareDeltas(unruled.cluster, whole.cluster)}`,
+  )
 }
 
 async function waitForSync(node: GethNode, clusters: readonly Cluster[]): Promise<void> {
@@ -88,6 +100,47 @@ async function waitForSync(node: GethNode, clusters: readonly Cluster[]): Promis
     )
     assert.ok(!isStopped(), logs())
   }
+}
+
+/** Checks that a subscriber has seen every block since the last fork, and is left with exactly its logs. */
+async function compareEvents(node: GethNode, { events }: Subscriber, head: number): Promise<void> {
+  const logs = await node.rpc('eth_getLogs', { fromBlock: toHex(LAST_FORK_BLOCK + 1) })
+  const remaining = (): Json[] => {
+    const byPosition = new Map<string, Json>()
+    for (const one of events.logs as Json[]) {
+      const key = `${one['blockHash']} ${one['logIndex']}`
+      if (one['removed']) assert.ok(byPosition.delete(key))
+      else byPosition.set(key, one)
+    }
+    return [...byPosition.values()]
+  }
+  assert.deepEqual(remaining(), logs)
+  for (let number = LAST_FORK_BLOCK + 1; number <= head; number++) {
+    const header = (await node.rpc('eth_getHeaderByNumber', toHex(number))) as Json
+    assert.deepEqual(
+      (events.newHeads as Json[]).find(({ hash }) => hash === header['hash']),
+      { ...header, blockAccessListHash: null, slotNumber: null },
+    )
+  }
+}
+
+/** Checks that each frame without rules has the delta that execution gives, and returns a summary. */
+async function compareDeltas(unruled: Cluster, executing: Cluster): Promise<string> {
+  const [frames = [], executed = []] = await Promise.all(
+    [unruled, executing].map(async (cluster) => {
+      const feed = await cluster.openFeed()
+      await using closing = new AsyncDisposableStack()
+      closing.defer(() => feed.close())
+      return await framesOf(feed, createZstd())
+    }),
+  )
+  const deltaHashes = new Map(executed.map(({ block, deltaHash }) => [block.header.hash, deltaHash]))
+  // Either master may have skipped a block that a reorg removed at once.
+  const common = frames.filter(({ block }) => deltaHashes.has(block.header.hash))
+  for (const { block, deltaHash, withoutRules } of common)
+    assert.deepEqual([withoutRules, deltaHash], [true, deltaHashes.get(block.header.hash)], block.header.hash)
+  assert.equal(common.at(-1)?.block.header.hash, executed.at(-1)?.block.header.hash)
+  return `${common.length} deltas from ${[...new Set(common.map(({ source }) => source))].join(' and ')} equal those of execution`
 }
 
 async function compareForks(node: GethNode, url: string): Promise<void> {
