@@ -3,11 +3,18 @@
  * keeps that decision. Without them a handler must not run code or apply a fee rule, so these functions throw
  * `chain/unknown-fork`, as the config does after an unknown fork, and the call is forwarded.
  */
-import type { Rules } from '#chain/fork/rules.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
+import type { ChainConfig, Rules } from '#chain/fork/rules.ts'
 import { Fault } from '#lib/fault.ts'
-import type { RpcContext } from './rpc-context.ts'
+import type { Snapshot } from '#store/snapshot.ts'
 
-type View = Pick<RpcContext, 'snapshot' | 'head' | 'config' | 'usesNearestRules'>
+/** The part of an `RpcContext` that decides about rules. */
+interface View {
+  readonly snapshot: Snapshot
+  readonly head: HeadContext
+  readonly config: ChainConfig
+  readonly usesNearestRules?: boolean
+}
 
 /**
  * Returns the rules of a block, which may also be later than the head or older than the store.
