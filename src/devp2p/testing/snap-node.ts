@@ -58,7 +58,8 @@ export function snapDialer(node: SnapNode, clock: Clock): PeerDialer {
       node.onDial?.(address, signal)
       let version = 0
       let announced: Uint8Array | undefined
-      let isAccepted = false
+      // Over a real connection, requests can overtake the announced header.
+      const accepted = Promise.withResolvers<boolean>()
       const sent: PeerMessage[] = []
       let notify = Promise.withResolvers<void>()
       const emit = (code: number, item: RlpItem): void => {
@@ -92,13 +93,15 @@ export function snapDialer(node: SnapNode, clock: Clock): PeerDialer {
             requestHeader()
           } else if (code === 20) {
             const [header = []] = rlpList(fields[1], 'headers')
-            isAccepted = announced !== undefined && equalBytes(keccak256(encodeRlp(header)), announced)
+            accepted.resolve(announced !== undefined && equalBytes(keccak256(encodeRlp(header)), announced))
           } else if (code >= snapFrom) {
             const [id = [], ...request] = fields
-            clock.after(node.delayMs(), () =>
-              isAccepted
-                ? emit(code + 1, [id, ...respond(node, code - snapFrom, request)])
-                : emit(1, [rlpOf(3)]),
+            void accepted.promise.then((isAccepted) =>
+              clock.after(node.delayMs(), () =>
+                isAccepted
+                  ? emit(code + 1, [id, ...respond(node, code - snapFrom, request)])
+                  : emit(1, [rlpOf(3)]),
+              ),
             )
           }
         },

@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
+import { isDeepStrictEqual } from 'node:util'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { toHex } from '#lib/bytes.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
@@ -22,9 +23,21 @@ import {
 
 const WAIT_MS = 120_000
 const HEAD = 61
+const TAGS: readonly unknown[] = ['safe', 'finalized']
 const ACCOUNT = `0x${'11'.repeat(20)}`
 /** Methods that only bor can answer. */
 const BOR_ONLY = /^bor_|^eth_(config|getRootHash|getBorBlockReceipt|getTransactionReceiptsByBlock)$|Witness/
+/** The recorded methods that need rules. */
+const NEED_RULES = [
+  'debug_traceBlockByNumber',
+  'eth_blobBaseFee',
+  'eth_call',
+  'eth_createAccessList',
+  'eth_estimateGas',
+  'eth_feeHistory',
+  'eth_gasPrice',
+  'eth_maxPriorityFeePerGas',
+]
 
 let cached: Recording | undefined
 const recording = (): Recording => (cached ??= readRecording())
@@ -51,6 +64,35 @@ test(
     // Later releases of bor decode `extraData` on request.
     await result(cluster.gateway.url, 'eth_getBlockByNumber', ['0x4', false, true])
     assert.ok(bor.calls.some(({ method, params }) => method === 'eth_getBlockByNumber' && params[2] === true))
+  },
+)
+
+test(
+  'past an unknown fork that execution gets wrong, the walk yields the same deltas and answers',
+  needs('bor-devnet'),
+  async (t) => {
+    const { bor, cluster, frames } = await follow(t, {
+      config: { unknownBlock: 2, burntContract: { 0: ACCOUNT } },
+    })
+    // Blocks without fees still match under the nearest rules.
+    const paying = frames.filter(({ block }) => block.header.gasUsed > 0n)
+    assert.deepEqual(new Set(paying.map(({ source }) => source)), new Set(['walk']))
+    assert.ok(frames.slice(1).every(({ withoutRules }) => withoutRules))
+    assert.deepEqual(await compareAnswers(bor, cluster), NEED_RULES)
+  },
+)
+
+test(
+  'without a rule set or a P2P port, hints yield the same deltas and answers',
+  needs('bor-devnet'),
+  async (t) => {
+    const { bor, cluster, frames } = await follow(t, {
+      config: { sprint: 'unreadable' },
+      afterCopy: (node) => void (node.servesSnap = false),
+    })
+    assert.deepEqual(new Set(frames.slice(1).map(({ source }) => source)), new Set(['hints']))
+    assert.ok(frames.every(({ withoutRules }) => withoutRules))
+    assert.deepEqual(await compareAnswers(bor, cluster), NEED_RULES)
   },
 )
 
@@ -84,7 +126,13 @@ async function follow(
       '--rpc-threads',
       '1',
     ],
-    gatewayOptions: ['--forward-methods', 'bor_*,eth_getRootHash,debug_executionWitness'],
+    // Traces run at low priority, and can wait long on a busy machine.
+    gatewayOptions: [
+      '--request-timeout',
+      '2m',
+      '--forward-methods',
+      'bor_*,eth_getRootHash,debug_executionWitness',
+    ],
   })
   t.after(cluster.stop)
   const replica = cluster.replicas[0] ?? assert.fail()
@@ -137,9 +185,9 @@ async function compareAnswers(bor: RecordedBor, { gateway }: Cluster): Promise<s
   for (const { method, params, result: expected, error } of [...recording().answers, ...ofBlocks]) {
     const before = bor.calls.length
     const got = await rpcCall(gateway.url, method, params)
-    // The master polls the tags by itself.
+    // The master makes calls of its own: it polls the tags, and tests for CLZ.
     const isAsked = (call: Exchange) =>
-      call.method === method && !['latest', 'safe', 'finalized'].includes(call.params[0] as string)
+      call.method === method && isDeepStrictEqual(call.params[0], params[0]) && !TAGS.includes(params[0])
     const isForwarded = bor.calls.slice(before).some(isAsked)
     if (isForwarded && !BOR_ONLY.test(method)) forwarded.add(method)
     const theirs = isForwarded ? (error ?? expected) : asOnReplica(error ?? expected)

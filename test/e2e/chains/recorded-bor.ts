@@ -20,9 +20,9 @@ import { type ServedState, snapDialer } from '#devp2p/testing/snap-node.ts'
 import { executeBlock } from '#evm/block/execute-block.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { MapState } from '#evm/testing/map-state.ts'
-import { replayBlock } from '#evm/trace/block-session.ts'
+import { stateBeforeTransaction, replayBlock } from '#evm/trace/block-session.ts'
 import { createClock } from '#io/node/clock/clock.ts'
-import { bigintFrom, bigintTo, fromHex, fromUtf8, type Hex, toHex } from '#lib/bytes.ts'
+import { equalBytes, bigintFrom, bigintTo, fromHex, fromUtf8, type Hex, toHex } from '#lib/bytes.ts'
 import { unpaced } from '#lib/pace.ts'
 import { createPrestateTracer } from '#replica/rpc/tracers/prestate-tracer.ts'
 import { createTraceBudget } from '#replica/rpc/view/trace-output.ts'
@@ -33,6 +33,7 @@ import { testData } from '#test/support/prerequisites.ts'
 import { listenRlpx } from '#test/support/rlpx-listener.ts'
 import { type Call, type Connection, type Reply, startRpcServer } from '#test/support/rpc-server.ts'
 import { keccak256 } from '#wasm/keccak.ts'
+import { type StateView } from '#chain/state-view.ts'
 
 const STATE_SYNC_TYPE = 0x7f
 /** At the end of the recording, bor had finalized the block that is this far below its head. */
@@ -120,8 +121,6 @@ export interface RecordedBor {
   readonly url: string
   /** All calls so far. */
   readonly calls: readonly Call[]
-  /** Methods that the node does not have. */
-  readonly disabled: Set<string>
   /** Whether the P2P port serves states. */
   servesSnap: boolean
   moveHead(number: number): void
@@ -176,7 +175,6 @@ export async function startRecordedBor(recording: Recording, bor: object = {}): 
     const { method, params } = call
     calls.push(call)
     if (connection) connections.add(connection)
-    if (node.disabled.has(method)) return { error: methodNotFound(method) }
     if (method === 'admin_nodeInfo') return { result: info }
     if (method === 'eth_subscribe' && params[0] === 'newHeads' && connection) subscribers.add(connection)
     return methods[method]?.(...params) ?? recorded(call) ?? unrecorded(call)
@@ -185,7 +183,6 @@ export async function startRecordedBor(recording: Recording, bor: object = {}): 
   const node: RecordedBor = {
     url: server.url,
     calls,
-    disabled: new Set(),
     servesSnap: true,
     moveHead(number) {
       head = number
@@ -296,14 +293,19 @@ function chainMethods(find: (selector: unknown) => ChainBlock | undefined): Meth
 
 /**
  * Traces a block with geth's prestate tracer, which bor has. It sees neither the account that receives the base fee, nor
- * system calls, nor `blockAlloc`. No trace of a state sync was recorded, so it is assumed to see nothing there either.
+ * system calls, nor `blockAlloc`. It sees the events of a state sync, as in bor 2.10. No such trace was recorded.
  */
-function prestates({ executed }: ChainBlock, parent: ChainBlock, config: object): unknown {
+function prestates({ executed, state }: ChainBlock, parent: ChainBlock, config: object): unknown {
   const { block, rules } = executed ?? assert.fail()
   const { spec, chain } = environmentOf(block.header, rules, 'transaction')
-  return replayBlock({ block, rules, view: parent.state, pace: unpaced }, (next) =>
+  const replay = { block, rules, view: parent.state, pace: unpaced }
+  const last = block.transactions.length - 1
+  const beforeSync =
+    block.transactions[last]?.type === STATE_SYNC_TYPE && stateBeforeTransaction(replay, last)
+  const synced = beforeSync && 'view' in beforeSync && { pre: {}, post: eventWrites(beforeSync.view, state) }
+  return replayBlock(replay, (next) =>
     block.transactions.map(({ type, hash, gasLimit: gas }) => {
-      if (type === STATE_SYNC_TYPE) return { txHash: toHex(hash), result: {} }
+      if (type === STATE_SYNC_TYPE) return { txHash: toHex(hash), result: synced }
       const out = new JsonBytes()
       const tracer = createPrestateTracer(config, {
         traced: { gas, spec, chain },
@@ -316,4 +318,20 @@ function prestates({ executed }: ChainBlock, parent: ChainBlock, config: object)
       return { txHash: toHex(hash), result: JSON.parse(fromUtf8(out.view())) }
     }),
   )
+}
+
+/** Lists the balances and slots that differ after a state sync. The code of `blockAlloc` is left out. */
+function eventWrites(before: StateView, after: MapState): object {
+  const [account, word] = [new Uint8Array(72), new Uint8Array(32)]
+  const changed = Array.from(after.accounts, ([address, { balance }]) => {
+    const slots = [...(after.slots.get(address) ?? [])].filter(([key, value]) => {
+      before.slot(fromHex(address), fromHex(key), word.fill(0))
+      return !equalBytes(word, value)
+    })
+    before.account(fromHex(address), account.fill(0))
+    if (slots.length === 0 && bigintFrom(account.subarray(8, 40)) === balance) return []
+    const storage = Object.fromEntries(slots.map(([key, value]) => [key, toHex(value)]))
+    return [[address, { balance: quantityText(balance), storage }] as const]
+  })
+  return Object.fromEntries(changed.flat())
 }

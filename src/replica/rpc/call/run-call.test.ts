@@ -72,7 +72,7 @@ type Served = {
 const OUTCOMES = {
   eth_call: ['no_rules', CALL], eth_estimateGas: ['no_rules', CALL], eth_createAccessList: ['no_rules', CALL],
   eth_simulateV1: ['no_rules', { blockStateCalls: [{}] }], eth_fillTransaction: ['no_rules', { ...CALL, nonce: '0x0' }],
-  eth_config: ['no_rules'], eth_baseFee: ['no_rules'], eth_blobBaseFee: ['no_rules'], eth_gasPrice: ['no_rules'],
+  eth_config: ['client_only'], eth_baseFee: ['no_rules'], eth_blobBaseFee: ['no_rules'], eth_gasPrice: ['no_rules'],
   eth_maxPriorityFeePerGas: ['no_rules'], eth_feeHistory: ['no_rules', '0x1', AT, []],
   debug_traceCall: ['no_rules', CALL, AT], debug_traceTransaction: ['no_rules', TRANSACTION], debug_traceBlock: ['no_rules', RLP],
   debug_traceBlockByNumber: ['no_rules', AT], debug_traceBlockByHash: ['no_rules', HASH],

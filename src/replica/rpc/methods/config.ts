@@ -19,6 +19,9 @@ import type { Handlers } from '#replica/rpc/call/handler.ts'
 export const configMethods = {
   eth_config: (params, context) => {
     readParams(params)
+    // A client without this method must be able to say so.
+    if (context.snapshot.isWithoutRules(context.head.head.number))
+      throw needsExecutionClient('the current rules')
     forwardByRules(context, 'eth_config')
     if (context.config.unknownForks.length + trustedForksOf(context.config).length > 0)
       throw needsExecutionClient('the rules of all forks')
