@@ -5,7 +5,7 @@
  *
  * At startup the follower reads the feed to its end and undoes local blocks whose frames are not complete
  * there. Then, for each new head of the client, it fetches the branch, proves each block
- * (`source/block-prover.ts`), and publishes it.
+ * (`block-prover.ts`), and publishes it.
  */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
@@ -59,7 +59,7 @@ import { rewindToTrusted, executionCeiling, enforceFences } from './disputes/enf
 import { watchAgreement } from './disputes/watch.ts'
 import { reportForks, watchForks } from './session/next-fork.ts'
 import { reportStopped } from './session/stopped.ts'
-import { BlockProver } from './source/block-prover.ts'
+import { BlockProver } from './block-prover.ts'
 import type { StopReport } from '#link/codec/master-status.ts'
 import { SettingsTracker } from './profile/settings-tracker.ts'
 

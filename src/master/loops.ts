@@ -79,10 +79,10 @@ export async function followHeads(
       session.settings?.onHead(latest)
       session.clientHeadAtMs = Math.floor(clock.wallMs())
       session.statusChanged()
-      if (session.conditions.has('master/client-unsupported')) {
+      // The attempt is still made, because a change source may prove the block.
+      if (session.conditions.has('master/client-unsupported') && !session.profile?.isSufficient()) {
         session.processedHead = undefined
         setPhase(session, 'syncing')
-        continue
       }
       if (!retries.isDue(latest)) {
         failing = before

@@ -18,13 +18,14 @@ import { fetchChainId, fetchGenesisHeader, fetchHead } from '#master/client/fetc
 import { identify } from '#master/client/identify.ts'
 import { requireMethods } from '#master/client/required-methods.ts'
 import { retryingClient } from '#master/client/retrying-client.ts'
-import { type Finding, settingsFindings, findingsOf } from '#master/profile/findings.ts'
-import type { ClientProfile } from '#master/profile/profile.ts'
+import { changeSourcesFinding, type Finding, settingsFindings, findingsOf } from '#master/profile/findings.ts'
+import { type ClientProfile, lacksOnlyExecutionState } from '#master/profile/profile.ts'
 import { ProfileTracker } from '#master/profile/tracker.ts'
 import { checkExpectedChain, type ExpectedChain } from '#master/source/chain-check.ts'
 import { fetchRules, requireAgreement } from '#master/source/chain-config.ts'
 import { describeRejections } from '#master/source/choose-rules.ts'
 import { isTransientClientError } from '#master/session/session.ts'
+import { checkChangeSources } from './change-sources.ts'
 import { checkHeadAge } from './head-age.ts'
 import { describeLocalProving } from './local-proving.ts'
 import { checkPeerPort } from './peer-port.ts'
@@ -37,7 +38,7 @@ export interface ExamineOptions {
   readonly clientTimeoutMs: number
   readonly genesis: GenesisBlock | undefined
   readonly expected: ExpectedChain | undefined
-  /** Whether to find out if replicas can sync the state from the client. */
+  /** Whether to find out if replicas can sync the state from the client, and which change sources it offers. */
   readonly checksPeerPort: boolean
 }
 
@@ -81,12 +82,20 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     const needsPeer = options.checksPeerPort && genesis === undefined && !profile.isDev
     const rules = await checkRules(client, profile, options)
     const isUsable = rules.status === 'ok' || rules.status === 'limited'
+    const isReady = isUsable && !profile.isDev && profile.notReadyReason === undefined
+    const isDecisive = genesis === undefined && lacksOnlyExecutionState(profile)
+    const checksSources = isReady && (options.checksPeerPort || isDecisive)
+    const sources = checksSources
+      ? await checkChangeSources(client, { url, profile, heavy, clock })
+      : undefined
+    const hasChangeSource = sources !== undefined && sources.proving.length > 0
     const findings = [
       rules,
       ...(isUsable && !profile.isDev ? await checkHead(client, clock.wallMs()) : []),
-      ...findingsOf(profile, { hasStore: genesis !== undefined }).map((finding) =>
+      ...findingsOf(profile, { hasStore: genesis !== undefined, hasChangeSource }).map((finding) =>
         finding.status === 'failed' ? { ...finding, code: 'master/no-state' } : finding,
       ),
+      ...(sources ? [changeSourcesFinding(sources, profile)] : []),
       ...(tracker ? settingsFindings(tracker.now()) : []),
       ...(needsPeer && isUsable
         ? [describeLocalProving((await fetchGenesisHeader(client)).hash, profile)]

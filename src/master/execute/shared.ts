@@ -28,6 +28,11 @@ import { withPrefetch } from './prefetch.ts'
 import { type DeltaDifference, firstDifference } from '#chain/delta/delta-difference.ts'
 import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
 
+const NEEDS_RULES = {
+  kind: 'never',
+  reason: 'its payload requires executing it, and it has no trusted rules',
+} as const
+
 /** Encodes and compresses a frame for the feed, and attaches the metadata that its records carry. */
 export function toEncodedFrame(frame: Frame, compress: Compressor): EncodedFrame {
   const { header } = frame.block
@@ -52,7 +57,7 @@ export function provenFrame(proven: ProvenBlock): Frame {
  * @throws Fault master/client-bad-response, store/*
  */
 export function executeOrReject<T extends object>(
-  { block, withoutRules }: ExecutionInput,
+  { block, withoutRules, unprovenState }: ExecutionInput,
   deps: Parameters<typeof withPrefetch>[1],
   execute: (block: Block, rules: Rules) => T | Executed | Mismatch,
 ): T | Executed | { readonly rejection: BlockRejection } {
@@ -67,7 +72,7 @@ export function executeOrReject<T extends object>(
       return reject({
         ...outcome.difference,
         ...(outcome.deltaHash && { deltaHash: toHex(outcome.deltaHash) }),
-        ...(lacksInput(outcome, rules) && { isInconclusive: true }),
+        ...((unprovenState !== undefined || lacksInput(outcome, rules)) && { isInconclusive: true }),
       })
     }
     if (withoutRules === undefined || !isExecuted(outcome)) return outcome
@@ -151,11 +156,15 @@ export function buildPayload(
   if (verdict.kind === 'bad') return { kind: 'never', reason: verdict.reason }
   const { block, receipts } = verdict.frame
   const isUnknown =
-    hasUnknownParts(verdict.frame) || parts.config.unknownForks.some((fork) => hasReached(block.header, fork))
+    hasUnknownParts(verdict.frame) ||
+    parts.config.noRules !== undefined ||
+    parts.config.unknownForks.some((fork) => hasReached(block.header, fork))
   const reason = isUnknown ? 'this release does not support its fork' : noPayloadReason(block)
   if (reason !== undefined) return { kind: 'never', reason }
-  const outside = withoutExecution(block, receipts, parts.config) ?? parts.execute(block)
-  if (outside === undefined) return parts.unknown
+  const { withoutRules } = verdict.frame
+  const outside =
+    withoutExecution(block, receipts, parts.config) ?? (withoutRules ? undefined : parts.execute(block))
+  if (outside === undefined) return withoutRules ? NEEDS_RULES : parts.unknown
   const { number, timestamp, withdrawalsRoot } = block.header
   const isOwnRoot = parts.config.rulesAt(number, timestamp).set.withdrawalsAccount !== undefined
   return { kind: 'payload', ...newPayload(block, { ...outside, ...(isOwnRoot && { withdrawalsRoot }) }) }

@@ -2,12 +2,13 @@
 import {
   canStart,
   type ClientProfile,
+  lacksOnlyExecutionState,
   oldestAt,
   type Refusal,
   type Retention,
   stateSourceOf,
 } from './profile.ts'
-import { describeDepth, explainNoState, remedyFor } from './remedies.ts'
+import { describeDepth, explainNoState, explainStop, type ProofFailure, remedyFor } from './remedies.ts'
 import type { ClientSettings } from '#chain/client-settings.ts'
 
 export interface Finding {
@@ -26,7 +27,10 @@ const FINALITY_DEPTH_BLOCKS = 96
  *
  * @param master.hasStore true for a master with `--genesis`, which needs only blocks from its client
  */
-export function findingsOf(profile: ClientProfile, master: { readonly hasStore: boolean }): Finding[] {
+export function findingsOf(
+  profile: ClientProfile,
+  master: { readonly hasStore: boolean; readonly hasChangeSource?: boolean },
+): Finding[] {
   const ok = (topic: string, text: string): Finding => ({ topic, status: 'ok', text })
   if (master.hasStore)
     return [heads(profile), ok('verification', "on the master's own state (--genesis)"), history(profile)]
@@ -37,12 +41,28 @@ export function findingsOf(profile: ClientProfile, master: { readonly hasStore: 
     ]
   return [
     heads(profile),
-    verification(profile),
+    verification(profile, master.hasChangeSource === true),
     proofs(profile),
     state(profile),
     history(profile),
     rawData(profile),
   ]
+}
+
+/**
+ * Describes whether a master could follow without executing blocks, as it must after a fork that it does not know.
+ *
+ * @param found the result of `probeChangeSources`
+ */
+export function changeSourcesFinding(
+  found: { readonly proving: readonly string[]; readonly failures: readonly ProofFailure[] },
+  profile: ClientProfile,
+): Finding {
+  const topic = 'without rules'
+  if (found.proving.length > 0)
+    return { topic, status: 'ok', text: `the latest block was proven by: ${found.proving.join(', ')}` }
+  const text = 'no source proves the latest block, so the head would stop at a block that cannot be executed'
+  return { topic, status: 'limited', text, remedy: explainStop(found.failures, profile) }
 }
 
 /** Describes the settings that replicas and gateways adopt from the client, if it has revealed any. */
@@ -68,13 +88,20 @@ function heads(profile: ClientProfile): Finding {
   return { topic, status: 'limited', text, remedy: remedyFor('subscription', profile) }
 }
 
-function verification(profile: ClientProfile): Finding {
+function verification(profile: ClientProfile, hasChangeSource: boolean): Finding {
   const topic = 'verification'
   const { witness, notReadyReason } = profile
   if (notReadyReason !== undefined)
     return { topic, status: 'waiting', text: `a master waits for the client, because ${notReadyReason}` }
   if (!canStart(profile)) {
     const { problem, remedy } = explainNoState(profile)
+    if (hasChangeSource && lacksOnlyExecutionState(profile))
+      return {
+        topic,
+        status: 'limited',
+        text: `${problem}, so blocks are not executed and the client serves all calls`,
+        remedy,
+      }
     return { topic, status: 'failed', text: problem, remedy }
   }
   if (witness.kind === 'offered') return { topic, status: 'ok', text: `with witnesses (${witness.method})` }

@@ -81,6 +81,12 @@ export function canStart(profile: ClientProfile): boolean {
   return oldestProof <= profile.head || oldestProof <= oldestAt(profile.state, later)
 }
 
+/** Returns whether the client has all that a master needs, except for the state to execute blocks on. */
+export function lacksOnlyExecutionState(profile: ClientProfile): boolean {
+  if (profile.notReadyReason !== undefined || stateSourceOf(profile) !== undefined) return false
+  return !lacksRecentBlocks(profile) && !lacksRecentState(profile)
+}
+
 /** Returns whether the client serves too few blocks below its head for a master to follow a reorg. */
 export function lacksRecentBlocks({ blocks, head }: ClientProfile): boolean {
   if (blocks.kind === 'refused') return true

@@ -12,7 +12,13 @@ import type { SideChains } from '#link/codec/master-status.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchHeader } from '#master/client/fetch.ts'
 import { probeClient } from './probe.ts'
-import { canStart, type ClientProfile, lacksRecentBlocks, stateSourceOf } from './profile.ts'
+import {
+  canStart,
+  type ClientProfile,
+  lacksOnlyExecutionState,
+  lacksRecentBlocks,
+  stateSourceOf,
+} from './profile.ts'
 
 const CHECK_INTERVAL_MS = 500
 /** Delays between probes while the client refuses what a master needs. */
@@ -41,6 +47,7 @@ export class ProfileTracker {
   #probing: Promise<ClientProfile> | undefined
   #isInDoubt = false
   #couldStart: boolean
+  #servesChanges = false
   #sideChains: SideChains = 'unknown'
 
   /**
@@ -68,9 +75,20 @@ export class ProfileTracker {
     return this.#profile
   }
 
-  /** Returns whether the client gives this master what it needs to execute blocks. */
+  /** Returns whether the client gives this master what it needs to prove blocks. */
   isSufficient(): boolean {
-    return this.#deps.heavy === undefined || this.servesState() || this.#deps.hasProvenStore?.() === true
+    const { heavy, hasProvenStore } = this.#deps
+    return heavy === undefined || this.servesState() || this.#servesChanges || hasProvenStore?.() === true
+  }
+
+  /** Returns whether a change source has proven a block while the client served no state to execute it on. */
+  servesChanges(): boolean {
+    return this.#servesChanges
+  }
+
+  /** Records that a change source has proven a block. */
+  observeChanges(): void {
+    this.#servesChanges ||= lacksOnlyExecutionState(this.#profile)
   }
 
   /**

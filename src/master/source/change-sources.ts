@@ -6,16 +6,22 @@ import type { SenderlessBlock } from '#chain/block/block-rlp.ts'
 import type { Source as FrameSource } from '#chain/block/frame.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { fetchHeader } from '#master/client/fetch.ts'
+import { fetchHeader, fetchRef } from '#master/client/fetch.ts'
+import { fetchBlockWithoutRules } from '#master/client/fetch-without-rules.ts'
 import type { ProofFailure } from '#master/profile/remedies.ts'
+import type { ProfileTracker } from '#master/profile/tracker.ts'
 import { BlockBackoff } from './block-backoff.ts'
 import type { BlockWithParent, ChangeSource, ProvenChanges } from './changes/change-source.ts'
-import { createClaimSources } from './changes/claim-sources.ts'
-import { createTrieSources } from './changes/trie-sources.ts'
+import { type ClaimSourceDeps, createClaimSources } from './changes/claim-sources.ts'
+import { createTrieSources, type TrieSourceDeps } from './changes/trie-sources.ts'
 import { droppedBlock } from './raw-or-json.ts'
 
 /** An attempt may cost a connection timeout, as with a peer port behind a firewall. */
 const SKIPPED_BLOCKS_MAX = 1_024
+
+export interface ChangeSourceDeps extends ClaimSourceDeps, TrieSourceDeps {
+  readonly profile: Pick<ProfileTracker, 'now'>
+}
 
 export interface FoundChanges {
   /** Undefined if no source proves the block. */
@@ -32,12 +38,46 @@ export interface FoundChanges {
  */
 export function createChangeSources(
   client: ExecutionClient,
-  deps: Parameters<typeof createClaimSources>[1] & Parameters<typeof createTrieSources>[1],
+  deps: ChangeSourceDeps,
   signal: AbortSignal,
 ): readonly ChangeSource[] {
   const { bal, outcome } = createClaimSources(client, deps)
   const { walk, hints } = createTrieSources(client, deps, signal)
   return [bal, outcome, walk, hints]
+}
+
+/**
+ * Tries each change source on the client's latest block. Returns undefined at block 0, which changes nothing.
+ *
+ * @throws the errors of ExecutionClient.request that mean that the client is unreachable
+ */
+export async function probeChangeSources(
+  client: ExecutionClient,
+  deps: ChangeSourceDeps,
+): Promise<
+  { readonly proving: readonly FrameSource[]; readonly failures: readonly ProofFailure[] } | undefined
+> {
+  const head = await fetchRef(client, 'latest')
+  if (head === undefined || head.number === 0) return undefined
+  const [proving, failures]: [FrameSource[], ProofFailure[]] = [[], []]
+  const done = new AbortController()
+  try {
+    const opaque = await fetchBlockWithoutRules(client, head.hash, { ...deps, profile: deps.profile.now() })
+    if (opaque === undefined) throw droppedBlock(head.number)
+    const block = await withParent(client, opaque.frame.block)
+    for (const source of createChangeSources(client, deps, done.signal)) {
+      const found = await attempt(source, block, done.signal)
+      if (typeof found === 'string') failures.push({ source: source.name, reason: found })
+      else proving.push(source.name)
+    }
+  } catch (error) {
+    if (faultCode(error) !== 'master/client-error' && faultCode(error) !== 'master/client-bad-response')
+      throw error
+    failures.push({ source: 'block', reason: messageOf(error) })
+  } finally {
+    done.abort()
+  }
+  return { proving, failures }
 }
 
 export class ChangeSources {
@@ -57,12 +97,11 @@ export class ChangeSources {
    */
   async fetch(body: SenderlessBlock, signal: AbortSignal): Promise<FoundChanges> {
     const { header } = body
-    const parent = await fetchHeader(this.#client, header.parentHash)
-    if (parent === undefined) throw droppedBlock(header.number - 1)
+    const block = await withParent(this.#client, body)
     const isDue = ({ backoff }: { readonly backoff: BlockBackoff }) => Number(backoff.isDue(header.number))
     const failures: ProofFailure[] = []
     for (const { source, backoff } of this.#sources.toSorted((a, b) => isDue(b) - isDue(a))) {
-      const found = await attempt(source, { header, parent, body }, signal)
+      const found = await attempt(source, block, signal)
       if (typeof found !== 'string') {
         backoff.succeeded()
         return { changes: { ...found, source: source.name }, failures }
@@ -72,6 +111,13 @@ export class ChangeSources {
     }
     return { failures }
   }
+}
+
+async function withParent(client: ExecutionClient, body: SenderlessBlock): Promise<BlockWithParent> {
+  const { header } = body
+  const parent = await fetchHeader(client, header.parentHash)
+  if (parent === undefined) throw droppedBlock(header.number - 1)
+  return { header, parent, body }
 }
 
 /** Returns the changes, or the reason why this source has none. */

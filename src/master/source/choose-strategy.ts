@@ -48,7 +48,7 @@ export async function chooseStrategy(
     return unprovenStrategy(client, deps)
   }
   const canDoWithout = deps.mayHaveStore && first.notReadyReason === undefined && !lacksRecentBlocks(first)
-  if (!canStart(first) && !canDoWithout) throw noStateFault(first)
+  if (!canStart(first) && !canDoWithout && !profile.servesChanges()) throw noStateFault(first)
   const usesProofs = (): boolean => stateSourceOf(profile.now()) === 'proofs'
   const hasLists = usesProofs() && (await servesAccessLists({ client, engine: deps.engine }))
   const proofs = proofsStrategy(client, hasLists ? 'bal' : 'proofs', deps)

@@ -31,6 +31,8 @@ const REORG_DEPTH_BLOCKS = 64
  */
 const SPARE_BLOCKS = 16
 const SPARE_SHARE = 1 / 8
+/** geth serves the tries of this many blocks over snap/1, even if it keeps older values. */
+const TRIE_DEPTH_BLOCKS = 128
 
 export interface AttachedChain {
   readonly chainId: bigint
@@ -120,6 +122,12 @@ async function chooseExecutableStart(
   const states = await retention.oldest()
   const withValues = Math.max(states.withValues, oldestAt(blocks, head))
   const withProofs = Math.max(states.withProofs, oldestAt(blocks, head))
+  // Without witnesses and proofs, only a change source proves blocks.
+  if (!profile.servesState() && profile.servesChanges())
+    return chooseStartBlock({
+      ...numbers,
+      oldest: Math.min(Math.max(withValues, head - TRIE_DEPTH_BLOCKS), head),
+    })
   if (witness.kind === 'refused') return chooseStartBlock({ ...numbers, oldest: Math.min(withProofs, head) })
   for (let oldest = Math.min(withValues, head); ; ) {
     const chosen = chooseStartBlock({ ...numbers, oldest })

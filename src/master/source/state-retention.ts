@@ -97,7 +97,8 @@ export class StateRetention {
       if (this.#clock.nowMs() - refused.sinceMs < GAP_AFTER_MS) throw refusal
       this.#refused.delete(hash) // if the probe finds no gap, the next one is as far away
       const { witness, notReadyReason } = await this.#profile.refresh()
-      const servesHead = this.#profile.servesState() && witness.kind !== 'unknown' && !notReadyReason
+      const provesBlocks = this.#profile.servesState() || this.#profile.servesChanges()
+      const servesHead = provesBlocks && witness.kind !== 'unknown' && !notReadyReason
       if (!servesHead || number > (await this.oldest()).withProofs) throw refusal
     }
     this.#refused.set(hash, { ...refused, isGap: true })

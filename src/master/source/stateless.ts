@@ -13,11 +13,12 @@ import { retryingClient } from '#master/client/retrying-client.ts'
 import type { ExecutorClient } from '#master/execute/messages.ts'
 import { masterLimits } from '#master/limits.ts'
 import { fetchRules, requireAgreement, type RulesTracker, trackRules } from './chain-config.ts'
-import { createChangeSources } from './change-sources.ts'
+import { createChangeSources, probeChangeSources } from './change-sources.ts'
 import type { Candidate, ClientChain } from './choose-rules.ts'
 import { chooseStrategy, noStateFault, type StrategyDeps } from './choose-strategy.ts'
 import { LocalStore, type LocalStoreHost } from './local-store.ts'
 import { preferLocalStore } from './local-strategy.ts'
+import { lacksOnlyExecutionState } from '#master/profile/profile.ts'
 import { ProfileTracker } from '#master/profile/tracker.ts'
 import { StateRetention } from './state-retention.ts'
 import { checkExpectedChain, checkSameChain, type ExpectedChain, foreignFeedFault } from './chain-check.ts'
@@ -64,6 +65,11 @@ export function statelessSource(
       const profile = await ProfileTracker.open(client, { heavy, hasProvenStore, clock, log })
       const { isDev } = profile.now()
       const retention = new StateRetention(client, profile, clock)
+      const sourceDeps = { ...deps, heavy, profile }
+      if (lacksOnlyExecutionState(profile.now()) && !hasProvenStore()) {
+        const found = await probeChangeSources(client, sourceDeps)
+        if (found !== undefined && found.proving.length > 0) profile.observeChanges()
+      }
       const own = await chooseStrategy(client, { ...deps, heavy, profile, retention, mayHaveStore: !!store })
       let opened: OpenFeed | undefined
       const revision = (): number => opened?.readBack.trust().revision() ?? 0
@@ -91,7 +97,8 @@ export function statelessSource(
         source: strategy.source,
         async newFeed(proposed) {
           // No store has the state of a new start block.
-          if (!hasFallback() && !profile.now().notReadyReason) throw noStateFault(profile.now())
+          if (!hasFallback() && !profile.servesChanges() && !profile.now().notReadyReason)
+            throw noStateFault(profile.now())
           const first = { ...chain, ...(await firstRules(client, chain, followed)) }
           const feed = await newAttachedFeed(client, first, { log, heavy, profile, retention }, proposed)
           return withNetworkId(feed, client)
@@ -105,7 +112,7 @@ export function statelessSource(
           return typeof fetched === 'object' ? { ...fetched, chainConfig } : fetched
         },
         execute: strategy.execute,
-        changeSources: (signal) => createChangeSources(client, { ...deps, heavy, profile }, signal),
+        changeSources: (signal) => createChangeSources(client, sourceDeps, signal),
         retention,
         async applyFromFeed(own, upTo, feed) {
           const further = feed.readBack.canonical().findLast(({ number }) => number <= upTo)

@@ -22,6 +22,7 @@ test('doctor finds nothing wrong with geth over IPC, except another chain', need
   const healthy = await DroverProcess.run('doctor', '--client', ipc, '--json')
   const { findings } = JSON.parse(healthy.output) as { findings: Finding[] }
   assert.deepEqual([healthy.code, findings.filter(({ status }) => status !== 'ok')], [0, []])
+  assert.match(findings.find(({ topic }) => topic === 'without rules')?.text ?? '', /by: walk, hints$/)
   assert.match(findings.at(-1)?.text ?? '', /snap\/1/)
   assert.match(
     findings.find(({ topic }) => topic === 'local proving')?.text ?? '',

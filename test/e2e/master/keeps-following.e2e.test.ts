@@ -4,6 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
 import { type MasterSetup, provenPartOf, startMasters } from '#test/e2e/geth/dishonest/masters.ts'
 import type { Lie } from '#test/e2e/geth/dishonest/proxy.ts'
 import { inConfig, WITHOUT_RULES } from '#test/e2e/geth/dishonest/world.ts'
@@ -14,6 +15,7 @@ import { needs } from '#test/support/prerequisites.ts'
 import { type Call, startRpcServer } from '#test/support/rpc-server.ts'
 
 const HEAD = 3
+const RETAINED_STATES = 128
 const REFUSAL = { error: { code: -32601, message: 'the method does not exist' } }
 /** Stores the result of CLZ, an opcode that Osaka has added. */
 const [CLZ, CLZ_CODE] = [`0x${'c1'.repeat(20)}` as Hex, '0x60011e5f55']
@@ -71,6 +73,11 @@ function causesAt({ hash, parentHash, timestamp }: BuiltBlock): Record<string, C
       lie: inBlock('debug_executionWitness', (json) => JSON.stringify({ ...JSON.parse(json), state: [] })),
       refuses: isProofBefore,
       withoutRules: [2],
+    },
+    'a client that serves only the walk': {
+      kinds: ['witness'],
+      refuses: ({ method }) => /^debug_|^eth_getProof/.test(method),
+      withoutRules: [1, 2, 3],
     },
     'neither a witness nor proofs': {
       kinds: ['witness'],
@@ -132,15 +139,15 @@ test('the head moves although a block cannot be executed', needs('geth'), async 
     await follow(await setupOf('witness', {}), await setupOf('witness', { lie: WITHOUT_RULES }))
   })
 
+  const hidden = causesAt(second)['a fork that no config names'] as Cause
   for (const kind of ['witness', 'store'] as const)
     await t.test(`${kind}: a block that no source proves stops the head, until one does`, async () => {
       let isRefusing = true
       const refuses = ({ method, params }: Call): boolean =>
         isRefusing && method === 'eth_getProof' && JSON.stringify(params).includes(second.parentHash)
-      const cause = causesAt(second)['a fork that no config names'] as Cause
       const setup = await setupOf(kind, {
-        ...cause,
-        refuses: (call) => refuses(call) || !!cause.refuses?.(call),
+        ...hidden,
+        refuses: (call) => refuses(call) || !!hidden.refuses?.(call),
       })
       await using masters = startMasters([{ ...setup, hasPeer: false }])
       const stopped = await masters.until('the stop', (view) =>
@@ -170,5 +177,72 @@ test('the head moves although a block cannot be executed', needs('geth'), async 
     await framesAtHead(masters)
     assert.equal(traced.size, HEAD)
     assert.equal(masters.logs().match(/changed the source/g)?.length, 1)
+  })
+
+  const framesUpTo = (masters: ReturnType<typeof startMasters>, { hash }: BuiltBlock) =>
+    masters.until(`the head ${hash}`, ({ headHash, frames }) => (headHash === hash ? frames : undefined))
+
+  await t.test('a running master outlasts the loss of witnesses and proofs', async () => {
+    let [isRefusing, probes] = [false, 0]
+    const refuses = ({ method }: Call): boolean => {
+      if (isRefusing && method === 'debug_executionWitnessByBlockHash') probes++
+      return isRefusing && /^debug_executionWitness|^eth_getProof/.test(method)
+    }
+    await using masters = startMasters([await setupOf('witness', { refuses })])
+    await framesUpTo(masters, await net.produce())
+    isRefusing = true
+    await framesUpTo(masters, await net.produce())
+    await masters.until('the new profile', () => probes > 3 || undefined)
+    const head = await net.produce()
+    assert.equal((await framesUpTo(masters, head)).get(head.number)?.source, 'walk')
+  })
+
+  await t.test('a failed block is remembered after a restart', async () => {
+    const feed = createMemoryRecordLog()
+    {
+      await using masters = startMasters([await setupOf('witness', hidden)], feed)
+      await framesUpTo(masters, await net.produce())
+    }
+    const next = await produce(user.address)
+    await using masters = startMasters([await setupOf('witness', hidden)], feed)
+    assert.partialDeepStrictEqual((await framesUpTo(masters, next)).get(next.number), {
+      source: 'witness',
+      withoutRules: true,
+    })
+  })
+
+  await t.test(
+    'a reorg across a fork replaces blocks without rules by blocks with them, and back',
+    async () => {
+      const head = await produce(user.address)
+      const lie = inConfig({ moonTime: second.timestamp })
+      const kinds = ['witness', 'store', 'store with trie'] as const
+      await using stack = new AsyncDisposableStack()
+      const all = []
+      for (const kind of kinds) all.push(stack.use(startMasters([await setupOf(kind, { lie })])))
+      for (const masters of all) await framesUpTo(masters, head)
+      const before = await net.produce({ parent: second.parentHash, timestamp: second.timestamp - 1 })
+      for (const masters of all)
+        assert.equal((await framesUpTo(masters, before)).get(2)?.withoutRules, undefined)
+      const after = await net.produce()
+      for (const masters of all) assert.equal((await framesUpTo(masters, after)).get(3)?.withoutRules, true)
+    },
+  )
+
+  await t.test('a feed without rules skips a gap, and a new one starts without them', async () => {
+    const feed = createMemoryRecordLog()
+    const start = async (on?: typeof feed) =>
+      startMasters([await setupOf('witness', { lie: WITHOUT_RULES })], on)
+    let head = await net.produce()
+    {
+      await using masters = await start(feed)
+      await framesUpTo(masters, head)
+    }
+    for (let i = 0; i < RETAINED_STATES + 8; i++) head = await net.produce({ finalized: head.hash })
+    for (const on of [feed, undefined]) {
+      await using masters = await start(on)
+      assert.equal((await framesUpTo(masters, head)).get(head.number)?.withoutRules, true)
+      assert.equal(masters.logs().includes('skipping the feed ahead'), on !== undefined)
+    }
   })
 })

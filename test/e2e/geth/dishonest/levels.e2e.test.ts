@@ -12,7 +12,7 @@ import type { Devnet } from '#test/e2e/geth/devnet.ts'
 import type { Reply } from '#test/support/rpc-server.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { provenPartOf, startMasters } from './masters.ts'
-import { type Lie, startProxy } from './proxy.ts'
+import { type Lie, NO_RAW_BLOCKS, startProxy } from './proxy.ts'
 import { LIES, RAW_BLOCK_LIES, RAW_RECEIPT_LIES, startWorld, WITHOUT_RULES } from './world.ts'
 
 const PAGE = new URL('../../../../docs/proof.md', import.meta.url)
@@ -39,7 +39,7 @@ const SETUPS: readonly Setup[] = [
   {
     level: 'root',
     source: 'proofs',
-    fixed: { debug_executionWitness: { error: { code: -32601, message: 'no' } } },
+    fixed: { ...NO_RAW_BLOCKS, debug_executionWitness: { error: { code: -32601, message: 'no' } } },
   },
   { level: 'root', source: 'hints', hasRules: false },
   { level: 'root', source: 'walk', hasRules: false },
@@ -128,8 +128,8 @@ async function follow(net: Devnet, setup: Setup, lie: Lie = (truth) => truth) {
         setup.source === 'trace' && /staying at its parent|cannot decode block/.test(masters.logs())
       const stoppedAt = isLogged ? FALSIFIED_BLOCK : view.stoppedAt
       if (stoppedAt === undefined || view.head !== stoppedAt - 1) return undefined
-      assert.equal(view.frames.get(stoppedAt), undefined)
-      return { falsified, stop: 'rejected' }
+      const isPublished = setup.level !== 'agreed' && view.frames.has(stoppedAt)
+      return { falsified, stop: isPublished ? '**published**' : 'rejected' }
     })
   } finally {
     for (const proxy of proxies) proxy.stop()

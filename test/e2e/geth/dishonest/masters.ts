@@ -41,23 +41,23 @@ export interface MasterSetup {
 
 export interface FeedView {
   readonly head: number | undefined
+  readonly headHash: string | undefined
   readonly isDisputed: boolean
-  /** The block at which the last heartbeat says that its master has stopped. */
+  /** The block at which a master has stopped, according to its last heartbeat. */
   readonly stoppedAt: number | undefined
-  /** The first frame of each block number. */
+  /** The last frame of each block number. */
   readonly frames: ReadonlyMap<number, Frame>
 }
 
-/** Starts the masters of a new feed, whose quorum is all of them. */
-export function startMasters(setups: readonly MasterSetup[]) {
-  const feed = createMemoryRecordLog()
+/** Starts the masters of a feed, whose quorum is all of them. */
+export function startMasters(setups: readonly MasterSetup[], feed: RecordLog = createMemoryRecordLog()) {
   const read = createFeedReader(feed)
   const lines: string[] = []
   const note: Logger['error'] = (message, fields) => void lines.push(`${message} ${JSON.stringify(fields)}`)
   const log = { ...silent, error: note, warn: note, info: note }
   const abort = new AbortController()
   const shared = { feed, log, agree: setups.length, signal: abort.signal }
-  const running = Promise.all(setups.map((setup) => runMaster(setup, shared)))
+  const running = Promise.all(setups.map((setup, i) => runMaster(setup, { ...shared, id: `m${i}` })))
   return {
     logs: (): string => lines.join('\n'),
     /** Resolves with the first result of `check` that is not undefined. */
@@ -86,20 +86,20 @@ function createFeedReader(feed: RecordLog): () => Promise<FeedView> {
   const machine = createFeedMachine()
   const frames = new Map<number, Frame>()
   let next = 0
-  let stoppedAt: number | undefined
+  const stops = new Map<string, number | undefined>()
   return async () => {
     for (const { bytes } of await feed.read(next, { maxBytes: 1e9 })) {
       const record = decodeRecord(bytes)
       machine.step(next++, record)
       const { body } = record
-      if (body.kind === 'heartbeat') stoppedAt = body.stoppedAt
-      if (body.kind === 'framePart' && !frames.has(body.block.number))
-        frames.set(body.block.number, decodeFrame(body.bytes, stored))
+      if (body.kind === 'heartbeat') stops.set(record.producer, body.stoppedAt)
+      if (body.kind === 'framePart') frames.set(body.block.number, decodeFrame(body.bytes, stored))
     }
     return {
       head: machine.heads()?.head.number,
+      headHash: machine.heads()?.head.hash,
       isDisputed: machine.dispute() !== undefined,
-      stoppedAt,
+      stoppedAt: [...stops.values()].find((number) => number !== undefined),
       frames,
     }
   }
@@ -107,7 +107,13 @@ function createFeedReader(feed: RecordLog): () => Promise<FeedView> {
 
 async function runMaster(
   { clientUrl: url, store, hasPeer }: MasterSetup,
-  { feed, log, agree, signal }: { feed: RecordLog; log: Logger; agree: number; signal: AbortSignal },
+  {
+    id,
+    feed,
+    log,
+    agree,
+    signal,
+  }: { id: string; feed: RecordLog; log: Logger; agree: number; signal: AbortSignal },
 ): Promise<void> {
   const [clock, random, http] = [createClock(), createRandom(), createHttpClient()]
   const client = createExecutionClient(
@@ -123,7 +129,7 @@ async function runMaster(
           genesis: parseGenesis(edit(readFileSync(store.genesisFile, 'utf8'))),
         }
   const master = createInlineFollower(
-    { id: url, clientId: url, cluster: 'lied-to', heartbeatMs: 500, agree, forgeFrom: undefined },
+    { id, datadirKey: 1, clientId: id, cluster: 'lied-to', heartbeatMs: 500, agree, forgeFrom: undefined },
     {
       ...state,
       client,

@@ -11,7 +11,7 @@ export interface Proxy extends RpcServer {
 }
 
 /** A master that gets a raw block recovers its senders, and never requests the JSON that most lies falsify. */
-const NO_RAW_BLOCKS = { debug_getRawBlock: { error: { code: -32601, message: 'method not found' } } }
+export const NO_RAW_BLOCKS = { debug_getRawBlock: { error: { code: -32601, message: 'method not found' } } }
 
 /**
  * Starts the proxy.

@@ -22,29 +22,31 @@ import type { Clock } from '#io/clock.ts'
 import { createProblemLog, type Logger, type ProblemLog } from '#io/logger.ts'
 import type { StopReport } from '#link/codec/master-status.ts'
 import type { OpaqueBlock } from '#rpc/fetch-opaque-block.ts'
-import type { ExecutionClient } from '#master/client/client.ts'
-import { fetchHeader, fetchRef } from '#master/client/fetch.ts'
-import { fetchBlockWithoutRules } from '#master/client/fetch-without-rules.ts'
+import type { ExecutionClient } from './client/client.ts'
+import { fetchHeader, fetchRef } from './client/fetch.ts'
+import { fetchBlockWithoutRules } from './client/fetch-without-rules.ts'
 import type {
   BlockRejection,
   EncodedFrame,
   ExecutionInput,
   ExecutionResult,
   ExecutorClient,
-} from '#master/execute/messages.ts'
-import type { MasterMetrics } from '#master/metrics.ts'
-import { explainStop, type ProofFailure } from '#master/profile/remedies.ts'
-import { isTransientClientError } from '#master/session/session.ts'
-import { BlockBackoff } from './block-backoff.ts'
-import type { BlockRules } from './chain-config.ts'
-import { ChangeSources, type FoundChanges } from './change-sources.ts'
-import { droppedBlock } from './raw-or-json.ts'
-import type { ChainSource } from './source.ts'
+} from './execute/messages.ts'
+import type { MasterMetrics } from './metrics.ts'
+import { explainStop, type ProofFailure } from './profile/remedies.ts'
+import { isTransientClientError } from './session/session.ts'
+import { BlockBackoff } from './source/block-backoff.ts'
+import type { BlockRules } from './source/chain-config.ts'
+import { ChangeSources, type FoundChanges } from './source/change-sources.ts'
+import { droppedBlock } from './source/raw-or-json.ts'
+import type { ChainSource } from './source/source.ts'
 
 /** Execution that keeps failing is still attempted for one block in this many. */
 const SKIPPED_BLOCKS_MAX = 32
 /** How long the client may refuse the input of execution before a block is published without rules. */
 const REFUSAL_TIMEOUT_MS = 1_000
+/** How long a block may wait for a local store or a replica, as after a restart, before that counts as a stop. */
+const STATE_WAIT_MS = 60_000
 /** Sources that take turns are logged at most this often. */
 const SOURCE_LOG_INTERVAL_MS = 60_000
 /** Errors that would affect every source. */
@@ -189,6 +191,7 @@ export class BlockProver {
     if (found.changes !== undefined) {
       const outcome = await this.#deps.executor.request('accept', { ...opaque.frame, ...found.changes })
       if ('frame' in outcome) {
+        this.#chain.profile.observeChanges()
         this.#judge(header, rules, { execution, frame: outcome.frame })
         const reasons = [
           { source: 'execution', reason: explainExecution(rules, execution) } as const,
@@ -270,12 +273,14 @@ export class BlockProver {
     others: readonly ProofFailure[],
   ): Promise<Outcome> {
     if (execution === 'gap') return 'gap'
-    const { client, onStop } = this.#deps
+    const { client, clock, onStop } = this.#deps
     if ((await fetchRef(client, header.number))?.hash !== header.hash) throw droppedBlock(header.number)
     const failures = [{ source: 'execution', reason: explainExecution(rules, execution) } as const, ...others]
     const report = { block: header.number, text: explainStop(failures, this.#chain.profile.now()) }
-    if (execution !== undefined && 'error' in execution && isWorthWaiting(execution, rules)) {
-      onStop(report)
+    if (execution !== undefined && 'error' in execution && this.#isWorthWaiting(execution, rules)) {
+      this.#refusedSinceMs ??= clock.nowMs()
+      const isWaitingForState = ['master/store-not-ready', 'master/no-replica'].includes(execution.error.code)
+      if (!isWaitingForState || clock.nowMs() - this.#refusedSinceMs >= STATE_WAIT_MS) onStop(report)
       throw execution.error
     }
     const rejection = execution && rejectionIn(execution)
@@ -313,6 +318,13 @@ export class BlockProver {
     if (this.#chain.profile.now().isDev || CLIENT_UNAVAILABLE.has(failed.error.code)) return false
     this.#refusedSinceMs ??= this.#deps.clock.nowMs()
     return isUndecodable(failed) || this.#deps.clock.nowMs() - this.#refusedSinceMs >= REFUSAL_TIMEOUT_MS
+  }
+
+  /** Returns whether execution is expected to recover from this error, or to report a gap by itself. */
+  #isWorthWaiting(failed: Failed, { kind }: BlockRules): boolean {
+    const { code } = failed.error
+    if (code === 'master/no-state') return !this.#chain.profile.servesChanges()
+    return kind === 'trusted' ? !isUndecodable(failed) : code === 'master/store-not-ready'
   }
 
   #lacksRules(header: Header): boolean {
@@ -379,10 +391,6 @@ function isUndecodable({ error }: Failed): boolean {
 /** Returns whether the client has responded, with an error or with wrong data. */
 function isAnswer(failed: Failed): boolean {
   return isUndecodable(failed) || failed.error.code === 'master/client-error'
-}
-
-function isWorthWaiting(failed: Failed, { kind }: BlockRules): boolean {
-  return kind === 'trusted' ? !isUndecodable(failed) : failed.error.code === 'master/store-not-ready'
 }
 
 function explainExecution(rules: BlockRules, execution: Execution | undefined): string {
