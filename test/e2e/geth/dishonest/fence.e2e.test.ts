@@ -4,6 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { keccak256 } from 'viem'
 import { startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result, resultsOf } from '#test/support/json-rpc.ts'
@@ -61,7 +62,7 @@ test(
     honest.signal('SIGCONT')
 
     const both = 'm1 (level receipts) and m2 (level receipts) differ about block 2'
-    const named = `${both}, first in the account ${PAYER < DOUBLE ? PAYER : DOUBLE}`
+    const named = `${both}, first in the account ${keccak256(PAYER) < keccak256(DOUBLE) ? PAYER : DOUBLE}`
     await Promise.all([logs(plain.process, both), logs(honest, named), logs(liar, named)])
     await net.produce()
     const status = await waitFor('the dispute in the status', WAIT_MS, async () => {
