@@ -112,9 +112,10 @@ test(
     await cluster.master.waitForLog(/no config agrees.*match no fork of this release/)
     assert.equal(await result(cluster.gateway.url, 'eth_call', CLZ), word(255))
     const refused = await rpcCall(cluster.replicas[0]?.url ?? '', 'eth_call', CLZ)
-    assert.match(refused.error?.message ?? '', /no trusted rules|may have other rules/)
+    assert.match(refused.error?.message ?? '', /no trusted rules/)
 
     hasOtherRules = false
+    await net.produce() // a block stays without rules once it is published
     await waitForOsakaCalls(cluster)
   },
 )
