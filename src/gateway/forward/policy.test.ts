@@ -128,15 +128,15 @@ test('a listed subscription is on, another needs its exact name, and a denial wi
     ['pendingLogs', [], true],
     ['pendingLogs', [{}, { denyMethods: ['eth_subscribe:pendingLogs'] }], false],
     ['pendingLogs', [{ denyMethods: ['*'] }], false],
-    ['newDeposits', [{ forwardMethods: ['*'] }], false],
-    ['newDeposits', [{}, { forwardMethods: ['eth_subscribe:newDeposits'] }], true],
+    ['newMoons', [{ forwardMethods: ['*'] }], false],
+    ['newMoons', [{}, { forwardMethods: ['eth_subscribe:newMoons'] }], true],
   ] as const)
     assert.equal(isForwardedSubscription(name, lists), isOn)
 })
 
 test('checkForwardLists rejects an entry that is forbidden or would have no effect', () => {
   checkForwardLists({
-    forwardMethods: ['*', 'jsTracers', 'admin_peers', 'l2_a', 'eth_subscribe:newDeposits'],
+    forwardMethods: ['*', 'jsTracers', 'admin_peers', 'l2_a', 'eth_subscribe:newMoons'],
     denyMethods: ['ots_*', 'l2_a', 'eth_subscribe:pendingLogs'],
   })
   for (const [lists, message] of [
