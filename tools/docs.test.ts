@@ -49,6 +49,7 @@ const JUSTIFIED = {
   'callers hold the resource for as long as they like, so a wait would not free it': [
     'callerSubscriptionsBytesMax',
     'subscriptionsBytesMax',
+    'clientSubscriptionsMax',
     'traceChainsMax',
     'filterRecordsBytesMax',
     'spoolsBytesMax',

@@ -68,13 +68,21 @@ const READERS: Readonly<Record<string, Read>> = {
   types: traceTypes,
 }
 
-/** The methods for which geth checks more than the signature says. */
+/** Leaves a third parameter to the execution client, because bor accepts one. */
+function blockParams(selector: Read): Check {
+  return (params) =>
+    (Array.isArray(params) && params.length > 2) || readParams(params, required(selector), required(boolean))
+}
+
+/** The methods for which the client checks more or less than the signature says. */
 const OWN_CHECKS: Readonly<Record<string, Check>> = {
   ...signingMethods,
   eth_call: (params) => checkBlobFeeCap(readParams(params, CALL, AT, STATE, BLOCK)[0]),
   eth_estimateGas: (params) => checkBlobFeeCap(readParams(params, CALL, AT, STATE, BLOCK)[0]),
   eth_createAccessList: (params) => checkBlobFeeCap(readParams(params, CALL, AT, STATE)[0]),
   eth_feeHistory: feeHistoryParams,
+  eth_getBlockByHash: blockParams(hash32),
+  eth_getBlockByNumber: blockParams(numberSelector),
   eth_getProof: (params) => proofKeys(readParams(params, required(address), required(strings), AT)[1]),
   eth_getStorageValues: (params) => checkSlotCount(readParams(params, required(slotsByAddress), AT)[0]),
   eth_simulateV1: (params) => checkSimulationSize(readParams(params, required(simulationRequest), AT)[0]),

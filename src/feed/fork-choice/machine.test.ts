@@ -236,7 +236,7 @@ test('FeedMachine tracks the highest schema and does not rank the operator who r
     for (const record of history.command(command)) machine.step(history.records.length - 1, record)
     return machine.schema()
   })
-  assert.deepEqual(schemas, [1, 3, 3, 3])
+  assert.deepEqual(schemas, [2, 3, 3, 3])
   assert.equal(restoreFeedMachine(machine.encode(), [refNamed('0')]).schema(), 3)
   assert.equal(machine.rank('operator'), undefined)
 })

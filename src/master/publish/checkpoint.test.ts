@@ -48,7 +48,7 @@ const command = fc.oneof(
   },
   { weight: 2, arbitrary: fc.tuple(master, lease, client).map((words) => `lease ${words.join(' ')}`) },
   { weight: 1, arbitrary: fc.tuple(master, lease).map((words) => `release ${words.join(' ')}`) },
-  { weight: 1, arbitrary: fc.constant('raise operator 1') },
+  { weight: 1, arbitrary: fc.constant('raise operator 2') },
   {
     weight: 2,
     arbitrary: fc.tuple(master, block).map(([m, after]) => `rebase ${m} after=${after} base=7`),

@@ -10,7 +10,7 @@
  * - `fence P MASTER FROM`
  * - `heartbeat P [PHASE] [client=C]`
  * - `lease P ID [client=C]` and `release P ID`
- * - `raise P SCHEMA`: all other records have schema 1
+ * - `raise P SCHEMA`: all other records have schema 2
  * - `foreign P`: a record from another cluster
  * - `incarnation P EPOCH [INCARNATION]`: sets the epoch and incarnation of P's later records
  */
@@ -63,7 +63,7 @@ export class History {
     const current = this.#incarnations.get(producer) ?? { epoch: 1, incarnation: 1n, sequence: 0 }
     this.#incarnations.set(producer, current)
     current.sequence++
-    this.records.push({ schema: 1, cluster: 'c', producer, ...current, ...other, body })
+    this.records.push({ schema: 2, cluster: 'c', producer, ...current, ...other, body })
   }
 }
 

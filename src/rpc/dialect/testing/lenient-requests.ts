@@ -97,6 +97,7 @@ function paramsOf(method: Method, subjects: Subjects, form: Form): unknown {
     simulation: { blockStateCalls: [{ blockOverrides, stateOverrides: overrides, calls: [call] }] },
     slots: { [key(subjects.address)]: [hash] },
     calls: [call, ['trace']],
+    params: {},
   }
   const { params } = signatureOf(method)
   const list = params.map(({ name, type, isList }) => {
