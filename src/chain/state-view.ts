@@ -23,8 +23,8 @@ export interface StateView {
   /** Writes 32 bytes to `out`; zeros where absent. `slot` is 32 bytes. */
   slot(address: Address, slot: Hash32, out: Uint8Array): Lookup
   /**
-   * Returns whether the account has any non-zero slot. Views used for block execution implement this, because
-   * a delta's `cleared` list needs it.
+   * Returns whether the account has any non-zero slot, for a delta's `cleared` list. A view that cannot tell must
+   * omit this method rather than guess.
    */
   hasStorage?(address: Address): boolean
   /**

@@ -72,8 +72,8 @@ function removesEmpty(change: BlockChange, view: StateView): boolean {
 }
 
 /**
- * From Cancun on a contract's storage is never cleared (EIP-6780). That leaves an account without nonce and code,
- * which can have storage only from the genesis.
+ * If the view cannot tell, a destroyed account is assumed to have storage, because clearing none is harmless. From
+ * Cancun on it is assumed to have none (EIP-6780): only an account without nonce and code can then be deleted.
  */
 function clears({ address, wiped, existed }: BlockChange, view: StateView, rules: Rules): boolean {
   if (!wiped || !(existed || exists(address, view))) return false

@@ -27,3 +27,19 @@ test('recordPrestate throws if the state yields different receipts', () => {
     code: 'state-sync/block-mismatch',
   })
 })
+
+test('a contract that is destroyed before Cancun is cleared, although a prestate does not show its storage', () => {
+  const mortal = () =>
+    createWorld(
+      { 1: { balance: 10n ** 18n }, 2: { code: code('CALLER SELFDESTRUCT'), storage: { 1: 1n } } },
+      'shanghai',
+    )
+  const old = mortal()
+  const destroying = sealBlock(nextBlock(old, [{ from: address(1), nonce: 0, to: address(2) }]), old)
+  const partial = Object.assign(mortal().view, { hasStorage: undefined })
+  const { rows, delta } = recordPrestate(destroying, old.rules, partial)
+  assert.deepEqual(delta.preimages?.cleared, address(2))
+  assert.partialDeepStrictEqual(deriveUnproven(destroying, old.rules, decodePrestate(rows)), {
+    frame: { delta },
+  })
+})

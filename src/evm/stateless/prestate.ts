@@ -64,7 +64,6 @@ function recordReads(state: StateView, note: (key: Uint8Array, value: Uint8Array
       note(key, out.slice(0, WORD_BYTES))
       return found
     },
-    hasStorage: (address) => state.hasStorage?.(address) ?? false,
     code: (codeHash) => state.code(codeHash),
     blockHash(number, out) {
       const found = state.blockHash(number, out)

@@ -23,6 +23,7 @@ export interface MissingState {
 const CODE_HASH_AT = 40
 
 export class SpeculativeState implements StateView {
+  readonly hasStorage?: NonNullable<StateView['hasStorage']>
   readonly #known: StateView
   readonly #keys = new KeySet()
   readonly #codes = new Set<Hex>()
@@ -32,6 +33,7 @@ export class SpeculativeState implements StateView {
 
   constructor(known: StateView) {
     this.#known = known
+    if (known.hasStorage) this.hasStorage = known.hasStorage.bind(known)
   }
 
   /** Returns the missing state, or undefined if every read succeeded. */
@@ -63,10 +65,6 @@ export class SpeculativeState implements StateView {
     this.#keys.add(toHex(address), [toHex(slot)])
     out.fill(0, 0, 32)
     return Lookup.absent
-  }
-
-  hasStorage(address: Address): boolean {
-    return this.#known.hasStorage?.(address) ?? false
   }
 
   code(codeHash: Hash32): Uint8Array | undefined {

@@ -1,0 +1,135 @@
+/**
+ * Draws blocks in which contracts are destroyed and created again, as is possible before Cancun. Execution must give
+ * the delta that a comparison of the two states gives, and a local prover must give it too or decline the block.
+ */
+import '#test/support/wasm.ts'
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { refOf } from '#chain/block/frame.ts'
+import { type AccountDiff, deltaFromDiffs } from '#chain/delta/state-diff.ts'
+import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
+import { executeBlock } from '#evm/block/execute-block.ts'
+import { code, deploying } from '#evm/testing/bytecode.ts'
+import type { MapState } from '#evm/testing/map-state.ts'
+import { sealBlock } from '#evm/testing/witness.ts'
+import { address, createWorld, nextBlock, type World, type WorldTransaction } from '#evm/testing/world.ts'
+import { bigintTo, concatBytes, fromHex, toHex } from '#lib/bytes.ts'
+import { createPrng, type Prng } from '#lib/prng.ts'
+import { LocalProver } from '#master/execute/local-prover.ts'
+import { compareEntries, END_KEY, FIRST_KEY, NO_SLOT } from '#store/base-state/entries.ts'
+import { addCodes, addRange, resetSyncedState } from '#store/base-state/synced-state.ts'
+import { openStore } from '#store/open-store.ts'
+import { encodeAccount } from '#store/rows/rows.ts'
+import type { Store } from '#store/store.ts'
+import { createChainBuilder } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import { sized } from '#test/support/size.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+
+const [SENDER, FACTORY, ZERO] = [address(1), address(2), new Uint8Array(32)]
+/** Destroys itself if it has no input, and otherwise stores its second word in the slot of its first. */
+const MORTAL = code(
+  'CALLDATASIZE 6 JUMPI CALLER SELFDESTRUCT JUMPDEST 32 CALLDATALOAD 0 CALLDATALOAD SSTORE STOP',
+)
+const INITS = [0, 1].map((n) => concatBytes(deploying(MORTAL), Uint8Array.of(n)))
+const CONTRACTS = INITS.map((init) =>
+  keccak256(concatBytes(Uint8Array.of(0xff), FACTORY, ZERO, keccak256(init))).slice(12),
+)
+
+test('before Cancun, execution and local proving give the delta of the two states', () => {
+  const seen = { cleared: 0, declined: 0 }
+  for (let seed = 0; seed < sized(4, 100); seed++) {
+    const prng = createPrng(seed)
+    const factory = code('CALLDATASIZE 0 0 CALLDATACOPY 0 CALLDATASIZE 0 0 CREATE2 STOP')
+    let world = createWorld({ 1: { balance: 10n ** 19n }, 2: { code: factory } }, 'shanghai')
+    const store = syncedStore(world)
+    const prover = new LocalProver(store, stored)
+    for (let nonce = 0; nonce < 150; nonce += 5) {
+      const transactions = [0, 1, 2, 3, 4].map((i) => ({ from: SENDER, nonce: nonce + i, ...drawCall(prng) }))
+      const [unsealed, before] = [nextBlock(world, transactions), copyOf(world.view)]
+      const executed = executeBlock(unsealed, world.rules, world.view)
+      const block = sealBlock(unsealed, world)
+      const expected = deltaFromDiffs(diffsOf(before, world.view))
+      assert.deepEqual(executed.kind === 'executed' && executed.delta, expected.delta, `seed ${seed}`)
+      const proof = prover.prove(block, world.rules, refOf(world.header))
+      if ('frame' in proof) {
+        assert.deepEqual(
+          [proof.frame.delta, proof.frame.before],
+          [expected.delta, expected.before],
+          `seed ${seed}`,
+        )
+        assert.equal(proof.isFlatStateWrong, false)
+        seen.cleared += expected.delta.cleared.length
+      } else {
+        assert.deepEqual(proof, {
+          obstacle: 'block',
+          reason: 'the block destroys a contract and creates it again',
+        })
+        prover.remember({ ...createChainBuilder().next({}), ...expected, block })
+        seen.declined++
+      }
+      world = { ...world, header: block.header }
+    }
+  }
+  assert.ok(seen.cleared > 0 && seen.declined > 0)
+})
+
+function drawCall(prng: Prng): Pick<WorldTransaction, 'to' | 'data' | 'value'> {
+  const i = prng.between(0, 1)
+  const to = CONTRACTS[i] as Uint8Array
+  const word = (): Uint8Array => bigintTo(BigInt(prng.between(0, 2)), 32)
+  const write = { to, data: concatBytes(word(), word()), value: BigInt(prng.chance(0.2)) }
+  return prng.pick([{ to: FACTORY, data: INITS[i] as Uint8Array }, { to }, write, write])
+}
+
+type Contents = Pick<MapState, 'accounts' | 'slots'>
+
+function copyOf({ accounts, slots }: Contents): Contents {
+  return structuredClone({ accounts, slots })
+}
+
+function diffsOf(before: Contents, after: MapState): AccountDiff[] {
+  return [...new Set([...before.accounts.keys(), ...after.accounts.keys()])].map((who) => {
+    const leafIn = ({ accounts, slots }: Contents) => {
+      const account = accounts.get(who)
+      const storageRoot = slots.get(who)?.size ? ZERO : fromHex(EMPTY_TRIE_ROOT)
+      return (
+        account && {
+          ...account,
+          nonce: bigintTo(account.nonce, 8),
+          balance: bigintTo(account.balance, 32),
+          storageRoot,
+        }
+      )
+    }
+    const [old, now] = [before.slots.get(who), after.slots.get(who)]
+    const slots = [...new Set([...(old?.keys() ?? []), ...(now?.keys() ?? [])])].map((key) => ({
+      hash: keccak256(fromHex(key)),
+      key: fromHex(key),
+      before: old?.get(key) ?? ZERO,
+      after: now?.get(key) ?? ZERO,
+    }))
+    const newCode = after.codes.get(toHex(leafIn(after)?.codeHash ?? ZERO))
+    const key = { hash: keccak256(fromHex(who)), address: fromHex(who) }
+    return { ...key, before: leafIn(before), after: leafIn(after), code: newCode, slots }
+  })
+}
+
+/** Creates an attached store that has copied the state of a world without storage, and has built its trie. */
+function syncedStore({ header, view }: World): Store {
+  const copy = memoryKeyValue()
+  const entries = view.contents().accounts.map(({ address: who, after }) => {
+    const { nonce, balance, codeHash } = after ?? assert.fail()
+    const value = encodeAccount(bigintTo(nonce, 8), bigintTo(balance, 32), codeHash)
+    return { account: keccak256(who), slot: NO_SLOT, value }
+  })
+  resetSyncedState(copy, refOf(header))
+  addCodes(copy, [...view.codes.values()])
+  const range = { from: FIRST_KEY, to: END_KEY, entries: entries.sort(compareEntries) }
+  addRange(copy, range, { readAt: refOf(header), secondsLeft: 0 })
+  const store = openStore(memoryKeyValue(), { compress: stored, copy, trie: true })
+  store.initialise(createChainBuilder().identity, { header, hashesBelow: new Uint8Array(0) })
+  while (store.buildTrie(1_000).kind === 'building');
+  return store
+}
