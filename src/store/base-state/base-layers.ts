@@ -49,6 +49,7 @@ export class BaseLayers implements BaseReader {
   readonly #verifiedCodes: Set<string>
   /** The newest block at which a part of the synced state or the snapshot was read. */
   readonly #readAt: number
+  readonly #hasSnapshot: boolean
   #base: BaseReader | undefined
 
   constructor(
@@ -65,6 +66,7 @@ export class BaseLayers implements BaseReader {
     const isKept = marker !== undefined && marker.copyNumber >= this.#repair.copyNumberMin
     this.syncMarker = isKept && isValidFor(marker, chain) ? marker : undefined
     this.#readAt = (snapshot?.block ?? this.syncMarker?.readAt)?.number ?? 0
+    this.#hasSnapshot = snapshot !== undefined
     this.#openBase = () => (this.#base ??= base?.reader((snapshot?.block ?? chain.first()).hash))
   }
 
@@ -74,7 +76,9 @@ export class BaseLayers implements BaseReader {
    * @param clearedAt a later block that clears the key's storage. Copies of the state from then on lack its value.
    */
   value(key: Uint8Array, clearedAt = Number.POSITIVE_INFINITY): Uint8Array | undefined {
-    return (this.#readAt < clearedAt ? this.#value(key) : undefined) ?? this.#openBase()?.value(key)
+    if (this.#readAt < clearedAt) return this.#value(key) ?? this.#openBase()?.value(key)
+    // The base store has the state of the snapshot's block or, without a snapshot, of the start block.
+    return this.#hasSnapshot ? undefined : this.#openBase()?.value(key)
   }
 
   /**

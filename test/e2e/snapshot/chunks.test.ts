@@ -63,13 +63,13 @@ test('any changed byte of a chunk or manifest fails its hash check, and a lookup
 })
 
 test('a local layer on top of snapshots equals a flat store', async () => {
-  let fetched = 0
+  let missed = 0
   for (let seed = 1; seed <= 6; seed++) {
-    const { rebases, sweeps, fetches } = await walkLayeredStore(seed, 1_000)
+    const { rebases, sweeps, missing } = await walkLayeredStore(seed, 1_000)
     assert.ok(rebases > 3 && sweeps > 3, `seed ${seed} rebases and sweeps`)
-    fetched += fetches
+    missed += missing
   }
-  assert.ok(fetched > 0, 'some slots must be read before a clearing that the base snapshot includes')
+  assert.ok(missed > 0, 'some slots must be read before a clearing that the base snapshot includes')
 })
 
 async function collect(stream: SortedRows): Promise<Row[]> {

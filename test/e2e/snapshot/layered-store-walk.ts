@@ -7,7 +7,7 @@ import assert from 'node:assert/strict'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import { valuesBefore } from '#chain/delta/values-before.ts'
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
-import { bigintTo, equalBytes, fromHex } from '#lib/bytes.ts'
+import { bigintTo, fromHex } from '#lib/bytes.ts'
 import { createPrng, type Prng } from '#lib/prng.ts'
 import { canRebaseOnto } from '#snapshot/restore/rebase.ts'
 import { writeLayers } from '#snapshot/create/layers.ts'
@@ -56,7 +56,7 @@ export async function walkLayeredStore(seed: number, operations: number): Promis
 }
 
 class Walk {
-  readonly counts = { reads: 0, rebases: 0, layered: 0, sweeps: 0, fetches: 0 }
+  readonly counts = { reads: 0, rebases: 0, layered: 0, sweeps: 0, missing: 0 }
   readonly #prng: Prng
   readonly #location = memoryRepository(300)
   readonly #chunks = this.#location.chunks()
@@ -184,38 +184,29 @@ class Walk {
     const number = inSnapshot(this.#top, ({ historyFrom }) =>
       this.#prng.between(historyFrom, this.#frames.length),
     )
-    this.#fetchMissing(number)
-    const all = (view: Snapshot): Uint8Array => {
-      const [state, out] = [view.stateAt(number), new Uint8Array(ACCOUNT_BYTES)]
-      return Uint8Array.from(
-        ADDRESSES.flatMap((address) => [
-          ...[state.account(address, out.fill(0)), out[39] as number],
-          ...WORDS.flatMap((slot) => [state.slot(address, slot, out), out[31] as number]),
-        ]),
-      )
-    }
-    assert.ok(
-      equalBytes(inSnapshot(this.#top, all), inSnapshot(this.#flat, all)),
-      `the state of block ${number} differs`,
-    )
+    inSnapshot(this.#top, (top) => inSnapshot(this.#flat, (flat) => this.#compare(top, flat, number)))
     this.counts.reads++
   }
 
-  /** Fetches what a snapshot from after a clearing lacks. Nothing else may be missing. */
-  #fetchMissing(number: number): void {
-    inSnapshot(this.#top, (view) => {
-      if (view.lastClearedAt <= number) return
-      for (const address of ADDRESSES)
-        for (const slot of WORDS) {
-          const value = new Uint8Array(32)
-          if (view.stateAt(number).slot(address, slot, value) !== Lookup.missing) continue
-          inSnapshot(this.#flat, (flat) => flat.stateAt(number).slot(address, slot, value))
-          this.#base.insert(view.baseMarker()?.block.hash ?? assert.fail(), [
-            { kind: 'slot', address, slot, value },
-          ])
-          this.counts.fetches++
+  #compare(top: Snapshot, flat: Snapshot, number: number): void {
+    const base = top.baseMarker()?.block ?? assert.fail()
+    // A snapshot from after a clearing lacks the cleared slots. Nothing else may be missing.
+    const mayLackSlots = Math.min(top.lastClearedAt, base.number) > number
+    for (const address of ADDRESSES)
+      for (const slot of [undefined, ...WORDS]) {
+        const read = (view: Snapshot, at: number) => {
+          const [state, out] = [view.stateAt(at), new Uint8Array(ACCOUNT_BYTES)]
+          return { found: slot ? state.slot(address, slot, out) : state.account(address, out), out }
         }
-    })
+        // A store that was restored from the same snapshot may have left its value in the base store.
+        if (slot && base.number >= flat.historyFrom && read(top, number).found === Lookup.missing) {
+          const value = read(flat, base.number).out.slice(0, 32)
+          this.#base.insert(base.hash, [{ kind: 'slot', address, slot, value }])
+        }
+        const own = read(top, number)
+        if (slot && mayLackSlots && own.found === Lookup.missing) this.counts.missing++
+        else assert.deepEqual(own, read(flat, number), `the state of block ${number} differs`)
+      }
   }
 
   #refAt(number: number) {

@@ -23,7 +23,13 @@ const MISSING = toHex(makeAddress(2))
 /**
  * A partial-state store that starts at block 100. Block 101 pays one account, and an empty block may follow.
  */
-function replica({ isFurther = false, hasMasters = true, first = FIRST, clears = false } = {}) {
+function replica({
+  isFurther = false,
+  hasMasters = true,
+  first = FIRST,
+  clears = false,
+  isRebased = false,
+} = {}) {
   const chain = createChainBuilder({ number: first })
   const store = openStore(memoryKeyValue(), { compress: stored })
   store.initialise(chain.identity, { header: chain.genesis.header, hashesBelow: new Uint8Array(0) })
@@ -46,7 +52,10 @@ function replica({ isFurther = false, hasMasters = true, first = FIRST, clears =
   })
   const existed = { account: () => Lookup.found, slot: () => Lookup.absent }
   if (isFurther)
-    store.commit((writer) => writer.apply({ ...further, before: valuesBefore(further.delta, existed) }))
+    store.commit((writer) => {
+      writer.apply({ ...further, before: valuesBefore(further.delta, existed) })
+      if (isRebased) writer.setBaseSnapshot({ id: '00'.repeat(32), block: writer.head() })
+    })
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   sharedStatus.setReady()
   sharedStatus.setSequence(isFurther ? 3 : 2)
@@ -208,4 +217,10 @@ test('a cleared slot is zero from that block on, and is fetched at an earlier bl
     [paidAt],
   )
   assert.deepEqual((await request('drover_getBlockDelta', 'latest')).result.clearedStorage, [MISSING])
+})
+
+test('a cleared slot is not fetched for a base snapshot in which it is already cleared', async () => {
+  const { request, missed, paidAt } = replica({ isFurther: true, clears: true, isRebased: true })
+  const { requested } = await request('eth_getStorageAt', MISSING, '0x0', '0x65')
+  assert.deepEqual([requested.at(-1), missed], [{ blockHash: paidAt }, []])
 })

@@ -450,13 +450,14 @@ function viewOf(context: RpcContext, number: number): StateView {
 export function fetchTarget(context: RpcContext, number: number): Omit<MissingKeys, 'keys'> | undefined {
   const { snapshot, head } = context
   if (!snapshot.hasPartialState) return undefined
-  const { hash: block, stateRoot } = headerAt(
-    context,
-    snapshot.lastClearedAt > number ? number : head.head.number,
-  )
+  const base = snapshot.baseMarker()?.block ?? snapshot.first()
+  const at = snapshot.lastClearedAt > number ? number : head.head.number
+  // Fetched state is stored as that of the base's block, and outlives this store and its markers.
+  if (at < base.number) return undefined
+  const { hash: block, stateRoot } = headerAt(context, at)
   // anvil's block 0 has the empty state root, which proves nothing.
   if (equalBytes(stateRoot, EMPTY_ROOT)) return undefined
-  return { first: (snapshot.baseMarker()?.block ?? snapshot.first()).hash, block, stateRoot }
+  return { first: base.hash, block, stateRoot }
 }
 
 function stateNumber(context: RpcContext, selector: BlockSelector): number {
