@@ -103,7 +103,7 @@ export function readValue(
 /** Implements `Snapshot.hasHashOnlySlots`. */
 export function hasHashOnlySlots(tx: Reads, position: StatePosition, account: Hash32): boolean {
   let seen = 0
-  for (const hash of hashOnlySlots(tx, position.diffLayers, account))
+  for (const hash of hashOnlySlots(tx, position, account))
     if (++seen > HASH_ONLY_SLOTS_MAX || isNonZero(tx, position, { account, hash })) return true
   return false
 }
@@ -169,7 +169,7 @@ function slotKeys(tx: Reads, position: StatePosition, account: Hash32): { hash: 
   const named = plainSlots(tx, position.diffLayers, slotsOf(account))
     .map((plain) => plain.subarray(HASH_BYTES))
     .map((key) => ({ hash: keccak256(key), key }))
-  const others = [...hashOnlySlots(tx, position.diffLayers, account)].map((hash) => ({ hash }))
+  const others = [...hashOnlySlots(tx, position, account)].map((hash) => ({ hash }))
   const distinct = new Map([...others, ...named].map((slot) => [wordKey(slot.hash), slot]))
   return [...distinct.values()].filter(({ hash }) => isNonZero(tx, position, { account, hash }))
 }

@@ -36,7 +36,7 @@ import {
 import { DiffLayerCache } from './diff-layers/diff-layers.ts'
 import { removeValues } from './diff-layers/diff-layer.ts'
 import { putParts, removeParts } from './parts.ts'
-import { putSlot } from './preimages.ts'
+import { PreimageWriter } from './preimages.ts'
 import { encodeAccount, encodeSlot } from './rows/rows.ts'
 import { stateRootOf } from './trie/block-trie.ts'
 import { TrieBuilder } from './trie/build.ts'
@@ -148,7 +148,7 @@ function writeGenesis(
   })
   inChunks(kv, genesis.slots, (tx, { address, key, value }) => {
     const row = encodeSlot(value)
-    if (row.length > 0) putSlot(tx, transientSlotKey(address, key), row, key)
+    if (row.length > 0) new PreimageWriter(tx).putSlot(transientSlotKey(address, key), row, key)
   })
   inChunks(kv, genesis.codes, (tx, { hash, code }) => putParts(tx, 'code', hash, code), CODES_MAX)
   kv.write((tx) => {

@@ -3,20 +3,26 @@
  *
  *     0 ‖ account hash ‖ slot          a slot that a frame has named
  *     1 ‖ account hash ‖ slot hash     a slot that is known only by its hash
+ *     2                                the key at which pruning resumes
  *
- * A row is written when a slot is created in the `storage` table, and as in geth it stays when the slot is deleted.
- * Together with the diff layers, the table therefore has every slot that is non-zero at any retained block.
+ * A row is written when a slot is created in the `storage` table, and stays until the slot has left the state
+ * history. Together with the diff layers, the table therefore has every slot that is non-zero at any retained block.
  */
 import type { Hash32 } from '#chain/block/block-ref.ts'
 import { wordKey } from '#chain/codec/map-key.ts'
+import { keccak256 } from '#wasm/keccak.ts'
 import { compareBytes, concatBytes, equalBytes } from '#lib/bytes.ts'
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { afterAccount, HASH_BYTES, type Range } from './base-state/entries.ts'
 import type { DiffLayers } from './diff-layers/diff-layers.ts'
 import { rowIn } from './history/runs.ts'
+import { historyKey, valueBefore } from './history/segments.ts'
 import { ACCOUNT_KEY_BYTES, accountIn, SLOT_KEY_BYTES, Tag, withTag } from './rows/rows.ts'
 
 const [KNOWN, UNKNOWN] = [0, 1]
+const CURSOR_KEY = Uint8Array.of(2)
+/** Rows that pruning visits for each deleted slot. At this rate, about a third of the table at most is obsolete. */
+export const VISITS_PER_DELETION = 3
 const EMPTY = new Uint8Array(0)
 /** Reused for every row, because V8 allocates each array over 64 bytes outside its heap. */
 const rowKey = new Uint8Array(SLOT_KEY_BYTES)
@@ -28,21 +34,61 @@ export interface SlotRange extends Pick<Range, 'from' | 'to'> {
   readonly count: number
 }
 
-/** Writes a non-zero slot to the tables of a store with the full state. */
-export function putSlot(tx: WriteTx, key: Uint8Array, value: Uint8Array, preimage: Hash32 | undefined): void {
-  if (tx.insert('storage', key, value)) putPreimage(tx, key, preimage)
-  else tx.put('storage', key, value)
+/** Writes preimages within one transaction. */
+export class PreimageWriter {
+  readonly #tx: WriteTx
+  /** False in most stores, which saves a search for each slot. */
+  #hasUnknown: boolean
+
+  constructor(tx: WriteTx) {
+    this.#tx = tx
+    this.#hasUnknown = tx.seek('preimages', Uint8Array.of(UNKNOWN))?.key[0] === UNKNOWN
+  }
+
+  /** Writes a non-zero slot to the `storage` table, and records it. */
+  putSlot(key: Uint8Array, value: Uint8Array, preimage: Hash32 | undefined): void {
+    const isCreated = this.#tx.insert('storage', key, value)
+    if (!isCreated) this.#tx.put('storage', key, value)
+    this.record(key, preimage, isCreated)
+  }
+
+  /** Records that a slot is set to a non-zero value. A slot that was known only by its hash may get its key. */
+  record(key: Uint8Array, preimage: Hash32 | undefined, isCreated: boolean): void {
+    if (!isCreated && !(this.#hasUnknown && preimage !== undefined)) return
+    rowKey[0] = UNKNOWN
+    rowKey.set(key, 1)
+    if (preimage === undefined) {
+      this.#hasUnknown = true
+      return this.#tx.put('preimages', rowKey, EMPTY)
+    }
+    const wasUnknown = this.#hasUnknown && this.#tx.remove('preimages', rowKey)
+    rowKey[0] = KNOWN
+    rowKey.set(preimage, ACCOUNT_KEY_BYTES)
+    if (isCreated || wasUnknown) this.#tx.insert('preimages', rowKey, EMPTY)
+  }
 }
 
-/** Records that the slot with this hashed key is created. */
-export function putPreimage(tx: WriteTx, key: Uint8Array, preimage: Hash32 | undefined): void {
-  rowKey[0] = UNKNOWN
-  rowKey.set(key, 1)
-  if (preimage === undefined) return tx.put('preimages', rowKey, EMPTY)
-  tx.remove('preimages', rowKey)
-  rowKey[0] = KNOWN
-  rowKey.set(preimage, ACCOUNT_KEY_BYTES)
-  tx.insert('preimages', rowKey, EMPTY)
+/**
+ * Visits the next `count` rows in a cycle, and removes those whose slots are zero throughout the state history. A
+ * deletion cannot simply name its row, because it may lack the plain key.
+ *
+ * @param history `number` is the oldest retained block, and `head` the newest one of which the tables have a change
+ */
+export function prunePreimages(tx: WriteTx, history: Parameters<typeof valueBefore>[3], count: number): void {
+  if (count === 0) return
+  const keys: Uint8Array[] = []
+  const isSlot = (key: Uint8Array): boolean => key.length === SLOT_KEY_BYTES
+  let row = tx.seek('preimages', tx.get('preimages', CURSOR_KEY)?.slice() ?? Uint8Array.of(KNOWN))
+  for (; row && isSlot(row.key) && keys.length < count; row = tx.next('preimages')) keys.push(row.key.slice())
+  if (row && isSlot(row.key)) tx.put('preimages', CURSOR_KEY, row.key.slice())
+  else tx.remove('preimages', CURSOR_KEY)
+  for (const key of keys) {
+    const slot = key.subarray(ACCOUNT_KEY_BYTES)
+    const hashed = concatBytes(accountIn(key), key[0] === KNOWN ? keccak256(slot) : slot)
+    if (tx.get('storage', hashed) !== undefined) continue
+    if (valueBefore(tx, 'history', historyKey(withTag(Tag.slot, hashed), 0), history) === undefined)
+      tx.remove('preimages', key)
+  }
 }
 
 /** Implements `Snapshot.plainSlots`. */
@@ -72,8 +118,14 @@ export function slotsOf(account: Hash32, count = Number.POSITIVE_INFINITY): Slot
   return { from: account, to: afterAccount(account), count }
 }
 
-/** Yields the hashes of an account's slots whose preimages the store may lack. Some of these slots may be zero. */
-export function* hashOnlySlots(tx: Reads, layers: DiffLayers, account: Hash32): Generator<Hash32> {
+/** Yields the hashes of an account's slots whose preimages the store may lack. Some may be zero at block `number`. */
+export function* hashOnlySlots(
+  tx: Reads,
+  { diffLayers, number }: { readonly diffLayers: DiffLayers; readonly number: number },
+  account: Hash32,
+): Generator<Hash32> {
+  // A reorg may remove a later layer, and its preimages with it, while a caller is still listing the slots.
+  const layers = diffLayers.filter((layer) => layer.number <= number)
   const changes = [...slotsInLayers(layers, account, account)]
   const hashOf = (tagged: Uint8Array): string => wordKey(tagged, ACCOUNT_KEY_BYTES)
   const named = new Set(changes.flatMap(({ tagged, preimage }) => (preimage ? [hashOf(tagged)] : [])))

@@ -24,10 +24,11 @@ import { readStoredReceipts } from '#store/stored-block.ts'
 import { ACCOUNT_KEY, SLOT_KEY } from '#store/rows/block-rows.ts'
 import { CHANGES_MAX, type LatestValue, LatestValues } from './latest-values.ts'
 import { markCleared } from '#store/cleared-storage.ts'
-import { putSlot, splitPreimage } from '#store/preimages.ts'
+import { PreimageWriter, prunePreimages, splitPreimage, VISITS_PER_DELETION } from '#store/preimages.ts'
 import { putStatus, readStatus } from '#store/meta.ts'
 import { writePacked } from '#store/rows/packed-rows.ts'
 import { prune } from '#store/history/pruning.ts'
+import { NOT_WIDENED } from '#store/history/segments.ts'
 import type { BulkApply, StoreWriter } from '#store/store.ts'
 import { rowsWithoutHistory, stateRootOf } from '#store/trie/block-trie.ts'
 import {
@@ -75,6 +76,7 @@ export class BulkRun implements BulkApply {
   /** The packed rows of the blocks that are not written yet. */
   #pending: Uint8Array[] = []
   #pendingRows = 0
+  #deletedSlots = 0
   #last: BlockRef
   #lastRoot: Uint8Array = new Uint8Array(0)
   /** True if the root can be checked only after the state has been written. */
@@ -132,7 +134,7 @@ export class BulkRun implements BulkApply {
     }
     const trie = stageBatches(this.#kv, { ...latest, slots: latest.slots.map(withoutPreimage) })
     this.#proven = { latest, trie }
-    return equalBytes(trie.root, this.#lastRoot)
+    return equalBytes(trie.root, this.#lastRoot) && !trie.hasOrphan
   }
 
   finish(change: (writer: StoreWriter) => void): number {
@@ -142,6 +144,7 @@ export class BulkRun implements BulkApply {
     this.#writeTrie()
     const last = this.#last
     while (!this.#kv.write((tx) => prune(tx, { ...readStatus(tx), historyFrom: last.number }, ROWS_MAX)));
+    if (!this.#context.hasPartialState) this.#prunePreimages()
     return this.#kv.write((tx) => moveHead(tx, last, this.#context, change))
   }
 
@@ -184,11 +187,11 @@ export class BulkRun implements BulkApply {
     const target = { kv: this.#kv, hasPartialState: this.#context.hasPartialState, updatesTrie }
     this.#writeMarker()
     for (const account of [...this.#cleared.keys()].map(fromHex)) {
-      clearStorage(this.#kv, account)
+      this.#deletedSlots += clearStorage(this.#kv, account)
       if (updatesTrie) this.#kv.write((tx) => clearStorageTrie(rowsWithoutHistory(tx), account))
     }
     writeValues(target, 'accounts', accounts)
-    writeValues(target, 'storage', slots, (value) => this.#isWiped(value))
+    this.#deletedSlots += writeValues(target, 'storage', slots, (value) => this.#isWiped(value))
     for (const written of [this.#accounts, this.#slots, this.#cleared]) written.clear()
   }
 
@@ -196,6 +199,12 @@ export class BulkRun implements BulkApply {
     for (const batch of this.#proven?.trie.batches ?? []) this.#kv.write((tx) => writeRows(tx, batch))
     if (this.#trie().kind === 'verified')
       verifyStateRoot(reading(this.#kv, stateRootOf), this.#last, this.#lastRoot)
+  }
+
+  #prunePreimages(): void {
+    const noHistory = { number: this.#last.number, head: this.#last.number, widening: NOT_WIDENED }
+    for (let left = VISITS_PER_DELETION * this.#deletedSlots; left > 0; left -= ROWS_MAX)
+      this.#kv.write((tx) => prunePreimages(tx, noHistory, Math.min(left, ROWS_MAX)))
   }
 
   #trie(): StoredTrie {
@@ -249,6 +258,7 @@ function withoutPreimage({ key, value }: Row): Row {
   return { key, value: splitPreimage(value).value }
 }
 
+/** Writes the latest values, and returns the number of rows that it deleted. */
 function writeValues(
   {
     kv,
@@ -258,11 +268,13 @@ function writeValues(
   table: 'accounts' | 'storage',
   latest: Iterable<LatestValue>,
   isWiped: (value: LatestValue) => boolean = () => false,
-): void {
+): number {
   const values = latest[Symbol.iterator]()
+  let deleted = 0
   for (let more = true; more; )
     kv.write((tx) => {
       const leaves: Row[] = []
+      const slots = table === 'storage' && !hasPartialState ? new PreimageWriter(tx) : undefined
       for (let left = updatesTrie ? BATCH_LEAVES_MAX : ROWS_MAX; left > 0; left--) {
         const { done, value } = values.next()
         if (done === true) {
@@ -272,13 +284,14 @@ function writeValues(
         const { key } = value
         const { value: row, preimage } =
           table === 'storage' ? splitPreimage(value.value) : { value: value.value }
-        if ((row.length === 0 && !hasPartialState) || isWiped(value)) tx.remove(table, key)
-        else if (table === 'storage' && !hasPartialState) putSlot(tx, key, row, preimage)
+        if ((row.length === 0 && !hasPartialState) || isWiped(value)) deleted += Number(tx.remove(table, key))
+        else if (slots) slots.putSlot(key, row, preimage)
         else tx.put(table, key, row)
         if (updatesTrie && !isWiped(value)) leaves.push({ key, value: row })
       }
       if (updatesTrie) updateHashedState(rowsWithoutHistory(tx), changesOfRows(leaves))
     })
+  return deleted
 }
 
 /**
@@ -296,9 +309,12 @@ function verifyStateRoot(root: Uint8Array, last: BlockRef, expected: Uint8Array)
   )
 }
 
-/** Removes all slots of an account, in several transactions if needed. */
-function clearStorage(kv: KeyValue, account: Uint8Array): void {
-  while (kv.write((tx) => removeSlots(tx, account)) === ROWS_MAX);
+/** Removes all slots of an account, in several transactions if needed, and returns their number. */
+function clearStorage(kv: KeyValue, account: Uint8Array): number {
+  for (let total = 0; ; total += ROWS_MAX) {
+    const removed = kv.write((tx) => removeSlots(tx, account))
+    if (removed < ROWS_MAX) return total + removed
+  }
 }
 
 function removeSlots(tx: WriteTx, account: Uint8Array): number {

@@ -17,7 +17,7 @@ import {
 } from '#store/initialise.ts'
 import { INITIALISING_KEY, putIdentity, putStatus, readStatus } from '#store/meta.ts'
 import { putParts } from '#store/parts.ts'
-import { putSlot } from '#store/preimages.ts'
+import { PreimageWriter } from '#store/preimages.ts'
 import { putBlock, sinkInto } from '#store/rows/chain-rows.ts'
 import { compareRoot } from '#store/trie/follow-blocks.ts'
 import { putTrie } from '#store/trie/trie-status.ts'
@@ -55,13 +55,7 @@ export async function fillFromSnapshot(
   { compress, trie }: { readonly compress: Compressor; readonly trie: boolean },
 ): Promise<void> {
   emptyStore(kv)
-  const put = (tx: WriteTx, row: Row): void => {
-    if (kindOf(row.key) === 'code') return putParts(tx, 'code', row.key.slice(0, HASH_BYTES), row.value)
-    const { value, preimage } = splitPlainKey(row)
-    if (kindOf(row.key) === 'slot') putSlot(tx, row.key, value, preimage)
-    else tx.put('accounts', row.key, value)
-  }
-  for await (const rows of state) kv.write((tx) => rows.forEach((row) => put(tx, row)))
+  for await (const rows of state) kv.write((tx) => putState(tx, rows))
   let chainFrom = point.header.number
   for await (const frames of blocks) {
     chainFrom = Math.min(chainFrom, frames[0]?.block.header.number ?? chainFrom)
@@ -77,6 +71,16 @@ export async function fillFromSnapshot(
     putIdentity(tx, point.identity)
     tx.remove('meta', INITIALISING_KEY)
   })
+}
+
+function putState(tx: WriteTx, rows: readonly Row[]): void {
+  const slots = new PreimageWriter(tx)
+  for (const row of rows) {
+    const [kind, { value, preimage }] = [kindOf(row.key), splitPlainKey(row)]
+    if (kind === 'code') putParts(tx, 'code', row.key.slice(0, HASH_BYTES), value)
+    else if (kind === 'slot') slots.putSlot(row.key, value, preimage)
+    else tx.put('accounts', row.key, value)
+  }
 }
 
 async function putTrieRows(kv: KeyValue, stream: SortedRows): Promise<void> {

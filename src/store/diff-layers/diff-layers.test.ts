@@ -24,6 +24,7 @@ import { Tag, withTag } from '#store/rows/rows.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import { dumpRows } from '#store/testing/dump.ts'
+import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
 import {
   type ChainBuilder,
   createChainBuilder,
@@ -111,6 +112,51 @@ test('pruning and merging leave no stale rows', () => {
   while (inSnapshot(pair.store, ({ nextMaintenanceTask }) => nextMaintenanceTask()) === 'prune')
   const { history, changes, meta } = dumpRows(pair.kv)
   assert.deepEqual([history, changes, meta.length], [[], [], metaRows])
+})
+
+test('preimages stay in proportion to the live slots, however their slots are deleted', () => {
+  const address = makeAddress(1)
+  const slot = (key: number, value: bigint) => ({
+    address,
+    key: bigintTo(BigInt(key), 32),
+    value: bigintTo(value, 32),
+  })
+  for (const how of ['by key', 'by hash', 'with the account'])
+    for (const isBulk of [false, true]) {
+      const [kv, builder] = [memoryKeyValue(), createChainBuilder()]
+      const store = openStore(kv, { compress: stored, policy: EAGER_MERGES })
+      store.initialise(builder.identity, builder.genesis)
+      for (let number = 1; number <= 120; number++) {
+        const deletion =
+          how === 'with the account'
+            ? { accounts: [{ address, after: undefined }], cleared: [address] }
+            : { slots: [slot(number - 1, 0n)] }
+        const plain = builder.next(number % 2 ? { slots: [slot(number, 1n)] } : deletion)
+        const frame = how === 'by hash' && number % 4 > 1 ? withoutPreimages(plain) : plain
+        const bulk = isBulk ? store.bulk() : undefined
+        bulk?.add(blockRows(frame, stored))
+        if (bulk) bulk.finish(() => {})
+        else
+          store.commit(
+            (writer) => (writer.apply(frame), void writer.pruneHistory(Math.max(0, number - 4), 9)),
+          )
+      }
+      assert.ok(dumpRows(kv).preimages.length < 8, `deleted ${how}, in bulk: ${isBulk}`)
+    }
+})
+
+test('a slot that was created by hash keeps the key that a later block names', () => {
+  const [address, key, builder] = [makeAddress(1), bigintTo(5n, 32), createChainBuilder()]
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  store.initialise(builder.identity, builder.genesis)
+  const write = (value: bigint) => builder.next({ slots: [{ address, key, value: bigintTo(value, 32) }] })
+  for (const frame of [withoutPreimages(write(1n)), write(2n)]) store.commit((writer) => writer.apply(frame))
+  const hash = keccak256(address)
+  const listed = () =>
+    inSnapshot(store, (view) => [view.hasHashOnlySlots(hash, 2), view.plainSlots(slotsOf(hash))])
+  assert.deepEqual(listed(), [false, [concatBytes(hash, key)]])
+  store.flushDiffLayers()
+  assert.deepEqual(listed(), [false, [concatBytes(hash, key)]])
 })
 
 function runScript(pair: Pair, prng: Prng): void {

@@ -7,7 +7,7 @@ import { equalBytes } from '#lib/bytes.ts'
 import { type KeyValue, reading, type WriteTx } from '#io/storage/key-value.ts'
 import { newestRun } from '#store/history/segments.ts'
 import { mergedTo, putStatus, readStatus, type Status } from '#store/meta.ts'
-import { putPreimage } from '#store/preimages.ts'
+import { PreimageWriter, prunePreimages, VISITS_PER_DELETION } from '#store/preimages.ts'
 import { tableOf, Tag } from '#store/rows/rows.ts'
 import { HistoryEntries, STATE_HISTORY } from '#store/history/history-runs.ts'
 import { addToRun } from '#store/history/runs.ts'
@@ -42,7 +42,7 @@ export function shouldMerge(status: Readonly<Status>, { runBlocks, changesMax }:
  * one diff layer.
  */
 export function mergeStep(tx: WriteTx, status: Status, context: MergeContext, changesMax: number): number {
-  const { diffLayers, heads } = status
+  const { diffLayers, heads, historyFrom, chainFrom, widening } = status
   const { to, next } = diffLayers.merge ?? {
     to: Math.min(endOfRun(status, context.policy.runBlocks), heads.head.number),
     next: new Uint8Array(0),
@@ -50,21 +50,28 @@ export function mergeStep(tx: WriteTx, status: Status, context: MergeContext, ch
   const run = context.cache.at(tx, status).filter(({ number }) => number <= to)
   const changes = new SortedChanges(run, next)
   const history = new HistoryEntries()
+  const preimages = context.hasPartialState ? undefined : new PreimageWriter(tx)
+  let deletedSlots = 0
   let change = changes.peek()
   while (change !== undefined && history.all.length < changesMax) {
     const tagged = change.key
     let value = tx.get(tableOf(tagged), tagged.subarray(1)) ?? change.block.before(change.index)
     do {
       history.add(tagged, change.block.number, value)
-      const isCreated = value.length === 0 && change.block.after(change.index).length > 0
-      if (isCreated && tagged[0] === Tag.slot && !context.hasPartialState)
-        putPreimage(tx, tagged.subarray(1), change.block.preimage(change.index))
+      const wasAbsent = value.length === 0
       value = change.block.after(change.index)
+      if (preimages && tagged[0] === Tag.slot) {
+        if (value.length === 0) deletedSlots++
+        else preimages.record(tagged.subarray(1), change.block.preimage(change.index), wasAbsent)
+      }
       change = changes.next()
     } while (change !== undefined && equalBytes(change.key, tagged))
     putLatest(tx, tagged, value, context)
   }
   addToRun(tx, STATE_HISTORY, newestRun(to), history.all)
+  // An archive has nothing to prune.
+  if (historyFrom > chainFrom)
+    prunePreimages(tx, { number: historyFrom, head: to, widening }, VISITS_PER_DELETION * deletedSlots)
   status.diffLayers = { ...diffLayers, merge: change && { to, next: change.key } }
   if (change === undefined) for (const block of run) removeDiffLayer(tx, status, block)
   return history.all.length

@@ -131,3 +131,14 @@ test('bulk apply writes no state if the last root is wrong, and reports both roo
       String(error).includes(toHex(frames.at(-1)?.block.header.stateRoot ?? new Uint8Array(32))),
   )
 })
+
+test('a delta that deletes an account without clearing its storage is refused, although its root matches', () => {
+  const next = after(genesisWorld, [{ who: 4, balance: 0, slots: [] }])
+  const builder = worldBuilder()
+  const frame = builder.next({ ...difference(genesisWorld, next), cleared: [], stateRoot: rootOf(next) })
+  const store = storeOf(memoryKeyValue(), builder)
+  assert.throws(() => store.commit((writer) => writer.apply(frame)), /does not clear its storage/)
+  const bulk = store.bulk()
+  bulk.add(blockRows(frame, stored))
+  assert.equal(bulk.verifyRoot(), false)
+})

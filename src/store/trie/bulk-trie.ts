@@ -6,7 +6,7 @@
  * Each transaction writes a whole batch of leaves, so after a crash the rows still form a trie. Some of its
  * leaves are then newer than the head, and applying the same blocks again overwrites them.
  */
-import { ACCOUNTS, type TrieRows } from '#chain/trie/rows.ts'
+import { ACCOUNTS, rootKey, storageOwner, type TrieRows } from '#chain/trie/rows.ts'
 import { noChanges, updateHashedState } from '#chain/trie/state-trie.ts'
 import { trieRootOf } from '#chain/trie/update.ts'
 import { type KeyValue, reading, type Row } from '#io/storage/key-value.ts'
@@ -27,6 +27,8 @@ export interface LatestState {
 
 export interface StagedBatches {
   readonly root: Uint8Array
+  /** True if a deleted account still has storage. The root does not show that. */
+  readonly hasOrphan: boolean
   readonly batches: readonly (readonly RowWrite[])[]
 }
 
@@ -43,7 +45,10 @@ export function stageBatches(kv: KeyValue, { accounts, slots, cleared }: LatestS
       updateHashedState(buffer, changesOfRows(rows.slice(from, from + BATCH_LEAVES_MAX)))
       batches.push(buffer.take())
     }
-    return { root: trieRootOf(buffer, ACCOUNTS), batches }
+    const hasOrphan = accounts.some(
+      ({ key, value }) => value.length === 0 && buffer.get(rootKey(storageOwner(key))) !== undefined,
+    )
+    return { root: trieRootOf(buffer, ACCOUNTS), hasOrphan, batches }
   })
 }
 

@@ -3,8 +3,9 @@
  * records each block's change set, and undo restores it. A block without a change set is undone by writing the
  * restored values of its keys to the trie.
  */
-import { describeBlock } from '#chain/block/block-ref.ts'
+import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
+import { rootKey, storageOwner } from '#chain/trie/rows.ts'
 import { updateHashedState, updateStateTrie } from '#chain/trie/state-trie.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { assert } from '#lib/assert.ts'
@@ -19,6 +20,7 @@ import { localValue, type StatePosition, statePosition } from '#store/flat-state
 import { changedKeys, readChanges } from '#store/history/history.ts'
 import { readHasPartialState, type Status } from '#store/meta.ts'
 import { readHeader } from '#store/rows/chain-rows.ts'
+import { cellsOf } from '#store/rows/delta-columns.ts'
 import { Tag } from '#store/rows/rows.ts'
 import { applyToTrie, rowsWithoutHistory, stateRootOf } from './block-trie.ts'
 import { clearStorageTrie } from './bulk-trie.ts'
@@ -42,7 +44,10 @@ export function followBlock(
   const trie = readTrie(tx, status)
   if (!followsBlocks(trie)) return
   if (trie.kind === 'building') return void updateStateTrie(rowsWithoutHistory(tx), delta)
-  if (trie.kind === 'verified') prefetch?.(delta)
+  if (trie.kind === 'verified') {
+    prefetch?.(delta)
+    verifyCleared(tx, refOf(header), delta)
+  }
   const root = applyToTrie(tx, header.number, delta)
   if (trie.kind === 'mismatch' || equalBytes(root, header.stateRoot)) return
   const [expected, computed] = [toHex(header.stateRoot), toHex(root)]
@@ -51,6 +56,24 @@ export function followBlock(
     `state root mismatch after block ${describeBlock(refOf(header))} (computed ${computed}, header has ${expected}): the block's delta is wrong`,
     { number: header.number, hash: header.hash, expected, computed },
   )
+}
+
+/**
+ * Checks that a delta clears the storage of each account that it deletes. The root would match without that, and the
+ * flat state would keep the slots.
+ */
+function verifyCleared(tx: WriteTx, block: BlockRef, { accounts, cleared }: Delta): void {
+  if (!accounts.exists.includes(0)) return
+  const listed = new Set(cellsOf(cleared, 32).map((hash) => toHex(hash)))
+  for (const [i, hash] of cellsOf(accounts.hashes, 32).entries()) {
+    if (accounts.exists[i] === 1 || listed.has(toHex(hash))) continue
+    if (tx.get('trie', rootKey(storageOwner(hash))) !== undefined)
+      throw new Fault(
+        'store/state-root',
+        `block ${describeBlock(block)} deletes the account with hash ${toHex(hash)} but does not clear its storage: the block's delta is wrong`,
+        { ...block },
+      )
+  }
 }
 
 interface KeysToUndo {
