@@ -1,5 +1,5 @@
 /** Decodes an account from its leaf in the state trie (Yellow Paper §4.1). */
-import { decodeRlp } from '#chain/codec/rlp.ts'
+import { decodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { rlpBytes, rlpFixed, rlpList } from '#chain/codec/rlp-fields.ts'
 import { Fault } from '#lib/fault.ts'
 
@@ -18,16 +18,26 @@ export interface AccountLeaf {
  * @throws Fault chain/rlp, chain/malformed
  */
 export function accountLeaf(rlp: Uint8Array): AccountLeaf {
-  const list = rlpList(decodeRlp(rlp), 'an account')
-  if (list.length > ACCOUNT_FIELDS)
-    throw new Fault(
-      'chain/malformed',
-      `this chain's accounts are not supported: one has ${list.length} fields, but Drover stores only nonce, balance, storage and code`,
-    )
+  const list = accountFields(decodeRlp(rlp))
   return {
     nonce: rlpBytes(list[0], 'nonce'),
     balance: rlpBytes(list[1], 'balance'),
     storageRoot: rlpFixed(list[2], 32, 'storageRoot'),
     codeHash: rlpFixed(list[3], 32, 'codeHash'),
   }
+}
+
+/**
+ * Returns the fields of an account, in full or in snap's slim format.
+ *
+ * @throws Fault chain/malformed if it has more fields than an Ethereum account
+ */
+export function accountFields(item: RlpItem | undefined): readonly RlpItem[] {
+  const list = rlpList(item, 'an account')
+  if (list.length > ACCOUNT_FIELDS)
+    throw new Fault(
+      'chain/malformed',
+      `this chain's accounts are not supported: one has ${list.length} fields, but Drover stores only nonce, balance, storage and code`,
+    )
+  return list
 }

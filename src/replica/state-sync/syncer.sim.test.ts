@@ -8,13 +8,18 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
 import { createPrng } from '#lib/prng.ts'
 import { reading } from '#io/storage/key-value.ts'
 import { readSyncMarker } from '#store/base-state/sync-marker.ts'
+import { FIRST_KEY } from '#store/base-state/entries.ts'
 import { decodeJoinPoint } from '#store/base-state/join-point.ts'
 import { FIRST_ROW, OVERLAY } from '#store/base-state/local-layer.ts'
+import { Tag } from '#store/rows/rows.ts'
 import { inSnapshot } from '#store/store.ts'
 import { createStateRequester } from '#link/codec/state-sync.ts'
+import { memberSource } from './member-source.ts'
+import { fetchAccounts } from './snap/pages.ts'
 import { createStateServer } from './serve/state-server.ts'
 import { stateBefore } from './serve/prestates.ts'
 import { parseEnode } from '#devp2p/enode.ts'
@@ -77,6 +82,40 @@ for (const seed of SEEDS) {
     assert.ok(world.chain.some(({ frame }) => frame?.delta.cleared.length))
   })
 }
+
+test('state sync discards the changes from one replica if it resumes from another that started later', async () => {
+  const world = new World(0, { clearChance: 0.01 })
+  const early = new Replica(world).start()
+  await world.untilSynced()
+  // Only the early replica has the slots that were written since a clearing as rows.
+  while (world.chain.filter(({ frame }) => frame?.delta.cleared.length).length < 6) await world.blocks(1)
+  await world.blocks(10)
+  const late = new Replica(world).start(early)
+  await world.untilSynced()
+  await world.blocks(5)
+  const resumed = new Replica(world)
+  let pages = 0
+  const onlyMarkers = (async (name, request) => {
+    if (name !== 'rows') return early.request(name, request)
+    if (pages++ > 0) throw new Fault('net/lost', 'the replica has stopped')
+    const { rows, ...page } = await early.request('rows', { from: FIRST_ROW })
+    const markers = rows.filter(({ key }) => key[0] === Tag.cleared)
+    return { ...page, rows: markers, next: rows[markers.length]?.key }
+  }) as typeof early.request
+  resumed.preferred = [{ name: 'early', open: async () => memberSource('early', onlyMarkers, resumed) }]
+  resumed.start(late)
+  await world.untilSynced()
+  assert.ok(pages > 1)
+})
+
+test('state sync names accounts with extra fields as the reason why it cannot copy a chain', async () => {
+  const [none, { header }] = [new Uint8Array(0), createChangingChain(createPrng(0)).first]
+  const page = [[[new Uint8Array(32), [none, none, none, none, [none]]]], []]
+  await assert.rejects(
+    fetchAccounts(async () => page, header, FIRST_KEY),
+    /accounts are not supported: one has 5 fields/,
+  )
+})
 
 test('a store that is filled again ignores the synced state until it has applied the blocks it was read at', async () => {
   const world = new World(0)

@@ -73,7 +73,7 @@ export function decodeManifest<T = Manifest>(id: string, bytes: Uint8Array): T {
   if (schema === SCHEMA) return { ...fields, id } as T
   throw new Fault(
     'snapshot/schema',
-    `snapshot ${id} has unsupported schema ${schema} (this release reads ${SCHEMA}): use the release that wrote it, or create a new snapshot`,
+    `snapshot ${id} has unsupported schema ${schema} (this release reads ${SCHEMA}): use the release that wrote it, or delete ${manifestName(id)} from its location and create a new snapshot`,
     { id },
   )
 }

@@ -74,7 +74,7 @@ const DAMAGED: ReadonlySet<unknown> = new Set([-30_797, -30_796, -30_795, -30_79
  * reader requires an existing store.
  *
  * @throws Fault store/not-a-directory, store/not-writable, store/not-found, store/locked, store/disk-low,
- *   store/damaged, store/unclean
+ *   store/damaged, store/schema, store/unclean
  */
 export function openLmdb(options: LmdbOptions): LmdbKeyValue {
   const unlock = options.mode === 'writer' ? prepareWriter(options.path) : prepareReader(options.path)
@@ -142,13 +142,11 @@ function openTables(options: LmdbOptions, unlock: () => void): LmdbKeyValue {
 function openTable(root: RootDatabase, name: Table, path: string): NativeTable {
   const table = root.openDB({ name, ...TABLE_OPTIONS }) as NativeTable | undefined
   if (table !== undefined) return table
+  // Only a reader gets here, because a writer creates the tables that are missing.
   throw new Fault(
-    'store/damaged',
-    `table ${name} is missing from the store in ${path}: remove the store and restart`,
-    {
-      path,
-      table: name,
-    },
+    'store/schema',
+    `the store in ${path} has no table ${name}, so a different release wrote it: run that release, or remove the data directory and restart to resync from a snapshot or the feed`,
+    { path, table: name },
   )
 }
 

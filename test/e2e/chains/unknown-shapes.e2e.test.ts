@@ -8,6 +8,8 @@ import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { fetchHeaderAt } from '#master/client/fetch.ts'
 import { newHeadJson } from '#rpc/encode/new-head.ts'
+import { storeBlocks } from '#snapshot/restore/rebase.ts'
+import { restoreStore } from '#snapshot/restore/restore.ts'
 import { branchSnapshot } from '#store/branch-snapshot.ts'
 import { openStore } from '#store/open-store.ts'
 import { GROUP_TRANSACTIONS } from '#store/rows/body-rows.ts'
@@ -16,6 +18,8 @@ import { inSnapshot } from '#store/store.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
+import { liveStore, step } from '#test/e2e/snapshot/live-store.ts'
+import { memoryRepository } from '#test/e2e/snapshot/memory-objects.ts'
 import { sized } from '#test/support/size.ts'
 import { anyBlockShape, type BlockShape, buildBlock } from '#test/support/unknown-blocks.ts'
 import {
@@ -91,6 +95,42 @@ test('a replica responds as the client does for a block of any unknown shape, an
       ...runs,
       examples: [[{ ...KNOWN, extraElements: [Uint8Array.of(1, 2, 3)], transactions: manyGroups }]],
     },
+  )
+})
+
+test('a block of any unknown shape survives a snapshot, as a full restore and as a backfilled block', async () => {
+  await fc.assert(
+    fc.asyncProperty(anyBlockShape, async (shape) => {
+      const { take, store, repository } = await liveStore(1)
+      const parent = inSnapshot(store, (snapshot) => snapshot.header(1)) ?? assert.fail()
+      const client = buildBlock(shape, parent)
+      const frame = await frameOf(client)
+      store.commit((writer) => {
+        writer.apply(frame)
+        writer.setFinality({ safe: writer.head(), finalized: writer.head(), verified: writer.head() })
+      })
+      const manifest = await take()
+      const deps = { repository, base: repository, compress: stored, step }
+      for (const hasPlainKeys of [true, false]) {
+        const kv = memoryKeyValue()
+        const base = memoryRepository().repository
+        await restoreStore({ ...manifest, hasPlainKeys }, { trie: false }, { ...deps, base, kv })
+        const restored = openStore(kv, { compress: stored })
+        const blockDeps = {
+          ...deps,
+          store: restored,
+          commit: (change: Parameters<typeof restored.commit>[0]) => restored.commit(change) > 0,
+          clock: { nowMs: () => 0, sleep: step },
+        }
+        await storeBlocks(manifest, blockDeps, new AbortController().signal)
+        assert.deepEqual(
+          inSnapshot(restored, (snapshot) => [1, 2].map((number) => snapshot.isWithoutRules(number))),
+          [false, true],
+        )
+        await assertSameAnswers(replicaOn(restored), client)
+      }
+    }),
+    { numRuns: sized(4, 100) },
   )
 })
 

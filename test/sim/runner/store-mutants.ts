@@ -260,6 +260,20 @@ export const storeMutants: readonly TestedMutant[] = [
     test: [BUILD, 'created again'],
   },
   {
+    name: 'cleared storage: rule 5: state sync combines the markers of one replica with the rows of another',
+    file: 'src/replica/state-sync/member-source.ts',
+    find: 'startedWith !== undefined && startedWith !== first',
+    replace: 'false',
+    test: [SYNC[0], 'resumes from another'],
+  },
+  {
+    name: 'store: a preimage is pruned while its slot is in the state history',
+    file: 'src/store/preimages.ts',
+    find: '0), history) === undefined',
+    replace: '0), history) !== null',
+    test: FULL_STATE,
+  },
+  {
     name: 'trie build: blocks are ignored while local rows are added',
     file: 'src/store/trie/trie-status.ts',
     find: "trie.stage === 'local' || trie.stage === 'owners'",

@@ -5,7 +5,7 @@
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { rlpBytes, rlpList, rlpOf, rlpPairs, rlpStrings } from '#chain/codec/rlp-fields.ts'
 import type { Header } from '#chain/header/header.ts'
-import type { AccountLeaf } from '#chain/proof/account-leaf.ts'
+import { accountFields, type AccountLeaf } from '#chain/proof/account-leaf.ts'
 import { proveRange } from '#chain/proof/range-proof.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { RootBuilder } from '#chain/trie/root-builder.ts'
@@ -42,7 +42,7 @@ export function hasStorage({ storageRoot }: Account): boolean {
 
 /**
  * Fetches and verifies a page of accounts, starting at the hash `origin`.
- * @throws Fault state-sync/state-unavailable, chain/range-proof, and those of `sendRequest`
+ * @throws Fault state-sync/state-unavailable, chain/range-proof, chain/malformed, and those of `sendRequest`
  */
 export async function fetchAccounts(
   sendRequest: SnapRequester,
@@ -63,7 +63,7 @@ export async function fetchAccounts(
 /** Decodes an account in snap's slim format, which omits the empty storage root and the empty code hash. */
 function readAccount(item: RlpItem): Account {
   const [hash, slim] = rlpList(item, 'an account')
-  const [nonce, balance, storageRoot, codeHash] = rlpStrings(slim, 'an account')
+  const [nonce, balance, storageRoot, codeHash] = rlpStrings(accountFields(slim), 'an account')
   return {
     hash: rlpBytes(hash, 'the hash of an account'),
     nonce: rlpBytes(nonce, 'nonce'),
