@@ -343,9 +343,12 @@ export class BatchExecution {
       if (request.isReplicaStalled === true) this.staleHead = head // repeat the body until that replica is back
       return fallback
     }
+    // For these reasons a replica forwards a transaction that it has found, but cannot encode.
+    const isFound = request.reason === 'client_only' || request.reason === 'no_rules'
+    const chainFrom = isFound ? Infinity : searched.chainFrom
     return this.#forwardedResponse(
       call,
-      atServedHead(call.method, response, { ...searched, preconfirmations: this.#deps.preconfirmations }),
+      atServedHead(call.method, response, { head, chainFrom, preconfirmations: this.#deps.preconfirmations }),
     )
   }
 

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import '#test/support/wasm.ts'
 import { openHarness, rpc } from '#gateway/testing/harness.ts'
 import { headAt } from '#gateway/testing/stub-replica.ts'
+import { errorText } from '#rpc/errors.ts'
 import { atServedHead } from './transaction-lookup.ts'
 
 const at = (method: string, blockNumber: number, chainFrom: number) => {
@@ -42,4 +43,25 @@ test('with preconfirmations, a receipt or position from a later block passes, bu
         assert.equal(result?.blockNumber != null, preconfirmations && block > number)
       }
   }
+})
+
+test('a transaction that a replica has found but cannot encode keeps its block', async () => {
+  const found = { blockNumber: `0x${headAt(5).head.number.toString(16)}` }
+  await using cluster = await openHarness({
+    replicas: [{ respond: () => undefined }],
+    masters: [() => ({ result: found })],
+  })
+  const otherwise = errorText('1', { code: -32000, message: 'not here' })
+  for (const reason of ['client_only', 'no_rules', 'unknown_transaction'])
+    for (const method of ['eth_getTransactionReceipt', 'eth_getTransactionByHash']) {
+      const request = JSON.stringify({ ...rpc(method, ['0x1']), reason })
+      for (const replica of cluster.replicas)
+        replica.respond = (_, { head }) => ({
+          batch: false,
+          items: [{ kind: 'forward', request, otherwise }],
+          block: head.head,
+        })
+      const { result } = (await cluster.post(rpc(method, ['0x1']))).json
+      assert.equal(result?.blockNumber != null, reason !== 'unknown_transaction', `${method} ${reason}`)
+    }
 })

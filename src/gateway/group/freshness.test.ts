@@ -176,3 +176,22 @@ test('freshness headers do not delay pool calls, but a batch that includes a rea
   assert.equal((await stage.post(batch, { headers: { 'x-max-lag': '2' } })).status, 503)
   assert.ok(!stage.masters[0]?.received.includes('txpool_content'))
 })
+
+test('with five blocks to a timestamp, every block is served in time, also after a replica has stalled', async () => {
+  let timestamp = 0
+  const respond = () => ({ result: { timestamp: `0x${timestamp.toString(16)}` } })
+  await using cluster = await openHarness({
+    replicas: [{ respond }, { respond }, { respond }],
+    maxLag: { lagBlocks: Infinity, lagSeconds: 1 },
+  })
+  const { clock, replicas } = cluster
+  for (let position = 6; position < 56; position++) {
+    timestamp = Math.floor(clock.wallMs() / 1_000)
+    for (const replica of position < 25 ? replicas : replicas.slice(1)) replica.apply(headAt(position))
+    await clock.advance(150)
+    const { json, ms } = await cluster.post(rpc('eth_blockNumber'))
+    assert.equal(Number(json.result), headAt(position).head.number)
+    assert.ok(ms <= 50, `${ms} ms`)
+    await clock.advance(45)
+  }
+})

@@ -21,6 +21,7 @@ import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
 
 export const BY_TRANSACTION = /^(debug_traceTransaction|trace_(transaction|get|replayTransaction))$/
 export const BY_BLOCK_HASH = /^debug_(traceBlockByHash|intermediateRoots)$/
+const LOOKUP = /^eth_getTransaction(ByHash|Receipt)$/
 
 type View = Pick<RpcContext, 'head' | 'snapshot'>
 
@@ -69,7 +70,7 @@ function blockNamedBy(method: string, first: unknown, { snapshot, head }: View) 
   const number =
     isFilter || BY_BLOCK_HASH.test(method)
       ? snapshot.numberOf(given.toLowerCase() as BlockHash)
-      : BY_TRANSACTION.test(method) && snapshot.holds !== 'state'
+      : (BY_TRANSACTION.test(method) || LOOKUP.test(method)) && snapshot.holds !== 'state'
         ? snapshot.transaction(hash32(given, 0))?.number
         : undefined
   if (number === undefined || number <= head.finalized.number || number > head.head.number) return undefined
