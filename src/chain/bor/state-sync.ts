@@ -5,12 +5,15 @@
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpBigint, rlpBytes, rlpFixed, rlpList, rlpOf } from '#chain/codec/rlp-fields.ts'
 import type { SystemType } from '#chain/transaction/system-type.ts'
-import { bigintTo, concatBytes, fromHex } from '#lib/bytes.ts'
+import { bigintFrom, bigintTo, concatBytes, fromHex, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 
 const NO_BYTES = new Uint8Array(0)
 /** `commitState(uint256 syncTime, bytes record)` of the state receiver. */
 const COMMIT_STATE = fromHex('0x19494a17')
+/** `onStateReceive(uint256 id, bytes data)`, which the state receiver calls on the receiver of an event. */
+const ON_STATE_RECEIVE = fromHex('0x26c53bea')
+const STATE_RECEIVER = '0x0000000000000000000000000000000000001001'
 
 export const STATE_SYNC: SystemType = {
   type: 0x7f,
@@ -20,6 +23,13 @@ export const STATE_SYNC: SystemType = {
   },
   rpcFields: () => ({ maxFeePerGas: 0n, maxPriorityFeePerGas: 0n, yParity: 0n }),
   isUntraced: true,
+  // Not `commitState`, which accepts only the next event.
+  innerCalls: (raw) =>
+    eventsIn(raw).map(([id = NO_BYTES, receiver = NO_BYTES, data = NO_BYTES]) => ({
+      from: STATE_RECEIVER,
+      to: toHex(receiver),
+      data: toHex(calldata(ON_STATE_RECEIVE, bigintFrom(id), data)),
+    })),
   receiptExtra: [],
 }
 
@@ -28,11 +38,15 @@ export const STATE_SYNC: SystemType = {
  * chain id. The state receiver reads none of them, so they are filled in as bor does for traces.
  */
 export function commitStateCalls(raw: Uint8Array, timestamp: number): Uint8Array[] {
-  return eventsIn(raw).map((event) => {
-    const record = encodeRlp([...event, NO_BYTES, NO_BYTES])
-    const words = [timestamp, 64, record.length].map((value) => bigintTo(BigInt(value), 32))
-    return concatBytes(COMMIT_STATE, ...words, record, new Uint8Array(-record.length & 31))
-  })
+  return eventsIn(raw).map((event) =>
+    calldata(COMMIT_STATE, BigInt(timestamp), encodeRlp([...event, NO_BYTES, NO_BYTES])),
+  )
+}
+
+/** Encodes a call of a function with the parameters `(uint256, bytes)`. */
+function calldata(selector: Uint8Array, integer: bigint, bytes: Uint8Array): Uint8Array {
+  const words = [integer, 64n, BigInt(bytes.length)].map((value) => bigintTo(value, 32))
+  return concatBytes(selector, ...words, bytes, new Uint8Array(-bytes.length & 31))
 }
 
 function eventsIn(raw: Uint8Array): Uint8Array[][] {

@@ -29,6 +29,8 @@ export interface SystemType {
   rpcFields?(raw: Uint8Array, extra: readonly bigint[]): RpcFields
   /** The transaction cannot be traced, because it represents several calls. */
   readonly isUntraced?: true
+  /** Lists the calls that an untraced transaction makes, as JSON. Tracing them hints at the keys that it writes. */
+  innerCalls?(raw: Uint8Array): Readonly<Record<'from' | 'to' | 'data', string>>[]
   /** JSON-RPC names of the integers that its receipt may have after the logs, in their order. */
   readonly receiptExtra: readonly string[]
   /** Returns whether the receipts root covers those integers. */

@@ -10,6 +10,7 @@ import { fixed, malformed } from './convert.ts'
 import { type DeltaSection, DeltaSectionSchema } from './gen/drover/feed/v1/feed_pb.js'
 import { create, fromBinary, toBinary } from './protobuf.ts'
 
+/** Encodes a delta as the section of a frame, before compression. */
 export function encodeDelta({ accounts, slots, cleared, codes, preimages }: Delta): Uint8Array {
   const keys = preimages
     ? {

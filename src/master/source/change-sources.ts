@@ -4,6 +4,8 @@
  */
 import type { SenderlessBlock } from '#chain/block/block-rlp.ts'
 import type { Source as FrameSource } from '#chain/block/frame.ts'
+import { encodeDelta } from '#feed/codec/delta-section.ts'
+import { SECTION_BYTES_MAX } from '#feed/codec/section.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchHeader, fetchRef } from '#master/client/fetch.ts'
@@ -98,6 +100,9 @@ export class ChangeSources {
   async fetch(body: SenderlessBlock, signal: AbortSignal): Promise<FoundChanges> {
     const { header } = body
     const block = await withParent(this.#client, body)
+    // No root covers this, and execution is not there to check it.
+    if (header.number !== block.parent.number + 1)
+      return { failures: [{ source: 'block', reason: `its parent has the number ${block.parent.number}` }] }
     const isDue = ({ backoff }: { readonly backoff: BlockBackoff }) => Number(backoff.isDue(header.number))
     const failures: ProofFailure[] = []
     for (const { source, backoff } of this.#sources.toSorted((a, b) => isDue(b) - isDue(a))) {
@@ -129,7 +134,11 @@ async function attempt(
   try {
     const found = await source.fetch(block, signal)
     if (found === 'gap') return 'the client has pruned the state'
-    return 'unavailable' in found ? found.unavailable : found
+    if ('unavailable' in found) return found.unavailable
+    // Replicas would reject the frame, and no master could replace it.
+    const { length } = encodeDelta(found.delta)
+    if (length <= SECTION_BYTES_MAX) return found
+    return `the block's changes have ${length} bytes, but a frame holds ${SECTION_BYTES_MAX}: continue after it with a new feed`
   } catch (error) {
     // A lost connection says nothing about a source.
     if (signal.aborted || faultCode(error) === 'master/client-lost') throw error

@@ -42,6 +42,7 @@ const LIMITS: DiffLimits = { pairsMax: 1_000_000, bytesMax: 512 * 2 ** 20, round
 const CACHE_BYTES_MAX = 32 * 2 ** 20
 /** Memory for a map entry, its key and its array, beyond the bytes themselves. */
 const ENTRY_BYTES = 250
+const PROGRESS_NODES = 10_000
 const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
 const ZERO = new Uint8Array(0)
 
@@ -79,6 +80,8 @@ interface DiffDeps {
   readonly cache: NodeCache
   readonly slices: TimeSlices
   readonly limits?: DiffLimits
+  /** Called whenever another `PROGRESS_NODES` nodes have arrived. */
+  readonly onProgress?: () => void
 }
 
 /**
@@ -100,9 +103,12 @@ export class Received {
   readonly #byHash = new Map<string, Uint8Array>()
   readonly #slices: TimeSlices
   readonly #bytesMax: number
+  readonly #onProgress: (() => void) | undefined
   #bytes = 0
+  #count = 0
 
-  constructor(slices: TimeSlices, bytesMax: number) {
+  constructor(slices: TimeSlices, bytesMax: number, onProgress?: () => void) {
+    this.#onProgress = onProgress
     this.#slices = slices
     this.#bytesMax = bytesMax
   }
@@ -115,6 +121,7 @@ export class Received {
       if (this.#bytes > this.#bytesMax) throw tooLarge(`${this.#bytesMax} bytes of trie nodes and code`)
       // A view would keep the whole response in memory for as long as the node is cached.
       this.#byHash.set(wordKey(keccak256(bytes)), new Uint8Array(bytes))
+      if (++this.#count % PROGRESS_NODES === 0) this.#onProgress?.()
     }
   }
 
@@ -151,7 +158,7 @@ class StateDiff {
   constructor(deps: DiffDeps) {
     this.#deps = deps
     this.#limits = deps.limits ?? LIMITS
-    this.#received = new Received(deps.slices, this.#limits.bytesMax)
+    this.#received = new Received(deps.slices, this.#limits.bytesMax, deps.onProgress)
   }
 
   async run(roots: Readonly<Record<Side, Uint8Array>>): Promise<readonly AccountDiff[]> {

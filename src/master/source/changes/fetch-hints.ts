@@ -4,6 +4,7 @@
  * the client refuses yields no keys.
  */
 import { KeySet, type StateKeys } from '#chain/proof/state-keys.ts'
+import { systemTypeOf } from '#chain/transaction/system-types.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
 import { isResponseTooLarge, isTimeout } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
@@ -13,6 +14,7 @@ import type { BlockWithParent } from './change-source.ts'
 
 /** Keys that are taken from one response. A gigagas of storage writes has fewer. */
 const KEYS_MAX = 250_000
+const INNER_CALLS_MAX = 1_000
 const ADDRESS = /^0x[\da-f]{40}$/i
 const SLOT = /^0x[\da-f]{1,64}$/i
 /** A JSON string with an address or a 32-byte word. Configs omit the `0x`. */
@@ -71,12 +73,22 @@ function addTracedKeys(keys: KeySet, traces: readonly unknown[]): void {
  */
 export async function* fetchFurtherKeys(
   client: ExecutionClient,
-  { header: { hash }, parent }: BlockWithParent,
+  { header, parent, body }: BlockWithParent,
 ): AsyncGenerator<Iterable<Hex>, undefined> {
+  const { hash } = header
   // Senders, and the addresses in logs, such as those of system transactions.
   yield keysIn(await ask(client, 'eth_getBlockReceipts', hash))
   // Accounts that the chain's rules name: recipients of fees, and contracts that a fork replaces.
   yield keysIn((await ask(client, 'debug_chainConfig')) ?? (await ask(client, 'admin_nodeInfo')))
+  // The calls of system transactions, which a client may leave out of a block's trace.
+  const calls = body.transactions.flatMap(({ type, raw }) => systemTypeOf(type)?.innerCalls?.(raw) ?? [])
+  for (const call of calls.slice(0, INNER_CALLS_MAX)) {
+    const options = { tracer: 'prestateTracer', tracerConfig: { disableCode: true } }
+    yield keysIn(await ask(client, 'debug_traceCall', call, parent.hash, options))
+  }
+  // The recipients of withdrawals that have an unknown layout or root.
+  if (body.withdrawals === undefined && header.withdrawalsRoot !== undefined)
+    yield keysIn(fieldsOf(await ask(client, 'eth_getBlockByHash', hash, false))['withdrawals'])
   // In diff mode, geth omits an account that was empty and that the tracer wrongly takes for destroyed.
   yield keysIn(await trace(client, hash, { includeEmpty: true }))
   yield keysIn(await ask(client, 'debug_getModifiedAccountsByHash', parent.hash, hash))

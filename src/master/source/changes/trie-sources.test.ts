@@ -1,12 +1,13 @@
 /** Compares random states through a simulated client. test/e2e/geth/adversarial does so with a real geth. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
+import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { rlpOf } from '#chain/codec/rlp-fields.ts'
 import { deltaHash } from '#chain/delta/delta-hash.ts'
 import { deltaFromDiffs } from '#chain/delta/state-diff.ts'
 import type { Header } from '#chain/header/header.ts'
 import { serveTrie } from '#chain/proof/testing/served-trie.ts'
+import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 import { slotLeaf } from '#chain/trie/state-trie.ts'
 import { ENODE, type SnapNode, snapDialer } from '#devp2p/testing/snap-node.ts'
 import { keccak256 } from '#wasm/keccak.ts'
@@ -424,6 +425,32 @@ for (const [name, methods] of Object.entries(HINTS))
     Object.assign(world.methods, methods)
     assert.equal(await world.fetch(world.sources('without a peer').hints), 'plain')
   })
+
+test("hints trace the events of a state sync as calls, and read withdrawals from the block's JSON", async () => {
+  const world = new World(...TRANSFER)
+  const raw = Uint8Array.of(0x7f, ...encodeRlp([[rlpOf(9), fromHex(TOKEN), Uint8Array.of(5), word()]]))
+  Object.assign(world.block.body, { transactions: [decodeTransaction(raw)] })
+  Object.assign(world.block.header, { withdrawalsRoot: word(1) })
+  const data = `0x26c53bea${[9, 64, 1].map((value) => toHex(word(value)).slice(2)).join('')}${'05'.padEnd(64, '0')}`
+  Object.assign(world.methods, {
+    debug_traceCall: (call: { to: Hex; data: Hex }) =>
+      call.to === TOKEN && call.data === data ? { [TOKEN]: TOUCHED[TOKEN] } : {},
+    eth_getBlockByHash: () => ({ withdrawals: [{ address: HOLDER }] }),
+  })
+  assert.equal(await world.fetch(world.sources('without a peer').hints), 'plain')
+})
+
+test('walk has more than a minute for a block whose nodes keep arriving', async () => {
+  const world = new World(...TRANSFER)
+  world.node.delayMs = () => 25_000
+  // Further nodes in each response stand in for a large block.
+  world.node.tamper = (message) => {
+    const [id, nodes] = decodeRlp(message.data) as RlpItem[]
+    if (message.code < 34 || !Array.isArray(nodes)) return message
+    return { ...message, data: encodeRlp([id ?? [], [...nodes, ...Array(5_000).fill(NOTHING)]]) }
+  }
+  assert.equal(await world.fetch(world.sources('with a peer').walk, 600_000), 'hashed')
+})
 
 test('hints know the system accounts and the keys of recent blocks, and then ask for nothing more', async () => {
   const world = new World(...transfer(`0x42${'0'.repeat(36)}1b`))

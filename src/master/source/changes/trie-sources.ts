@@ -6,18 +6,17 @@
 import type { Source } from '#chain/block/frame.ts'
 import { type AccountDiff, deltaFromDiffs } from '#chain/delta/state-diff.ts'
 import { anySignal, orAborted } from '#lib/abort.ts'
-import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { ClientPeer, type ClientPeerOptions } from '#master/client/client-peer.ts'
 import { type BlockWithParent, type ChangeSource, reasonOf } from './change-source.ts'
-import { createNodeCache, diffStates, type NodeSource } from './diff-states.ts'
+import { createNodeCache, diffStates, incomplete, type NodeSource } from './diff-states.ts'
 import { HintedNodes, KnownKeys } from './hinted-nodes.ts'
 import { snapNodes } from './snap-nodes.ts'
 import { TimeSlices } from './time-slices.ts'
 
-/** Time for one source to prove one block. */
+/** Time for one source to prove one block. It starts again while nodes keep arriving, or a large block would never prove. */
 const TIMEOUT_MS = 60_000
 
 export interface TrieSourceDeps {
@@ -58,16 +57,17 @@ export function createTrieSources(
     async fetch(block, cancelled) {
       const ended = new AbortController()
       const signal = anySignal(cancelled, ended.signal)
-      const timer = clock.after(TIMEOUT_MS, () =>
-        ended.abort(
-          new Fault('master/changes-incomplete', `the trie nodes did not arrive within ${TIMEOUT_MS} ms`),
-        ),
-      )
+      const onTimeout = () => ended.abort(incomplete(`the trie nodes did not arrive within ${TIMEOUT_MS} ms`))
+      let timer = clock.after(TIMEOUT_MS, onTimeout)
+      const onProgress = () => {
+        timer.cancel()
+        if (!signal.aborted) timer = clock.after(TIMEOUT_MS, onTimeout)
+      }
       try {
         const roots = { before: block.parent.stateRoot, after: block.header.stateRoot }
         const slices = new TimeSlices(clock, signal)
         const overSnap = snapNodes((what, fields) => peer.request(block.parent, what, fields), roots, signal)
-        const diff = (source: NodeSource) => diffStates(roots, { source, cache, slices })
+        const diff = (source: NodeSource) => diffStates(roots, { source, cache, slices, onProgress })
         const accounts = await orAborted(derive({ block, overSnap, slices, diff }), signal)
         if (accounts === undefined) throw signal.reason
         return deltaFromDiffs(accounts)
