@@ -106,6 +106,17 @@ function deposit(fields: object) {
   return decodeTransaction(raw)
 }
 
+test("from Karst on, a deposit's receipt has the L1 fields, with a fee of zero", () => {
+  // The L1 base fee is 7 and its scalar is 2^24.
+  const attributes = new Uint8Array(178).with(4, 1).with(67, 7)
+  const transaction = deposit({ input: toHex(attributes) })
+  const [before, after] = [JOVIAN, KARST].map(({ rules }) =>
+    rules.set.receiptFields?.(transaction.raw)(transaction.raw),
+  )
+  assert.equal(before, undefined)
+  assert.partialDeepStrictEqual(after, { l1Fee: 0n, l1GasPrice: 7n, l1GasUsed: 1_600n })
+})
+
 test('Karst adds CLZ', () => {
   assert.deepEqual(callBoth({ to: CLZ }), ['halted', 255n])
 })

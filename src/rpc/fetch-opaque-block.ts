@@ -5,23 +5,40 @@
  * the header's roots. Senders are recovered where a transaction has a known signature. The rest of the client's JSON
  * becomes the frame's `clientJson`, except for fields that contradict proven ones.
  */
-import { blockFromJson, receiptFromJson } from '#chain/block/block-json.ts'
+import { blockFromJson, receiptFromJson, withdrawalFromJson } from '#chain/block/block-json.ts'
 import type { Address, BlockHash } from '#chain/block/block-ref.ts'
 import { anyBlockFromRlp, blockSize, type SenderlessBlock } from '#chain/block/block-rlp.ts'
-import type { ClientJson, FieldChanges } from '#chain/block/client-json.ts'
+import {
+  type ClientJson,
+  checkClientJsonSize,
+  type FieldChanges,
+  type LogChanges,
+} from '#chain/block/client-json.ts'
 import { compareField, type Difference } from '#chain/block/difference.ts'
 import { envelopeType } from '#chain/block/envelope.ts'
 import type { Block, BlockFrame, Frame } from '#chain/block/frame.ts'
 import { opaqueBodyDifference, opaqueReceiptsDifference } from '#chain/block/opaque.ts'
-import { type JsonObject, jsonBytes, jsonFixed, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
+import { withdrawalsRoot } from '#chain/block/roots.ts'
+import {
+  type JsonObject,
+  jsonBytes,
+  jsonFixed,
+  jsonHash,
+  jsonList,
+  jsonObject,
+} from '#chain/codec/json-fields.ts'
 import { decodeRlp } from '#chain/codec/rlp.ts'
 import { headerFromJson } from '#chain/header/header-json.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
 import { bloomIn, decodeAnyReceipt } from '#chain/transaction/receipt-rlp.ts'
 import { contractAddressOf, recoverSender } from '#chain/transaction/sender.ts'
-import { isSystem, type Transaction } from '#chain/transaction/transaction.ts'
+import { hasMessage } from '#chain/transaction/system-types.ts'
+import type { Transaction } from '#chain/transaction/transaction.ts'
+import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import type { Clock } from '#io/clock.ts'
+import { type Hex, toHex } from '#lib/bytes.ts'
 import { Fault, unlessFault } from '#lib/fault.ts'
+import { quantityText } from './encode/encode.ts'
 import {
   changesFrom,
   isSameJson,
@@ -36,6 +53,12 @@ import {
 const SLICE_MS = 5
 /** Yellow Paper §11.1. */
 const OMMERS_MAX = 2
+const LOGS_PER_PAUSE = 256
+/** Contradicting fields that are reported. */
+const IGNORED_MAX = 100
+/** Comparing and serializing JSON recurses. */
+const DEPTH_MAX = 64
+const HASH = /^0x[\da-f]{64}$/i
 const NO_SENDER = new Uint8Array(20)
 
 export interface OpaqueBlock {
@@ -67,32 +90,75 @@ export async function fetchOpaqueBlock(
     ),
   ])
   if (isAbsent(blockResult)) return undefined
+  if (isDeeperThan([blockResult, receiptsResult, headerResult, rawBlock, rawReceipts], DEPTH_MAX))
+    throw new Fault('chain/malformed', `JSON has more than ${DEPTH_MAX} levels of nesting`)
   const json = jsonObject(blockResult, 'a block')
-  const body = await provenBody(hash, { json, raw: rawBlock }, deps)
-  const count = body.transactions.length
-  if (isAbsent(receiptsResult) && count > 0) return undefined
-  const ignored = new Set<string>()
-  const objects = (value: unknown, what: string): JsonObject[] => {
-    const list = jsonList(value ?? [], what)
-    if (list.length < count)
-      throw new Fault('chain/malformed', `JSON has ${list.length} ${what}, not ${count}`)
-    if (list.length > count) ignored.add(what)
-    return list.slice(0, count).map((one) => jsonObject(one, what))
+  const { body, lacksWithdrawals } = await provenBody(hash, { json, raw: rawBlock }, deps)
+  if (isAbsent(receiptsResult) && body.transactions.length > 0) return undefined
+  const listed = {
+    transactions: listedFor(body, json['transactions'], 'hash'),
+    receipts: listedFor(body, receiptsResult, 'transactionHash'),
   }
-  const client = {
-    transactions: objects(json['transactions'], 'transactions'),
-    receipts: objects(receiptsResult, 'receipts'),
-  }
+  const client = { transactions: listed.transactions.own, receipts: listed.receipts.own }
+  const uncommitted = [...new Set([...listed.transactions.others, ...listed.receipts.others])]
   const receipts = provenReceipts(body, { json: client.receipts, raw: rawReceipts })
   const pause = createPause(deps.clock)
   const { block, senders } = await withSenders(body, client.transactions, pause)
-  const ignore: Ignore = (what) => (name) => void ignored.add(`${what}.${name}`)
+  const ignored = new Set<string>()
+  const ignore: Ignore = (what) => (name) => {
+    if (ignored.size < IGNORED_MAX) ignored.add(`${what}.${name}`)
+  }
   const clientJson: ClientJson = {
-    block: blockChanges(block, json, ignore('block')),
+    block: lacksWithdrawals ? {} : blockChanges(block, json, ignore('block')),
     header: headerChanges(block, { header: headerResult, block: json }, ignore('header')),
     ...(await transactionChanges({ block, receipts }, client, { ignore, pause })),
+    ...(uncommitted.length > 0 && { uncommitted }),
+    ...(lacksWithdrawals && { lacksWithdrawals }),
   }
+  checkClientJsonSize(clientJson)
   return { frame: { block, receipts, senders, withoutRules: true, clientJson }, ignored: [...ignored] }
+}
+
+/**
+ * Pairs the client's transactions or receipts with those of the body, and returns the hashes of any others. Their
+ * unproven fields would go to the wrong transaction if they were of another block, or in another order.
+ */
+function listedFor(
+  { header, transactions }: SenderlessBlock,
+  value: unknown,
+  hashName: 'hash' | 'transactionHash',
+): { readonly own: readonly JsonObject[]; readonly others: readonly Hex[] } {
+  const what = hashName === 'hash' ? 'transactions' : 'receipts'
+  const own = jsonList(value ?? [], what).map((one) => jsonObject(one, what))
+  if (own.length < transactions.length)
+    throw new Fault('chain/malformed', `JSON has ${own.length} ${what}, not ${transactions.length}`)
+  for (const one of own) checkIsOfBlock(one['blockHash'], header.hash, what)
+  const hashes = transactions.map(({ hash }) => toHex(hash))
+  const committed = new Set(hashes)
+  const others: Hex[] = []
+  for (let i = own.length - 1; i >= 0 && own.length > hashes.length; i--) {
+    const hash = jsonHash(own[i]?.[hashName], hashName)
+    if (committed.has(hash)) continue
+    others.unshift(hash)
+    own.splice(i, 1)
+  }
+  const seen = new Set<Hex>()
+  for (const [i, one] of own.entries()) {
+    const hash = hashIn(one[hashName])
+    if (i >= hashes.length || (hash && hash !== hashes[i] && (committed.has(hash) || seen.has(hash))))
+      throw new Fault('chain/malformed', `JSON has the ${what} in another order, or one of them twice`)
+    if (hash !== undefined) seen.add(hash)
+  }
+  return { own, others }
+}
+
+function checkIsOfBlock(named: unknown, hash: BlockHash, what: string): void {
+  if ((hashIn(named) ?? hash) !== hash)
+    throw new Fault('chain/malformed', `JSON has the ${what} of another block, ${hashIn(named)}`)
+}
+
+function hashIn(value: unknown): Hex | undefined {
+  return typeof value === 'string' && HASH.test(value) ? (value.toLowerCase() as Hex) : undefined
 }
 
 /** Returns the function that reports a contradicting field of a kind of object. */
@@ -101,6 +167,11 @@ type Pause = () => Promise<void> | undefined
 
 function isAbsent(result: unknown): boolean {
   return result === undefined || result === null
+}
+
+function isDeeperThan(value: unknown, levels: number): boolean {
+  if (typeof value !== 'object' || value === null) return false
+  return levels === 0 || Object.values(value).some((inner) => isDeeperThan(inner, levels - 1))
 }
 
 function createPause(clock: OpaqueBlockDeps['clock']): Pause {
@@ -113,24 +184,51 @@ async function provenBody(
   hash: BlockHash,
   { json, raw }: { readonly json: JsonObject; readonly raw: unknown },
   { call }: OpaqueBlockDeps,
-): Promise<SenderlessBlock> {
+): Promise<{ readonly body: SenderlessBlock; readonly lacksWithdrawals?: true }> {
+  checkIsOfBlock(json['hash'], hash, 'fields')
   const named = jsonList(json['uncles'] ?? [], 'uncles').slice(0, OMMERS_MAX)
   const ommers = await Promise.all(
     named.map((_, i) => call('eth_getUncleByBlockHashAndIndex', [hash, `0x${i}`])),
   )
-  return firstProven(
-    'debug_getRawBlock',
-    {
-      raw: isAbsent(raw) ? undefined : () => anyBlockFromRlp(decodeRlp(jsonBytes(raw, 'a raw block'))),
-      json: () => ({ ...blockFromJson(json, hash), ommers: ommers.map((ommer) => headerFromJson(ommer)) }),
-    },
-    (body) =>
-      compareField('hash', body.header.hash, hash) ??
-      opaqueBodyDifference(
-        body,
-        blockChanges(body, json, () => {}),
-      ),
-  )
+  const prove = (kept: (body: SenderlessBlock) => SenderlessBlock, lacks?: { lacksWithdrawals: true }) =>
+    firstProven(
+      'debug_getRawBlock',
+      {
+        raw: isAbsent(raw)
+          ? undefined
+          : () => kept(anyBlockFromRlp(decodeRlp(jsonBytes(raw, 'a raw block')))),
+        json: () => kept({ ...blockFromJson(json, hash), ommers: ommers.map((one) => headerFromJson(one)) }),
+      },
+      (body) =>
+        compareField('hash', body.header.hash, hash) ??
+        opaqueBodyDifference(body, { block: blockChanges(body, json, () => {}), ...lacks }),
+    )
+  try {
+    return { body: prove((body) => body) }
+  } catch (error) {
+    const lacks = { lacksWithdrawals: true } as const
+    const body = unlessFault(() =>
+      prove(({ header, transactions, ommers }) => ({ header, transactions, ommers }), lacks),
+    )
+    if (body === undefined || !(await hasRedefinedWithdrawals(body.header.number, call))) throw error
+    return { body, ...lacks }
+  }
+}
+
+/**
+ * Returns whether the withdrawals of the block before or after this one do not have their root either. In a single
+ * block, a root with another meaning looks the same as false withdrawals, but a fork lasts.
+ */
+async function hasRedefinedWithdrawals(number: number, call: OpaqueBlockDeps['call']): Promise<boolean> {
+  for (const neighbour of [number - 1, number + 1]) {
+    const json = neighbour < 1 ? null : await call('eth_getBlockByNumber', [quantityText(neighbour), false])
+    if (isAbsent(json)) continue
+    const { withdrawals, withdrawalsRoot: root } = jsonObject(json, 'a block')
+    if (isAbsent(root) && isAbsent(withdrawals)) continue
+    const list = unlessFault(() => jsonList(withdrawals ?? [], 'withdrawals').map(withdrawalFromJson))
+    if (list === undefined || toHex(withdrawalsRoot(list)) !== (root ?? EMPTY_TRIE_ROOT)) return true
+  }
+  return false
 }
 
 function provenReceipts(
@@ -175,7 +273,7 @@ function firstProven<T>(
   throw new Fault('chain/malformed', `cannot prove the block: ${problems.join('; ')}`)
 }
 
-/** Adds the senders. Where no signature gives one, the sender and the transaction's hash are the client's. */
+/** Adds the senders, and the client's hashes and senders of the transactions whose bytes do not yield them. */
 async function withSenders(
   body: SenderlessBlock,
   client: readonly JsonObject[],
@@ -192,7 +290,7 @@ async function withSenders(
     const recovered = recoverSender(transaction, 'frontier')
     isClaimed ||= recovered === undefined
     senders.push(recovered ?? claimed('from', 20) ?? NO_SENDER)
-    const hash = isSystem(transaction) ? claimed('hash', 32) : undefined
+    const hash = hasMessage(transaction) ? undefined : claimed('hash', 32)
     transactions.push(hash === undefined ? transaction : { ...transaction, hash })
   }
   return { block: { ...body, transactions, senders }, senders: isClaimed ? 'claimed' : 'recovered' }
@@ -208,20 +306,20 @@ function headerChanges(
   results: { readonly header: unknown; readonly block: JsonObject },
   ignore: (name: string) => void,
 ): FieldChanges {
-  const json = Object.entries(jsonObject(results.header ?? results.block, 'a header')).filter(
-    ([name]) => !['size', 'transactions', 'uncles', 'withdrawals'].includes(name),
-  )
-  return changesFrom(ownHeader(header), Object.fromEntries(json), ignore)
+  const { size: _size, ...ofBlock } = results.block
+  const json = isAbsent(results.header) ? ofBlock : jsonObject(results.header, 'a header')
+  checkIsOfBlock(json['hash'], header.hash, 'header')
+  const { transactions: _transactions, uncles: _uncles, withdrawals: _withdrawals, ...fields } = json
+  return changesFrom(ownHeader(header), fields, ignore)
 }
 
 async function transactionChanges(
   { block, receipts }: BlockFrame,
   client: Readonly<Record<'transactions' | 'receipts', readonly JsonObject[]>>,
   { ignore, pause }: { readonly ignore: Ignore; readonly pause: Pause },
-): Promise<Pick<ClientJson, 'transactions' | 'receipts' | 'logs'>> {
+): Promise<Pick<ClientJson, 'transactions' | 'receipts' | keyof LogChanges>> {
   const changes = { transactions: new Array<FieldChanges>(), receipts: new Array<FieldChanges>() }
-  let logs: FieldChanges | undefined
-  let firstLogIndex = 0
+  const eachLog: FieldChanges[] = []
   for (const [index, receipt] of receipts.entries()) {
     await pause()
     const [transaction, sender] = [block.transactions[index] as Transaction, block.senders[index] as Address]
@@ -234,19 +332,26 @@ async function transactionChanges(
     const gasUsed = receipt.cumulativeGasUsed - (receipts[index - 1]?.cumulativeGasUsed ?? 0n)
     const own = ownReceipt({
       ...position,
-      receipt: { ...receipt, gasUsed, firstLogIndex, ...(contractAddress && { contractAddress }) },
+      receipt: {
+        ...receipt,
+        gasUsed,
+        firstLogIndex: eachLog.length,
+        ...(contractAddress && { contractAddress }),
+      },
     })
     const ownLogs = own.json['logs'] as readonly JsonObject[]
     changes.receipts.push(changesFrom(own, { ...theirs.receipt, logs: ownLogs }, ignore('receipt')))
     const contradict = receipt.raw && bloomIn(receipt.raw) === undefined ? rejectLogs(index) : ignore('log')
     const theirLogs = jsonList(theirs.receipt['logs'] ?? [], 'logs')
-    if (theirLogs.length !== ownLogs.length) contradict('count')
-    else
-      for (const [i, log] of ownLogs.entries())
-        logs = commonTo(changesFrom(ownLog(log), jsonObject(theirLogs[i], 'a log'), contradict), logs)
-    firstLogIndex += ownLogs.length
+    const isPaired = theirLogs.length === ownLogs.length
+    if (!isPaired) contradict('count')
+    for (const [i, log] of ownLogs.entries()) {
+      if (i % LOGS_PER_PAUSE === LOGS_PER_PAUSE - 1) await pause()
+      eachLog.push(isPaired ? changesFrom(ownLog(log), jsonObject(theirLogs[i], 'a log'), contradict) : {})
+    }
   }
-  return { ...changes, logs: logs ?? {} }
+  const [logs = {}] = eachLog
+  return { ...changes, ...(eachLog.every((one) => isSameJson(logs, one)) ? { logs } : { logs: {}, eachLog }) }
 }
 
 /** In a receipt of unknown layout, logs are recognised by their shape. They count only if the client agrees. */
@@ -257,13 +362,4 @@ function rejectLogs(index: number): (name: string) => never {
       `the logs found in receipt ${index} differ from its JSON in their ${name}`,
     )
   }
-}
-
-/** Keeps the changes that a log shares with those before it. */
-function commonTo(changes: FieldChanges, before: FieldChanges = changes): FieldChanges {
-  const set = Object.entries(before.set ?? {}).filter(([name, value]) =>
-    isSameJson(value, changes.set?.[name]),
-  )
-  const omit = before.omit?.filter((name) => changes.omit?.includes(name)) ?? []
-  return { ...(set.length > 0 && { set: Object.fromEntries(set) }), ...(omit.length > 0 && { omit }) }
 }

@@ -31,6 +31,11 @@ export function toForwardReason(value: unknown): ForwardReason {
     : 'other'
 }
 
+/** Returns whether a replica has forwarded a request, given as its JSON text, for the reason `client_only`. */
+export function isClientOnly(request: string): boolean {
+  return request.endsWith(',"reason":"client_only"}')
+}
+
 /** Returns whether a replica has forwarded a request, given as its JSON text, for the reason `no_rules`. */
 export function lacksRules(request: string): boolean {
   return request.endsWith(',"reason":"no_rules"}')

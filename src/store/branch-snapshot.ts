@@ -184,7 +184,7 @@ function blockReaders(snapshot: Snapshot, at: ReadAt) {
           hash: header.hash,
           number,
           timestamp: header.timestamp,
-          changes: clientJson?.logs,
+          changes: clientJson,
           transactionHash: (index: number) => transactions[index]?.hash,
         }),
         (n) => snapshot.logContext(n),

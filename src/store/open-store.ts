@@ -385,7 +385,7 @@ function readLogContext(tx: ReadTx, number: number): LogContext {
     hash: hashText(hash),
     number,
     timestamp,
-    changes: readBlockAnnex(tx, number)?.changes?.logs,
+    changes: readBlockAnnex(tx, number)?.changes,
     transactionHash: (index) => hashes.transaction(index),
   }
 }

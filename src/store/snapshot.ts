@@ -4,7 +4,7 @@
  */
 import type { Part } from '#chain/part.ts'
 import type { Address, BlockHash, BlockRef, Hash32 } from '#chain/block/block-ref.ts'
-import type { FieldChanges } from '#chain/block/client-json.ts'
+import type { LogChanges } from '#chain/block/client-json.ts'
 import type { BlockFrame, Withdrawal } from '#chain/block/frame.ts'
 import type { DeltaPreimages } from '#chain/delta/delta.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -250,6 +250,6 @@ export interface LogContext {
   /** Unix time in seconds. */
   readonly timestamp: number
   /** How the client's logs differ from Drover's, in a block without rules. */
-  readonly changes?: FieldChanges | undefined
+  readonly changes?: LogChanges | undefined
   transactionHash(index: number): Hash32 | undefined
 }

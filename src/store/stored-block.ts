@@ -41,7 +41,7 @@ export function readRawBlock(
   const hashes = stored && readTransactionHashes(tx, number)
   if (header === undefined || stored === undefined || hashes === undefined) return undefined
   const block = { header, ...stored.body, ommers: stored.body.ommers.map((rlp) => headerFromRlp(rlp)) }
-  return { ...block, hashes, size: blockSize(block) }
+  return { ...block, hashes: hashes.slice(0, block.transactions.length), size: blockSize(block) }
 }
 
 export function readStoredReceipts(

@@ -66,6 +66,7 @@ const anyTransactionShape = fc.record({
   price: fc.nat(),
   contractAddress: fc.option(bytes(20)),
   receiptFields: addedFields,
+  numbersLogs: fc.boolean(),
 })
 type TransactionShape = typeof anyTransactionShape extends fc.Arbitrary<infer T> ? T : never
 
@@ -133,7 +134,12 @@ function transactionOf(
     }
     case 'deposit': {
       const raw = typed(0x7e, [keccak256(id), shape.from, none, none, none, id, none, none])
-      return made(0x7e, raw, { ...message, sourceHash: toHex(keccak256(id)), mint: '0x0', nonce: '0x7' })
+      return made(
+        0x7e,
+        raw,
+        { ...message, sourceHash: toHex(keccak256(id)), mint: '0x0', nonce: '0x7' },
+        false,
+      )
     }
     case 'unknown type':
       return made(0x7d, typed(0x7d, [rlpOf(1), id, [[id, rlpOf(shape.gasUsed)]]]), {
@@ -175,6 +181,7 @@ function receiptOf(
 export function buildBlock(
   shape: BlockShape,
   parent: Header,
+  withdrawalsRoot?: Uint8Array,
 ): ClientBlock & { raw: string; rawReceipts: string[] } {
   const transactions = shape.transactions.map(transactionOf)
   const receipts = shape.transactions.map((one, i) => receiptOf(one, transactions[i]?.type ?? 0))
@@ -193,7 +200,7 @@ export function buildBlock(
     integerField('baseFeePerGas', 1_001),
     dataField(
       'withdrawalsRoot',
-      isRedefined ? word(0) : orderedTrieRoot(credits.map((one) => encodeRlp(one))),
+      withdrawalsRoot ?? (isRedefined ? word(0) : orderedTrieRoot(credits.map((one) => encodeRlp(one)))),
     ),
     integerField('blobGasUsed', 1_002),
     integerField('excessBlobGas', 1_003),
@@ -276,7 +283,8 @@ export function buildBlock(
         effectiveGasPrice: quantity(one.price),
         contractAddress: one.contractAddress && toHex(one.contractAddress),
         logsBloom: toHex(receipts[i]?.bloom ?? new Uint8Array(0)),
-        logs: receipts[i]?.logs.map(({ address, topics, data }) => ({
+        logs: receipts[i]?.logs.map(({ address, topics, data }, at) => ({
+          ...(one.numbersLogs && { transactionLogIndex: quantity(at) }),
           ...{ ...position, ...time, ...shape.logFields, logIndex: quantity(logIndex++), removed: false },
           ...{ address: toHex(address), topics: topics.map((topic) => toHex(topic)), data: toHex(data) },
         })),

@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import type { JsonObject } from '#chain/codec/json-fields.ts'
+import type { ChainConfig } from '#chain/fork/rules.ts'
 import { encodeBlockFrame, frameDigestOf, decodeFrame } from '#feed/codec/frame.ts'
 import { checkFrame } from '#feed/codec/frame-check.ts'
 import { silent } from '#io/logger.ts'
@@ -32,6 +33,8 @@ export interface ClientBlock {
   readonly header?: JsonObject | undefined
   readonly raw?: string | undefined
   readonly rawReceipts?: readonly string[] | undefined
+  /** Other blocks, which the client serves by number. */
+  readonly neighbours?: readonly JsonObject[]
 }
 
 /** Returns the result of a call, or `FORWARDED`. */
@@ -42,6 +45,9 @@ export const FORWARDED = Symbol('forwarded')
 export function clientOf(results: ClientBlock): ExecutionClient {
   const { hash, number } = results.block
   const byCall: Record<string, unknown> = {
+    ...Object.fromEntries(
+      results.neighbours?.map((one) => [`eth_getBlockByNumber ${one['number']}`, one]) ?? [],
+    ),
     [`eth_getBlockByHash ${hash}`]: results.block,
     [`eth_getBlockByNumber ${number}`]: results.block,
     [`eth_getBlockReceipts ${hash}`]: results.receipts,
@@ -113,8 +119,8 @@ function noRules(): never {
 }
 export const NO_RULES = { ...createChainBuilder().genesis.config, rulesAt: noRules, simulatedRules: noRules }
 
-/** Serves a store as a replica that has no rules for any block. */
-export function replicaOn(store: Store): Ask {
+/** Serves a store as a replica, by default one that has no rules for any block. */
+export function handlerOn(store: Store, config: ChainConfig = NO_RULES) {
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   sharedStatus.setReady()
   const { handle } = createRpcHandler(
@@ -122,13 +128,18 @@ export function replicaOn(store: Store): Ask {
     {
       store,
       sharedStatus,
-      config: NO_RULES,
+      config,
       clock: createVirtualClock(),
       log: silent,
       meter: createMeterRegistry(),
       onceChanged: () => () => {},
     },
   )
+  return handle
+}
+
+export function replicaOn(store: Store, config?: ChainConfig): Ask {
+  const handle = handlerOn(store, config)
   return async (method, ...params) => {
     const got = await handle(
       utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params })),
@@ -167,6 +178,11 @@ export async function assertSameAnswers(
   await expect(raw, 'debug_getRawBlock', hash)
   await expect(rawReceipts, 'debug_getRawReceipts', hash)
   await expect(logs, 'eth_getLogs', { blockHash: hash })
+  // A filter consults the header's bloom, which need not cover the logs.
+  for (const { address } of logs.slice(0, 1) as JsonObject[]) {
+    const matching = (logs as JsonObject[]).filter((log) => log['address'] === address)
+    await expect(matching, 'eth_getLogs', { blockHash: hash, address })
+  }
   if (chain === 'canonical') await expect(logs, 'eth_getLogs', { fromBlock: number, toBlock: number })
   for (const [i, transaction] of transactions.entries()) {
     await expect(transaction, 'eth_getTransactionByBlockHashAndIndex', hash, `0x${i.toString(16)}`)

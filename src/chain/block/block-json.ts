@@ -70,7 +70,7 @@ export function checkedHeaderFromJson(json: unknown, hash: BlockHash): Header {
 }
 
 /** Decodes a withdrawal (EIP-4895). The amount is in Gwei. */
-function withdrawalFromJson(value: unknown): Withdrawal {
+export function withdrawalFromJson(value: unknown): Withdrawal {
   const json = jsonObject(value, 'withdrawal')
   return {
     index: jsonBigint(json['index'], 'index'),

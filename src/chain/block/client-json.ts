@@ -3,7 +3,8 @@
  * the fields of an unknown transaction type. It is kept as the difference from Drover's own encoding
  * (rpc/encode/opaque-json.ts), and nothing proves it.
  */
-import { type JsonObject, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
+import { type JsonObject, jsonHash, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
+import { type Hex, utf8 } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 
 /** How one JSON object of the client differs from Drover's. */
@@ -14,20 +15,49 @@ export interface FieldChanges {
   readonly omit?: readonly string[]
 }
 
+/** How the client's logs differ from Drover's. */
+export interface LogChanges {
+  /** For every log of the block, unless there is `eachLog`. */
+  readonly logs: FieldChanges
+  /** By log index. Present only if the logs differ in different ways. */
+  readonly eachLog?: readonly FieldChanges[]
+}
+
 /** The differences that concern a block as a whole. */
-export interface BlockJsonChanges {
+export interface BlockJsonChanges extends LogChanges {
   /** For `eth_getBlockBy*`. */
   readonly block: FieldChanges
   /** For `eth_getHeaderBy*` and `newHeads`. */
   readonly header: FieldChanges
-  /** For every log of the block. */
-  readonly logs: FieldChanges
+  /** The hashes of transactions that the client lists although no root commits to them. Only a client serves these. */
+  readonly uncommitted?: readonly Hex[]
+  /** `withdrawalsRoot` has an unknown meaning, so the frame has no withdrawals and only a client serves the block. */
+  readonly lacksWithdrawals?: true
 }
 
 export interface ClientJson extends BlockJsonChanges {
   /** One entry for each transaction, in both lists. */
   readonly transactions: readonly FieldChanges[]
   readonly receipts: readonly FieldChanges[]
+}
+
+/** Half of what a section of a frame may hold. A gigagas of transfers on the OP Stack needs 15 MiB. */
+const BYTES_MAX = 32 * 2 ** 20
+/** The block's own part is stored with its header, and parsed for many requests. */
+const BLOCK_BYTES_MAX = 4 * 2 ** 20
+
+/**
+ * Checks that replicas can receive, store and serve what a client has added.
+ *
+ * @throws Fault chain/malformed
+ */
+export function checkClientJsonSize(json: ClientJson): void {
+  const tooLarge = (limit: string) =>
+    new Fault('chain/malformed', `the fields that the client adds to the block exceed ${limit}`)
+  const { transactions, receipts, ...block } = json
+  if (utf8(JSON.stringify(block)).length > BLOCK_BYTES_MAX)
+    throw tooLarge(`${BLOCK_BYTES_MAX} bytes for its header and logs`)
+  if (utf8(JSON.stringify([transactions, receipts])).length > BYTES_MAX) throw tooLarge(`${BYTES_MAX} bytes`)
 }
 
 /**
@@ -42,10 +72,18 @@ export function parseClientJson(text: string, count: number): ClientJson {
     if (list.length === count) return list.map((changes) => checked(changes, name))
     throw new Fault('chain/malformed', `the client's JSON has ${list.length} ${name}, not ${count}`)
   }
+  const { eachLog, uncommitted, lacksWithdrawals } = json
   return {
     block: checked(json['block'], 'block'),
     header: checked(json['header'], 'header'),
     logs: checked(json['logs'], 'logs'),
+    ...(eachLog !== undefined && {
+      eachLog: jsonList(eachLog, 'eachLog').map((one) => checked(one, 'a log')),
+    }),
+    ...(uncommitted !== undefined && {
+      uncommitted: jsonList(uncommitted, 'uncommitted').map((hash) => jsonHash(hash, 'a transaction hash')),
+    }),
+    ...(lacksWithdrawals === true && { lacksWithdrawals }),
     transactions: each('transactions'),
     receipts: each('receipts'),
   }

@@ -9,10 +9,13 @@ import { isOpaque } from '#chain/transaction/transaction.ts'
 import { orderedTrieRoot } from '#chain/trie/trie-root.ts'
 import { toHex } from '#lib/bytes.ts'
 import type { SenderlessBlock } from './block-rlp.ts'
-import type { FieldChanges } from './client-json.ts'
+import type { BlockJsonChanges, FieldChanges } from './client-json.ts'
 import { compareField, type Difference } from './difference.ts'
 import type { Frame } from './frame.ts'
 import { ommersHash, receiptsRootAndBloom, transactionsRoot, withdrawalsRoot } from './roots.ts'
+
+/** The root of no list. Chains without withdrawals use it as a placeholder. */
+const ZERO_ROOT = toHex(new Uint8Array(32))
 
 /** Returns whether a block has a header field, body element, transaction or receipt of unknown layout. */
 export function hasUnknownParts({
@@ -30,18 +33,19 @@ export function hasUnknownParts({
 /**
  * Checks a body against the roots in its header.
  *
- * @param named how the client's JSON names the header's fields, where it departs from Ethereum's order
+ * @param json.block how the client's JSON names the header's fields, where it departs from Ethereum's order
  * @returns the first mismatch, or undefined
  */
 export function opaqueBodyDifference(
   block: SenderlessBlock,
-  named: FieldChanges = {},
+  json?: Pick<BlockJsonChanges, 'block' | 'lacksWithdrawals'>,
 ): Difference | undefined {
-  const { header, transactions, ommers } = block
+  const { header, transactions, ommers, withdrawals, extraElements } = block
+  const isLeftOut = json?.lacksWithdrawals && withdrawals === undefined && extraElements === undefined
   return (
     compareField('transactionsRoot', toHex(transactionsRoot(transactions)), toHex(header.transactionsRoot)) ??
     compareField('ommersHash', toHex(ommersHash(ommers)), toHex(header.ommersHash)) ??
-    withdrawalsDifference(block, named)
+    (isLeftOut ? undefined : withdrawalsDifference(block, json?.block ?? {}))
   )
 }
 
@@ -65,7 +69,7 @@ function withdrawalsDifference(block: SenderlessBlock, { set, omit }: FieldChang
     // An empty list cannot show that the root has another meaning, or hiding withdrawals would pass. The type of the
     // first transaction can, and the transactions root proves it.
     const isRedefined = systemTypeOf(transactions[0]?.raw[0] ?? 0)?.commitments !== undefined
-    if (isRedefined || header.number === 0) return undefined
+    if (isRedefined || header.number === 0 || root === ZERO_ROOT) return undefined
   }
   if (typeof root !== 'string' && !withdrawals?.length) return undefined
   const computed = withdrawals === undefined ? rootOfUnknownList(block) : withdrawalsRoot(withdrawals)

@@ -42,7 +42,11 @@ export function opRuleSet(fork: OpFork, parameters: OpParameters): RuleSet {
     requests: 'empty',
     receiptFields(first) {
       const fieldsOf = first[0] === DEPOSIT.type ? feeFields(fork, DEPOSIT.decode(first).data) : undefined
-      return (raw) => (raw[0] === DEPOSIT.type ? undefined : fieldsOf?.(raw))
+      return (raw) => {
+        if (raw[0] !== DEPOSIT.type) return fieldsOf?.(raw)
+        // op-reth, which alone has Karst, reports these fields for deposits too, with a fee of zero.
+        return isAtLeast(fork, 'karst') && fieldsOf ? { ...fieldsOf(raw), l1Fee: 0n } : undefined
+      }
     },
     tips: { by: 'capacity', min: 1_000_000n },
     forwarded: ['eth_config', 'eth_simulateV1'],

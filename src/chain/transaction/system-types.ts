@@ -3,7 +3,7 @@ import { STATE_SYNC } from '#chain/bor/state-sync.ts'
 import { DEPOSIT } from '#chain/op-stack/deposit.ts'
 import type { Receipt } from './receipt.ts'
 import type { SystemType } from './system-type.ts'
-import type { Transaction } from './transaction.ts'
+import { isSystem, type Transaction } from './transaction.ts'
 
 /**
  * Looks up a system transaction type, or returns undefined for any other type.
@@ -12,6 +12,14 @@ import type { Transaction } from './transaction.ts'
  */
 export function systemTypeOf(type: number): SystemType | undefined {
   return type === DEPOSIT.type ? DEPOSIT : type === STATE_SYNC.type ? STATE_SYNC : undefined
+}
+
+/**
+ * Returns whether Drover can read a recipient, value and input from a transaction's bytes. If so, the hash of those
+ * bytes is its name. How a chain names any other transaction is one of its rules.
+ */
+export function hasMessage(transaction: Transaction): boolean {
+  return !isSystem(transaction) || systemTypeOf(transaction.type)?.fromJson !== undefined
 }
 
 /**

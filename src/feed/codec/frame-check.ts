@@ -67,7 +67,7 @@ export function findRootMismatch(frame: BlockFrame): string | undefined {
   const { block, receipts } = frame
   const difference =
     frame.withoutRules || hasUnknownParts(frame)
-      ? (opaqueBodyDifference(block, frame.clientJson?.block) ?? opaqueReceiptsDifference(block, receipts))
+      ? (opaqueBodyDifference(block, frame.clientJson) ?? opaqueReceiptsDifference(block, receipts))
       : (blockDifference(block) ?? receiptsDifference(block, receipts))
   return (
     difference && `${difference.field} is ${difference.computed}, but its header has ${difference.expected}`

@@ -20,7 +20,8 @@ import { parseClientJson } from '#chain/block/client-json.ts'
 import { decodeRlp } from '#chain/codec/rlp.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
 import { decodeAnyReceipt, decodeReceipt, encodeReceipt } from '#chain/transaction/receipt-rlp.ts'
-import { isOpaque, isSystem, type Transaction } from '#chain/transaction/transaction.ts'
+import { hasMessage } from '#chain/transaction/system-types.ts'
+import { isOpaque, type Transaction } from '#chain/transaction/transaction.ts'
 import { decodeAnyTransaction } from '#chain/transaction/transaction-rlp.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { concatBytes, equalBytes, fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes.ts'
@@ -212,8 +213,7 @@ function decodeTransactions(
   for (const [i, transaction] of transactions.entries()) {
     const hash = section.hashes.subarray(32 * i, 32 * i + 32)
     if (equalBytes(transaction.hash, hash)) continue
-    // How a chain names a transaction that has no signature is one of its rules.
-    if (!isOpaque(transaction) && !(message.withoutRules && isSystem(transaction)))
+    if (message.withoutRules ? hasMessage(transaction) : !isOpaque(transaction))
       throw malformed(`transaction ${i} does not have the hash in the frame`)
     transactions[i] = { ...transaction, hash }
   }

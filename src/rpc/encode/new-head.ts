@@ -8,12 +8,15 @@ const FIELDS = [
 ] // biome-ignore format: one table
 
 /**
- * Formats a header for `newHeads`. Unlike a block, the result has every header field that geth defines, with
- * null for those of later forks. Fields that this release does not know follow them.
+ * Formats a header for `newHeads`. For a header of one of Ethereum's forks, geth adds null for the fields of later
+ * forks. Nothing is added to any other header, whose chain may never have those fields.
  *
- * @param header the result of `eth_getHeaderByHash`
+ * @param json the result of `eth_getHeaderByHash`
  */
-export function newHeadJson(header: Readonly<Record<string, unknown>>): string {
-  const known = Object.fromEntries(FIELDS.map((name) => [name, null]))
-  return JSON.stringify({ ...known, ...header, size: undefined, totalDifficulty: undefined })
+export function newHeadJson(json: Readonly<Record<string, unknown>>): string {
+  const { size: _size, totalDifficulty: _total, ...header } = json
+  const count = Object.keys(header).length
+  const isEthereum = [...FIELDS.slice(0, count - 1), 'hash'].every((name) => Object.hasOwn(header, name))
+  if (!isEthereum || count > FIELDS.length) return JSON.stringify(header)
+  return JSON.stringify({ ...Object.fromEntries(FIELDS.map((name) => [name, null])), ...header })
 }

@@ -16,8 +16,8 @@ import { OPTIONAL_HEADER_FIELDS } from '#chain/header/header-rlp.ts'
 import { BLOOM_BYTES } from '#chain/transaction/bloom.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
 import { bloomIn } from '#chain/transaction/receipt-rlp.ts'
-import { systemTypeOf } from '#chain/transaction/system-types.ts'
-import { isOpaque, isSystem, type Transaction } from '#chain/transaction/transaction.ts'
+import { hasMessage, systemTypeOf } from '#chain/transaction/system-types.ts'
+import { isOpaque, isSystem } from '#chain/transaction/transaction.ts'
 import { toHex } from '#lib/bytes.ts'
 import {
   type BlockData,
@@ -96,7 +96,9 @@ export function ownBlock(
     uncles: ommers.map(({ hash }) => hash),
     ...(withdrawals && { withdrawals: withdrawals.map(withdrawalJson) }),
   }
-  const reserved = block.extraElements === undefined ? ['withdrawals'] : []
+  // Only a root can have proven withdrawals of an unknown layout.
+  const mayHaveRoot = header.withdrawalsRoot !== undefined || header.hasUnknownFields
+  const reserved = block.extraElements !== undefined && mayHaveRoot ? [] : ['withdrawals']
   return withMovableFields(
     header,
     ownJson(json, {
@@ -165,10 +167,10 @@ export function ownLog(json: JsonObject): OwnJson {
 }
 
 /**
- * Formats the timestamp of a block's logs, and the fields that the client adds to each, as JSON members in ASCII. Each
- * begins with a comma.
+ * Formats the timestamp of a log, and the fields that the client adds to it, as JSON members in ASCII. Each begins
+ * with a comma.
  */
-export function sharedLogFields(timestamp: number, changes: FieldChanges): string {
+export function changedLogFields(timestamp: number, changes: FieldChanges): string {
   const block = { blockHash: '0x' as BlockHash, blockNumber: 0, timestamp }
   const own = logJson({ address: NO_BYTES, topics: [], data: NO_BYTES }, block, '0x', 0, 0) as JsonObject
   return Object.entries(withChanges(ownLog(own), changes))
@@ -203,10 +205,63 @@ function ownJson(json: JsonObject, { unproven, optional, reserved }: Freedom): O
     allows(name, changed) {
       const value = fieldOf(changed, name)
       if (unproven?.includes(name)) return true
-      if (!Object.hasOwn(json, name)) return !reserved?.includes(name) || isEmpty(value)
-      return value === undefined && (optional?.includes(name) === true || json[name] === null)
+      if (Object.hasOwn(json, name))
+        return value === undefined && (optional?.includes(name) === true || json[name] === null)
+      if (reserved?.includes(name)) return isEmpty(value)
+      if (isNewName(name)) return true
+      const spelling = KNOWN_NAMES.get(foldCase(name)) as string
+      const original = ALIASES.get(spelling)?.find((known) => Object.hasOwn(json, known))
+      return (
+        name === spelling &&
+        (original === undefined || unproven?.includes(original) === true || value === json[original])
+      )
     },
   }
+}
+
+/** Names that libraries such as ethers read in preference to the standard ones. A client may add them only as copies. */
+const ALIASES: ReadonlyMap<string, readonly string[]> = new Map([
+  ['data', ['input']],
+  ['gasLimit', ['gas']],
+  ['hash', ['transactionHash']],
+  ['index', ['logIndex', 'transactionIndex']],
+  ['prevRandao', ['mixHash']],
+])
+
+/**
+ * The names in Drover's encodings, by their folded case. Go and .NET match names in any case and take the last, so a
+ * field `Value` would replace the proven `value` for their callers.
+ */
+const KNOWN_NAMES: ReadonlyMap<string, string> = new Map(
+  [
+    'number', 'parentHash', 'nonce', 'mixHash', 'sha3Uncles', 'logsBloom', 'stateRoot', 'miner', 'difficulty', 'extraData', 'gasUsed',
+    'timestamp', 'transactionsRoot', 'receiptsRoot', 'size', 'transactions', 'uncles', 'withdrawals', ...OPTIONAL_HEADER_FIELDS,
+    'blockHash', 'blockNumber', 'blockTimestamp', 'from', 'gas', 'gasPrice', 'input', 'to', 'transactionIndex', 'value', 'type', 'chainId',
+    'accessList', 'maxFeePerGas', 'maxPriorityFeePerGas', 'maxFeePerBlobGas', 'blobVersionedHashes', 'authorizationList', 'v', 'r', 's',
+    'yParity', 'sourceHash', 'mint', 'isSystemTx', 'depositNonce', 'depositReceiptVersion', 'transactionHash', 'cumulativeGasUsed',
+    'contractAddress', 'logs', 'effectiveGasPrice', 'status', 'root', 'address', 'topics', 'logIndex', 'removed', ...ALIASES.keys(),
+  ].map((name) => [foldCase(name), name]),
+) // biome-ignore format: one table
+
+/** Folds case as Go does, where the long s and the Kelvin sign match ASCII letters. */
+function foldCase(name: string): string {
+  return name.toUpperCase().toLowerCase()
+}
+
+function isNewName(name: string): boolean {
+  return !KNOWN_NAMES.has(foldCase(name))
+}
+
+/**
+ * Formats changes that only add fields to a signed transaction or its receipt, as JSON members that each begin with a
+ * comma. Returns undefined for any other changes, which need `withChanges`.
+ */
+export function addedMembers({ set, omit }: FieldChanges = {}): string | undefined {
+  if (omit !== undefined) return undefined
+  if (set === undefined) return ''
+  for (const name in set) if (name !== 'blobGasUsed' && !isNewName(name)) return undefined
+  const members = JSON.stringify(set).slice(1, -1)
+  return members && `,${members}`
 }
 
 function isEmpty(value: unknown): boolean {
@@ -215,11 +270,6 @@ function isEmpty(value: unknown): boolean {
 
 function fieldOf(json: JsonObject, name: string): unknown {
   return Object.hasOwn(json, name) ? json[name] : undefined
-}
-
-/** Returns whether Drover can read a sender, recipient, value and input from a transaction's bytes. */
-function hasMessage(transaction: Transaction): boolean {
-  return !isSystem(transaction) || systemTypeOf(transaction.type)?.fromJson !== undefined
 }
 
 /** The header fields that chains reshape, leave out or put in other positions. */

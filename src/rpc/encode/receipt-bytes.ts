@@ -2,14 +2,14 @@
  * Fast path that encodes receipts and logs directly as JSON bytes. It must produce the same fields in the
  * same order as the reference encoders, `receiptJson` and `logJson` in encode.ts.
  */
-import type { FieldChanges } from '#chain/block/client-json.ts'
+import type { LogChanges } from '#chain/block/client-json.ts'
 import { addLogs, BLOOM_BYTES } from '#chain/transaction/bloom.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Log } from '#chain/transaction/receipt.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
 import { fieldsJson, receiptJson, type ReceiptData } from './encode.ts'
 import { JSON_TEXT, type JsonBytes, type Literal, literal, memberNames } from './json-bytes.ts'
-import { sharedLogFields } from './opaque-json.ts'
+import { changedLogFields } from './opaque-json.ts'
 import { blobCount, writePriceOf, writeRecipientOf } from './transaction-bytes.ts'
 import type { RpcFields } from '#chain/transaction/system-type.ts'
 import { systemTypeOf } from '#chain/transaction/system-types.ts'
@@ -43,6 +43,8 @@ const REMOVED = literal(',"removed":true}')
 export interface LogContext {
   readonly block: Literal
   readonly time: Literal
+  /** Replaces `time` if the client's fields differ from log to log. */
+  readonly timeOf: ((logIndex: number) => Literal) | undefined
 }
 
 /** JSON text and values that all receipts of a block share. */
@@ -65,21 +67,27 @@ export function createLogContext({
   timestamp,
   changes,
 }: Pick<Header, 'hash' | 'number' | 'timestamp'> & {
-  readonly changes?: FieldChanges | undefined
+  readonly changes?: LogChanges | undefined
 }): LogContext {
   const [block, time] = [number, timestamp].map((n) => `"0x${n.toString(16)}"`)
+  const around = (fields: string): Literal => literal(`,"blockHash":"${hash}"${fields},"logIndex":`)
+  const each = changes?.eachLog
   return {
     block: literal(`,"blockNumber":${block},"transactionHash":`),
-    time: literal(
-      `,"blockHash":"${hash}"${changes ? sharedLogFields(timestamp, changes) : `,"blockTimestamp":${time}`},"logIndex":`,
-    ),
+    time: around(changes ? changedLogFields(timestamp, changes.logs) : `,"blockTimestamp":${time}`),
+    timeOf: each && ((logIndex) => around(changedLogFields(timestamp, each[logIndex] ?? {}))),
   }
 }
 
 /** Precomputes the JSON fragments and values that all receipts of a block share. */
-export function createReceiptContext(header: Header, fieldsOf?: ReceiptContext['fieldsOf']): ReceiptContext {
+export function createReceiptContext(
+  header: Header,
+  fieldsOf?: ReceiptContext['fieldsOf'],
+  changes?: LogChanges,
+): ReceiptContext {
+  const { hash, number, timestamp } = header
   return {
-    ...createLogContext(header),
+    ...createLogContext({ hash, number, timestamp, changes }),
     receipt: literal(
       `{"blockHash":"${header.hash}","blockNumber":"0x${header.number.toString(16)}","transactionHash":`,
     ),
@@ -146,7 +154,7 @@ function writeLogEnd(
 ): void {
   out.put(context.block).hex(transactionHash).put(N.transactionIndex).integer(transactionIndex)
   out
-    .put(context.time)
+    .put(context.timeOf?.(logIndex) ?? context.time)
     .integer(logIndex)
     .put(isRemoved === true ? REMOVED : NOT_REMOVED)
 }
@@ -155,6 +163,8 @@ export type ReceiptSource = Omit<ReceiptData, 'header' | 'transaction'> & {
   /** The transaction's canonical bytes, and their hash. */
   readonly raw: Uint8Array
   readonly hash: Uint8Array
+  /** Further JSON members, each after a comma. Not for a system transaction. */
+  readonly added?: string
 }
 
 /**
@@ -162,9 +172,10 @@ export type ReceiptSource = Omit<ReceiptData, 'header' | 'transaction'> & {
  */
 export function writeReceipt(out: JsonBytes, context: ReceiptContext, source: ReceiptSource): void {
   const { raw, hash, sender, index, receipt, blobGasPrice } = source
+  const own = context.fieldsOf?.(raw)
   if (systemTypeOf(receipt.type)) {
     const parts = { ...source, header: context.header, transaction: decodeTransaction(raw) }
-    return void out.text(JSON.stringify(receiptJson(parts)))
+    return void out.text(JSON.stringify({ ...(receiptJson(parts) as object), ...fieldsJson(own ?? {}) }))
   }
   out.put(context.receipt).hex(hash).put(N.transactionIndex).integer(index)
   out.put(N.from).hex(sender).put(N.to)
@@ -185,8 +196,8 @@ export function writeReceipt(out: JsonBytes, context: ReceiptContext, source: Re
     out.put(N.blobGasUsed).integer(BigInt(blobs) * GAS_PER_BLOB)
     out.put(N.blobGasPrice).integer(blobGasPrice)
   }
-  const own = context.fieldsOf?.(raw)
   if (own !== undefined) out.put(JSON_TEXT.comma).text(JSON.stringify(fieldsJson(own)).slice(1, -1))
+  if (source.added) out.text(source.added)
   out.put(JSON_TEXT.close)
 }
 

@@ -102,6 +102,8 @@ export interface StoredTransaction {
   readonly hash: Uint8Array
   readonly sender: Uint8Array
   readonly index: number
+  /** Further JSON members, each after a comma. Not for a system transaction. */
+  readonly added?: string
 }
 
 const fields = new RlpScanner()
@@ -110,7 +112,7 @@ const fields = new RlpScanner()
 export function writeTransaction(
   out: JsonBytes,
   context: TransactionContext,
-  { raw, hash, sender, index }: StoredTransaction,
+  { raw, hash, sender, index, added }: StoredTransaction,
 ): void {
   if (systemTypeOf(raw[0] as number))
     return writeSystemTransaction(out, context, { raw, hash, sender, index })
@@ -144,6 +146,7 @@ export function writeTransaction(
     out.put(N.yParity)
     writeField(out, raw, v)
   }
+  if (added) out.text(added)
   out.put(JSON_TEXT.close)
 }
 

@@ -10,6 +10,7 @@ import { collectBody } from '#io/net/http.ts'
 import type { BlockPart } from '#rpc/subscriptions/machine/event-queue.ts'
 import type { RpcResponse } from '#rpc/response.ts'
 import { newHeadJson } from '#rpc/encode/new-head.ts'
+import { isClientOnly } from '#rpc/forward-reasons.ts'
 import { resultText } from '#rpc/errors.ts'
 import { BLOCK_READ_TIMEOUT_MS } from './limits.ts'
 
@@ -47,12 +48,23 @@ export interface BlockReader {
 export function createBlockReader(request: BodyRequester, clock: Clock, signal: AbortSignal): BlockReader {
   let timeouts = 0
   const read = async (method: string, block: BlockHash): Promise<string | undefined> => {
-    const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: [block] }))
+    const bodyWith = (param: unknown) =>
+      utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: [param] }))
+    let body = bodyWith(block)
+    let isNarrowed = method !== 'eth_getBlockReceipts'
     const untilMs = clock.nowMs() + BLOCK_READ_TIMEOUT_MS
     let absent = 0
     let backoffMs = BACKOFF_MS_MIN
     while (!signal.aborted && absent < ABSENT_MAX && clock.nowMs() < untilMs) {
-      const result = await resultOf(await request(body, signal))
+      const response = await request(body, signal)
+      const [item] = response?.items ?? []
+      const result = await resultOf(response)
+      // Only a client has the receipts that no root commits to. Subscribers get the others.
+      if (!isNarrowed && item?.kind === 'forward' && isClientOnly(item.request)) {
+        body = bodyWith({ blockHash: block, committedOnly: true })
+        isNarrowed = true
+        continue
+      }
       if (result === 'null') absent++
       else if (result !== undefined) return result
       else backoffMs = Math.min(2 * backoffMs, BACKOFF_MS_MAX)

@@ -3,12 +3,14 @@
  * block's annex follows the RLP in its header's row, so a block with rules pays nothing for it. The annex of a
  * transaction is compressed with its group.
  *
- *     header row = RLP ‖ without rules 1 ‖ JSON of the BlockAnnex
+ *     header row  = RLP ‖ without rules 1 ‖ JSON of the BlockAnnex
+ *     transaction = JSON for the transaction ‖ newline ‖ JSON for its receipt
  */
 import type { BlockJsonChanges, FieldChanges } from '#chain/block/client-json.ts'
 import type { BlockFrame } from '#chain/block/frame.ts'
 import { hasUnknownParts } from '#chain/block/opaque.ts'
 import { payloadTo } from '#chain/codec/rlp-scan.ts'
+import { isOpaque } from '#chain/transaction/transaction.ts'
 import { concatBytes, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes.ts'
 
 export interface BlockAnnex {
@@ -21,6 +23,8 @@ export interface BlockAnnex {
 export interface TransactionAnnex {
   readonly transaction?: FieldChanges | undefined
   readonly receipt?: FieldChanges | undefined
+  /** The transaction has an unknown layout. */
+  readonly isOpaque?: true | undefined
   /** See `Receipt.raw`. */
   readonly rawReceipt?: Hex | undefined
 }
@@ -30,8 +34,8 @@ export function blockAnnexOf(frame: BlockFrame): BlockAnnex | undefined {
   const annex = { withoutRules: frame.withoutRules === true, hasUnknownParts: hasUnknownParts(frame) }
   if (!annex.withoutRules && !annex.hasUnknownParts) return undefined
   if (frame.clientJson === undefined) return annex
-  const { block, header, logs } = frame.clientJson
-  return { ...annex, changes: { block, header, logs } }
+  const { transactions: _transactions, receipts: _receipts, ...changes } = frame.clientJson
+  return { ...annex, changes }
 }
 
 export function encodeHeaderRow(rlp: Uint8Array, annex: BlockAnnex | undefined): Uint8Array {
@@ -50,21 +54,28 @@ export function blockAnnexIn(row: Uint8Array): BlockAnnex | undefined {
 }
 
 /** Encodes the annex of each transaction of an opaque block. */
-export function encodeTransactionAnnexes({ receipts, clientJson }: BlockFrame): Uint8Array[] {
-  return receipts.map(({ raw }, i) => {
-    const annex: TransactionAnnex = {
-      transaction: clientJson?.transactions[i],
-      receipt: clientJson?.receipts[i],
-      rawReceipt: raw && toHex(raw),
-    }
-    return utf8(JSON.stringify(annex))
+export function encodeTransactionAnnexes({ block, receipts, clientJson }: BlockFrame): Uint8Array[] {
+  return block.transactions.map((transaction, i) => {
+    const raw = receipts[i]?.raw
+    const parts: TransactionAnnex[] = [
+      { transaction: clientJson?.transactions[i], isOpaque: isOpaque(transaction) || undefined },
+      { receipt: clientJson?.receipts[i], rawReceipt: raw && toHex(raw) },
+    ]
+    return utf8(parts.map((part) => JSON.stringify(part)).join('\n'))
   })
 }
 
-/** Decodes the annex of one transaction. */
+/** Decodes the annex of one transaction, or its first line. */
 export function decodeTransactionAnnex(bytes: Uint8Array | undefined): TransactionAnnex {
-  return bytes === undefined ? {} : JSON.parse(fromUtf8(bytes))
+  const lines = bytes === undefined ? [] : fromUtf8(bytes).split('\n')
+  return Object.assign({}, ...lines.map((line) => JSON.parse(line)))
 }
+
+/** Returns the part of a transaction's annex that does not concern its receipt. Most of a block's are the same. */
+export function firstAnnexLine(bytes: Uint8Array): Uint8Array {
+  return bytes.subarray(0, bytes.indexOf(NEWLINE))
+}
+const NEWLINE = 10
 
 /** Restores the consensus bytes of a stored receipt, if it has an unknown layout. */
 export function withRawReceipt<T extends object>(receipt: T, { rawReceipt }: TransactionAnnex): T {

@@ -50,7 +50,10 @@ export function putBlock(into: BlockSink, frame: Omit<Frame, 'delta'>, compress:
   const { header, transactions, senders } = frame.block
   const block = u32(header.number)
   const annex = blockAnnexOf(frame)
-  putHeader(into, header, { hashes: transactions.map((transaction) => transaction.hash), annex })
+  // Uncommitted transactions are indexed past the end of the body, so that a lookup is forwarded and not denied.
+  const uncommitted = frame.clientJson?.uncommitted?.map((hash) => fromHex(hash)) ?? []
+  const hashes = [...transactions.map((transaction) => transaction.hash), ...uncommitted]
+  putHeader(into, header, { hashes, annex })
   const body = annex ? { ...frame.block, annexes: encodeTransactionAnnexes(frame) } : frame.block
   appendParts(into, 'bodies', block, bodyValue({ ...frame, block: body }, compress))
   const created = transactions.map((transaction, i) =>
@@ -67,7 +70,7 @@ export function putBlock(into: BlockSink, frame: Omit<Frame, 'delta'>, compress:
       appendParts(into, 'logs', key, encodeLog(log, index))
     }
   })
-  transactions.forEach(({ hash }, index) =>
+  hashes.forEach((hash, index) =>
     into.location(hash.slice(0, PREFIX_BYTES), encodeLocation(header.number, index)),
   )
 }

@@ -22,7 +22,9 @@ export function trimFrame(frame: Frame, holds: Part): Frame {
       ...frame,
       block: { header: frame.block.header, transactions: [], senders: [], ommers: [] },
       receipts: [],
-      ...(frame.clientJson && { clientJson: { ...frame.clientJson, transactions: [], receipts: [] } }),
+      ...(frame.clientJson && {
+        clientJson: { block: {}, header: frame.clientJson.header, logs: {}, transactions: [], receipts: [] },
+      }),
     }
   const delta = makeDelta({ accounts: [], slots: [], cleared: [], codes: [] })
   return { ...frame, delta, deltaHash: deltaHash(delta), ...(frame.before && { before: NONE_BEFORE }) }

@@ -102,7 +102,9 @@ test("Lagoon's and Denim's blocks are served as the node has them", {
   assert.deepEqual(await result(replica, 'eth_getLogs', [{ fromBlock: followed[0]?.header['number'] }]), logs)
   assert.equal(logs.length, 2 * followed.length)
   const events = {
-    newHeads: followed.map(({ header }) => ({ ...header, blockAccessListHash: null, slotNumber: null })),
+    newHeads: followed.map(({ header }) =>
+      'timestampMs' in header ? header : { ...header, blockAccessListHash: null, slotNumber: null },
+    ),
     logs,
     transactionReceipts: followed.map(({ receipts }) => receipts),
   }

@@ -3,13 +3,17 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
 import type { Frame } from '#chain/block/frame.ts'
+import type { JsonObject } from '#chain/codec/json-fields.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { fetchHeaderAt } from '#master/client/fetch.ts'
 import { newHeadJson } from '#rpc/encode/new-head.ts'
 import { storeBlocks } from '#snapshot/restore/rebase.ts'
 import { restoreStore } from '#snapshot/restore/restore.ts'
+import type { RpcResponse } from '#rpc/response.ts'
+import { type BodyRequester, createBlockReader } from '#rpc/subscriptions/read-block.ts'
 import { branchSnapshot } from '#store/branch-snapshot.ts'
 import { openStore } from '#store/open-store.ts'
 import { GROUP_TRANSACTIONS } from '#store/rows/body-rows.ts'
@@ -24,11 +28,13 @@ import { sized } from '#test/support/size.ts'
 import { anyBlockShape, type BlockShape, buildBlock } from '#test/support/unknown-blocks.ts'
 import {
   assertSameAnswers,
+  assertServed,
   type ClientBlock,
   clientOf,
   FORWARDED,
   fetchFrom,
   frameOf,
+  handlerOn,
   overFeed,
   replicaOn,
   storeWith,
@@ -57,6 +63,7 @@ const TRANSACTION: BlockShape['transactions'][number] = {
   price: 20_000_000_000,
   contractAddress: null,
   receiptFields: {},
+  numbersLogs: false,
 }
 /** A block in Prague's layout. */
 const KNOWN: BlockShape = {
@@ -287,4 +294,162 @@ test('of a block that a newer master has executed, a replica forwards only what 
   assert.equal(await ask('debug_getRawBlock', '0x1'), client.raw)
   assert.equal(await ask('eth_getBlockByNumber', '0x1', true), FORWARDED)
   assert.equal(await ask('eth_getTransactionReceipt', hashes[0]), FORWARDED)
+})
+
+test('a client cannot shadow a proven field by another spelling or by an alias', async () => {
+  const deposit = { ...TRANSACTION, kind: 'deposit' } as const
+  const client = build({ transactions: [TRANSACTION, deposit] })
+  const shadows = (json: JsonObject, aliases: readonly string[]) => {
+    const spellings = Object.keys(json).flatMap((name) => [
+      name.toUpperCase(),
+      name.replace('s', '\u017f'),
+      name.replace('k', '\u212a'),
+    ])
+    return { ...Object.fromEntries([...spellings, ...aliases].map((name) => [name, '0x3ea'])), ...json }
+  }
+  const { frame } = await fetchFrom({
+    ...client,
+    header: shadows(client.header ?? {}, ['prevRandao']),
+    block: {
+      ...shadows(client.block, ['prevRandao']),
+      transactions: client.block.transactions.map((one) => shadows(one, ['data', 'gasLimit', 'index'])),
+    },
+    receipts: client.receipts.map((one) => ({
+      ...shadows(one, ['hash', 'index', 'Root']),
+      logs: (one['logs'] as JsonObject[]).map((log) => shadows(log, ['index'])),
+    })),
+  })
+  const honest = await frameOf(client)
+  assert.deepEqual(frame.clientJson, honest.clientJson)
+  const clientJson = {
+    ...frame.clientJson,
+    transactions: [{ set: { Value: '0x1' } }, frame.clientJson?.transactions[1]],
+  }
+  await assertSameAnswers(replicaOn(storeWith({ ...honest, clientJson } as Frame)), client)
+  await assertServed(build({ transactions: [{ ...TRANSACTION, transactionFields: { data: '0x' } }] }))
+})
+
+test('a client cannot rename a deposit, nor add withdrawals beside a body element', async () => {
+  const client = build({
+    knownFields: [0],
+    transactions: [{ ...TRANSACTION, kind: 'deposit' }],
+    extraElements: [Uint8Array.of(1)],
+  })
+  const hash = toHex(new Uint8Array(32).fill(7))
+  const { frame, ignored } = await fetchFrom({
+    ...client,
+    block: {
+      ...client.block,
+      withdrawals: [{}],
+      transactions: client.block.transactions.map((one) => ({ ...one, hash })),
+    },
+  })
+  assert.deepEqual(ignored, ['block.withdrawals', 'transaction.hash'])
+  const transactions = frame.block.transactions.map((one) => ({ ...one, hash: fromHex(hash) }))
+  assert.throws(
+    () => overFeed({ ...frame, block: { ...frame.block, transactions } }),
+    /does not have the hash/,
+  )
+})
+
+test('JSON of another block, in another order or without bounds is refused', async () => {
+  const transactions = [TRANSACTION, UNKNOWN_TRANSACTION, UNKNOWN_TRANSACTION]
+  const [client, other] = [build({ transactions }), build({ transactions, hasBloom: false })]
+  const listing = (transactions: readonly JsonObject[]) => ({ block: { ...client.block, transactions } })
+  const [first = {}, second = {}] = client.block.transactions
+  const renamed = { ...second, hash: other.block['hash'] }
+  const lies: [RegExp, Partial<ClientBlock>][] = [
+    [/header of another block/, { header: other.header }],
+    [/receipts of another block/, { receipts: other.receipts }],
+    [/transactions of another block/, listing(other.block.transactions)],
+    [/receipts in another order/, { receipts: client.receipts.toReversed() }],
+    [/transactions in another order/, listing([first, second, first])],
+    [/transactions in another order/, listing([first, renamed, renamed])],
+    [/transactions in another order/, listing([...client.block.transactions, first])],
+    [/levels of nesting/, { header: { ...client.header, x: JSON.parse('['.repeat(1e5) + ']'.repeat(1e5)) } }],
+    [/exceed \d+ bytes for its header/, { header: { ...client.header, x: 'x'.repeat(5e6) } }],
+    [/exceed \d+ bytes/, { receipts: client.receipts.map((one) => ({ ...one, x: 'x'.repeat(12e6) })) }],
+  ]
+  for (const [reason, lie] of lies) await assert.rejects(fetchFrom({ ...client, ...lie }), reason)
+})
+
+test('once withdrawalsRoot has another meaning, blocks are published without withdrawals and forwarded', async () => {
+  for (const withdrawals of ['empty', 'known'] as const) {
+    const client = buildBlock({ ...KNOWN, withdrawals }, genesis.header, new Uint8Array(32).fill(1))
+    const child = (of: ClientBlock) => ({ ...client, neighbours: [{ ...of.block, number: '0x2' }] })
+    await assert.rejects(fetchFrom(client), isUnproven)
+    await assert.rejects(fetchFrom(child(build())), isUnproven)
+    const frame = await frameOf(child(client))
+    assert.equal(frame.block.withdrawals, undefined)
+    const ask = replicaOn(storeAfter(frame))
+    assert.equal(await ask('eth_getBlockByNumber', 'latest', false), FORWARDED)
+    assert.equal(await ask('debug_getRawBlock', '0x1'), FORWARDED)
+    assert.deepEqual(await ask('eth_getHeaderByNumber', 'latest'), client.header)
+    assert.deepEqual(await ask('eth_getBlockReceipts', 'latest'), client.receipts)
+    await assert.rejects(
+      fetchFrom({ ...child(client), raw: undefined, block: { ...client.block, transactions: [] } }),
+      isUnproven,
+    )
+  }
+  await assertServed(buildBlock({ ...KNOWN, withdrawals: 'empty' }, genesis.header, new Uint8Array(32)))
+})
+
+test('whatever would show a transaction outside the roots is forwarded, and subscribers get the rest', async () => {
+  for (const transactions of [[], [TRANSACTION]]) {
+    const client = build({ transactions })
+    const hash = toHex(new Uint8Array(32).fill(7))
+    const frame = await frameOf({
+      ...client,
+      block: { ...client.block, transactions: [...client.block.transactions, { hash }] },
+      receipts: [...client.receipts, { transactionHash: hash }],
+    })
+    const store = storeAfter(frame)
+    const ask = replicaOn(store)
+    const calls = [
+      ['eth_getBlockByNumber', '0x1', false],
+      ['eth_getBlockReceipts', '0x1'],
+      ['eth_getBlockTransactionCountByNumber', '0x1'],
+      ['eth_getTransactionByBlockNumberAndIndex', '0x1', `0x${transactions.length}`],
+      ['eth_getTransactionReceipt', hash],
+    ] as const
+    for (const [method, ...params] of calls) assert.equal(await ask(method, ...params), FORWARDED, method)
+    assert.equal(await ask('debug_getRawBlock', '0x1'), client.raw)
+
+    const handle = handlerOn(store)
+    const request: BodyRequester = async (body) => (await handle(body, new AbortController())) as RpcResponse
+    const reader = createBlockReader(request, createVirtualClock(), new AbortController().signal)
+    assert.deepEqual(
+      JSON.parse((await reader.part(frame.block.header.hash, 'receipts')) ?? ''),
+      client.receipts,
+    )
+    store.commit((writer) => assert.deepEqual(writer.undo().clientJson, frame.clientJson))
+    assert.equal(
+      inSnapshot(store, (snapshot) => snapshot.transaction(fromHex(hash))),
+      undefined,
+    )
+  }
+})
+
+test("newHeads has nulls for the fields of later forks only in a header of Ethereum's", () => {
+  const added = ({ header = {} }: ClientBlock) =>
+    Object.keys(JSON.parse(newHeadJson(header))).filter((name) => !(name in header))
+  assert.deepEqual(added(build()), ['blockAccessListHash', 'slotNumber'])
+  for (const shape of [
+    { seal: 'signature' },
+    { knownFields: [0, 5] },
+    { headerFields: { timestampMs: '0x1' } },
+  ] as const)
+    assert.deepEqual(added(build(shape as Partial<BlockShape>)), [])
+})
+
+test('the fee methods forward a block whose transactions they cannot read', async () => {
+  const unknown = await frameOf(build({ transactions: [UNKNOWN_TRANSACTION] }))
+  const withRules = ({ withoutRules: _, clientJson: __, ...frame }: Frame): Frame => frame
+  const askAfter = (frame: Frame) => replicaOn(storeAfter(frame), genesis.config)
+  for (const ask of [askAfter(unknown), askAfter(withRules(unknown))]) {
+    assert.equal(await ask('eth_maxPriorityFeePerGas'), FORWARDED)
+    assert.equal(await ask('eth_gasPrice'), FORWARDED)
+    assert.equal(await ask('eth_feeHistory', '0x1', 'latest', [50]), FORWARDED)
+  }
+  assert.match(String(await askAfter(withRules(await frameOf(build())))('eth_maxPriorityFeePerGas')), /^0x/)
 })

@@ -18,6 +18,7 @@ import {
 } from '#rpc/decode/params.ts'
 import { encodedJson, type JsonBytes, jsonBytes } from '#rpc/encode/json-bytes.ts'
 import { type ReceiptContext, createReceiptContext, writeReceipt } from '#rpc/encode/receipt-bytes.ts'
+import type { BlockAnnex } from '#store/codec/annex.ts'
 import { countReceiptsAndLogs } from '#store/codec/receipt.ts'
 import { GROUP_TRANSACTIONS } from '#store/rows/body-rows.ts'
 import type { RawBlock, StoredReceipt } from '#store/snapshot.ts'
@@ -31,12 +32,12 @@ import {
 } from '#replica/rpc/view/rpc-context.ts'
 import type { Handler, Handlers } from '#replica/rpc/call/handler.ts'
 import {
-  type AnnexedHeader,
   type AnnexedTransaction,
   encodedOpaqueBlock,
   opaqueHeaderJson,
-  opaqueReceiptText,
+  requireCommitted,
   transactionOf,
+  writeOpaqueReceipt,
 } from './opaque-block.ts'
 
 export const NUMBER = required<BlockSelector>(numberSelector)
@@ -58,8 +59,8 @@ export const blockMethods = {
     return isUnsetFinalityTag(context, selector) ? null : headerOf(context, selector)
   },
   eth_getHeaderByHash: (params, context) => headerOf(context, ...readParams(params, HASH)),
-  eth_getBlockTransactionCountByNumber: counting(NUMBER, ({ transactions }) => transactions.length),
-  eth_getBlockTransactionCountByHash: counting(HASH, ({ transactions }) => transactions.length),
+  eth_getBlockTransactionCountByNumber: counting(NUMBER, transactionCount),
+  eth_getBlockTransactionCountByHash: counting(HASH, transactionCount),
   eth_getUncleCountByBlockNumber: counting(NUMBER, ({ ommers }) => ommers.length),
   eth_getUncleCountByBlockHash: counting(HASH, ({ ommers }) => ommers.length),
   eth_getUncleByBlockNumberAndIndex: (params, context) =>
@@ -68,7 +69,10 @@ export const blockMethods = {
     ommerAt(context, ...readParams(params, HASH, required(hexUint))),
   eth_getBlockReceipts: (params, context) => {
     const number = findNumber(context, ...readParams(params, required(blockSelector)))
-    return (number === undefined ? undefined : receiptsOf(context, number)) ?? null
+    // Subscriptions cannot forward a read, so they ask for the proven receipts (subscriptions/read-block.ts).
+    const [{ committedOnly }] = params as [{ readonly committedOnly?: unknown }]
+    const which = committedOnly === true ? 'committed' : 'all'
+    return (number === undefined ? undefined : receiptsOf(context, number, which)) ?? null
   },
 } satisfies Handlers
 
@@ -116,41 +120,35 @@ export interface LoadedTransaction {
 }
 
 /** What the receipts of a block are encoded with: the block's annex if it has one, and otherwise its rules. */
-type BlockEncoding =
-  | AnnexedHeader
-  | {
-      readonly header: Header
-      readonly annex?: undefined
-      readonly receiptContext: ReceiptContext
-      readonly blobGasPrice: bigint | undefined
-    }
+interface BlockEncoding {
+  readonly header: Header
+  readonly annex: BlockAnnex | undefined
+  readonly receiptContext: ReceiptContext
+  readonly blobGasPrice: bigint | undefined
+}
 
 function encodingOf(context: RpcContext, header: Header): BlockEncoding {
   const annex = context.snapshot.annex(header.number)
-  if (annex !== undefined) return { header, annex }
   return {
     header,
-    receiptContext: receiptContextOf(context, header),
-    blobGasPrice: blobPriceOf(context, header),
+    annex,
+    receiptContext: annex
+      ? createReceiptContext(header, undefined, annex.changes)
+      : receiptContextOf(context, header),
+    blobGasPrice: annex ? undefined : blobPriceOf(context, header),
   }
 }
 
 function writeStoredReceipt(
   out: JsonBytes,
-  block: BlockEncoding,
+  { annex, receiptContext, blobGasPrice }: BlockEncoding,
   transaction: AnnexedTransaction,
   receipt: StoredReceipt,
 ): void {
-  if (block.annex !== undefined) return void out.text(opaqueReceiptText(block, transaction, receipt))
+  if (annex !== undefined)
+    return writeOpaqueReceipt(out, { receiptContext, annex }, { ...transaction, stored: receipt })
   const { raw, hash, sender, index } = transaction
-  writeReceipt(out, block.receiptContext, {
-    raw,
-    hash,
-    sender,
-    index,
-    receipt,
-    blobGasPrice: block.blobGasPrice,
-  })
+  writeReceipt(out, receiptContext, { raw, hash, sender, index, receipt, blobGasPrice })
 }
 
 /** Reads one transaction. Only the storage group that contains it is loaded and cached. */
@@ -175,7 +173,9 @@ export function transactionAt(
     cached?.senders[index % GROUP_TRANSACTIONS],
   ]
   const annex = cached?.annexes?.[index % GROUP_TRANSACTIONS]
-  return cached && raw && sender && { raw, sender, index, annex, block: cached.block }
+  if (cached && raw && sender) return { raw, sender, index, annex, block: cached.block }
+  requireCommitted(snapshot.annex(number))
+  return undefined
 }
 
 function missingReceipts(number: number): Error {
@@ -191,9 +191,14 @@ export function receiptOf(context: RpcContext, transaction: LoadedTransaction, h
 }
 
 /** Encodes all receipts of a block as a JSON array. */
-function receiptsOf(context: RpcContext, number: number): EncodedResult | undefined {
+function receiptsOf(
+  context: RpcContext,
+  number: number,
+  which: 'all' | 'committed',
+): EncodedResult | undefined {
   const { cache, pace, snapshot } = context
-  return cache.encoded(`receipts ${snapshot.hashAt(number)}`, () => {
+  return cache.encoded(`${which} receipts ${snapshot.hashAt(number)}`, () => {
+    if (which === 'all') requireCommitted(snapshot.annex(number))
     offloadManyReceipts(context, number)
     const block = snapshot.rawBlock(number)
     if (block === undefined) return undefined
@@ -284,9 +289,17 @@ function ommerAt(context: RpcContext, selector: BlockSelector, index: number): J
   return ommer === undefined ? null : ommerJson(ommer)
 }
 
-function counting(selectorParam: typeof NUMBER, count: (block: RawBlock) => number): Handler {
+function transactionCount({ header, transactions, annexes }: RawBlock, { snapshot }: RpcContext): number {
+  if (annexes !== undefined || transactions.length === 0) requireCommitted(snapshot.annex(header.number))
+  return transactions.length
+}
+
+function counting(
+  selectorParam: typeof NUMBER,
+  count: (block: RawBlock, context: RpcContext) => number,
+): Handler {
   return (params, context) => {
     const block = blockAt(context, ...readParams(params, selectorParam))
-    return block === undefined ? null : quantityText(count(block))
+    return block === undefined ? null : quantityText(count(block, context))
   }
 }

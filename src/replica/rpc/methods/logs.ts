@@ -170,12 +170,18 @@ export function visitCandidates(
   }
   for (let number = Math.max(from, indexedTo + 1); number <= to; number++) {
     onBlock?.((reached = number))
-    if (search.isUnfiltered() || mayMatch(filter, headerAt({ snapshot }, number).logsBloom))
+    if (search.isUnfiltered() || mayHaveMatch(filter, snapshot, number))
       snapshot.logs(number, (log) => take(number, log), number === from ? firstIndex : 0)
     if (!shouldContinue) return false
     pace()
   }
   return true
+}
+
+/** Consults a block's bloom, unless the block is opaque: that the bloom covers every log is a rule (EIP-7668). */
+function mayHaveMatch(filter: LogFilter, snapshot: RpcContext['snapshot'], number: number): boolean {
+  const { logsBloom, hasUnknownFields } = headerAt({ snapshot }, number)
+  return mayMatch(filter, logsBloom) || hasUnknownFields === true || snapshot.isWithoutRules(number)
 }
 
 function rangeOf(filter: LogFilter, context: RpcContext): BlockRange {

@@ -4,12 +4,14 @@
  */
 import type { JsonObject } from '#chain/codec/json-fields.ts'
 import type { Header } from '#chain/header/header.ts'
+import { systemTypeOf } from '#chain/transaction/system-types.ts'
 import { decodeAnyTransaction } from '#chain/transaction/transaction-rlp.ts'
 import { assert } from '#lib/assert.ts'
-import { toHex } from '#lib/bytes.ts'
+import { equalBytes, toHex } from '#lib/bytes.ts'
 import type { Json } from '#rpc/encode/encode.ts'
-import { encodedJson } from '#rpc/encode/json-bytes.ts'
+import { encodedJson, JSON_TEXT, type JsonBytes } from '#rpc/encode/json-bytes.ts'
 import {
+  addedMembers,
   ownBlock,
   ownHeader,
   ownLog,
@@ -17,9 +19,21 @@ import {
   ownTransaction,
   withChanges,
 } from '#rpc/encode/opaque-json.ts'
-import type { StoredTransaction } from '#rpc/encode/transaction-bytes.ts'
+import { type ReceiptContext, writeReceipt } from '#rpc/encode/receipt-bytes.ts'
+import {
+  createTransactionContext,
+  type StoredTransaction,
+  type TransactionContext,
+  writeTransaction,
+} from '#rpc/encode/transaction-bytes.ts'
 import type { EncodedResult } from '#rpc/response.ts'
-import { type BlockAnnex, decodeTransactionAnnex, withRawReceipt } from '#store/codec/annex.ts'
+import {
+  type BlockAnnex,
+  decodeTransactionAnnex,
+  firstAnnexLine,
+  type TransactionAnnex,
+  withRawReceipt,
+} from '#store/codec/annex.ts'
 import type { RawBlock, StoredReceipt } from '#store/snapshot.ts'
 import { isSystem } from '#chain/transaction/transaction.ts'
 import type { Pace } from '#lib/pace.ts'
@@ -50,6 +64,24 @@ export function opaqueHeaderJson({ header, annex }: AnnexedHeader): Json {
   return withChanges(ownHeader(header), annex.changes?.header) as Json
 }
 
+/**
+ * Forwards a call whose response lists a block's transactions, if the client has more than the block's roots commit to.
+ *
+ * @throws ForwardRequired
+ */
+export function requireCommitted(annex: BlockAnnex | undefined): void {
+  if (annex?.changes?.uncommitted) throw needsExecutionClient('the transactions that no root commits to')
+}
+
+/**
+ * Forwards a call whose response has a block's withdrawals, if they could not be proven.
+ *
+ * @throws ForwardRequired
+ */
+export function requireWithdrawals(annex: BlockAnnex | undefined): void {
+  if (annex?.changes?.lacksWithdrawals) throw needsExecutionClient('the withdrawals of blocks')
+}
+
 export function encodedOpaqueBlock(
   block: RawBlock & AnnexedHeader,
   transactions: 'full' | 'hashes',
@@ -57,19 +89,21 @@ export function encodedOpaqueBlock(
 ): EncodedResult {
   const { annex, header, hashes } = block
   requireClientJson(annex, header.hasUnknownFields === true || block.extraElements !== undefined)
+  requireCommitted(annex)
+  requireWithdrawals(annex)
   const fields = JSON.stringify({
     ...withChanges(ownBlock(block), annex.changes?.block),
     transactions: undefined,
   })
+  const write = opaqueTransactionWriter(createTransactionContext(header, extraOf), annex)
   return encodedJson((out) => {
     out.text(`${fields.slice(0, -1)},"transactions":[`)
     if (transactions === 'hashes') out.text(hashes.map((hash) => `"${toHex(hash)}"`).join())
     else
       for (const index of hashes.keys()) {
         pace()
-        out.text(
-          `${index > 0 ? ',' : ''}${opaqueTransactionText(block, transactionOf(block, index), extraOf)}`,
-        )
+        if (index > 0) out.put(JSON_TEXT.comma)
+        write(out, transactionOf(block, index))
       }
     out.text(']}')
   })
@@ -81,31 +115,55 @@ export function transactionOf(block: RawBlock, index: number): AnnexedTransactio
   return { raw, hash, sender, index, annex: block.annexes?.[index] }
 }
 
-export function opaqueTransactionText(
-  { header, annex }: AnnexedHeader,
-  { raw, hash, sender, index, ...own }: AnnexedTransaction,
-  extraOf: ExtraOf,
-): string {
-  requireClientJson(annex, annex.hasUnknownParts)
-  const transaction = decodeAnyTransaction(raw, hash)
-  const json = ownTransaction(
-    { header, transaction, sender, index },
-    isSystem(transaction) ? extraOf(index) : undefined,
-  )
-  return JSON.stringify(withChanges(json, decodeTransactionAnnex(own.annex).transaction))
+/** Creates a writer for a block's transactions. A signed one to which the client only adds fields takes the fast path. */
+export function opaqueTransactionWriter(
+  context: TransactionContext,
+  annex: BlockAnnex,
+): (out: JsonBytes, transaction: AnnexedTransaction) => void {
+  let last: { line: Uint8Array; decoded: TransactionAnnex; added: string | undefined } | undefined
+  return (out, { raw, hash, sender, index, annex: bytes }) => {
+    requireClientJson(annex, annex.hasUnknownParts)
+    assert(bytes !== undefined, 'each transaction of an opaque block has an annex')
+    const line = firstAnnexLine(bytes)
+    if (last === undefined || !equalBytes(last.line, line)) {
+      const decoded = decodeTransactionAnnex(line)
+      last = { line, decoded, added: addedMembers(decoded.transaction) }
+    }
+    const { decoded, added } = last
+    if (added !== undefined && isSigned(raw, decoded))
+      return writeTransaction(out, context, { raw, hash, sender, index, added })
+    const transaction = decodeAnyTransaction(raw, hash)
+    const json = ownTransaction(
+      { header: context.header, transaction, sender, index },
+      isSystem(transaction) ? context.extraOf?.(index) : undefined,
+    )
+    out.text(JSON.stringify(withChanges(json, decoded.transaction)))
+  }
 }
 
-export function opaqueReceiptText(
-  { header, annex }: AnnexedHeader,
-  { raw, hash, sender, index, ...own }: AnnexedTransaction,
-  stored: StoredReceipt,
-): string {
+/** Writes a receipt. One of Ethereum's layout to which the client only adds fields takes the fast path. */
+export function writeOpaqueReceipt(
+  out: JsonBytes,
+  { receiptContext, annex }: { readonly receiptContext: ReceiptContext; readonly annex: BlockAnnex },
+  { raw, hash, sender, index, annex: bytes, stored }: AnnexedTransaction & { readonly stored: StoredReceipt },
+): void {
   requireClientJson(annex, annex.hasUnknownParts)
-  const decoded = decodeTransactionAnnex(own.annex)
+  const decoded = decodeTransactionAnnex(bytes)
+  const isPlain = decoded.rawReceipt === undefined && stored.gasUsed >= 0n && !systemTypeOf(stored.type)
+  const added = isPlain && isSigned(raw, decoded) ? addedMembers(decoded.receipt) : undefined
+  if (added !== undefined) {
+    const source = { raw, hash, sender, index, receipt: stored, blobGasPrice: undefined, added }
+    return writeReceipt(out, receiptContext, source)
+  }
   const [transaction, receipt] = [decodeAnyTransaction(raw, hash), withRawReceipt(stored, decoded)]
-  const json = withChanges(ownReceipt({ header, transaction, sender, index, receipt }), decoded.receipt)
-  const logs = (json['logs'] as readonly JsonObject[]).map((log) =>
-    withChanges(ownLog(log), annex.changes?.logs),
+  const own = ownReceipt({ header: receiptContext.header, transaction, sender, index, receipt })
+  const json = withChanges(own, decoded.receipt)
+  const logs = (json['logs'] as readonly JsonObject[]).map((log, i) =>
+    withChanges(ownLog(log), annex.changes?.eachLog?.[stored.firstLogIndex + i] ?? annex.changes?.logs),
   )
-  return JSON.stringify({ ...json, logs })
+  out.text(JSON.stringify({ ...json, logs }))
+}
+
+function isSigned(raw: Uint8Array, { isOpaque }: TransactionAnnex): boolean {
+  return isOpaque === undefined && systemTypeOf(raw[0] as number) === undefined
 }

@@ -9,6 +9,7 @@ import { decodeTransactionAnnex, withRawReceipt } from '#store/codec/annex.ts'
 import { type RpcContext, findNumber, headerAt } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { offloadLargeBlock, offloadManyReceipts } from './block.ts'
+import { requireWithdrawals } from './opaque-block.ts'
 import { rawTransaction } from './transaction.ts'
 
 const SELECTOR = required<BlockSelector>(blockSelector)
@@ -20,8 +21,10 @@ export const rawMethods = {
   },
   debug_getRawBlock: (params, context) => {
     const number = numberOf('block', context, ...readParams(params, SELECTOR))
-    if (number !== undefined) offloadLargeBlock(context, number)
-    const block = number === undefined ? undefined : context.snapshot.block(number)
+    if (number === undefined) return '0x'
+    requireWithdrawals(context.snapshot.annex(number))
+    offloadLargeBlock(context, number)
+    const block = context.snapshot.block(number)
     return block === undefined ? '0x' : toHex(encodeBlock(block))
   },
   debug_getRawReceipts: (params, context) => {

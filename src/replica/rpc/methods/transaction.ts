@@ -1,6 +1,6 @@
 /** JSON-RPC methods that look up one transaction, by hash or by block and index. */
 import { keccak256 } from '#wasm/keccak.ts'
-import { toHex, utf8 } from '#lib/bytes.ts'
+import { toHex } from '#lib/bytes.ts'
 import { EncodedResult } from '#rpc/response.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { jsonBytes } from '#rpc/encode/json-bytes.ts'
@@ -24,7 +24,7 @@ import {
 } from '#replica/rpc/view/rpc-context.ts'
 import type { Handler, Handlers } from '#replica/rpc/call/handler.ts'
 import { extraReader, HASH, type LoadedTransaction, receiptOf, transactionAt } from './block.ts'
-import { opaqueTransactionText } from './opaque-block.ts'
+import { opaqueTransactionWriter } from './opaque-block.ts'
 
 const NUMBER = required<BlockSelector>(numberSelector)
 const TRANSACTION = required(hash32)
@@ -98,16 +98,14 @@ function transactionResult(
   knownHash?: Uint8Array,
 ): EncodedResult {
   const { number } = block.header
-  const extraOf = extraReader(context, number)
+  const blockFields = createTransactionContext(block.header, extraReader(context, number))
   if (block.annex !== undefined) {
     // It need not be the hash of the bytes.
     const hash = knownHash ?? (context.snapshot.logContext(number)?.transactionHash(index) as Uint8Array)
-    return new EncodedResult(
-      utf8(opaqueTransactionText(block, { raw: bytes, hash, sender, index, annex }, extraOf)),
-    )
+    const write = opaqueTransactionWriter(blockFields, block.annex)
+    return new EncodedResult(jsonBytes((out) => write(out, { raw: bytes, hash, sender, index, annex })))
   }
   const hash = knownHash ?? keccak256(bytes)
-  const blockFields = createTransactionContext(block.header, extraOf)
   return new EncodedResult(
     jsonBytes((out) => writeTransaction(out, blockFields, { raw: bytes, hash, sender, index })),
   )

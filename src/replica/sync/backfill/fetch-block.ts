@@ -62,8 +62,7 @@ export async function fetchVerifiedBlock(
   }
   const fetched = await fetchOpaqueBlock(hash, { call: deps.callClient, clock: deps.clock })
   if (fetched === undefined) throw unavailable('eth_getBlockByHash or eth_getBlockReceipts')
-  if (fetched.ignored.includes('transactions') || fetched.ignored.includes('receipts'))
-    throw unprovenTransactions()
+  if (fetched.frame.clientJson?.uncommitted) throw unprovenTransactions()
   // The JSON was wrong, not of an unknown layout.
   if (cause !== undefined && cause.code !== 'chain/unknown-fork' && fetched.ignored.length > 0) throw cause
   return fetched.frame
