@@ -1,6 +1,6 @@
 /**
  * Intended differences from op-geth, in addition to those from geth. op-geth 1.101702.3 is based on geth
- * 1.17.2, while Drover responds like 1.17.11 on every chain. docs/chains.md describes each difference.
+ * 1.17.2, while Drover responds like 1.17.11 on every chain. docs/conformance.md describes each difference.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { BLOCKS_PER_FORK, LAST_FORK_BLOCK } from '#test/e2e/chains/op-devnet.ts'

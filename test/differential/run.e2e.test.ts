@@ -104,8 +104,8 @@ test('the same seed gives the same requests, and every request is valid JSON', (
   for (const text of texts) JSON.parse(text)
 })
 
-test('docs/chains.md describes every named difference from op-geth', () => {
-  const page = readFileSync(new URL('../../docs/chains.md', import.meta.url), 'utf8')
+test('docs/conformance.md describes every named difference from op-geth', () => {
+  const page = readFileSync(new URL('../../docs/conformance.md', import.meta.url), 'utf8')
   for (const name of Object.keys(OP_GETH_DEVIATIONS)) assert.ok(page.includes(`| \`${name}\` |`), name)
 })
 
