@@ -5,6 +5,7 @@
  * wording everywhere. Values are passed as strings, because an alert passes Prometheus templates in their
  * place.
  */
+import type { Source } from '#chain/block/frame.ts'
 import type { DisputeReport } from '#link/codec/master-status.ts'
 import { CONDITIONS } from '#telemetry/condition-table.ts'
 import type { Verdict } from './contract.ts'
@@ -220,11 +221,22 @@ function sentences(...all: readonly string[]): string {
   return all.filter((one) => one !== '').join(' ')
 }
 
+/** How each source proves a block. A master of a later release may report another one. */
+const PROVEN_BY: Readonly<Record<string, string>> = {
+  execute: "executing them on the master's own state",
+  witness: "executing them on the client's witnesses",
+  proofs: "executing them on the client's proofs",
+  bal: 'their access lists',
+  outcome: "reth's execution outcomes",
+  walk: "comparing their tries over the client's P2P port",
+  hints: "the client's traces and proofs",
+} satisfies Partial<Record<Source, string>>
+
 /** Says why the rules are not trusted, how blocks are proven meanwhile, and how well the rules have matched. */
 export function describeRules({ reason, source, matched }: RulesReport): string {
   return sentences(
     sentence(reason),
-    source === undefined ? '' : `The source in use is ${source}.`,
+    source === undefined ? '' : `Blocks are proven by ${PROVEN_BY[source] ?? 'another source'} (${source}).`,
     matched === undefined
       ? ''
       : `Blocks that the nearest rules have matched in a row: ${matched.toLocaleString('en')}.`,

@@ -86,7 +86,7 @@ export const masterOptions = {
     min: 0,
     value: 'block',
     group: 'Verification',
-    help: 'Trust the nearest rules as they are at this block, so that replicas run calls again: despite unknown forks, untested rule sets and failed executions up to it. A block that fails execution afterwards withdraws the trust. Check with `drover compare --untrusted-rules` first',
+    help: 'Let replicas run calls under the nearest rules that Drover knows, despite the unknown forks, untested rule sets and failed executions up to this block. A later fork or failure withdraws the trust. Run `drover compare --untrusted-rules` first',
   },
   feed: {
     flag: 'feed',

@@ -105,9 +105,11 @@ export class RulesTrust {
   /** Returns why the nearest rules are not trusted for a block, or undefined if they are. */
   objection(config: ChainConfig, block: ChainPoint): string | undefined {
     const isOpen = (fork: ScheduledFork) => hasReached(block, fork) && !this.trusts(config, fork, block)
-    const [unknown, untested] = [config.unknownForks.find(isOpen), config.untestedForks?.findLast(isOpen)]
+    const [unknown, untested] = [config.unknownForks.filter(isOpen), config.untestedForks?.findLast(isOpen)]
     const failure = this.#openFailure(config)
-    if (unknown !== undefined) return `this release does not know the fork ${describeFork(unknown)}`
+    // `--trust-rules-at` would cover them all, so the newest are named too.
+    const named = unknown.filter((_, i) => i === 0 || i >= unknown.length - 3).map(describeFork)
+    if (named.length > 0) return `this release does not know the fork ${named.join(', nor ')}`
     if (failure !== undefined) return `block ${failure.number} is valid, but failed execution`
     if (untested === undefined) return undefined
     return `the rules of the fork ${describeFork(untested)} have never run against a real client`

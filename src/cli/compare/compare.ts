@@ -112,7 +112,7 @@ export const compareCommand = defineCommand({
           ? `The nearest rules gave the client's results. If \`drover status\` shows that they also match blocks, restart the masters with --trust-rules-at ${run.firstBlock}.`
           : different > 0
             ? "The nearest rules differ from the client's. Do not set --trust-rules-at: upgrade drover."
-            : `This run is no evidence, which takes ${EVIDENCE_CALLS_MIN} compared calls and no refusal. Do not set --trust-rules-at yet.`,
+            : `This run is inconclusive: it must compare at least ${EVIDENCE_CALLS_MIN} calls, and the gateway must refuse none. Do not set --trust-rules-at yet.`,
       )
     const trust = values.untrustedRules && { trustRulesAt: mayTrust ? run.firstBlock : null }
     const title = `Compared ${run.requests} requests, from block ${run.firstBlock} on.`

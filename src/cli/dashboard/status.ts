@@ -84,6 +84,13 @@ export function renderStatus(
     status.head === null
       ? 'none yet'
       : `${status.head.number} ${status.head.hash}, age ${status.head.ageSeconds} s`
+  // The remedy of this condition refers to `drover status`.
+  const memberLines = (id: string, conditions: readonly string[]): string[] =>
+    conditions.flatMap((code) =>
+      code === 'fork/no-rules' && status.rules
+        ? `  ${id}: following without trusted rules (${code}): see "rules" above`
+        : conditionLines(id, [code]),
+    )
   const lines = [
     verdictOf(status),
     '',
@@ -116,7 +123,7 @@ export function renderStatus(
         replica.address,
       ]),
     ]),
-    ...status.replicas.flatMap(({ id, conditions }) => conditionLines(id, conditions)),
+    ...status.replicas.flatMap(({ id, conditions }) => memberLines(id, conditions)),
     ...renderSyncProgress(independenceOf(status)),
     '',
     ...formatColumns([
@@ -131,7 +138,7 @@ export function renderStatus(
       ]),
     ]),
     ...status.masters.flatMap(({ id, conditions }) =>
-      conditionLines(
+      memberLines(
         id,
         conditions.filter(
           (code) => code.startsWith('fork/') || /^master\/client-(unsupported|syncing)$/.test(code),

@@ -3,7 +3,7 @@
  * reads from the client.
  */
 import type { GenesisBlock } from '#chain/fork/genesis.ts'
-import { describeFork, hasReached } from '#chain/fork/rules.ts'
+import { describeFork } from '#chain/fork/rules.ts'
 import { presetNameOf } from '#chain/fork/presets.ts'
 import { createSocketClient } from '#cli/shared/client-address.ts'
 import { aborted, anySignal } from '#lib/abort.ts'
@@ -30,6 +30,7 @@ import { checkHeadAge } from './head-age.ts'
 import { describeLocalProving } from './local-proving.ts'
 import { checkPeerPort } from './peer-port.ts'
 import { requireClient } from './require-client.ts'
+import { describeUntrustedForks } from './untrusted-forks.ts'
 import { SettingsTracker } from '#master/profile/settings-tracker.ts'
 
 export interface ExamineOptions {
@@ -136,10 +137,8 @@ async function checkRules(
     const verdict = await fetchRules(client, { chainId, genesis, isDev, given })
     requireAgreement(verdict)
     const text = `${name}; source: ${verdict.source}; confirmed by: ${verdict.confirmedBy}`
-    const { noRules, unknownForks, untestedForks = [] } = verdict.config
-    const open = [...unknownForks, ...untestedForks]
-    const passed = open.findLast((fork) => hasReached(verdict.head, fork))
-    const [unknown] = open
+    const { noRules } = verdict.config
+    const forks = describeUntrustedForks(verdict.config, verdict.head)
     const [missing] = verdict.missingAtClient
     const limited = (why: string, remedy?: string): Finding => ({
       topic,
@@ -152,13 +151,7 @@ async function checkRules(
         `${noRules ?? describeRejections(verdict)}, so the client would serve all calls`,
         "if drover supports this chain, pass the client's config or genesis file (--chain FILE)",
       )
-    if (passed)
-      return limited(
-        `this release has no trusted rules for ${describeFork(passed)}, so the client may serve all calls`,
-        'upgrade drover, or see --trust-rules-at',
-      )
-    if (unknown)
-      return limited(`the client schedules ${describeFork(unknown)}`, 'upgrade drover before that fork')
+    if (forks) return limited(forks.text, forks.remedy)
     if (missing)
       return limited(
         `the client does not schedule ${describeFork(missing)}`,

@@ -75,7 +75,7 @@ const STOP_MS = storeLimits.closeTimeoutMs.value + 6_000
 export const masterCommand = defineCommand({
   name: 'master',
   description:
-    'Re-executes each block of an unmodified execution client, verifies the result against the header, and publishes the block with its state changes to the feed. Also forwards the requests that only the client can serve.',
+    'Follows an unmodified execution client, proves each block against its header, and publishes the block with its state changes to the feed. It executes the block if it can, and otherwise takes the changes from the client. Also forwards the requests that only the client can serve.',
   examples: [
     'drover master --id m1 --client ipc:/var/lib/geth/geth.ipc --chain mainnet \\\n    --feed 127.0.0.1:8650 --datadir ./m1',
     'drover master --id m1 --client ws://127.0.0.1:8546 --genesis genesis.json \\\n    --feed 127.0.0.1:8650 --datadir ./m1',

@@ -10,7 +10,8 @@ import { type GatewayReport, lacksState } from '#dashboard/gateway-report.ts'
 export function independenceOf({
   replicas,
   masters,
-}: Pick<GatewayReport, 'replicas' | 'masters'>): Independence | null {
+  rules,
+}: Pick<GatewayReport, 'replicas' | 'masters' | 'rules'>): Independence | null {
   const attached = replicas.filter(({ hasPartialState }) => hasPartialState)
   if (attached.length === 0) return null
   const syncProgress = attached.flatMap(({ id, syncProgress: own = [] }) =>
@@ -27,12 +28,15 @@ export function independenceOf({
   const using = (...sources: string[]): string =>
     masters.flatMap(({ id, profile }) => (sources.includes(profile?.source ?? '') ? id : [])).join(', ')
   const [local, onClient] = [using('execute'), using('witness', 'bal', 'proofs')]
+  const notExecuting = using('outcome', 'walk', 'hints')
   return {
     syncProgress,
     provingLocally: local,
     needsClient: [
+      ...(rules ? ['calls, estimates, traces and fees'] : []),
       ...(lacking.length > 0 ? [`state not yet synced on ${lacking.join(', ')}`] : []),
       ...(onClient === '' ? [] : [`witnesses or proofs of new blocks for ${onClient}`]),
+      ...(notExecuting === '' ? [] : [`state changes of new blocks for ${notExecuting}`]),
       ...(chainFrom > 0 ? [`blocks and logs below ${chainFrom}`] : []),
       'state and traces from before the feed',
       ...(hasTrie ? [] : ['eth_getProof and eth_simulateV1']),

@@ -55,12 +55,27 @@ export function findingsOf(
  * @param found the result of `probeChangeSources`
  */
 export function changeSourcesFinding(
-  found: { readonly proving: readonly string[]; readonly failures: readonly ProofFailure[] },
+  found: {
+    readonly proving: readonly string[]
+    readonly failures: readonly ProofFailure[]
+    readonly isStateUnchanged: boolean
+  },
   profile: ClientProfile,
 ): Finding {
   const topic = 'without rules'
+  if (found.isStateUnchanged)
+    return {
+      topic,
+      status: 'limited',
+      text: 'not checked, because the latest block changes no state',
+      remedy: 'run drover doctor again after a block with a transaction',
+    }
   if (found.proving.length > 0)
-    return { topic, status: 'ok', text: `the latest block was proven by: ${found.proving.join(', ')}` }
+    return {
+      topic,
+      status: 'ok',
+      text: `an unknown fork would not stop the head. Without executing it, the latest block was proven by: ${found.proving.join(', ')}`,
+    }
   const text = 'no source proves the latest block, so the head would stop at a block that cannot be executed'
   return { topic, status: 'limited', text, remedy: explainStop(found.failures, profile) }
 }

@@ -142,12 +142,16 @@ export function explainStop(
   failures: readonly ProofFailure[],
   profile: Pick<ClientProfile, 'version'>,
 ): string {
+  const snap = remedyFor('snap', profile)
   const remedies: Partial<Record<ProofFailure['source'], string | undefined>> = {
     execution: "upgrade drover if the chain has forked, or else compare the chain's config with the client's",
     block: `check the client's database and any proxy in front of it; for raw blocks and receipts, ${remedyFor('debug', profile)}`,
-    bal: 'none before a fork has added block access lists',
+    bal: 'none before Amsterdam; after it, pass --engine and --engine-jwt to the master',
     outcome: 'with reth, connect over IPC, or add reth and debug to its --http.api',
-    walk: remedyFor('snap', profile) ?? 'none, because this client has no snap/1',
+    walk:
+      snap === undefined
+        ? 'none, because this client has no snap/1'
+        : `${remedyFor('admin', profile)}, let the master reach the client's P2P port, and ${snap}`,
     hints: `${remedyFor('debug', profile)}, and ${remedyFor('proofs', profile)}`,
     store: "stop the master and delete its store, whose state is not the chain's",
   }

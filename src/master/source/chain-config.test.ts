@@ -397,9 +397,9 @@ function cluster(node: Node, first = node.config, records = new Map<string, Rule
     base: { number: 10, timestamp: node.now },
   } as const
   let number = 10
-  return (id: string, trustRulesAt?: number) => {
+  return (id: string, trustRulesAt?: number, file?: JsonObject) => {
     const others = () => [...records].flatMap(([master, record]) => (master === id ? [] : record))
-    const subject = { chain: chainOf(node), feed, trustRulesAt }
+    const subject = { chain: chainOf(node, file), feed, trustRulesAt }
     const tracker = trackRules(
       clientOf(node),
       { ...subject, records: () => ({ own: records.get(id), others: others() }) },
@@ -600,6 +600,17 @@ test("Lagoon and Base's forks are named, and no evidence or setting for another 
       'the operator names a block after it',
     )
   }
+})
+
+test('--chain FILE completes the config of an op-reth that names no OP Stack fork after Regolith', async () => {
+  const times = { shanghaiTime: 1, cancunTime: 2, pragueTime: 3, osakaTime: T }
+  const own = { ...opConfig(10, [0]), ...times }
+  const node = opNode(own)
+  const start = cluster(node, own)
+  assert.match(await start('m1').next(T + 1), /does not know the fork shanghaiTime/)
+  const file = opConfig(10, [0, 1, 2, 2, 2, 2, 3, 3, T])
+  assert.match(await start('m1', undefined, file).next(T + 2), /karstTime \d+ have never run/)
+  assert.equal(await start('m1', 12, file).next(T + 3), 'trusted')
 })
 
 test('Base gets no OP Stack rules, whether or not its node names its forks', async () => {

@@ -96,6 +96,9 @@ interface Check {
   readonly head: ChainPoint
 }
 
+/** The remedy for a fork that is known to change the rules. An incomplete config looks like such a fork. */
+export const LACKING_RULES_REMEDY =
+  "upgrade drover once it has rules for this fork, which changes execution; if the client's config merely omits forks that drover knows, pass the complete one to the masters (--chain FILE)"
 const PASS_CONFIG =
   "pass the client's config or genesis file to the masters (--chain FILE), or connect them over IPC (--client ipc:PATH), or upgrade drover"
 
@@ -226,7 +229,7 @@ class Tracker implements RulesTracker {
       return {
         reason,
         matched,
-        remedy: 'upgrade drover once it has rules for this fork, which changes execution',
+        remedy: LACKING_RULES_REMEDY,
       }
     return {
       reason,

@@ -6,6 +6,7 @@ import type { SenderlessBlock } from '#chain/block/block-rlp.ts'
 import type { Source as FrameSource } from '#chain/block/frame.ts'
 import { encodeDelta } from '#feed/codec/delta-section.ts'
 import { SECTION_BYTES_MAX } from '#feed/codec/section.ts'
+import { equalBytes } from '#lib/bytes.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchHeader, fetchRef } from '#master/client/fetch.ts'
@@ -48,6 +49,13 @@ export function createChangeSources(
   return [bal, outcome, walk, hints]
 }
 
+export interface ProbedSources {
+  readonly proving: readonly FrameSource[]
+  readonly failures: readonly ProofFailure[]
+  /** True if the block has its parent's state root. A source can then prove it without asking the client. */
+  readonly isStateUnchanged: boolean
+}
+
 /**
  * Tries each change source on the client's latest block. Returns undefined at block 0, which changes nothing.
  *
@@ -56,17 +64,17 @@ export function createChangeSources(
 export async function probeChangeSources(
   client: ExecutionClient,
   deps: ChangeSourceDeps,
-): Promise<
-  { readonly proving: readonly FrameSource[]; readonly failures: readonly ProofFailure[] } | undefined
-> {
+): Promise<ProbedSources | undefined> {
   const head = await fetchRef(client, 'latest')
   if (head === undefined || head.number === 0) return undefined
   const [proving, failures]: [FrameSource[], ProofFailure[]] = [[], []]
   const done = new AbortController()
+  let isStateUnchanged = false
   try {
     const opaque = await fetchBlockWithoutRules(client, head.hash, { ...deps, profile: deps.profile.now() })
     if (opaque === undefined) throw droppedBlock(head.number)
     const block = await withParent(client, opaque.frame.block)
+    isStateUnchanged = equalBytes(block.header.stateRoot, block.parent.stateRoot)
     for (const source of createChangeSources(client, deps, done.signal)) {
       const found = await attempt(source, block, done.signal)
       if (typeof found === 'string') failures.push({ source: source.name, reason: found })
@@ -79,7 +87,7 @@ export async function probeChangeSources(
   } finally {
     done.abort()
   }
-  return { proving, failures }
+  return { proving, failures, isStateUnchanged }
 }
 
 export class ChangeSources {

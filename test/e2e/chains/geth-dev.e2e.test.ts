@@ -79,7 +79,7 @@ test(
     assert.deepEqual(await result(gateway.url, 'eth_baseFee', []).then((fee) => typeof fee), 'string')
     await waitFor('matches in the status', WAIT_MS, async () => {
       const { output } = await DroverProcess.run('status', '--gateway', gateway.url)
-      assert.match(output, /fork bogotaTime 0\. The source in use is \w+\. .* matched in a row: [1-9]/)
+      assert.match(output, /fork bogotaTime 0\. Blocks are proven by .* matched in a row: [1-9]/)
       return true
     })
 
