@@ -154,6 +154,17 @@ export class BlockProver {
     return this.#proveOpaque(fetched, rules, { input: 'error' in execution ? execution : input, execution })
   }
 
+  /**
+   * Returns whether a source proves the changes of a block, which need not be a child of the head.
+   *
+   * @throws the errors of `fetchHeader`
+   */
+  async hasSource(hash: BlockHash): Promise<boolean> {
+    const header = await fetchHeader(this.#deps.client, hash)
+    const found = header && (await this.#fetchChanges(this.#fetchOpaque(header)))
+    return found !== undefined && !('error' in found) && found.changes !== undefined
+  }
+
   /** A dev node's state roots prove nothing, so its blocks can only be executed. */
   async #proveOnDevNode({ block: { header }, input }: FetchedBlock): Promise<Outcome> {
     const given = await (input ?? this.#fetchInput(header))

@@ -248,6 +248,7 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     ceiling: () => executionCeiling(readBack),
     fetch: (hash) => prover.fetch(hash),
     execute: (fetched) => prover.prove(fetched),
+    hasSource: (hash) => prover.hasSource(hash),
     fromFeed: (own, upTo, until) => chain.applyFromFeed(own, upTo, feed, until),
   })
   startBackgroundTasks(session, { ...joinedFeed, maintenance, walker }, scope)

@@ -40,8 +40,11 @@ const FROM_FEED_BLOCKS = 32
 const HEAD_EVENT_EVERY_BLOCKS = 32
 /** Rejected blocks that are remembered, so that each new head on top of one does not execute it again. */
 const REJECTED_BLOCKS_MAX = 64
-/** Delays before a rejected block is retried. The cause may have been a single bad response from the client. */
-const REJECTED_RETRY = { minMs: 1_000, maxMs: 30_000 }
+/**
+ * Delays before a rejected block is retried. The cause may have been a single bad response from the client, and a
+ * client of a fast chain keeps the block's state for less than half a minute.
+ */
+const REJECTED_RETRY = { minMs: 1_000, maxMs: 5_000 }
 
 /**
  * The result of advancing to a head:
@@ -80,6 +83,8 @@ export interface ChainWalkerDeps<Fetched extends WithHeader = ExecutionInput> {
   readonly announced?: { consume(hash: BlockHash): boolean }
   /** Called with the former local head, when the client turns out to have left it. */
   readonly onReorg?: (dropped: BlockHash) => Promise<void>
+  /** Returns whether a source proves the changes of this block, whatever the local head. */
+  readonly hasSource?: (hash: BlockHash) => Promise<boolean>
   /** Returns the highest block number that may be executed now. */
   readonly ceiling?: () => number
   /** Applies blocks from the feed on top of the local head, up to `upTo`, and returns the new local head. */
@@ -199,14 +204,18 @@ export class ChainWalker<Fetched extends WithHeader = ExecutionInput> {
   }
 
   /**
-   * A rejected block is never skipped as a gap. Only an operator may decide that, by restarting the master.
+   * A rejected block whose state has been pruned since becomes a gap only when a source proves the newest block.
+   * Otherwise the feed would skip ahead again and again, and hide that nothing can be proven.
    */
   async #executeUnlessRejected(branch: Branch, signal: AbortSignal): Promise<AdvanceResult> {
     const suspect = branch.hashes.find((hash) => this.#rejected.has(hash))
     if (suspect === undefined) return this.#execute(branch, signal)
     if (this.#deps.clock.nowMs() < (this.#rejected.get(suspect)?.dueMs ?? 0)) return 'rejected'
     const outcome = await this.#execute(branch, signal)
-    return outcome === 'gap' && this.#rejected.has(suspect) ? this.#reject(suspect) : outcome
+    if (outcome !== 'gap' || !this.#rejected.has(suspect)) return outcome
+    if (!(await this.#deps.hasSource?.(branch.hashes.at(-1) as BlockHash))) return this.#reject(suspect)
+    this.#rejected.delete(suspect)
+    return 'gap'
   }
 
   async #execute(branch: Branch, signal: AbortSignal): Promise<AdvanceResult> {
