@@ -6,7 +6,7 @@
 import { parseChainConfig, withoutUntestedRules } from '#chain/fork/fork-schedule.ts'
 import { parseConfigText } from '#chain/fork/genesis-file.ts'
 import { presetOf } from '#chain/fork/presets.ts'
-import type { ChainConfig } from '#chain/fork/rules.ts'
+import type { ChainConfig, ScheduledFork } from '#chain/fork/rules.ts'
 import { Fault } from '#lib/fault.ts'
 import type { StoreIdentity } from './identity.ts'
 import { withForks } from '#chain/fork/later-forks.ts'
@@ -26,18 +26,22 @@ export function storedConfig(
   store: () => Pick<Store, 'identity' | 'forks'> | undefined,
   sharedStatus: Pick<SharedStatus, 'forksRevision'>,
 ): ChainConfig {
-  let read: { readonly revision: number; readonly config: ChainConfig } | undefined
-  const config = (): ChainConfig => {
+  let read: { readonly revision: number; readonly config: ChainConfig; executed?: ChainConfig } | undefined
+  const configWith = (forks: readonly ScheduledFork[]): ChainConfig =>
+    withoutUntestedRules(withForks(given ?? initialConfig(store()?.identity()), forks))
+  const current = (): NonNullable<typeof read> => {
     const revision = sharedStatus.forksRevision()
-    if (read?.revision !== revision)
-      read = {
-        revision,
-        config: withoutUntestedRules(
-          withForks(given ?? initialConfig(store()?.identity()), store()?.forks() ?? []),
-        ),
-      }
-    return read.config
+    if (read?.revision !== revision) read = { revision, config: configWith(store()?.forks() ?? []) }
+    return read
   }
+  const config = (): ChainConfig => current().config
+  // A master that states its trust in a fork, either way, has no other rules for it than this release.
+  const executed = (): ChainConfig =>
+    (current().executed ??= configWith(
+      (store()?.forks() ?? []).map((fork) =>
+        fork.isTrusted === false ? { ...fork, isTrusted: true } : fork,
+      ),
+    ))
   return {
     get json() {
       return config().json
@@ -56,6 +60,7 @@ export function storedConfig(
     },
     rulesAt: (number, timestamp) => config().rulesAt(number, timestamp),
     simulatedRules: (block) => config().simulatedRules(block),
+    executedRulesAt: (number, timestamp) => executed().rulesAt(number, timestamp),
   }
 }
 

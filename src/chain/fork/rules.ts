@@ -118,6 +118,11 @@ export interface ChainConfig {
     readonly timestamp: number
     readonly merged: boolean
   }): Rules
+  /**
+   * On a replica, returns the rules under which a master has executed a block. Unlike `rulesAt`, it does not wait until
+   * all masters trust them, so it is only for encoding that block's own data.
+   */
+  executedRulesAt?(number: number, timestamp: number): Rules
 }
 
 /** Returns whether `fork` is active under `rules`. */

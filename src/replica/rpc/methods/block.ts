@@ -1,5 +1,6 @@
 /** JSON-RPC methods that return blocks, headers, uncles and block receipts. */
 import { blobBaseFee } from '#chain/block/fees.ts'
+import type { Rules } from '#chain/fork/rules.ts'
 import type { Header } from '#chain/header/header.ts'
 import { assert } from '#lib/assert.ts'
 import type { EncodedResult } from '#rpc/response.ts'
@@ -129,13 +130,19 @@ interface BlockEncoding {
 
 function encodingOf(context: RpcContext, header: Header): BlockEncoding {
   const annex = context.snapshot.annex(header.number)
+  if (annex !== undefined) {
+    const receiptContext = createReceiptContext(header, undefined, annex.changes)
+    return { header, annex, receiptContext, blobGasPrice: undefined }
+  }
+  const { config } = context
+  const rules =
+    config.executedRulesAt?.(header.number, header.timestamp) ??
+    config.rulesAt(header.number, header.timestamp)
   return {
     header,
     annex,
-    receiptContext: annex
-      ? createReceiptContext(header, undefined, annex.changes)
-      : receiptContextOf(context, header),
-    blobGasPrice: annex ? undefined : blobPriceOf(context, header),
+    receiptContext: receiptContextOf(context, header, rules),
+    blobGasPrice: blobPriceOf(header, rules),
   }
 }
 
@@ -227,8 +234,8 @@ export function offloadManyReceipts({ snapshot, offloadNow }: RpcContext, number
   if (list !== undefined && countReceiptsAndLogs(list) > INLINE_RECEIPTS_AND_LOGS_MAX) offloadNow?.()
 }
 
-function receiptContextOf({ config, snapshot }: RpcContext, header: Header): ReceiptContext {
-  const { receiptFields } = config.rulesAt(header.number, header.timestamp).set
+function receiptContextOf({ snapshot }: RpcContext, header: Header, rules: Rules): ReceiptContext {
+  const { receiptFields } = rules.set
   const first = receiptFields && snapshot.transactionGroup(header.number, 0)?.transactions[0]
   return createReceiptContext(header, first && receiptFields?.(first))
 }
@@ -246,8 +253,7 @@ export function extraReader(
   }
 }
 
-function blobPriceOf({ config }: RpcContext, header: Header): bigint | undefined {
-  const { blob } = config.rulesAt(header.number, header.timestamp)
+function blobPriceOf(header: Header, { blob }: Rules): bigint | undefined {
   return blob && header.excessBlobGas !== undefined ? blobBaseFee(header.excessBlobGas, blob) : undefined
 }
 

@@ -167,3 +167,14 @@ test('an address that bor schedules by block number is propagated like a fork', 
     [0x11, 0x22],
   )
 })
+
+test('receipts keep their rules while the operator gives the masters the trust setting one by one', () => {
+  const { receive, config, now } = replica()
+  const fork = { key: 'futureTime', at: now }
+  receive('m1', { ...fork, isTrusted: true })
+  receive('m2', { ...fork, isTrusted: false })
+  assert.throws(() => config.rulesAt(1, now), { code: 'chain/unknown-fork' })
+  assert.equal(config.executedRulesAt?.(1, now).fork, 'prague')
+  receive('m1', fork) // a newer release, which has rules for it
+  assert.throws(() => config.executedRulesAt?.(1, now), { code: 'chain/unknown-fork' })
+})
