@@ -43,6 +43,7 @@ const SUITES: Suites = {
   ...seeds('replica-outage', 200),
   ...seeds('throttled', 200),
   ...seeds('local-proving', 200),
+  ...seeds('unknown-forks', 300),
   ...seeds('paused-masters', 2_000),
   ...seeds('maintenance', 150),
   ...seeds('dishonest-master', 300),

@@ -97,7 +97,7 @@ export type TransactionFields = SignedTransaction extends infer T
     : never
   : never
 
-/** The hash that the sender signs (EIP-155 for replay-protected legacy transactions). */
+/** Returns the hash that the sender signs (EIP-155 for replay-protected legacy transactions). */
 export function signingHash(transaction: TransactionFields): Uint8Array {
   const fields = signedFields(transaction)
   if (transaction.type === 0 && transaction.chainId !== undefined) {

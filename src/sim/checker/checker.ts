@@ -2,9 +2,10 @@
  * Interface of an invariant checker: the hooks that a simulation run calls, and the components that a checker
  * may inspect. Each promise in docs/promises.md has a checker in its own file.
  */
+import type { Frame } from '#chain/block/frame.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import type { Consensus } from '#sim/client/consensus.ts'
-import type { Cluster } from '#sim/cluster/cluster.ts'
+import type { Cluster, Master } from '#sim/cluster/cluster.ts'
 import type { Network } from '#sim/net/network.ts'
 import type { Exchange } from '#sim/user/exchange.ts'
 import type { World } from '#sim/world/world.ts'
@@ -16,6 +17,8 @@ export interface Checker {
   onResponse?(response: ResponseAtBlock): void
   /** Called after a replica commits a store transaction. */
   onCommit?(replica: string, snapshot: Snapshot): void
+  /** Called when a master has proven a block, if it keeps a local store or the chain has a fork. */
+  onFrame?(proven: { readonly master: Master; readonly frame: Frame; readonly block: BuiltBlock }): void
   /** Called periodically during the run. */
   onSample?(): void
   /**

@@ -1,12 +1,12 @@
 /**
  * Checker for P1 (exact): a replica's state and responses at a block must match that block's transactions.
- * Balances, nonces and storage slots are compared with the reference model, and receipts and logs with the
- * block builder's. The check runs on every commit and response, and at the end of the run for every retained
+ * Balances, nonces and storage slots are compared with the reference model, and blocks, transactions, receipts
+ * and logs with the block builder's. The check runs on every commit and response, and at the end of the run for every retained
  * block.
  */
 import { toHex } from '#lib/bytes.ts'
+import { isSameJson } from '#rpc/encode/opaque-json.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
-import { CONTRACT_CODE } from '#sim/client/genesis.ts'
 import { resolveSelector, expectedValue } from '#sim/expected/state-query.ts'
 import type { ResponseItem, Query } from '#sim/user/exchange.ts'
 import { openStore } from '#store/open-store.ts'
@@ -133,12 +133,32 @@ function resultDifference(
         : `${query.kind} at ${JSON.stringify(query.selector)} is ${String(item.result)}, expected ${expected}`
     }
     case 'code':
-      return item.result === toHex(CONTRACT_CODE) ? undefined : `the code is ${String(item.result)}`
+      return item.result === toHex(bound.model.code ?? new Uint8Array(0))
+        ? undefined
+        : `the code is ${String(item.result)}`
+    case 'latest':
+    case 'byHash':
+    case 'byNumber': {
+      const block = find((item.result as { hash: string }).hash)
+      return block && jsonDifference(item.result, JSON.parse(block.json.hashes))
+    }
+    case 'receipt':
+    case 'transaction': {
+      const { blockHash, transactionIndex } = item.result as Record<string, string>
+      const expected = find(blockHash ?? '')?.json[`${query.kind}s`][Number(transactionIndex)]
+      return expected && jsonDifference(item.result, expected)
+    }
     case 'logs':
       return logsDifference(item.result, find(query.hash))
     default:
       return undefined
   }
+}
+
+function jsonDifference(result: unknown, expected: unknown): string | undefined {
+  return isSameJson(result, expected)
+    ? undefined
+    : `got ${JSON.stringify(result)}, expected ${JSON.stringify(expected)}`
 }
 
 function logsDifference(result: unknown, block: BuiltBlock | undefined): string | undefined {

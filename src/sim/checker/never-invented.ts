@@ -95,6 +95,7 @@ function mayBeRejected(
     case 'nonce':
     case 'slot':
     case 'code':
+    case 'call':
     case 'proof': {
       if (isAttached && query.kind === 'proof') return true // only an execution client can serve proofs
       const at = resolveSelector(query.selector, bound)

@@ -25,7 +25,10 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
 
-export function createNothingLostChecker({ world, cluster }: CheckerDeps, genesis: Genesis): Checker {
+export function createNothingLostChecker(
+  { world, cluster, consensus }: CheckerDeps,
+  genesis: Genesis,
+): Checker {
   const fail = (what: string): void => world.violate('P5', what)
   /**
    * A store that started with partial state also retains rows that it learned from blocks that were later
@@ -33,6 +36,11 @@ export function createNothingLostChecker({ world, cluster }: CheckerDeps, genesi
    */
   const mayHaveExtraRows = (table: string): boolean =>
     cluster.isAttached && (table === 'accounts' || table === 'storage')
+  /** Clearing an account's storage records the rows that the store has for it, including those extra ones. */
+  const mayDiffer = (table: string): boolean =>
+    cluster.isAttached &&
+    consensus.canonical().head.forked?.change === 'deletion' &&
+    (table === 'history' || table === 'changes')
   return {
     onResponse({ exchange, items }) {
       for (const [i, query] of exchange.queries.entries()) {
@@ -65,6 +73,7 @@ export function createNothingLostChecker({ world, cluster }: CheckerDeps, genesi
         const own = comparable(dumpTables(disk.kv))
         const fresh = (trie ? proven : plain) as typeof own
         for (const table of Object.keys(fresh) as (keyof typeof fresh)[]) {
+          if (mayDiffer(table)) continue
           const difference = firstDifference(
             mayHaveExtraRows(table) ? commonRows(own[table], fresh[table]) : own[table],
             fresh[table],

@@ -12,7 +12,6 @@ import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { readLeaf } from '#chain/trie/testing/read-proof.ts'
 import { keccak256 } from '#wasm/keccak.ts'
-import { assert } from '#lib/assert.ts'
 import { bigintTo, equalBytes, fromHex, toHex, trimZeros } from '#lib/bytes.ts'
 import { messageOf } from '#lib/fault.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
@@ -129,7 +128,8 @@ function resultDifference(
   const nodes = accountProof.map((node) => fromHex(node))
   if (slot === undefined) return accountDifference(stateRoot, fromHex(address), nodes, block)
   const storageRoot = storageRootIn(readLeaf(stateRoot, keccak256(fromHex(address)), nodes))
-  if (toHex(storageRoot) !== storageHash) return `storageHash is ${storageHash}`
+  if (block.model.code !== undefined && toHex(storageRoot) !== storageHash)
+    return `storageHash is ${storageHash}`
   const proof = (storageProof[0]?.proof ?? []).map((node) => fromHex(node))
   return slotDifference(storageRoot, slot, proof, block)
 }
@@ -165,7 +165,7 @@ function slotDifference(
 }
 
 function storageRootIn(leaf: Uint8Array | undefined): Uint8Array {
-  assert(leaf !== undefined, 'the contract must exist at every block')
+  if (leaf === undefined) return fromHex(EMPTY_TRIE_ROOT) // a fork has deleted the contract
   return (decodeRlp(leaf) as readonly Uint8Array[])[2] as Uint8Array
 }
 

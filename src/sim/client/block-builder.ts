@@ -7,22 +7,39 @@
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Block, Withdrawal } from '#chain/block/frame.ts'
+import type { Delta } from '#chain/delta/delta.ts'
+import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { type Header } from '#chain/header/header.ts'
 import { headerFromFields } from '#chain/header/header-rlp.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
-import { receiptsRootAndBloom, ommersHash, transactionsRoot, withdrawalsRoot } from '#chain/block/roots.ts'
+import {
+  receiptsRootAndBloom,
+  ommersHash,
+  requestsHash,
+  transactionsRoot,
+  withdrawalsRoot,
+} from '#chain/block/roots.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
-import { decodeTransaction, encodeTransaction } from '#chain/transaction/transaction-rlp.ts'
+import { decodeTransaction, encodeTransaction, signingHash } from '#chain/transaction/transaction-rlp.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { executeBlock } from '#evm/block/execute-block.ts'
 import { MapState } from '#evm/testing/map-state.ts'
 import { assert } from '#lib/assert.ts'
 import { bigintFrom, bigintTo, concatBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import type { Prng } from '#lib/prng.ts'
-import { blockJson } from '#rpc/encode/encode.ts'
 import type { StateView } from '#chain/state-view.ts'
-import { address, CHAIN_ID, contractAddress, sender, SENDERS } from './genesis.ts'
+import { type BlockJson, gasOf, jsonOf } from './block-json.ts'
+import {
+  amendContents,
+  type Fork,
+  type Forked,
+  hasReachedFork,
+  withIrregularChange,
+  withNewField,
+} from './fork.ts'
+import { address, CHAIN_ID, CONFIG, contractAddress, privateKeyOf, sender, SENDERS } from './genesis.ts'
+import { deltaBetween } from './model-diff.ts'
 import { genesisModel, type Model, nextModel, slotOf, type TransactionSpec } from './model.ts'
 import { type StateTries, triesOf } from './state-tries.ts'
 
@@ -39,8 +56,13 @@ export interface BuiltBlock {
   readonly tries: () => StateTries
   /** Addresses of the accounts read during the block's execution. */
   readonly reads: ReadonlySet<Hex>
-  /** The results of eth_getBlockByHash, with full transactions and with hashes only. */
-  readonly json: { readonly full: string; readonly hashes: string }
+  readonly json: BlockJson
+  /** From the reference model. */
+  readonly delta: Delta
+  /** Undefined before the run's fork. */
+  readonly forked: Forked | undefined
+  /** True if executing the block under the rules from before the fork cannot reproduce it. */
+  readonly breaksOldRules: boolean
 }
 
 const BASE_FEE = 7n
@@ -50,6 +72,10 @@ const RECIPIENTS = 8
 const SLOTS = 5
 const TRANSACTIONS_MAX = 3
 const CACHED_BLOCKS_MAX = 2_000
+
+/** The order of secp256k1, and the x coordinate of its generator, whose y is even. */
+const CURVE_ORDER = 0xfffffffffffffffffffffffffffffffebaaedce6af48a03bbfd25e8cd0364141n
+const GENERATOR_X = 0x79be667ef9dcbbac55a06295ce870b07029bfcdb2dce28d959f2815b16f81798n
 
 const beneficiary = address(0xfee)
 
@@ -61,9 +87,13 @@ export interface BlockBuilder {
   readonly first: BuiltBlock
   /**
    * Returns one of a few possible children of `parent`. Its timestamp is `blockMs` later, but at least one
-   * second.
+   * second, unless the fork allows equal ones.
    */
-  next(parent: BuiltBlock, random: Prng, blockMs: number): BuiltBlock
+  next(
+    parent: BuiltBlock,
+    random: Prng,
+    chain: { readonly blockMs: number; readonly fork?: Fork | undefined },
+  ): BuiltBlock
   /**
    * Clears the cache if it has grown large. Call it only between runs, because a run compares blocks by
    * identity.
@@ -83,15 +113,21 @@ export function createBlockBuilder(genesis: Genesis, roots: StateRoots): BlockBu
   return {
     genesis,
     first,
-    next(parent, random, blockMs) {
+    next(parent, random, { blockMs, fork }) {
       const seconds = Math.max(1, Math.round(blockMs / 1_000))
-      const key = `${parent.hash} ${seconds} ${random.between(1, VARIANTS)}`
+      const variant = random.between(1, VARIANTS)
+      const point = { number: parent.number + 1, timestamp: parent.header.timestamp + seconds }
+      const forked =
+        fork && hasReachedFork(fork, point)
+          ? { change: fork.change, age: (parent.forked?.age ?? -1) + 1 }
+          : undefined
+      const key = `${parent.hash} ${seconds} ${variant} ${forked?.change} ${forked?.age}`
       const known = cache.get(key)
       if (known !== undefined) return known
       const built = build(
         parent,
-        bigintFrom(keccak256(concatBytes(fromHex(parent.hash), Uint8Array.of(Number(key.at(-1)))))),
-        { genesis, roots, seconds },
+        bigintFrom(keccak256(concatBytes(fromHex(parent.hash), Uint8Array.of(variant)))),
+        { genesis, roots, seconds, forked },
       )
       cache.set(key, built)
       return built
@@ -116,20 +152,22 @@ function genesisBlock(genesis: Genesis): BuiltBlock {
     state: MapState.fromGenesis(genesis),
     tries: once(() => triesOf(model)),
     reads: new Set(),
-    json: jsonOf(block),
+    json: jsonOf(block, []),
+    delta: deltaBetween(model, model),
+    forked: undefined,
+    breaksOldRules: false,
   }
 }
 
-/** Builds and executes a child of `parent`. The 256-bit number `entropy` determines its entire content. */
-function build(
-  parent: BuiltBlock,
-  entropy: bigint,
-  {
-    genesis,
-    roots,
-    seconds,
-  }: { readonly genesis: Genesis; readonly roots: StateRoots; readonly seconds: number },
-): BuiltBlock {
+interface BuildOptions {
+  readonly genesis: Genesis
+  readonly roots: StateRoots
+  readonly seconds: number
+  readonly forked: Forked | undefined
+}
+
+/** Draws a child of `parent`, without the results of execution. The 256-bit number `entropy` determines it. */
+function drawBlock(parent: BuiltBlock, entropy: bigint, { seconds, forked }: BuildOptions) {
   const draw = (bound: number): number => {
     const value = Number(entropy % BigInt(bound))
     entropy /= BigInt(bound)
@@ -153,37 +191,62 @@ function build(
   const unproven: Block = {
     header: headerFromFields({
       ...childHeaderFields(parent.header, transactions, withdrawals, draw(1 << 16)),
-      timestamp: parent.header.timestamp + seconds,
+      timestamp:
+        parent.header.timestamp +
+        (forked?.change === 'timestamps' && forked.age > 0 && draw(2) === 0 ? 0 : seconds),
+      ...(forked?.change === 'prague' && { requestsHash: requestsHash([]) }),
     }),
     transactions,
     senders: specs.map(({ from }) => from),
     ommers: [],
     withdrawals,
   }
-  const rules = genesis.config.rulesAt(unproven.header.number, unproven.header.timestamp)
+  return { specs, unproven }
+}
+
+/** Builds and executes a child of `parent`, and applies the fork to the result. */
+function build(parent: BuiltBlock, entropy: bigint, options: BuildOptions): BuiltBlock {
+  const { genesis, roots, forked } = options
+  const change = forked?.change ?? 'nothing'
+  const { specs, unproven } = drawBlock(parent, entropy, options)
+  const config = change === 'prague' ? parseChainConfig({ ...CONFIG, pragueTime: 0 }) : genesis.config
   const { view, reads } = recordReads(parent.state)
-  const executed = executeBlock(unproven, rules, view)
+  const executed = executeBlock(
+    unproven,
+    config.rulesAt(unproven.header.number, unproven.header.timestamp),
+    view,
+  )
   assert(executed.kind === 'executed', 'a simulated block must execute successfully')
-  const { root, bloom } = receiptsRootAndBloom(executed.receipts)
-  const model = nextModel(parent.model, {
-    transactions: specs.map((spec, i) => ({ spec, gasUsed: gasOf(executed.receipts, i) })),
+  const original = { transactions: unproven.transactions, receipts: executed.receipts }
+  const contents = amendContents(original, specs, change)
+  const { transactions, receipts } = contents
+  const { root, bloom } = receiptsRootAndBloom(receipts)
+  const regular = nextModel(parent.model, {
+    transactions: specs.map((spec, i) => ({ spec, gasUsed: gasOf(receipts, i) })),
     gasPrice: GAS_PRICE,
     baseFee: BASE_FEE,
     beneficiary,
-    credits: withdrawals.map((w) => ({ address: w.address, wei: w.amount * 1_000_000_000n })),
+    credits: (unproven.withdrawals ?? []).map((w) => ({
+      address: w.address,
+      wei: w.amount * 1_000_000_000n,
+    })),
   })
+  const model = forked === undefined ? regular : withIrregularChange(regular, forked)
   const tries = once(() => triesOf(model))
-  const header = headerFromFields({
+  const known = headerFromFields({
     ...unproven.header,
-    gasUsed: executed.gasUsed,
+    transactionsRoot: transactionsRoot(transactions),
+    gasUsed: receipts.at(-1)?.cumulativeGasUsed ?? 0n,
     receiptsRoot: root,
     logsBloom: bloom,
     stateRoot:
       roots === 'true' ? tries().root : keccak256(concatBytes(parent.header.stateRoot, executed.deltaHash)),
   })
-  const block: Block = { ...unproven, header }
+  const header = change === 'headerField' ? withNewField(known) : known
+  const block: Block = { ...unproven, header, transactions }
+  const delta = deltaBetween(parent.model, model)
   const state = copyOf(parent.state)
-  state.applyDelta(executed.delta)
+  state.applyDelta(delta)
   state.hashes.set(header.number, header.hash)
   return {
     number: header.number,
@@ -191,12 +254,19 @@ function build(
     parent,
     header,
     block,
-    receipts: executed.receipts,
+    receipts,
     state,
-    json: jsonOf(block),
+    json: jsonOf(block, receipts),
     model,
     tries,
-    reads,
+    // An irregular change may need any node of the parent's tries.
+    reads:
+      model === regular
+        ? reads
+        : new Set([toHex(contractAddress), ...reads, ...(model.balances.keys() as Iterable<Hex>)]),
+    delta,
+    forked,
+    breaksOldRules: contents !== original || model !== regular || header !== known || change === 'prague',
   }
 }
 
@@ -213,30 +283,29 @@ function drawTransactionSpec(draw: (bound: number) => number): TransactionSpec {
   return { kind: 'note', from, slot: 1 + draw(SLOTS), value: BigInt(draw(4)) }
 }
 
-/**
- * Encodes a transaction with a fake signature. The client reports the senders, and execution verifies them.
- */
+/** Encodes and signs a transaction. ECDSA's secret nonce is always 1, so signing needs no curve arithmetic. */
 function transactionOf(spec: TransactionSpec, nonces: Map<string, number>): Transaction {
   const from = toHex(spec.from)
   const nonce = nonces.get(from) ?? 0
   nonces.set(from, nonce + 1)
   const data =
     spec.kind === 'note' ? concatBytes(slotOf(spec.slot), bigintTo(spec.value, 32)) : new Uint8Array()
-  return decodeTransaction(
-    encodeTransaction({
-      type: 0,
-      chainId: CHAIN_ID,
-      nonce: BigInt(nonce),
-      gasPrice: GAS_PRICE,
-      gasLimit: GAS_LIMIT,
-      to: spec.kind === 'note' ? contractAddress : spec.to,
-      value: spec.kind === 'note' ? 0n : spec.wei,
-      data,
-      v: CHAIN_ID * 2n + 35n,
-      r: bigintFrom(spec.from) + 1n,
-      s: 1n,
-    }),
-  )
+  const unsigned = {
+    type: 0,
+    chainId: CHAIN_ID,
+    nonce: BigInt(nonce),
+    gasPrice: GAS_PRICE,
+    gasLimit: GAS_LIMIT,
+    to: spec.kind === 'note' ? contractAddress : spec.to,
+    value: spec.kind === 'note' ? 0n : spec.wei,
+    data,
+    v: CHAIN_ID * 2n + 35n,
+    r: GENERATOR_X,
+    s: 0n,
+  } as const
+  const s = (bigintFrom(signingHash(unsigned)) + GENERATOR_X * privateKeyOf(spec.from)) % CURVE_ORDER
+  const signature = 2n * s < CURVE_ORDER ? { s } : { s: CURVE_ORDER - s, v: unsigned.v + 1n } // EIP-2
+  return decodeTransaction(encodeTransaction({ ...unsigned, ...signature }))
 }
 
 function childHeaderFields(
@@ -258,10 +327,6 @@ function childHeaderFields(
   }
 }
 
-function gasOf(receipts: readonly Receipt[], i: number): bigint {
-  return (receipts[i]?.cumulativeGasUsed ?? 0n) - (receipts[i - 1]?.cumulativeGasUsed ?? 0n)
-}
-
 function copyOf(state: MapState): MapState {
   const copy = new MapState()
   for (const [key, account] of state.accounts) copy.accounts.set(key, account)
@@ -269,14 +334,6 @@ function copyOf(state: MapState): MapState {
   for (const [key, bytes] of state.codes) copy.codes.set(key, bytes)
   for (const [number, hash] of state.hashes) copy.hashes.set(number, hash)
   return copy
-}
-
-function jsonOf(block: Block): BuiltBlock['json'] {
-  const parts = { ...block, size: 1_000 }
-  return {
-    full: JSON.stringify(blockJson(parts, 'full')),
-    hashes: JSON.stringify(blockJson(parts, 'hashes')),
-  }
 }
 
 /** Wraps `state` in a view that records every account read through it, for the block's witness. */

@@ -3,12 +3,19 @@
  * and can be restarted. A restart may lose the most recent blocks until the client imports them again; older
  * blocks survive.
  */
+import { snapDialer } from '#devp2p/testing/snap-node.ts'
+import type { Clock } from '#io/clock.ts'
+import type { PeerDialer } from '#io/net/peer.ts'
+import { toHex } from '#lib/bytes.ts'
+import { keccak256 } from '#wasm/keccak.ts'
 import type { Prng } from '#lib/prng.ts'
 import type { ConnectionEnd, Network } from '#sim/net/network.ts'
 import type { Incarnation, Program } from '#sim/world/incarnation.ts'
 import { ancestor, ancestorAt, type ClientView, type Consensus, describe } from './consensus.ts'
 import type { BuiltBlock } from './block-builder.ts'
+import { type Offer, offers, withAlteredByte } from './offer.ts'
 import { handleRpc, type TxPool } from './rpc-handler.ts'
+import { isRetained } from './state-rpc.ts'
 
 export interface ClientFaults {
   /** Range of the delay before the client imports a new block, in milliseconds. Sampled for each block. */
@@ -29,15 +36,19 @@ export interface SimClientDeps {
   readonly retainedStates: number
   /** See `StateHistory`. */
   readonly dropsBlocks: boolean
+  readonly offer: Offer | undefined
 }
 
 const BLOCKS_LOST_MAX = 8
 const UPDATE_INTERVAL_MS = 900
 const RECONNECT_MS_MAX = 1_200
+/** The first message code of snap/1, after those of devp2p and eth/69. */
+const SNAP_CODES_FROM = 34
 
 /** One execution client. It outlives the incarnations of its process, as a data directory does. */
 export class SimClient {
   readonly url: string
+  readonly offer: Offer | undefined
   readonly faults: ClientFaults = {
     importDelayMs: { min: 1, max: 30 },
     responseDelayMs: { min: 0.1, max: 1 },
@@ -55,6 +66,7 @@ export class SimClient {
 
   constructor(index: number, deps: SimClientDeps) {
     this.url = `ws://client-${index}:8546`
+    this.offer = deps.offer
     this.#index = index
     this.#deps = deps
     this.#view = deps.consensus.view(index)
@@ -76,6 +88,37 @@ export class SimClient {
   /** Runs `callback` once, after the client sends its next response that contains a full block. */
   afterNextBlockResponse(callback: () => void): void {
     this.#onBlockResponse = callback
+  }
+
+  /** Returns a dialer that reaches this client's P2P port. Its connections bypass the simulated network. */
+  dialer(clock: Clock): PeerDialer {
+    const { consensus, random, retainedStates, offer } = this.#deps
+    const served = (): BuiltBlock[] =>
+      [...(offer && offers(offer, 'snap') ? this.#known : [])]
+        .flatMap((hash) => consensus.block(hash) ?? [])
+        .filter((block) => isRetained(block, { view: this.#view, retainedStates }))
+    return snapDialer(
+      {
+        genesisHash: ancestor(this.head(), this.head().number).hash,
+        capabilities: ['eth/69', 'snap/1'],
+        stateOf: (root) =>
+          served()
+            .find(({ header }) => toHex(header.stateRoot) === root)
+            ?.tries()
+            .served(),
+        codeOf: (hash) =>
+          served()
+            .map(({ model }) => model.code)
+            .find((code) => code && toHex(keccak256(code)) === hash),
+        pageSize: () => random.between(2, 12),
+        delayMs: () => between(this.faults.responseDelayMs, random),
+        tamper: ({ code, data }) => ({
+          code,
+          data: offer?.lie === 'nodes' && code >= SNAP_CODES_FROM ? withAlteredByte(data) : data,
+        }),
+      },
+      clock,
+    )
   }
 
   readonly program: Program = (incarnation) => {
@@ -136,6 +179,7 @@ export class SimClient {
         retainedStates,
         dropsBlocks,
         servesNoState: this.faults.servesNoState,
+        offer: this.offer,
         pool,
         known,
       })

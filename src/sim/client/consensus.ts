@@ -10,6 +10,7 @@ import { assert } from '#lib/assert.ts'
 import type { Prng } from '#lib/prng.ts'
 import type { World } from '#sim/world/world.ts'
 import type { BlockBuilder, BuiltBlock } from './block-builder.ts'
+import type { Fork } from './fork.ts'
 
 /** The heads that a consensus client reports to its execution client. */
 export interface ClientView {
@@ -27,6 +28,7 @@ export interface ConsensusOptions {
   readonly missed: number
   readonly finalize: number
   readonly depths: Depths
+  readonly fork?: Fork | undefined
 }
 
 /** The maximum reorg depth, and the finality lag that allows such reorgs. */
@@ -225,7 +227,10 @@ export class Consensus {
   }
 
   #grow(branch: Branch): void {
-    branch.tip = this.#builder.next(branch.tip, this.#random, this.#blockMs)
+    branch.tip = this.#builder.next(branch.tip, this.#random, {
+      blockMs: this.#blockMs,
+      fork: this.#options.fork,
+    })
     this.#highest = Math.max(this.#highest, branch.tip.number)
     this.#blocks.set(branch.tip.hash, branch.tip)
   }

@@ -10,7 +10,13 @@ import { fromHex, toHex } from '#lib/bytes.ts'
 export const CHAIN_ID = 1_337n
 /** Initial balance of each sending account. */
 export const FUNDS_WEI = 10n ** 24n
-export const SENDERS = 6
+/** The addresses of the private keys 1 to 6. */
+const SENDER_ADDRESSES = [
+  '0x7e5f4552091a69125d5dfcb7b8c2659029395bdf', '0x2b5ad5c4795c026514f8317c7a215e218dccd6cf', '0x6813eb9362372eef6200f3b1dbc3f819671cba69',
+  '0x1eff47bc3a10a45d4b230b5d10e37751fe6aa718', '0xe1ab8145f7e55dc933d51a18c793f901a3a0b276', '0xe57bfe9f44b819898f47bf37e5af72a0783e1141',
+] // biome-ignore format: one table
+export const SENDERS = SENDER_ADDRESSES.length
+export const GENESIS_TIMESTAMP = 100
 /**
  * Code of the test contract. It takes a slot number and a value, stores the value in that slot, and logs it
  * with the slot number as the topic.
@@ -20,6 +26,8 @@ export const CONTRACT_CODE = code(
 )
 
 export const contractAddress = address(0x0c0de)
+/** The account that users call. It has no code. */
+export const CALLEE = toHex(address(0xca11))
 
 const FORKS = [
   'homesteadBlock', 'eip150Block', 'eip155Block', 'eip158Block', 'byzantiumBlock', 'constantinopleBlock', 'petersburgBlock', 'istanbulBlock',
@@ -36,7 +44,10 @@ export function address(n: number): Uint8Array {
   return fromHex(`0x10${n.toString(16).padStart(38, '0')}`)
 }
 export function sender(i: number): Uint8Array {
-  return address(0x5000 + i)
+  return fromHex(SENDER_ADDRESSES[i] as string)
+}
+export function privateKeyOf(account: Uint8Array): bigint {
+  return BigInt(SENDER_ADDRESSES.indexOf(toHex(account)) + 1)
 }
 
 export function createGenesis(): Genesis {
@@ -49,7 +60,7 @@ export function createGenesis(): Genesis {
       config: CONFIG,
       gasLimit: '0x1c9c380',
       difficulty: '0x0',
-      timestamp: '0x64',
+      timestamp: `0x${GENESIS_TIMESTAMP.toString(16)}`,
       alloc: {
         ...Object.fromEntries(funded),
         [toHex(contractAddress)]: { balance: '0x0', code: toHex(CONTRACT_CODE) },

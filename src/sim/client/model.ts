@@ -4,13 +4,15 @@
  * the receipts.
  */
 import { toHex } from '#lib/bytes.ts'
-import { FUNDS_WEI, sender, SENDERS } from './genesis.ts'
+import { CONTRACT_CODE, FUNDS_WEI, sender, SENDERS } from './genesis.ts'
 
 export interface Model {
   readonly balances: ReadonlyMap<string, bigint>
   readonly nonces: ReadonlyMap<string, number>
   /** Storage of the test contract, by slot number. */
   readonly slots: ReadonlyMap<number, bigint>
+  /** Code of the test contract. Undefined while a fork has deleted it. */
+  readonly code: Uint8Array | undefined
 }
 
 /** The intended effect of one transaction: a transfer, or a storage write (`note`). */
@@ -31,6 +33,7 @@ export function genesisModel(): Model {
     balances: new Map(Array.from({ length: SENDERS }, (_, i) => [toHex(sender(i)), FUNDS_WEI])),
     nonces: new Map(),
     slots: new Map(),
+    code: CONTRACT_CODE,
   }
 }
 
@@ -50,10 +53,10 @@ export function nextModel(before: Model, effects: BlockEffects): Model {
     if (spec.kind === 'transfer') {
       add(spec.from, -spec.wei)
       add(spec.to, spec.wei)
-    } else slots.set(spec.slot, spec.value)
+    } else if (before.code !== undefined) slots.set(spec.slot, spec.value)
   }
   for (const { address, wei } of effects.credits) add(address, wei)
-  return { balances, nonces, slots }
+  return { balances, nonces, slots, code: before.code }
 }
 
 export function slotOf(n: number): Uint8Array {

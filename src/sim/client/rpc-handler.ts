@@ -3,12 +3,14 @@
  * blocks from the block builder.
  */
 import type { Transaction } from '#chain/transaction/transaction.ts'
+import { ENODE } from '#devp2p/testing/snap-node.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { fromHex, toHex } from '#lib/bytes.ts'
-import { logJson, blockInfoOf, receiptJson, transactionJson } from '#rpc/encode/encode.ts'
+import { logJson, blockInfoOf } from '#rpc/encode/encode.ts'
 import type { BuiltBlock } from './block-builder.ts'
 import { ancestorAt, type ClientView } from './consensus.ts'
 import { CHAIN_ID, CONFIG } from './genesis.ts'
+import { handleSourceMethod } from './source-rpc.ts'
 import { NOT_FOUND, type Outcome, handleStateMethod, type StateHistory } from './state-rpc.ts'
 
 const ALREADY_KNOWN: Outcome = { errorMessage: 'already known' }
@@ -34,7 +36,9 @@ export function handleRpc(
   const find = (selector: unknown): BuiltBlock | undefined =>
     resolveBlock(selector, context.view, context.known)
   const outcome =
-    handleStateMethod(method, params, { ...context, find }) ?? handleChainMethod(method, params, context)
+    handleSourceMethod(method, params, context) ??
+    handleStateMethod(method, params, { ...context, find }) ??
+    handleChainMethod(method, params, context)
   const rest =
     outcome === undefined
       ? `"error":{"code":-32601,"message":"the method ${method} does not exist/is not available"}`
@@ -48,7 +52,7 @@ export function handleRpc(
 function handleChainMethod(
   method: string,
   params: readonly unknown[],
-  { view, known, pool }: ClientContext,
+  { view, known, pool, offer }: ClientContext,
 ): Outcome | undefined {
   switch (method) {
     case 'eth_chainId':
@@ -56,7 +60,10 @@ function handleChainMethod(
     case 'web3_clientVersion':
       return '"simulated/v1.0.0"'
     case 'admin_nodeInfo':
-      return `{"protocols":{"eth":{"config":${JSON.stringify(CONFIG)}}}}`
+      return JSON.stringify({
+        enode: offer?.sources.includes('snap') ? ENODE : undefined,
+        protocols: { eth: { config: offer?.config ?? CONFIG } },
+      })
     case 'eth_subscribe':
       return '"0x1"'
     case 'eth_getBlockByHash':
@@ -66,9 +73,9 @@ function handleChainMethod(
     case 'eth_getLogs':
       return logsOf(known((params[0] as { blockHash: string }).blockHash))
     case 'eth_getTransactionReceipt':
-      return receiptOf(String(params[0]), view.head) ?? 'null'
+      return lookUp('receipts', String(params[0]), view.head)
     case 'eth_getTransactionByHash':
-      return transactionOf(String(params[0]), view.head) ?? 'null'
+      return lookUp('transactions', String(params[0]), view.head)
     case 'eth_sendRawTransaction':
       return addToPool(toHex(keccak256(fromHex(String(params[0])))), pool)
     default:
@@ -113,46 +120,11 @@ function blockText(block: BuiltBlock | undefined, full: unknown): string {
   return block === undefined ? 'null' : full === true ? block.json.full : block.json.hashes
 }
 
-function receiptOf(hash: string, head: BuiltBlock): string | undefined {
-  const found = find(hash, head)
-  return found && JSON.stringify(receiptJson(receiptInputOf(found.built, found.index)))
-}
-
-function transactionOf(hash: string, head: BuiltBlock): string | undefined {
-  const found = find(hash, head)
-  if (found === undefined) return undefined
-  const { block, header } = found.built
-  const transaction = block.transactions[found.index] as Transaction
-  return JSON.stringify(
-    transactionJson(transaction, block.senders[found.index] as Uint8Array, header, found.index),
-  )
-}
-
-function find(
-  hash: string,
-  head: BuiltBlock,
-): { readonly built: BuiltBlock; readonly index: number } | undefined {
+/** Returns a transaction or its receipt from the chain that ends in `head`. */
+function lookUp(list: 'transactions' | 'receipts', hash: string, head: BuiltBlock): string {
   for (let built: BuiltBlock | undefined = head; built !== undefined; built = built.parent) {
     const index = built.block.transactions.findIndex((transaction) => toHex(transaction.hash) === hash)
-    if (index >= 0) return { built, index }
+    if (index >= 0) return JSON.stringify(built.json[list][index])
   }
-  return undefined
-}
-
-function receiptInputOf(built: BuiltBlock, index: number): Parameters<typeof receiptJson>[0] {
-  const { block, receipts, header } = built
-  const gasBefore = receipts[index - 1]?.cumulativeGasUsed ?? 0n
-  const receipt = receipts[index] as BuiltBlock['receipts'][number]
-  return {
-    header,
-    transaction: block.transactions[index] as Parameters<typeof receiptJson>[0]['transaction'],
-    sender: block.senders[index] as Uint8Array,
-    index,
-    receipt: {
-      ...receipt,
-      gasUsed: receipt.cumulativeGasUsed - gasBefore,
-      firstLogIndex: receipts.slice(0, index).reduce((sum, { logs }) => sum + logs.length, 0),
-    },
-    blobGasPrice: 1n,
-  }
+  return 'null'
 }

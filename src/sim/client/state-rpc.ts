@@ -5,9 +5,12 @@
  */
 import { bigintTo, fromHex, equalBytes, toHex } from '#lib/bytes.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
+import { keccak256 } from '#wasm/keccak.ts'
 import type { BuiltBlock } from './block-builder.ts'
 import type { ClientView } from './consensus.ts'
-import { contractAddress, CONTRACT_CODE } from './genesis.ts'
+import { CALLEE, contractAddress } from './genesis.ts'
+import { accountOf, NO_CODE } from './model-diff.ts'
+import { type Offer, withAlteredByte } from './offer.ts'
 import { proofPath } from './state-tries.ts'
 
 /** A result as JSON text, or the message of a JSON-RPC error. */
@@ -26,6 +29,8 @@ export interface StateHistory {
   readonly dropsBlocks: boolean
   /** The client serves no witnesses, and proofs only at its head. */
   readonly servesNoState: boolean
+  /** Undefined unless the chain has a fork. */
+  readonly offer: Offer | undefined
 }
 
 /** Handles a JSON-RPC method that reads state. Returns undefined for any other method. */
@@ -47,22 +52,25 @@ export function handleStateMethod(
     case 'eth_getTransactionCount':
       return readAt(params[1], ({ model }) => quantity(model.nonces.get(address)))
     case 'eth_getCode':
-      return readAt(
-        params[1],
-        () => `"${equalBytes(fromHex(address), contractAddress) ? toHex(CONTRACT_CODE) : '0x'}"`,
-      )
+      return readAt(params[1], ({ model }) => `"${toHex(accountOf(model, address)?.code ?? NO_CODE)}"`)
+    case 'eth_call':
+      // The result tells a checker that the node has run the call, and at which block.
+      return (params[0] as { to?: string }).to === CALLEE
+        ? readAt(params[1], ({ hash }) => `"${hash}"`)
+        : undefined
     case 'eth_getStorageAt':
       return readAt(
         params[2],
         ({ model }) => `"${toHex(bigintTo(model.slots.get(Number(params[1])) ?? 0n, 32))}"`,
       )
     case 'eth_getProof':
+      if (history.offer?.isWithheld) return undefined
       if (
         (history.dropsBlocks || history.servesNoState) &&
         (find(params[2]) ?? history.view.head) !== history.view.head
       )
         return { errorMessage: 'distance to target block exceeds maximum proof window' }
-      return readAt(params[2], (block) => proofText(address, params[1] as string[], block))
+      return readAt(params[2], (block) => proofText(address, params[1] as string[], block, history.offer))
     case 'debug_executionWitness':
       return history.servesNoState ? undefined : witnessOf(find({ blockHash: params[0] }), history)
     case 'eth_capabilities':
@@ -81,7 +89,10 @@ function witnessOf(block: BuiltBlock | undefined, history: StateHistory): Outcom
   return { errorMessage: `missing trie node ${root} (path ) state 0x${root} is not available` }
 }
 
-function isRetained({ number }: BuiltBlock, { view, retainedStates }: StateHistory): boolean {
+export function isRetained(
+  { number }: BuiltBlock,
+  { view, retainedStates }: Pick<StateHistory, 'view' | 'retainedStates'>,
+): boolean {
   return number + retainedStates >= view.head.number
 }
 
@@ -107,24 +118,31 @@ function quantity(value: bigint | number | undefined): string {
  *
  * @param slots storage keys, each 32 bytes in hex
  */
-function proofText(address: string, slots: readonly string[], { tries }: BuiltBlock): string {
+function proofText(
+  address: string,
+  slots: readonly string[],
+  { tries, model }: BuiltBlock,
+  offer: Offer | undefined,
+): string {
+  const text = (node: Uint8Array): string => toHex(offer?.lie === 'nodes' ? withAlteredByte(node) : node)
   const { accounts, storage, storageRoot } = tries()
   const who = fromHex(address)
   const isContract = equalBytes(who, contractAddress)
   return JSON.stringify({
     address,
-    accountProof: proofPath(who, accounts).map((node) => toHex(node)),
+    accountProof: proofPath(who, accounts).map(text),
+    codeHash: toHex(keccak256(accountOf(model, address)?.code ?? NO_CODE)),
     storageHash: isContract ? toHex(storageRoot) : EMPTY_TRIE_ROOT,
     storageProof: slots.map((key) => ({
       key,
-      proof: isContract ? proofPath(fromHex(key), storage).map((node) => toHex(node)) : [],
+      proof: isContract ? proofPath(fromHex(key), storage).map(text) : [],
     })),
   })
 }
 
 /**
  * Returns the debug_executionWitness result as JSON text. The contract's storage trie is included in full,
- * because deleting a slot needs its sibling nodes. Accounts are never deleted in the simulation.
+ * because deleting a slot needs its sibling nodes.
  */
 function witnessText({ parent, reads }: BuiltBlock & { readonly parent: BuiltBlock }): string {
   const { accounts, storage } = parent.tries()
@@ -132,6 +150,6 @@ function witnessText({ parent, reads }: BuiltBlock & { readonly parent: BuiltBlo
   const callsContract = [...reads].some((address) => equalBytes(fromHex(address), contractAddress))
   if (callsContract) for (const { rlp } of storage) nodes.add(rlp)
   const state = [...nodes].map((node) => toHex(node))
-  const codes = callsContract ? [toHex(CONTRACT_CODE)] : []
+  const codes = callsContract && parent.model.code ? [toHex(parent.model.code)] : []
   return `{"headers":[${parent.json.hashes}],"codes":${JSON.stringify(codes)},"state":${JSON.stringify(state)},"keys":null}`
 }

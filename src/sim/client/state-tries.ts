@@ -5,13 +5,15 @@
  */
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpOf } from '#chain/codec/rlp-fields.ts'
+import { serveTrie } from '#chain/proof/testing/served-trie.ts'
 import { type NodeAtPath, trieNodes } from '#chain/proof/testing/trie-nodes.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { nibblesOf } from '#chain/trie/nibbles.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
+import type { ServedState } from '#devp2p/testing/snap-node.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, fromHex, type Hex, toHex, trimZeros } from '#lib/bytes.ts'
-import { contractAddress, CONTRACT_CODE } from './genesis.ts'
+import { contractAddress } from './genesis.ts'
 import { type Model, slotOf } from './model.ts'
 
 export interface StateTries {
@@ -20,29 +22,35 @@ export interface StateTries {
   /** Storage trie of the test contract. No other account has storage. */
   readonly storage: readonly NodeAtPath[]
   readonly storageRoot: Uint8Array
+  /** The same tries, for snap/1. */
+  served(): ServedState
 }
 
 const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
 const NO_CODE = fromHex(EMPTY_CODE_HASH)
 
-export function triesOf({ balances, nonces, slots }: Model): StateTries {
-  const values = [...slots].filter(([, value]) => value !== 0n)
-  const storage = trieNodes(
-    values.map(([slot, value]) => ({
-      key: hashed(slotOf(slot)),
-      value: encodeRlp(trimZeros(bigintTo(value, 32))),
-    })),
-  )
+export function triesOf({ balances, nonces, slots, code }: Model): StateTries {
+  const slotLeaves = [...slots]
+    .filter(([, value]) => value !== 0n)
+    .map(([slot, value]) => ({ key: hashed(slotOf(slot)), value: encodeRlp(trimZeros(bigintTo(value, 32))) }))
+  const storage = trieNodes(slotLeaves)
   const storageRoot = rootIn(storage)
-  const contract = encodeRlp([rlpOf(0), rlpOf(0), storageRoot, hashed(CONTRACT_CODE)])
-  const accounts = trieNodes([
-    { key: hashed(contractAddress), value: contract },
+  const contract = code && encodeRlp([rlpOf(0), rlpOf(0), storageRoot, hashed(code)])
+  const accountLeaves = [
+    ...(contract ? [{ key: hashed(contractAddress), value: contract }] : []),
     ...[...balances].map(([address, balance]) => ({
       key: hashed(fromHex(address)),
       value: encodeRlp([rlpOf(nonces.get(address) ?? 0), rlpOf(balance), EMPTY_ROOT, NO_CODE]),
     })),
-  ])
-  return { root: rootIn(accounts), accounts, storage, storageRoot }
+  ]
+  const accounts = trieNodes(accountLeaves)
+  let state: ServedState | undefined
+  const served = (): ServedState =>
+    (state ??= {
+      accounts: serveTrie(accountLeaves),
+      storages: new Map([[toHex(hashed(contractAddress)), serveTrie(slotLeaves)]]),
+    })
+  return { root: rootIn(accounts), accounts, storage, storageRoot, served }
 }
 
 /**

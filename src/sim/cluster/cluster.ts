@@ -6,6 +6,7 @@ import type { Gateway } from '#gateway/gateway.ts'
 import type { BlockBuilder } from '#sim/client/block-builder.ts'
 import { SimClient } from '#sim/client/client.ts'
 import type { Consensus } from '#sim/client/consensus.ts'
+import type { Offer } from '#sim/client/offer.ts'
 import { RETAINED_STATES } from '#sim/client/state-rpc.ts'
 import { SimStore } from '#sim/head-switch/store.ts'
 import type { Network } from '#sim/net/network.ts'
@@ -19,7 +20,7 @@ import { createFeedMonitor, type FeedMonitor } from './feed-monitor.ts'
 import { feedHostProgram } from './feed-host.ts'
 import { gatewayProgram } from './gateway.ts'
 import { createLocalStoreDisk, type LocalStoreDisk } from './local-store.ts'
-import { masterProgram } from './master.ts'
+import { masterProgram, type MasterSettings } from './master.ts'
 import type { Tries } from '#sim/scenario/options.ts'
 import { replicaProgram } from './replica.ts'
 import { createCorruption, type Corruption } from './faulty-replica.ts'
@@ -60,6 +61,7 @@ export interface StatefulProcess {
 }
 
 export interface Master extends StatefulProcess {
+  readonly settings: MasterSettings
   /** The local store of an attached master that keeps one. */
   readonly local: LocalStoreDisk | undefined
 }
@@ -86,6 +88,8 @@ export interface ClusterOptions {
   readonly isAttached: boolean
   /** Like reth, the execution clients forget side chains and serve proofs only at their head. */
   readonly dropsBlocks: boolean
+  /** What each execution client offers, on a chain with a fork. */
+  readonly offers: readonly Offer[] | undefined
   /** Gives gateways a request timeout that suffices for an outage of the replicas. */
   readonly outlastsOutage: boolean
 }
@@ -109,6 +113,7 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
       network,
       retainedStates,
       dropsBlocks: options.dropsBlocks,
+      offer: options.offers?.[i],
       random: world.random.child(`client ${i}`),
     })
     return { client, process: new SimProcess(`client-${i}`, world, client.program) }
@@ -172,15 +177,17 @@ function createMasters(
   const { world, network, consensus, builder, clients, monitor } = deps
   const genesis = options.isAttached ? undefined : builder.genesis
   const { dishonesty } = options
-  const urlOf = (i: number): string => (clients[i % clients.length] as (typeof clients)[number]).client.url
+  const clientOf = (i: number): SimClient => (clients[i % clients.length] as (typeof clients)[number]).client
   return times(options.masters, (i) => {
     const trie = options.tries?.masters[i] === true
+    const settings: MasterSettings = {}
     const local = options.localStores[i] ? createLocalStoreDisk() : undefined
     const made = createStatefulProcess(`master-${i}`, { world, trie }, (disk, faults) =>
       masterProgram({
         trie,
-        clientUrl: urlOf(i),
-        clientId: urlOf(i === dishonesty?.masterIndex ? i + 1 : i),
+        settings,
+        client: clientOf(i),
+        clientId: clientOf(i === dishonesty?.masterIndex ? i + 1 : i).url,
         agree: dishonesty?.quorum,
         forgeFrom: i === dishonesty?.masterIndex ? dishonesty.from : undefined,
         heartbeatMs: options.heartbeatMs,
@@ -202,7 +209,7 @@ function createMasters(
         },
       }),
     )
-    return { ...made, local }
+    return { ...made, local, settings }
   })
 }
 

@@ -26,10 +26,7 @@ const NO_ACCESS_LISTS: BestEffortCalls = { request: async () => [] }
  * Dependencies of a stateless master. `heavy` is the second connection to the execution client, used for
  * witnesses.
  */
-type StatelessDeps = StatelessExecutorDeps &
-  Pick<Parameters<typeof statelessSource>[0], 'heavy' | 'local'> & {
-    readonly onFrame?: ((frame: EncodedFrame) => void) | undefined
-  }
+type StatelessDeps = StatelessExecutorDeps & Pick<Parameters<typeof statelessSource>[0], 'heavy' | 'local'>
 
 /**
  * Creates a follower whose executor runs on the same thread. The executor is stateful if a store is passed,
@@ -38,19 +35,18 @@ type StatelessDeps = StatelessExecutorDeps &
 export function createInlineFollower(
   { forgeFrom, ...options }: FollowerOptions & { readonly forgeFrom: number | undefined },
   deps: Omit<FollowerDeps, 'executor' | 'source'> &
-    Pick<Parameters<typeof executeSource>[1], 'peer'> &
-    (ExecutorDeps | StatelessDeps),
+    Pick<Parameters<typeof executeSource>[1], 'peer' | 'trustRulesAt'> & {
+      readonly onFrame?: ((frame: EncodedFrame) => void) | undefined
+    } & (ExecutorDeps | StatelessDeps),
 ): Follower {
   const [followerEnd, executorEnd] = mailboxPair<ExecutorRequest, ExecutorReply>()
-  if ('store' in deps) createExecutor(executorEnd, deps)
-  else {
-    const post = (reply: ExecutorReply): void => {
-      const { frame } = (('result' in reply && reply.result) || {}) as { readonly frame?: EncodedFrame }
-      if (frame !== undefined) deps.onFrame?.(frame)
-      executorEnd.post(reply)
-    }
-    createStatelessExecutor({ ...executorEnd, post }, deps)
+  const post = (reply: ExecutorReply): void => {
+    const { frame } = (('result' in reply && reply.result) || {}) as { readonly frame?: EncodedFrame }
+    if (frame !== undefined) deps.onFrame?.(frame)
+    executorEnd.post(reply)
   }
+  if ('store' in deps) createExecutor({ ...executorEnd, post }, deps)
+  else createStatelessExecutor({ ...executorEnd, post }, deps)
   const honest =
     'store' in deps
       ? executeSource(loadGenesis(deps.genesis), deps)

@@ -11,7 +11,6 @@ import type { Prng } from '#lib/prng.ts'
 import { openScope } from '#lib/scope.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
-import type { EncodedFrame } from '#master/execute/messages.ts'
 import type { StatelessExecutorDeps } from '#master/execute/stateless-executor.ts'
 import type { LocalStoreHost, RunningStore } from '#master/source/local-store.ts'
 import { createRpcThreadMux } from '#replica/rpc/server/rpc-thread-mux.ts'
@@ -47,8 +46,6 @@ export interface LocalStoreDisk {
   isCorrupt: boolean
   /** True once a fault has given the master a reason to delete this store. */
   wasHit: boolean
-  /** Called with each frame that the master has proven, in whichever way. */
-  onFrame?: (frame: EncodedFrame) => void
   onRemove?: () => void
   /** Called with the records that the master is about to append to the feed. */
   onAppend?: (records: readonly Uint8Array[]) => void

@@ -10,9 +10,11 @@ import { createExecutionClient, type ExecutionClient } from '#master/client/clie
 import { ADMIN_BODY_BYTES_MAX } from '#master/limits.ts'
 import { startMasterLink } from '#master/forwarding/master-link.ts'
 import { watchClient } from '#master/forwarding/watched-client.ts'
+import type { EncodedFrame } from '#master/execute/messages.ts'
 import type { Follower } from '#master/follower.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { createAdminHandler } from '#master/admin-server.ts'
+import type { SimClient } from '#sim/client/client.ts'
 import { createHttpClient, createHttpServer } from '#sim/net/http.ts'
 import { createTransport } from '#sim/net/transport.ts'
 import type { Network } from '#sim/net/network.ts'
@@ -29,8 +31,16 @@ import { FEED, masterLinkAddress, OPERATOR_PORT, SECRET } from './addresses.ts'
 import { createInlineFollower } from './inline-follower.ts'
 import { hostLocalStore, type LocalStoreDeps, replaceCorruptStore } from './local-store.ts'
 
+/** What operators and checkers may change. A master reads it when it starts. */
+export interface MasterSettings {
+  trustRulesAt?: number
+  /** Called with each frame that the master has proven, in whichever way. */
+  onFrame?: (frame: EncodedFrame) => void
+}
+
 export interface MasterDeps {
-  readonly clientUrl: string
+  readonly settings: MasterSettings
+  readonly client: SimClient
   readonly clientId: string
   readonly agree: number | undefined
   /** Number of the first block to forge, or undefined for an honest master. */
@@ -69,7 +79,7 @@ export function masterProgram(deps: MasterDeps): Program {
     const http = createHttpClient(incarnation, network)
     const connect = (): ExecutionClient =>
       createExecutionClient(
-        { url: deps.clientUrl, timeoutMs: CLIENT_TIMEOUT_MS },
+        { url: deps.client.url, timeoutMs: CLIENT_TIMEOUT_MS },
         { clock, random, http, webSocket: createWebSocketClient(incarnation, network), log },
       )
     const client = watchClient(connect(), clock)
@@ -97,6 +107,8 @@ export function masterProgram(deps: MasterDeps): Program {
       partBytesMax: deps.partBytesMax,
     }
     const collaborators = {
+      ...deps.settings,
+      peer: { dialer: deps.client.dialer(clock), clientHost: '127.0.0.1' },
       client,
       clock,
       random,
@@ -124,7 +136,6 @@ export function masterProgram(deps: MasterDeps): Program {
         heavy,
         local,
         openStore,
-        onFrame: disk.onFrame,
         metrics: { ...metrics, blocksRejected },
       })
     }

@@ -4,11 +4,14 @@
  * own random generator.
  */
 import type { Prng } from '#lib/prng.ts'
+import type { Consensus } from '#sim/client/consensus.ts'
+import { LIES } from '#sim/client/offer.ts'
 import type { Cluster, StatefulProcess, Replica } from '#sim/cluster/cluster.ts'
 import type { Network } from '#sim/net/network.ts'
 import type { SimProcess } from '#sim/world/process.ts'
 import type { World } from '#sim/world/world.ts'
 import { type FaultName, FAULTS, type Probabilities } from './probabilities.ts'
+import type { ForkPlan } from './unknown-fork.ts'
 
 export interface FaultPlan {
   start(): void
@@ -20,6 +23,8 @@ interface Deps {
   readonly world: World
   readonly network: Network
   readonly cluster: Cluster
+  readonly consensus: Consensus
+  readonly forkPlan: ForkPlan | undefined
 }
 
 const TICK_MS = 60
@@ -41,11 +46,15 @@ export function createFaultPlan(probabilities: Probabilities, deps: Deps): Fault
     world.scheduler.after(TICK_MS, undefined, tick)
   }
   return {
-    start: () => void world.scheduler.after(TICK_MS, undefined, tick),
+    start() {
+      world.scheduler.after(TICK_MS, undefined, tick)
+      deps.forkPlan?.start(deps, () => isOver)
+    },
     heal() {
       isOver = true
       world.trace.line('faults', 'all faults healed')
       healAll(deps)
+      deps.forkPlan?.heal()
     },
   }
 }
@@ -60,6 +69,7 @@ function effectsOf(deps: Deps, isOver: () => boolean): Effects {
     ...diskFaults(deps, isOver),
     ...clientFaults(deps),
     ...localStoreFaults(deps),
+    ...sourceFaults(deps),
   }
 }
 
@@ -315,6 +325,36 @@ function localStoreFaults({ world, cluster }: Deps): Effects {
         undefined,
         () => (client.faults.servesNoState = false),
       )
+    },
+  }
+}
+
+/** Faults in what the execution clients offer for blocks without rules. They hit one client or all of them. */
+function sourceFaults({ world, consensus, cluster }: Deps): Effects {
+  const clients = cluster.clients.flatMap(({ process: { name }, client: { offer } }) =>
+    offer ? { name, offer } : [],
+  )
+  if (clients.length === 0) return {}
+  const drawClients = (random: Prng) => (random.chance(0.6) ? clients : [random.pick(clients)])
+  return {
+    sourcesWithheld(random) {
+      if (consensus.canonical().head.forked === undefined || clients.some(({ offer }) => offer.isWithheld))
+        return
+      const ms = random.between(500, 3_500)
+      for (const { name, offer } of drawClients(random)) {
+        world.trace.line(name, `offers no source for ${ms} ms`)
+        offer.isWithheld = true
+        world.scheduler.after(ms, undefined, () => (offer.isWithheld = false))
+      }
+    },
+    clientLies(random) {
+      if (clients.some(({ offer }) => offer.lie !== undefined)) return
+      const [lie, ms] = [random.pick(LIES), random.between(200, 1_200)]
+      for (const { name, offer } of drawClients(random)) {
+        world.trace.line(name, `lies for ${ms} ms: ${lie}`)
+        offer.lie = lie
+        world.scheduler.after(ms, undefined, () => (offer.lie = undefined))
+      }
     },
   }
 }

@@ -9,7 +9,7 @@ export const FAULTS = [
   'kill', 'stop', 'killAtCommit', 'powerLoss', 'pause', 'breakConnection', 'partition', 'isolate', 'slowNetwork', 'slowDisk', 'fullDisk',
   'failingDisk', 'fullStore', 'clockRate', 'clockJump', 'clientRestart', 'clientSlow', 'clientSilent', 'reorg', 'split',
   'gatewayRestart', 'replicaLags', 'killInSwitch', 'sleep', 'wrongReplica', 'stall', 'storeUnreachable',
-  'replicaOutage', 'throttle', 'masterOutage', 'localStoreFails', 'clientLosesWitnesses',
+  'replicaOutage', 'throttle', 'masterOutage', 'localStoreFails', 'clientLosesWitnesses', 'sourcesWithheld', 'clientLies',
 ] as const // biome-ignore format: one table
 export type FaultName = (typeof FAULTS)[number]
 
@@ -37,6 +37,7 @@ export const SCENARIOS = [
   'replica-outage',
   'throttled',
   'local-proving',
+  'unknown-forks',
 ] as const
 export type ScenarioName = (typeof SCENARIOS)[number]
 
@@ -74,6 +75,8 @@ const MAX_PROBABILITIES: Probabilities = {
   masterOutage: 0.015,
   localStoreFails: 0.03,
   clientLosesWitnesses: 0.01,
+  sourcesWithheld: 0.06,
+  clientLies: 0.12,
 }
 
 const SCENARIO_FAULTS: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways'>, readonly FaultName[]>> = {
@@ -110,6 +113,10 @@ const SCENARIO_FAULTS: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways
     ...(['masterOutage', 'localStoreFails', 'clientLosesWitnesses', 'reorg', 'split'] as const),
     ...(['killAtCommit', 'breakConnection', 'clientRestart'] as const),
   ],
+  'unknown-forks': [
+    ...(['sourcesWithheld', 'clientLies', 'reorg', 'split'] as const),
+    ...(['kill', 'stop', 'killAtCommit', 'killInSwitch', 'clientRestart', 'masterOutage'] as const),
+  ],
   'deep-reorgs': ['reorg', 'killInSwitch', 'kill', 'killAtCommit', 'replicaLags', 'clientRestart'],
 }
 
@@ -131,7 +138,10 @@ export function probabilitiesOf(name: ScenarioName, random: Prng): Probabilities
     const intensity = random.unit()
     if (name === 'mixed' || name === 'gateways')
       return isOn && !NEVER_MIXED.includes(fault) ? MAX_PROBABILITIES[fault] * intensity : 0
-    return SCENARIO_FAULTS[name].includes(fault) ? MAX_PROBABILITIES[fault] : 0
+    if (!SCENARIO_FAULTS[name].includes(fault)) return 0
+    // A deadline for the head applies only while the processes stay up, so some seeds must have few faults.
+    const isLeftOut = !isOn && fault !== 'reorg'
+    return MAX_PROBABILITIES[fault] * (name !== 'unknown-forks' ? 1 : isLeftOut ? 0 : intensity)
   }
   return Object.fromEntries(FAULTS.map((fault) => [fault, of(fault)])) as Record<FaultName, number>
 }

@@ -3,6 +3,10 @@
  * headers.
  */
 import type { Genesis } from '#chain/fork/genesis.ts'
+import { decodeFrame } from '#feed/codec/frame.ts'
+import { createExactFramesChecker } from '#sim/checker/exact-frames.ts'
+import { createHeadMovesChecker } from '#sim/checker/head-moves.ts'
+import { createTrustedRulesChecker } from '#sim/checker/trusted-rules.ts'
 import { checkResponseLatency } from '#sim/checker/response-latency.ts'
 import { createLatestReadsCheck } from '#sim/checker/latest-reads.ts'
 import { createAtomicChecker } from '#sim/checker/atomic.ts'
@@ -21,6 +25,7 @@ import { createPublishedOnceChecker } from '#sim/checker/published-once.ts'
 import { createSubscriptionChecker } from '#sim/user/subscriber.ts'
 import { type StateAvailability, stateAvailabilityOf } from '#sim/expected/state-availability.ts'
 import type { ScenarioName } from '#sim/fault/probabilities.ts'
+import type { ForkPlan } from '#sim/fault/unknown-fork.ts'
 import { noCompression } from '#sim/storage/no-compression.ts'
 import { type Exchange, type Query, RETRYABLE_CODES } from '#sim/user/exchange.ts'
 import { openStore } from '#store/open-store.ts'
@@ -38,12 +43,18 @@ export interface Checkers {
   onDemandReads(): number
   /** Returns the number of blocks that masters proved on a local store. */
   localBlocks(): number
+  /** Returns the number of frames without rules that masters proved. */
+  framesWithoutRules(): number
 }
 
-export function createCheckers(deps: CheckerDeps, genesis: Genesis, scenario: ScenarioName): Checkers {
+export function createCheckers(
+  deps: CheckerDeps,
+  genesis: Genesis,
+  { scenario, forkPlan }: { readonly scenario: ScenarioName; readonly forkPlan: ForkPlan | undefined },
+): Checkers {
   const { world, consensus, cluster } = deps
   const fetchedState = createFetchedStateChecker(deps)
-  const localProving = createLocalProvingChecker(deps, genesis)
+  const localProving = createLocalProvingChecker(deps)
   const checkers: readonly Checker[] = [
     createAtomicChecker(deps),
     createOneHeadChecker(deps),
@@ -56,7 +67,18 @@ export function createCheckers(deps: CheckerDeps, genesis: Genesis, scenario: Sc
     createPublishedOnceChecker(deps),
     createBoundedChecker(deps),
     createSubscriptionChecker(deps),
+    createExactFramesChecker(deps),
+    ...(forkPlan ? [createTrustedRulesChecker(deps, forkPlan), createHeadMovesChecker(deps, forkPlan)] : []),
   ]
+  let framesWithoutRules = 0
+  for (const master of cluster.masters.filter(({ local }) => local ?? forkPlan))
+    master.settings.onFrame = ({ block: { hash }, bytes }) => {
+      const [frame, block] = [decodeFrame(bytes, noCompression), consensus.block(hash)]
+      if (block === undefined)
+        return world.violate('P2', `${master.process.name} proved a block that was never built`)
+      if (frame.withoutRules) framesWithoutRules++
+      for (const checker of checkers) checker.onFrame?.({ master, frame, block })
+    }
   for (const { process, disk } of cluster.replicas) {
     const store = openStore(disk.kv, { compress: noCompression })
     let isInitialized = false
@@ -105,6 +127,7 @@ export function createCheckers(deps: CheckerDeps, genesis: Genesis, scenario: Sc
     responses: () => responses,
     onDemandReads: fetchedState.reads,
     localBlocks: localProving.blocks,
+    framesWithoutRules: () => framesWithoutRules,
   }
 }
 

@@ -37,6 +37,8 @@ function gatewayDivergence(cluster: Cluster, index: number, hash: string): strin
     ({ client }, i) => client === 'unlinked' && i !== cluster.dishonesty?.masterIndex,
   )
   if (unlinked !== undefined) return `the gateway has no link to ${unlinked.address}`
+  // After a fork, a master reports the source of its last block.
+  if (cluster.clients.some(({ client }) => client.offer !== undefined)) return undefined
   const onWitnesses = status.masters.find(
     ({ profile }, i) =>
       cluster.masters[i]?.local && i !== cluster.dishonesty?.masterIndex && profile?.source !== 'execute',

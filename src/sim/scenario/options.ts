@@ -44,7 +44,12 @@ export interface Tries {
 }
 
 /** The fraction of runs that have state tries, by scenario. */
-const TRIES_CHANCE: Partial<Record<ScenarioName, number>> = { tries: 1, mixed: 0.2, 'deep-reorgs': 0.25 }
+const TRIES_CHANCE: Partial<Record<ScenarioName, number>> = {
+  tries: 1,
+  mixed: 0.2,
+  'deep-reorgs': 0.25,
+  'unknown-forks': 0.2,
+}
 
 /**
  * In half of the runs with tries every replica has one, and users request proofs. In the other half only some
@@ -68,6 +73,7 @@ const ATTACHED_CHANCE: Partial<Record<ScenarioName, number>> = {
   'dropped-blocks': 1,
   'dishonest-master': 0.3,
   'deep-reorgs': 0,
+  'unknown-forks': 0.7,
 }
 const DEFAULT_ATTACHED_CHANCE = 0.5
 /** Maximum number of blocks that execution clients have before a cluster attaches to them. */
@@ -87,7 +93,8 @@ export function drawBlocksBefore(
 /** Returns which masters of an attached cluster keep a local store. Clusters mix both kinds of master. */
 export function drawLocalStores({ scenario }: ScenarioOptions, { masters }: Sizes, random: Prng): boolean[] {
   const isOwnScenario = scenario === 'local-proving'
-  if (!isOwnScenario && scenario !== 'dishonest-master') return []
+  const isMixed = scenario === 'dishonest-master' || (scenario === 'unknown-forks' && random.chance(0.3))
+  if (!isOwnScenario && !isMixed) return []
   return Array.from({ length: masters }, (_, i) => random.chance(0.5) || (isOwnScenario && i === 0))
 }
 
@@ -101,6 +108,7 @@ const FAULTS_MS_MIN: Partial<Record<ScenarioName, number>> = {
   'replica-outage': 6_000,
   throttled: 6_000,
   'local-proving': 8_000,
+  'unknown-forks': 5_000,
 }
 
 /**

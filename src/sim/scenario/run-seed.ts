@@ -20,6 +20,7 @@ import { type Cluster, createCluster } from '#sim/cluster/cluster.ts'
 import { type Dishonesty, drawDishonesty } from '#sim/fault/dishonest-master.ts'
 import { createFaultPlan } from '#sim/fault/plan.ts'
 import { probabilitiesOf } from '#sim/fault/probabilities.ts'
+import { ForkPlan } from '#sim/fault/unknown-fork.ts'
 import { createMaintenanceMonitor } from '#sim/checker/exclusive-maintenance.ts'
 import { createNetwork, type Network } from '#sim/net/network.ts'
 import { fencingProgram, operatorProgram } from '#sim/user/operator.ts'
@@ -56,6 +57,8 @@ export interface SeedRun {
   readonly onDemandReads: number
   /** Number of blocks that masters proved on a local store. */
   readonly localBlocks: number
+  /** Number of frames without rules that masters proved. */
+  readonly framesWithoutRules: number
   /** Number of completed maintenance windows. */
   readonly maintenances: number
 }
@@ -123,6 +126,7 @@ export async function runSeed(
     responses: checkers.responses(),
     onDemandReads: checkers.onDemandReads(),
     localBlocks: checkers.localBlocks(),
+    framesWithoutRules: checkers.framesWithoutRules(),
     maintenances: operators.maintenance.count(),
   }
 }
@@ -139,7 +143,11 @@ function createSimulation(options: ScenarioOptions, world: World) {
     options.scenario === 'dishonest-master'
       ? drawDishonesty(sizes.masters, blocksBefore, world.random.child('lying'))
       : undefined
-  const builder = builderOf(tries === undefined && !isAttached ? 'fake' : 'true')
+  const forkPlan =
+    options.scenario === 'unknown-forks'
+      ? new ForkPlan({ ...sizes, blocksBefore: blocksBefore ?? 0 }, world.random.child('fork'))
+      : undefined
+  const builder = builderOf((tries ?? forkPlan) === undefined && !isAttached ? 'fake' : 'true')
   const probabilities = probabilitiesOf(options.scenario, world.random.child('scenario'))
   const network = createNetwork(world)
   const isDeep = options.scenario === 'deep-reorgs'
@@ -149,6 +157,7 @@ function createSimulation(options: ScenarioOptions, world: World) {
       clients: sizes.masters,
       ...chancesOf(probabilities, dishonesty),
       depths: depthsOf(options, blocksBefore),
+      fork: forkPlan?.fork,
     },
     builder,
     world,
@@ -157,7 +166,11 @@ function createSimulation(options: ScenarioOptions, world: World) {
   const cluster = createCluster(
     {
       ...sizes,
-      tries,
+      tries:
+        forkPlan?.needsTries() && !isAttached
+          ? { replicas: [], ...tries, masters: forkPlan.offers.map(() => true) }
+          : tries,
+      offers: forkPlan?.offers,
       localStores: isAttached ? drawLocalStores(options, sizes, world.random.child('local stores')) : [],
       horizonBlocks,
       isAttached,
@@ -168,11 +181,14 @@ function createSimulation(options: ScenarioOptions, world: World) {
     },
     { world, network, consensus, builder },
   )
-  const checkers = createCheckers({ world, network, consensus, cluster }, builder.genesis, options.scenario)
-  const faults = createFaultPlan(probabilities, { world, network, cluster })
+  const checkers = createCheckers({ world, network, consensus, cluster }, builder.genesis, {
+    ...options,
+    forkPlan,
+  })
+  const faults = createFaultPlan(probabilities, { world, network, cluster, consensus, forkPlan })
   const users = createUsers(options.users, { world, network, consensus, cluster, checkers })
   const operators = createOperators(options, { world, network, cluster })
-  const summary = `${options.scenario}, ${sizes.masters} masters, ${sizes.replicas} replicas, a block every ${sizes.blockMs} ms${tries === undefined ? '' : ', state tries'}${isAttached ? `, attached to clients with ${blocksBefore} blocks` : ''}`
+  const summary = `${options.scenario}, ${sizes.masters} masters, ${sizes.replicas} replicas, a block every ${sizes.blockMs} ms${tries === undefined ? '' : ', state tries'}${isAttached ? `, attached to clients with ${blocksBefore} blocks` : ''}${forkPlan?.describe() ?? ''}`
   return { world, consensus, cluster, checkers, faults, users, operators, summary }
 }
 
@@ -205,6 +221,7 @@ function createUsers(
 ): SimProcess[] {
   const { world, network, consensus, cluster, checkers } = deps
   const { isAttached } = cluster
+  const hasFork = cluster.clients.some(({ client }) => client.offer !== undefined)
   return Array.from(
     { length: count },
     (_, i) =>
@@ -220,7 +237,9 @@ function createUsers(
           onExchange: checkers.onExchange,
           thinkMs: { min: 20, max: 200 },
           requestsCode: isAttached,
-          requestsProofs: isAttached || cluster.replicas.every(({ trie }) => trie),
+          requestsCalls: hasFork,
+          // A gateway passes on the proofs of a client that lies.
+          requestsProofs: (isAttached && !hasFork) || cluster.replicas.every(({ trie }) => trie),
         }),
       ),
   )

@@ -1,6 +1,6 @@
 /** Request and response pairs of simulated users, which the checkers inspect, and their JSON-RPC encoding. */
 import { toHex } from '#lib/bytes.ts'
-import { contractAddress } from '#sim/client/genesis.ts'
+import { CALLEE, contractAddress } from '#sim/client/genesis.ts'
 import { slotOf } from '#sim/client/model.ts'
 
 /** Selects the block for a state query: the served head, a block number or a block hash. */
@@ -20,6 +20,7 @@ export type Query =
       readonly slot: number | undefined
       readonly selector: BlockSelector
     }
+  | { readonly kind: 'call'; readonly selector: BlockSelector }
   | { readonly kind: 'byHash'; readonly hash: string }
   | { readonly kind: 'byNumber'; readonly number: number }
   | { readonly kind: 'receipt' | 'transaction'; readonly transaction: string }
@@ -76,6 +77,8 @@ function callOf(query: Query): [method: string, params: readonly unknown[]] {
       return ['eth_getTransactionCount', [query.address, selectorParam(query.selector)]]
     case 'code':
       return ['eth_getCode', [query.address, selectorParam(query.selector)]]
+    case 'call':
+      return ['eth_call', [{ to: CALLEE }, selectorParam(query.selector)]]
     case 'slot':
       return [
         'eth_getStorageAt',

@@ -31,6 +31,8 @@ export interface UserDeps {
   readonly requestsProofs: boolean
   /** True if replicas may not have the contract's code locally. */
   readonly requestsCode: boolean
+  /** True if the chain has a fork, after which replicas must forward calls. */
+  readonly requestsCalls: boolean
 }
 
 const TIMEOUT_MS = 5_000
@@ -52,6 +54,7 @@ export function userProgram(deps: UserDeps): Program {
         queries.push(drawProofQuery(incarnation.random.child(`proof ${proofCount++}`), seen))
       if (deps.requestsCode)
         queries.push({ kind: 'code', address: toHex(contractAddress), selector: 'latest' })
+      if (deps.requestsCalls) queries.push({ kind: 'call', selector: drawSelector(random, seen) })
       const exchange = await sendBatch(incarnation, deps, queries, {
         minBlock: minBlockOf(random, seen),
         isInBurst,
@@ -113,12 +116,15 @@ function drawQueries(random: Prng, seen: readonly BuiltBlock[], newest: BuiltBlo
  * has seen.
  */
 function drawProofQuery(random: Prng, seen: readonly BuiltBlock[]): Query {
-  const block = seen.length > 0 && random.chance(0.6) ? random.pick(seen) : undefined
-  const selector: BlockSelector =
-    block === undefined ? 'latest' : random.chance(0.5) ? block.number : { hash: block.hash }
+  const selector = drawSelector(random, seen)
   const slot = random.chance(0.5) ? random.between(1, 6) : undefined
   const who = slot === undefined ? sender(random.between(0, SENDERS - 1)) : contractAddress
   return { kind: 'proof', address: toHex(who), slot, selector }
+}
+
+function drawSelector(random: Prng, seen: readonly BuiltBlock[]): BlockSelector {
+  const block = seen.length > 0 && random.chance(0.6) ? random.pick(seen) : undefined
+  return block === undefined ? 'latest' : random.chance(0.5) ? block.number : { hash: block.hash }
 }
 
 function drawQueryAbout(block: BuiltBlock, random: Prng, stateAt: (selector: BlockSelector) => Query): Query {

@@ -3,6 +3,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
 import { controlMutants } from './control-mutants.ts'
+import { forkMutants } from './fork-mutants.ts'
 import { stateSyncMutants } from './state-sync-mutants.ts'
 import { mutants } from './mutants.ts'
 import { headSwitchMutants } from './head-switch-mutants.ts'
@@ -17,6 +18,7 @@ const all = [
   ...headSwitchMutants,
   ...storeMutants,
   ...snapshotMutants,
+  ...forkMutants,
 ]
 const read = (file: string): string => readFileSync(join(root, file), 'utf8')
 

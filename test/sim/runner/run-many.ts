@@ -27,6 +27,7 @@ const ALL = SCENARIOS.filter(
       'replica-outage',
       'throttled',
       'local-proving',
+      'unknown-forks',
       'dishonest-master',
       'gateways',
     ].includes(name),
@@ -39,6 +40,7 @@ export async function runMany(many: ManyOptions, options: ScenarioOptions): Prom
   const failed: string[] = []
   const running = new Set<number>()
   let [started, done, responses, onDemandReads, localBlocks, maintenances, cpuMicros] = [0, 0, 0, 0, 0, 0, 0]
+  let framesWithoutRules = 0
   let reportedMs = startedMs
   let isStopped = false
   process.once('SIGINT', () => (isStopped = true)).once('SIGTERM', () => (isStopped = true))
@@ -54,6 +56,7 @@ export async function runMany(many: ManyOptions, options: ScenarioOptions): Prom
     responses += report.responses
     onDemandReads += report.onDemandReads
     localBlocks += report.localBlocks
+    framesWithoutRules += report.framesWithoutRules
     maintenances += report.maintenances
     cpuMicros += report.cpuMicros
     if (performance.now() - reportedMs >= PROGRESS_MS) {
@@ -85,7 +88,7 @@ export async function runMany(many: ManyOptions, options: ScenarioOptions): Prom
     }),
   )
   console.log(
-    `${done} seeds from ${from}, ${failed.length} failed, ${responses} answers checked, ${maintenances > 0 ? `${maintenances} maintenances, ` : ''}${onDemandReads > 0 ? `${onDemandReads} cold reads, ` : ''}${localBlocks > 0 ? `${localBlocks} blocks proven locally, ` : ''}${((performance.now() - startedMs) / 1_000).toFixed(1)} s, ${(cpuMicros / 1_000 / Math.max(1, done)).toFixed(1)} ms of CPU a seed`,
+    `${done} seeds from ${from}, ${failed.length} failed, ${responses} answers checked, ${maintenances > 0 ? `${maintenances} maintenances, ` : ''}${onDemandReads > 0 ? `${onDemandReads} cold reads, ` : ''}${localBlocks > 0 ? `${localBlocks} blocks proven locally, ` : ''}${framesWithoutRules > 0 ? `${framesWithoutRules} frames without rules, ` : ''}${((performance.now() - startedMs) / 1_000).toFixed(1)} s, ${(cpuMicros / 1_000 / Math.max(1, done)).toFixed(1)} ms of CPU a seed`,
   )
   if (failed.length > 0) console.log(`failed: ${failed.join(', ')}`)
   if (done < count && !many.untilFailure) console.log(`stopped early; the rest: ${resumeCommand()}`)

@@ -10,6 +10,7 @@ import { join } from 'node:path'
 import { TEST_DATA } from '#test/support/prerequisites.ts'
 import { scaled } from '#test/support/wait.ts'
 import { controlMutants } from './control-mutants.ts'
+import { forkMutants } from './fork-mutants.ts'
 import { stateSyncMutants } from './state-sync-mutants.ts'
 import { type Mutant, mutants, type TestedMutant } from './mutants.ts'
 import { headSwitchMutants } from './head-switch-mutants.ts'
@@ -55,6 +56,7 @@ export async function runMutants(
     ...headSwitchMutants,
     ...storeMutants,
     ...snapshotMutants,
+    ...forkMutants,
   ]
     .filter(({ name }) => only === undefined || name.includes(only))
     .slice(skip)

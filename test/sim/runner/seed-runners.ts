@@ -16,7 +16,10 @@ export interface SeedJob {
 
 /** Summary of one seed's run. */
 export interface SeedReport
-  extends Pick<SeedRun, 'seed' | 'responses' | 'onDemandReads' | 'localBlocks' | 'maintenances'> {
+  extends Pick<
+    SeedRun,
+    'seed' | 'responses' | 'onDemandReads' | 'localBlocks' | 'framesWithoutRules' | 'maintenances'
+  > {
   /** The end of the trace after a violation; otherwise undefined. */
   readonly failure: readonly string[] | undefined
   /** CPU time used by the runner's process since its previous report, in microseconds. */
@@ -42,16 +45,22 @@ export function createLocalRunner(): SeedRunner {
   let before = process.cpuUsage()
   return {
     async run({ seed, options }) {
-      const { responses, onDemandReads, localBlocks, maintenances, violation, trace } = await runOne(
-        seed,
-        options,
-        'short',
-      )
+      const { responses, onDemandReads, localBlocks, framesWithoutRules, maintenances, violation, trace } =
+        await runOne(seed, options, 'short')
       const now = process.cpuUsage()
       const cpuMicros = now.user + now.system - before.user - before.system
       before = now
       const failure = violation === undefined ? undefined : trace.slice(-LINES_SHOWN)
-      return { seed, responses, onDemandReads, localBlocks, maintenances, failure, cpuMicros }
+      return {
+        seed,
+        responses,
+        onDemandReads,
+        localBlocks,
+        framesWithoutRules,
+        maintenances,
+        failure,
+        cpuMicros,
+      }
     },
     close() {},
   }

@@ -1,0 +1,135 @@
+/**
+ * The `unknown-forks` scenario: the chain's fork, what each execution client offers, and what the operator does about
+ * the fork. The operator changes one master or client at a time, and may leave some of them as they are.
+ */
+import { decodeRecord } from '#feed/codec/record.ts'
+import type { Prng } from '#lib/prng.ts'
+import type { Consensus } from '#sim/client/consensus.ts'
+import { configNaming, type Fork, FORK_CHANGES, hasReachedFork, isIrregular } from '#sim/client/fork.ts'
+import { CONFIG, GENESIS_TIMESTAMP } from '#sim/client/genesis.ts'
+import { CHANGE_SOURCES, type Offer, offers } from '#sim/client/offer.ts'
+import type { Cluster } from '#sim/cluster/cluster.ts'
+import type { World } from '#sim/world/world.ts'
+
+const KEYS = ['futureTime', 'futureBlock', 'future.first']
+/** The fork's block, counted from the clients' head at the start. An attached feed may start after it. */
+const FORK_DISTANCE = { min: -5, max: 8 }
+const STEP_MS = { min: 100, max: 1_200 }
+
+export class ForkPlan {
+  readonly fork: Fork
+  /** When the clients' configs name the fork. With `later`, an upgrade adds the key once blocks after it are proven. */
+  readonly naming: 'always' | 'later' | 'never'
+  /** One for each client. */
+  readonly offers: readonly Offer[]
+  /** `trust` sets `--trust-rules-at`. `upgrade` makes the client name the fork, which gives Drover the rules of Prague. */
+  readonly #action: 'trust' | 'upgrade' | 'none'
+  readonly #random: Prng
+  /** The number of masters that the operator will change, and has changed. */
+  readonly #planned: number
+  #done = 0
+
+  constructor(
+    { masters, blockMs, blocksBefore }: Readonly<Record<'masters' | 'blockMs' | 'blocksBefore', number>>,
+    random: Prng,
+  ) {
+    const change = random.pick([...FORK_CHANGES, 'nothing', 'gas', 'deletion'] as const)
+    const key = change === 'prague' ? 'pragueTime' : random.pick(KEYS)
+    const number = Math.max(2, blocksBefore + random.between(FORK_DISTANCE.min, FORK_DISTANCE.max))
+    const timestamp = GENESIS_TIMESTAMP + number * Math.max(1, Math.round(blockMs / 1_000))
+    this.fork = { change, key, at: key.endsWith('Time') ? timestamp : number }
+    this.naming =
+      change === 'prague' ? 'never' : random.pick(['always', 'always', 'later', 'never', 'never'] as const)
+    this.#action =
+      change === 'prague' || this.naming === 'later' ? 'upgrade' : random.pick(['trust', 'none'] as const)
+    this.#planned = random.chance(0.6) ? masters : 1
+    this.#random = random
+    this.offers = Array.from({ length: masters }, () => {
+      const first = random.pick(CHANGE_SOURCES)
+      return {
+        config: this.naming === 'always' ? configNaming(this.fork) : CONFIG,
+        sources: CHANGE_SOURCES.filter((source) => source === first || random.chance(0.2)),
+        // The bytes of an unknown type cannot be rebuilt from JSON.
+        servesRaw: random.chance(0.6) || change === 'transactionType' || change === 'headerField',
+        isWithheld: false,
+        lie: undefined,
+      }
+    })
+  }
+
+  /** Reports whether masters may execute a block that only its state root shows to be different. */
+  needsTries(): boolean {
+    return isIrregular(this.fork.change) && (this.naming !== 'always' || this.#action === 'trust')
+  }
+
+  /** Describes the plan for the first line of a trace. */
+  describe(): string {
+    const { change, key, at } = this.fork
+    const sources = this.offers.map((offer) =>
+      [...offer.sources, ...(offer.servesRaw ? ['raw'] : [])].join('+'),
+    )
+    return `, a fork of ${change} at ${key} ${at} (named: ${this.naming}), sources ${sources.join(' and ')}`
+  }
+
+  hasBegun(): boolean {
+    return this.#done > 0
+  }
+
+  /** Reports whether every master now has the right rules, and a reason to trust them. */
+  restoresRules(): boolean {
+    const { change } = this.fork
+    return this.#done === this.offers.length && (change === 'nothing' || change === 'prague')
+  }
+
+  /** Starts the operator, who acts until `isOver`. */
+  start(deps: OperatorDeps, isOver: () => boolean): void {
+    const step = (): void => {
+      if (isOver() || this.#done === this.#planned) return
+      if (this.#isDue(deps)) this.#change(this.#done++, deps)
+      deps.world.scheduler.after(this.#random.between(STEP_MS.min, STEP_MS.max), undefined, step)
+    }
+    if (this.#action !== 'none') step()
+  }
+
+  /** Ends all lies and outages, and enables snap/1 on each client whose sources are not enough. */
+  heal(): void {
+    for (const offer of this.offers) {
+      Object.assign(offer, { isWithheld: false, lie: undefined })
+      if (!offersCompleteSource(offer, this.fork)) offer.sources = [...offer.sources, 'snap']
+    }
+  }
+
+  #isDue({ consensus, cluster }: OperatorDeps): boolean {
+    if (this.naming !== 'later') return (consensus.canonical().head.forked?.age ?? 0) > 0
+    return cluster.monitor.records().some(({ bytes }) => {
+      const { body } = decodeRecord(bytes)
+      const proven = body.kind === 'heartbeat' ? body.rules?.proven : undefined
+      return proven !== undefined && hasReachedFork(this.fork, proven)
+    })
+  }
+
+  #change(index: number, { consensus, cluster }: OperatorDeps): void {
+    const [master, client, offer] = [cluster.masters[index], cluster.clients[index], this.offers[index]]
+    if (master === undefined || client === undefined || offer === undefined) return
+    if (this.#action === 'trust') {
+      const at = cluster.masters[0]?.settings.trustRulesAt ?? consensus.canonical().head.number
+      master.settings.trustRulesAt = at
+      return master.process.killAndRestart(`is restarted with --trust-rules-at ${at}`)
+    }
+    offer.config = configNaming(this.fork)
+    const upgraded = this.naming === 'later' ? client : master
+    upgraded.process.killAndRestart(`is upgraded, and knows ${this.fork.key}`)
+  }
+}
+
+interface OperatorDeps {
+  readonly world: World
+  readonly consensus: Consensus
+  readonly cluster: Cluster
+}
+
+/** Reports whether a client has a source from which every block can be proven. */
+export function offersCompleteSource(offer: Offer | undefined, { change }: Fork): boolean {
+  if (offer === undefined || offer.lie !== undefined) return false
+  return offer.sources.some((name) => offers(offer, name) && (name !== 'tracer' || change !== 'secretCredit'))
+}
