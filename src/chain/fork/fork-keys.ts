@@ -8,8 +8,11 @@ import { FORK_KEY, type ScheduledFork } from './rules.ts'
 
 /** Sections whose plain numbers are parameters. In any other section, every integer may be a fork. */
 const PARAMETER_SECTIONS = new Set(['bor', 'optimism', 'clique', 'ethash', 'checkpoint'])
-/** Keys that never hold a fork, whatever their value: IDs, difficulties, and tables by block number. */
-const NO_FORK = /^(blobSchedule|reportedSince|\d+)$|I[dD]$|[dD]ifficulty$/
+/**
+ * Keys that never hold a fork, whatever their value: IDs, difficulties, tables by block number, and the light client
+ * settings that older versions of geth wrote.
+ */
+const NO_FORK = /^(blobSchedule|reportedSince|trustedCheckpoint(Oracle)?|\d+)$|I[dD]$|[dD]ifficulty$/
 /** From 2001 to 2286. No chain is expected to have a fork at such a block number. */
 const TIMESTAMPS = { from: 1e9, to: 1e10 }
 const DEPTH_MAX = 8
