@@ -147,8 +147,9 @@ export async function readPeerHello(
 async function connect(address: PeerAddress, { dialer, clock }: DialDeps, signal: AbortSignal) {
   const failed = new AbortController()
   const withTimeout = async <T>(work: Promise<T>): Promise<T> => {
-    const late = new Fault('peer/lost', `request to P2P port ${address.host}:${address.port} timed out`)
-    const timer = clock.after(TIMEOUT_MS, () => failed.abort(late))
+    const timer = clock.after(TIMEOUT_MS, () =>
+      failed.abort(new Fault('peer/lost', `request to P2P port ${address.host}:${address.port} timed out`)),
+    )
     try {
       return await work
     } catch (error) {

@@ -51,7 +51,11 @@ export function* proveClaims(
   const state = new PartialState(roots.before, nodes)
   const diffs: AccountDiff[] = []
   const missing = new KeySet()
-  for (const claim of claims) {
+  const addMissing = ({ address, slots }: AccountClaim) => missing.add(toHex(address), slots.keys())
+  // Before any node has been fetched, every lookup would hash its key and then throw.
+  const lacksRoot = nodes.get(roots.before) === undefined && !equalBytes(roots.before, EMPTY_ROOT)
+  if (lacksRoot) claims.forEach(addMissing)
+  for (const claim of lacksRoot ? [] : claims) {
     try {
       const diff = diffOfClaim(claim, state)
       if (lacksCode(diff))
@@ -59,7 +63,7 @@ export function* proveClaims(
       diffs.push(diff)
     } catch (error) {
       if (!(error instanceof MissingNode)) throw error
-      missing.add(toHex(claim.address), claim.slots.keys())
+      addMissing(claim)
     }
     yield
   }

@@ -73,7 +73,9 @@ export function descend(
     ]
   }
   const pairs: SubtreePair[] = []
+  const same = a instanceof Branch && b instanceof Branch ? a.sameChildren(b) : 0
   for (let nibble = 0; nibble < 16; nibble++) {
+    if (same & (1 << nibble)) continue
     const left = a && childOf(a, depth, nibble)
     const right = b && childOf(b, depth, nibble)
     if (left && right ? equalBytes(referenceOf(left), referenceOf(right)) : left === right) continue

@@ -98,6 +98,21 @@ export class Branch {
     this.#reference = undefined
   }
 
+  /** Returns a bit for each nibble at which both branches have the same unresolved child, or none. */
+  sameChildren(other: Branch): number {
+    const [ours, theirs] = [this.#rlp, other.#rlp]
+    let same = 0
+    for (let nibble = 0, at = payloadFrom(ours, 0), otherAt = payloadFrom(theirs, 0); nibble < 16; nibble++) {
+      const end = payloadTo(ours, at)
+      // An item begins with its length, so equal bytes are equal items.
+      for (let i = otherAt; at < end && ours[at] === theirs[i]; i++) at++
+      if (at === end) same |= 1 << nibble
+      at = end
+      otherAt = payloadTo(theirs, otherAt)
+    }
+    return same & ~(this.#decodedMask | other.#decodedMask)
+  }
+
   /** The nibble of the only child; undefined where there are more. */
   onlyNibble(): number | undefined {
     let only: number | undefined

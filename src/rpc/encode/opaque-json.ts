@@ -60,9 +60,9 @@ export function changesFrom(own: OwnJson, client: JsonObject, ignore: (name: str
     ignore(name)
     return false
   }
-  const set = Object.entries(client).filter(
-    ([name, value]) => !isSameJson(fieldOf(own.json, name), value) && isAllowed(name),
-  )
+  const set = Object.keys(client)
+    .filter((name) => !isSameJson(fieldOf(own.json, name), client[name]) && isAllowed(name))
+    .map((name) => [name, client[name]])
   const omit = Object.keys(own.json).filter((name) => !Object.hasOwn(client, name) && isAllowed(name))
   return { ...(set.length > 0 && { set: Object.fromEntries(set) }), ...(omit.length > 0 && { omit }) }
 }
@@ -71,6 +71,8 @@ export function changesFrom(own: OwnJson, client: JsonObject, ignore: (name: str
 export function isSameJson(one: unknown, other: unknown): boolean {
   if (one === other) return true
   if (typeof one !== 'object' || typeof other !== 'object' || one === null || other === null) return false
+  if (Array.isArray(one) && Array.isArray(other))
+    return one.length === other.length && one.every((value, i) => isSameJson(value, other[i]))
   const entries = Object.entries(one)
   return (
     Array.isArray(one) === Array.isArray(other) &&
