@@ -6,8 +6,6 @@
  *   --beside DIR   also measures the replica of another installed checkout
  *   --keep DIR     works in this new directory, and leaves the data directories and logs there
  */
-import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { gethVersionOf } from '#test/support/geth-version.ts'
 import { GETH, needs } from '#test/support/prerequisites.ts'
@@ -17,6 +15,7 @@ import { openBed } from './workload/bed.ts'
 import { Deployment } from './workload/deployment.ts'
 import { measureHeads } from './workload/heads.ts'
 import { isExecuting, LOADS } from './workload/requests.ts'
+import { createRunDir } from './workload/run-dir.ts'
 import { bundleCheckout, measureServing } from './workload/serving.ts'
 
 const PARTS = ['heads', ...LOADS, 'latency']
@@ -76,16 +75,6 @@ export const bench: Bench = {
       },
     }
   },
-}
-
-function createRunDir(kept: string | undefined): string {
-  if (kept !== undefined) {
-    mkdirSync(kept)
-    return resolve(kept)
-  }
-  const dir = mkdtempSync(join(tmpdir(), 'drover-workload-'))
-  process.once('exit', () => rmSync(dir, { recursive: true, force: true, maxRetries: 3 }))
-  return dir
 }
 
 function rounded(ratio: number | undefined): number | undefined {

@@ -59,7 +59,7 @@ export async function openBed(size: keyof typeof SIZES, log: (line: string) => v
 
 /** Starts a geth with default settings on a copy of the bed, in the empty directory `dir`. */
 export async function startNode(
-  bed: Bed,
+  bed: Pick<Bed, 'dir'>,
   dir: string,
   args: readonly string[],
 ): Promise<{ net: Devnet; node: GethNode }> {
@@ -77,22 +77,16 @@ async function build(
   const artifacts = await fetchArtifacts(join(scratch, 'packages'))
   const chain = new ChainBuilder(size.holders)
   const net = Devnet.open(scratch)
-  const leaves = await writeGenesis(net.genesisFile, chain.world, artifacts)
+  const leaves = await writeGenesis(net.genesisFile, { world: chain.world, artifacts })
   log(`initialising geth with ${leaves} accounts and slots`)
   const node = await addNode(net, ['--ipcdisable'])
   try {
     const pools = await chain.deploy(net, artifacts)
     log(`producing ${WIDE_BLOCKS} light blocks`)
     for (let i = 1; i < WIDE_BLOCKS; i++) await chain.produceLight(net)
-    const { hash: head, parentHash } = await chain.produceLight(net)
-    await net.setHead(node, head, { safe: parentHash, finalized: parentHash })
-    await node.stop()
-    // Otherwise geth would compact its database during the measurements.
-    execFileSync(GETH, ['db', 'compact', '--datadir', node.settings.dir], { stdio: 'pipe' })
-    copyDatabase(node.settings.dir, join(result, 'node0'))
+    await saveDatabase(net, await chain.produceLight(net), result)
 
     log(`producing ${size.fullBlocks} full blocks`)
-    await node.start()
     const nextBlocks: BuiltBlock[] = []
     for (let i = 0; i < size.fullBlocks; i++) nextBlocks.push(await chain.produceFull(net))
     const bed: Omit<Bed, 'dir'> = { ...chain.world, leaves, pools, nextBlocks }
@@ -103,7 +97,22 @@ async function build(
   }
 }
 
-function addNode(net: Devnet, args: readonly string[]): Promise<GethNode> {
+/** Copies the database of a devnet's only node, whose newest block is `head`, into the directory of a bed. */
+export async function saveDatabase(
+  net: Devnet,
+  { hash, parentHash }: BuiltBlock,
+  dir: string,
+): Promise<void> {
+  const node = net.nodes[0] as GethNode
+  await net.setHead(node, hash, { safe: parentHash, finalized: parentHash })
+  await node.stop()
+  // Otherwise geth would compact its database during the measurements.
+  execFileSync(GETH, ['db', 'compact', '--datadir', node.settings.dir], { stdio: 'pipe' })
+  copyDatabase(node.settings.dir, join(dir, 'node0'))
+  await node.start()
+}
+
+export function addNode(net: Devnet, args: readonly string[]): Promise<GethNode> {
   return net.addNode({
     kind: 'ordinary',
     args: ['--nat', 'none', '--http.api', 'eth,debug,testing', ...args],

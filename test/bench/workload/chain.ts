@@ -2,7 +2,7 @@
 import { getContractAddress, toFunctionSelector } from 'viem'
 import type { Hex } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
-import type { BuiltBlock, Devnet } from '#test/e2e/geth/devnet.ts'
+import type { BuildOptions, BuiltBlock, Devnet } from '#test/e2e/geth/devnet.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { type TransactionRequest, Wallet } from '#test/e2e/geth/wallet.ts'
 import type { Artifacts } from './artifacts.ts'
@@ -30,6 +30,8 @@ const SETUP_GAS = 16_000_000n
 
 export class ChainBuilder {
   readonly world: World
+  /** The blocks that `deploy` has produced. */
+  readonly setupBlocks: BuiltBlock[] = []
   readonly #deployer = new Wallet('deployer')
   readonly #traders = [
     this.#deployer,
@@ -54,7 +56,7 @@ export class ChainBuilder {
       const txs = await Promise.all(
         requests.map((request) => this.#deployer.sign({ gas: SETUP_GAS, ...request })),
       )
-      await produce(net, txs)
+      this.setupBlocks.push(await produce(net, txs))
     }
     // Token 0 stands in for WETH.
     const constructorArguments: Partial<Record<keyof Contracts, string>> = {
@@ -100,19 +102,22 @@ export class ChainBuilder {
 
   /** Produces a block of 10 transactions and about 330 logs, which is a cheap way to a long history. */
   async produceLight(net: Devnet): Promise<BuiltBlock> {
-    const txs = await this.#traffic(9)
+    const txs = await this.signTraffic(9)
     const logs = noise(this.world, below(this.#prng, 2 ** 32), 300)
     return produce(net, [...txs, await this.#deployer.sign({ ...logs, gas: 2_000_000n })])
   }
 
   /** Produces a block of 200 transactions, with about 17 M gas and 500 logs. */
   async produceFull(net: Devnet): Promise<BuiltBlock> {
-    return produce(net, await this.#traffic(200))
+    return produce(net, await this.signTraffic(200))
   }
 
-  #traffic(count: number): Promise<Hex[]> {
+  /** Signs the transactions of the next block. `overrides` apply to each of them. */
+  signTraffic(count: number, overrides: TransactionRequest = {}): Promise<Hex[]> {
     return Promise.all(
-      Array.from({ length: count }, () => this.#prng.pick(this.#traders).sign(this.#drawTransaction())),
+      Array.from({ length: count }, () =>
+        this.#prng.pick(this.#traders).sign({ ...this.#drawTransaction(), ...overrides }),
+      ),
     )
   }
 
@@ -138,8 +143,12 @@ function staticCall(
 }
 
 /** @throws if a transaction fails, because it would make the block cheaper than intended */
-async function produce(net: Devnet, txs: readonly Hex[]): Promise<BuiltBlock> {
-  const block = await net.produce({ txs })
+export async function produce(
+  net: Devnet,
+  txs: readonly Hex[],
+  options: BuildOptions = {},
+): Promise<BuiltBlock> {
+  const block = await net.produce({ ...options, txs })
   const receipts = (await nodeOf(net).rpc('eth_getBlockReceipts', block.hash)) as { status: Hex }[]
   const failed = receipts.findIndex(({ status }) => status !== '0x1')
   if (failed >= 0) throw new Error(`transaction ${failed} of block ${block.number} failed`)

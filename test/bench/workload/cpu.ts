@@ -78,7 +78,8 @@ export async function measureCpu(servers: readonly Server[], plan: CpuPlan): Pro
   }))
 }
 
-async function runTurn(
+/** Sends the requests to one server, and measures its processes until they are idle. */
+export async function runTurn(
   { server, url, pids }: Server,
   bodies: readonly string[],
   connections: number,

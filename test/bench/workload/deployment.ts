@@ -4,27 +4,21 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Source } from '#chain/block/frame.ts'
-import { readAll } from '#cli/feed/read-all.ts'
-import { feedOpener } from '#cli/shared/feed.ts'
-import { decodeFrame } from '#feed/codec/frame.ts'
-import { decodeRecord } from '#feed/codec/record.ts'
-import { createZstd } from '#io/node/compress/zstd.ts'
-import { concatBytes } from '#lib/bytes.ts'
 import { SYNC_PROGRESS_METRIC } from '#test/e2e/geth/attached/pool.ts'
 import { type BuiltBlock, type Devnet, DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
-import { NO_SECURITY } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { untilLinked } from '#test/support/wait-for-links.ts'
 import { type Bed, startNode } from './bed.ts'
-import { checkFrames, type PublishedFrame } from './compare.ts'
+import { checkFrames } from './compare.ts'
+import { FrameReader } from './frame-reader.ts'
 
-/** How a master proves a block: with a witness from its node, or on its own store. */
-export type Path = 'witness' | 'local'
+/** How a master proves a block: with a witness from its node, on its own store, or without rules by a walk. */
+export type Path = 'witness' | 'local' | 'walk'
 
-const SOURCE_OF = { witness: 'witness', local: 'execute' } satisfies Record<Path, Source>
+const SOURCE_OF = { witness: 'witness', local: 'execute', walk: 'walk' } satisfies Record<Path, Source>
 const FULL_SPEED = ['--sync-duty-cycle', '100', '--min-free-disk', '0']
 const NO_CACHE = ['--cache-size', '0']
 /** One epoch. On mainnet, the finalized block is at least two behind. */
@@ -39,7 +33,7 @@ export interface Member {
   readonly url: string
 }
 
-/** A replica, and a gateway in front of it. Neither caches results. */
+/** A replica, and a gateway in front of it. By default, neither caches results. */
 export interface Servers {
   readonly replica: Member
   readonly gateway: Member
@@ -98,6 +92,7 @@ export class Deployment {
       '--client',
       `ipc:${this.node.ipc}`,
       ...proving,
+      ...(this.path === 'walk' ? ['--chain', this.#writeConfigWithoutRules()] : []),
       '--port',
     ])
     this.masters.push(master)
@@ -108,14 +103,15 @@ export class Deployment {
    * Adds a replica and its gateway, and waits until they serve the head from the full state.
    *
    * @param options.history whether the replica also backfills the bed's blocks
+   * @param options.cache whether they keep their default caches
    * @param options.project the directory of another checkout to run them from
    */
   async addServers(
     id: string,
-    options: { readonly history?: boolean; readonly project?: string } = {},
+    options: { readonly history?: boolean; readonly cache?: boolean; readonly project?: string } = {},
   ): Promise<Servers> {
-    const { history = false, project } = options
-    const masters = ['--masters', this.#link('m1'), ...NO_CACHE]
+    const { history = false, cache = false, project } = options
+    const masters = ['--masters', this.#link('m1'), ...(cache ? [] : NO_CACHE)]
     const sync = ['--state-sync', ...FULL_SPEED, ...(history ? ['--block-history', 'all'] : [])]
     const [replica, gateway] = await Promise.all([
       this.#start(id, ['replica', ...this.#memberFlags(id), ...masters, ...sync, '--port'], project),
@@ -180,25 +176,9 @@ export class Deployment {
 
   /** @throws unless all frames on the feed have the level `root`, and those of `blocks` are from this path */
   async checkFeed(blocks: readonly BuiltBlock[]): Promise<void> {
-    const log = await feedOpener(this.#link('feed'), NO_SECURITY, {
-      chainId: DEVNET_CHAIN_ID,
-      mayCreate: false,
-    })()
-    await using _closing = { [Symbol.asyncDispose]: () => log.close() }
-    const frames: PublishedFrame[] = []
-    const partsOf = new Map<string, Uint8Array[]>()
-    await readAll(log, 'records checked', (records) => {
-      for (const { producer, body } of records.map(({ bytes }) => decodeRecord(bytes))) {
-        if (body.kind !== 'framePart') continue
-        const parts = [...(body.index === 0 ? [] : (partsOf.get(producer) ?? [])), body.bytes]
-        partsOf.set(producer, parts)
-        if (parts.length < body.count) continue
-        const { level, source } = decodeFrame(concatBytes(...parts), createZstd())
-        frames.push({ number: body.block.number, level, source })
-      }
-    })
+    await using feed = await FrameReader.open(this.#link('feed'))
     checkFrames(
-      frames,
+      await feed.read(),
       blocks.map(({ number }) => number),
       SOURCE_OF[this.path],
     )
@@ -225,6 +205,13 @@ export class Deployment {
     this.#members.push(member)
     await process.start(WAIT_MS)
     return member
+  }
+
+  /** Writes the config of a chain for which no release has rules, and returns its path. */
+  #writeConfigWithoutRules(): string {
+    const path = join(this.#net.dir, 'chain.json')
+    writeFileSync(path, JSON.stringify({ chainId: DEVNET_CHAIN_ID, parlia: {} }))
+    return path
   }
 
   #memberFlags(id: string): string[] {

@@ -3,7 +3,7 @@ import { createWriteStream } from 'node:fs'
 import { pipeline } from 'node:stream/promises'
 import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import { createPrng, type Prng } from '#lib/prng.ts'
-import { genesisJson, toHex as quantity } from '#test/e2e/geth/devnet.ts'
+import { type Alloc, genesisJson, toHex as quantity } from '#test/e2e/geth/devnet.ts'
 import '#test/support/wasm.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import type { Artifacts } from './artifacts.ts'
@@ -17,12 +17,20 @@ const IMPLEMENTATION_SLOT = '0x360894a13ba1a3210667c828492db98dca3e2076cc3735a92
 const IMPLEMENTATION = addressOf('implementation')
 const PLENTY = 10n ** 30n
 
-/** Writes the genesis file piece by piece, because it has hundreds of megabytes. Returns the number of accounts and slots. */
-export async function writeGenesis(path: string, world: World, artifacts: Artifacts): Promise<number> {
+/**
+ * Writes the genesis file piece by piece, because it has hundreds of megabytes. Returns the number of accounts and slots.
+ *
+ * @param base the genesis to which the workload's accounts are added
+ */
+export async function writeGenesis(
+  path: string,
+  { world, artifacts }: { readonly world: World; readonly artifacts: Artifacts },
+  base = genesisJson({}),
+): Promise<number> {
   const prng = createPrng('genesis')
-  const { alloc, ...fields } = genesisJson({
-    [IMPLEMENTATION]: { balance: '0x0', nonce: '0x1', code: artifacts.token },
-  })
+  const { alloc: system, ...fields } = base
+  const implementation = { balance: '0x0', nonce: '0x1', code: artifacts.token }
+  const alloc = { ...(system as Alloc), [IMPLEMENTATION]: implementation }
   let leaves = 0
   const account = (address: Hex, balance: bigint): string => {
     leaves++

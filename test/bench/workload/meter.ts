@@ -5,7 +5,7 @@ import { coarseCpuSeconds } from '#test/bench/pinned-process.ts'
 
 /** The most by which the difference of two coarse readings exceeds the true time. */
 const COARSE_ERROR_MS = 20
-const IDLE = { windowMs: 20, coreShareMax: 0.15, windows: 2, waitMsMax: 5_000 }
+const IDLE = { windowMs: 20, coreShareMax: 0.15, windows: 2 }
 const MEMORY_SAMPLE_MS = 20
 
 /** Returns a function that gives the milliseconds of CPU time that the processes have used since this call. */
@@ -23,9 +23,9 @@ export function startCpuMeter(pids: readonly number[]): () => number {
   }
 }
 
-/** Waits until the processes have finished their background work, such as garbage collection, or for 5 s. */
-export async function untilIdle(pids: readonly number[]): Promise<void> {
-  const endMs = performance.now() + IDLE.waitMsMax
+/** Waits until the processes have finished their background work, such as garbage collection, or for `waitMsMax`. */
+export async function untilIdle(pids: readonly number[], waitMsMax = 5_000): Promise<void> {
+  const endMs = performance.now() + waitMsMax
   for (let idle = 0; idle < IDLE.windows && performance.now() < endMs; ) {
     const usedMs = startCpuMeter(pids)
     await sleep(IDLE.windowMs)

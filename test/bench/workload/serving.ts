@@ -131,7 +131,8 @@ function replicaOf({ replica }: Servers): Server {
   return { server: replica.id, url: replica.url, pids: [pidOf(replica)] }
 }
 
-async function targetsOf({ node, blocks }: Deployment, bed: Bed, count: number): Promise<Targets> {
+/** Returns what requests can refer to, in the newest `count` blocks. */
+export async function targetsOf({ node, blocks }: Deployment, bed: Bed, count: number): Promise<Targets> {
   const recent = blocks.slice(-count)
   const fetched = await Promise.all(recent.map(({ hash }) => node.rpc('eth_getBlockByHash', hash, false)))
   const transactions = (fetched as { transactions: Hex[] }[]).flatMap((block) => block.transactions)
