@@ -110,7 +110,8 @@ export class RulesTrust {
     // `--trust-rules-at` would cover them all, so the newest are named too.
     const named = unknown.filter((_, i) => i === 0 || i >= unknown.length - 3).map(describeFork)
     if (named.length > 0) return `this release does not know the fork ${named.join(', nor ')}`
-    if (failure !== undefined) return `block ${failure.number} is valid, but failed execution`
+    if (failure !== undefined && !this.#isBeforeCause(config, block, failure))
+      return `block ${failure.number} is valid, but failed execution`
     if (untested === undefined) return undefined
     return `the rules of the fork ${describeFork(untested)} have never run against a real client`
   }
@@ -170,6 +171,17 @@ export class RulesTrust {
         hasReached(block, known) &&
         !hasReached(activation, known) &&
         !/^(bpo\d|eip170|mergeNetsplit)/.test(known.key),
+    )
+  }
+
+  /**
+   * Returns whether a reorg has undone the unknown fork that explains a failure, and `block` continues the blocks
+   * that were proven under trusted rules.
+   */
+  #isBeforeCause({ unknownForks }: ChainConfig, block: ChainPoint, failure: FailedBlock): boolean {
+    return (
+      block.number <= (this.#proven?.number ?? -1) + 1 &&
+      unknownForks.some((fork) => hasReached(failure, fork) && !hasReached(block, fork))
     )
   }
 

@@ -422,7 +422,8 @@ function cluster(node: Node, first = node.config, records = new Map<string, Rule
       assert.equal(ours, theirs)
       return 'trusted'
     }
-    return { next, matched: () => tracker.untrusted()?.matched, head: () => number }
+    const undo = (blocks: number): void => void (number -= blocks)
+    return { next, undo, matched: () => tracker.untrusted()?.matched, head: () => number }
   }
 }
 
@@ -453,6 +454,20 @@ test('an unknown fork ends the trust until the operator declares it, and a failu
     await start('m1', at).next(T + 16, 'failed')
     for (const id of ['m1', 'm3']) assert.notEqual(await start(id, at).next(T + 17), 'trusted')
     assert.equal(await start('m1', counting.head()).next(T + 18), 'trusted')
+  }
+})
+
+test('a reorg that undoes an unknown fork restores the trust, unless a block had failed before that fork', async () => {
+  for (const outcome of ['matched', 'failed'] as const) {
+    const config = { ...PRAGUE, moonTime: T + 10 }
+    const master = cluster({ config, own: config, now: T })('m1')
+    await master.next(T + 1)
+    await master.next(T + 2, outcome)
+    await master.next(T + 10, 'failed')
+    master.undo(1)
+    for (const timestamp of [T + 3, T + 4])
+      assert.match(await master.next(timestamp), outcome === 'matched' ? /^trusted/ : /failed execution/)
+    assert.match(await master.next(T + 10), /does not know/)
   }
 })
 
