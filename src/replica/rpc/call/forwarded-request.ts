@@ -17,7 +17,7 @@ import { blockSelector, hash32, LATEST, type Tag } from '#rpc/decode/params.ts'
 import { toClientParams } from '#rpc/dialect/client-params.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { type Method, methodOf } from '#rpc/method-table.ts'
-import type { RpcContext } from '#replica/rpc/view/rpc-context.ts'
+import { isUnsetFinalityTag, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
 
 export const BY_TRANSACTION = /^(debug_traceTransaction|trace_(transaction|get|replayTransaction))$/
 export const BY_BLOCK_HASH = /^debug_(traceBlockByHash|intermediateRoots)$/
@@ -31,6 +31,14 @@ type View = Pick<RpcContext, 'head' | 'snapshot'>
  */
 export function plainRequest({ idText, method, params }: Call): string {
   return JSON.stringify({ jsonrpc: '2.0', id: JSON.parse(idText) as unknown, method, params })
+}
+
+/** Returns the tag that a call selects if no block has it yet. Pinning would turn it into block 0. */
+export function unsetTagOf({ method, params }: Call, view: View): Tag | undefined {
+  const block = methodOf(method)?.block
+  if (block === undefined || block.by === 'range' || !Array.isArray(params)) return undefined
+  const selector = params[block.index] == null ? LATEST : blockSelector(params[block.index], block.index)
+  return selector.kind === 'tag' && isUnsetFinalityTag(view, selector) ? selector.tag : undefined
 }
 
 /** Serializes a call in a form that all clients read alike, with its block parameter pinned to the served chain. */

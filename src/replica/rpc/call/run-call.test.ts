@@ -8,7 +8,7 @@ import { silent } from '#io/logger.ts'
 import { toHex } from '#lib/bytes.ts'
 import { unpaced } from '#lib/pace.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
-import { METHODS } from '#rpc/method-table.ts'
+import { METHODS, methodOf } from '#rpc/method-table.ts'
 import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 import { openStore } from '#store/open-store.ts'
 import { inSnapshot } from '#store/store.ts'
@@ -119,6 +119,16 @@ test('at a block without rules, exactly the methods that run code or apply a fee
     const params = given.map((value) => named.get(value) ?? value)
     assert.equal(without.outcome(method, ...params), expected, method)
     assert.notEqual(withRules.outcome(method, ...params), 'no_rules', method)
+  }
+})
+
+test('a call at a tag that no block has yet is not forwarded as a call at block 0', () => {
+  const { outcome } = replica([4, 5])
+  for (const [method, [expected, ...given]] of Object.entries(OUTCOMES)) {
+    const block = methodOf(method)?.block
+    if (expected !== 'no_rules' || block === undefined || block.by === 'range') continue
+    const params = Object.assign([...given], { [block.index]: 'finalized' })
+    assert.equal(outcome(method, ...params), 'answered-32000', method)
   }
 })
 

@@ -38,7 +38,13 @@ import {
   findNumber,
   headerAt,
 } from '#replica/rpc/view/rpc-context.ts'
-import { BY_BLOCK_HASH, BY_TRANSACTION, forwardedRequest, plainRequest } from './forwarded-request.ts'
+import {
+  BY_BLOCK_HASH,
+  BY_TRANSACTION,
+  forwardedRequest,
+  plainRequest,
+  unsetTagOf,
+} from './forwarded-request.ts'
 import { type Handler, isResumable, type Methods, type Result } from './handler.ts'
 import { requireRules } from '#replica/rpc/view/block-rules.ts'
 import { passThroughRequest } from './pass-through.ts'
@@ -138,6 +144,10 @@ export function* runCallInSteps(
       return passThrough(withSettings(call, context), traced, error.error, context)
     }
     if (error instanceof ForwardRequired) {
+      // A handler may forward a call before it has resolved the block.
+      const unset = unsetTagOf(call, context)
+      if (unset !== undefined)
+        return failure(call, { code: CODE.server, message: `${unset} block not found` })
       const isOwn = methodOf(call.method)?.forwarded === false
       const { need } = error
       const fallback = isUnfetchable(error, context) ? NO_MASTERS : error.fallback
