@@ -8,14 +8,15 @@
  */
 import { spawnSync } from 'node:child_process'
 import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs'
-import { join } from 'node:path'
-import { GETH_PACKAGE, GETH_VERSION, gethVersionOf } from '#test/support/geth-version.ts'
+import { dirname, join } from 'node:path'
+import { GETH_PACKAGE, GETH_VERSION, gethVersionOf, OLD_GETH_VERSION } from '#test/support/geth-version.ts'
 import { readFlags } from './flags.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 const LATEST = join(ROOT, '.latest')
 const COPY = join(LATEST, 'drover')
 const GETH = join(LATEST, 'bin', 'geth')
+const OLD_GETH = join(LATEST, 'old', 'geth')
 const PACKAGES = {
   anvil: `@foundry-rs/anvil-${process.platform}-${process.arch === 'x64' ? 'amd64' : process.arch}`,
   viem: 'viem',
@@ -59,6 +60,16 @@ const CHECKS: readonly Check[] = [
     what: 'the differential test',
     command: tests('test/e2e/geth/differential.e2e.test.ts'),
   },
+  {
+    programs: ['geth'],
+    what: `an upgrade from ${OLD_GETH_VERSION} under a running cluster`,
+    command: tests('test/e2e/chains/geth-upgrade.e2e.test.ts'),
+  },
+  {
+    programs: ['geth'],
+    what: 'forks that Drover does not know',
+    command: tests('test/e2e/chains/across-forks.e2e.test.ts'),
+  },
   { programs: ['anvil'], what: 'an attached cluster', command: tests('test/e2e/cli/dev-node.e2e.test.ts') },
   { programs: ['anvil'], what: 'the chain of drover dev', command: tests('test/smoke/dev.test.ts') },
   { programs: ['viem'], what: 'the types of the transport', command: typeCheck('clients/viem.ts') },
@@ -86,7 +97,10 @@ copySources()
 const verdicts = CHECKS.map(({ programs, what, command }) => {
   const name = `${programs.map((program) => `${program} ${newest[program]}`).join(' and ')}: ${what}`
   console.log(`\n=== ${name}`)
-  return { name, isPassed: run(command, COPY, { GETH, DROVER_TEST_REQUIRE: 'geth,anvil' }) }
+  return {
+    name,
+    isPassed: run(command, COPY, { GETH, OLD_GETH, DROVER_TEST_REQUIRE: 'geth,old-geth,anvil' }),
+  }
 })
 console.log()
 for (const { name, isPassed } of verdicts) console.log(`${isPassed ? 'ok  ' : 'FAIL'} ${name}`)
@@ -95,9 +109,11 @@ process.exitCode = verdicts.every(({ isPassed }) => isPassed) ? 0 : 1
 function install(): void {
   rmSync(LATEST, { recursive: true, force: true })
   mkdirSync(LATEST)
-  console.log('building the newest geth (about two minutes, unless Go has cached it)')
-  if (!run(['go', 'install', `${GETH_PACKAGE}@latest`], LATEST, { GOBIN: join(LATEST, 'bin') }))
-    exitUninstalled('geth')
+  for (const [version, path] of Object.entries({ latest: GETH, [`v${OLD_GETH_VERSION}`]: OLD_GETH })) {
+    console.log(`building geth@${version} (about two minutes, unless Go has cached it)`)
+    if (!run(['go', 'install', `${GETH_PACKAGE}@${version}`], LATEST, { GOBIN: dirname(path) }))
+      exitUninstalled(`geth@${version}`)
+  }
   // Hoisted dependencies of these packages, such as ws, would replace Drover's own.
   const flags = [
     '--prefix',
@@ -112,7 +128,7 @@ function install(): void {
 }
 
 function exitUninstalled(program: string): never {
-  console.error(`FAIL ${program}: cannot install the newest release`)
+  console.error(`FAIL ${program}: cannot install it`)
   process.exit(1)
 }
 

@@ -6,6 +6,7 @@
  *   --system      also installs Chromium and Prometheus with apt-get, which needs root
  *   --libraries   also installs the client libraries and tools that `npm run test:chaos` runs
  *   --programs    installs only geth and the programs that `npm run test:programs` runs
+ *   --old-geth    also builds an older geth, which a test replaces under a running cluster
  *   --op-stack    also builds op-geth, and installs the OP Stack's extension of ethers
  *   --op-revm     also builds the program that runs op-revm for the tests of Karst, which needs Rust
  *   --s3          also builds versitygw, an S3 server for the snapshot tests
@@ -14,9 +15,8 @@ import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
-import { GETH_PACKAGE, GETH_VERSION, gethVersionOf } from '#test/support/geth-version.ts'
+import { GETH_PACKAGE, GETH_VERSION, gethVersionOf, OLD_GETH_VERSION } from '#test/support/geth-version.ts'
 
-const GETH = `${GETH_PACKAGE}@v${GETH_VERSION}`
 const OP_GETH = 'github.com/ethereum-optimism/op-geth v1.101702.3'
 const OP_LIBRARIES = ['@eth-optimism/sdk@3.3.3', 'ethers@5.8.0']
 const ETCD = { module: 'go.etcd.io/etcd/server/v3', version: 'v3.6.7' }
@@ -58,6 +58,7 @@ const { values } = parseArgs({
     system: { type: 'boolean' },
     libraries: { type: 'boolean' },
     programs: { type: 'boolean' },
+    'old-geth': { type: 'boolean' },
     'op-stack': { type: 'boolean' },
     'op-revm': { type: 'boolean' },
     s3: { type: 'boolean' },
@@ -65,7 +66,8 @@ const { values } = parseArgs({
 })
 if (values.system) setUpSystem()
 const peers = resolve('.peers')
-setUpGeth(join(peers, 'bin'))
+setUpGeth(join(peers, 'bin'), GETH_VERSION)
+if (values['old-geth']) setUpGeth(join(peers, 'old'), OLD_GETH_VERSION)
 if (values.programs) setUpPrograms(join(peers, 'programs'))
 else {
   setUpEtcd(join(peers, 'etcd'), join(peers, 'bin', 'etcd'))
@@ -102,15 +104,15 @@ function setUpSystem(): void {
   if (apt('update')) apt('install', '-y', '--no-install-recommends', ...wanted)
 }
 
-function setUpGeth(bin: string): void {
+function setUpGeth(bin: string, version: string): void {
   const installed = gethVersionOf(join(bin, 'geth'))
-  if (installed === GETH_VERSION) return console.log('geth is already installed')
+  if (installed === version) return console.log(`geth ${version} is already installed`)
   if (installed !== undefined) console.log(`replacing geth ${installed}`)
   mkdirSync(bin, { recursive: true })
-  console.log(`building ${GETH} (about two minutes)`)
+  console.log(`building geth ${version} (about two minutes)`)
   run(
     'go',
-    ['install', GETH],
+    ['install', `${GETH_PACKAGE}@v${version}`],
     { GOBIN: bin },
     'geth was not built: `go` is not on the PATH. Install Go 1.24 or newer',
   )

@@ -60,7 +60,7 @@ export async function startCluster(options: {
   readonly isAttached?: boolean
   /** Gives the replicas `--masters`, as those of an attached cluster always have. */
   readonly linksReplicas?: boolean
-  /** The directory of another release to run masters and replicas from. */
+  /** The directory of another release to run all processes from. */
   readonly release?: string
   readonly masters?: number
   readonly replicas?: number
@@ -141,8 +141,7 @@ export async function startCluster(options: {
     ...(options.gatewayOptions ?? []),
   )
   const all = [gateway, ...replicas.map((replica) => replica.process), ...masters, feed]
-  if (options.release !== undefined)
-    for (const one of [...masters, ...replicas.map(({ process }) => process)]) one.from(options.release)
+  if (options.release !== undefined) for (const one of all) one.from(options.release)
 
   const stop = async (): Promise<void> => {
     for (const process of all) await process.stop()

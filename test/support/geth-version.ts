@@ -3,6 +3,8 @@ import { spawnSync } from 'node:child_process'
 
 /** `npm run test:latest` shows what a newer release would change. */
 export const GETH_VERSION = '1.17.11'
+/** The release that one test replaces under a running cluster. Its configs have no `eip170Block` yet. */
+export const OLD_GETH_VERSION = '1.17.8'
 export const GETH_PACKAGE = 'github.com/ethereum/go-ethereum/cmd/geth'
 
 /** Returns the release of a geth binary, such as `1.17.11`, or undefined if it does not run. */

@@ -24,6 +24,7 @@ export const ETCD = join(root, '.peers', 'bin', 'etcd')
 export const OP_REVM = join(root, '.peers', 'bin', 'op-revm-oracle')
 export const VERSITYGW = join(root, '.peers', 'bin', 'versitygw')
 export const GETH = process.env['GETH'] ?? join(root, '.peers', 'bin', 'geth')
+export const OLD_GETH = process.env['OLD_GETH'] ?? join(root, '.peers', 'old', 'geth')
 /** A reth binary. No registry has one, so most tests that can use it fall back to a stand-in (docs/testing.md). */
 export const RETH = process.env['DROVER_RETH'] ? resolve(process.env['DROVER_RETH']) : undefined
 
@@ -58,6 +59,7 @@ export function anvilPath(): string | undefined {
 
 const isInstalled: Record<Program, () => boolean> = {
   geth: () => existsSync(GETH),
+  'old-geth': () => existsSync(OLD_GETH),
   'reth-binary': () => RETH !== undefined && existsSync(RETH),
   'op-geth': () => existsSync(join(OP_STACK, '.done')),
   'op-revm': () => existsSync(OP_REVM),
@@ -74,6 +76,7 @@ const isInstalled: Record<Program, () => boolean> = {
 }
 const remedy: Record<Program, string> = {
   geth: 'geth is not installed: npm run setup:peers',
+  'old-geth': 'the older geth is not installed: npm run setup:peers -- --old-geth',
   'reth-binary': 'DROVER_RETH does not name a reth binary: see docs/testing.md',
   'op-geth': 'op-geth is not installed: npm run setup:peers -- --op-stack',
   'op-revm': 'op-revm is not installed: npm run setup:peers -- --op-revm',
@@ -93,6 +96,7 @@ export type Need = Program | Suite
 
 type Program =
   | 'geth'
+  | 'old-geth'
   | 'reth-binary'
   | 'op-geth'
   | 'op-revm'

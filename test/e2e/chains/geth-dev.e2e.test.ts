@@ -6,16 +6,17 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
+import { startAttached } from '#test/support/attached-cluster.ts'
 import { startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { GETH, needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
+import { routed, untilCallsRun } from './route-probe.ts'
 
 const WAIT_MS = 120_000
-/** Returns NUMBER. */
-const CALL = { jsonrpc: '2.0', id: 1, method: 'eth_call', params: [{ data: '0x435f5260205ff3' }] }
+const RECIPIENT = `0x${'11'.repeat(20)}`
 
 test(
   'beside geth --dev, the node serves calls until the operator trusts the rules',
@@ -36,7 +37,7 @@ test(
     writeFileSync(genesisFile, execFileSync(GETH, ['--dev', 'dumpgenesis']))
     writeFileSync(configFile, '{}')
     const [from] = (await waitFor('geth', WAIT_MS, () => result(node, 'eth_accounts', []))) as string[]
-    await result(node, 'eth_sendTransaction', [{ from, to: `0x${'11'.repeat(20)}`, value: '0x1' }])
+    await result(node, 'eth_sendTransaction', [{ from, to: RECIPIENT, value: '0x1' }])
     const cluster = await startCluster({
       client: `ipc:${socket}`,
       genesisFile,
@@ -51,25 +52,8 @@ test(
       writeFileSync(configFile, JSON.stringify(options))
       await master.start()
     }
-    const callsRunAt = (where: 'node' | 'replica') =>
-      waitFor(`calls at the ${where}`, WAIT_MS, async () => {
-        const request = {
-          method: 'POST',
-          headers: { 'content-type': 'application/json' },
-          body: JSON.stringify(CALL),
-        }
-        const response = await fetch(gateway.url, request)
-        const header = (name: string) => response.headers.get(name)
-        assert.equal(
-          Number(((await response.json()) as { result: string }).result),
-          Number(header('x-block-number')),
-        )
-        assert.deepEqual(
-          [header('x-drover-forwarded'), header('x-drover-condition')],
-          where === 'node' ? ['1', 'fork/no-rules'] : [null, null],
-        )
-        return true
-      })
+    const callsRunAt = (by: 'node' | 'replica') =>
+      untilCallsRun(gateway.url, { by, condition: by === 'node' ? 'fork/no-rules' : null })
 
     await callsRunAt('node')
     assert.match(
@@ -98,5 +82,17 @@ test(
     await callsRunAt('replica')
     await restartWith({})
     await callsRunAt('node')
+    await cluster.stop()
+
+    // `drover dev` needs no option either, although this geth has no P2P port to sync the state from.
+    const dev = await startAttached({
+      client: `ipc:${socket}`,
+      isRight: async (url) => (await result(url, 'eth_getBalance', [RECIPIENT, 'latest'])) === '0x1',
+      firstResponseMsMax: WAIT_MS,
+    })
+    await using _dev = { [Symbol.asyncDispose]: dev.stop }
+    const number = Number(await result(node, 'eth_blockNumber')) + 2
+    await untilCallsRun(dev.url, { by: 'node', condition: 'fork/no-rules', number })
+    assert.equal((await routed(dev.url, 'eth_getBlockReceipts', ['latest'])).by, 'replica')
   },
 )

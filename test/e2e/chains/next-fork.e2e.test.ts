@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
-import { makeRelease } from '#test/e2e/cluster/later-release.ts'
+import { makeReleaseBefore } from '#test/e2e/cluster/later-release.ts'
 import { compareChains } from '#test/e2e/geth/compare.ts'
 import { Devnet } from '#test/e2e/geth/devnet.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
@@ -12,6 +12,7 @@ import { startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { rpcCall, result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
+import { untilLinked } from '#test/support/wait-for-links.ts'
 import { waitFor } from '#test/support/wait.ts'
 
 const PROJECT = join(import.meta.dirname, '..', '..', '..')
@@ -38,7 +39,7 @@ test(
       genesisFile: net.genesisFile,
       isAttached: true,
       replicas: 1,
-      release: await releaseBeforeAmsterdam(join(net.dir, 'release')),
+      release: await makeReleaseBefore('amsterdam', join(net.dir, 'release')),
     })
     await using _ = { [Symbol.asyncDispose]: cluster.stop }
     const { master, gateway, operators } = cluster
@@ -93,23 +94,19 @@ test(
     await upgrade(replica.process)
     await serves(8, null)
     assert.equal(Number(await result(replica.url, 'eth_estimateGas', TO_SELF)), 12_000)
-    await compareChains(node, replica.url, 1, 8)
+    await compareChains(node, replica.url, 1, 7)
+
+    // The old replica stored block 8 with unknown parts and without the client's JSON, so the node serves it.
+    await master.start()
+    await untilLinked(gateway.url)
+    await compareChains(node, gateway.url, 8, 8)
 
     // Under the right rules, the probes of every opcode and precompile raise no false alarm.
-    await master.start()
     const compared = ['--client', node.http, '--gateway', gateway.url]
     const { output } = await DroverProcess.run('compare', '--untrusted-rules', ...compared)
     assert.match(output, /restart the masters with --trust-rules-at 8\./)
   },
 )
-
-/** Builds a release that does not know Amsterdam: this source with the fork's key and one of its addresses replaced. */
-function releaseBeforeAmsterdam(folder: string): Promise<string> {
-  const files = ['schedule', 'blob-schedule', 'reported-names'].map((name) => `chain/ethereum/${name}.ts`)
-  return makeRelease(folder, files, (text) =>
-    text.replaceAll('amsterdamTime', 'not$&').replace(/(BUILDER_DEPOSIT\w+', '0x)00/, '$1ff'),
-  )
-}
 
 function schedule({ genesisFile }: Devnet, amsterdamTime: number | undefined): void {
   const genesis = JSON.parse(readFileSync(genesisFile, 'utf8')) as { config: object }

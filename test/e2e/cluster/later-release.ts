@@ -14,30 +14,64 @@ const NEWEST = /(?<=const NEWEST = \{)[^}]*/
  * @param releases how many releases later; each raises every version by one
  */
 export function makeLaterRelease(folder: string, releases: number): Promise<string> {
-  return makeRelease(folder, ['net/versions.ts'], (text) =>
-    text.replace(NEWEST, (table) =>
-      table.replaceAll(/\d+/g, (version) => String(Number(version) + releases)),
+  const raise = (text: string): string =>
+    text.replace(NEWEST, (table) => table.replaceAll(/\d+/g, (version) => String(Number(version) + releases)))
+  return makeRelease(folder, [['net/versions.ts', raise]])
+}
+
+/** For each file below src/, the text that a fork has added to it. */
+type Additions = Readonly<Record<string, RegExp>>
+
+/** The keys of each fork, its rules, its addresses in `eth_config` and its header fields. The newest fork is first. */
+const FORK_ADDITIONS = {
+  amsterdam: {
+    'chain/ethereum/schedule.ts': /\['amsterdamTime', 'amsterdam'\],/,
+    'chain/ethereum/blob-schedule.ts': /'amsterdamTime',/,
+    'chain/ethereum/reported-names.ts': /\['amsterdam',.*/g,
+    'chain/fork/reported-rules.ts': /, 'amsterdam'/,
+    'evm/environment.ts': /amsterdam: SPEC.*/,
+    'chain/header/header-rlp.ts': /\{ name: '(blockAccessListHash|slotNumber)'.*/g,
+    'chain/header/header-json.ts': /, '(blockAccessListHash|slotNumber)'/g,
+    'rpc/encode/new-head.ts': /, '(blockAccessListHash|slotNumber)'/g,
+    'master/source/choose-rules.ts': /\['amsterdam', 'blockAccessListHash'\],/,
+  },
+  osaka: {
+    'chain/ethereum/schedule.ts': /\['osakaTime', 'osaka'\],/,
+    'chain/ethereum/blob-schedule.ts': /'(osaka|bpo\d)Time',/g,
+    'chain/ethereum/reported-names.ts': /\['osaka',.*/,
+    'chain/fork/reported-rules.ts': /, 'osaka'/,
+    'evm/environment.ts': /osaka: SPEC.*/,
+  },
+} satisfies Record<string, Additions>
+export type RemovableFork = keyof typeof FORK_ADDITIONS
+
+/** Writes a release that knows neither `fork` nor any later one into `folder`, which must not exist. */
+export function makeReleaseBefore(fork: RemovableFork, folder: string): Promise<string> {
+  const count = Object.keys(FORK_ADDITIONS).indexOf(fork) + 1
+  const forks: Additions[] = Object.values(FORK_ADDITIONS).slice(0, count)
+  return makeRelease(
+    folder,
+    forks.flatMap((additions) =>
+      Object.entries(additions).map(([file, added]) => [file, (text) => text.replace(added, '')] as Edit),
     ),
   )
 }
 
+/** A path below src/, and the change to that file. */
+type Edit = readonly [file: string, change: (text: string) => string]
+
 /**
  * Writes a modified release into `folder`, which must not exist.
  *
- * @param files the files to change, as paths below src/
- * @throws if `change` leaves one of them unchanged
+ * @throws if an edit leaves its file unchanged
  */
-export async function makeRelease(
-  folder: string,
-  files: readonly string[],
-  change: (text: string) => string,
-): Promise<string> {
+async function makeRelease(folder: string, edits: readonly Edit[]): Promise<string> {
   const source = join(folder, 'src')
   mkdirSync(folder)
   cpSync(join(ROOT, 'src'), source, { recursive: true, filter: (path) => !path.endsWith('.test.ts') })
   for (const name of ['package.json', 'tsconfig.json']) cpSync(join(ROOT, name), join(folder, name))
   for (const name of ['node_modules', 'crates']) symlinkSync(join(ROOT, name), join(folder, name))
-  for (const file of files) {
+  for (const [file, change] of edits) {
     const text = readFileSync(join(source, file), 'utf8')
     if (change(text) === text) throw new Error(`src/${file} has nothing to change`)
     writeFileSync(join(source, file), change(text))

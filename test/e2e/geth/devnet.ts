@@ -68,11 +68,22 @@ export interface BlockProducer {
 /** The status of engine_newPayload. SYNCING: the node does not know the parent. */
 export type PayloadStatus = 'VALID' | 'INVALID' | 'SYNCING' | 'ACCEPTED'
 
+export interface GenesisOptions {
+  readonly fork?: 'osaka' | 'amsterdam'
+  /** Replaces entries of the genesis config, for example to postpone `fork`. */
+  readonly config?: Json
+  /** Replaces other fields of the genesis. */
+  readonly fields?: Json
+}
+
 export class Devnet implements BlockProducer {
   readonly dir: string
   readonly genesisFile: string
   readonly nodes: GethNode[] = []
   fork: 'osaka' | 'amsterdam' = 'osaka'
+  /** The lowest default timestamp of a new block. Raise it to activate a fork that is scheduled far ahead. */
+  earliestTime = 0
+  #amsterdamTime = 0
   readonly #jwt = randomBytes(32).toString('hex')
   readonly #timeOf = new Map<string, number>()
 
@@ -81,18 +92,22 @@ export class Devnet implements BlockProducer {
     this.genesisFile = join(dir, 'genesis.json')
   }
 
-  static async start(options: {
-    readonly alloc: Alloc
-    readonly nodes?: number
-    readonly chainId?: bigint
-    readonly fork?: 'osaka' | 'amsterdam'
-  }): Promise<Devnet> {
+  static async start(
+    options: GenesisOptions & {
+      readonly alloc: Alloc
+      readonly nodes?: number
+      readonly chainId?: bigint
+    },
+  ): Promise<Devnet> {
     const fork = options.fork ?? 'osaka'
     const net = new Devnet(mkdtempSync(join(tmpdir(), 'drover-geth-')))
     net.fork = fork
     mkdirSync(net.dir, { recursive: true })
     writeFileSync(join(net.dir, 'jwt.hex'), net.#jwt)
-    const text = JSON.stringify(genesisJson(options.alloc, options.fork))
+    net.#amsterdamTime = Number(options.config?.['amsterdamTime'] ?? 0)
+    const genesis = genesisJson(options.alloc, options.fork)
+    const config = { ...(genesis['config'] as Json), ...options.config }
+    const text = JSON.stringify({ ...genesis, ...options.fields, config })
     writeFileSync(
       net.genesisFile,
       text.replace(/(?<="chainId":)\d+/, String(options.chainId ?? DEVNET_CHAIN_ID)),
@@ -112,7 +127,9 @@ export class Devnet implements BlockProducer {
   }
 
   /** Adds a node. Unless its data directory exists, it is at genesis until blocks are imported. */
-  async addNode(more: Partial<Pick<NodeSettings, 'scheme' | 'kind' | 'args'>> = {}): Promise<GethNode> {
+  async addNode(
+    more: Partial<Pick<NodeSettings, 'geth' | 'scheme' | 'kind' | 'args'>> = {},
+  ): Promise<GethNode> {
     const node = new GethNode({
       geth: GETH,
       dir: join(this.dir, `node${this.nodes.length}`),
@@ -134,7 +151,8 @@ export class Devnet implements BlockProducer {
     const head = (await node.rpc('eth_getBlockByNumber', 'latest', false)) as { hash: Hex }
     const parent = options.parent ?? head.hash
     if (parent !== head.hash) await this.setHead(node, parent)
-    const timestamp = options.timestamp ?? (await this.#time(node, parent)) + SLOT_SECONDS
+    const timestamp =
+      options.timestamp ?? Math.max(this.earliestTime, (await this.#time(node, parent)) + SLOT_SECONDS)
     const beaconRoot = sha256(`beacon ${parent} ${timestamp}`)
     const attributes = {
       timestamp: toHex(timestamp),
@@ -142,7 +160,7 @@ export class Devnet implements BlockProducer {
       suggestedFeeRecipient: options.feeRecipient ?? FEE_RECIPIENT,
       withdrawals: options.withdrawals ?? [],
       parentBeaconBlockRoot: beaconRoot,
-      ...(this.fork === 'amsterdam'
+      ...(this.#isAmsterdam(timestamp)
         ? { slotNumber: toHex(Math.floor(timestamp / 12)), targetGasLimit: toHex(GAS_LIMIT) }
         : {}),
     }
@@ -179,7 +197,7 @@ export class Devnet implements BlockProducer {
   async offer(node: GethNode, block: BuiltBlock): Promise<PayloadStatus> {
     const { payload, versionedHashes, beaconRoot, requests } = block
     const response = await node.engine(
-      this.fork === 'amsterdam' ? 'engine_newPayloadV5' : 'engine_newPayloadV4',
+      this.#isAmsterdam(block.timestamp) ? 'engine_newPayloadV5' : 'engine_newPayloadV4',
       payload,
       versionedHashes,
       beaconRoot,
@@ -222,6 +240,10 @@ export class Devnet implements BlockProducer {
   async stop(): Promise<void> {
     await Promise.all(this.nodes.map((node) => node.stop()))
     rmSync(this.dir, { recursive: true, force: true })
+  }
+
+  #isAmsterdam(timestamp: number): boolean {
+    return this.fork === 'amsterdam' && timestamp >= this.#amsterdamTime
   }
 
   async #time(node: GethNode, hash: Hex): Promise<number> {

@@ -5,7 +5,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Alloc, type BlockProducer, type BuildOptions, type BuiltBlock, Devnet } from './devnet.ts'
-import type { Finality, Hex } from './devnet.ts'
+import type { Finality, GenesisOptions, Hex } from './devnet.ts'
 import { DrivenClient, type Tip } from './driven-client.ts'
 import type { GethNode, NodeSettings } from './node.ts'
 import { createScenario, type Scenario } from './scenario.ts'
@@ -35,6 +35,7 @@ export class Network implements BlockProducer {
     readonly clients: number
     readonly blockTimeMs: number
     readonly alloc?: Alloc
+    readonly genesis?: GenesisOptions | undefined
     /** Generates the block contents. Default: all edge cases of state changes. */
     readonly scenario?: Scenario
     /** Extra options for every node. */
@@ -45,7 +46,11 @@ export class Network implements BlockProducer {
     readonly clientArgs?: readonly string[]
   }): Promise<Network> {
     const { scenario = createScenario(), args = [], kind = 'archive', clientArgs = args } = options
-    const net = await Devnet.start({ alloc: { ...options.alloc, ...scenario.alloc }, nodes: 0 })
+    const net = await Devnet.start({
+      ...options.genesis,
+      alloc: { ...options.alloc, ...scenario.alloc },
+      nodes: 0,
+    })
     try {
       await net.addNode({ args })
       const nodes: GethNode[] = []

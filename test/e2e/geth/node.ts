@@ -42,7 +42,8 @@ const API = 'eth,net,web3,debug,txpool,admin,testing'
 const START_MS = 30_000
 
 export class GethNode {
-  readonly settings: NodeSettings
+  /** Changes take effect at the next start. */
+  settings: NodeSettings
   readonly ports = { http: 0, ws: 0, auth: 0, peer: 0 }
   #process: ChildProcess | undefined
   #id = 0

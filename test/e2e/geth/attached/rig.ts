@@ -3,7 +3,7 @@
  * "twin") on the same chain. The archive builds the blocks, so it has them first, and it keeps every state. A
  * cluster attached to the default node must respond like the archive at the same block.
  */
-import type { BuiltBlock, Hex } from '#test/e2e/geth/devnet.ts'
+import type { BuiltBlock, GenesisOptions, Hex } from '#test/e2e/geth/devnet.ts'
 import type { DrivenClient } from '#test/e2e/geth/driven-client.ts'
 import { Network } from '#test/e2e/geth/network.ts'
 import type { NodeSettings } from '#test/e2e/geth/node.ts'
@@ -30,6 +30,7 @@ export interface AttachedRigOptions {
   /** The node that clusters attach to, with its own extra options. Default: a geth on default flags. */
   readonly client?: Pick<NodeSettings, 'kind' | 'args'>
   readonly payments?: number
+  readonly genesis?: GenesisOptions
   readonly log?: (line: string) => void
 }
 
@@ -73,6 +74,7 @@ export async function startAttachedRig(options: AttachedRigOptions): Promise<Att
     ...(options.client && { clientArgs: options.client.args }),
     blockTimeMs: options.blockTimeMs ?? BLOCK_TIME_MS,
     scenario,
+    genesis: options.genesis,
     args: options.args ?? [],
   })
   const client = network.clients[0] as DrivenClient
