@@ -99,6 +99,17 @@ async function crossFork(t: TestContext, rig: AttachedRig, cluster: Cluster): Pr
     await waitUntilInSync(urls, {})
   }
 
+  /** Pauses the chain until the new branch is served. Otherwise the cluster's reorg could end at a later block. */
+  const reorg = async (depth: number): Promise<void> => {
+    await network.quiet()
+    await network.reorg(depth)
+    await waitFor('the new branch', WAIT_MS, async () => {
+      const { hash } = await routed(url, 'eth_blockNumber', [])
+      return hash === network.chain.at(-1)?.hash || undefined
+    })
+    network.begin()
+  }
+
   await untilCallsRun(url, { by: 'replica', number: tip() })
   const firstSubscribed = tip() + 1
   let subscriber = await subscribe(url, 'cursors')
@@ -154,19 +165,17 @@ async function crossFork(t: TestContext, rig: AttachedRig, cluster: Cluster): Pr
     await enterFork()
     // One reorg undoes the fork, and another replaces its first block.
     network.net.earliestTime = 0
-    await network.reorg(sinceFork() + 1)
+    await reorg(sinceFork() + 1)
     await untilCallsRun(url, { by: 'replica', condition: null, number: tip() })
-    network.begin()
     await enterFork()
-    await network.reorg(sinceFork() + 1)
-    network.begin()
+    await reorg(sinceFork() + 1)
     await untilCallsRun(url, { by: 'node', number: tip() })
   })
 
   let forwarded = 0
   await repeatDuring(checkRoutes, async () => {
     for (let done = 0; done < REQUESTS.moving; done += REQUESTS_PER_REORG)
-      forwarded += (await Promise.all([compare(REQUESTS_PER_REORG), network.reorg(1 + (seed % 4))]))[0]
+      forwarded += (await Promise.all([compare(REQUESTS_PER_REORG), reorg(1 + (seed % 4))]))[0]
   })
   t.diagnostic(
     `without rules, the node served ${forwarded} of ${REQUESTS.moving} requests over ${sinceFork()} blocks`,
@@ -273,9 +282,8 @@ async function compareNotifications(
     return true
   })
   assert.equal(new Set(heads.map(({ hash }) => hash)).size, heads.length)
-  for (const { hash, parentHash } of chain) {
-    // Like geth, a reorg announces only the block at which it ends, and with two masters that may be the next one.
-    if (!client.headAtMs.has(hash) || !client.headAtMs.has(parentHash)) continue
+  for (const { hash } of chain) {
+    if (!client.headAtMs.has(hash)) continue // like geth, a reorg announces only the block at which it ends
     // The fields of later forks are null, as far as the sender knows them.
     const head = Object.entries(heads.find((one) => one['hash'] === hash) ?? {}).filter(
       ([, value]) => value !== null,

@@ -39,12 +39,20 @@ const echo: BodyHandler = (body) => {
   return { jsons: calls.map(({ id, method }) => resultText(String(id), JSON.stringify(method))) }
 }
 
+const FRONTIER_HEADER = Object.fromEntries(
+  'parentHash sha3Uncles miner stateRoot transactionsRoot receiptsRoot logsBloom difficulty gasLimit gasUsed timestamp mixHash nonce hash'
+    .split(' ')
+    .map((name) => [name, '0x0']),
+)
+
 function rig({ response = echo, callerRequestsMax = 10_000, extraData = '0x' } = {}) {
   const scope = openScope('test')
   const meter = createMeterRegistry()
   const metrics = createEventMetrics(meter)
   const clock = createVirtualClock()
-  const header = utf8(resultText('1', JSON.stringify({ number: '0x1', size: '0x2', extraData })))
+  const header = utf8(
+    resultText('1', JSON.stringify({ ...FRONTIER_HEADER, number: '0x1', size: '0x2', extraData })),
+  )
   const events = createChainEvents(
     {
       clock,
