@@ -38,6 +38,7 @@ import { createHolds } from './forward/hold.ts'
 import { createStandIn, type StandIn } from './forward/stand-in.ts'
 import { createMasterSelector } from './forward/master-selector.ts'
 import { ResponseCache } from './cache/cache.ts'
+import { createResponses } from './cache/responses.ts'
 import { coalesceForwards } from './cache/coalesce-forwards.ts'
 import { Endpoint } from './forward/endpoint.ts'
 import { createUpstreams } from './forward/upstreams.ts'
@@ -405,10 +406,8 @@ function startForwarding(
   const direct = createForwarder({ masters, upstreams, clock, isShort })
   // A dev node can change its state without a block.
   const headOfCache = () => (devNodeOverride.isActive() ? undefined : head.served())
-  const { cacheBytes: bytesMax } = options
-  const forward = bytesMax
-    ? coalesceForwards(direct, { bytesMax, head: headOfCache })
-    : { ...direct, clear() {} }
+  const responses = createResponses(options.cacheBytes ?? 0)
+  const forward = options.cacheBytes ? coalesceForwards(direct, { responses, head: headOfCache }) : direct
   const devNodeOverride: DevNodeOverride = createDevNodeOverride({ forward, head, clock, conditions })
   const transactions = startTransactions(
     {
@@ -435,7 +434,7 @@ function startForwarding(
     stopping: deps.shutdown.signal,
   })
   const standIn = createStandIn({ forward, masters, isShort, settings: deps.settings.now })
-  return { masters, standIn, forward, holds, devNodeOverride, transactions, pendingObjects }
+  return { masters, standIn, responses, forward, holds, devNodeOverride, transactions, pendingObjects }
 }
 
 /** Creates admission control, and the counters of requests. */
@@ -477,8 +476,8 @@ function createFilters(components: Components): FilterService {
 /** Creates the dispatcher, with the filters and the response cache that it serves from. */
 function createDispatch(options: GatewaySettings, components: Components) {
   const { head, links, router, forward, devNodeOverride, transactions, clock, metrics, isShort } = components
-  const cache = new ResponseCache(options.cacheBytes ?? 0, { router, head })
-  const dispatcher = createDispatcher({
+  const cache = new ResponseCache(components.responses, { router, head })
+  return createDispatcher({
     settings: components.settings.now,
     filters: createFilters(components),
     router,
@@ -496,7 +495,6 @@ function createDispatch(options: GatewaySettings, components: Components) {
     cache,
     syncStatus: () => components.health.syncStatus(),
   })
-  return { dispatcher, cache }
 }
 
 /** Creates the handlers for the HTTP and WebSocket servers. */
@@ -508,14 +506,14 @@ function createHandlers(
   const { pins, health, shutdown, gatewayGroup, router, events, pending, pendingObjects, eventMetrics } =
     components
   const { clock, random, log, meter, metrics, tracer, isShort } = components
-  const { dispatcher, cache } = createDispatch(options, components)
+  const dispatcher = createDispatch(options, components)
   const gate = createGate(options, {
     countRetry: metrics.countRetry,
     isShort,
     clock,
     onWait(reason) {
       metrics.requestsDelayed.add(1, { reason })
-      if (reason === 'memory') for (const one of [cache, components.forward]) one.clear()
+      if (reason === 'memory') components.responses.clear()
     },
   })
   const rewrite = options.lenientParams ? canonicalBody : undefined

@@ -5,6 +5,7 @@ import { fromUtf8 } from '#lib/bytes.ts'
 import { openHarness, requestOf, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import { block, echoHead } from '#gateway/testing/stub-replica.ts'
 import { coalesceForwards } from './coalesce-forwards.ts'
+import { createResponses } from './responses.ts'
 
 async function rig(respond: StubHandler, cacheBytes = 1_000_000) {
   const stage = await openHarness({ replicas: [{ respond }], cacheBytes })
@@ -149,7 +150,7 @@ test('identical forwarded calls are coalesced only if they are pinned to the sam
       request: async () => ({ kind: 'result', json: String(++requests) }),
       requestAll: async () => [],
     },
-    { bytesMax: 1_000, head: () => undefined },
+    { responses: createResponses(1_000), head: () => undefined },
   )
   const limits = { untilMs: 1_000, caller: new AbortController() }
   const responses = await Promise.all(

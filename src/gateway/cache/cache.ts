@@ -12,7 +12,7 @@ import { sameBlock } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { MethodScan } from '#gateway/forward/method-scan.ts'
 import type { RouteOptions, RouteResult, Router } from '#gateway/routing/router.ts'
-import { Generations } from './generations.ts'
+import type { Responses } from './responses.ts'
 import { SingleFlight } from './single-flight.ts'
 import {
   responseFor,
@@ -43,7 +43,6 @@ export interface CacheDeps {
 }
 
 export class ResponseCache {
-  readonly #bytesMax: number
   readonly #deps: CacheDeps
   readonly #seen = new Int32Array(FINGERPRINTS)
   /**
@@ -52,17 +51,11 @@ export class ResponseCache {
    */
   readonly #flights = Array<InFlightCall | undefined>(FINGERPRINTS).fill(undefined)
   #head: HeadContext | undefined
-  readonly #responses: Generations<SharedResponse>
+  readonly #responses: Responses
 
-  /** @param bytesMax 0 disables the cache */
-  constructor(bytesMax: number, deps: CacheDeps) {
-    this.#bytesMax = bytesMax
+  constructor(responses: Responses, deps: CacheDeps) {
     this.#deps = deps
-    this.#responses = new Generations(bytesMax, bytesOf)
-  }
-
-  clear(): void {
-    this.#responses.clear()
+    this.#responses = responses
   }
 
   /**
@@ -71,7 +64,7 @@ export class ResponseCache {
    */
   route(scan: MethodScan, options: RouteOptions): RouteResult | Promise<RouteResult> {
     const { router } = this.#deps
-    const isShared = !scan.batch && this.#bytesMax > 0 && scan.body.length <= CALL_BYTES_MAX
+    const isShared = !scan.batch && this.#responses.bytesMax > 0 && scan.body.length <= CALL_BYTES_MAX
     const head = isShared ? router.boundNow(options) : undefined
     if (head === undefined) return router.route(scan.body, options)
     if (!isSameHead(head, this.#head)) this.#moveTo(head)
@@ -142,18 +135,14 @@ export class ResponseCache {
    */
   #find(key: string): SharedResponse | undefined {
     const cached = this.#responses.get(key)
-    if (cached === undefined || !isCurrent(cached)) return undefined
+    if (cached === undefined || !('rest' in cached) || !isCurrent(cached)) return undefined
     return this.#deps.head.holders().includes(cached.from.address) ? cached : undefined
   }
 
   #moveTo(head: HeadContext): void {
     this.#head = head
-    this.clear()
+    this.#responses.clear()
   }
-}
-
-function bytesOf({ rest, request = '' }: SharedResponse): number {
-  return (typeof rest === 'string' ? 2 : 1) * rest.length + 2 * request.length
 }
 
 function isSameHead(a: HeadContext, b: HeadContext | undefined): boolean {

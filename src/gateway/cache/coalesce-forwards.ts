@@ -6,7 +6,7 @@ import type { HeadContext } from '#chain/block/head-context.ts'
 import type { ForwardResponse } from '#gateway/forward/master-request.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'
 import { searchesPool } from '#gateway/forward/transaction-lookup.ts'
-import { Generations } from './generations.ts'
+import type { Responses } from './responses.ts'
 import { SingleFlight } from './single-flight.ts'
 
 /** The same limit as for a replica's response. */
@@ -17,13 +17,12 @@ const RESPONSE_CHARACTERS_MAX = 1024 * 1024
  */
 export function coalesceForwards(
   forward: Forwarder,
-  cache: { readonly bytesMax: number; readonly head: () => HeadContext | undefined },
-): Forwarder & { clear(): void } {
-  const responses = new Generations<ForwardResponse>(cache.bytesMax, ({ json }) => 2 * json.length)
+  cache: { readonly responses: Responses; readonly head: () => HeadContext | undefined },
+): Forwarder {
+  const { responses } = cache
   let position: number | undefined
   const flights = new Map<string, SingleFlight<ForwardResponse>>()
   return {
-    clear: () => responses.clear(),
     requestAll: forward.requestAll,
     async request(call, limits) {
       // Coalesce only calls that are pinned to a block: a later read of the pool must see later transactions.
@@ -36,7 +35,7 @@ export function coalesceForwards(
       if (head !== undefined && head.position !== position) responses.clear()
       position = head?.position ?? position
       const cached = head && responses.get(key)
-      if (cached !== undefined) {
+      if (cached !== undefined && !('rest' in cached)) {
         limits.caller.explain?.("from the cache of the execution client's responses")
         return cached
       }

@@ -7,14 +7,14 @@
 const ENTRY_BYTES = 256
 
 export class Generations<T> {
-  readonly #bytesMax: number
+  readonly bytesMax: number
   readonly #bytesOf: (value: T) => number
   #young = new Map<string, T>()
   #old = new Map<string, T>()
   #youngBytes = 0
 
   constructor(bytesMax: number, bytesOf: (value: T) => number) {
-    this.#bytesMax = bytesMax
+    this.bytesMax = bytesMax
     this.#bytesOf = bytesOf
   }
 
@@ -28,8 +28,8 @@ export class Generations<T> {
   set(key: string, value: T): void {
     // A string may take two bytes per character.
     const bytes = ENTRY_BYTES + 2 * key.length + this.#bytesOf(value)
-    if (bytes > this.#bytesMax / 2) return
-    if (this.#youngBytes + bytes > this.#bytesMax / 2) this.#age()
+    if (bytes > this.bytesMax / 2) return
+    if (this.#youngBytes + bytes > this.bytesMax / 2) this.#age()
     this.#young.set(key, value)
     this.#youngBytes += bytes
   }
