@@ -10,20 +10,21 @@
  * Execution backs off while it keeps failing. Whatever the last block needed is prefetched for the next ones, but
  * the rules are consulted only when a block's turn comes, because its parent may have changed the trust in them.
  *
- * Invariants: a frame is `withoutRules` unless execution under trusted rules has reproduced its block. A failure
- * counts against the rules only if the block has been proven in another way, and execution lacked no input.
+ * Invariants: a frame is `withoutRules` unless trusted rules have reproduced its block, and the fees in its header. A
+ * failure counts against the rules only if the block has been proven, and execution lacked no input.
  */
 import { type BlockHash, describeBlock } from '#chain/block/block-ref.ts'
 import { refOf, type Source as FrameSource } from '#chain/block/frame.ts'
 import { hasUnknownParts } from '#chain/block/opaque.ts'
 import type { Header } from '#chain/header/header.ts'
+import { feeMarketDifference } from '#chain/header/header-rules.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import { createProblemLog, type Logger, type ProblemLog } from '#io/logger.ts'
 import type { StopReport } from '#link/codec/master-status.ts'
 import type { OpaqueBlock } from '#rpc/fetch-opaque-block.ts'
 import type { ExecutionClient } from './client/client.ts'
-import { fetchHeader, fetchRef } from './client/fetch.ts'
+import { fetchGenesisHeader, fetchHeader, fetchRef } from './client/fetch.ts'
 import { fetchBlockWithoutRules } from './client/fetch-without-rules.ts'
 import type {
   BlockRejection,
@@ -36,7 +37,7 @@ import type { MasterMetrics } from './metrics.ts'
 import { explainStop, type ProofFailure } from './profile/remedies.ts'
 import { isTransientClientError } from './session/session.ts'
 import { BlockBackoff } from './source/block-backoff.ts'
-import type { BlockRules } from './source/chain-config.ts'
+import type { BlockRules as ScheduledRules } from './source/chain-config.ts'
 import { ChangeSources, type FoundChanges } from './source/change-sources.ts'
 import { droppedBlock } from './source/raw-or-json.ts'
 import type { ChainSource } from './source/source.ts'
@@ -81,6 +82,8 @@ interface Failed {
 type Input = ExecutionInput | 'gap' | Failed
 type Execution = ExecutionResult | 'gap' | Failed
 type Outcome = ExecutionResult | 'gap'
+/** A header that breaks the rules fails its block, whatever execution finds. */
+type BlockRules = ScheduledRules & { readonly isHeaderFailed?: true }
 
 export class BlockProver {
   readonly #chain: ChainSource
@@ -98,6 +101,7 @@ export class BlockProver {
   #logged = { source: 'execution', atMs: Number.NEGATIVE_INFINITY }
   #refusedSinceMs: number | undefined
   #rejected: BlockHash | undefined
+  #lastHeader: Header | undefined
 
   /** @param signal ends the work of the change sources */
   constructor(chain: ChainSource, deps: BlockProverDeps, signal: AbortSignal) {
@@ -145,7 +149,7 @@ export class BlockProver {
     const { header } = fetched.block
     if (this.#chain.profile.now().isDev) return this.#proveOnDevNode(fetched)
     const input = await (fetched.input ?? (this.#isDue(header) ? this.#fetchInput(header) : undefined))
-    const rules = this.#chain.rules().rulesFor(header) // fetching the input has refreshed them
+    const rules = await this.#rulesFor(header) // fetching the input has refreshed them
     if (rules.kind !== 'trusted' || input === undefined) return this.#proveOpaque(fetched, rules, { input })
     const execution = await this.#execute(input, rules)
     if (execution === 'gap') return 'gap'
@@ -163,6 +167,29 @@ export class BlockProver {
     const header = await fetchHeader(this.#deps.client, hash)
     const found = header && (await this.#fetchChanges(this.#fetchOpaque(header)))
     return found !== undefined && !('error' in found) && found.changes !== undefined
+  }
+
+  /** Returns the rules for a block. They are not trusted if its header does not follow from its parent under them. */
+  async #rulesFor(header: Header): Promise<BlockRules> {
+    const parent = await this.#parentOf(header)
+    const rules = this.#chain.rules().rulesFor(header)
+    const difference = rules.kind === 'none' ? undefined : feeMarketDifference(header, parent, rules.nearest)
+    if (rules.kind === 'none' || difference === undefined) return rules
+    const reason = `its ${difference.field} is ${difference.expected}, but the rules require ${difference.computed}`
+    if (rules.kind === 'trusted' && this.#rejected !== header.hash)
+      this.#deps.log.warn('header of block breaks the rules, so replicas cannot predict fees', {
+        block: header.number,
+        reason,
+      })
+    return { reason, ...rules, kind: 'untrusted', isHeaderFailed: true }
+  }
+
+  async #parentOf({ number, parentHash }: Header): Promise<Header> {
+    if (this.#lastHeader?.hash === parentHash) return this.#lastHeader
+    const { client } = this.#deps
+    const parent = await (number === 1 ? fetchGenesisHeader(client) : fetchHeader(client, parentHash))
+    if (parent === undefined) throw droppedBlock(number - 1)
+    return (this.#lastHeader = parent)
   }
 
   /** A dev node's state roots prove nothing, so its blocks can only be executed. */
@@ -232,7 +259,7 @@ export class BlockProver {
   }
 
   #executed(header: Header, rules: BlockRules, outcome: { readonly frame: EncodedFrame }): Outcome {
-    this.#chain.rules().report(header, 'matched')
+    this.#chain.rules().report(header, rules.isHeaderFailed ? 'failed' : 'matched')
     this.#backoffFor(rules).succeeded()
     this.#refusedSinceMs = undefined
     return this.#proven(header, rules.kind === 'trusted' ? 'trusted' : 'untrusted', outcome)
@@ -244,12 +271,13 @@ export class BlockProver {
     rules: BlockRules,
     { execution, frame }: { readonly execution: Execution | undefined; readonly frame: EncodedFrame },
   ): void {
+    if (rules.isHeaderFailed) this.#chain.rules().report(header, 'failed')
     if (execution === undefined || rules.kind === 'none') return
     const rejection = rejectionIn(execution)
     const isMatch = rejection?.deltaHash === frame.deltaHash
     if (isMatch) this.#backoffFor(rules).succeeded()
     else this.#backoffFor(rules).failed(header.number)
-    if (isMatch || (rejection !== undefined && !rejection.isInconclusive))
+    if (!rules.isHeaderFailed && (isMatch || (rejection !== undefined && !rejection.isInconclusive)))
       this.#chain.rules().report(header, isMatch ? 'matched' : 'failed')
   }
 
@@ -261,6 +289,7 @@ export class BlockProver {
   ): Outcome {
     const { clock, log, onStop } = this.#deps
     this.#last = by
+    this.#lastHeader = header
     onStop(undefined)
     const source = reasons === undefined ? 'execution' : by
     if (source === this.#logged.source || clock.nowMs() < this.#logged.atMs + SOURCE_LOG_INTERVAL_MS)

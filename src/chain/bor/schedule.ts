@@ -25,6 +25,8 @@ export const borFamily: ChainFamily = {
     ...BOR_FORKS.map((fork) => `bor.${fork}Block`),
   ],
   untestedKeys: BOR_FORKS.slice(BOR_FORKS.indexOf('lisovo')).map((fork) => `bor.${fork}Block`),
+  // `blockAlloc` takes effect after a block's transactions, so no call or trace depends on it.
+  parameterKeys: ['sprint', 'burntContract', 'coinbase', 'stateReceiverContract'],
   read,
 }
 

@@ -4,7 +4,7 @@
  */
 import { faultCode } from '#lib/fault.ts'
 import { forksIn } from './fork-keys.ts'
-import { nearestConfig } from './fork-schedule.ts'
+import { configForReplicas, nearestConfig, ownRulesIn } from './fork-schedule.ts'
 import {
   configText,
   configUpTo,
@@ -29,7 +29,7 @@ import {
 
 /** The number of entries in a heartbeat. */
 export const ANNOUNCED_FORKS_MAX = 64
-/** The length of a config that heartbeats repeat. Polygon's is longer, because it contains contracts. */
+/** The length of a config that heartbeats repeat. */
 const CONFIG_LENGTH_MAX = 8_192
 
 /** What replicas know without heartbeats. */
@@ -63,6 +63,7 @@ export function forksToAnnounce(
   const differenceAfter = (forks: readonly ScheduledFork[]): number | undefined => {
     const result = withForks(feed.config, forks)
     if (hasIncompleteForks(result) || result.noRules !== config.noRules) return since
+    if (configText(ownRulesIn(result.json)) !== configText(ownRulesIn(config.json))) return since
     // A fork of the feed's config would hide an unnamed one at the same time, or add an unknown one.
     const [theirs, ours] = [result, config].map(({ unknownForks }) => unknownForks.map(describeFork))
     const odd = [...config.unknownForks, ...result.unknownForks].find(
@@ -85,7 +86,10 @@ export function forksToAnnounce(
   const differsFrom = differenceAfter(usual)
   if (differsFrom === undefined) return usual
 
-  const value = configText(config.noRules === undefined ? configUpTo(config.json, feed.base) : config.json)
+  const { chainId, noRules } = config
+  const value = configText(
+    noRules === undefined ? configForReplicas(configUpTo(config.json, feed.base)) : { chainId, noRules },
+  )
   const whole = [{ key: CONFIG_KEY, at: 0, value }, ...usual]
   const isEnough = value.length <= CONFIG_LENGTH_MAX && differenceAfter(whole) === undefined
   return isEnough ? whole : [...usual, mismatchFrom(differsFrom)]

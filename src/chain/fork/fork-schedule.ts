@@ -13,6 +13,7 @@ import {
   type ChainConfig,
   type ChainFamily,
   describeFork,
+  FORK_KEY,
   hasReached,
   MISMATCH_KEY,
   type ScheduledFork,
@@ -121,6 +122,27 @@ export function scheduledValuesIn(json: JsonObject): ScheduledFork[] {
         : [],
     ),
   )
+}
+
+/** Returns the config without the entries of the family's own section that replicas do not need. */
+export function configForReplicas(json: JsonObject): JsonObject {
+  const section = familyKey(json)
+  if (section === undefined) return json
+  const isNeeded = ([key]: [string, unknown]) =>
+    FORK_KEY.test(key) || familyOf(json).parameterKeys?.includes(key)
+  const entries = Object.entries(jsonObject(json[section], `config.${section}`))
+  return { ...json, [section]: Object.fromEntries(entries.filter(isNeeded)) }
+}
+
+/** Returns the forks and parameters by which a chain's rules differ from Ethereum's. `Rules.fork` does not show them. */
+export function ownRulesIn(json: JsonObject): JsonObject {
+  const { forkKeys, parameterKeys = [] } = familyOf(json)
+  const known = new Map(knownForksIn(json).map(({ key, at }) => [key, at]))
+  const section = json[familyKey(json) ?? ''] as JsonObject | undefined
+  return Object.fromEntries([
+    ...forkKeys.filter((key) => !ethereumFamily.forkKeys.includes(key)).map((key) => [key, known.get(key)]),
+    ...parameterKeys.map((key) => [key, section?.[key] ?? undefined]),
+  ])
 }
 
 /** Returns the entries of the family's own config section, keyed by their paths. */

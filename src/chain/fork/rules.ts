@@ -88,6 +88,8 @@ export interface ChainFamily {
    * if it is among `forkKeys`, and no evidence makes it harmless.
    */
   lacksRules?(key: string, config: JsonObject): boolean
+  /** The keys of the family's own section that replicas need, other than forks. */
+  readonly parameterKeys?: readonly string[]
   /** @throws Fault chain/malformed */
   read(config: JsonObject): ChainConfig
 }

@@ -6,13 +6,14 @@
  * an earlier block failed execution although it was valid. An unknown fork is harmless by evidence if blocks after it
  * had been executed under trusted rules before it was first seen, or if a known fork has followed it. Matches after a
  * fork that was already known to be unknown are only counted: blocks need not use what the fork has changed. The
- * operator then decides (`--trust-rules-at`), and the next failure withdraws that decision.
+ * operator then decides (`--trust-rules-at`). That decision takes effect when the chain reaches its block, so a huge
+ * value covers no fork that nobody has looked at, and the next failure withdraws it.
  *
  * The evidence is a `RulesRecord`. Every master publishes its own in its heartbeats and merges those on the feed,
  * so it outlives restarts and lost data directories.
  */
 import { faultCode } from '#lib/fault.ts'
-import { knownForksIn, lacksRules, nearestConfig } from './fork-schedule.ts'
+import { isEthereumConfig, knownForksIn, lacksRules, nearestConfig } from './fork-schedule.ts'
 import { type ChainConfig, describeFork, hasReached, isTimeFork, type ScheduledFork } from './rules.ts'
 
 /** Bounds the unknown forks in a record. The oldest are dropped. */
@@ -23,10 +24,13 @@ export interface ChainPoint {
   readonly timestamp: number
 }
 
-/** A block that failed execution, but that another source of state changes has proven. */
-export interface FailedBlock extends ChainPoint {
-  /** Identifies the rules under which it failed. The failure says nothing about other rules. */
+export interface ExecutedBlock extends ChainPoint {
+  /** Identifies the rules under which it was executed. The outcome says nothing about other rules. */
   readonly rules: string
+}
+
+/** A block that has been proven, but that failed execution or broke a header rule. */
+export interface FailedBlock extends ExecutedBlock {
   /** The value of `--trust-rules-at` that the failure has withdrawn. */
   readonly trustedAt?: number
 }
@@ -34,12 +38,14 @@ export interface FailedBlock extends ChainPoint {
 /** What a master has learned about its rules by executing blocks. */
 export interface RulesRecord {
   /** The newest block that was executed and proven under trusted rules. */
-  readonly proven?: ChainPoint
+  readonly proven?: ExecutedBlock
   readonly failed?: FailedBlock
   /** The unknown forks that the chain has reached, and that `proven` is no evidence for. */
   readonly doubted: readonly ScheduledFork[]
   /** The number of blocks that untrusted rules have matched since the last fork or failure. */
   readonly matched: number
+  /** Set if the master has no trusted rules for its client's head. It then lets other masters publish first. */
+  readonly isUntrusted?: true
 }
 
 /** The records on the feed. `own` is from this master's previous run. */
@@ -51,12 +57,10 @@ export interface FeedRecords {
 /** The trust of one master in its rules. Each method takes the config that the master currently has. */
 export class RulesTrust {
   readonly #trustedAt: number | undefined
-  /** The timestamp of block `#trustedAt`, or of the newest block below it that has been seen. */
-  #trustedTime = -1
   #hasReachedTrusted = false
   /** By block number. They relate blocks to forks that activate by time. */
   readonly #timestamps = new Map<number, number>()
-  #proven: ChainPoint | undefined
+  #proven: ExecutedBlock | undefined
   #failures: FailedBlock[] = []
   /** Includes upcoming forks, which `record` leaves out because they may still be cancelled. */
   readonly #doubted = new Map<string, ScheduledFork & { isReached: boolean }>()
@@ -69,11 +73,12 @@ export class RulesTrust {
   }
 
   /** Merges the records on the feed. Call it before the first `observe`. */
-  merge({ own, others }: FeedRecords): void {
-    const isFirst = this.#matched === undefined
+  merge(config: ChainConfig, { own, others }: FeedRecords): void {
     this.#matched ??= { count: own?.matched ?? 0 }
-    for (const { proven, failed, doubted } of isFirst && own ? [own, ...others] : others) {
-      if (proven !== undefined && proven.number > (this.#proven?.number ?? -1)) this.#proven = proven
+    for (const { proven, failed, doubted } of own ? [own, ...others] : others) {
+      // Another release may have proven that block because it knows a fork that this one does not.
+      const isNewer = proven !== undefined && proven.number > (this.#proven?.number ?? -1)
+      if (isNewer && proven.rules === this.#nameOfRules(config, proven)) this.#proven = proven
       if (failed !== undefined) this.#addFailure(failed)
       for (const fork of doubted) this.#doubt(fork, { isReached: true })
     }
@@ -89,14 +94,12 @@ export class RulesTrust {
 
   locate(block: ChainPoint): void {
     this.#timestamps.set(block.number, block.timestamp)
-    if (block.number === this.#trustedAt) this.#trustedTime = block.timestamp
   }
 
   /** Notes a block of the client's chain, and the unknown forks that are known by now. */
   observe(config: ChainConfig, block: ChainPoint): void {
-    if (block.number <= (this.#trustedAt ?? -1))
-      this.#trustedTime = Math.max(this.#trustedTime, block.timestamp)
     this.#hasReachedTrusted ||= block.number >= (this.#trustedAt ?? Infinity)
+    if (block.number === this.#trustedAt) this.locate(block)
     for (const fork of config.unknownForks)
       if (lacksRules(fork, config.json) || !this.#isProvenHarmless(fork))
         this.#doubt(fork, { isReached: hasReached(block, fork) })
@@ -117,20 +120,21 @@ export class RulesTrust {
   }
 
   /** Returns whether an unknown or untested fork is no obstacle, at `block` or else at the last proven one. */
-  trusts(config: ChainConfig, fork: ScheduledFork, block = this.#proven): boolean {
-    const declared = { number: this.#trustedAt ?? -1, timestamp: this.#trustedTime }
-    const isDeclared = hasReached(declared, fork) && this.#openFailure(config) === undefined
-    // A value far ahead, which was meant for another fork, does not cover one that is known to change the rules.
-    if (lacksRules(fork, config.json)) return isDeclared && this.#hasReachedTrusted
-    if (isDeclared) return true
-    if (!config.unknownForks.includes(fork)) return false
+  trusts(config: ChainConfig, fork: ScheduledFork, block: ChainPoint | undefined = this.#proven): boolean {
+    const declared = this.#declared()
+    if (declared && hasReached(declared, fork) && this.#openFailure(config) === undefined) return true
+    if (lacksRules(fork, config.json) || !config.unknownForks.includes(fork)) return false
     return this.#isProvenHarmless(fork) || (block !== undefined && this.#isSuperseded(config, fork, block))
   }
 
   /** Records that execution has reproduced a block's header. */
   matched(config: ChainConfig, block: ChainPoint, { wasTrusted }: { readonly wasTrusted: boolean }): void {
     if (wasTrusted && block.number > (this.#proven?.number ?? -1))
-      this.#proven = { number: block.number, timestamp: block.timestamp }
+      this.#proven = {
+        number: block.number,
+        timestamp: block.timestamp,
+        rules: this.#nameOfRules(config, block),
+      }
     const forks = [...config.unknownForks, ...(config.untestedForks ?? [])].filter((fork) =>
       hasReached(block, fork),
     ).length
@@ -159,6 +163,13 @@ export class RulesTrust {
       doubted: this.reachedForks(),
       matched: this.#matched?.count ?? 0,
     }
+  }
+
+  /** Returns the block that `--trust-rules-at` names, once the chain has reached it. */
+  #declared(): ChainPoint | undefined {
+    const number = this.#trustedAt ?? -1
+    // If the client has pruned that block, the setting covers no fork that activates by time.
+    return this.#hasReachedTrusted ? { number, timestamp: this.#timestamps.get(number) ?? -1 } : undefined
   }
 
   /** Returns whether a block has reached a known fork that came after `fork`, and that changes more than blob limits. */
@@ -220,18 +231,22 @@ export class RulesTrust {
   /** Returns the newest failure that the operator has not accepted. A value cannot accept one in advance. */
   #openFailure(config: ChainConfig): FailedBlock | undefined {
     return this.#failuresUnder(config).find(
-      ({ number, trustedAt }) => number > (this.#trustedAt ?? -1) || trustedAt === this.#trustedAt,
+      ({ number, trustedAt }) => number > (this.#declared()?.number ?? -1) || trustedAt === this.#trustedAt,
     )
   }
 }
 
-/** Returns a text that changes when a release or a config gives the block other nearest rules. */
+/**
+ * Returns a text that changes when a release or a config gives the block other nearest rules. Ethereum's forks have
+ * names, so it does not matter there whether a config has their whole history. Other chains share an EVM among forks.
+ */
 function nameOfRules(config: ChainConfig, { number, timestamp }: ChainPoint): string {
   const lastBlock = config.schedule.blocks.findLast((at) => at <= number) ?? 0
   const lastTime = config.schedule.times.findLast(({ at }) => at <= timestamp)?.at ?? 0
   try {
     const { fork, blob } = config.rulesAt(number, timestamp)
-    return `${fork} ${blob?.max ?? 0} ${lastBlock} ${lastTime}`
+    if (!isEthereumConfig(config.json)) return `${fork} ${lastBlock} ${lastTime}`
+    return blob === undefined ? fork : `${fork} ${blob.target} ${blob.max} ${blob.baseFeeUpdateFraction}`
   } catch (error) {
     if (faultCode(error) !== 'chain/unknown-fork') throw error
     return 'none'

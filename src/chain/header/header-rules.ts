@@ -28,7 +28,6 @@ const SINCE: readonly (readonly [field: keyof Header, fork: Fork])[] = [
  * @returns the first field that violates a rule, with the required and the actual value, or undefined
  */
 export function headerDifference(header: Header, parent: Header, rules: Rules): Difference | undefined {
-  const baseFee = isActive(rules, 'london') ? rules.set.nextBaseFee(parent) : undefined
   return (
     compareField('parentHash', parent.hash, header.parentHash) ??
     compareField('number', parent.number + 1, header.number) ??
@@ -36,11 +35,22 @@ export function headerDifference(header: Header, parent: Header, rules: Rules): 
       ? undefined
       : compareField('timestamp', `above ${parent.timestamp}`, header.timestamp)) ??
     fieldDifference(header, rules) ??
+    feeMarketDifference(header, parent, rules) ??
+    (isActive(rules, 'merge') && rules.set.sealing === 'work' ? mergedDifference(header) : undefined)
+  )
+}
+
+/**
+ * Validates the fields from which fees are predicted: the gas limit, the base fee, the excess blob gas, and the extra
+ * data, which holds fee parameters on some chains. Execution takes them as given, so it cannot notice other rules.
+ */
+export function feeMarketDifference(header: Header, parent: Header, rules: Rules): Difference | undefined {
+  const baseFee = isActive(rules, 'london') ? rules.set.nextBaseFee(parent) : undefined
+  return (
     rules.set.headerDifference(header, parent) ??
     (baseFee === undefined ? undefined : compareField('baseFeePerGas', baseFee, header.baseFeePerGas)) ??
     (rules.blob &&
-      compareField('excessBlobGas', nextExcessBlobGas(parent, rules, rules.blob), header.excessBlobGas)) ??
-    (isActive(rules, 'merge') && rules.set.sealing === 'work' ? mergedDifference(header) : undefined)
+      compareField('excessBlobGas', nextExcessBlobGas(parent, rules, rules.blob), header.excessBlobGas))
   )
 }
 

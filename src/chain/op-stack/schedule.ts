@@ -31,6 +31,7 @@ export const opStackFamily: ChainFamily = {
     ...OP_FORKS.map((fork) => `${fork}Time`),
   ],
   untestedKeys: ['karstTime'],
+  parameterKeys: ['eip1559Elasticity', 'eip1559Denominator', 'eip1559DenominatorCanyon'],
   lacksRules(key, json) {
     const own = PAIRED_FORKS[key]
     // Base has Osaka without Karst, and on its built-in chains reth names no OP stack fork after Regolith.

@@ -409,14 +409,15 @@ function encodeHeartbeat(body: Heartbeat): object {
   }
 }
 
-function encodeRules({ proven, failed, doubted, matched }: RulesRecord): object {
+function encodeRules({ proven, failed, doubted, matched, isUntrusted }: RulesRecord): object {
   const point = (block: ChainPoint) => encodeOptional(block, ['number', 'timestamp'])
   return {
-    ...(proven && { proven: point(proven) }),
+    ...(proven && { proven: point(proven), provenRules: proven.rules }),
     ...(failed && { failed: point(failed), failedRules: failed.rules }),
     ...(failed?.trustedAt !== undefined && { failedTrustedAt: BigInt(failed.trustedAt) }),
     doubted: doubted.map(({ key, at }) => ({ key, activation: BigInt(at) })),
     matched: BigInt(matched),
+    untrusted: isUntrusted === true,
   }
 }
 
@@ -429,10 +430,11 @@ function decodeRules(message: RulesMessage): RulesRecord {
   })
   const withdrawn = decodeOptional({ trustedAt: failedTrustedAt }, ['trustedAt'])
   return {
-    ...(proven && { proven: point(proven) }),
+    ...(proven && { proven: { ...point(proven), rules: message.provenRules } }),
     ...(failed && { failed: { ...point(failed), rules, ...withdrawn } }),
     doubted: doubted.map(decodeFork),
     matched: number(message.matched, 'matched'),
+    ...(message.untrusted && { isUntrusted: true }),
   }
 }
 

@@ -241,6 +241,19 @@ test('FeedMachine tracks the highest schema and does not rank the operator who r
   assert.equal(machine.rank('operator'), undefined)
 })
 
+test('a serving master with rules publishes before a leader without them', () => {
+  const ranks = (commands: string[], ...withRules: string[]) => {
+    const machine = createFeedMachine()
+    runHistory(['generation m1', 'chain m1 1 2', 'head m1 2', 'heartbeat m1', ...commands], machine)
+    return ['m1', 'm2', 'm3'].map((id) => machine.rank(id, (one) => withRules.includes(one)))
+  }
+  const serving = ['heartbeat m2', 'heartbeat m3']
+  assert.deepEqual(ranks(serving, 'm3'), [1, 2, 0])
+  assert.deepEqual(ranks(serving, 'm1', 'm3'), [0, 1, 2])
+  assert.deepEqual(ranks(serving), [0, 1, 2])
+  assert.deepEqual(ranks(['heartbeat m2', 'heartbeat m3 syncing'], 'm3'), [0, 1, 2])
+})
+
 test('validateFence explains why a fence would not help', () => {
   const reason = (master: string, from: number): string => {
     const machine = createFeedMachine()

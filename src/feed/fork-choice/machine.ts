@@ -12,7 +12,7 @@ import { type MachineState, applyRebase, initialState, mayRebase } from './base.
 import type { Alarm, Dispute, FeedEffect } from './effects.ts'
 import { DOWN_AFTER_HEARTBEATS, evaluateHeadEvent, parkedEvents } from './head-selection.ts'
 import { decodeState, encodeState, type FeedState, type ProducerState } from './machine-state.ts'
-import { ranking } from './ranking.ts'
+import { publishingOrder, ranking } from './ranking.ts'
 import type { FeedRecord, Fence } from '#feed/records/records.ts'
 import { BlockTree, type SideBlock } from './tree.ts'
 import { countVotes, type Proposal, proposals } from './disputes/agreement.ts'
@@ -50,8 +50,10 @@ export interface FeedMachine {
   /**
    * The rank of a master for publishing; 0 publishes first. Undefined while the feed has no record of this
    * master.
+   *
+   * @param hasRules returns whether a master has trusted rules
    */
-  rank(id: string): number | undefined
+  rank(id: string, hasRules?: (id: string) => boolean): number | undefined
   /**
    * The master that publishes first, from the viewpoint of master `id`. Undefined until the feed has a
    * master.
@@ -151,8 +153,8 @@ function machine(restored: MachineState | undefined): FeedMachine {
     },
     leader: () => current?.state.leader,
     schema: () => current?.state.schema,
-    rank(id) {
-      const rank = current === undefined ? -1 : ranking(current.state, id).indexOf(id)
+    rank(id, hasRules = () => true) {
+      const rank = current === undefined ? -1 : publishingOrder(current.state, id, hasRules).indexOf(id)
       return rank === -1 ? undefined : rank
     },
     first: (id) => (current === undefined ? undefined : ranking(current.state, id)[0]),

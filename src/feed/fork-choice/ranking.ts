@@ -23,6 +23,17 @@ export function ranking(state: FeedState, self: string): string[] {
 }
 
 /**
+ * Returns the order in which masters publish frames. The first frame of a block decides whether replicas run calls
+ * at it, so serving masters with trusted rules come before the others, even before the leader.
+ */
+export function publishingOrder(state: FeedState, self: string, hasRules: (id: string) => boolean): string[] {
+  const ranked = ranking(state, self)
+  if (ranked[0] === undefined || hasRules(ranked[0])) return ranked
+  const isPreferred = (id: string) => Number(hasRules(id) && state.producers.get(id)?.phase === 'serving')
+  return ranked.toSorted((a, b) => isPreferred(b) - isPreferred(a))
+}
+
+/**
  * Checks whether enough masters other than `self` are serving to move the head. Silent masters do not count.
  */
 export function othersServe(state: FeedState, self: string): boolean {

@@ -280,7 +280,7 @@ export class ReadBack {
    * from it.
    */
   rank(): number | undefined {
-    return this.#machine.rank(this.#id)
+    return this.#machine.rank(this.#id, (id) => this.#rules.get(id)?.isUntrusted !== true)
   }
 
   /** Returns the master that publishes first. */

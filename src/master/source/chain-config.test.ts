@@ -4,13 +4,15 @@ import { crc32 } from 'node:zlib'
 import fc from 'fast-check'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { JsonObject } from '#chain/codec/json-fields.ts'
+import { forksToAnnounce } from '#chain/fork/announced-forks.ts'
+import { forksIn, withValue } from '#chain/fork/fork-keys.ts'
 import { nearestConfig, parseChainConfig, withoutUntestedRules } from '#chain/fork/fork-schedule.ts'
 import { configText, withForks } from '#chain/fork/later-forks.ts'
 import { presetConfig, presetGenesisHash } from '#chain/fork/presets.ts'
 import { configAtFork, precompilesOf, systemContractsOf } from '#chain/fork/reported-rules.ts'
-import { type ChainConfig, isActive } from '#chain/fork/rules.ts'
+import { type ChainConfig, CONFIG_KEY, describeFork, isActive } from '#chain/fork/rules.ts'
 import type { ChainPoint, RulesRecord } from '#chain/fork/trust.ts'
-import { opConfig } from '#chain/testing/other-configs.ts'
+import { borConfig, opConfig } from '#chain/testing/other-configs.ts'
 import { faultCode } from '#lib/fault.ts'
 import { silent } from '#io/logger.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
@@ -471,6 +473,80 @@ test('a reorg that undoes an unknown fork restores the trust, unless a block had
   }
 })
 
+test('a setting far ahead of the chain covers no fork, and one at the block of a fork covers it without a gap', async () => {
+  for (const key of [{ moonTime: T + 2 }, { moonBlock: 12 }]) {
+    const own = { ...PRAGUE, ...key }
+    for (const [at, expected] of [
+      [1e9, /does not know the fork moon/],
+      [12, /^trusted/],
+    ] as const) {
+      const master = cluster({ config: PRAGUE, own, now: T, report: () => undefined }, own)('m1', at)
+      assert.equal(await master.next(T + 1), 'trusted')
+      assert.match(await master.next(T + 2), expected)
+    }
+  }
+  assert.match(await cluster(opNode(KARST), KARST)('m1', 1e9).next(T + 1), /never run against a real client/)
+})
+
+test('blocks that another release has proven under other rules make no fork harmless', async () => {
+  const own = { ...PRAGUE, moonTime: 100 }
+  for (const [rules, expected] of [
+    ['moon 6 9 5007716', /does not know the fork moonTime/],
+    ['prague 6 9 5007716', /^trusted/],
+  ] as const) {
+    const record = { proven: { number: 10, timestamp: 150, rules }, doubted: [], matched: 0 }
+    const node = { config: PRAGUE, own, now: 150, report: () => undefined }
+    assert.match(await cluster(node, own, new Map([['m1', record]]))('m1').next(151), expected)
+  }
+})
+
+test('a failure outlasts another config for the same rules, but not other blob parameters', async () => {
+  const config = { ...PRAGUE, osakaTime: 100 }
+  const node: Node = { config, now: 150 }
+  const start = cluster(node, PRAGUE)
+  assert.match(await start('m1').next(151, 'failed'), /failed execution/)
+  Object.assign(node, { own: { ...config, osakaTime: 120 }, report: () => undefined })
+  assert.match(await start('m1').next(152), /failed execution/)
+  node.own = { ...config, blobSchedule: { osaka: blobs(9) } }
+  assert.equal(await start('m1').next(153), 'trusted')
+})
+
+test("replicas get the client's forks and parameters on the OP Stack and Polygon, whichever the feed's config lacks", () => {
+  const [burnt, account] = [`0x${'de'.repeat(20)}`, `0x${'01'.repeat(20)}`]
+  const polygon = borConfig(137, {
+    burntContract: { 0: burnt },
+    blockAlloc: { 5: { [account]: { code: `0x${'00'.repeat(20_000)}` } } },
+  })
+  const edits = (json: JsonObject, section: string) =>
+    [
+      ...forksIn(json).flatMap(({ key }) => (/^(bor\.|jovian|granite)/.test(key) ? key : [])),
+      ...Object.keys(json[section] as object).flatMap((key) =>
+        /^(eip1559DenominatorCanyon|sprint|burnt)/.test(key) ? `${section}.${key}` : [],
+      ),
+    ].map((path) => withValue(json, path, undefined))
+  for (const [json, section] of [
+    [polygon, 'bor'],
+    [JOVIAN, 'optimism'],
+  ] as const) {
+    const config = parseChainConfig(json)
+    const announce = (first: JsonObject) => {
+      const feed = { config: parseChainConfig(first), base: { number: 10, timestamp: T } }
+      return { feed, forks: forksToAnnounce(config, feed, { named: [], activated: new Set() }) }
+    }
+    assert.ok(announce(json).forks.every(({ key }) => key !== CONFIG_KEY))
+    for (const first of [...edits(json, section), { chainId: json['chainId'], noRules: 'no config' }]) {
+      const { feed, forks } = announce(first)
+      const replica = withForks(feed.config, forks)
+      assert.deepEqual(replica.unknownForks, [])
+      const needed = ({ json }: ChainConfig) => [
+        forksIn(json).map(describeFork).sort(),
+        withValue(json, `${section}.blockAlloc`, undefined)[section],
+      ]
+      assert.deepEqual(needed(replica), needed(config))
+    }
+  }
+})
+
 test('a key that turns up below a proven block is harmless, also after a restart', async () => {
   const keys = [...UNKNOWN_KEYS.flatMap((key) => [key(0), key(T)]), { moonBlock: 3 }, { eip170Block: 3 }]
   for (const key of keys) {
@@ -507,7 +583,7 @@ test('a key by block number is harmless on a new feed if a known fork by time ha
 test('a release that knows a fork resumes by itself, also on a feed that began with that fork unnamed', async () => {
   const config = { ...PRAGUE, osakaTime: 100 }
   const record = { doubted: [{ key: 'unnamedTime', at: 100 }], matched: 0 }
-  const failed = { number: 10, timestamp: 150, rules: 'prague 9 0 0' }
+  const failed = { number: 10, timestamp: 150, rules: 'prague 6 9 5007716' }
   for (const own of [config, undefined])
     for (const first of [PRAGUE, { ...PRAGUE, unnamedTime: 100 }]) {
       const start = cluster({ config, own, now: 150 }, first, new Map([['m1', { ...record, failed }]]))
@@ -605,10 +681,12 @@ test("Lagoon and Base's forks are named, and no evidence or setting for another 
   ] as const) {
     const node = opNode(KARST)
     const start = cluster(node, KARST)
-    const master = start('m1', 1e9)
+    const master = start('m1', 11)
+    assert.equal(await master.next(T + 1), 'trusted')
     assert.equal(await master.next(T + 2), 'trusted')
     node.own = { ...KARST, ...key }
-    for (const one of [master, start('m1', 1e9), start('m2')]) assert.match(await one.next(T + 3), name)
+    for (const one of [start('m1', 1e9), start('m2')]) assert.match(await one.next(T + 3), name)
+    if (!/azul/.test(name.source)) assert.match(await master.next(T + 3), name)
     assert.equal(
       await start('m1', master.head()).next(T + 4),
       'trusted',

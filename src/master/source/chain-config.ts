@@ -15,6 +15,7 @@ import {
   hasReached,
   isTimeFork,
   MISMATCH_KEY,
+  type Rules,
   type ScheduledFork,
 } from '#chain/fork/rules.ts'
 import { type ChainPoint, type FeedRecords, type RulesRecord, RulesTrust } from '#chain/fork/trust.ts'
@@ -48,8 +49,13 @@ export interface ClientRules extends RulesVerdict {
 
 /** The rules for one block. Its frame is `withoutRules` unless they are trusted. */
 export type BlockRules =
-  | { readonly kind: 'trusted'; readonly chainConfig: string }
-  | { readonly kind: 'untrusted'; readonly chainConfig: string; readonly reason: string }
+  | { readonly kind: 'trusted'; readonly chainConfig: string; readonly nearest: Rules }
+  | {
+      readonly kind: 'untrusted'
+      readonly chainConfig: string
+      readonly nearest: Rules
+      readonly reason: string
+    }
   | { readonly kind: 'none'; readonly reason: string }
 
 export interface RulesTracker {
@@ -187,17 +193,7 @@ class Tracker implements RulesTracker {
 
   rulesFor(block: ChainPoint): BlockRules {
     this.#observe(block)
-    const { config, nearest, text: chainConfig } = this.#rules
-    try {
-      nearest.rulesAt(block.number, block.timestamp)
-    } catch (error) {
-      if (faultCode(error) !== 'chain/unknown-fork') throw error
-      return { kind: 'none', reason: messageOf(error) }
-    }
-    const reason = this.#mismatchAt(block) ?? this.#trust.objection(config, block)
-    return reason === undefined
-      ? { kind: 'trusted', chainConfig }
-      : { kind: 'untrusted', chainConfig, reason }
+    return this.#judge(block)
   }
 
   report(block: ChainPoint, outcome: 'matched' | 'failed'): void {
@@ -210,7 +206,10 @@ class Tracker implements RulesTracker {
   }
 
   record(): RulesRecord | undefined {
-    return this.#merge() ? this.#trust.record(this.#rules.config) : undefined
+    if (!this.#merge()) return undefined
+    const head = this.#last?.head
+    const isUntrusted = head !== undefined && this.#judge(head).kind !== 'trusted'
+    return { ...this.#trust.record(this.#rules.config), ...(isUntrusted && { isUntrusted }) }
   }
 
   untrusted(): UntrustedRules | undefined {
@@ -231,10 +230,12 @@ class Tracker implements RulesTracker {
         matched,
         remedy: LACKING_RULES_REMEDY,
       }
+    const { trustRulesAt = 0 } = this.#subject
+    const ahead = trustRulesAt > head.number ? ` (${trustRulesAt} has no effect before that block)` : ''
     return {
       reason,
       matched,
-      remedy: `upgrade drover, or run \`drover compare --untrusted-rules\` and, if it finds no difference, restart the masters with --trust-rules-at ${head.number}`,
+      remedy: `upgrade drover, or run \`drover compare --untrusted-rules\` and, if it finds no difference, restart the masters with --trust-rules-at ${head.number}${ahead}`,
     }
   }
 
@@ -292,6 +293,21 @@ class Tracker implements RulesTracker {
     return { ...verdict, nearest, text, isChanged: text !== this.#feedText, forks, mismatch }
   }
 
+  #judge(block: ChainPoint): BlockRules {
+    const { config, text: chainConfig } = this.#rules
+    let nearest: Rules
+    try {
+      nearest = this.#rules.nearest.rulesAt(block.number, block.timestamp)
+    } catch (error) {
+      if (faultCode(error) !== 'chain/unknown-fork') throw error
+      return { kind: 'none', reason: messageOf(error) }
+    }
+    const reason = this.#mismatchAt(block) ?? this.#trust.objection(config, block)
+    return reason === undefined
+      ? { kind: 'trusted', chainConfig, nearest }
+      : { kind: 'untrusted', chainConfig, nearest, reason }
+  }
+
   #mismatchAt(block: ChainPoint): string | undefined {
     const { forks, mismatch = 'the execution client has not confirmed the rules' } = this.#rules
     return forks.some((fork) => fork.key === MISMATCH_KEY && hasReached(block, fork)) ? mismatch : undefined
@@ -310,7 +326,7 @@ class Tracker implements RulesTracker {
   /** Merges the evidence on the feed. Returns false if the feed has not been read yet. */
   #merge(): boolean {
     const records = this.#subject.records()
-    if (records !== undefined) this.#trust.merge(records)
+    if (records !== undefined) this.#trust.merge(this.#rules.config, records)
     return records !== undefined
   }
 
@@ -322,7 +338,8 @@ class Tracker implements RulesTracker {
 
   #announce(): void {
     const { failed } = this.#trust.record(this.#rules.config)
-    const summary = configText({ forks: this.#forks(), failed })
+    // Further failures of the same rules can wait for the next heartbeat.
+    const summary = configText({ forks: this.#forks(), failed: failed && [failed.rules, failed.trustedAt] })
     if (summary === this.#announced) return
     this.#announced = summary
     this.#listener()

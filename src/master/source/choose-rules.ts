@@ -291,14 +291,14 @@ async function derivedCandidates(
   if (report !== undefined && isEthereumConfig(ownConfig ?? {}) && (await evidence.hasEthereumBlocks()))
     derived.push({ source: 'eth_config', config: parseChainConfig(reportedConfig(report.current)) })
   if (!isDev) return derived
-  const { requestsHash, parentBeaconBlockRoot } = head.json
-  const fork = (await evidence.hasClz())
-    ? 'osaka'
-    : requestsHash
-      ? 'prague'
-      : parentBeaconBlockRoot
-        ? 'cancun'
-        : undefined
+  const { requestsHash, parentBeaconBlockRoot, withdrawalsRoot } = head.json
+  const signs = {
+    osaka: await evidence.hasClz(),
+    prague: requestsHash,
+    cancun: parentBeaconBlockRoot,
+    shanghai: withdrawalsRoot,
+  }
+  const fork = (['osaka', 'prague', 'cancun', 'shanghai'] as const).find((name) => signs[name])
   if (fork !== undefined)
     derived.push({ source: 'latest block', config: parseChainConfig(configAtFork(fork, String(chainId))) })
   return derived

@@ -59,6 +59,7 @@ export function createGenesis(): Genesis {
     JSON.stringify({
       config: CONFIG,
       gasLimit: '0x1c9c380',
+      baseFeePerGas: '0x7', // the lowest to which it can fall, so it stays there
       difficulty: '0x0',
       timestamp: `0x${GENESIS_TIMESTAMP.toString(16)}`,
       alloc: {

@@ -3,6 +3,7 @@
  * the head moves and the frames prove the same as those of execution. A proxy causes each reason at block 2.
  */
 import assert from 'node:assert/strict'
+import { readFileSync, writeFileSync } from 'node:fs'
 import test from 'node:test'
 import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
 import { type MasterSetup, provenPartOf, startMasters } from '#test/e2e/geth/dishonest/masters.ts'
@@ -10,15 +11,20 @@ import type { Lie } from '#test/e2e/geth/dishonest/proxy.ts'
 import { inConfig, WITHOUT_RULES } from '#test/e2e/geth/dishonest/world.ts'
 import { type BuiltBlock, Devnet, type Hex } from '#test/e2e/geth/devnet.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
+import { startCluster } from '#test/support/cluster.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
 import { rpcCall } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { type Call, startRpcServer } from '#test/support/rpc-server.ts'
+import { waitFor } from '#test/support/wait.ts'
 
 const HEAD = 3
 const RETAINED_STATES = 128
 const REFUSAL = { error: { code: -32601, message: 'the method does not exist' } }
 /** Stores the result of CLZ, an opcode that Osaka has added. */
 const [CLZ, CLZ_CODE] = [`0x${'c1'.repeat(20)}` as Hex, '0x60011e5f55']
+/** The chain's excess blob gas stays between its own target of 6 blobs and this one. */
+const [EXCESS_BLOB_GAS, OTHER_BLOBS] = [1_000_000, { target: 8, max: 9, baseFeeUpdateFraction: 5_007_716 }]
 const KINDS = ['witness', 'proofs', 'store', 'store with trie'] as const
 type Kind = (typeof KINDS)[number]
 
@@ -28,6 +34,7 @@ interface Cause {
   readonly refuses?: (call: Call) => boolean
   /** Changes the genesis file of a master with a store. */
   readonly edit?: (text: string) => string
+  readonly trustRulesAt?: number
   /** The numbers of the blocks whose frames are without rules. */
   readonly withoutRules: readonly number[]
 }
@@ -53,6 +60,23 @@ function causesAt({ hash, parentHash, timestamp }: BuiltBlock): Record<string, C
       refuses: ({ method }) => method === 'eth_config' || method === 'eth_call',
       edit: (text) => text.replace('"osakaTime":0,', ''),
       withoutRules: [2, 3],
+    },
+    'a failed block, which withdraws --trust-rules-at': {
+      kinds: ['witness'],
+      lie: inConfig({ osakaTime: undefined, moonTime: 0 }),
+      refuses: ({ method }) => method === 'eth_config' || method === 'eth_call',
+      trustRulesAt: 0,
+      withoutRules: [2, 3],
+    },
+    'a fee rule that no config names, although every block executes': {
+      lie: inConfig({ blobSchedule: { osaka: OTHER_BLOBS } }),
+      refuses: ({ method }) => method === 'eth_config',
+      edit(text) {
+        const genesis = JSON.parse(text)
+        genesis.config.blobSchedule = { ...genesis.config.blobSchedule, osaka: OTHER_BLOBS }
+        return JSON.stringify(genesis)
+      },
+      withoutRules: [1, 2, 3],
     },
     'a wrong sender': {
       lie: inBlock('eth_getBlockByHash', (json) => json.replaceAll(/(?<="from":"0x)\w{4}/g, 'dead')),
@@ -94,6 +118,9 @@ test('the head moves although a block cannot be executed', needs('geth'), async 
     nodes: 0,
   })
   t.after(() => net.stop())
+  const genesis = JSON.parse(readFileSync(net.genesisFile, 'utf8'))
+  const excessBlobGas = `0x${EXCESS_BLOB_GAS.toString(16)}`
+  writeFileSync(net.genesisFile, JSON.stringify({ ...genesis, excessBlobGas }))
   const args = ['--http.api', 'eth,net,web3,debug,admin,testing']
   const geth = await net.addNode({ kind: 'ordinary', args })
   const produce = async (to: Hex) => net.produce({ txs: [await user.sign({ to, gas: 100_000n })] })
@@ -101,7 +128,10 @@ test('the head moves although a block cannot be executed', needs('geth'), async 
   const second = await produce(CLZ)
   await produce(user.address)
 
-  const setupOf = async (kind: Kind, { lie, refuses, edit }: Partial<Cause>): Promise<MasterSetup> => {
+  const setupOf = async (
+    kind: Kind,
+    { lie, refuses, edit, trustRulesAt }: Partial<Cause>,
+  ): Promise<MasterSetup> => {
     const proxy = await startRpcServer('http', async (call) => {
       if (refuses?.(call) || (kind === 'proofs' && call.method.startsWith('debug_executionWitness')))
         return REFUSAL
@@ -110,7 +140,12 @@ test('the head moves although a block cannot be executed', needs('geth'), async 
     })
     t.after(() => proxy.stop())
     const store = { genesisFile: net.genesisFile, hasTrie: kind === 'store with trie', edit }
-    return { clientUrl: proxy.url, hasPeer: true, store: kind.startsWith('store') ? store : undefined }
+    return {
+      clientUrl: proxy.url,
+      hasPeer: true,
+      trustRulesAt,
+      store: kind.startsWith('store') ? store : undefined,
+    }
   }
   const framesAtHead = async (masters: ReturnType<typeof startMasters>) => [
     ...(await masters.until('the head', ({ head, frames }) => (head === HEAD ? frames : undefined))).values(),
@@ -160,6 +195,28 @@ test('the head moves although a block cannot be executed', needs('geth'), async 
       assert.equal((await framesAtHead(masters))[1]?.source, 'hints')
       await masters.until('the end of the stop', ({ stoppedAt }) => stoppedAt === undefined || undefined)
     })
+
+  await t.test('a gateway reports a stop in /ready and in drover status', async () => {
+    const refuses = (call: Call): boolean =>
+      call.method === 'admin_nodeInfo' ||
+      (call.method === 'eth_getProof' && JSON.stringify(call.params).includes(second.parentHash)) ||
+      !!hidden.refuses?.(call)
+    const { clientUrl: client } = await setupOf('witness', { ...hidden, refuses })
+    const cluster = await startCluster({
+      client,
+      genesisFile: net.genesisFile,
+      isAttached: true,
+      replicas: 1,
+    })
+    await using _ = { [Symbol.asyncDispose]: cluster.stop }
+    const { url } = cluster.gateway
+    await waitFor('the stop at the gateway', 120_000, async () => {
+      assert.match(await (await fetch(`${url}/ready`)).text(), /fork\/stopped/)
+      const { output } = await DroverProcess.run('status', '--gateway', url)
+      assert.match(output, /stopped at a block[^]*hints/)
+      return true
+    })
+  })
 
   await t.test('the sources of consecutive blocks are requested together', async () => {
     const traced = new Set<unknown>()

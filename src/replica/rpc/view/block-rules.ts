@@ -12,6 +12,7 @@ import type { Snapshot } from '#store/snapshot.ts'
 interface View {
   readonly snapshot: Snapshot
   readonly head: HeadContext
+  readonly announcedNumber: number
   readonly config: ChainConfig
   readonly usesNearestRules?: boolean
 }
@@ -28,14 +29,17 @@ export function rulesOfBlock(context: View, number: number, timestamp: number): 
 
 /**
  * Checks that the master had trusted rules for a block. One that is not stored counts like the nearest stored one.
+ * No master has executed the start block of a feed, a rebase or a snapshot, so it has no rules while its child is on the way.
  *
  * @throws Fault chain/unknown-fork
  */
-export function requireRules({ snapshot, head, usesNearestRules }: View, number: number): void {
-  const stored = Math.min(Math.max(number, snapshot.chainFrom), head.head.number)
-  if (usesNearestRules || !snapshot.isWithoutRules(stored)) return
+export function requireRules(context: View, number: number): void {
+  const { snapshot, head, usesNearestRules } = context
+  const stored = Math.max(Math.min(number, head.head.number), snapshot.chainFrom)
+  const isOnItsWay = stored > snapshot.heads.head.number && stored <= context.announcedNumber
+  if (!isOnItsWay && (usesNearestRules || !snapshot.isWithoutRules(stored))) return
   throw new Fault(
     'chain/unknown-fork',
-    `there are no trusted rules for block ${stored}, so this call needs a gateway, and an execution client that serves it`,
+    `there are no trusted rules for block ${Math.min(stored, head.head.number)}, so this call needs a gateway, and an execution client that serves it`,
   )
 }

@@ -29,6 +29,7 @@ export interface MasterSetup {
   readonly clientUrl: string
   /** Whether it may connect to the client's P2P port. */
   readonly hasPeer?: boolean
+  readonly trustRulesAt?: number | undefined
   /** For a master with `--genesis`. `edit` changes the text of the file. */
   readonly store?:
     | {
@@ -106,7 +107,7 @@ function createFeedReader(feed: RecordLog): () => Promise<FeedView> {
 }
 
 async function runMaster(
-  { clientUrl: url, store, hasPeer }: MasterSetup,
+  { clientUrl: url, store, hasPeer, trustRulesAt }: MasterSetup,
   {
     id,
     feed,
@@ -133,6 +134,7 @@ async function runMaster(
     {
       ...state,
       client,
+      trustRulesAt,
       ...(hasPeer && {
         peer: {
           dialer: createPeerDialer(randomBytes(32), () => new KeccakStream()),

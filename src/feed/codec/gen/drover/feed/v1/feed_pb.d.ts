@@ -558,6 +558,20 @@ export declare type RulesRecord = Message<"drover.feed.v1.RulesRecord"> & {
    * @generated from field: uint64 matched = 6;
    */
   matched: bigint;
+
+  /**
+   * Identifies the rules under which `proven` was executed.
+   *
+   * @generated from field: string proven_rules = 7;
+   */
+  provenRules: string;
+
+  /**
+   * The master has no trusted rules for its client's head, and lets masters that have them publish first.
+   *
+   * @generated from field: bool untrusted = 8;
+   */
+  untrusted: boolean;
 };
 
 /**
