@@ -23,8 +23,8 @@ const RETAINED_STATES = 128
 const REFUSAL = { error: { code: -32601, message: 'the method does not exist' } }
 /** Stores the result of CLZ, an opcode that Osaka has added. */
 const [CLZ, CLZ_CODE] = [`0x${'c1'.repeat(20)}` as Hex, '0x60011e5f55']
-/** The chain's excess blob gas stays between its own target of 6 blobs and this one. */
-const [EXCESS_BLOB_GAS, OTHER_BLOBS] = [1_000_000, { target: 8, max: 9, baseFeeUpdateFraction: 5_007_716 }]
+/** The excess blob gas of block 0 is below the chain's target, but above this one. So only block 1 breaks the rule. */
+const [EXCESS_BLOB_GAS, OTHER_BLOBS] = [500_000, { target: 1, max: 9, baseFeeUpdateFraction: 5_007_716 }]
 const KINDS = ['witness', 'proofs', 'store', 'store with trie'] as const
 type Kind = (typeof KINDS)[number]
 

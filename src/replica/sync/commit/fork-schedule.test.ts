@@ -7,6 +7,8 @@ import type { ScheduledFork } from '#chain/fork/rules.ts'
 import { createConditions } from '#telemetry/conditions.ts'
 import { silent } from '#io/logger.ts'
 import { REPLICA_CONDITIONS } from '#replica/sync/metrics.ts'
+import { requireRules } from '#replica/rpc/view/block-rules.ts'
+import { inSnapshot } from '#store/store.ts'
 import { openStore } from '#store/open-store.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { storedConfig } from '#store/stored-config.ts'
@@ -142,6 +144,26 @@ test('the forks of a master that is down expire', () => {
 test('a stopped master is reported without any fork, unless another master has published its block', () => {
   const { receiveStop } = replica()
   assert.deepEqual([2, 1, 2, undefined].map(receiveStop), [['fork/stopped'], [], ['fork/stopped'], []])
+})
+
+test('a start block has no rules while its child is on the way, and then counts like that child', () => {
+  const chain = createChainBuilder()
+  const { header } = chain.next({}).block
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  const identity = { cluster: 'c', chainId: 1n, genesisHash: header.parentHash, generation: 1, feed: 'f' }
+  store.initialise(identity, { header, hashesBelow: new Uint8Array() })
+  const config = parseChainConfig(configAtFork('prague', 1))
+  const head = { head: header, safe: header, finalized: header, position: 0 }
+  const check = (announcedNumber: number) => () =>
+    inSnapshot(store, (snapshot) => requireRules({ snapshot, head, config, announcedNumber }, 1))
+  check(1)()
+  assert.throws(check(2), { code: 'chain/unknown-fork' })
+  const child = chain.next({})
+  store.commit((writer) => writer.apply({ ...child, withoutRules: true }))
+  assert.throws(check(1), { code: 'chain/unknown-fork' })
+  store.commit((writer) => void writer.undo())
+  store.commit((writer) => writer.apply(child))
+  check(9)()
 })
 
 test('a fork without its required parameters is unknown', () => {
