@@ -106,6 +106,9 @@ export function renderStatus(
     ...(status.rules
       ? [`rules      ${describeRules(status.rules)}`, `           Next: ${status.rules.remedy}.`]
       : []),
+    ...(status.stopped
+      ? [`stopped    No source proves block ${status.stopped.block}: ${status.stopped.text}`]
+      : []),
     ...nextForks.map(forkLine),
     ...conditionLines('gateway', status.conditions),
     '',

@@ -197,11 +197,10 @@ test('the head moves although a block cannot be executed', needs('geth'), async 
     })
 
   await t.test('a gateway reports a stop in /ready and in drover status', async () => {
-    const refuses = (call: Call): boolean =>
-      call.method === 'admin_nodeInfo' ||
-      (call.method === 'eth_getProof' && JSON.stringify(call.params).includes(second.parentHash)) ||
-      !!hidden.refuses?.(call)
-    const { clientUrl: client } = await setupOf('witness', { ...hidden, refuses })
+    const refuses = ({ method, params }: Call): boolean =>
+      method === 'admin_nodeInfo' ||
+      (method === 'eth_getProof' && JSON.stringify(params).includes(second.parentHash))
+    const { clientUrl: client } = await setupOf('witness', { lie: WITHOUT_RULES, refuses })
     const cluster = await startCluster({
       client,
       genesisFile: net.genesisFile,
@@ -210,10 +209,10 @@ test('the head moves although a block cannot be executed', needs('geth'), async 
     })
     await using _ = { [Symbol.asyncDispose]: cluster.stop }
     const { url } = cluster.gateway
-    await waitFor('the stop at the gateway', 120_000, async () => {
+    await waitFor('the stop at the gateway', 60_000, async () => {
       assert.match(await (await fetch(`${url}/ready`)).text(), /fork\/stopped/)
       const { output } = await DroverProcess.run('status', '--gateway', url)
-      assert.match(output, /stopped at a block[^]*hints/)
+      assert.match(output, /No source proves block 1: .*hints: .*remedy/)
       return true
     })
   })

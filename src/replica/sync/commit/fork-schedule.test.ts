@@ -158,7 +158,9 @@ test('a start block has no rules while its child is on the way, and then counts 
     inSnapshot(store, (snapshot) => requireRules({ snapshot, head, config, announcedNumber }, 1))
   check(1)()
   assert.throws(check(2), { code: 'chain/unknown-fork' })
-  const child = chain.next({})
+  const none = new Uint8Array()
+  const before = { exists: none, nonces: none, balances: none, codeHashes: none, slotValues: none }
+  const child = { ...chain.next({}), before }
   store.commit((writer) => writer.apply({ ...child, withoutRules: true }))
   assert.throws(check(1), { code: 'chain/unknown-fork' })
   store.commit((writer) => void writer.undo())
