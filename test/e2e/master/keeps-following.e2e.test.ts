@@ -198,9 +198,9 @@ test('the head moves although a block cannot be executed', needs('geth'), async 
 
   await t.test('a gateway reports a stop in /ready and in drover status', async () => {
     const refuses = ({ method, params }: Call): boolean =>
-      method === 'admin_nodeInfo' ||
+      /^(admin_nodeInfo|eth_config)$/.test(method) ||
       (method === 'eth_getProof' && JSON.stringify(params).includes(second.parentHash))
-    const { clientUrl: client } = await setupOf('witness', { lie: WITHOUT_RULES, refuses })
+    const { clientUrl: client } = await setupOf('witness', { refuses })
     const cluster = await startCluster({
       client,
       genesisFile: net.genesisFile,
