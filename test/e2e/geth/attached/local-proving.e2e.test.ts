@@ -20,9 +20,11 @@ import { fetchBlock } from '#master/client/fetch.ts'
 import { fetchWitness } from '#master/client/fetch-witness.ts'
 import { PROFILES } from '#test/e2e/execution-clients/profiles.ts'
 import { startProfileProxy } from '#test/e2e/execution-clients/proxy.ts'
+import { inConfig } from '#test/e2e/geth/dishonest/world.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result, rpcCall } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
+import { startRpcServer } from '#test/support/rpc-server.ts'
 import { sized } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { type PoolMember, startPool, untilStateSynced } from './pool.ts'
@@ -183,6 +185,24 @@ test('masters prove blocks on a local store', needs('geth'), async (t) => {
       assert.deepEqual(new Set(sources), new Set(['witness', 'execute']))
     },
   )
+
+  await step('a local store is the only source after an unknown fork whose blocks match', async () => {
+    const lie = inConfig({ moonBlock: (rig.network.chain.at(-1)?.number ?? 0) + 1 })
+    const overHttp = await startProfileProxy(rig.network.builder, { ...bare, transport: 'http' })
+    stack.defer(() => overHttp.stop())
+    const forked = await startRpcServer('http', async (call) => {
+      const real = await rpcCall(overHttp.url, call.method, call.params)
+      return real.error ? real : { result: JSON.parse(lie(JSON.stringify(real.result), call)) }
+    })
+    stack.defer(() => forked.stop())
+    const m2 = await pool.addMaster('m2', '--client', forked.url, ...snapshots)
+    await untilLocal(m2)
+    await grow(2)
+    await waitFor('two matches on the store', WAIT_MS, async () => {
+      assert.ok((await m2.metric(PROVEN)) >= 2)
+      return (await m2.metric('drover_master_untrusted_rules_matched_blocks')) === 2 || undefined
+    })
+  })
 })
 
 async function readFeed(address: string): Promise<RecordBody[]> {
