@@ -125,15 +125,18 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
     /genesis.*chain\/genesis/s,
   ],
   [
-    'a genesis of another kind of chain',
+    'a genesis with a binary trie',
     [
       'replica',
       ...replicaArgs({
-        genesis: file('a.json', JSON.stringify({ ...genesis, config: { ...genesis.config, arbitrum: {} } })),
+        genesis: file(
+          'a.json',
+          JSON.stringify({ ...genesis, config: { ...genesis.config, binaryTrieTime: 0 } }),
+        ),
       }),
     ],
     1,
-    /Arbitrum/,
+    /binaryTrieTime/,
   ],
   [
     'a data directory below a file',
