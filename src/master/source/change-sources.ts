@@ -45,9 +45,26 @@ export function createChangeSources(
   deps: ChangeSourceDeps,
   signal: AbortSignal,
 ): readonly ChangeSource[] {
-  const { bal, outcome } = createClaimSources(client, deps)
-  const { walk, hints } = createTrieSources(client, deps, signal)
+  const probing = withProofProbe(client, deps)
+  const { bal, outcome } = createClaimSources(probing, deps)
+  const { walk, hints } = createTrieSources(probing, deps, signal)
   return [bal, outcome, walk, hints]
+}
+
+/** Where the profile has no proofs, makes concurrent calls of `eth_getProof` wait for the first, and share its error. */
+function withProofProbe(client: ExecutionClient, { profile }: ChangeSourceDeps): ExecutionClient {
+  let first: Promise<unknown> | undefined
+  return {
+    ...client,
+    call(method, params) {
+      const send = () => client.call(method, params)
+      if (method !== 'eth_getProof' || profile.now().stateproofs.kind !== 'refused') return send()
+      if (first !== undefined) return first.then(send)
+      first = send()
+      first.catch(() => (first = undefined))
+      return first
+    },
+  }
 }
 
 export interface ProbedSources {

@@ -131,6 +131,7 @@ for (const fork of ['osaka', 'amsterdam'] as const)
       const readBack = {
         canonical: () => [generation.base],
         heads: () => undefined,
+        rulesRecords: () => ({ own: undefined, others: [] }),
         base: () => generation,
         generation: () => ({ body: generation }),
       } as unknown as ReadBack
