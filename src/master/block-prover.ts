@@ -24,7 +24,7 @@ import { createProblemLog, type Logger, type ProblemLog } from '#io/logger.ts'
 import type { StopReport } from '#link/codec/master-status.ts'
 import type { OpaqueBlock } from '#rpc/fetch-opaque-block.ts'
 import type { ExecutionClient } from './client/client.ts'
-import { fetchHeader, fetchRef } from './client/fetch.ts'
+import { fetchGenesisHeader, fetchHeader, fetchRef } from './client/fetch.ts'
 import { fetchBlockWithoutRules } from './client/fetch-without-rules.ts'
 import type {
   BlockRejection,
@@ -171,12 +171,14 @@ export class BlockProver {
 
   /** Returns the rules for a block. They are not trusted if its header does not follow from its parent under them. */
   async #rulesFor(header: Header): Promise<BlockRules> {
-    // A genesis header need not follow any rule: geth gives it the file's base fee even before London.
-    const parent = header.number === 1 ? undefined : await this.#parentOf(header)
+    const parent = await this.#parentOf(header)
     const rules = this.#chain.rules().rulesFor(header)
-    if (rules.kind === 'none' || parent === undefined) return rules
-    const difference = feeMarketDifference(header, parent, rules.nearest)
-    if (difference === undefined) return rules
+    const difference = rules.kind === 'none' ? undefined : feeMarketDifference(header, parent, rules.nearest)
+    if (rules.kind === 'none' || difference === undefined) return rules
+    // geth gives block 0 the base fee of the genesis file even if London begins with block 1.
+    const { baseFeePerGas: _, ...beforeLondon } = parent
+    if (header.number === 1 && feeMarketDifference(header, beforeLondon, rules.nearest) === undefined)
+      return rules
     const reason = `its ${difference.field} is ${difference.expected}, but the rules require ${difference.computed}`
     if (rules.kind === 'trusted' && this.#rejected !== header.hash)
       this.#deps.log.warn('header of block breaks the rules, so replicas cannot predict fees', {
@@ -188,7 +190,8 @@ export class BlockProver {
 
   async #parentOf({ number, parentHash }: Header): Promise<Header> {
     if (this.#lastHeader?.hash === parentHash) return this.#lastHeader
-    const parent = await fetchHeader(this.#deps.client, parentHash)
+    const { client } = this.#deps
+    const parent = await (number === 1 ? fetchGenesisHeader(client) : fetchHeader(client, parentHash))
     if (parent === undefined) throw droppedBlock(number - 1)
     return (this.#lastHeader = parent)
   }
