@@ -23,7 +23,7 @@ export const ETHEREUM: RuleSet = {
   forwarded: [],
 }
 
-/** The blocks of a Clique chain before its Merge. Their rules are not implemented, so they are rejected. */
+/** The blocks of a Clique chain before its Merge. Drover has no rules for them, so their execution fails. */
 export const CLIQUE: RuleSet = {
   ...ETHEREUM,
   after: () => ({
