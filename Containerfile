@@ -13,8 +13,8 @@ RUN node tools/release/bundle.ts && npm prune --omit=dev \
 
 FROM ${BASE}
 COPY --from=build /build /opt/drover
-COPY --from=build --chown=1000:1000 /data /data
+COPY --from=build --chown=1000:1000 /data /var/lib/drover
 RUN ln -s /opt/drover/bin/drover.mjs /usr/bin/drover
 USER 1000:1000
-WORKDIR /data
+WORKDIR /var/lib/drover
 ENTRYPOINT ["node", "/opt/drover/bin/drover.mjs"]

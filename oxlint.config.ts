@@ -83,6 +83,7 @@ export default defineConfig({
   plugins: ['typescript', 'import'],
   categories: { correctness: 'error' },
   ignorePatterns: [
+    'site',
     'src/feed/codec/gen/**',
     'src/lib/ambient.d.ts',
     'test/e2e/clients/ponder/**',

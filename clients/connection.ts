@@ -1,6 +1,6 @@
 /**
  * A reconnecting JSON-RPC client over WebSocket. When the connection drops, it reconnects, resends the
- * pending requests, and resumes each subscription after its last cursor (docs/subscriptions.md#cursors). A
+ * pending requests, and resumes each subscription after its last cursor (docs/develop/subscriptions.md#cursors). A
  * subscriber receives each event exactly once and in order, or else a `GapError`.
  *
  * It needs only the standard `WebSocket` and has no imports.

@@ -9,6 +9,7 @@ import { checkDocstrings } from './docstrings.ts'
 import { checkFolderCycles } from './folder-cycles.ts'
 import { brokenLinks } from './links.ts'
 import { checkRuleSetBoundaries } from './rule-set-boundaries.ts'
+import { unlistedPages } from './site-pages.ts'
 
 interface Verdict {
   readonly name: string
@@ -63,7 +64,7 @@ const verdicts = await Promise.all([
   runInProcess('deploy drift', async () => (await import('./deploy.ts')).checkDeploy()),
   runInProcess('crate hashes', async () => checkCrateHashes()),
   runInProcess('docs drift', async () => (await import('./docs.ts')).checkGeneratedDocs()),
-  runInProcess('links', async () => brokenLinks()),
+  runInProcess('links', async () => [...brokenLinks(), ...unlistedPages()]),
   runInProcess('folder cycles', async () => checkFolderCycles()),
   runInProcess('rule sets', async () => checkRuleSetBoundaries()),
   runInProcess('client names', async () => checkClientNames()),

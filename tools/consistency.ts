@@ -1,6 +1,6 @@
 /**
  * `npm run consistency`: a consistency checker. Many concurrent callers send requests over HTTP and
- * WebSockets, and the history of all responses is checked (docs/gateways.md).
+ * WebSockets, and the history of all responses is checked (docs/concepts/one-head.md).
  *
  * Without --url it starts a cluster with three gateways and kills their coordinator. It then injects
  * violations into the history, to prove that the checker detects them.

@@ -1,7 +1,7 @@
 /**
  * `npm run differential -- --requests N [--seed N]`: sends random valid and invalid requests to geth and
  * Drover at the same block. It prints every difference in results, error codes, messages and data, with a
- * command that repeats the request (docs/conformance.md). By default it attaches clusters to geth, and goes
+ * command that repeats the request (docs/internals/conformance.md). By default it attaches clusters to geth, and goes
  * through a matrix of their options and geth's flags.
  *   --node NAME         only this set of geth's flags: default or provider
  *   --setup NAME        only this set of Drover's options (test/differential/matrix/setups.ts)

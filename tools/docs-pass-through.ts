@@ -1,4 +1,4 @@
-/** Renders docs/forwarded-methods.md from the pass-through table. */
+/** Renders docs/reference/forwarded-methods.md from the pass-through table. */
 import { parseCosts } from '#gateway/rate-limit/costs.ts'
 import {
   type BlockParam,
@@ -23,10 +23,10 @@ export function renderForwardedMethods(): string {
   return `# Forwarded methods and tracers
 
 This page lists the methods, tracers and subscriptions that only execution clients have, and that a gateway
-[passes through](pass-through.md). It is generated from the pass-through table by \`node tools/docs.ts\`.
+[passes through](../production/pass-through.md). It is generated from the pass-through table by \`node tools/docs.ts\`.
 
 "Block" gives the positions of the parameters that select a block, counted from 0. With \`?\`, a missing value means the
-served head. "Cost" is in [cost units](edge.md#cost-units). The entries for Erigon, Nethermind, Besu and bor were read from
+served head. "Cost" is in [cost units](../production/public-gateway.md#cost-units). The entries for Erigon, Nethermind, Besu and bor were read from
 their sources, and what a node offers also depends on its version and flags.
 
 | method | clients | block | default | cost |

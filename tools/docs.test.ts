@@ -59,6 +59,7 @@ const JUSTIFIED = {
   'the request has waited, for something that is missing rather than busy': [
     'headWaitMaxMs',
     'outageWaitMaxMs',
+    'leaseWaitMaxMs',
     'blockWaitMaxMs',
     'stalledReadsMax',
     'traceStateFetchTimeoutMs',

@@ -1,5 +1,5 @@
 /**
- * `node tools/docs.ts` generates the reference pages for options, limits, metrics and JSON-RPC methods from
+ * `node tools/docs.ts` generates the reference pages for options, keys, ports, limits, metrics and methods from
  * the tables and declarations in the code. Error codes are documented by hand, but must match exactly the
  * codes that can be thrown.
  */
@@ -16,6 +16,7 @@ import { SNAPSHOT_TIMEOUT_MS } from '#telemetry/metrics/thread-collector.ts'
 import { CONDITIONS } from '#telemetry/condition-table.ts'
 import { type Method, METHODS } from '#rpc/method-table.ts'
 import { type Signature, signatureOf, TYPES } from '#rpc/signature.ts'
+import { renderKeys, renderListeners } from './docs-cluster-file.ts'
 import { renderForwardedMethods } from './docs-pass-through.ts'
 import { alerts, SEVERITIES } from './monitoring/alerts.ts'
 import { declaredMetrics, type Metric, rolesWith } from './monitoring/metrics.ts'
@@ -72,11 +73,11 @@ An option takes its value from the first of these sources that has one:
 
 1. The flag. For a list, separate the values with commas or repeat the flag. \`--no-NAME\` disables a boolean option.
 2. The environment variable. A boolean is \`true\` or \`false\`.
-3. The config file (\`--config FILE\` or \`DROVER_CONFIG\`), a JSON object of flag names and values.
-4. The [control store](control.md#settings-generations-and-api-keys).
+3. The [cluster file](cluster-file.md) (\`--config FILE\` or \`DROVER_CONFIG\`), for this machine (\`--machine\`).
+4. The [control store](../production/control-store.md#settings-generations-and-api-keys).
 5. The default.
 
-Commands can share an environment and a config file, because each ignores the options of the others. A name that
+Commands can share an environment, because each ignores the options of the others. A name that
 no command recognises is an error. \`drover config show COMMAND\` prints each effective value and its source.
 
 ${sections.join('\n\n')}
@@ -143,8 +144,8 @@ ${rows.join('\n')}
 
 ## Calls
 
-A gateway counts each call once, with the label \`source\` for [who answered](dashboard.md#reads-served-without-the-node):
-${SOURCES.map((source) => `\`${source}\``).join(', ')}. A method that is neither in the [method table](rpc.md) nor in the
+A gateway counts each call once, with the label \`source\` for [who answered](../operations/dashboard.md#reads-served-without-the-node):
+${SOURCES.map((source) => `\`${source}\``).join(', ')}. A method that is neither in the [method table](methods.md) nor in the
 pass-through table has the label \`other\`. The calls of the last two sources also count in
 \`drover_gateway_forwarded_calls_total\`, with one of these reasons:
 
@@ -160,7 +161,8 @@ ${Object.entries(FORWARD_REASONS)
 
 A degraded process reports a health condition, which has the same code everywhere:
 
-* the gauge \`drover_replica_condition\`, \`drover_master_condition\` or \`drover_gateway_condition\` is 1 for that code;
+* the gauge \`drover_replica_condition\`, \`drover_master_condition\`, \`drover_gateway_condition\` or, in any process,
+  \`drover_gossip_condition\` is 1 for that code;
 * the process logs one line when the condition starts and another when it clears;
 * \`/ready\` returns 503 with the reason, if traffic should go to other processes;
 * \`drover status\` shows it.
@@ -187,7 +189,7 @@ function renderRetryReasons(): string {
   return `# Retryable errors
 
 Drover responds with \`-32005\` only if the same request can succeed later. This page lists every reason, and is
-generated from their table by \`node tools/docs.ts\`. [Clients](clients.md#errors-to-retry) describes how to retry.
+generated from their table by \`node tools/docs.ts\`. [Retries](../develop/retries.md) describes how to retry.
 
 Each message ends with \`, try again\`, and may have details in parentheses before that. The HTTP status is usually 503 if all
 calls of a request failed in this way, and otherwise 200. Gateways and replicas count the errors in
@@ -201,7 +203,7 @@ ${rows.join('\n')}
 
 Where a retry cannot help, the HTTP status is 200, and the error is not one of the above:
 
-* An execution client's error, such as that for pruned state, reaches the caller as it is, [in geth's words](dialects.md).
+* An execution client's error, such as that for pruned state, reaches the caller as it is, [in geth's words](differences-from-geth.md).
 * A request that outlasts \`--request-timeout\` fails with geth's \`-32002\`.
 * A request that exceeds a size limit fails with a message that [states the limit](limits.md).
 * If an option is missing, the error has the code \`-32000\` and names the option:
@@ -214,7 +216,7 @@ Where a retry cannot help, the HTTP status is 200, and the error is not one of t
 | \`--trie\` | proofs and simulations, unless a gateway forwards them | |
 | \`--private-relays\` | private transactions | |
 
-With [gossip](gossip.md), a master or replica can join at any time. The first two cases then report their condition, but
+With [gossip](../internals/gossip.md), a master or replica can join at any time. The first two cases then report their condition, but
 their errors are retryable.
 `
 }
@@ -242,7 +244,7 @@ This page lists the JSON-RPC methods that Drover supports. It is generated from 
 In the last column, "client" is a master's execution client. Where it is listed with "replica", it serves only what no
 replica has: pending state, its transaction pool, and data older than the feed. That requires a gateway that is linked
 to a master. Over a WebSocket, Drover also supports \`eth_subscribe\`, \`eth_unsubscribe\` and \`debug_subscribe\`
-([subscriptions](subscriptions.md)). A gateway also [passes through](pass-through.md) the client's other read-only methods.
+([subscriptions](../develop/subscriptions.md)). A gateway also [passes through](../production/pass-through.md) the client's other read-only methods.
 
 | method | parameters | result | description | served by |
 |---|---|---|---|---|
@@ -289,28 +291,41 @@ export function errorCodeDrift(page: string): string[] {
   return [
     ...[...thrownCodes]
       .filter((code) => !documented.has(code))
-      .map((code) => `docs/errors.md does not explain ${code}`),
+      .map((code) => `docs/reference/errors.md does not explain ${code}`),
     ...[...documented]
       .filter((code) => !thrownCodes.has(code))
-      .map((code) => `docs/errors.md explains ${code}, which nothing throws`),
+      .map((code) => `docs/reference/errors.md explains ${code}, which nothing throws`),
   ]
 }
 
-const GENERATED = {
-  'docs/options.md': renderOptions,
-  'docs/limits.md': renderLimits,
-  'docs/metrics.md': renderMetrics,
-  'docs/retry-reasons.md': renderRetryReasons,
-  'docs/rpc.md': renderRpc,
-  'docs/forwarded-methods.md': renderForwardedMethods,
+/** Returns a renderer for a hand-written page, which replaces only the text of its section `heading`. */
+function withSection(heading: string, render: () => string): (file: string) => string {
+  const section = new RegExp(`(?<=\\n## ${heading}\\n)[^]*?(?=\\n## |$)`)
+  return (file) => {
+    const page = readFileSync(file, 'utf8')
+    if (!section.test(page)) throw new Error(`${file} has no section "${heading}"`)
+    return page.replace(section, () => `\n${render()}\n`)
+  }
+}
+
+const GENERATED: Readonly<Record<string, (file: string) => string>> = {
+  'docs/reference/cluster-file.md': withSection('Keys', renderKeys),
+  'docs/reference/ports.md': withSection('Listeners', renderListeners),
+  'docs/reference/cli.md': renderOptions,
+  'docs/reference/limits.md': renderLimits,
+  'docs/reference/metrics.md': renderMetrics,
+  'docs/reference/retry-reasons.md': renderRetryReasons,
+  'docs/reference/methods.md': renderRpc,
+  'docs/reference/forwarded-methods.md': renderForwardedMethods,
 }
 
 /** Reports stale generated pages and mismatched error codes, for `npm run check`. */
 export async function checkGeneratedDocs(): Promise<readonly string[]> {
   const stale = Object.entries(GENERATED)
-    .filter(([file, render]) => !existsSync(file) || readFileSync(file, 'utf8') !== render())
+    .filter(([file, render]) => !existsSync(file) || readFileSync(file, 'utf8') !== render(file))
     .map(([file]) => `${file} is stale: run node tools/docs.ts`)
-  return [...stale, ...errorCodeDrift(readFileSync('docs/errors.md', 'utf8'))]
+  return [...stale, ...errorCodeDrift(readFileSync('docs/reference/errors.md', 'utf8'))]
 }
 
-if (import.meta.main) for (const [file, render] of Object.entries(GENERATED)) writeFileSync(file, render())
+if (import.meta.main)
+  for (const [file, render] of Object.entries(GENERATED)) writeFileSync(file, render(file))

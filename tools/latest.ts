@@ -1,6 +1,6 @@
 /**
  * `npm run test:latest`: tests Drover with the newest geth, anvil, viem and ethers that the registries have
- * (docs/testing.md). It needs Go.
+ * (docs/internals/testing.md). It needs Go.
  *
  * Everything is installed into .latest/, and the tests run in a copy of the sources inside it. Node resolves a
  * package from the nearest node_modules, so the copy finds the newest three packages there, and all others in the

@@ -1,6 +1,6 @@
 /**
  * `npm run playground`: an interactive view of the gossip network and its broadcast trees in a browser
- * (docs/gossip.md).
+ * (docs/internals/gossip.md).
  */
 import { messageOf } from '#lib/fault.ts'
 import { readFlags, exitWithError, integerFlag } from './flags.ts'

@@ -1,6 +1,6 @@
 /**
  * The `binaries` suite: rebuilds the committed binaries from a temporary copy of their sources, and compares the
- * bytes (docs/releasing.md). Exits with 0 only if all are identical. All dependencies are compiled from scratch,
+ * bytes (docs/internals/releasing.md). Exits with 0 only if all are identical. All dependencies are compiled from scratch,
  * unless CARGO_TARGET_DIR names a build cache.
  */
 import { spawnSync } from 'node:child_process'

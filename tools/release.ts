@@ -1,5 +1,5 @@
 /**
- * `npm run release -- --out DIR`: builds the release artifacts (docs/releasing.md), but publishes nothing.
+ * `npm run release -- --out DIR`: builds the release artifacts (docs/internals/releasing.md), but publishes nothing.
  * Unlike `npm pack`, it requires cargo, and adds the licences of the compiled crates to the package.
  */
 import { execFileSync } from 'node:child_process'

@@ -3,24 +3,39 @@
  * which is not committed. It uses only package registries, and skips programs that are already installed. A geth
  * of another version is replaced.
  *
- *   --system      also installs Chromium and Prometheus with apt-get, which needs root
+ *   --system      also installs Chromium, Prometheus and the network tools with apt-get, which needs root
  *   --libraries   also installs the client libraries and tools that `npm run test:chaos` runs
  *   --programs    installs only geth and the programs that `npm run test:programs` runs
  *   --old-geth    also builds an older geth, which a test replaces under a running cluster
  *   --op-stack    also builds op-geth, and installs the OP Stack's extension of ethers
  *   --op-revm     also builds the program that runs op-revm for the tests of Karst, which needs Rust
+ *   --kubernetes  also installs Kubernetes' control plane, Helm and Compose from conda-forge, which needs micromamba
  *   --s3          also builds versitygw, an S3 server for the snapshot tests
  */
 import { spawnSync } from 'node:child_process'
-import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
-import { GETH_PACKAGE, GETH_VERSION, gethVersionOf, OLD_GETH_VERSION } from '#test/support/geth-version.ts'
+import {
+  GETH_MODULE,
+  GETH_PACKAGE,
+  GETH_VERSION,
+  gethVersionOf,
+  OLD_GETH_VERSION,
+} from '#test/support/geth-version.ts'
 
 const OP_GETH = 'github.com/ethereum-optimism/op-geth v1.101702.3'
 const OP_LIBRARIES = ['@eth-optimism/sdk@3.3.3', 'ethers@5.8.0']
 const ETCD = { module: 'go.etcd.io/etcd/server/v3', version: 'v3.6.7' }
 const VERSITYGW = 'github.com/versity/versitygw/cmd/versitygw@v1.8.0'
+const KUBERNETES_PACKAGES = [
+  'kubernetes-server=1.34.3',
+  'kubernetes-client=1.34.3',
+  'kubernetes-helm=4.2.0',
+  'docker-compose=5.5.1',
+]
+/** Its Go module contains the definition of a ServiceMonitor. */
+const PROMETHEUS_OPERATOR = 'github.com/prometheus-operator/prometheus-operator@v0.93.0'
 const KAFKA = '4.3.1'
 /** The artifacts that a broker with logging needs. */
 const KAFKA_ARTIFACTS = [
@@ -28,8 +43,16 @@ const KAFKA_ARTIFACTS = [
   ['org.slf4j', 'slf4j-simple', '1.7.36'],
 ] as const
 const COPY = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies'
-/** Debian packages, each of which provides a program of the same name. */
-const SYSTEM_PACKAGES = ['chromium', 'prometheus']
+/** Debian packages, each with a program that it provides. `npm run test:chaos -- hosts` needs all but the first two. */
+const SYSTEM_PACKAGES = {
+  chromium: 'chromium',
+  prometheus: 'prometheus',
+  iproute2: 'ip',
+  nftables: 'nft',
+  'vde-switch': 'vde_switch',
+  'vde-wirefilter': 'wirefilter',
+  faketime: 'faketime',
+}
 /** hono, viem and typescript are peer dependencies of ponder. */
 const NPM_LIBRARIES = [
   'web3@4.16.0',
@@ -46,6 +69,14 @@ const NPM_PROGRAMS = [
   '@metamask/test-bundler@1.0.0',
   '@subsquid/evm-processor@1.27.3',
 ]
+/** They have a directory of their own, because Ignition needs another version of ethers than the bundler. */
+const SENDER_PROGRAMS = [
+  'hardhat@3.18.0',
+  '@nomicfoundation/hardhat-ignition@3.1.8',
+  '@nomicfoundation/hardhat-verify@3.1.1',
+  '@safe-global/protocol-kit@8.0.7',
+  '@safe-global/safe-contracts@1.4.1',
+]
 /** The directory and pip's arguments. ethereum-etl pins a parser that does not load in Python 3.11, and needs `pkg_resources`. */
 const PYTHON_PROGRAMS = [
   ['etl', 'ethereum-etl==2.4.2', 'setuptools==80.9.0'],
@@ -61,6 +92,7 @@ const { values } = parseArgs({
     'old-geth': { type: 'boolean' },
     'op-stack': { type: 'boolean' },
     'op-revm': { type: 'boolean' },
+    kubernetes: { type: 'boolean' },
     s3: { type: 'boolean' },
   },
 })
@@ -70,10 +102,12 @@ setUpGeth(join(peers, 'bin'), GETH_VERSION)
 if (values['old-geth']) setUpGeth(join(peers, 'old'), OLD_GETH_VERSION)
 if (values.programs) setUpPrograms(join(peers, 'programs'))
 else {
+  setUpTracerVectors(join(peers, 'tracer-vectors', GETH_VERSION))
   setUpEtcd(join(peers, 'etcd'), join(peers, 'bin', 'etcd'))
   setUpKafka(join(peers, 'kafka'))
 }
 if (values.libraries) setUpLibraries(join(peers, 'libraries'))
+if (values.kubernetes) setUpKubernetes(join(peers, 'kubernetes'))
 if (values['op-stack']) setUpOpStack(join(peers, 'op-stack'))
 if (values['op-revm'])
   run(
@@ -91,9 +125,11 @@ if (values.s3 && !existsSync(join(peers, 'bin', 'versitygw')))
   )
 
 function setUpSystem(): void {
-  const wanted = SYSTEM_PACKAGES.filter((name) => spawnSync(name, ['--version']).status !== 0)
-  if (wanted.length === 0) return console.log('Chromium and Prometheus are already installed')
-  const missing = `\`apt-get\` is not on the PATH. Install ${wanted.join(' and ')} by hand`
+  const wanted = Object.entries(SYSTEM_PACKAGES)
+    .filter(([, program]) => spawnSync('sh', ['-c', `command -v ${program}`]).status !== 0)
+    .map(([name]) => name)
+  if (wanted.length === 0) return console.log('the system packages are already installed')
+  const missing = `\`apt-get\` is not on the PATH. Install ${wanted.join(', ')} by hand`
   const apt = (...args: readonly string[]): boolean =>
     run(
       'apt-get',
@@ -118,6 +154,25 @@ function setUpGeth(bin: string, version: string): void {
   )
 }
 
+/** Copies the test vectors of geth's tracers out of its Go module, whose files are read-only. */
+function setUpTracerVectors(dir: string): void {
+  if (existsSync(join(dir, '.done'))) return console.log('geth’s tracer vectors are already installed')
+  const module = `${GETH_MODULE}@v${GETH_VERSION}`
+  const missing = 'geth’s tracer vectors were not fetched: `go` is not on the PATH'
+  if (!run('go', ['mod', 'download', module], {}, missing)) return
+  const source = join(goModuleCache(), module, 'eth/tracers/internal/tracetest/testdata')
+  for (const file of readdirSync(source, { recursive: true, encoding: 'utf8' })) {
+    if (!file.endsWith('.json')) continue
+    mkdirSync(dirname(join(dir, file)), { recursive: true })
+    writeFileSync(join(dir, file), readFileSync(join(source, file)))
+  }
+  writeFileSync(join(dir, '.done'), `${module}\n`)
+}
+
+function goModuleCache(): string {
+  return spawnSync('go', ['env', 'GOMODCACHE'], { encoding: 'utf8' }).stdout.trim()
+}
+
 /**
  * Builds etcd as a tool of another module, because `go install` rejects a module with `replace` directives.
  */
@@ -129,6 +184,35 @@ function setUpEtcd(dir: string, program: string): void {
   writeFileSync(join(dir, 'go.mod'), `${lines.join('\n')}\n`)
   const missing = 'etcd was not built: `go` is not on the PATH. Install Go 1.24 or newer'
   run('go', ['build', '-C', dir, '-mod=mod', '-o', program, ETCD.module], {}, missing)
+}
+
+function setUpKubernetes(dir: string): void {
+  if (existsSync(join(dir, '.done'))) return console.log('Kubernetes is already installed')
+  const create = [
+    'create',
+    '--yes',
+    '--quiet',
+    '--prefix',
+    dir,
+    '--channel',
+    'conda-forge',
+    ...KUBERNETES_PACKAGES,
+  ]
+  const isDone =
+    run('micromamba', create, {}, 'Kubernetes was not installed: `micromamba` is not on the PATH') &&
+    run(
+      'go',
+      ['mod', 'download', PROMETHEUS_OPERATOR],
+      {},
+      'Kubernetes was not installed: `go` is not on the PATH',
+    )
+  if (!isDone) return
+  const definition = 'example/prometheus-operator-crd/monitoring.coreos.com_servicemonitors.yaml'
+  writeFileSync(
+    join(dir, 'servicemonitors.yaml'),
+    readFileSync(join(goModuleCache(), PROMETHEUS_OPERATOR, definition)),
+  )
+  writeFileSync(join(dir, '.done'), `${KUBERNETES_PACKAGES.join(' ')}\n`)
 }
 
 /** Builds op-geth. It keeps geth's module path, so it builds only as a `replace` target for geth. */
@@ -177,16 +261,23 @@ function setUpLibraries(dir: string): void {
 }
 
 function setUpPrograms(dir: string): void {
-  const all = [...NPM_PROGRAMS, ...PYTHON_PROGRAMS.map(([, name]) => name)].join(', ')
+  const all = [...NPM_PROGRAMS, ...SENDER_PROGRAMS, ...PYTHON_PROGRAMS.map(([, name]) => name)].join(', ')
   const done = join(dir, '.done')
   if (existsSync(done) && readFileSync(done, 'utf8') === all)
     return console.log('the programs are already installed')
   rmSync(dir, { recursive: true, force: true })
   mkdirSync(dir, { recursive: true })
   console.log(`fetching ${all}`)
-  const npm = ['install', '--prefix', dir, '--save-exact', '--ignore-scripts', '--no-audit', ...NPM_PROGRAMS]
+  const install = (prefix: string, ...words: string[]): boolean =>
+    run(
+      'npm',
+      ['install', '--prefix', prefix, '--save-exact', '--ignore-scripts', '--no-audit', ...words],
+      {},
+      'the programs were not fetched: `npm` is not on the PATH',
+    )
   const isDone =
-    run('npm', npm, {}, 'the programs were not fetched: `npm` is not on the PATH') &&
+    install(dir, ...NPM_PROGRAMS) &&
+    install(join(dir, 'senders'), '--legacy-peer-deps', ...SENDER_PROGRAMS) &&
     PYTHON_PROGRAMS.every(([name, ...packages]) =>
       run(
         'python3',

@@ -1,16 +1,19 @@
 /**
- * `npm run sim`: runs the production roles in simulated worlds, one world per seed (docs/simulation.md).
+ * `npm run sim`: runs the production roles in simulated worlds, one world per seed (docs/internals/simulation.md).
  *   --seeds N [--from S]   runs N seeds; for a failed one it prints the end of the trace and the command that replays it
  *                          without --from it starts at a new seed, and prints it; --mutants starts at 1
  *   --jobs J               runs J seeds or mutants in parallel, each in its own process
  *   --scenario all         rotates through the scenarios; a long run prints its progress and the command that continues it
- *   --scenario control     the control store instead of the cluster (docs/control.md)
- *   --scenario head-switch only the read leases of a gateway group (docs/gateways.md)
+ *   --scenario control     the control store instead of the cluster (docs/production/control-store.md)
+ *   --scenario head-switch only the read leases of a gateway group (docs/concepts/one-head.md)
+ *   --scenario zones       three zones, with --round-trip-ms, --loss-percent and --reads-per-second
+ *   --scenario hosts       the same cluster through one outage, with --fault and --round-trip-ms
  *   --seed S               runs one seed and prints its full trace
  *   --notable              runs the seeds that once found a bug (src/sim/notable-seeds.json)
  *   --mutants [--only T]   applies one deliberate bug after another, and fails if no seed detects it; --skip N skips the first N
  *   gossip …               simulates thousands of gossip nodes instead (tools/gossip/command.ts)
  */
+import { HOST_FAULTS } from '#sim/fault/host-faults.ts'
 import { SCENARIOS, type ScenarioName } from '#sim/fault/probabilities.ts'
 import notable from '#sim/notable-seeds.json' with { type: 'json' }
 import { defaultOptions, type ScenarioOptions } from '#sim/scenario/options.ts'
@@ -36,6 +39,10 @@ const values = readFlags('sim', {
   scenario: { type: 'string', default: defaultOptions.scenario },
   masters: { type: 'string' },
   'block-ms': { type: 'string' },
+  'round-trip-ms': { type: 'string' },
+  'loss-percent': { type: 'string' },
+  'reads-per-second': { type: 'string' },
+  fault: { type: 'string' },
   replicas: { type: 'string' },
   users: { type: 'string', default: String(defaultOptions.users) },
   'faults-ms': { type: 'string', default: String(defaultOptions.faultsMs) },
@@ -48,9 +55,16 @@ const options: ScenarioOptions = {
   masters: values.masters === undefined ? undefined : integerFlag(values, 'masters', 1),
   blockMs: values['block-ms'] === undefined ? undefined : integerFlag(values, 'block-ms', 1),
   replicas: values.replicas === undefined ? undefined : integerFlag(values, 'replicas', 1),
+  roundTripMs: values['round-trip-ms'] === undefined ? undefined : integerFlag(values, 'round-trip-ms', 0, 0),
+  lossPercent: values['loss-percent'] === undefined ? undefined : integerFlag(values, 'loss-percent', 0, 0),
+  readsPerSecond:
+    values['reads-per-second'] === undefined ? undefined : integerFlag(values, 'reads-per-second', 1),
+  fault: values.fault,
   users: integerFlag(values, 'users', defaultOptions.users, 0),
   faultsMs: integerFlag(values, 'faults-ms', defaultOptions.faultsMs, 0),
 }
+if (values.fault !== undefined && !Object.hasOwn(HOST_FAULTS, values.fault))
+  exitWithError('sim', `--fault: expected one of ${Object.keys(HOST_FAULTS).join(', ')}, got ${values.fault}`)
 // Mutants must be caught reproducibly, and `head-switch-search` numbers its searches from 1.
 const isFixed =
   values.mutants || values.notable || values.seed !== undefined || values.scenario === 'head-switch-search'
@@ -62,6 +76,8 @@ const seeds = integerFlag(values, 'seeds', 100)
 const { runWorlds, runWorldsInParallel } = await import('#test/sim/runner/run-worlds.ts')
 const { createRunOne } = await import('#test/sim/runner/in-process.ts')
 const { runMany } = await import('#test/sim/runner/run-many.ts')
+const { describeReads } = await import('#sim/scenario/zones.ts')
+const { describeOutage } = await import('#sim/scenario/hosts.ts')
 const { runMutants } = await import('#test/sim/runner/run-mutants.ts')
 
 if (!isFixed && values.from === undefined) console.log(`starting at seed ${from}; repeat with --from ${from}`)
@@ -92,6 +108,8 @@ if (!isClean) process.exitCode = 1
 async function runOne(seed: number): Promise<boolean> {
   const run = await createRunOne()(seed, options, 'full')
   console.log(run.trace.join('\n'))
+  if (run.reads !== undefined) console.log([...run.reads.failures, describeReads(run.reads)].join('\n'))
+  if (run.outage !== undefined) console.log(describeOutage(run.outage))
   console.log(summary(run))
   return run.violation === undefined
 }

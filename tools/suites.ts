@@ -1,6 +1,6 @@
 /**
  * `npm run suites [-- --list | NAME …]`: runs the named test suites, or all of them, at full size on the
- * current commit (docs/releasing.md). Verdicts and logs are kept in .suites/COMMIT/, and a suite that has
+ * current commit (docs/internals/releasing.md). Verdicts and logs are kept in .suites/COMMIT/, and a suite that has
  * passed is not run again. The exit code is 0 if all selected suites have passed.
  */
 import { execFileSync } from 'node:child_process'
@@ -51,6 +51,7 @@ const SUITES: Suites = {
   ...seeds('control', 20_000),
   ...seeds('head-switch-gateways', 20_000),
   ...seeds('head-switch-machines', 800),
+  ...seeds('head-switch-authority', 5_000),
   'head-switch-search': tool('sim.ts --scenario head-switch-search'),
   'fuzz-http': tool('fuzz-http.ts'),
   binaries: tool('rebuild-binaries.ts'),
@@ -85,10 +86,10 @@ function assertSameCode(): void {
 
 if (!isList) {
   if (TEST_DATA === undefined)
-    exitWithError('suites', 'set DROVER_TEST_DATA to the test data directory (docs/testing.md)')
+    exitWithError('suites', 'set DROVER_TEST_DATA to the test data directory (docs/internals/testing.md)')
   assertSameCode()
   await startProcessesFromBundle()
-  process.env['DROVER_TEST_REQUIRE'] = 'data,geth,anvil,kafka,etcd,chromium,prometheus'
+  process.env['DROVER_TEST_REQUIRE'] = 'data,geth,tracer-vectors,anvil,kafka,etcd,chromium,prometheus'
   await runSuites(chosen, dir, { print: console.error, assertSameCode })
 }
 for (const name of names) console.log(lineOf(name, verdictsOf(dir, name)))

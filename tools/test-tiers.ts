@@ -2,7 +2,7 @@
 import { globSync, readFileSync } from 'node:fs'
 import { nodeFolders } from './layers.ts'
 
-/** `npm test` runs `unit` and then `smoke`. See docs/testing.md. */
+/** `npm test` runs `unit` and then `smoke`. See docs/internals/testing.md. */
 export type Tier = 'unit' | 'smoke' | 'e2e' | 'conformance'
 
 /** Real timers and sockets, or a top-level hook, which would run for the tests of every file in the process. */

@@ -1,5 +1,5 @@
 /**
- * The test runner behind `npm test`, `npm run test:e2e` and `npm run test:conformance` (docs/testing.md).
+ * The test runner behind `npm test`, `npm run test:e2e` and `npm run test:conformance` (docs/internals/testing.md).
  *   FILE…        runs these files, directories or glob patterns from any tier, and prints every test
  *   --full       uses more seeds, blocks, requests and kills (test/support/size.ts)
  *   --rig kafka  runs test/e2e/cluster on a Kafka broker, two geth nodes and four replicas (test/e2e/cluster/rig.ts)

@@ -2,6 +2,7 @@
  * Entry point of the dashboard. Subscribes to the server-sent events at `/stream` and renders each one. Every
  * event carries the complete cluster status, so there is nothing to merge after a reconnect.
  */
+import { renderCluster } from './cluster.js'
 import { renderDevControls } from './dev-controls.js'
 import { setHtml } from './dom.js'
 import { formatApproxDuration, formatDuration, formatTime } from './format.js'
@@ -24,9 +25,9 @@ let clockOffsetMs = 0
 
 const isDisconnected = () => status !== undefined && Date.now() - receivedAt > STREAM_TIMEOUT_MS
 
-/** Most of the data comes from the gateway, so it is stale while the gateway is down. */
+/** Most of the data comes from the gateways, so it is stale while none responds. */
 const isGatewayDown = () =>
-  status?.members.some(({ role, state }) => role === 'gateway' && state === 'down') === true
+  status !== undefined && status.gateways.length > 0 && status.traffic.failed === null
 
 /** Replaces the last verdict, because a stale "healthy" is worse than none. @returns {Verdict} */
 const disconnectedVerdict = () => ({
@@ -49,6 +50,7 @@ function render() {
   renderVerdict(verdict)
   renderReads(status.reads)
   renderStats(status)
+  renderCluster(status)
   renderTimeline(status)
   renderSyncProgress(status.independence)
   renderTraffic(traffic)
@@ -78,17 +80,23 @@ function tick() {
 
 function connect() {
   const stream = new EventSource('/stream')
+  const reconnect = () => {
+    clearTimeout(silence)
+    stream.close()
+    setTimeout(connect, SECOND_MS)
+  }
+  // The browser does not notice a connection that has died without a reset.
+  let silence = setTimeout(reconnect, 2 * STREAM_TIMEOUT_MS)
   stream.addEventListener('message', ({ data }) => {
+    clearTimeout(silence)
+    silence = setTimeout(reconnect, 2 * STREAM_TIMEOUT_MS)
     status = /** @type {ClusterStatus} */ (JSON.parse(data))
     receivedAt = Date.now()
     clockOffsetMs = status.at - receivedAt
     render()
   })
   // EventSource retries a broken connection, but not an HTTP error such as a proxy's 502.
-  stream.addEventListener('error', () => {
-    stream.close()
-    setTimeout(connect, SECOND_MS)
-  })
+  stream.addEventListener('error', reconnect)
 }
 
 connect()

@@ -91,11 +91,11 @@ function propagationStat({ blocks }) {
 }
 
 /** @param {ClusterStatus} status */
-function trafficStats({ traffic, members }) {
-  if (members.some(({ role, state }) => role === 'gateway' && state === 'down'))
-    return ['Requests', 'Latency'].map((label) => stat(label, UNKNOWN, 'gateway is down'))
+function trafficStats({ traffic }) {
+  if (traffic.failed === null)
+    return ['Requests', 'Latency'].map((label) => stat(label, UNKNOWN, 'no gateway responds'))
   const { failed, perSecond, p50Ms, p99Ms } = traffic
-  const failures = failed === null ? '' : `${formatCount(failed)} failed in the last minute`
+  const failures = `${formatCount(failed)} failed in the last minute`
   return [
     stat('Requests', `${formatCount(perSecond.at(-1))} <small>req/s</small>`, failures),
     stat('Latency', p50(p50Ms), p99Ms === null ? '' : `p99 ${formatDuration(p99Ms)}`),

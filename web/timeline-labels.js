@@ -29,7 +29,7 @@ function levelOf({ state, role }) {
 
 /** @param {Member} member @param {boolean} isLeaderKnown */
 function stateText({ state, role, behind, active, version }, isLeaderKnown) {
-  if (state === 'catching up') return `${pluralize(behind ?? 0, 'block')} behind`
+  if (state === 'catching up' && behind !== null) return `${pluralize(behind, 'block')} behind`
   if (state !== 'at head') return state
   if (role === 'client') return (version ?? '').replace(/\/v?/, ' ').split(/[-/+]/)[0] ?? ''
   if (role === 'master' && !isLeaderKnown) return 'master'

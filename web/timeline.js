@@ -42,7 +42,11 @@ let lastStatus
 /** Renders the timeline and its labels. @param {ClusterStatus} status */
 export function renderTimeline(status) {
   lastStatus = status
-  const { members, chain } = status
+  const { chain } = status
+  // Block times are known for one gateway. The others are listed above the timeline.
+  const members = status.members.filter(
+    ({ role, active }) => role !== 'gateway' || active || status.gateways.length < 2,
+  )
   const chartWidth = byId('chart').clientWidth
   if (chartWidth < CHART_WIDTH_MIN) return
   const columnCount = Math.max(3, Math.floor(chartWidth / (chartWidth < 400 ? 46 : 62)))
@@ -191,7 +195,8 @@ function columnSvg(block, layout, index) {
   const label = digits.length > 7 ? `…${digits.slice(-3)}` : digits
   /** @type {[string, number][]} */
   const arrivals = Object.entries(block.applied).filter(([id]) => members.some((member) => member.id === id))
-  if (block.servedAt !== null) arrivals.push(['gateway', block.servedAt])
+  const gateway = members.find(({ role }) => role === 'gateway')?.id
+  if (block.servedAt !== null && gateway !== undefined) arrivals.push([gateway, block.servedAt])
   const shapes = [
     `<rect width="${columnWidth}" height="${chartHeight(layout)}" fill="transparent"/>`,
     `<text class="number" x="${centreX}" y="13">${label}</text>`,
@@ -211,7 +216,7 @@ function columnSvg(block, layout, index) {
       const y = rowY(members, id)
       const late = at - block.firstSeenAt > lateMs && !block.replaced ? ' late' : ''
       shapes.push(`<path class="line${late}" d="M${trunkX} ${y}H${x}"/>`)
-      shapes.push(`<circle class="dot${late}" cx="${x}" cy="${y}" r="${id === 'gateway' ? 4.5 : 3.5}"/>`)
+      shapes.push(`<circle class="dot${late}" cx="${x}" cy="${y}" r="${id === gateway ? 4.5 : 3.5}"/>`)
     }
   }
   shapes.push(`<rect class="block" x="2" y="${clientY - 9}" width="${columnWidth - 6}" height="18" rx="3"/>`)

@@ -25,7 +25,7 @@ groups:
           severity: critical
         annotations:
           summary: No replica is available
-          description: "Requests wait, then fail. Check the first replica’s log: one cause often stops all replicas."
+          description: "Reads go to an execution client if one has the served head, and otherwise fail. Check the first replica’s log: one cause often stops all replicas."
       - alert: DroverMastersDisagree
         expr: max by (cluster) (drover_replica_condition{code="feed/disputed"}) == 1
         for: 0s
@@ -98,6 +98,14 @@ groups:
         annotations:
           summary: Served head is old
           description: Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which is older than five block times. Check that the execution client is synced and has a consensus client, and that the clocks are right.
+      - alert: DroverPeerUnreachable
+        expr: sum by (cluster, job, instance) (drover_peers_unreachable) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach another member"
+          description: Run drover status to see what is unreachable from where. Check that both ends are running, the network and firewall between them, and the advertised address.
       - alert: DroverReplicaDown
         expr: up{job="drover-replica"} == 0
         for: 30s
@@ -154,6 +162,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the replica cannot fetch state from before its feed: reads of that state need an execution client"
           description: Start the replica with --masters.
+      - alert: DroverReplicaShortHistory
+        expr: drover_replica_condition{code="replica/short-history"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: state history is shorter than configured: it has reached its size limit, or the disk is low"
+          description: Raise the size in --state-history and keep more than --min-free-disk free, or ask for fewer blocks.
       - alert: DroverStoreDiskLow
         expr: drover_replica_condition{code="store/disk-low"} == 1 or drover_master_condition{code="store/disk-low"} == 1
         for: 15s
@@ -210,6 +226,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the base snapshot has wrong values: this replica has corrected them, and does not serve the snapshot"
           description: Create a new snapshot from this replica, so that all replicas rebase onto it.
+      - alert: DroverBackfillStalled
+        expr: drover_replica_condition{code="backfill/stalled"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: backfill is stalled: the execution client serves the older blocks"
+          description: See the replica's log for the reason, such as an unreachable master or low disk space; it retries automatically.
       - alert: DroverFeedUnreachable
         expr: drover_replica_condition{code="feed/unreachable"} == 1 or drover_master_condition{code="feed/unreachable"} == 1
         for: 5m
@@ -224,16 +248,16 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the feed is silent: no records from any master"
-          description: Check the masters, and the feed host or the brokers.
+          summary: "{{ $labels.instance }}: the feed responds, but has no new records"
+          description: Check that a master is running, and see its log for why it cannot append.
       - alert: DroverFeedStale
         expr: drover_replica_condition{code="feed/stale"} == 1
         for: 15s
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: the feed has been silent for longer than --stale-after: this replica is out of service until records arrive again"
-          description: Check the masters, and the feed host or the brokers.
+          summary: "{{ $labels.instance }}: no feed record has arrived for longer than --stale-after: this replica is not ready for direct requests until records arrive again"
+          description: With feed/unreachable, check the feed host or the brokers, and the network; otherwise check the masters.
       - alert: DroverFeedLowRetention
         expr: drover_replica_condition{code="feed/low-retention"} == 1
         for: 5m
@@ -289,7 +313,31 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }}: the gateway cannot obtain a read lease, so it cannot serve the head of its group"
-          description: Check the quorum of the control store, and that each gateway can reach the --group-listen address of the others. With --processes alone, check that the machine is not overloaded.
+          description: Check the quorum of the control store, and that each gateway can reach the advertised address (--listen, --advertise) of the others. With --processes alone, check that the machine is not overloaded.
+      - alert: DroverGatewayVotersGone
+        expr: drover_gateway_condition{code="gateway/voters-gone"} == 1
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: none of the gateways that may coordinate the group responds, and this one is not among them"
+          description: Start one of the gateways that the log names, with the same --id. If all of them are gone for good, run drover switch --force.
+      - alert: DroverGatewayNoControlStore
+        expr: drover_gateway_condition{code="gateway/no-control-store"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the gateway cannot reach the control store: without it, the group serves only as long as none of its gateways fails or restarts"
+          description: Check the quorum of the control store and the network to it, and restart no gateway until it is back.
+      - alert: DroverGatewayZeroLengthLeases
+        expr: drover_gateway_condition{code="gateway/zero-length-leases"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the gateway was late for two head switches within a minute, so each of its reads waits for a round trip to the coordinator"
+          description: Check this machine for CPU saturation, and the network to the coordinator for packet loss.
       - alert: DroverGatewayNoMasters
         expr: drover_gateway_condition{code="gateway/no-masters"} == 1
         for: 5m
@@ -297,7 +345,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: the gateway has no masters: transactions and the reads that need an execution client fail"
-          description: List the link addresses of the masters in --masters or --members-file, or start a master with --join.
+          description: List the internal addresses of the masters in --masters, or start a master with --join.
       - alert: DroverGatewayPartMissing
         expr: drover_gateway_condition{code="gateway/part-missing"} == 1
         for: 5m
@@ -337,7 +385,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }}: the execution client is unreachable"
-          description: Check the execution client and the --client address.
+          description: Check the execution client, the network and the --client address.
       - alert: DroverMasterClientUnsupported
         expr: drover_master_condition{code="master/client-unsupported"} == 1
         for: 15s
@@ -410,14 +458,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the masters' execution clients disagree about an upcoming fork"
           description: Upgrade all execution clients before the fork.
-      - alert: DroverClientStateChanged
-        expr: drover_gateway_condition{code="client/state-changed"} == 1
-        for: 15m
+      - alert: DroverMemberUnreachable
+        expr: drover_gossip_condition{code="member/unreachable"} == 1
+        for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: a dev node has changed its state without a block: it serves the reads that differ"
-          description: "No action needed: replicas receive the new state with the next block that changes it."
+          summary: "{{ $labels.instance }}: another member cannot reach this process at its advertised address"
+          description: Set --advertise to the address at which other machines reach the --listen port, and check port mappings and firewalls.
       - alert: DroverSingleReplicaLeft
         expr: drover_gateway_routable_replicas == 1 and on (cluster) count by (cluster) (up{job="drover-replica"}) > 1
         for: 1m

@@ -8,20 +8,23 @@ scrape_configs:
   - job_name: drover-gateway
     static_configs:
       - targets:
-          - gateway:8545
+          - node1:8611
+          - node2:8611
+          - node3:8611
         labels:
           cluster: mainnet
   - job_name: drover-replica
     static_configs:
       - targets:
-          - replica1:8555
-          - replica2:8555
+          - node1:8555
+          - node2:8555
+          - node3:8555
         labels:
           cluster: mainnet
   - job_name: drover-master
     static_configs:
       - targets:
-          - master1:8640
-          - master2:8640
+          - node1:8640
+          - node2:8640
         labels:
           cluster: mainnet

@@ -55,3 +55,12 @@ export interface HeaderOverrides extends BlockOverrides {
   readonly beaconRoot?: Uint8Array
   readonly withdrawals?: readonly Withdrawal[]
 }
+
+/** The calls of `eth_callMany` that share block overrides. */
+export interface Bundle {
+  /** `data` is set only beside `input`. */
+  readonly calls: readonly (CallInput & { readonly data?: Uint8Array })[]
+  readonly block: BlockOverrides
+  /** The results of BLOCKHASH, by block number. */
+  readonly blockHashes: ReadonlyMap<number, Uint8Array>
+}

@@ -43,3 +43,18 @@ export interface StateView {
 
 /** keccak-256 of no bytes: the code hash of an account without code. */
 export const EMPTY_CODE_HASH = '0xc5d2460186f7233c927e7db2dcc703c0e500b653ca82273b7bfad8045d85a470'
+
+/** Wraps a view so that BLOCKHASH reads `hashes` first. Entries that are added to the map later count too. */
+export function withBlockHashes(view: StateView, hashes: ReadonlyMap<number, Uint8Array>): StateView {
+  return {
+    account: (address, out) => view.account(address, out),
+    slot: (address, slot, out) => view.slot(address, slot, out),
+    code: (hash) => view.code(hash),
+    blockHash(number, out) {
+      const hash = hashes.get(number)
+      if (hash === undefined) return view.blockHash(number, out)
+      out.set(hash)
+      return Lookup.found
+    },
+  }
+}

@@ -9,13 +9,23 @@ export const registry: Registry = [
   },
   {
     name: 'doctor',
-    summary: 'Check what Drover can do with an execution client',
+    summary: 'Check a cluster file and this machine, or an execution client',
     load: async () => (await import('./doctor/doctor.ts')).doctorCommand,
   },
   {
     name: 'compare',
     summary: "Compare a gateway's responses with those of the node",
     load: async () => (await import('./compare/compare.ts')).compareCommand,
+  },
+  {
+    name: 'init',
+    summary: 'Write a cluster file, with its secret and certificates',
+    load: async () => (await import('./cluster-file/init.ts')).initCommand,
+  },
+  {
+    name: 'run',
+    summary: "Run this machine's roles, as the cluster file describes",
+    load: async () => (await import('./cluster-file/run.ts')).runCommand,
   },
   {
     name: 'master',

@@ -3,7 +3,7 @@ import { Fault } from '#lib/fault.ts'
 import type { OptionSpec } from '#lib/options.ts'
 import { createProgram } from './program.ts'
 import { type Command, loadCommands, type Registry } from './shared/command.ts'
-import { configOption, parseCommandLine } from './shared/options/flags.ts'
+import { configOption, machineOption, parseCommandLine } from './shared/options/flags.ts'
 
 /** What may follow one command path. */
 interface Context {
@@ -48,7 +48,7 @@ export async function completionScript(shell: string, registry: Registry): Promi
   const commands = await loadCommands(registry)
   const contextsOf = (node: ReturnType<typeof createProgram>, path: string): Context[] => {
     const command = commands.find(({ name }) => `drover ${name}` === path)
-    const own = command === undefined ? [] : [...Object.values(command.options), configOption]
+    const own = command === undefined ? [] : [...Object.values(command.options), configOption, machineOption]
     const subcommands = node.commands.map((child) => [child.name(), child.description()] as const)
     return [
       { path, subcommands, options: [...own, ...HELP_OPTIONS] },

@@ -12,7 +12,7 @@ test('showConfig reports the value and origin of every option, and redacts secre
   const shown = showConfig(gateway, {
     args: ['--port', '9000', '--secret', 'tell nobody'],
     environment: { DROVER_MAX_REQUEST_SIZE: '1MiB' },
-    file: { masters: 'm:1' },
+    file: { masters: { text: 'm:1', source: 'drover.yaml:7' } },
   })
   const of = (name: string) => {
     const { value, origin } = shown.options.find((option) => option.name === name) ?? assert.fail(name)
@@ -21,7 +21,8 @@ test('showConfig reports the value and origin of every option, and redacts secre
   assert.equal(shown.options.length, Object.keys(gateway.options).length)
   assert.deepEqual(of('port'), [9000, 'flag'])
   assert.deepEqual(of('bodyBytesMax'), [1_048_576, 'environment'])
-  assert.deepEqual(of('masters'), [['m:1'], 'config file'])
+  assert.deepEqual(of('masters'), [['m:1'], 'cluster file'])
+  assert.equal(shown.options.find(({ name }) => name === 'masters')?.source, 'drover.yaml:7')
   assert.deepEqual(of('host'), ['127.0.0.1', 'default'])
   assert.deepEqual(of('replicas'), [[], 'default'])
   assert.deepEqual(of('secret'), ['••••', 'flag'])

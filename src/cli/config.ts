@@ -2,6 +2,8 @@
  * `drover config show [COMMAND]` prints the effective configuration: each option with its value and source, and each
  * limit with the effect of exceeding it. The data comes from the tables that the commands themselves use.
  */
+import { ROLES } from '#cli/cluster-file/layout.ts'
+import { optionsFor, requireMachine } from '#cli/cluster-file/machine.ts'
 import { formatEntry } from '#cli/shared/options/help.ts'
 import {
   environmentName,
@@ -27,6 +29,8 @@ interface ShownOption {
   readonly value: unknown
   /** `required`: the option is missing, so the command would not start. */
   readonly origin: Origin | 'required'
+  /** For a value from the cluster file: `FILE:LINE`, or `derived from FILE`. */
+  readonly source?: string
   readonly text: string
 }
 
@@ -49,9 +53,13 @@ export interface ShownConfig {
 export const configShowCommand: Command = {
   name: 'config show',
   description:
-    'Resolves the options of the named command as it would, from flags, the environment, the config file and the control store. Without a name, shows all commands.',
+    'Resolves the options of the named command as it would, from flags, the environment, the cluster file and the control store. Without a name, shows all commands or, with --config, those that this machine runs.',
   operands: '[command [its options]]',
-  examples: ['drover config show gateway --port 9000', 'drover config show feed serve --json'],
+  examples: [
+    'drover config show gateway --port 9000',
+    'drover config show feed serve --json',
+    'drover config show --config drover.yaml --machine node2',
+  ],
   options,
   async run(args, registry) {
     const rest = args.filter((word) => word !== '--json')
@@ -65,11 +73,20 @@ export const configShowCommand: Command = {
 }
 
 async function showCommands(args: readonly string[], registry: Registry): Promise<ShownConfig[]> {
-  // `--config FILE` may also precede the command's name.
-  const nameAt = args[0] === '--config' ? 2 : args[0]?.startsWith('--config=') ? 1 : 0
+  // `--config FILE` and `--machine NAME` may also precede the command's name.
+  let nameAt = 0
+  while (/^--(config|machine)(=|$)/.test(args[nameAt] ?? '')) nameAt += args[nameAt]?.includes('=') ? 1 : 2
   if (args.length <= nameAt) {
-    const sources = await readSources({ name: 'config show', options }, { args }, registry)
-    return (await loadCommands(registry)).map((command) => showConfig(command, sources))
+    const { cluster, ...sources } = await readSources({ name: 'config show', options }, { args }, registry)
+    const commands = await loadCommands(registry)
+    if (cluster === undefined) return commands.map((command) => showConfig(command, sources))
+    const names =
+      cluster.file.machines.length === 0
+        ? ROLES
+        : requireMachine(cluster).processes.map(({ command }) => command)
+    return commands
+      .filter(({ name }) => names.some((one) => one === name))
+      .map((command) => showConfig(command, { ...sources, file: optionsFor(command.name, cluster) }))
   }
   const { entry, args: own } = requireCommand(args.slice(nameAt), registry)
   const command = await entry.load()
@@ -82,9 +99,10 @@ export function showConfig(command: Command, sources: OptionSources): ShownConfi
   const { values, origins } = resolveOptions(command.options, sources)
   return {
     command: command.name,
-    options: Object.entries(command.options).map(([name, spec]) =>
-      showOption(name, spec, values[name], origins[name] as Origin),
-    ),
+    options: Object.entries(command.options).map(([name, spec]) => ({
+      ...showOption(name, spec, values[name], origins[name] as Origin),
+      ...(origins[name] === 'cluster file' && { source: sources.file?.[spec.flag]?.source ?? '' }),
+    })),
     limits: listLimits(command, values),
   }
 }
@@ -130,10 +148,10 @@ export function listLimits(
 }
 
 function render({ command, options: shown, limits }: ShownConfig): string {
-  const rows = shown.map(({ flag, environment, text, origin }) => [
+  const rows = shown.map(({ flag, environment, text, origin, source }) => [
     `  ${flag}`,
     text === '' ? '–' : text,
-    origin === 'environment' ? `environment (${environment})` : origin,
+    origin === 'environment' ? `environment (${environment})` : (source ?? origin),
   ])
   const limitLines = limits.map(({ what, value, unit, over, flag }) =>
     formatEntry(

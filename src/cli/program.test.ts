@@ -3,6 +3,7 @@ import test from 'node:test'
 import { registry } from './commands.ts'
 import { helpOrVersion, requireCommand } from './program.ts'
 import { loadCommands, readSources } from './shared/command.ts'
+import { configOption, machineOption } from './shared/options/flags.ts'
 import { parseOptions } from './shared/options/parse.ts'
 import { ownRelease } from './shared/release.ts'
 
@@ -46,7 +47,8 @@ test('every command shows examples and at most 15 options, and the rest with --h
     assertFits(short + all)
     assert.match(short, /^Examples:\n {2}\S/m, name)
     assert.ok(flagsIn(short).length <= 15, name)
-    assert.deepEqual(flagsIn(all).toSorted(), [...flags, 'config'].toSorted(), name)
+    const ofFile = /^(init|dev|control serve)$/.test(name) ? [] : ['config', 'machine']
+    assert.deepEqual(flagsIn(all).toSorted(), [...flags, ...ofFile].toSorted(), name)
     const required = Object.values(options).flatMap((spec) => (spec.required ? [spec.flag] : []))
     for (const flag of [...featured, ...required])
       assert.ok(flagsIn(short).includes(flag), `${name} --${flag}`)
@@ -56,7 +58,7 @@ test('every command shows examples and at most 15 options, and the rest with --h
 
 test('every example is a valid command line', async () => {
   for (const example of commands.flatMap(({ examples }) => examples)) {
-    if (/completion|config show/.test(example)) continue // they pass their operands on
+    if (/completion|config show|--config/.test(example)) continue // they pass their operands on, or need a file
     const [, ...argv] = example.replaceAll('\\\n', '').match(/'[^']*'|\S+/g) ?? []
     const { entry, args } = requireCommand(argv, registry)
     const command = await entry.load()
@@ -65,7 +67,7 @@ test('every example is a valid command line', async () => {
 })
 
 test('help texts begin with a capital, and mention only flags that exist', () => {
-  const specs = commands.flatMap(({ options }) => Object.values(options))
+  const specs = [...commands.flatMap(({ options }) => Object.values(options)), configOption, machineOption]
   const known = new Set(specs.flatMap(({ flag }) => [`--${flag}`, `--no-${flag}`]))
   for (const { flag, help } of specs) assert.match(help, /^([A-Z]|geth|\w+:\/\/).*[^.]$/, flag)
   for (const text of [

@@ -9,8 +9,8 @@ import { ownRelease } from './shared/release.ts'
 
 /** The commands that `drover --help` describes. It lists the others only by name. */
 const SECTIONS = {
-  'Get started': ['dev', 'doctor', 'compare'],
-  Run: ['master', 'replica', 'gateway', 'dashboard'],
+  'Get started': ['dev', 'doctor', 'compare', 'init'],
+  Run: ['run', 'master', 'replica', 'gateway', 'dashboard'],
   Operate: ['status', 'drain', 'snapshot', 'key', 'config'],
 }
 const MORE = 'More:'

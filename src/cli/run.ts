@@ -28,6 +28,7 @@ process.on('uncaughtException', (error) => {
 exitOnBrokenPipe()
 exitOnSignalAsInit()
 if (process.connected) process.once('disconnect', exitWithParent)
+else if (process.send !== undefined) exitWithParent() // it was killed while this process was loading
 try {
   await runProgram(process.argv.slice(2), registry)
 } catch (error) {

@@ -7,12 +7,13 @@ export interface EtcdGateway {
    * Posts a request to one etcd member and yields the JSON documents of the response as they arrive,
    * including error documents. Only a watch yields more than one.
    *
-   * @param request its `path` is relative to `/v3/`
+   * @param request its `path` is relative to `/v3/`. With `needsLeader`, a member that has no leader rejects the request
+   *   instead of waiting for one, and ends a watch
    * @throws Fault net/unreachable, also when the signal is aborted; net/response-too-large
    */
   post(
     address: string,
-    request: { readonly path: string; readonly body: object },
+    request: { readonly path: string; readonly body: object; readonly needsLeader: boolean },
     signal: AbortSignal,
   ): AsyncIterable<unknown>
   close(): void

@@ -5,7 +5,7 @@
  * however long it was disconnected. Times are Unix milliseconds, durations are milliseconds and sizes are
  * bytes. `null` means unknown.
  */
-export interface ClusterStatus {
+export interface ClusterStatus extends Network {
   readonly at: number
   readonly chain: {
     /** A decimal string from 2^53 on. */
@@ -19,19 +19,86 @@ export interface ClusterStatus {
   }
   readonly verdict: Verdict
   readonly served: ServedHead | null
-  /** In the order in which blocks propagate: execution client, masters, replicas, gateway. */
+  /** In the order in which blocks propagate: execution client, masters, replicas, gateways. */
   readonly members: readonly Member[]
+  /** What callers get at each gateway. */
+  readonly gateways: readonly Gateway[]
   /** In order of arrival at the execution client, oldest first. Reorged blocks keep their position. */
   readonly blocks: readonly BlockTimeline[]
   /** Newest first. */
   readonly events: readonly ClusterEvent[]
   readonly traffic: Traffic
-  /** Null while the gateway is down. */
+  /** Null while no gateway responds. */
   readonly reads: Reads | null
   /** Null unless the cluster is attached to a running node. */
   readonly independence: Independence | null
   /** The commands that the page may send. Null outside of a dev cluster. */
   readonly dev: DevCapabilities | null
+}
+
+/** Who reaches whom. */
+export interface Network {
+  /** Empty while all is well. At most 1,000. */
+  readonly unreachable: readonly UnreachablePath[]
+  /** The same in a few sentences, without full stops. */
+  readonly summary: readonly string[]
+  /** Hosts of several processes, none of which is reached by any member that responded. */
+  readonly lostHosts: readonly string[]
+  /** Null if no report mentions it. */
+  readonly feed: { readonly kind: 'embedded' | 'kafka'; readonly members: readonly Endpoint[] } | null
+  /** Null without a control store. */
+  readonly control: {
+    readonly kind: 'built-in' | 'etcd'
+    /** Unknown for etcd. */
+    readonly leader: string | null
+    readonly hasQuorum: boolean
+    readonly members: readonly Endpoint[]
+  } | null
+  /** Between pairs of hosts, longest first. At most 1,000. */
+  readonly roundTrips: readonly { readonly from: string; readonly to: string; readonly ms: number }[]
+}
+
+export interface Endpoint {
+  /** Its address. */
+  readonly id: string
+  /** True if any member reaches it. */
+  readonly isReachable: boolean
+}
+
+export interface UnreachablePath {
+  /** A member's id, or `here` for the command or the dashboard. */
+  readonly from: string
+  readonly fromRole: Role
+  readonly fromHost: string | null
+  /** A member's id, the address of a feed host, broker or control member, `client`, or `feed` for the whole feed. */
+  readonly to: string
+  readonly toRole: Role
+  readonly toHost: string | null
+  readonly since: number | null
+  readonly error: string | null
+}
+
+export type Role = MemberRole | 'feed' | 'control' | 'operator'
+
+/** What callers get at a gateway. */
+export type Service = 'serving' | 'stale head' | 'through the node' | 'finalized blocks only' | 'refusing'
+
+export interface Gateway {
+  readonly id: string
+  readonly host: string | null
+  /** `unknown` without a current report from the gateway itself. */
+  readonly service: Service | 'unknown'
+  /** Whether its `/ready` returns 200. */
+  readonly isReady: boolean | null
+  /** Why it is not ready, or has no read lease. */
+  readonly reason: string | null
+  readonly isCoordinator: boolean
+  readonly head: number | null
+  readonly requestsPerSecond: number | null
+  /** True if more than a stray request has failed in the last few seconds. */
+  readonly isFailingRequests: boolean
+  /** Null if it knows no master. */
+  readonly reachesMaster: boolean | null
 }
 
 /** How far an attached cluster is from serving reads without its execution client. */
@@ -76,12 +143,19 @@ export type MemberState =
   | 'catching up'
   | 'draining'
   | 'maintaining'
+  /** No member that responded reaches it. */
   | 'down'
+  /** The cluster file lists it, but no member has seen it. */
+  | 'missing'
+  /** A gateway that serves no reads at the head. */
+  | 'refusing'
+  /** Others reach it, but its report did not arrive. */
+  | 'unknown'
   | 'stalled'
   | 'starting'
 export type MemberRole = 'client' | 'master' | 'replica' | 'gateway'
 
-/** The part of a member's status that a gateway alone can report. It is sufficient to compute a verdict. */
+/** The part of a member's status from which the verdict is computed. */
 export interface MemberSummary {
   readonly id: string
   readonly role: MemberRole
@@ -91,14 +165,14 @@ export interface MemberSummary {
   readonly behind: number | null
   /** Estimated time until a lagging member has caught up, at its rate of the last few seconds. */
   readonly catchUpMs: number | null
-  /** For a master: it is the leader. For a replica: the gateway routes requests to it. */
+  /** For a master: it is the leader. For a replica: a gateway routes requests to it. For a gateway: the timeline shows it. */
   readonly active: boolean
   /** Codes of its active conditions (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
 }
 
 export interface Member extends MemberSummary {
-  /** The link address of a replica or master. */
+  /** Its internal address. */
   readonly address: string | null
   readonly head: number | null
   /** Version of the execution client. */

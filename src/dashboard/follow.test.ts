@@ -5,34 +5,22 @@ import { Fault } from '#lib/fault.ts'
 import { openScope } from '#lib/scope.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { type ClusterDeps, followCluster } from './follow.ts'
-import type { GatewayReport } from './gateway-report.ts'
+import { gatewayReport } from './testing/reports.ts'
 
 /** Follows a gateway that has no members and whose head advances twice a second. */
 function follow(t: TestContext, mode: 'pushes' | 'has no WebSockets') {
   const clock = createVirtualClock()
-  const world = { isWatched: false, number: 0, requested: [] as string[], changed() {} }
+  const world = { isWatched: false, number: 0, collections: 0, requested: [] as string[], changed() {} }
   let push = (_text: string): void => {}
   const status = (): string =>
-    JSON.stringify({
-      upSeconds: 9,
-      chainId: 1,
-      head: { number: world.number },
-      safe: null,
-      finalized: null,
-      heads: [],
-      replicas: [],
-      masters: [],
-      conditions: [],
-      requestsPerSecond: 0,
-      failedInLastMinute: 0,
-      leader: null,
-    } satisfies GatewayReport)
+    JSON.stringify(gatewayReport({ head: { number: world.number, hash: '0x', ageSeconds: 0 } }))
   const deps: Partial<ClusterDeps> = {
     clock,
     readClient: () => undefined,
     http: {
       async request(url) {
-        world.requested.push(url)
+        if (url.endsWith('/cluster')) world.collections++
+        else world.requested.push(url)
         return { status: 200, headers: {}, body: utf8(url.endsWith('/status') ? status() : '') }
       },
     },
@@ -46,7 +34,13 @@ function follow(t: TestContext, mode: 'pushes' | 'has no WebSockets') {
   const scope = openScope('dashboard')
   t.after(() => scope.close())
   const document = followCluster(
-    { gatewayUrl: 'http://g', secret: undefined, metrics: new Map([['r1', 'http://r1']]) },
+    {
+      gatewayUrl: 'http://g',
+      seeds: [],
+      expected: [],
+      secret: undefined,
+      metrics: new Map([['r1', 'http://r1']]),
+    },
     deps as ClusterDeps,
     { changed: () => world.changed(), isWatched: () => world.isWatched, capabilities: () => null },
     scope,
@@ -61,11 +55,12 @@ function follow(t: TestContext, mode: 'pushes' | 'has no WebSockets') {
   return { world, clock, document, grow }
 }
 
-test('followCluster receives pushed heads and polls no member while no page is open', async (t) => {
+test('followCluster receives pushed heads and scrapes no metrics while no page is open', async (t) => {
   const { world, document, grow } = follow(t, 'pushes')
   await grow(120)
   assert.equal(document().served?.number, 120)
   assert.deepEqual(world.requested.splice(0), ['http://g/status'])
+  assert.ok(world.collections <= 16, 'reports are collected every four seconds')
   world.isWatched = true
   await grow(1)
   world.isWatched = false

@@ -3,8 +3,8 @@
  *
  * The sources in `source/` watch the gateway, the members, the feed and the execution client. The view model
  * in `model/` merges their reports into one status document. No member depends on the dashboard, and the
- * dashboard keeps running when any member fails. While no page is open it polls no member, and only records
- * the heads and states that are pushed to it.
+ * dashboard keeps running when any member fails. While no page is open it scrapes no metrics, and collects the
+ * members' reports less often.
  */
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
@@ -12,13 +12,16 @@ import type { HttpClient } from '#io/net/http.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { WebSocketClient } from '#io/net/web-socket.ts'
 import type { Random } from '#io/random.ts'
+import { orAborted } from '#lib/abort.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { ClusterStatus, DevCapabilities } from './contract.ts'
+import type { MemberAddress } from './reports/member-report.ts'
 import { ViewModel } from './model/view-model.ts'
 import { type ChainClient, followClient } from './source/client.ts'
 import { type FeedSource, followFeed } from './source/feed.ts'
 import { followGateway } from './source/gateway.ts'
 import { followMembers } from './source/links.ts'
+import { followReports, type ReportSource } from './source/reports.ts'
 import { scrapeMetrics, type MetricsSource } from './source/metrics-scraper.ts'
 
 const SECOND_MS = 1_000
@@ -27,6 +30,10 @@ const REFRESHES_PER_SECOND = 4
 
 export interface ClusterSettings {
   readonly gatewayUrl: string
+  /** Internal addresses of members. Without any, the gateway collects the reports. */
+  readonly seeds: readonly string[]
+  /** The members that the cluster file lists. */
+  readonly expected: readonly MemberAddress[]
   readonly secret: string | undefined
   /** HTTP addresses of replicas and masters, by name. */
   readonly metrics: ReadonlyMap<string, string>
@@ -69,7 +76,7 @@ export function followCluster(
   const epochOffsetMs = clock.wallMs() - clock.nowMs()
   // Unix time that stays monotonic even if the wall clock is adjusted.
   const time = (): number => Math.round((epochOffsetMs + clock.nowMs()) * 10) / 10
-  const model = new ViewModel(subscribers.capabilities, time())
+  const model = new ViewModel(subscribers.capabilities, time(), settings.expected)
   const follow = followMembers(
     {
       ...deps,
@@ -95,8 +102,18 @@ export function followCluster(
     if (apply() !== false) subscribers.changed()
   }
 
-  scope.spawn('follow the gateway', (signal) =>
-    followGateway(
+  const firstReports = Promise.withResolvers<void>()
+  const onReports: ReportSource['onReports'] = (reports, startedAt) => {
+    if (reports !== undefined) update(() => model.onReports(reports, startedAt))
+    firstReports.resolve()
+  }
+  scope.spawn('collect reports', (signal) =>
+    followReports({ ...deps, ...settings, isWatched: subscribers.isWatched, time, onReports }, signal),
+  )
+  scope.spawn('follow the gateway', async (signal) => {
+    // One gateway's status must not pass for that of the cluster.
+    await orAborted(firstReports.promise, signal)
+    await followGateway(
       settings.gatewayUrl,
       {
         ...deps,
@@ -107,8 +124,8 @@ export function followCluster(
         onLost: () => update(() => model.onGatewayLost()),
       },
       signal,
-    ),
-  )
+    )
+  })
   const addresses = new Map([...settings.metrics, ['gateway', settings.gatewayUrl]])
   scope.spawn('scrape metrics', (signal) =>
     scrapeMetrics(

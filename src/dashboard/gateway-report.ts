@@ -1,20 +1,29 @@
 /**
- * The fields of a gateway's `/status` response that the dashboard reads. `drover status` passes the full
- * response to the same functions, so the two types must stay compatible.
+ * The fields of a gateway's `/status` response that the dashboard and `drover status` read. A member's report
+ * carries the full response, so the two types must stay compatible.
  */
 import type { JsonInteger } from '#lib/json-integer.ts'
 import type { SyncProgress } from '#link/codec/link.ts'
-import type { DisputeReport, StopReport, UntrustedRules } from '#link/codec/master-status.ts'
+import type { ClientSummary, DisputeReport, StopReport, UntrustedRules } from '#link/codec/master-status.ts'
+import type { Service } from './contract.ts'
 import type { ClientPhase, ReplicaPhase } from './states.ts'
 
 export interface GatewayReport {
+  readonly id: string
+  readonly service: Service
+  readonly notReadyReason?: string | undefined
+  readonly recent: { readonly requests: number; readonly failed: number }
+  readonly group?: { readonly isCoordinator: boolean; readonly noLeaseReason?: string | null } | undefined
   readonly upSeconds: number
+  readonly cluster: string | null
   readonly chainId: JsonInteger | null
-  readonly head: { readonly number: number } | null
+  readonly head: { readonly number: number; readonly hash: string; readonly ageSeconds: number } | null
+  readonly syncing?: { readonly currentBlock: number; readonly highestBlock: number } | undefined
   /** Newest first. */
   readonly heads: readonly { readonly number: number; readonly hash: string; readonly ageMs: number }[]
   readonly safe: number | null
   readonly finalized: number | null
+  readonly verified: number | null
   readonly replicas: readonly ReplicaReport[]
   readonly masters: readonly MasterReport[]
   readonly conditions: readonly string[]
@@ -35,7 +44,7 @@ export interface RulesReport extends UntrustedRules {
   readonly source?: string | undefined
 }
 
-interface ReplicaReport {
+export interface ReplicaReport {
   readonly address: string
   readonly id: string
   readonly phase: ReplicaPhase
@@ -44,12 +53,16 @@ interface ReplicaReport {
   readonly lag: number | null
   readonly routable: boolean
   readonly conditions: readonly string[]
+  readonly feedFirst?: number | null
+  readonly feedCoverSeconds?: number | null
+  readonly feedSilentSeconds?: number | null
   readonly hasPartialState?: boolean
+  readonly holds?: string
   readonly chainFrom?: number
   readonly syncProgress?: readonly SyncProgress[] | undefined
 }
 
-interface MasterReport {
+export interface MasterReport {
   readonly address: string
   readonly id: string
   readonly client: ClientPhase
@@ -57,7 +70,16 @@ interface MasterReport {
   readonly head?: number | null
   readonly behind: number | null
   readonly conditions?: readonly string[]
-  readonly profile?: { readonly source: string }
+  readonly profile?: ClientSummary
+}
+
+/** Checks that parsed JSON has the outline of a gateway's status. */
+export function isGatewayReport(value: unknown): value is GatewayReport {
+  const { id, service, heads, replicas, masters, conditions } = (value ?? {}) as Partial<GatewayReport>
+  return (
+    [id, service].every((field) => typeof field === 'string') &&
+    [heads, replicas, masters, conditions].every((list) => Array.isArray(list))
+  )
 }
 
 /** Returns true if some replica still depends on the execution client for part of the state. */

@@ -42,16 +42,27 @@ export interface ProblemValues {
   /** Present if a master has reported it. */
   readonly dispute?: DisputeReport | undefined
   readonly rules?: RulesReport | undefined
+  /** What callers get at each gateway: `g2 refuses reads. g1 and g3 are serving.` Absent in an alert. */
+  readonly callers?: string
+  /** The first things that are unreachable, or else a gateway's own explanation. Absent in an alert. */
+  readonly cause?: string
+  /** The title of a problem that is named after what was found: `g1 cannot reach r2`. */
+  readonly finding?: string
 }
 
 export type ProblemText = Omit<Verdict, 'since'>
 
+const CHECK_NETWORK =
+  'Check that both ends are running, the network and firewall between them, and the advertised address.'
+
 export const PROBLEMS = {
-  gatewayDown: ({ isDev }) => ({
+  gatewayDown: ({ isDev, isOne }) => ({
     level: 'critical',
-    title: 'Gateway is down',
-    effect: 'Requests to it fail. The replicas still serve at their own addresses.',
-    advice: `${isDev ? 'No action needed: it restarts automatically.' : 'Restart it.'} It needs no stored data.`,
+    title: isOne ? 'Gateway is down' : 'No gateway responds',
+    effect: `Requests to ${isOne ? 'it' : 'them'} fail. The replicas still serve at their own addresses.`,
+    advice: isOne
+      ? `${isDev ? 'No action needed: it restarts automatically.' : 'Restart it.'} It needs no stored data.`
+      : 'Check that the gateways are running, and that this machine can reach them.',
   }),
   noBlockYet: () => ({
     level: 'warning',
@@ -60,14 +71,24 @@ export const PROBLEMS = {
     advice:
       'If this lasts, check the master’s log: it begins a feed only after its execution client has synced.',
   }),
-  noReplica: ({ head }) => ({
+  noReplica: ({
+    head,
+    callers = 'Reads go to an execution client if one has the served head, and otherwise fail.',
+  }) => ({
     level: 'critical',
     title: 'No replica is available',
-    effect: 'Requests wait, then fail.',
+    effect: callers,
     advice:
       head === 'no block'
         ? 'Check the first replica’s log. In a new cluster, replicas wait until the execution client has synced.'
         : 'Check the first replica’s log: one cause often stops all replicas.',
+  }),
+  gatewayRefuses: ({ finding = '', cause = '', callers = '' }) => ({
+    level: 'critical',
+    title: finding,
+    effect: sentences(cause, callers),
+    advice:
+      'Send callers to the gateways that are ready, and restore what is unreachable. Gateways recover automatically.',
   }),
   mastersDiffer: ({ head, dispute }) => ({
     level: 'critical',
@@ -132,12 +153,54 @@ export const PROBLEMS = {
     effect: `Reads are served at ${head}, and eth_syncing reports the lag.`,
     advice: 'Check the feed, the masters and the replicas, in this order.',
   }),
+  gatewayLags: ({ finding = '', cause = '', callers = '' }) => ({
+    level: 'critical',
+    title: finding,
+    effect: sentences(cause, callers),
+    advice: 'Send callers to the other gateways, and check this one’s connections to the replicas.',
+  }),
   headStale: ({ head }) => ({
     level: 'critical',
     title: 'Served head is old',
     effect: `Reads are served at ${head}, which is older than five block times.`,
     advice:
       'Check that the execution client is synced and has a consensus client, and that the clocks are right.',
+  }),
+  noMasterReachable: ({ who, isOne, rejected, cause = '' }) => ({
+    level: 'critical',
+    title: `${isOne ? 'Gateway' : 'Gateways'} ${who} cannot reach a master`,
+    effect: sentences(cause, rejected),
+    advice: CHECK_NETWORK,
+  }),
+  hostLost: ({ finding = '', cause = '', callers = '', failures }) => ({
+    level: 'warning',
+    title: finding,
+    effect: sentences(callers, failures, cause),
+    advice: 'Check the machine, its network, and that Drover is running on it.',
+  }),
+  noQuorum: ({ cause = '', callers = '' }) => ({
+    level: 'warning',
+    title: 'Control store has no quorum',
+    effect: sentences(
+      callers,
+      cause,
+      'Gateways cannot join the group, and the loss of one stops reads at the head.',
+    ),
+    advice: 'Restore a majority of its members, and the network between them.',
+  }),
+  oneGatewayDown: ({ finding = '', cause = '', callers = '', isDev }) => ({
+    level: 'warning',
+    title: finding,
+    effect: sentences(callers, cause),
+    advice: isDev
+      ? null
+      : 'Check that it is running, and that the other members can reach its internal port.',
+  }),
+  unreachable: ({ who, finding = `${who} cannot reach another member`, callers = '', failures }) => ({
+    level: 'warning',
+    title: finding,
+    effect: sentences(callers, failures) || 'Run drover status to see what is unreachable from where.',
+    advice: CHECK_NETWORK,
   }),
   impaired: ({ who, failures, condition: { message, detail, remedy } }) => ({
     level: 'warning',
@@ -167,6 +230,28 @@ export const PROBLEMS = {
     title: isOne ? `Master ${who} is down` : `Masters ${who} are down`,
     effect: sentences(failures, 'Another master is publishing new blocks.'),
     advice: isDev ? 'No action needed: it restarts automatically.' : 'Restart it before the other one fails.',
+  }),
+  masterStarts: ({ who, isOne, failures }) => ({
+    level: 'warning',
+    title: isOne ? `Master ${who} is starting` : `Masters ${who} are starting`,
+    effect: sentences(failures, 'A master publishes blocks once it has read the feed.'),
+    advice: 'If this lasts, check its log.',
+  }),
+  missing: ({ who, isOne, failures, serving }) => ({
+    level: 'warning',
+    title: `${who} ${isOne ? 'is' : 'are'} missing`,
+    effect: sentences(
+      `The cluster file lists ${isOne ? 'it' : 'them'}, but no member has seen ${isOne ? 'it' : 'them'}.`,
+      failures,
+      serving,
+    ),
+    advice: 'Run drover doctor on that machine, and then drover run.',
+  }),
+  gatewayDegraded: ({ finding = '', callers = '', cause = '', failures }) => ({
+    level: 'warning',
+    title: finding,
+    effect: sentences(cause, callers, failures),
+    advice: 'Check that gateway’s log, and the reasons in drover_rpc_retryable_errors_total.',
   }),
   noRules: ({ rules }) => ({
     level: 'warning',
@@ -213,11 +298,18 @@ export function sentence(text: string): string {
   return text === '' ? '' : `${text.charAt(0).toUpperCase()}${text.slice(1)}.`
 }
 
+/** Joins names with commas and "and". Of more than `max` names, the last ones are only counted. */
+export function listNames(names: readonly string[], max = 4): string {
+  const shown = names.length > max ? [...names.slice(0, max - 1), `${names.length - max + 1} more`] : names
+  return shown.length < 3 ? shown.join(' and ') : `${shown.slice(0, -1).join(', ')} and ${shown.at(-1)}`
+}
+
 function timeLeft(left: string | null): string {
   return left === null ? '' : `: about ${left} left`
 }
 
-function sentences(...all: readonly string[]): string {
+/** Joins sentences with spaces, and skips empty ones. */
+export function sentences(...all: readonly string[]): string {
   return all.filter((one) => one !== '').join(' ')
 }
 

@@ -20,19 +20,12 @@ export function isFarBehind(blocks: number | null, blockTimeMs: number | null): 
 }
 
 export function replicaState(
-  phase: ReplicaPhase,
+  phase: Exclude<ReplicaPhase, 'unreachable'>,
   behind: number | null,
   blockTimeMs: number | null,
 ): MemberState {
-  if (phase === 'unreachable') return 'down'
   if (phase === 'draining') return 'draining'
   return phase === 'catchingUp' || isFarBehind(behind, blockTimeMs) ? 'catching up' : 'at head'
-}
-
-/** Returns a master's state. A master is up as long as it is linked, even if its execution client is not. */
-export function masterState(client: ClientPhase): MemberState {
-  if (client === 'unlinked') return 'down'
-  return client === 'maintenance' ? 'maintaining' : 'at head'
 }
 
 /**

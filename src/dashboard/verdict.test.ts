@@ -22,6 +22,8 @@ const cluster = (
     ...['r1', 'r2', 'r3'].map((id) => member(id, 'replica', changed[id])),
     member('gateway', 'gateway', changed['gateway']),
   ],
+  gateways: [],
+  network: { lostHosts: [], feed: null, control: null, hosts: [], cuts: [], services: [] },
   served: { number: 5_166 },
   traffic: { failed: 0 },
   dev: null,
@@ -98,7 +100,7 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   [
     'a cluster without replicas',
     cluster({ r1: down(), r2: down(), r3: lagging() }),
-    'critical: No replica is available. Requests wait, then fail. → Check the first replica’s log: one cause often stops all replicas.',
+    'critical: No replica is available. Reads go to an execution client if one has the served head, and otherwise fail. → Check the first replica’s log: one cause often stops all replicas.',
   ],
   [
     'an execution client that is down',
@@ -143,7 +145,7 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   [
     'one of two execution clients being down',
     cluster({ m2: has('master/client-unreachable') }),
-    'warning: m2: the execution client is unreachable. No request failed in the last minute. → Check the execution client and the --client address.',
+    'warning: m2: the execution client is unreachable. No request failed in the last minute. → Check the execution client, the network and the --client address.',
   ],
   [
     'a stalled served head',

@@ -2,17 +2,28 @@
  * Computes the cluster's verdict: the most severe problem, its effect on users, and the action to take.
  *
  * The verdict is a pure function of the members' reports, so the dashboard and `drover status` show the same
- * text (problems.ts).
+ * text (problems.ts). It follows from what callers get at all gateways: it is healthy only if each of them has
+ * reported that it is serving, and no path is cut.
  */
 import { type Condition, conditionOf } from '#telemetry/condition-table.ts'
 import type { DisputeReport, StopReport } from '#link/codec/master-status.ts'
-import type { MemberRole, MemberSummary, Verdict } from './contract.ts'
+import type { Gateway, MemberRole, MemberSummary, Network, Verdict } from './contract.ts'
 import type { RulesReport } from './gateway-report.ts'
-import { describeMissingState, describeRejectedRequests, type Problem, PROBLEMS } from './problems.ts'
+import {
+  describeMissingState,
+  describeRejectedRequests,
+  listNames,
+  type Problem,
+  PROBLEMS,
+  sentence,
+  sentences,
+} from './problems.ts'
 
 export interface VerdictInput {
   readonly chain: { readonly hasPartialState: boolean }
   readonly members: readonly MemberSummary[]
+  readonly gateways: readonly Gateway[]
+  readonly network: NetworkFacts
   readonly served: { readonly number: number } | null
   readonly traffic: { readonly failed: number | null }
   /** A dev cluster restarts processes that exit. */
@@ -22,6 +33,15 @@ export interface VerdictInput {
   readonly rules?: RulesReport | undefined
 }
 
+/** What is unreachable. The lists hold sentences without full stops. */
+export interface NetworkFacts extends Pick<Network, 'lostHosts' | 'feed' | 'control'> {
+  readonly hosts: readonly string[]
+  /** Paths that are cut although both ends are up. */
+  readonly cuts: readonly string[]
+  /** Feed hosts, brokers and control members that nobody reaches. */
+  readonly services: readonly string[]
+}
+
 /** Detects one problem. Returns the affected members, or undefined if the problem is absent. */
 type Rule = (facts: Facts) => readonly (MemberSummary | undefined)[] | undefined
 
@@ -29,48 +49,72 @@ interface Facts extends VerdictInput {
   readonly client: MemberSummary | undefined
   readonly masters: readonly MemberSummary[]
   readonly replicas: readonly MemberSummary[]
-  readonly gateway: MemberSummary | undefined
+  readonly gatewayMembers: readonly MemberSummary[]
   readonly serving: readonly MemberSummary[]
 }
 
-/** Returns the verdict for the most severe problem that applies, or a healthy verdict if none does. */
-export function computeVerdict(input: VerdictInput): Verdict {
+/**
+ * Returns the verdict for the most severe problem that applies, or a healthy verdict if none does.
+ *
+ * @param preferred a problem to report instead, if it applies and no gateway refuses
+ */
+export function computeVerdict(
+  input: VerdictInput,
+  preferred?: Problem,
+): Verdict & { readonly problem?: Problem } {
   const of = (role: MemberRole): MemberSummary[] => input.members.filter((member) => member.role === role)
   const replicas = of('replica')
   const facts: Facts = {
     ...input,
     client: of('client')[0],
-    gateway: of('gateway')[0],
+    gatewayMembers: of('gateway'),
     masters: of('master'),
     replicas,
     serving: replicas.filter(({ active }) => active),
   }
-  for (const problem of Object.keys(PROBLEMS) as Problem[]) {
+  const order = Object.keys(PROBLEMS) as Problem[]
+  if (preferred !== undefined) order.splice(order.indexOf('gatewayRefuses') + 1, 0, preferred)
+  for (const problem of order) {
     const found = RULES[problem](facts)
     if (found !== undefined)
-      return verdictOn(
+      return {
+        ...verdictOn(
+          problem,
+          found.flatMap((member) => member ?? []),
+          facts,
+        ),
         problem,
-        found.flatMap((member) => member ?? []),
-        facts,
-      )
+      }
   }
   return healthyVerdict(facts)
 }
 
 const RULES = {
-  gatewayDown: ({ gateway }) => (gateway?.state === 'down' ? [gateway] : undefined),
-  noBlockYet: ({ served, gateway, replicas }) =>
-    served === null && !replicas.every(isDown) ? [gateway] : undefined,
-  noReplica: ({ serving, replicas }) => (serving.length === 0 ? replicas : undefined),
+  gatewayDown: ({ gatewayMembers }) =>
+    gatewayMembers.every(isUnheard) ? nonEmpty(gatewayMembers) : undefined,
+  noBlockYet: ({ served, gatewayMembers, replicas }) =>
+    served === null && !replicas.every(isDown) ? gatewayMembers : undefined,
+  noReplica: ({ serving, replicas, network }) =>
+    serving.length === 0 && !(network.cuts.length > 0 && replicas.some(({ state }) => state === 'at head'))
+      ? replicas
+      : undefined,
+  gatewayRefuses: (facts) => gatewaysWhere(facts, refuses),
   mastersDiffer: ({ members }) =>
     notDown(members.filter(({ conditions }) => conditions.includes('feed/disputed'))),
   clientDown: ({ client }) => (client?.state === 'down' ? [client] : undefined),
   chainStalled: ({ client }) => (client?.state === 'stalled' ? [client] : undefined),
-  feedStalled: ({ masters, replicas }) =>
-    [masters, replicas].map(notDown).find((role) => role?.every(hasFeedProblem)),
+  feedStalled({ masters, replicas, network: { feed } }) {
+    if (feed?.members.every(({ isReachable }) => !isReachable)) return []
+    // Without a master, a working feed is silent too.
+    const codes =
+      masters.length > 0 && masters.every(isDown) ? ['feed/unreachable'] : ['feed/unreachable', 'feed/silent']
+    return [masters, replicas]
+      .map(notDown)
+      .find((role) => role?.every(({ conditions }) => codes.some((code) => conditions.includes(code))))
+  },
   noMaster: ({ masters }) => (masters.every(isDown) ? nonEmpty(masters) : undefined),
-  allImpaired: ({ masters, replicas, gateway }) =>
-    [masters, replicas, gateway === undefined ? [] : [gateway]]
+  allImpaired: ({ masters, replicas, gatewayMembers }) =>
+    [masters, replicas, gatewayMembers]
       .map(notDown)
       .find((role) => role?.every((member) => worstOf(member)?.level === 'error')),
   mastersStalled: ({ masters }) =>
@@ -79,10 +123,24 @@ const RULES = {
       ? masters
       : undefined,
   mastersCatchUp: ({ masters }) =>
-    nonEmpty(masters.filter(({ active, state }) => active && state === 'catching up').slice(0, 1)),
-  headBehind: ({ gateway }) => (gateway?.conditions.includes('gateway/head-behind') ? [gateway] : undefined),
+    nonEmpty(
+      masters
+        .filter(({ active, state, behind }) => active && state === 'catching up' && behind !== null)
+        .slice(0, 1),
+    ),
+  headBehind({ gatewayMembers }) {
+    const heard = gatewayMembers.filter((member) => !isUnheard(member))
+    return heard.every(isBehind) ? nonEmpty(heard) : undefined
+  },
+  gatewayLags: ({ gatewayMembers }) => nonEmpty(gatewayMembers.filter(isBehind)),
   headStale: ({ serving }) =>
-    serving.every(({ conditions }) => conditions.includes('head/stale')) ? serving : undefined,
+    serving.every(({ conditions }) => conditions.includes('head/stale')) ? nonEmpty(serving) : undefined,
+  noMasterReachable: (facts) => gatewaysWhere(facts, ({ reachesMaster }) => reachesMaster === false),
+  hostLost: ({ network }) => (network.lostHosts.length > 0 ? [] : undefined),
+  noQuorum: ({ network }) => (network.control?.hasQuorum === false ? [] : undefined),
+  oneGatewayDown: ({ gatewayMembers }) =>
+    nonEmpty(gatewayMembers.filter(({ state }) => state === 'down' || state === 'unknown')),
+  unreachable: ({ network }) => (network.cuts.length + network.services.length > 0 ? [] : undefined),
   impaired({ members }) {
     const running = notDown(members)
     const worst =
@@ -90,9 +148,13 @@ const RULES = {
       running?.find((member) => worstOf(member))
     return worst && running?.filter((member) => worstOf(member) === worstOf(worst))
   },
-  replicaDown: ({ replicas }) => nonEmpty(replicas.filter(isDown)),
+  replicaDown: ({ replicas }) => nonEmpty(replicas.filter(({ state }) => state === 'down')),
   replicaCatchesUp: ({ replicas }) => nonEmpty(replicas.filter(({ state }) => state === 'catching up')),
-  oneMasterDown: ({ masters }) => nonEmpty(masters.filter(isDown)),
+  oneMasterDown: ({ masters }) => nonEmpty(masters.filter(({ state }) => state === 'down')),
+  masterStarts: ({ masters }) =>
+    nonEmpty(masters.filter(({ state, behind }) => state === 'catching up' && behind === null)),
+  missing: ({ members }) => nonEmpty(members.filter(({ state }) => state === 'missing')),
+  gatewayDegraded: (facts) => gatewaysWhere(facts, isDegraded),
   // These can last for months, so they must not hide another problem.
   noRules: ({ members }) => notDown(members.filter(({ conditions }) => conditions.includes('fork/no-rules'))),
   noStateSource: ({ replicas }) =>
@@ -100,16 +162,36 @@ const RULES = {
 } as const satisfies Readonly<Record<Problem, Rule>>
 
 function isDown({ state }: MemberSummary): boolean {
-  return state === 'down'
+  return state === 'down' || state === 'missing'
+}
+
+function isUnheard(member: MemberSummary): boolean {
+  return isDown(member) || member.state === 'unknown'
+}
+
+function isBehind({ conditions }: MemberSummary): boolean {
+  return conditions.includes('gateway/head-behind')
+}
+
+function refuses({ service }: Gateway): boolean {
+  return service === 'refusing' || service === 'finalized blocks only'
+}
+
+function isDegraded({ service, isFailingRequests }: Gateway): boolean {
+  return service !== 'serving' || isFailingRequests
+}
+
+function gatewaysWhere(
+  { gateways, gatewayMembers }: Facts,
+  test: (gateway: Gateway) => boolean,
+): readonly MemberSummary[] | undefined {
+  const ids = new Set(gateways.filter(test).map(({ id }) => id))
+  return nonEmpty(gatewayMembers.filter(({ id }) => ids.has(id)))
 }
 
 /** Returns the members that are not down, or undefined if there are none. */
 function notDown(members: readonly MemberSummary[]): readonly MemberSummary[] | undefined {
   return nonEmpty(members.filter((member) => !isDown(member)))
-}
-
-function hasFeedProblem({ conditions }: MemberSummary): boolean {
-  return conditions.includes('feed/unreachable') || conditions.includes('feed/silent')
 }
 
 /** Problems that are detected from conditions, so member states do not show when they started. */
@@ -118,8 +200,11 @@ const BY_CONDITION: readonly Problem[] = [
   'feedStalled',
   'allImpaired',
   'headBehind',
+  'gatewayLags',
   'headStale',
+  'noMasterReachable',
   'impaired',
+  'gatewayDegraded',
   'noRules',
   'noStateSource',
 ]
@@ -150,10 +235,15 @@ function nonEmpty(members: readonly MemberSummary[]): readonly MemberSummary[] |
 function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Facts): Verdict {
   const { served, serving, replicas, dev, chain } = facts
   const condition = about[0] && worstOf(about[0])
-  const [message = '', more = ''] = condition?.message.split(': ') ?? []
+  const [message = '', detail = ''] = condition?.message.split(': ') ?? []
   const stop = condition === conditionOf('fork/stopped') ? facts.stopped : undefined
   const times = about.map(({ catchUpMs }) => catchUpMs)
+  const [finding, cause] = findingOf(problem, about, facts)
+  const callers = describeCallers(facts.gateways, finding)
   const text = PROBLEMS[problem]({
+    finding,
+    cause,
+    ...(callers !== '' && { callers }),
     who: names(about),
     isOne: about.length === 1,
     isDev: dev !== null,
@@ -162,33 +252,116 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
     left: times.includes(null) ? null : timeLeft(Math.max(...times.map((ms) => ms ?? 0))),
     rejected: describeRejectedRequests(chain.hasPartialState),
     missingState: describeMissingState(chain.hasPartialState),
-    condition: { message, detail: more, remedy: stop?.text ?? condition?.remedy ?? '' },
+    condition: { message, detail, remedy: stop?.text ?? condition?.remedy ?? '' },
     dispute: facts.dispute,
     rules: facts.rules,
     failures: describeFailures(facts),
     serving: `${serving.length} of ${replicas.length} replicas ${serving.length === 1 ? 'is' : 'are'} serving.`,
   })
-  return { ...text, since: BY_CONDITION.includes(problem) ? null : latest(about) }
+  // A problem of the head or of one member says nothing about the network, or about gateways that differ.
+  const isUneven = facts.gateways.some(
+    ({ service }, _, [first]) => service !== first?.service || service === 'through the node',
+  )
+  const more = [
+    ...(isUneven ? [callers] : []),
+    ...(text.level === 'critical' && problem !== 'clientDown' ? [cause] : []),
+  ]
+  return {
+    ...text,
+    effect: sentences(text.effect, ...more.filter((one) => !text.effect.includes(one))),
+    since: BY_CONDITION.includes(problem) ? null : latest(about),
+  }
 }
 
-function healthyVerdict({ members, replicas, serving }: Facts): Verdict {
+/** Returns the title of a problem that is named after what was found, and the sentences that explain it. */
+function findingOf(
+  problem: Problem,
+  about: readonly MemberSummary[],
+  facts: Facts,
+): [finding: string, cause: string] {
+  const { lostHosts, hosts, cuts, services, control } = facts.network
+  const isOne = about.length === 1
+  const who = `${isOne ? 'Gateway' : 'Gateways'} ${names(about)}`
+  const affected = facts.gateways.filter(({ id }) => about.some((member) => member.id === id))
+  const isAbout = (cut: string): boolean =>
+    affected.some(({ id }) => cut.split(' cannot ')[0]?.split(/,? /).includes(id))
+  const causes = [...hosts, ...cuts.filter(isAbout), ...services, ...cuts.filter((cut) => !isAbout(cut))]
+  const explain = (all: readonly string[]): string =>
+    sentences(...all.slice(0, CAUSES_MAX).map((one) => `${one}.`))
+  if (problem === 'hostLost')
+    return [
+      `${lostHosts.length === 1 ? 'Host' : 'Hosts'} ${listNames(lostHosts)} ${lostHosts.length === 1 ? 'is' : 'are'} unreachable`,
+      explain(control?.hasQuorum === false ? [NO_QUORUM] : []),
+    ]
+  if (problem === 'unreachable') return [[...cuts, ...services][0] ?? '', '']
+  if (problem === 'gatewayLags')
+    return [`${who} ${SERVICE_TEXTS['stale head'][Number(!isOne)]}`, explain(causes)]
+  if (problem === 'oneGatewayDown') {
+    const state = about.every(isDown)
+      ? `${isOne ? 'is' : 'are'} down`
+      : `${isOne ? 'does' : 'do'} not respond`
+    return [`${who} ${state}`, explain(causes)]
+  }
+  if (problem !== 'gatewayRefuses' && problem !== 'gatewayDegraded') return ['', explain(causes)]
+  const service =
+    SERVICES_WORST_FIRST.find((one) => affected.some((gateway) => gateway.service === one)) ?? 'serving'
+  const worst = affected.filter((gateway) => gateway.service === service)
+  const verb = (service === 'serving' ? FAILS_REQUESTS : SERVICE_TEXTS[service])[Number(worst.length > 1)]
+  const subject =
+    worst.length > 1 && worst.length === facts.gateways.length
+      ? 'All gateways'
+      : `${worst.length > 1 ? 'Gateways' : 'Gateway'} ${listNames(worst.map(({ id }) => id))}`
+  const all = [...(control?.hasQuorum === false ? [NO_QUORUM] : []), ...causes]
+  return [`${subject} ${verb}`, all.length > 0 ? explain(all) : sentence(worst[0]?.reason ?? '')]
+}
+
+const CAUSES_MAX = 2
+const NO_QUORUM = 'The control store has no quorum'
+const FAILS_REQUESTS = ['is failing requests', 'are failing requests']
+/** What callers get at one gateway, and at several. */
+const SERVICE_TEXTS = {
+  refusing: ['refuses reads', 'refuse reads'],
+  'finalized blocks only': ['serves finalized blocks only', 'serve finalized blocks only'],
+  'through the node': ['sends reads to an execution client', 'send reads to an execution client'],
+  'stale head': ['serves an old head', 'serve an old head'],
+  unknown: ['does not respond', 'do not respond'],
+  serving: ['is serving', 'are serving'],
+} as const satisfies Record<Gateway['service'], readonly [string, string]>
+const SERVICES_WORST_FIRST = Object.keys(SERVICE_TEXTS) as readonly Gateway['service'][]
+
+/** Describes what callers get at each gateway, the worst first, unless the title says so already. */
+function describeCallers(gateways: readonly Gateway[], title = ''): string {
+  const parts = SERVICES_WORST_FIRST.flatMap((service) => {
+    const ids = gateways.flatMap((gateway) => (gateway.service === service ? gateway.id : []))
+    const text = SERVICE_TEXTS[service][Number(ids.length > 1)]
+    if (ids.length === 0 || title.endsWith(` ${text}`)) return []
+    const all =
+      ids.length === 1 ? 'The gateway' : ids.length === 2 ? 'Both gateways' : `All ${ids.length} gateways`
+    return `${ids.length === gateways.length ? all : listNames(ids)} ${text}.`
+  })
+  return sentences(...parts)
+}
+
+function healthyVerdict({ members, replicas, serving, gateways }: Facts): Verdict {
   const idle = replicas.filter(({ active }) => !active)
   const [only] = replicas
   return {
     level: 'ok',
     title: 'Healthy',
-    effect:
+    effect: sentences(
+      gateways.length > 1 ? describeCallers(gateways) : '',
       idle.length > 0
-        ? `${serving.length} of ${replicas.length} replicas are serving. The gateway is not routing to ${names(idle)}.`
+        ? `${serving.length} of ${replicas.length} replicas are serving. ${gateways.length > 1 ? 'No gateway is' : 'The gateway is not'} routing to ${names(idle)}.`
         : replicas.length === 1
           ? `${only?.id} is serving the latest block.`
           : `${replicas.length === 2 ? 'Both' : `All ${replicas.length}`} replicas are serving the latest block.`,
+    ),
     since: latest(members),
     advice: null,
   }
 }
 
-/** Describes recent request failures, which only the gateway counts. Returns an empty string if unknown. */
+/** Describes recent request failures, which only gateways count. Returns an empty string if unknown. */
 function describeFailures({ traffic: { failed } }: Facts): string {
   if (failed === null) return ''
   if (failed === 0) return 'No request failed in the last minute.'
@@ -208,6 +381,5 @@ function timeLeft(ms: number): string {
 }
 
 function names(members: readonly MemberSummary[]): string {
-  const ids = members.map(({ id }) => id)
-  return ids.length < 3 ? ids.join(' and ') : `${ids.slice(0, -1).join(', ')} and ${ids.at(-1)}`
+  return listNames(members.map(({ id }) => id))
 }

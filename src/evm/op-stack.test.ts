@@ -148,6 +148,25 @@ test("Karst limits the BN254 pairing to 300 pairs, and keeps Jovian's limits for
     assert.deepEqual(withZeros(number, bytes), ['halted', 'halted'])
 })
 
+test('as in op-geth, a precompile checks the gas before the size limit of its input', () => {
+  for (const [number, bytes] of [
+    [8, 428 * 192],
+    [12, 1_807 * 160],
+    [14, 969 * 288],
+    [15, 409 * 384],
+  ] as const) {
+    const errorWith = (gas: bigint): string => {
+      const outcome = runner.call(
+        { to: precompile(number), input: new Uint8Array(bytes), gas },
+        contextOf(JOVIAN),
+      )
+      return outcome.kind === 'halted' ? outcome.reason : outcome.kind
+    }
+    assert.equal(errorWith(8_000_000n), 'out of gas')
+    assert.match(errorWith(20_000_000n), /input size/)
+  }
+})
+
 test('Karst caps the gas of transactions and estimates, but not of calls', () => {
   const kindsWith = (gas: bigint) =>
     [JOVIAN, KARST].map(

@@ -1,7 +1,7 @@
 /**
  * Slow path of the dispatcher: executes a body whose response cannot be passed through from a replica
  * unchanged. Each call is resolved from the replica's response, by a master, or by the gateway itself. All
- * calls of the body see the same head (P8 in docs/promises.md).
+ * calls of the body see the same head (P8 in docs/internals/promises.md).
  */
 import { fromUtf8, joinParts } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
@@ -34,11 +34,12 @@ import {
   hasClientLeft,
   mayDifferWhenWarm,
   mayTraceAtNextHead,
+  needsReplicaHistory,
 } from './forward/cold-calls.ts'
 import type { Holds } from './forward/hold.ts'
 import { derivedFrom } from './forward/read-ahead.ts'
 import { oldestBlockOf } from './routing/referral.ts'
-import type { Links } from './routing/links.ts'
+import { feedOf, type Links } from './routing/links.ts'
 import type { GatewayMetrics } from './metrics.ts'
 import { atServedHead, needsMasterToConfirmAbsence } from './forward/transaction-lookup.ts'
 import type { ResponseCache } from './cache/cache.ts'
@@ -64,6 +65,10 @@ import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
 import { FEE_METHODS, feeResponse } from './forward/stand-in-settings.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { withinLogLimits } from './forward/log-limits.ts'
+import { readOnReplica, readSplitLogs, splitLogQuery } from './forward/split-logs.ts'
+import type { Link } from '#link/client.ts'
+import { oldestLogsAmong } from './routing/referral.ts'
+import { isWithin } from './routing/wait-policy.ts'
 import { isConditionalSend } from '#rpc/method-table.ts'
 
 /** Forwarded responses that a batch may hold while it waits for memory. */
@@ -100,7 +105,7 @@ export interface DispatcherDeps {
   readonly holds: Holds
   readonly devNodeOverride: DevNodeOverride
   readonly transactions: Transactions
-  readonly cache: ResponseCache
+  readonly cache: Pick<ResponseCache, 'route'>
   readonly syncStatus: () => SyncStatus | undefined
   readonly links: Links
   readonly coverage: Coverage
@@ -288,6 +293,7 @@ export class BatchExecution {
     const isAbsent = read.reason === 'unknown_block' || 'result' in JSON.parse(item.otherwise)
     const request: ForwardRequest = {
       ...read,
+      head,
       chainFrom: searched.chainFrom,
       hasFallback: !needsMasterToConfirmAbsence(call.method) && isAbsent,
     }
@@ -296,9 +302,14 @@ export class BatchExecution {
         const response = await this.#deps.transactions.status((params as [string])[0], searched, limits)
         return request.isAtReplica === true && response === UNKNOWN ? undefined : response // see mayBeFalseNegative
       })
+    // With preconfirmations, the client may have a receipt from after the served head.
+    const isPoll = call.method === 'eth_getTransactionReceipt' && !this.#deps.preconfirmations
+    const isMissing = isPoll && (read.reason === 'old_block' || read.reason === 'replica_down')
+    if (isMissing && (await this.#deps.transactions.isUnmined(call.params, searched, this.#limits)))
+      return success(call, { kind: 'result', json: 'null' })
     let response = await (request.reason === 'no_rules' && FEE_METHODS.test(call.method)
       ? this.#forwardFee(request, head)
-      : this.#forwardRead(request))
+      : this.#forwardOlder(request, { head, from }))
     if (response !== undefined || !request.hasFallback)
       this.#forwards.set(call, originOfForward(reasonOf(request), response))
     response &&= withinLogLimits(request, response, this.#deps.settings().logsMax)
@@ -330,7 +341,10 @@ export class BatchExecution {
         this.staleHead = head
         return fallback.retryLater ? fallback : failure(call, retryError('client_left_block'))
       }
-      if (fallback.retryLater && mayDifferWhenWarm(call, response)) {
+      if (
+        fallback.retryLater &&
+        (mayDifferWhenWarm(call, response) || needsReplicaHistory(request, response))
+      ) {
         this.#forwards.set(call, originOfForward(reasonOf(request)))
         const json = await executeOnReplica(call, { ...this.#limits, head }, this.#deps)
         if (json !== undefined) return { json }
@@ -388,11 +402,35 @@ export class BatchExecution {
     return success(call, response)
   }
 
+  /** Forwards a read. Of a log query that begins before the blocks of every replica, it forwards only that part. */
+  #forwardOlder(
+    request: ForwardRequest,
+    { head, from }: { readonly head: HeadContext; readonly from: Link | undefined },
+  ): Promise<ForwardResponse | undefined> {
+    if (request.method !== 'eth_getLogs' || from === undefined) return this.#forwardRead(request)
+    const { links, clock } = this.#deps
+    const replicas = links.within(feedOf(from.member)).all('replica')
+    const oldest = oldestLogsAmong([from, ...replicas.filter((link) => isWithin(1, link, head, clock))])
+    const split = splitLogQuery(request, { oldest, head })
+    if (split === undefined) return this.#forwardRead(request)
+    this.#limits.caller.explain?.(`split eth_getLogs at the replicas' oldest block, ${oldest}`)
+    return readSplitLogs(split, {
+      logsMax: this.#deps.settings().logsMax,
+      forward: (part) => this.#forward(part),
+      readLocally: async (part) => {
+        const bytesMax = FORWARDED_BYTES_MAX - this.#forwardedBytes
+        const response = await readOnReplica(part, { ...this.#limits, head, bytesMax }, this.#deps.router)
+        this.#forwardedBytes += response?.json.length ?? 0
+        return response
+      },
+    })
+  }
+
   #forwardRead(call: ForwardRequest): Promise<ForwardResponse | undefined> {
-    const isForAllPools = this.#deps.transactions.searchesAllPools(call, this.#limits.caller.client)
+    const search = this.#deps.transactions.planPoolSearch(call, this.#limits.caller.client)
     const nonceRequest = nonceRequestOf(call)
     return nonceRequest === undefined
-      ? this.#forward({ ...call, isForAllPools })
+      ? this.#forward({ ...call, ...search })
       : this.#withNextNonce(nonceRequest)
   }
 
@@ -444,7 +482,13 @@ export class BatchExecution {
   #unavailable(call: Call): Settled {
     if (this.#isLate()) return failure(call, TIMED_OUT)
     const { minBlock, caller } = this.#limits
-    const served = this.#deps.router.boundNow({ minBlock: 0, caller })
+    const { router } = this.#deps
+    const expired = router.expiredLease()
+    if (expired !== undefined) {
+      const detail = `it serves only blocks up to finalized block ${expired.finalized.number}, by number or hash`
+      return failure(call, retryError('no_read_lease', detail))
+    }
+    const served = router.boundNow({ minBlock: 0, caller })
     return failure(call, served !== undefined && served.head.number < minBlock ? BELOW_MIN : NO_REPLICA)
   }
 

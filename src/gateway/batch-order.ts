@@ -1,5 +1,5 @@
 /**
- * Runs the calls of a body in geth's order, and at one block (P8 in docs/promises.md).
+ * Runs the calls of a body in geth's order, and at one block (P8 in docs/internals/promises.md).
  *
  * A call with a side effect runs after the calls before it and before those after it. The reads between two such
  * calls run concurrently. A read that depends only on the body's head cannot observe the order, so all of those run
@@ -106,7 +106,9 @@ class Section {
       this.#toReplicas,
     )
     const isDue = new Set(step)
-    const isPinned = (call: Call): boolean => !readsPool(call) && !devNodeOverride.isActive(call)
+    const polls = pollsAfterSend(this.#calls)
+    const isPinned = (call: Call): boolean =>
+      !readsPool(call) && !devNodeOverride.isActive(call) && !polls.has(call)
     await this.#settle(
       this.#calls.filter((call) => !hasSideEffect(call) && (isDue.has(call) || isPinned(call))),
     )
@@ -230,6 +232,25 @@ function receiptCallFor(call: Call): Call[] {
   const request = { method: 'eth_getTransactionReceipt', params: [hash] }
   const requestText = JSON.stringify({ jsonrpc: '2.0', id: 1, ...request })
   return [{ ...request, requestText, idText: '1', notification: false, where: 'replica', repeatable: true }]
+}
+
+/** Finds the polls for the receipt of a transaction that an earlier call sends. Before that call, only a client can answer them. */
+function pollsAfterSend(calls: readonly Call[]): ReadonlySet<Call> {
+  const isPoll = ({ method }: Call): boolean => method === 'eth_getTransactionReceipt'
+  const sent = new Set<unknown>()
+  const polls = new Set<Call>()
+  for (const call of calls.slice(0, calls.findLastIndex(isPoll) + 1)) {
+    const { method, params } = call
+    if (SENDS_RAW_TRANSACTION.test(method)) sent.add(transactionHash(params))
+    if (
+      isPoll(call) &&
+      Array.isArray(params) &&
+      typeof params[0] === 'string' &&
+      sent.has(params[0].toLowerCase())
+    )
+      polls.add(call)
+  }
+  return polls
 }
 
 /** A replica forwards the lookup of a transaction that is in none of its blocks. */

@@ -3,6 +3,7 @@
  * forwarded call. Every call counts once, however many replicas and masters it was sent to.
  */
 import type { Meter } from '#io/meter.ts'
+import type { Caller } from '#link/requests.ts'
 import { CODE } from '#rpc/errors.ts'
 import { FORWARD_REASONS, type ForwardReason } from '#rpc/forward-reasons.ts'
 import { METHODS } from '#rpc/method-table.ts'
@@ -27,6 +28,11 @@ interface CallKind extends ReadKind {
   readonly forwardLabels: { readonly method: string; readonly reason: ForwardReason } | undefined
 }
 
+interface RecordedRequest extends Pick<Caller, 'usage'> {
+  readonly startMs: number
+  readonly endMs: number
+}
+
 export class CallMetrics {
   readonly #metrics: ReturnType<typeof declareMetrics>
   readonly #kinds = new Map<string, CallKind[]>([...METHOD_LABELS].map((method) => [method, []]))
@@ -37,7 +43,7 @@ export class CallMetrics {
   }
 
   /** Records one call of a request that arrived at `startMs` and ended at `endMs`. */
-  record(method: string, outcome: Settled, startMs: number, endMs: number): void {
+  record(method: string, outcome: Settled, { startMs, endMs, usage }: RecordedRequest): void {
     const { calls, duration, errors, forwarded } = this.#metrics
     const kind = this.#kindOf(method, outcome)
     calls.add(1, kind.labels)
@@ -46,6 +52,8 @@ export class CallMetrics {
     const code = outcome.json === undefined ? undefined : errorCodeIn(outcome.json)
     if (code !== undefined)
       errors.add(1, { ...kind.labels, code: CODE_LABELS.has(String(code)) ? String(code) : OTHER })
+    if (usage !== undefined && kind.forwardLabels !== undefined) usage.forwarded++
+    if (usage !== undefined && code !== undefined) usage.errors++
     if (kind.isRead && (code === undefined || !UNSERVED.includes(code))) this.#reads.count(kind, endMs)
   }
 

@@ -3,7 +3,7 @@
  * order. Calls for replicas are sent as one sub-batch that is bound to one served head, calls for masters are
  * forwarded one by one, and the gateway serves a few itself. batch-order.ts decides when each call runs.
  *
- * A batch is read at one block (P8 in docs/promises.md), ids are returned exactly as written, and an object
+ * A batch is read at one block (P8 in docs/internals/promises.md), ids are returned exactly as written, and an object
  * whose existence is unknown is never reported as absent (P4).
  */
 import { bodyOf } from '#rpc/subscriptions/response-texts.ts'

@@ -25,6 +25,7 @@ import type { GroupHead } from '#gateway/head/leases/messages.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { Tracer } from '#telemetry/tracing/tracer.ts'
 import type { Transport } from '#io/net/transport.ts'
+import type { PeerTable } from '#net/peers.ts'
 import { canonicalBody } from '#rpc/dialect/lenient-params.ts'
 import { createGate } from '#rpc/gate.ts'
 import type { SlotUse } from '#rpc/request-slots.ts'
@@ -51,12 +52,14 @@ import { GatewayGroup } from './group/gateway-group.ts'
 import type { GroupSettings } from './group/options.ts'
 import { FreshnessChecker, type MaxLag } from './group/freshness.ts'
 import { readHash } from './group/read-hash.ts'
-import { createHead, type Head, type HeadDeps } from '#gateway/head/head.ts'
+import { createHead, type Head, type HeadDeps, type HeadView } from '#gateway/head/head.ts'
 import type { FeedInput } from '#gateway/head/feed-view.ts'
+import { statusTimeoutMs } from './routing/wait-policy.ts'
 import { createRpcHandler } from './rpc-handler.ts'
 import { feedOf, type Identity, Links } from './routing/links.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS, type GatewayMetrics } from './metrics.ts'
 import type { GatewayOptions } from './options.ts'
+import type { GroupLimits } from './rate-limit/group-limits.ts'
 import { Shutdown } from './shutdown.ts'
 import { Health } from '#gateway/status/health.ts'
 import { createRate } from '#gateway/status/rate.ts'
@@ -71,7 +74,9 @@ import { createRouter } from './routing/router.ts'
 import type { SlotDemand, SlotGrants } from './routing/shared-slots.ts'
 import type { SharedChoice } from './shared-choice.ts'
 import { type UsageCounts, UsageSampler } from './routing/usage-sampler.ts'
-import { createDispatcher } from './dispatcher.ts'
+import { createDispatcher, type Dispatcher } from './dispatcher.ts'
+import type { DispatcherDeps } from './batch-execution.ts'
+import { withFinalizedReads } from './finalized-reads.ts'
 import { describeGateway, type GatewayStatus } from '#gateway/status/status.ts'
 import { createStatusPush, type StatusPush } from '#gateway/status/status-push.ts'
 import { createStatusTimestamps } from '#gateway/status/status-timestamps.ts'
@@ -110,6 +115,7 @@ export interface GatewayDeps {
   readonly sharing?: GroupConfig | undefined
   readonly worker?: WorkerDeps | undefined
   readonly transport: Transport
+  readonly peers?: PeerTable
   readonly directory: Directory
   /** See GatewayStatus. */
   readonly unlisted?: (() => readonly string[]) | undefined
@@ -146,6 +152,8 @@ export interface Gateway {
   takeUsageSamples(): UsageCounts
   /** Applies the primary's grants to the limits on requests in flight, and returns how much of them is used. */
   resizeSlots(grants: SlotGrants): SlotDemand
+  /** Shares the limits of API keys with the gateway group, if there is one. Call it at most once. */
+  readonly shareLimits: (limits: GroupLimits) => void
   /** Subscribes a WebSocket at `/status` to status updates. */
   readonly pushStatus: StatusPush['add']
   /** True while a replica holds the served head. */
@@ -166,7 +174,6 @@ export interface GatewaySettings
       | 'memoryMaxBytes'
       | 'replicas'
       | 'masters'
-      | 'membersPath'
       | 'trustedProxies'
       | 'lenientParams'
       | 'syncSendTimeoutMs'
@@ -199,13 +206,11 @@ export function startGateway(options: GatewaySettings, given: GatewayDeps, scope
   const reads = startReads(options, { ...deps, ...cluster, standIn }, scope)
   const forwarding = startForwarding(options, { ...deps, ...cluster, ...reads }, scope)
   const isReady = (): boolean => cluster.head.isReady()
-  const canServe = (): boolean =>
-    isReady() || (standIn().isAvailable() && !deps.conditions.has('gateway/no-lease'))
-  const checks = startHealthChecks(options, { ...deps, ...cluster, ...reads, canServe }, scope)
+  const checks = startHealthChecks(options, { ...deps, ...cluster, ...reads, ...forwarding }, scope)
   const components: Components = { ...deps, ...cluster, ...reads, ...forwarding, ...checks }
   scope.defer(() => cluster.head.close())
   const traffic = createTraffic(options, deps)
-  const ownStatus = (): GatewayStatus => statusOf(components, traffic)
+  const ownStatus = (): GatewayStatus => statusOf(options.id, components, traffic)
   const status = (): GatewayStatus => withTotals(ownStatus(), deps.worker?.totals())
   return {
     ...createHandlers(options, components, { ...traffic, status }),
@@ -218,6 +223,7 @@ export function startGateway(options: GatewaySettings, given: GatewayDeps, scope
     metrics: deps.metrics,
     takeUsageSamples: () => traffic.topics.take(),
     pushStatus: deps.push.add,
+    shareLimits: (limits) => cluster.gatewayGroup?.shareLimits(limits, scope),
   }
 }
 
@@ -349,7 +355,7 @@ function openLinks(
 }
 
 /** Returns undefined for a master that has just started and has not decided any head yet. */
-function headInputOf({ address, group, member }: Link, status: Status): FeedInput | undefined {
+function headInputOf({ address, group, member, roundTrip }: Link, status: Status): FeedInput | undefined {
   if (status.head === undefined) return undefined
   return {
     kind: 'status',
@@ -362,6 +368,8 @@ function headInputOf({ address, group, member }: Link, status: Status): FeedInpu
     passed: status.passed,
     head: status.head,
     routable: status.phase === 'ready',
+    isStale: status.conditions?.includes('feed/stale'),
+    timeoutMs: statusTimeoutMs(roundTrip),
   }
 }
 
@@ -433,7 +441,14 @@ function startForwarding(
     metrics,
     stopping: deps.shutdown.signal,
   })
-  const standIn = createStandIn({ forward, masters, isShort, settings: deps.settings.now })
+  const standIn = createStandIn({
+    forward,
+    masters,
+    isUnmined: transactions.isUnmined,
+    isShort,
+    clock,
+    settings: deps.settings.now,
+  })
   return { masters, standIn, responses, forward, holds, devNodeOverride, transactions, pendingObjects }
 }
 
@@ -474,10 +489,10 @@ function createFilters(components: Components): FilterService {
 }
 
 /** Creates the dispatcher, with the filters and the response cache that it serves from. */
-function createDispatch(options: GatewaySettings, components: Components) {
+function createDispatch(options: GatewaySettings, components: Components): Dispatcher {
   const { head, links, router, forward, devNodeOverride, transactions, clock, metrics, isShort } = components
   const cache = new ResponseCache(components.responses, { router, head })
-  return createDispatcher({
+  const deps: DispatcherDeps = {
     settings: components.settings.now,
     filters: createFilters(components),
     router,
@@ -494,7 +509,29 @@ function createDispatch(options: GatewaySettings, components: Components) {
     isShort,
     cache,
     syncStatus: () => components.health.syncStatus(),
+  }
+  const leased = createDispatcher(deps)
+  const local = components.gatewayGroup?.local
+  if (local === undefined) return leased
+  return withFinalizedReads({
+    head,
+    // A dev node can change or revert any block.
+    finalized: () => (devNodeOverride.isActive() ? undefined : head.served()?.finalized),
+    batchCallsMax: () => deps.settings().batchRequestLimit,
+    leased,
+    local: createDispatcher({ ...deps, ...readersAt(local, options, components) }),
+    clock,
   })
+}
+
+/** Creates the parts of a dispatcher that depend on its head, without the cache of the served head. */
+function readersAt(head: HeadView, options: GatewaySettings, components: Components) {
+  const { masters, standIn, shutdown, links, clock, metrics, log } = components
+  const router = createRouter({ head, links, standIn: () => standIn, clock, metrics, log })
+  const read = createInternalReader(router, { clock, isShared: false, timeMaxMs: options.requestTimeMaxMs })
+  const holds = createHolds({ head, masters, read, clock, metrics, stopping: shutdown.signal })
+  const cache: DispatcherDeps['cache'] = { route: ({ body }, limits) => router.route(body, limits) }
+  return { router, holds, cache }
 }
 
 /** Creates the handlers for the HTTP and WebSocket servers. */
@@ -568,7 +605,7 @@ function createHandlers(
 /** Starts the checks of the served head against the execution clients and the clock. */
 function startHealthChecks(
   { maxLag }: GatewaySettings,
-  deps: MonitoredDeps & ClusterView & Reads & { readonly canServe: () => boolean },
+  deps: MonitoredDeps & ClusterView & Reads & Pick<Forwarding, 'standIn'>,
   scope: Scope,
 ) {
   const { head, gatewayGroup, links, read, clock } = deps
@@ -582,7 +619,6 @@ function startHealthChecks(
   const health = new Health(maxLag, {
     ...deps,
     pins,
-    canServe: deps.canServe,
     condition: deps.publicCondition.now,
   })
   scope.spawn('check health', (signal) => health.run(signal))
@@ -605,10 +641,16 @@ function logErrors(handle: HttpHandler, log: Logger): HttpHandler {
   }
 }
 
-function statusOf(components: Components, { rate, admission, failures, calls }: Traffic): GatewayStatus {
+function statusOf(
+  id: string,
+  components: Components,
+  { rate, admission, failures, calls }: Traffic,
+): GatewayStatus {
   const { head, gatewayGroup, links, times, conditions, transactions, unlisted, isShort } = components
   const feed = gatewayGroup?.served()?.feed
   return describeGateway({
+    id,
+    ...components.health.describe(),
     links: feed === undefined ? links : links.within(feed),
     group: gatewayGroup?.status(),
     served: head.served(),
@@ -622,6 +664,7 @@ function statusOf(components: Components, { rate, admission, failures, calls }: 
       inFlight: admission.inFlight(),
       requestsPerSecond: rate.perSecond(),
       failedInLastMinute: failures.inLastMinute(),
+      recent: { requests: rate.recently(), failed: failures.recently() },
       readsInLastMinute: calls.recentReads(components.clock.nowMs()),
       pendingTransactions: transactions.waitingCount(),
     },

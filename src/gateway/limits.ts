@@ -4,7 +4,7 @@ import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
 import { filterLimits } from '#link/filter-records.ts'
 import { STAND_IN_DELAY_MS } from '#gateway/head/feed-view.ts'
 import { GATEWAYS_MAX } from '#gateway/head/leases/coordinator.ts'
-import { SILENT_MS } from '#gateway/head/machine/liveness.ts'
+import { STATUS_TIMEOUT_MS } from '#gateway/head/machine/liveness.ts'
 
 export const gatewayLimits = {
   headWaitMaxMs: {
@@ -18,6 +18,12 @@ export const gatewayLimits = {
     unit: 'ms',
     what: 'time for which requests wait once replicas or execution clients have become unreachable, or the gateway has no head',
     over: 'requests that need them are rejected with -32005 and 503',
+  },
+  leaseWaitMaxMs: {
+    value: 10_000, // enough for an election in the control store and a takeover, on a busy machine
+    unit: 'ms',
+    what: "time since a gateway's last read lease for which requests wait for the next one",
+    over: 'requests that depend on the head are rejected with -32005 and 503; reads of finalized blocks are still served',
   },
   standInDelayMs: {
     value: STAND_IN_DELAY_MS,
@@ -56,9 +62,9 @@ export const gatewayLimits = {
     over: 'the gateway enters the condition `gateway/head-behind`, and `eth_syncing` reports the lag',
   },
   statusTimeoutMs: {
-    value: SILENT_MS, // three link heartbeats
+    value: STATUS_TIMEOUT_MS.min,
     unit: 'ms',
-    what: 'time without a status from a replica or master',
+    what: 'time without a status from a replica or master; up to 1 s if its round trip is long or varies',
     over: 'it receives no requests until it reports again',
   },
   groupGatewaysMax: {
@@ -115,8 +121,6 @@ export const gatewayLimits = {
 
 /** Calls of one request body that are forwarded to a master concurrently. */
 export const FORWARD_CONCURRENCY = 16
-/** Delay after which a forwarded light call is also sent to the next master; the first response wins. */
-export const FORWARD_HEDGE_MS = 250
 /**
  * How long a request waits for a place among those that wait for an execution client. A client that stays away
  * must not take all request slots from the reads that replicas can serve.

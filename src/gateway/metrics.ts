@@ -19,6 +19,9 @@ export const GATEWAY_CONDITIONS = [
   'gateway/head-behind',
   'gateway/duplicate-id',
   'gateway/no-lease',
+  'gateway/voters-gone',
+  'gateway/no-control-store',
+  'gateway/zero-length-leases',
   'gateway/feed-missing',
   'gateway/no-masters',
   'gateway/part-missing',
@@ -47,7 +50,7 @@ export function createGatewayMetrics(meter: Meter) {
     requestsDenied: meter.counter(
       'drover_gateway_requests_denied_total',
       'Requests denied by API key policy, by reason.',
-      { reason: ['key', 'method', 'rate', 'sockets'] },
+      { reason: ['key', 'method', 'origin', 'rate', 'sockets'] },
     ),
     auditLinesDropped: meter.counter(
       'drover_gateway_audit_log_lines_dropped_total',
@@ -149,6 +152,11 @@ export function createGatewayMetrics(meter: Meter) {
     pendingTransactionsDropped: meter.counter(
       'drover_gateway_pending_transactions_dropped_total',
       'Dropped pending transactions: those that full-transaction subscriptions missed, because of a burst or because no master responded.',
+    ),
+    receiptPolls: meter.counter(
+      'drover_gateway_receipt_polls_total',
+      'Receipt polls that no replica could answer, by whether a master proved that no older block has the transaction. Includes status queries for tracked transactions.',
+      { outcome: ['proven', 'forwarded'] },
     ),
     transactionsRebroadcast: meter.counter(
       'drover_gateway_transactions_rebroadcast_total',

@@ -9,7 +9,7 @@ export const gatewayOptions = {
     type: 'text',
     value: 'name',
     group: 'Cluster',
-    help: 'Name of this gateway in logs and gossip (default: the host name and a random suffix)',
+    help: 'Name of this gateway in logs and gossip (default: the host name and a suffix)',
   },
   host: {
     flag: 'host',
@@ -52,7 +52,7 @@ export const gatewayOptions = {
     default: '',
     value: 'address,...',
     group: 'Cluster',
-    help: 'Link addresses of the replicas: host:port or unix:PATH',
+    help: 'Internal addresses of the replicas: host:port or unix:PATH',
   },
   masters: {
     flag: 'masters',
@@ -61,14 +61,7 @@ export const gatewayOptions = {
     default: '',
     value: 'address,...',
     group: 'Cluster',
-    help: 'Link addresses of the masters, for transactions, pending state and old history',
-  },
-  membersPath: {
-    flag: 'members-file',
-    type: 'text',
-    value: 'file',
-    group: 'Cluster',
-    help: 'JSON file that lists `replicas` and `masters`, instead of those options. Reloaded when it changes',
+    help: 'Internal addresses of the masters, for transactions, pending state and old history',
   },
   bodyBytesMax: {
     flag: 'max-request-size',

@@ -167,8 +167,9 @@ function createDispatch(timeMaxMs: number, deps: RpcHandlerDeps): Dispatch {
     const endMs = clock.nowMs()
     metrics.requestDuration.observe((endMs - startMs) / 1_000)
     const outcomes = typeof result === 'object' ? result.outcomes : undefined
+    const recorded = { startMs, endMs, usage: caller.usage }
     for (let i = 0; i < (outcomes ?? input.methods).length; i++)
-      deps.calls.record(input.methods[i] ?? '', outcomes?.[i] ?? ownOutcome(result), startMs, endMs)
+      deps.calls.record(input.methods[i] ?? '', outcomes?.[i] ?? ownOutcome(result), recorded)
     if (admission !== 'admitted') metrics.requests.add(1, OVERLOADED)
     else if (typeof result === 'object') metrics.requests.add(1, result.retryLater ? UNAVAILABLE : SERVED)
     const isLate = endMs >= limits.untilMs
@@ -295,6 +296,10 @@ class HttpCaller implements Caller {
 
   get forwardLists(): Caller['forwardLists'] {
     return this.#request instanceof AdmittedRequest ? this.#request.forwardLists : undefined
+  }
+
+  get usage(): Caller['usage'] {
+    return this.#request instanceof AdmittedRequest ? this.#request.caller.account?.usage : undefined
   }
 
   /** A getter, because the signal is expensive to create. */

@@ -153,7 +153,7 @@ const FAILURES: Readonly<Record<string, Failure>> = {
     end: (_, transport, address) => transport.heal(address),
   },
   'is cut off without a reset': {
-    begin: (_, transport, address) => transport.stall(address),
+    begin: (_, transport, address) => transport.partition(address),
     end(_, transport, address) {
       transport.cut(address)
       transport.heal(address)

@@ -14,13 +14,12 @@ import type { MemberDeps } from './member.ts'
 import { createRequestTracker } from './net/requests.ts'
 import { Links } from './net/links.ts'
 
+const ANY_BLOCK = { above: -1 }
+
 export interface InspectOptions {
   readonly join: readonly string[]
   readonly secret: string | undefined
   readonly timeoutMs: number
-  /** Reports only members that have the full state or a snapshot above this block. */
-  readonly above?: number | undefined
-  readonly generation?: number | undefined
   readonly set?: { readonly name: string; readonly value: string } | undefined
 }
 
@@ -56,7 +55,7 @@ export async function inspectGossip(
       kind: 'query',
       timeoutMs: Math.ceil(options.timeoutMs),
     })
-    return reportOf(await sendRequest(peer, { kind: 'fullSync' }), new Map(answers), options)
+    return reportOf(await sendRequest(peer, { kind: 'fullSync' }), new Map(answers))
   } finally {
     links.close()
   }
@@ -69,11 +68,7 @@ function connectToFirst([first = '', ...others]: readonly string[], links: Links
   })
 }
 
-function reportOf(
-  copy: Result<'fullSync'>,
-  responses: QueryResponses,
-  { above = -1, generation }: InspectOptions,
-) {
+function reportOf(copy: Result<'fullSync'>, responses: QueryResponses) {
   const [table, settings] = [new Table(), new Settings()]
   for (const entry of copy.entries) table.merge(entry, 0)
   for (const setting of copy.settings) settings.merge(setting)
@@ -90,8 +85,8 @@ function reportOf(
       silentSeconds: responses.has(owner) ? 0 : Math.round(-lastSeenMs / 1_000),
     })),
     replicas: { head: aggregate(replicas, responses, 'head'), load: aggregate(replicas, responses, 'load') },
-    holders: holders(known, responses, { above, generation }).map(({ record }) => record.name),
-    snapshots: snapshotHolders(known, responses, { above, generation }),
+    holders: holders(known, responses, ANY_BLOCK).map(({ record }) => record.name),
+    snapshots: snapshotHolders(known, responses, ANY_BLOCK),
     trending: trending(known),
     settings: settings.values(),
   }

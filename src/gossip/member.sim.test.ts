@@ -1,5 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { silent } from '#io/logger.ts'
+import { openPort } from '#net/listen.ts'
+import { RoundTrip } from '#net/round-trip.ts'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import type { Frame } from '#gossip/codec/frames.ts'
 import { aggregate, holders, snapshotHolders } from './membership/query-results.ts'
@@ -71,11 +74,18 @@ test('a peer that does not read stops receiving frames and is disconnected', () 
   const clogged = {
     send: () => (queued += 1 << 20),
     queuedBytes: () => queued,
+    roundTrip: new RoundTrip(),
+    isSilent: () => false,
+    silentMs: () => 0,
     onLost() {},
     onMessage() {},
     close() {},
   }
-  links.add({ ...clogged, peer: '', drained: async () => {} }, 'unix:slow', 'accepted')
+  links.add(
+    { ...clogged, peer: '', drained: async () => {}, roundTrip: new RoundTrip() },
+    'unix:slow',
+    'accepted',
+  )
   for (let i = 0; i < 100; i++) links.send('unix:slow', { kind: 'keepAlive' })
   links.tick()
   assert.deepEqual([queued, lost, links.count], [9 << 20, ['unix:slow'], 0])
@@ -404,4 +414,75 @@ test('two running replicas with the same id both warn, but the successor of a ki
     [running, ...twins].map(({ warnings }) => warnings.filter((text) => text.includes('same --id')).length),
     [1, 1, 0],
   )
+})
+
+/** Starts replica n on a port that advertises `advertised`, whether or not that address leads to it. */
+async function startAdvertising(
+  cluster: ReturnType<typeof createTestCluster>,
+  n: number,
+  advertised: string,
+  name = `r${n}`,
+) {
+  const listen = await openPort(
+    { listen: `inside${n}:1`, advertise: () => advertised, kind: 'link', name, services: ['gossip'] },
+    { ...cluster, transport: cluster.network, logger: silent },
+  )
+  return cluster.start(n, { listen, record: { name, role: 'replica', link: advertised } })
+}
+
+for (const [mistake, target, reason] of [
+  ['nothing listens', undefined, /nothing listens at outside:9/],
+  ['another member responds', 'unix:m1', /another process responds at this address: replica r1/],
+  ['a member with the same advertised address responds', 'inside8:1', /another process responds.*replica r8/],
+] as const)
+  test(`a member reports that ${mistake} at its advertised address, until that is repaired`, async () => {
+    const cluster = createTestCluster()
+    const others = await cluster.startMany(3)
+    const mapping = target && (await cluster.forward('outside:9', target))
+    const twin = target === 'inside8:1' ? await startAdvertising(cluster, 8, 'outside:9') : undefined
+    const { member, warnings } = await startAdvertising(cluster, 9, 'outside:9')
+    await cluster.clock.advance(5_000)
+    assert.deepEqual(member.conditions(), ['member/unreachable'])
+    assert.match(member.unreachableReason() ?? '', /^replica r\d \(unix:m\d\) cannot reach it at outside:9: /)
+    assert.match(member.unreachableReason() ?? '', reason)
+    assert.equal(warnings.filter((text) => text.includes('advertised address')).length, 1)
+    for (const other of [...others, ...(twin ? [twin] : [])]) assert.deepEqual(other.member.conditions(), [])
+
+    await twin?.stop()
+    await mapping?.close()
+    await cluster.forward('outside:9', 'inside9:1')
+    await cluster.clock.advance(7_000)
+    assert.deepEqual([member.conditions(), member.unreachableReason()], [[], undefined])
+  })
+
+test('members that all join through one name find each other, although it leads each to itself first', async () => {
+  const cluster = createTestCluster()
+  const addresses = ['unix:m0', 'unix:m1', 'unix:m2']
+  const all = await Promise.all(
+    addresses.map(async (own, n) => {
+      await cluster.forward(`members${n}:1`, own)
+      const expandContact = async () => [own, ...addresses.filter((other) => other !== own)]
+      return cluster.start(n, { contacts: [`members${n}:1`], expandContact })
+    }),
+  )
+  await cluster.clock.advance(5_000)
+  assert.equal(verdicts(all, all), 'alive')
+})
+
+test('a replica that returns at a new address is listed within a second, and its old address is given up', async () => {
+  const cluster = createTestCluster()
+  const [first, second, killed, fourth] = await cluster.startMany(4)
+  cluster.partition([killed])
+  await cluster.clock.advance(500)
+  await cluster.forward('new:1', 'inside9:1')
+  await startAdvertising(cluster, 9, 'new:1', 'r2')
+  const observers = [first, second, fourth as TestMember].map(({ member }) => member.membership)
+  await cluster.clock.advance(1_000)
+  for (const membership of observers) assert.ok(directoryOf(membership).replica.includes('new:1'))
+  await cluster.clock.advance(4_000)
+  for (const membership of observers) assert.ok(!directoryOf(membership).replica.includes('unix:link2'))
+  first.member.set('forget-seconds', '60')
+  await cluster.clock.advance(70_000)
+  for (const membership of observers)
+    assert.deepEqual([membership.table.rows.has(killed.address), membership.lost()], [false, []])
 })

@@ -1,12 +1,14 @@
 /**
  * A gossip member: the entry point through which a process joins the cluster's gossip network
- * (docs/gossip.md).
+ * (docs/internals/gossip.md).
  *
  * A member starts with one known address and learns which other members exist, what they serve and which are
  * failing. `net/` handles connections and broadcasts, `membership/` holds the known facts, and `tasks/` keeps
  * them current. Any of this data may be stale, so nothing that needs consensus is sent through gossip.
  */
-import { listenForServices } from '#net/listen.ts'
+import { type ListenAt, listenForServices } from '#net/listen.ts'
+import { type Conditions, createConditions } from '#telemetry/conditions.ts'
+import { utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 import { type Logger, createProblemLog, type ProblemLog } from '#io/logger.ts'
@@ -27,12 +29,14 @@ import type { QueryResponses } from './membership/query-results.ts'
 import { type KnownMember, findDuplicate } from './membership/health.ts'
 import { MembershipView } from './membership/membership-view.ts'
 import { TICK_MS } from './limits.ts'
-import { createMemberMetrics } from './metrics.ts'
+import { createMemberMetrics, GOSSIP_CONDITIONS } from './metrics.ts'
 import { createRequestTracker, type Send } from './net/requests.ts'
+import { Contacts, type ExpandContact } from './net/contacts.ts'
 import { Links } from './net/links.ts'
 import { GossipDriver } from './net/driver.ts'
 import { createAdmissionControl } from '#gossip/tasks/admission-control.ts'
 import { AntiEntropy } from '#gossip/tasks/anti-entropy.ts'
+import { DialBack } from '#gossip/tasks/dial-back.ts'
 import { genesisHashOf, serveGenesis } from '#gossip/tasks/genesis.ts'
 import type { TaskDeps } from '#gossip/tasks/deps.ts'
 import { createQueries } from '#gossip/tasks/queries.ts'
@@ -41,9 +45,10 @@ import { FailureDetector } from '#gossip/tasks/failure-detector.ts'
 const REPORT_INTERVAL_MS = 5_000
 
 export interface MemberSettings {
-  /** The listen address. Other members dial it, with the assigned port in place of 0. */
-  readonly listen: string
+  /** The port's advertised address identifies the member. */
+  readonly listen: ListenAt
   readonly contacts: readonly string[]
+  readonly expandContact?: ExpandContact | undefined
   readonly secret: string | undefined
   readonly record: MemberRecord
   /** Returns the current health report of this process. */
@@ -71,23 +76,23 @@ export async function startMember(
 ): Promise<Member> {
   let member: Member | undefined
   const identity = {
-    name: settings.listen,
+    name: typeof settings.listen === 'string' ? settings.listen : settings.listen.address,
     get cluster() {
       return member?.membership.cluster
     },
     services: { gossip: { versions: GOSSIP_VERSIONS, secret: settings.secret } },
-    about: () => new Uint8Array(),
+    about: () => utf8(member?.dialBack.identity() ?? ''),
   }
   const listener = await listenForServices(settings.listen, identity, {
     ...deps,
     logger: deps.log,
-    take: (connection, { name }) => member?.links.add(connection, name, 'accepted'),
+    take: (connection, caller) =>
+      member?.dialBack.accept(connection, caller) || member?.links.add(connection, caller.name, 'accepted'),
   })
   scope.defer(() => listener.close())
   identity.name = parseGossip(addressSchema, listener.address)
   member = new Member({ ...settings, listen: identity.name }, deps)
   scope.defer(() => member.leave())
-  deps.log.info('gossip listener started', { address: identity.name })
   return member
 }
 
@@ -100,10 +105,12 @@ export class Member {
   readonly links: Links
   readonly taskDeps: TaskDeps
   readonly failureDetector: FailureDetector
+  readonly dialBack: DialBack
+  readonly #conditions: Conditions<(typeof GOSSIP_CONDITIONS)[number]>
   readonly #antiEntropy: AntiEntropy
   readonly #requests: ReturnType<typeof createRequestTracker>
   readonly #queries: ReturnType<typeof createQueries>
-  readonly #contacts: readonly string[]
+  readonly #contacts: Contacts
   readonly #healthReport: () => HealthReport
   readonly #watchers: (() => void)[] = []
   /** The last rejection from each contact. */
@@ -114,7 +121,14 @@ export class Member {
   #timer: Timer
 
   constructor(
-    { listen: self, contacts, secret, record, healthReport = () => ({}) }: MemberSettings,
+    {
+      listen: self,
+      contacts,
+      expandContact,
+      secret,
+      record,
+      healthReport = () => ({}),
+    }: MemberSettings & { readonly listen: string },
     deps: MemberDeps,
   ) {
     const metrics = createMemberMetrics(deps.meter)
@@ -132,7 +146,7 @@ export class Member {
         return membership.cluster
       },
     }
-    this.#contacts = contacts.filter((contact) => contact !== self)
+    this.#contacts = new Contacts(self, contacts, { clock: deps.clock, expand: expandContact })
     this.#healthReport = healthReport
     this.#duplicateId = createProblemLog(deps.log, {
       message: 'another member has the same --id: give each member a unique id',
@@ -141,6 +155,7 @@ export class Member {
     this.links = new Links(own, {
       ...deps,
       isAwaited,
+      isExpected: (address) => this.#isExpected(address),
       onFrame: (peer, frame) => this.onFrame(peer, frame),
       onLost: (peer, cause) => this.#onLost(peer, cause),
       onSent: (bytes) => metrics.sentBytes.add(bytes),
@@ -149,6 +164,7 @@ export class Member {
       ...deps,
       links: this.links,
       contacts: () => this.#joinAddresses(),
+      onReached: (address, peer) => this.#contacts.noteReached(address, peer),
       onBroadcast: (payload) => this.#onBroadcast(payload),
       onNeighbour: () => this.#onNeighbour(),
       onNeighbourLost: (peer) => void this.failureDetector.probe(peer),
@@ -165,6 +181,14 @@ export class Member {
       admission: createAdmissionControl({ ...deps, sendRequest }),
     }
     this.failureDetector = new FailureDetector(this.#contacts, this.taskDeps)
+    this.#conditions = createConditions(GOSSIP_CONDITIONS, { log: deps.log, gauge: metrics.condition })
+    this.dialBack = new DialBack({
+      ...deps,
+      secret,
+      membership,
+      conditions: this.#conditions,
+      candidates: () => (this.#isIsolated() ? this.#contacts.all() : gossip.node.peers.active),
+    })
     this.#antiEntropy = new AntiEntropy(this.taskDeps)
     this.#queries = createQueries(healthReport, this.taskDeps)
     this.#timer = deps.clock.after(0, () => this.#tick())
@@ -175,9 +199,20 @@ export class Member {
     return this.#antiEntropy.isSynced()
   }
 
+  /** Returns the codes of this member's active health conditions. */
+  conditions(): readonly string[] {
+    return this.#conditions.all()
+  }
+
+  /** Says who cannot dial this member back and why. Returns undefined unless `member/unreachable` is active. */
+  unreachableReason(): string | undefined {
+    const failure = this.dialBack.failure()
+    return failure && `${failure.from} cannot reach it at ${this.membership.self}: ${failure.error}`
+  }
+
   /** Returns the error if every contact has rejected this member, in which case retrying will not help. */
   rejection(): Fault | undefined {
-    return this.#rejections.size < this.#contacts.length || this.isSynced()
+    return this.#rejections.size < this.#contacts.all().length || this.isSynced()
       ? undefined
       : [...this.#rejections.values()][0]
   }
@@ -242,7 +277,7 @@ export class Member {
     for (const peer of gossip.node.peers.active)
       send(peer, { kind: 'delta', entries: [entry], settings: [], wanted: [] })
     this.#timer.cancel()
-    for (const part of [gossip, this.#queries, this.#requests, this.links]) part.close()
+    for (const part of [gossip, this.#queries, this.#requests, this.links, this.dialBack]) part.close()
   }
 
   #tick(): void {
@@ -251,7 +286,9 @@ export class Member {
     const { report } = membership.own.facts
     if (report === undefined || membership.upMs() - report.version >= REPORT_INTERVAL_MS)
       this.#publishReport()
-    for (const part of [this.links, gossip, this.#antiEntropy, this.failureDetector]) part.tick()
+    this.#contacts.tick(this.#isIsolated() ? 'isolated' : 'joined')
+    for (const part of [this.links, gossip, this.#antiEntropy, this.failureDetector, this.dialBack])
+      part.tick()
     if (membership.own.record.cluster !== membership.cluster) this.announce({ cluster: membership.cluster })
     if (membership.members() === this.#lastMembers) return
     this.#lastMembers = membership.members()
@@ -277,13 +314,25 @@ export class Member {
     if (isSuspected) gossip.broadcast({ kind: 'entry', entry })
   }
 
+  #isIsolated(): boolean {
+    return this.taskDeps.gossip.node.peers.active.length === 0
+  }
+
+  /** Returns false for an address that is only dialled in case a member is still there, such as a member's old one. */
+  #isExpected(address: string): boolean {
+    return (
+      this.#contacts.all().includes(address) ||
+      this.membership.members().some(({ owner, health }) => owner === address && health !== 'left')
+    )
+  }
+
   /** Picks addresses to join through: one configured contact and one known member, both at random. */
   #joinAddresses(): string[] {
     const { membership, random } = this.taskDeps
     const owners = (health: KnownMember['health']): string[] =>
       membership.others(health).map(({ owner }) => owner)
     const seen = owners('alive').length > 0 ? owners('alive') : [...owners('failing'), ...membership.lost()]
-    return [this.#contacts, seen].flatMap((all) => all[Math.floor(random.unit() * all.length)] ?? [])
+    return [this.#contacts.all(), seen].flatMap((all) => all[Math.floor(random.unit() * all.length)] ?? [])
   }
 
   /** Broadcasts this member's facts when it gains its first neighbour. */
@@ -303,7 +352,7 @@ export class Member {
 
   #onRejected(fault: Fault): void {
     const { address } = fault.detail
-    if (!this.#contacts.includes(String(address)) || this.#rejections.get(address)?.code === fault.code)
+    if (!this.#contacts.all().includes(String(address)) || this.#rejections.get(address)?.code === fault.code)
       return
     this.#rejections.set(address, fault)
     this.taskDeps.log.error('gossip contact rejected the join', { code: fault.code, error: fault.message })

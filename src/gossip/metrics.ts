@@ -1,6 +1,8 @@
 /** Metrics of a gossip member. */
 import type { Meter } from '#io/meter.ts'
 
+export const GOSSIP_CONDITIONS = ['member/unreachable'] as const
+
 export type MemberMetrics = ReturnType<typeof createMemberMetrics>
 
 /** Declares a gossip member's metrics on `meter`, and returns their instruments. */
@@ -12,6 +14,9 @@ export function createMemberMetrics(meter: Meter) {
     ),
     members: meter.gauge('drover_gossip_members', 'Known members, by health.', {
       health: ['alive', 'failing', 'left'],
+    }),
+    condition: meter.gauge('drover_gossip_condition', 'Health conditions of any process: 1 while active.', {
+      code: GOSSIP_CONDITIONS,
     }),
     sentBytes: meter.counter('drover_gossip_sent_bytes_total', 'Gossip bytes sent.'),
     failureVotes: meter.counter(

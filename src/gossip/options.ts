@@ -1,4 +1,4 @@
-/** Gossip options, common to all roles. Gossip is disabled unless `--join` or `--gossip-listen` is set. */
+/** Gossip options, common to all roles. Every process is a member, and may be joined by others. */
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
 export const gossipOptions = {
@@ -9,14 +9,7 @@ export const gossipOptions = {
     default: '',
     value: 'address,...',
     group: 'Cluster',
-    help: 'Discover the cluster through the gossip address of any member',
-  },
-  gossipListen: {
-    flag: 'gossip-listen',
-    type: 'text',
-    value: 'address',
-    group: 'Cluster',
-    help: 'Gossip address at which other members reach this process (default with --join: a free port on 127.0.0.1)',
+    help: 'Discover the cluster through the internal port (--listen) of any member. The list may include this process',
   },
 } as const satisfies OptionTable
 

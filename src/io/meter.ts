@@ -26,6 +26,18 @@ export interface Meter {
   ): LabelledHistogram<S>
 }
 
+/** A meter for series that come and go with the configuration, such as those of API keys. */
+export interface CollectingMeter {
+  /**
+   * Declares a counter whose series are read at each scrape.
+   *
+   * @param labels has an empty list for a label whose values the operator defines
+   */
+  collectedCounter(name: string, help: string, labels: LabelSets, collect: Collect): void
+}
+
+export type Collect = () => readonly (readonly [Labels, number])[]
+
 /** Produces the body of `GET /metrics`. */
 export type RenderMetrics = () => string | Promise<string>
 

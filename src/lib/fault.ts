@@ -10,7 +10,7 @@ export class Fault<Code extends string = string> extends Error {
   readonly detail: Readonly<Record<string, unknown>>
 
   /**
-   * @param code `area/what`, documented in docs/errors.md
+   * @param code `area/what`, documented in docs/reference/errors.md
    * @param message what is wrong and what to do about it
    * @param detail structured fields for logs
    */

@@ -1,6 +1,6 @@
 /**
  * A fixed limit that an operator or a caller can reach and would look up. The code that enforces it reads `value`,
- * and `drover config show` and docs/limits.md print the same object, so the docs cannot drift from the behaviour.
+ * and `drover config show` and docs/reference/limits.md print the same object, so the docs cannot drift from the behaviour.
  * A limit that an operator should choose is an option instead (lib/options.ts, `over`). An internal bound is a
  * plain constant with a comment.
  */

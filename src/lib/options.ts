@@ -75,14 +75,17 @@ export type AddressKind =
   // HOST:PORT or unix:PATH of a Drover port. `control-members` are ID=ADDRESS; `snapshots` may be peer:ADDRESS.
   | ('feed' | 'link' | 'gossip' | 'control' | 'control-members' | 'snapshots')
   // The URL of a Drover process. `gateway-rpc` may be a WebSocket; `metrics` are NAME=URL.
-  | ('master' | 'replica' | 'gateway' | 'gateway-rpc' | 'dashboard' | 'metrics')
+  | ('master' | 'replica' | 'gateway' | 'gateway-rpc' | 'metrics')
   // The URL of an execution client, a JSON-RPC provider or another service.
   | ('client' | 'client-heads' | 'json-rpc' | 'http-service')
 
-/** How much history to keep: a number of blocks, a duration by block timestamps, a size, or everything. */
+/**
+ * How much history to keep: a number of blocks, a duration by block timestamps, a size, or everything. The first
+ * two may also have a size, and then the bound that is reached first applies.
+ */
 export type Horizon =
-  | { readonly kind: 'blocks'; readonly blocks: number }
-  | { readonly kind: 'time'; readonly seconds: number }
+  | { readonly kind: 'blocks'; readonly blocks: number; readonly bytes?: number }
+  | { readonly kind: 'time'; readonly seconds: number; readonly bytes?: number }
   | { readonly kind: 'bytes'; readonly bytes: number }
   | { readonly kind: 'all' }
 

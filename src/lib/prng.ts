@@ -21,7 +21,7 @@ export interface Prng {
 export function createPrng(seed: number | string): Prng {
   const text = String(seed)
   // sfc32 (Chris Doty-Humphrey's PractRand): small, fast, 128 bits of state.
-  let a = fnv(text, 0x811c9dc5)
+  let a = fnv(text)
   let b = fnv(text, 0x9747b28c)
   let c = fnv(text, 0x3c6ef372)
   let counter = 1
@@ -49,8 +49,8 @@ export function createPrng(seed: number | string): Prng {
   }
 }
 
-/** FNV-1a over the text's code units. */
-function fnv(text: string, basis: number): number {
+/** Hashes the text's code units with 32-bit FNV-1a. */
+export function fnv(text: string, basis = 0x811c9dc5): number {
   let hash = basis
   for (let i = 0; i < text.length; i++) hash = Math.imul(hash ^ text.charCodeAt(i), 0x01000193)
   return hash | 0

@@ -4,11 +4,12 @@
  * Requests are multiplexed by id. If the connection is lost or the member stops responding, every pending
  * request resolves with an outcome that reports which of the two happened.
  */
-import { initiateHandshake } from '#net/handshake.ts'
+import { dial, type DialDeps, type Target } from '#net/dial.ts'
+import type { PeerConnection } from '#net/heartbeat.ts'
+import type { RoundTripView } from '#net/round-trip.ts'
 import type { ServerInfo } from '#net/handshake-machine.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
 import type { Connection } from '#io/net/transport.ts'
-import type { Random } from '#io/random.ts'
 import { decodeMember, type Member } from '#link/codec/hello.ts'
 import {
   decodeToCaller,
@@ -19,6 +20,7 @@ import {
 import type { MasterStatus, PendingForm, PendingTransaction } from '#link/codec/master-status.ts'
 import { LINK_VERSIONS } from '#net/versions.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
+import { Fault, faultCode } from '#lib/fault.ts'
 import type { RpcError } from '#rpc/errors.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import type { Subscribe, SubscriptionReader } from './shared-subscriptions.ts'
@@ -31,6 +33,9 @@ export interface Link {
   /** Address of the member's first connection, which identifies the member. */
   readonly group: string
   readonly member: Member
+  readonly roundTrip: RoundTripView
+  /** True if the member runs on this host. */
+  readonly isSameHost?: boolean | undefined
   /** Returns the latest status and the time at which it was received. */
   lastStatus(): { readonly status: Status; readonly atMs: number } | undefined
   inFlight(): number
@@ -44,6 +49,8 @@ export interface Link {
   abortRequests(): void
   /** Resolves when the connection has closed. */
   readonly ended: Promise<unknown>
+  /** Returns true if the connection was given up because a new one could not reach the member either. */
+  wasUnreachable(): boolean
   close(): void
 }
 
@@ -62,7 +69,8 @@ export interface LinkEvents {
 
 export interface LinkOptions {
   readonly address: string
-  readonly group: string
+  /** The role that is expected at the address, if it is known. */
+  readonly peerRole?: string
   /** Name of this end, for the member's log. */
   readonly name: string
   /** An operator gets fewer heartbeats. Default: gateway. */
@@ -72,27 +80,36 @@ export interface LinkOptions {
   readonly secret: string | undefined
 }
 
-export type LinkDeps = { readonly random: Random } & RequestDeps & LinkEvents
+export type LinkDeps = RequestDeps & LinkEvents
 
 /**
- * Performs the handshake for the `link` service on `connection` and returns the open link.
+ * Opens a link to a member's first stream. It is closed when the signal is aborted.
  *
- * @throws Fault handshake/*, link/malformed, net/lost, net/timeout, and whatever `onOpen` throws
+ * @throws Fault handshake/*, link/malformed, net/*, and whatever `onOpen` throws
  */
 export function openLink(
-  connection: Connection,
-  { name, role = 'gateway', cluster, secret, ...endpoint }: LinkOptions,
-  deps: LinkDeps,
+  options: LinkOptions,
+  deps: LinkDeps & DialDeps,
+  signal?: AbortSignal,
 ): Promise<Link> {
-  const call = { role, service: 'link', versions: LINK_VERSIONS, name, cluster, secret } as const
-  return initiateHandshake(connection, call, {
-    ...deps,
-    take: (host) => createLink(connection, host, endpoint, deps),
-  })
+  const endpoint = { address: options.address, group: options.address }
+  const take = (connection: PeerConnection, host: ServerInfo): Link =>
+    createLink(connection, host, endpoint, deps)
+  return dial(linkTarget(options), { ...deps, take }, signal)
 }
 
-function createLink(
-  connection: Connection,
+/** Describes the `link` service of a member for the connection manager. */
+export function linkTarget({ role = 'gateway', ...options }: LinkOptions): Target {
+  return { ...options, role, service: 'link', versions: LINK_VERSIONS }
+}
+
+/**
+ * Creates the link on a connection that has just completed its handshake.
+ *
+ * @throws Fault link/malformed, and whatever `onOpen` throws
+ */
+export function createLink(
+  connection: PeerConnection,
   host: ServerInfo,
   endpoint: { readonly address: string; readonly group: string },
   deps: LinkDeps,
@@ -101,9 +118,12 @@ function createLink(
   const requests = new PendingRequests(connection, deps)
   const subscriptions = trackSubscriptions(connection)
   let lastStatus: ReturnType<Link['lastStatus']>
+  let wasUnreachable = false
   const link: Link = {
     ...endpoint,
     member: { ...decodeMember(host.about), name: host.name, cluster: host.cluster ?? '' },
+    roundTrip: connection.roundTrip,
+    isSameHost: connection.isSameHost,
     lastStatus: () => lastStatus,
     inFlight: () => requests.count(),
     request: (request, caller) => requests.send(request, caller),
@@ -112,9 +132,11 @@ function createLink(
     subscribe: subscriptions.subscribe,
     abortRequests: () => requests.endAll('silent'),
     ended: ended.promise,
+    wasUnreachable: () => wasUnreachable,
     close: () => connection.close(),
   }
   connection.onLost((cause) => {
+    wasUnreachable = cause instanceof Fault && faultCode(cause.cause) === 'net/unreachable'
     requests.end()
     subscriptions.endAll()
     ended.resolve(cause)

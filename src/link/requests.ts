@@ -61,6 +61,8 @@ export interface Caller {
   readonly sizes?: Readonly<Partial<Record<'batchCalls' | 'rangeBlocks', number | undefined>>> | undefined
   /** The lists of the caller's API key. */
   readonly forwardLists?: ForwardLists | undefined
+  /** The counters of the caller's API key. */
+  readonly usage?: Record<'errors' | 'forwarded', number> | undefined
   /** Marks a read on behalf of all subscribers. Its response is buffered even under memory pressure. */
   readonly isShared?: boolean | undefined
 }

@@ -1,4 +1,5 @@
 /** Options and dependencies that a replica or master passes to its link server. */
+import type { ListenAt } from '#net/listen.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { Exchange } from '#net/exchange.ts'
@@ -16,7 +17,7 @@ import type { Subscribe } from './shared-subscriptions.ts'
 
 export interface LinkServerOptions {
   /** `host:port` or `unix:PATH`. */
-  readonly address: string
+  readonly address: ListenAt
   readonly member: Omit<Member, 'recordVersion'>
   /** Shared secret of the handshake. May be undefined only if the address is local to this machine. */
   readonly secret: string | undefined

@@ -46,11 +46,10 @@ async function rig(secret = 'sesame') {
     },
   )
   const link = async (given: string | undefined = secret, role: LinkOptions['role'] = 'gateway') => {
-    const connection = await transport.connect('m:1', { timeoutMs: 1_000 })
     const opened = openLink(
-      connection,
-      { address: 'm:1', group: 'm:1', name: 'test', role, secret: given },
+      { address: 'm:1', name: 'test', role, secret: given },
       {
+        transport,
         clock,
         random: createPrng(2),
         chunks: createBufferPool(CHUNK_BYTES, 1),

@@ -33,8 +33,6 @@ export interface LinkServer {
 }
 
 export interface Draining {
-  /** Resolves when the listener has closed, so that another thread can bind the address. */
-  readonly closed: Promise<void>
   /** Resolves when every request has been served or its caller has disconnected. */
   readonly done: Promise<void>
 }
@@ -109,7 +107,8 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
     inFlight,
     drain() {
       if (draining === undefined) {
-        draining = { closed: listener.stopListening(), done: done.promise }
+        void listener.stopListening()
+        draining = { done: done.promise }
         pushStatus()
       }
       return draining

@@ -10,8 +10,5 @@ export const CALLS_QUEUED_MAX = 1_024
 export const RESPONSE_BYTES_MAX = 64 * 1024 * 1024
 /** Timeout of one connection attempt. */
 export const CONNECT_TIMEOUT_MS = 5_000
-/** Initial and maximum reconnect backoff, which doubles after each attempt and has ±25 % jitter. */
-export const RECONNECT_MS_MIN = 100
-export const RECONNECT_MS_MAX = 5_000
 /** An HTTP client without a WebSocket for new heads is polled, and the WebSocket is retried after this long. */
 export const WEB_SOCKET_RETRY_MS = 60_000

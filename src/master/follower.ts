@@ -15,6 +15,7 @@ import { createProblemLog } from '#io/logger.ts'
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import type { Phase } from '#feed/records/records.ts'
+import { SharedFinality } from './session/shared-finality.ts'
 import { createClientCareTracker } from './session/client-care-status.ts'
 import { aborted } from '#lib/abort.ts'
 import { createNotify } from './notify.ts'
@@ -78,6 +79,8 @@ export interface Follower {
    */
   run(signal: AbortSignal): Promise<void>
   phase(): Phase
+  /** Returns the codes of the active conditions, also before this master has joined its feed. */
+  conditions(): readonly string[]
   readonly maintenance: Maintenance
   /** Returns the function that publishes fences, or undefined until this master has joined its feed. */
   fencing(): PublishFence | undefined
@@ -94,6 +97,7 @@ export function createFollower(options: FollowerOptions, given: FollowerDeps): F
     options,
     deps,
     headChanged: createNotify(),
+    announced: new AnnouncedHeads(),
     clientCare: createClientCareTracker(given.log),
     conditions,
     clusterHead: () => undefined,
@@ -105,9 +109,9 @@ export function createFollower(options: FollowerOptions, given: FollowerDeps): F
     statusChanged: () => statusSource.changed(),
     flushBeforeExit: async () => {},
   }
-  const announced = new AnnouncedHeads()
   const onHead = (hash?: string): void => {
-    if (hash !== undefined) announced.add(hash)
+    if (hash === undefined) session.announced.interrupt()
+    else session.announced.add(hash)
     session.headChanged.notify()
   }
   let maintenanceFeed: MaintenanceFeed | undefined
@@ -119,6 +123,7 @@ export function createFollower(options: FollowerOptions, given: FollowerDeps): F
     for (const lease of found.leases.open()) maintenance.apply({ kind: 'granted', lease })
   }
   return {
+    conditions: () => conditions.all(),
     phase: () => session.phase,
     maintenance,
     fencing: () => fencing,
@@ -130,9 +135,7 @@ export function createFollower(options: FollowerOptions, given: FollowerDeps): F
       try {
         scope.spawn('client', (until) => deps.client.run(onHead, until))
         scope.spawn('watch client and feed', (until) => watchHealth(session, until))
-        scope.spawn('follow', (until) =>
-          follow(session, { maintenance, opened, statusSource, announced }, scope, until),
-        )
+        scope.spawn('follow', (until) => follow(session, { maintenance, opened, statusSource }, scope, until))
         await Promise.race([scope.failed, aborted(signal)])
         setPhase(session, 'draining')
         await Promise.race([session.flushBeforeExit(), scope.failed, deps.clock.sleep(SHUTDOWN_FLUSH_MS_MAX)])
@@ -148,7 +151,6 @@ interface FollowDeps {
   readonly maintenance: Maintenance
   readonly opened: (maintenanceFeed: MaintenanceFeed, fencing: PublishFence) => void
   readonly statusSource: StatusTracker
-  readonly announced: AnnouncedHeads
 }
 
 /** The components through which a master reads and writes the feed that it has joined. */
@@ -160,8 +162,8 @@ interface JoinedFeed {
 }
 
 async function follow(session: Session, given: FollowDeps, scope: Scope, signal: AbortSignal): Promise<void> {
-  const { maintenance, statusSource, announced } = given
-  const { options, deps } = session
+  const { maintenance, statusSource } = given
+  const { options, deps, announced } = session
   await session.headChanged.wait(signal)
   const clientSync = new ClientSync(session)
   scope.spawn('watch client sync', (until) => clientSync.watch(until))
@@ -199,6 +201,7 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
     partBytesMax: options.partBytesMax,
     clientId: options.clientId,
     receivedAtMs: ({ hash }) => (hash === session.clientHead?.hash ? session.clientHeadAtMs : undefined),
+    previousHead: ({ hash }) => announced.previous(hash),
     suggestedTip: (head) => session.settings?.suggestedTip(head),
   })
   const joined = { identity, readBack }
@@ -275,11 +278,14 @@ async function identifyClient({ source, client, clock }: FollowerDeps): Promise<
 function createFeedReader(session: Session, { maintenance, statusSource }: FollowDeps) {
   const { options, deps } = session
   const readBack = new ReadBack(options.id, deps.random, {
-    onAlarm: ({ code, ...facts }) =>
-      deps.log.error('fork choice found conflicting records on the feed', {
+    onAlarm({ code, ...facts }) {
+      // Alarms from before this master joined were reported in their time.
+      const level = session.clusterHead() === undefined ? 'debug' : 'error'
+      deps.log[level]('fork choice found conflicting records on the feed', {
         alarm: code,
         details: JSON.stringify(facts),
-      }),
+      })
+    },
     onLease: (effect) => maintenance.apply(effect),
     datadirKey: options.datadirKey,
   })
@@ -312,6 +318,8 @@ function startPublishing(
   const { link, readBack, publisher, blockTime, opened } = feed
   const { folder } = deps
   session.clusterHead = () => readBack.heads()?.head.number
+  if (!session.isDevNode)
+    session.finality = new SharedFinality(deps.client, () => readBack.heads()?.finalized)
   session.heartbeatNow = () => publisher.heartbeat(buildHeartbeat(session))
   session.flushBeforeExit = () => publisher.flushed()
   opened(

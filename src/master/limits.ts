@@ -22,6 +22,12 @@ export const masterLimits = {
     what: 'time without any response from the execution client while a call is pending',
     over: 'gateways use other masters until it responds; if there is none, requests wait',
   },
+  clientUnreachableTimeoutMs: {
+    value: 3_000,
+    unit: 'ms',
+    what: 'time without any response from an execution client whose connection is still open',
+    over: 'the master enters the condition `master/client-unreachable`',
+  },
   reorgDepthMax: {
     value: 4_096, // deeper than any reorg that a store can undo
     unit: 'blocks',
@@ -64,11 +70,29 @@ export const masterLimits = {
     what: 'recent pending transactions buffered for gateways that read slowly or reconnect',
     over: 'the oldest are skipped and counted',
   },
+  sentTransactionsMax: {
+    value: 65_536,
+    unit: 'transactions',
+    what: 'sent transactions that are recorded to keep polls for their receipts off the execution client',
+    over: 'the least recently sent or polled is forgotten, and its polls reach the client',
+  },
+  sentTransactionsPerCallerMax: {
+    value: 16_384,
+    unit: 'transactions',
+    what: 'recorded transactions of one caller',
+    over: "that caller's oldest is forgotten",
+  },
   clientSubscriptionsMax: {
     value: 1_024,
     unit: 'subscriptions',
     what: 'distinct subscriptions that only the execution client has, for all gateways',
     over: 'another master is tried, or the subscription is rejected with -32005',
+  },
+  historyCacheBytesMax: {
+    value: 128 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'cached responses of the execution client about finalized blocks',
+    over: 'the least recently used are evicted; a response of more than an eighth is not cached',
   },
   ...linkServerLimits,
 } as const satisfies LimitTable

@@ -5,6 +5,7 @@ import { Fault } from '#lib/fault.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { AnnouncedHeads } from './announced-heads.ts'
 import { createNotify } from './notify.ts'
 import { followHeads, pollClient } from './loops.ts'
 import { createMasterMetrics } from './metrics.ts'
@@ -37,6 +38,7 @@ for (const failure of ['hangs', 'refuses every call', 'syncs anew'])
       options: { heartbeatMs: 1_000 },
       deps: { client, clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
       headChanged: createNotify(),
+      announced: new AnnouncedHeads(),
       conditions: new Map(),
       isDevNode: true,
       phase: 'syncing',
@@ -69,6 +71,7 @@ test('followHeads rejects a block that cannot be decoded, but not one that a reo
     const session = {
       deps: { client, clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
       headChanged: createNotify(),
+      announced: new AnnouncedHeads(),
       conditions,
       phase: 'syncing',
       statusChanged() {},
@@ -100,6 +103,7 @@ test('followHeads backs off while the client refuses every block, however often 
       metrics: createMasterMetrics(createMeterRegistry()),
     },
     headChanged: createNotify(),
+    announced: new AnnouncedHeads(),
     conditions: new Map(),
     phase: 'syncing',
     statusChanged() {},

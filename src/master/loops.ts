@@ -66,7 +66,7 @@ export async function followHeads(
       setPhase(session, 'syncing')
     }
     try {
-      const latest = await fetchHead(client)
+      const latest = await session.announced.observe(() => fetchHead(client))
       if (latest === undefined)
         throw new Fault('master/client-error', 'the execution client returned no latest block')
       target = latest
@@ -233,6 +233,7 @@ export async function pollClient(
       const isDue =
         finalityAt === undefined || finalityAt.head !== known || poll >= finalityAt.poll + FINALITY_POLLS
       const tags = isDue ? ['latest', 'safe', 'finalized'] : ['latest']
+      const connection = client.connection?.().id
       const [head, safe, finalized] = await Promise.all(tags.map((tag) => fetchRef(client, tag)))
       if (isDue) finalityAt = { head: known, poll }
       if (known === session.clientHead) session.polledNumber = head?.number
@@ -244,6 +245,7 @@ export async function pollClient(
         session.headChanged.notify()
       if (isDue && (!session.isDevNode || isBeyondRevertDepth(finalized, head))) {
         publisher.setFinality(safe, finalized)
+        await session.finality?.observe({ head, finalized, connection })
         if (finalized !== undefined) await executor.request('finalize', { number: finalized.number })
       }
     } catch (error) {

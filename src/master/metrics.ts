@@ -156,5 +156,14 @@ export function createMasterMetrics(meter: Meter) {
       'drover_master_forwarded_calls_total',
       'Calls forwarded to the execution client, on behalf of gateways.',
     ),
+    historyReads: meter.counter(
+      'drover_master_history_reads_total',
+      'Forwarded reads of finalized blocks, by whether the cache had the response, an identical call was in flight, or the execution client was called.',
+      { result: ['hit', 'shared', 'miss'] },
+    ),
+    historyCacheBytes: meter.gauge(
+      'drover_master_history_cache_bytes',
+      'History cache size: the cached responses about finalized blocks.',
+    ),
   }
 }

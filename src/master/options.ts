@@ -64,7 +64,7 @@ export const masterOptions = {
     default: '',
     value: 'address,...',
     group: 'State sync',
-    help: 'Link addresses of replicas with the full state, from which to fill the local store, and to execute blocks whose state the client has pruned (default: found by gossip)',
+    help: 'Internal addresses of replicas with the full state, from which to fill the local store, and to execute blocks whose state the client has pruned (default: found by gossip)',
   },
   stateWaitMs: {
     flag: 'state-timeout',
@@ -179,14 +179,6 @@ export const masterOptions = {
     value: 'file',
     group: 'Execution client',
     help: 'JWT secret for --engine, as 64 hex digits',
-  },
-  link: {
-    flag: 'link',
-    type: 'text',
-    default: '127.0.0.1:8641',
-    value: 'address',
-    group: 'Cluster',
-    help: 'Listen address for gateways and replicas. A non-loopback address requires a secret',
   },
   host: {
     flag: 'host',

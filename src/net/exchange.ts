@@ -1,19 +1,19 @@
 /**
- * The request-response protocol of the `state` service, for bulk transfers in the background. It carries one
- * request at a time and shares the address of a member's link.
+ * The request-response protocol of the `state` service, for bulk transfers in the background, and of `status`.
+ * It carries one request at a time.
  *
  * A response is a zero byte followed by the result, or a one followed by the reason for a rejection.
  */
 import { releaseIfLong, utf8 } from '#lib/bytes.ts'
 import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Connection, Transport } from '#io/net/transport.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { Connection } from '#io/net/transport.ts'
 import { STATE_VERSIONS } from './versions.ts'
-import { initiateHandshake, type HandshakeDeps } from './handshake.ts'
-import type { ServiceRequest } from './handshake-machine.ts'
+import { dial, type DialDeps, type Target } from './dial.ts'
+import { afterNoProgress } from './heartbeat.ts'
 
 const [RESULT, REJECTION] = [0, 1]
-/** Timeout of one request, after which the connection is closed. */
+/** Time in which a response must arrive or make progress, after which the connection is closed. */
 export const REQUEST_TIMEOUT_MS = 30_000
 /** Largest request, which may contain a whole block. */
 const REQUEST_BYTES_MAX = 16 << 20
@@ -31,34 +31,31 @@ export type Exchange = (request: Uint8Array) => Promise<Uint8Array>
  * @throws Fault handshake/*, net/unreachable, net/timeout, net/lost. The returned function can throw these too.
  */
 export async function openExchange(
-  { address, ...call }: Omit<ServiceRequest, 'service' | 'versions'> & { readonly address: string },
-  deps: HandshakeDeps & { readonly transport: Transport },
+  target: Omit<Target, 'service' | 'versions'> & Partial<Target>,
+  deps: DialDeps,
   signal: AbortSignal,
 ): Promise<Exchange> {
-  const connection = await deps.transport.connect(address, { timeoutMs: REQUEST_TIMEOUT_MS })
+  const { address } = target
   let pending: PromiseWithResolvers<Uint8Array> | undefined
   let ended: Fault | undefined
   const end = (code: string, reason: string): void => {
     ended ??= new Fault(code, `${address} ${reason}`, { address })
     pending?.reject(ended)
-    connection.close()
   }
-  const lose = (): void => end('net/lost', 'is no longer connected')
-  if (signal.aborted) lose()
-  else signal.addEventListener('abort', lose, { once: true })
-  const take = (): void => {
-    connection.onMessage((response) => pending?.resolve(response))
-    connection.onLost(lose)
+  const take = (opened: Connection): Connection => {
+    opened.onMessage((response) => pending?.resolve(response))
+    opened.onLost((cause) => end('net/lost', `is no longer connected${cause ? `: ${messageOf(cause)}` : ''}`))
+    return opened
   }
-  await initiateHandshake(
-    connection,
-    { service: 'state', ...call, versions: STATE_VERSIONS },
-    { ...deps, take },
-  )
+  const call = { service: 'state', versions: STATE_VERSIONS, ...target } as const
+  const connection = await dial(call, { ...deps, take }, signal)
   return async (request) => {
     if (ended !== undefined) throw ended
     pending = Promise.withResolvers()
-    const timer = deps.clock.after(REQUEST_TIMEOUT_MS, () => end('net/timeout', 'did not respond in time'))
+    const timer = afterNoProgress(connection, { clock: deps.clock, delayMs: REQUEST_TIMEOUT_MS }, () => {
+      end('net/timeout', 'did not respond in time')
+      connection.close('dropQueued')
+    })
     connection.send(request)
     const response = await pending.promise.finally(() => timer.cancel())
     if (response[0] === RESULT) return response.subarray(1)

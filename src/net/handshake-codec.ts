@@ -1,5 +1,5 @@
 /**
- * The wire format of the handshake between the processes of a cluster (docs/handshake.md).
+ * The wire format of the handshake between the processes of a cluster (docs/internals/handshake.md).
  *
  * There are four messages: hello, challenge, proof and welcome. Either end may send a rejection instead of
  * its next message. Each message is a kind byte followed by length-prefixed fields, so a transcript is

@@ -48,7 +48,10 @@ function runHandshake(
   }: { readonly calling?: ServiceRequest; readonly hosting?: ServerIdentity } = {},
   tamper: (message: Uint8Array, index: number) => Uint8Array = (message) => message,
 ): HandshakeRun {
-  const [near, far] = [createCallerHandshake(calling, nonce(1)), createServerHandshake(hosting, nonce(2))]
+  const [near, far] = [
+    createCallerHandshake(calling, nonce(1)),
+    createServerHandshake(() => hosting, nonce(2)),
+  ]
   const messages: Uint8Array[] = []
   let [host, caller]: [ServerInfo | undefined, Caller | undefined] = [undefined, undefined]
   for (let next = near.first; next !== undefined; ) {
@@ -110,7 +113,7 @@ for (const [reason, ends, code, text] of [
 
 test('the handshake rejects a replayed session and a reflected proof', () => {
   const { messages } = runHandshake()
-  const again = createServerHandshake(server, nonce(3))
+  const again = createServerHandshake(() => server, nonce(3))
   again.take(messages[0] as Uint8Array)
   assert.throws(() => again.take(messages[2] as Uint8Array), { code: 'handshake/secret' })
 

@@ -17,10 +17,19 @@ import {
   proofOf,
   type Welcome,
 } from './handshake-codec.ts'
-import { expectedPort, type PortKind, PORTS } from '#io/net/ports.ts'
+import type { PortKind } from '#io/net/ports.ts'
 import { isWithin, rangeText, type Versions } from './versions.ts'
 
-export type Role = 'master' | 'replica' | 'gateway' | 'operator' | 'control' | 'member'
+/** `dial-back` and `probe` are the two connections of a dial-back check (gossip/tasks/dial-back.ts). */
+export type Role =
+  | 'master'
+  | 'replica'
+  | 'gateway'
+  | 'operator'
+  | 'control'
+  | 'member'
+  | 'dial-back'
+  | 'probe'
 /**
  * The named endpoints that a caller can request in the handshake. These strings are part of the wire
  * protocol.
@@ -32,10 +41,11 @@ export type Role = 'master' | 'replica' | 'gateway' | 'operator' | 'control' | '
  * - `control`: use the control store, or be a member of it.
  * - `gossip`: exchange gossip with a member.
  * - `head-switch`: obtain read leases from a gateway.
+ * - `status`: obtain a member's report for the cluster's status.
  */
-export type ServiceName = 'feed' | 'trim' | 'link' | 'state' | 'control' | 'gossip' | 'head-switch'
+export type ServiceName = 'feed' | 'trim' | 'link' | 'state' | 'control' | 'gossip' | 'head-switch' | 'status'
 
-/** The kind of port on which each service listens. */
+/** The kind of port at which a caller expects each service. Every internal port also serves `gossip` and `status`. */
 export const PORT_OF = {
   feed: 'feed',
   trim: 'feed',
@@ -44,12 +54,8 @@ export const PORT_OF = {
   control: 'control',
   gossip: 'gossip',
   'head-switch': 'group',
+  status: 'status',
 } as const satisfies Record<ServiceName, PortKind>
-
-/** Returns the kind of port that serves these services. */
-export function portOf({ services }: Pick<ServerIdentity, 'services'>): PortKind {
-  return PORT_OF[Object.keys(services)[0] as ServiceName]
-}
 
 /** The identity that one end presents to the other. */
 export interface PeerIdentity {
@@ -143,23 +149,26 @@ export function createCallerHandshake(call: ServiceRequest, nonce: Uint8Array): 
   }
 }
 
+/** Returns the server that is responsible for a service. @throws Fault if there is none */
+export type FindServer = (service: string) => ServerIdentity
+
 /** Creates the server's state machine. */
-export function createServerHandshake(server: ServerIdentity, nonce: Uint8Array): HandshakeMachine<Caller> {
-  let started: { readonly hello: Hello; readonly version: number; readonly config: ServiceConfig } | undefined
+export function createServerHandshake(find: FindServer, nonce: Uint8Array): HandshakeMachine<Caller> {
+  let started: (Offer & { readonly hello: Hello; readonly version: number }) | undefined
   const transcript: Uint8Array[] = []
   return {
     take(bytes) {
       const message = decodeHandshake(bytes)
       if (message.kind === 'hello' && started === undefined) {
-        const config = serviceConfigFor(message, server)
+        const { server, config } = offerOf(message.service, find)
         const version = newestCommon(message, config.versions, server.name)
-        started = { hello: message, version, config }
+        started = { hello: message, version, server, config }
         const challenge = encodeHandshake({ kind: 'challenge', version, nonce })
         transcript.push(bytes, challenge)
         return { reply: challenge }
       }
       if (message.kind !== 'proof' || started === undefined) throw malformed()
-      const { hello, version, config } = started
+      const { hello, version, server, config } = started
       checkProof(message.mac, transcript, config.secret)
       checkCluster(hello, server)
       const service = hello.service as ServiceName
@@ -187,15 +196,15 @@ function known(cluster: string): string | undefined {
   return cluster === '' ? undefined : cluster
 }
 
-function serviceConfigFor({ service }: Hello, server: ServerIdentity): ServiceConfig {
+interface Offer {
+  readonly server: ServerIdentity
+  readonly config: ServiceConfig
+}
+
+function offerOf(service: string, find: FindServer): Offer {
+  const server = find(service)
   const config = Object.hasOwn(server.services, service) ? server.services[service as ServiceName] : undefined
-  if (config !== undefined) return config
-  const actual = portOf(server)
-  const expected = Object.hasOwn(PORT_OF, service) ? PORT_OF[service as ServiceName] : undefined
-  if (expected !== undefined && expected !== actual)
-    throw new Fault('handshake/service', `this is ${PORTS[actual].name}, ${expectedPort(expected)}`, {
-      service,
-    })
+  if (config !== undefined) return { server, config }
   const offered = Object.keys(server.services).join(', ')
   const trimHint =
     service === 'trim' ? '. To let operators trim a feed, start the feed host with --trim-secret' : ''
@@ -240,7 +249,7 @@ function checkCluster({ name, cluster }: Hello, server: ServerIdentity): void {
 }
 
 /** The rejection codes that are passed through. An unauthenticated peer could send any code. */
-const CODE = /^(handshake\/[a-z]+|net\/timeout)$/
+const CODE = /^(handshake\/[a-z]+|net\/timeout|net\/unreachable)$/
 
 function rejectionFrom({ code, message }: HandshakeMessage & { kind: 'rejected' }): Fault {
   return new Fault(CODE.test(code) ? code : 'handshake/protocol', `rejected by peer: ${message}`)

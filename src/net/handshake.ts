@@ -6,6 +6,7 @@
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Connection } from '#io/net/transport.ts'
+import { afterGrace } from '#io/pauses.ts'
 import type { Random } from '#io/random.ts'
 import { expectedPort, type PortKind } from '#io/net/ports.ts'
 import { encodeHandshake, NONCE_BYTES } from './handshake-codec.ts'
@@ -16,9 +17,8 @@ import {
   type HandshakeMachine,
   type ServerInfo,
   createServerHandshake,
-  type ServerIdentity,
+  type FindServer,
   PORT_OF,
-  portOf,
 } from './handshake-machine.ts'
 
 /** Time for a whole handshake, after which the connection is closed. */
@@ -52,11 +52,11 @@ export function initiateHandshake<T>(
  */
 export function acceptHandshake<T>(
   connection: Connection,
-  server: ServerIdentity,
-  deps: HandshakeDeps & { readonly take: (caller: Caller) => T },
+  find: FindServer,
+  deps: HandshakeDeps & { readonly port: PortKind; readonly take: (caller: Caller) => T },
 ): Promise<T> {
-  const machine = createServerHandshake(server, deps.random.bytes(NONCE_BYTES))
-  return runHandshake(connection, machine, { ...deps, port: portOf(server) })
+  const machine = createServerHandshake(find, deps.random.bytes(NONCE_BYTES))
+  return runHandshake(connection, machine, deps)
 }
 
 function runHandshake<Other, T>(
@@ -81,7 +81,7 @@ function runHandshake<Other, T>(
     connection.close()
   }
   const timeMaxMs = HANDSHAKE_TIMEOUT_MS
-  const timer = clock.after(timeMaxMs, () =>
+  const timer = afterGrace(clock, timeMaxMs, () =>
     abort(new Fault('net/timeout', `the handshake with ${connection.peer} timed out after ${timeMaxMs} ms`)),
   )
   connection.onLost((cause) => {

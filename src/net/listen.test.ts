@@ -9,7 +9,8 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import '#test/support/wasm.ts'
 import { initiateHandshake, HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT_MS } from './handshake.ts'
 import type { ServerIdentity } from './handshake-machine.ts'
-import { listenForServices, PENDING_HANDSHAKES_MAX, REJECTIONS_LOGGED_MAX } from './listen.ts'
+import { isHeartbeat } from './heartbeat.ts'
+import { listenForServices, openPort, PENDING_HANDSHAKES_MAX, REJECTIONS_LOGGED_MAX } from './listen.ts'
 
 const versions = { from: 1, to: 1 }
 const SECRET = 'what only the cluster knows'
@@ -51,7 +52,8 @@ test("a message sent right after the welcome reaches the caller's new handler", 
   const { clock, deps, authenticated, connect } = await rig()
   const connection = await connect()
   const received: string[] = []
-  const take = (): void => connection.onMessage((message) => void received.push(fromUtf8(message)))
+  const take = (): void =>
+    connection.onMessage((message) => isHeartbeat(message) || void received.push(fromUtf8(message)))
   const done = initiateHandshake(connection, call, { ...deps, take })
   await clock.advance(10)
   await done
@@ -113,4 +115,45 @@ test('an oversized handshake message closes the connection without a rejection m
   const max = HANDSHAKE_BYTES_MAX
   assert.deepEqual(await eventsAfter(max), ['rejection', 'lost'])
   assert.deepEqual(await eventsAfter(max + 1), ['lost'])
+})
+
+test('a port serves each service while it is up, and tells its callers to retry before and after', async () => {
+  const warnings: string[] = []
+  const { clock, deps } = await rig({ ...silent, warn: (message) => void warnings.push(message) })
+  const port = await openPort(
+    { listen: 'r1:1', kind: 'link', name: 'r1', services: ['link', 'gossip'] },
+    deps,
+  )
+  const serve = (service: 'link' | 'gossip') =>
+    listenForServices(
+      port,
+      { ...serverWith(SECRET), name: service, services: { [service]: { versions, secret: SECRET } } },
+      { ...deps, take: (connection) => connection.onMessage(() => {}) },
+    )
+  const lost: string[] = []
+  const request = async (service: 'link' | 'gossip' | 'state' | 'feed') => {
+    const connection = await deps.transport.connect('r1:1', { timeoutMs: 1 })
+    const take = ({ name }: { readonly name: string }): string => {
+      connection.onLost(() => lost.push(name))
+      return name
+    }
+    const outcome = initiateHandshake(connection, { ...call, service }, { ...deps, take }).catch(
+      (error: Error & { code: string }) => `${error.code}: ${error.message}`,
+    )
+    await clock.advance(10)
+    return outcome
+  }
+  await serve('gossip')
+  assert.equal(await request('gossip'), 'gossip')
+  for (const service of ['link', 'state'] as const)
+    assert.match(await request(service), /^net\/unreachable: .*not available: r1 .*has not joined the feed/)
+  const link = await serve('link')
+  assert.equal(await request('link'), 'link')
+  await link.close()
+  assert.match(await request('link'), /^net\/unreachable/)
+  assert.deepEqual([lost, warnings], [['link'], []])
+  assert.match(
+    await request('feed'),
+    /^handshake\/service: .*internal port of a replica or master, not a feed host/,
+  )
 })

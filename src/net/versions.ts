@@ -1,7 +1,7 @@
 /**
  * The versions of all wire and record formats. A release that changes a format increments its number here and
  * still supports the previous version, so the processes of a cluster can be upgraded in any order
- * (docs/upgrading.md).
+ * (docs/operations/upgrading.md).
  */
 
 /** An inclusive range of versions. */
@@ -18,6 +18,7 @@ const NEWEST = {
   control: 1,
   gossip: 1,
   headSwitch: 1,
+  status: 1,
   feedHost: 1,
   feedRecord: 2,
 }
@@ -37,13 +38,14 @@ export const STATE_VERSIONS = newestTwo('state')
 export const CONTROL_VERSIONS = newestTwo('control')
 export const GOSSIP_VERSIONS = newestTwo('gossip')
 export const HEAD_SWITCH_VERSIONS = newestTwo('headSwitch')
+export const STATUS_VERSIONS = newestTwo('status')
 export const FEED_HOST_VERSIONS = newestTwo('feedHost')
 /**
  * Records stay on a feed for years, so every release reads all versions since the first release's. Only development
  * builds wrote version 1.
  */
 export const RECORD_VERSIONS_READ: Versions = { from: 2, to: NEWEST.feedRecord }
-/** A master writes the version that its feed has (docs/upgrading.md). */
+/** A master writes the version that its feed has (docs/operations/upgrading.md). */
 export const RECORD_VERSIONS_WRITTEN: Versions = {
   from: Math.max(RECORD_VERSIONS_READ.from, NEWEST.feedRecord - 1),
   to: NEWEST.feedRecord,

@@ -6,6 +6,7 @@
  * the first invalid parameter before it looks at any block, so this check comes first. Most methods are decoded by
  * their signatures, and a test compares all of them with the replica's handlers.
  */
+import { callManyParams } from './decode/bundles.ts'
 import { callObject, checkBlobFeeCap } from './decode/call-object.ts'
 import { feeHistoryParams } from './decode/fee-history.ts'
 import { logFilter } from './decode/filter.ts'
@@ -78,6 +79,7 @@ function blockParams(selector: Read): Check {
 const OWN_CHECKS: Readonly<Record<string, Check>> = {
   ...signingMethods,
   eth_call: (params) => checkBlobFeeCap(readParams(params, CALL, AT, STATE, BLOCK)[0]),
+  eth_callMany: callManyParams,
   eth_estimateGas: (params) => checkBlobFeeCap(readParams(params, CALL, AT, STATE, BLOCK)[0]),
   eth_createAccessList: (params) => checkBlobFeeCap(readParams(params, CALL, AT, STATE)[0]),
   eth_feeHistory: feeHistoryParams,

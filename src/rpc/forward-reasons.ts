@@ -1,6 +1,6 @@
 /**
  * The reasons for which a call needs an execution client or an upstream. Each key is a metric label, and its text
- * is shown in `drover status`, on the dashboard and in docs/metrics.md.
+ * is shown in `drover status`, on the dashboard and in docs/reference/metrics.md.
  */
 export const FORWARD_REASONS = {
   transaction: 'sends a transaction',
@@ -39,4 +39,20 @@ export function isClientOnly(request: string): boolean {
 /** Returns whether a replica has forwarded a request, given as its JSON text, for the reason `no_rules`. */
 export function lacksRules(request: string): boolean {
   return request.endsWith(',"reason":"no_rules"}')
+}
+
+/** Returns whether a replica has forwarded a request, given as its JSON text, for the reason `missing_state`. */
+export function lacksKeys(request: string): boolean {
+  return request.endsWith(',"reason":"missing_state"}')
+}
+
+/** Returns the message of a replica's error for the reason `old_state`. */
+export function oldStateMessage(number: number, cause: string): string {
+  return `historical state of block ${number} is not available: ${cause}`
+}
+
+/** Reads the block number from a response with that message. The call itself may have named only a hash. */
+export function oldStateBlock(response: string): number | undefined {
+  const digits = /"message":"historical state of block (\d+) is not available/.exec(response)?.[1]
+  return digits === undefined ? undefined : Number(digits)
 }

@@ -23,7 +23,7 @@ interface Context {
   readonly blockGasLimit: () => number
 }
 
-/** Returns the call with the gas limit, priority fee or number of blocks that a replica would have used. */
+/** Returns a valid call with the gas limit, priority fee or number of blocks that a replica would have used. */
 export function withEndpointSettings(call: Call, context: Context): Call {
   const { method, params } = call
   if (!Array.isArray(params)) return call
@@ -32,7 +32,15 @@ export function withEndpointSettings(call: Call, context: Context): Call {
   return changed ? { ...call, params: [changed, ...others] } : call
 }
 
-function changedParam(method: string, first: unknown, context: Context): Fields | string | false {
+function changedParam(method: string, first: unknown, context: Context): object | string | false {
+  if (method === 'eth_callMany' && context.settings.isGasCapLowered)
+    return (first as readonly { readonly transactions: readonly Fields[] }[]).map((bundle) => ({
+      ...bundle,
+      transactions: bundle.transactions.map((call) => ({
+        ...call,
+        ...(cappedGas(method, call, context) || {}),
+      })),
+    }))
   if (method === 'eth_feeHistory') {
     const { feeHistoryBlocksMax: max } = context.settings
     return (

@@ -37,14 +37,8 @@ const JSON_TYPES: ReadonlySet<string> = new Set([
   'application/jsonrequest',
 ])
 const RETRY_AFTER = { 'retry-after': '1' }
-const CORS = {
-  'access-control-allow-origin': '*',
-  'access-control-expose-headers':
-    'X-Block-Number, X-Block-Hash, X-Verified-Number, X-Session, X-Consistency, X-Drover-Forwarded, X-Drover-Condition, Retry-After',
-}
-const JSON_HEADERS = { 'content-type': 'application/json', ...CORS }
+const JSON_HEADERS = { 'content-type': 'application/json' }
 const PREFLIGHT = {
-  ...CORS,
   'access-control-allow-methods': 'POST, GET, OPTIONS',
   'access-control-max-age': '600',
   vary: 'Access-Control-Request-Headers',
@@ -91,7 +85,7 @@ export function isPost({ method, headers }: Pick<RpcHttpRequest, 'method' | 'hea
 
 /**
  * Responds to a CORS preflight by allowing every requested header. `*` would exclude Authorization (Fetch
- * standard, §3.3.4).
+ * standard, §3.3.4). The server adds the allowed origin (`cors.ts`).
  */
 function preflight({ headers }: RpcHttpRequest): RpcHttpResponse {
   const requested = headers['access-control-request-headers'] ?? 'Content-Type'
@@ -260,7 +254,7 @@ function listOf(jsons: readonly ResponseText[]): ResponseText {
   return texts.every(isBuffered) ? [...texts.flat(), ']'] : concatStreams([...texts, [']']])
 }
 
-/** Creates an HTTP response with the JSON content type and CORS headers. */
+/** Creates an HTTP response with the JSON content type. */
 export function json<Body extends ResponseText>(
   status: number,
   body: Body,
@@ -269,13 +263,13 @@ export function json<Body extends ResponseText>(
   return { status, headers: { ...JSON_HEADERS, ...headers }, body }
 }
 
-/** Creates a plain-text HTTP response with CORS headers. */
+/** Creates a plain-text HTTP response. */
 export function text(
   status: number,
   body: string,
   headers: Readonly<Record<string, string>> = {},
 ): RpcHttpResponse {
-  return { status, headers: { 'content-type': 'text/plain; charset=utf-8', ...CORS, ...headers }, body }
+  return { status, headers: { 'content-type': 'text/plain; charset=utf-8', ...headers }, body }
 }
 
 /**
@@ -287,16 +281,11 @@ function minBlockOf(header: string | undefined): number | undefined {
   return /^(\d{1,15}|0x[0-9a-fA-F]{1,13})$/.test(header) ? Number(header) : undefined
 }
 
-/** Returns a copy of the response with one more header, which is exposed to browser scripts through CORS. */
+/** Returns a copy of the response with one more header. Browser scripts see it only if `cors.ts` lists it. */
 export function withHeader<R extends Pick<RpcHttpResponse, 'headers'>>(
   response: R,
   name: string,
   value: string,
 ): R {
-  const exposed = response.headers['access-control-expose-headers']
-  const names = exposed === undefined ? name : `${exposed}, ${name}`
-  return {
-    ...response,
-    headers: { ...response.headers, 'access-control-expose-headers': names, [name]: value },
-  }
+  return { ...response, headers: { ...response.headers, [name]: value } }
 }

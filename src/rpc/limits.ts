@@ -47,13 +47,13 @@ export const rpcLimits = {
   simulatedCallsMax: {
     value: 10_000, // as in geth
     unit: 'calls',
-    what: 'calls in one eth_simulateV1',
+    what: 'calls in one eth_simulateV1 or eth_callMany',
     over: 'rejected with -38026',
   },
   simulatedBytesMax: {
     value: 16 * 1024 * 1024, // more than twice as much as JSON
     unit: 'bytes',
-    what: 'return data and logs of one eth_simulateV1',
+    what: 'return data and logs of one eth_simulateV1 or eth_callMany',
     over: 'rejected with -32003',
   },
   largeBodiesBytesMax: {

@@ -27,13 +27,13 @@ export interface Method {
   readonly forwarded: boolean
   /**
    * The parameter that selects a block. `number` accepts a tag or number, `hash` also accepts a hash
-   * (EIP-1898), and `range` is a filter with a block range.
+   * (EIP-1898), and `range` is a filter with a block range. A `stateContext` is not listed here.
    */
   readonly block?: { readonly index: number; readonly by: 'number' | 'hash' | 'range' }
   /** Whether the call is idempotent, so that a gateway may retry it on another replica if it is lost. */
   readonly repeatable: boolean
   /**
-   * Signature and summary for docs/rpc.md and `rpc.discover`, as `name:type, name? → type: text` (see
+   * Signature and summary for docs/reference/methods.md and `rpc.discover`, as `name:type, name? → type: text` (see
    * signature.ts).
    */
   readonly about: `${string}→ ${string}: ${string}`
@@ -90,6 +90,11 @@ export const METHODS = {
   eth_getBalance: { ...light, ...at(1), about: 'address, block? → quantity: balance in wei' },
   eth_getTransactionCount: { ...light, ...at(1), about: 'address, block? → quantity: nonce of the account' },
   eth_getCode: { ...light, ...at(1), about: 'address, block? → bytes: code of the account' },
+  eth_getAccountInfo: {
+    ...light,
+    ...at(1),
+    about: 'address, block? → object: `balance`, `nonce` and `code` of the account',
+  },
   eth_getStorageAt: {
     ...light,
     ...at(2),
@@ -126,6 +131,11 @@ export const METHODS = {
     ...at(1),
     about:
       'simulation:object, block? → object[]: simulated blocks on top of a block, with the result of each call',
+  },
+  eth_callMany: {
+    ...compute,
+    about:
+      'bundles:object[], stateContext?, overrides:object? → object[]: a list for each bundle, with the `value` or `error` of each call in a sequence',
   },
   eth_baseFee: { ...light, about: '→ quantity: base fee of the next block in wei' },
   eth_gasPrice: { ...scan, about: '→ quantity: suggested gas price in wei' },

@@ -3,7 +3,7 @@
  * load balancers count it against the server, so a reason belongs here only if the same request can succeed later
  * without a change of configuration. Any other failure is a final error with HTTP 200.
  *
- * A reason's key is its metric label, and its message identifies it between processes. docs/retry-reasons.md is
+ * A reason's key is its metric label, and its message identifies it between processes. docs/reference/retry-reasons.md is
  * generated from this table.
  */
 import { CODE, type RpcError, RpcFailure } from './errors.ts'
@@ -46,8 +46,8 @@ export const RETRY_REASONS = {
   no_read_lease: {
     message: 'gateway cannot confirm the current head',
     cause:
-      'The gateway has lost contact with its group or with the replicas, so it cannot start a subscription.',
-    remedy: 'Check the control store and the network between the gateways.',
+      'The gateway has no read lease from the coordinator of its group, so it does not know which head the other gateways serve.',
+    remedy: 'Retry at another gateway. `drover status` shows what this one cannot reach.',
   },
   below_min_block: {
     message: 'the served head is below X-Min-Block',

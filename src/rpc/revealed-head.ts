@@ -41,7 +41,7 @@ export async function mayRevealBlock(
   if (hash === undefined) return true
   if (error === undefined ? result === null : isMissingData(classifyError(error))) return false
   const number =
-    (NAMES_ITS_BLOCK.test(method) ? numberIn(result) : undefined) ??
+    numberNamedBy(method, result) ??
     (await lookUp(
       hash,
       PASS_THROUGH.get(method)?.blocks[0]?.by ?? (BY_TRANSACTION.test(method) ? 'transaction' : 'block'),
@@ -63,6 +63,11 @@ export async function requestHead(request: Request): Promise<BlockRef | undefine
   return { number, hash: hash.toLowerCase() as BlockHash }
 }
 
+/** Returns the number of the requested block, if a method's result has it. */
+export function numberNamedBy(method: string, result: unknown): number | undefined {
+  return NAMES_ITS_BLOCK.test(method) ? numberIn(result) : undefined
+}
+
 /** Returns the hash of the one block or transaction that a call reads. */
 function hashIn(method: string, params: unknown): string | undefined {
   const known = methodOf(method)
@@ -78,7 +83,12 @@ function hashIn(method: string, params: unknown): string | undefined {
   return hashes.length === 1 ? (hashes[0] as string) : undefined
 }
 
-async function lookUp(hash: string, of: 'block' | 'transaction', request: Request) {
+/**
+ * Asks a server for the number of the block with this hash, or with this transaction.
+ *
+ * @throws the errors of `request`
+ */
+export async function lookUp(hash: string, of: 'block' | 'transaction', request: Request) {
   const found = await (of === 'block'
     ? request('eth_getBlockByHash', [hash, false])
     : request('eth_getTransactionByHash', [hash]))

@@ -48,6 +48,10 @@ export const TYPES = {
   object: { type: 'object' },
   quantity: { description: 'an integer without leading zeros', ...HEX('(0|[1-9a-f][0-9a-f]*)') },
   slot: { description: 'key of a storage slot, up to 32 bytes', type: 'string' },
+  stateContext: {
+    description: 'blockNumber, which may also be a tag or hash; transactionIndex',
+    type: 'object',
+  },
   text: { type: 'string' },
   traceFilter: {
     description: 'fromBlock, toBlock, fromAddress, toAddress, mode, after and count',

@@ -52,9 +52,9 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
   const hashAt = (number: number): BlockHash | undefined =>
     at(number, ({ block }) => block.header.hash, snapshot.hashAt)
   const framesTo = (number: number): readonly Frame[] => frames.slice(0, Math.max(0, number - from + 1))
-  const lastClearing = frames.findLast(({ delta }) => delta.cleared.length > 0)
   return {
     ...snapshot,
+    isSideChain: true,
     // Every state of the branch is built on the state at the fork point.
     historyFrom: from - 1 < snapshot.historyFrom ? head.number + 1 : snapshot.historyFrom,
     heads: { ...snapshot.heads, head },
@@ -87,7 +87,6 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
       }
       return snapshot.valueAt(Math.min(number, from - 1), tagged)
     },
-    lastClearedAt: Math.max(snapshot.lastClearedAt, lastClearing?.block.header.number ?? 0),
     plainSlots: (range) =>
       firstSlots(
         [...snapshot.plainSlots(range), ...frames.flatMap(({ delta }) => plainSlotsIn(delta))],

@@ -37,6 +37,7 @@ import { DiffLayerCache } from './diff-layers/diff-layers.ts'
 import { removeValues } from './diff-layers/diff-layer.ts'
 import { putParts, removeParts } from './parts.ts'
 import { PreimageWriter } from './preimages.ts'
+import { CHAIN_TABLES, readRetained, retainBlocks, settleRetained } from './retained-blocks.ts'
 import { encodeAccount, encodeSlot } from './rows/rows.ts'
 import { stateRootOf } from './trie/block-trie.ts'
 import { TrieBuilder } from './trie/build.ts'
@@ -87,8 +88,10 @@ export function putFeedCursor(tx: WriteTx, { position, machine, finality, side, 
 function putFirstBlock(tx: WriteTx, { header, hashesBelow }: StoreStartBlock): void {
   const count = hashesBelow.length / HASH_BYTES
   assert(count <= header.number, 'the start block must not have more ancestor hashes than ancestors')
-  for (let i = 0; i < count; i++)
-    putHash(tx, header.number - count + i, hashesBelow.subarray(HASH_BYTES * i, HASH_BYTES * (i + 1)))
+  const retained = readRetained(tx)
+  for (let [i, number] = [0, header.number - count]; i < count; i++, number++)
+    if (!retained.some(({ from, to }) => from <= number && number <= to))
+      putHash(tx, number, hashesBelow.subarray(HASH_BYTES * i, HASH_BYTES * (i + 1)))
   putHeader(sinkInto(tx), header)
 }
 
@@ -99,8 +102,19 @@ function statusAtStartBlock({ header }: StoreStartBlock): Status {
 /**
  * Invalidates the store's contents within the caller's transaction, and resets `status` to that of a new
  * store at `start`. {@link finishRestart} completes the restart.
+ *
+ * @param blockHistory how many blocks backfill will store from `start` down. If they reach the old ones, those are retained.
  */
-export function restartAt(tx: WriteTx, status: Status, start: StoreStartBlock): void {
+export function restartAt(
+  tx: WriteTx,
+  status: Status,
+  { start, blockHistory }: { readonly start: StoreStartBlock; readonly blockHistory: number },
+): void {
+  retainBlocks(
+    tx,
+    status,
+    blockHistory > 0 ? start.header.number + 1 - blockHistory : Number.POSITIVE_INFINITY,
+  )
   const { sequence, position } = status
   for (let block = status.heads.head.number; block > mergedTo(status); block--) removeValues(tx, block)
   const diffLayers = { ...NO_DIFF_LAYERS, undone: (status.diffLayers.undone + 1) >>> 0 }
@@ -121,12 +135,13 @@ export function restartAt(tx: WriteTx, status: Status, start: StoreStartBlock): 
  * Clears a store that {@link restartAt} has invalidated, and writes its start block. Does nothing to any
  * other store.
  */
-export function finishRestart(kv: KeyValue): void {
+export function finishRestart(kv: KeyValue, compress: Compressor): void {
   const reader = kv.read()
   const start = readRestart(reader)
   reader.release()
   if (start === undefined) return
-  emptyTables(kv, 'meta')
+  settleRetained(kv, start, compress)
+  emptyTables(kv, 'meta', reading(kv, readRetained).length > 0 ? CHAIN_TABLES : [])
   kv.write((tx) => {
     putFirstBlock(tx, start)
     const status = readStatus(tx)

@@ -30,6 +30,7 @@ import { readCorrections, readRepairMarker } from './base-state/corrections.ts'
 import { readJoinPoint } from './base-state/join-point.ts'
 import { readLocalRows } from './base-state/local-layer.ts'
 import { BulkRun, dropAboveHead } from './bulk/bulk-apply.ts'
+import { clearedAt } from './cleared-storage.ts'
 import { visitTransactions } from './codec/body.ts'
 import { decodeGasUsed } from './codec/receipt.ts'
 import { countSegments } from './history/segments.ts'
@@ -63,6 +64,7 @@ import {
   readStoredReceipt,
   readStoredReceipts,
 } from './stored-block.ts'
+import { readRetained } from './retained-blocks.ts'
 import { TrieBuilder } from './trie/build.ts'
 import { proofsOf, trieAt } from './trie/proofs.ts'
 import { describeTrie, newBuild, readTrie, type StoredTrie, type TrieStatus } from './trie/trie-status.ts'
@@ -80,6 +82,8 @@ export interface StoreOptions extends BaseSources {
    * The part of the chain that a new store will hold, and that an existing store must hold. Readers omit it.
    */
   readonly holds?: Part
+  /** The number of blocks that backfill stores, which decides whether a reset retains the old ones. Default: 0. */
+  readonly blockHistory?: number
   readonly policy?: MergePolicy
   /** Called before a block's delta is applied to the trie, so that other threads can load its rows. */
   readonly prefetchTrie?: WriteContext['prefetchTrie']
@@ -95,7 +99,15 @@ const HISTORY_TABLES = ['history', 'changes', 'trieHistory', 'trieChanges'] as c
  */
 export function openStore(
   kv: KeyValue,
-  { compress, trie = false, holds, policy = MERGE_POLICY, prefetchTrie, ...sources }: StoreOptions,
+  {
+    compress,
+    trie = false,
+    holds,
+    blockHistory = 0,
+    policy = MERGE_POLICY,
+    prefetchTrie,
+    ...sources
+  }: StoreOptions,
 ): Store {
   const layers = { ...sources, verifiedCodes: new Set<string>() }
   const identity = (): StoreIdentity | undefined => reading(kv, readIdentity)
@@ -111,6 +123,7 @@ export function openStore(
     compress,
     policy,
     prefetchTrie,
+    blockHistory,
     cache,
     hasPartialState: hasPartialState(tx),
     holds: partIn(tx),
@@ -144,7 +157,7 @@ export function openStore(
     importTrie: (rows) => builder.import(rows),
     finishTrieImport: () => builder.finishImport(),
     hasPartialState: () => reading(kv, hasPartialState),
-    finishRestart: () => finishRestart(kv),
+    finishRestart: () => finishRestart(kv, compress),
     snapshot() {
       const tx = kv.read()
       return bindSnapshot(tx, statusOf(tx), writeContext(tx), { layers, stateCache })
@@ -260,6 +273,7 @@ function bindSnapshot(
     nextMaintenanceTask: () => selectMaintenanceTask(tx, status, policy),
     chainFrom,
     headersFrom,
+    retainedTo: () => readRetained(tx)[0]?.to,
     hasPartialState,
     holds,
     machine: () => readMachine(tx),
@@ -274,6 +288,7 @@ function bindSnapshot(
     },
     valueAt: (number, tagged) => readValue(tx, positionOf(number), { tagged, below: baseLayers }),
     lastClearedAt: status.lastClearedAt,
+    isCleared: (account) => clearedAt(tx, status, account) !== undefined,
     plainSlots: (range) => plainSlots(tx, diffLayers(), range),
     hasHashOnlySlots: (account, number) =>
       hasPartialState || hasHashOnlySlots(tx, positionOf(number), account),
@@ -320,10 +335,7 @@ function bindSnapshot(
     },
     receiptList: (number) => (hasBlock(number) ? readReceiptList(tx, number, compress) : undefined),
     receipt: (number, index, list) => readStoredReceipt(tx, { number, index }, { list, logRow }),
-    transaction(hash: Hash32) {
-      const location = findTransaction(tx, hash)
-      return location && hasBlock(location.number) ? location : undefined
-    },
+    transaction: (hash: Hash32) => findTransaction(tx, hash, hasBlock),
     logs(number, visit, firstIndex) {
       if (hasBlock(number)) visitLogs(tx, number, visit, logRow, firstIndex)
     },

@@ -85,6 +85,8 @@ export interface Snapshot {
    * older blocks were backfilled.
    */
   readonly headersFrom: number
+  /** Returns the newest block that a reset has retained. Backfill need not fetch it, nor those below it. */
+  retainedTo(): number | undefined
   /**
    * Present while the state or the head is moving to this block, in several transactions. The store must not
    * be served then.
@@ -101,8 +103,12 @@ export interface Snapshot {
    * encoding (rows/rows.ts), and is undefined if the key is missing.
    */
   valueAt(number: number, tagged: Uint8Array): Uint8Array | undefined
-  /** No block above this one has cleared storage that is in the base state. */
+  /** Set if the head is not canonical. The store may lack the previous values of the keys that its branch changes. */
+  readonly isSideChain?: true
+  /** No canonical block above this one has cleared storage that is in the base state. */
   readonly lastClearedAt: number
+  /** Returns true if a canonical block has cleared the base state's storage of the account with this hash. */
+  isCleared(account: Hash32): boolean
   /**
    * Lists slots as `account hash ‖ slot`, in ascending order. These include every slot with a known preimage that is
    * non-zero at any retained block. A partial-state store lists none.

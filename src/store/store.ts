@@ -9,6 +9,7 @@ import type { Genesis } from '#chain/fork/genesis.ts'
 import type { Row } from '#io/storage/key-value.ts'
 import type { Repair } from './base-state/corrections.ts'
 import type { BlockRows } from './rows/block-rows.ts'
+import type { OlderRows } from './rows/older-rows.ts'
 import type { Heads, StoreStartBlock, StoredFork, StoreIdentity } from './identity.ts'
 import type { Snapshot } from './snapshot.ts'
 import type { ReadKey } from './chunks/lookup.ts'
@@ -133,6 +134,12 @@ export interface StoreWriter {
    * Backfills one block: stores and indexes the proven parent of the oldest block, without its state changes.
    */
   prepend(older: BlockFrame): void
+  /**
+   * Like `prepend`, for a block that another thread has encoded.
+   *
+   * @returns the number of the oldest block, which is lower than this one's if retained blocks have rejoined the chain
+   */
+  prependRows(rows: OlderRows): number
   setForks(forks: readonly StoredFork[]): void
   /**
    * Makes a snapshot the base layer of a partial-state store. Its block must be finalized and canonical
@@ -150,8 +157,9 @@ export interface StoreWriter {
   /** Stores the fork-choice state, which may have any size, and the next feed position to read. */
   setMachine(position: number, state: Uint8Array): void
   /**
-   * Restarts the store at a newer block, without a state. All its blocks and state become invalid. Only the
-   * identity, the heads from `setFinality` and the fork-choice state are kept. The store must not be used
+   * Restarts the store at a newer block, without a state. All its state becomes invalid, and its blocks
+   * are dropped or hidden (retained-blocks.ts). The identity, the heads from `setFinality` and the fork-choice state
+   * are kept. The store must not be used
    * before `finishRestart`.
    */
   restartAt(start: StoreStartBlock): void

@@ -15,6 +15,8 @@ import type { Compressor } from '#io/compress.ts'
 import type { WriteTx } from '#io/storage/key-value.ts'
 import { applyRepair } from './base-state/corrections.ts'
 import { putBlock, readHeader, removeBlock, sinkInto } from './rows/chain-rows.ts'
+import { type OlderRows, olderRows } from './rows/older-rows.ts'
+import { writePacked } from './rows/packed-rows.ts'
 import { trimFrame } from './rows/trim-frame.ts'
 import { applyDelta } from './diff-layers/apply-delta.ts'
 import { shouldMerge, mergeStep, type MergeContext } from './diff-layers/merge.ts'
@@ -27,6 +29,7 @@ import { indexBlock, runsToJoin, unindexBlock } from './log-index/log-postings.t
 import { mergedTo, putForks, putMachine, type Status } from './meta.ts'
 import { getParts, removeParts, replaceParts } from './parts.ts'
 import { prune } from './history/pruning.ts'
+import { rejoinRetained, replaceRetained } from './retained-blocks.ts'
 import type { StoreWriter } from './store.ts'
 import { readFrame } from './stored-block.ts'
 import { keyedTo, nextWidening, widen, type Widening } from './history/segments.ts'
@@ -35,25 +38,27 @@ import { followBlock, keysToUndo, undoByKeys } from './trie/follow-blocks.ts'
 import { setBaseSnapshot, sweep } from './chunks/sweep.ts'
 
 export const SIDE_KEY_BYTES_MAX = 64
-/**
- * Placeholder provenance for backfilled blocks. Only undo reads it, and undo never reaches a block from
- * before the feed.
- */
-const WITHOUT_DELTA = {
-  senders: 'recovered',
-  source: 'file',
-  level: 'none',
-  deltaHash: new Uint8Array(32),
-} as const
 
 export interface WriteContext extends MergeContext {
   readonly compress: Compressor
   readonly holds: Part
+  readonly blockHistory: number
   readonly prefetchTrie?: ((delta: Delta) => void) | undefined
 }
 
 export function storeWriter(tx: WriteTx, status: Status, context: WriteContext): StoreWriter {
   const { compress, hasPartialState, cache, policy } = context
+  const prependRows = ({ block, parent, packed }: OlderRows): number => {
+    assert(
+      block.number === status.chainFrom - status.olderBlocks - 1,
+      'backfilled blocks must be stored without gaps',
+    )
+    replaceRetained(tx, block.number, compress)
+    writePacked(tx, packed)
+    status.olderBlocks += 1
+    rejoinRetained(tx, status, { number: block.number, parentHash: parent })
+    return status.chainFrom - status.olderBlocks
+  }
   return {
     head: () => status.heads.head,
     apply(fullFrame, staged) {
@@ -88,16 +93,8 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
       else undoByKeys(tx, status, trieKeys, context)
       return frame
     },
-    prepend(older) {
-      const { number } = older.block.header
-      assert(
-        number === status.chainFrom - status.olderBlocks - 1,
-        'backfilled blocks must be stored without gaps',
-      )
-      putBlock(sinkInto(tx), { ...older, ...WITHOUT_DELTA }, compress)
-      indexBlock(tx, number)
-      status.olderBlocks += 1
-    },
+    prepend: (older) => void prependRows(olderRows(older, compress)),
+    prependRows,
     setForks: (forks) => putForks(tx, forks),
     setBaseSnapshot: (snapshot) => setBaseSnapshot(tx, snapshot),
     sweep: (chunks, shouldContinue) => sweep(tx, { status, cache }, { chunks, shouldContinue }),
@@ -111,7 +108,7 @@ export function storeWriter(tx: WriteTx, status: Status, context: WriteContext):
     },
     restartAt(start) {
       assert(hasPartialState, 'only a partial-state store can be restarted at a newer block')
-      restartAt(tx, status, start)
+      restartAt(tx, status, { start, blockHistory: context.blockHistory })
     },
     setCatchingUpTo(number) {
       status.catchingUpTo = number

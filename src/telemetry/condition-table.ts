@@ -14,7 +14,7 @@ export interface Condition {
   readonly remedy: string
   /** `unready` makes `/ready` return 503, so that load balancers route to other members. */
   readonly ready: 'ready' | 'unready'
-  /** The log level of `message`. */
+  /** The log level of `message`. An `info` condition may last for ever, and raises no alert. */
   readonly level: 'error' | 'warn' | 'info'
 }
 
@@ -46,6 +46,14 @@ export const CONDITIONS = {
       'the replica cannot fetch state from before its feed: reads of that state need an execution client',
     resolved: 'the replica can fetch missing state',
     remedy: 'start the replica with --masters',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'replica/short-history': {
+    message: 'state history is shorter than configured: it has reached its size limit, or the disk is low',
+    resolved: 'state history is no longer limited by its size',
+    remedy:
+      'raise the size in --state-history and keep more than --min-free-disk free, or ask for fewer blocks',
     ready: 'ready',
     level: 'warn',
   },
@@ -112,6 +120,23 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'warn',
   },
+  'backfill/stalled': {
+    message: 'backfill is stalled: the execution client serves the older blocks',
+    resolved: 'backfill has resumed',
+    remedy:
+      "see the replica's log for the reason, such as an unreachable master or low disk space; it retries automatically",
+    ready: 'ready',
+    level: 'warn',
+  },
+  'backfill/pruned': {
+    message:
+      'backfill has stopped: the execution clients have pruned the older blocks, and no replica has them',
+    resolved: 'backfill has found a source of older blocks',
+    remedy:
+      'lower --block-history, or add a master whose execution client has these blocks; backfill then continues by itself',
+    ready: 'ready',
+    level: 'info',
+  },
   'feed/unreachable': {
     message: 'the feed is unreachable or rejects the connection: retrying',
     resolved: 'the feed is reachable again',
@@ -120,17 +145,18 @@ export const CONDITIONS = {
     level: 'warn',
   },
   'feed/silent': {
-    message: 'the feed is silent: no records from any master',
+    message: 'the feed responds, but has no new records',
     resolved: 'the feed is delivering records again',
-    remedy: 'check the masters, and the feed host or the brokers',
+    remedy: 'check that a master is running, and see its log for why it cannot append',
     ready: 'ready',
     level: 'warn',
   },
   'feed/stale': {
     message:
-      'the feed has been silent for longer than --stale-after: this replica is out of service until records arrive again',
-    resolved: 'the feed is delivering records steadily again: this replica is back in service',
-    remedy: 'check the masters, and the feed host or the brokers',
+      'no feed record has arrived for longer than --stale-after: this replica is not ready for direct requests until records arrive again',
+    resolved: 'the feed is delivering records steadily again: this replica is ready',
+    remedy:
+      'with feed/unreachable, check the feed host or the brokers, and the network; otherwise check the masters',
     ready: 'unready',
     level: 'error',
   },
@@ -199,15 +225,39 @@ export const CONDITIONS = {
     message: 'the gateway cannot obtain a read lease, so it cannot serve the head of its group',
     resolved: 'the gateway obtains read leases again',
     remedy:
-      'check the quorum of the control store, and that each gateway can reach the --group-listen address of the others. With --processes alone, check that the machine is not overloaded',
+      'check the quorum of the control store, and that each gateway can reach the advertised address (--listen, --advertise) of the others. With --processes alone, check that the machine is not overloaded',
     ready: 'unready',
     level: 'error',
+  },
+  'gateway/voters-gone': {
+    message: 'none of the gateways that may coordinate the group responds, and this one is not among them',
+    resolved: 'the gateway group has a coordinator again',
+    remedy:
+      'start one of the gateways that the log names, with the same --id. If all of them are gone for good, run drover switch --force',
+    ready: 'unready',
+    level: 'error',
+  },
+  'gateway/no-control-store': {
+    message:
+      'the gateway cannot reach the control store: without it, the group serves only as long as none of its gateways fails or restarts',
+    resolved: 'the gateway reaches the control store again',
+    remedy:
+      'check the quorum of the control store and the network to it, and restart no gateway until it is back',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'gateway/zero-length-leases': {
+    message:
+      'the gateway was late for two head switches within a minute, so each of its reads waits for a round trip to the coordinator',
+    resolved: 'the gateway obtains full read leases again',
+    remedy: 'check this machine for CPU saturation, and the network to the coordinator for packet loss',
+    ready: 'ready',
+    level: 'warn',
   },
   'gateway/no-masters': {
     message: 'the gateway has no masters: transactions and the reads that need an execution client fail',
     resolved: 'the gateway has a master',
-    remedy:
-      'list the link addresses of the masters in --masters or --members-file, or start a master with --join',
+    remedy: 'list the internal addresses of the masters in --masters, or start a master with --join',
     ready: 'ready',
     level: 'warn',
   },
@@ -257,7 +307,7 @@ export const CONDITIONS = {
   'master/client-unreachable': {
     message: 'the execution client is unreachable',
     resolved: 'the execution client is reachable again',
-    remedy: 'check the execution client and the --client address',
+    remedy: 'check the execution client, the network and the --client address',
     ready: 'unready',
     level: 'warn',
   },
@@ -357,6 +407,14 @@ export const CONDITIONS = {
     remedy: 'no action needed: replicas receive the new state with the next block that changes it',
     ready: 'ready',
     level: 'info',
+  },
+  'member/unreachable': {
+    message: 'another member cannot reach this process at its advertised address',
+    resolved: 'other members reach this process at its advertised address',
+    remedy:
+      'set --advertise to the address at which other machines reach the --listen port, and check port mappings and firewalls',
+    ready: 'ready',
+    level: 'warn',
   },
 } as const satisfies Readonly<Record<string, Condition>>
 

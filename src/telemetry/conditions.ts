@@ -12,6 +12,8 @@ export interface Conditions<C extends ConditionCode = ConditionCode> {
    * @param fields additional log fields, such as the reason. A `remedy` among them replaces the general one.
    */
   set(code: C, isActive: boolean, fields?: Fields): void
+  /** Clears a condition without logging a recovery, because another one now describes the problem better. */
+  withdraw(code: C): void
   has(code: C): boolean
   /** Returns the active conditions, in the order of `codes`. */
   all(): readonly C[]
@@ -44,6 +46,11 @@ export function createConditions<C extends ConditionCode>(
       gauge.set(isActive ? 1 : 0, { code })
       if (isActive) log[level](message, { code, ...fields, remedy: fields?.['remedy'] ?? remedy })
       else log.info(resolved, { code, ...fields })
+      changed?.(all())
+    },
+    withdraw(code) {
+      if (!active.delete(code)) return
+      gauge.set(0, { code })
       changed?.(all())
     },
     has: (code) => active.has(code),

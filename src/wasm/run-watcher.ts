@@ -29,7 +29,11 @@ export interface EnteredFrame {
 export interface ExitedFrame {
   readonly kind: 'success' | 'revert' | 'halt'
   readonly gasUsed: bigint
-  /** revm's name for the halt reason, or empty. The next fields describe where the frame stopped. */
+  /**
+   * revm's name for the halt reason, or geth's message for a write in a static call that fails on gas. After a success
+   * it is empty, or `CodeNotStored` if a creation could not pay for its code before Homestead. The next fields describe
+   * where the frame stopped.
+   */
   readonly reason: string
   readonly opcode: number
   readonly immediate: number
@@ -92,16 +96,35 @@ export interface RunWatcher {
     /** A log of the frame that has just exited. Polygon has one for a fee, and for a transfer that runs no code. */
     lateLog?(log: EvmLog): void
   }
+  /** What the instructions of the current frame use. Needs `frames`. */
+  readonly opcodes?: OpcodeWatcher
+  /** The input of each KECCAK256, also of one that fails. */
+  readonly preimage?: (hash: Uint8Array, preimage: Uint8Array) => void
   /** Reports touched accounts after the run, provided that the transaction was valid. */
   readonly touched?: { readonly hasCodes?: boolean; account(account: TouchedAccount): void }
   /** Parity's vmTrace as JSON text, in pieces of ASCII. */
   readonly operations?: { readonly hasCodes: boolean; text(piece: Uint8Array): void }
-  /** An instruction that lacks operands fails as in revm, which may report another failure than geth does. */
+  /**
+   * Frames end as in revm: an instruction that lacks operands may report another failure than in geth, and a
+   * creation reports only code that was stored.
+   */
   readonly hasRevmHalts?: boolean
   /** The sender pays no fees, and the beneficiary receives none. Only for Ethereum's fee rules. */
   readonly isFree?: boolean
   /** Each instruction, as JSON text. Cannot be combined with the other fields. */
   readonly steps?: StepWatcher
+}
+
+/** Receives what geth's erc7562Tracer records. An instruction counts even if it fails. */
+export interface OpcodeWatcher {
+  /** Adds to the executions of an opcode. A GAS does not count if a call, RETURN or REVERT follows it. */
+  count(opcode: number, times: number): void
+  /** An SLOAD with the value that it reads, or an SSTORE, TLOAD or TSTORE. */
+  slot(opcode: number, key: Uint8Array, value: Uint8Array): void
+  /** An EXTCODESIZE, EXTCODECOPY or EXTCODEHASH, unless RETURN or REVERT follows it, or ISZERO follows the first. */
+  codeAccess(address: Uint8Array): void
+  /** One of those three instructions or a call, with the size of the code at its address. */
+  codeSize(opcode: number, address: Uint8Array, bytes: number): void
 }
 
 /** Receives steps in the format of geth's struct logger (eth/tracers/logger), separated by commas. */
@@ -121,9 +144,12 @@ export interface StepWatcher {
 
 const EVENT_MASK = {
   frames: 1, touched: 2, codes: 4, steps: 8, memory: 16, stack: 32, storage: 64, returnData: 128, operations: 256,
-  operationCodes: 512, revmHalts: 1024, noFees: 2048,
+  operationCodes: 512, revmHalts: 1024, noFees: 2048, opcodes: 4096, preimages: 8192,
 } as const // biome-ignore format: one table
-const EVENT = { enter: 1, exit: 2, log: 3, account: 4, text: 5, lateLog: 6 } as const
+const EVENT = {
+  enter: 1, exit: 2, log: 3, account: 4, text: 5, lateLog: 6, opcodeCount: 7, slotAccess: 8, codeAccess: 9, codeSize: 10,
+  preimage: 11,
+} as const // biome-ignore format: one table
 const TOUCH = {
   named: 1, reached: 2, created: 4, destructed: 8, deployed: 16, deleted: 32, absentAfter: 128,
 } as const // biome-ignore format: one table
@@ -131,10 +157,10 @@ const ENDS = ['success', 'revert', 'halt'] as const
 
 /** Returns the bit mask of events that a watcher selects: the `kinds` argument of tracer.rs. */
 export function eventMaskOf(watcher: RunWatcher): number {
-  const { frames, touched, operations, steps, hasRevmHalts, isFree } = watcher
+  const { frames, opcodes, preimage, touched, operations, steps, hasRevmHalts, isFree } = watcher
   if (steps !== undefined) {
     assert(
-      (frames ?? touched ?? operations) === undefined,
+      (frames ?? preimage ?? touched ?? operations) === undefined,
       'a step watcher cannot be combined with other watchers',
     )
     return (
@@ -147,6 +173,8 @@ export function eventMaskOf(watcher: RunWatcher): number {
   }
   return (
     (frames ? EVENT_MASK.frames : 0) |
+    (opcodes ? EVENT_MASK.opcodes : 0) |
+    (preimage ? EVENT_MASK.preimages : 0) |
     (operations ? EVENT_MASK.operations : 0) |
     (operations?.hasCodes === true ? EVENT_MASK.operationCodes : 0) |
     (hasRevmHalts === true ? EVENT_MASK.revmHalts : 0) |
@@ -181,6 +209,21 @@ export function dispatchEvents(watcher: RunWatcher, record: Uint8Array): void {
       }
       case EVENT.text:
         watcher.operations?.text(r.sized())
+        break
+      case EVENT.opcodeCount:
+        watcher.opcodes?.count(r.u8(), Number(r.u64()))
+        break
+      case EVENT.slotAccess:
+        watcher.opcodes?.slot(r.u8(), r.bytes(32), r.bytes(32))
+        break
+      case EVENT.codeAccess:
+        watcher.opcodes?.codeAccess(r.bytes(20))
+        break
+      case EVENT.codeSize:
+        watcher.opcodes?.codeSize(r.u8(), r.bytes(20), r.u32())
+        break
+      case EVENT.preimage:
+        watcher.preimage?.(r.bytes(32), r.sized())
         break
       default:
         assert(kind === EVENT.account, 'unknown event kind from the WebAssembly module')

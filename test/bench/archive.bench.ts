@@ -16,17 +16,15 @@ import type { Bench, BenchOptions, BenchRow } from './bench.ts'
 import { createBlocks, type Profile } from './m1/blocks.ts'
 import { createMeters } from './m1/cpu.ts'
 import { genesis, preloadedStores, removeStores } from './m1/preload.ts'
+import { slotReads } from './m1/reads.ts'
 import { type BenchReplica, recordsOf, startReplica } from './m1/replica.ts'
-import { addressOf, createRandom, createWorld, slotKey, type World, zipf } from './m1/world.ts'
+import { createWorld, type World } from './m1/world.ts'
 
 /** A fortieth of profile M1. Results are per key, so many small blocks are enough. */
 const PROFILE: Profile = { transactions: 4, accounts: 12, slots: 24, logs: 10 }
 const SAMPLES = 50
 /** Height of a plot. */
 const PLOT_LINES = 8
-const READS = 20_000
-/** Reads per store snapshot. */
-const READS_PER_SNAPSHOT = 100
 const FINALITY_DEPTH = 64
 
 type Figure = 'anonymous_mb' | 'objects_mb' | 'block_us'
@@ -140,24 +138,6 @@ function reads(replica: BenchReplica, world: World, blocks: number): BenchRow[] 
   return rows
 
   function readAt(what: string, depthOf: (random: () => number) => number): BenchRow {
-    const random = createRandom(7)
-    const out = new Uint8Array(32)
-    const keys = Array.from({ length: READS }, () => {
-      const contract = zipf(random, world.contracts)
-      const slot = Math.floor(random() * (world.slotsOf[contract] as number))
-      return { address: addressOf(contract), key: slotKey(contract, slot), depth: depthOf(random) }
-    })
-    let found = 0
-    const before = process.threadCpuUsage()
-    for (let from = 0; from < READS; from += READS_PER_SNAPSHOT) {
-      const snapshot = replica.snapshot()
-      const head = snapshot.heads.head.number
-      for (const { address, key, depth } of keys.slice(from, from + READS_PER_SNAPSHOT))
-        found += snapshot.stateAt(head - depth).slot(address, key, out)
-      snapshot.release()
-    }
-    const { user, system } = process.threadCpuUsage(before)
-    if (found === 0) throw new Error('none of the generated slots was found in the store')
-    return { what, server: 'replica', us: Math.round((100 * (user + system)) / READS) / 100 }
+    return { what, server: 'replica', us: slotReads(replica, world)(depthOf) }
   }
 }

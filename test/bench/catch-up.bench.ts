@@ -4,7 +4,8 @@
  * The production code applies finalized blocks in large batches while a thread reads ahead, then applies the
  * most recent blocks with state history, and finally writes the log index. The baseline is the applier alone,
  * on the first of these blocks. Results are extrapolated to a day of 7,200 blocks; the number of blocks with
- * history does not depend on the distance. CPU time covers all threads of this process.
+ * history does not depend on the distance. The window is the default one, or
+ * 128 blocks with --quick. CPU time covers all threads of this process.
  *
  * Flags: --slots, --blocks, --feed embedded|kafka, --trie 1 for stores with a state trie, and --reader 0 to
  * disable the read-ahead thread.
@@ -17,6 +18,10 @@ import { reduceGcFrequency, createProcessMemory } from '#io/node/memory/memory.t
 import type { KeyValue } from '#io/storage/key-value.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import type { StartReader } from '#replica/sync/read-ahead/prepared-frame.ts'
+import type { Horizon } from '#lib/options.ts'
+import { parseHorizon } from '#cli/shared/options/units.ts'
+import { replicaOptions } from '#replica/rpc/options.ts'
+import { SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
 import { openStore } from '#store/open-store.ts'
 import { integerFlag, choiceFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
@@ -29,7 +34,7 @@ import { createWorld } from './m1/world.ts'
 import { FEEDS } from './publish-feed.ts'
 
 const DAY_BLOCKS = 7_200
-const HORIZON_BLOCKS = 128
+const HORIZON_BLOCKS = SHORTEST_WINDOW.blocks
 const FINALITY_DEPTH = 64
 
 export const bench: Bench = {
@@ -39,6 +44,9 @@ export const bench: Bench = {
   async run(options) {
     const slots = integerFlag(options.flags, 'slots', options.quick ? 500_000 : 10_000_000)
     const blocks = integerFlag(options.flags, 'blocks', options.quick ? 384 : 1_152, 2 * HORIZON_BLOCKS + 1)
+    const horizon = options.quick
+      ? SHORTEST_WINDOW
+      : (parseHorizon(replicaOptions.horizon.default) as Horizon)
     const kind = choiceFlag(options.flags, 'feed', FEEDS) ?? 'embedded'
     const trie = options.flags['trie'] === undefined ? undefined : 'trie'
     const { folder, paths } = await preloadedStores(slots, ['far', 'alone', 'root'], options.log, trie)
@@ -56,7 +64,11 @@ export const bench: Bench = {
         await rooted?.close()
         const startReader = options.flags['reader'] === '0' ? undefined : feed.startReader
         const log = await feed.open()
-        return await measure({ log, startReader }, paths as [string, string, string], { slots, blocks })
+        return await measure({ log, startReader }, paths as [string, string, string], {
+          slots,
+          blocks,
+          horizon,
+        })
       } finally {
         await feed.stop()
       }
@@ -98,9 +110,9 @@ async function timed(work: () => Promise<void> | void): Promise<Elapsed> {
 async function measure(
   { log, startReader }: { readonly log: RecordLog; readonly startReader: StartReader | undefined },
   [farPath, alonePath]: [string, string, string],
-  { slots, blocks }: { readonly slots: number; readonly blocks: number },
+  { slots, blocks, horizon }: { readonly slots: number; readonly blocks: number; readonly horizon: Horizon },
 ): Promise<{ rows: BenchRow[]; more: Record<string, number> }> {
-  const options = { horizon: { kind: 'blocks', blocks: HORIZON_BLOCKS }, compress: createZstd() } as const
+  const options = { horizon, compress: createZstd() }
   const far = openLmdb({ path: farPath, mode: 'writer', durable: false })
   const alone = openLmdb({ path: alonePath, mode: 'writer', durable: false })
   const replica = await startReplica(far, options, log, startReader)
@@ -115,9 +127,9 @@ async function measure(
   const one = await timed(() => slow.applyRemaining(HORIZON_BLOCKS))
   const aloneBlocks = slow.head()
   await Promise.all([far.close(), alone.close(), log.close()])
-  const day = (of: keyof Elapsed): number =>
-    (many[of] / batchedBlocks) * (DAY_BLOCKS - HORIZON_BLOCKS) +
-    (rest[of] / (blocks - batchedBlocks)) * HORIZON_BLOCKS
+  const day = (of: keyof Elapsed, withHistory = blocks - batchedBlocks): number =>
+    (many[of] / batchedBlocks) * (DAY_BLOCKS - withHistory) +
+    (rest[of] / (blocks - batchedBlocks)) * withHistory
   const row = (what: string, server: string, { seconds, cpuSeconds }: Elapsed, count: number): BenchRow => ({
     what,
     server,
@@ -135,6 +147,7 @@ async function measure(
     ],
     more: {
       seconds_per_day: Math.round(day('seconds')),
+      seconds_per_day_with_128_states: Math.round(day('seconds', HORIZON_BLOCKS)),
       cpu_seconds_per_day: Math.round(day('cpuSeconds')),
       indexed_cpu_seconds_per_day: Math.round(day('cpuSeconds') + (index.cpuSeconds / blocks) * DAY_BLOCKS),
       one_by_one_cpu_seconds_per_day: Math.round((one.cpuSeconds / aloneBlocks) * DAY_BLOCKS),

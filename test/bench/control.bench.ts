@@ -28,11 +28,8 @@ export const bench: Bench = {
     const { skip } = needs('etcd')
     if (skip !== undefined) exitWithError('bench control', skip)
     const seconds = integerFlag(flags, 'seconds', quick ? 1 : 2)
-    // Both use etcd's default election timeout, so that a busy machine does not trigger elections.
-    await using drover = await startControlRig('drover', { flags: ['--control-election-timeout=1s'] })
-    await using etcd = await startControlRig('etcd', {
-      flags: ['--election-timeout=1000', '--heartbeat-interval=100'],
-    })
+    await using drover = await startControlRig('drover')
+    await using etcd = await startControlRig('etcd')
     const load = startLoad({ core: 0 })
     const rows: BenchRow[] = []
     for (const [work, connections, at] of CASES) {

@@ -258,7 +258,7 @@ async function startOurs(source: Source, stops: Stops): Promise<ReadsServer[]> {
   const bare = new DroverProcess(
     'replica',
     ...['--id', 'r2', '--genesis', source.genesisFile, '--feed', `unix:${join(cluster.dir, 'feed.sock')}`],
-    ...['--datadir', join(cluster.dir, 'r2'), '--link', `unix:${join(cluster.dir, 'r2.sock')}`],
+    ...['--datadir', join(cluster.dir, 'r2'), '--listen', `unix:${join(cluster.dir, 'r2.sock')}`],
     ...['--port', String(barePort), '--cache-size', '0'],
   )
   stops.push(() => bare.stop())

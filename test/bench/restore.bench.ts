@@ -129,7 +129,7 @@ async function replicaIn(dir: string, id: string, ...more: readonly string[]) {
     data,
     '--port',
     `${port}`,
-    '--link',
+    '--listen',
     `unix:${data}.link`,
     '--feed',
     feedIn(dir),
@@ -223,10 +223,14 @@ async function writeSnapshot(dir: string, megabytes: number): Promise<void> {
     takenAtMs: Date.now(),
     hasPlainKeys: false,
     hot: [],
-    blocks: await writeBlocks({ point, read: (read) => inSnapshot(store, read) }, [], {
-      repository,
-      step: async () => {},
-    }),
+    blocks: await writeBlocks(
+      { point, read: (read) => inSnapshot(store, read) },
+      { before: [], start: -1 },
+      {
+        repository,
+        step: async () => {},
+      },
+    ),
     layers: [await repository.writeRun(mergeLayers([filler(megabytes), [[owner]]]), 'none')],
     joinPoint: await repository.put(encodeJoinPoint(point)),
   })

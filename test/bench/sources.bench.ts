@@ -1,6 +1,6 @@
 /**
  * What it costs to follow a chain without rules: the CPU time of master and node for each source of state changes,
- * and the share of a provider's requests that replicas still answer. docs/benchmarks.md describes the method.
+ * and the share of a provider's requests that replicas still answer. docs/reference/benchmarks.md describes the method.
  *
  *   --only NAME,…  `geth`, `amsterdam`, `large-state`, `reth` or `mix`
  *   --rounds N     measured rounds, at most 5

@@ -1,6 +1,6 @@
 /**
  * The benchmark of record: a provider's requests and full blocks on a state of 2.6 million accounts and slots,
- * beside geth. docs/benchmarks.md describes the method.
+ * beside geth. docs/reference/benchmarks.md describes the method.
  *
  *   --only NAME,…  `heads`, `latency`, `mix`, or kinds of requests (workload/requests.ts)
  *   --beside DIR   also measures the replica of another installed checkout

@@ -1,32 +1,27 @@
 /**
- * Chaos scenario: validates the files in deploy/, the Containerfile and the release artifacts, each with the
+ * Chaos scenario: validates the systemd units, the Containerfile and the release artifacts, each with the
  * real tool that consumes it. A check whose tools are not installed is reported as missing.
  */
 import { spawnSync } from 'node:child_process'
-import { globSync, mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { messageOf } from '#lib/fault.ts'
-import { anvilPath, ETCD } from '#test/support/prerequisites.ts'
 import { choiceFlag } from '#tools/flags.ts'
 import { ROOT } from '#tools/release/bundle.ts'
 import { buildAndStartImage } from './deploy/image.ts'
-import { applyManifests, runPods } from './deploy/kubernetes.ts'
 import { makeRelease } from './deploy/release.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 
 const CHECKS: Record<string, { programs: readonly string[]; run(dir: string): unknown }> = {
   systemd: { programs: ['systemd-analyze'], run: verifyUnits },
   image: { programs: ['buildah'], run: buildAndStartImage },
-  manifests: { programs: ['kube-apiserver', 'kubectl', ETCD], run: applyManifests },
   release: { programs: ['cargo'], run: makeRelease },
-  pods: { programs: [anvilPath() ?? 'anvil'], run: runPods },
 }
 
 export const scenario: ChaosScenario = {
   name: 'deploy',
-  summary:
-    'systemd verifies the units, buildah builds and starts the image, Kubernetes accepts the manifests',
+  summary: 'systemd verifies the units, buildah builds and starts the image, and a release is complete',
   flags: ['only'],
   missing(flags) {
     const lacks = selectedChecks(flags).map(([name]) => missingPrerequisites(name))
@@ -70,7 +65,8 @@ function missingPrerequisites(name: string): string[] {
  * failure.
  */
 function verifyUnits(): void {
-  const units = globSync(join(ROOT, 'deploy', 'systemd', '*.service'))
+  const names = ['drover', ...['master', 'replica', 'gateway'].map((role) => `drover@${role}`)]
+  const units = names.map((name) => join(ROOT, 'deploy', 'systemd', `${name}.service`))
   const { status, stderr } = spawnSync('systemd-analyze', ['verify', ...units], { encoding: 'utf8' })
-  if (status !== 0 || stderr.includes('drover-')) throw new Error(stderr)
+  if (status !== 0 || stderr.includes('drover')) throw new Error(stderr)
 }

@@ -40,11 +40,13 @@ const TRACERS: readonly object[] = [
   { tracer: 'flatCallTracer' },
   { tracer: 'prestateTracer', tracerConfig: { diffMode: true } },
   { tracer: '4byteTracer' },
+  { tracer: 'erc7562Tracer', tracerConfig: { withLog: true, ignoredOpcodes: [] } },
+  { tracer: 'keccak256PreimageTracer' },
   { tracer: 'muxTracer', tracerConfig: { callTracer: {}, prestateTracer: {} } },
 ]
 const SIGNATURES = Object.entries(METHODS).map(([method, entry]) => ({ method, ...signatureOf(entry) }))
 const RUNNING_CODE = SIGNATURES.filter(({ params }) =>
-  params.some(({ name }) => ['call', 'calls', 'simulation'].includes(name)),
+  params.some(({ name }) => ['bundles', 'call', 'calls', 'simulation'].includes(name)),
 )
 
 /** Value generators, looked up by parameter name and then by type. */
@@ -83,6 +85,7 @@ export function createHostileCalls(prng: Prng, hashes: readonly string[]): Hosti
     bytes,
     call,
     slot: quantity,
+    stateContext: () => ({ blockNumber: number(), transactionIndex: pick([-1, 0, 1, 1e15]) }),
     text: bytes,
     object: () => ({}),
     block: () => pick([number(), number(), hash(), { blockHash: hash(), requireCanonical: true }]),
@@ -96,6 +99,7 @@ export function createHostileCalls(prng: Prng, hashes: readonly string[]): Hosti
     types,
     options: () => pick(TRACERS),
     calls: () => [called(), called()].map((one) => [one, types()]),
+    bundles: () => [{ transactions: [called(), called()] }],
     simulation: () => ({ blockStateCalls: [{ calls: [called(), called()] }], traceTransfers: true }),
   })
   const fill = ({ method, params }: Signature & { method: string }, byName: Generators): HostileCall => ({
@@ -109,6 +113,7 @@ export function createHostileCalls(prng: Prng, hashes: readonly string[]): Hosti
   const bombs = {
     ...around(() => ({ from: HOLDERS[0], data: deployAndCall(pick(BOMBS)) })),
     block: () => 'latest',
+    stateContext: () => null,
   }
   return {
     any: () => fill(pick(SIGNATURES), ordinary),

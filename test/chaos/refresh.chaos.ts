@@ -4,6 +4,7 @@
  */
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
 import { messageOf } from '#lib/fault.ts'
 import { type ControlRig, startControlRig } from '#test/e2e/control/rig.ts'
 import { type AttachedRig, startAttachedRig } from '#test/e2e/geth/attached/rig.ts'
@@ -48,7 +49,7 @@ export const scenario: ChaosScenario = {
       ...['--stop', await shellCommandFor(([number]) => named(number).stop(), stack)],
     ]
     const refresh = [...words, '--ready', second.url]
-    const clients = startCallers(urls, rig)
+    const clients = startCallers(urls, rig, await oldReadsOf(rig))
     stack.defer(clients.stop)
     const kills = [await killedWhen(second.isRunning, ...refresh)]
     const { output } = await DroverProcess.run(...words, '--ready', first.url)
@@ -97,7 +98,7 @@ async function startGeneration(number: number, { socket }: AttachedRig, { dir, f
         ...own('r'),
         '--port',
         `${port}`,
-        '--link',
+        '--listen',
         replica,
         '--masters',
         master,
@@ -112,7 +113,7 @@ async function startGeneration(number: number, { socket }: AttachedRig, { dir, f
         ...own('m'),
         '--port',
         `${masterPort}`,
-        '--link',
+        '--listen',
         master,
         '--client',
         `ipc:${socket}`,
@@ -164,10 +165,26 @@ async function startGateways(
   return urls
 }
 
+type OldRead = readonly [method: string, params: readonly unknown[], expected: unknown]
+
+/** Returns reads of blocks from before both feeds, which the masters cache, with geth's results. */
+function oldReadsOf({ twin }: AttachedRig): Promise<OldRead[]> {
+  const calls = ['0x1', '0x2'].flatMap((number): [string, unknown[]][] => [
+    ['eth_getBlockByNumber', [number, true]],
+    ['eth_getBlockReceipts', [number]],
+    ['eth_getLogs', [{ fromBlock: '0x0', toBlock: number }]],
+  ])
+  return Promise.all(
+    calls.map(
+      async ([method, params]): Promise<OldRead> => [method, params, await result(twin, method, params)],
+    ),
+  )
+}
+
 /**
  * Starts the callers. Each head must be at least the highest one that any caller had seen before the request.
  */
-function startCallers(urls: readonly string[], { world }: AttachedRig) {
+function startCallers(urls: readonly string[], { world }: AttachedRig, oldReads: readonly OldRead[]) {
   const [violations, counts] = [[] as string[], { answers: 0, head: 0, headsBack: 0, failed: 0 }]
   let isOn = true
   const round = async (turn: number): Promise<void> => {
@@ -179,7 +196,10 @@ function startCallers(urls: readonly string[], { world }: AttachedRig) {
     if ((await request('eth_getBlockByNumber', head, false)) === null)
       violations.push(`block ${head} was served and is now unknown`)
     await request('eth_getBalance', world.holder(turn % world.holders), 'latest')
-    counts.answers += 3
+    const [method, params, expected] = oldReads[Math.floor(turn / urls.length) % oldReads.length] as OldRead
+    if (!isDeepStrictEqual(await request(method, ...params), expected))
+      violations.push(`${method} ${JSON.stringify(params)} differs from geth's`)
+    counts.answers += 4
   }
   const all = Array.from({ length: CLIENTS }, async (_, turn) => {
     while (isOn)

@@ -8,6 +8,7 @@ import { parseGenesis } from '#chain/fork/genesis-file.ts'
 import type { RlpItem } from '#chain/codec/rlp.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
 import { executeBlock } from '#evm/block/execute-block.ts'
+import type { Clock } from '#io/clock.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { silent } from '#io/logger.ts'
@@ -29,7 +30,7 @@ export interface ExecutedChain {
   /** Takes the newest blocks off the chain. */
   undo(blocks: number): void
   /** Creates an RPC handler at the current head. */
-  rpcHandler(): RpcHandler
+  rpcHandler(clock?: Clock): RpcHandler
 }
 
 /** Creates a chain that has only its genesis block. @param genesisText a genesis file in geth's format */
@@ -80,7 +81,7 @@ export function createExecutedChain(genesisText: string): ExecutedChain {
         head = writer.head()
       })
     },
-    rpcHandler() {
+    rpcHandler(clock = createClock()) {
       const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
       sharedStatus.setReady()
       sharedStatus.announce(head.number)
@@ -96,7 +97,7 @@ export function createExecutedChain(genesisText: string): ExecutedChain {
           store,
           sharedStatus,
           config,
-          clock: createClock(),
+          clock,
           log: silent,
           meter: createMeterRegistry(),
           onceChanged: () => () => {},

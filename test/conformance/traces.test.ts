@@ -10,7 +10,8 @@ import { decodeRlp } from '#chain/codec/rlp.ts'
 import { fromHex, fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { RpcHandler } from '#replica/rpc/batch/rpc-handler.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
-import { needs, testData } from '#test/support/prerequisites.ts'
+import { addon, withNewInstances } from '#test/support/evm-builds.ts'
+import { needs, testData, TRACER_VECTORS } from '#test/support/prerequisites.ts'
 import { firstDifference } from '#test/conformance/runner/compare.ts'
 import { readScenario } from '#test/conformance/runner/streams/scenario.ts'
 import { runTraces, traceFiles } from '#test/conformance/runner/traces.ts'
@@ -36,6 +37,22 @@ test('the tracers pass geth’s test vectors', needs('geth-traces'), () => {
   assert.deepEqual(failures, [])
   assert.ok(passed >= 56)
 })
+
+test(
+  'the tracers pass the vectors in geth’s module, in both builds of the EVM',
+  needs('tracer-vectors'),
+  () => {
+    // The others are for JavaScript tracers.
+    const files = traceFiles(TRACER_VECTORS).filter((file) => !file.includes('_legacy/'))
+    assert.ok(files.some((file) => file.startsWith('erc7562_tracer')))
+    for (const build of [undefined, addon])
+      withNewInstances(build, () =>
+        runTraces({ dir: TRACER_VECTORS, files }, (file, verdict) =>
+          assert.deepEqual(verdict, { kind: 'passed' }, file),
+        ),
+      )
+  },
+)
 
 for (const name of SCENARIOS)
   test(`debug_trace* matches geth: ${name}`, needs('geth-streams'), async (t) => {

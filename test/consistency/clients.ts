@@ -26,6 +26,8 @@ export interface ClientsOptions {
   readonly pauseMs?: number
   /** `fresh` opens a connection for each HTTP request. */
   readonly connections?: 'kept' | 'fresh'
+  /** Client `i` uses only URL `i` modulo their number, so that an endpoint that hangs holds up only its own clients. */
+  readonly isSticky?: boolean
   readonly record?: ((entry: Entry) => void) | undefined
 }
 
@@ -51,9 +53,12 @@ export class Clients {
           this.#take({ kind: 'notified', client: i, block: blockIn(header) as Block }),
       }
       const hasSocket = (i + 1) % WEB_SOCKET_EVERY === 0 && webSocketUrls.length > 0
+      const own = (all: readonly string[]) => (options.isSticky ? [all[i % all.length] as string] : all)
       return this.#run(
         i,
-        hasSocket ? overWebSocket(webSocketUrls, i, events) : overHttp(urls, i, options.connections),
+        hasSocket
+          ? overWebSocket(own(webSocketUrls), i, events)
+          : overHttp(own(urls), i, options.connections),
       )
     })
     this.#tasks = Promise.all([...clients, this.#keepAuditing()])
@@ -85,8 +90,12 @@ export class Clients {
       this.#take({ kind: 'sent', client })
       const response = await way.send(JSON.stringify(calls.length === 1 ? calls[0] : calls))
       const observations = observationsOf([response ?? []].flat() as JsonRpcResponse[], queries)
-      this.#take(observations ? { kind: 'answered', client, observations } : { kind: 'failed', client })
       if (!observations) this.failure = JSON.stringify(response)?.slice(0, 200) ?? 'the connection failed'
+      this.#take(
+        observations
+          ? { kind: 'answered', client, observations }
+          : { kind: 'failed', client, reason: this.failure },
+      )
       if (!observations || pauseMs) await sleep(pauseMs ?? RETRY_MS)
     }
     way.close()

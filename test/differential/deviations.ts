@@ -1,5 +1,5 @@
 /**
- * Intended differences between Drover and geth, by name. docs/errors.md describes each. Any other difference
+ * Intended differences between Drover and geth, by name. docs/reference/errors.md describes each. Any other difference
  * is a defect.
  */
 import { KNOWN_DIFFERENCES, type RpcReply } from '#rpc/dialect/known-differences.ts'
@@ -94,7 +94,7 @@ export const DEVIATIONS = {
     (PASS_THROUGH.has(method) && /cannot unmarshal number \d+e\d+ into/.test(geth.error?.message ?? '')) ||
     // Drover accepts the limit, and may then find that the transaction or the block is unknown.
     ((ours.error === undefined || / not found$/.test(ours.error.message ?? '')) &&
-      /cannot unmarshal number \d+e\d+ into .*TraceConfig/.test(geth.error?.message ?? '')) ||
+      /cannot unmarshal number \d+e\d+ into .*Tracer?Config/.test(geth.error?.message ?? '')) ||
     /cannot unmarshal number \d\S*e\S+ into/.test(ours.error?.message ?? ''),
   /** If a key is repeated, Drover only reads the last value. geth also checks the earlier ones. */
   'repeated-key': ({ request }) => someFields(request.params, hasRepeatedKey),

@@ -4,9 +4,10 @@
  */
 import { toHex } from '#lib/bytes.ts'
 import type { Prng } from '#lib/prng.ts'
-import { CLIENT_TRACERS } from '#rpc/pass-through/table.ts'
+import { CLIENT_TRACERS, REPLICA_TRACERS } from '#rpc/pass-through/table.ts'
 import type { Facts } from './facts.ts'
 import { Fields, fields, Raw } from './json-text.ts'
+import { drawTracedPrograms } from './traced-programs.ts'
 
 /** The sources that parameters are drawn from. */
 export interface DrawContext {
@@ -243,7 +244,11 @@ export const blockOverrides: Draw = (context) => {
   })
 }
 
-const TRACERS = ['callTracer', 'flatCallTracer', 'prestateTracer', '4byteTracer', 'noopTracer']
+type Tracers = readonly string[]
+const TRACERS: Tracers = REPLICA_TRACERS.filter((name) => name !== 'muxTracer')
+/** geth's versions of these are not robust, so they get only mined transactions and the contracts of traced-programs.ts. */
+const INSTRUCTION_TRACERS: Tracers = ['erc7562Tracer', 'keccak256PreimageTracer']
+const ANY_CODE_TRACERS = TRACERS.filter((name) => !INSTRUCTION_TRACERS.includes(name))
 const GETH_TRACERS = [...CLIENT_TRACERS].filter(([, { clients }]) => clients.includes('geth'))
 /** Their results depend on the steps, the call frames, the block, the state and the options. The last one throws. */
 const SCRIPTS = [
@@ -253,20 +258,22 @@ const SCRIPTS = [
   '{setup(config){this.config=JSON.parse(config)},fault(){},result(){return [this.config,2**60,"<&>"]}}',
   '{fault(){},result(){throw new Error("no result")}}',
 ]
-const FORWARDED_TRACERS = {
-  default: GETH_TRACERS.filter(([, { isJavaScript }]) => !isJavaScript).map(([name]) => name),
-  all: [...GETH_TRACERS.map(([name]) => name), ...SCRIPTS],
-}
+const FORWARDED_TRACERS = [...GETH_TRACERS.map(([name]) => name), ...SCRIPTS]
 const TRACER_OPTIONS = [
   'onlyTopCall', 'withLog', 'convertParityErrors', 'includePrecompiles', 'diffMode', 'disableCode', 'disableStorage', 'includeEmpty',
 ] // biome-ignore format: one table
-const tracerOptions: Draw = ({ prng }) =>
-  fields(Object.fromEntries(TRACER_OPTIONS.map((name) => [name, prng.chance(0.2) ? true : undefined])))
-const muxOptions: Draw = (context) =>
+/** Includes GAS, which cannot be ignored, and a quantity of more than one byte. */
+const ignoredOpcode: Draw = ({ prng }) => quantity(prng.pick([0, 0x20, 0x50, 0x54, 0x5a, 0x60, 0xf1, 0x155]))
+const tracerOptions: Draw = (context) =>
+  fields({
+    ...Object.fromEntries(TRACER_OPTIONS.map((name) => [name, context.prng.chance(0.2) ? true : undefined])),
+    ignoredOpcodes: sometimes(0.3, listOf(ignoredOpcode, 3))(context),
+  })
+const muxOptions = (context: DrawContext, tracers: Tracers): Fields =>
   new Fields(
-    TRACERS.filter(() => context.prng.chance(0.4)).map((name) => [name, tracerOptions(context)] as const),
+    tracers.filter(() => context.prng.chance(0.4)).map((name) => [name, tracerOptions(context)] as const),
   )
-const traceFields = (context: DrawContext): Readonly<Record<string, unknown>> => {
+const traceFields = (context: DrawContext, tracers: Tracers): Readonly<Record<string, unknown>> => {
   const { prng } = context
   const step = {
     disableStack: boolean,
@@ -277,33 +284,43 @@ const traceFields = (context: DrawContext): Readonly<Record<string, unknown>> =>
   const steps = Object.fromEntries(
     Object.entries(step).map(([name, draw]) => [name, sometimes(0.3, draw)(context)]),
   )
-  const { forwards } = context.facts
-  if (forwards !== undefined && prng.chance(forwards === 'all' ? 0.7 : 0.15))
-    return forwardedTracer(context, prng.pick(FORWARDED_TRACERS[forwards]))
+  if (context.facts.forwards === 'all' && prng.chance(0.7))
+    return nestedTracer(context, prng.pick(FORWARDED_TRACERS), ANY_CODE_TRACERS)
   if (prng.chance(0.4)) return { ...steps, limit: prng.chance(0.2) ? prng.between(-1, 5_000) : undefined }
-  if (prng.chance(0.15)) return { tracer: 'muxTracer', tracerConfig: muxOptions(context) }
-  return { tracer: prng.pick(TRACERS), tracerConfig: sometimes(0.7, tracerOptions)(context) }
+  if (prng.chance(0.15)) return { tracer: 'muxTracer', tracerConfig: muxOptions(context, tracers) }
+  return { tracer: prng.pick(tracers), tracerConfig: sometimes(0.7, tracerOptions)(context) }
 }
-/** Selects a tracer that only geth has, by itself or inside one or two levels of muxTracer. */
-const forwardedTracer = (context: DrawContext, tracer: string): Readonly<Record<string, unknown>> => {
+/** Selects a tracer by itself, or with some of `beside` inside one or two levels of muxTracer. */
+const nestedTracer = (
+  context: DrawContext,
+  tracer: string,
+  beside: Tracers,
+): Readonly<Record<string, unknown>> => {
   let selected = { tracer, tracerConfig: sometimes(0.5, tracerOptions)(context) }
   for (let depth = context.prng.pick([0, 0, 0, 1, 1, 2]); depth > 0; depth--) {
     const own = [selected.tracer, selected.tracerConfig ?? {}] as const
-    selected = {
-      tracer: 'muxTracer',
-      tracerConfig: new Fields([...(muxOptions(context) as Fields).entries, own]),
-    }
+    const others = muxOptions(context, beside).entries.filter(([name]) => name !== selected.tracer)
+    selected = { tracer: 'muxTracer', tracerConfig: new Fields([...others, own]) }
   }
   return selected
 }
-export const traceConfig: Draw = (context) => fields(traceFields(context))
+/** Generates the options for a trace of mined transactions. */
+export const traceConfig: Draw = (context) => fields(traceFields(context, TRACERS))
+/** Generates the options for a trace of any call, without overrides. */
+export const plainTraceCallConfig: Draw = (context) => fields(traceFields(context, ANY_CODE_TRACERS))
 export const traceCallConfig: Draw = (context) =>
   fields({
-    ...traceFields(context),
+    ...traceFields(context, ANY_CODE_TRACERS),
     stateOverrides: sometimes(0.3, stateOverrides)(context),
     blockOverrides: sometimes(0.2, blockOverrides)(context),
     txIndex: sometimes(0.1, index)(context),
   })
+/** Generates the parameters of a trace that follows single instructions, over contracts that are made for it. */
+export const instructionTrace = (context: DrawContext): readonly unknown[] => {
+  const { call, stateOverrides } = drawTracedPrograms(context)
+  const tracer = context.prng.chance(0.8) ? 'erc7562Tracer' : 'keccak256PreimageTracer'
+  return [call, 'latest', fields({ ...nestedTracer(context, tracer, TRACERS), stateOverrides })]
+}
 
 const topic: Draw = ({ prng, facts }) =>
   prng.chance(0.8) && facts.topics.length > 0 ? prng.pick(facts.topics) : toHex(prng.bytes(32))

@@ -1,6 +1,6 @@
 /**
  * Intended differences from op-geth, in addition to those from geth. op-geth 1.101702.3 is based on geth
- * 1.17.2, while Drover responds like 1.17.11 on every chain. docs/conformance.md describes each difference.
+ * 1.17.2, while Drover responds like 1.17.11 on every chain. docs/internals/conformance.md describes each difference.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { BLOCKS_PER_FORK, LAST_FORK_BLOCK } from '#test/e2e/chains/op-devnet.ts'
@@ -125,12 +125,14 @@ function stepsIn({ result }: RpcReply): Node[][] {
 const NO_CODE = /^0x(0{64}|c5d2460186f7233c927e7db2dcc703c0e500b653ca82273b7bfad8045d85a470)$/
 
 /**
- * Converts to op-geth's format: hex words in steps have no 0x prefix, and a diff omits empty code and its
- * hash.
+ * Converts to op-geth's format: hex words in steps have no 0x prefix, a diff omits empty code and its hash, and
+ * the logs of erc7562Tracer have no index.
  */
 function inOlderForm(node: Node): Node {
   const bare = (value: unknown): unknown => JSON.parse(JSON.stringify(value ?? null).replaceAll('"0x', '"'))
   if ('pc' in node) return { ...node, storage: bare(node['storage']), memory: bare(node['memory']) }
+  if ('usedOpcodes' in node && 'logs' in node)
+    return { ...node, logs: (node['logs'] as Node[]).map((log) => without(log, ['index'])) }
   if (NO_CODE.test(String(node['codeHash'])))
     return without(node, node['code'] === '0x' ? ['code', 'codeHash'] : ['codeHash'])
   if (!('post' in node)) return node

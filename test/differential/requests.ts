@@ -80,7 +80,7 @@ const METHODS: Readonly<Record<string, Shape>> = {
   debug_getRawHeader: { takes: [blockSelector] },
   debug_getRawReceipts: { takes: [blockSelector] },
   debug_getRawTransaction: { takes: [transaction] },
-  debug_traceCall: { takes: [draw.callObject, blockSelector, draw.traceCallConfig], required: 1, weight: 8 },
+  debug_traceCall: { takes: [draw.callObject, blockSelector, draw.traceCallConfig], required: 1, weight: 14 },
   debug_traceTransaction: { takes: [transaction, draw.traceConfig], required: 1, weight: 6 },
   debug_traceBlockByNumber: { takes: [numberOrTag, draw.traceConfig], required: 1, weight: 3 },
   debug_traceBlockByHash: { takes: [hash, draw.traceConfig], required: 1, weight: 3 },
@@ -132,6 +132,9 @@ export function randomRequest(context: DrawContext, only = ''): Request {
   const offered = NAMES.filter((name) => isOffered(name, context.facts))
   const names = offered.filter((name) => name.includes(only))
   const method = prng.pick(names.length === 0 ? offered : names)
+  // Never corrupted, because its tracers must get only the contracts that are made for them.
+  if (method === 'debug_traceCall' && prng.chance(0.3))
+    return { method, params: draw.instructionTrace(context) }
   const { takes, required = takes.length } = METHODS[method] as Shape
   const given = prng.chance(0.8) ? takes.length : prng.between(required, takes.length)
   // Most calls have no overrides.

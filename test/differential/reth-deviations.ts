@@ -115,6 +115,14 @@ export const RETH_DEVIATIONS = {
     /^debug_traceBlock/,
     (responses) => mayLackState(responses) && areEqualWithout((name) => name === 'result', responses),
   ),
+  /** reth had to trace the block, and lacks keccak256PreimageTracer, or erc7562Tracer inside muxTracer. */
+  'missing-tracer': fromReth(
+    /^debug_traceBlock/,
+    (responses) =>
+      mayLackState(responses) &&
+      responses.ours.error !== undefined &&
+      /"keccak256PreimageTracer"|"erc7562Tracer":/.test(jsonText(responses.request.params)),
+  ),
   /** reth rejects `gasPrice` together with blob fields, which geth accepts. */
   'blob-gas-price': fromReth(
     /./,

@@ -104,13 +104,25 @@ test('the same seed gives the same requests, and every request is valid JSON', (
   for (const text of texts) JSON.parse(text)
 })
 
-test('docs/conformance.md describes every named difference from op-geth', () => {
-  const page = readFileSync(new URL('../../docs/conformance.md', import.meta.url), 'utf8')
+test('a call is traced with the tracers of single instructions only if it runs the contracts made for them', () => {
+  const traces = Array.from({ length: 2_000 }, (_, i) =>
+    requestText(randomRequest({ prng: createPrng(`8/${i}`), facts }, 'debug_traceCall')),
+  ).filter((text) => /erc7562Tracer|keccak256PreimageTracer/.test(text))
+  assert.ok(traces.length > 100)
+  for (const text of traces) {
+    const [call, , { stateOverrides }] = JSON.parse(text).params
+    assert.match(Object.keys(stateOverrides).join(), /^0x(d1){20},0x(d2){20},0x(d3){20},0x(d7){20}$/)
+    assert.ok(call.to === undefined || call.to in stateOverrides, text)
+  }
+})
+
+test('docs/internals/conformance.md describes every named difference from op-geth', () => {
+  const page = readFileSync(new URL('../../docs/internals/conformance.md', import.meta.url), 'utf8')
   for (const name of Object.keys(OP_GETH_DEVIATIONS)) assert.ok(page.includes(`| \`${name}\` |`), name)
 })
 
-test('docs/errors.md describes every intended difference', () => {
-  const page = readFileSync(new URL('../../docs/errors.md', import.meta.url), 'utf8')
+test('docs/reference/differences-from-geth.md describes every intended difference', () => {
+  const page = readFileSync(new URL('../../docs/reference/differences-from-geth.md', import.meta.url), 'utf8')
   const ofEnvelopes = readEnvelopes().flatMap(({ deviation }) => deviation ?? [])
   for (const name of [...Object.keys(DEVIATIONS), ...ofEnvelopes])
     assert.ok(page.includes(`| \`${name}\` |`), name)

@@ -21,12 +21,29 @@ const PROGRAMS = {
   'memory that has no price': { code: '6501000000000051', gas: 1_000 },
   'returned data that is not there': { code: '60015f5f3e', gas: 1_000 },
   'init code that is too long': { code: '620400005f5ff0', gas: 4_000_000 },
-  'created code that is too long': { code: '65620060015ff35f526006601a5ff0', gas: 6_000_000 },
+  'created code that is too long': { code: '65620060015ff35f526006601a5ff0', gas: 5_500_000 },
+  'created code that is too long and cannot be paid': {
+    code: '65620060015ff35f526006601a5ff0',
+    gas: 300_000,
+  },
+  'created code that is too long and begins with 0xef': {
+    code: '6960ef5f53620200015ff35f52600a60165ff0',
+    gas: 400_000,
+  },
+  'returned data that is not there and cannot be paid': { code: '60405f5f3e', gas: 15 },
+  'a self-destruct that cannot pay for a cold account': { code: '61ffffff', gas: 5_400 },
   'a jump to no destination': { code: '600156', gas: 1_000 },
   'a cold load that cannot be paid': { code: '5f54', gas: 1_000 },
   'a store below the reentrancy sentry': { code: '60015f55', gas: 1_000 },
   'a store that earns a refund but cannot be paid': { code: '5f600155', gas: 2_400 },
   'a new slot that cannot be paid': { code: '60015f55', gas: 19_000 },
+  // In a static call, these fail in two ways at once.
+  'a store that lacks an operand': { code: '5f55', gas: 3_000 },
+  'a log that cannot be paid': { code: '60205fa0', gas: 500 },
+  'a log beyond 64 bits': { code: '60015f19a0', gas: 1_000 },
+  // erc7562Tracer counts these two for the caller.
+  'a code size that cannot be paid': { code: '61ffff3b', gas: 1_000 },
+  'a read of the gas that cannot be paid': { code: '5a', gas: 1 },
   // From Amsterdam on, the following ones cost or refill state gas.
   'a new slot that is cleared again': { code: '60015f555f5f55', gas: 400_000 },
   'a transfer to a new account': { code: '5f5f5f5f600161ffff5af1', gas: 400_000 },
@@ -35,10 +52,19 @@ const PROGRAMS = {
   'a self-destruct to a new account': { code: '61ffffff', gas: 400_000 },
 }
 
+const ERC7562_CONFIGS: readonly unknown[] = [
+  ...[null, [], 'a', { withLog: 1, ignoredOpcodes: ['1'] }, { ignoredOpcodes: [], IgnoredOpcodes: null }],
+  ...[null, 2 ** 40, 1.5, '3', true].map((stackTopItemsSize) => ({ stackTopItemsSize })),
+  ...[[], {}, '0x1', [1], [null], [''], ['0x'], ['0x01'], ['0x15f', '0x5a'], [`0x1${'0'.repeat(16)}`]].map(
+    (ignoredOpcodes) => ({ ignoredOpcodes }),
+  ),
+]
+
 export async function compareTraceEdges(urls: Urls): Promise<Judged> {
   const pair = createNodePair(urls, [])
   const cases = Object.entries(PROGRAMS).map(([name, program]) => ({ name, requests: tracesOf(program) }))
   cases.push({ name: 'the refund of an authorization', requests: [await authorizing()] })
+  cases.push({ name: 'the options of erc7562Tracer', requests: ERC7562_CONFIGS.map(configured) })
   const differences: string[] = []
   for (const { name, requests } of cases) {
     const outcome = await pair.compareBatch(requests, 'replica')
@@ -49,22 +75,28 @@ export async function compareTraceEdges(urls: Urls): Promise<Judged> {
 
 /**
  * Builds requests that run the program with this gas: in the outermost frame of a call and of a trace, and in
- * an inner frame.
+ * a static and an ordinary inner frame.
  */
 function tracesOf({ code, gas }: { readonly code: string; readonly gas: number }): Request[] {
-  const caller = `0x5f5f5f5f5f73${INNER.slice(2)}63${gas.toString(16).padStart(8, '0')}f1`
+  const operands = `5f5f5f5f73${INNER.slice(2)}63${gas.toString(16).padStart(8, '0')}`
+  const caller = `0x${operands}fa5f${operands}f1`
   const stateOverrides = {
     [OUTER]: { code: caller },
     [INNER]: { code: `0x${code}`, balance: '0x1', stateDiff: { [ONE]: ONE } },
   }
   const direct = { to: INNER, gas: `0x${(INTRINSIC_GAS + gas).toString(16)}` }
-  const traces = [direct, { to: OUTER, gas: '0x800000' }].flatMap((call) =>
-    ['callTracer', 'flatCallTracer', undefined].map((tracer) => ({
+  const traces = [direct, { to: OUTER, gas: '0xc00000' }].flatMap((call) =>
+    ['callTracer', 'flatCallTracer', 'erc7562Tracer', 'prestateTracer', undefined].map((tracer) => ({
       method: 'debug_traceCall',
-      params: [call, 'latest', { stateOverrides, tracer }],
+      params: [call, 'latest', { stateOverrides, tracer, tracerConfig: { includeEmpty: true } }],
     })),
   )
   return [{ method: 'eth_call', params: [direct, 'latest', stateOverrides] }, ...traces]
+}
+
+function configured(tracerConfig: unknown): Request {
+  const options = { tracer: 'erc7562Tracer', tracerConfig, stateOverrides: { [INNER]: { code: '0x5f5a50' } } }
+  return { method: 'debug_traceCall', params: [{ to: INNER }, 'latest', options] }
 }
 
 /** EIP-7702 refunds gas if the signer's account exists. */

@@ -104,7 +104,7 @@ export async function startCluster(options: {
     const link = `unix:${join(dir, `m${i}.sock`)}`
     operators.push(`http://127.0.0.1:${port}`)
     masterLinks.push(link)
-    const masterArgs = ['--id', `m${i}`, '--datadir', join(dir, `m${i}`), '--port', port, '--link', link]
+    const masterArgs = ['--id', `m${i}`, '--datadir', join(dir, `m${i}`), '--port', port, '--listen', link]
     const client = typeof options.client === 'string' ? options.client : options.client[i - 1]
     if (client === undefined) throw new Error(`m${i} has no execution client`)
     const chain = ['--client', client, ...fromGenesis, '--feed', feedAddress]
@@ -122,7 +122,7 @@ export async function startCluster(options: {
       ...[
         '--port',
         String(port),
-        '--link',
+        '--listen',
         link,
         '--state-history',
         String(options.horizon ?? 128),

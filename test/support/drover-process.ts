@@ -28,6 +28,7 @@ export class DroverProcess {
   #log = ''
   #procs: string | undefined
   #project = PROJECT
+  #more: readonly string[] = []
 
   constructor(...args: readonly string[]) {
     this.args = args
@@ -42,6 +43,12 @@ export class DroverProcess {
   /** Uses the source in another directory from the next start on. */
   from(project: string): this {
     this.#project = project
+    return this
+  }
+
+  /** Adds arguments from the next start on, in place of those of an earlier call. */
+  withArgs(...more: readonly string[]): this {
+    this.#more = more
     return this
   }
 
@@ -62,7 +69,7 @@ export class DroverProcess {
   /** Starts the process, and resolves with its "ready" message. Rejects with its log if it exits first. */
   async start(readyMs = READY_MS): Promise<Record<string, unknown>> {
     const { promise, resolve, reject } = Promise.withResolvers<Record<string, unknown>>()
-    const words = [process.execPath, ...commandLine(this.#project, this.args)]
+    const words = [process.execPath, ...commandLine([...this.args, ...this.#more], this.#project)]
     // The process must join the cgroup before it starts Node: memory allocated earlier would not count, and
     // Node reads the limit at startup.
     const enter = ['/bin/sh', '-c', 'echo $$ > "$0"; exec "$@"', this.#procs ?? '']
@@ -117,7 +124,7 @@ export class DroverProcess {
     this.#child?.disconnect()
   }
 
-  /** Sends a signal that the process survives. Only a gateway with --members-file survives SIGHUP. */
+  /** Sends a signal that the process survives. Only `drover run` survives SIGHUP. */
   signal(signal: 'SIGSTOP' | 'SIGCONT' | 'SIGHUP'): void {
     this.#child?.kill(signal)
   }
@@ -152,7 +159,7 @@ export class DroverProcess {
 
   /** Like `run`, with the source in another directory. */
   static async runFrom(project: string, ...args: readonly string[]): Promise<ExitResult> {
-    const child = spawn(process.execPath, commandLine(project, args), { stdio: ['ignore', 'pipe', 'pipe'] })
+    const child = spawn(process.execPath, commandLine(args, project), { stdio: ['ignore', 'pipe', 'pipe'] })
     let output = ''
     child.stdout.on('data', (bytes: Buffer) => (output += bytes.toString()))
     child.stderr.on('data', (bytes: Buffer) => (output += bytes.toString()))
@@ -163,7 +170,8 @@ export class DroverProcess {
   }
 }
 
-function commandLine(project: string, args: readonly string[]): string[] {
+/** Returns the arguments with which Node runs a drover command. */
+export function commandLine(args: readonly string[], project = PROJECT): string[] {
   const [bundle, source] = [join(project, 'dist', 'main.js'), join(project, 'src', 'cli', 'main.ts')]
   // A clone of another release runs from its sources, because its bundle may be stale.
   const isBundled = process.env['TEST_DROVER_MAIN'] === bundle || !existsSync(source)

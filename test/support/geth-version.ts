@@ -5,7 +5,8 @@ import { spawnSync } from 'node:child_process'
 export const GETH_VERSION = '1.17.11'
 /** The release that one test replaces under a running cluster. Its configs have no `eip170Block` yet. */
 export const OLD_GETH_VERSION = '1.17.8'
-export const GETH_PACKAGE = 'github.com/ethereum/go-ethereum/cmd/geth'
+export const GETH_MODULE = 'github.com/ethereum/go-ethereum'
+export const GETH_PACKAGE = `${GETH_MODULE}/cmd/geth`
 
 /** Returns the release of a geth binary, such as `1.17.11`, or undefined if it does not run. */
 export function gethVersionOf(program: string): string | undefined {

@@ -30,17 +30,21 @@ interface BrokerAddress {
   readonly id: number
   readonly port: number
   readonly controllerPort: number
+  /** A simulated host to run on (test/chaos/hosts/host.ts). Default: this machine, on loopback. */
+  readonly host?: { readonly name: string; command(words: readonly string[]): [string, ...string[]] }
 }
 
 export class KafkaBroker {
   readonly address: string
   readonly #dir: string
+  readonly #host: BrokerAddress['host']
   #child: ChildProcess | undefined
 
   constructor(dir: string, endpoint: BrokerAddress, all: readonly BrokerAddress[], options: BrokerOptions) {
     this.#dir = dir
+    this.#host = endpoint.host
     process.once('exit', () => this.#child?.kill('SIGKILL')) // a test that dies or fails leaves no broker behind
-    this.address = `127.0.0.1:${endpoint.port}`
+    this.address = `${hostOf(endpoint)}:${endpoint.port}`
     mkdirSync(dir, { recursive: true })
     const settings = { ...settingsOf(dir, endpoint, all, options.listeners ?? []), ...options.settings }
     const lines = Object.entries(settings).map(([name, value]) => `${name}=${value}`)
@@ -60,14 +64,13 @@ export class KafkaBroker {
     const log = openSync(this.#log, 'a')
     const logging = ['defaultLogLevel=warn', 'log.kafka.server.KafkaRaftServer=info']
     this.#child = spawn(
-      'java',
-      [
+      ...this.#java([
         `-Xmx${HEAP_MB}m`,
         ...logging.map((one) => `-Dorg.slf4j.simpleLogger.${one}`),
         ...javaOptions(),
         'kafka.Kafka',
         this.#properties,
-      ],
+      ]),
       { stdio: ['ignore', log, log] },
     )
     const child = this.#child
@@ -103,7 +106,7 @@ export class KafkaBroker {
       this.address,
       ...args,
     ]
-    const { status, stderr, stdout } = spawnSync('java', words, { encoding: 'utf8' })
+    const { status, stderr, stdout } = spawnSync(...this.#java(words), { encoding: 'utf8' })
     if (status !== 0) throw new Error(`${name} ${args.join(' ')}: ${stderr}${stdout}`)
   }
 
@@ -113,6 +116,13 @@ export class KafkaBroker {
 
   resume(): void {
     this.#child?.kill('SIGCONT')
+  }
+
+  #java(words: readonly string[]): [program: string, args: readonly string[]] {
+    if (this.#host === undefined) return ['java', words]
+    // A host may get a new address, and the JVM would cache the old one for 30 s.
+    const [program, ...args] = this.#host.command(['java', '-Dsun.net.inetaddr.ttl=1', ...words])
+    return [program, args]
   }
 
   get #properties(): string {
@@ -160,6 +170,10 @@ export async function makeBrokers(
   }
 }
 
+function hostOf({ host }: BrokerAddress): string {
+  return host?.name ?? '127.0.0.1'
+}
+
 function javaOptions(): string[] {
   if (!existsSync(KAFKA_LIBS)) throw new Error('Kafka is not installed: npm run setup:peers')
   // Tests are too short for the JVM's optimizing compiler to pay off, and bytecode verification takes a
@@ -174,14 +188,18 @@ function settingsOf(
   all: readonly BrokerAddress[],
   more: readonly string[],
 ): Record<string, string> {
-  const open = [`PLAINTEXT://127.0.0.1:${endpoint.port}`, ...more]
+  const bound = endpoint.host === undefined ? '127.0.0.1' : ''
+  const [plain, controller] = [
+    `PLAINTEXT://${bound}:${endpoint.port}`,
+    `CONTROLLER://${bound}:${endpoint.controllerPort}`,
+  ]
   const copies = String(Math.min(3, all.length))
   return {
     'process.roles': 'broker,controller',
     'node.id': String(endpoint.id),
-    'controller.quorum.voters': all.map((one) => `${one.id}@127.0.0.1:${one.controllerPort}`).join(','),
-    listeners: [...open, `CONTROLLER://127.0.0.1:${endpoint.controllerPort}`].join(','),
-    'advertised.listeners': open.join(','),
+    'controller.quorum.voters': all.map((one) => `${one.id}@${hostOf(one)}:${one.controllerPort}`).join(','),
+    listeners: [plain, ...more, controller].join(','),
+    'advertised.listeners': [`PLAINTEXT://${hostOf(endpoint)}:${endpoint.port}`, ...more].join(','),
     'controller.listener.names': 'CONTROLLER',
     'inter.broker.listener.name': 'PLAINTEXT',
     'listener.security.protocol.map': 'CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT',

@@ -11,21 +11,23 @@ import { GETH_VERSION, gethVersionOf } from './geth-version.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 
-/** The directory of external test data, with one subdirectory per suite (docs/testing.md). */
+/** The directory of external test data, with one subdirectory per suite (docs/internals/testing.md). */
 export const TEST_DATA = process.env['DROVER_TEST_DATA']
   ? resolve(process.env['DROVER_TEST_DATA'])
   : undefined
 export const KAFKA_LIBS = join(root, '.peers', 'kafka')
+export const KUBERNETES = join(root, '.peers', 'kubernetes')
 export const LIBRARIES = join(root, '.peers', 'libraries')
 export const PROGRAMS = join(root, '.peers', 'programs')
 export const OP_STACK = join(root, '.peers', 'op-stack')
 export const WORKLOAD_BEDS = join(root, '.peers', 'workload')
+export const TRACER_VECTORS = join(root, '.peers', 'tracer-vectors', GETH_VERSION)
 export const ETCD = join(root, '.peers', 'bin', 'etcd')
 export const OP_REVM = join(root, '.peers', 'bin', 'op-revm-oracle')
 export const VERSITYGW = join(root, '.peers', 'bin', 'versitygw')
 export const GETH = process.env['GETH'] ?? join(root, '.peers', 'bin', 'geth')
 export const OLD_GETH = process.env['OLD_GETH'] ?? join(root, '.peers', 'old', 'geth')
-/** A reth binary. No registry has one, so most tests that can use it fall back to a stand-in (docs/testing.md). */
+/** A reth binary. No registry has one, so most tests that can use it fall back to a stand-in (docs/internals/testing.md). */
 export const RETH = process.env['DROVER_RETH'] ? resolve(process.env['DROVER_RETH']) : undefined
 
 const SUITES = [
@@ -60,6 +62,7 @@ export function anvilPath(): string | undefined {
 const isInstalled: Record<Program, () => boolean> = {
   geth: () => existsSync(GETH),
   'old-geth': () => existsSync(OLD_GETH),
+  'tracer-vectors': () => existsSync(join(TRACER_VECTORS, '.done')),
   'reth-binary': () => RETH !== undefined && existsSync(RETH),
   'op-geth': () => existsSync(join(OP_STACK, '.done')),
   'op-revm': () => existsSync(OP_REVM),
@@ -67,6 +70,7 @@ const isInstalled: Record<Program, () => boolean> = {
   etcd: () => existsSync(ETCD),
   anvil: () => anvilPath() !== undefined,
   kafka: () => existsSync(join(KAFKA_LIBS, '.done')),
+  kubernetes: () => existsSync(join(KUBERNETES, '.done')),
   libraries: () => existsSync(join(LIBRARIES, '.done')),
   programs: () => existsSync(join(PROGRAMS, '.done')),
   chromium: () => chromiumPath() !== undefined,
@@ -77,15 +81,17 @@ const isInstalled: Record<Program, () => boolean> = {
 const remedy: Record<Program, string> = {
   geth: 'geth is not installed: npm run setup:peers',
   'old-geth': 'the older geth is not installed: npm run setup:peers -- --old-geth',
-  'reth-binary': 'DROVER_RETH does not name a reth binary: see docs/testing.md',
+  'tracer-vectors': 'geth’s tracer vectors are not installed: npm run setup:peers',
+  'reth-binary': 'DROVER_RETH does not name a reth binary: see docs/internals/testing.md',
   'op-geth': 'op-geth is not installed: npm run setup:peers -- --op-stack',
   'op-revm': 'op-revm is not installed: npm run setup:peers -- --op-revm',
   s3: 'versitygw is not installed: npm run setup:peers -- --s3',
   etcd: 'etcd is not installed: npm run setup:peers',
   anvil: 'anvil has no package for this platform',
   kafka: 'Kafka is not installed: npm run setup:peers',
+  kubernetes: 'Kubernetes, Helm and Compose are not installed: npm run setup:peers -- --kubernetes',
   libraries: 'web3.js, web3.py, cast and ponder are not installed: npm run setup:peers -- --libraries',
-  programs: 'forge, a bundler and three indexers are not installed: npm run test:programs',
+  programs: 'forge, Hardhat and the other real programs are not installed: npm run test:programs',
   chromium: 'Chromium is not installed: apt-get install chromium, or set CHROMIUM to its path',
   haproxy: 'HAProxy is not installed: apt-get install haproxy',
   openssl: 'openssl is not installed',
@@ -97,11 +103,13 @@ export type Need = Program | Suite
 type Program =
   | 'geth'
   | 'old-geth'
+  | 'tracer-vectors'
   | 'reth-binary'
   | 'op-geth'
   | 'op-revm'
   | 'anvil'
   | 'kafka'
+  | 'kubernetes'
   | 'etcd'
   | 's3'
   | 'libraries'
@@ -150,7 +158,7 @@ function isSuite(need: Need): need is Suite {
 function remedies(missing: readonly Need[]): string {
   const messages = missing.map((need) => {
     if (!isSuite(need)) return remedy[need]
-    return `${TEST_DATA === undefined ? 'DROVER_TEST_DATA is not set' : `${testData(need)} does not exist`}: see docs/testing.md`
+    return `${TEST_DATA === undefined ? 'DROVER_TEST_DATA is not set' : `${testData(need)} does not exist`}: see docs/internals/testing.md`
   })
   return [...new Set(messages)].join('; ')
 }

@@ -7,6 +7,6 @@ export function sized<T>(reduced: T, full: T): T {
 
 /**
  * Options for node:test that skip an expensive test without `--full`. Its feature must also have a cheaper
- * test (docs/simulation.md).
+ * test (docs/internals/simulation.md).
  */
 export const FULL_SIZE_ONLY: { skip?: string } = sized({ skip: 'only runs with --full' }, {})

@@ -1,4 +1,4 @@
-/** The simulation studies of docs/gossip.md. Each returns the rows of its table. */
+/** The simulation studies of docs/internals/gossip.md. Each returns the rows of its table. */
 import assert from 'node:assert/strict'
 import { createPrng } from '#lib/prng.ts'
 import { PEER_OPTIONS } from '#gossip/hyparview/messages.ts'

@@ -1,6 +1,7 @@
 /**
  * Prometheus alert rules. Each problem that the dashboard reports (dashboard/problems.ts) and each health condition
- * (telemetry/condition-table.ts) has an alert with the same wording. A few more alerts cover what neither shows.
+ * (telemetry/condition-table.ts) that is a warning or an error has an alert with the same wording. A few more alerts cover
+ * what neither shows.
  */
 import { CONDITIONS, type ConditionCode } from '#telemetry/condition-table.ts'
 import {
@@ -107,6 +108,11 @@ const RULES = {
     expression: `${byCluster('min', condition('replica', 'head/stale'))} == 1 unless on (cluster) ${byCluster('max', condition('replica', 'chain/stalled'))} == 1`,
     for: '1m',
   },
+  unreachable: {
+    name: 'DroverPeerUnreachable',
+    expression: 'sum by (cluster, job, instance) (drover_peers_unreachable) > 0',
+    for: '1m',
+  },
   replicaDown: {
     name: 'DroverReplicaDown',
     expression: `${up('replica')} == 0`,
@@ -133,7 +139,21 @@ const RULES = {
     expression: `${condition('replica', 'state-sync/no-source')} == 1`,
     for: '5m',
   },
-} as const satisfies Readonly<Record<Exclude<Problem, 'impaired' | 'allImpaired'>, Rule>>
+} as const satisfies Readonly<Record<Exclude<Problem, CoveredProblem>, Rule>>
+
+/** The alerts for conditions, for one gateway and for unreachable peers already fire with these problems. */
+type CoveredProblem =
+  | 'impaired'
+  | 'allImpaired'
+  | 'gatewayRefuses'
+  | 'gatewayDegraded'
+  | 'oneGatewayDown'
+  | 'noMasterReachable'
+  | 'hostLost'
+  | 'noQuorum'
+  | 'gatewayLags'
+  | 'masterStarts'
+  | 'missing'
 
 /** Other alerts already cover these conditions. */
 const COVERED: readonly ConditionCode[] = [
@@ -147,7 +167,7 @@ const COVERED: readonly ConditionCode[] = [
   'feed/disputed',
   'fork/no-rules',
 ]
-const CONDITION_FOR = { error: '15s', warn: '5m', info: '15m' } as const
+const CONDITION_FOR = { error: '15s', warn: '5m' } as const
 
 const NUMBER = '{{ . | first | value | printf "%.0f" }}'
 
@@ -184,8 +204,9 @@ export function alerts(figures: Partial<ProblemValues> = {}): readonly Alert[] {
 
 function conditionAlerts(who: string): readonly Alert[] {
   const codes = (Object.keys(CONDITIONS) as ConditionCode[]).filter((code) => !COVERED.includes(code))
-  return codes.map((code) => {
+  return codes.flatMap((code): Alert | [] => {
     const { message, remedy, level } = CONDITIONS[code]
+    if (level === 'info') return []
     const expressions = rolesWith(code).map((role) => `${condition(role, code)} == 1`)
     return {
       name: alertName(code),

@@ -7,6 +7,7 @@ import type { Metric } from './metrics.ts'
 
 const COLUMNS = 24
 const HEIGHT = 7
+const KEYS_SHOWN = 20
 const REQUESTS = 'drover_gateway_requests_total'
 const LATENCY = 'drover_gateway_request_duration_seconds'
 const CALLS = 'drover_gateway_calls_total'
@@ -18,7 +19,8 @@ const SELECTED = `${IN_CLUSTER}, instance=~"$instance"`
 
 /** The title of each row, and the names of the metrics that it shows. */
 const ROWS: readonly (readonly [title: string, names: RegExp])[] = [
-  ['Gateways', /^drover_gateway_/],
+  ['Gateways', /^drover_gateway_(?!key_)/],
+  ['API keys', /^drover_gateway_key_/],
   ['Retryable errors', /^drover_rpc_/],
   ['Replicas', /^drover_replica_/],
   ['Masters', /^drover_master_/],
@@ -27,7 +29,7 @@ const ROWS: readonly (readonly [title: string, names: RegExp])[] = [
   ['Control store', /^drover_control_/],
   ['WebSockets and subscriptions', /^drover_(websocket|subscription)_/],
   ['Gossip', /^drover_gossip_/],
-  ['Processes', /^drover_(build|datadir|thread|tracing)_/],
+  ['Processes', /^drover_(build|datadir|peers|thread|tracing)_/],
   ['Memory', /^drover_memory_/],
 ]
 
@@ -157,7 +159,7 @@ function overviewStats(): readonly Panel[] {
 
 const LOCAL_SOURCES = ', source=~"gateway|cache|replica"'
 
-/** Builds the rate of the reads that were served, by the definition in docs/dashboard.md. */
+/** Builds the rate of the reads that were served, by the definition in docs/operations/dashboard.md. */
 function servedReads(matchers: string): string {
   const reads = `${IN_CLUSTER}, method!~".*_send.*Transaction.*"${matchers}`
   const unserved = `sum(rate(${CALL_ERRORS}{${reads}, code=~"-32005|-32002|-32603"}[$__rate_interval]))`
@@ -228,10 +230,12 @@ function runtimeCharts(): readonly Panel[] {
   ]
 }
 
-/** Plots a gauge as it is, a counter as a rate, and a histogram as p50 and p99. */
+/** Plots a gauge as it is, a counter as a rate, and a histogram as p50 and p99. Keys are summed over the gateways. */
 function metricPanel({ name, kind, help, labels }: Metric): Panel {
   const [title = help] = help.split(/[,:.]/)
-  const legend = ['instance', ...Object.keys(labels)].map((label) => `{{${label}}}`).join(' ')
+  const names = Object.keys(labels)
+  const isByKey = names.includes('key')
+  const legend = (isByKey ? names : ['instance', ...names]).map((label) => `{{${label}}}`).join(' ')
   const unit = unitOf(name)
   const panel = (lines: readonly Line[], shownIn: string): Panel => ({
     ...chart(title, lines, shownIn),
@@ -244,7 +248,8 @@ function metricPanel({ name, kind, help, labels }: Metric): Panel {
       unit,
     )
   const rate = `rate(${name}{${SELECTED}}[$__rate_interval])`
-  return panel([[rate, legend]], unit === 'bytes' ? 'Bps' : unit === 's' ? 'none' : 'cps')
+  const shown = isByKey ? `topk(${KEYS_SHOWN}, sum by (${names.join(', ')}) (${rate}))` : rate
+  return panel([[shown, legend]], unit === 'bytes' ? 'Bps' : unit === 's' ? 'none' : 'cps')
 }
 
 function unitOf(name: string): string {

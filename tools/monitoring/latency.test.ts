@@ -46,7 +46,11 @@ function observeGatewayCalls(meter: MeterRegistry): Observe {
   const metrics = new CallMetrics(meter)
   let calls = 0
   return (seconds) =>
-    metrics.record('eth_call', { origin: { source: calls++ % 2 ? 'cache' : 'replica' } }, 0, 1_000 * seconds)
+    metrics.record(
+      'eth_call',
+      { origin: { source: calls++ % 2 ? 'cache' : 'replica' } },
+      { startMs: 0, endMs: 1_000 * seconds },
+    )
 }
 
 /** Log-uniform latencies, in clusters of equal values: those are the worst case for interpolation. */

@@ -3,6 +3,7 @@ import { globSync, readFileSync } from 'node:fs'
 import type { ConditionCode } from '#telemetry/condition-table.ts'
 import { REPLICA_CONDITIONS } from '#replica/sync/metrics.ts'
 import { GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
+import { GOSSIP_CONDITIONS } from '#gossip/metrics.ts'
 import { MASTER_CONDITIONS } from '#master/metrics.ts'
 
 export interface Metric {
@@ -13,12 +14,13 @@ export interface Metric {
   readonly labels: Readonly<Record<string, readonly string[]>>
 }
 
-export type Role = 'replica' | 'master' | 'gateway'
+export type Role = 'replica' | 'master' | 'gateway' | 'gossip'
 
 const ROLE_CONDITIONS: Readonly<Record<Role, readonly ConditionCode[]>> = {
   replica: REPLICA_CONDITIONS,
   master: MASTER_CONDITIONS,
   gateway: GATEWAY_CONDITIONS,
+  gossip: GOSSIP_CONDITIONS,
 }
 
 /** Lists the roles whose `drover_<role>_condition` gauge reports this condition. */
@@ -28,7 +30,11 @@ export function rolesWith(code: string): readonly Role[] {
 }
 
 const DECLARATION =
-  /\.(counter|gauge|additiveGauge|histogram)\(\s*'(drover_[^']+)',\s*(['"`])((?:(?!\3).)*)\3(?:,\s*[A-Z_]+)?(?:,\s*\{([^}]*)\})?/g
+  /\.(counter|collectedCounter|gauge|additiveGauge|histogram)\(\s*'(drover_[^']+)',\s*(['"`])((?:(?!\3).)*)\3(?:,\s*[A-Z_]+)?(?:,\s*\{([^}]*)\})?/g
+const KINDS: Readonly<Record<string, Metric['kind']>> = {
+  additiveGauge: 'gauge',
+  collectedCounter: 'counter',
+}
 const LABEL = /(\w+): (?:\[((?:\s*'[^']*',?)+)\s*\])?/g
 const EXCLUDED = /\.(test|contract)\.ts$|\/testing\/|\/gen\//
 
@@ -37,11 +43,11 @@ export function declaredMetrics(): readonly Metric[] {
   const files = globSync('src/**/*.ts').filter((file) => !EXCLUDED.test(file))
   const found = files.flatMap((file) =>
     [...readFileSync(file, 'utf8').matchAll(DECLARATION)].map(
-      ([, kind, name = '', , help = '', labels = '']): readonly [string, Metric] => [
+      ([, kind = '', name = '', , help = '', labels = '']): readonly [string, Metric] => [
         name,
         {
           name,
-          kind: (kind === 'additiveGauge' ? 'gauge' : kind) as Metric['kind'],
+          kind: KINDS[kind] ?? (kind as Metric['kind']),
           help,
           labels: labelsIn(labels),
         },

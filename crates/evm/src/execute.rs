@@ -15,7 +15,7 @@ use crate::{
     precompiles::Precompiles,
     rules::{run_transaction, system_calls, Chain, Progress, Run},
     touched::sorted,
-    tracer::{TraceOptions, Tracer, NO_FEES, OPERATIONS, REVM_HALTS, STEPS},
+    tracer::{TraceOptions, Tracer, NO_FEES, OPCODES, OPERATIONS, PREIMAGES, REVM_HALTS, STEPS},
 };
 use alloy_rlp::encode_list;
 use core::mem::take;
@@ -84,7 +84,7 @@ pub extern "C-unwind" fn set_env(length: usize) -> i32 {
     let Ok(environment) = read_environment(input(length)) else { return Status::Malformed as i32 };
     let slot = instance().call.get();
     if !slot.as_mut().is_some_and(|evm| reconfigure(evm, &environment)) {
-        *slot = Some(build(HostDb, environment.clone()));
+        *slot = Some(build(HostDb { spec: environment.cfg.spec }, environment.clone()));
     }
     *instance().environment.get() = Some(environment);
     Status::Success as i32
@@ -98,7 +98,7 @@ pub extern "C-unwind" fn set_env(length: usize) -> i32 {
 pub extern "C-unwind" fn call(length: usize, kinds: u32, steps_bytes_max: f64, id: u32) -> usize {
     let (slot, options) = (instance().call.get(), TraceOptions { kinds, steps_bytes_max });
     if slot.is_none() {
-        *slot = instance().environment.get().clone().map(|environment| build(HostDb, environment));
+        *slot = instance().environment.get().clone().map(|environment| build(HostDb { spec: environment.cfg.spec }, environment));
     }
     let Some(progress) = load(slot, length).and_then(|evm| run(evm, None, options, discard)) else { return 0 };
     slot.take().map_or(0, |evm| suspend(id, SuspendedCall { evm, progress, options }))
@@ -158,8 +158,12 @@ pub extern "C-unwind" fn block_begin() -> i32 {
     if !slot.as_mut().is_some_and(|evm| reconfigure(evm, environment)) {
         *slot = None;
     }
-    let evm = slot
-        .get_or_insert_with(|| build(State::builder().with_database(HostDb).with_bundle_update().build(), environment.clone()));
+    let evm = slot.get_or_insert_with(|| {
+        build(
+            State::builder().with_database(HostDb { spec: environment.cfg.spec }).with_bundle_update().build(),
+            environment.clone(),
+        )
+    });
     let builds_access_list = environment.cfg.spec.is_enabled_in(SpecId::AMSTERDAM);
     evm.ctx.journaled_state.db_mut().bal_state.bal_builder = builds_access_list.then(Bal::new);
     Status::Success as i32
@@ -249,7 +253,7 @@ fn run_traced<DB: Database>(
     resumed: Option<Progress>,
     options: TraceOptions,
 ) -> Result<Run, EVMError<DB::Error>> {
-    if options.kinds & (STEPS | OPERATIONS) != 0 {
+    if options.kinds & (STEPS | OPERATIONS | OPCODES | PREIMAGES) != 0 {
         disable_fast_path();
     }
     if options.kinds & REVM_HALTS != 0 {

@@ -1,4 +1,4 @@
-//! Finds the error that geth's struct logger reports for an instruction that halted. geth checks the stack, charges the
+//! Finds the error that geth reports for an instruction that halted. geth checks the stack, charges the
 //! constant gas, calculates and charges the dynamic gas, and only then executes the instruction. revm makes the same
 //! checks in another order, so the two differ if several would fail. Follows geth's core/vm/interpreter.go,
 //! gas_table.go and operations_acl.go.
@@ -10,7 +10,10 @@ use revm::{
         SWAPN,
     },
     context_interface::Cfg,
-    interpreter::InstructionResult,
+    interpreter::{
+        interpreter_types::{MemoryTr, RuntimeFlag},
+        InstructionResult, Interpreter,
+    },
     primitives::{hardfork::SpecId, Address, U256},
     Database,
 };
@@ -19,10 +22,10 @@ use revm::{
 const MEMORY_BYTES_MAX: u64 = 0x1f_ffff_ffe0;
 const STACK_ITEMS_MAX: usize = 1024;
 
-const OUT_OF_GAS: &str = "out of gas";
+pub const OUT_OF_GAS: &str = "out of gas";
 const SIZE_OVERFLOW: &str = "gas uint64 overflow";
 // geth wraps errors from the dynamic gas calculation in "out of gas".
-const DYNAMIC_OUT_OF_GAS: &str = "out of gas: out of gas";
+pub const DYNAMIC_OUT_OF_GAS: &str = "out of gas: out of gas";
 const DYNAMIC_OVERFLOW: &str = "out of gas: gas uint64 overflow";
 const WRITE_PROTECTION: &str = "out of gas: write protection";
 
@@ -47,6 +50,21 @@ pub struct FailedInstruction {
 }
 
 impl FailedInstruction {
+    /// Describes an instruction that has paid its static cost, and whose operands are on the stack.
+    pub fn new(opcode: u8, interpreter: &Interpreter) -> Self {
+        Self {
+            opcode,
+            immediate: 0,
+            static_gas: 0,
+            gas: interpreter.gas.remaining(),
+            stack_items: interpreter.stack.len(),
+            operands: top_of_stack(interpreter),
+            memory_words: (interpreter.memory.size() / 32) as u64,
+            is_static: interpreter.runtime_flag.is_static(),
+            cold_cost: 0,
+        }
+    }
+
     /// Returns geth's error as the content of a JSON string, given revm's reason for the halt.
     pub fn error<DB: Database>(&self, result: InstructionResult, context: &Ctx<DB>) -> String {
         use InstructionResult::*;
@@ -109,7 +127,7 @@ impl FailedInstruction {
         }
     }
 
-    fn check_gas<DB: Database>(&self, context: &Ctx<DB>) -> Checked {
+    pub fn check_gas<DB: Database>(&self, context: &Ctx<DB>) -> Checked {
         let remaining = self.gas.checked_sub(self.constant_gas(context)).ok_or(OUT_OF_GAS)?;
         if self.dynamic_gas(remaining, context)? > remaining {
             return Err(OUT_OF_GAS.into());
@@ -228,6 +246,11 @@ fn end_of(offset: U256, length: U256) -> Option<u64> {
 /// Rounds a length up to words. Its memory cost must already have been checked for overflow.
 fn words(length: U256) -> u64 {
     length.saturating_to::<u64>().div_ceil(32)
+}
+
+/// Returns the value of `FailedInstruction::operands` for the present stack.
+pub fn top_of_stack(interpreter: &Interpreter) -> [U256; 7] {
+    core::array::from_fn(|at| interpreter.stack.data().iter().rev().nth(at).copied().unwrap_or_default())
 }
 
 /// Returns the additional cost of accessing the account in `word` if it is cold (EIP-2929), otherwise 0.

@@ -53,8 +53,9 @@ pub struct Instance {
     /// The error of the last precompile that failed. revm keeps it only for the outermost call, but traces report it for
     /// every frame.
     pub(crate) precompile_error: Field<String>,
-    /// True if the last instruction ran out of gas on its static cost, and therefore popped nothing.
-    pub(crate) lacks_static_gas: Field<bool>,
+    /// True if geth's error for the last instruction is a plain "out of gas", whatever its operands. One that lacks the gas
+    /// for its static cost has not even popped them.
+    pub(crate) is_plain_out_of_gas: Field<bool>,
 }
 
 impl Instance {
@@ -75,7 +76,7 @@ impl Instance {
             fast_path_enabled: Field::new(true),
             checks_operands: Field::new(true),
             precompile_error: Field::new(String::new()),
-            lacks_static_gas: Field::new(false),
+            is_plain_out_of_gas: Field::new(false),
         }
     }
 }

@@ -10,9 +10,11 @@
 //! revm pops the operands of some instructions in two steps, whereas geth's `stack underflow (3 <=> 7)` reports the
 //! stack height before the first. The overrides of those instructions check all operands first.
 use crate::{
+    failed_instruction::{cold_account_cost, top_of_stack, FailedInstruction, DYNAMIC_OUT_OF_GAS, OUT_OF_GAS},
     fast_path::run_fast_path,
     host::{self, Poll},
     instance::instance,
+    operands::operands,
     rules::{Chain, RuleSet},
 };
 use revm::{
@@ -40,6 +42,7 @@ const CREATE_FUEL: u64 = 32_000;
 const STATE_FUEL: u64 = 1_500;
 const JUMPDEST: u8 = 0x5b;
 const JUMPDEST_GAS: u16 = 1;
+const RETURNDATACOPY: u8 = 0x3e;
 const CREATE2: u8 = 0xf5;
 const BLOBHASH: u8 = 0x49;
 const BLOBBASEFEE: u8 = 0x4a;
@@ -194,7 +197,52 @@ fn require_operands<DB: Database>(operands: usize, op: &OpContext<'_, DB>) -> Re
 fn call<const OPCODE: u8, const OPERANDS: usize, DB: Database>(mut op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
     require_operands(OPERANDS, &op)?;
     before_frame(CALL_FUEL, &mut op)?;
-    contract::call::<OPCODE, _, _>(op)
+    if op.host.cfg.spec.is_enabled_in(SpecId::PRAGUE) || !*instance().checks_operands.get() {
+        return contract::call::<OPCODE, _, _>(op);
+    }
+    call_before_prague::<OPCODE, DB>(OPERANDS, op)
+}
+
+/// Before Prague, geth's error for a call that lacks gas depends on which part of the cost it cannot pay.
+#[inline(never)]
+fn call_before_prague<const OPCODE: u8, DB: Database>(operands: usize, op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
+    use InstructionResult::{CallNotAllowedInsideStatic, MemoryOOG, OutOfGas};
+    let InstructionContext { interpreter, host } = op;
+    let mut call = FailedInstruction::new(OPCODE, interpreter);
+    let result = contract::call::<OPCODE, _, _>(InstructionContext { interpreter: &mut *interpreter, host: &mut *host });
+    let Err(halt @ (OutOfGas | MemoryOOG | CallNotAllowedInsideStatic)) = result else { return result };
+    // If revm has warmed the callee, the gas covered that access.
+    call.cold_cost = cold_account_cost(call.operands[1], host);
+    let error = call.check_gas(host).err();
+    *instance().is_plain_out_of_gas.get() = error.as_ref().is_none_or(|error| error == OUT_OF_GAS);
+    if halt == CallNotAllowedInsideStatic && error.is_some_and(|error| error == DYNAMIC_OUT_OF_GAS) {
+        // operands.rs expects that all operands have been popped.
+        interpreter.stack.data_mut().truncate(call.stack_items - operands);
+        return Err(OutOfGas);
+    }
+    result
+}
+
+/// revm checks the bounds of the returned data first, but geth charges for the copy first.
+fn returndatacopy<DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
+    let InstructionContext { interpreter, host } = op;
+    let result = system::returndatacopy(InstructionContext { interpreter: &mut *interpreter, host: &mut *host });
+    if result == Err(InstructionResult::OutOfOffset) {
+        let popped = operands(interpreter, RETURNDATACOPY);
+        let operands = core::array::from_fn(|at| popped.get(at).copied().unwrap_or_default());
+        let copy = FailedInstruction { operands, ..FailedInstruction::new(RETURNDATACOPY, interpreter) };
+        *instance().is_plain_out_of_gas.get() = copy.check_gas(host).is_err_and(|error| error == OUT_OF_GAS);
+    }
+    result
+}
+
+/// geth has an error of its own for a SELFDESTRUCT that cannot pay for the access to a cold beneficiary.
+fn selfdestruct<DB: Database>(op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
+    let InstructionContext { interpreter, host } = op;
+    let lacks_access_gas = interpreter.gas.remaining() < host.cfg.gas_params.selfdestruct_cold_cost()
+        && cold_account_cost(top_of_stack(interpreter)[0], host) > 0;
+    *instance().is_plain_out_of_gas.get() = !lacks_access_gas;
+    host_instructions::selfdestruct(InstructionContext { interpreter, host })
 }
 
 fn create<DB: Database>(mut op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
@@ -203,6 +251,10 @@ fn create<DB: Database>(mut op: OpContext<'_, DB>) -> Result<(), InstructionResu
 }
 
 fn create2<DB: Database>(mut op: OpContext<'_, DB>) -> Result<(), InstructionResult> {
+    // revm checks for a static call first.
+    if !op.host.cfg.spec.is_enabled_in(SpecId::PETERSBURG) && *instance().checks_operands.get() {
+        return Err(InstructionResult::NotActivated);
+    }
     require_operands(4, &op)?;
     before_frame(CREATE_FUEL, &mut op)?;
     contract::create::<true, _, _>(op)
@@ -226,7 +278,7 @@ pub fn instructions<DB: Database>(spec: SpecId, set: RuleSet) -> EthInstructions
         (0x35, then_fast!(system::calldataload)),
         (0x37, then_fast!(system::calldatacopy)),
         (0x39, then_fast!(system::codecopy)),
-        (0x3e, then_fast!(system::returndatacopy)),
+        (0x3e, then_fast!(returndatacopy)),
         (0x51, then_fast!(memory::mload)),
         (0x52, then_fast!(memory::mstore)),
         (0x60, then_fast!(stack::push::<1, _, _>)),
@@ -257,12 +309,11 @@ pub fn instructions<DB: Database>(spec: SpecId, set: RuleSet) -> EthInstructions
         (0x54, slow!(host_instructions::sload, STATE_FUEL)),
         (0x55, slow!(host_instructions::sstore, STATE_FUEL)),
         (0xf0, Instruction::new(create::<DB>)),
+        (0xff, Instruction::new(selfdestruct::<DB>)),
     ] {
         table.insert_instruction(opcode, instruction, gas[opcode as usize]);
     }
-    if spec.is_enabled_in(SpecId::PETERSBURG) {
-        table.insert_instruction(CREATE2, Instruction::new(create2::<DB>), gas[CREATE2 as usize]);
-    }
+    table.insert_instruction(CREATE2, Instruction::new(create2::<DB>), gas[CREATE2 as usize]);
     if set == RuleSet::Bor {
         for opcode in [BLOBHASH, BLOBBASEFEE] {
             table.insert_instruction(opcode, Instruction::unknown(), 0);

@@ -15,6 +15,7 @@ mod instance;
 mod instructions;
 #[cfg(not(target_family = "wasm"))]
 pub mod native;
+mod opcode_usage;
 mod operands;
 mod precompiles;
 mod rules;

@@ -18,13 +18,14 @@ pub fn run_frame<DB: Database>(evm: &mut Evm<DB>) -> Result<FrameInitOrResult<Et
     let frame = evm.frame_stack.get();
     let (interpreter, instructions, costs) =
         (&mut frame.interpreter, evm.instruction.instruction_table(), evm.instruction.gas_table());
+    *instance().is_plain_out_of_gas.get() = false;
     let stop = loop {
         if let Err(stop) = interpreter.step(instructions, costs, &mut evm.ctx) {
             break stop;
         }
     };
     // If the static cost was not covered, the remaining gas has wrapped around. The halt below resets it to 0.
-    *instance().lacks_static_gas.get() = interpreter.gas.remaining() > interpreter.gas.limit();
+    *instance().is_plain_out_of_gas.get() |= interpreter.gas.remaining() > interpreter.gas.limit();
     if interpreter.bytecode.action().is_none() {
         interpreter.halt(stop);
     }
@@ -39,7 +40,7 @@ pub fn depends_on_operands(reason: &HaltReason) -> bool {
     matches!(reason, OutOfGas(_) | OutOfOffset | CreateInitCodeSizeLimit | CreateContractSizeLimit)
 }
 
-/// Returns the operands of a memory instruction, topmost first. The instruction must just have ended its frame, by
+/// Returns the operands of a memory instruction or a SELFDESTRUCT, topmost first. The instruction must just have ended its frame, by
 /// returning or by failing on gas or a size limit.
 pub fn operands(interpreter: &mut Interpreter, opcode: u8) -> Vec<U256> {
     // An instruction with a result overwrites its last operand instead of popping it.
@@ -51,9 +52,10 @@ pub fn operands(interpreter: &mut Interpreter, opcode: u8) -> Vec<U256> {
         0x3c => (4, 0),                                    // EXTCODECOPY
         0xf4 | 0xfa => (6, 0),                             // DELEGATECALL, STATICCALL
         0xf1 | 0xf2 => (7, 0),                             // CALL, CALLCODE
+        0xff => (1, 0),                                    // SELFDESTRUCT
         _ => return Vec::new(),
     };
-    if *instance().lacks_static_gas.get() {
+    if *instance().is_plain_out_of_gas.get() {
         return Vec::new();
     }
     let stack = interpreter.stack.data_mut();

@@ -106,7 +106,11 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
         exhaust_fuel();
         let [.., high, low] = precompile.address().into_array();
         let number = u16::from_be_bytes([high, low]);
-        let price = if version == Version::Pip88 { pip88_precompile_gas(number, &inputs.input.as_bytes(context)) } else { None };
+        let price = match version {
+            Version::Pip88 => pip88_precompile_gas(number, &inputs.input.as_bytes(context)),
+            _ if inputs.input.len() > input_bytes_max => oversized_input_gas(number, inputs.input.len()),
+            _ => None,
+        };
         let mut output = if price.is_some_and(|gas| gas > inputs.gas_limit) {
             PrecompileOutput::halt(PrecompileHalt::OutOfGas, inputs.reservoir)
         } else if inputs.input.len() > input_bytes_max {
@@ -138,6 +142,18 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
     fn warm_addresses(&self) -> &AddressSet {
         &self.warm
     }
+}
+
+/// Returns the price of a precompile whose input the OP Stack limits. op-geth charges it before it checks the limit.
+fn oversized_input_gas(number: u16, bytes: usize) -> Option<u64> {
+    use precompile::{bls12_381_const::*, bls12_381_utils::msm_required_gas, bn254};
+    Some(match number {
+        8 => bn254::pair::ISTANBUL_PAIR_BASE + bn254::pair::ISTANBUL_PAIR_PER_POINT * (bytes / bn254::PAIR_ELEMENT_LEN) as u64,
+        12 => msm_required_gas(bytes / G1_MSM_INPUT_LENGTH, &DISCOUNT_TABLE_G1_MSM, G1_MSM_BASE_GAS_FEE),
+        14 => msm_required_gas(bytes / G2_MSM_INPUT_LENGTH, &DISCOUNT_TABLE_G2_MSM, G2_MSM_BASE_GAS_FEE),
+        15 => PAIRING_OFFSET_BASE + PAIRING_MULTIPLIER_BASE * (bytes / PAIRING_INPUT_LENGTH) as u64,
+        _ => return None,
+    })
 }
 
 /// The most authorities that the host recovers for one transaction. Recovery happens before the transaction's gas is

@@ -1,8 +1,9 @@
 //! geth's struct logger (eth/tracers/logger): one JSON object for each executed instruction. Struct logs are by far the
 //! largest trace output, so the JSON is written here and streamed to the host in chunks.
 use crate::{
-    failed_instruction::{cold_account_cost, FailedInstruction},
+    failed_instruction::{cold_account_cost, top_of_stack, FailedInstruction},
     instructions::Ctx,
+    touched::present_value,
 };
 use revm::{
     bytecode::opcode::{CALL, CALLCODE, DELEGATECALL, OPCODE_INFO, SELFDESTRUCT, SLOAD, SSTORE, STATICCALL},
@@ -88,11 +89,12 @@ impl StructLogger {
         self.state_gas_spilled = interpreter.gas.state_gas_spilled();
         self.depth = context.journaled_state.depth;
         self.stack_items = interpreter.stack.len();
-        self.operands = core::array::from_fn(|at| interpreter.stack.data().iter().rev().nth(at).copied().unwrap_or_default());
+        self.operands = top_of_stack(interpreter);
         self.memory_words = (interpreter.memory.size() / 32) as u64;
         let (contract, [first, second, ..]) = (interpreter.input.target_address(), self.operands);
         match self.opcode {
-            SSTORE => self.replaced_value = present_value(context, contract, first),
+            // If this read fails, it fails again in the instruction, which ends the execution.
+            SSTORE => self.replaced_value = present_value(context, contract, first).unwrap_or_default(),
             CALL | CALLCODE | DELEGATECALL | STATICCALL => self.cold_cost = cold_account_cost(second, context),
             SELFDESTRUCT => self.cold_cost = cold_account_cost(first, context),
             _ => {}
@@ -246,16 +248,6 @@ fn eof_opcode_name(opcode: u8) -> Option<&'static str> {
         0xfb => "EXTSTATICCALL",
         _ => return None,
     })
-}
-
-fn present_value<DB: Database>(context: &mut Ctx<DB>, address: Address, key: U256) -> U256 {
-    let account = context.journaled_state.inner.state.get(&address);
-    match account.and_then(|account| account.storage.get(&key)) {
-        Some(slot) => slot.present_value,
-        None if account.is_some_and(|account| account.is_created()) => U256::ZERO,
-        // If this read fails, it fails again in the instruction, which ends the execution.
-        None => context.journaled_state.database.storage(address, key).unwrap_or_default(),
-    }
 }
 
 /// Writes the name of an opcode as geth prints it.

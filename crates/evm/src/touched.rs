@@ -4,11 +4,12 @@
 use crate::{
     codec::put_bytes,
     instructions::Ctx,
+    opcode_usage::{operand, padded_memory},
     rules::RuleSet,
     tracer::{EventBuffer, ACCOUNT},
 };
 use revm::{
-    context_interface::{context::ContextError, transaction::AuthorizationTr},
+    context_interface::{context::ContextError, transaction::AuthorizationTr, Cfg},
     interpreter::{interpreter_types::InputsTr, Interpreter},
     primitives::{hardfork::SpecId, Address, HashMap, U256},
     state::{Account, AccountInfo, Bytecode, TransactionId},
@@ -41,6 +42,8 @@ pub struct Touched {
     accounts: HashMap<Address, Access>,
     /// The account or slot that the current instruction references.
     current: Option<(Address, Option<U256>)>,
+    /// The address that the current instruction would create, if it may end without a frame.
+    destination: Option<Address>,
 }
 
 impl Touched {
@@ -80,6 +83,32 @@ impl Touched {
             _ => None,
         };
         self.flag(NAMED);
+    }
+
+    /// Notes the destination of a CREATE or CREATE2. From Amsterdam on, one may end without a frame, because it lacks the
+    /// funds or the gas for the new account (EIP-8037). So does a CREATE2 before its fork. geth's prestate has the
+    /// destination all the same.
+    #[inline(never)]
+    pub fn before_create<DB: Database>(&mut self, opcode: u8, interpreter: &Interpreter, context: &Ctx<DB>) {
+        let creator = interpreter.input.target_address();
+        let is_allowed = |length: U256| length <= U256::from(Cfg::max_initcode_size(&context.cfg));
+        let may_lack_frame = is_of_later_fork(opcode, context.cfg.spec)
+            || (context.cfg.spec.is_enabled_in(SpecId::AMSTERDAM) && operand(interpreter, 2).is_some_and(is_allowed));
+        self.destination = match opcode {
+            _ if !may_lack_frame => None,
+            0xf0 => context.journaled_state.state.get(&creator).map(|account| creator.create(account.info.nonce)),
+            _ => operand(interpreter, 3)
+                .zip(padded_memory(interpreter, 1))
+                .map(|(salt, code)| creator.create2_from_code(salt.to_be_bytes::<32>(), code)),
+        };
+    }
+
+    /// Marks that destination, unless the instruction halted before it had read it.
+    pub fn after_create<DB: Database>(&mut self, has_halted: bool, context: &Ctx<DB>) {
+        if let Some(address) = self.destination.take().filter(|at| !has_halted || context.journaled_state.state.contains_key(at))
+        {
+            self.mark(address, REACHED);
+        }
     }
 
     fn flag(&mut self, flag: u8) {
@@ -152,6 +181,17 @@ impl Touched {
     }
 }
 
+/// Returns true for an instruction that references an account, but does not exist yet. geth's prestate has that account,
+/// because its tracer sees the instruction before it fails.
+pub fn is_of_later_fork(opcode: u8, spec: SpecId) -> bool {
+    !spec.is_enabled_in(match opcode {
+        0xf4 => SpecId::HOMESTEAD,         // DELEGATECALL
+        0xfa => SpecId::BYZANTIUM,         // STATICCALL
+        0x3f | 0xf5 => SpecId::PETERSBURG, // EXTCODEHASH, CREATE2
+        _ => return false,
+    })
+}
+
 /// The order of a hash map is random in native code.
 pub fn sorted<K: Ord, V>(entries: impl IntoIterator<Item = (K, V)>) -> Vec<(K, V)> {
     let mut entries = Vec::from_iter(entries);
@@ -184,6 +224,29 @@ pub fn original_code<DB: Database>(context: &mut Ctx<DB>, address: Address) -> O
             None
         }
     })
+}
+
+/// Returns the present value of a slot of a loaded account, and leaves the slot cold.
+pub fn present_value<DB: Database>(context: &mut Ctx<DB>, address: Address, key: U256) -> Result<U256, DB::Error> {
+    let account = context.journaled_state.inner.state.get(&address);
+    match account.and_then(|account| account.storage.get(&key)) {
+        Some(slot) => Ok(slot.present_value),
+        None if account.is_some_and(|account| account.is_created()) => Ok(U256::ZERO),
+        None => context.journaled_state.database.storage(address, key),
+    }
+}
+
+/// Returns the present size of an account's code, and leaves the account cold. A delegation (EIP-7702) is not followed.
+pub fn present_code_size<DB: Database>(context: &mut Ctx<DB>, address: Address) -> Result<usize, DB::Error> {
+    let journal = &mut context.journaled_state;
+    let info = match journal.inner.state.get(&address) {
+        Some(account) => account.info.clone(),
+        None => journal.database.basic(address)?.unwrap_or_default(),
+    };
+    if info.is_empty_code_hash() {
+        return Ok(0);
+    }
+    Ok(info.code.map_or_else(|| journal.database.code_by_hash(info.code_hash), Ok)?.original_byte_slice().len())
 }
 
 fn write_info<DB: Database>(

@@ -3,26 +3,29 @@
 //! memory here, and the host can abort the execution at any chunk. Untraced executions bypass the inspector.
 use crate::{
     codec::{put_bytes, put_operands},
+    failed_instruction::FailedInstruction,
     host,
     instance::instance,
     instructions::{abort, Ctx},
+    opcode_usage::{put_preimage, OpcodeUsage},
     operands::{depends_on_operands, operands},
     rules::FeeMode,
     struct_logger::StructLogger,
-    touched::{original_code, Touched},
+    touched::{is_of_later_fork, original_code, Touched},
     vm_trace::VmTrace,
 };
 use revm::{
-    bytecode::opcode::{DUPN, EXCHANGE},
+    bytecode::opcode::{CREATE, CREATE2, DUPN, EXCHANGE},
     context::{result::HaltReason, TxEnv},
+    context_interface::context::ContextError,
     handler::FrameResult,
     interpreter::{
         instructions::GasTable,
         interpreter_types::{InputsTr, Jumps, LegacyBytecode, LoopControl},
         CallInputs, CallOutcome, CallScheme, CreateInputs, CreateOutcome, CreateScheme, FrameInput, InstructionResult,
-        Interpreter, SuccessOrHalt,
+        Interpreter, InterpreterAction, InterpreterResult, SuccessOrHalt,
     },
-    primitives::{Address, Log, TxKind, U256},
+    primitives::{hardfork::SpecId, Address, Bytes, Log, TxKind, U256},
     Database, Inspector,
 };
 
@@ -47,10 +50,15 @@ pub const STEPS: u32 = 8;
 pub const OPERATIONS: u32 = 256;
 /// Includes the code of each frame in `vmTrace`.
 pub const OPERATION_CODES: u32 = 512;
-/// Lets an instruction that lacks operands fail as in revm, which may report another failure first (instructions.rs).
+/// Lets frames end as in revm: an instruction that lacks operands may report another failure first (instructions.rs), and
+/// a creation reports only code that was stored.
 pub const REVM_HALTS: u32 = 1024;
 /// Charges the sender no fees, and pays none to the beneficiary.
 pub const NO_FEES: u32 = 2048;
+/// The opcodes, slots and contracts that each frame uses (opcode_usage.rs). Needs `FRAMES`.
+pub const OPCODES: u32 = 4096;
+/// The inputs of KECCAK256 (opcode_usage.rs).
+pub const PREIMAGES: u32 = 8192;
 
 /// The buffer is flushed when it reaches this size.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -63,6 +71,11 @@ pub const ACCOUNT: u8 = 4;
 pub const TEXT: u8 = 5;
 /// A log of the frame that has just exited: Bor's for a fee, or for a transfer that runs no code.
 pub const LATE_LOG: u8 = 6;
+pub const OPCODE_COUNT: u8 = 7;
+pub const SLOT_ACCESS: u8 = 8;
+pub const CODE_ACCESS: u8 = 9;
+pub const CODE_SIZE: u8 = 10;
+pub const PREIMAGE: u8 = 11;
 
 const SELFDESTRUCT: u8 = 0xff;
 
@@ -94,15 +107,22 @@ pub struct Tracer {
     touched: Touched,
     struct_logger: StructLogger,
     vm_trace: VmTrace,
+    opcode_usage: OpcodeUsage,
     has_frame: bool,
     /// The current opcode, its immediate and the stack height, which are reported if the frame halts.
     opcode: u8,
     immediate: u8,
     stack: u32,
+    /// The gas before the current instruction.
+    gas: u64,
+    /// geth's error for the instruction that has just ended its frame, if revm's reason does not determine it.
+    error: Option<String>,
     /// The operands of the instruction that has just ended its frame.
     operands: Vec<U256>,
     /// The beneficiary and the amount of the current SELFDESTRUCT.
     beneficiary: Option<(Address, U256)>,
+    /// The code that a creation has just returned, before Homestead. revm drops it if the gas does not cover storing it.
+    returned_code: Option<Bytes>,
 }
 
 impl Tracer {
@@ -169,6 +189,7 @@ impl Tracer {
     /// reservoir u64 (EIP-8037), n u32 input.
     fn enter(&mut self, opcode: u8, from: Address, to: Address, value: Option<U256>, (gas, reservoir): (u64, u64), input: &[u8]) {
         let out = &mut self.events.bytes;
+        self.opcode_usage.flush(out);
         out.extend_from_slice(&[ENTER, opcode]);
         out.extend_from_slice(from.as_slice());
         out.extend_from_slice(to.as_slice());
@@ -189,7 +210,7 @@ impl Tracer {
             SuccessOrHalt::Halt(HaltReason::PrecompileError) => {
                 (2, format!("PrecompileErrorWithContext({:?})", core::mem::take(instance().precompile_error.get())))
             }
-            SuccessOrHalt::Halt(reason) => (2, format!("{reason:?}")),
+            SuccessOrHalt::Halt(reason) => (2, self.error.take().unwrap_or_else(|| format!("{reason:?}"))),
             other => (2, format!("{other:?}")),
         };
         self.put_exit(status, &reason, gas_used, output);
@@ -197,6 +218,7 @@ impl Tracer {
 
     fn put_exit(&mut self, status: u8, reason: &str, gas_used: u64, output: &[u8]) {
         let out = &mut self.events.bytes;
+        self.opcode_usage.flush(out);
         out.extend_from_slice(&[EXIT, status]);
         out.extend_from_slice(&gas_used.to_le_bytes());
         put_bytes(out, reason.as_bytes());
@@ -223,6 +245,26 @@ impl Tracer {
         self.events.end_event();
     }
 
+    fn record_instruction<DB: Database>(&mut self, interpreter: &Interpreter, context: &mut Ctx<DB>) -> Result<(), DB::Error> {
+        if self.kinds & PREIMAGES != 0 {
+            put_preimage(interpreter, &mut self.events);
+        }
+        if self.kinds & OPCODES != 0 {
+            self.opcode_usage.step(interpreter, context, &mut self.events)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the error that geth meets while it charges for a write in a static call. revm rejects the write first, and
+    /// leaves its operands on the stack.
+    #[cold]
+    fn gas_error_of_write<DB: Database>(&self, interpreter: &Interpreter, context: &Ctx<DB>) -> Option<String> {
+        let static_gas = self.struct_logger.costs[self.opcode as usize].into();
+        FailedInstruction { static_gas, gas: self.gas, ..FailedInstruction::new(self.opcode, interpreter) }
+            .check_gas(context)
+            .err()
+    }
+
     fn emit_selfdestruct(&mut self, contract: Address) {
         let Some((beneficiary, balance)) = self.beneficiary.take() else { return };
         self.enter(SELFDESTRUCT, contract, beneficiary, Some(balance), (0, 0), &[]);
@@ -235,6 +277,20 @@ fn callee(call: &CallInputs) -> Address {
     match call.scheme {
         CallScheme::Call | CallScheme::StaticCall => call.target_address,
         CallScheme::CallCode | CallScheme::DelegateCall => call.bytecode_address,
+    }
+}
+
+/// Returns the failure that geth reports for code above the size limit. It first checks the code's first byte (EIP-3541)
+/// and, before Amsterdam, the gas to store it.
+fn oversized_code_halt<DB: Database>(created: &InterpreterResult, context: &Ctx<DB>) -> InstructionResult {
+    let (cfg, code) = (&context.cfg, &created.output);
+    if cfg.spec.is_enabled_in(SpecId::LONDON) && code.first() == Some(&0xef) {
+        InstructionResult::CreateContractStartingWithEF
+    } else if !cfg.spec.is_enabled_in(SpecId::AMSTERDAM) && created.gas.remaining() < cfg.gas_params.code_deposit_cost(code.len())
+    {
+        InstructionResult::OutOfGas
+    } else {
+        InstructionResult::CreateContractSizeLimit
     }
 }
 
@@ -258,7 +314,7 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
             interpreter.halt(abort(context));
             return;
         }
-        *instance().lacks_static_gas.get() =
+        *instance().is_plain_out_of_gas.get() =
             interpreter.gas.remaining() < self.struct_logger.costs[interpreter.bytecode.opcode() as usize].into();
         if self.kinds & STEPS != 0 {
             return self.struct_logger.step(interpreter, context);
@@ -266,13 +322,24 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
         if self.kinds & OPERATIONS != 0 {
             self.vm_trace.step(interpreter);
         }
+        // revm runs a STOP in a frame without code, and geth runs nothing.
+        if self.kinds & (OPCODES | PREIMAGES) != 0 && interpreter.bytecode.bytecode_len() > 0 {
+            if let Err(error) = self.record_instruction(interpreter, context) {
+                context.error = Err(ContextError::Db(error));
+                return interpreter.halt(InstructionResult::FatalExternalError);
+            }
+        }
         self.opcode = interpreter.bytecode.opcode();
         if matches!(self.opcode, DUPN..=EXCHANGE) {
             self.immediate = interpreter.bytecode.bytecode_slice().get(interpreter.bytecode.pc() + 1).copied().unwrap_or(0);
         }
         self.stack = interpreter.stack.len() as u32;
+        self.gas = interpreter.gas.remaining();
         if self.kinds & TOUCHED != 0 {
             self.touched.step(self.opcode, interpreter);
+            if matches!(self.opcode, CREATE | CREATE2) && self.kinds & REVM_HALTS == 0 {
+                self.touched.before_create(self.opcode, interpreter, context);
+            }
         }
         if self.opcode == SELFDESTRUCT {
             let contract = context.journaled_state.state.get(&interpreter.input.target_address());
@@ -291,15 +358,29 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
             self.vm_trace.step_end(interpreter);
             self.flush_vm_trace(CHUNK_BYTES);
         }
-        if self.kinds & TOUCHED != 0 && !result.is_some_and(InstructionResult::is_halt) {
-            self.touched.step_end(self.opcode, interpreter.input.target_address(), context);
+        if self.kinds & TOUCHED != 0 {
+            let has_halted = result.is_some_and(InstructionResult::is_halt)
+                && (self.kinds & REVM_HALTS != 0 || !is_of_later_fork(self.opcode, context.cfg.spec));
+            if matches!(self.opcode, CREATE | CREATE2) {
+                self.touched.after_create(has_halted, context);
+            } else if !has_halted {
+                self.touched.step_end(self.opcode, interpreter.input.target_address(), context);
+            }
         }
         let Some(result) = result.filter(|_| self.kinds & FRAMES != 0) else { return };
         // A create can still fail on the size of the returned code.
         let returns_code = result == InstructionResult::Return && interpreter.input.bytecode_address().is_none();
+        if returns_code && self.kinds & REVM_HALTS == 0 && !context.cfg.spec.is_enabled_in(SpecId::HOMESTEAD) {
+            if let Some(InterpreterAction::Return(returned)) = interpreter.bytecode.action() {
+                self.returned_code = Some(returned.output.clone());
+            }
+        }
         let halt = SuccessOrHalt::<HaltReason>::from(result).to_halt();
         if returns_code || halt.as_ref().is_some_and(depends_on_operands) {
             self.operands = operands(interpreter, self.opcode);
+        }
+        if result == InstructionResult::StateChangeDuringStaticCall && self.kinds & REVM_HALTS == 0 {
+            self.error = self.gas_error_of_write(interpreter, context);
         }
         if result == InstructionResult::SelfDestruct {
             self.emit_selfdestruct(interpreter.input.target_address());
@@ -373,7 +454,15 @@ impl<DB: Database> Inspector<Ctx<DB>> for Tracer {
             result if result.is_revert() => gas.remaining() + gas.state_gas_spilled(),
             _ => 0,
         };
-        let status = if overflows { InstructionResult::NonceOverflow } else { result.result };
+        // The creation succeeds without code, but geth still reports what it returned.
+        if let Some(code) = self.returned_code.take().filter(|code| code.len() > result.output.len()) {
+            return self.put_exit(0, "CodeNotStored", gas.limit() - remaining, &code);
+        }
+        let status = match result.result {
+            _ if overflows => InstructionResult::NonceOverflow,
+            InstructionResult::CreateContractSizeLimit if self.kinds & REVM_HALTS == 0 => oversized_code_halt(result, context),
+            status => status,
+        };
         self.exit(status, gas.limit() - remaining, &result.output);
     }
 }

@@ -45,3 +45,10 @@ pub fn reserve_descriptors(count: i32) {
         }
     }
 }
+
+/// Duplicates a file descriptor, so that another thread can own the same socket. Returns -1 if it fails.
+#[napi]
+pub fn duplicate_descriptor(descriptor: i32) -> i32 {
+    // SAFETY: the duplicate gets an unused descriptor, and fcntl(2) rejects a descriptor that is not open.
+    unsafe { fcntl(descriptor, F_DUPFD_CLOEXEC, 0) }
+}

@@ -1,6 +1,6 @@
 /**
  * The result of fork choice at one feed position: the head, safe and finalized blocks. Heads are ordered by
- * feed position alone, never by block number. See `docs/fork-choice.md`.
+ * feed position alone, never by block number. See `docs/internals/fork-choice.md`.
  */
 import { type BlockRef, sameBlock } from './block-ref.ts'
 

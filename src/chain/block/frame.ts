@@ -37,7 +37,7 @@ export interface Block {
   readonly systemCalls?: readonly SystemCall[]
 }
 
-/** Proof levels: how thoroughly a frame's delta was verified, weakest first. See `docs/proof.md`. */
+/** Proof levels: how thoroughly a frame's delta was verified, weakest first. See `docs/concepts/verification.md`. */
 export const LEVELS = ['none', 'receipts', 'agreed', 'root', 'hash'] as const
 export type Level = (typeof LEVELS)[number]
 

@@ -22,4 +22,6 @@ export interface HeadMove {
   readonly position: number
   /** `cut` if there are too many blocks to list; the receiver must request them by range. */
   readonly change: HeadChange | 'cut'
+  /** Set if the added blocks below the new head are known not to have been heads. Otherwise each may have been one. */
+  readonly isDirect?: true
 }

@@ -1,5 +1,5 @@
 /**
- * The delta hash: keccak-256 of a delta's canonical bytes. `docs/feed.md` §3 has the byte layout and test
+ * The delta hash: keccak-256 of a delta's canonical bytes. `docs/internals/feed.md` §3 has the byte layout and test
  * vectors.
  */
 import { keccak256 } from '#wasm/keccak.ts'

@@ -103,8 +103,11 @@ test('deltaBytes and deltaHash match the published test vectors', () => {
   }
 })
 
-test('the example in docs/feed.md matches deltaBytes and deltaHash', () => {
-  const text = readFileSync(join(import.meta.dirname, '..', '..', '..', 'docs', 'feed.md'), 'utf8')
+test('the example in docs/internals/feed.md matches deltaBytes and deltaHash', () => {
+  const text = readFileSync(
+    join(import.meta.dirname, '..', '..', '..', 'docs', 'internals', 'feed.md'),
+    'utf8',
+  )
   const [, example = ''] = text.split('### A worked example')
   const [, layout = '', , hash = ''] = example.split('```')
   const shown = layout

@@ -1,6 +1,6 @@
 /**
  * Builds a block's delta from the values of its keys before and after it. The sources that execute nothing use this,
- * so that they all apply the same definition of a delta (`docs/feed.md` §3).
+ * so that they all apply the same definition of a delta (`docs/internals/feed.md` §3).
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import type { AccountLeaf } from '#chain/proof/account-leaf.ts'

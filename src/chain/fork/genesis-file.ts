@@ -5,6 +5,7 @@
 import { keccak256 } from '#wasm/keccak.ts'
 import { bigintTo, fromHex, utf8 } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 import { checkForkOrder, ethereumFamily } from '#chain/ethereum/schedule.ts'
 import { activationOf } from './activation.ts'
 import { nearestConfig, parseChainConfig } from './fork-schedule.ts'
@@ -51,6 +52,19 @@ export function parseGenesisConfig(file: Uint8Array): ChainConfig {
 }
 
 /**
+ * Returns the chain ID of a genesis file, or of a file with only its `config`. It reads nothing but the config.
+ *
+ * @throws Fault chain/genesis, chain/unsupported-rules
+ */
+export function parseChainId(file: Uint8Array): ChainConfig['chainId'] {
+  if (!isGenesisFile(file)) return parseConfigText(decodeUtf8Lossy(file)).chainId
+  const document = new JsonDocument(file)
+  return explained('genesis', () =>
+    parseChainConfig(configIn(new GenesisFields(document, document.root, ''))),
+  ).chainId
+}
+
+/**
  * Returns whether a file is a whole genesis, and not only its `config`.
  *
  * @throws Fault chain/genesis if it is not a JSON object
@@ -79,13 +93,17 @@ function explained<T>(what: string, parse: () => T): T {
   }
 }
 
+function configIn(fields: GenesisFields): unknown {
+  const given = fields.value('config')
+  return typeof given === 'string' ? presetConfig(given) : given
+}
+
 /** The header in the result still lacks its state root. */
 function validate(file: Uint8Array): { config: ChainConfig; header: HeaderFields; alloc: GenesisAlloc } {
   return explained('genesis', () => {
     const document = new JsonDocument(file)
     const fields = new GenesisFields(document, document.root, '')
-    const given = fields.value('config')
-    const json = typeof given === 'string' ? presetConfig(given) : given
+    const json = configIn(fields)
     checkForkOrder(json)
     const config = parseChainConfig(json)
     const alloc = new GenesisAlloc(document, fields.field('alloc'))

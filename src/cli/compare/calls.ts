@@ -2,7 +2,7 @@
 import { runsWithNearestRules } from '#rpc/decode/nearest-rules.ts'
 import { isConditionalSend, methodOf } from '#rpc/method-table.ts'
 import { hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
-import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import { PASS_THROUGH, STATE_CONTEXT } from '#rpc/pass-through/table.ts'
 import type { Call } from './endpoint.ts'
 
 const SIGNS = /^eth_(sign|signTransaction|sendTransaction|resend)$/
@@ -70,6 +70,7 @@ export function pinCall({ method, params }: Call, tags: Tags): Call {
 /** Lists the parameters of a method that default to `latest`. */
 function defaultsOf(method: string): readonly { readonly index: number; readonly field?: string }[] {
   if (method === 'eth_getLogs') return ['fromBlock', 'toBlock'].map((field) => ({ index: 0, field }))
+  if (method === 'eth_callMany') return [STATE_CONTEXT]
   const block = methodOf(method)?.block
   if (block?.by === 'range') return [{ index: 0, field: 'toBlock' }]
   if (block?.by === 'hash' && block.index > 0) return [block]

@@ -72,7 +72,7 @@ function knownDifference({ method, params }: Call, client: Reply, gateway: Reply
     return 'resend'
   // Replicas may keep what the client has dropped: an index, or a block that was reorged out.
   if ((result === null || kindOf(error) === 'unknownBlock') && gateway.result != null) return 'retained'
-  // A gateway answers in geth's form, whatever its client is (docs/dialects.md).
+  // A gateway answers in geth's form, whatever its client is (docs/reference/differences-from-geth.md).
   const asGeth = error
     ? { error: toGethError(method, error, params) }
     : { result: toGethResult(method, result) }

@@ -28,7 +28,7 @@ export function settingCommand(loadRoles: () => Promise<readonly Role[]>): Comma
   return clientCommand({
     name: 'control setting',
     description:
-      'A setting applies to every process of a role that starts with --control, unless a flag, variable or config file overrides it. Only numbers, sizes, durations and choices can be stored.',
+      'A setting applies to every process of a role that starts with --control, unless a flag, variable or cluster file overrides it. Only numbers, sizes, durations and choices can be stored.',
     examples: ['drover control setting', 'drover control setting set master heartbeat-interval 500ms'],
     forms: ['', 'set ROLE FLAG VALUE', 'delete ROLE FLAG'],
     async run(control, [verb, name = '', flag = '', value]) {

@@ -19,14 +19,20 @@ import type { OptionValues } from '#lib/options.ts'
 import { startControlMember } from '#control/server/control.ts'
 import { controlMemberLimits } from '#control/server/limits.ts'
 import { createControlMetrics } from '#control/server/metrics.ts'
-import type { memberOptions } from '#control/server/options.ts'
+import type { embeddedMemberOptions } from '#control/server/options.ts'
 import { createControlHttp } from '#control/server/api/http.ts'
-import { defaultSizes } from '#control/server/settings.ts'
-import type { MemberAddress } from '#control/codec/raft-messages.ts'
-import { DEFAULT_ADDRESS, parseMember, controlOptionError } from './options.ts'
+import type { DiskDeps } from '#control/server/disk/metadata-file.ts'
+import { defaultSettings, type MemberSettings } from '#control/server/settings.ts'
+import type { ProcessPort } from '#cli/shared/port.ts'
+import type { ListenOptions } from '#net/options.ts'
+import { controlOptionError } from './options.ts'
 
-type Values = Parameters<typeof createRuntime>[1] &
-  OptionValues<typeof memberOptions> & { readonly memoryMaxBytes?: number | undefined }
+export type MemberValues = Parameters<typeof createRuntime>[1] &
+  ListenOptions &
+  OptionValues<typeof embeddedMemberOptions> & { readonly memoryMaxBytes?: number | undefined }
+
+/** Returns a member's id and the members with which an empty directory starts. The directory is locked by then. */
+type Identify = (deps: DiskDeps) => Promise<Pick<MemberSettings, 'id' | 'initialMembers'>>
 
 /**
  * Validates the member's options and creates its runtime. After `start`, the member runs until the runtime's
@@ -34,35 +40,42 @@ type Values = Parameters<typeof createRuntime>[1] &
  *
  * @throws Fault options/control, options/secret
  */
-export function prepareMember(values: Values): {
+export function prepareMember(values: MemberValues): {
   runtime: Runtime
-  start(): Promise<{ address: string; url: string | undefined }>
+  start(
+    listen: ProcessPort,
+    identify: Identify,
+  ): Promise<{ id: number; address: string; url: string | undefined }>
 } {
   flushCompileCache() // this module was loaded lazily, after the command's own code
   const runtime = createRuntime('control', {
     ...values,
     httpConnectionsMax: controlMemberLimits.controlConnectionsMax.value,
   })
-  const { controlId: id, controlDataPath: dataPath, controlHost: host, controlPort: port } = values
+  const { controlDataPath: dataPath, controlHost: host, controlPort: port } = values
   const { scope, secret, log, meter } = runtime
-  if (id === undefined || dataPath === undefined)
-    throw controlOptionError('a control store member requires --control-id and --control-datadir')
-  const initialMembers = parseInitialCluster(values.controlInitialCluster ?? [])
-  const listen =
-    values.controlListen ?? initialMembers.find((member) => member.id === id)?.address ?? DEFAULT_ADDRESS
+  if (dataPath === undefined) throw controlOptionError('a control store member requires --control-datadir')
   const token = readControlToken(values, secret)
-  const start = async () => {
+  const start = async (listen: ProcessPort, identify: Identify) => {
     const disk = createDisk(dataPath)
     scope.defer(lockDirectory(dataPath, { code: 'control/locked', what: 'control store' }))
+    const { id, initialMembers } = await identify({ ...runtime, disk, checksum })
     const memory = joinMemories(createHeapMemory(), createProcessMemory({ maxBytes: values.memoryMaxBytes }))
     const { isShort: isShortOfMemory } = startMemoryGuard({ ...runtime, memory }, scope)
     const running = await startControlMember(
-      { ...defaultSizes, ...values, id, initialMembers, listen, secret },
+      { ...defaultSettings, ...values, id, initialMembers, listen, secret },
       { ...runtime, disk, checksum, isShortOfMemory, afterTurn: setImmediate },
     )
     scope.defer(() => running.close())
     scope.spawn('run the control store member', () => running.failed)
     const { driver, address } = running
+    listen.reportParts.push(() => {
+      const { raft, store } = driver.member
+      if (scope.signal.aborted) return {}
+      const leader = raft.role.kind === 'leader' ? address : (driver.peers.addressOf(raft.leader) ?? null)
+      const members = raft.membership.voters.flatMap((voter) => store.addresses.get(voter) ?? [])
+      return { control: { leader, members }, peers: runtime.peers.list() }
+    })
     const { gate, handle } = createControlHttp(driver, {
       token,
       onRequestBytes: createBufferSweeper(),
@@ -84,26 +97,14 @@ export function prepareMember(values: Values): {
     const url = http && urlOf(http)
     log.info('control store member started', { id, address, url })
     if (driver.member.raft.log.lastIndex === 0)
-      log.info('control store member is not part of an initial cluster; waiting for `drover control add`', {
-        id,
-      })
-    return { address, url }
+      log.info('control store member is waiting to be added to a store', { id })
+    return { id, address, url }
   }
   return { runtime, start }
 }
 
-function parseInitialCluster(entries: readonly string[]): MemberAddress[] {
-  const initialMembers = entries.map(parseMember)
-  const membersMax = controlLimits.controlMembersMax.value
-  if (initialMembers.length > membersMax)
-    throw controlOptionError(`--control-initial-cluster lists more than ${membersMax} members`)
-  if (new Set(initialMembers.flatMap(({ id, address }) => [id, address])).size < 2 * initialMembers.length)
-    throw controlOptionError('--control-initial-cluster contains a duplicate ID or address')
-  return initialMembers
-}
-
 function readControlToken(
-  { controlToken, controlTokenPath, controlHost, controlPort }: Values,
+  { controlToken, controlTokenPath, controlHost, controlPort }: MemberValues,
   secret: string | undefined,
 ): string | undefined {
   const token = loadSecret('control-token', controlToken, controlTokenPath)

@@ -19,6 +19,7 @@ import { createEtcdGateway } from '#control/etcd/node/gateway.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import type { Control } from '#control/control.ts'
 import type { Logger } from '#io/logger.ts'
+import type { PeerTable } from '#net/peers.ts'
 import type { OptionValues } from '#lib/options.ts'
 import { addressShape } from '#control/codec/raft-messages.ts'
 import { boundedString, type Schema } from '#lib/schema.ts'
@@ -37,15 +38,18 @@ export type ControlSettings = Partial<OptionValues<typeof controlOptions>> &
  *
  * @throws Fault options/control, options/secret, options/tls
  */
-export function openControl(settings: ControlSettings, log: Logger): Control | ControlClient {
-  const [, scheme, hosts = settings.control, namespace = 'drover'] =
-    /^(etcds?):\/\/([^/]+)(?:\/([\w.-]+))?$/.exec(settings.control) ?? []
+export function openControl(
+  settings: ControlSettings,
+  log: Logger,
+  peers?: PeerTable,
+): Control | ControlClient {
+  const { scheme, addresses, namespace } = parseControl(settings.control)
   const options = {
-    addresses: hosts.split(',').map(parseAddress),
+    addresses,
     timeoutMs: settings.controlTimeoutMs,
     attemptMs: ATTEMPT_MS,
   }
-  const deps = { clock: createClock(), random: createRandom() }
+  const deps = { clock: createClock(), random: createRandom(), peers }
   const tls = readEtcdTls(settings, scheme)
   if (scheme !== undefined)
     return openEtcdControl({ ...options, namespace }, { ...deps, gateway: createEtcdGateway(tls) })
@@ -69,7 +73,22 @@ export function openControl(settings: ControlSettings, log: Logger): Control | C
   )
 }
 
-function readEtcdTls({ etcdCaPath, etcdCertPath, etcdKeyPath }: ControlSettings, scheme: string | undefined) {
+/** Parses `--control`. The built-in store has no scheme. @throws Fault options/control */
+export function parseControl(text: string) {
+  const [, scheme, hosts = text, namespace = 'drover'] =
+    /^(etcds?):\/\/([^/]+)(?:\/([\w.-]+))?$/.exec(text) ?? []
+  return { scheme, addresses: hosts.split(',').map(parseAddress), namespace }
+}
+
+/** Reads the certificates for etcd, if its scheme has TLS. @throws Fault options/control, options/tls */
+export function readEtcdTls(
+  {
+    etcdCaPath,
+    etcdCertPath,
+    etcdKeyPath,
+  }: Pick<ControlSettings, 'etcdCaPath' | 'etcdCertPath' | 'etcdKeyPath'>,
+  scheme: string | undefined,
+) {
   const identity = etcdCertPath ?? etcdKeyPath
   if (scheme !== 'etcds') {
     if ((identity ?? etcdCaPath) !== undefined)

@@ -22,7 +22,7 @@ const options = {
   isForced: {
     flag: 'force',
     type: 'switch',
-    help: 'Skip the comparison with the served head. Callers may see the head move backwards',
+    help: 'Skip the comparison with the served head, and let a new gateway coordinate if all earlier ones are gone. Callers may see the head move backwards',
   },
   ...clientOptions,
 } as const satisfies OptionTable
@@ -30,11 +30,11 @@ const options = {
 export const switchCommand = defineCommand({
   name: 'switch',
   description:
-    'The head does not move backwards. The gateways need --control, and links to the replicas of both feeds (docs/gateways.md). Returns when no request uses the old feed any more.',
+    'The head does not move backwards. The gateways need --control, and links to the replicas of both feeds (docs/concepts/one-head.md). Returns when no request uses the old feed any more.',
   examples: ['drover switch --generation 2 --control 127.0.0.1:8670'],
   options,
   async run({ values }) {
-    if ((values.generation ?? values.cluster) === undefined)
+    if ((values.generation ?? values.cluster) === undefined && values.isForced !== true)
       throw controlOptionError('no feed to switch to: pass --generation, --cluster or both')
     const group = parseGroupName(values.group)
     const { openControl } = await import('./open.ts')

@@ -5,10 +5,11 @@
 import { type Command, type DefinedCommand, readSources } from '#cli/shared/command.ts'
 import { parseOptions, resolveOptions, type OptionSources } from '#cli/shared/options/parse.ts'
 import { loggerFor } from '#cli/shared/logging.ts'
-import { faultCode, messageOf } from '#lib/fault.ts'
+import type { ListenOptions } from '#net/options.ts'
+import { openScope } from '#lib/scope.ts'
 import type { Item } from '#control/control.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
-import { memberOptions } from '#control/server/options.ts'
+import { embeddedMemberOptions } from '#control/server/options.ts'
 import { checkAddresses } from '#cli/shared/check-addresses.ts'
 import { controlOptions, controlOptionError } from './options.ts'
 import type { runtimeOptions } from './serve.ts'
@@ -26,17 +27,20 @@ const controlStoreOptions = {
   },
 } as const satisfies OptionTable
 
-type Values = OptionValues<typeof controlStoreOptions & typeof memberOptions & typeof runtimeOptions> & {
-  readonly feed?: string
-}
+type Values = OptionValues<
+  typeof controlStoreOptions & typeof embeddedMemberOptions & typeof runtimeOptions
+> &
+  ListenOptions & {
+    readonly feed?: string
+  }
 
 /**
  * Wraps a role's command so that it accepts `--control` and `--generation`, and loads its stored options
- * before it starts. With `embedsMember`, the command also runs a control store member if `--control-id` or
+ * before it starts. With `embedsMember`, the command also runs a control store member if
  * `--control-datadir` is set.
  */
 export function withControl(role: DefinedCommand, { embedsMember = false } = {}): Command {
-  const ownOptions: OptionTable = { ...controlStoreOptions, ...(embedsMember && memberOptions) }
+  const ownOptions: OptionTable = { ...controlStoreOptions, ...(embedsMember && embeddedMemberOptions) }
   const options: OptionTable = { ...role.options, ...ownOptions }
   const resolveValues = (written: OptionSources) =>
     resolveOptions(options, written).values as unknown as Values
@@ -67,43 +71,21 @@ export function withControl(role: DefinedCommand, { embedsMember = false } = {})
       const values = resolveValues(written)
       await checkAddresses(ownOptions, resolveOptions(options, written), loggerFor(role.name, values))
       // Start the embedded member first, because the store may need it for a quorum.
-      const stopMember =
-        (values.controlId ?? values.controlDataPath) === undefined
-          ? undefined
-          : await startEmbeddedMember(values)
+      const scope = openScope('embedded member')
       try {
-        await role.start(parseOptions(options, { ...written, stored: await loadStored(written, 'wait') }))
+        const member =
+          values.controlDataPath === undefined
+            ? undefined
+            : await (await import('./embedded-member.ts')).startEmbeddedMember(values, scope)
+        const stored = await loadStored(written, 'wait')
+        await member?.untilJoined()
+        await role.start(
+          { ...parseOptions(options, { ...written, stored }), cluster: written.cluster },
+          member?.port,
+        )
       } finally {
-        await stopMember?.()
+        await scope.close()
       }
     },
   }
-}
-
-/**
- * Starts an embedded control store member and returns a function that stops it. The member has its own
- * runtime, so its failure does not stop the role: the feed does not depend on the control store.
- */
-async function startEmbeddedMember(values: Values): Promise<() => Promise<void>> {
-  const { prepareMember } = await import('./member.ts')
-  const { runtime, start } = prepareMember(values)
-  const logFailure = (error: unknown): void =>
-    runtime.log.error('embedded control store member failed; the process continues without it', {
-      code: faultCode(error),
-      error: messageOf(error),
-    })
-  const stop = (): Promise<void> => runtime.scope.close().catch(() => {}) // `failed` reports the error
-  // Log before closing, because closing waits for the disk, which may hang.
-  void runtime.scope.failed.catch((error: unknown) => {
-    logFailure(error)
-    return stop()
-  })
-  try {
-    await start()
-  } catch (error) {
-    await stop()
-    if (!['control/damaged', 'disk/failed', 'disk/full'].includes(faultCode(error) ?? '')) throw error
-    logFailure(error)
-  }
-  return stop
 }

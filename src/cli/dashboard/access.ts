@@ -9,8 +9,7 @@ import type { ServerCertificate } from '#io/net/http.ts'
 import { isLocal } from '#io/net/transport.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
-/** Token options, shared by the dashboard and the commands that read from it. */
-export const tokenOptions = {
+const tokenOptions = {
   dashboardToken: {
     flag: 'dashboard-token',
     type: 'text',
@@ -79,6 +78,6 @@ export function loadAccess(
  *
  * @throws Fault options/secret
  */
-export function readDashboardToken(values: OptionValues<typeof tokenOptions>): string | undefined {
+function readDashboardToken(values: OptionValues<typeof tokenOptions>): string | undefined {
   return loadSecret('dashboard-token', values.dashboardToken, values.dashboardTokenPath)
 }

@@ -1,4 +1,5 @@
 /** Builds the connections through which `drover dashboard` and `drover status --watch` monitor a cluster. */
+import type { ClusterContext } from '#cli/cluster-file/machine.ts'
 import { feedChainId } from '#cli/feed/address.ts'
 import { createSocketClient } from '#cli/shared/client-address.ts'
 import { resolveChainId, feedOpener, feedOptions } from '#cli/shared/feed.ts'
@@ -12,6 +13,7 @@ import type { HttpClient } from '#io/net/http.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import type { ClusterDeps, ClusterSettings } from '#dashboard/follow.ts'
 import type { ClusterOptions } from '#dashboard/options.ts'
+import { type MemberAddress, REPORTING_ROLES } from '#dashboard/reports/member-report.ts'
 import { createExecutionClient } from '#master/client/client.ts'
 
 const CLIENT_TIMEOUT_MS = 2_000
@@ -23,6 +25,20 @@ export const clusterConnectionOptions = {
   ...logOptions,
 } as const satisfies OptionTable
 
+export type KnownMembers = Pick<ClusterSettings, 'seeds' | 'expected'>
+
+/** Lists the members that a cluster file describes. */
+export function expectedMembers(cluster: ClusterContext | undefined): MemberAddress[] {
+  return (cluster?.file.machines ?? []).flatMap(({ processes }) =>
+    processes.flatMap(({ role: given, address, options }) => {
+      const role = REPORTING_ROLES.find((each) => each === given)
+      return role === undefined || address === undefined
+        ? []
+        : { name: options['id']?.text ?? role, role, address }
+    }),
+  )
+}
+
 /**
  * Validates the options and returns the settings of the cluster monitor. `deps` creates the network clients,
  * which close with the runtime's scope.
@@ -30,7 +46,7 @@ export const clusterConnectionOptions = {
  * @throws Fault options/*
  */
 export function prepareClusterMonitor(
-  values: ClusterOptions & OptionValues<typeof clusterConnectionOptions>,
+  values: ClusterOptions & OptionValues<typeof clusterConnectionOptions> & KnownMembers,
   runtime: Runtime,
 ): { readonly settings: ClusterSettings; readonly deps: () => ClusterDeps } {
   const { feed, chainId, clientUrl } = values
@@ -41,6 +57,8 @@ export function prepareClusterMonitor(
   return {
     settings: {
       gatewayUrl: values.gatewayUrl.replace(/\/$/, ''),
+      seeds: values.seeds,
+      expected: values.expected,
       secret: runtime.secret,
       metrics: parseMetricsUrls(values.metrics),
     },

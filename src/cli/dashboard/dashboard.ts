@@ -3,6 +3,9 @@ import { defineCommand } from '#cli/shared/command.ts'
 import { connectDevControl } from '#cli/dev/dashboard-channel.ts'
 import { createRuntime } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
+import { serveReports } from '#cli/shared/reports.ts'
+import { preparePort } from '#cli/shared/port.ts'
+import { listenOptions } from '#net/options.ts'
 import { prepareJoin } from '#cli/gossip/join.ts'
 import { urlOf } from '#lib/url-format.ts'
 import { httpLimits } from '#io/node/http/limits.ts'
@@ -12,7 +15,7 @@ import { dashboardOptions } from '#dashboard/options.ts'
 import { gossipLimits } from '#gossip/limits.ts'
 import { gossipOptions } from '#gossip/options.ts'
 import { loadAccess, accessOptions } from './access.ts'
-import { clusterConnectionOptions, prepareClusterMonitor } from './cluster.ts'
+import { clusterConnectionOptions, expectedMembers, prepareClusterMonitor } from './cluster.ts'
 import { readWebFiles } from './web-files.ts'
 
 /** Largest request body that the dashboard accepts. */
@@ -38,19 +41,32 @@ export const dashboardCommand = defineCommand({
     'dashboard-token-file',
     'secret-file',
   ],
-  options: { ...dashboardOptions, ...accessOptions, ...gossipOptions, ...clusterConnectionOptions },
+  options: {
+    ...dashboardOptions,
+    ...accessOptions,
+    ...listenOptions('a free port on 127.0.0.1'),
+    ...gossipOptions,
+    ...clusterConnectionOptions,
+  },
   limits: { ...httpLimits, ...dashboardLimits, ...gossipLimits },
-  async run({ values }) {
+  async run({ values: given, cluster: context }) {
+    const values = { ...given, listen: given.listen ?? '127.0.0.1:0' }
     const { token, certificate } = loadAccess(values)
     const runtime = createRuntime('dashboard', values)
-    const cluster = prepareClusterMonitor(values, runtime)
+    const cluster = prepareClusterMonitor(
+      { ...values, seeds: values.join, expected: expectedMembers(context) },
+      runtime,
+    )
     const join = prepareJoin(values, runtime)
+    const openPort = preparePort({ kind: 'gossip', name: 'the dashboard', services: [] }, values, runtime)
     const dev =
       process.send === undefined
         ? () => undefined
         : connectDevControl(supervisorChannel(process.send.bind(process)))
     await runService(runtime, async () => {
-      await join?.({ name: 'dashboard', role: 'dashboard' })
+      const internal = await openPort()
+      await serveReports(internal, { name: 'dashboard', role: 'dashboard', cluster: context }, runtime)
+      await join(internal, { name: 'dashboard', role: 'dashboard' })
       const deps = { ...cluster.deps(), files: readWebFiles(), dev, token }
       const handler = startDashboard(cluster.settings, deps, runtime.scope)
       const { host, port } = await runtime.listen(

@@ -1,39 +1,46 @@
-/** `drover status`: prints the cluster's health once, as a live view (`--watch`), or as gossip sees it (`--members`). */
+/** `drover status`: prints the cluster's health, once or as a live view (`--watch`). */
 import { fetchMasterPositions, mastersOptions } from '#cli/feed/master-positions.ts'
-import { memberQueryOptions, printMembers } from '#cli/gossip/members.ts'
+import { inspectMembers, memberOptions } from '#cli/gossip/members.ts'
+import { reportText } from '#cli/gossip/report-text.ts'
 import { defineCommand, rejectFlagsWithout } from '#cli/shared/command.ts'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { resolveSecret } from '#cli/shared/secret.ts'
 import { snapshotStatusLines } from '#cli/snapshot/status.ts'
-import { statusFromGateway } from '#dashboard/model/view-model.ts'
+import { statusFromReports } from '#dashboard/model/view-model.ts'
 import { Fault } from '#lib/fault.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { repositoryOptions } from '#snapshot/options.ts'
-import { fetchNextForks, fetchStatus, fetchTimestamp, renderMasters, renderStatus } from './status.ts'
+import { expectedMembers, type KnownMembers } from './cluster.ts'
+import { obtainReports } from './collect.ts'
+import { fetchNextForks, fetchTimestamp, renderMasters, renderStatus } from './status.ts'
 import { watchCluster, watchOptions } from './watch.ts'
+
+/** The exit code for a critical verdict. Codes 1 and 2 mean that the command failed. */
+const EXIT_CRITICAL = 3
 
 const options = {
   watch: { flag: 'watch', type: 'switch', help: 'Show a live view in the terminal; press q to quit' },
   members: {
     flag: 'members',
     type: 'switch',
-    help: 'List the gossip members with their health, head and load. Requires --join',
+    help: 'List every member, what each execution client serves and, with --join, the settings and trends of gossip',
   },
   json: { flag: 'json', type: 'switch', help: 'Print JSON' },
   ...mastersOptions,
   ...watchOptions,
-  ...memberQueryOptions,
+  ...memberOptions,
   ...repositoryOptions,
 } as const satisfies OptionTable
 
 export const statusCommand = defineCommand({
   name: 'status',
   description:
-    "Prints a gateway's view of the cluster. --master adds the feed position that each master needs to restart. --snapshots and --feed add how long new members can still join.",
+    'Prints what callers get at every gateway, and what is unreachable from where. It asks the members in the cluster file or in --join, and otherwise has --gateway ask them. The exit code is 3 if the verdict is critical. --master adds the feed position that each master needs to restart. --snapshots and --feed add how long new members can still join.',
   examples: [
+    'drover status',
     'drover status --gateway http://127.0.0.1:8545 --master http://127.0.0.1:8640',
     'drover status --watch',
-    'drover status --members --join 127.0.0.1:8600',
+    'drover status --members --join 127.0.0.1:8650',
   ],
   featured: [
     'watch',
@@ -41,7 +48,6 @@ export const statusCommand = defineCommand({
     'json',
     'master',
     'gateway',
-    'dashboard',
     'feed',
     'join',
     'set',
@@ -49,30 +55,54 @@ export const statusCommand = defineCommand({
     'secret-file',
   ],
   options,
-  async run({ values, origins }) {
-    const { dashboardUrl, clientUrl, metrics } = watchOptions
-    rejectFlagsWithout('--watch', values.watch, { options: { dashboardUrl, clientUrl, metrics }, origins })
-    rejectFlagsWithout('--members', values.members, { options: memberQueryOptions, origins })
-    if (values.watch && (values.members || values.json))
+  async run({ values: given, origins, cluster }) {
+    const { clientUrl, metrics } = watchOptions
+    rejectFlagsWithout('--watch', given.watch, { options: { clientUrl, metrics }, origins })
+    rejectFlagsWithout('--members', given.members, { options: { set: memberOptions.set }, origins })
+    if (given.watch && (given.members || given.json))
       throw new Fault('options/invalid', '--watch cannot be combined with --members or --json')
+    if (given.set !== undefined && given.join.length === 0)
+      throw new Fault('options/missing', '--set requires --join with the internal address of any member')
+    // A gateway that the user names is asked even if there is a cluster file, which may describe another cluster.
+    const isFromFile = origins.join === 'cluster file'
+    const asksGateway = isFromFile && origins.gatewayUrl === 'flag'
+    const expected = isFromFile && !asksGateway ? expectedMembers(cluster) : []
+    const values = { ...given, seeds: asksGateway ? [] : given.join, expected }
     if (values.watch) return watchCluster(values)
     installCommittedWasm() // the handshake needs its hash functions
-    return values.members ? printMembers(values) : printStatus(values)
+    return printStatus(values)
   },
 })
 
-async function printStatus(values: OptionValues<typeof options>): Promise<void> {
-  const status = await fetchStatus(values.gatewayUrl)
-  const positions = values.masters && (await fetchMasterPositions(values.masters, resolveSecret(values)))
-  const snapshots = values.snapshots.length > 0 ? await snapshotStatusLines(values) : undefined
-  const [nextForks, headTimestamp] = await Promise.all([
-    fetchNextForks(values.gatewayUrl),
-    status.head === null ? undefined : fetchTimestamp(values.gatewayUrl, status.head.hash),
+async function printStatus(values: OptionValues<typeof options> & KnownMembers): Promise<void> {
+  const { gatewayUrl, members: showsAll } = values
+  const [reports, nextForks, positions, snapshots, gossip] = await Promise.all([
+    obtainReports(values, values),
+    fetchNextForks(gatewayUrl),
+    values.masters && fetchMasterPositions(values.masters, resolveSecret(values)),
+    values.snapshots.length > 0 ? snapshotStatusLines(values) : undefined,
+    values.members && values.join.length > 0 ? inspectMembers(values) : undefined,
   ])
-  process.stdout.write(
-    values.json
-      ? `${JSON.stringify({ ...statusFromGateway(status, Date.now()), headTimestamp, syncing: status.syncing, ...(positions && { masterPositions: positions }), ...(nextForks.length > 0 && { nextForks }), snapshots }, null, 2)}\n`
-      : `${renderStatus(status, nextForks, headTimestamp)}${positions === undefined ? '' : `\n${renderMasters(positions)}`}`,
-  )
-  if (snapshots && !values.json) process.stdout.write(`\n${snapshots.join('\n')}\n`)
+  const { status, report } = statusFromReports(reports, Date.now(), values.expected)
+  // A gateway that has not answered the first call would delay the status again.
+  const headTimestamp =
+    report?.head && nextForks ? await fetchTimestamp(gatewayUrl, report.head.hash) : undefined
+  if (status.verdict.level === 'critical') process.exitCode = EXIT_CRITICAL
+  const json = {
+    ...status,
+    headTimestamp,
+    syncing: report?.syncing,
+    masterPositions: positions,
+    snapshots,
+    gossip,
+  }
+  const sections = values.json
+    ? [`${JSON.stringify({ ...json, ...(nextForks?.length && { nextForks }) }, null, 2)}\n`]
+    : [
+        renderStatus({ status, report }, { nextForks: nextForks ?? [], headTimestamp, showsAll }),
+        positions && renderMasters(positions),
+        snapshots && `${snapshots.join('\n')}\n`,
+        gossip && `${reportText(gossip)}\n`,
+      ]
+  process.stdout.write(sections.filter((section) => section !== undefined).join('\n'))
 }

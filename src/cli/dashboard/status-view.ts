@@ -1,6 +1,7 @@
 /** Renders the dashboard's cluster status as text for `drover status --watch`. */
 import { formatColumns } from '#cli/shared/options/format.ts'
 import { progressBar } from '#cli/shared/progress.ts'
+import { renderGateways, renderServices, renderUnreachable } from './cluster-view.ts'
 import type { ClusterStatus, ResourceUsage, Independence, Level, Member, Reads } from '#dashboard/contract.ts'
 
 /** A symbol for each health level. As on the dashboard, the shape conveys the level even without colour. */
@@ -17,13 +18,16 @@ export function renderStatusView(status: ClusterStatus): readonly string[] {
   // The leader is known only from the feed or the masters' metrics, and both are optional.
   const isLeaderKnown = members.some(({ role, active }) => role === 'master' && active)
   const rows = members.map((member) => rowOf(member, { at, isLeaderKnown }))
+  const cluster = [...renderServices(status), ...(status.gateways.length > 1 ? renderGateways(status) : [])]
   return [
     `${LEVEL_SYMBOLS[verdict.level]} ${title}${since === null ? '' : `, for ${elapsed(at - since)}`}`,
     `  ${effect}`,
     ...(advice === null ? [] : [`  ${advice}`]),
     '',
+    ...renderUnreachable(status),
     ...renderReads(status.reads),
     ...formatColumns(keyFigures(status).map((cells) => ['', ...cells])),
+    ...(cluster.length === 0 ? [] : ['', ...cluster.map((line) => `  ${line}`)]),
     '',
     ...formatColumns([['', 'member', 'state', 'for', 'head', 'CPU', 'memory', 'disk'], ...rows]),
     ...renderSyncProgress(status.independence),
@@ -122,7 +126,7 @@ function levelOf({ state, role }: Member): Level {
 }
 
 function stateText({ state, role, behind, active }: Member, isLeaderKnown: boolean): string {
-  if (state === 'catching up') return `${count(behind)} behind`
+  if (state === 'catching up' && behind !== null) return `${count(behind)} behind`
   if (state !== 'at head') return state
   if (role === 'master' && isLeaderKnown) return active ? 'leader' : 'standby'
   return role === 'replica' && !active ? 'not routable' : 'at head'

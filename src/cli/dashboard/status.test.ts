@@ -6,7 +6,12 @@ import test from 'node:test'
 import type { GatewayStatus, ReplicaSummary } from '#gateway/status/status.ts'
 import { gatewayStatus } from '#gateway/testing/gateway-status.ts'
 import { fetchMasterPositions, type MasterPosition } from '#cli/feed/master-positions.ts'
+import { statusFrom } from '#dashboard/testing/cut-cluster.ts'
+import { statusOfGateway } from '#dashboard/testing/reports.ts'
 import { renderMasters, renderStatus } from './status.ts'
+
+const renderGateway = (status: GatewayStatus): string =>
+  renderStatus(statusOfGateway(status), { showsAll: true })
 
 const masterAt = (id: string, needsFrom: number, conditions: readonly string[] = []): MasterPosition => ({
   kind: 'ok',
@@ -39,7 +44,7 @@ test('renderMasters lists a master that is missing from --master as not queried'
 })
 
 const replica = (more: Partial<ReplicaSummary>): ReplicaSummary => ({
-  address: '127.0.0.1:24151',
+  address: `127.0.0.1:2415${more.id?.at(-1) ?? 1}`,
   id: 'r1',
   phase: 'ready',
   position: 9,
@@ -84,22 +89,25 @@ test('renderStatus shows replica readiness and conditions as /ready reports them
     head: { number: 7, hash: '0xab', position: 9, ageSeconds: 21 },
     heads: [{ number: 7, hash: '0xab', ageMs: 21_000 }],
     replicas: [
-      replica({ feedSilentSeconds: 20, conditions: ['feed/unreachable'] }),
+      replica({ feedSilentSeconds: 20, conditions: ['feed/silent'] }),
       replica({ id: 'r2', conditions: ['store/disk-low'], lag: 17 }),
-      replica({ id: '127.0.0.1:24151', phase: 'unreachable', head: null, lag: null, routable: false }),
+      replica({ id: '127.0.0.1:24153', phase: 'unreachable', head: null, lag: null, routable: false }),
       replica({ id: 'r4', conditions: ['of/another-release'] }),
     ],
   }
-  const text = renderStatus(status)
-  assert.match(text, /^r2: the disk is full\. Block writes are paused\. No request failed .*\n\ncluster /)
+  const text = renderGateway(status)
+  assert.match(
+    text,
+    /^r2: the disk is full\. Block writes are paused\. No request failed .*\nFree disk space/,
+  )
   assert.match(text, /^m1 +witness +from 0 +from 3 +from 1 +none +dropped +reth\/v2$/m)
   assert.match(text, /^head +7 0xab, age 21 s$/m)
   assert.match(text, /^r1 +ready +7 +0 +20 s ago /m)
   assert.match(text, /^r2 +not ready +7 +17 +0 s ago /m)
-  assert.match(text, /^127\.0\.0\.1:24151 +unreachable +– /m)
-  assert.match(text, /^ {2}r1: the feed is unreachable .*\(feed\/unreachable\): see the log for the reason/m)
+  assert.match(text, /^127\.0\.0\.1:24153 +down +– /m)
+  assert.match(text, /^ {2}r1: the feed .*\(feed\/silent\): check /m)
   assert.match(text, /^ {2}r2: the disk is full.*\(store\/disk-low\): free disk space/m)
-  assert.match(text, /^m1 +connected +3 +4 +0 +127\.0\.0\.1:8641$/m)
+  assert.match(text, /^m1 \(leader\) +connected +3 +4 +witness +127\.0\.0\.1:8641$/m)
   assert.match(text, /^ {2}r4: of\/another-release$/m)
 })
 
@@ -149,7 +157,7 @@ test('renderStatus shows the sync progress of an attached cluster and what the e
       syncProgress: [{ what: 'state', permille, secondsLeft }],
     })
   const render = (...replicas: ReplicaSummary[]): string =>
-    renderStatus(gatewayStatus({ replicas, masters: [] }))
+    renderGateway(gatewayStatus({ replicas, masters: [] }))
   const text = render(syncing('r1', 1_000, 0), syncing('r2', 999, 300))
   assert.match(text, /^r1 +state .* 100 %\nr2 +state .* 99 % +about 5 min left$/m)
   assert.match(
@@ -158,6 +166,9 @@ test('renderStatus shows the sync progress of an attached cluster and what the e
   )
   assert.match(render(syncing('r1', 1_000, 0)), /served by the execution client: blocks and logs/)
   assert.doesNotMatch(render(replica({})), /served by the execution client/)
+  const backfilled = { ...syncing('r2', 1_000, 0), chainFrom: 0 }
+  assert.doesNotMatch(render(syncing('r1', 1_000, 0), backfilled), /blocks and logs/)
+  assert.match(render(syncing('r1', 1_000, 0), { ...backfilled, holds: 'state' }), /blocks and logs below 7/)
 })
 
 test('renderStatus shows the feed retention in the largest unit that it reaches twice', () => {
@@ -170,10 +181,35 @@ test('renderStatus shows the feed retention in the largest unit that it reaches 
     [7 * 86_400, '7 d'],
   ] as const
   for (const [feedCoverSeconds, expected] of cases) {
-    const text = renderStatus({
+    const text = renderGateway({
       ...gatewayStatus({ replicas: [], masters: [] }),
       replicas: [replica({ feedFirst: 5, feedCoverSeconds })],
     })
     assert.match(text, new RegExp(`^r1 .* ${expected} +127\\.0\\.0\\.1:24151$`, 'm'))
   }
+})
+
+test('renderStatus shows the gateways, the feed, the control store and the round trips', async () => {
+  const text = renderStatus(
+    await statusFrom({ roundTripMs: 40, isCut: (from, to) => from === 'g3' && to === 'g1' }, 'g2'),
+  )
+  for (const line of [
+    /^Gateway g3 serves finalized blocks only\. g3 cannot reach /,
+    /^Unreachable\n {2}g3 cannot reach control member 10.0.0.1:8610 and g1$/m,
+    /^feed +10.0.0.1:8650$/m,
+    /^control +built-in, 3 of 3 reachable, leader 10.0.0.1:8610$/m,
+    /^round trip 10.0.0.1 to 10.0.0.2 40 ms, /m,
+    /^g1 \(coordinator\) +serving +yes +7 +0 +10.0.0.1$/m,
+    /^g3 +finalized blocks only +no .*\n {2}g3: it cannot serve$/m,
+  ])
+    assert.match(text, line)
+})
+
+test('renderStatus is bounded for a hundred members, and lists those that are not well', async () => {
+  const isCut = (from: string, to: string): boolean => from[0] === 'g' && to === `r${from.slice(1)}`
+  const text = renderStatus(
+    await statusFrom({ hosts: 50, isExternal: true, isCut, stopped: ['g48', 'r49'] }, 'g1'),
+  )
+  assert.ok(text.split('\n').length < 55, text)
+  assert.match(text, /^g48 +unknown .*^and 40 more, all of them well.*^r49 +down /ms)
 })

@@ -1,17 +1,16 @@
-/** Fetches a gateway's status and formats it for `drover status`. */
+/** Fetches a gateway's status, and formats the cluster's status for `drover status`. */
 import { formatColumns } from '#cli/shared/options/format.ts'
 import { conditionText, notReadyReason } from '#telemetry/condition-table.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
-import { statusFromGateway } from '#dashboard/model/view-model.ts'
-import { independenceOf } from '#dashboard/model/independence.ts'
-import type { GatewayStatus, MasterSummary, ReplicaSummary } from '#gateway/status/status.ts'
+import type { ClusterStatus } from '#dashboard/contract.ts'
+import type { GatewayReport, MasterReport, ReplicaReport } from '#dashboard/gateway-report.ts'
+import type { GatewayStatus } from '#gateway/status/status.ts'
 import { httpRequest, jsonOf } from '#cli/shared/http-request.ts'
+import { limitRows, renderGateways, renderServices, renderUnreachable, ROWS_MAX } from './cluster-view.ts'
 import { renderReads, renderSyncProgress } from './status-view.ts'
 import { type MasterPosition, findMissingMasters } from '#cli/feed/master-positions.ts'
-import type { SyncStatus } from '#rpc/sync-status.ts'
 import type { ScheduledFork } from '#chain/fork/rules.ts'
-import { describeRules } from '#dashboard/problems.ts'
-import { readsOf } from '#dashboard/model/reads.ts'
+import { describeRules, listNames } from '#dashboard/problems.ts'
 
 const TIMEOUT_MS = 5_000
 const FORKS_TIMEOUT_MS = 2_000
@@ -25,25 +24,29 @@ export async function fetchStatus(url: string): Promise<GatewayStatus> {
   try {
     return jsonOf(await httpRequest(new URL('/status', url), { timeoutMs: TIMEOUT_MS })) as GatewayStatus
   } catch (cause) {
-    throw new Fault(
-      'status/no-gateway',
-      `cannot get status from the gateway at ${url}: ${messageOf(cause)}. Check that it is running and that --gateway is correct; if it has an --admin-port, use that port`,
-      {},
-      { cause },
-    )
+    throw noGateway(url, cause)
   }
 }
 
+/** Creates the error for a gateway whose status cannot be fetched. */
+export function noGateway(url: string, cause: unknown): Fault {
+  return new Fault(
+    'status/no-gateway',
+    `cannot get status from the gateway at ${url}: ${messageOf(cause)}. Check that it is running and that --gateway is correct; if it has an --admin-port, use that port`,
+    {},
+    { cause },
+  )
+}
+
 /**
- * Fetches the chain's scheduled forks through the gateway. Returns an empty list if no replica responds; the
- * status itself shows why.
+ * Fetches the chain's scheduled forks through the gateway. Returns undefined if that fails; the status itself shows why.
  */
-export async function fetchNextForks(url: string): Promise<readonly ScheduledFork[]> {
+export async function fetchNextForks(url: string): Promise<readonly ScheduledFork[] | undefined> {
   const body = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'drover_status' })
   const reply = await httpRequest(url, { body, timeoutMs: FORKS_TIMEOUT_MS })
     .then((response) => jsonOf(response) as { result?: { nextForks?: ScheduledFork[] } })
     .catch(() => undefined)
-  return reply?.result?.nextForks ?? []
+  return reply?.result && (reply.result.nextForks ?? [])
 }
 
 /** Fetches the timestamp of a block through the gateway. Returns undefined if that fails. */
@@ -61,7 +64,7 @@ function timestampLine(seconds: number): string {
   return `timestamp  ${date}, ${age < 0 ? 'ahead of this clock' : `${durationText(age)} ago`}`
 }
 
-function syncingLine({ currentBlock, highestBlock }: SyncStatus): string {
+function syncingLine({ currentBlock, highestBlock }: NonNullable<GatewayReport['syncing']>): string {
   return highestBlock > currentBlock
     ? `syncing    at block ${currentBlock} of ${highestBlock}`
     : 'syncing    the head is not current, and no newer block is known'
@@ -73,88 +76,157 @@ function forkLine({ key, at }: ScheduledFork): string {
   return `next fork  ${key.replace(/(Time|Block)$/, '')}, ${key.endsWith('Time') ? date : `block ${at}`}`
 }
 
-/** Renders a gateway's status as text: the verdict, the served head, and tables of replicas and masters. */
+export interface StatusDetails {
+  readonly nextForks?: readonly ScheduledFork[]
+  readonly headTimestamp?: number | undefined
+  /** Lists every member, and what each execution client serves. */
+  readonly showsAll?: boolean
+}
+
+/** Renders the verdict, what is unreachable, the served head, and tables of gateways, replicas and masters. */
 export function renderStatus(
-  status: GatewayStatus,
-  nextForks: readonly ScheduledFork[] = [],
-  headTimestamp?: number,
+  { status, report }: { readonly status: ClusterStatus; readonly report: GatewayReport | undefined },
+  details: StatusDetails = {},
 ): string {
-  const first = Math.max(0, ...status.replicas.map(({ feedFirst }) => feedFirst ?? 0))
-  const head =
-    status.head === null
-      ? 'none yet'
-      : `${status.head.number} ${status.head.hash}, age ${status.head.ageSeconds} s`
-  // The remedy of this condition refers to `drover status`.
-  const memberLines = (id: string, conditions: readonly string[]): string[] =>
-    conditions.flatMap((code) =>
-      code === 'fork/no-rules' && status.rules
-        ? `  ${id}: following without trusted rules (${code}): see "rules" above`
-        : conditionLines(id, [code]),
-    )
+  const { title, effect, advice } = status.verdict
+  const rowsMax = details.showsAll ? Infinity : ROWS_MAX
+  const members = (role: string) => status.members.filter((member) => member.role === role)
   const lines = [
-    verdictOf(status),
+    `${title}. ${effect}`,
+    ...(advice === null ? [] : [advice]),
     '',
-    ...renderReads(readsOf(status)),
-    `cluster    ${status.cluster ?? 'unknown'}`,
-    `head       ${head}`,
-    ...(headTimestamp === undefined ? [] : [timestampLine(headTimestamp)]),
-    ...(status.syncing === undefined ? [] : [syncingLine(status.syncing)]),
-    `safe       ${status.safe ?? '–'}`,
-    `finalized  ${status.finalized ?? '–'}`,
-    `verified   ${status.verified ?? '–'}`,
-    `requests   ${status.requests}`,
-    ...(status.rules
-      ? [`rules      ${describeRules(status.rules)}`, `           Next: ${status.rules.remedy}.`]
-      : []),
-    ...(status.stopped
-      ? [`stopped    No source proves block ${status.stopped.block}: ${status.stopped.text}`]
-      : []),
-    ...nextForks.map(forkLine),
-    ...conditionLines('gateway', status.conditions),
+    ...renderUnreachable(status),
+    ...renderReads(status.reads),
+    ...(report === undefined ? [] : headLines(report, details)),
+    ...renderServices(status),
     '',
-    ...(first > 0 ? [`feed       starts at position ${first}: a new master needs a snapshot`, ''] : []),
-    ...formatColumns([
-      ['replica', 'state', 'head', 'lag', 'last record', 'in flight', 'feed retention', 'address'],
-      ...status.replicas.map((replica) => [
-        replica.id,
-        stateOf(replica),
-        String(replica.head ?? '–'),
-        String(replica.lag ?? '–'),
-        replica.feedSilentSeconds === null ? '–' : `${replica.feedSilentSeconds} s ago`,
-        String(replica.inFlight),
-        retentionText(replica),
-        replica.address,
-      ]),
-    ]),
-    ...status.replicas.flatMap(({ id, conditions }) => memberLines(id, conditions)),
-    ...renderSyncProgress(independenceOf(status)),
+    ...renderGateways(status, rowsMax),
+    ...groupedConditions(members('gateway'), report),
     '',
-    ...formatColumns([
-      ['master', 'client', 'head', 'lag', 'in flight', 'address'],
-      ...status.masters.map(({ id, client, head, behind, inFlight, address }) => [
-        id,
-        CLIENT_STATE_LABELS[client],
-        String(head ?? '–'),
-        String(behind ?? '–'),
-        String(inFlight),
-        address,
-      ]),
-    ]),
-    ...status.masters.flatMap(({ id, conditions }) =>
-      memberLines(
-        id,
-        conditions.filter(
-          (code) => code.startsWith('fork/') || /^master\/client-(unsupported|syncing)$/.test(code),
-        ),
-      ),
-    ),
-    ...profileLines(status.masters),
+    ...(report === undefined
+      ? memberLines([...members('replica'), ...members('master')], rowsMax)
+      : [
+          ...replicaLines(report, status, rowsMax),
+          '',
+          ...masterLines(report, status, rowsMax),
+          ...(details.showsAll ? profileLines(report.masters) : []),
+        ]),
   ]
   return `${lines.join('\n')}\n`
 }
 
+function headLines(report: GatewayReport, { nextForks = [], headTimestamp }: StatusDetails): string[] {
+  const { head, syncing, safe, finalized, verified, rules, stopped } = report
+  return [
+    `cluster    ${report.cluster ?? 'unknown'}`,
+    `head       ${head === null ? 'none yet' : `${head.number} ${head.hash}, age ${head.ageSeconds} s`}`,
+    ...(headTimestamp === undefined ? [] : [timestampLine(headTimestamp)]),
+    ...(syncing === undefined ? [] : [syncingLine(syncing)]),
+    `finality   safe ${safe ?? '–'}, finalized ${finalized ?? '–'}, verified ${verified ?? '–'}`,
+    ...(rules ? [`rules      ${describeRules(rules)}`, `           Next: ${rules.remedy}.`] : []),
+    ...(stopped ? [`stopped    No source proves block ${stopped.block}: ${stopped.text}`] : []),
+    ...nextForks.map(forkLine),
+  ]
+}
+
+/** Renders the members as they report themselves, when no gateway responds. */
+function memberLines(members: ClusterStatus['members'], rowsMax: number): string[] {
+  const { shown, rest } = limitRows(members, rowsMax, ({ state }) => state === 'at head')
+  const rows = shown.map(({ id, role, state, head, address }) => [
+    id,
+    role,
+    state,
+    `${head ?? '–'}`,
+    address ?? '–',
+  ])
+  return [
+    ...formatColumns([['member', 'role', 'state', 'head', 'address'], ...rows]),
+    ...rest,
+    ...groupedConditions(members),
+  ]
+}
+
+function replicaLines(report: GatewayReport, status: ClusterStatus, rowsMax: number): string[] {
+  const { replicas } = report
+  const first = Math.max(0, ...replicas.map(({ feedFirst }) => feedFirst ?? 0))
+  const { shown, rest } = limitRows(
+    replicas,
+    rowsMax,
+    ({ phase, conditions }) => phase === 'ready' && conditions.length === 0,
+  )
+  const { independence } = status
+  const tasks = independence?.syncProgress ?? []
+  const isDone = ({ share }: (typeof tasks)[number]): boolean => share === 1
+  const progress = limitRows(tasks, tasks.every(isDone) && rowsMax < Infinity ? 0 : rowsMax, isDone)
+  return [
+    ...formatColumns([
+      ['replica', 'state', 'head', 'lag', 'last record', 'feed retention', 'address'],
+      ...shown.map((replica) => [
+        replica.id,
+        replica.phase === 'unreachable' ? absenceOf(replica, status) : stateOf(replica),
+        String(replica.head ?? '–'),
+        String(replica.lag ?? '–'),
+        replica.feedSilentSeconds == null ? '–' : `${replica.feedSilentSeconds} s ago`,
+        retentionText(replica),
+        replica.address,
+      ]),
+    ]),
+    ...rest,
+    ...(first > 0 ? [`  The feed starts at position ${first}: a new master needs a snapshot`] : []),
+    ...groupedConditions(replicas, report),
+    ...renderSyncProgress(independence && { ...independence, syncProgress: progress.shown }),
+  ]
+}
+
+function masterLines(report: GatewayReport, status: ClusterStatus, rowsMax: number): string[] {
+  const { shown, rest } = limitRows(report.masters, rowsMax, ({ client }) => client === 'connected')
+  // Replicas report the other conditions too, or the table shows them.
+  const isOwn = (code: string): boolean =>
+    /^(fork|member)\//.test(code) || /^master\/client-(unsupported|syncing)$/.test(code)
+  return [
+    ...formatColumns([
+      ['master', 'client', 'head', 'lag', 'source', 'address'],
+      ...shown.map((master) => [
+        master.id === report.leader ? `${master.id} (leader)` : master.id,
+        master.client === 'unlinked'
+          ? `unknown (master ${absenceOf(master, status)})`
+          : CLIENT_STATE_LABELS[master.client],
+        String(master.head ?? '–'),
+        String(master.behind ?? '–'),
+        master.profile?.source ?? '–',
+        master.address,
+      ]),
+    ]),
+    ...rest,
+    ...groupedConditions(
+      report.masters.map(({ id, conditions = [] }) => ({ id, conditions: conditions.filter(isOwn) })),
+      report,
+    ),
+  ]
+}
+
+/** Returns `down`, `missing` or `unknown` for a member of which there is no status. */
+function absenceOf({ address }: { readonly address: string }, { members }: ClusterStatus): string {
+  return members.find((member) => member.address === address && member.role !== 'gateway')?.state ?? 'down'
+}
+
+/** Renders one line for each condition, with the members that have it. */
+function groupedConditions(
+  members: readonly { readonly id: string; readonly conditions: readonly string[] }[],
+  report?: GatewayReport,
+): string[] {
+  const all = members.flatMap(({ id, conditions }) => conditions.map((code) => ({ id, code })))
+  return [...Map.groupBy(all, ({ code }) => code)].flatMap(([code, same]) => {
+    const who = listNames(same.map(({ id }) => id))
+    // The remedy of this condition refers to `drover status`.
+    return code === 'fork/no-rules' && report?.rules
+      ? `  ${who}: following without trusted rules (${code}): see "rules" above`
+      : conditionLines(who, [code])
+  })
+}
+
 /** Renders a table of what each master's execution client serves. */
-function profileLines(masters: readonly MasterSummary[]): string[] {
+function profileLines(masters: readonly MasterReport[]): string[] {
   const since = (oldest: number | undefined): string => (oldest === undefined ? 'none' : `from ${oldest}`)
   const rows = masters.flatMap(({ id, profile }) => {
     if (profile === undefined) return []
@@ -166,24 +238,17 @@ function profileLines(masters: readonly MasterSummary[]): string[] {
   return rows.length === 0 ? [] : ['', ...formatColumns([titles, ...rows])]
 }
 
-/** Returns the same verdict that `drover dashboard` shows at the top. */
-function verdictOf(status: GatewayStatus): string {
-  const { title, effect } = statusFromGateway(status, Date.now()).verdict
-  return `${title}. ${effect}`
-}
-
 const CLIENT_STATE_LABELS = {
   connected: 'connected',
   maintenance: 'under maintenance',
   silent: 'not responding',
   unreachable: 'unreachable',
-  unlinked: 'unknown (master unreachable)',
-} as const satisfies Record<MasterSummary['client'], string>
+} as const satisfies Record<Exclude<MasterReport['client'], 'unlinked'>, string>
 
 /** Returns the state of a replica, consistent with its own `/ready` endpoint. */
-function stateOf({ phase, conditions }: ReplicaSummary): string {
+function stateOf({ phase, conditions }: ReplicaReport): string {
   const isNotReady = phase === 'ready' && notReadyReason(conditions) !== undefined
-  return isNotReady ? 'not ready' : phase
+  return isNotReady ? 'not ready' : phase === 'catchingUp' ? 'catching up' : phase
 }
 
 function conditionLines(id: string, conditions: readonly string[]): string[] {
@@ -224,9 +289,9 @@ export function renderMasters(masters: readonly MasterPosition[]): string {
 }
 
 /** Formats how long a replica can be down before the feed deletes records that it needs. */
-function retentionText({ feedFirst, feedCoverSeconds }: ReplicaSummary): string {
+function retentionText({ feedFirst, feedCoverSeconds }: ReplicaReport): string {
   if (feedFirst === 0) return 'complete'
-  return feedCoverSeconds === null ? '–' : durationText(feedCoverSeconds)
+  return feedCoverSeconds == null ? '–' : durationText(feedCoverSeconds)
 }
 
 function durationText(total: number): string {

@@ -12,7 +12,7 @@ import { findAnvil } from './anvil-binary.ts'
 import { chainFiles } from './chain-files.ts'
 import { DEV_ACCOUNTS, DEV_CHAIN_ID } from './genesis.ts'
 import { call } from './json-rpc.ts'
-import { superviseChild } from './supervisor.ts'
+import { superviseChild } from '#cli/shared/supervisor.ts'
 
 /** Time for anvil to respond to its first request. */
 const START_MS = 10_000

@@ -7,7 +7,7 @@ import type { DevCommand } from '#dashboard/page/dev-commands.ts'
 import { freePortFrom } from './free-port.ts'
 import { serveDevCommands } from './dashboard-channel.ts'
 import type { StartedRoles } from './roles.ts'
-import type { Child } from './supervisor.ts'
+import type { Child } from '#cli/shared/supervisor.ts'
 
 /** Depth of a triggered reorg. It must not reach anvil's finalized block. */
 const REORG_DEPTH = 3
@@ -41,7 +41,7 @@ export async function startDevDashboard(
   const members = [...roles.masters, ...roles.replicas]
   const dashboard = deps.start(
     ...(['dashboard', 'dashboard', '--port', String(port), '--gateway', options.gateway] as const),
-    ...['--feed', roles.feed, '--join', roles.gossipAddress],
+    ...['--feed', roles.feed, '--join', roles.feed],
     ...['--metrics', members.map(({ id, url }) => `${id}=${url}`).join(',')],
   )
   await dashboard.ready

@@ -11,16 +11,16 @@ import { fileURLToPath } from 'node:url'
 import { type Anvil, startAnvil } from './anvil.ts'
 import { chainFiles } from './chain-files.ts'
 import { type Examination, examineClient } from '#cli/doctor/examine.ts'
-import { renderFindings } from '#cli/doctor/doctor.ts'
+import { renderFindings } from '#cli/doctor/report.ts'
 import { anyFreePort, freePortFrom } from './free-port.ts'
 import { DEV_ACCOUNTS, devGenesis } from './genesis.ts'
 import { startDevDashboard } from './dashboard.ts'
 import { startStatusLine } from './status-line.ts'
-import { type Child, superviseChild } from './supervisor.ts'
+import { type Child, superviseChild } from '#cli/shared/supervisor.ts'
 import { type Endpoints, readyLine } from './ready-line.ts'
 import { startRoles } from './roles.ts'
 import { startTraffic } from './traffic.ts'
-import { localStoreOptions } from '#cli/master/local-store.ts'
+import { localStoreOptions } from '#cli/master/options.ts'
 import { localStorePath } from '#cli/master/local-store-path.ts'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { readExpectedChain } from '#cli/shared/expected-chain.ts'
@@ -36,16 +36,19 @@ import { masterOptions } from '#master/options.ts'
 import { routeOptions } from '#gateway/forward/options.ts'
 import { checkForwardLists } from '#gateway/forward/policy.ts'
 import { gatewayOptions } from '#gateway/options.ts'
+import { formatValue } from '#cli/shared/options/format.ts'
+import { replicaOptions } from '#replica/rpc/options.ts'
 import { stateSyncOptions } from '#replica/state-sync/options.ts'
 import { parseEnode } from '#devp2p/enode.ts'
 import { parseBackfillBlocks, backfillOptions } from '#replica/sync/backfill/options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { fetchStatus } from '#cli/dashboard/status.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
+import { corsOptions, parseCorsOrigins } from '#rpc/cors.ts'
 import { rpcSettingsOptions } from '#rpc/settings.ts'
 
 const { bodyBytesMax, requestTimeMaxMs, syncSendTimeoutMs } = gatewayOptions
-const gatewaySettings = { bodyBytesMax, requestTimeMaxMs, syncSendTimeoutMs }
+const gatewaySettings = { bodyBytesMax, requestTimeMaxMs, syncSendTimeoutMs, ...corsOptions }
 
 const options = {
   port: {
@@ -140,6 +143,7 @@ const options = {
   preconfirmations: { ...routeOptions.preconfirmations, group: 'JSON-RPC' },
   ...rpcSettingsOptions,
   ...gatewaySettings,
+  horizon: replicaOptions.horizon,
   ...backfillOptions,
   syncDutyCyclePercent: stateSyncOptions.syncDutyCyclePercent,
   freeDiskBytesMin: stateSyncOptions.freeDiskBytesMin,
@@ -194,6 +198,7 @@ export const devCommand = defineCommand({
   options,
   async run({ values }) {
     checkForwardLists(values)
+    parseCorsOrigins(values)
     const log = loggerFor('dev', values)
     const scope = openScope('dev')
     stopWithNpm(scope)
@@ -303,7 +308,10 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       ...['--sync-duty-cycle', `${values.syncDutyCyclePercent}`],
       ...['--min-free-disk', `${values.freeDiskBytesMin}`],
     ],
-    replicaArgs: argsOf({ ...rpcSettingsOptions, bodyBytesMax, requestTimeMaxMs }, values),
+    replicaArgs: [
+      ...argsOf({ ...rpcSettingsOptions, ...corsOptions, bodyBytesMax, requestTimeMaxMs }, values),
+      `--state-history=${formatValue(options.horizon, values.horizon)}`,
+    ],
     gatewayArgs: [
       ...argsOf(gatewaySettings, values),
       ...(values.lenientParams ? ['--lenient-params'] : []),
@@ -344,7 +352,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       ...roles.replicas.map(({ id, url }) => [id, url] as const),
       ...roles.masters.map(({ id, url }) => [id, `${url} (admin and metrics)`] as const),
       ['feed', `${roles.feed} (for --feed)`],
-      ['gossip', `${roles.gossipAddress} (for --join)`],
+      ['gossip', `${roles.feed} (for --join)`],
       ['client', anvil === undefined ? client : `${anvil.http} (anvil, with generated traffic)`],
       ['datadir', values.dataPath === undefined ? `${dir} (removed on exit)` : dir],
     ],

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Scope } from '#lib/scope.ts'
 import { anyFreePort } from './free-port.ts'
-import type { Child } from './supervisor.ts'
+import type { Child } from '#cli/shared/supervisor.ts'
 
 /** No load balancer watches a dev cluster, and a service manager may send SIGTERM to all of its processes. */
 const NO_DRAIN = ['--drain-delay=0s', '--drain-timeout=500ms']
@@ -49,10 +49,8 @@ export interface StartedRole {
 }
 
 export interface StartedRoles {
-  /** The feed's address, as passed to `--feed`. */
+  /** The feed's address, as passed to `--feed` or `--join`. */
   readonly feed: string
-  /** An address for `--join`. */
-  readonly gossipAddress: string
   readonly masters: readonly StartedRole[]
   readonly replicas: readonly StartedRole[]
 }
@@ -69,16 +67,10 @@ export async function startRoles(
   scope.defer(() => rmSync(sockets, { recursive: true, force: true }))
 
   const feed = `unix:${join(sockets, 'feed')}`
-  const gossipAddressOf = (name: string): string => `unix:${join(sockets, `${name}.gossip`)}`
-  const gossipAddress = gossipAddressOf('feed')
-  const member = (name: string): string[] => [
-    '--join',
-    gossipAddress,
-    '--gossip-listen',
-    gossipAddressOf(name),
-  ]
+  const addressOf = (name: string): string => `unix:${join(sockets, name)}`
+  const member = (name: string): string[] => ['--join', feed, '--listen', addressOf(name)]
   const hostArgs = ['--datadir', join(dir, 'feed'), '--listen', feed, '--metrics-port', '0']
-  await start('feed host', 'feed', 'serve', ...hostArgs, '--gossip-listen', gossipAddress).ready
+  await start('feed host', 'feed', 'serve', ...hostArgs).ready
   const genesis = genesisPath === undefined ? [] : ['--genesis', genesisPath]
   const chain = [...genesis, '--feed', feed]
   const trie = plan.trie ? ['--trie'] : []
@@ -87,8 +79,7 @@ export async function startRoles(
   for (let i = 1; i <= plan.masters; i++) {
     const id = `m${i}`
     const port = String(await anyFreePort())
-    const link = `unix:${join(sockets, id)}`
-    const instanceArgs = ['--id', id, '--datadir', join(dir, id), '--port', port, '--link', link]
+    const instanceArgs = ['--id', id, '--datadir', join(dir, id), '--port', port]
     const expected = plan.chain === undefined ? [] : ['--chain', plan.chain]
     if (plan.trustRulesAt !== undefined) expected.push(`--trust-rules-at=${plan.trustRulesAt}`)
     const local = usesStateSync
@@ -104,14 +95,13 @@ export async function startRoles(
       ...instanceArgs,
       ...member(id),
     )
-    masters.push({ id, link, url: `http://127.0.0.1:${port}`, child })
+    masters.push({ id, link: addressOf(id), url: `http://127.0.0.1:${port}`, child })
   }
   const replicas: StartedRole[] = []
   for (let i = 1; i <= plan.replicas; i++) {
     const id = `r${i}`
     const port = String(await anyFreePort())
-    const link = `unix:${join(sockets, id)}`
-    const instanceArgs = ['--id', id, '--datadir', join(dir, id), '--port', port, '--link', link]
+    const instanceArgs = ['--id', id, '--datadir', join(dir, id), '--port', port]
     // With a genesis, a replica needs the masters only to trace blocks beyond its state history.
     const stateArgs =
       plan.fetchesMissingState || genesisPath !== undefined
@@ -139,7 +129,7 @@ export async function startRoles(
   await Promise.all(
     [...gateways, ...[...masters, ...replicas].map(({ child }) => child)].map(({ ready }) => ready),
   )
-  return { feed, gossipAddress, masters, replicas }
+  return { feed, masters, replicas }
 }
 
 /**

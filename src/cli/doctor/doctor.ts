@@ -1,19 +1,25 @@
-/** `drover doctor`: reports what Drover can do beside an execution client, before anything is started. */
-import { defineCommand } from '#cli/shared/command.ts'
+/**
+ * `drover doctor`: reports whether this machine can run its part of a cluster file or, with `--client`, what Drover can
+ * do beside an execution client. It works before anything is started.
+ */
+import type { ClusterContext } from '#cli/cluster-file/machine.ts'
+import { type DefinedCommand, defineCommand } from '#cli/shared/command.ts'
 import { readExpectedChain } from '#cli/shared/expected-chain.ts'
 import { readGenesisBlock } from '#cli/shared/genesis-file.ts'
-import { wrap } from '#cli/shared/options/help.ts'
+import { parseCommandLine } from '#cli/shared/options/flags.ts'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { Fault } from '#lib/fault.ts'
-import type { OptionTable } from '#lib/options.ts'
+import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { redactUrl } from '#lib/url-format.ts'
 import { masterOptions } from '#master/options.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { type Examination, examineClient } from './examine.ts'
+import { attempt, renderFindings } from './report.ts'
 
-const { clientUrl, clientHeadsUrl, clientTimeoutMs, chain, genesisPath } = masterOptions
+const { clientHeadsUrl, clientTimeoutMs, chain, genesisPath } = masterOptions
+const { required: _, ...clientUrl } = masterOptions.clientUrl
 const options = {
-  clientUrl,
+  clientUrl: { ...clientUrl, help: 'Check only this execution client: ipc:PATH, ws:// or http://' },
   clientHeadsUrl,
   clientTimeoutMs,
   chain,
@@ -21,63 +27,116 @@ const options = {
   json: { flag: 'json', type: 'switch', help: 'Print JSON' },
 } as const satisfies OptionTable
 
+type Values = OptionValues<typeof options>
+
 /** The overall result for each status, from the worst to the best. */
 const VERDICTS = [
-  { status: 'failed', exitCode: 1, text: 'Drover cannot work with this client as it is configured.' },
-  { status: 'waiting', exitCode: 75, text: 'The client is not ready yet. A master would wait for it.' },
-  { status: 'limited', exitCode: 0, text: 'Drover works with this client, with the limits above.' },
-  { status: 'ok', exitCode: 0, text: 'Drover works with this client.' },
+  {
+    status: 'failed',
+    exitCode: 1,
+    client: 'Drover cannot work with this client as it is configured.',
+    cluster: 'Correct what has failed, and run drover doctor again.',
+  },
+  {
+    status: 'waiting',
+    exitCode: 75,
+    client: 'The client is not ready yet. A master would wait for it.',
+    cluster: 'The node is not ready yet. Its master would wait for it.',
+  },
+  {
+    status: 'limited',
+    exitCode: 0,
+    client: 'Drover works with this client, with the limits above.',
+    cluster: 'Nothing has failed, but review the limits above.',
+  },
+  { status: 'ok', exitCode: 0, client: 'Drover works with this client.', cluster: 'All checks have passed.' },
 ] as const
-const STATUS_WIDTH = 9
-const TOPIC_WIDTH = 14
-const TEXT_WIDTH = 77
 
-export const doctorCommand = defineCommand({
+const command = defineCommand({
   name: 'doctor',
   description:
-    "Probes an execution client as a master would, and prints what works, what is limited and what cannot work, with the client's flags that help. Exits with 1 if Drover cannot work with it, and with 75 if it is not ready yet.",
+    "Checks the cluster file (default: /etc/drover/drover.yaml), this machine, its node, the feed, the control store and each other process, and says what to correct. With --client, it only probes that execution client as a master would, and names the client's flags that help. Exits with 1 if a check fails, and with 75 if the client is not ready yet.",
   examples: [
+    'drover doctor',
     'drover doctor --client ipc:/tmp/reth.ipc --chain mainnet',
     'drover doctor --client http://127.0.0.1:8545 --json',
   ],
   featured: ['client', 'client-heads', 'chain', 'genesis', 'json'],
   options,
-  async run({ values }) {
+  async run({ values, origins, cluster }) {
     installCommittedWasm()
-    const examining = examineClient({
-      ...values,
-      genesis: values.genesisPath === undefined ? undefined : readGenesisBlock(values.genesisPath),
-      expected: readExpectedChain(values),
-      checksPeerPort: true,
-    })
-    const { profile, findings } = await (values.json ? examining.catch(toFailedFinding) : examining)
-    const { status, exitCode, text } =
-      VERDICTS.find((one) => findings.some(({ status }) => status === one.status)) ?? VERDICTS[3]
-    const client = redactUrl(values.clientUrl)
-    const title = `${profile?.version ?? 'Unnamed client'} at ${client}, block ${profile?.head}`
-    process.stdout.write(
-      values.json
-        ? `${JSON.stringify({ status, client, findings, profile }, null, 2)}\n`
-        : `${title}\n\n${renderFindings(findings)}\n\n${text}\n`,
+    if (cluster !== undefined && origins.clientUrl !== 'flag') return reportCluster(cluster, values)
+    if (values.clientUrl !== undefined) return reportClient(values.clientUrl, values)
+    throw new Fault(
+      'options/missing',
+      '--client is required without a cluster file: name the node, or write the file with drover init',
     )
-    process.exitCode = exitCode
   },
 })
+
+/** A mistake in the cluster file is found before the command runs, and is reported like any other finding. */
+export const doctorCommand: DefinedCommand = {
+  ...command,
+  run: (args, registry) =>
+    command.run(args, registry).catch((error: unknown) => {
+      if (!(error instanceof Fault) || error.code !== 'options/config-file') throw error
+      const findings = [{ topic: 'file', status: 'failed', text: error.message, code: error.code } as const]
+      const json = parseCommandLine(options, args).flags['json'] === 'true'
+      print('cluster', { title: 'The cluster file cannot be used', findings, json }, {})
+    }),
+}
+
+async function reportClient(url: string, values: Values): Promise<void> {
+  const examining = examine(url, values)
+  const { profile, findings } = await (values.json ? examining.catch(toFailedFinding) : examining)
+  const client = redactUrl(url)
+  const title = `${profile?.version ?? 'Unnamed client'} at ${client}, block ${profile?.head}`
+  print('client', { title, findings, json: values.json }, { client, profile })
+}
+
+async function reportCluster(cluster: ClusterContext, values: Values): Promise<void> {
+  const { file, machine } = cluster
+  const { checkCluster } = await import('./cluster.ts')
+  const checkNode = async (url: string): Promise<readonly Finding[]> => {
+    const { profile, findings } = await examine(url, values)
+    const text = `${profile.version ?? 'Unnamed client'} at ${redactUrl(url)}, block ${profile.head}`
+    return [{ topic: 'node', status: 'ok', text }, ...findings]
+  }
+  // Without machines, nothing says whether the socket of a master's node belongs here.
+  const url = machine === undefined && values.clientUrl?.startsWith('ipc:') ? undefined : values.clientUrl
+  const findings = await checkCluster(cluster, async () => (url ? attempt('node', () => checkNode(url)) : []))
+  const title = `Cluster ${file.cluster}${machine ? `, from ${machine.name}` : ''}`
+  print('cluster', { title, findings, json: values.json }, { cluster: file.cluster, machine: machine?.name })
+}
+
+function examine(url: string, values: Values): Promise<Examination> {
+  return examineClient({
+    ...values,
+    clientUrl: url,
+    genesis: values.genesisPath === undefined ? undefined : readGenesisBlock(values.genesisPath),
+    expected: readExpectedChain(values),
+    checksPeerPort: true,
+  })
+}
+
+/** Prints the findings with their verdict, and sets the exit code. `fields` are further fields of the JSON. */
+function print(
+  subject: 'client' | 'cluster',
+  { title, findings, json }: { title: string; findings: readonly Finding[]; json: boolean },
+  fields: object,
+): void {
+  const verdict = VERDICTS.find((one) => findings.some(({ status }) => status === one.status)) ?? VERDICTS[3]
+  process.stdout.write(
+    json
+      ? `${JSON.stringify({ status: verdict.status, findings, ...fields }, null, 2)}\n`
+      : `${title}\n\n${renderFindings(findings)}\n\n${verdict[subject]}\n`,
+  )
+  process.exitCode = verdict.exitCode
+}
 
 /** Reports a client that cannot be examined at all as a finding, so that a script always gets JSON. */
 function toFailedFinding(error: unknown): { profile: null; findings: Examination['findings'] } {
   if (!(error instanceof Fault)) throw error
   const { message: text, code } = error
   return { profile: null, findings: [{ topic: 'connection', status: 'failed', text, code }] }
-}
-
-/** Renders findings as a table. A remedy is never wrapped, so that its flags can be copied. */
-export function renderFindings(findings: readonly Finding[]): string {
-  const indent = `\n${' '.repeat(STATUS_WIDTH + TOPIC_WIDTH)}`
-  const rows = findings.map(({ status, topic, text, remedy }) => {
-    const remedies = remedy?.split('; or ').map((one, i) => `${i === 0 ? 'Fix:' : ' or:'} ${one}`) ?? []
-    const lines = [...wrap(text, TEXT_WIDTH).split('\n'), ...remedies]
-    return `${status.padEnd(STATUS_WIDTH)}${topic.padEnd(TOPIC_WIDTH)}${lines.join(indent)}`
-  })
-  return rows.join('\n')
 }

@@ -14,7 +14,7 @@ const RESPONSE_BYTES_MAX = 65_536
 const REQUEST = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_chainId', params: [] })
 
 type Outcome =
-  | { readonly kind: 'ok' }
+  | { readonly kind: 'ok'; readonly chainId?: bigint }
   | { readonly kind: 'notJsonRpc'; readonly status: number | undefined }
   | { readonly kind: 'timeout' }
   | { readonly kind: 'failed'; readonly reason: string }
@@ -26,6 +26,12 @@ type Outcome =
 export async function requireClient(url: string, timeoutMs = TIMEOUT_MS): Promise<void> {
   const problem = url.startsWith('ipc:') ? await checkSocket(url, timeoutMs) : await checkPort(url, timeoutMs)
   if (problem !== undefined) throw new Fault('options/invalid', `--client ${redactUrl(url)} ${problem}`)
+}
+
+/** Returns the chain ID of the execution client at `url`, or undefined if it does not report one. */
+export async function fetchChainId(url: string): Promise<bigint | undefined> {
+  const outcome = await requestChainId(url, TIMEOUT_MS)
+  return outcome.kind === 'ok' ? outcome.chainId : undefined
 }
 
 async function checkSocket(url: string, timeoutMs: number): Promise<string | undefined> {
@@ -115,7 +121,8 @@ function outcomeOf(text: string, status: number | undefined): Outcome {
   } catch {
     return { kind: 'notJsonRpc', status }
   }
-  if (typeof response?.result === 'string' && /^0x[\da-f]+$/i.test(response.result)) return { kind: 'ok' }
+  if (typeof response?.result === 'string' && /^0x[\da-f]+$/i.test(response.result))
+    return { kind: 'ok', chainId: BigInt(response.result) }
   // requireMethods finds out whether such a client lacks the method or is still starting.
   const isRefusal = typeof response?.error?.message === 'string' || response?.result === null
   return isRefusal ? { kind: 'ok' } : { kind: 'notJsonRpc', status }

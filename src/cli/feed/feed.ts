@@ -5,6 +5,9 @@ import { resolveChainId, feedOpener, feedOptions } from '#cli/shared/feed.ts'
 import { createRuntime } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
+import { serveReports } from '#cli/shared/reports.ts'
+import { preparePort } from '#cli/shared/port.ts'
+import { listenOptionsOf } from '#net/options.ts'
 import { prepareJoin } from '#cli/gossip/join.ts'
 import { secretOptions, resolveTrimSecret, trimSecretOptions } from '#cli/shared/secret.ts'
 import { tlsOptions } from '#cli/shared/tls.ts'
@@ -42,8 +45,8 @@ export const feedServeCommand = defineCommand({
   featured: [
     'datadir',
     'listen',
+    'advertise',
     'join',
-    'gossip-listen',
     'metrics-port',
     'retention-size',
     'retention-time',
@@ -53,6 +56,7 @@ export const feedServeCommand = defineCommand({
   ],
   options: {
     ...feedHostOptions,
+    ...listenOptionsOf('feed'),
     ...gossipOptions,
     ...secretOptions,
     ...trimSecretOptions,
@@ -60,11 +64,12 @@ export const feedServeCommand = defineCommand({
     ...logOptions,
   },
   limits: { ...httpLimits, ...feedHostLimits, ...gossipLimits },
-  async run({ values }) {
+  async run({ values, cluster }) {
     checkRetention(values)
     const runtime = createRuntime('feed host', values)
     const { log, clock, random, transport, meter, secret, scope } = runtime
     const join = prepareJoin(values, runtime)
+    const openPort = preparePort({ kind: 'feed', name: 'the feed host', services: ['feed'] }, values, runtime)
     const trimSecret = resolveTrimSecret(values)
     if (secret !== undefined && secret === trimSecret)
       throw new Fault(
@@ -77,8 +82,10 @@ export const feedServeCommand = defineCommand({
       const segments = await openSegmentedLog(values, { disk, random, checksum, clock, log })
       scope.defer(() => segments.close())
       scope.spawn('write the log', (signal) => segments.untilBroken(signal))
+      const port = await openPort()
+      await serveReports(port, { name: 'feed', role: 'feed', cluster }, runtime)
       const host = await startFeedHost(
-        { listen: values.listen, secret, trimSecret },
+        { listen: port, secret, trimSecret },
         { log: segments, transport, clock, random, logger: log, meter },
       )
       scope.defer(() => host.close())
@@ -88,7 +95,7 @@ export const feedServeCommand = defineCommand({
       scope.spawn('retention', (signal) =>
         runRetention(values, { log: segments, clock, logger: log, meter }, signal),
       )
-      await join?.({ name: 'feed', role: 'feed host', link: host.address })
+      await join(port, { name: 'feed', role: 'feed host', link: host.address })
       const { first, next } = segments.bounds()
       log.info('feed host started', { address: host.address, first, next })
       if (values.metricsPort === undefined) return { address: host.address }

@@ -1,6 +1,6 @@
 /**
  * `drover fence`: excludes a faulty master from the cluster. A healthy master validates the fence against the
- * feed and appends it (docs/proof.md).
+ * feed and appends it (docs/concepts/verification.md).
  */
 import { defineCommand } from '#cli/shared/command.ts'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'

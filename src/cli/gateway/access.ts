@@ -6,9 +6,9 @@ import { Accounts } from '#gateway/auth/accounts.ts'
 import { createAudit } from '#gateway/auth/audit.ts'
 import { accessLimits } from '#gateway/auth/limits.ts'
 import type { SharedLimits } from '#gateway/auth/shared-limits.ts'
+import { declareUsageMetrics, type Usage } from '#gateway/rate-limit/usage.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { parseCosts } from '#gateway/rate-limit/costs.ts'
-import type { Usage } from '#gateway/rate-limit/token-bucket.ts'
 import { createProblemLog } from '#io/logger.ts'
 import type { ServerCertificate } from '#io/net/http.ts'
 import { messageOf } from '#lib/fault.ts'
@@ -43,6 +43,7 @@ export async function openAccess(
   const append = await openAuditLog(values, metrics, runtime)
   const audit = append && createAudit({ level: values.audit, costs }, { clock: runtime.clock, append })
   const accounts = keys === undefined ? undefined : new Accounts()
+  if (accounts !== undefined) declareUsageMetrics(runtime.meter, () => accounts.usage())
   const setKeys = (table: ApiKeys): void => {
     accounts?.set(table).forEach((change) => audit?.keyChanged(change))
     onKeys?.(table)

@@ -1,5 +1,7 @@
 /** `drover gateway`: runs a gateway, the JSON-RPC load balancer in front of the replicas. */
 import { createRuntime, type Runtime } from '#cli/shared/runtime.ts'
+import { serveReports } from '#cli/shared/reports.ts'
+import { preparePort } from '#cli/shared/port.ts'
 import { runService } from '#cli/shared/service.ts'
 import { openDirectory } from '#cli/shared/members.ts'
 import { followDirectory, publishTrends } from '#cli/gossip/gateway.ts'
@@ -14,34 +16,37 @@ import { checkForwardLists } from '#gateway/forward/policy.ts'
 import { routingLimits } from '#gateway/routing/limits.ts'
 import { unlistedReplicas } from '#gossip/membership/discovery.ts'
 import { gossipLimits } from '#gossip/limits.ts'
+import { parseCorsOrigins } from '#rpc/cors.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import { Fault } from '#lib/fault.ts'
-import { generateId } from '#cli/shared/member-id.ts'
 import { type MaxLag, MAX_LAG_FORMS, parseMaxLag } from '#gateway/group/freshness.ts'
+import type { ReportPart } from '#dashboard/reports/member-report.ts'
+import type { GatewayStatus } from '#gateway/status/status.ts'
+import { splitThread } from '#io/net/transport.ts'
 import { drainGateway } from './drain.ts'
 import { commandOptions, type GatewayValues } from './options.ts'
 import { openPorts } from './ports.ts'
 import { processLimits } from './processes/limits.ts'
 import { startPrimary } from './processes/primary.ts'
 import { checkProcesses } from './processes/worker-options.ts'
-import { type MemberSources, type Serving, startGatewayIn } from './serving.ts'
+import { type ClusterAccess, type Serving, startGatewayIn } from './serving.ts'
 import { defineCommand } from '#cli/shared/command.ts'
-import { openGroupConfig } from '#cli/control/gateway-group.ts'
+import { checkGroupAddress, generateGatewayId, openGroupConfig } from '#cli/control/gateway-group.ts'
 
 export const gatewayCommand = defineCommand({
   name: 'gateway',
   description:
-    'Balances requests over the replicas that have the served head, and forwards to masters what only an execution client can serve. Gateways with the same control store share one head (docs/gateways.md). The limits on gas, batches and log ranges are options of the replicas, and gateways adopt them.',
+    'Balances requests over the replicas that have the served head, and forwards to masters what only an execution client can serve. Gateways with the same control store share one head (docs/concepts/one-head.md). The limits on gas, batches and log ranges are options of the replicas, and gateways adopt them.',
   examples: [
-    'drover gateway --join 127.0.0.1:8600',
+    'drover gateway --join 127.0.0.1:8650',
     'drover gateway --replicas 127.0.0.1:8556 --masters 127.0.0.1:8641',
-    'drover gateway --join 127.0.0.1:8600 --processes 4',
-    'drover gateway --join 127.0.0.1:8600 --control 127.0.0.1:8670',
-    "drover gateway --join 127.0.0.1:8600 \\\n    --forward-methods jsTracers --deny-methods 'txpool_*'",
+    'drover gateway --join 127.0.0.1:8650 --processes 4',
+    'drover gateway --join 127.0.0.1:8650 --control 127.0.0.1:8670',
+    "drover gateway --join 127.0.0.1:8650 \\\n    --forward-methods jsTracers --deny-methods 'txpool_*'",
   ],
   featured: [
-    'id',
     'join',
+    'listen',
     'replicas',
     'masters',
     'secret-file',
@@ -68,42 +73,80 @@ export const gatewayCommand = defineCommand({
     ...accessLimits,
     ...processLimits,
   },
-  async run({ values: given }) {
-    const values = { ...given, id: given.id ?? generateId(), maxLag: readMaxLag(given.maxLagText) }
+  async run({ values: given, cluster }, opened) {
+    const values = {
+      ...given,
+      id: given.id ?? generateGatewayId(given),
+      maxLag: readMaxLag(given.maxLagText),
+    }
     checkForwardLists(values)
     checkProcesses(values)
+    parseCorsOrigins(values)
     const runtime = createRuntime(values.id, values)
-    const { log, clock, scope } = runtime
-    const join = prepareJoin(values, runtime)
+    const { log, clock } = runtime
+    checkGroupAddress(values)
+    const addressed = { ...values, listen: opened?.address ?? values.listen ?? '127.0.0.1:0' }
+    const join = prepareJoin(addressed, runtime)
+    const openPort = opened
+      ? async () => opened
+      : preparePort({ kind: 'group', name: values.id, services: ['head-switch'] }, addressed, runtime)
+    // A seed has no --join, but it has an address that the others can join.
+    const isSeed = values.replicas.length === 0 && (opened ?? values.listen) !== undefined
+    const discovers = values.join.length > 0 || isSeed
     let started: Serving | undefined
-    let reloadMembers: (() => void) | undefined
-    const onHangup = values.membersPath === undefined ? undefined : () => reloadMembers?.()
     const start = async (): Promise<Readonly<Record<string, unknown>>> => {
-      const member = await join?.({ name: values.id, role: 'gateway' }, () => {
+      const port = await openPort()
+      const describe = () => describeGateway(started?.status(), values)
+      const collectReports = await serveReports(
+        port,
+        { name: values.id, role: 'gateway', describe, cluster },
+        runtime,
+      )
+      const member = await join(port, { name: values.id, role: 'gateway' }, () => {
         const status = started?.status()
         return { head: status?.head?.number, load: status?.requestsPerSecond }
       })
-      const discovered = member && followDirectory(member, () => started?.status())
-      const { directory, reload } = openDirectory(values, { clock, log, found: discovered }, scope)
-      reloadMembers = reload
-      const members = { directory, unlisted: member && (() => unlistedReplicas(member.membership)) }
+      const discovered = discovers ? followDirectory(member, () => started?.status()) : undefined
+      const directory = openDirectory(values, discovered)
+      const members = { directory, unlisted: discovered && (() => unlistedReplicas(member.membership)) }
       const serve = values.processes === 1 ? serveAlone : startPrimary
-      const serving = (started = await serve(values, members, runtime))
-      if (member !== undefined) publishTrends(member, () => serving.takeUsageSamples(), runtime)
+      const serving = (started = await serve(values, { members, port, collectReports }, runtime))
+      publishTrends(member, () => serving.takeUsageSamples(), runtime)
       log.info('JSON-RPC server started', serving.urls)
-      return serving.urls
+      return { ...serving.urls, address: port.address }
     }
     await runService(runtime, start, {
-      onHangup,
       drain: async (reason) => started && drainGateway(reason, values, { serving: started, clock, log }),
     })
   },
 })
 
-async function serveAlone(values: GatewayValues, members: MemberSources, runtime: Runtime): Promise<Serving> {
-  const sharing = await openGroupConfig(values, runtime)
+async function serveAlone(
+  values: GatewayValues,
+  { members, port, collectReports }: ClusterAccess,
+  runtime: Runtime,
+): Promise<Serving> {
+  const sharing = await openGroupConfig(values, port, runtime)
   const gateway = await startGatewayIn(runtime, values, { ...members, sharing })
-  return { ...gateway, ...(await openPorts(values, gateway, runtime)) }
+  return { ...gateway, ...(await openPorts(values, gateway, { ...runtime, collectReports })) }
+}
+
+/** Returns the gateway's part of its report. It names the others of its group, which gossip may not know. */
+function describeGateway(
+  status: GatewayStatus | undefined,
+  { control }: GatewayValues & { readonly control?: string },
+): ReturnType<ReportPart> {
+  const others = control === undefined ? [] : (status?.group?.voterAddresses ?? [])
+  return {
+    gateway: status,
+    conditions: status?.conditions ?? [],
+    members: others.map(({ id, address }) => ({
+      name: id.slice(0, id.lastIndexOf('/')),
+      role: 'gateway',
+      address: splitThread(address).address,
+      hasLeft: false,
+    })),
+  }
 }
 
 /** @throws Fault options/invalid */

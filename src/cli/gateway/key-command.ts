@@ -23,7 +23,7 @@ const options = {
     flag: 'rate',
     type: 'text',
     value: 'n',
-    help: 'Rate limit in cost units per second, at each gateway. `unset` clears this or another limit',
+    help: 'Rate limit in cost units per second, for all gateways of a group together. `unset` clears this or another limit',
   },
   burst: {
     flag: 'burst',
@@ -59,7 +59,7 @@ const options = {
     flag: 'sockets',
     type: 'text',
     value: 'n',
-    help: 'Maximum number of WebSocket connections at each gateway',
+    help: 'Maximum number of WebSocket connections, at all gateways of a group together',
   },
   batchCalls: {
     flag: 'batch-calls',
@@ -72,6 +72,12 @@ const options = {
     type: 'text',
     value: 'n',
     help: 'Maximum number of blocks in one eth_getLogs, eth_getFilterLogs or trace_filter',
+  },
+  origins: {
+    flag: 'origins',
+    type: 'list',
+    value: 'origin,...',
+    help: 'Accept the key only from web pages of these origins, as in https://*.example.com',
   },
   lane: {
     flag: 'lane',

@@ -112,7 +112,8 @@ export function checkMethods(key: ApiKey): void {
     (pattern) =>
       methodsMatching(pattern).length === 0 && !forwardMethods.some((name) => matches(pattern, name)),
   )
-  if (unknown !== undefined) throw keysOptionError(`"${unknown}" matches no method: see docs/rpc.md`)
+  if (unknown !== undefined)
+    throw keysOptionError(`"${unknown}" matches no method: see docs/reference/methods.md`)
 }
 
 function isObject(value: unknown): value is Record<string, unknown> {

@@ -7,8 +7,10 @@ import { routeOptions } from '#gateway/forward/options.ts'
 import type { MaxLag } from '#gateway/group/freshness.ts'
 import { gatewayGroupOptions } from '#gateway/group/options.ts'
 import { gatewayOptions } from '#gateway/options.ts'
+import { listenOptions } from '#net/options.ts'
 import { gossipOptions } from '#gossip/options.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { corsOptions } from '#rpc/cors.ts'
 
 /** Options of the public and admin ports: API keys, HTTPS, the audit log and health checks. */
 const edgeOptions = {
@@ -115,10 +117,14 @@ export const commandOptions = {
   ...gatewayOptions,
   ...routeOptions,
   ...edgeOptions,
+  ...corsOptions,
   ...traceOptions,
   ...secretOptions,
   ...tlsOptions,
   ...logOptions,
+  ...listenOptions(
+    'a free port on 127.0.0.1; with an embedded control store member, its address in the initial cluster or 127.0.0.1:8610',
+  ),
   ...gossipOptions,
   ...gatewayGroupOptions,
 } as const satisfies OptionTable

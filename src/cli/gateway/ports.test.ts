@@ -32,7 +32,11 @@ test('openPorts sends WebSocket notifications through the native addon', { skip 
   await using _ = runtime.scope
   const {
     urls: { http },
-  } = await openPorts(values, { ...gateway, sockets: { ...gateway.sockets, events } }, runtime)
+  } = await openPorts(
+    values,
+    { ...gateway, sockets: { ...gateway.sockets, events } },
+    { ...runtime, collectReports: async () => '' },
+  )
   const user = new WebSocket(String(http))
   await once(user, 'open')
   user.send(JSON.stringify(rpc('eth_subscribe', ['newHeads'])))

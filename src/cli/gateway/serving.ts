@@ -1,4 +1,5 @@
 /** Starts the part of a gateway that serves requests, in the gateway's only process or in one of its workers. */
+import type { ProcessPort } from '#cli/shared/port.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { tracerFor } from '#cli/shared/traces.ts'
 import { type Gateway, type GatewayDeps, startGateway } from '#gateway/gateway.ts'
@@ -24,6 +25,14 @@ const COMPRESSION_NICE = 10
 
 export type MemberSources = Pick<GatewayDeps, 'directory' | 'unlisted'>
 
+/** How a gateway's main process is connected to the cluster. */
+export interface ClusterAccess {
+  readonly members: MemberSources
+  readonly port: ProcessPort
+  /** Returns the reports of all members as JSON, for `/status/cluster`. */
+  readonly collectReports: () => Promise<string>
+}
+
 /** A gateway whose ports are open, whatever its number of processes. */
 export interface Serving extends Pick<Gateway, 'failReadiness' | 'answerWaiting'> {
   readonly urls: Readonly<Record<string, string>>
@@ -38,7 +47,7 @@ export async function startGatewayIn(
   values: GatewayValues,
   deps: MemberSources & Pick<GatewayDeps, 'sharing' | 'worker'> & Partial<Pick<GatewayDeps, 'meter'>>,
 ): Promise<Gateway> {
-  const { log, clock, meter, random, transport, secret, scope } = runtime
+  const { log, clock, meter, random, transport, peers, secret, scope } = runtime
   const outside = openExternalEndpoints(values, scope)
   const memory = joinMemories(createHeapMemory(), createProcessMemory({ maxBytes: values.memoryMaxBytes }))
   reduceGcFrequency(memory)
@@ -51,7 +60,7 @@ export async function startGatewayIn(
   const guard = startMemoryGuard({ memory, clock, log, meter }, scope)
   return startGateway(
     { ...values, secret },
-    { transport, clock, outside, random, log, meter, memory: guard, tracer, ...deps },
+    { transport, peers, clock, outside, random, log, meter, memory: guard, tracer, ...deps },
     gatewayScope,
   )
 }

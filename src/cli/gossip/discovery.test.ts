@@ -10,9 +10,12 @@ import { silent } from '#io/logger.ts'
 import { createProcessMeter } from '#telemetry/node/process-meter.ts'
 import { openScope } from '#lib/scope.ts'
 import { createTestCluster } from '#gossip/testing/test-cluster.ts'
+import { StateElection } from '#gossip/tasks/state-election.ts'
 import { SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { followDirectory } from './gateway.ts'
-import { type Join, prepareJoin } from './join.ts'
+import { openPort } from '#net/listen.ts'
+import { bypassOwnAddress, parseAdvertise } from '#cli/shared/addresses.ts'
+import { expandContact, prepareJoin } from './join.ts'
 import { createMasterMember } from './master.ts'
 import { joinAsReplica } from './replica.ts'
 
@@ -23,7 +26,7 @@ installCommittedWasm()
  * under test is on a third.
  */
 async function cluster(folder: { dataPath?: string } = {}) {
-  const { clock, network, random, start } = createTestCluster()
+  const { clock, network, random, start, forward } = createTestCluster()
   const at = (listen: string) => ({ listen, contacts: ['a:1'], secret: 'a secret of this test' })
   const feed = { address: '127.0.0.1:8650', chainId: 7 }
   const { member: host } = await start(0, {
@@ -49,13 +52,19 @@ async function cluster(folder: { dataPath?: string } = {}) {
     meter: createProcessMeter({ clock, log: silent, scope }),
     secret: at('').secret,
   } as unknown as Runtime
-  const joiner = prepareJoin({ join: ['a:1'], gossipListen: 'c:1', ...folder }, runtime) as Join
+  const joiner = prepareJoin({ join: ['a:1'], listen: 'c:1', ...folder }, runtime)
+  const port = await openPort(
+    { listen: 'c:1', kind: 'link', name: 'c', services: [] },
+    { ...runtime, logger: silent },
+  )
   return {
     clock,
     network,
     start,
+    forward,
     runtime,
     joiner,
+    port: { ...port, localAddress: port.address, reportParts: [], divert() {} },
     host,
     master,
     member,
@@ -72,9 +81,9 @@ function cutAll({ network }: Fixture): void {
 async function replicaIn(fixture: Fixture, options: object, withinMs: number) {
   const given = {
     id: 'r2',
-    link: '0.0.0.0:8556',
     masters: [],
     stateFrom: [],
+    stateSyncEnodes: [],
     history: '0',
     serve: 'eager',
     snapshots: [],
@@ -85,7 +94,11 @@ async function replicaIn(fixture: Fixture, options: object, withinMs: number) {
   }
   const sharedStatus = new SharedArrayBuffer(SHARED_STATUS_BYTES)
   const [joined] = await Promise.all([
-    joinAsReplica(given as never, { join: fixture.joiner, sharedStatus }, fixture.runtime),
+    joinAsReplica(
+      given as never,
+      { join: fixture.joiner, port: fixture.port, sharedStatus },
+      fixture.runtime,
+    ),
     fixture.clock.advance(withinMs),
   ])
   return joined
@@ -94,8 +107,8 @@ async function replicaIn(fixture: Fixture, options: object, withinMs: number) {
 async function replicaWith(options: object) {
   await using fixture = await cluster()
   const joined = await replicaIn(fixture, options, 1_000)
-  assert.equal(fixture.member.membership.table.rows.get('c:1')?.record.link, 'c:8556')
-  return [joined.options.feed, joined.found().masters, joined.found().state?.servers]
+  assert.equal(fixture.member.membership.table.rows.get('c:1')?.record.link, 'c:1')
+  return [joined.options.feed, joined.found?.().masters, joined.found?.().state?.servers]
 }
 
 test('joinAsReplica discovers a reachable feed, masters and state servers, unless options override them', async () => {
@@ -112,7 +125,7 @@ test('joinAsReplica discovers snapshots unless an option selects the source of t
   const snapshotServersWith = async (options: object, block?: number) => {
     await using fixture = await cluster()
     if (block !== undefined) fixture.member.announce({ snapshots: [{ generation: 1, block }] })
-    return (await replicaIn(fixture, options, 1_000)).found().snapshots
+    return (await replicaIn(fixture, options, 1_000)).found?.().snapshots
   }
   const withGenesis = { feed: 'x:1', genesisPath: import.meta.filename }
   assert.deepEqual([await snapshotServersWith({}), await snapshotServersWith(withGenesis)], [[], undefined])
@@ -135,13 +148,40 @@ test('joinAsReplica with --block-history waits for a master beyond the discovery
   assert.deepEqual(options.masters, ['a:8641'])
 })
 
+test('of replicas with --state-sync, one downloads from the node, and another takes over when it is lost or stalls', async () => {
+  const { clock, startMany } = createTestCluster()
+  const [first, ...others] = await startMany(4)
+  const downloading = new Set<string>()
+  let progress = 0
+  const elect = ({ member, address }: typeof first): void => {
+    const election = new StateElection()
+    member.watch(() => {
+      election.update(member.membership, progress, clock.nowMs())
+      member.announce({ state: election.isFollowing ? undefined : 'syncing' })
+      downloading[election.isFollowing ? 'delete' : 'add'](address)
+    })
+  }
+  const after = async (ms: number): Promise<string[]> => {
+    await clock.advance(ms)
+    return [...downloading].sort()
+  }
+  others.forEach(elect)
+  assert.deepEqual(await after(4_000), ['unix:m1'])
+  elect(first)
+  assert.deepEqual(await after(3_000), ['unix:m1'], 'a newcomer with a lower address does not start over')
+  await others[0].stop()
+  downloading.delete('unix:m1')
+  progress = 0.5
+  const [successor, ...more] = await after(6_000)
+  assert.deepEqual([typeof successor, more], ['string', []])
+  assert.equal((await after(92_000)).length, 3, 'without progress, each turns to the node')
+})
+
 test('a gateway discovers only the roles that its options do not list', async () => {
   await using fixture = await cluster()
-  const deps = { ...fixture.runtime, found: followDirectory(fixture.member, () => undefined) }
-  const { directory } = openDirectory(
-    { replicas: ['x:1'], masters: [], membersPath: undefined },
-    deps,
-    deps.scope,
+  const directory = openDirectory(
+    { replicas: ['x:1'], masters: [] },
+    followDirectory(fixture.member, () => undefined),
   )
   const seen: string[] = []
   for (const role of ['replica', 'master'] as const) directory.watch(role, (links) => seen.push(...links))
@@ -190,11 +230,11 @@ test('a member that restarts alone restores the cluster, peers, feed and state s
   const dataPath = mkdtempSync(join(tmpdir(), 'drover-notes-'))
   t.after(() => rmSync(dataPath, { recursive: true }))
   const masterIn = ({ joiner, runtime }: Fixture) =>
-    createMasterMember({ id: 'm2', feed: 'a:8650' } as never, joiner, runtime)
+    createMasterMember({ id: 'm2', feed: 'a:8650', join: ['a:1'] } as never, joiner, runtime)
   {
     await using fixture = await cluster({ dataPath })
     const statusSource = { now: () => ({}), joined: Promise.resolve({ chainId: 7n }) }
-    await masterIn(fixture).run(statusSource as never, fixture.runtime.scope.signal)
+    await masterIn(fixture).run(fixture.port, statusSource as never, fixture.runtime.scope.signal)
     await fixture.clock.advance(2_000)
   }
   {
@@ -213,10 +253,68 @@ test('a member that restarts alone restores the cluster, peers, feed and state s
 
 test('prepareJoin rejects addresses that other members cannot dial', () => {
   const cases = [
-    [{ join: ['10.0.0.1:8600'], gossipListen: undefined }, /add --gossip-listen/],
-    [{ join: ['http://127.0.0.1:8545'], gossipListen: undefined }, /--join: members cannot dial/],
-    [{ join: [], gossipListen: '0.0.0.0:8600' }, /--gossip-listen: members cannot dial/],
-    [{ join: [], gossipListen: '10.0.0.1:8600' }, /secret/],
+    [{ join: ['10.0.0.1:8641'], listen: '127.0.0.1:8556' }, /set --listen to 0.0.0.0/],
+    [{ join: ['http://127.0.0.1:8545'], listen: '127.0.0.1:8556' }, /--join: members cannot dial/],
+    [{ join: ['0.0.0.0:8641'], listen: '0.0.0.0:8556' }, /--join: members cannot dial/],
   ] as const
   for (const [options, message] of cases) assert.throws(() => prepareJoin(options, {} as Runtime), message)
+})
+
+test("a master announces the feed host's own address in place of one that may work only for the master", async () => {
+  await using fixture = await cluster()
+  const { clock, runtime } = fixture
+  await fixture.forward('container:8650', 'a:1')
+  const master = createMasterMember(
+    { id: 'm2', feed: 'container:8650', join: ['a:1'] } as never,
+    fixture.joiner,
+    runtime,
+  )
+  const statusSource = { now: () => ({}), joined: Promise.resolve({ chainId: 7n }) }
+  await Promise.all([
+    master.run(fixture.port, statusSource as never, runtime.scope.signal),
+    clock.advance(4_000),
+  ])
+  assert.equal(fixture.member.membership.table.rows.get('c:1')?.record.feed?.address, 'a:1')
+})
+
+test('expandContact lists the addresses of one family if a name has several', async () => {
+  const expand = (...all: string[]) =>
+    expandContact('members:8610', async () =>
+      all.map((address) => ({ address, family: address.includes(':') ? 6 : 4 })),
+    )
+  assert.deepEqual(await expand('10.0.0.1', 'fd00::1', '10.0.0.2'), ['10.0.0.1:8610', '10.0.0.2:8610'])
+  assert.deepEqual(await expand('fd00::1', 'fd00::2'), ['[fd00::1]:8610', '[fd00::2]:8610'])
+  assert.deepEqual(await expand('10.0.0.1', 'fd00::1'), ['members:8610'])
+  assert.deepEqual(await expandContact('members:8610', () => Promise.reject(new Error('ENOTFOUND'))), [
+    'members:8610',
+  ])
+})
+
+test('--advertise takes a host with an optional port, and a process dials that address of its own locally', () => {
+  for (const [listen, advertise, advertised, local] of [
+    ['0.0.0.0:8610', 'node1', 'node1:8610', '127.0.0.1:8610'],
+    ['0.0.0.0:8610', '10.0.0.3:18610', '10.0.0.3:18610', '127.0.0.1:8610'],
+    ['[::]:8610', 'fd00::1', '[fd00::1]:8610', '[::1]:8610'],
+    ['172.17.0.2:8610', '[fd00::1]:1', '[fd00::1]:1', '172.17.0.2:8610'],
+  ] as const) {
+    assert.equal(parseAdvertise({ listen, advertise })?.(listen), advertised)
+    const dialled = [advertised, `${advertised}#2`, 'other:8610'].map(bypassOwnAddress({ listen, advertise }))
+    assert.deepEqual(dialled, [local, `${local}#2`, 'other:8610'])
+  }
+  for (const advertise of [
+    '0.0.0.0',
+    '[::]:1',
+    '::',
+    'http://a:1',
+    'a:0',
+    'a:65536',
+    '8556',
+    ':8556',
+    'unix:/a',
+    'a b',
+  ])
+    assert.throws(() => parseAdvertise({ listen: '0.0.0.0:1', advertise }), {
+      code: 'options/invalid',
+      message: /^--advertise/,
+    })
 })

@@ -1,4 +1,4 @@
-/** `drover status --members`: queries one gossip member for the member list, without joining the cluster. */
+/** `drover status --members`: queries one gossip member for its settings and trends, without joining the cluster. */
 import { checkGossipAddress } from './join.ts'
 import { resolveSecret, type SecretSettings } from '#cli/shared/secret.ts'
 import { type TlsSettings, transportFor } from '#cli/shared/tls.ts'
@@ -6,43 +6,19 @@ import { Fault } from '#lib/fault.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
-import { inspectGossip } from '#gossip/inspect.ts'
-import { QUERY_TIME_MAX_MS } from '#gossip/codec/frames.ts'
-import { reportText } from './report-text.ts'
+import { type GossipReport, inspectGossip } from '#gossip/inspect.ts'
 
-export const memberQueryOptions = {
+const QUERY_TIMEOUT_MS = 1_000
+
+export const memberOptions = {
   join: {
     flag: 'join',
     type: 'list',
     address: 'gossip',
     default: '',
     value: 'address,...',
-    group: 'With --members',
-    help: 'Gossip address of any member. The first one that responds is queried',
-  },
-  timeoutMs: {
-    flag: 'query-timeout',
-    type: 'duration',
-    default: '1s',
-    min: 10,
-    max: QUERY_TIME_MAX_MS,
-    group: 'With --members',
-    help: 'How long that member waits for responses from the others',
-  },
-  above: {
-    flag: 'state-above',
-    type: 'integer',
-    min: 0,
-    value: 'block',
-    group: 'With --members',
-    help: 'List only members whose full state or snapshot is above this block',
-  },
-  generation: {
-    flag: 'state-generation',
-    type: 'integer',
-    min: 1,
-    group: 'With --members',
-    help: 'List only members whose full state or snapshot is of this generation',
+    group: 'Cluster',
+    help: 'Internal address of any member, from which the others are found',
   },
   set: {
     flag: 'set',
@@ -53,22 +29,20 @@ export const memberQueryOptions = {
   },
 } as const satisfies OptionTable
 
-/** Prints all members with their health, head and load, after applying `--set`. @throws Fault options/* */
-export async function printMembers(
-  values: OptionValues<typeof memberQueryOptions> & SecretSettings & TlsSettings & { readonly json: boolean },
-): Promise<void> {
-  if (values.join.length === 0)
-    throw new Fault('options/missing', '--members requires --join with the gossip address of any member')
+/** Applies `--set`, and returns what gossip knows. @throws Fault options/*, net/*, member/* */
+export async function inspectMembers(
+  values: OptionValues<typeof memberOptions> & SecretSettings & TlsSettings,
+): Promise<GossipReport> {
   for (const address of values.join) checkGossipAddress(address, '--join')
-  const report = await inspectGossip(
+  return inspectGossip(
     {
-      ...values,
+      join: values.join,
+      timeoutMs: QUERY_TIMEOUT_MS,
       secret: resolveSecret(values),
       set: values.set === undefined ? undefined : parseSetting(values.set),
     },
     { transport: transportFor(values), clock: createClock(), random: createRandom() },
   )
-  process.stdout.write(`${values.json ? JSON.stringify(report, null, 2) : reportText(report)}\n`)
 }
 
 function parseSetting(text: string): { readonly name: string; readonly value: string } {

@@ -4,6 +4,7 @@
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { join as joinPath } from 'node:path'
+import type { ProcessPort } from '#cli/shared/port.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { hasImported } from '#cli/replica/synced-state.ts'
 import { openLocalChunks } from '#cli/snapshot/support/locations.ts'
@@ -14,11 +15,18 @@ import { type ReplicaOptions, parseServeOption } from '#replica/rpc/options.ts'
 import { parseBackfillBlocks, type BackfillOptions } from '#replica/sync/backfill/options.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
-import { bestStateServers, discoverChain, linksOf, snapshotServers } from '#gossip/membership/discovery.ts'
+import {
+  bestStateServers,
+  discoverChain,
+  linksOf,
+  otherReplicas,
+  snapshotServers,
+} from '#gossip/membership/discovery.ts'
 import type { Member } from '#gossip/member.ts'
 import type { GossipOptions } from '#gossip/options.ts'
 import { genesisTextReader } from '#cli/shared/genesis-file.ts'
 import { fetchGenesis, genesisHashOf } from '#gossip/tasks/genesis.ts'
+import { StateElection } from '#gossip/tasks/state-election.ts'
 import { holdStateSlot } from '#gossip/tasks/state-slot.ts'
 import { type BaseOptions, GOSSIP_LOCATION } from '#snapshot/options.ts'
 import { createSharedStatus, hasWrongBase } from '#store/progress/shared-status.ts'
@@ -42,37 +50,49 @@ type ConfiguredOptions = ReplicaOptions & StateSyncOptions & BackfillOptions & B
 type DiscoverableOptions = Pick<ConfiguredOptions, 'feed' | 'chainId' | 'genesisPath' | 'masters'>
 
 export interface JoinedReplica {
-  readonly gossipAddress: string
   /** The replica's options, with discovered values in place of unset ones. */
-  readonly options: DiscoverableOptions
-  readonly found: () => DiscoveredPeers
+  readonly options: DiscoverableOptions & Pick<ConfiguredOptions, 'stateSync'>
+  /** Undefined without `--join`. */
+  readonly found: (() => DiscoveredPeers) | undefined
 }
 
 /**
  * Joins gossip as a replica, waits until the missing options have been discovered, and then keeps the
- * replica's readiness, state and snapshots announced.
+ * replica's readiness, state and snapshots announced. Without `--join` it only announces, and discovers nothing.
  *
  * @throws Fault handshake/* if all contacts reject this replica, and the Faults of `Join`
  */
 export async function joinAsReplica(
   configured: ConfiguredOptions,
-  { join, sharedStatus: statusBuffer }: { readonly join: Join; readonly sharedStatus: SharedArrayBuffer },
+  {
+    join,
+    port,
+    sharedStatus: statusBuffer,
+  }: { readonly join: Join; readonly port: ProcessPort; readonly sharedStatus: SharedArrayBuffer },
   runtime: Runtime,
 ): Promise<JoinedReplica> {
   const member = await join(
-    { name: configured.id, role: 'replica', link: configured.link, isStarting: true },
+    port,
+    { name: configured.id, role: 'replica', link: port.address, isStarting: true },
     createHealthReporter(runtime),
   )
   const { membership } = member
-  const untilMs = runtime.clock.nowMs() + (configured.join.length > 0 ? MEMBERSHIP_SYNC_TIMEOUT_MS : 0)
-  const options = await fillOptions(configured, { member, cache: join.cache }, runtime)
-  const findsSnapshots = await shouldDiscoverSnapshots(
-    { ...configured, ...options },
-    { member, untilMs },
-    runtime,
-  )
-  if (options.genesisPath !== undefined) member.offerGenesis(genesisTextReader(options.genesisPath))
+  const discovers = configured.join.length > 0
+  const untilMs = runtime.clock.nowMs() + MEMBERSHIP_SYNC_TIMEOUT_MS
+  const filled = await fillOptions(configured, { member, cache: join.cache }, runtime)
+  // The master of a dev node is never discovered as a source of state, and a feed from genesis needs none.
+  const hasSource = !discovers || filled.masters.length + configured.stateSyncEnodes.length > 0
+  if (configured.stateSync && !hasSource)
+    runtime.log.info('state sync is off: no master has a node that it could use')
+  const options = { ...filled, stateSync: configured.stateSync && hasSource }
+  const election = new StateElection()
+  const findsSnapshots =
+    discovers && (await shouldDiscoverSnapshots({ ...configured, ...options }, { member, untilMs }, runtime))
+  // Offering the file reads all of it, and a member that needs it has a master to ask.
+  if (discovers && options.genesisPath !== undefined)
+    member.offerGenesis(genesisTextReader(options.genesisPath))
   const findsState =
+    discovers &&
     parseServeOption(configured).holds !== 'index' &&
     configured.stateFrom.length === 0 &&
     !configured.skipStateSync &&
@@ -80,11 +100,14 @@ export async function joinAsReplica(
   let slot: readonly string[] = []
   const found = (): DiscoveredPeers => {
     const masters = configured.masters.length > 0 ? [] : mastersOf(member)
-    const state = findsState ? { ...bestStateServers(membership), slot } : undefined
+    const state = findsState
+      ? { ...bestStateServers(membership), slot, isFollowing: election.isFollowing }
+      : undefined
     return {
       masters: masters.length > 0 ? masters : options.masters,
       state,
       snapshots: findsSnapshots ? snapshotServers(membership) : undefined,
+      replicas: member.isSynced() || runtime.clock.nowMs() >= untilMs ? otherReplicas(membership) : undefined,
     }
   }
   const broadcast = createPeerBroadcaster(runtime.scope)
@@ -92,29 +115,34 @@ export async function joinAsReplica(
   const syncProgress = (): number =>
     runtime.meter.threadTotal('drover_replica_state_sync_progress_ratio') ?? 0
   const hasSyncer =
-    findsState || configured.stateSync || configured.stateFrom.length > 0 || hasImported(configured)
+    findsState || options.stateSync || configured.stateFrom.length > 0 || hasImported(configured)
   let syncedRatio = 0
+  const neededProgress = (): number | undefined =>
+    sharedStatus.isReady() && syncedRatio < 1 && !sharedStatus.baseProgress() ? syncedRatio : undefined
   member.watch(() => member.announce({ isStarting: sharedStatus.isReady() ? undefined : true }))
-  if (hasSyncer || findsSnapshots) member.watch(() => broadcast(found()))
+  if (discovers && (hasSyncer || findsSnapshots || parseBackfillBlocks(configured) > 0))
+    member.watch(() => broadcast(found()))
   if (hasSyncer)
     member.watch(() => {
       syncedRatio = syncProgress()
-      const state = syncedRatio === 1 ? 'full' : configured.stateSync ? 'syncing' : undefined
+      if (findsState && options.stateSync)
+        election.update(membership, neededProgress(), runtime.clock.nowMs())
+      const state =
+        syncedRatio === 1 ? 'full' : options.stateSync && !election.isFollowing ? 'syncing' : undefined
       member.announce({ state: sharedStatus.conditions().includes('trie/mismatch') ? undefined : state })
     })
   const syncClient = {
-    progress: () =>
-      sharedStatus.isReady() && syncedRatio < 1 && !sharedStatus.baseProgress() ? syncedRatio : undefined,
+    progress: () => (options.stateSync && !election.isFollowing ? undefined : neededProgress()),
     setServers: (links: readonly string[]) => (slot = links),
   }
-  if (findsState && !configured.stateSync)
+  if (findsState)
     runtime.scope.spawn('hold a state server slot', (signal) =>
       holdStateSlot(syncClient, member.taskDeps, signal),
     )
   const isWhole = (): boolean =>
     sharedStatus.isReady() && sharedStatus.baseProgress()?.permille === 1_000 && !hasWrongBase(sharedStatus)
   offerSnapshots({ repository: openLocalChunks(configured), isComplete: isWhole }, member, runtime)
-  return { gossipAddress: membership.self, options, found }
+  return { options, found: discovers ? found : undefined }
 }
 
 /**
@@ -145,7 +173,8 @@ async function fillOptions(
   runtime: Runtime,
 ): Promise<DiscoverableOptions> {
   const { feed, chainId, genesisPath, masters } = configured
-  const isEnough = feed !== undefined && (genesisPath !== undefined || masters.length > 0)
+  const isEnough =
+    configured.join.length === 0 || (feed !== undefined && (genesisPath !== undefined || masters.length > 0))
   const needsMaster =
     parseBackfillBlocks(configured) > 0 || (configured.stateSync && configured.stateSyncEnodes.length === 0)
   const untilMs = runtime.clock.nowMs() + DISCOVERY_TIMEOUT_MS

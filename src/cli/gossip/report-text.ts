@@ -1,4 +1,4 @@
-/** Formats the human-readable output of `drover status --members`. */
+/** Formats what `drover status --members` shows of gossip. */
 import { formatColumns } from '#cli/shared/options/format.ts'
 import type { Bounded } from '#gossip/membership/query-results.ts'
 import { parseNames } from '#gossip/membership/settings.ts'
@@ -7,7 +7,7 @@ import type { GossipReport } from '#gossip/inspect.ts'
 
 const RANKS_SHOWN = 5
 
-/** Renders a gossip report as a table of members, followed by a summary of the cluster. */
+/** Renders a gossip report as a summary of the cluster. */
 export function reportText({
   members,
   replicas: { head, load },
@@ -16,19 +16,6 @@ export function reportText({
   trending,
   settings,
 }: GossipReport): string {
-  const rows = members.map((member) => {
-    const health = member.health === 'alive' && !member.hasResponded ? 'no response' : member.health
-    return [
-      member.name,
-      member.role,
-      health,
-      `${member.silentSeconds} s ago`,
-      `${member.head ?? '-'}`,
-      `${member.load ?? '-'}`,
-      member.gossip,
-      member.link ?? '-',
-    ]
-  })
   const unknownNames = parseNames(settings['avoid'] ?? '').filter(
     (name) => !members.some((member) => member.name === name && member.link !== undefined),
   )
@@ -46,12 +33,10 @@ export function reportText({
         .map((pair) => pair.join('='))
         .join(' '),
     ],
+    ['left', members.flatMap(({ name, health }) => (health === 'left' ? name : [])).join(', ')],
     ['unknown names in avoid', unknownNames.join(', ')],
   ]
-  const titles = ['name', 'role', 'health', 'last seen', 'head', 'req/s', 'gossip', 'link']
-  return [formatColumns([titles, ...rows]), '', formatColumns(summary.filter(([, text]) => text !== ''))]
-    .flat()
-    .join('\n')
+  return formatColumns(summary.filter(([, text]) => text !== '')).join('\n')
 }
 
 function offerText({ name, block, generation }: GossipReport['snapshots'][number]): string {

@@ -17,7 +17,7 @@ import type { Runtime } from '#cli/shared/runtime.ts'
 import { lockLocalChunks, usesSnapshots } from '#cli/snapshot/support/locations.ts'
 import { Fault } from '#lib/fault.ts'
 import { toJsonInteger } from '#lib/json-integer.ts'
-import type { OptionTable, OptionValues } from '#lib/options.ts'
+import type { OptionValues } from '#lib/options.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { createProcessMemory } from '#io/node/memory/memory.ts'
 import { SHARED_MEMORY_BYTES, shareMemory } from '#io/node/memory/shared.ts'
@@ -31,6 +31,7 @@ import { baseOptions, type RepositoryOptions } from '#snapshot/options.ts'
 import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 import { createProcessMeter } from '#telemetry/node/process-meter.ts'
 import { localStorePath } from './local-store-path.ts'
+import type { localStoreOptions } from './options.ts'
 
 /** A new store must leave this share of its own size free, because the execution client grows while it is filled. */
 const HEADROOM = 0.25
@@ -40,35 +41,6 @@ const REFRESH_INTERVAL_MS = 500
 const OBSTACLES = /^(state-sync|trie|store)\//
 /** Unit of `blocks` in the result of stat. */
 const BLOCK_BYTES = 512
-
-export const localStoreOptions = {
-  localProving: {
-    flag: 'local-proving',
-    type: 'choice',
-    choices: ['auto', 'off'],
-    default: 'auto',
-    value: 'mode',
-    group: 'Verification',
-    help: 'With auto, an attached master copies the state into --datadir if it finds a source and the disk has room (about 450 GB on mainnet), and then proves blocks without witnesses. With off, it always uses the state of the execution client',
-  },
-  stateSync: {
-    ...stateSyncOptions.stateSync,
-    help: 'Fill the local store from the P2P port of the execution client, or of the nodes in --state-sync-enode',
-  },
-  stateSyncEnodes: {
-    ...stateSyncOptions.stateSyncEnodes,
-    help: 'enode://KEY@HOST:PORT of any nodes of the chain that serve snap/1, tried in order (default: the execution client)',
-  },
-  syncDutyCyclePercent: {
-    ...stateSyncOptions.syncDutyCyclePercent,
-    help: 'Duty cycle at which the local store is filled, in percent',
-  },
-  freeDiskBytesMin: {
-    ...stateSyncOptions.freeDiskBytesMin,
-    help: 'Disk space that the local store must leave free',
-    over: 'the store is deleted, and the master uses witnesses. If its client has none, the store is only stopped',
-  },
-} as const satisfies OptionTable
 
 type Settings = MasterOptions &
   OptionValues<typeof localStoreOptions> &
@@ -83,26 +55,27 @@ type Settings = MasterOptions &
  */
 export function createLocalStoreHost(
   settings: Settings,
-  member: MasterMember | undefined,
+  { member, ownAddress }: { readonly member: MasterMember; readonly ownAddress: () => string },
   runtime: Runtime,
 ): LocalStoreHost | undefined {
   const { dataPath } = settings
-  const options = threadOptions(settings)
+  const options = { ...threadOptions(settings), masters: [ownAddress()] }
   const path = localStorePath(settings)
   const hasNamedSource = isStateSyncEnabled(options) || options.snapshots.length > 0
   if (settings.localProving === 'off' || settings.genesisPath !== undefined) return undefined
-  if (!hasNamedSource && member === undefined && !existsSync(path)) return undefined
   const discarded = `${path}.deleted`
   runtime.scope.spawn('finish deleting a local store', () => removeDirectory(discarded).catch(() => {}))
   return {
     exists: () => existsSync(path),
-    hasSource: () => hasNamedSource || member?.hasStateSource() === true,
+    hasSource: () => hasNamedSource || member.hasStateSource(),
+    mayBeFilled: hasNamedSource || member.expectsMembers || existsSync(path),
     spareBytes() {
       const { bavail, bsize } = statfsSync(existsSync(path) ? path : dataPath)
       return bavail * bsize - settings.freeDiskBytesMin
     },
     requiredBytes: ({ genesisHash }) => (1 + HEADROOM) * (estimateStore(genesisHash)?.bytes ?? 0),
-    start: ({ chainId }) => startStore({ ...options, chainId: toJsonInteger(chainId) }, member, runtime),
+    start: ({ chainId }) =>
+      startStore({ ...options, masters: [ownAddress()], chainId: toJsonInteger(chainId) }, member, runtime),
     async remove() {
       const bytes = bytesIn(path)
       await removeDirectory(discarded)
@@ -121,7 +94,6 @@ function threadOptions(settings: Settings): ApplierThreadData['options'] {
     ...settings,
     id: `${settings.id}/store`,
     dataPath: localStorePath(settings),
-    masters: [settings.link],
     serve: 'state',
     trie: true,
     isLocalStore: true,
@@ -132,7 +104,7 @@ function threadOptions(settings: Settings): ApplierThreadData['options'] {
 
 function startStore(
   configured: ApplierThreadData['options'],
-  member: MasterMember | undefined,
+  member: MasterMember,
   { clock, log }: Runtime,
 ): RunningStore {
   const scope = openScope('local store')
@@ -144,12 +116,10 @@ function startStore(
   let hasStarted = false
   scope.spawn('start threads', async () => {
     const needsState = (): boolean => status.isReady() && filled() < 1 && !status.baseProgress()
-    const found = member?.findSources(configured, () => (needsState() ? filled() : undefined), scope)
-    if (found !== undefined) {
-      const broadcast = createPeerBroadcaster(scope)
-      every(REFRESH_INTERVAL_MS, () => broadcast(found()), scope)
-    }
-    const options = { ...configured, found: found?.() }
+    const found = member.findSources(configured, () => (needsState() ? filled() : undefined), scope)
+    const broadcast = createPeerBroadcaster(scope)
+    every(REFRESH_INTERVAL_MS, () => broadcast(found()), scope)
+    const options = { ...configured, found: found() }
     if (options.snapshots.length > 0 || options.found?.snapshots || usesSnapshots(options))
       lockLocalChunks(options, scope)
     const data = { options, sharedStatus: buffer, memory: watchMemory(scope) }

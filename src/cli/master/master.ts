@@ -27,7 +27,10 @@ import { checkLinkAddress } from '#cli/shared/members.ts'
 import { prepareJoin } from '#cli/gossip/join.ts'
 import { createMasterMember } from '#cli/gossip/master.ts'
 import { startThread } from '#cli/shared/worker.ts'
-import { checkLinkIsFree, requireSecretUnlessLocal } from '#net/listen.ts'
+import { serveReports } from '#cli/shared/reports.ts'
+import { preparePort } from '#cli/shared/port.ts'
+import { requireSecretUnlessLocal } from '#net/listen.ts'
+import { listenOptionsOf } from '#net/options.ts'
 import { createPeerDialer } from '#devp2p/rlpx/dialer.ts'
 import { KeccakStream } from '#wasm/keccak-stream.ts'
 import { tryFromHex } from '#lib/bytes.ts'
@@ -42,6 +45,7 @@ import { storeLimits } from '#store/lmdb/limits.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { silent } from '#io/logger.ts'
 import { createCancellableRequest, createBestEffortCalls } from '#master/client/cancellable-calls.ts'
+import { createResponsePacer } from '#master/client/response-pacer.ts'
 import { createEngineClient, type EngineClient } from '#master/client/engine-client.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
 import { FORWARDED_CALL_MS_MAX } from '#master/client-limits.ts'
@@ -63,10 +67,11 @@ import { createReplicaStateFetcher } from '#master/source/proofs/replica-state.t
 import { gossipLimits } from '#gossip/limits.ts'
 import { gossipOptions } from '#gossip/options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
-import { masterSnapshotOptions, restoreMaster, restoreExecutionClient } from '#cli/snapshot/support/master.ts'
+import { restoreMaster, restoreExecutionClient } from '#cli/snapshot/support/master.ts'
 import type { RepositoryOptions } from '#snapshot/options.ts'
 import { locationKind } from '#cli/snapshot/support/locations.ts'
-import { createLocalStoreHost, localStoreOptions } from './local-store.ts'
+import { createLocalStoreHost } from './local-store.ts'
+import { localStoreOptions, masterSnapshotOptions } from './options.ts'
 
 const JWT_SECRET_BYTES = 32
 /** Shutdown timeout. Most of it is for flushing a local store to disk, without which a reboot loses it. */
@@ -84,8 +89,8 @@ export const masterCommand = defineCommand({
     'id',
     'feed',
     'join',
-    'gossip-listen',
-    'link',
+    'listen',
+    'advertise',
     'client',
     'chain',
     'datadir',
@@ -98,6 +103,7 @@ export const masterCommand = defineCommand({
     ...masterOptions,
     ...localStoreOptions,
     ...masterSnapshotOptions,
+    ...listenOptionsOf('master'),
     ...gossipOptions,
     ...feedOptions,
     ...logOptions,
@@ -110,7 +116,7 @@ export const masterCommand = defineCommand({
     ...genesisLimits,
     ...gossipLimits,
   },
-  async run({ values: given }) {
+  async run({ values: given, cluster }) {
     const values = { ...given, id: await resolveId('master', given) }
     const runtime = createRuntime(values.id, values)
     const { log, clock, random, transport, secret, scope } = runtime
@@ -123,26 +129,40 @@ export const masterCommand = defineCommand({
         chainId,
         mayCreate: true,
         role: 'master',
+        peers: runtime.peers,
         warn: (message) => log.warn(message),
       })
     for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
     for (const location of values.snapshots) locationKind(location)
     openerFor(0n) // validates the feed options early; the chain ID may only be known from the client
     const join = prepareJoin(values, runtime)
-    const member = join && createMasterMember(values, join, runtime)
-    const localHost = createLocalStoreHost(values, member, runtime)
+    const openPort = preparePort(
+      { kind: 'link', name: values.id, services: ['link', 'state'] },
+      values,
+      runtime,
+    )
+    const member = createMasterMember(values, join, runtime)
+    let ownAddress = values.listen
+    const localHost = createLocalStoreHost(values, { member, ownAddress: () => ownAddress }, runtime)
     const start = async () => {
+      const port = await openPort()
+      ownAddress = port.localAddress
       const metrics = createMasterMetrics(runtime.meter)
       const { client, heavy, bestEffortCalls, engine, peer, listenForPending, subscribe } = connectClient(
         values,
         runtime,
       )
       const fetchReplicaState = createReplicaStateFetcher(
-        { ...values, secret, findStateServers: member?.findStateServers },
+        { ...values, secret, findStateServers: member.findStateServers },
         runtime,
         scope.signal,
       )
       let started: Follower | undefined
+      const describe = () => ({
+        conditions: started?.conditions() ?? [],
+        head: started?.statusSource.now()?.clientNumber,
+      })
+      await serveReports(port, { name: values.id, role: 'master', describe, cluster }, runtime)
       requireSecretUnlessLocal(`${values.host}:${values.port}`, secret, 'master')
       const adminHandler = createAdminHandler(secret, {
         random,
@@ -153,7 +173,7 @@ export const masterCommand = defineCommand({
       const listener = await runtime.listen(
         {
           kind: 'master',
-          link: values.link,
+          link: port.address,
           host: values.host,
           port: values.port,
           bodyBytesMax: ADMIN_BODY_BYTES_MAX,
@@ -172,8 +192,6 @@ export const masterCommand = defineCommand({
       // the store must be restored first.
       let isRestored = values.snapshots.length === 0
       if (isRestored) await startExecutor()
-      requireSecretUnlessLocal(values.link, secret, 'link')
-      await checkLinkIsFree(values.link, transport)
       await restoreExecutionClient(values, runtime)
       scope.defer(() => channel.port1.close())
       const folder = createDisk(values.dataPath)
@@ -225,7 +243,7 @@ export const masterCommand = defineCommand({
         scope.spawn('receive pending transactions', task),
       )
       startMasterLink(
-        { id: values.id, link: values.link, secret, forwardedCallsMax: values.forwardedCallsMax },
+        { id: values.id, link: port, secret, forwardedCallsMax: values.forwardedCallsMax },
         {
           statusSource: follower.statusSource,
           client,
@@ -240,13 +258,12 @@ export const masterCommand = defineCommand({
         },
         scope,
       )
-      if (member !== undefined)
-        scope.spawn('run gossip member', (signal) => member.run(follower.statusSource, signal))
+      scope.spawn('run gossip member', (signal) => member.run(port, follower.statusSource, signal))
       if (heavy !== undefined) scope.spawn('fetch witnesses', (signal) => heavy.run(() => {}, signal))
       scope.spawn('follow the client', (signal) => follower.run(signal))
       const url = urlOf(listener)
       log.info('master started', { client: redactUrl(values.clientUrl), http: url })
-      return { http: url }
+      return { http: url, address: port.address }
     }
     await runService(runtime, start, localHost && { stopMs: STOP_MS })
   },
@@ -285,8 +302,9 @@ function connectForForwarding(values: MasterOptions, { clock, random, scope }: R
   scope.defer(() => http.close())
   const deps = { clock, random, http, webSocket: createSocketClient(), log: silent }
   const limits = { timeoutMs: FORWARDED_CALL_MS_MAX, inFlightMax: values.forwardedCallsMax }
-  const connect = (): ExecutionClient => createExecutionClient({ url: values.clientUrl, ...limits }, deps)
-  const forwardClient = connect()
+  const options = { url: values.clientUrl, ...limits, pacer: createResponsePacer(clock) }
+  const connect = (): ExecutionClient => createExecutionClient({ ...options, isForCallsOnly: true }, deps)
+  const forwardClient = createExecutionClient(options, deps)
   if (values.clientUrl.startsWith('http'))
     return { forwardClient: { ...forwardClient, connected: () => true } }
   scope.spawn('forward calls', (signal) => forwardClient.run(() => {}, signal))

@@ -35,7 +35,7 @@ export interface MissingStateFetcher {
  */
 export function startMissingStateFetcher(
   replica: Pick<ReplicaOptions, 'id' | 'dataPath' | 'masters'>,
-  { clock, log, meter, random, scope, secret, transport }: Runtime,
+  { clock, log, meter, random, scope, secret, transport, peers }: Runtime,
   currentMasters = (): readonly string[] => replica.masters,
 ): MissingStateFetcher | undefined {
   if (replica.masters.length === 0) return undefined
@@ -46,12 +46,14 @@ export function startMissingStateFetcher(
     {
       name: replica.id,
       secret,
+      usesCache: true,
       get masters() {
         return currentMasters()
       },
     },
     {
       transport,
+      peers,
       clock,
       random,
       log,

@@ -1,8 +1,8 @@
 /**
  * Starts and connects the threads of a replica: the applier, state sync, compute and RPC threads.
  *
- * Each RPC thread has its own link, a mailbox to the applier, a mailbox to the compute queue, and a port for
- * its metrics. During a graceful restart, an RPC thread keeps serving until its successor listens on the same
+ * Each RPC thread has a channel for its share of the internal port's sockets, a mailbox to the applier, a mailbox to the
+ * compute queue, and a port for its metrics. During a graceful restart, an RPC thread keeps serving until its successor listens on the same
  * port, so no request is rejected.
  */
 import { availableParallelism, totalmem } from 'node:os'
@@ -24,7 +24,10 @@ import {
   createCancelFlag,
 } from '#replica/rpc/compute/compute-messages.ts'
 import { type ComputeQueue, createComputeQueue } from '#replica/rpc/compute/compute-queue.ts'
-import { streamAddress } from '#link/codec/link.ts'
+import { createThreadChannel, type ThreadChannel } from '#io/node/net/thread-channel.ts'
+import { PORT_OF, type ServiceName } from '#net/handshake-machine.ts'
+import type { ProcessPort } from '#cli/shared/port.ts'
+import { loadAddon } from '#cli/shared/wasm.ts'
 import type { MissingStateFetcher } from './missing-state.ts'
 import { clearTraceSpools } from './trace-spools.ts'
 import { createRestartCounter, openThreadSlot, type ThreadSlot } from './thread-slot.ts'
@@ -51,6 +54,7 @@ export interface ReplicaThreadsOptions {
   readonly replica: ApplierThreadData['options'] & TraceSettings
   readonly clientVersion: string
   readonly port: Pick<PortClaim, 'port' | 'canShare'>
+  readonly internalPort: ProcessPort
   readonly memory: SharedArrayBuffer
   readonly sharedStatus: SharedArrayBuffer
   readonly missingState: MissingStateFetcher | undefined
@@ -103,25 +107,35 @@ export async function startReplicaThreads(
   const { applier, stateSyncThread } = spawnWriterThreads(data, { meter, scope })
   await stateSyncThread?.started // it is the writer of the synced state, and must open it first
 
-  const startRpcThread = (slot: number, isFree: boolean): Promise<Thread> =>
+  const { address, localAddress } = options.internalPort
+  const channels = new WeakMap<Thread, ThreadChannel>()
+  const startRpcThread = (slot: number): Promise<Thread> =>
     pool.start(() => {
-      const link = { address: streamAddress(replica.link, slot), streams, isFree }
-      return rpcThreadSpec({
+      const channel = createThreadChannel(loadAddon())
+      const spec = rpcThreadSpec({
         options,
         queue,
         meterPort: meter.connectThread(),
-        link,
+        link: { address, localAddress, slot, streams },
+        channel,
         applier: portTo(applier),
         stateSyncPort: stateSyncThread && portTo(stateSyncThread),
       })
+      return { ...spec, onStart: (thread) => channels.set(thread, channel) }
     })
-  const rpcSlots = Array.from({ length: streams }, (_, slot) =>
-    openThreadSlot(`rpc ${slot}`, () => startRpcThread(slot, true), deps, scope),
-  )
+  const slots: ThreadSlot[] = []
+  // If the thread cannot take a socket, the main thread tells the caller that the service is not available.
+  options.internalPort.divert((arrival) => {
+    const slot = PORT_OF[arrival.service as ServiceName] === 'link' ? slots[arrival.thread] : undefined
+    return slot !== undefined && channels.get(slot.thread())?.send(arrival) === true
+  })
+  const rpcSlots = Array.from({ length: streams }, async (_, index) => {
+    slots[index] = await openThreadSlot(`rpc ${index}`, () => startRpcThread(index), deps, scope)
+  })
   const computeSlot =
     computeThreads(replica) > 0 &&
     openThreadSlot('compute', () => startComputeThread('permanent'), computeDeps, scope)
-  const [slots] = await Promise.all([Promise.all(rpcSlots), applier.started, computeSlot])
+  await Promise.all([...rpcSlots, applier.started, computeSlot])
   return {
     async drain(noticeMs) {
       for (const slot of slots) slot.detach()
@@ -135,7 +149,7 @@ export async function startReplicaThreads(
           'cannot restart RPC threads: this platform cannot share a port between threads; restart the process instead',
         )
       for (const [index, slot] of slots.entries()) {
-        await replaceRpcThread(slot, () => startRpcThread(index, false))
+        await replaceRpcThread(slot, () => startRpcThread(index))
         log.info('restarted RPC thread', { slot: index })
       }
     },
@@ -148,8 +162,6 @@ async function replaceRpcThread(slot: ThreadSlot, startNext: () => Promise<Threa
   const next = await startNext()
   slot.replace(next)
   old.send({ kind: 'drain', noticeMs: 0 })
-  await Promise.race([old.waitFor('linkReleased'), old.exited])
-  next.send({ kind: 'openLink' })
   await old.exited
 }
 
@@ -189,6 +201,7 @@ function rpcThreadSpec({
   queue,
   meterPort,
   link,
+  channel,
   applier,
   stateSyncPort,
 }: {
@@ -196,6 +209,7 @@ function rpcThreadSpec({
   readonly queue: ComputeQueue
   readonly meterPort: MessagePort
   readonly link: RpcThreadData['link']
+  readonly channel: ThreadChannel
   readonly applier: MessagePort
   readonly stateSyncPort: MessagePort | undefined
 }): PooledThreadSpec {
@@ -211,24 +225,26 @@ function rpcThreadSpec({
     meterPort,
     applier,
     link,
+    sockets: channel.end,
     compute: heavy?.port2,
     missingKeysPort,
     stateSyncPort,
     sharesPort: port.canShare,
   } satisfies RpcThreadData
   return {
-    name: `rpc at ${link.address}`,
+    name: `rpc ${link.slot}`,
     entry: threadFile('rpc'),
     resourceLimits: {
       maxYoungGenerationSizeMb: Math.min(RPC_YOUNG.mbMax, Math.ceil(RPC_YOUNG.share * memoryMb(replica))),
     },
     data,
-    transfer: [meterPort, applier, stateSyncPort, heavy?.port2, missingKeysPort].filter(
-      (one) => one !== undefined,
+    transfer: [meterPort, applier, stateSyncPort, heavy?.port2, missingKeysPort, channel.end].filter(
+      (one) => typeof one === 'object',
     ),
     onExit() {
       remove?.()
       heavy?.port1.close()
+      channel.close()
     },
   }
 }

@@ -19,7 +19,9 @@ import { startMissingStateFetcher } from './missing-state.ts'
 import { startReplicaThreads } from './replica-threads.ts'
 import { isStateSyncEnabled } from './synced-state.ts'
 import { traceOptions } from '#cli/shared/traces.ts'
-import { checkLinkIsFree, requireSecretUnlessLocal } from '#net/listen.ts'
+import { serveReports } from '#cli/shared/reports.ts'
+import { preparePort } from '#cli/shared/port.ts'
+import { listenOptionsOf } from '#net/options.ts'
 import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
 import { Fault } from '#lib/fault.ts'
 import { httpLimits } from '#io/node/http/limits.ts'
@@ -35,6 +37,7 @@ import { traceLimits } from '#telemetry/tracing/tracer.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
 import { parseBackfillBlocks, type BackfillOptions, backfillOptions } from '#replica/sync/backfill/options.ts'
+import { parseCorsOrigins } from '#rpc/cors.ts'
 import { type ReplicaOptions, replicaOptions, parseServeOption } from '#replica/rpc/options.ts'
 import { type StateSyncOptions, stateSyncOptions } from '#replica/state-sync/options.ts'
 import { gossipLimits } from '#gossip/limits.ts'
@@ -43,7 +46,7 @@ import { rpcLimits } from '#rpc/limits.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { lockLocalChunks, locationKind, usesSnapshots } from '#cli/snapshot/support/locations.ts'
 import { baseOptions, GOSSIP_LOCATION } from '#snapshot/options.ts'
-import { SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
+import { createSharedStatus, SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
 
 /** Shutdown timeout. Most of it is for flushing the store to disk, without which a reboot loses the store. */
 const STOP_MS = storeLimits.closeTimeoutMs.value + 6_000
@@ -58,14 +61,15 @@ export const replicaCommand = defineCommand({
   description:
     'Applies the feed to a local store and serves JSON-RPC from it. With --join, the replica discovers the feed and the masters, and gateways discover the replica.',
   examples: [
-    'drover replica --id r1 --join 127.0.0.1:8600 --datadir ./r1',
-    'drover replica --id r2 --feed 127.0.0.1:8650 --genesis genesis.json \\\n    --datadir ./r2 --port 8565 --link 127.0.0.1:8566',
+    'drover replica --id r1 --join 127.0.0.1:8650 --datadir ./r1',
+    'drover replica --id r2 --feed 127.0.0.1:8650 --genesis genesis.json \\\n    --datadir ./r2 --port 8565 --listen 127.0.0.1:8566',
   ],
   featured: [
     'id',
     'join',
     'feed',
-    'link',
+    'listen',
+    'advertise',
     'secret-file',
     'datadir',
     'state-history',
@@ -75,10 +79,10 @@ export const replicaCommand = defineCommand({
     'host',
     'port',
     'rpc-threads',
-    'rpc-gas-cap',
   ],
   options: {
     ...replicaOptions,
+    ...listenOptionsOf('replica'),
     ...gossipOptions,
     ...stateSyncOptions,
     ...baseOptions,
@@ -101,32 +105,43 @@ export const replicaCommand = defineCommand({
     ...memoryLimits,
     ...traceLimits,
   },
-  async run({ values: given }) {
+  async run({ values: given, cluster }) {
     const values = { ...given, id: await resolveId('replica', given) }
     checkServeMode(values)
     const sharedStatus = new SharedArrayBuffer(SHARED_STATUS_BYTES)
+    parseCorsOrigins(values)
     const runtime = createRuntime(values.id, values)
     const { log, scope } = runtime
     const join = prepareJoin(values, runtime)
-    const validated = join === undefined ? validateOptions(values) : undefined
+    const validated = values.join.length === 0 ? validateOptions(values) : undefined
     if (validated === undefined) readChainConfig(values)
     for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
     for (const address of values.masters) checkLinkAddress(address, '--masters')
     for (const location of values.snapshots)
-      if (location !== GOSSIP_LOCATION || join === undefined) locationKind(location)
-    requireSecretUnlessLocal(values.link, runtime.secret, 'link')
+      if (location !== GOSSIP_LOCATION || values.join.length === 0) locationKind(location)
+    const openPort = preparePort(
+      { kind: 'link', name: values.id, services: ['link', 'state'] },
+      values,
+      runtime,
+    )
     const start = async () => {
       const claim = await claimPort(values.host, values.port)
       scope.defer(() => claim.release())
-      await checkLinkIsFree(values.link, runtime.transport)
+      const port = await openPort()
+      const status = createSharedStatus(sharedStatus)
+      const describe = () => ({
+        conditions: [...status.conditions(), ...(status.isReady() ? [] : ['replica/catching-up'])],
+        head: runtime.meter.threadTotal('drover_replica_head_block'),
+      })
+      await serveReports(port, { name: values.id, role: 'replica', describe, cluster }, runtime)
       if (!claim.canShare)
         log.warn('this platform cannot share a port between threads: using a single RPC thread', {
           port: claim.port,
         })
-      const joined = join && (await joinAsReplica(values, { join, sharedStatus }, runtime))
+      const { options, found } = await joinAsReplica(values, { join, port, sharedStatus }, runtime)
       const replica = {
-        ...(validated ?? validateOptions({ ...values, ...joined?.options })),
-        found: joined?.found(),
+        ...(validated ?? validateOptions({ ...values, ...options })),
+        found: found?.(),
       }
       if (
         replica.snapshots.length > 0 ||
@@ -145,9 +160,10 @@ export const replicaCommand = defineCommand({
           replica,
           clientVersion: `drover/v${ownRelease()}`,
           port: claim,
+          internalPort: port,
           memory,
           sharedStatus,
-          missingState: startMissingStateFetcher(replica, runtime, joined && (() => joined.found().masters)),
+          missingState: startMissingStateFetcher(replica, runtime, found && (() => found().masters)),
         },
         runtime,
       )
@@ -159,7 +175,7 @@ export const replicaCommand = defineCommand({
         void scope.close().catch(() => {}) // the caller that awaits the service gets the error
       }
       listenForAdminCommands(values.dataPath, execute, log)
-      return { link: values.link, overlay: joined?.gossipAddress }
+      return { address: port.address }
     }
     await runService(runtime, start, { stopMs: STOP_MS })
   },
@@ -191,7 +207,7 @@ function validateOptions<V extends ReplicaOptions & StateSyncOptions & BackfillO
   if (feed === undefined)
     throw new Fault(
       'options/missing',
-      '--feed is required: set it with --feed ADDRESS, DROVER_FEED or the config file, or find it with --join',
+      '--feed is required: set it with --feed ADDRESS, DROVER_FEED or the cluster file, or find it with --join',
     )
   const config = readChainConfig(values)
   const chainId = config?.chainId ?? resolveChainId({ ...values, feed })
@@ -200,7 +216,7 @@ function validateOptions<V extends ReplicaOptions & StateSyncOptions & BackfillO
   if (parseBackfillBlocks(values) > 0 && values.masters.length === 0)
     throw new Fault(
       'options/invalid',
-      '--block-history fetches blocks through masters: set their link addresses with --masters',
+      '--block-history fetches blocks through masters: set their internal addresses with --masters',
     )
   return { ...values, feed, genesisConfig: config && configText(config.json) }
 }

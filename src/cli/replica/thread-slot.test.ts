@@ -20,7 +20,6 @@ function thread() {
     started: Promise.resolve(),
     stopped: ended.promise,
     exited: exited.promise,
-    waitFor: () => Promise.resolve(),
     send: () => {},
     stop: () => {},
     kill: () => {},

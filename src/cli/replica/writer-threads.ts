@@ -7,6 +7,7 @@ import type { ApplierThreadData } from '#cli/replica/workers/applier.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { spawnThread, type Thread, type ThreadSpec } from '#cli/shared/worker.ts'
 import { usesSnapshots } from '#cli/snapshot/support/locations.ts'
+import { parseBackfillBlocks } from '#replica/sync/backfill/options.ts'
 import { hasImported, isStateSyncEnabled } from './synced-state.ts'
 
 /** Enough for one page of state leaves. V8 would use four times as much. */
@@ -18,28 +19,47 @@ export function spawnWriterThreads(
   { meter, scope }: Pick<Runtime, 'meter' | 'scope'>,
 ): { readonly applier: Thread; readonly stateSyncThread: Thread | undefined } {
   const { options } = data
-  const spawnWriter = (spec: Omit<ThreadSpec, 'data'>, stateSyncPort?: MessagePort): Thread => {
+  const spawnWriter = (
+    spec: Omit<ThreadSpec, 'data'>,
+    backfillPort?: MessagePort,
+    stateSyncPort?: MessagePort,
+  ): Thread => {
     const meterPort = meter.connectThread()
     return spawnThread(scope, {
       ...spec,
-      data: { ...data, meterPort, stateSyncPort } satisfies ApplierThreadData,
-      transfer: stateSyncPort ? [meterPort, stateSyncPort] : [meterPort],
+      data: { ...data, meterPort, backfillPort, stateSyncPort } satisfies ApplierThreadData,
+      transfer: [meterPort, backfillPort, stateSyncPort].filter((port) => port !== undefined),
     })
   }
-  const syncsState = isStateSyncEnabled(options) || options.found?.state !== undefined || hasImported(options)
+  const backfill = parseBackfillBlocks(options) > 0 ? new MessageChannel() : undefined
+  const servesBlocks =
+    options.found !== undefined && options.genesisPath === undefined && !options.isLocalStore
   const stateSyncThread =
-    syncsState || usesSnapshots(options)
-      ? spawnWriter({
-          name: 'state-sync',
-          entry: new URL('./workers/state-sync.ts', import.meta.url),
-          resourceLimits: { maxYoungGenerationSizeMb: STATE_SYNC_YOUNG_MB },
-        })
+    downloadsState(options) || backfill || servesBlocks
+      ? spawnWriter(
+          {
+            name: 'state-sync',
+            entry: new URL('./workers/state-sync.ts', import.meta.url),
+            resourceLimits: { maxYoungGenerationSizeMb: STATE_SYNC_YOUNG_MB },
+          },
+          backfill?.port1,
+        )
       : undefined
   const applier = spawnWriter(
     { name: 'applier', entry: new URL('./workers/applier.ts', import.meta.url) },
-    stateSyncThread && syncsState ? portTo(stateSyncThread) : undefined,
+    backfill?.port2,
+    stateSyncThread && syncsState(options) ? portTo(stateSyncThread) : undefined,
   )
   return { applier, stateSyncThread }
+}
+
+/** Checks whether the state sync thread has state or a snapshot to download. Otherwise it only exchanges old blocks. */
+export function downloadsState(options: ApplierThreadData['options']): boolean {
+  return syncsState(options) || usesSnapshots(options)
+}
+
+function syncsState(options: ApplierThreadData['options']): boolean {
+  return isStateSyncEnabled(options) || options.found?.state !== undefined || hasImported(options)
 }
 
 /** Creates a channel to `thread`, and returns the end for a new thread that will send it requests. */

@@ -67,17 +67,16 @@ async function check(address: AddressKind, value: readonly string[], origin: 'fl
 
 const JSON_RPC = ['gateway', 'gateway-admin', 'replica'] as const
 const CASES: Record<AddressKind, readonly [prefix: string, accepted: readonly PortKind[], wanted: string]> = {
-  feed: ['', ['feed'], 'not a feed port.*--listen'],
-  link: ['', ['link'], 'not a link port.*--link'],
-  snapshots: ['peer:', ['link'], 'not a link port'],
-  gossip: ['', ['gossip'], 'not a gossip port.*--gossip-listen'],
-  control: ['', ['control'], 'not a control store port.*--control-listen'],
-  'control-members': ['1=', ['control'], 'not a control store port'],
+  feed: ['', ['feed'], "not a feed host's internal port.*--listen"],
+  link: ['', ['link'], 'not the internal port of a replica or master.*--listen'],
+  snapshots: ['peer:', ['link'], 'not the internal port of a replica or master'],
+  gossip: ['', ['feed', 'link', 'gossip', 'control', 'group'], 'not an internal port.*--listen'],
+  control: ['', ['control', 'group'], "not a control store member's internal port.*--listen"],
+  'control-members': ['1=', ['control', 'group'], "not a control store member's internal port"],
   master: ['http://', ['master'], "not a master's HTTP port"],
   replica: ['http://', ['replica'], "not a replica's HTTP port"],
   gateway: ['http://', ['gateway', 'gateway-admin'], "not a gateway's HTTP port"],
   'gateway-rpc': ['http://', ['gateway', 'gateway-admin', 'replica'], "not a gateway's HTTP port"],
-  dashboard: ['http://', ['dashboard'], "not a dashboard's HTTP port"],
   metrics: ['r1=http://', [...JSON_RPC, 'master', 'metrics'], 'not the HTTP port of a replica or master'],
   client: ['http://', [], 'not an execution client'],
   'client-heads': ['ws://', [], 'not an execution client'],
@@ -98,13 +97,16 @@ for (const [option, [prefix, accepted, wanted]] of Object.entries(CASES))
     assert.deepEqual(hostWarnings, [], 'a probe is not logged as a rejected caller')
   })
 
-test("checkAddresses suggests a replica's link port when it finds the HTTP port", async () => {
-  await assert.rejects(check('link', [addresses.replica]), /--link \(port 8556\)$/)
+test("checkAddresses suggests a replica's internal port when it finds the HTTP port", async () => {
+  await assert.rejects(check('link', [addresses.replica]), /--listen \(port 8556\)$/)
 })
 
 test('checkAddresses only warns about a default, or about one entry of a list', async () => {
-  assert.match(String(await check('link', [addresses.feed], 'default')), /is a feed port/)
-  assert.match(String(await check('link', [addresses.feed, addresses.link])), /is a feed port/)
+  assert.match(String(await check('link', [addresses.feed], 'default')), /is a feed host's internal port/)
+  assert.match(
+    String(await check('link', [addresses.feed, addresses.link])),
+    /is a feed host's internal port/,
+  )
 })
 
 test('checkAddresses never fails on closed ports or foreign servers, and runs no handler of theirs', async (t) => {
@@ -115,7 +117,7 @@ test('checkAddresses never fails on closed ports or foreign servers, and runs no
   const foreign = `127.0.0.1:${(server.address() as AddressInfo).port}`
   assert.deepEqual(await check('feed', ['127.0.0.1:1', 'nonsense', `kafka://${foreign}/a`]), [])
   assert.deepEqual(await check('client', [`http://${foreign}`]), [])
-  assert.match(String(await check('feed', [foreign])), /is an HTTP server, not a feed port/)
+  assert.match(String(await check('feed', [foreign])), /is an HTTP server, not a feed host's internal port/)
   assert.equal(requests, 0)
 })
 

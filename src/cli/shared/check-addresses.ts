@@ -39,14 +39,17 @@ const EXPECTATIONS: Readonly<Record<AddressKind, Expectation>> = {
   feed: drover('feed'),
   link: drover('link'),
   snapshots: drover('link'),
-  gossip: drover('gossip'),
-  control: drover('control'),
-  'control-members': drover('control'),
+  gossip: {
+    ...drover('gossip', 'feed', 'link', 'control', 'group'),
+    text: 'not an internal port: use the address that the other process sets with --listen',
+  },
+  // A gateway may embed a member.
+  control: drover('control', 'group'),
+  'control-members': drover('control', 'group'),
   master: drover('master'),
   replica: drover('replica'),
   gateway: drover('gateway', 'gateway-admin'),
   'gateway-rpc': drover('gateway', 'gateway-admin', 'replica'),
-  dashboard: drover('dashboard'),
   metrics: {
     accepts: [...JSON_RPC_PORTS, 'master', 'metrics'],
     text: 'not the HTTP port of a replica or master: use the address that it sets with --host and --port',

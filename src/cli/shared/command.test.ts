@@ -1,7 +1,4 @@
 import assert from 'node:assert/strict'
-import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import test from 'node:test'
 import { defineCommand, readSources, rejectFlagsWithout } from './command.ts'
 
@@ -36,13 +33,8 @@ test('readSources loads other commands only to look up their variables, siblings
   assert.deepEqual(await read([], { DROVER_BLOCK_TIME: '1s' }), ['feed trim', 'dev'])
 })
 
-test('readSources suggests a name for a mistyped variable or config key', async () => {
-  using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-command-'))
-  const path = join(dir.path, 'config.json')
-  writeFileSync(path, '{"before":1,"prot":1}')
+test('readSources suggests a name for a mistyped variable', async () => {
   await assert.rejects(read([], { DROVER_BLOCKTIME: '1s' }), /did you mean "DROVER_BLOCK_TIME"/)
-  await assert.rejects(read(['--config', path]), /key "prot"; did you mean "port"/)
-  await assert.rejects(read([], { DROVER_CONFIG: path }), /key "prot"/)
 })
 
 test('readSources rejects an operand of a command that takes none', async () => {

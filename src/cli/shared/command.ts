@@ -1,9 +1,13 @@
 /** A subcommand of `drover`: its help, its option table, and the function that runs it. */
-import { parseCommandLine } from '#cli/shared/options/flags.ts'
+import { existsSync } from 'node:fs'
+import type { ClusterContext } from '#cli/cluster-file/machine.ts'
+import { parseCommandLine, REMOVED_FLAGS, removedFlag } from '#cli/shared/options/flags.ts'
 import type { CommandHelp } from '#cli/shared/options/help.ts'
 import { nearest } from '#cli/shared/options/nearest.ts'
 import {
+  type Environment,
   environmentName,
+  type FileOptions,
   type Origin,
   type ParsedOptions,
   parseOptions,
@@ -12,9 +16,18 @@ import {
 import { Fault } from '#lib/fault.ts'
 import type { LimitTable } from '#lib/limit.ts'
 import type { OptionTable } from '#lib/options.ts'
-import { readConfigFile } from './config-file.ts'
 import { checkAddresses } from './check-addresses.ts'
 import { loggerFor } from './logging.ts'
+import type { ProcessPort } from './port.ts'
+
+export const DEFAULT_CLUSTER_FILE = '/etc/drover/drover.yaml'
+/** The commands that read that file unless `--config` names another. */
+const READ_DEFAULT_FILE = ['run', 'doctor', 'status']
+
+/** Present if the command has a cluster file. */
+interface InCluster {
+  readonly cluster?: ClusterContext | undefined
+}
 
 export interface Command extends CommandHelp {
   /** Fixed limits, which are not options. */
@@ -27,7 +40,7 @@ export interface Command extends CommandHelp {
 
 export interface DefinedCommand extends Command {
   /** Runs the command with options that were already parsed, from its table or a superset of it. */
-  start(parsed: ParsedOptions<OptionTable>): Promise<void>
+  start(parsed: ParsedOptions<OptionTable> & InCluster, port?: ProcessPort): Promise<void>
 }
 
 /** What is known about a command before its code is loaded. */
@@ -45,19 +58,22 @@ export function defineCommand<const T extends OptionTable>(
   definition: CommandHelp & {
     readonly options: T
     readonly limits?: LimitTable
-    run(parsed: ParsedOptions<T>): Promise<void>
+    /** @param port the process's internal port, if an embedded control store member has opened it already */
+    run(parsed: ParsedOptions<T> & InCluster, port?: ProcessPort): Promise<void>
   },
 ): DefinedCommand {
-  const start = async (parsed: ParsedOptions<OptionTable>): Promise<void> => {
+  const start: DefinedCommand['start'] = async (parsed, port) => {
     const settings = { logLevel: 'warn', logFormat: 'auto', ...parsed.values }
     await checkAddresses(definition.options, parsed, loggerFor(definition.name, settings))
-    return definition.run(parsed as ParsedOptions<T>)
+    return definition.run(parsed as ParsedOptions<T>, port)
   }
   return {
     ...definition,
     start,
-    run: async (args, registry) =>
-      start(parseOptions<OptionTable>(definition.options, await readSources(definition, { args }, registry))),
+    async run(args, registry) {
+      const sources = await readSources(definition, { args }, registry)
+      await start({ ...parseOptions<OptionTable>(definition.options, sources), cluster: sources.cluster })
+    },
   }
 }
 
@@ -76,8 +92,8 @@ export function loadCommands(registry: Registry): Promise<(Command & { readonly 
 }
 
 /**
- * Collects a command's arguments, environment and config file, and rejects anything unknown in them.
- * @throws Fault options/unknown, options/invalid, options/config-file
+ * Collects a command's arguments, environment and cluster file, and rejects anything unknown in them.
+ * @throws Fault options/unknown, options/invalid, options/config-file, options/machine
  */
 export async function readSources(
   command: Pick<CommandHelp, 'name' | 'options' | 'operands'>,
@@ -86,26 +102,57 @@ export async function readSources(
     environment = process.env,
   }: Pick<OptionSources, 'args'> & Partial<Pick<OptionSources, 'environment'>>,
   registry: Registry,
-): Promise<OptionSources> {
+): Promise<OptionSources & InCluster> {
   const { flags, operands } = parseCommandLine(command.options, args)
   if (command.operands === undefined && operands.length > 0)
     throw new Fault(
       'options/unknown',
       `unexpected argument '${operands[0]}'; see drover ${command.name} --help`,
     )
-  const path = flags['config'] ?? environment['DROVER_CONFIG']
-  const sources = { args, environment, file: path === undefined ? {} : readConfigFile(path) }
-  await rejectUnknownNames(command, sources, registry)
-  return sources
+  await rejectUnknownVariables(command, environment, registry)
+  const usual =
+    READ_DEFAULT_FILE.includes(command.name) && existsSync(DEFAULT_CLUSTER_FILE)
+      ? DEFAULT_CLUSTER_FILE
+      : undefined
+  const path = flags['config'] ?? environment['DROVER_CONFIG'] ?? usual
+  if (command.name === 'init') {
+    if (flags['config'] === undefined) return { args, environment }
+    throw new Fault('options/invalid', 'drover init writes drover.yaml into --dir, and takes no --config')
+  }
+  if (path === undefined) {
+    if (flags['machine'] !== undefined)
+      throw new Fault('options/invalid', '--machine requires a cluster file: add --config')
+    return { args, environment }
+  }
+  const { openCluster, optionsFor } = await import('#cli/cluster-file/machine.ts')
+  const cluster = await openCluster(
+    { path, machine: flags['machine'] ?? environment['DROVER_MACHINE'] },
+    environment,
+  )
+  const file = withoutOverridden(optionsFor(command.name, cluster), flags, environment)
+  return { args, environment, file, cluster }
+}
+
+/** Drops the cluster file's secret if a flag or variable names a file of that secret, and the reverse. */
+export function withoutOverridden(
+  file: FileOptions,
+  flags: Environment,
+  environment: Environment,
+): FileOptions {
+  const isOverridden = (flag: string): boolean =>
+    [`${flag}-file`, flag.replace(/-file$/, '')].some(
+      (other) => other !== flag && (flags[other] ?? environment[environmentName(other)]) !== undefined,
+    )
+  return Object.fromEntries(Object.entries(file).filter(([flag]) => !isOverridden(flag)))
 }
 
 /**
- * Commands can share an environment and a config file, so a name is valid if any command has it. To keep start-up
+ * Commands can share an environment, so a name is valid if any command has it. To keep start-up
  * fast and small, other commands are loaded only until every name is found, beginning with the same group.
  */
-async function rejectUnknownNames(
+async function rejectUnknownVariables(
   command: Pick<CommandHelp, 'name' | 'options'>,
-  { environment, file = {} }: OptionSources,
+  environment: Environment,
   registry: Registry,
 ): Promise<void> {
   const flagsOf = ({ options }: Pick<CommandHelp, 'options'>) =>
@@ -113,27 +160,28 @@ async function rejectUnknownNames(
   const isSibling = ({ name }: CommandEntry): boolean => name.split(' ')[0] === command.name.split(' ')[0]
   const pending = registry.toSorted((a, b) => Number(isSibling(b)) - Number(isSibling(a)))
   // DROVER_TEST_* and DROVER_RETH configure the test suite, whose child processes inherit them.
-  const variables = Object.keys(environment).filter((name) => /^DROVER_(?!TEST_|RETH$|CONFIG$)/.test(name))
+  const variables = Object.keys(environment).filter((name) =>
+    /^DROVER_(?!TEST_|RETH$|CONFIG$|MACHINE$)/.test(name),
+  )
   const known = flagsOf(command)
   for (;;) {
-    const knownVariables = ['config', ...known].map(environmentName)
-    const variable = variables.find((name) => !knownVariables.includes(name))
-    const key = Object.keys(file).find((name) => !known.includes(name))
-    const name = variable ?? key
+    const knownVariables = ['config', 'machine', ...known].map(environmentName)
+    const name = variables.find((one) => !knownVariables.includes(one))
     if (name === undefined) return
+    const removed = Object.keys(REMOVED_FLAGS).find((flag) => environmentName(flag) === name)
+    if (removed !== undefined) throw removedFlag(name, removed)
     const next = pending.shift()
     if (next === undefined) {
-      const similar = nearest(name, variable === undefined ? known : knownVariables)
-      const kind = variable === undefined ? 'config file key' : 'environment variable'
-      const hint = similar === undefined ? 'see docs/options.md' : `did you mean "${similar}"?`
-      throw new Fault('options/unknown', `unknown ${kind} "${name}"; ${hint}`)
+      const similar = nearest(name, knownVariables)
+      const hint = similar === undefined ? 'see docs/reference/cli.md' : `did you mean "${similar}"?`
+      throw new Fault('options/unknown', `unknown environment variable "${name}"; ${hint}`)
     }
     known.push(...flagsOf(await next.load()))
   }
 }
 
 /**
- * Rejects flags that have no effect unless the switch `mode` is set. Values from the environment or the config
+ * Rejects flags that have no effect unless the switch `mode` is set. Values from the environment or the cluster
  * file are accepted, because other commands share those.
  * @throws Fault options/invalid
  */

@@ -6,6 +6,7 @@ import type { JsonInteger } from '#lib/json-integer.ts'
 import { readFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import type { Role } from '#net/handshake-machine.ts'
+import type { PeerTable } from '#net/peers.ts'
 import { openRemoteRecordLog } from '#feed/client/remote-record-log.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { createClock } from '#io/node/clock/clock.ts'
@@ -16,6 +17,7 @@ import {
   parseKafkaAddress,
   topicOf,
 } from '#feed/kafka/address.ts'
+import { createResolver } from '#io/node/net/resolver.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import type { TrimmableLog } from '#io/record-log/record-log.ts'
@@ -50,7 +52,7 @@ export const feedOptions = {
     secret: 'value',
     value: 'password',
     group: 'Kafka',
-    help: 'SASL password. Prefer the environment or a config file, because other users can read command lines',
+    help: 'SASL password. Prefer the environment or a cluster file, because other users can read command lines',
   },
   kafkaAllowRetention: {
     flag: 'kafka-allow-retention',
@@ -84,33 +86,34 @@ export function feedOpener(
     role = 'operator',
     trimSecret,
     warn,
+    peers,
   }: {
     readonly chainId: bigint | number
     readonly mayCreate: boolean
     readonly role?: Role
     readonly trimSecret?: string | undefined
     readonly warn?: (message: string) => void
+    readonly peers?: PeerTable
   },
 ): FeedOpener {
   if (!isKafkaAddress(address)) {
     const service = trimSecret === undefined ? 'feed' : 'trim'
     const secret = trimSecret ?? resolveSecret(settings)
     const call = { role, name: `${hostname()}/${process.pid}`, service, secret } as const
-    const deps = { transport: transportFor(settings), clock: createClock(), random: createRandom() }
+    const deps = { transport: transportFor(settings), clock: createClock(), random: createRandom(), peers }
     return () => openRemoteRecordLog(address, call, deps)
   }
   const kafka = parseKafkaAddress(address)
   const topic = topicOf(kafka, chainId)
   const security = securityOf(settings)
-  let opened = 0
+  const resolver = createResolver()
   return async () => {
     // The client library takes most of a second to load, in each thread.
     const { openKafkaRecordLog } = await import('#feed/kafka/record-log.ts')
     return openKafkaRecordLog({
       brokers: kafka.brokers,
-      // Rotate the first broker: a stalled broker still accepts connections, and would otherwise be chosen
-      // every time.
-      firstBroker: opened++ % kafka.brokers.length,
+      peers,
+      resolver,
       topic,
       mayCreate,
       allowRetention: settings.kafkaAllowRetention,
@@ -194,7 +197,8 @@ function clusterOf(address: string): string | undefined {
   return isKafkaAddress(address) ? parseKafkaAddress(address).cluster : undefined
 }
 
-function securityOf(settings: FeedSettings): KafkaSecurity {
+/** Returns the TLS and SASL settings for Kafka. @throws Fault options/feed */
+export function securityOf(settings: FeedSettings): KafkaSecurity {
   const path = settings.kafkaAuthoritiesPath
   if (path !== undefined && !settings.kafkaTls)
     throw feedOptionFault('--kafka-ca requires TLS: add --kafka-tls')

@@ -17,13 +17,18 @@ const SUFFIX_BYTES = 3
 /** The default of earlier builds. The feed knows a master by its id, so a directory that they used keeps it. */
 const FORMER_MASTER_ID = 'master-1'
 
-/** Generates an id such as `node7-3fa91c`. */
-export function generateId(): string {
+/**
+ * Generates an id such as `node7-3fa91c`.
+ *
+ * @param seed determines the suffix, which is otherwise random
+ */
+export function generateId(seed?: string): string {
   const host = hostname()
     .replace(/\..*/, '')
     .replaceAll(/[^\w-]/g, '')
     .slice(0, HOST_CHARACTERS_MAX)
-  return `${host || 'host'}-${randomBytes(SUFFIX_BYTES).toString('hex')}`
+  const suffix = seed === undefined ? randomBytes(SUFFIX_BYTES) : createHash('sha256').update(seed).digest()
+  return `${host || 'host'}-${suffix.toString('hex', 0, SUFFIX_BYTES)}`
 }
 
 /**

@@ -12,6 +12,7 @@ import { installCommittedWasm, loadAddon } from './wasm.ts'
 import { httpServerFor, type HttpSettings } from './http.ts'
 import { loggerFor, type LogSettings } from './logging.ts'
 import { resolveSecret, type SecretSettings } from './secret.ts'
+import { createProcessPeers } from './thread-peers.ts'
 import { type TlsSettings, transportFor } from './tls.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { returnFreedMemory } from '#io/node/memory/allocator.ts'
@@ -23,6 +24,7 @@ import { createProcessMeter, type ProcessMeter } from '#telemetry/node/process-m
 import type { HttpServer } from '#io/net/http.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { Random } from '#io/random.ts'
+import type { PeerTable } from '#net/peers.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { measureProcess } from './process-metrics.ts'
 
@@ -34,6 +36,7 @@ export interface Runtime {
   readonly clock: Clock
   readonly random: Random
   readonly transport: Transport
+  readonly peers: PeerTable
   readonly meter: ProcessMeter
   /** The cluster secret, if one is configured. */
   readonly secret: string | undefined
@@ -70,6 +73,7 @@ export function createRuntime(
     clock,
     random: createRandom(),
     transport: transportFor(settings),
+    peers: createProcessPeers(clock, scope),
     meter,
     secret: resolveSecret(settings),
     scope,

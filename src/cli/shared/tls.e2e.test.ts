@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { copyFileSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
@@ -25,3 +25,26 @@ test('transportFor rejects missing, invalid and mismatched TLS files', needs('op
   assertRejects({ ...all, tlsKeyPath: own.cert }, /cannot load --tls-key \S+: /)
   assertRejects({ ...all, tlsKeyPath: other.key }, /--tls-key \S+ does not match --tls-cert/)
 })
+
+test(
+  'both ends use a renewed certificate without a restart, and survive a partial renewal',
+  needs('openssl'),
+  async (t) => {
+    const dir = mkdtempSync(join(tmpdir(), 'drover-tls-'))
+    t.after(() => rmSync(dir, { recursive: true }))
+    const authority = makeAuthority(dir, 'cluster')
+    const [own, renewed] = [authority.issue('own', -1), authority.issue('renewed')]
+    const transport = transportFor({ tlsCertPath: own.cert, tlsKeyPath: own.key, tlsCaPath: own.ca })
+    const listener = await transport.listen('127.0.0.1:0', () => {})
+    t.after(() => listener.close())
+    const connect = async () => (await transport.connect(listener.address, { timeoutMs: 60_000 })).close()
+
+    await assert.rejects(connect(), /expired/)
+    copyFileSync(renewed.cert, own.cert)
+    await assert.rejects(connect(), /expired/)
+    copyFileSync(renewed.key, own.key)
+    await connect()
+    rmSync(own.key)
+    await connect()
+  },
+)

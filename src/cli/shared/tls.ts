@@ -3,7 +3,7 @@
  * public servers.
  */
 import { createPrivateKey, X509Certificate } from 'node:crypto'
-import { readFileSync } from 'node:fs'
+import { readFileSync, statSync } from 'node:fs'
 import { createSecureContext } from 'node:tls'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { TlsIdentity } from '#io/node/net/tls.ts'
@@ -11,6 +11,7 @@ import { createTransport } from '#io/node/net/transport.ts'
 import type { ServerCertificate } from '#io/net/http.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { OptionTable } from '#lib/options.ts'
+import { type AddressOptions, bypassOwnAddress } from './addresses.ts'
 
 /** Options of every process that connects to other members or accepts their connections. */
 export const tlsOptions = {
@@ -46,18 +47,56 @@ export interface TlsSettings {
 /**
  * Creates the transport for connections between members, with mutual TLS if it is configured.
  *
- * @throws Fault options/tls
+ * @throws Fault options/tls, options/invalid
  */
-export function transportFor(settings: TlsSettings): Transport {
-  return createTransport(loadIdentity(settings))
+export function transportFor(settings: TlsSettings & Partial<AddressOptions>): Transport {
+  const transport = createTransport(followIdentity(settings))
+  const bypass = bypassOwnAddress(settings)
+  return { ...transport, connect: (address, options) => transport.connect(bypass(address), options) }
 }
 
-function loadIdentity({ tlsCertPath, tlsKeyPath, tlsCaPath }: TlsSettings): TlsIdentity | undefined {
+/**
+ * Like `loadIdentity`, but returns a function that loads the credentials again if a file has changed. It keeps the previous
+ * ones while the files are invalid, as they are in the middle of a renewal.
+ *
+ * @throws Fault options/tls
+ */
+export function followIdentity(settings: TlsSettings): (() => TlsIdentity) | undefined {
+  const paths = [settings.tlsCertPath, settings.tlsKeyPath, settings.tlsCaPath].flatMap((path) => path ?? [])
+  let loaded = paths.map(versionOf).join()
+  const first = loadIdentity(settings)
+  if (first === undefined) return undefined
+  let identity = first
+  return () => {
+    const current = paths.map(versionOf).join()
+    try {
+      if (current !== loaded) identity = loadIdentity(settings) ?? identity
+    } catch (error) {
+      if (!(error instanceof Fault)) throw error
+      return identity
+    }
+    loaded = current
+    return identity
+  }
+}
+
+/** Returns a text that changes when a file is written or replaced. */
+function versionOf(path: string): string {
+  try {
+    const { ino, ctimeMs, size } = statSync(path)
+    return `${ino} ${ctimeMs} ${size}`
+  } catch (error) {
+    return messageOf(error) // reading the file reports it
+  }
+}
+
+/** Loads the credentials for mutual TLS between members, if they are configured. @throws Fault options/tls */
+export function loadIdentity({ tlsCertPath, tlsKeyPath, tlsCaPath }: TlsSettings): TlsIdentity | undefined {
   if (tlsCertPath === undefined && tlsKeyPath === undefined && tlsCaPath === undefined) return undefined
   const together =
     "for TLS inside the cluster (a gateway's HTTPS uses --https-cert), --tls-cert, --tls-key and --tls-ca must be set together"
   const parse = (pem: string): X509Certificate => new X509Certificate(pem)
-  const cert = readPem('tls-cert', tlsCertPath, { parse, together })
+  const cert = readPem('tls-cert', tlsCertPath, { parse: parseChain, together })
   const key = readPem('tls-key', tlsKeyPath, { parse: createPrivateKey, together })
   const ca = readPem('tls-ca', tlsCaPath, { parse, together })
   if (!cert.parsed.checkPrivateKey(key.parsed))
@@ -76,11 +115,7 @@ export function loadCertificate(
   keyPath: string | undefined,
 ): ServerCertificate {
   const together = `--${name}-cert and --${name}-key must be set together`
-  const parse = (pem: string): X509Certificate => {
-    createSecureContext({ cert: pem }) // validates the whole chain
-    return new X509Certificate(pem)
-  }
-  const cert = readPem(`${name}-cert`, certPath, { parse, together })
+  const cert = readPem(`${name}-cert`, certPath, { parse: parseChain, together })
   const key = readPem(`${name}-key`, keyPath, { parse: createPrivateKey, together })
   if (cert.parsed.checkPrivateKey(key.parsed)) return { cert: cert.pem, key: key.pem }
   throw tlsFault(`--${name}-key ${keyPath} does not match --${name}-cert ${certPath}`)
@@ -104,6 +139,12 @@ export function readPem<T>(
   } catch (error) {
     throw tlsFault(`cannot load --${flag} ${path}: ${messageOf(error)}`)
   }
+}
+
+/** Validates a whole chain, and returns its first certificate. */
+function parseChain(pem: string): X509Certificate {
+  createSecureContext({ cert: pem })
+  return new X509Certificate(pem)
 }
 
 function tlsFault(message: string): Fault {

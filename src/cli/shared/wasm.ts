@@ -12,11 +12,12 @@ import { ECRECOVER } from '#wasm/recover.ts'
 import { trimZeros } from '#lib/bytes.ts'
 import type { Allocator } from '#io/node/memory/allocator.ts'
 import type { BatchSender } from '#io/node/net/direct/short-writes.ts'
+import type { DescriptorDuplicator } from '#io/node/net/thread-channel.ts'
 import type { DescriptorTable } from '#io/node/process/descriptors.ts'
 
 const CRATES = '../../../crates'
 
-type Addon = NativeCode & EvmAddon & Allocator & DescriptorTable & BatchSender
+type Addon = NativeCode & EvmAddon & Allocator & DescriptorTable & DescriptorDuplicator & BatchSender
 
 let loaded: Addon | undefined
 

@@ -8,15 +8,13 @@ import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { collectAfterLoading } from '#io/node/memory/memory.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { ownRelease } from './release.ts'
-import type { ThreadMessage, ThreadCommand, ThreadEvent } from './worker.ts'
+import type { ThreadMessage, ThreadCommand } from './worker.ts'
 
 /** What `runThread` provides to a thread's entry file. */
 export interface ThreadContext {
   readonly scope: Scope
   /** Sets the handler for all commands except `stop`. Commands that arrived earlier are replayed to it. */
   onCommand(handler: (command: ThreadCommand) => void): void
-  /** Sends an event to the parent thread. */
-  emit(kind: ThreadEvent): void
   /** Stops the thread gracefully, like a `stop` from the parent. */
   stop(): void
 }
@@ -43,7 +41,6 @@ export async function runThread(
     assertRelease(process.argv[3])
     await start({
       scope,
-      emit: (kind) => post({ kind }),
       stop: () => stopRequested.resolve(),
       onCommand(next) {
         handler = next

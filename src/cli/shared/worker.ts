@@ -22,8 +22,6 @@ export interface Thread {
   readonly stopped: Promise<void>
   /** Resolves when the thread has exited, for any reason. */
   readonly exited: Promise<void>
-  /** Resolves once the thread has emitted this event. */
-  waitFor(kind: ThreadEvent): Promise<void>
   send(send: ThreadCommand, transfer?: readonly MessagePort[]): void
   /** Requests a graceful stop. */
   stop(): void
@@ -31,12 +29,9 @@ export interface Thread {
   kill(): void
 }
 
-/** Events that a thread can emit, other than `started` and `failed`. */
-export type ThreadEvent = 'linkReleased'
 export type ThreadMessage =
   | { readonly kind: 'started' }
   | { readonly kind: 'failed'; readonly code?: string; readonly message: string }
-  | { readonly kind: ThreadEvent }
 export type ThreadCommand =
   | { readonly kind: 'stop' }
   /**
@@ -44,8 +39,6 @@ export type ThreadCommand =
    * exits once all open requests are served.
    */
   | { readonly kind: 'drain'; readonly noticeMs: number }
-  /** To an RPC thread: its predecessor has released the link address. */
-  | { readonly kind: 'openLink' }
   /** To the applier and the state sync thread: the port of a new RPC thread. */
   | { readonly kind: 'addRpcThread'; readonly port: MessagePort }
 
@@ -65,22 +58,14 @@ export function openThread({ name, entry, data, transfer = [], resourceLimits }:
   const started = Promise.withResolvers<void>()
   const stopped = Promise.withResolvers<void>()
   const exited = Promise.withResolvers<void>()
-  const events = new Map<ThreadEvent, PromiseWithResolvers<void>>()
   let stopping = false
-  const eventFor = (kind: ThreadEvent): PromiseWithResolvers<void> => {
-    const known = events.get(kind) ?? Promise.withResolvers<void>()
-    events.set(kind, known)
-    return known
-  }
   const fail = (error: unknown): void => {
     started.reject(error)
     stopped.reject(error)
   }
   worker.on('message', (msg: ThreadMessage) => {
     if (msg.kind === 'started') started.resolve()
-    else if (msg.kind === 'failed')
-      fail(new Fault(msg.code ?? 'thread/failed', msg.message, { thread: name }))
-    else eventFor(msg.kind).resolve()
+    else fail(new Fault(msg.code ?? 'thread/failed', msg.message, { thread: name }))
   })
   worker.on('error', (error) =>
     fail(
@@ -108,7 +93,6 @@ export function openThread({ name, entry, data, transfer = [], resourceLimits }:
     started: started.promise,
     stopped: stopped.promise,
     exited: exited.promise,
-    waitFor: (kind) => eventFor(kind).promise,
     send,
     stop: () => send({ kind: 'stop' }),
     kill: () => void worker.terminate(),

@@ -4,7 +4,7 @@
 import { defineCommand } from '#cli/shared/command.ts'
 import { createSocketClient } from '#cli/shared/client-address.ts'
 import { backUpClient, isPrivate, listPaths, runShell } from '#cli/snapshot/support/client-files.ts'
-import { clientOptions } from '#cli/snapshot/support/master.ts'
+import { clientOptions } from '#cli/master/options.ts'
 import { printLine, formatSize, formatDuration } from '#cli/snapshot/support/progress.ts'
 import { Fault } from '#lib/fault.ts'
 import { createHttpClient } from '#io/node/http/client.ts'

@@ -7,6 +7,7 @@ import { readFile } from 'node:fs/promises'
 import { getPriority, setPriority } from 'node:os'
 import { join } from 'node:path'
 import { defineCommand } from '#cli/shared/command.ts'
+import { SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
 import { datadirOption } from '#cli/shared/options/datadir.ts'
 import { anyFreePort } from '#cli/dev/free-port.ts'
 import { toEnvironment, startRole, waitUntilSynced } from '#cli/snapshot/support/children.ts'
@@ -23,6 +24,7 @@ import type { OptionTable, OptionValues } from '#lib/options.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { type Checkpoint, decodeCheckpoint } from '#master/publish/checkpoint.ts'
 import { snapshotLimits } from '#snapshot/limits.ts'
+import { countBlocks } from '#snapshot/repository/history.ts'
 import { lockRepository } from '#snapshot/repository/lock.ts'
 import { collectFault } from '#snapshot/repository/repository.ts'
 import { notReady } from '#snapshot/create/pinned-block.ts'
@@ -30,7 +32,8 @@ import { type TakeDeps, takeSnapshot } from '#snapshot/create/take.ts'
 import { allBlobsOf, bytesOf } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
-import { keepOption, pruneAndReport } from './repository.ts'
+import { keepOption, scheduleOptions } from './options.ts'
+import { pruneAndReport } from './repository.ts'
 import {
   commonOptions,
   openFeed,
@@ -48,15 +51,7 @@ const options = {
   dataPath: datadirOption('Data directory of a replica with the full state'),
   ...feedAndScheduleOptions,
   keep: { ...keepOption, help: 'Prune afterwards, keeping this many snapshots (default: do not prune)' },
-  loadPercent: {
-    flag: 'duty-cycle',
-    type: 'integer',
-    default: '50',
-    min: 1,
-    max: 100,
-    value: 'percent',
-    help: 'Share of time spent working, in percent, to limit the load on the machine',
-  },
+  loadPercent: scheduleOptions.loadPercent,
   waitMs: {
     flag: 'wait',
     type: 'duration',
@@ -69,11 +64,7 @@ const options = {
     value: 'file',
     help: "A master's feed-checkpoint file. Needed for the first snapshot of a feed that was already trimmed",
   },
-  trie: {
-    flag: 'trie',
-    type: 'switch',
-    help: 'Include the state trie, so that members that keep one need not build it. It is about four times as large as the state',
-  },
+  trie: scheduleOptions.trie,
   dropsBlocks: {
     flag: 'drop-old-blocks',
     type: 'switch',
@@ -100,7 +91,7 @@ export const createCommand = defineCommand({
   options,
   limits: { ...snapshotLimits, ...storageLimits },
   run: ({ values, operands }) =>
-    runScheduled(values, async (task) => {
+    runScheduled({ ...values, shared: { job: 'create', lastAtMs } }, async (task) => {
       if (values.sync) await syncReplica(values, operands, task)
       else setPriority(Math.max(LOWEST_PRIORITY, getPriority()))
       const faults: Fault[] = []
@@ -115,13 +106,18 @@ export const createCommand = defineCommand({
     }),
 })
 
+async function lastAtMs(repository: SnapshotTask['repository']): Promise<number | undefined> {
+  const { found } = await repository.list('manifests')
+  return found.length === 0 ? undefined : Math.max(...found.map(({ takenAtMs }) => takenAtMs))
+}
+
 async function create(values: Values, task: SnapshotTask): Promise<void> {
   const { repository, scope, clock } = task
   const startedMs = clock.nowMs()
   const path = join(values.dataPath, 'store')
   if (!existsSync(path))
     throw notReady(
-      `no store in ${values.dataPath}: set --datadir to a replica's data directory (drover dev uses r1, r2, … inside its own)`,
+      `no store in ${values.dataPath}: wait until its replica has started, or set --datadir to a replica's data directory (drover dev uses r1, r2, … inside its own)`,
     )
   const kv = openLmdb({ path, mode: 'reader', durable: false })
   scope.defer(() => kv.close())
@@ -144,11 +140,17 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
     holdHistory: holdReplica(values.dataPath, scope),
     checkpointAt: feed === undefined ? undefined : await prepareCheckpoint({ ...values, feed }, store, task),
   })
+  const { history = [] } = snapshot
   const blobs = allBlobsOf(snapshot)
-  const sizes = `${formatSize(bytesOf(blobs))}, of which ${formatSize(bytesOf(blobs.filter((one) => !existedBefore(one))))} are new`
+  const added = [
+    ...blobs.filter((one) => !existedBefore(one)),
+    ...history.filter(({ index }) => !existedBefore(index)),
+  ]
+  const sizes = `${formatSize(bytesOf([...blobs, ...history]))}, of which ${formatSize(bytesOf(added))} are new`
   printLine(
     `created and verified snapshot ${shortId(snapshot)} of block ${snapshot.block.number}: ${sizes} (${formatDuration(clock.nowMs() - startedMs)})`,
   )
+  if (history.length > 0) printLine(`it includes ${countBlocks(history)} blocks from before the feed`)
   if (feed === undefined)
     printLine('without --feed, this snapshot can only start replicas, and does not count for retention')
 }
@@ -218,10 +220,14 @@ async function syncReplica(values: Values, extraArgs: readonly string[], task: S
     '127.0.0.1',
     '--port',
     `${port}`,
-    '--link',
+    '--listen',
     `127.0.0.1:${link}`,
   ]
-  const variables = toEnvironment({ ...commonOptions, feed: feedAndScheduleOptions.feed }, values)
+  const variables = {
+    // It serves no callers. As a variable, this gives way to a flag in `extraArgs`.
+    DROVER_STATE_HISTORY: process.env['DROVER_STATE_HISTORY'] ?? String(SHORTEST_WINDOW.blocks),
+    ...toEnvironment({ ...commonOptions, feed: feedAndScheduleOptions.feed }, values),
+  }
   const child = startRole('snapshotter', ['replica', ...baseArgs, '--rpc-threads', '1', ...extraArgs], {
     ...task,
     variables,

@@ -1,14 +1,16 @@
 /** `drover snapshot list`, `verify` and `prune`: the commands that need only a repository. */
 import { existsSync } from 'node:fs'
+import { keepOption } from './options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { formatColumns } from '#cli/shared/options/format.ts'
 import { locationKind } from '#cli/snapshot/support/locations.ts'
 import { printLine, formatSize, formatDuration } from '#cli/snapshot/support/progress.ts'
 import { Fault } from '#lib/fault.ts'
 import { joinCheckFromRecords } from '#snapshot/repository/feed-coverage.ts'
+import { countBlocks } from '#snapshot/repository/history.ts'
 import { lockRepository } from '#snapshot/repository/lock.ts'
 import { blobsOfClient, prune, type PruneOptions } from '#snapshot/repository/prune.ts'
-import { verifySnapshot } from '#snapshot/repository/verify.ts'
+import { verifyHistory, verifySnapshot } from '#snapshot/repository/verify.ts'
 import { allBlobsOf, bytesOf, type Manifest } from '#store/chunks/manifest.ts'
 import { verifyClientBackup } from './client.ts'
 import {
@@ -20,8 +22,6 @@ import {
   feedAndScheduleOptions,
   type SnapshotTask,
 } from './task.ts'
-
-export const keepOption = { flag: 'keep', type: 'integer', min: 1 } as const
 
 export const listCommand = defineCommand({
   name: 'snapshot list',
@@ -60,17 +60,18 @@ export const listCommand = defineCommand({
         formatSize(one.bytes),
       ]
       const rows = [
-        ['snapshot', 'age', 'size', 'generation', 'block', 'position', 'layers', 'restores'],
+        ['snapshot', 'age', 'size', 'generation', 'block', 'position', 'layers', 'history', 'restores'],
         ...snapshots.map((one) => [
           ...cells(one),
           ...[one.generation, one.block.number, one.position, one.layers].map(String),
+          one.history.blocks === 0 ? 'none' : `${one.history.blocks} blocks from ${one.history.from}`,
           one.rejectionReason
             ? `nothing: ${one.rejectionReason}`
             : one.startsMasters
               ? 'replicas and masters'
               : 'replicas',
         ]),
-        ...clients.map((one) => [...cells(one), '', '', '', '', `execution client "${one.name}"`]),
+        ...clients.map((one) => [...cells(one), '', '', '', '', '', `execution client "${one.name}"`]),
       ]
       printLine(
         values.json ? JSON.stringify({ snapshots, clients }, null, 2) : formatColumns(rows).join('\n'),
@@ -81,11 +82,20 @@ export const listCommand = defineCommand({
 })
 
 function summaryOf(snapshot: Manifest) {
-  const { layers, checkpoint, blocks: _blocks, hot: _hot, joinPoint: _point, ...summary } = snapshot
+  const {
+    layers,
+    checkpoint,
+    history = [],
+    blocks: _blocks,
+    hot: _hot,
+    joinPoint: _point,
+    ...summary
+  } = snapshot
   return {
     ...summary,
     layers: layers.length - 1,
-    bytes: bytesOf(allBlobsOf(snapshot)),
+    bytes: bytesOf([...allBlobsOf(snapshot), ...history]),
+    history: { from: history[0]?.first, blocks: countBlocks(history), bytes: bytesOf(history) },
     startsMasters: checkpoint !== undefined,
   }
 }
@@ -107,6 +117,11 @@ export const verifyCommand = defineCommand({
         )
       const snapshot = await chooseSnapshot(repository, id)
       const { accounts, slots, codes } = await verifySnapshot(snapshot, task)
+      // A replica has the history in its store, and keeps no chunks of it.
+      if (snapshot.history && locationKind(repository.first.address) !== 'peer') {
+        await verifyHistory(snapshot, task)
+        printLine(`verified ${countBlocks(snapshot.history)} blocks from before the feed`)
+      }
       printLine(
         `verified snapshot ${shortId(snapshot)}: ${accounts} accounts, ${slots} slots and ${codes} codes match the state root of block ${snapshot.block.number}, ${snapshot.stateRoot}`,
       )

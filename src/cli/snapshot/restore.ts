@@ -5,7 +5,12 @@
 import { join } from 'node:path'
 import { defineCommand } from '#cli/shared/command.ts'
 import { datadirOption } from '#cli/shared/options/datadir.ts'
-import { lockLocalChunks, FREE_BYTES_MIN, openLocalChunks } from '#cli/snapshot/support/locations.ts'
+import {
+  locationKind,
+  lockLocalChunks,
+  FREE_BYTES_MIN,
+  openLocalChunks,
+} from '#cli/snapshot/support/locations.ts'
 import { printLine } from '#cli/snapshot/support/progress.ts'
 import { Fault } from '#lib/fault.ts'
 import { openRefillable } from '#store/lmdb/open-refillable.ts'
@@ -13,6 +18,7 @@ import type { KeyValue } from '#io/storage/key-value.ts'
 import { baseOptions } from '#snapshot/options.ts'
 import type { Repository } from '#snapshot/repository/repository.ts'
 import { fetchChunks } from '#snapshot/restore/fetch.ts'
+import { restoreHistory } from '#snapshot/restore/history.ts'
 import { storeBlocks } from '#snapshot/restore/rebase.ts'
 import { restoreStore } from '#snapshot/restore/restore.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
@@ -42,7 +48,11 @@ export const restoreCommand = defineCommand({
       const kv = openRefillable({ path: join(values.dataPath, 'store'), mode: 'writer', durable: false })
       task.scope.defer(() => kv.close())
       if (!snapshot.hasPlainKeys) lockLocalChunks(values, task.scope)
-      await restoreFully(snapshot, values, { ...task, kv, base: openLocalChunks(values, FREE_BYTES_MIN) })
+      const base = openLocalChunks(values, FREE_BYTES_MIN)
+      const store = await restoreFully(snapshot, values, { ...task, kv, base })
+      if (snapshot.history && locationKind(task.repository.first.address) === 'peer')
+        printLine('a peer serves blocks from before the feed only to a running replica with --block-history')
+      else await restoreHistory(snapshot, { ...task, store, signal: task.scope.signal })
       printLine(
         `restored snapshot ${shortId(snapshot)} to ${values.dataPath}: a replica there will resume after block ${snapshot.block.number}`,
       )
@@ -50,7 +60,7 @@ export const restoreCommand = defineCommand({
 })
 
 /**
- * Restores a snapshot into a store with all of its chunks and blocks, resuming an interrupted restore.
+ * Restores a snapshot into a store with all of its chunks and the blocks of its feed, resuming an interrupted restore.
  *
  * @throws Fault snapshot/*, store/*
  */

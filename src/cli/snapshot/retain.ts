@@ -31,9 +31,9 @@ import type { Blob } from '#store/chunks/chunk.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
-import { keepOption } from './repository.ts'
+import { keepOption, scheduleOptions } from './options.ts'
 import { restoreFully } from './restore.ts'
-import { type TestRestore, TEST_RESTORE_KEY } from './status.ts'
+import { lastTestRestore, type TestRestore, TEST_RESTORE_KEY } from './status.ts'
 import {
   chooseSnapshot,
   commonOptions,
@@ -53,13 +53,7 @@ const options = {
   ...feedAndScheduleOptions,
   feed: { ...feedAndScheduleOptions.feed, required: true },
   dataPath: datadirOption('Scratch directory for the test restore, with space for one replica'),
-  retainAgeMs: {
-    flag: 'retention-time',
-    type: 'duration',
-    default: '1d',
-    value: 'duration',
-    help: 'Always keep records younger than this, for stopped members and other readers',
-  },
+  retainAgeMs: scheduleOptions.retainAgeMs,
   keep: { ...keepOption, default: '2', help: 'Keep the records that this many of the newest snapshots need' },
   ...trimSecretOptions,
   ...commonOptions,
@@ -75,8 +69,13 @@ export const retainCommand = defineCommand({
     'drover snapshot retain --snapshots ./snapshots --feed 127.0.0.1:8650 \\\n    --trim-secret-file trim.secret --datadir ./scratch --interval 1d',
   ],
   options,
-  run: ({ values }) => runScheduled(values, (task) => retain(values, task)),
+  run: ({ values }) =>
+    runScheduled({ ...values, shared: { job: 'retain', lastAtMs } }, (task) => retain(values, task)),
 })
+
+async function lastAtMs(repository: SnapshotTask['repository']): Promise<number | undefined> {
+  return (await lastTestRestore(repository))?.atMs
+}
 
 async function retain(values: Values, task: SnapshotTask): Promise<void> {
   const { repository, scope } = task

@@ -15,7 +15,7 @@ import { openFeed, shortId } from './task.ts'
 /** Name of the repository object that records the last test restore. */
 export const TEST_RESTORE_KEY = 'trials/last'
 
-/** The last test restore by `drover snapshot retain`. It is informational only. */
+/** The last test restore by `drover snapshot retain`. The next scheduled one is timed from it. */
 export interface TestRestore {
   readonly id: string
   readonly atMs: number

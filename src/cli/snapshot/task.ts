@@ -25,8 +25,10 @@ import type { TrimmableLog } from '#io/record-log/record-log.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { type MetricsOptions, metricsOptions, repositoryOptions } from '#snapshot/options.ts'
 import type { Repository } from '#snapshot/repository/repository.ts'
+import { claimRun, type Schedule } from '#snapshot/repository/schedule.ts'
 import type { ProgressCallback } from '#snapshot/repository/verify.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
+import { scheduleOptions } from './options.ts'
 
 const RETRY_MS = 600_000
 
@@ -34,14 +36,7 @@ export const commonOptions = { ...repositoryOptions, ...feedOptions, ...logOptio
 
 export const feedAndScheduleOptions = {
   feed: { flag: 'feed', type: 'text', address: 'feed', value: 'address', help: FEED_ADDRESS_HELP },
-  everyMs: {
-    flag: 'interval',
-    type: 'duration',
-    min: 1_000,
-    max: 14 * 86_400_000,
-    value: 'duration',
-    help: 'Keep running and repeat at this interval. A failed run is logged and retried within ten minutes',
-  },
+  everyMs: scheduleOptions.everyMs,
   ...metricsOptions,
 } as const satisfies OptionTable
 
@@ -58,7 +53,16 @@ export interface SnapshotTask {
 
 type Settings = LocationSettings &
   Partial<MetricsOptions> &
-  LogSettings & { readonly everyMs?: number | undefined; readonly loadPercent?: number }
+  LogSettings & {
+    readonly everyMs?: number | undefined
+    readonly loadPercent?: number
+    /** Lets machines with the same `--interval` and repository take turns. */
+    readonly shared?: {
+      readonly job: Schedule['job']
+      /** Returns when the job last succeeded, in Unix milliseconds. */
+      lastAtMs(repository: Repository): Promise<number | undefined>
+    }
+  }
 
 /**
  * Calls `run` once, or with `--interval` repeatedly until the process is stopped. A scheduled run that fails
@@ -66,7 +70,7 @@ type Settings = LocationSettings &
  */
 export function runScheduled(values: Settings, run: (task: SnapshotTask) => Promise<void>): Promise<void> {
   installCommittedWasm()
-  const { everyMs, loadPercent = 100 } = values
+  const { everyMs, loadPercent = 100, shared } = values
   const deps = {
     compress: createZstd(),
     clock: createClock(),
@@ -85,20 +89,33 @@ export function runScheduled(values: Settings, run: (task: SnapshotTask) => Prom
     })
     while (!stop.aborted) {
       let nextMs = performance.now() + (everyMs ?? 0)
-      let outcome: 'succeeded' | 'failed' = 'succeeded'
+      let outcome: 'succeeded' | 'failed' | undefined
       try {
         await using scope = openScope('round')
-        await run({ ...deps, repository, scope, step })
+        const ageMs = () =>
+          shared?.lastAtMs(repository).then((atMs) => atMs && Date.now() - atMs) ?? Promise.resolve(undefined)
+        const claim =
+          shared && everyMs !== undefined
+            ? await claimRun(repository.first, { ...shared, everyMs, ageMs }, deps)
+            : undefined
+        if (claim !== undefined && 'waitMs' in claim) nextMs = performance.now() + claim.waitMs
+        else {
+          await using _lock = claim
+          await run({ ...deps, repository, scope, step })
+          outcome = 'succeeded'
+        }
       } catch (error) {
         if (everyMs === undefined || !(error instanceof Fault) || error.code.startsWith('options/'))
           throw error
-        if (!stop.aborted) deps.log.error('scheduled run failed', { code: error.code, error: error.message })
+        // A new cluster has neither the state nor a snapshot for hours.
+        const level = /^snapshot\/(not-ready|none)$/.test(error.code) ? 'warn' : 'error'
+        if (!stop.aborted) deps.log[level]('scheduled run failed', { code: error.code, error: error.message })
         nextMs = performance.now() + Math.min(everyMs, RETRY_MS)
         outcome = 'failed'
       }
       if (everyMs === undefined || stop.aborted) return
       await metrics?.measureNewest(repository)
-      metrics?.runs.add(1, { outcome })
+      if (outcome !== undefined) metrics?.runs.add(1, { outcome })
       await sleep(Math.max(0, nextMs - performance.now()), undefined, { signal: stop }).catch(() => {}) // stopped
     }
   })

@@ -1,5 +1,5 @@
 /**
- * API keys of a cluster, stored at `keys/NAME` in the control store (docs/edge.md). Only a key's digest is
+ * API keys of a cluster, stored at `keys/NAME` in the control store (docs/production/public-gateway.md). Only a key's digest is
  * stored, together with its policy.
  */
 import * as v from 'valibot'
@@ -8,6 +8,7 @@ import type { Clock } from '#io/clock.ts'
 import type { Control, Item } from '#control/control.ts'
 import { type Logger, createProblemLog } from '#io/logger.ts'
 import { boundedArray, findProblem, integer, matching } from '#lib/schema.ts'
+import { isOriginPattern, ORIGIN_FORMS } from '#lib/origins.ts'
 import { controlLimits } from './limits.ts'
 
 const KEYS = 'keys/'
@@ -19,7 +20,7 @@ export const API_KEY_PATTERN = /^[\w-]{16,128}$/
 
 /** Limits and permissions of an API key. An absent field sets no limit. */
 export interface KeyPolicy {
-  /** Cost units per second, at each gateway. */
+  /** Cost units per second, across the gateway group. */
   readonly rate?: number | undefined
   /** Burst size in cost units. Defaults to twice the rate. */
   readonly burst?: number | undefined
@@ -29,11 +30,13 @@ export interface KeyPolicy {
   /** Methods and tracers of the execution client, in addition to the gateway's lists of the same names. */
   readonly forwardMethods?: readonly string[] | undefined
   readonly denyMethods?: readonly string[] | undefined
-  /** Maximum number of open WebSockets at each gateway. */
+  /** Maximum number of open WebSockets, across the gateway group. */
   readonly sockets?: number | undefined
   /** Maximum number of calls in a batch, and of blocks in a log or trace query. */
   readonly batchCalls?: number | undefined
   readonly rangeBlocks?: number | undefined
+  /** Patterns of the only origins that may use the key (`lib/origins.ts`). They replace `--cors-origins`. */
+  readonly origins?: readonly string[] | undefined
   /** Where the transactions of `eth_sendRawTransaction` go. */
   readonly lane?: 'public' | 'private' | undefined
 }
@@ -49,6 +52,14 @@ const nameShape = matching('1 to 64 letters, digits, dots, dashes or underscores
 const methods = v.optional(
   boundedArray(matching('a method name, or a prefix followed by *', /^([\w.]+\*?|\*)$/), 256),
 )
+const origin = v.pipe(
+  v.string(`must be ${ORIGIN_FORMS}`),
+  v.check(isOriginPattern, `must be ${ORIGIN_FORMS}`),
+)
+const origins = v.pipe(
+  boundedArray(origin, 64),
+  v.check((all) => all.length > 0, 'must have at least one origin'),
+)
 const policyFields = {
   rate: v.optional(integer(1)),
   burst: v.optional(integer(1)),
@@ -59,6 +70,7 @@ const policyFields = {
   deny: methods,
   forwardMethods: methods,
   denyMethods: methods,
+  origins: v.optional(origins),
   lane: v.optional(v.picklist(['public', 'private'])),
 }
 const policyShape = v.strictObject(policyFields)

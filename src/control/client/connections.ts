@@ -2,10 +2,11 @@
  * Connection pool for the control store: one connection per member, dialled on demand. Used by clients and by
  * the members themselves.
  */
-import { initiateHandshake, type HandshakeDeps } from '#net/handshake.ts'
+import { dial, type DialDeps } from '#net/dial.ts'
+import type { PeerConnection } from '#net/heartbeat.ts'
+import type { RoundTripView } from '#net/round-trip.ts'
 import type { ServiceRequest, ServerInfo } from '#net/handshake-machine.ts'
-import { Fault } from '#lib/fault.ts'
-import type { Connection, Transport } from '#io/net/transport.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
 import {
   type ControlFrame,
   decodeControlFrame,
@@ -16,19 +17,18 @@ import { CONTROL_VERSIONS } from '#net/versions.ts'
 import { CALLS_IN_FLIGHT_MAX, QUEUED_BYTES_MAX } from './limits.ts'
 import type { ResponseMap, ErrorReply, ControlRequest } from './requests.ts'
 
-const CONNECT_MS = 1_000
 /** Minimum delay before a lost connection is redialled, however many messages are addressed to it. */
 const REDIAL_MS = 25
 
 export type ControlCredentials = Omit<ServiceRequest, 'service' | 'versions'>
 
-export interface ConnectionPoolDeps extends HandshakeDeps {
-  readonly transport: Transport
+export interface ConnectionPoolDeps extends DialDeps {
   /** Called after the handshake, before any frame is sent on the new connection. */
   readonly onHandshake?: (address: string, host: ServerInfo) => void
   readonly onLost?: (address: string, fault: Fault) => void
 }
 
+/** Sends requests to single members, without discovery or retries. */
 export class ConnectionPool {
   readonly #connections = new Map<string, MemberConnection>()
   readonly #call: () => ControlCredentials
@@ -60,6 +60,11 @@ export class ConnectionPool {
     if (!this.#isClosed) this.#connectionTo(address).send(frame)
   }
 
+  /** Returns the round trip to the member at `address`, if it is connected. */
+  roundTripTo(address: string): RoundTripView | undefined {
+    return this.#connections.get(address)?.roundTrip
+  }
+
   flush(): void {
     for (const connection of this.#connections.values()) connection.flush()
   }
@@ -83,12 +88,12 @@ class MemberConnection {
   readonly #address: string
   readonly #deps: ConnectionPoolDeps
   readonly #pending = new Map<number, (response: unknown) => void>()
-  #connection: Connection | undefined
+  readonly #closing = new AbortController()
+  #connection: PeerConnection | undefined
   /** Frames queued until the handshake completes. */
   #queued: { frames: Uint8Array[]; bytes: number } | undefined = { frames: [], bytes: 0 }
   #ended: { readonly fault: Fault; readonly atMs: number } | undefined
   #lastId = ONE_WAY_ID
-  #receivedCount = 0
 
   constructor(address: string, call: ControlCredentials, deps: ConnectionPoolDeps) {
     this.#address = address
@@ -97,6 +102,10 @@ class MemberConnection {
       if (!(error instanceof Fault)) throw error
       this.end(error)
     })
+  }
+
+  get roundTrip(): RoundTripView | undefined {
+    return this.#ended === undefined ? this.#connection?.roundTrip : undefined
   }
 
   canRedial(): boolean {
@@ -108,7 +117,7 @@ class MemberConnection {
     if (this.#pending.size >= CALLS_IN_FLIGHT_MAX)
       throw new Fault('control/busy', `too many pending requests to ${this.#address}`)
     this.#lastId = (this.#lastId % 0xffff_ffff) + 1
-    const [id, receivedCount] = [this.#lastId, this.#receivedCount]
+    const id = this.#lastId
     return new Promise((resolve, reject) => {
       const timer = this.#deps.clock.after(timeoutMs, () => {
         const fault = new Fault(
@@ -116,9 +125,6 @@ class MemberConnection {
           `${this.#address} did not respond within ${Math.round(timeoutMs)} ms`,
         )
         this.#pending.get(id)?.(fault)
-        // Close a silent connection, because TCP may take minutes to detect a dead peer. The handshake has
-        // its own deadline.
-        if (this.#receivedCount === receivedCount && this.#queued === undefined) this.end(fault)
       })
       this.#pending.set(id, (response) => {
         timer.cancel()
@@ -150,37 +156,32 @@ class MemberConnection {
     if (this.#ended !== undefined) return
     this.#ended = { fault, atMs: this.#deps.clock.nowMs() }
     this.#queued = undefined
-    this.#connection?.close()
+    this.#closing.abort()
     for (const settle of this.#pending.values()) settle(fault)
     this.#deps.onLost?.(this.#address, fault)
   }
 
-  async #connect(call: ControlCredentials): Promise<void> {
-    const connection = await this.#deps.transport.connect(this.#address, { timeoutMs: CONNECT_MS })
-    if (this.#ended !== undefined) return connection.close()
-    this.#connection = connection
-    const take = (host: ServerInfo): void => {
-      this.#deps.onHandshake?.(this.#address, host)
+  #connect(call: ControlCredentials): Promise<void> {
+    const address = this.#address
+    const take = (connection: PeerConnection, host: ServerInfo): void => {
+      this.#connection = connection
+      this.#deps.onHandshake?.(address, host)
       connection.onMessage((bytes) => this.#onMessage(bytes), 'borrowed')
-      connection.onLost((cause) =>
-        this.end(new Fault('net/lost', `lost connection to ${this.#address}`, {}, { cause })),
-      )
+      connection.onLost((cause) => {
+        const reason = cause === undefined ? 'the member closed it' : messageOf(cause)
+        this.end(new Fault('net/lost', `lost connection to ${address}: ${reason}`, {}, { cause }))
+      })
       for (const frame of this.#queued?.frames ?? []) connection.send(frame)
       this.#queued = undefined
-      this.#receivedCount++
     }
-    await initiateHandshake(
-      connection,
-      { ...call, service: 'control', versions: CONTROL_VERSIONS },
-      { ...this.#deps, take },
-    )
+    const target = { ...call, address, service: 'control', versions: CONTROL_VERSIONS } as const
+    return dial(target, { ...this.#deps, take }, this.#closing.signal)
   }
 
   #onMessage(bytes: Uint8Array): void {
     const { id, content } = decodeControlFrame(bytes)
     const error = (content as Partial<ErrorReply> | null)?.error
     const fault = error && new Fault(error.code, error.message, { leader: error.leader })
-    this.#receivedCount++
     if (id === ONE_WAY_ID && fault !== undefined) this.end(fault)
     else this.#pending.get(id)?.(fault ?? content)
   }

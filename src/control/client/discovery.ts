@@ -5,10 +5,13 @@
  * the most recent topology. Neither a dead member nor a nearby stale one can therefore decide the result.
  */
 import { Fault } from '#lib/fault.ts'
+import { distanceMs } from '#net/distance.ts'
 import { type ControlCredentials, type ConnectionPoolDeps, ConnectionPool } from './connections.ts'
 import type { ResponseMap, ControlRequest, Topology } from './requests.ts'
 
 const GRACE_MS = 5
+/** One to the member, and about one from there to a majority. An attempt's timeout is extended by them. */
+const REQUEST_ROUND_TRIPS = 2
 /** Without a failure to trigger a refresh, a client discovers new members after this time. */
 const TOPOLOGY_AGE_MAX_MS = 30_000
 
@@ -37,6 +40,8 @@ export class MemberDiscovery {
   /** Identity of the store. Once discovered, it never changes for this client. */
   #store: string | undefined
   #refreshedMs = 0
+  /** The member that last let a request time out, until it responds to a refresh. */
+  #silent: { readonly address: string; readonly fault: Fault } | undefined
   #refreshing: Promise<Record<Target, string>> | undefined
 
   constructor(seeds: readonly string[], call: ControlCredentials, deps: DiscoveryDeps) {
@@ -59,11 +64,16 @@ export class MemberDiscovery {
       this.#chosen ??
       (await (this.#refreshing ??= this.#refresh(timeoutMs).finally(() => (this.#refreshing = undefined))))
     try {
-      const response = await this.pool.request(chosen[target], request, timeoutMs)
+      // The others name a lost leader until their election ends, and another timeout would outlast that.
+      if (target === 'leader' && chosen.leader === this.#silent?.address) throw this.#silent.fault
+      const networkMs = REQUEST_ROUND_TRIPS * this.#farthestMs()
+      const response = await this.pool.request(chosen[target], request, timeoutMs + networkMs)
       if (request.kind === 'changeMembers') this.#remember(response as Topology, [])
       return response
     } catch (error) {
       if (!(error instanceof Fault)) throw error
+      if (error.code === 'net/timeout' && target === 'leader')
+        this.#silent = { address: chosen.leader, fault: error }
       const { leader } = error.detail
       const isRedirect = typeof leader === 'string' && this.#known.addresses.includes(leader)
       const isRightMember = error.code.startsWith('control/') && error.code !== 'control/no-leader'
@@ -71,6 +81,10 @@ export class MemberDiscovery {
         this.#chosen = isRedirect ? { ...chosen, leader } : undefined
       throw error
     }
+  }
+
+  #farthestMs(): number {
+    return Math.max(0, ...this.#known.addresses.map((address) => distanceMs(this.pool.roundTripTo(address))))
   }
 
   async #refresh(timeoutMs: number): Promise<Record<Target, string>> {
@@ -106,6 +120,7 @@ export class MemberDiscovery {
     const enough = Promise.withResolvers<void>()
     const queries = [...new Set([...this.#seeds, ...this.#known.addresses])].map(async (address) => {
       const topology = await this.pool.request(address, { kind: 'members' }, timeoutMs)
+      if (address === this.#silent?.address) this.#silent = undefined
       // A cached address may belong to another store by now.
       const isOurs =
         (this.#store === undefined && this.#seeds.includes(address)) || topology.store === this.#known.store
@@ -115,10 +130,12 @@ export class MemberDiscovery {
       if (hasMajority(reports)) enough.resolve()
     })
     await Promise.any(queries).catch(({ errors }: AggregateError) => {
-      // A wrong secret is a more useful error than a member that is down, unless only a cached address
-      // rejects it.
+      // A wrong secret or another store is a more useful error than a member that is down, unless only a cached
+      // address has it.
       const ofSeeds = (errors as Fault[]).slice(0, new Set(this.#seeds).size)
-      throw ofSeeds.find(({ code }) => code === 'handshake/secret') ?? errors[0]
+      throw (
+        ofSeeds.find(({ code }) => code === 'handshake/secret' || code === 'handshake/cluster') ?? errors[0]
+      )
     })
     await Promise.race([
       Promise.allSettled(queries),

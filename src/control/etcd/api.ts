@@ -5,7 +5,10 @@
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
+import { afterGrace } from '#io/pauses.ts'
+import type { PeerTable } from '#net/peers.ts'
 import type { EtcdGateway } from '#control/etcd-gateway.ts'
+import { type EtcdMember, EtcdMembers } from './members.ts'
 
 export interface EtcdKeyValue {
   readonly key: string
@@ -15,7 +18,7 @@ export interface EtcdKeyValue {
 
 /** The fields that Drover reads, across all response types. */
 export interface EtcdResponse {
-  readonly header?: { readonly revision: string }
+  readonly header?: { readonly revision: string; readonly cluster_id?: string; readonly member_id?: string }
   readonly kvs?: readonly EtcdKeyValue[]
   readonly responses?: readonly { readonly response_range?: EtcdResponse }[]
   readonly TTL?: string
@@ -31,57 +34,101 @@ const EXHAUSTED = 8
 const [CANCELLED, UNKNOWN, DEADLINE, INTERNAL] = [1, 2, 4, 13]
 const TRANSIENT_CODES = [CANCELLED, UNKNOWN, DEADLINE, EXHAUSTED, INTERNAL, UNAVAILABLE]
 
+/** A call takes a round trip to the member, and another from there to a quorum. */
+const CALL_TIMEOUTS = 2
+
+export interface EtcdDeps {
+  readonly gateway: EtcdGateway
+  readonly clock: Clock
+  /** Receives a row for each member. */
+  readonly peers?: PeerTable | undefined
+}
+
+type Request = Parameters<EtcdGateway['post']>[1]
+
 /** Any etcd member accepts any call, so this client sticks to one member until it fails. */
 export class EtcdApi {
-  readonly #addresses: readonly string[]
-  readonly #deps: { readonly gateway: EtcdGateway; readonly clock: Clock }
-  #failovers = 0
-  #isClosed = false
+  readonly #members: EtcdMembers
+  readonly #deps: EtcdDeps
 
-  constructor(addresses: readonly string[], deps: { readonly gateway: EtcdGateway; readonly clock: Clock }) {
-    this.#addresses = addresses
+  constructor(
+    { addresses, namespace }: { readonly addresses: readonly string[]; readonly namespace: string },
+    deps: EtcdDeps,
+  ) {
     this.#deps = deps
+    // The member responds by itself, provided that it has a leader.
+    const probe = {
+      path: 'kv/range',
+      body: { key: toEtcd(`${namespace}/`), serializable: true },
+      needsLeader: true,
+    }
+    this.#members = new EtcdMembers(addresses, {
+      ...deps,
+      probe: (member, timeoutMs) => this.#callAt(member, probe, timeoutMs),
+    })
   }
 
-  /** Number of times that the client has moved on to the next member. */
+  /** Number of times that the member in use has failed. */
   get failovers(): number {
-    return this.#failovers
+    return this.#members.failovers
   }
 
   /**
-   * Makes one attempt at a call.
+   * Makes one attempt at a call. A distant member gets more time than `timeoutMs`.
    *
    * @returns the response, or undefined if the call refers to a lease that has ended.
    * @throws Fault net/*, control/no-leader, control/full, control/etcd
    */
   async call(path: string, body: object, timeoutMs: number): Promise<EtcdResponse | undefined> {
-    const [stop, failovers] = [new AbortController(), this.#failovers]
-    const timer = this.#deps.clock.after(timeoutMs, () => stop.abort())
+    const member = this.#members.current()
+    const { roundTrip } = member
+    const neededMs = roundTrip.smoothedMs() === undefined ? 0 : CALL_TIMEOUTS * roundTrip.timeoutMs()
+    const needsLeader = !('serializable' in body && body.serializable)
     try {
-      const responses: (EtcdResponse | undefined)[] = []
-      for await (const response of this.stream(path, body, stop.signal)) responses.push(response)
-      if (responses.length === 0) throw new Fault('net/lost', 'etcd ended the call without a response')
-      return responses[0]
+      return await this.#callAt(member, { path, body, needsLeader }, Math.max(timeoutMs, neededMs))
     } catch (error) {
-      if (failovers === this.#failovers) this.#failovers++
+      this.#members.failed(member)
       if (faultCode(error) === 'net/response-too-large')
         throw new Fault('control/too-many', 'the list is too long: use a longer prefix')
       throw error
+    }
+  }
+
+  /** Yields the responses to a streaming call, until `stop` is aborted or the member goes down. */
+  stream(path: string, body: object, stop: AbortController): AsyncGenerator<EtcdResponse | undefined> {
+    return this.#post(this.#members.current(), { path, body, needsLeader: true }, stop)
+  }
+
+  close(): void {
+    this.#members.close()
+    this.#deps.gateway.close()
+  }
+
+  async #callAt(member: EtcdMember, request: Request, timeoutMs: number): Promise<EtcdResponse | undefined> {
+    const stop = new AbortController()
+    const timer = afterGrace(this.#deps.clock, timeoutMs, () => stop.abort())
+    try {
+      const responses: (EtcdResponse | undefined)[] = []
+      for await (const response of this.#post(member, request, stop)) responses.push(response)
+      if (responses.length === 0) throw new Fault('net/lost', 'etcd ended the call without a response')
+      return responses[0]
     } finally {
       timer.cancel()
     }
   }
 
-  async *stream(path: string, body: object, signal: AbortSignal): AsyncGenerator<EtcdResponse | undefined> {
-    if (this.#isClosed) throw new Fault('scope/closed', 'control store client is closed')
-    const address = this.#addresses[this.#failovers % this.#addresses.length] as string
-    for await (const document of this.#deps.gateway.post(address, { path, body }, signal))
-      yield parseResponse(document, address)
-  }
-
-  close(): void {
-    this.#isClosed = true
-    this.#deps.gateway.close()
+  async *#post(
+    { address, requests }: EtcdMember,
+    request: Request,
+    stop: AbortController,
+  ): AsyncGenerator<EtcdResponse | undefined> {
+    requests.add(stop)
+    try {
+      for await (const document of this.#deps.gateway.post(address, request, stop.signal))
+        yield parseResponse(document, address)
+    } finally {
+      requests.delete(stop)
+    }
   }
 }
 

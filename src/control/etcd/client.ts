@@ -8,8 +8,7 @@ import { type RetryTimeouts, retry, type RetryDeps } from '#control/client/retry
 import { createSession, throwIfFull } from '#control/client/session.ts'
 import { Fault } from '#lib/fault.ts'
 import { byKey, type Control, type Item, type Listing, type ReadConsistency } from '#control/control.ts'
-import type { EtcdGateway } from '#control/etcd-gateway.ts'
-import { EtcdApi, type EtcdKeyValue, fromEtcd, rangeOf, toEtcd } from './api.ts'
+import { EtcdApi, type EtcdDeps, type EtcdKeyValue, fromEtcd, rangeOf, toEtcd } from './api.ts'
 import { watchEtcd } from './watch.ts'
 import { etcdEngine, grantOnce } from './writes.ts'
 
@@ -19,9 +18,9 @@ import { etcdEngine, grantOnce } from './writes.ts'
  */
 export function openEtcdControl(
   options: RetryTimeouts & { readonly addresses: readonly string[]; readonly namespace: string },
-  deps: RetryDeps & { readonly gateway: EtcdGateway },
+  deps: RetryDeps & EtcdDeps,
 ): Control {
-  const api = new EtcdApi(options.addresses, deps)
+  const api = new EtcdApi(options, deps)
   const prefixes = { keys: `${options.namespace}/keys/`, sessions: `${options.namespace}/sessions/` }
   const inSession = createSession(options, etcdEngine(prefixes, api, deps), deps)
   const call = (path: string, body: object) =>

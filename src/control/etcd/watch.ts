@@ -29,11 +29,13 @@ export async function* watchEtcd(
   while (!signal.aborted) {
     const stop = new AbortController()
     const open = anySignal(signal, stop.signal)
+    const request = new AbortController()
+    open.addEventListener('abort', () => request.abort())
     const broken = { value: false }
     const probing = probe(prefix, deps, { open, broken, seen: () => after }).finally(() => stop.abort())
     try {
       const create_request = { ...rangeOf(prefix), start_revision: String(after + 1), progress_notify: true }
-      for await (const response of deps.api.stream('watch', { create_request }, open)) {
+      for await (const response of deps.api.stream('watch', { create_request }, request)) {
         if (response?.compact_revision !== undefined)
           throw new Fault(
             'control/too-old',

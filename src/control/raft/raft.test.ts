@@ -1,7 +1,7 @@
 /** Raft event orderings that the simulator hits too rarely. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { raftOptionsOf, defaultSizes } from '#control/server/settings.ts'
+import { raftOptionsOf, defaultSettings } from '#control/server/settings.ts'
 import { type StoredEvent, takeEffects } from './effects.ts'
 import { NO_MEMBERS } from './membership.ts'
 import type { Body } from './messages.ts'
@@ -16,7 +16,7 @@ const entry = (index: number, term = 1) => ({ ...id(index, term), data: '' })
 /** Returns member 1, just started in term 1 with the uncommitted entries 2 to 4. */
 function started(options: Partial<RaftOptions> = { leaseMs: 0, hasPreVote: false }) {
   const raft = createRaft(
-    { ...raftOptionsOf({ ...defaultSizes, id: 1, electionMs: 150 }), ...options },
+    { ...raftOptionsOf({ ...defaultSettings, id: 1, electionMs: 150 }), ...options },
     {
       hardState: { term: 1, vote: 0, commit: 1 },
       snapshot: { ...id(1), membership },
@@ -80,7 +80,7 @@ test('an entry that was replaced and put back is applied only after its last wri
 
 test('a member that has just started does not vote, because a leader lease may depend on it', () => {
   const { raft, receive } = started({})
-  const votes = Array.from({ length: defaultSizes.electionTicks }, () => {
+  const votes = Array.from({ length: defaultSettings.electionTicks }, () => {
     step(raft, { kind: 'tick', chance: 0.9 }, 0)
     receive(2, 2, { kind: 'vote', last: id(4), isTransfer: false })
     return raft.vote

@@ -8,12 +8,13 @@ import { createTransport } from '#sim/net/transport.ts'
 import { createSimDisk } from '#sim/storage/disk.ts'
 import { startControlMember } from './control.ts'
 import { createControlHttp } from './api/http.ts'
-import { type MemberSettings, defaultSizes } from './settings.ts'
+import { type MemberSettings, defaultSettings } from './settings.ts'
 
 async function running(t: TestContext, settings: Partial<MemberSettings> = {}) {
   const parts = createSimFixture(t)
   const cluster = new ControlCluster(parts.world, 3, {
-    ...defaultSizes,
+    ...defaultSettings,
+    electionMs: 150, // the waits below are multiples of it
     snapshotAfterBytes: 1e6,
     ...settings,
   })
@@ -24,6 +25,26 @@ async function running(t: TestContext, settings: Partial<MemberSettings> = {}) {
   const process = (id: number) => cluster.machines[id - 1]?.process
   return { ...parts, cluster, client, set, changeMembers, process, clock: parts.incarnation.clock }
 }
+
+for (const roundTripMs of [0, 160, 400])
+  test(`with the default timers and a round trip of ${roundTripMs} ms, a leader lasts and is soon replaced`, async (t) => {
+    const { world, incarnation } = createSimFixture(t)
+    const cluster = new ControlCluster(world, 3, defaultSettings)
+    const { topology } = cluster.network
+    topology.roundTripMs = roundTripMs
+    for (const { process } of cluster.machines)
+      topology.place(process.name, { name: process.name, zone: process.name })
+    const termOf = () => cluster.leader()?.member?.raft.term
+    await incarnation.clock.sleep(8_000)
+    const term = termOf() ?? assert.fail('no leader')
+    topology.loss = 0.05
+    await incarnation.clock.sleep(10_000)
+    assert.equal(termOf(), term)
+    topology.loss = 0
+    cluster.leader()?.process.kill('is lost')
+    await incarnation.clock.sleep(1_100 + 10 * roundTripMs)
+    assert.ok((termOf() ?? 0) > term)
+  })
 
 test('discovery does not wait for a stopped member', async (t) => {
   const { cluster, incarnation, process, clock } = await running(t)
@@ -209,7 +230,7 @@ test("peers record the journal of a member that reuses a dead member's address",
   const { driver } = await startControlMember(settings, deps)
   await clock.sleep(2_000)
   await changeMembers({ id: 3, as: 'removed' })
-  await changeMembers({ id: 4, as: 'voter', address: settings.listen })
+  await changeMembers({ id: 4, as: 'voter', address: String(settings.listen) })
   await clock.sleep(2_000)
   for (const { member } of cluster.machines.slice(0, 2))
     assert.equal(member?.dataDir.identity.journals[4], driver.member.dataDir.journal.log.identity())

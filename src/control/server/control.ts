@@ -8,7 +8,7 @@
  * - `store/`: keys, leases and sessions
  * - `disk/`: journal and snapshots
  */
-import type { Transport } from '#io/net/transport.ts'
+import type { DialDeps } from '#net/dial.ts'
 import { openScope } from '#lib/scope.ts'
 import { createRaft } from '#control/raft/state.ts'
 import { openDataDir } from './disk/data-dir.ts'
@@ -37,7 +37,7 @@ export interface RunningMember {
  */
 export async function startControlMember(
   settings: MemberSettings,
-  deps: DiskDeps & Pick<Member, 'afterTurn' | 'isShortOfMemory'> & { readonly transport: Transport },
+  deps: DiskDeps & Pick<Member, 'afterTurn' | 'isShortOfMemory'> & Pick<DialDeps, 'transport' | 'peers'>,
 ): Promise<RunningMember> {
   const { clock, random, log, transport, afterTurn, isShortOfMemory } = deps
   const { dataDir, stored } = await openDataDir(settings, deps)
@@ -56,7 +56,7 @@ export async function startControlMember(
       isShortOfMemory,
       afterTurn,
     },
-    transport,
+    deps,
   )
   const close = async (): Promise<void> => {
     await resign(driver.member)

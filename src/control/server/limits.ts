@@ -8,6 +8,13 @@ export const controlMemberLimits = {
     what: 'difference between the clock rates of two members',
     over: 'leases, lease reads and the age of stale reads may be wrong',
   },
+  controlElectionTimeoutMs: {
+    // A heartbeat may be retransmitted once. etcd's 1,000 ms would leave gateways too little time for a takeover.
+    value: 500,
+    unit: 'ms',
+    what: "time without a message from the control store's leader, or four round trips if that is longer",
+    over: 'a member starts an election, at the latest after twice this time',
+  },
   controlJournalTimeoutMs: {
     value: 30_000,
     unit: 'ms',

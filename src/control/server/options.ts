@@ -1,36 +1,14 @@
 /** Options of a member of the control store, in `drover control serve` or embedded in a gateway. */
 import type { OptionTable } from '#lib/options.ts'
 
-export const memberOptions = {
-  controlId: {
-    flag: 'control-id',
-    type: 'integer',
-    min: 1,
-    value: 'id',
-    group: 'Control store member',
-    help: 'Member ID in the control store. Never reuse an ID',
-  },
+/** An embedded member draws its id, and finds the other members through `--control`. */
+export const embeddedMemberOptions = {
   controlDataPath: {
     flag: 'control-datadir',
     type: 'text',
     value: 'dir',
     group: 'Control store member',
-    help: 'Data directory of the control store member',
-  },
-  controlInitialCluster: {
-    flag: 'control-initial-cluster',
-    type: 'list',
-    address: 'control-members',
-    value: 'id=address,...',
-    group: 'Control store member',
-    help: 'Initial members, identical on each of them. Any other member waits for `drover control add`',
-  },
-  controlListen: {
-    flag: 'control-listen',
-    type: 'text',
-    value: 'address',
-    group: 'Control store member',
-    help: "Listen address for members and clients (default: this member's address in --control-initial-cluster, or 127.0.0.1:8670)",
+    help: 'Data directory of the control store member. A gateway with this option embeds a member, and --control lists those gateways',
   },
   controlHost: {
     flag: 'control-host',
@@ -64,15 +42,6 @@ export const memberOptions = {
     group: 'Control store member',
     help: 'Read --control-token from a file',
   },
-  electionMs: {
-    flag: 'control-election-timeout',
-    type: 'duration',
-    default: '150ms',
-    min: 50,
-    max: 10_000,
-    group: 'Control store member',
-    help: 'Raft election timeout. Allow at least ten round trips between members',
-  },
   snapshotAfterBytes: {
     flag: 'control-snapshot-threshold',
     type: 'bytes',
@@ -89,4 +58,24 @@ export const memberOptions = {
     help: 'Maximum total size of keys and values, counting 125 bytes of overhead per key',
     over: 'writes that add data are rejected (`control/full`)',
   },
+} as const satisfies OptionTable
+
+export const memberOptions = {
+  controlId: {
+    flag: 'control-id',
+    type: 'integer',
+    min: 1,
+    value: 'id',
+    group: 'Control store member',
+    help: 'Member ID in the control store. Never reuse an ID',
+  },
+  controlInitialCluster: {
+    flag: 'control-initial-cluster',
+    type: 'list',
+    address: 'control-members',
+    value: 'id=address,...',
+    group: 'Control store member',
+    help: 'Initial members, identical on each of them. Any other member waits for `drover control add`',
+  },
+  ...embeddedMemberOptions,
 } as const satisfies OptionTable

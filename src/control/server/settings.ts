@@ -2,6 +2,7 @@
  * Settings of a control store member. The simulator uses small sizes, so that a short run hits every
  * boundary.
  */
+import type { ListenAt } from '#net/listen.ts'
 import type { RaftOptions } from '#control/raft/state.ts'
 import type { MemberAddress } from '#control/codec/raft-messages.ts'
 import { controlMemberLimits, PENDING_READS_MAX, UNCOMMITTED_BYTES_MAX } from './limits.ts'
@@ -13,18 +14,18 @@ const APPENDS_IN_FLIGHT_MAX = 64
 /** Size at which requests are split into another entry, and entries into another message. */
 const ENTRY_BYTES_MAX = 256 * 1024
 
-export interface MemberSettings extends Readonly<typeof defaultSizes> {
+export interface MemberSettings extends Readonly<typeof defaultSettings> {
   readonly id: number
-  readonly listen: string
+  readonly listen: ListenAt
   /** Used only on first start. A member that is not listed waits until a leader adds it. */
   readonly initialMembers: readonly MemberAddress[]
   readonly secret: string | undefined
-  readonly electionMs: number
   readonly snapshotAfterBytes: number
   readonly sizeBytesMax: number
 }
 
-export const defaultSizes = {
+export const defaultSettings = {
+  electionMs: controlMemberLimits.controlElectionTimeoutMs.value as number,
   electionTicks: 15,
   heartbeatTicks: 3,
   segmentBytesMax: 2 * 1024 * 1024,
@@ -46,7 +47,7 @@ export function raftOptionsOf({
   electionTicks,
   heartbeatTicks,
   entryBytesMax,
-}: Pick<MemberSettings, 'id' | 'electionMs' | keyof typeof defaultSizes>): RaftOptions {
+}: Pick<MemberSettings, 'id' | keyof typeof defaultSettings>): RaftOptions {
   return {
     id,
     electionTicks,

@@ -32,6 +32,17 @@ test('the event log records the start and end of an outage, and keeps its period
   ])
 })
 
+test('the duration of an outage counts from its start, whatever states it passes through', () => {
+  for (const plan of [
+    'down 2000, catching up 17000',
+    'draining 2000, down 2500, stalled 9000, catching up 17000',
+  ]) {
+    const eventLog = createEventLog()
+    play(eventLog, 'm1', 'master', `at head 0, ${plan}, at head 19000`)
+    assert.equal(texts(eventLog)[0], 'Master m1 recovered after 17 s.', plan)
+  }
+})
+
 test('a state that lasts less than a second is recorded as an outage but logs no event', () => {
   const eventLog = createEventLog()
   play(eventLog, 'gateway', 'gateway', 'at head 0, down 2000, at head 2900')

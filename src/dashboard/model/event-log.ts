@@ -19,6 +19,8 @@ interface MemberHistory {
   now: StateEntry
   /** The last state that was considered for an event. */
   logged: StateEntry
+  /** When the member was last at the head. An outage may pass through several states. */
+  leftHeadAt: number
   outages: readonly Outage[]
 }
 
@@ -67,13 +69,14 @@ export function createEventLog(): EventLog {
   }
   return {
     observe(member, at) {
-      const key = member.address ?? member.id
+      // A gateway's address may be unknown at first.
+      const key = member.role === 'gateway' ? nameOf(member) : (member.address ?? member.id)
       const history = histories.get(key) ?? previousHistory(member) ?? begin(member, at)
       histories.set(key, history)
       if (history.now.state !== member.state) enter(history, member, at)
       const isLasting = member.state === 'at head' || at - history.now.since > EVENT_THRESHOLD_MS
       if (isLasting && history.logged.state !== member.state) {
-        const event = describeTransition(member, history.logged, at)
+        const event = describeTransition(member, { ...history.logged, since: history.leftHeadAt }, at)
         if (event !== undefined) addEvent(event.level, event.text, at)
         history.logged = history.now
       }
@@ -91,11 +94,12 @@ function nameOf({ role, id }: MemberObservation): string {
 
 function begin(member: MemberObservation, at: number): MemberHistory {
   const now = { state: member.state, since: member.began ?? member.knownSince ?? at }
-  return { of: nameOf(member), now, logged: now, outages: outageOf(now) }
+  return { of: nameOf(member), now, logged: now, leftHeadAt: now.since, outages: outageOf(now) }
 }
 
 function enter(history: MemberHistory, { state, began }: MemberObservation, at: number): void {
   const before = history.outages.map((outage) => (outage.to === null ? { ...outage, to: at } : outage))
+  if (!isOutage(history.now.state)) history.leftHeadAt = began ?? at
   history.now = { state, since: began ?? at }
   history.outages = [...before, ...outageOf(history.now)].slice(-OUTAGES_MAX)
 }
@@ -116,14 +120,13 @@ function describeTransition(
   const who =
     role === 'client'
       ? 'Execution client'
-      : role === 'gateway'
-        ? 'Gateway'
-        : `${role === 'master' ? 'Master' : 'Replica'} ${id}`
+      : `${role.charAt(0).toUpperCase()}${role.slice(1)}${id === role ? '' : ` ${id}`}`
   const severity: Level = role === 'client' || role === 'gateway' ? 'critical' : 'warning'
   const after = seconds(at - before.since)
   switch (state) {
     case 'at head':
       if (before.state === 'starting') return undefined
+      if (before.state === 'missing') return { level: 'ok', text: `${who} has joined.` }
       if (before.state !== 'stalled') return { level: 'ok', text: `${who} recovered after ${after}.` }
       return { level: 'ok', text: `${role === 'client' ? 'Chain' : who} resumed after ${after}.` }
     case 'down':
@@ -139,6 +142,11 @@ function describeTransition(
         level: 'critical',
         text: role === 'client' ? 'Chain stalled.' : `${who} stalled.`,
       }
+    case 'refusing':
+      return { level: 'critical', text: `${who} refuses reads at the head.` }
+    case 'unknown':
+      return { level: 'warning', text: `${who} does not respond.` }
+    case 'missing':
     case 'starting':
       return undefined
   }

@@ -24,7 +24,8 @@ export function independenceOf({
   )
   const lacking = attached.filter(lacksState).map(({ id }) => id)
   const hasTrie = syncProgress.some(({ what, share }) => what === 'trie' && share === 1)
-  const chainFrom = Math.max(...attached.map((replica) => replica.chainFrom ?? 0))
+  const withLogs = attached.filter(({ holds }) => holds !== 'state')
+  const chainFrom = Math.min(...withLogs.map((replica) => replica.chainFrom ?? Infinity))
   const using = (...sources: string[]): string =>
     masters.flatMap(({ id, profile }) => (sources.includes(profile?.source ?? '') ? id : [])).join(', ')
   const [local, onClient] = [using('execute'), using('witness', 'bal', 'proofs')]
@@ -37,7 +38,7 @@ export function independenceOf({
       ...(lacking.length > 0 ? [`state not yet synced on ${lacking.join(', ')}`] : []),
       ...(onClient === '' ? [] : [`witnesses or proofs of new blocks for ${onClient}`]),
       ...(notExecuting === '' ? [] : [`state changes of new blocks for ${notExecuting}`]),
-      ...(chainFrom > 0 ? [`blocks and logs below ${chainFrom}`] : []),
+      ...(chainFrom > 0 && chainFrom < Infinity ? [`blocks and logs below ${chainFrom}`] : []),
       'state and traces from before the feed',
       ...(hasTrie ? [] : ['eth_getProof and eth_simulateV1']),
       'transactions and pending',

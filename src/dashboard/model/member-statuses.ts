@@ -33,7 +33,8 @@ export function createMemberStatuses(): MemberStatuses {
   return {
     update(address, status, atMs) {
       const sinceMs = get(address, atMs)?.sinceMs ?? atMs
-      const rate = members.get(address)?.rate ?? createSyncRate()
+      // The heads from before an outage say nothing about the rate after it.
+      const rate = get(address, atMs)?.rate ?? createSyncRate()
       if (status.head !== undefined) rate.add(status.head.head.number, atMs)
       members.set(address, { status, atMs, sinceMs, rate })
       linked.add(address)

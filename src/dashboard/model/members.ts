@@ -1,13 +1,15 @@
 /**
- * Derives the displayed state of each member. A member's own status takes precedence; the gateway's report is
- * the fallback if the dashboard has no link to that member.
+ * Derives the displayed state of each member. A member's own status takes precedence; the gateways' merged
+ * report is the fallback if the dashboard has no link to that member.
  */
 import type { BlockTimeline, ResourceUsage, Member, MemberState } from '#dashboard/contract.ts'
 import { type GatewayReport, isStalled } from '#dashboard/gateway-report.ts'
-import { type ClientPhase, clientState, isFarBehind, masterState, replicaState } from '#dashboard/states.ts'
+import { type ClientPhase, clientState, isFarBehind, replicaState } from '#dashboard/states.ts'
 import type { EventLog, MemberObservation } from './event-log.ts'
 import type { MemberStatuses } from './member-statuses.ts'
 import type { BlockTimelines } from './block-timelines.ts'
+import { conditionsOf, gatewaysIn, mergeMembers } from './gateways.ts'
+import { isStarting, type Peer, type Reachability } from './reachability.ts'
 import { estimateCatchUpMs } from './sync-rate.ts'
 
 /**
@@ -31,10 +33,12 @@ const BLOCK_TIME_MS_DEFAULT = 12_000
 export interface MemberInputs {
   readonly at: number
   readonly startedAt: number
-  /** The gateway's latest report, kept while the gateway is down. Undefined before the first one. */
+  readonly reachability: Reachability
+  /** The id of the gateway that pushes its status. */
+  readonly followed: string | undefined
+  /** The gateways' merged report, kept while none responds. Undefined before the first one. */
   readonly report: GatewayReport | undefined
   readonly gatewayAt: number
-  readonly isGatewayUp: boolean
   /** When the gateway last reported each replica as routable, by address. */
   readonly routableAt: ReadonlyMap<string, number>
   /** Undefined if the dashboard has no connection of its own to an execution client. */
@@ -57,16 +61,18 @@ type MemberRow = MemberObservation &
   Partial<Pick<Member, 'active' | 'head' | 'behind' | 'catchUpMs' | 'version' | 'conditions'>>
 
 /**
- * Returns the status of the execution client, masters, replicas and gateway, and records their states in the
+ * Returns the status of the execution client, masters, replicas and gateways, and records their states in the
  * event log.
  */
 export function describeMembers(facts: MemberInputs, deps: MemberDeps): readonly Member[] {
-  const { report } = facts
+  const { report, reachability } = facts
+  // Without any gateway's status, the members' own reports are all there is.
+  const { masters, replicas } = report ?? mergeMembers([], reachability)
   const shown: readonly MemberRow[] = [
     client(facts, deps),
-    ...(report?.masters ?? []).map((line) => master(line, facts, deps)),
-    ...(report?.replicas ?? []).map((line) => replica(line, facts, deps)),
-    gateway(facts),
+    ...masters.map((line) => master(line, facts, deps)),
+    ...replicas.map((line) => replica(line, facts, deps)),
+    ...gateways(facts),
   ]
   return shown.map((one) => {
     const { began: _, knownSince: __, ...member } = one
@@ -79,7 +85,12 @@ export function describeMembers(facts: MemberInputs, deps: MemberDeps): readonly
       version: null,
       conditions: [],
     }
-    return { ...rest, ...member, ...deps.eventLog.observe(one, facts.at), cost: deps.costOf(one.id) }
+    return {
+      ...rest,
+      ...member,
+      ...deps.eventLog.observe(one, facts.at),
+      cost: deps.costOf(one.role === 'gateway' && one.active ? 'gateway' : one.id),
+    }
   })
 }
 
@@ -140,16 +151,22 @@ function clientPhase(
 function master(line: GatewayReport['masters'][number], facts: MemberInputs, deps: MemberDeps): MemberRow {
   const { at, feedHead, blockTimeMs } = facts
   const own = deps.statuses.get(line.address, at)
+  const peer = facts.reachability.find('master', line.address, line.id)
   const phase = clientPhase(line, deps.statuses, at)
-  const isUp = own !== undefined || (facts.isGatewayUp && line.client !== 'unlinked')
+  const isUp = own !== undefined || peer?.state === 'up'
   const head = clientHead(facts, deps)
   const served = facts.report?.head?.number ?? 0
+  // The report may be older than the link.
+  const isJoining = own === undefined && line.clientSeconds === null && peer !== undefined && isStarting(peer)
   const behind =
-    head === null || feedHead === undefined ? null : Math.max(0, head - Math.max(feedHead, served))
-  const conditions = own?.status.conditions ?? line.conditions ?? []
+    isJoining || head === null || feedHead === undefined
+      ? null
+      : Math.max(0, head - Math.max(feedHead, served))
+  const conditions = conditionsOf(peer, own?.status.conditions ?? line.conditions)
   const state = ((): MemberState => {
-    if (!isUp) return unreachableState(facts, deps.statuses.lastMs(line.address))
-    const reportedState = masterState(phase)
+    if (!isUp) return unreachableState(facts, deps.statuses.lastMs(line.address), peer)
+    if (isJoining) return 'catching up'
+    const reportedState = phase === 'maintenance' ? 'maintaining' : 'at head'
     if (conditions.includes('master/block-rejected') || conditions.includes('master/reorg-too-deep'))
       return 'stalled'
     if (reportedState !== 'at head' || feedHead === undefined) return reportedState
@@ -195,11 +212,14 @@ function replica(line: GatewayReport['replicas'][number], facts: MemberInputs, d
   const head = status?.head.head.number ?? line.head ?? null
   const top = Math.max(feedHead ?? status?.announcedNumber ?? 0, facts.report?.head?.number ?? 0)
   const behind = status === undefined ? line.lag : Math.max(0, top - status.head.head.number)
-  const phase = status?.phase ?? (facts.isGatewayUp ? line.phase : 'unreachable')
+  const peer = facts.reachability.find('replica', line.address, line.id)
+  const phase = status?.phase ?? line.phase
   const state =
-    phase === 'unreachable'
-      ? unreachableState(facts, deps.statuses.lastMs(line.address))
-      : replicaState(phase, behind, blockTimeMs)
+    status === undefined && peer?.state !== 'up'
+      ? unreachableState(facts, deps.statuses.lastMs(line.address), peer)
+      : phase === 'unreachable'
+        ? 'unknown'
+        : replicaState(phase, behind, blockTimeMs)
   return {
     id: line.id,
     address: line.address,
@@ -211,24 +231,37 @@ function replica(line: GatewayReport['replicas'][number], facts: MemberInputs, d
     knownSince: sinceOf(line.phaseSeconds, facts),
     // Measured from the gateway's last report, because an unresponsive gateway reports no routing.
     active:
-      state !== 'down' && facts.gatewayAt - (facts.routableAt.get(line.address) ?? 0) < ROUTABLE_GRACE_MS,
-    conditions: status?.conditions ?? line.conditions,
+      state !== 'down' &&
+      facts.gatewayAt - (facts.routableAt.get(line.address) ?? -Infinity) < ROUTABLE_GRACE_MS,
+    conditions: conditionsOf(peer, status?.conditions ?? line.conditions),
     catchUpMs: own === undefined ? null : estimateCatchUpMs(behind, own.rate, blockTimeMs),
   }
 }
 
-function gateway(facts: MemberInputs): MemberRow {
-  const head = facts.report?.head?.number ?? null
-  const shown = { id: 'gateway', role: 'gateway', head } as const
-  if (facts.isGatewayUp && facts.report !== undefined)
+function gateways(facts: MemberInputs): MemberRow[] {
+  const peers = gatewaysIn(facts.reachability.peers)
+  if (peers.length === 0)
+    return [{ id: 'gateway', role: 'gateway', state: unreachableState(facts, undefined) }]
+  return peers.map((peer, index): MemberRow => {
+    const { id, address, gateway, state, downSince } = peer
+    const active = facts.followed === undefined ? index === 0 : id === facts.followed
+    const shown = { id, address, role: 'gateway', active } as const
+    if (gateway === undefined)
+      return {
+        ...shown,
+        state: state === 'up' ? 'unknown' : state,
+        began: state === 'down' ? (downSince ?? undefined) : undefined,
+      }
+    const { service, head, conditions, upSeconds } = gateway.status
+    const isRefusing = service === 'refusing' || service === 'finalized blocks only'
     return {
       ...shown,
-      state: 'at head',
-      conditions: facts.report.conditions,
-      knownSince: sinceOf(facts.report.upSeconds, facts),
+      state: head === null ? 'starting' : isRefusing ? 'refusing' : 'at head',
+      head: head?.number ?? null,
+      conditions: conditionsOf(peer, conditions),
+      knownSince: isRefusing ? null : gateway.at - 1_000 * upSeconds,
     }
-  const state = facts.report === undefined ? unreachableState(facts, undefined) : 'down'
-  return { ...shown, state, began: facts.report === undefined ? undefined : facts.gatewayAt }
+  })
 }
 
 /**
@@ -237,7 +270,12 @@ function gateway(facts: MemberInputs): MemberRow {
  *
  * @param lastMs when the member last reported
  */
-function unreachableState({ at, startedAt }: MemberInputs, lastMs: number | undefined): MemberState {
+function unreachableState(
+  { at, startedAt }: MemberInputs,
+  lastMs: number | undefined,
+  peer?: Peer,
+): MemberState {
+  if (peer?.state === 'missing') return 'missing'
   return lastMs === undefined && at - startedAt < START_MS ? 'starting' : 'down'
 }
 

@@ -8,9 +8,13 @@ test('estimateCatchUpMs accounts for the blocks that arrive in the meantime', ()
   const pace = createSyncRate()
   assert.equal(estimateCatchUpMs(100, pace, 1_000), null)
   pace.add(0, 0)
-  pace.add(22, 2_000) // 11 blocks a second, where the chain makes one
+  pace.add(11, 1_000)
+  assert.equal(estimateCatchUpMs(100, pace, 1_000), null, 'one second shows no rate')
+  pace.add(33, 3_000) // 11 blocks a second, where the chain makes one
   assert.equal(Math.round(estimateCatchUpMs(100, pace, 1_000) ?? 0), 10_000)
   assert.equal(estimateCatchUpMs(100, pace, 50), null)
+  assert.equal(estimateCatchUpMs(10, pace, 91), null, 'it is only keeping up')
+  assert.equal(estimateCatchUpMs(100, pace, null), null)
   assert.deepEqual([pace.moves(3_000), pace.moves(8_000)], [true, false])
 })
 

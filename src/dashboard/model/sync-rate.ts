@@ -1,6 +1,10 @@
 /** Measures how fast a member's head advances, to estimate when it will have caught up with the chain. */
 
 const WINDOW_MS = 5_000
+/** A rate is known once the samples span this long. A member that has just started is slower at first. */
+const SPAN_MS_MIN = 3_000
+/** A member that gains less than this many blocks per block time may just be keeping up, within the jitter. */
+const GAIN_MIN = 0.5
 
 export interface SyncRate {
   add(head: number, atMs: number): void
@@ -22,7 +26,7 @@ export function createSyncRate(): SyncRate {
     },
     gain(blockTimeMs) {
       const [first, last] = [heads[0], heads.at(-1)]
-      if (first === undefined || last === undefined || last.atMs <= first.atMs) return undefined
+      if (first === undefined || last === undefined || last.atMs - first.atMs < SPAN_MS_MIN) return undefined
       return (last.head - first.head) / (last.atMs - first.atMs) - 1 / blockTimeMs
     },
     moves: (nowMs) => heads.length > 1 && (heads.at(-1)?.atMs ?? 0) > nowMs - WINDOW_MS,
@@ -30,14 +34,15 @@ export function createSyncRate(): SyncRate {
 }
 
 /**
- * Estimates the milliseconds until a member that lags by `behind` blocks has caught up. Returns null if it is
- * not gaining.
+ * Estimates the milliseconds until a member that lags by `behind` blocks has caught up. Returns null unless it is
+ * known to be gaining.
  */
 export function estimateCatchUpMs(
   behind: number | null,
   rate: SyncRate,
   blockTimeMs: number | null,
 ): number | null {
-  const gain = rate.gain(blockTimeMs ?? Number.POSITIVE_INFINITY)
-  return behind === null || behind === 0 || gain === undefined || gain <= 0 ? null : behind / gain
+  if (behind === null || behind === 0 || blockTimeMs === null) return null
+  const gain = rate.gain(blockTimeMs) ?? 0
+  return gain * blockTimeMs < GAIN_MIN ? null : behind / gain
 }

@@ -3,7 +3,8 @@ import test from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Hex } from '#lib/bytes.ts'
 import type { FeedRecord, RecordBody } from '#feed/records/records.ts'
-import type { GatewayReport } from '#dashboard/gateway-report.ts'
+import { observe } from '#dashboard/testing/cut-cluster.ts'
+import { gatewayReport } from '#dashboard/testing/reports.ts'
 import type { ReplicaStatus } from '#link/codec/link.ts'
 import type { ClientStatus, MasterStatus } from '#link/codec/master-status.ts'
 import { ViewModel } from './view-model.ts'
@@ -84,17 +85,10 @@ class Cluster {
   gateway(replicas: readonly string[], client: 'connected' | 'unlinked' = 'connected'): void {
     const now = this.at + 50
     const heads = this.#served.map(({ hash, at }) => ({ ...refOf(hash), ageMs: now - at }))
-    const page: GatewayReport = {
-      upSeconds: 90,
-      chainId: 1,
-      head: heads[0] ?? null,
+    const page = gatewayReport({
+      head: heads[0] ? { ...heads[0], ageSeconds: 0 } : null,
       heads,
-      safe: null,
-      finalized: null,
-      failedInLastMinute: 0,
-      leader: null,
       requestsPerSecond: 20,
-      conditions: [],
       masters: [{ address: 'm1', id: 'm1', client, clientSeconds: 9, behind: 0 }],
       replicas: this.listed.map((id) => {
         const isUp = replicas.includes(id)
@@ -108,7 +102,7 @@ class Cluster {
           conditions: this.conditions,
         } as const
       }),
-    }
+    })
     this.model.onGatewayStatus(page, now)
     this.document()
   }
@@ -306,4 +300,58 @@ test('a member that the gateway no longer lists is forgotten after 15 minutes', 
     return cluster.document().members.find(({ id }) => id === 'r2')?.outages.length
   }
   assert.deepEqual([absencesAfter(899_000), absencesAfter(901_000)], [1, 0])
+})
+
+test('the verdict keeps the first cause, and does not report its symptoms while the cluster recovers', () => {
+  const cluster = running()
+  const titles: string[] = []
+  const step = (ms: number, client?: ClientStatus['state']): void => {
+    cluster.at += ms
+    if (client !== undefined) cluster.master({ state: client, number: 5, behind: 0 })
+    cluster.gateway(REPLICAS, client === undefined ? 'unlinked' : 'connected')
+    const { title } = cluster.document().verdict
+    if (title !== titles.at(-1)) titles.push(title)
+  }
+  cluster.model.onMemberLost('m1')
+  step(1_500)
+  cluster.conditions = ['feed/silent', 'head/stale']
+  step(15_000)
+  step(500, 'unreachable') // the master has restarted
+  step(500, 'connected')
+  assert.deepEqual(titles, ['Master is down', 'Recovering'])
+  step(5_000, 'connected')
+  assert.equal(titles.at(-1), 'Feed stalled', 'a symptom that lasts is a problem of its own')
+})
+
+test('reports that are old show no gateway as serving, and hide no newer failure', () => {
+  const model = new ViewModel(() => null, 0)
+  const { names, reportOf } = observe({})
+  const push = (at: number, status = reportOf('g1').gateway): ReturnType<ViewModel['document']> => {
+    if (status !== undefined) model.onGatewayStatus(status, at)
+    return model.document(at)
+  }
+  model.onReports({ reports: names.map(reportOf), unheard: [] }, 60_000)
+  assert.equal(push(61_000).verdict.title, 'Healthy')
+  const { replicas, ...rest } = observe({ stopped: ['r2'] }).reportOf('g1').gateway ?? assert.fail()
+  const lost = { ...rest, replicas: replicas.map((line) => ({ ...line, phaseSeconds: 1 })) }
+  assert.equal(push(63_000, lost).verdict.title, 'Replica r2 is down')
+  const { verdict, gateways } = push(80_000)
+  assert.equal(verdict.title, 'Gateways g2 and g3 do not respond')
+  assert.deepEqual(
+    gateways.map(({ service }) => service),
+    ['serving', 'unknown', 'unknown'],
+  )
+})
+
+test('the other gateways supply the status while the followed one is down', () => {
+  const model = new ViewModel(() => null, 0)
+  model.onGatewayStatus(observe({}).reportOf('g1').gateway ?? assert.fail(), 60_000)
+  model.onGatewayLost()
+  const { names, reportOf } = observe({ isExternal: true, stopped: ['g1'] })
+  model.onReports({ reports: names.slice(1).map(reportOf), unheard: [] }, 61_000)
+  const { verdict, served, traffic } = model.document(62_000)
+  assert.deepEqual(
+    [verdict.level, verdict.title, served?.number, traffic.failed],
+    ['warning', 'Gateway g1 is down', 7, 0],
+  )
 })

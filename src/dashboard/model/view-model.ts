@@ -7,9 +7,9 @@
 import { isPlausibleBlockTime, medianGapMs } from '#chain/header/timestamps.ts'
 import type { Status } from '#link/client.ts'
 import type { FeedRecord } from '#feed/records/records.ts'
-import type { ClusterStatus, ResourceUsage, DevCapabilities, Traffic } from '#dashboard/contract.ts'
+import type { ClusterStatus, ResourceUsage, DevCapabilities } from '#dashboard/contract.ts'
 import { type GatewayReport, hasPartialState, meanBlockTimeMs } from '#dashboard/gateway-report.ts'
-import { computeVerdict } from '#dashboard/verdict.ts'
+import type { ClusterReports, MemberAddress } from '#dashboard/reports/member-report.ts'
 import { createClockOffsets } from './clock-offsets.ts'
 import { createEventLog, type EventLog } from './event-log.ts'
 import { createMemberStatuses } from './member-statuses.ts'
@@ -18,12 +18,18 @@ import { createBlockTimelines, type ObservedBlock, type BlockTimelines } from '.
 import { createLeaderTracker } from './leader.ts'
 import { describeMembers, type MemberInputs } from './members.ts'
 import type { Load } from './traffic.ts'
+import { describeGateways, mergeGateways } from './gateways.ts'
+import { summarizeNetwork } from './network-summary.ts'
+import { assessReachability, type Observations, PATHS_MAX, type Reachability } from './reachability.ts'
+import { VerdictTracker } from './verdict-tracker.ts'
 import { readsOf } from './reads.ts'
 
 /** How long a member's history is kept after the gateway stops listing it. */
 const UNLISTED_RETENTION_MS = 900_000
 /** A gateway sends two statuses a second, so it counts as down after this long without one. */
 const GATEWAY_SILENT_MS = 1_250
+/** Collecting the reports takes up to 3.5 s, with pauses of up to 4 s. Older ones are not taken as current. */
+const REPORTS_MAX_AGE_MS = 12_000
 const SECONDS_SHOWN = 60
 
 export interface MetricsSummary {
@@ -48,6 +54,11 @@ export class ViewModel {
   readonly #routableAt = new Map<string, number>()
   readonly #listedAt = new Map<string, number>()
   #measured: MetricsSummary | undefined
+  readonly #expected: readonly MemberAddress[]
+  readonly #verdicts = new VerdictTracker()
+  #followed: { readonly status: GatewayReport; readonly at: number } | undefined
+  #collected: Observations['collected']
+  /** The gateways' merged report, which is kept while none responds. */
   #report: GatewayReport | undefined
   #gatewayAt = Number.NEGATIVE_INFINITY
   #isGatewayLost = false
@@ -55,12 +66,11 @@ export class ViewModel {
   #clientVersion: string | null = null
   #feedHead: number | undefined
   #perSecond: readonly number[] = []
-  #currentVerdict: { readonly title: string; readonly at: number }
 
-  constructor(dev: () => DevCapabilities | null, startedAt: number) {
+  constructor(dev: () => DevCapabilities | null, startedAt: number, expected: readonly MemberAddress[] = []) {
     this.#dev = dev
     this.#startedAt = startedAt
-    this.#currentVerdict = { title: '', at: startedAt }
+    this.#expected = expected
   }
 
   /** Records new blocks of the execution client's chain, oldest first. */
@@ -108,18 +118,37 @@ export class ViewModel {
 
   onGatewayStatus(latest: GatewayReport, at: number): boolean {
     const hasChanged =
-      !this.#isGatewayUp(at) || this.#report === undefined || changeKey(this.#report) !== changeKey(latest)
-    this.#report = latest
-    this.#gatewayAt = at
+      !this.#isGatewayUp(at) ||
+      this.#followed === undefined ||
+      changeKey(this.#followed.status) !== changeKey(latest)
+    this.#followed = { status: latest, at }
     this.#isGatewayLost = false
-    this.#forgetUnlisted(latest, at)
-    if (latest.leader != null) this.#leader.claimed(latest.leader)
-    for (const { address, routable } of latest.replicas) if (routable) this.#routableAt.set(address, at)
+    this.#noteRouting(latest, at)
+    this.#report ??= latest
+    this.#noteHeads(latest, at)
+    return hasChanged
+  }
+
+  /** Records the reports of all members. @param startedAt when their collection began */
+  onReports(reports: ClusterReports, startedAt: number): void {
+    this.#collected = { ...reports, at: startedAt }
+  }
+
+  /** Returns the gateways' merged report as of the last `document`. */
+  report(): GatewayReport | undefined {
+    return this.#report
+  }
+
+  #noteRouting({ replicas }: GatewayReport, at: number): void {
+    this.#gatewayAt = Math.max(this.#gatewayAt, at)
+    for (const { address, routable } of replicas) if (routable) this.#routableAt.set(address, this.#gatewayAt)
+  }
+
+  #noteHeads(latest: GatewayReport, at: number): void {
     for (const { hash, ageMs } of latest.heads.toReversed())
       this.#timelines.served(hash, Math.round((at - ageMs) * 10) / 10)
     const newest = latest.heads[0]
     if (newest !== undefined) this.#reorg.served(newest, at)
-    return hasChanged
   }
 
   onGatewayLost(): void {
@@ -132,48 +161,87 @@ export class ViewModel {
 
   /** Samples the request rate. Call it once a second. */
   tick(at: number): void {
-    const now = this.#isGatewayUp(at) ? (this.#report?.requestsPerSecond ?? 0) : 0
+    const now = this.#merge(at).merged?.requestsPerSecond ?? 0
     if (this.#report !== undefined) this.#perSecond = [...this.#perSecond, now].slice(-SECONDS_SHOWN)
   }
 
   document(at: number): ClusterStatus {
     const costOf = (id: string): ResourceUsage | null => this.#measured?.costs.get(id) ?? null
-    const members = describeMembers(this.#memberInputsAt(at), {
+    const { reachability, merged } = this.#merge(at)
+    const members = describeMembers(this.#memberInputsAt(at, reachability), {
       statuses: this.#statuses,
       timelines: this.#timelines,
       eventLog: this.#eventLog,
       costOf,
     })
     const served = servedIn(this.#report, this.#measured)
-    const traffic = this.#trafficAt(at)
+    const traffic = {
+      ...NO_LOAD,
+      ...(this.#isGatewayUp(at) && this.#measured?.load),
+      perSecond: this.#perSecond,
+      failed: merged?.failedInLastMinute ?? null,
+    }
     const chain = {
       id: this.#report?.chainId ?? null,
       blockTimeMs: this.#blockTimeMs(),
       hasPartialState: this.#report !== undefined && hasPartialState(this.#report),
     }
-    const input = { chain, members, served, traffic, dev: this.#dev() }
-    const verdict = computeVerdict({
-      ...input,
-      dispute: this.#report?.dispute,
-      stopped: this.#report?.stopped,
-      rules: this.#report?.rules,
-    })
-    if (verdict.title !== this.#currentVerdict.title) this.#currentVerdict = { title: verdict.title, at }
+    const input = {
+      chain,
+      members,
+      gateways: describeGateways(reachability),
+      served,
+      traffic,
+      dev: this.#dev(),
+    }
+    const network = summarizeNetwork(reachability)
+    const { lostHosts, feed, control, roundTrips, unreachable } = reachability
+    const verdict = this.#verdicts.next(
+      {
+        ...input,
+        network,
+        dispute: this.#report?.dispute,
+        stopped: this.#report?.stopped,
+        rules: this.#report?.rules,
+      },
+      at,
+    )
     return {
       at,
+      verdict,
+      unreachable: unreachable.slice(0, PATHS_MAX),
+      summary: network.summary,
+      lostHosts,
+      feed,
+      control,
+      roundTrips,
       ...input,
-      verdict: { ...verdict, since: verdict.since ?? this.#currentVerdict.at },
-      reads: this.#report !== undefined && this.#isGatewayUp(at) ? readsOf(this.#report) : null,
+      reads: merged === undefined ? null : readsOf(merged),
       independence: this.#report === undefined ? null : independenceOf(this.#report),
       blocks: this.#timelines.list(),
       events: this.#eventLog.events(),
     }
   }
 
-  #trafficAt(at: number): Traffic {
-    const isUp = this.#isGatewayUp(at)
-    const failed = isUp ? (this.#report?.failedInLastMinute ?? null) : null
-    return { ...NO_LOAD, ...(isUp && this.#measured?.load), perSecond: this.#perSecond, failed }
+  /** Works out who reaches whom, and updates the merged report. `merged` is undefined if no gateway responds. */
+  #merge(at: number): { readonly reachability: Reachability; readonly merged: GatewayReport | undefined } {
+    const collected = this.#collected
+    const reachability = assessReachability({
+      at,
+      collected,
+      isOutdated: collected !== undefined && at - collected.at > REPORTS_MAX_AGE_MS,
+      followed: this.#followed && { ...this.#followed, isLost: !this.#isGatewayUp(at) },
+      expected: this.#expected,
+      linkedAt: (address) => this.#statuses.get(address, at)?.atMs,
+    })
+    const merged = mergeGateways(reachability)
+    if (merged === undefined) return { reachability, merged }
+    this.#report = merged
+    this.#forgetUnlisted(merged, at)
+    if (merged.leader != null) this.#leader.claimed(merged.leader)
+    this.#noteRouting(merged, collected?.at ?? -Infinity)
+    if (!this.#isGatewayUp(at) && collected !== undefined) this.#noteHeads(merged, collected.at)
+    return { reachability, merged }
   }
 
   #blockTimeMs(): number | null {
@@ -186,12 +254,14 @@ export class ViewModel {
   }
 
   #isGatewayUp(at: number): boolean {
-    return !this.#isGatewayLost && at - this.#gatewayAt < GATEWAY_SILENT_MS
+    return !this.#isGatewayLost && at - (this.#followed?.at ?? -Infinity) < GATEWAY_SILENT_MS
   }
 
-  #memberInputsAt(at: number): MemberInputs {
+  #memberInputsAt(at: number, reachability: Reachability): MemberInputs {
     return {
       at,
+      reachability,
+      followed: this.#followed?.status.id,
       startedAt: this.#startedAt,
       report: this.#report,
       gatewayAt: this.#gatewayAt,
@@ -199,7 +269,6 @@ export class ViewModel {
       isClientConnected: this.#isClientConnected,
       clientVersion: this.#clientVersion,
       feedHead: this.#feedHead,
-      isGatewayUp: this.#isGatewayUp(at),
       leader: this.#leader.name(),
       blockTimeMs: this.#blockTimeMs(),
     }
@@ -235,28 +304,36 @@ export class ViewModel {
 }
 
 /**
- * Builds a status document from a single gateway report, for `drover status`. It has no blocks, events or
+ * Builds a status document from one collection of reports, for `drover status`. It has no blocks, events or
  * resource usage.
  *
- * @param at when the report was received, in Unix milliseconds
+ * @param at when the reports were collected, in Unix milliseconds
+ * @param expected the members that the cluster file lists
+ * @returns the document, and the gateways' merged report if any gateway responded
  */
-export function statusFromGateway(report: GatewayReport, at: number): ClusterStatus {
-  const model = new ViewModel(() => null, Number.NEGATIVE_INFINITY)
-  model.onGatewayStatus(report, at)
+export function statusFromReports(
+  reports: ClusterReports,
+  at: number,
+  expected: readonly MemberAddress[] = [],
+): { readonly status: ClusterStatus; readonly report: GatewayReport | undefined } {
+  const model = new ViewModel(() => null, Number.NEGATIVE_INFINITY, expected)
+  model.onReports(reports, at)
   model.tick(at)
   const document = model.document(at)
   const { verdict } = document
-  // A single status does not show when a condition began.
-  return { ...document, verdict: { ...verdict, since: verdict.since === at ? null : verdict.since } }
+  // One collection does not show when a condition began.
+  const since = verdict.since === at ? null : verdict.since
+  return { status: { ...document, verdict: { ...verdict, since } }, report: model.report() }
 }
 
 /** Summarizes the fields of a report whose change is pushed to the page immediately. */
-function changeKey({ heads, replicas, masters, conditions }: GatewayReport): string {
+function changeKey({ heads, replicas, masters, conditions, service }: GatewayReport): string {
   return [
     heads[0]?.hash,
     replicas.map(({ phase }) => phase),
     masters.map(({ client }) => client),
     conditions,
+    service,
   ].join()
 }
 

@@ -8,13 +8,13 @@ import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { HttpClient } from '#io/net/http.ts'
 import type { WebSocketClient } from '#io/net/web-socket.ts'
-import type { GatewayReport } from '#dashboard/gateway-report.ts'
+import { type GatewayReport, isGatewayReport } from '#dashboard/gateway-report.ts'
 
 const RETRY_MS = 500
 /** Timeout for fetching a member's status or metrics. */
 const SCRAPE_TIMEOUT_MS = 2_000
 /** Largest status or metrics response that is read. */
-const SCRAPE_BYTES_MAX = 4 * 1024 * 1024
+const SCRAPE_BYTES_MAX = 32 * 1024 * 1024
 
 export interface GatewaySource {
   readonly http: HttpClient
@@ -29,7 +29,7 @@ export async function followGateway(url: string, source: GatewaySource, signal: 
   let lastError = ''
   while (!signal.aborted) {
     try {
-      source.onStatus(parseReport(await getText(`${url}/status`, source.http, signal), url))
+      source.onStatus(parseReport(await getText(`${url}/status`, source, signal), url))
       lastError = ''
       if (await listen(url, source, signal)) continue
     } catch (error) {
@@ -89,11 +89,15 @@ async function listen(url: string, source: GatewaySource, signal: AbortSignal): 
  *
  * @throws Fault net/*, dashboard/bad-endpoint
  */
-export async function getText(url: string, http: HttpClient, signal: AbortSignal): Promise<string> {
+export async function getText(
+  url: string,
+  { http, timeoutMs = SCRAPE_TIMEOUT_MS }: { readonly http: HttpClient; readonly timeoutMs?: number },
+  signal: AbortSignal,
+): Promise<string> {
   const { status, body } = await http.request(url, {
     method: 'GET',
     signal,
-    timeoutMs: SCRAPE_TIMEOUT_MS,
+    timeoutMs,
     responseBytesMax: SCRAPE_BYTES_MAX,
   })
   if (status !== 200)
@@ -105,17 +109,16 @@ export async function getText(url: string, http: HttpClient, signal: AbortSignal
 }
 
 function parseReport(text: string, url: string): GatewayReport {
-  let report: Partial<GatewayReport> | null = null
+  let report: unknown
   try {
-    report = JSON.parse(text) as Partial<GatewayReport> | null
+    report = JSON.parse(text)
   } catch (error) {
     throw new Fault(
       'dashboard/bad-endpoint',
       `${url}/status is not JSON: ${messageOf(error)}. Check that the address is a gateway`,
     )
   }
-  const lists = [report?.heads, report?.replicas, report?.masters]
-  if (lists.every((list) => Array.isArray(list))) return report as GatewayReport
+  if (isGatewayReport(report)) return report
   throw new Fault(
     'dashboard/bad-endpoint',
     `${url}/status is not from a gateway of this release: check the address, or upgrade the gateway`,

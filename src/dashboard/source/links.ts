@@ -3,22 +3,13 @@
  * sends no requests over these links: each member pushes its status whenever its head changes.
  */
 import { createBufferPool } from '#lib/buffer-pool.ts'
-import { Fault } from '#lib/fault.ts'
-import { openLink, type Status } from '#link/client.ts'
+import { createLink, linkTarget, type Status } from '#link/client.ts'
+import { type DialDeps, keepConnected } from '#net/dial.ts'
 import { anySignal } from '#lib/abort.ts'
-import type { Clock } from '#io/clock.ts'
-import type { Transport } from '#io/net/transport.ts'
-import type { Random } from '#io/random.ts'
 import type { Scope } from '#lib/scope.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
 
-const CONNECT_TIMEOUT_MS = 1_000
-const RETRY_MS = 250
-
-export interface LinkSource {
-  readonly transport: Transport
-  readonly clock: Clock
-  readonly random: Random
+export interface LinkSource extends DialDeps {
   readonly secret: string | undefined
   readonly onStatus: (address: string, status: Status) => void
   readonly onLost: (address: string) => void
@@ -44,40 +35,25 @@ export function followMembers(source: LinkSource, scope: Scope): (addresses: rea
   }
 }
 
-async function maintainLink(address: string, source: LinkSource, signal: AbortSignal): Promise<void> {
-  while (!signal.aborted) {
-    // The gateway already logs why a link fails, so the dashboard only shows the member as down.
-    await listen(address, source, signal).catch((error: unknown) => {
-      if (!(error instanceof Fault)) throw error
-    })
-    source.onLost(address)
-    await source.clock.sleep(RETRY_MS, signal).catch(() => {}) // aborted: the loop ends
+function maintainLink(address: string, source: LinkSource, signal: AbortSignal): Promise<void> {
+  const { clock, secret } = source
+  const deps = {
+    clock,
+    chunks: createBufferPool(CHUNK_BYTES, 0),
+    onOpen() {},
+    onFeedEnd() {},
+    onStatus: (_: unknown, status: Status) => source.onStatus(address, status),
   }
-}
-
-/** Opens a link and resolves when it closes. @throws Fault if the link cannot be opened */
-async function listen(address: string, source: LinkSource, signal: AbortSignal): Promise<void> {
-  const { transport, clock, random, secret } = source
-  const connection = await transport.connect(address, { timeoutMs: CONNECT_TIMEOUT_MS })
-  const close = (): void => connection.close()
-  signal.addEventListener('abort', close)
-  try {
-    if (signal.aborted) return
-    const link = await openLink(
-      connection,
-      { address, group: address, name: 'dashboard', role: 'operator', secret },
-      {
-        clock,
-        random,
-        chunks: createBufferPool(CHUNK_BYTES, 0),
-        onOpen() {},
-        onFeedEnd() {},
-        onStatus: (_, status) => source.onStatus(address, status),
-      },
-    )
-    await link.ended
-  } finally {
-    signal.removeEventListener('abort', close)
-    connection.close()
-  }
+  // The gateway already logs why a link fails, so the dashboard only shows the member as down.
+  const onLost = (): void => source.onLost(address)
+  return keepConnected(
+    () => linkTarget({ address, name: 'dashboard', role: 'operator', secret }),
+    {
+      ...source,
+      take: (connection, host) =>
+        createLink(connection, host, { address, group: address }, deps).ended.then(onLost),
+      onFailure: onLost,
+    },
+    signal,
+  )
 }

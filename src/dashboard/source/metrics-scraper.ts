@@ -59,7 +59,7 @@ export async function scrapeMetrics(source: MetricsSource, signal: AbortSignal):
 /** Scrapes one process. Returns undefined if the request fails. */
 async function read(url: string, { http }: MetricsSource, signal: AbortSignal): Promise<Scrape | undefined> {
   try {
-    return parseMetrics(await getText(`${url}/metrics`, http, signal))
+    return parseMetrics(await getText(`${url}/metrics`, { http }, signal))
   } catch (error) {
     if (error instanceof Fault) return undefined
     throw error

@@ -8,6 +8,8 @@ import snappy from 'snappyjs'
 import { concatBytes } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { PeerConnection, PeerDialer } from '#io/net/peer.ts'
+import { limitConnectTime } from '#io/node/net/foreign-socket.ts'
+import { createResolver, lookupOptions } from '#io/node/net/resolver.ts'
 import {
   protocolFault,
   keyPair,
@@ -37,10 +39,12 @@ const DISCONNECT = 1
  */
 export function createPeerDialer(secret: Uint8Array, keccak: () => IncrementalHash): PeerDialer {
   const own = keyPair(secret)
+  const lookup = lookupOptions(createResolver())
   return {
     id: own.getPublicKey().subarray(1),
     async dial({ id, host, port }, signal) {
-      const wire = wireOf(connect({ host, port, signal, noDelay: true }), `${host}:${port}`)
+      const socket = limitConnectTime(connect({ host, port, signal, noDelay: true, ...lookup }), host)
+      const wire = wireOf(socket, `${host}:${port}`)
       return frames(wire, await initiateHandshake({ own, remoteId: id }, wire, keccak))
     },
   }

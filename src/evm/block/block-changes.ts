@@ -1,4 +1,4 @@
-/** Converts the EVM's state changes for a block into a canonical delta, as defined in `docs/feed.md` §3. */
+/** Converts the EVM's state changes for a block into a canonical delta, as defined in `docs/internals/feed.md` §3. */
 import type { Address } from '#chain/block/block-ref.ts'
 import { wordKey } from '#chain/codec/map-key.ts'
 import { type HashedSlot, hashKeys, makeHashedDelta } from '#chain/delta/delta-builder.ts'

@@ -1,14 +1,16 @@
 /** Translates revm's halt reasons into geth's error messages (core/vm/errors.go). */
-import { type Halted, SPEC } from '#wasm/evm-values.ts'
+import type { Halted } from '#wasm/evm-values.ts'
 import { precompileText } from './precompile-text.ts'
 import { sizeText } from './size-text.ts'
 
 const STACK_ITEMS_MAX = 1_024
 const RETURN = 0xf3
 const [DUPN, SWAPN, EXCHANGE] = [0xe6, 0xe7, 0xe8]
-const CALLS = [0xf1, 0xf2, 0xf4, 0xfa]
+/** The calls and SELFDESTRUCT. */
+const CHARGED_IN_STEPS = [0xf1, 0xf2, 0xf4, 0xfa, 0xff]
 
 const WRITE_PROTECTION = 'write protection'
+const CODE_STORE_OUT_OF_GAS = 'contract creation code storage out of gas'
 /** The error of a deposit that is included in its block although it could not start. */
 export const FAILED_DEPOSIT = 'failed deposit transaction'
 
@@ -43,7 +45,7 @@ const PROTECTED_BY_GAS: readonly number[] = [0x55, 0xf0, 0xf1, 0xf5, 0xff]
  * @param spec the fork, as a revm `SpecId`
  */
 export function haltText(
-  halted: Pick<Halted, 'reason' | 'opcode' | 'immediate' | 'stackItems' | 'operands' | 'gasUsed'>,
+  halted: Pick<Halted, 'reason' | 'opcode' | 'immediate' | 'stackItems' | 'operands'>,
   creates: boolean,
   spec: number,
 ): string {
@@ -51,9 +53,9 @@ export function haltText(
   const known = sizeText(halted, spec) ?? TEXTS[reason]
   if (known === WRITE_PROTECTION && PROTECTED_BY_GAS.includes(opcode)) return `out of gas: ${known}`
   if (known !== undefined) return known
-  // From Prague on, geth wraps the reason where a call can pay its constant cost, but not the rest.
-  const isPartlyPaid = CALLS.includes(opcode) && operands.length > 0
-  if (reason.startsWith('OutOfGas') && isPartlyPaid && spec >= SPEC.prague) return 'out of gas: out of gas'
+  // geth wraps the reason if the gas runs out while it calculates the cost. Only then does the EVM report the operands.
+  if (reason.startsWith('OutOfGas') && CHARGED_IN_STEPS.includes(opcode) && operands.length > 0)
+    return 'out of gas: out of gas'
   // Before Amsterdam these opcodes halt with a different reason. This one means that the immediate operand is
   // invalid.
   if (reason === 'OpcodeNotFound' && hasImmediate(opcode)) return stackText(halted)
@@ -66,10 +68,25 @@ export function haltText(
       return `invalid opcode: ${LATER_OPCODES[opcode] ?? `opcode 0x${opcode.toString(16)} not defined`}`
     case 'OutOfGas(Basic)':
       // The init code finished, but the remaining gas did not cover storing the returned code.
-      return creates && opcode === RETURN ? 'contract creation code storage out of gas' : 'out of gas'
+      return creates && opcode === RETURN ? CODE_STORE_OUT_OF_GAS : 'out of gas'
     default:
       return reason.startsWith('OutOfGas') ? 'out of gas' : ofPrecompile(reason)
   }
+}
+
+/**
+ * Like {@link haltText}, for a traced frame. Its stack height is that before the instruction, which geth checks before
+ * the gas and the write protection.
+ */
+export const tracedHaltText: typeof haltText = (halted, creates, spec) => {
+  const { reason, opcode, stackItems } = halted
+  const isUndefined = reason === 'OpcodeNotFound' || reason === 'NotActivated'
+  return !isUndefined && stackItems < operandsOf(opcode) ? stackText(halted) : haltText(halted, creates, spec)
+}
+
+/** Returns true if geth counts the error with this message as a lack of gas. */
+export function isOutOfGas(message: string): boolean {
+  return message.startsWith('out of gas') || message === CODE_STORE_OUT_OF_GAS
 }
 
 /** In the order of geth's checks. revm reports a DUP or SWAP with too few stack items as an overflow. */

@@ -11,37 +11,37 @@ const UINT64_END = 1n << 64n
 /** geth cannot compute the gas for more memory than this. */
 const PRICED_MEMORY_BYTES_MAX = 0x1f_ffff_ffe0n
 
+const CALLS: readonly number[] = [0xf1, 0xf2, 0xf4]
 const CREATE = 0xf0
 const CREATE2 = 0xf5
 const CREATIONS: ReadonlySet<number> = new Set([CREATE, CREATE2])
 
 /** Returns geth's error message if an oversized operand caused the halt, and undefined otherwise. */
 export function sizeText(
-  halted: Pick<Halted, 'reason' | 'opcode' | 'operands' | 'gasUsed'>,
+  halted: Pick<Halted, 'reason' | 'opcode' | 'operands'>,
   spec: number,
 ): string | undefined {
-  const { reason, opcode, operands, gasUsed } = halted
+  const { reason, opcode, operands } = halted
+  // The EVM omits the operands if geth would run out of gas before it checks the bounds of the returned data.
+  if (reason === 'OutOfOffset' && operands.length === 0) return 'out of gas'
   // If CREATE2 runs out of gas after reading its salt, the salt is not among the operands.
   if (operands.length === 0 || (opcode === CREATE2 && reason === 'OutOfGas(Basic)')) return undefined
   const end = memoryEnd(opcode, operands)
   if (end >= UINT64_END) return 'gas uint64 overflow'
   if (end > PRICED_MEMORY_BYTES_MAX) return 'out of gas: gas uint64 overflow'
+  // Before EIP-150, a call pays for all the gas that it requests.
+  if (spec < SPEC.tangerine && CALLS.includes(opcode) && (operands[0] as bigint) >= UINT64_END)
+    return 'out of gas: gas uint64 overflow'
   const initCodeBytes = CREATIONS.has(opcode) && spec >= SPEC.shanghai ? (operands[2] as bigint) : 0n
   if (initCodeBytes > initCodeBytesMax(spec))
     return `out of gas: max initcode size exceeded: code size ${initCodeBytes} limit ${initCodeBytesMax(spec)}`
   if (reason === 'CreateContractSizeLimit')
     return `max code size exceeded: code size ${operands[1]} limit ${codeBytesMax(spec)}`
-  // revm checks the data bounds first, but geth charges for memory first.
-  return reason === 'OutOfOffset' && memoryGas(end) > gasUsed ? 'out of gas' : undefined
-}
-
-function memoryGas(bytes: bigint): bigint {
-  const words = bytes / WORD_BYTES
-  return 3n * words + (words * words) / 512n
+  return undefined
 }
 
 /** Returns the memory size that an instruction needs in bytes, rounded up to whole words. */
-function memoryEnd(opcode: number, operands: readonly bigint[]): bigint {
+export function memoryEnd(opcode: number, operands: readonly bigint[]): bigint {
   const at = (index: number): bigint => operands[index] ?? 0n
   const end = (offset: bigint, length: bigint): bigint =>
     length === 0n ? 0n : ((offset + length + WORD_BYTES - 1n) / WORD_BYTES) * WORD_BYTES

@@ -5,7 +5,7 @@
 import type { StateChanges } from '#chain/delta/delta.ts'
 import { StagedState } from '#chain/delta/staged-state.ts'
 import type { Header } from '#chain/header/header.ts'
-import { Lookup, type StateView } from '#chain/state-view.ts'
+import { type StateView, withBlockHashes } from '#chain/state-view.ts'
 import type { TrieReader, TrieRows } from '#chain/trie/rows.ts'
 import { hashChanges, stagedRows, type StagedTries, updateHashedState } from '#chain/trie/state-trie.ts'
 import { BranchRows } from '#chain/trie/update.ts'
@@ -32,13 +32,13 @@ export class SimulatedChain {
   readonly #rows: TrieRows
   readonly #tries: StagedTries
   readonly #branches: BranchRows
-  readonly #hashes = new Map<number, string>()
+  readonly #hashes = new Map<number, Uint8Array>()
   #head: Header
 
   /** @param earlier the changes of another chain on the same base, from which to continue */
   constructor({ header, view, trie }: SimulationBase, pace: Pace, earlier?: ChainChanges) {
     this.#head = header
-    this.state = new StagedState(withHashes(view, this.#hashes))
+    this.state = new StagedState(withBlockHashes(view, this.#hashes))
     if (earlier !== undefined) this.state.apply(earlier.state)
     const rows = stagedRows(trie, earlier?.tries)
     this.#tries = rows.tries
@@ -72,22 +72,7 @@ export class SimulatedChain {
   }
 
   extend(header: Header): void {
-    this.#hashes.set(header.number, header.hash)
+    this.#hashes.set(header.number, fromHex(header.hash))
     this.#head = header
-  }
-}
-
-/** Wraps a view so that BLOCKHASH also resolves simulated blocks. */
-function withHashes(view: StateView, hashes: ReadonlyMap<number, string>): StateView {
-  return {
-    account: (address, out) => view.account(address, out),
-    slot: (address, slot, out) => view.slot(address, slot, out),
-    code: (hash) => view.code(hash),
-    blockHash(number, out) {
-      const hash = hashes.get(number)
-      if (hash === undefined) return view.blockHash(number, out)
-      out.set(fromHex(hash))
-      return Lookup.found
-    },
   }
 }

@@ -1,5 +1,5 @@
 /**
- * Compares the last step of a failing frame with the `debug_traceCall` output of geth. Each line of the table
+ * Compares the error of a failing frame, and of its last step, with the `debug_traceCall` output of geth. Each line of the table
  * has the fork, the call type, the gas, the code, and the step's `error`.
  */
 import assert from 'node:assert/strict'
@@ -8,6 +8,8 @@ import test from 'node:test'
 import '#test/support/wasm.ts'
 import type { Fork } from '#chain/fork/rules.ts'
 import { createEvm } from '#wasm/evm.ts'
+import type { ExitedFrame, RunWatcher } from '#wasm/run-watcher.ts'
+import { tracedHaltText } from '#evm/error-text/halt-text.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { code } from '#evm/testing/bytecode.ts'
 import { address, createWorld } from '#evm/testing/world.ts'
@@ -24,12 +26,28 @@ for (const line of table.trimEnd().split('\n')) {
     const inner = program.replace('unused', hexOf(UNUSED)).replace('outer', hexOf(OUTER))
     const outer = `0 0 0 0 ${call === 'CALL' ? 0 : ''} ${hexOf(INNER)} ${gas} ${call}`
     assert.equal(lastInnerStep(fork as Fork, inner, outer), expected)
+    assert.equal(innerError(fork as Fork, inner, outer), expected)
   })
 }
 
-function lastInnerStep(fork: Fork, inner: string, outer: string): string {
+/** Returns the fork's `SpecId`. */
+function run(fork: Fork, inner: string, outer: string, watcher: RunWatcher): number {
   const accounts = { [INNER]: { balance: 9n, code: code(inner) }, [OUTER]: { code: code(outer) } }
   const world = createWorld(accounts, fork)
+  const message = { type: 0, from: address(SENDER), to: address(OUTER), gas: 262_144n, gasPrice: 0n }
+  const environment = environmentOf(world.header, world.rules, 'call')
+  evm.bind(world.view, environment)
+  evm.call({ ...message, value: 0n, nonce: 0n, data: new Uint8Array(0) }, watcher)
+  return environment.spec
+}
+
+function innerError(fork: Fork, inner: string, outer: string): string {
+  const exits: ExitedFrame[] = []
+  const spec = run(fork, inner, outer, { frames: { enter() {}, exit: (left) => void exits.push(left) } })
+  return tracedHaltText(exits.at(-2) ?? assert.fail('no inner frame'), false, spec)
+}
+
+function lastInnerStep(fork: Fork, inner: string, outer: string): string {
   let text = ''
   const steps = {
     hasStack: false,
@@ -39,9 +57,7 @@ function lastInnerStep(fork: Fork, inner: string, outer: string): string {
     textBytesMax: 0,
     text: (piece: Uint8Array) => void (text += fromUtf8(piece)),
   }
-  const message = { type: 0, from: address(SENDER), to: address(OUTER), gas: 262_144n, gasPrice: 0n }
-  evm.bind(world.view, environmentOf(world.header, world.rules, 'call'))
-  evm.call({ ...message, value: 0n, nonce: 0n, data: new Uint8Array(0) }, { steps })
+  run(fork, inner, outer, { steps })
   const parsedSteps = JSON.parse(`[${text}]`) as readonly { depth: number; gasCost: number; error?: string }[]
   const { gasCost, error = '' } =
     parsedSteps.findLast(({ depth }) => depth === 2) ?? assert.fail('no inner step')

@@ -2,25 +2,21 @@
  * Feed host client: a `RecordLog` that accesses the embedded log over a connection to its host.
  *
  * A lost connection closes the log, and the caller opens a new one. An append whose response was lost may
- * have been written: it fails with `feed/append-unknown`, and the caller reads the feed back to find out. A
- * silent host also counts as lost, because TCP keep-alive is inactive while data is unacknowledged and Linux
- * retransmits for 15 minutes.
+ * have been written: it fails with `feed/append-unknown`, and the caller reads the feed back to find out.
  */
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { decodeFromHost, encodeToHost, type FromHost, type ToHost } from './feed-host-protocol.ts'
 import type { LogBounds, LogRecord, LogSegment, TrimmableLog } from '#io/record-log/record-log.ts'
 import type { Clock, Timer } from '#io/clock.ts'
-import type { Connection, Transport } from '#io/net/transport.ts'
+import type { Connection } from '#io/net/transport.ts'
 import { decodePeerText } from '#net/handshake-codec.ts'
 import { FEED_HOST_VERSIONS } from '#net/versions.ts'
-import { initiateHandshake, type HandshakeDeps } from '#net/handshake.ts'
+import { dial, type DialDeps } from '#net/dial.ts'
+import { afterNoProgress } from '#net/heartbeat.ts'
 import type { ServiceRequest } from '#net/handshake-machine.ts'
 
-const CONNECT_TIMEOUT_MS = 5_000
-/** Time without any message, while a request other than a trim is pending, before `feed/lost`. */
+/** Time without a response from a host that is paused or whose disk hangs, before `feed/lost`. */
 export const FEED_HOST_TIMEOUT_MS = 30_000
-/** Silence is counted in checks, so that a pause of this process is not mistaken for a pause of the host. */
-const SILENT_CHECKS_MAX = 6
 
 /**
  * What a caller presents in the handshake. The `trim` service allows `trim` in addition to all other calls.
@@ -36,16 +32,15 @@ export type FeedCredentials = Omit<ServiceRequest, 'versions'>
 export async function openRemoteRecordLog(
   address: string,
   call: FeedCredentials,
-  deps: HandshakeDeps & { readonly transport: Transport },
+  deps: DialDeps,
 ): Promise<TrimmableLog> {
   try {
-    const connection = await deps.transport.connect(address, { timeoutMs: CONNECT_TIMEOUT_MS })
-    return await initiateHandshake(
-      connection,
-      { ...call, versions: FEED_HOST_VERSIONS },
+    return await dial(
+      { ...call, address, versions: FEED_HOST_VERSIONS, peerRole: 'feed' },
       {
         ...deps,
-        take: ({ about }) => new RemoteRecordLog(address, decodePeerText(about), { ...deps, connection }),
+        take: (connection, { about }) =>
+          new RemoteRecordLog(address, decodePeerText(about), { ...deps, connection }),
       },
     )
   } catch (cause) {
@@ -80,8 +75,7 @@ class RemoteRecordLog implements TrimmableLog {
   readonly #tails = new Map<number, Tail>()
   readonly #identity: string
   readonly #clock: Clock
-  #nextCheck: Timer | undefined
-  #silentChecks = 0
+  #timeout: Timer | undefined
   #lastId = 0
   #lost: Fault | undefined
 
@@ -152,15 +146,14 @@ class RemoteRecordLog implements TrimmableLog {
     const id = ++this.#lastId
     this.#pending.set(id, { kind: message.kind, settle: resolve, fail: reject })
     this.#send({ ...message, id } as ToHost)
-    this.#checkLater()
+    this.#awaitResponse()
     return promise
   }
-  #checkLater(): void {
-    this.#nextCheck ??= this.#clock.after(FEED_HOST_TIMEOUT_MS / SILENT_CHECKS_MAX, () => {
-      this.#nextCheck = undefined
-      // A trim of thousands of segments takes minutes.
-      if ([...this.#pending.values()].every(({ kind }) => kind === 'trim')) return
-      if (++this.#silentChecks < SILENT_CHECKS_MAX) return this.#checkLater()
+  #awaitResponse(): void {
+    // A trim of thousands of segments takes minutes.
+    if ([...this.#pending.values()].every(({ kind }) => kind === 'trim')) return
+    const timeout = { clock: this.#clock, delayMs: FEED_HOST_TIMEOUT_MS }
+    this.#timeout ??= afterNoProgress(this.#connection, timeout, () => {
       this.#onLost(`no response within ${FEED_HOST_TIMEOUT_MS} ms`)
       this.#connection.close('dropQueued')
     })
@@ -170,7 +163,13 @@ class RemoteRecordLog implements TrimmableLog {
   }
 
   #onMessage(message: FromHost): void {
-    this.#silentChecks = 0
+    this.#timeout?.cancel()
+    this.#timeout = undefined
+    this.#deliver(message)
+    this.#awaitResponse()
+  }
+
+  #deliver(message: FromHost): void {
     const tail = this.#tails.get(message.id)
     if (tail !== undefined) {
       if (message.kind === 'records') tail.queue.push(message.records)
@@ -186,7 +185,7 @@ class RemoteRecordLog implements TrimmableLog {
 
   #onLost(cause: unknown): void {
     if (this.#lost !== undefined) return
-    this.#nextCheck?.cancel()
+    this.#timeout?.cancel()
     const reason = cause === undefined ? 'the host closed it' : messageOf(cause)
     this.#lost = new Fault(
       'feed/lost',

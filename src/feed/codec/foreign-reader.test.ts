@@ -1,5 +1,5 @@
 /**
- * Reads a recorded frame like third-party software: with the generated types and docs/feed.md, but without
+ * Reads a recorded frame like third-party software: with the generated types and docs/internals/feed.md, but without
  * Drover's codecs.
  */
 import assert from 'node:assert/strict'
@@ -47,7 +47,7 @@ test('a recorded schema 2 frame can be decoded with only the generated types', (
   assert.equal(hex(delta.slotValues), '02'.padStart(64, '0'))
   assert.equal(frame.withdrawals?.amounts[0], 3n)
 
-  // The delta's hash, by the layout in docs/feed.md §3.
+  // The delta's hash, by the layout in docs/internals/feed.md §3.
   const u32 = (...values: number[]): Buffer =>
     Buffer.concat(values.map((value) => Buffer.from([value >>> 24, value >>> 16, value >>> 8, value])))
   const parts = [

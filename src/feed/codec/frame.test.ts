@@ -281,6 +281,7 @@ const body = fc.oneof(
     head: ref,
     checked: fc.constant([]),
     receivedAtMs: fc.integer({ min: 1 }),
+    previousHead: ref.map((block) => block.hash),
     suggestedTip: fc.maxSafeNat(),
   }),
   fc.record({

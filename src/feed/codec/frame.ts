@@ -43,7 +43,7 @@ import { type Compressor, type DigestMode, openSection, packSection } from './se
 /** Maximum size of a part's data. It keeps a record below Kafka's default limit of 1 MB. */
 export const PART_BYTES_MAX = 900_000
 
-/** Encodes a frame as protobuf, compressing and hashing each section separately (docs/feed.md §2). */
+/** Encodes a frame as protobuf, compressing and hashing each section separately (docs/internals/feed.md §2). */
 export function encodeFrame(frame: Frame, compressor: Compressor): Uint8Array {
   const { block, receipts, delta, before } = frame
   const encoded = frame.encodedReceipts ?? receipts.map(encodeReceipt)

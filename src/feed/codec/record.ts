@@ -3,6 +3,7 @@
  * they support, and reject a newer schema or an unknown kind: a reader that skipped such a record would
  * diverge from the rest of its cluster.
  */
+import type { BlockHash } from '#chain/block/block-ref.ts'
 import { LEVELS } from '#chain/block/frame.ts'
 import { ANNOUNCED_FORKS_MAX } from '#chain/fork/announced-forks.ts'
 import { type ChainPoint, DOUBTED_FORKS_MAX, type RulesRecord } from '#chain/fork/trust.ts'
@@ -60,7 +61,7 @@ const HASHES_BELOW_MAX = 256
 
 type BodyMessage = RecordMessage['body']
 
-/** Encodes a feed record as a protobuf `Record` message (docs/feed.md §1). */
+/** Encodes a feed record as a protobuf `Record` message (docs/internals/feed.md §1). */
 export function encodeRecord(record: FeedRecord): Uint8Array {
   const { body, epoch, sequence, writtenAtMs = 0, ...envelope } = record
   const encoded = encodeBody(body)
@@ -200,6 +201,9 @@ function decodeKnown(body: BodyMessage): RecordBody {
         })),
         ...(value.clientId !== '' && { client: value.clientId }),
         ...(value.receivedAtMs > 0n && { receivedAtMs: Number(value.receivedAtMs) }),
+        ...(value.previousHead.length > 0 && {
+          previousHead: digest(value.previousHead, 'previous head') as BlockHash,
+        }),
         ...decodeOptional(value, ['suggestedTip']),
       }
     }
@@ -347,6 +351,7 @@ function encodeHeadEvent(body: HeadEvent): object {
     })),
     clientId: body.client ?? '',
     receivedAtMs: BigInt(body.receivedAtMs ?? 0),
+    previousHead: fromHex(body.previousHead ?? '0x'),
     ...encodeOptional(body, ['suggestedTip']),
   }
 }

@@ -39,6 +39,8 @@ export type FeedEffect =
       readonly join: BlockRef
       readonly undo: readonly BlockRef[]
       readonly apply: readonly BlockRef[]
+      /** Set if the client made the same move in one step, so that the blocks between were not its heads. */
+      readonly isDirect?: true
       /** After a fence: the undone frames from this number on are void. `apply` may have the same blocks, with new frames. */
       readonly voidFrom?: number
     }
@@ -67,7 +69,7 @@ export type FeedEffect =
 export type Alarm =
   /** Two processes use the same id. Records of the second are dropped. */
   | { readonly code: 'duplicateId'; readonly producer: string; readonly epoch: number }
-  /** A head event contradicts finality. */
+  /** A client has finalized or is building on a branch that contradicts the cluster's finalized block. */
   | {
       readonly code: 'conflictsWithFinalized'
       readonly producer: string

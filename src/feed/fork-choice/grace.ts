@@ -1,6 +1,6 @@
 /**
  * The publishing grace period: how long a master waits for each master ranked before it. It is derived from
- * the master's own read-back times (docs/fork-choice.md).
+ * the master's own read-back times (docs/internals/fork-choice.md).
  */
 
 /** The minimum grace period. It also applies before the first read-back. */
@@ -34,7 +34,7 @@ export class ReadBackTimes {
     return this.#p99Ms
   }
   /**
-   * Returns the grace period g of docs/fork-choice.md: twice the p99, capped at half a block time, and at
+   * Returns the grace period g of docs/internals/fork-choice.md: twice the p99, capped at half a block time, and at
    * least `GRACE_MS_MIN`.
    *
    * @param blockTimeMs undefined while the block time is unknown

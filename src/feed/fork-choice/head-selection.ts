@@ -2,7 +2,7 @@
  * The fork choice rule: decides whether a producer's latest head event moves the cluster's head. The result
  * depends only on the records and their order, so every reader reaches the same decision.
  *
- * Numbers in comments refer to the rules in docs/fork-choice.md, where H is the cluster's head, F the floor
+ * Numbers in comments refer to the rules in docs/internals/fork-choice.md, where H is the cluster's head, F the floor
  * and X the event's head.
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
@@ -36,13 +36,11 @@ export function evaluateHeadEvent(
   const path = tree.pathDown(event.head, state.voidFrom)
   if (path.kind === 'broken') {
     if (path.missing.number > sideBlocksRetainedAbove(state.floor.number, state.highest)) return undefined
-    return alarm(
-      isBelowFinal(state, path.missing)
-        ? conflict(state, id, event)
-        : { code: 'ancestorPruned', producer: id, head: event.head },
-    )
+    return isBelowFinal(state, path.missing)
+      ? conflict(state, tree, id, event)
+      : alarm({ code: 'ancestorPruned', producer: id, head: event.head })
   }
-  if (path.at.number < state.floor.number && path.blocks.length > 0) return alarm(conflict(state, id, event)) // 1
+  if (path.at.number < state.floor.number && path.blocks.length > 0) return conflict(state, tree, id, event) // 1
   const lackingVotes = blocksAwaitingVotes(state)
   if (path.blocks.some(({ hash }) => lackingVotes.has(hash))) return undefined
   // After a fence the head never moves back, and no void block is finalized.
@@ -71,8 +69,23 @@ function isBelowFinal(state: FeedState, missing: BlockRef): boolean {
   return missing.number <= state.floor.number && missing.number > state.highest - RETAINED_BLOCKS
 }
 
-function conflict({ floor }: FeedState, producer: string, { head }: StoredHeadEvent): Alarm {
-  return { code: 'conflictsWithFinalized', producer, head, finalized: floor }
+/**
+ * Raises the alarm for a head that conflicts with F, unless the event may simply be late. A master that was cut off
+ * from the feed publishes its queued heads afterwards, including those that a reorg has replaced since.
+ */
+function conflict(
+  state: FeedState,
+  tree: BlockTree,
+  producer: string,
+  { head, finalized }: StoredHeadEvent,
+): FeedEffect[] {
+  const finalizesOwnBranch =
+    finalized !== undefined &&
+    finalized.number <= head.number &&
+    !tree.hasForgotten(finalized.number) &&
+    !tree.isCanonical(finalized)
+  if (head.number <= state.highest && !finalizesOwnBranch) return []
+  return alarm({ code: 'conflictsWithFinalized', producer, head, finalized: state.floor })
 }
 
 function alarm(what: Alarm): FeedEffect[] {
@@ -137,6 +150,7 @@ function move(
     join: path.at,
     undo,
     apply: path.blocks.toReversed(),
+    ...(event.previousHead === from.hash && { isDirect: true }),
     ...(voidFrom !== undefined && { voidFrom }),
   }
 }
@@ -156,7 +170,7 @@ function updateFinality(state: FeedState, tree: BlockTree, event: StoredHeadEven
   const isSafeTooDeep = safe.number <= state.head.number && tree.hasForgotten(safe.number)
   if (!isSafeTooDeep && !onChain(safe)) state.safe = onChain(event.safe) ? event.safe : state.finalized
   // The safe block only moves up. A restarted client may report a lower one, but readers have already seen
-  // the higher one (P3 in docs/promises.md).
+  // the higher one (P3 in docs/internals/promises.md).
   else if (onChain(event.safe) && event.safe.number > state.safe.number) state.safe = event.safe
   // bor finalizes blocks, but never has a safe one.
   const hasSafe = event.safe !== undefined || safe.number > 0

@@ -1,5 +1,5 @@
 /**
- * Maintenance leases decide which execution client may stall (docs/fork-choice.md; P6 in docs/promises.md).
+ * Maintenance leases decide which execution client may stall (docs/internals/fork-choice.md; P6 in docs/internals/promises.md).
  *
  * A master requests a lease with a feed record, and every reader derives the same decision at that record,
  * without clocks or messages between masters. Leases count clients, not masters, because all masters of one

@@ -2,7 +2,7 @@
  * The cluster's fork choice, as a pure state machine. It consumes decoded feed records in order and returns
  * the effects that the reader must execute; it never reads a frame's content. Its decisions depend only on
  * the records and their order, so all readers agree, even those that start from a stored state.
- * docs/fork-choice.md is the specification.
+ * docs/internals/fork-choice.md is the specification.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'

@@ -1,6 +1,6 @@
 /**
  * A master's queue of frames and head events, and the rules that let masters publish each block only once
- * (docs/fork-choice.md).
+ * (docs/internals/fork-choice.md).
  *
  * Every master proves every block. Rank 0 publishes immediately, and rank r after r grace periods. A master
  * skips a frame only after reading back a complete frame of the same block with the same delta, so no block

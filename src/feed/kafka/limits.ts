@@ -3,16 +3,16 @@ import type { LimitTable } from '#lib/limit.ts'
 
 export const kafkaLimits = {
   kafkaAppendTimeoutMs: {
-    value: 10_000,
+    value: 15_000, // by default, Kafka waits 9 s for a broker that has died
     unit: 'ms',
-    what: 'duration of an append to Kafka, including retries',
+    what: 'time for the brokers to replicate an append',
     over: 'its outcome is unknown (`feed/append-unknown`), and the master reads the feed to find out',
   },
-  kafkaRequestTimeoutMs: {
-    value: 5_000,
+  kafkaSilenceTimeoutMs: {
+    value: 3_000,
     unit: 'ms',
-    what: 'response time of a Kafka broker',
-    over: 'the feed connection is dropped (`feed/lost`) and reopened',
+    what: 'time without a response from a Kafka broker; longer on a slow path',
+    over: 'its name is resolved and dialled again. If it leads the topic, requests in flight fail (`feed/lost`)',
   },
 } as const satisfies LimitTable
 

@@ -3,7 +3,7 @@
  *
  * Readers use no consumer group and can start at any position. The topic's UUID distinguishes it from a later
  * topic of the same name. Each record carries a checksum in its headers, because Kafka clients do not verify
- * one on read. Any failure closes this log. The caller then opens a new one, and reads back any append whose
+ * one on read. No request is retried: after a failure the caller opens a new log, and reads back any append whose
  * outcome is unknown.
  */
 import { Fault } from '#lib/fault.ts'
@@ -11,15 +11,11 @@ import { orAborted } from '#lib/abort.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
 import type { LogBounds, LogRecord, LogSegment, TrimmableLog } from '#io/record-log/record-log.ts'
 import type { KafkaSecurity } from './address.ts'
-import {
-  type KafkaClient,
-  type KafkaReader,
-  type KafkaRecord,
-  type KafkaTopic,
-  openKafkaClient,
-} from './client.ts'
+import type { BrokerDeps } from './broker.ts'
+import { openKafkaClient } from './client.ts'
 import { BATCH_BYTES_MAX } from './limits.ts'
-import { openTopic } from './topic.ts'
+import type { KafkaPartition, KafkaRecord } from './partition.ts'
+import { openTopic, type TopicOptions } from './topic.ts'
 
 /** Size of one fetch, which its last batch may exceed. Measured throughput at this size: 982 MB/s. */
 const FETCH_BYTES_MAX = 8 << 20
@@ -30,17 +26,8 @@ const CHECKSUM = Buffer.from('crc32c')
 /** For reads of existing records: the broker responds immediately. */
 const NO_WAIT_MS = 0
 
-export interface KafkaLogOptions extends KafkaSecurity {
+export interface KafkaLogOptions extends KafkaSecurity, TopicOptions, BrokerDeps {
   readonly brokers: readonly string[]
-  /** Index of the broker to contact first. Default 0. */
-  readonly firstBroker?: number
-  readonly topic: string
-  /** Create the topic if it does not exist. */
-  readonly mayCreate: boolean
-  /** Accept a topic whose retention deletes old records. */
-  readonly allowRetention?: boolean
-  /** Receives warnings that are not errors but need an operator's attention. */
-  readonly warn?: ((message: string) => void) | undefined
 }
 
 /**
@@ -49,18 +36,9 @@ export interface KafkaLogOptions extends KafkaSecurity {
  * @throws Fault feed/lost, feed/rejected, feed/topic-missing, feed/topic-settings
  */
 export async function openKafkaRecordLog(options: KafkaLogOptions): Promise<TrimmableLog> {
-  const client = openKafkaClient(options.brokers, options, options.firstBroker)
+  const client = openKafkaClient(options.brokers, options, options)
   try {
-    const where = options.brokers.join(',')
-    const topic = await openTopic(client, {
-      topic: options.topic,
-      where,
-      brokersInAddress: options.brokers.length,
-      mayCreate: options.mayCreate,
-      allowRetention: options.allowRetention ?? false,
-      warn: options.warn,
-    })
-    return new KafkaLog(options.topic, topic, client)
+    return new KafkaLog(await openTopic(client, options))
   } catch (error) {
     await client.close()
     throw error
@@ -68,22 +46,16 @@ export async function openKafkaRecordLog(options: KafkaLogOptions): Promise<Trim
 }
 
 class KafkaLog implements TrimmableLog {
-  readonly #name: string
-  readonly #topic: KafkaTopic
-  readonly #client: KafkaClient
-  #reader: KafkaReader | undefined
+  readonly #partition: KafkaPartition
 
-  constructor(name: string, topic: KafkaTopic, client: KafkaClient) {
-    this.#name = name
-    this.#topic = topic
-    this.#client = client
+  constructor(partition: KafkaPartition) {
+    this.#partition = partition
   }
 
   async append(records: readonly Uint8Array[]): Promise<readonly number[]> {
     const positions: number[] = []
     for (const batch of batchesOf(records)) {
-      const first = await this.#client.append(
-        this.#name,
+      const first = await this.#partition.append(
         batch.map((value) => ({ value, headers: new Map([[CHECKSUM, encodeChecksum(value)]]) })),
       )
       for (let i = 0; i < batch.length; i++) positions.push(first + i)
@@ -92,11 +64,11 @@ class KafkaLog implements TrimmableLog {
   }
 
   async read(from: number, { maxBytes }: { readonly maxBytes: number }): Promise<readonly LogRecord[]> {
-    this.#reader ??= this.#client.reader(this.#name, this.#topic)
-    const reader = this.#reader
-    const fetched = await this.#fetchInRange(from, true, () =>
-      reader.fetch(from, { maxBytes: Math.min(maxBytes, FETCH_BYTES_MAX), waitMs: NO_WAIT_MS }),
-    )
+    const limits = { maxBytes: Math.min(maxBytes, FETCH_BYTES_MAX), waitMs: NO_WAIT_MS }
+    const fetch = () => this.#fetchInRange(from, true, () => this.#partition.fetch('reads', from, limits))
+    let fetched = await fetch()
+    // A new leader withholds the newest records until it has caught up, but `bounds` fails until then.
+    if (fetched.length === 0 && from < (await this.bounds()).next) fetched = await fetch()
     const out: LogRecord[] = []
     let bytes = 0
     // Kafka returns whole batches, which may exceed `maxBytes`.
@@ -109,12 +81,12 @@ class KafkaLog implements TrimmableLog {
   }
 
   async *tail(from: number, signal: AbortSignal): AsyncGenerator<readonly LogRecord[]> {
-    const reader = this.#client.reader(this.#name, this.#topic)
+    const channel = Symbol('tail')
     let next = from
     try {
       while (!signal.aborted) {
         const fetching = this.#fetchInRange(next, false, () =>
-          reader.fetch(next, { maxBytes: FETCH_BYTES_MAX, waitMs: FETCH_WAIT_MS }),
+          this.#partition.fetch(channel, next, { maxBytes: FETCH_BYTES_MAX, waitMs: FETCH_WAIT_MS }),
         )
         const fetched = (await orAborted(fetching, signal)) ?? []
         if (fetched.length === 0) continue
@@ -122,37 +94,34 @@ class KafkaLog implements TrimmableLog {
         yield fetched.map(verifyChecksum)
       }
     } finally {
-      await reader.close().catch(() => {}) // it may be broken already
+      this.#partition.release(channel)
     }
   }
 
   bounds(): Promise<LogBounds> {
-    return this.#client.offsets(this.#name)
+    return this.#partition.offsets()
   }
 
   async identity(): Promise<string> {
-    return this.#topic.id
+    return this.#partition.id
   }
 
   async trim(before: number): Promise<LogBounds> {
     const { first, next } = await this.bounds()
     if (before > next)
       throw new Fault('feed/trim', `position ${before} is not on the feed yet: it ends at ${next}`)
-    if (before > first) await this.#client.trim(this.#name, before)
+    if (before > first) await this.#partition.trim(before)
     return this.bounds()
   }
 
   /** One segment for the whole partition: Kafka trims at any position and hides its own segment files. */
   async segments(): Promise<readonly LogSegment[]> {
-    const [bounds, bytes] = await Promise.all([
-      this.bounds(),
-      this.#client.bytes(this.#name, this.#topic.leader),
-    ])
+    const [bounds, bytes] = await Promise.all([this.bounds(), this.#partition.bytes()])
     return [{ ...bounds, bytes, startedMs: undefined }]
   }
 
   close(): Promise<void> {
-    return this.#client.close()
+    return this.#partition.close()
   }
 
   /**
@@ -193,7 +162,7 @@ export function outOfRangeFault(from: number, { first, next }: LogBounds): Fault
       `the feed no longer has position ${from}: it starts at ${first}, and older records were deleted`,
       detail,
     )
-  // A fetch goes to the broker that was leader some seconds ago, which may be a follower by now.
+  // The leader has changed between the fetch and the request for the bounds.
   return new Fault(
     'feed/lost',
     `a broker that is behind the leader does not have position ${from} yet`,

@@ -4,14 +4,16 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault, faultCode } from '#lib/fault.ts'
-import type { KafkaClient, KafkaTopic } from './client.ts'
+import type { KafkaTopic } from './broker.ts'
+import type { KafkaClient } from './client.ts'
 import { BATCH_BYTES_MAX } from './limits.ts'
+import { KafkaPartition } from './partition.ts'
 
 /** One batch holds a part of a frame or several small records. */
 const MESSAGE_BYTES = 8 << 20
 const REPLICAS_WANTED = 3
-/** How many times to poll for a topic that was just created. */
-const POLLS_MAX = 50
+/** How long to poll for a topic that was just created. */
+const NEW_TOPIC_WAIT_MS = 10_000
 const POLL_INTERVAL_MS = 100
 
 interface Rule {
@@ -56,85 +58,104 @@ const THREE_REPLICAS: readonly Rule[] = [
   ...TWO_REPLICAS,
 ]
 
+export interface TopicOptions {
+  readonly topic: string
+  /** Create the topic if it does not exist, as masters do. A new topic keeps all records. */
+  readonly mayCreate: boolean
+  /** Accept a topic whose retention deletes old records. */
+  readonly allowRetention?: boolean
+  /** Receives a message if the topic would not survive the loss of a broker, although the cluster could. */
+  readonly warn?: ((message: string) => void) | undefined
+}
+
 /**
  * Looks up a feed's topic, creates it if allowed, and validates its settings.
  *
- * @param brokersInAddress number of brokers in the feed's address, so that a topic is not created with fewer
- *   replicas while one of them is down
- * @param mayCreate true for a master; a reader waits for a master to create the topic. A new topic keeps all
- *   records
- * @param allowRetention accept a topic whose retention deletes old records
- * @param warn receives a message if the topic has fewer replicas than the brokers could hold, for example
- *   because some brokers were added later
  * @throws Fault feed/topic-missing, feed/topic-settings, feed/lost
  */
-export async function openTopic(
-  client: KafkaClient,
-  {
-    topic,
-    where,
-    brokersInAddress,
-    mayCreate,
-    allowRetention,
-    warn,
-  }: {
-    readonly topic: string
-    readonly where: string
-    readonly brokersInAddress: number
-    readonly mayCreate: boolean
-    readonly allowRetention: boolean
-    readonly warn?: ((message: string) => void) | undefined
-  },
-): Promise<KafkaTopic> {
-  let found = await client.topic(topic)
-  const isNew = found === undefined
-  if (isNew && mayCreate) {
-    const brokers = Math.max(await client.brokers(), brokersInAddress)
-    const replicas = brokers >= REPLICAS_WANTED ? REPLICAS_WANTED : 1
-    await client.create(topic, replicas, wantedOf(rulesFor(replicas, false)))
-    // The brokers learn of a new topic one after another.
-    for (let polls = 0; found === undefined && polls < POLLS_MAX; polls++) {
-      await sleep(POLL_INTERVAL_MS)
-      found = await client.topic(topic)
-    }
-  }
-  if (found === undefined || found.leader < 0)
+export async function openTopic(client: KafkaClient, options: TopicOptions): Promise<KafkaPartition> {
+  const { topic: name, mayCreate, warn } = options
+  const existing = await client.topic(name)
+  const topic = existing ?? (mayCreate ? await createTopic(client, name) : undefined)
+  if (topic === undefined || topic.leader < 0)
     throw new Fault(
       'feed/topic-missing',
-      found === undefined
-        ? `there is no topic ${topic} at ${where}: start a master, which creates it`
-        : `the topic ${topic} at ${where} has no leader: its brokers are down`,
-      { topic },
+      topic === undefined
+        ? `there is no topic ${name} at ${client.where}: start a master, which creates it`
+        : `the topic ${name} at ${client.where} has no leader: its brokers are down`,
+      { topic: name },
     )
-  const problem = await validateTopic(client, topic, found)
-  if (problem !== undefined) throw new Fault('feed/topic-settings', problem, { topic })
-  if (isNew) await untilReadable(client, topic)
-  if (warn !== undefined && found.replicas < REPLICAS_WANTED) {
-    const brokers = await client.brokers()
-    if (brokers >= REPLICAS_WANTED) warn(lowReplicationWarning(topic, found.replicas, brokers))
+  const { problem, warnings, minInSync } = await inspectTopic(client, topic, options)
+  if (problem !== undefined) throw new Fault('feed/topic-settings', problem, { topic: name })
+  for (const warning of warnings) warn?.(warning)
+  const partition = new KafkaPartition(name, { topic, minInSync }, client)
+  try {
+    if (existing === undefined) await untilReadable(partition)
+    return partition
+  } catch (error) {
+    await partition.close()
+    throw error
   }
-  return found
+}
 
-  async function validateTopic(
-    from: KafkaClient,
-    name: string,
-    metadata: KafkaTopic,
-  ): Promise<string | undefined> {
-    if (metadata.partitions !== 1)
-      return `the topic ${name} has ${metadata.partitions} partitions, but a feed needs exactly one: delete the topic, and a master creates it again`
-    const settings = await from.settings(name)
-    const broken = rulesFor(metadata.replicas, allowRetention).filter(
-      ({ setting, holds }) => !holds(settings.get(setting) ?? ''),
+/**
+ * Reads a topic's settings. A `problem` makes it unusable as a feed, while `warnings` concern the loss of a broker.
+ *
+ * @throws Fault feed/lost, feed/rejected
+ */
+export async function inspectTopic(
+  client: KafkaClient,
+  { partitions, replicas: { length: replicas } }: KafkaTopic,
+  { topic: name, allowRetention = false }: Pick<TopicOptions, 'topic' | 'allowRetention'>,
+): Promise<{ problem: string | undefined; warnings: readonly string[]; minInSync: number }> {
+  const settings = await client.settings(name)
+  const minInSync = Number(settings.get('min.insync.replicas') ?? 1)
+  const warnings: string[] = []
+  if (replicas < REPLICAS_WANTED && client.brokerCount() >= REPLICAS_WANTED)
+    warnings.push(lowReplicationWarning(name, replicas, client.brokerCount()))
+  if (replicas >= REPLICAS_WANTED && minInSync >= replicas)
+    warnings.push(
+      `the topic ${name} has min.insync.replicas=${minInSync}, so the loss of any broker stops the feed; set it to 2`,
     )
-    if (broken.length === 0) return undefined
-    const mismatches = broken.map(
-      ({ setting, wanted }) => `${setting} is ${settings.get(setting)}, not ${wanted}`,
-    )
-    const corrections = broken.map(({ setting, wanted }) => `${setting}=${wanted}`).join(',')
-    const hint = broken.some(({ isRetention }) => isRetention)
-      ? ' (or accept the loss of old records with --kafka-allow-retention)'
-      : ''
-    return `the topic ${name} cannot hold a feed (${mismatches.join('; ')}); correct it with: kafka-configs.sh --bootstrap-server ${where} --alter --entity-type topics --entity-name ${name} --add-config ${corrections}${hint}`
+  if (partitions !== 1) {
+    const problem = `the topic ${name} has ${partitions} partitions, but a feed needs exactly one: delete the topic, and a master creates it again`
+    return { problem, warnings, minInSync }
+  }
+  const broken = rulesFor(replicas, allowRetention).filter(
+    ({ setting, holds }) => !holds(settings.get(setting) ?? ''),
+  )
+  if (broken.length === 0) return { problem: undefined, warnings, minInSync }
+  const mismatches = broken.map(
+    ({ setting, wanted }) => `${setting} is ${settings.get(setting)}, not ${wanted}`,
+  )
+  const corrections = broken.map(({ setting, wanted }) => `${setting}=${wanted}`).join(',')
+  const hint = broken.some(({ isRetention }) => isRetention)
+    ? ' (or accept the loss of old records with --kafka-allow-retention)'
+    : ''
+  const problem = `the topic ${name} cannot hold a feed (${mismatches.join('; ')}); correct it with: kafka-configs.sh --bootstrap-server ${client.where} --alter --entity-type topics --entity-name ${name} --add-config ${corrections}${hint}`
+  return { problem, warnings, minInSync }
+}
+
+/**
+ * Creates the topic with as many replicas as the cluster allows, up to three. Only the controller knows that number, because
+ * brokers do not list one that is down.
+ */
+async function createTopic(client: KafkaClient, name: string): Promise<KafkaTopic | undefined> {
+  const fewest = client.bootstrap.length >= REPLICAS_WANTED ? REPLICAS_WANTED : 1
+  for (
+    let replicas = REPLICAS_WANTED;
+    !(await client.create(name, replicas, wantedOf(rulesFor(replicas, false))));
+  )
+    if (--replicas < fewest)
+      throw new Fault(
+        'feed/topic-missing',
+        `cannot create the topic ${name}: fewer than ${fewest} brokers have ever joined the cluster at ${client.where}. Start the others`,
+        { topic: name },
+      )
+  // The brokers learn of a new topic one after another.
+  for (const endMs = performance.now() + NEW_TOPIC_WAIT_MS; ; await sleep(POLL_INTERVAL_MS)) {
+    const topic = await client.topic(name)
+    if (topic !== undefined || performance.now() > endMs) return topic
   }
 }
 
@@ -142,10 +163,10 @@ export async function openTopic(
  * Waits until a new topic is readable. A broker lists it before creating the partition's files, and rejects
  * reads until then.
  */
-async function untilReadable(client: KafkaClient, topic: string): Promise<void> {
-  for (const endMs = performance.now() + POLLS_MAX * POLL_INTERVAL_MS; ; await sleep(POLL_INTERVAL_MS))
+async function untilReadable(partition: KafkaPartition): Promise<void> {
+  for (const endMs = performance.now() + NEW_TOPIC_WAIT_MS; ; await sleep(POLL_INTERVAL_MS))
     try {
-      return void (await client.offsets(topic))
+      return void (await partition.offsets())
     } catch (error) {
       if (faultCode(error) !== 'feed/lost' || performance.now() > endMs) throw error
     }

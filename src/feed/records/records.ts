@@ -1,5 +1,5 @@
 /**
- * Types of the feed's records (docs/fork-choice.md). `feed/codec/record.ts` and `proto/drover/feed/v1/`
+ * Types of the feed's records (docs/internals/fork-choice.md). `feed/codec/record.ts` and `proto/drover/feed/v1/`
  * define their encoding.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
@@ -138,6 +138,8 @@ export interface HeadEvent {
   readonly client?: string
   /** When the producer received the head, by its own clock. No decision depends on it. */
   readonly receivedAtMs?: number
+  /** The head from which the client moved straight to this one, if the producer knows it. */
+  readonly previousHead?: BlockHash
   /** The priority fee that the client suggests at this head, in wei per gas. */
   readonly suggestedTip?: number
 }

@@ -15,7 +15,7 @@ import {
 } from '#feed/client/feed-host-protocol.ts'
 import type { HandshakeDeps } from '#net/handshake.ts'
 import type { Caller, ServerIdentity } from '#net/handshake-machine.ts'
-import { listenForServices } from '#net/listen.ts'
+import { type ListenAt, listenForServices } from '#net/listen.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Meter } from '#io/meter.ts'
 import type { Connection, Listener, Transport } from '#io/net/transport.ts'
@@ -36,7 +36,7 @@ const CLIENTS_MAX = feedHostLimits.feedConnectionsMax.value
 const TAILS_PER_CONNECTION_MAX = 16
 
 export interface FeedHostOptions {
-  readonly listen: string
+  readonly listen: ListenAt
   /** The secret of callers that append and read; undefined if all are on this machine. */
   readonly secret: string | undefined
   /** The secret of callers that may also trim. Without it no caller may trim. */

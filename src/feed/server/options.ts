@@ -9,13 +9,6 @@ export const feedHostOptions = {
     value: 'dir',
     help: 'Data directory for the log segments',
   },
-  listen: {
-    flag: 'listen',
-    type: 'text',
-    default: '127.0.0.1:8650',
-    value: 'address',
-    help: 'Listen address for masters and replicas: host:port or unix:PATH',
-  },
   metricsHost: {
     flag: 'metrics-host',
     type: 'text',

@@ -5,7 +5,9 @@
 import { keccak256 } from '#wasm/keccak.ts'
 import { ANONYMOUS, type ApiKey, type ApiKeys, API_KEY_PATTERN } from '#control/client/api-keys.ts'
 import { toHex, utf8 } from '#lib/bytes.ts'
-import { Account, type Usage } from '#gateway/rate-limit/token-bucket.ts'
+import { OriginList } from '#lib/origins.ts'
+import { Account } from '#gateway/rate-limit/token-bucket.ts'
+import { createUsage, isUnused, moveUsage, type Usage } from '#gateway/rate-limit/usage.ts'
 
 /** Keyless IP addresses whose usage is tracked; on overflow, those without a WebSocket are reset. */
 const ADDRESSES_MAX = 65_536
@@ -24,6 +26,8 @@ export function hashApiKey(key: string): string {
 
 /** Looks up accounts by API key, or by address for callers without a key. */
 export class Accounts {
+  /** The origins of all keys together. */
+  origins = new OriginList([])
   #keys: ApiKeys = new Map()
   readonly #byName = new Map<string, Account>()
   #byDigest = new Map<string | undefined, Account | undefined>()
@@ -33,13 +37,14 @@ export class Accounts {
 
   /**
    * Replaces the key table and returns the changes. Closes the WebSockets of every key that was removed or
-   * replaced, or whose allowed methods changed.
+   * replaced, or whose allowed methods or origins changed.
    */
   set(keys: ApiKeys): readonly KeyChange[] {
     const changes = [...new Set([...this.#keys.keys(), ...keys.keys()])].flatMap(
       (name) => this.#update(name, this.#keys.get(name), keys.get(name)) ?? [],
     )
     this.#keys = keys
+    this.origins = new OriginList([...keys.values()].flatMap(({ origins }) => origins ?? []))
     this.#byDigest = new Map([...keys].map(([name, { digest }]) => [digest, this.#byName.get(name)]))
     this.#byKey.clear()
     return changes
@@ -81,11 +86,8 @@ export class Accounts {
   /** Returns the usage of the keys that were used since the last call, and resets it. */
   takeUsage(): Map<string, Usage> {
     const taken = new Map<string, Usage>()
-    for (const [name, { usage }] of this.#byName) {
-      if (usage.calls === 0 && usage.units === 0 && usage.rejections === 0) continue
-      taken.set(name, { ...usage })
-      Object.assign(usage, { calls: 0, units: 0, rejections: 0 })
-    }
+    for (const [name, { usage }] of this.#byName)
+      if (!isUnused(usage)) taken.set(name, moveUsage(usage, createUsage()))
     return taken
   }
 
@@ -93,10 +95,7 @@ export class Accounts {
   addUsage(taken: ReadonlyMap<string, Usage>): void {
     for (const [name, more] of taken) {
       const usage = this.#byName.get(name)?.usage
-      if (usage === undefined) continue
-      usage.calls += more.calls
-      usage.units += more.units
-      usage.rejections += more.rejections
+      if (usage !== undefined) moveUsage(more, usage)
     }
   }
 
@@ -111,7 +110,9 @@ export class Accounts {
       name === ANONYMOUS ? [...this.#byAddress.values()] : [],
     ].flat()
     const rights = (key?: ApiKey) =>
-      JSON.stringify(key && [key.digest, key.allow, key.deny, key.forwardMethods, key.denyMethods])
+      JSON.stringify(
+        key && [key.digest, key.allow, key.deny, key.forwardMethods, key.denyMethods, key.origins],
+      )
     if (rights(before) !== rights(after))
       for (const { sockets } of accounts) for (const close of sockets) close()
     if (before !== undefined && after !== undefined && before.digest === after.digest) {
@@ -119,8 +120,10 @@ export class Accounts {
       return { event: 'key changed', key: name }
     }
     if (name === ANONYMOUS) this.#byAddress.clear()
+    // A key that is replaced under its name keeps its counters.
+    const usage = this.#byName.get(name)?.usage ?? createUsage()
     if (after === undefined) this.#byName.delete(name)
-    else this.#byName.set(name, new Account(name, after))
+    else this.#byName.set(name, new Account(name, after, { usage }))
     return { event: after === undefined ? 'key removed' : 'key added', key: name }
   }
 }

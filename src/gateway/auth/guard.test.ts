@@ -4,6 +4,7 @@ import '#test/support/wasm.ts'
 import type { KeyPolicy } from '#control/client/api-keys.ts'
 import { withSockets } from '#rpc/subscriptions/socket/sockets.ts'
 import { createTestSocket } from '#rpc/subscriptions/testing/test-socket.ts'
+import { OriginList } from '#lib/origins.ts'
 import { createPrng } from '#lib/prng.ts'
 import type { HttpRequest, HttpResponse } from '#io/net/http.ts'
 import type { WebSocketServer } from '#io/net/web-socket.ts'
@@ -25,7 +26,7 @@ const BALANCE = rpc('eth_getBalance')
 const KEYLESS = { target: '/' }
 const UPGRADE = { method: 'GET', headers: { connection: 'upgrade', upgrade: 'websocket' } }
 
-async function rig(terms: KeyPolicy, role: 'alone' | 'worker' = 'alone') {
+async function rig(terms: KeyPolicy, role: 'alone' | 'worker' = 'alone', origins = ['*']) {
   const stage = await openHarness({
     replicas: [{ respond: () => ({ result: 1 }) }],
     masters: [() => ({ result: '0x1' })],
@@ -42,7 +43,7 @@ async function rig(terms: KeyPolicy, role: 'alone' | 'worker' = 'alone') {
   const costs = parseCosts(['eth_call=7'])
   const audit = createAudit({ level: 'events', costs }, { clock, append: (line) => lines.push(line) })
   const guard = new Guard(
-    { costs, trustedProxies: ['10.0.0.1'], pages: 'public' },
+    { costs, trustedProxies: ['10.0.0.1'], pages: 'public', origins: new OriginList(origins) },
     { accounts, sharedLimits, audit, clock, random: createPrng(1), metrics: gateway.metrics },
   )
   const socket = createTestSocket()
@@ -65,7 +66,7 @@ async function rig(terms: KeyPolicy, role: 'alone' | 'worker' = 'alone') {
   }
   const send: typeof begin = async (...given) => (await Promise.all([begin(...given), clock.advance(1)]))[0]
   const status = async (...given: Parameters<typeof send>) => (await send(...given)).status
-  return { ...stage, accounts, lines, socket, gate, handle, begin, send, status }
+  return { ...stage, guard, accounts, lines, socket, gate, handle, begin, send, status }
 }
 
 test('Guard accepts a key in the path or in either header, and serves only health checks without one', async () => {
@@ -114,7 +115,9 @@ test('Guard charges each call its cost, and a batch above the burst size leaves 
   await edge.clock.advance(2_000)
   assert.equal(await edge.status(Array(30).fill(BALANCE)), 200)
   assert.equal((await edge.send(BALANCE)).headers['retry-after'], '05')
-  assert.deepEqual(edge.accounts.usage(), { shop: { calls: 32, units: 38, rejections: 2 } })
+  assert.partialDeepStrictEqual(edge.accounts.usage(), {
+    shop: { calls: 32, units: 38, rejections: { rate: 2 } },
+  })
 })
 
 test('Guard rate-limits anonymous callers by address, and takes that address only from a trusted proxy', async () => {
@@ -239,7 +242,9 @@ test('per-caller limits count by API key, not by address', async () => {
 test('Guard charges a rejected body for its size', async () => {
   await using edge = await rig({ rate: 5, deny: ['eth_getLogs'] })
   assert.equal(await edge.status(rpc('eth_getLogs', ['x'.repeat(20 * 4_096)])), 403)
-  assert.deepEqual(edge.accounts.usage(), { shop: { calls: 0, units: 20, rejections: 1 } })
+  assert.partialDeepStrictEqual(edge.accounts.usage(), {
+    shop: { calls: 0, units: 20, rejections: { method: 1 } },
+  })
   assert.equal(await edge.status(BALANCE), 429)
 })
 
@@ -274,7 +279,7 @@ test('workers that share the limits of a key admit its burst and its rate once, 
       })
       const metrics = createGatewayMetrics(createMeterRegistry())
       const guard = new Guard(
-        { costs: new Map(), trustedProxies: [], pages: 'public' },
+        { costs: new Map(), trustedProxies: [], pages: 'public', origins: new OriginList(['*']) },
         { accounts: openAccounts(), sharedLimits, audit: undefined, clock, random, metrics },
       )
       return guard.handler(() => ({ status: 200, headers: {}, body: String(++admitted) }))
@@ -300,5 +305,61 @@ test('a transaction is submitted even if its WebSocket closes right after it', a
     edge.socket.disconnect()
     await edge.clock.advance(10)
     assert.deepEqual(edge.masters[0]?.received, ['eth_sendRawTransaction'], role)
+  }
+})
+
+test("a key's origins replace the gateway's, over HTTP and WebSocket, and exclude requests without an Origin", async () => {
+  const [ours, theirs] = ['https://ours.example', 'https://theirs.example']
+  await using edge = await rig({}, 'alone', [ours])
+  const shop = { digest: hashApiKey(KEY), origins: [theirs] }
+  edge.accounts.set(new Map(Object.entries({ shop, bank: { digest: hashApiKey(OTHER_KEY) } })))
+  for (const [key, origin, isAllowed] of [
+    [KEY, theirs, true],
+    [KEY, ours, false],
+    [KEY, 'null', false],
+    [KEY, undefined, false],
+    [OTHER_KEY, theirs, false],
+    [OTHER_KEY, ours, true],
+    [OTHER_KEY, undefined, true],
+  ] as const) {
+    const target = `/${key}`
+    const { status, body } = await edge.send(BALANCE, { target, headers: { origin } })
+    const upgraded = await edge.status('', { ...UPGRADE, target, headers: { ...UPGRADE.headers, origin } })
+    assert.deepEqual([status, upgraded], isAllowed ? [200, 101] : [403, 403], `${key} from ${origin}`)
+    if (!isAllowed)
+      assert.match(body, origin ? /origin .* is not allowed for this API key/ : /no Origin header/)
+  }
+  const long = requestOf('', { target: `/${KEY}`, headers: { 'content-length': '5000', origin: ours } })
+  assert.partialDeepStrictEqual(edge.gate.enter(long), { status: 403 })
+  assert.deepEqual([ours, theirs, 'https://other.example'].map(edge.guard.origins.allows), [
+    true,
+    true,
+    false,
+  ])
+  for (const target of ['/', `/${KEY}?a`, '/short'])
+    assert.equal(await edge.status('', { method: 'OPTIONS', target, headers: { origin: theirs } }), 204)
+  edge.accounts.set(new Map([['shop', { ...shop, origins: [ours] }]]))
+  assert.equal(edge.socket.closed[0]?.[0], 1008)
+  assert.equal(edge.guard.origins.allows(theirs), false)
+})
+
+test('the usage of a key counts calls, errors, forwarded calls and bytes, over HTTP and WebSocket', async () => {
+  const batch = [BALANCE, rpc('txpool_status', [], 2), rpc('admin_peers', [], 3)]
+  for (const role of ['alone', 'worker'] as const) {
+    await using edge = await rig({ rate: 100, sockets: 1 }, role)
+    const [response] = await Promise.all([edge.begin(batch), edge.clock.advance(10)])
+    assert.deepEqual([await edge.status('', UPGRADE), await edge.status('', UPGRADE)], [101, 429])
+    edge.socket.emitMessage(batch)
+    await edge.clock.advance(10)
+    assert.deepEqual(edge.accounts.takeUsage().get('shop'), {
+      calls: 6,
+      units: 10 + 2 * 12,
+      errors: 2,
+      forwarded: 2,
+      requestBytes: 2 * JSON.stringify(batch).length,
+      responseBytes: 2 * bodyToBytes(response).length,
+      rejections: { method: 0, origin: 0, rate: 0, sockets: 1 },
+    })
+    assert.equal(edge.accounts.takeUsage().size, 0)
   }
 })

@@ -1,5 +1,5 @@
 /**
- * Authentication and rate-limiting middleware for the public port (docs/edge.md). It resolves the account of
+ * Authentication and rate-limiting middleware for the public port (docs/production/public-gateway.md). It resolves the account of
  * each request and WebSocket, charges that account, assigns a request id and writes the audit log. Without
  * API keys and an audit log it parses no body.
  */
@@ -7,6 +7,7 @@ import type { SocketDeps } from '#rpc/subscriptions/socket/socket-session.ts'
 import { toHex } from '#lib/bytes.ts'
 import { createCallerResolver } from '#lib/fairness/caller-address.ts'
 import { assert } from '#lib/assert.ts'
+import type { OriginList } from '#lib/origins.ts'
 import { TransientMap } from '#lib/transient-map.ts'
 import type { Clock } from '#io/clock.ts'
 import {
@@ -16,11 +17,13 @@ import {
   type HttpRequest,
   type HttpResponse,
   type HttpUpgrade,
+  isStream,
   offersUpgrade,
 } from '#io/net/http.ts'
 import type { ServedWebSocket } from '#io/net/web-socket.ts'
 import type { Random } from '#io/random.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
+import type { AllowedOrigins } from '#rpc/cors.ts'
 import { isPost, json, withHeader } from '#rpc/http.ts'
 import type { Accounts } from './accounts.ts'
 import type { Audit, AuditedRequest } from './audit.ts'
@@ -33,13 +36,16 @@ import {
   extractRequestId,
 } from './caller.ts'
 import type { Costs } from '#gateway/rate-limit/costs.ts'
+import type { GroupLimits } from '#gateway/rate-limit/group-limits.ts'
 import type { SharedLimits } from './shared-limits.ts'
 import { Tarpit } from './tarpit.ts'
+import { countResponse, countStream, type Usage } from '#gateway/rate-limit/usage.ts'
 import {
   type RequestCost,
   charge,
   NO_KEY,
   NO_SOCKET,
+  checkOrigin,
   checkRateLimit,
   type Rejection,
   encodeRejection,
@@ -70,6 +76,8 @@ type HandlerResponse = HttpResponse | HttpUpgrade
 export interface GuardOptions {
   readonly costs: Costs
   readonly trustedProxies: readonly string[]
+  /** `--cors-origins`. */
+  readonly origins: OriginList
   /** `public` hides the operator endpoints. */
   readonly pages: 'all' | 'public'
 }
@@ -79,6 +87,8 @@ export interface GuardDeps {
   readonly accounts: Accounts | undefined
   /** Set if other processes serve the same port. */
   readonly sharedLimits?: SharedLimits | undefined
+  /** Set if other gateways may serve the same keys. */
+  readonly groupLimits?: GroupLimits | undefined
   readonly audit: Audit | undefined
   readonly clock: Clock
   readonly random: Random
@@ -86,10 +96,15 @@ export interface GuardDeps {
 }
 
 /**
- * Enforces API keys, allowed methods and rate limits by wrapping the gateway's HTTP gate, its HTTP handler
+ * Enforces API keys, origins, allowed methods and rate limits by wrapping the gateway's HTTP gate, its HTTP handler
  * and its WebSockets.
  */
 export class Guard {
+  /**
+   * The origins that get CORS headers: the gateway's and those of any key, because a preflight lacks the headers that
+   * carry a key. The request itself is then checked against its own key.
+   */
+  readonly origins: AllowedOrigins
   readonly #options: GuardOptions
   readonly #deps: GuardDeps
   readonly #addressOf: (head: HttpHead) => string
@@ -110,6 +125,11 @@ export class Guard {
     this.#addressOf = addressOf
     this.#options = options
     this.#deps = deps
+    const { origins } = options
+    this.origins = {
+      allowsAll: origins.allowsAll,
+      allows: (origin) => origins.allows(origin) || deps.accounts?.origins.allows(origin) === true,
+    }
     this.#tarpit = new Tarpit(deps.clock)
     this.#idPrefix = toHex(deps.random.bytes(6)).slice(2)
   }
@@ -127,7 +147,7 @@ export class Guard {
         const caller = this.#callerOf(head)
         const account = isCall(head, caller) ? caller.account : undefined
         const rejection =
-          account === undefined ? NO_KEY : checkRateLimit(1, account, this.#deps.clock.nowMs())
+          account === undefined ? NO_KEY : (this.#checkOrigin(head, account) ?? this.#checkRate(1, account))
         if (rejection !== undefined) {
           if (!isShort(head)) return this.#reject(unread(rejection), { caller, id: this.#idOf(head) })
           if (isCall(head, caller)) this.#unpaid.set(head, rejection)
@@ -190,6 +210,7 @@ export class Guard {
       return false
     }
     account?.sockets.add(revoke)
+    if (account !== undefined) this.#deps.groupLimits?.socketOpened(account)
     const endReservation = this.#opening.get(request)
     endReservation?.()
     const backlog = { session: 0, unconfirmed: 0 }
@@ -212,6 +233,7 @@ export class Guard {
     }
     const guarded: ServedWebSocket = {
       ...socket,
+      ...(account && countSent(account.usage, socket)),
       setBacklog: (bytes) => addBacklog('session', bytes - backlog.session),
       onMessage: (take) => socket.onMessage((message) => isRevoked || receive(message, take)),
       onLost: (lost) =>
@@ -230,6 +252,7 @@ export class Guard {
           isPrivate: request.isPrivate,
           forwardLists: request.forwardLists,
           sizes: request.sizes,
+          usage: account?.usage,
         }),
       )
     return [
@@ -259,8 +282,9 @@ export class Guard {
     if (!isSocket && !isCall(request, caller) && !hasMalformedKey)
       return this.#serveEndpoint(request, caller, inner)
     const admitted = new AdmittedRequest(request, caller, id)
-    const cost = isUnauthenticated
-      ? unread(NO_KEY)
+    const denial = isUnauthenticated ? NO_KEY : caller.account && this.#checkOrigin(request, caller.account)
+    const cost = denial
+      ? unread(denial)
       : isSocket
         ? this.#chargeSocket(admitted)
         : this.#charge(request.body, caller, this.#unpaid.size === 0 ? undefined : this.#unpaid.get(request))
@@ -278,14 +302,19 @@ export class Guard {
     const { rejection } = cost
     if (rejection !== undefined)
       return this.#tarpit.pass(admitted.caller.address, this.#reject({ ...cost, rejection }, admitted))
-    if (audit === undefined) return inner(admitted)
-    const startMs = clock.nowMs()
+    const usage = admitted.caller.account?.usage
+    if (audit === undefined && usage === undefined) return inner(admitted)
+    const startMs = audit && clock.nowMs()
     return after(inner(admitted), (response) => {
-      this.#record(cost, admitted, {
-        transport: 'http',
-        status: response.status,
-        ms: Math.round(clock.nowMs() - startMs),
-      })
+      if (startMs !== undefined)
+        this.#record(cost, admitted, {
+          transport: 'http',
+          status: response.status,
+          ms: Math.round(clock.nowMs() - startMs),
+        })
+      if (usage === undefined || 'upgrade' in response) return response
+      if (isStream(response.body)) return { ...response, body: countStream(usage, response.body) }
+      countResponse(usage, response.body)
       return response
     })
   }
@@ -296,7 +325,9 @@ export class Guard {
     inner: HttpHandler<HandlerResponse>,
   ): HandlerResponse | Promise<HandlerResponse> {
     if (HEALTH_PATHS.includes(path)) return inner(request)
-    const response = this.#options.pages === 'all' ? inner(request) : NOT_FOUND
+    // A page learns why its request fails only if the preflight passes.
+    const response =
+      this.#options.pages === 'all' || request.method === 'OPTIONS' ? inner(request) : NOT_FOUND
     return this.#deps.accounts === undefined ? response : this.#tarpit.pass(address, response)
   }
 
@@ -318,41 +349,58 @@ export class Guard {
   }
 
   #charge(body: Uint8Array, { account }: CallerIdentity, rejected?: Rejection): Charged {
-    const { sharedLimits, clock } = this.#deps
-    const cost = charge(body, account, { costs: this.#options.costs, nowMs: clock.nowMs(), rejected })
-    if (account === undefined || sharedLimits === undefined) return cost
-    if (cost.rejection !== undefined) {
-      sharedLimits.spend(account, cost.units)
-      return cost
-    }
-    const confirming = sharedLimits.confirm(account, { units: cost.units, isSocket: false })
-    if (confirming === undefined) return cost
-    return confirming.then((rejection) => {
-      if (rejection === undefined) return cost
-      const units = unitsOfSize(body)
-      sharedLimits.spend(account, units)
-      account.usage.units -= cost.units - units
-      account.usage.calls -= cost.calls.length
-      return { ...cost, units, rejection }
+    const { sharedLimits, groupLimits, clock } = this.#deps
+    const cost = charge(body, account, {
+      costs: this.#options.costs,
+      nowMs: clock.nowMs(),
+      groupLimits,
+      rejected,
     })
+    if (account === undefined) return cost
+    account.usage.requestBytes += body.length
+    if (cost.rejection !== undefined) return this.#settle(account, cost)
+    const confirming = sharedLimits?.confirm(account, { units: cost.units, isSocket: false })
+    if (confirming === undefined) return this.#settle(account, cost)
+    return confirming.then((rejection) =>
+      this.#settle(
+        account,
+        rejection === undefined ? cost : { ...cost, units: unitsOfSize(body), rejection },
+      ),
+    )
+  }
+
+  /** Counts a cost once it is final, because neither the counters nor the group can take it back. */
+  #settle(account: Account, cost: RequestCost): RequestCost {
+    account.usage.units += cost.units
+    if (cost.rejection === undefined) account.usage.calls += cost.calls.length
+    else this.#deps.sharedLimits?.spend(account, cost.units)
+    this.#deps.groupLimits?.spend(account, cost.units)
+    return cost
   }
 
   #chargeSocket(request: AdmittedRequest): Charged {
     const { account } = request.caller
-    const { sharedLimits } = this.#deps
-    const isFull = account !== undefined && account.sockets.size >= (account.terms.sockets ?? Infinity)
-    const rejection = isFull
-      ? NO_SOCKET
-      : account && checkRateLimit(SOCKET_UNITS, account, this.#deps.clock.nowMs())
-    if (rejection !== undefined) return unread(rejection)
-    account?.pay(SOCKET_UNITS, 0)
+    const { sharedLimits, groupLimits } = this.#deps
     const cost = { calls: [], units: SOCKET_UNITS }
-    if (account === undefined || sharedLimits === undefined) return cost
-    return this.#reserveSocket(request, account, sharedLimits).then((denial) => {
-      if (denial === undefined) return cost
-      account.usage.units -= SOCKET_UNITS
-      return unread(denial)
-    })
+    if (account === undefined) return cost
+    const sockets = account.sockets.size + (groupLimits?.socketsElsewhere(account) ?? 0)
+    const isFull = sockets >= (account.terms.sockets ?? Infinity)
+    const rejection = isFull ? NO_SOCKET : this.#checkRate(SOCKET_UNITS, account)
+    if (rejection !== undefined) return unread(rejection)
+    account.pay(SOCKET_UNITS)
+    if (sharedLimits === undefined) return this.#settle(account, cost)
+    return this.#reserveSocket(request, account, sharedLimits).then((denial) =>
+      denial === undefined ? this.#settle(account, cost) : unread(denial),
+    )
+  }
+
+  #checkRate(units: number, account: Account): Rejection | undefined {
+    const { clock, groupLimits } = this.#deps
+    return checkRateLimit(units, account, { nowMs: clock.nowMs(), groupLimits })
+  }
+
+  #checkOrigin({ headers }: HttpHead, account: Account): Rejection | undefined {
+    return checkOrigin(headers['origin'], account, this.#options.origins)
   }
 
   /** Counts a WebSocket in all processes before it opens, so that they cannot exceed the key's limit together. */
@@ -365,7 +413,12 @@ export class Guard {
     const reservation = (): void => void (isRevoked = true)
     const end = (): void => void (account.sockets.delete(reservation) && sharedLimits.socketsChanged(account))
     account.sockets.add(reservation)
-    const rejection = await sharedLimits.confirm(account, { units: SOCKET_UNITS, isSocket: true })
+    const socketsElsewhere = this.#deps.groupLimits?.socketsElsewhere(account) ?? 0
+    const rejection = await sharedLimits.confirm(account, {
+      units: SOCKET_UNITS,
+      isSocket: true,
+      socketsElsewhere,
+    })
     if (rejection !== undefined || isRevoked) {
       end()
       return rejection ?? NO_KEY
@@ -394,9 +447,10 @@ export class Guard {
   ): void {
     this.#deps.audit?.request({ id, address, key: account?.name, ...outcome }, cost)
     if (cost.rejection === undefined) return
-    this.#deps.metrics.requestsDenied.add(1, { reason: cost.rejection.reason })
+    const { reason } = cost.rejection
+    this.#deps.metrics.requestsDenied.add(1, { reason })
     this.#deps.metrics.countRetry(errorText('null', cost.rejection.error))
-    if (account !== undefined) account.usage.rejections++
+    if (account !== undefined && reason !== 'key') account.usage.rejections[reason]++
   }
 }
 
@@ -406,6 +460,16 @@ type Rejected = RequestCost & { readonly rejection: Rejection }
 
 function unread(rejection: Rejection): Rejected {
   return { calls: [], units: 0, rejection }
+}
+
+function countSent(usage: Usage, socket: ServedWebSocket): Pick<ServedWebSocket, 'send' | 'sendStream'> {
+  return {
+    send(...messages) {
+      for (const message of messages) countResponse(usage, message)
+      socket.send(...messages)
+    },
+    sendStream: (message) => socket.sendStream(countStream(usage, message)),
+  }
 }
 
 function isCall(head: HttpHead, { path }: CallerIdentity): boolean {

@@ -1,5 +1,5 @@
 /**
- * The limits of API keys in a gateway of several processes (docs/gateways.md). The primary has the token bucket and
+ * The limits of API keys in a gateway of several processes (docs/concepts/one-head.md). The primary has the token bucket and
  * the WebSocket count that are enforced, and a worker asks it to confirm what its own copy of an account has admitted.
  *
  * A worker's bucket lacks what the others have spent since the primary's last reply, so it never holds less than the
@@ -25,6 +25,8 @@ export interface Spending extends AccountId {
 export interface Claim {
   readonly units: number
   readonly isSocket: boolean
+  /** The account's WebSockets at other gateways. */
+  readonly socketsElsewhere?: number
 }
 
 export interface ClaimReply {
@@ -140,7 +142,9 @@ export class LimitAuthority {
     const account = this.#accounts.find(claim)
     // The key was removed a moment ago.
     if (account === undefined) return { waitMs: 0, hasTooManySockets: false, unitsLeft: 0, allowance: 0 }
-    const hasTooManySockets = claim.isSocket && this.#socketsOf(claim) > (account.terms.sockets ?? Infinity)
+    const hasTooManySockets =
+      claim.isSocket &&
+      this.#socketsOf(claim) + (claim.socketsElsewhere ?? 0) > (account.terms.sockets ?? Infinity)
     const waitMs = account.waitMs(claim.units, this.#clock.nowMs())
     if (waitMs === 0 && !hasTooManySockets) this.#debit(account, claim.units)
     else if (claim.isSocket) this.report(worker, { ...claim, spent: 0, sockets: claim.sockets - 1 })
@@ -156,11 +160,9 @@ export class LimitAuthority {
     return this.#sockets.reduce((sum, counts) => sum + (counts.get(keyOf(account)) ?? 0), 0)
   }
 
-  /** Takes tokens without counting them as usage, which the workers report separately. */
   #debit(account: Account, units: number): void {
-    const nowMs = this.#clock.nowMs()
-    account.waitMs(0, nowMs) // refills the bucket
-    if (account.terms.rate !== undefined) account.setUnits(account.units - units, nowMs)
+    account.waitMs(0, this.#clock.nowMs()) // refills the bucket
+    account.pay(units)
   }
 }
 

@@ -13,7 +13,7 @@ import type { HeadContext } from '#chain/block/head-context.ts'
 import type { MethodScan } from '#gateway/forward/method-scan.ts'
 import type { RouteOptions, RouteResult, Router } from '#gateway/routing/router.ts'
 import type { Responses } from './responses.ts'
-import { SingleFlight } from './single-flight.ts'
+import { SingleFlight } from '#link/single-flight.ts'
 import {
   responseFor,
   type KeyedCall,

@@ -7,7 +7,7 @@ import type { ForwardResponse } from '#gateway/forward/master-request.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'
 import { searchesPool } from '#gateway/forward/transaction-lookup.ts'
 import type { Responses } from './responses.ts'
-import { SingleFlight } from './single-flight.ts'
+import { SingleFlight } from '#link/single-flight.ts'
 
 /** The same limit as for a replica's response. */
 const RESPONSE_CHARACTERS_MAX = 1024 * 1024

@@ -1,5 +1,5 @@
 /**
- * Polling filters: `eth_newFilter`, `eth_getFilterChanges` and related methods (docs/subscriptions.md).
+ * Polling filters: `eth_newFilter`, `eth_getFilterChanges` and related methods (docs/develop/subscriptions.md).
  *
  * A filter survives its gateway, because replicas store its record, including the cursor for the next poll.
  * The record is stored before a response is sent, and its cursor advances only after the response was written

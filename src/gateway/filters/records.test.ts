@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { createStatusTimestamps } from '#gateway/status/status-timestamps.ts'
+import { RoundTrip } from '#net/round-trip.ts'
 import { createFilterRecords } from './records.ts'
 
 test('a filter lookup ignores replicas that have been down for longer than the filter timeout', async () => {
@@ -12,7 +13,13 @@ test('a filter lookup ignores replicas that have been down for longer than the f
     kind: 'response',
     response: { items: [{ kind: 'responded', json: '{"result":null}' }] },
   })
-  const link = { group: 'r3', member: { streams: 1 }, lastStatus: () => undefined, request } as never
+  const link = {
+    group: 'r3',
+    member: { streams: 1 },
+    roundTrip: new RoundTrip(),
+    lastStatus: () => undefined,
+    request,
+  } as never
   const records = createFilterRecords({
     clock,
     times,
@@ -33,7 +40,13 @@ test('a filter lookup retries a replica whose response was late', async () => {
     await clock.sleep(2_000)
     return { kind: 'late' }
   }
-  const link = { group: 'r1', member: { streams: 1 }, lastStatus: () => undefined, request } as never
+  const link = {
+    group: 'r1',
+    member: { streams: 1 },
+    roundTrip: new RoundTrip(),
+    lastStatus: () => undefined,
+    request,
+  } as never
   const records = createFilterRecords({
     clock,
     times: createStatusTimestamps(clock),
@@ -53,6 +66,7 @@ test('a filter record is stored in each of two generations', async () => {
     address: `r${i}`,
     group: `r${i}`,
     member: { cluster: 'c', generation },
+    roundTrip: new RoundTrip(),
     lastStatus: () => undefined,
     request: async () => (requested.push(generation), { kind: 'response', response: { items } }),
   }))

@@ -9,14 +9,14 @@ import type { Link } from '#link/client.ts'
 import type { Caller } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'
 import { feedOf, type Links } from '#gateway/routing/links.ts'
-import { isStalled } from '#gateway/routing/wait-policy.ts'
+import { isResponsive, isStalled } from '#gateway/routing/wait-policy.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { StatusTimestamps } from '#gateway/status/status-timestamps.ts'
 import { responseText } from '#link/codec/response.ts'
 
 const COPIES = 2
-/** Timeout for a replica to acknowledge a filter record, after which another replica is tried. */
-const RECORD_TIMEOUT_MS = 500
+/** A replica has this long to acknowledge a filter record, plus the network's timeout. Then another one is tried. */
+const RECORD_TIMEOUT_MS = 300
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 /** Interval between retries while too few replicas are reachable. */
 const RETRY_INTERVAL_MS = 20
@@ -53,8 +53,7 @@ export function createFilterRecords({
   readonly links: Pick<Links, 'all' | 'members'>
   readonly clock: Clock
 }): FilterRecords {
-  const responsive = (): Link[] =>
-    links.all('replica').filter((link) => clock.nowMs() - (link.lastStatus()?.atMs ?? 0) <= SILENT_MS)
+  const responsive = (): Link[] => links.all('replica').filter((link) => isResponsive(link, clock))
   /** Returns the responsive replicas, or all replicas if none is responsive. */
   const alive = (): Link[] => (responsive().length > 0 ? responsive() : links.all('replica'))
   const hasStalled = (): boolean => links.all('replica').some((link) => isStalled(link, clock))
@@ -83,7 +82,7 @@ export function createFilterRecords({
     caller: Caller,
   ): Promise<FilterStatus | undefined> => {
     const outcome = await link.request(
-      { body: utf8(JSON.stringify(request)), deadlineMs: RECORD_TIMEOUT_MS },
+      { body: utf8(JSON.stringify(request)), deadlineMs: RECORD_TIMEOUT_MS + link.roundTrip.timeoutMs() },
       caller,
     )
     const text = outcome.kind === 'response' ? responseText(outcome.response) : undefined

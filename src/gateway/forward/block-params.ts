@@ -1,9 +1,10 @@
 /**
- * The block parameters of the methods that replicas serve, read from their signatures, and geth's response to each
+ * The checks of the block parameters of the methods that replicas serve, and geth's response to each
  * method for a block that it does not know. A gateway needs them only while it has no replica (stand-in.ts).
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { fromHex, type Hex } from '#lib/bytes.ts'
+import { callManyParams } from '#rpc/decode/bundles.ts'
 import { EMPTY_FEE_HISTORY, feeHistoryParams } from '#rpc/decode/fee-history.ts'
 import { checkAlternatives, type LogFilter, logFilter } from '#rpc/decode/filter.ts'
 import { type BlockSelector, blockSelector, LATEST, type Tag } from '#rpc/decode/params.ts'
@@ -14,31 +15,8 @@ import { CODE, failed } from '#rpc/errors.ts'
 import { partReadBy } from '#rpc/method-parts.ts'
 import { type Method, methodOf } from '#rpc/method-table.ts'
 import type { Pinning } from '#rpc/pass-through/pin.ts'
-import type { BlockParam } from '#rpc/pass-through/table.ts'
 import { type Signature, signatureOf } from '#rpc/signature.ts'
 import { type ForwardResponse, toForwardResponse } from './master-request.ts'
-
-const BY_TRANSACTION = /Transaction$|^trace_(transaction|get)$/
-
-/** Lists the parameters of a method that select a block. Those of debug_traceBlock are its `parentSelectors`. */
-export function blockParamsOf(method: string): readonly BlockParam[] {
-  if (method === 'debug_traceBadBlock') return [] // its block is on no chain
-  if (method === 'debug_traceBlock')
-    return [0, 1].map((index) => ({ index, by: 'block', defaultsToLatest: false }))
-  return signatureFor(method).params.flatMap(({ type, mayBeNull }, index): BlockParam[] => {
-    const end = (field: string, defaultsToLatest: boolean) => ({
-      index,
-      field,
-      by: 'block' as const,
-      defaultsToLatest,
-    })
-    if (type === 'filter') return [end('fromBlock', true), end('toBlock', true)]
-    if (type === 'traceFilter') return [end('fromBlock', false), end('toBlock', true)]
-    if (type !== 'block' && type !== 'number' && type !== 'hash') return []
-    const by = type === 'hash' && BY_TRANSACTION.test(method) ? 'transaction' : 'block'
-    return [{ index, by, defaultsToLatest: mayBeNull }]
-  })
-}
 
 /** Returns the selectors of the parent of a block in RLP. geth looks it up by number, and then by hash. */
 export function parentSelectors(rlp: string): readonly string[] {
@@ -82,6 +60,7 @@ function checkFilter(filter: LogFilter, head: HeadContext, logQueryLimit: number
 }
 
 function selectorOf(method: string, params: readonly unknown[]): BlockSelector | undefined {
+  if (method === 'eth_callMany') return callManyParams(params).where
   const index = signatureFor(method).params.findIndex(({ type }) => type === 'block' || type === 'number')
   return params[index] == null ? undefined : blockSelector(params[index], index)
 }

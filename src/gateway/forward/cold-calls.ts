@@ -5,7 +5,7 @@
  * cannot always be translated into the replica's, because it lacks the opcode, the address or the amounts. So
  * if the client's response may differ, the call goes back to a replica, which fetches the state and executes
  * it. Outputs and reverts, which are nearly all responses, are exact and need no second run, unless the call has
- * fees or overrides that clients apply differently.
+ * fees or overrides that clients apply differently. Any read goes back to a replica if the client has pruned its state.
  */
 import { sameBlock } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
@@ -19,12 +19,23 @@ import type { Router } from '#gateway/routing/router.ts'
 import type { Call } from './calls.ts'
 import type { CallLimits } from './endpoint.ts'
 import type { Forwarder } from './forward.ts'
-import type { ForwardResponse } from './master-request.ts'
+import type { ForwardRequest, ForwardResponse } from './master-request.ts'
 import { masterStatus } from './master-selector.ts'
 
 const FEE_FIELDS = ['gasprice', 'maxfeepergas', 'maxpriorityfeepergas']
 /** The addresses that EIP-1352 reserves. */
 const PRECOMPILE_RANGE = /^0x0{36}/
+
+/**
+ * Returns true if the execution client has pruned a state that is within a replica's history, but of which that
+ * replica lacks some keys. It can fetch them at its head. A trace has tried that already.
+ */
+export function needsReplicaHistory(
+  { method, reason }: ForwardRequest,
+  { errorKind }: ForwardResponse,
+): boolean {
+  return errorKind === 'prunedState' && reason === 'missing_state' && !method.includes('trace')
+}
 
 /** Returns true if a replica with the state may respond differently from the execution client. */
 export function mayDifferWhenWarm({ method, params }: Call, { kind, errorKind }: ForwardResponse): boolean {

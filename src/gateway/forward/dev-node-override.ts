@@ -32,7 +32,13 @@ const DIFFERENCES_MAX = 1_024
 const NEWEST = { method: 'eth_getBlockByNumber', params: ['latest', false] }
 
 /** Proofs are excluded: they are valid for the header's state root, which the dev node does not change. */
-const VALUES = ['eth_getBalance', 'eth_getTransactionCount', 'eth_getCode', 'eth_getStorageAt'] as const
+const VALUES = [
+  'eth_getBalance',
+  'eth_getTransactionCount',
+  'eth_getCode',
+  'eth_getAccountInfo',
+  'eth_getStorageAt',
+] as const
 const READS: ReadonlySet<string> = new Set([
   ...VALUES,
   'eth_getStorageValues',

@@ -1,12 +1,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { utf8 } from '#lib/bytes.ts'
+import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { REDACTED } from '#lib/url-format.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createGatewayMetrics } from '#gateway/metrics.ts'
-import { Endpoint } from './endpoint.ts'
+import type { Links } from '#gateway/routing/links.ts'
+import { Endpoint, type EndpointDeps } from './endpoint.ts'
+import { createUpstreams } from './upstreams.ts'
 
 const KEY = 'n0t-a-real-key'
 
@@ -36,4 +38,36 @@ test('Endpoint redacts the key of its URL from values and property names of an e
 
 test('Endpoint treats a result that is nested too deeply as a failure', async () => {
   assert.equal(await responseTo(`{"result":${'['.repeat(100_000)}${']'.repeat(100_000)}}`), undefined)
+})
+
+test('an upstream serves eth_getAccountInfo through three other methods, or not at all', async () => {
+  const results = new Map(
+    Object.entries({
+      eth_chainId: '0x1',
+      eth_getBalance: '0x7',
+      eth_getTransactionCount: '0x2',
+      eth_getCode: '0xfe',
+    }),
+  )
+  const deps: EndpointDeps = {
+    http: {
+      async request(_url, options) {
+        const result = results.get(JSON.parse(fromUtf8(options?.body as Uint8Array)).method)
+        const response = result ? { result } : { error: { code: -32000, message: 'header not found' } }
+        return { status: 200, headers: {}, body: utf8(JSON.stringify(response)) }
+      },
+    },
+    clock: createVirtualClock(),
+    log: silent,
+    metrics: createGatewayMetrics(createMeterRegistry()),
+  }
+  const endpoint = new Endpoint('https://archive.example', { kind: 'upstream', index: 0 }, deps)
+  const links = { identity: () => ({ chainId: 1 }) } as Pick<Links, 'identity'>
+  const query = createUpstreams([endpoint], { ...deps, links })
+  const read = () =>
+    query({ method: 'eth_getAccountInfo' }, { untilMs: 1_000, caller: new AbortController() })
+  const json = '{"balance":"0x7","nonce":"0x2","code":"0xfe"}'
+  assert.deepEqual(await read(), { kind: 'result', json, isUpstream: true })
+  results.delete('eth_getCode')
+  assert.equal(await read(), undefined)
 })

@@ -36,6 +36,8 @@ export function prefersFallback(
       (isRefused || (request.held === true && isMissingData(errorKind))) &&
       fallback.masters.some(suppliesState)
     )
+  // Callers who have seen this method work must not be told that it does not exist.
+  if (request.method === 'eth_callMany') return isRefused
   return isRefused && (request.hasFallback === true || !CLIENT_ONLY.includes(request.reason))
 }
 

@@ -2,9 +2,10 @@
  * Forwards the reads that no replica can serve to masters: pending transactions, pending state, and history
  * older than the state history window.
  *
- * The first master is tried, then the next one as soon as the first fails or stalls, and the first response wins.
- * A light call is also hedged after 250 ms. Any other is not, because a slow call would occupy every execution
- * client. A lookup in all transaction pools goes to all masters at once. Upstreams are tried only for chain reads
+ * The nearest master is tried, then the next one as soon as the first fails or stalls, and the first response wins.
+ * A light call is also hedged once it is slow. Any other is not, because a slow call would occupy every execution
+ * client. Nor is a read of history, whose masters have their own order (history-masters.ts). A lookup in all
+ * transaction pools goes to all masters, but to one first if the transaction may be old. Upstreams are tried only for chain reads
  * that no master could serve. If nobody responds, the read waits for a master to recover (master-selector.ts).
  */
 import { anySignal } from '#lib/abort.ts'
@@ -14,7 +15,6 @@ import type { Caller } from '#link/requests.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { CODE } from '#rpc/errors.ts'
 import { METHODS, methodOf } from '#rpc/method-table.ts'
-import { FORWARD_HEDGE_MS } from '#gateway/limits.ts'
 import {
   requestMaster,
   encodeCall,
@@ -25,7 +25,8 @@ import {
   type ForwardRequest,
 } from './master-request.ts'
 import type { CallLimits } from './endpoint.ts'
-import { type MasterSelector, masterStatus } from './master-selector.ts'
+import { finalizedFor, type History, hasPrunedAsMuch, historyOf, orderForHistory } from './history-masters.ts'
+import { type MasterSelector, masterStatus, slowAfterMs } from './master-selector.ts'
 import { isAbsent, needsMasterToConfirmAbsence } from './transaction-lookup.ts'
 import type { QueryUpstreams } from './upstreams.ts'
 
@@ -44,7 +45,7 @@ export interface Forwarder {
   ): Promise<ForwardResponse | undefined>
   /**
    * Queries all execution clients that are at the head. After the first conclusive response, the others have
-   * `FORWARD_HEDGE_MS` to respond.
+   * `slowAfterMs` to respond.
    */
   requestAll(call: ForwardRequest, limits: CallLimits): Promise<readonly ForwardResponse[]>
 }
@@ -61,7 +62,7 @@ export function createForwarder(deps: {
   /** Sends a call to the chosen masters, and then to the upstreams. */
   const attempt = async (
     call: ForwardRequest,
-    { chosen, send }: Round,
+    { chosen, send, history }: Round,
     { untilMs, caller }: CallLimits,
   ): Promise<ForwardResponse | undefined> => {
     const { method, params } = call
@@ -69,16 +70,25 @@ export function createForwarder(deps: {
     let undecided: ForwardResponse | undefined
     const strategy = call.isForAllPools ? searchAll : hedged
     const isLight = Object.hasOwn(METHODS, method) && methodOf(method)?.costClass === 'light'
-    const mayHedge = (slow: Link): boolean => isLight || masters.stalled().includes(slow)
-    let responses = 0
-    const reply = await strategy(chosen, { caller, clock, mayHedge }, async (link, each) => {
+    const mayHedge = (slow: Link): boolean =>
+      (isLight && history === undefined) || masters.stalled().includes(slow)
+    /** The masters whose results may be incomplete. */
+    const pruned: Link[] = []
+    const hasNoMore = (link: Link): boolean =>
+      pruned.some((one) => one === link || (history !== undefined && hasPrunedAsMuch(link, one, history)))
+    const asked = new Set<Link>()
+    const options = { caller, clock, mayHedge, mayBeOld: history !== undefined && !call.isTracked }
+    const reply = await strategy(chosen, options, async (link, each) => {
+      if (hasNoMore(link)) return undefined
       caller.explain?.(`forwarded ${method} to the execution client of ${link.member.name}`)
       const response = await send(link, each)
+      if (response?.isShared) caller.explain?.("from the master's history cache")
       const { number = Infinity } = masterStatus(link.lastStatus()?.status)?.client ?? {}
       if (response === ON_OTHER_CHAIN) undecided = response
       if (response === undefined || response === ON_OTHER_CHAIN) return undefined
       if (isAbsent(response) && number + 1 < (call.chainFrom ?? 0)) return undefined
-      responses++
+      asked.add(link)
+      if (response.isIncomplete) pruned.push(link)
       // The block exists, so null only means that this client lacks it. reth and Besu respond in this way.
       return call.held === true && response.json === 'null' ? UNKNOWN_BLOCK : response
     })
@@ -91,13 +101,18 @@ export function createForwarder(deps: {
       return undecided ?? (isLastResort && !call.hasFallback ? UPSTREAM_DOWN : undefined)
     }
     if (outside !== undefined) return outside
+    // Pruned logs look like none, so that result must wait for every client that may have more.
+    if (reply?.isIncomplete) {
+      const covered = masters.alive().filter((link) => asked.has(link) || hasNoMore(link))
+      return covered.length < masters.count() ? undecided : reply
+    }
     // The execution client of a master that did not respond may have the transaction or the block.
     const needed = needsMasterToConfirmAbsence(method)
       ? masters.count()
       : isMissingData(reply?.errorKind)
         ? chosen.length
         : 0
-    return responses < needed ? undecided : (reply ?? undecided)
+    return asked.size < needed ? undecided : (reply ?? undecided)
   }
 
   /**
@@ -106,14 +121,22 @@ export function createForwarder(deps: {
    */
   const withMasters = async <T>(
     { method, params, hasFallback, ...forMaster }: ForwardRequest,
-    { choose, untilMs, caller }: CallLimits & { readonly choose: () => readonly Link[] },
+    {
+      choose,
+      history,
+      untilMs,
+      caller,
+    }: CallLimits & Pick<Round, 'history'> & { readonly choose: () => readonly Link[] },
     round: (masters: Round) => Promise<T | undefined>,
   ): Promise<T | undefined> => {
-    const body = encodeCall(method, params, forMaster)
     const tried = new Set<Link>()
     let hasResponse = false
     const send: Round['send'] = async (link, each) => {
       tried.add(link)
+      const body = encodeCall(method, params, {
+        ...forMaster,
+        finalized: history && finalizedFor(link, history),
+      })
       const onDeferred = (): void => void tried.delete(link)
       const response = await requestMaster(link, body, { untilMs, caller: each, clock, onDeferred })
       hasResponse ||= response !== undefined
@@ -122,7 +145,7 @@ export function createForwarder(deps: {
     const untried = (): Link[] => choose().filter((link) => !tried.has(link))
     let chosen = await masters.wait(choose, untilMs, caller.signal)
     do {
-      const result = await round({ chosen, send })
+      const result = await round({ chosen, send, history })
       if (result !== undefined || hasResponse || hasFallback) return result
       chosen = await masters.waitForRecovery(untried, { untilMs, caller })
     } while (chosen.length > 0)
@@ -131,8 +154,11 @@ export function createForwarder(deps: {
 
   return {
     request(call, limits) {
-      const choose = readsPending(call.method, call.params) ? masters.atHead : masters.ordered
-      return withMasters(call, { ...limits, choose }, (round) => attempt(call, round, limits))
+      const isPending = readsPending(call.method, call.params)
+      const history = isPending ? undefined : historyOf(call)
+      const usual = isPending ? masters.atHead : masters.ordered
+      const choose = history === undefined ? usual : () => orderForHistory(usual(), history)
+      return withMasters(call, { ...limits, choose, history }, (round) => attempt(call, round, limits))
     },
     async requestAll(call, { untilMs, caller }) {
       const limits = { untilMs, caller, choose: masters.atHead }
@@ -150,24 +176,36 @@ export function createForwarder(deps: {
 interface Round {
   readonly chosen: readonly Link[]
   readonly send: Parameters<typeof hedged>[2]
+  readonly history?: History | undefined
 }
 
 /**
  * Returns false if the execution client lacks the method or the block, so that its response decides nothing.
  */
-function isConclusive({ errorKind }: ForwardResponse): boolean {
-  return !isMissingData(errorKind) && errorKind !== 'unsupported'
+function isConclusive({ errorKind, isIncomplete }: ForwardResponse): boolean {
+  return !isIncomplete && !isMissingData(errorKind) && errorKind !== 'unsupported'
 }
 
 /**
- * Queries all masters and returns the first response that has the transaction, else the first conclusive one,
- * else any.
+ * Queries all masters. Returns the first response that has the transaction, else the first conclusive one, else any.
+ *
+ * @param deps.mayBeOld queries the others only if the first master is slow or lacks the transaction
  */
 async function searchAll(
-  ...[links, deps, send]: Parameters<typeof hedged>
+  links: readonly Link[],
+  deps: GatherOptions & { readonly mayBeOld: boolean },
+  send: Round['send'],
 ): Promise<ForwardResponse | undefined> {
   const isFound = (reply: ForwardResponse): boolean => reply.kind === 'result' && !isAbsent(reply)
-  const responses = await gather(links, { ...deps, isEnough: isFound }, send)
+  const needsOthers = Promise.withResolvers<boolean>()
+  const timer = deps.clock.after(slowAfterMs(links.slice(0, 1)), () => needsOthers.resolve(true))
+  const responses = await gather(links, { ...deps, isEnough: isFound }, async (link, each) => {
+    if (deps.mayBeOld && link !== links[0]) return (await needsOthers.promise) ? send(link, each) : undefined
+    const reply = await send(link, each)
+    needsOthers.resolve(!each.signal.aborted && (reply === undefined || !isFound(reply)))
+    return reply
+  })
+  timer.cancel()
   return responses.find(isFound) ?? responses.find(isConclusive) ?? responses[0]
 }
 
@@ -190,7 +228,7 @@ async function gather(
     const reply = await send(link, each)
     if (reply === undefined) return []
     if (isEnough?.(reply)) over.abort()
-    else if (isConclusive(reply)) timer ??= clock.after(FORWARD_HEDGE_MS, () => over.abort())
+    else if (isConclusive(reply)) timer ??= clock.after(slowAfterMs(links), () => over.abort())
     return reply
   })
   const responses = await Promise.all(pending)
@@ -241,14 +279,16 @@ async function hedged(
     running++
     const hedge = (): void => {
       if (mayHedge(link)) next()
-      else timer = clock.after(FORWARD_HEDGE_MS, hedge)
+      else timer = clock.after(slowAfterMs([link]), hedge)
     }
-    if (rest.length > 0) timer = clock.after(FORWARD_HEDGE_MS, hedge)
+    if (rest.length > 0) timer = clock.after(slowAfterMs([link]), hedge)
     send(link, each).then((reply) => {
       running--
-      if (reply !== undefined && !isConclusive(reply)) inconclusive = reply
-      if (reply === undefined || reply === inconclusive) next()
-      else found.resolve(reply)
+      if (reply !== undefined && isConclusive(reply)) return found.resolve(reply)
+      // An error that says that the data is pruned is better than a result that hides it.
+      if (reply !== undefined && !(reply.isIncomplete && isMissingData(inconclusive?.errorKind)))
+        inconclusive = reply
+      next()
     }, found.reject)
   }
   let timer: Timer | undefined

@@ -3,7 +3,7 @@
  *
  * A response that is not pinned to a served block, such as a rejection by the pool or a read of `pending`, comes
  * with the client's head. It is held until that block is on the served chain, because the caller's next request
- * would otherwise deny what it revealed (P3 in docs/promises.md). The gateways of a group serve a head only after
+ * would otherwise deny what it revealed (P3 in docs/internals/promises.md). The gateways of a group serve a head only after
  * all have given up the previous one, so this holds at each of them. If another block is served at that height, the
  * call is sent again.
  *

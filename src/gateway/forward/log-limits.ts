@@ -31,7 +31,8 @@ export function withinLogLimits(
   })
 }
 
-function rangeOf(params: unknown): BlockRange | undefined {
+/** Returns the range of a log query whose tags have been pinned. */
+export function rangeOf(params: unknown): BlockRange | undefined {
   const { fromBlock, toBlock } = (Array.isArray(params) && params[0]) || {}
   const [from, to] = [
     fromBlock === 'earliest' ? 0 : Number(fromBlock),

@@ -3,6 +3,7 @@
  * response.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Link } from '#link/client.ts'
@@ -11,7 +12,13 @@ import { CODE, type RpcError } from '#rpc/errors.ts'
 import { classifyError } from '#rpc/dialect/client-errors.ts'
 import type { ErrorKind } from '#rpc/dialect/error-table.ts'
 import { type LinkResponse, responseText } from '#link/codec/response.ts'
-import { CLIENT_STATES, clientUnavailable, OTHER_CHAIN, RESULT_PREFIX } from '#link/codec/master-status.ts'
+import {
+  CLIENT_STATES,
+  clientUnavailable,
+  OTHER_CHAIN,
+  readMasterResponse,
+} from '#link/codec/master-status.ts'
+import type { SentTransaction } from '#link/codec/sent-transactions.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 
 export interface ForwardRequest {
@@ -21,6 +28,10 @@ export interface ForwardRequest {
    * A block that must be on the execution client's chain, because no block hash in the call ensures that.
    */
   readonly at?: { readonly number: string; readonly hash: string }
+  /** The head that the call is bound to. A master may use its history cache for the finalized blocks of that head. */
+  readonly head?: HeadContext & { readonly feed?: string }
+  /** The number of the served block that the call names by a hash, if the replica has it. */
+  readonly blockNumber?: unknown
   /** Set if the replica has the block that the call refers to. */
   readonly held?: unknown
   /** Set if a replica that is currently unreachable has the result. */
@@ -29,6 +40,8 @@ export interface ForwardRequest {
   readonly isReplicaStalled?: unknown
   /** Set if the call looks up a transaction and should search the pool of every execution client. */
   readonly isForAllPools?: boolean
+  /** Set if that transaction was sent through this gateway, and is therefore not old. */
+  readonly isTracked?: boolean
   /**
    * The replica's first block. An execution client that has not reached it cannot rule out a result in older
    * blocks.
@@ -63,6 +76,10 @@ export interface ForwardResponse {
   readonly isUpstream?: true
   /** The response is that of an identical call, so this call was not sent. */
   readonly isShared?: true
+  /** The response is about finalized blocks, and says nothing about the execution client's head. */
+  readonly isHistory?: true
+  /** The execution client may have pruned what the result lacks. */
+  readonly isIncomplete?: true
   /** The gateway generated the response itself. */
   readonly isOwn?: true
   /** The server's head after it had responded. See `ForwardRequest.reportHeadFrom`. */
@@ -121,10 +138,24 @@ export const UPSTREAM_DOWN = gatewayError(retryError('no_upstream'))
 export function encodeCall(
   method: string,
   params: unknown,
-  forMaster: Pick<ForwardRequest, 'at' | 'reportHeadFrom'> = {},
+  forMaster: Pick<ForwardRequest, 'at' | 'reportHeadFrom' | 'blockNumber'> & {
+    readonly finalized?: number | undefined
+    readonly transaction?: SentTransaction | undefined
+  } = {},
 ): Uint8Array {
-  const { at, reportHeadFrom } = forMaster
-  return utf8(wellFormed(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params, at, reportHeadFrom })))
+  const { at, reportHeadFrom, finalized, blockNumber, transaction } = forMaster
+  const call = {
+    jsonrpc: '2.0',
+    id: 1,
+    method,
+    params,
+    at,
+    reportHeadFrom,
+    finalized,
+    blockNumber,
+    transaction,
+  }
+  return utf8(wellFormed(JSON.stringify(call)))
 }
 
 /**
@@ -146,8 +177,13 @@ function readResponse(response: LinkResponse): ForwardResponse | undefined {
   if (item?.kind === 'retry' && item.json.includes(OTHER_CHAIN)) return ON_OTHER_CHAIN
   const text = responseText(response)
   if (text === undefined) return undefined
-  if (text.startsWith(RESULT_PREFIX)) return { kind: 'result', json: text.slice(RESULT_PREFIX.length, -1) }
-  return toForwardResponse(JSON.parse(text))
+  const { kind, json = '', history } = readMasterResponse(text) ?? {}
+  return {
+    ...(kind === 'result' ? { kind, json } : toForwardResponse(JSON.parse(text))),
+    ...(history !== undefined && { isHistory: true }),
+    ...(history === 'cached' && { isShared: true }),
+    ...(history === 'incomplete' && { isIncomplete: true }),
+  }
 }
 
 export const TOO_LARGE = toForwardResponse({ error: { code: CODE.tooLarge, message: 'response too large' } })

@@ -8,18 +8,22 @@ import { Semaphore } from '#lib/semaphore.ts'
 import type { Link, Status } from '#link/client.ts'
 import type { Clock } from '#io/clock.ts'
 import type { MasterStatus } from '#link/codec/master-status.ts'
-import { CLIENT_QUEUE_WAIT_MS, FORWARD_HEDGE_MS, gatewayLimits } from '#gateway/limits.ts'
+import { CLIENT_QUEUE_WAIT_MS, gatewayLimits } from '#gateway/limits.ts'
 import type { Links } from '#gateway/routing/links.ts'
+import { isResponsive } from '#gateway/routing/wait-policy.ts'
+import { nearestFirst } from '#net/distance.ts'
 import type { SharedChoice } from '#gateway/shared-choice.ts'
 import type { CallLimits } from './endpoint.ts'
 
-const SILENT_MS = gatewayLimits.statusTimeoutMs.value
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 const OUTAGE_WAIT_MS = gatewayLimits.outageWaitMaxMs.value
 /** Polling interval while waiting for an eligible master. */
 const POLL_INTERVAL_MS = 20
 /** Polling interval while waiting for a stalled master, which sends its status this often. */
 const STALL_POLL_MS = 100
+/** The usual bound on an execution client's time for a light call. */
+const LIGHT_CALL_MS = 50
+const SLOW_AFTER_MS_MAX = 1_000
 
 export interface MasterSelector {
   /** Returns the number of masters in the directory, connected or not. */
@@ -32,10 +36,10 @@ export interface MasterSelector {
    * block.
    */
   atHead(): readonly Link[]
-  /** Returns all masters whose execution client is available, those at the head first. */
+  /** Returns all masters whose execution client is available: those at the head first, and then the nearest. */
   ordered(): readonly Link[]
   /**
-   * Waits at most half a second until `choose` returns a master. The selection is empty after startup, and
+   * Waits about half a second at most until `choose` returns a master. The selection is empty after startup, and
    * right after a new head.
    */
   wait(choose: () => readonly Link[], untilMs: number, signal?: AbortSignal): Promise<readonly Link[]>
@@ -60,11 +64,7 @@ export function createMasterSelector(deps: {
   readonly pendingMaster?: SharedChoice<string> | undefined
 }): MasterSelector {
   const { links, served, clock } = deps
-  const alive = (): Link[] =>
-    links.all('master').filter((link) => {
-      const last = link.lastStatus()
-      return last !== undefined && clock.nowMs() - last.atMs <= SILENT_MS
-    })
+  const alive = (): Link[] => links.all('master').filter((link) => isResponsive(link, clock))
   const eligible = (): Link[] =>
     alive().filter((link) => {
       const status = statusOf(link)
@@ -94,7 +94,10 @@ export function createMasterSelector(deps: {
     const available = eligible()
     const found = available.filter(isAtHead)
     if (found.some(isFirst)) lagsSinceMs = undefined
-    else if (available.some(isFirst) && clock.nowMs() - (lagsSinceMs ??= clock.nowMs()) < FORWARD_HEDGE_MS)
+    else if (
+      available.some(isFirst) &&
+      clock.nowMs() - (lagsSinceMs ??= clock.nowMs()) < slowAfterMs(available)
+    )
       return []
     else if (found[0] !== undefined) {
       first.propose(found[0].address)
@@ -106,10 +109,15 @@ export function createMasterSelector(deps: {
     count: () => links.members('master').length,
     alive,
     atHead,
-    ordered: () => eligible().toSorted((a, b) => Number(isAtHead(b)) - Number(isAtHead(a))),
+    ordered: () =>
+      nearestFirst(eligible(), ({ roundTrip }) => roundTrip).toSorted(
+        (a, b) => Number(isAtHead(b)) - Number(isAtHead(a)),
+      ),
     async wait(choose, untilMs, signal) {
       // Count the polls, so that a pause of this process does not use up the wait.
-      for (let polls = WAIT_MS / POLL_INTERVAL_MS; ; polls--) {
+      // It must outlast the time for which `atHead` holds out for a lagging first master.
+      const waitMs = Math.max(WAIT_MS, slowAfterMs(alive()) + STALL_POLL_MS)
+      for (let polls = waitMs / POLL_INTERVAL_MS; ; polls--) {
         const chosen = choose()
         const isOver = polls <= 0 || clock.nowMs() >= untilMs || signal?.aborted === true
         if (chosen.length > 0 || isOver || links.members('master').length === 0) return chosen
@@ -138,6 +146,15 @@ export function createMasterSelector(deps: {
       }
     },
   }
+}
+
+/**
+ * Returns the time after which a light call to these masters counts as slow, so that the caller no longer waits
+ * for them alone. It allows for one retransmission, and is 250 ms on a LAN.
+ */
+export function slowAfterMs(masters: readonly Link[]): number {
+  const timeoutMs = Math.max(0, ...masters.map(({ roundTrip }) => roundTrip.timeoutMs()))
+  return Math.min(LIGHT_CALL_MS + timeoutMs, SLOW_AFTER_MS_MAX)
 }
 
 function createOwnChoice(): SharedChoice<string> {

@@ -36,7 +36,7 @@ export const routeOptions = {
     default: '',
     value: 'method,...',
     group: 'Routing',
-    help: 'Reject these methods, whoever serves them, and these tracers of the execution client, such as debug_* or erc7562Tracer. A bare * stands for all that only the client has',
+    help: 'Reject these methods, whoever serves them, and these tracers of the execution client, such as debug_* or jsTracers. A bare * stands for all that only the client has',
   },
   preconfirmations: {
     flag: 'preconfirmations',

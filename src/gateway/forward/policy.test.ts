@@ -54,11 +54,11 @@ test('parameters by name, and tracers in an object, get past no check', () => {
     assert.notEqual(forwardingError({ method, params: { opts: { tracer: SCRIPT } } }, []), undefined, method)
   assert.equal(forwardingError({ method: 'debug_getBadBlocks', params: { file: 'a' } }, [])?.code, -32602)
   for (const options of [
-    { tracer: { erc7562Tracer: null } },
-    { tracer: { muxTracer: null }, tracerConfig: { erc7562Tracer: {} } },
+    { tracer: { stateGasTracer: null } },
+    { tracer: { muxTracer: null }, tracerConfig: { stateGasTracer: {} } },
   ])
     assert.match(
-      errorOf('debug_traceCallMany', [[], null, options], { denyMethods: ['erc7562Tracer'] })?.message ?? '',
+      errorOf('debug_traceCallMany', [[], null, options], { denyMethods: ['stateGasTracer'] })?.message ?? '',
       /denied/,
     )
 })
@@ -78,8 +78,8 @@ test('an unlisted method needs its exact name, which does not help a forbidden o
 })
 
 test('native tracers are on, and JavaScript needs its name in a list', () => {
-  assert.equal(tracing('erc7562Tracer'), undefined)
-  assert.match(tracing('erc7562Tracer', { denyMethods: ['erc7562Tracer'] }) ?? '', /denied/)
+  assert.equal(tracing('stateGasTracer'), undefined)
+  assert.match(tracing('stateGasTracer', { denyMethods: ['stateGasTracer'] }) ?? '', /denied/)
   for (const tracer of [SCRIPT, 'opcountTracer']) {
     assert.match(tracing(tracer, { forwardMethods: ['*'] }) ?? '', /--forward-methods jsTracers/)
     assert.equal(tracing(tracer, {}, { forwardMethods: ['jsTracers'] }), undefined)

@@ -166,7 +166,7 @@ function problemOf(entry: string, flag: string, forwarded: readonly string[]): s
   if (entry.startsWith(SUBSCRIPTION) && !entry.includes('*'))
     return isOwnSubscription(entry.slice(SUBSCRIPTION.length)) ? 'Drover serves it by itself' : undefined
   if (isDenial && /^(eth|debug)_(un)?subscribe$/.test(entry))
-    return 'subscriptions can be denied only with `deny` of an API key (docs/edge.md)'
+    return 'subscriptions can be denied only with `deny` of an API key (docs/production/public-gateway.md)'
   const reason = TRACER_NAME.test(entry) ? undefined : forbiddenBecause(entry)
   const isSigning = reason?.startsWith('signs')
   if ((methodOf(entry) !== undefined && !isSigning) || (REPLICA_TRACERS as readonly string[]).includes(entry))
@@ -174,9 +174,11 @@ function problemOf(entry: string, flag: string, forwarded: readonly string[]): s
   if (entry.includes('*'))
     return isDenial
       ? 'it matches no method or tracer. A wildcard is allowed only at the end'
-      : 'it matches nothing in docs/forwarded-methods.md. Other methods are forwarded only by their exact name'
+      : 'it matches nothing in docs/reference/forwarded-methods.md. Other methods are forwarded only by their exact name'
   // Denying what is forbidden anyway does no harm. Any other unknown name is probably a typo.
   if (isDenial)
-    return reason === undefined ? 'it is not in docs/rpc.md or docs/forwarded-methods.md' : undefined
+    return reason === undefined
+      ? 'it is not in docs/reference/methods.md or docs/reference/forwarded-methods.md'
+      : undefined
   return reason && `it ${reason}, so it is never forwarded`
 }

@@ -5,7 +5,7 @@ import { type Method, METHODS } from '#rpc/method-table.ts'
 import { signatureOf } from '#rpc/signature.ts'
 import { BUSY_REQUESTS_MIN } from '#gateway/routing/wait-policy.ts'
 import { openHarness, requestOf, rpc, type StubHandler } from '#gateway/testing/harness.ts'
-import { block } from '#gateway/testing/stub-replica.ts'
+import { block, headAt } from '#gateway/testing/stub-replica.ts'
 
 const ADDRESS = `0x${'11'.repeat(20)}`
 const BALANCE = rpc('eth_getBalance', [ADDRESS, 'latest'])
@@ -19,6 +19,7 @@ const VALID: Readonly<Record<string, unknown>> = {
   slot: '0x1',
   slots: { [ADDRESS]: [block(1).hash] },
 }
+const LEFT_BLOCK = { error: { code: -32000, message: 'header for hash not found' } }
 const replica = { respond: () => ({ result: 'replica' }) }
 const node: StubHandler = () => ({ result: 'node' })
 
@@ -34,6 +35,7 @@ test('the node serves reads at the served block while all replicas are stalled, 
   const received: unknown[] = []
   const master: StubHandler = (_, params) => (received.push(params), { result: 'node' })
   await using stage = await openHarness({ replicas: [replica, replica], masters: [master] })
+  await stage.clock.advance(100) // the first status precedes the first round trip, and has the longest timeout
   for (const address of ['r0:1', 'r1:1']) stage.transport.stall(address)
   const { json, headers, ms } = await stage.post(BALANCE)
   assert.deepEqual(
@@ -43,10 +45,45 @@ test('the node serves reads at the served block while all replicas are stalled, 
   assert.deepEqual(received, [[ADDRESS, { blockHash: block(105).hash }]])
   assert.ok(ms < 1_500)
   assert.ok((await stage.post(BALANCE)).ms < 20, 'later reads do not wait')
-  assert.equal((await stage.gateway.handle(requestOf('', { method: 'GET', target: '/ready' }))).status, 200)
+  const readyAt = async (number: number): Promise<number> => {
+    for (const one of stage.masters) one.client = { ...one.client, number }
+    await stage.clock.advance(150)
+    return (await stage.gateway.handle(requestOf('', { method: 'GET', target: '/ready' }))).status
+  }
+  assert.equal(await readyAt(110), 200)
+  assert.equal(await readyAt(225), 503, 'before the node prunes the state of the served block')
   stage.transport.heal('r1:1')
   await stage.clock.advance(150)
   assert.equal((await stage.post(BALANCE)).json.result, 'replica')
+})
+
+test('a read that the node cannot serve because of a reorg is repeated at the next head of the group', async () => {
+  const next = { ...headAt(6), head: block(105, 1) }
+  const master: StubHandler = (_, params) =>
+    JSON.stringify(params).includes(next.head.hash) ? { result: 'node' } : LEFT_BLOCK
+  const config = { replicas: [replica], masters: [master], isInGroup: true, timeoutMs: 30_000 }
+  await using stage = await openHarness(config)
+  stage.cutFromReplicas()
+  await stage.clock.advance(10_000)
+  const read = stage.begin(BALANCE)
+  await stage.clock.advance(2_000)
+  stage.replicas[0]?.apply(next)
+  await stage.clock.advance(2_000)
+  assert.equal((await read).json.result, 'node')
+})
+
+test('a gateway without replicas is not ready once the node has left its head', async () => {
+  await using stage = await withoutReplicas(() => LEFT_BLOCK)
+  for (const one of stage.masters) one.client = { ...one.client, number: 106 }
+  const ready = async () =>
+    (await stage.gateway.handle(requestOf('', { method: 'GET', target: '/ready' }))).status
+  const read = stage.begin(BALANCE)
+  await stage.clock.advance(1_000)
+  assert.equal(await ready(), 200)
+  await stage.clock.advance(3_000)
+  assert.equal(await ready(), 503)
+  await stage.clock.advance(1_100)
+  assert.ok((await read).json.error)
 })
 
 test('the node does not stand in for replicas that are slow, overloaded or briefly paused', async () => {
@@ -111,6 +148,10 @@ test('no method reads or reveals a block after the served head through a stand-i
     block: ['latest', 'safe', '0x6a', '106', hash, { blockHash: hash }, { blockNumber: 'latest' }, null],
     hash: [hash],
     filter: [{}, range('latest'), range('0x6a'), { ToBlock: 'latest' }, { blockHash: hash }],
+    stateContext: [
+      null,
+      ...['latest', 'safe', '0x6a', hash, { blockHash: hash }].map((blockNumber) => ({ blockNumber })),
+    ],
     traceFilter: [{}, range('latest'), range('0x6a')],
   }
   const calls = Object.entries<Method>(METHODS).flatMap(([name, method]) => {
@@ -121,7 +162,13 @@ test('no method reads or reveals a block after the served head through a stand-i
       return []
     const values = selectors[params[index]?.type ?? ''] ?? []
     const valid: unknown[] = params.map(({ name, type, isList, mayBeNull }) =>
-      isList ? [] : mayBeNull ? null : (VALID[name] ?? VALID[type] ?? {}),
+      name === 'bundles'
+        ? [{ transactions: [] }]
+        : isList
+          ? []
+          : mayBeNull
+            ? null
+            : (VALID[name] ?? VALID[type] ?? {}),
     )
     return values.map((value) => rpc(name, valid.with(index, value)))
   })
@@ -245,7 +292,7 @@ test("the endpoint's limits and fees hold while the node stands in", async () =>
     [rpc('eth_call', [{}]), { gas: '0x10000' }],
     [rpc('eth_call', [{ gas: '0x1' }, 'pending']), { gas: '0x1' }],
     [rpc('eth_estimateGas', [{}]), { gas: '0x10000' }],
-    [rpc('debug_traceCall', [{}, 'latest', { tracer: 'erc7562Tracer' }]), { gas: '0x10000' }],
+    [rpc('debug_traceCall', [{}, 'latest', { tracer: 'stateGasTracer' }]), { gas: '0x10000' }],
     [rpc('eth_fillTransaction', [{ nonce: '0x0' }]), { nonce: '0x0', maxPriorityFeePerGas: '0x10' }],
     [rpc('eth_feeHistory', [9, 'latest', []]), '0x8'],
   ] as const) {

@@ -1,12 +1,13 @@
 /**
- * Lets the execution clients stand in for replicas that are absent or stalled (docs/routing.md).
+ * Lets the execution clients stand in for replicas that are absent or stalled (docs/concepts/life-of-a-request.md).
  *
  * The stand-in responds to a body as a replica at the served head would: with a response for each call that a client
  * can serve, a `forward` item for each call that a replica would forward too, and a `retry` item for the rest.
  * Clients are usually ahead of the served head, so once a call is known to be valid, its tags are pinned and its hashes
- * are resolved to numbers. A later block is reported as unknown (P3 in docs/promises.md).
+ * are resolved to numbers. A later block is reported as unknown (P3 in docs/internals/promises.md).
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
+import type { Clock } from '#io/clock.ts'
 import type { Link, Status } from '#link/client.ts'
 import type { Resource } from '#link/codec/master-status.ts'
 import { checkParams } from '#rpc/check-params.ts'
@@ -15,6 +16,7 @@ import { toClientParams } from '#rpc/dialect/client-params.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { type Call, readBody } from '#rpc/envelope.ts'
 import { errorText, resultText, RpcFailure } from '#rpc/errors.ts'
+import { blockParamsOf } from '#rpc/history-reads.ts'
 import { MODULES, methodOf } from '#rpc/method-table.ts'
 import { oldestSelected, pinParams } from '#rpc/pass-through/pin.ts'
 import { type BlockParam, PASS_THROUGH } from '#rpc/pass-through/table.ts'
@@ -24,7 +26,7 @@ import { retryError } from '#rpc/retry-reasons.ts'
 import { FORWARD_CONCURRENCY, gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
 import { feedOf } from '#gateway/routing/links.ts'
-import { blockParamsOf, checkTags, parentSelectors, unknownBlockResponse } from './block-params.ts'
+import { checkTags, parentSelectors, unknownBlockResponse } from './block-params.ts'
 import type { CallLimits } from './endpoint.ts'
 import type { Forwarder } from './forward.ts'
 import { withinLogLimits } from './log-limits.ts'
@@ -37,7 +39,7 @@ import {
 } from './master-request.ts'
 import { type MasterSelector, masterStatus } from './master-selector.ts'
 import { FEE_METHODS, feeResponse, withinSettings } from './stand-in-settings.ts'
-import { atServedHead, searchesPool } from './transaction-lookup.ts'
+import { atServedHead, type SearchedRange, searchesPool } from './transaction-lookup.ts'
 
 const BYTES_MAX = gatewayLimits.forwardedBytesMax.value
 const NO_REPLICA = retryError('no_replica')
@@ -62,13 +64,18 @@ export interface StandIn {
   /** Returns false without an available execution client, and if replicas serve only verified blocks. */
   isAvailable(): boolean
   serve(body: Uint8Array, head: HeadContext, limits: CallLimits): Promise<StandInResponse>
+  /** Returns how long ago the clients were first found to have left this head, or undefined if they have not. */
+  leftForMs(head: HeadContext): number | undefined
 }
 
 interface Deps {
   readonly forward: Pick<Forwarder, 'request'>
   readonly masters: Pick<MasterSelector, 'ordered'>
+  /** Returns true if a transaction is proven to be in no block below the searched ones. */
+  readonly isUnmined: (params: unknown, searched: SearchedRange, limits: CallLimits) => Promise<boolean>
   readonly isShort: () => boolean
   readonly settings: () => GatewayEnforced
+  readonly clock: Clock
 }
 
 export function createStandIn(deps: Deps): StandIn {
@@ -78,6 +85,7 @@ export function createStandIn(deps: Deps): StandIn {
   let oldestBlock = Infinity
   /** The most blocks below its head for which a replica has had state. */
   let stateBlocks = 0
+  let left: { readonly hash: string; readonly sinceMs: number } | undefined
   const mayLack = (resource: Resource): boolean =>
     masters.ordered().some((link) => {
       const oldest = masterStatus(link.lastStatus()?.status)?.client.profile?.oldest[resource]
@@ -96,14 +104,24 @@ export function createStandIn(deps: Deps): StandIn {
     isAvailable: () => verified.size === 0 && masters.ordered().length > 0,
     serve(body, head, limits) {
       const oldestState = head.head.number - stateBlocks
-      return new StandInTask(head, limits, { ...deps, mayLack, oldestBlock, oldestState }).run(body)
+      const { hash } = head.head
+      const onChecked = (hasHead: boolean): void => {
+        const wasLeft = left?.hash === hash
+        if (hasHead && wasLeft) left = undefined
+        if (!hasHead && !wasLeft) left = { hash, sinceMs: deps.clock.nowMs() }
+      }
+      const taskDeps = { ...deps, mayLack, onChecked, oldestBlock, oldestState }
+      return new StandInTask(head, limits, taskDeps).run(body)
     },
+    leftForMs: ({ head }) => (left?.hash === head.hash ? deps.clock.nowMs() - left.sinceMs : undefined),
   }
 }
 
 interface TaskDeps extends Deps {
   /** Returns true if replicas have older blocks than those for which a client has this resource. */
   readonly mayLack: (resource: Resource) => boolean
+  /** Called with whether the task's head is on a client's chain, for each call that tells. */
+  readonly onChecked: (hasHead: boolean) => void
   /** The first block that a replica has, and the first whose state one has. */
   readonly oldestBlock: number
   readonly oldestState: number
@@ -220,7 +238,10 @@ class StandInTask {
     // The dispatcher applies the forwarding policy to these.
     if (isClientOnly) return { kind: 'forward', request }
     if (!isPinned) return undefined
-    const response = await this.#request(byHash(request, head) ?? request)
+    // A block that was found by its hash may be on a side chain, so only the master can tell that it is final.
+    const [number = 0] = numbers.values()
+    const recent = number > head.finalized.number && { blockNumber: number }
+    const response = await this.#request(byHash(request, head) ?? { ...request, ...recent })
     const isAbsent = response?.json === 'null' && OF_WHOLE_BLOCK.test(method)
     if (!isAbsent && !isMissingData(response?.errorKind)) return response
     // The client's response is final, unless a replica will have a better one when it returns.
@@ -253,6 +274,8 @@ class StandInTask {
 
   async #receipt(params: unknown): Promise<Outcome> {
     const method = 'eth_getTransactionReceipt'
+    const searched = { head: this.#head, chainFrom: this.#head.head.number + 1 }
+    if (await this.#deps.isUnmined(params, searched, this.#limits)) return toForwardResponse({ result: null })
     const response = await this.#request({ method, params, at: this.#at })
     if (response === undefined) return undefined
     if ((response.json === 'null' || isMissingData(response.errorKind)) && this.#deps.mayLack('tx'))
@@ -265,7 +288,11 @@ class StandInTask {
     const { forward, isShort } = this.#deps
     if (this.#bytes > BYTES_MAX) return TOO_LARGE
     if (isShort() || this.#limits.caller.signal.aborted) return undefined
-    const response = await forward.request(request, this.#limits)
+    const response = await forward.request({ ...request, head: this.#head }, this.#limits)
+    const isUnknown = request.held === true && response?.errorKind === 'unknownBlock'
+    if (response === ON_OTHER_CHAIN || isUnknown) this.#deps.onChecked(false)
+    else if (response?.kind === 'result' && !response.isHistory && (request.at ?? request.held) !== undefined)
+      this.#deps.onChecked(true)
     if (response === undefined || response === ON_OTHER_CHAIN) return undefined
     if (response.errorKind === 'unsupported') return undefined
     if (response.isUpstream) this.#forwarded = 'upstream'

@@ -1,11 +1,17 @@
 /**
  * Makes forwarded transaction lookups consistent with the served head. A master's execution client may be
  * ahead of that head or on another branch, and may then return a block that the next replica response would
- * contradict (P3 and P4 in docs/promises.md). Such a response is rewritten as of the served head, where the
+ * contradict (P3 and P4 in docs/internals/promises.md). Such a response is rewritten as of the served head, where the
  * transaction is pending and has no receipt.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { ForwardResponse, ForwardRequest } from './master-request.ts'
+
+/** The block range that a replica has searched without finding a transaction: its head and its oldest block. */
+export interface SearchedRange {
+  readonly head: HeadContext
+  readonly chainFrom: number
+}
 
 /**
  * Returns true for lookups of a transaction that may be pending, or older than the replica's first block. A
@@ -51,15 +57,7 @@ export function mayBeFalseNegative(
 export function atServedHead(
   method: string,
   response: ForwardResponse,
-  {
-    head,
-    chainFrom,
-    preconfirmations,
-  }: {
-    readonly head: HeadContext
-    readonly chainFrom: number
-    readonly preconfirmations?: boolean | undefined
-  },
+  { head, chainFrom, preconfirmations }: SearchedRange & { readonly preconfirmations?: boolean | undefined },
 ): ForwardResponse {
   if (response.kind === 'error' || !WITH_BLOCK_POSITION.has(method)) return response
   const found = JSON.parse(response.json) as Record<string, unknown> | null

@@ -12,9 +12,10 @@ import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { CircuitBreaker } from '#gateway/routing/circuit-breaker.ts'
 import { routingLimits } from '#gateway/routing/limits.ts'
 import type { Links } from '#gateway/routing/links.ts'
+import { composeAccountInfo } from '#rpc/dialect/account-info.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
-import type { ForwardResponse, ForwardRequest } from './master-request.ts'
+import { type ForwardRequest, type ForwardResponse, toForwardResponse } from './master-request.ts'
 import type { CallLimits, Endpoint } from './endpoint.ts'
 
 /** How long an upstream's chain id and its list of unsupported methods are cached. */
@@ -95,7 +96,9 @@ class Upstream {
     if (!info.isOurChain) return 'wrong chain'
     if (info.unknownMethods.has(method)) return 'lacks the method'
     if (!(await this.#has(at, limits))) return 'lacks the served head'
-    const response = await this.#call(method, params, limits)
+    const response = await (method === 'eth_getAccountInfo'
+      ? this.#accountInfo(params, limits)
+      : this.#call(method, params, limits))
     if (response === undefined) return 'no response'
     if (response.errorKind === 'unsupported') {
       info.unknownMethods.add(method)
@@ -114,6 +117,15 @@ class Upstream {
     const response = await this.endpoint.request(...call)
     if (response === undefined) this.#info = undefined
     return response
+  }
+
+  /** Few providers have the method, and they refuse it in many ways. */
+  async #accountInfo(params: unknown, limits: CallLimits): Promise<ForwardResponse | undefined> {
+    const composed = await composeAccountInfo(
+      (method) => this.#call(method, params, limits),
+      (response) => (response?.kind === 'result' ? JSON.parse(response.json) : undefined),
+    )
+    return 'failure' in composed ? composed.failure : toForwardResponse(composed)
   }
 
   async #probe(limits: CallLimits): Promise<UpstreamInfo | undefined> {

@@ -6,13 +6,18 @@ import * as v from 'valibot'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Term } from '#gateway/head/leases/coordinator.ts'
-import type { ToCoordinator, ToHolder } from '#gateway/head/leases/messages.ts'
+import type { Election } from '#gateway/head/leases/authority.ts'
+import type { Heartbeat, Peer, TermPromise, ToCoordinator, ToHolder } from '#gateway/head/leases/messages.ts'
+import type { UsageReply, UsageReport } from '#gateway/rate-limit/group-limits.ts'
 import { boundedString, integer, matching, parse, type Schema, strictVariants } from '#lib/schema.ts'
 
-export const HEAD_SWITCH_MESSAGE_BYTES_MAX = 8_192
+/** Only usage reports and their replies are longer than a few kilobytes. */
+export const HEAD_SWITCH_MESSAGE_BYTES_MAX = 48 * 1024
 
 export interface FromGateway {
-  readonly message: ToCoordinator
+  /** The original sender. Another gateway may relay the message. */
+  readonly from: Peer
+  readonly message: ToCoordinator | TermPromise | UsageReport
   /**
    * The index of the head that the sender could serve from its own replicas. A coordinator that stays behind
    * it resigns.
@@ -22,6 +27,12 @@ export interface FromGateway {
   readonly feeds: readonly ServableFeed[]
 }
 
+export interface FromCoordinator {
+  /** The id of the final recipient. */
+  readonly to: string
+  readonly message: ToHolder | Heartbeat | UsageReply
+}
+
 export interface ServableFeed {
   readonly feed: string
   /** Block number of the feed's head. */
@@ -29,14 +40,21 @@ export interface ServableFeed {
 }
 
 /**
- * A gateway group's record in the control store: its term, coordinator and members. It is not written for
+ * A gateway group's record in the control store: its term, coordinator, voters and members. It is not written for
  * each block, nor to renew a term.
  */
-export interface HeadRecord extends Term {
-  /** Absent after the coordinator has resigned. */
-  readonly holder?: { readonly id: string; readonly address: string } | undefined
-  /** Set by a gateway that cannot reach the coordinator. The coordinator must clear it to keep its term. */
+export interface HeadRecord extends Term, Election {
+  /** The step of the term's round in which `voters` last changed. Absent in a record of an earlier build. */
+  readonly votersStep?: number
+  /** Set by a gateway that cannot reach the coordinator. A live coordinator clears it. */
   readonly isDoubted: boolean
+  /** The gateways that have set `isDoubted` in this term, so that they find each other. The latest is last. */
+  readonly doubters: readonly Doubter[]
+}
+
+export interface Doubter extends Peer {
+  /** The number of gateways that would follow it, including itself. */
+  readonly support: number
 }
 
 const block = v.strictObject({ number: integer(), hash: matching('a block hash', /^0x[0-9a-f]{64}$/) })
@@ -49,10 +67,16 @@ const head = v.strictObject({
 })
 const round = v.strictObject({ term: integer(), step: integer() })
 const id = boundedString(1, 255)
+const peer = v.strictObject({ id, address: boundedString(1, 512) })
+const milliseconds = v.pipe(v.number(), v.finite())
+const byAccount = v.array(v.strictTuple([v.string(), milliseconds]))
 
 export const headRecordShape = v.strictObject({
   term: integer(1),
-  holder: v.optional(v.strictObject({ id, address: boundedString(1, 512) })),
+  holder: v.optional(peer),
+  voters: v.optional(v.array(peer)),
+  votersStep: v.optional(integer()),
+  doubters: v.optional(v.array(v.strictObject({ ...peer.entries, support: integer(1) }))),
   isDoubted: v.boolean(),
   leaseMsMax: integer(1),
   members: v.array(id),
@@ -60,21 +84,47 @@ export const headRecordShape = v.strictObject({
 })
 
 const fromGateway = v.strictObject({
+  from: peer,
   ready: v.optional(integer()),
   feeds: v.array(v.strictObject({ feed: boundedString(1, 512), head: integer() })),
-  message: strictVariants<ToCoordinator['kind']>({
+  message: strictVariants<FromGateway['message']['kind']>({
     request: { round, nonce: integer(1) },
     report: { round, nonce: integer(1), valid: v.optional(head), high: v.optional(head) },
     leave: {},
+    promise: { term: integer(1), sentMs: milliseconds, forMs: milliseconds },
+    usage: {
+      gateway: id,
+      sentMs: milliseconds,
+      since: v.optional(v.strictObject({ coordinator: id, ms: milliseconds })),
+      spentMs: byAccount,
+      sockets: byAccount,
+    },
   }),
 })
-const toHolder = strictVariants<ToHolder['kind']>({
-  lease: { round, head, nonce: integer(), forMs: integer() },
-  close: { round },
-  requestReport: { round },
+const fromCoordinator = v.strictObject({
+  to: id,
+  message: strictVariants<FromCoordinator['message']['kind']>({
+    lease: { round, head, nonce: integer(), forMs: integer() },
+    close: { round, target: head },
+    requestReport: { round },
+    heartbeat: {
+      term: integer(1),
+      coordinator: peer,
+      sentMs: milliseconds,
+      roundTripMs: integer(),
+      missing: v.array(id),
+    },
+    usageReply: {
+      coordinator: id,
+      nowMs: milliseconds,
+      sentMs: milliseconds,
+      refillMs: byAccount,
+      sockets: byAccount,
+    },
+  }),
 })
 
-export function encodeHeadSwitch(message: FromGateway | ToHolder): Uint8Array {
+export function encodeHeadSwitch(message: FromGateway | FromCoordinator): Uint8Array {
   return utf8(JSON.stringify(message))
 }
 
@@ -92,8 +142,8 @@ export function decodeFromGateway(bytes: Uint8Array): FromGateway {
  *
  * @throws Fault handshake/protocol if it is malformed
  */
-export function decodeToHolder(bytes: Uint8Array): ToHolder {
-  return decode(bytes, toHolder) as ToHolder
+export function decodeFromCoordinator(bytes: Uint8Array): FromCoordinator {
+  return decode(bytes, fromCoordinator) as FromCoordinator
 }
 
 function decode(bytes: Uint8Array, shape: Schema): unknown {

@@ -1,56 +1,59 @@
 /**
- * Connections within a gateway group. Each gateway listens for the others and dials the coordinator. A
- * message that cannot be sent immediately is dropped.
+ * Connections within a gateway group. Each gateway listens for the others and dials the coordinator, and
+ * sometimes a few peers (`coordinator-route.ts`). A message that cannot be sent immediately is dropped.
  */
-import { initiateHandshake, type HandshakeDeps } from '#net/handshake.ts'
+import { type DialDeps, keepConnected } from '#net/dial.ts'
+import type { PeerConnection } from '#net/heartbeat.ts'
 import type { ServerInfo } from '#net/handshake-machine.ts'
 import { listenForServices } from '#net/listen.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
-import type { Connection, Transport } from '#io/net/transport.ts'
+import type { Connection } from '#io/net/transport.ts'
 import type { Scope } from '#lib/scope.ts'
-import type { ToHolder } from '#gateway/head/leases/messages.ts'
+import { nameOf } from '#gateway/head/leases/authority.ts'
+import type { Peer } from '#gateway/head/leases/messages.ts'
 import {
+  decodeFromCoordinator,
   decodeFromGateway,
-  decodeToHolder,
   encodeHeadSwitch,
   HEAD_SWITCH_MESSAGE_BYTES_MAX,
+  type FromCoordinator,
   type FromGateway,
-  type HeadRecord,
 } from './codec.ts'
 import { HEAD_SWITCH_VERSIONS } from '#net/versions.ts'
 import type { GroupSettings } from './options.ts'
 
 /** Send queue to another gateway; further messages are dropped. */
 const PEER_QUEUE_BYTES_MAX = 64 * 1024
+/** Messages about usage are dropped earlier, so that they leave room for those about leases. */
+const USAGE_QUEUE_BYTES_MAX = 8 * 1024
 
-export interface GroupConnectionsDeps extends HandshakeDeps {
-  readonly transport: Transport
+export interface GroupConnectionsDeps extends DialDeps {
   readonly log: Logger
 }
 
+/** `via` is the gateway at the other end of the connection, which may be relaying the message. */
 export interface ConnectionEvents {
-  fromGateway(id: string, sent: FromGateway): void
-  gatewayLost(id: string): void
-  fromCoordinator(message: ToHolder): void
-  coordinatorLinked(): void
-  coordinatorLost(): void
-  failed(fault: Fault): void
+  fromGateway(via: string, sent: FromGateway): void
+  acceptedLost(id: string): void
+  fromCoordinator(via: string, sent: FromCoordinator): void
+  dialledUp(): void
+  dialledLost(id: string): void
+  failed(id: string, fault: Fault): void
 }
 
 interface Outbound {
   readonly id: string
-  connection?: Connection
-  isHandshakeDone?: true
-  lastMessageMs: number
+  readonly end: AbortController
+  connection?: PeerConnection | undefined
 }
 
 export class GroupConnections {
   readonly #settings: GroupSettings
   readonly #deps: GroupConnectionsDeps & ConnectionEvents
   readonly #scope: Scope
-  readonly #inbound = new Map<string, Connection>()
-  #outbound: Outbound | undefined
+  readonly #inbound = new Map<string, PeerConnection>()
+  readonly #outbound = new Map<string, Outbound>()
 
   constructor(settings: GroupSettings, deps: GroupConnectionsDeps & ConnectionEvents, scope: Scope) {
     this.#settings = settings
@@ -64,25 +67,23 @@ export class GroupConnections {
    * @throws Fault handshake/secret-required, net/port-in-use, net/listen-failed
    */
   listen(): ReturnType<typeof listenForServices> {
-    const { id, groupListen, secret } = this.#settings
+    const { id, listen, secret } = this.#settings
     const deps = this.#deps
     const identity = {
       name: id,
       services: { 'head-switch': { versions: HEAD_SWITCH_VERSIONS, secret } },
       about: () => new Uint8Array(),
     }
-    return listenForServices(groupListen, identity, {
+    return listenForServices(listen, identity, {
       ...deps,
       logger: deps.log,
       take: (connection, { name }) => {
         this.#inbound.get(name)?.close()
-        // A name is the id and a suffix for this run.
-        const idOf = (full: string): string => full.slice(0, full.lastIndexOf('/'))
-        if ([id, ...this.#inbound.keys()].some((other) => other !== name && idOf(other) === idOf(name)))
+        if ([id, ...this.#inbound.keys()].some((other) => other !== name && nameOf(other) === nameOf(name)))
           deps.log.warn(
             'two gateways have the same id, unless one has just restarted: give each its own --id',
             {
-              id: idOf(name),
+              id: nameOf(name),
             },
           )
         this.#inbound.set(name, connection)
@@ -94,103 +95,93 @@ export class GroupConnections {
         connection.onLost(() => {
           if (this.#inbound.get(name) !== connection) return
           this.#inbound.delete(name)
-          deps.gatewayLost(name)
+          deps.acceptedLost(name)
         })
       },
     })
   }
 
-  /**
-   * Dials the given coordinator unless a working connection to it exists. A silent connection is replaced,
-   * because it may be dead without a reset.
-   */
-  follow(holder: HeadRecord['holder']): void {
-    const { id, leaseDurationMs } = this.#settings
-    const nowMs = this.#deps.clock.nowMs()
-    const old = this.#outbound
-    if (
-      old !== undefined &&
-      old.id === holder?.id &&
-      (old.id === id || nowMs < old.lastMessageMs + leaseDurationMs)
-    )
-      return
-    const outbound = holder && { id: holder.id, lastMessageMs: nowMs }
-    this.#outbound = outbound
-    old?.connection?.close()
-    if (outbound === undefined || holder === undefined) return
-    if (outbound.id === id) this.#deps.coordinatorLinked()
-    else this.#scope.spawn('dial the coordinator', () => this.#dial(outbound, holder.address))
+  /** Keeps a connection to each of these gateways, and closes those to all others. */
+  keep(peers: readonly Peer[]): void {
+    for (const [id, { end }] of this.#outbound) {
+      if (peers.some((peer) => peer.id === id)) continue
+      this.#outbound.delete(id)
+      end.abort()
+    }
+    for (const { id, address } of peers) {
+      if (id === this.#settings.id || this.#outbound.has(id)) continue
+      const outbound = { id, end: new AbortController() }
+      this.#outbound.set(id, outbound)
+      this.#scope.spawn('dial another gateway', () => this.#keepConnected(outbound, address))
+    }
   }
 
-  toCoordinator(sent: FromGateway): void {
-    const outbound = this.#outbound
-    if (outbound?.id === this.#settings.id) soon(() => this.#deps.fromGateway(outbound.id, sent))
-    else if (outbound?.isHandshakeDone) send(outbound.connection, sent)
+  /** Sends a message to a gateway that this one has dialled, or to itself. */
+  toDialled(id: string, sent: FromGateway): void {
+    if (id === this.#settings.id) soon(() => this.#deps.fromGateway(id, sent))
+    else send(this.#outbound.get(id)?.connection, sent)
   }
 
-  toGateway(id: string, message: ToHolder): void {
-    if (id === this.#settings.id) soon(() => this.#deps.fromCoordinator(message))
-    else send(this.#inbound.get(id), message)
+  /** Sends a message to a gateway that has dialled this one, or to itself. */
+  toAccepted(id: string, sent: FromCoordinator): void {
+    if (id === this.#settings.id) soon(() => this.#deps.fromCoordinator(id, sent))
+    else send(this.#inbound.get(id), sent)
+  }
+
+  /** Returns the ids of the gateways that have dialled this one. */
+  accepted(): Iterable<string> {
+    return this.#inbound.keys()
   }
 
   /**
    * Closes all inbound connections at the end of a term, so that the other gateways look for the next
    * coordinator at once.
    */
-  closeInbound(): void {
+  closeAccepted(): void {
     for (const connection of this.#inbound.values()) connection.close()
   }
 
-  async #dial(outbound: Outbound, address: string): Promise<void> {
-    const { id, secret, leaseDurationMs } = this.#settings
-    const deps = this.#deps
-    try {
-      const connection = await deps.transport.connect(address, { timeoutMs: leaseDurationMs })
-      if (this.#outbound !== outbound) return connection.close()
-      outbound.connection = connection
-      const call = {
-        role: 'gateway',
-        service: 'head-switch',
-        versions: HEAD_SWITCH_VERSIONS,
-        name: id,
-        secret,
-      } as const
-      await initiateHandshake(connection, call, {
-        ...deps,
-        take: (host) => this.#begin(outbound, connection, host),
-      })
-    } catch (error) {
-      if (!(error instanceof Fault)) throw error
-      if (this.#outbound !== outbound) return
-      this.#outbound = undefined
-      deps.failed(error)
-    }
+  #keepConnected(outbound: Outbound, address: string): Promise<void> {
+    const { id: name, secret } = this.#settings
+    const call = { role: 'gateway', service: 'head-switch', versions: HEAD_SWITCH_VERSIONS } as const
+    return keepConnected(
+      () => ({ ...call, address, peerRole: 'gateway', name, secret }),
+      {
+        ...this.#deps,
+        take: (connection, host) => this.#begin(outbound, connection, host),
+        onFailure: (fault) => this.#deps.failed(outbound.id, fault),
+      },
+      outbound.end.signal,
+    )
   }
 
-  #begin(outbound: Outbound, connection: Connection, host: ServerInfo): void {
+  /** Starts to use a new outbound connection. The promise resolves when it is lost. */
+  #begin(outbound: Outbound, connection: PeerConnection, host: ServerInfo): Promise<void> {
     const deps = this.#deps
     if (host.name !== outbound.id)
       throw new Fault(
         'net/unreachable',
-        `expected coordinator ${outbound.id} at this address, but found ${host.name}`,
+        `expected gateway ${outbound.id} at this address, but found ${host.name}`,
       )
-    const receive = (bytes: Uint8Array): void => {
-      outbound.lastMessageMs = deps.clock.nowMs()
-      deps.fromCoordinator(decodeToHolder(bytes))
-    }
+    const lost = Promise.withResolvers<void>()
+    const receive = (bytes: Uint8Array): void =>
+      deps.fromCoordinator(outbound.id, decodeFromCoordinator(bytes))
     connection.onMessage(receive, 'borrowed', HEAD_SWITCH_MESSAGE_BYTES_MAX)
     connection.onLost(() => {
-      if (this.#outbound !== outbound) return
-      this.#outbound = undefined
-      deps.coordinatorLost()
+      outbound.connection = undefined
+      lost.resolve()
+      if (!outbound.end.signal.aborted) deps.dialledLost(outbound.id)
     })
-    outbound.isHandshakeDone = true
-    deps.coordinatorLinked()
+    outbound.connection = connection
+    deps.dialledUp()
+    return lost.promise
   }
 }
 
-function send(connection: Connection | undefined, message: FromGateway | ToHolder): void {
-  if (connection !== undefined && connection.queuedBytes() < PEER_QUEUE_BYTES_MAX)
+function send(connection: Connection | undefined, message: FromGateway | FromCoordinator): void {
+  const { kind } = message.message
+  const bytesMax = kind === 'usage' || kind === 'usageReply' ? USAGE_QUEUE_BYTES_MAX : PEER_QUEUE_BYTES_MAX
+  if (connection !== undefined && connection.queuedBytes() < bytesMax)
     connection.send(encodeHeadSwitch(message))
 }
 

@@ -1,51 +1,87 @@
 /**
  * One term of this gateway as the group's coordinator. It drives the coordinator state machine
- * (`head/leases/coordinator.ts`) with the heads that this gateway's replicas have.
+ * (`head/leases/coordinator.ts`) with the heads that this gateway's replicas have, and with the authority that its
+ * followers' promises confer.
  */
 import type { SwitchOrder } from './store.ts'
 import {
   type Coordinator,
   type CoordinatorInput,
   createCoordinator,
+  type Handover,
+  nextAfter,
   stepCoordinator,
-  type Term,
 } from '#gateway/head/leases/coordinator.ts'
 import { sameHead } from '#chain/block/decided-head.ts'
-import { switchesOf } from '#gateway/head/leases/messages.ts'
-import type { FromGateway } from './codec.ts'
-import type { GroupConnections } from './connections.ts'
-import { type GroupSettings, leaseTimings } from './options.ts'
+import { authorityUntilMs, confirmVoters, promisersOf } from '#gateway/head/leases/authority.ts'
+import { type GroupHead, latest, switchesOf } from '#gateway/head/leases/messages.ts'
+import { GroupUsage, type UsageReport } from '#gateway/rate-limit/group-limits.ts'
+import type { FromGateway, HeadRecord } from './codec.ts'
+import { Followers, type FollowersDeps, type FollowersSettings } from './followers.ts'
+import type { GroupSettings } from './options.ts'
 import { FeedSwitcher, type FeedSwitcherDeps } from './feed-switcher.ts'
 
-export interface CoordinatorTermDeps extends FeedSwitcherDeps {
-  readonly lines: GroupConnections
+export type CoordinatorTermDeps = FeedSwitcherDeps & FollowersDeps
+
+export interface CoordinatorTermSettings extends GroupSettings, FollowersSettings, Handover {
+  /** No earlier term has leased a later head (T3). */
+  readonly ceiling: GroupHead | undefined
 }
 
 export class CoordinatorTerm {
   /** Read-only outside this class. */
   readonly state: Coordinator
+  readonly followers: Followers
   readonly #deps: CoordinatorTermDeps
   readonly #switcher: FeedSwitcher
+  readonly #usage: GroupUsage
+  readonly #ceiling: GroupHead | undefined
+  #votersStep = 0
   /** A head index that another gateway could serve but this one cannot, and since when. */
   #missed: { readonly index: number; readonly sinceMs: number } | undefined
   #isOutranked = false
+  #ticks = 0
 
-  constructor(term: Term, settings: GroupSettings, deps: CoordinatorTermDeps) {
-    this.state = createCoordinator(term, settings.leaseDurationMs, deps.clock.nowMs())
+  constructor(term: HeadRecord, settings: CoordinatorTermSettings, deps: CoordinatorTermDeps) {
+    const { leaseDurationMs, endedMs, held } = settings
+    this.state = createCoordinator(term, leaseDurationMs, { endedMs, held, nowMs: deps.clock.nowMs() })
+    this.followers = new Followers(term, settings, deps)
     this.#deps = deps
+    this.#usage = new GroupUsage(settings.self.id, deps.clock)
+    this.#ceiling = settings.ceiling
     this.#switcher = new FeedSwitcher(this.state, settings, deps)
     deps.feeds.readEndsAgain()
     deps.log.info('became coordinator of the gateway group', { term: term.term })
     deps.metrics.isCoordinator.set(1)
+    this.#updateAuthority()
+    this.followers.sendHeartbeats()
   }
 
   step(input: CoordinatorInput): void {
-    const { clock, lines } = this.#deps
-    for (const { to, message } of stepCoordinator(this.state, input, clock.nowMs()))
-      lines.toGateway(to, message)
+    for (const { to, message } of stepCoordinator(this.state, input, this.#deps.clock.nowMs()))
+      this.followers.send(to, message)
   }
 
-  receive(from: string, { message, ready = -1, feeds }: FromGateway): void {
+  hasAuthority(): boolean {
+    return this.#deps.clock.nowMs() < this.state.authorityUntilMs
+  }
+
+  tick(): void {
+    const { tickMs, heartbeatMs, closeTimeoutMs } = this.followers.times
+    if (++this.#ticks % Math.round(heartbeatMs / tickMs) === 0) this.followers.sendHeartbeats()
+    this.#usage.sweep()
+    for (const from of this.followers.silent()) this.step({ kind: 'lost', from })
+    // The first tick may follow the `close` at once.
+    this.step({ kind: 'tick', timeoutTicks: Math.round(closeTimeoutMs / tickMs) + 1 })
+  }
+
+  /** Handles a message that arrived on the connection from the gateway `via`. */
+  receive(via: string, sent: FromGateway): void {
+    const { message, ready = -1, feeds } = sent
+    const from = sent.from.id
+    if (message.kind === 'usage') return this.#addUsage(via, from, message)
+    this.followers.receive(via, sent)
+    if (message.kind === 'promise') return this.#updateAuthority()
     if (ready > this.#ownIndex()) this.#missed ??= { index: ready, sinceMs: this.#deps.clock.nowMs() }
     // If the head record is lost, term numbers restart, and gateways ignore terms below their own.
     if (message.kind !== 'leave' && message.round.term > this.state.round.term) this.#isOutranked = true
@@ -53,13 +89,62 @@ export class CoordinatorTerm {
     this.#switcher.recordFeeds(from, feeds)
   }
 
+  /**
+   * Returns what the head record must contain, including pending changes. Call it when the control store has just
+   * answered.
+   *
+   * @param graceMs see `Followers.chooseVoters`
+   */
+  prepareWrite(graceMs: number): Pick<HeadRecord, 'members' | 'floor' | 'voters' | 'votersStep'> {
+    const { state, followers } = this
+    followers.chooseVoters(graceMs)
+    this.#updateAuthority()
+    if (followers.authority.writing !== undefined) this.#votersStep = state.round.step
+    this.step({ kind: 'read' })
+    return {
+      ...(state.writing ?? state.ledger),
+      voters: followers.authority.writing ?? followers.authority.voters,
+      votersStep: this.#votersStep,
+    }
+  }
+
+  isWriting(): boolean {
+    return this.state.writing !== undefined || this.followers.authority.writing !== undefined
+  }
+
+  /** Applies the changes of `prepareWrite`, after the control store has confirmed them. */
+  confirmWrite(): void {
+    confirmVoters(this.followers.authority)
+    this.#updateAuthority()
+    this.step({ kind: 'recorded' })
+  }
+
+  /** Gives up authority until new promises arrive, after this machine may have been suspended. */
+  suspended(): void {
+    this.followers.forgetPromises()
+    this.#updateAuthority()
+  }
+
+  /** Returns true if most gateways keep missing head switches (C7), which points to this gateway's own network. */
+  isSlowForMost(): boolean {
+    const nowMs = this.#deps.clock.nowMs()
+    const gateways = [...this.state.gateways.values()]
+    return 2 * gateways.filter(({ shortUntilMs }) => nowMs < shortUntilMs).length > gateways.length
+  }
+
   /** Proposes the newest head to the state machine. Call it whenever a feed may have a new head. */
   propose(): void {
     const { feeds } = this.#deps
-    const { ledger, ready, end } = this.state
-    const head = feeds.ready(ledger.floor.feed, switchesOf(ledger.floor))
+    const { phase, ledger, ready, end } = this.state
+    const own = feeds.ready(ledger.floor.feed, switchesOf(ledger.floor))
+    // Replicas can stay behind the end of the feed for long, for example while they hold back a lower head.
+    // The floor is above the ceiling if the previous term began a feed switch.
+    const ceiling =
+      phase.kind === 'takeover' ? this.#ceiling && latest(this.#ceiling, ledger.floor) : undefined
+    const hasCeiling = ceiling !== undefined && feeds.holders(ceiling).length > 0
+    const head = hasCeiling ? nextAfter(ceiling, own) : own
     if (head === undefined || this.#switcher.isPausingHead()) return
-    const isEnd = feeds.hasReachedEnd(head.feed)
+    const isEnd = hasCeiling || feeds.hasReachedEnd(head.feed)
     const proposed = isEnd ? end : ready
     if (proposed === undefined || !sameHead(head, proposed)) this.step({ kind: 'ready', head, isEnd })
   }
@@ -80,18 +165,25 @@ export class CoordinatorTerm {
   isFit(): boolean {
     if (this.#missed !== undefined && this.#missed.index <= this.#ownIndex()) this.#missed = undefined
     const behindMs = this.#deps.clock.nowMs() - (this.#missed?.sinceMs ?? Infinity)
-    return (
-      !this.#isOutranked &&
-      !this.#switcher.lacksFeed &&
-      behindMs < leaseTimings(this.state.leaseDurationMs).recoveryMs
-    )
+    return !this.#isOutranked && !this.#switcher.lacksFeed && behindMs < this.followers.times.recoveryMs
   }
 
   end(): void {
-    const { log, metrics, lines } = this.#deps
+    const { log, metrics, connections } = this.#deps
     log.info('stepped down as coordinator of the gateway group', { term: this.state.round.term })
     metrics.isCoordinator.set(0)
-    lines.closeInbound()
+    connections.closeAccepted()
+  }
+
+  #addUsage(via: string, from: string, report: UsageReport): void {
+    const message = this.#usage.receive(from, report)
+    if (message !== undefined) this.#deps.connections.toAccepted(via, { to: from, message })
+  }
+
+  #updateAuthority(): void {
+    const { authority } = this.followers
+    const voters = promisersOf(authority).map(({ id }) => id)
+    this.step({ kind: 'authority', untilMs: authorityUntilMs(authority), voters })
   }
 
   #ownIndex(): number {

@@ -1,5 +1,5 @@
 /**
- * Freshness requirements from the request headers `X-Session` and `X-Max-Lag` (docs/clients.md). Each header
+ * Freshness requirements from the request headers `X-Session` and `X-Max-Lag` (docs/develop/consistency.md). Each header
  * pins the oldest head that a caller accepts. The served head never moves back, so a request first waits for
  * such a head and is then served like any other.
  */

@@ -1,5 +1,5 @@
 /**
- * Gateway group: several gateways that serve one head (docs/gateways.md). Each gateway binds requests under a
+ * Gateway group: several gateways that serve one head (docs/concepts/one-head.md). Each gateway binds requests under a
  * read lease (`read-lease.ts`). One of them is elected as the coordinator (`leader-election.ts`), which
  * issues the leases and advances the head (`coordinator-term.ts`).
  *
@@ -12,6 +12,7 @@ import { Fault } from '#lib/fault.ts'
 import type { GroupStore } from './store.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { DecidedHead } from '#chain/block/decided-head.ts'
+import { nameOf } from '#gateway/head/leases/authority.ts'
 import { nextAfter } from '#gateway/head/leases/coordinator.ts'
 import { objectionByNumbers } from '#gateway/head/leases/succession.ts'
 import {
@@ -20,17 +21,23 @@ import {
   indexOf,
   isLater,
   latest,
+  type Peer,
   switchesOf,
 } from '#gateway/head/leases/messages.ts'
 import type { FeedInput } from '#gateway/head/feed-view.ts'
 import { bindTo, type Head, type HeadDeps, CurrentHead } from '#gateway/head/head.ts'
 import { createWaitQueue, type WaitQueue } from '#gateway/head/waits.ts'
+import { type GroupLimits, REPORT_INTERVAL_MS } from '#gateway/rate-limit/group-limits.ts'
 import { LeaderElection } from './leader-election.ts'
 import { type FeedSummary, Feeds } from './feeds.ts'
+import type { FromCoordinator, FromGateway } from './codec.ts'
+import { CoordinatorRoute } from './coordinator-route.ts'
 import { CoordinatorTerm } from './coordinator-term.ts'
 import { type ConnectionEvents, GroupConnections, type GroupConnectionsDeps } from './connections.ts'
-import { type GroupSettings, leaseTimings } from './options.ts'
+import type { GroupSettings } from './options.ts'
+import { createLocalHead, type LocalHead } from './local-head.ts'
 import { ReadLease } from './read-lease.ts'
+import { shortenId } from './short-id.ts'
 import type { FeedSwitcherDeps } from './feed-switcher.ts'
 
 const INCARNATION_ID_BYTES = 8
@@ -42,10 +49,24 @@ export interface GatewayGroupDeps extends HeadDeps, GroupConnectionsDeps, Pick<F
 
 export interface GroupStatus {
   readonly name: string
-  /** The coordinator's `--id` and incarnation id, as last read from the control store. */
+  /** The coordinator's `--id` and incarnation id. */
   readonly coordinator: string | null
   readonly isCoordinator: boolean
   readonly term: number | null
+  /** The gateways whose promises the coordinator needs, and which may replace it. Named like `coordinator`. */
+  readonly voters: readonly string[]
+  readonly voterAddresses: readonly { readonly id: string; readonly address: string }[]
+  /** Voters whose promise the coordinator lacks. It issues no leases meanwhile. */
+  readonly missingPromises: readonly string[]
+  /** True if this gateway has obtained a read lease within the last lease duration. */
+  readonly hasLease: boolean
+  readonly noLeaseReason: string | null
+  /** While no gateway reaches the control store, the group keeps serving only if all voters stay connected. */
+  readonly isStoreReachable: boolean
+  /** The gateway through which this one reaches the coordinator. */
+  readonly relay: string | null
+  /** The longest round trip between the coordinator and another gateway, which the group's timers follow. */
+  readonly roundTripMs: number
   /** The feed of the served head. */
   readonly feed: string | null
   readonly feeds: readonly FeedSummary[]
@@ -62,15 +83,17 @@ export class GatewayGroup implements Head {
   readonly wait: WaitQueue['wait']
   /** Resolves once the other gateways can connect. If they cannot, the scope fails instead. */
   readonly listening: Promise<void>
+  readonly local: LocalHead
   readonly #settings: GroupSettings
-  readonly #times: ReturnType<typeof leaseTimings>
   readonly #deps: GatewayGroupDeps
   readonly #waits: WaitQueue
   readonly #current: CurrentHead<MarkedHead>
   readonly #feeds: Feeds
   readonly #connections: GroupConnections
+  readonly #route: CoordinatorRoute
   readonly #lease: ReadLease
-  readonly #election: LeaderElection
+  /** Undefined until this gateway listens, and so knows its address. */
+  #election: LeaderElection | undefined
   /** When this gateway could first have served a head. */
   #fitMs = Infinity
   /** When a replica last had the served head. */
@@ -81,38 +104,34 @@ export class GatewayGroup implements Head {
   #withoutLeaseMs = 0
   /** True if no lease has arrived for longer than it takes to replace a coordinator. */
   #isCutOff = false
-  #failure: Fault | undefined
+  #limits: GroupLimits | undefined
+  #storeFailure: Fault | undefined
+  #dialFailure: Fault | undefined
 
   /** Joins the group, and leaves it when the scope is closed. */
   constructor(given: GroupSettings, deps: GatewayGroupDeps, scope: Scope) {
     // Each incarnation gets a new id, because a restarted gateway cannot report on the leases of its previous
     // run.
     const incarnation = toHex(deps.random.bytes(INCARNATION_ID_BYTES)).slice(2)
-    const settings = { ...given, id: `${given.id.slice(0, NAME_CHARACTERS_MAX)}/${incarnation}` }
+    const settings = { ...given, id: `${shortenId(given.id, NAME_CHARACTERS_MAX)}/${incarnation}` }
     this.#settings = settings
-    this.#times = leaseTimings(settings.leaseDurationMs)
     this.#deps = deps
     this.#waits = createWaitQueue(deps.clock, (untilMs) => this.#graceMs(untilMs))
     this.wait = this.#waits.wait
     this.#current = new CurrentHead(deps)
     const feeds = (this.#feeds = new Feeds(deps, () => this.#refresh()))
+    this.local = createLocalHead({ ...deps, feeds, leased: () => this.#lease.head(), own: () => this.#own() })
     const connections = (this.#connections = new GroupConnections(
       settings,
       { ...deps, ...this.#connectionEvents() },
       scope,
     ))
-    this.#lease = new ReadLease(settings.leaseDurationMs, {
+    this.#route = new CoordinatorRoute(settings, { ...deps, connections })
+    this.#lease = new ReadLease({
       ...deps,
-      send: (message) =>
-        connections.toCoordinator({ message, ready: this.#proposal()?.position, feeds: feeds.servable() }),
-      suspended: () => this.#election.lead?.step({ kind: 'authority', untilMs: -Infinity }),
-    })
-    this.#election = new LeaderElection(settings, {
-      ...deps,
-      silentSinceMs: () => this.#lease.silentSinceMs,
-      floorAfter: (floor) => this.#floorAfter(floor),
-      follow: (holder) => connections.follow(holder),
-      begin: (record) => new CoordinatorTerm(record, settings, { ...deps, feeds, lines: connections, scope }),
+      times: () => this.#route.times,
+      send: (message) => this.#send(message),
+      suspended: () => this.#election?.lead?.suspended(),
     })
     const listening = Promise.withResolvers<void>()
     this.listening = listening.promise
@@ -130,6 +149,10 @@ export class GatewayGroup implements Head {
 
   holders(): readonly string[] {
     return this.#current.holders
+  }
+
+  withoutLeaseMs(): number {
+    return this.#withoutLeaseMs
   }
 
   isReady(): boolean {
@@ -155,47 +178,92 @@ export class GatewayGroup implements Head {
    * moment.
    */
   hasAuthority(): boolean {
-    const { lead } = this.#election
-    return lead !== undefined && this.#deps.clock.nowMs() < lead.state.authorityUntilMs
+    return this.#election?.lead?.hasAuthority() === true
   }
 
   status(): GroupStatus {
-    const { record } = this.#election
+    const record = this.#election?.record
+    const { coordinator, heartbeat } = this.#route
+    const hasLease = this.#lease.head() !== undefined && this.#withoutLeaseMs < this.#settings.leaseDurationMs
     return {
       name: this.#settings.group,
-      coordinator: record?.holder?.id ?? null,
+      coordinator: coordinator?.id ?? null,
       isCoordinator: this.hasAuthority(),
-      term: record?.term ?? null,
+      term: (this.#route.isReached() ? heartbeat : record)?.term ?? null,
+      voters: record?.voters.map(({ id }) => id) ?? [],
+      voterAddresses: record?.voters.map(({ id, address }) => ({ id, address })) ?? [],
+      missingPromises: this.#missingPromises(),
+      hasLease,
+      noLeaseReason: hasLease ? null : this.#noLeaseReason(),
+      isStoreReachable: this.#election?.isStoreReachable() ?? false,
+      relay: this.#route.relay() ?? null,
+      roundTripMs: heartbeat?.roundTripMs ?? 0,
       feed: this.#current.head?.feed ?? null,
       feeds: this.#feeds.summaries(),
     }
+  }
+
+  /** Starts to report the usage of API keys to the coordinator, until the scope closes. */
+  shareLimits(limits: GroupLimits, scope: Scope): void {
+    this.#limits = limits
+    scope.spawn('report the usage of API keys', async (signal) => {
+      for (; ; await this.#deps.clock.sleep(REPORT_INTERVAL_MS, signal)) this.#send(limits.report())
+    })
   }
 
   close(): void {
     this.#feeds.close()
   }
 
-  async #run({ signal }: Scope, onListening: () => void): Promise<void> {
+  async #run(scope: Scope, onListening: () => void): Promise<void> {
     const { clock } = this.#deps
+    const { tickMs, recoveryMs } = this.#route.times
     const listener = await this.#connections.listen()
+    const election = (this.#election = this.#createElection(listener.address, scope))
     onListening()
     // Neither ticks nor shutdown wait for the control store.
     let turn: Promise<void> | undefined
     try {
-      for (; ; await clock.sleep(this.#times.tickMs, signal)) {
+      for (; ; await clock.sleep(tickMs, scope.signal)) {
         this.#tick()
-        turn ??= this.#tolerate(this.#election.step(listener.address)).then(() => (turn = undefined))
+        turn ??= this.#tolerate(election.step()).then(() => (turn = undefined))
       }
     } finally {
       this.#lease.leave()
       const late = Promise.withResolvers<void>()
-      const timer = clock.after(this.#settings.leaseDurationMs, late.resolve)
-      await Promise.race([this.#tolerate(this.#election.leave(this.#lease.head())), late.promise])
+      const timer = clock.after(recoveryMs, late.resolve)
+      await Promise.race([this.#tolerate(election.leave(this.#lease.head())), late.promise])
       timer.cancel()
-      await clock.sleep(this.#times.tickMs) // allows the last message to be sent
-      this.#connections.follow(undefined)
+      await clock.sleep(tickMs) // allows the last message to be sent
+      this.#connections.keep([])
       await listener.close()
     }
+  }
+
+  #createElection(address: string, scope: Scope): LeaderElection {
+    const self = { id: this.#settings.id, address }
+    const deps = {
+      ...this.#deps,
+      feeds: this.#feeds,
+      connections: this.#connections,
+      route: this.#route,
+      scope,
+    }
+    return new LeaderElection(this.#settings, self, {
+      ...deps,
+      floorAfter: (floor) => this.#floorAfter(floor),
+      begin: (record, endedMs, votingSince) => {
+        const roundTripMs = this.#route.heartbeat?.roundTripMs ?? 0
+        const held = this.#lease.heldAt(endedMs)
+        const ceiling = votingSince && this.#lease.ceiling(votingSince)
+        this.#lease.contact(record.term)
+        return new CoordinatorTerm(
+          record,
+          { ...this.#settings, self, endedMs, held, ceiling, roundTripMs },
+          deps,
+        )
+      },
+    })
   }
 
   async #tolerate(work: Promise<void>): Promise<void> {
@@ -203,45 +271,71 @@ export class GatewayGroup implements Head {
       await work
     } catch (error) {
       if (!(error instanceof Fault)) throw error
-      this.#failure = error
+      this.#storeFailure = error
     }
+  }
+
+  #send(message: FromGateway['message']): void {
+    const from = this.#election?.self
+    if (from === undefined) return
+    this.#route.send({ from, message, ready: this.#proposal()?.position, feeds: this.#feeds.servable() })
   }
 
   #connectionEvents(): ConnectionEvents {
     return {
-      fromGateway: (id, sent) => {
+      fromGateway: (via, sent) => {
         this.#lease.checkClock()
-        this.#election.lead?.receive(id, sent)
+        const lead = this.#election?.lead
+        if (lead === undefined) this.#route.forward(via, sent)
+        else lead.receive(via, sent)
       },
-      gatewayLost: (from) => this.#election.lead?.step({ kind: 'lost', from }),
-      fromCoordinator: (message) => {
-        if (this.#lease.receive(message)) this.#withoutLeaseMs = 0
-        if (message.kind !== 'lease') return
-        this.#failure = undefined
-        if (this.#isCutOff) this.#updateCutOff()
-        this.#updateHead()
-        this.#waits.wake()
+      acceptedLost: (from) => this.#election?.lead?.step({ kind: 'lost', from }),
+      fromCoordinator: (via, sent) => {
+        if (sent.to === this.#settings.id) this.#receive(via, sent.message)
+        else this.#connections.toAccepted(sent.to, sent)
       },
-      coordinatorLinked: () => this.#lease.request(),
-      coordinatorLost: () => (this.#lease.silentSinceMs = -Infinity),
-      failed: (fault) => (this.#failure = fault),
+      dialledUp: () => this.#lease.request(),
+      dialledLost: (id) => this.#route.lost(id),
+      failed: (id, fault) => {
+        if (id === this.#route.coordinator?.id) this.#dialFailure = fault
+      },
     }
+  }
+
+  #receive(via: string, message: FromCoordinator['message']): void {
+    if (message.kind === 'usageReply') return this.#limits?.receive(message)
+    if (message.kind === 'heartbeat') {
+      const wasReached = this.#route.isReached() && this.#route.heartbeat?.term === message.term
+      const promise = this.#election?.receive(via, message)
+      // The report precedes the promise, so that a new coordinator has it when it gains authority.
+      if (!wasReached && this.#route.heartbeat === message) this.#lease.contact(message.term)
+      if (promise !== undefined) this.#send(promise)
+      this.#dialFailure = undefined
+      return
+    }
+    if (this.#lease.receive(message)) this.#withoutLeaseMs = 0
+    if (message.kind !== 'lease') return
+    if (this.#isCutOff) this.#updateCutOff()
+    this.#updateHead()
+    this.#waits.wake()
   }
 
   #tick(): void {
     if (this.#fitMs === Infinity && this.#feeds.summaries().some(({ head }) => head !== null))
       this.#fitMs = this.#deps.clock.nowMs()
-    if (this.#fitMs < Infinity) this.#withoutLeaseMs += this.#times.tickMs
+    if (this.#fitMs < Infinity) this.#withoutLeaseMs += this.#route.times.tickMs
+    this.#route.tick(this.#election?.record)
     this.#lease.tick()
-    this.#election.lead?.step({ kind: 'tick' })
+    this.#election?.lead?.tick()
     this.#updateCutOff()
+    this.#updateConditions()
     this.#refresh()
     const { head } = this.#current
     this.#feeds.reportStall(head?.feed)
     const unheldMs = this.#deps.clock.nowMs() - Math.max(this.#heldMs, this.#fitMs)
     const isMissing =
       head !== undefined &&
-      unheldMs > this.#times.recoveryMs &&
+      unheldMs > this.#route.times.recoveryMs &&
       this.#feeds.summaries().some(({ replicas }) => replicas > 0)
     this.#deps.conditions.set('gateway/feed-missing', isMissing, {
       feed: head?.feed,
@@ -250,19 +344,63 @@ export class GatewayGroup implements Head {
   }
 
   #updateCutOff(): void {
+    this.#isCutOff = this.#withoutLeaseMs >= this.#route.times.takeoverMs
+    this.#deps.conditions.set(
+      'gateway/no-lease',
+      this.#isCutOff,
+      this.#isCutOff ? { reason: this.#noLeaseReason() } : {},
+    )
+  }
+
+  #updateConditions(): void {
     const { conditions } = this.#deps
-    this.#isCutOff = this.#withoutLeaseMs >= this.#times.recoveryMs
-    const { holder, floor } = this.#election.record ?? {}
-    conditions.set('gateway/no-lease', this.#isCutOff, {
-      coordinator: holder?.address,
-      feed: floor?.feed,
-      error: this.#failure?.message,
-    })
+    const { areVotersGone = false, record } = this.#election ?? {}
+    const isStoreDown = this.#election?.isStoreReachable() === false
+    conditions.set(
+      'gateway/voters-gone',
+      areVotersGone,
+      areVotersGone ? { voters: describe(record?.voters) } : {},
+    )
+    conditions.set(
+      'gateway/no-control-store',
+      isStoreDown,
+      isStoreDown ? { error: this.#storeFailure?.message } : {},
+    )
+    conditions.set('gateway/zero-length-leases', this.#lease.isZeroLength)
+  }
+
+  #missingPromises(): readonly string[] {
+    const reported = this.#route.isReached() ? this.#route.heartbeat?.missing : undefined
+    return this.#election?.lead?.followers.missing() ?? reported ?? []
+  }
+
+  /** Explains to an operator why this gateway has no lease. */
+  #noLeaseReason(): string {
+    const { coordinator } = this.#route
+    const { areVotersGone, record, lead } = this.#election ?? {}
+    const missing = this.#missingPromises().map(nameOf).join(', ')
+    const isStoreDown = this.#election?.isStoreReachable() === false
+    const andStore = isStoreDown ? ', and the control store does not respond' : ''
+    if (this.#election?.isStoreReplaced)
+      return 'the control store was replaced by another one: check --control, and restart this gateway'
+    if (areVotersGone)
+      return `only ${describe(record?.voters)} may coordinate the group, and none of them responds: if they are gone for good, run drover switch --force`
+    if (coordinator === undefined && isStoreDown) return 'the control store does not respond'
+    if (coordinator === undefined)
+      return 'the group has no coordinator, and this gateway has no replica that is ready'
+    const who = `the coordinator ${describe([coordinator])}`
+    if (missing !== '') return `${who} has lost contact with ${missing}${andStore}`
+    if (lead === undefined && !this.#route.isReached())
+      return `${who} cannot be reached${this.#dialFailure ? ` (${this.#dialFailure.message})` : ''}${andStore}`
+    if (record?.members.includes(this.#settings.id) !== true)
+      return `${who} has not added this gateway to the group in the control store yet`
+    return `${who} is waiting for its replicas to reach the end of the feed`
   }
 
   #refresh(): void {
-    this.#election.lead?.propose()
+    this.#election?.lead?.propose()
     if (this.#updateHead()) this.#waits.wake()
+    this.local.changed()
   }
 
   /** Updates the served head and its holders, and returns whether either has changed. */
@@ -294,7 +432,7 @@ export class GatewayGroup implements Head {
 
   /** Returns the head that this gateway would serve if it were standalone. */
   #own(): GroupHead | undefined {
-    const floor = this.#election.record?.floor
+    const floor = this.#election?.record?.floor
     const known = floor === undefined ? this.#current.head : latest(floor, this.#lease.head())
     if (known !== undefined) return this.#feeds.ready(known.feed, switchesOf(known))
     const first = this.#feeds.summaries().find(({ head }) => head !== null)
@@ -323,7 +461,7 @@ export class GatewayGroup implements Head {
    * lease to expire.
    */
   #graceMs(untilMs: number): number {
-    const { tickMs, recoveryMs } = this.#times
+    const { tickMs, recoveryMs } = this.#route.times
     const nowMs = this.#deps.clock.nowMs()
     const [own, served] = [this.#own(), this.#current.head]
     if (this.#isCutOff || own === undefined || nowMs >= untilMs + recoveryMs) return 0
@@ -333,6 +471,10 @@ export class GatewayGroup implements Head {
   #learn(move: HeadMove, served: GroupHead): void {
     this.#deps.learn?.({ ...move, position: indexOf(switchesOf(served), move.position) })
   }
+}
+
+function describe(gateways: readonly Peer[] = []): string {
+  return gateways.map(({ id, address }) => `${nameOf(id)} at ${address}`).join(', ')
 }
 
 /**

@@ -3,6 +3,7 @@
  * `--processes`.
  */
 import type { OptionTable, OptionValues } from '#lib/options.ts'
+import type { ListenAt } from '#net/listen.ts'
 
 export const gatewayGroupOptions = {
   group: {
@@ -13,13 +14,6 @@ export const gatewayGroupOptions = {
     group: 'Gateway group',
     help: 'Gateways with the same --control and group name share one head. Use one group per region',
   },
-  groupListen: {
-    flag: 'group-listen',
-    type: 'text',
-    value: 'address',
-    group: 'Gateway group',
-    help: 'Address at which other gateways reach this one (default: a free port on the host of --gossip-listen, or on 127.0.0.1)',
-  },
   consistency: {
     flag: 'consistency',
     type: 'choice',
@@ -27,15 +21,6 @@ export const gatewayGroupOptions = {
     default: 'strict',
     group: 'Gateway group',
     help: "Behaviour without a read lease: strict rejects requests that depend on the head; session serves them at the gateway's own head and marks the responses",
-  },
-  leaseDurationMs: {
-    flag: 'lease-duration',
-    type: 'duration',
-    default: '1s',
-    min: 200,
-    max: 30_000,
-    group: 'Gateway group',
-    help: 'Duration of a read lease. A failed gateway stalls the head for this long. Allow at least 30 round trips between gateways',
   },
   failoverMs: {
     flag: 'failover-after',
@@ -56,26 +41,43 @@ export const gatewayGroupOptions = {
 } as const satisfies OptionTable
 
 export interface GroupSettings extends OptionValues<typeof gatewayGroupOptions> {
-  readonly groupListen: string
+  readonly listen: ListenAt
   /** The gateway's ID. */
   readonly id: string
   readonly secret: string | undefined
+  /** `LEASE_DURATION_MS`, except in simulations, which shorten all timers with it. */
+  readonly leaseDurationMs: number
 }
 
-/** Derives all timings from the lease duration, so that a coordinator is replaced before its leases expire. */
-export function leaseTimings(leaseDurationMs: number) {
+/** Duration of a read lease. A failed gateway stalls the head for this long. */
+export const LEASE_DURATION_MS = 1_000
+
+/**
+ * Derives the group's timers. Each has a floor that suits a LAN with an occasional TCP retransmission, and those that
+ * wait for another gateway grow with the round trip. Safety depends only on `promiseMsMax`.
+ *
+ * @param measuredMs the longest round trip between the coordinator and a voter
+ */
+export function leaseTimings(leaseDurationMs: number, measuredMs = 0) {
+  const roundTripMs = Math.min(measuredMs, 0.45 * leaseDurationMs)
   return {
     tickMs: leaseDurationMs / 20,
+    /** Interval of the coordinator's heartbeats, and of its reads from the control store. */
+    heartbeatMs: leaseDurationMs / 10,
     /** Age at which a lease is renewed. */
     renewMs: leaseDurationMs / 4,
-    /** A coordinator that does not respond within this time is suspected of having failed. */
-    silenceMs: leaseDurationMs / 8,
-    /**
-     * How long one read of the group's record authorises the coordinator. Gateways of all releases must agree
-     * on this fraction.
-     */
-    authorityMs: 0.3 * leaseDurationMs,
-    /** Upper bound on the duration of a coordinator failover. */
+    /** A gateway that does not respond within this time is suspected of having failed. */
+    silenceMs: 0.3 * leaseDurationMs + roundTripMs,
+    /** How long a head switch pauses the others for a silent gateway. A retransmission costs a second round trip. */
+    closeTimeoutMs: Math.min(0.25 * leaseDurationMs + 2 * roundTripMs, 0.7 * leaseDurationMs),
+    promiseMs: 0.6 * leaseDurationMs + 2 * roundTripMs,
+    /** A restarted gateway waits this long for the promises that it has forgotten, so no release may promise more. */
+    promiseMsMax: 1.5 * leaseDurationMs,
+    /** How long a gateway may be slow before the others work around it. */
     recoveryMs: 2 * leaseDurationMs,
+    /** Upper bound on the time between two leases in a takeover, including an election in the control store. */
+    takeoverMs: 3 * leaseDurationMs,
   }
 }
+
+export type LeaseTimings = ReturnType<typeof leaseTimings>

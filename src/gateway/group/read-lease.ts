@@ -1,17 +1,25 @@
 /**
  * This gateway's read lease, which allows it to bind requests to the group's head. Drives the holder state
- * machine (`head/leases/holder.ts`), renews the lease in time, and detects an unresponsive coordinator.
+ * machine (`head/leases/holder.ts`) and renews the lease in time.
  */
 import type { Clock } from '#io/clock.ts'
-import { requestLease, bind, createHolder, releaseLeases, stepHolder } from '#gateway/head/leases/holder.ts'
+import {
+  requestLease,
+  bind,
+  ceilingOf,
+  createHolder,
+  releaseLeases,
+  stepHolder,
+} from '#gateway/head/leases/holder.ts'
 import {
   compareRounds,
   type GroupHead,
+  type Round,
   type ToCoordinator,
   type ToHolder,
 } from '#gateway/head/leases/messages.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
-import { leaseTimings } from './options.ts'
+import type { LeaseTimings } from './options.ts'
 
 /** A wall clock jump of this size may mean that the machine, and its monotonic clock, was suspended. */
 const JUMP_MS = 50
@@ -19,19 +27,16 @@ const JUMP_MS = 50
 export interface ReadLeaseDeps {
   readonly clock: Clock
   readonly metrics: GatewayMetrics
+  readonly times: () => LeaseTimings
   readonly send: (message: ToCoordinator) => void
   /** Called after a suspected suspend, when deadlines on the monotonic clock can no longer be trusted. */
   readonly suspended: () => void
 }
 
 export class ReadLease {
-  /**
-   * Since when a lease request has been waiting for any message from the coordinator; Infinity if none is
-   * waiting.
-   */
-  silentSinceMs = -Infinity
+  /** True if the newest lease had no duration (C7). */
+  isZeroLength = false
   readonly #holder = createHolder()
-  readonly #times: ReturnType<typeof leaseTimings>
   readonly #deps: ReadLeaseDeps
   #requestedMs = -Infinity
   #isRequesting = false
@@ -39,8 +44,7 @@ export class ReadLease {
   #wallAheadMs = Infinity
   #hasLeft = false
 
-  constructor(leaseDurationMs: number, deps: ReadLeaseDeps) {
-    this.#times = leaseTimings(leaseDurationMs)
+  constructor(deps: ReadLeaseDeps) {
     this.#deps = deps
   }
 
@@ -62,12 +66,32 @@ export class ReadLease {
     return undefined
   }
 
+  /** Returns the leased head if the lease lasted until after `atMs`, which may have passed. */
+  heldAt(atMs: number): GroupHead | undefined {
+    this.checkClock()
+    return bind(this.#holder, atMs)
+  }
+
+  /** See `ceilingOf`. */
+  ceiling(votingSince: Round): GroupHead | undefined {
+    return ceilingOf(this.#holder, votingSince)
+  }
+
   isRequesting(): boolean {
     return this.#isRequesting
   }
 
   request(): void {
     if (!this.#hasLeft) this.#send(requestLease(this.#holder, this.#deps.clock.nowMs()))
+  }
+
+  /**
+   * Addresses a coordinator that has just become reachable. A new term begins by requesting reports, so this gateway
+   * sends its own without waiting to be asked.
+   */
+  contact(term: number): void {
+    if (term > this.#holder.round.term) this.receive({ kind: 'requestReport', round: { term, step: 0 } })
+    else this.request()
   }
 
   /** Handles a message from the coordinator, and returns whether it fulfilled a lease request. */
@@ -77,23 +101,25 @@ export class ReadLease {
     this.checkClock()
     const nowMs = clock.nowMs()
     const reply = stepHolder(this.#holder, message, nowMs)
-    this.silentSinceMs = Infinity
     if (reply !== undefined) this.#send(reply)
     if (message.kind === 'close') this.#closedMs ??= nowMs
     if (message.kind !== 'lease' || message.nonce === 0) return false
     // Otherwise each late lease would trigger another request, and a backlog would never shrink.
     this.#isRequesting = message.nonce < this.#holder.nonce
-    if (message.forMs === 0) metrics.zeroLengthLeases.add(1)
+    this.isZeroLength = message.forMs === 0
+    if (this.isZeroLength) metrics.zeroLengthLeases.add(1)
     if (this.#closedMs !== undefined) metrics.headSwitchDuration.observe((nowMs - this.#closedMs) / 1_000)
     this.#closedMs = undefined
     return true
   }
 
   tick(): void {
-    const { tickMs, renewMs } = this.#times
+    const { tickMs, renewMs } = this.#deps.times()
+    const nowMs = this.#deps.clock.nowMs()
     this.checkClock()
-    if (this.#deps.clock.nowMs() >= this.#requestedMs + (this.#isRequesting ? tickMs / 2 : renewMs))
-      this.request()
+    // Requests that wait for a lease need one that was requested after they arrived.
+    const isUrgent = this.#isRequesting && nowMs + renewMs >= this.#holder.untilMs
+    if (nowMs >= this.#requestedMs + (isUrgent ? tickMs / 2 : renewMs)) this.request()
   }
 
   /**
@@ -120,7 +146,6 @@ export class ReadLease {
   #send(message: ToCoordinator): void {
     this.#requestedMs = this.#deps.clock.nowMs()
     this.#isRequesting = true
-    this.silentSinceMs = Math.min(this.silentSinceMs, this.#requestedMs)
     this.#deps.send(message)
   }
 }

@@ -1,5 +1,5 @@
 /**
- * The keys that a gateway group keeps in the control store (docs/gateways.md):
+ * The keys that a gateway group keeps in the control store (docs/concepts/one-head.md):
  *   groups/NAME/head     the head record
  *   groups/NAME/switch   an operator's request to serve another feed, while that command runs
  */
@@ -76,7 +76,8 @@ export async function readGroup(control: GroupStore, group: string): Promise<Sto
       `cannot decode ${head.key} as a head record of this release: start the gateways with a different --group`,
     )
   return {
-    record: found,
+    // A record of an earlier build lists no voters.
+    record: found && { ...found, voters: found.voters ?? [], doubters: found.doubters ?? [] },
     revision: head.revision,
     order: valueOf(order, orderShape),
     writeRecord: (next) => write(head, next),

@@ -13,7 +13,8 @@ import { createFeedView, reportStall, type FeedInput, type FeedViewDeps } from '
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { createWaitQueue, type WaitQueue } from './waits.ts'
 
-export interface Head {
+/** What requests need of a head. */
+export interface HeadView {
   /**
    * Returns the head at which a request may be served, or undefined if the request must `wait`.
    *
@@ -27,6 +28,16 @@ export interface Head {
   served(): DecidedHead | undefined
   /** Returns the addresses of the streams that can serve the served head: the same array while they are the same. */
   holders(): readonly string[]
+  /** Returns the time since the last read lease arrived. Present only in a gateway group. */
+  withoutLeaseMs?(): number
+  /**
+   * Waits until `ready` returns a value. It is called again when a lease arrives, and when the served head or
+   * its holders change.
+   */
+  readonly wait: WaitQueue['wait']
+}
+
+export interface Head extends HeadView {
   isReady(): boolean
   /**
    * Handles a status or another input.
@@ -35,11 +46,6 @@ export interface Head {
    */
   take(input: FeedInput, feed?: string): void
   takeMove(move: HeadMove, feed: string): void
-  /**
-   * Waits until `ready` returns a value. It is called again when a lease arrives, and when the served head or
-   * its holders change.
-   */
-  readonly wait: WaitQueue['wait']
   close(): void
 }
 

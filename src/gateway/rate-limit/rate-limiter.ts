@@ -4,17 +4,19 @@
  * crafted body can mislead the method scan.
  */
 import { asMessage, callsIn, rejectionTexts } from '#rpc/subscriptions/response-texts.ts'
+import type { OriginList } from '#lib/origins.ts'
 import { type Body, type Call, readBody } from '#rpc/envelope.ts'
 import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
 import type { Account } from './token-bucket.ts'
 import { type Costs, FORWARDED_COST } from './costs.ts'
+import type { GroupLimits } from './group-limits.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 
 /** Every `UNIT_BYTES` bytes of a body cost one extra unit. */
 const UNIT_BYTES = 4_096
 
 export interface Rejection {
-  readonly reason: 'key' | 'method' | 'rate' | 'sockets'
+  readonly reason: 'key' | 'method' | 'origin' | 'rate' | 'sockets'
   readonly status: number
   readonly error: RpcError
   readonly waitMs?: number
@@ -43,9 +45,13 @@ export const NO_SOCKET: Rejection = {
   error: retryError('key_connections'),
 }
 
-interface ChargeOptions {
-  readonly costs: Costs
+interface RateContext {
   readonly nowMs: number
+  readonly groupLimits: GroupLimits | undefined
+}
+
+interface ChargeOptions extends RateContext {
+  readonly costs: Costs
   /** Set if the request was already rejected before its body arrived. */
   readonly rejected?: Rejection | undefined
 }
@@ -56,11 +62,8 @@ interface ChargeOptions {
  *
  * @param account undefined if the gateway uses no API keys
  */
-export function charge(
-  bytes: Uint8Array,
-  account: Account | undefined,
-  { costs, nowMs, rejected }: ChargeOptions,
-): RequestCost {
+export function charge(bytes: Uint8Array, account: Account | undefined, options: ChargeOptions): RequestCost {
+  const { costs, rejected } = options
   const body = readBody(bytes)
   const items = body.kind === 'calls' ? body.items : []
   const calls = callsIn(items).map(withCanonicalName)
@@ -69,10 +72,10 @@ export function charge(
   for (const { method } of calls)
     units += (costs.get(method) ?? (account?.terms.forwardMethods?.includes(method) ? FORWARDED_COST : 1)) - 1
   const rejection =
-    account && (forbidden(calls, account) ?? checkRateLimit(units, account, nowMs) ?? rejected)
+    account && (forbidden(calls, account) ?? checkRateLimit(units, account, options) ?? rejected)
   // Parsing is always charged. Otherwise large refused bodies would cost nothing.
   if (rejection !== undefined) units = ofBytes
-  account?.pay(units, rejection === undefined ? calls.length : 0)
+  account?.pay(units)
   return { body, calls, units, rejection }
 }
 
@@ -95,8 +98,30 @@ function forbidden(calls: readonly Call[], account: Account): Rejection | undefi
   return { reason: 'method', status: 403, error: { code: CODE.methodNotFound, message } }
 }
 
-export function checkRateLimit(units: number, account: Account, nowMs: number): Rejection | undefined {
-  const waitMs = account.waitMs(units, nowMs)
+/**
+ * Checks the `Origin` of a request. A key's origins replace the gateway's, and also exclude requests without the
+ * header.
+ */
+export function checkOrigin(
+  origin: string | undefined,
+  { origins }: Account,
+  ofGateway: OriginList,
+): Rejection | undefined {
+  if (origins === undefined ? origin === undefined || ofGateway.allows(origin) : origins.allows(origin))
+    return undefined
+  const message =
+    origin === undefined
+      ? 'this API key is restricted to certain origins, but the request has no Origin header'
+      : `the origin ${origin.slice(0, 128)} is not allowed for this API key`
+  return { reason: 'origin', status: 403, error: { code: CODE.invalidRequest, message } }
+}
+
+export function checkRateLimit(
+  units: number,
+  account: Account,
+  { nowMs, groupLimits }: RateContext,
+): Rejection | undefined {
+  const waitMs = Math.max(account.waitMs(units, nowMs), groupLimits?.waitMs(account, units, nowMs) ?? 0)
   return waitMs === 0 ? undefined : overRate(account, waitMs)
 }
 

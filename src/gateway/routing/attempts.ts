@@ -1,15 +1,19 @@
 /**
  * Request attempts with hedging: sends a body to a replica, and tracks its load and its circuit breaker. A
  * light read that takes too long is also sent to a second replica at the same head, and the first response
- * wins (Dean and Barroso, "The Tail at Scale", 2013). Hedges have a budget, so that they do not double the
- * load of a cluster that is slow everywhere.
+ * wins (Dean and Barroso, "The Tail at Scale", 2013). A read is not slow because of distance, and is not
+ * worth sending far while the first replica may still respond sooner, so the longer of the two round trips is
+ * added to the delay. Hedges have a budget, so that they do not double the load of a cluster that is slow
+ * everywhere.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Caller, Outcome } from '#link/requests.ts'
-import type { Clock } from '#io/clock.ts'
+import type { Clock, Timer } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
-import { type Balancer, type Holder, loadOf } from './balancer.ts'
+import type { Link } from '#link/client.ts'
+import { distanceMs, isFarther, SAME_DISTANCE_MS } from '#net/distance.ts'
+import { type Balancer, type Holder, loadOf, observeResponse } from './balancer.ts'
 import type { Requirements } from './requirements.ts'
 
 /** Share of light reads that may be hedged, after a burst of 100. */
@@ -34,6 +38,11 @@ export interface Attempt {
   readonly outcome: Promise<Outcome>
   /** A hedged request in flight. If this attempt fails, the hedge becomes the next attempt. */
   hedge: Hedge | undefined
+  /** Set while a hedge is put off because of distance. */
+  hedgeTimer: Timer | undefined
+  readonly sentMs: number
+  /** The load that the request found at its first holder. */
+  readonly load: number
 }
 
 interface Hedge {
@@ -70,20 +79,34 @@ export class Attempts {
   ): Attempt {
     const { body, needs, caller, untilMs } = request
     caller.explain?.(this.#describe(holder, needs))
-    const deadlineMs = untilMs - this.#deps.clock.nowMs()
+    const [sentMs, load] = [this.#deps.clock.nowMs(), loadOf(holder, needs.lane)]
+    const deadlineMs = untilMs - sentMs
     const isHedged = how === 'hedged' && needs.lane === 'light' && body.length <= HEDGED_BYTES_MAX
     if (isHedged && this.#credit < CREDIT_MAX) this.#credit += HEDGED_PERCENT_MAX
     if (needs.lane === 'heavy') holder.heavy++
-    const onSlow = isHedged ? (end: (outcome: Outcome) => void) => this.#hedge(attempt, end) : undefined
+    const onSlow = isHedged ? (end: (outcome: Outcome) => void) => this.#onSlow(attempt, end) : undefined
     // After a pause of the process, the request's deadline may have passed long ago.
     const outcome = deadlineMs > 0 ? holder.link.request({ head, body, deadlineMs, onSlow }, caller) : LATE
-    const attempt: Attempt = { head, request, holder, outcome, hedge: undefined }
+    const attempt: Attempt = {
+      head,
+      request,
+      holder,
+      outcome,
+      hedge: undefined,
+      hedgeTimer: undefined,
+      sentMs,
+      load,
+    }
     return attempt
   }
 
-  end({ holder, request, hedge }: Attempt, outcome: Outcome): void {
-    if (request.needs.lane === 'heavy') holder.heavy--
+  end({ holder, request, hedge, hedgeTimer, sentMs, load }: Attempt, outcome: Outcome): void {
+    const { lane } = request.needs
+    hedgeTimer?.cancel()
+    if (lane === 'heavy') holder.heavy--
     if (outcome.kind === 'response') {
+      if (holder !== hedge?.attempt.holder)
+        observeResponse(holder, lane, { load, tookMs: this.#deps.clock.nowMs() - sentMs })
       hedge?.cancel(outcome)
       return holder.breaker.succeeded()
     }
@@ -92,10 +115,21 @@ export class Attempts {
     if (reason === 'failed' || reason === 'silent') this.#recordFailure(holder)
   }
 
+  #onSlow(first: Attempt, end: (outcome: Outcome) => void): void {
+    const { link } = first.holder
+    const others = this.#balancer
+      .holding(first.request.needs.part)
+      .filter((other) => isApart(other.link, link))
+    const nearestMs = Math.min(...others.map((other) => distanceMs(other.link.roundTrip)))
+    const delayMs = Math.max(distanceMs(link.roundTrip), others.length > 0 ? nearestMs : 0)
+    if (delayMs <= SAME_DISTANCE_MS) this.#hedge(first, end)
+    else first.hedgeTimer = this.#deps.clock.after(delayMs, () => this.#hedge(first, end))
+  }
+
   #hedge(first: Attempt, end: (outcome: Outcome) => void): void {
     const { request, head, holder: slow } = first
     if (this.#credit < HEDGE_PRICE) return
-    const holder = this.#balancer.pick(request.needs, ({ group }) => group !== slow.link.group)
+    const holder = this.#balancer.pick(request.needs, (link) => isApart(link, slow.link))
     if (holder === undefined) return
     this.#credit -= HEDGE_PRICE
     this.#deps.metrics.hedgedRequests.add(1)
@@ -133,9 +167,17 @@ export class Attempts {
   #describe(holder: Holder, { part, lane }: Requirements): string {
     const able = this.#balancer.holding(part)
     const open = able.filter(({ breaker }) => breaker.isOpen).length
-    const choice = `holders ${able.length}, open breakers ${open}, load ${loadOf(holder, lane)}`
-    return `sent to ${holder.link.member.name} (needs ${part}, ${lane}, ${choice})`
+    const { member, roundTrip } = holder.link
+    const nearer = able.filter(({ link }) => isFarther(roundTrip, link.roundTrip)).length
+    const choice = `holders ${able.length}, nearer ${nearer}, open breakers ${open}, load ${loadOf(holder, lane)}`
+    const distance = `round trip ${distanceMs(roundTrip).toFixed(1)} ms`
+    return `sent to ${member.name} (needs ${part}, ${lane}, ${choice}, ${distance})`
   }
+}
+
+/** Returns true for streams of different replicas. */
+function isApart(one: Link, other: Link): boolean {
+  return one.group !== other.group
 }
 
 /** Cancels an unused streamed response, which would otherwise keep its slot on the link. */

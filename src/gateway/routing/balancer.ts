@@ -1,15 +1,28 @@
 /**
- * Load balancer over the holders of the served head, the replica streams that can serve it. It picks the less
- * loaded of two candidates (Mitzenmacher, "The Power of Two Choices in Randomized Load Balancing", 2001),
- * because the least loaded of all would get the requests of all gateways at once. A holder with an open
- * circuit breaker receives only probes, and requests that no other holder can serve.
+ * Load balancer over the holders of the served head, the replica streams that can serve it. Among the nearest
+ * holders, it picks the less loaded of two candidates (Mitzenmacher, "The Power of Two Choices in Randomized
+ * Load Balancing", 2001), because the least loaded of all would get the requests of all gateways at once. The
+ * request spills over to a farther holder if that should respond sooner, because of the queue at the near one.
+ *
+ * A holder with an open circuit breaker receives only probes, and requests that no other holder can serve.
  */
 import { covers, type NeededPart } from '#chain/part.ts'
 import type { Link } from '#link/client.ts'
 import type { Clock } from '#io/clock.ts'
+import { distanceMs, splitByDistance } from '#net/distance.ts'
+import type { RoundTripView } from '#net/round-trip.ts'
 import { CircuitBreaker } from './circuit-breaker.ts'
 import type { Links } from './links.ts'
 import type { Requirements } from './requirements.ts'
+
+type Lane = Requirements['lane']
+
+/** A round trip across a LAN or a zone adds less than this to one within a host, and one between zones usually more. */
+const SAME_ZONE_MS = 0.3
+const SERVICE_MS_FIRST = 0.1
+const SERVICE_MS_MIN = 0.001
+/** The factor by which one response moves the estimate of a service time. */
+const SERVICE_STEP = 1.25
 
 /** One stream to a replica, with this gateway's circuit breaker and load count for it. */
 export interface Holder {
@@ -17,6 +30,8 @@ export interface Holder {
   readonly breaker: CircuitBreaker
   /** Number of heavy bodies that this gateway has in flight on the stream. */
   heavy: number
+  /** The median time that one request in flight adds to the response time of the next. */
+  readonly serviceMs: Record<Lane, number>
 }
 
 export interface BalancerDeps {
@@ -50,10 +65,10 @@ export class Balancer {
     if (able.length === 0 && part === 'all')
       return this.pick({ part: this.holding('index').length > 0 ? 'index' : 'state', lane }, fits)
     if (able.length === 0) return undefined
-    const chosen = this.#ofTwo(able, lane)
+    const chosen = this.#choose(able, lane)
     if (!chosen.breaker.isOpen || chosen.breaker.admits(this.#deps.clock.nowMs())) return chosen
     const closed = able.filter(({ breaker }) => !breaker.isOpen)
-    return closed.length === 0 ? chosen : this.#ofTwo(closed, lane)
+    return closed.length === 0 ? chosen : this.#choose(closed, lane)
   }
 
   holding(part: NeededPart): readonly Holder[] {
@@ -67,7 +82,7 @@ export class Balancer {
     const holders = this.#addresses.flatMap((address) => {
       const link = this.#deps.links.get(address)
       if (link === undefined || !covers(link.member.holds ?? 'all', part)) return []
-      const holder = this.#known.get(link) ?? { link, breaker: new CircuitBreaker(), heavy: 0 }
+      const holder = this.#known.get(link) ?? createHolder(link)
       this.#known.set(link, holder)
       return holder
     })
@@ -75,26 +90,83 @@ export class Balancer {
     return holders
   }
 
-  /**
-   * Picks the less loaded of two holders. The first candidate is chosen round-robin, so that idle holders
-   * take turns, and the second by Fibonacci hashing.
-   */
-  #ofTwo(holders: readonly Holder[], lane: Requirements['lane']): Holder {
-    const { length } = holders
-    if (length === 1) return holders[0] as Holder
-    const turn = (this.#turn = (this.#turn + 1) & 0xfffffff)
-    const distance = 1 + ((Math.imul(turn, 0x9e3779b1) >>> 16) % (length - 1))
-    const first = holders[turn % length] as Holder
-    const second = holders[(turn + distance) % length] as Holder
-    return loadOf(second, lane) < loadOf(first, lane) ? second : first
+  /** A choice of one takes no turn, or retries and hedges would skew the round-robin. */
+  #choose(holders: readonly Holder[], lane: Lane): Holder {
+    if (holders.length === 1) return holders[0] as Holder
+    this.#turn = (this.#turn + 1) & 0xfffffff
+    return soonest(holders, lane, this.#turn)
   }
+}
+
+function createHolder(link: Link): Holder {
+  const serviceMs = { light: SERVICE_MS_FIRST, heavy: SERVICE_MS_FIRST }
+  return { link, breaker: new CircuitBreaker(), heavy: 0, serviceMs }
+}
+
+/** Picks one of the nearest holders, unless a farther one should respond sooner. */
+function soonest(holders: readonly Holder[], lane: Lane, turn: number): Holder {
+  const [near, far] = splitByZone(holders)
+  const chosen = ofTwo(near, lane, turn)
+  if (far.length === 0) return chosen
+  const other = soonest(far, lane, turn)
+  return delayMs(other, lane) < delayMs(chosen, lane) ? other : chosen
+}
+
+/**
+ * Splits holders into the nearest ones and the rest. Round trips alone cannot rank the zones of one region, because
+ * jitter exceeds their differences. A holder on this host is known to be the nearest, so jitter cannot mislead there.
+ */
+function splitByZone(holders: readonly Holder[]): readonly [near: readonly Holder[], far: readonly Holder[]] {
+  const [near, far] = splitByDistance(holders, roundTripOf)
+  let limitMs = Number.POSITIVE_INFINITY
+  for (const { link } of near)
+    if (link.isSameHost) limitMs = Math.min(limitMs, distanceMs(link.roundTrip) + SAME_ZONE_MS)
+  const isOutside = ({ link }: Holder): boolean => !link.isSameHost && distanceMs(link.roundTrip) > limitMs
+  if (!near.some(isOutside)) return [near, far]
+  return [near.filter((holder) => !isOutside(holder)), [...near.filter(isOutside), ...far]]
+}
+
+/**
+ * Picks the less loaded of two holders. The first candidate is chosen round-robin, so that idle holders take
+ * turns, and the second by Fibonacci hashing.
+ */
+function ofTwo(holders: readonly Holder[], lane: Lane, turn: number): Holder {
+  const { length } = holders
+  if (length === 1) return holders[0] as Holder
+  const offset = 1 + ((Math.imul(turn, 0x9e3779b1) >>> 16) % (length - 1))
+  const first = holders[turn % length] as Holder
+  const second = holders[(turn + offset) % length] as Holder
+  return loadOf(second, lane) < loadOf(first, lane) ? second : first
+}
+
+/** Estimates what the network and the queue add to a response time. An idle holder is never avoided as slow. */
+function delayMs(holder: Holder, lane: Lane): number {
+  return distanceMs(holder.link.roundTrip) + loadOf(holder, lane) * holder.serviceMs[lane]
+}
+
+export function roundTripOf({ link }: Holder): RoundTripView {
+  return link.roundTrip
+}
+
+/**
+ * Updates a holder's service time with a response that took `tookMs`, to a request that found `load` there.
+ * The estimate takes one step towards each sample, so it follows the median, and a long trace or a pause
+ * moves it no more than any other response.
+ */
+export function observeResponse(
+  { link, serviceMs }: Holder,
+  lane: Lane,
+  { load, tookMs }: { readonly load: number; readonly tookMs: number },
+): void {
+  const isSlower = (tookMs - distanceMs(link.roundTrip)) / (load + 1) > serviceMs[lane]
+  serviceMs[lane] = Math.max(SERVICE_MS_MIN, serviceMs[lane] * (isSlower ? SERVICE_STEP : 1 / SERVICE_STEP))
 }
 
 /**
  * Estimates a holder's load. Heavy calls give way to light reads, so they do not count for light reads. For
  * heavy calls, the load that the replica reports from all gateways is added.
  */
-export function loadOf({ link, heavy }: Holder, lane: Requirements['lane']): number {
+export function loadOf({ link, heavy }: Holder, lane: Lane): number {
   if (lane === 'light') return link.inFlight() - heavy
   const status = link.lastStatus()?.status
   return link.inFlight() + (status?.kind === 'status' ? status.inFlight : 0)

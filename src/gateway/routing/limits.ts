@@ -7,7 +7,7 @@ export const routingLimits = {
   hedgeDelayMs: {
     value: SLOW_REQUEST_MS,
     unit: 'ms',
-    what: 'response time of a replica for a light read',
+    what: 'response time of a replica for a light read, plus the round trip to it or to the next replica, whichever is longer',
     over: 'the read is also sent to a second replica, and the first response wins',
   },
   breakerFailuresMax: {

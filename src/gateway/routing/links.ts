@@ -1,6 +1,6 @@
 /**
- * Connection manager for the links to all replicas and masters in the directory: it connects, validates the
- * handshake, and reconnects with exponential backoff. A member's first stream is at its address in the
+ * The links to all replicas and masters in the directory. The connection manager keeps them connected, and this
+ * module validates each handshake. A member's first stream is at its address in the
  * directory, and its handshake reports how many more it has. A draining stream is retired at once, because
  * its replacement listens at the same address; requests in flight may still finish on it.
  *
@@ -10,30 +10,23 @@
  */
 import type { BufferPool } from '#lib/buffer-pool.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
-import { type Link, type LinkEvents, openLink } from '#link/client.ts'
-import { anySignal } from '#lib/abort.ts'
-import type { Clock } from '#io/clock.ts'
+import { createLink, type Link, type LinkEvents, linkTarget } from '#link/client.ts'
+import { type DialDeps, keepConnected } from '#net/dial.ts'
+import type { ServerInfo } from '#net/handshake-machine.ts'
+import type { PeerConnection } from '#net/heartbeat.ts'
 import type { Directory, MemberRole } from '#link/directory.ts'
 import type { MemoryGuard } from '#io/memory-guard.ts'
 import type { Logger } from '#io/logger.ts'
-import type { Random } from '#io/random.ts'
 import type { Scope } from '#lib/scope.ts'
-import type { Connection, Transport } from '#io/net/transport.ts'
 import type { Member } from '#link/codec/hello.ts'
-import { streamAddress } from '#link/codec/link.ts'
+import { threadAddress } from '#io/net/transport.ts'
 import type { SharedChoice } from '#gateway/shared-choice.ts'
 
-/** Timeout for connecting to a replica or master. */
-const CONNECT_TIMEOUT_MS = 1_000
 /** How long a draining member may take to finish its requests. Longer than a replica's own drain. */
 const DRAIN_TIMEOUT_MS = 30_000
-const PAUSE_MS_FIRST = 25
-const PAUSE_MS_MAX = 1_000
-/**
- * About ten seconds of failures with exponential backoff. A member's first start on a busy machine takes up
- * to eight.
- */
-const WARN_AFTER_FAILURES = 15
+const DRAIN_CHECK_MS = 1_000
+/** A member's first start on a busy machine takes up to eight seconds. */
+const WARN_AFTER_MS = 10_000
 
 /** The read-only methods of {@link Links}. */
 export type LinksView = Pick<Links, 'get' | 'all' | 'members' | 'nameOf' | 'identity'>
@@ -52,11 +45,8 @@ export interface LinksOptions {
   readonly feeds?: 'one' | 'several'
 }
 
-export interface LinksDeps extends Omit<LinkEvents, 'onOpen'> {
+export interface LinksDeps extends Omit<LinkEvents, 'onOpen'>, DialDeps {
   readonly directory: Directory
-  readonly transport: Transport
-  readonly clock: Clock
-  readonly random: Random
   readonly log: Logger
   /** Buffer pool for collecting responses. */
   readonly chunks: BufferPool
@@ -114,7 +104,7 @@ export class Links {
     return this.#members[role]
       .flatMap((group) =>
         (this.#streams[role].get(group) ?? []).flatMap(
-          (_, n) => this.#links.get(streamAddress(group, n)) ?? [],
+          (_, n) => this.#links.get(threadAddress(group, n)) ?? [],
         ),
       )
       .filter(({ member }) => member.role === role)
@@ -173,75 +163,90 @@ export class Links {
     while (kept.length > count) kept.pop()?.abort()
     if (count === 0) this.#streams[role].delete(group)
     while (kept.length < count) {
-      const address = streamAddress(group, kept.length)
+      const address = threadAddress(group, kept.length)
       const leave = new AbortController()
       kept.push(leave)
       const stream = { role, group, address, left: leave.signal }
-      this.#scope.spawn(`link to ${address}`, (signal) =>
-        keepConnected(stream, () => this.#runStream(stream, signal), { ...this.#deps, signal }),
-      )
+      this.#scope.spawn(`link to ${address}`, (signal) => this.#keepConnected(stream, signal))
     }
   }
 
-  /**
-   * Connects a stream, and resolves when it is lost or retired.
-   *
-   * @throws Fault if it could not be opened
-   */
-  async #runStream(stream: Stream, signal: AbortSignal): Promise<void> {
-    const deps = this.#deps
+  #keepConnected(stream: Stream, signal: AbortSignal): Promise<void> {
     const { role, address, left } = stream
-    const connection = await deps.transport.connect(address, { timeoutMs: CONNECT_TIMEOUT_MS })
-    // No listener was attached if the abort happened while connecting.
-    if (signal.aborted || left.aborted) return connection.close()
-    const close = (): void => connection.close()
-    const over = Promise.withResolvers<'over'>()
-    const leave = (): void => over.resolve('over')
-    signal.addEventListener('abort', close)
+    const { gateway: name, secret } = this.#options
+    const { log } = this.#deps
+    let logged: string | undefined
+    return keepConnected(
+      () => {
+        const cluster = this.#isOneFeed ? this.#identity?.cluster : undefined
+        return linkTarget({ address, peerRole: role, name, cluster, secret })
+      },
+      {
+        ...this.#deps,
+        until: left,
+        take: (connection, host) => {
+          const ended = this.#open(stream, { connection, host }, signal)
+          logged = undefined
+          return ended
+        },
+        onFailure({ code, message: error }, failingMs) {
+          if (/^(gateway|handshake)\//.test(code)) {
+            if (error !== logged) log.error(`${role} rejected`, { address, error })
+            logged = error
+          } else if (failingMs >= WARN_AFTER_MS && logged !== 'unreachable') {
+            // The processes of a cluster start in any order, so log only a persistent failure, and only once.
+            log.warn(`cannot connect to ${role}`, { address, error })
+            logged = 'unreachable'
+          }
+        },
+      },
+      signal,
+    )
+  }
+
+  /**
+   * Opens the link on a new connection. The promise resolves when it is lost or retired.
+   *
+   * @throws Fault link/malformed, gateway/foreign-member, net/unreachable
+   */
+  #open(
+    stream: Stream,
+    { connection, host }: { readonly connection: PeerConnection; readonly host: ServerInfo },
+    signal: AbortSignal,
+  ): Promise<void> {
+    const deps = this.#deps
+    const { role, address, group, left } = stream
+    const retired = Promise.withResolvers<'retired'>()
+    const leave = (): void => retired.resolve('retired')
+    const link = createLink(
+      connection,
+      host,
+      { address, group },
+      {
+        ...deps,
+        onOpen: (opened) => this.#accept(opened, stream),
+        onStatus: (from, status) => {
+          if (this.#links.get(address) !== from) return // it is retired
+          deps.onStatus(from, status)
+          if (status.phase === 'draining') leave()
+        },
+      },
+    )
+    if (left.aborted) leave()
     left.addEventListener('abort', leave)
-    let link: Link | undefined
-    let retired = false
-    try {
-      link = await this.#handshake(connection, stream, leave)
-      const cause = await Promise.race([link.ended, over.promise])
-      retired = cause === 'over'
-      if (retired) void retire(link, close, { ...deps, signal })
+    return Promise.race([link.ended, retired.promise]).then((cause) => {
+      left.removeEventListener('abort', leave)
+      if (cause === 'retired') void retire(link, deps, signal)
       else if (!signal.aborted)
         deps.log.warn(`lost connection to ${role}`, {
           address,
           name: link.member.name,
           cause: cause === undefined ? 'connection closed' : messageOf(cause),
         })
-    } finally {
-      left.removeEventListener('abort', leave)
-      if (!retired) {
-        signal.removeEventListener('abort', close)
-        connection.close()
-      }
-      if (link !== undefined && this.#links.get(address) === link) {
-        this.#links.delete(address)
-        deps.onLost(link)
-      }
-    }
-  }
-
-  #handshake(connection: Connection, stream: Stream, onDraining: () => void): Promise<Link> {
-    const { address, group } = stream
-    const { gateway, secret } = this.#options
-    const cluster = this.#isOneFeed ? this.#identity?.cluster : undefined
-    return openLink(
-      connection,
-      { address, group, name: gateway, cluster, secret },
-      {
-        ...this.#deps,
-        onOpen: (opened) => this.#accept(opened, stream),
-        onStatus: (from, status) => {
-          if (this.#links.get(address) !== from) return // it is retired
-          this.#deps.onStatus(from, status)
-          if (status.phase === 'draining') onDraining()
-        },
-      },
-    )
+      if (this.#links.get(address) !== link) return
+      this.#links.delete(address)
+      deps.onLost(link)
+    })
   }
 
   /** @throws Fault gateway/foreign-member if the member does not match the others */
@@ -272,55 +277,16 @@ export class Links {
   }
 }
 
-type TaskDeps = Pick<LinksDeps, 'clock' | 'log' | 'random'> & { readonly signal: AbortSignal }
-
-/** Calls `connect`, which runs as long as the stream's connection, in a loop with exponential backoff. */
-async function keepConnected(
-  stream: Stream,
-  connect: () => Promise<void>,
-  { clock, log, random, signal }: TaskDeps,
-): Promise<void> {
-  const { role, address } = stream
-  const over = anySignal(signal, stream.left)
-  let pauseMs = PAUSE_MS_FIRST
-  let lastError = ''
-  let failures = 0
-  while (!over.aborted) {
-    const sinceMs = clock.nowMs()
-    try {
-      await connect()
-      const hasHeld = clock.nowMs() - sinceMs > PAUSE_MS_MAX
-      pauseMs = hasHeld ? PAUSE_MS_FIRST : Math.min(PAUSE_MS_MAX, 2 * pauseMs)
-      lastError = ''
-      failures = 0
-    } catch (error) {
-      if (!(error instanceof Fault)) throw error
-      failures++
-      const isWrong = /^(gateway|handshake)\//.test(error.code)
-      if (isWrong && error.message !== lastError)
-        log.error(`${role} rejected`, { address, error: error.message })
-      // The processes of a cluster start in any order, so log only a persistent failure, and only once.
-      if (!isWrong && failures === WARN_AFTER_FAILURES)
-        log.warn(`cannot connect to ${role}`, { address, error: error.message })
-      lastError = error.message
-      pauseMs = Math.min(PAUSE_MS_MAX, 2 * pauseMs)
-    }
-    // Jitter keeps the gateways from all reconnecting to a restarted member at once.
-    await clock.sleep(pauseMs * (0.5 + random.unit()), over).catch(() => {}) // aborted: the loop ends
-  }
-}
-
 /**
  * Closes a link once its requests in flight have finished. After the drain timeout, they are retried
  * elsewhere.
  */
-async function retire(link: Link, close: () => void, { clock, log, signal }: TaskDeps): Promise<void> {
+async function retire(link: Link, { clock, log }: LinksDeps, signal: AbortSignal): Promise<void> {
   log.info('member is draining or has left, removed from routing', { address: link.address })
   const untilMs = clock.nowMs() + DRAIN_TIMEOUT_MS
   while (link.inFlight() > 0 && clock.nowMs() < untilMs && !signal.aborted)
-    await Promise.race([link.ended, clock.sleep(PAUSE_MS_MAX, signal).catch(() => {})])
-  signal.removeEventListener('abort', close)
-  close()
+    await Promise.race([link.ended, clock.sleep(DRAIN_CHECK_MS, signal).catch(() => {})])
+  link.close()
 }
 
 function foreign(member: Member, ours: Identity, role: MemberRole): string | undefined {

@@ -11,7 +11,7 @@ import type { Link } from '#link/client.ts'
 import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
 import { type Call, readBody } from '#rpc/envelope.ts'
 import { errorText } from '#rpc/errors.ts'
-import { lacksRules } from '#rpc/forward-reasons.ts'
+import { lacksKeys, lacksRules, oldStateBlock } from '#rpc/forward-reasons.ts'
 import { partReadBy } from '#rpc/method-parts.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
@@ -43,6 +43,8 @@ interface UnservedCall {
   readonly index: number
   readonly call: Call
   readonly part: NeededPart
+  /** The oldest block that it reads, if that is known. */
+  block: number | 'pending' | undefined
   /** The last replica that could not serve it. */
   by: Link
 }
@@ -66,11 +68,16 @@ export async function referCalls(
     if (typeof next === 'string' || next.response.items.length !== open.length) break
     for (const [i, one] of open.entries()) {
       if (!covers(coverageOf(next.from).holds, one.part)) continue
-      items[one.index] = next.response.items[i] as ResponseItem
+      const item = next.response.items[i] as ResponseItem
+      const [previous, block] = [items[one.index] as Referred, oldBlockOf(item)]
+      one.block ??= block
+      // A replica that lacks only some keys of an old state can still fetch them.
+      if (lacksKeys(previous.request) && (block ?? Infinity) < coverageOf(next.from).historyFrom) continue
+      items[one.index] = item
       one.by = next.from
     }
     if (coverageOf(next.from).chainFrom < coverageOf(from).chainFrom) from = next.from
-    open = open.filter(({ index }) => items[index]?.kind === 'forward')
+    open = open.filter(({ index }) => isReferred(items[index]))
   }
   // Do not forward these calls to a master: no replica has checked them against the served chain, and the
   // execution client would receive all reads.
@@ -89,13 +96,15 @@ type Referred = ResponseItem & { kind: 'forward' }
  */
 function toRetry({ request }: Referred, { idText }: Call, state: 'stalled' | 'unreachable'): Referred {
   const error = retryError('no_replica_with_data')
+  const read = JSON.parse(request)
   return {
     kind: 'forward',
     request: JSON.stringify({
-      ...JSON.parse(request),
+      ...read,
       isAtReplica: true,
       isReplicaStalled: state === 'stalled',
-      reason: 'replica_down',
+      // For a transaction, this reason means that the replica has found it.
+      reason: read.reason === 'client_only' ? read.reason : 'replica_down',
     }),
     otherwise: errorText(idText, error),
   }
@@ -105,9 +114,19 @@ function openCalls(body: Uint8Array, { response, from }: ReplicaResponse): Unser
   const read = readBody(body)
   return (read.kind === 'calls' ? read.items : []).flatMap((item, index) =>
     item.kind === 'call' && isReferred(response.items[index])
-      ? { index, call: item.call, part: partReadBy(item.call.method), by: from }
+      ? {
+          index,
+          call: item.call,
+          part: partReadBy(item.call.method, item.call.params),
+          block: oldestBlockOf(item.call) ?? oldBlockOf(response.items[index]),
+          by: from,
+        }
       : [],
   )
+}
+
+function oldBlockOf(item: ResponseItem | undefined): number | undefined {
+  return item?.kind === 'forward' ? oldStateBlock(item.otherwise) : undefined
 }
 
 /** No replica has more rules for a block than the master had. */
@@ -119,11 +138,10 @@ function lacksItsPart({ by, part }: UnservedCall): boolean {
   return part !== 'all' && !covers(coverageOf(by).holds, part)
 }
 
-function mayHaveMore(link: Link, { call, part, by }: UnservedCall): boolean {
+function mayHaveMore(link: Link, { call, part, block, by }: UnservedCall): boolean {
   const [other, own] = [coverageOf(link), coverageOf(by)]
   if (link.group === by.group || !covers(other.holds, part)) return false
   if (!covers(own.holds, part)) return true
-  const block = oldestBlockOf(call)
   if (block === 'pending') return false
   if (WITH_TRIE.has(call.method) && other.keepsTrie !== own.keepsTrie) return other.keepsTrie
   const reaches = (from: 'chainFrom' | 'historyFrom', skew: number): boolean =>
@@ -131,9 +149,8 @@ function mayHaveMore(link: Link, { call, part, by }: UnservedCall): boolean {
       ? other[from] + skew < own[from]
       : other[from] < own[from] && other[from] <= block && block <= own[from]
   if (part !== 'state' && reaches('chainFrom', 0)) return true
-  return (
-    covers(part, 'state') && (reaches('historyFrom', PRUNING_SKEW_BLOCKS) || (other.isWhole && !own.isWhole))
-  )
+  const hasMoreKeys = other.isWhole && !own.isWhole && other.historyFrom <= (block ?? Infinity)
+  return covers(part, 'state') && (reaches('historyFrom', PRUNING_SKEW_BLOCKS) || hasMoreKeys)
 }
 
 /** Returns false if a replica has older state than `own` only because it has stopped, and will prune it on resuming. */
@@ -144,6 +161,11 @@ export function storesMore(link: Link, own: Link): boolean {
   const isLonger = windowOf(link, a.historyFrom) > windowOf(own, b.historyFrom) + PRUNING_SKEW_BLOCKS
   const isOther = a.holds !== b.holds || a.keepsTrie !== b.keepsTrie || a.isWhole !== b.isWhole
   return isLonger || isOther || a.chainFrom < b.chainFrom
+}
+
+/** Returns the oldest block whose logs one of these replicas has, or Infinity. */
+export function oldestLogsAmong(links: readonly Link[]): number {
+  return Math.min(...links.map((link) => coverageOf(link).chainFrom))
 }
 
 function coverageOf({ member: { holds = 'all', keepsTrie = false }, lastStatus }: Link) {

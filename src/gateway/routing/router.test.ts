@@ -6,6 +6,7 @@ import { createBufferPool } from '#lib/buffer-pool.ts'
 import type { Link } from '#link/client.ts'
 import { createDirectory } from '#link/directory.ts'
 import { createConditions } from '#telemetry/conditions.ts'
+import { threadAddress } from '#io/net/transport.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { openScope } from '#lib/scope.ts'
@@ -136,13 +137,49 @@ test('the router retries on another holder at the same head if a replica disconn
   await scope.close()
 })
 
-test('the router abandons a hung replica after 300 ms and retries its requests elsewhere', async () => {
+test('the router abandons a hung replica after 400 ms and retries its requests elsewhere', async () => {
   const { request, transport, addresses, clock, scope } = await rig([5, 5])
   transport.stall(addresses[0] as string)
   const all = Promise.all([request({ ms: 0 }), request({ ms: 0 })])
-  await clock.advance(400)
+  await clock.advance(450)
   for (const routed of await all) assert.equal(servedAt(routed), 105)
   await scope.close()
+})
+
+test('a request is not blamed for the silence of every thread of a lost host', async () => {
+  const streams = 8
+  const { request, replicas, transport, addresses, clock, scope } = await rig([5, 5], { streams })
+  const [near, far] = addresses as [string, string]
+  const threads = Array.from({ length: streams }, (_, thread) => threadAddress(near, thread))
+  for (const address of threads.slice(1))
+    await startStubReplica(
+      { address, name: `replica at ${near}`, at: headAt(5), streams },
+      { transport, clock },
+    )
+  // Their statuses arrive at different times, so the threads are found silent one after the other.
+  for (const [thread, address] of threads.entries()) transport.delay(address, 2 * thread)
+  transport.delay(far, 40)
+  await clock.advance(10_000)
+  for (const address of threads) transport.partition(address)
+  // More requests than may be hedged.
+  const all = Promise.all(Array.from({ length: 150 }, () => request({ ms: 0 })))
+  await clock.advance(800)
+  assert.equal(replicas[1]?.received.length, 150)
+  for (const routed of await all) assert.equal(servedAt(routed), 105)
+  await Promise.all([scope.close(), clock.advance(5_000)])
+})
+
+test('a request goes to a third replica once the first two are found unreachable', async () => {
+  const { request, replicas, transport, addresses, clock, scope } = await rig([5, 5, 5])
+  let lost = 0
+  for (const [i, replica] of replicas.entries())
+    replica.respond = (body, { head }) => {
+      if (++lost <= 2) transport.partition(addresses[i] as string)
+      return echoHead(body, head)
+    }
+  assert.equal(servedAt(await request({ ms: 5_000 })), 105)
+  assert.equal(lost, 3)
+  await Promise.all([scope.close(), clock.advance(5_000)])
 })
 
 test('the router keeps waiting for the only replica while it is silent, because it may just be slow', async () => {
@@ -254,6 +291,19 @@ test('the router rebinds a request to the new head if a reorg removed its head f
   await scope.close()
 })
 
+test('a replica that has refused the head but still reports it is tried again, even if no block follows', async () => {
+  for (const refusals of [1, 40]) {
+    const { request, replicas, scope } = await rig([5])
+    const [replica] = replicas
+    assert(replica)
+    replica.respond = async (body, { head }) =>
+      replica.received.length <= refusals ? { kind: 'notHeld' } : echoHead(body, head)
+    assert.equal(servedAt(await request({ ms: 30_000 })), 105)
+    assert.equal(replica.received.length, refusals + 1)
+    await scope.close()
+  }
+})
+
 test('a call for an announced block waits for the next head and is served there', async () => {
   const { request, replicas, clock, scope } = await rig([5])
   const retry = { batch: false, items: [{ kind: 'retry', json: '{}' }] } as const
@@ -354,7 +404,7 @@ test('the router skips a draining replica and retries a rejected request elsewhe
 test('the router uses every stream that a replica advertises, and drops those that it no longer advertises', async () => {
   const { request, replicas, transport, clock, links, scope } = await rig([5], { streams: 2 })
   const second = await startStubReplica(
-    { address: 'replica-0:2', at: headAt(5), streams: 2 },
+    { address: 'replica-0:1#1', at: headAt(5), streams: 2 },
     { transport, clock },
   )
   await clock.advance(2_000)
@@ -381,8 +431,7 @@ test('a draining stream finishes its requests while its replacement at the same 
   old.respond = () => clock.sleep(400).then(() => echoHead(CALL, headAt(5)))
   const early = request({ ms: 10 })
   await clock.advance(10)
-  const { closed, done } = old.port.drain()
-  await closed
+  const { done } = old.port.drain()
   const young = await startStubReplica({ address: 'replica-0:1', at: headAt(5) }, { transport, clock })
   await clock.advance(100)
   assert.equal(servedAt(await request()), 105)

@@ -4,18 +4,19 @@
  *
  * After a failure, another replica is tried. If none has the head, the request waits (wait-policy.ts), and an
  * execution client may stand in. A request during which two replicas went silent may have caused that, so it is sent
- * to no third one. If a reorg removes the head, the body is rebound to the new one.
- * A busy replica has not failed: the request is offered again until its deadline.
+ * to no third one, unless their hosts turn out to be unreachable. If a reorg removes the head, the body is rebound to
+ * the new one. A busy replica has not failed: the request is offered again until its deadline.
  */
 import { anySignal } from '#lib/abort.ts'
 import { CODE } from '#rpc/errors.ts'
 import { RETRY_REASONS } from '#rpc/retry-reasons.ts'
-import { isStalled, WaitPolicy } from './wait-policy.ts'
+import { isStalled, isWithin, WaitPolicy } from './wait-policy.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
 import { Backoff } from '#lib/backoff.ts'
+import { STATUS_INTERVAL_MS } from '#link/codec/link.ts'
 import { BUSY_BACKOFF } from '#link/limits.ts'
-import type { Head } from '#gateway/head/head.ts'
+import type { HeadView } from '#gateway/head/head.ts'
 import { feedOf, type Links } from './links.ts'
 import { type Attempt, type AttemptDeps, Attempts, type ReplicaRequest } from './attempts.ts'
 import { Balancer, type Holder } from './balancer.ts'
@@ -35,7 +36,6 @@ const UNRESPONSIVE_REPLICAS_MAX = 2
 const ANNOUNCED_BLOCK = new RegExp(`${RETRY_REASONS.block_not_applied.message} \\(block (\\d+)`)
 const TIMED_OUT = JSON.stringify({ code: CODE.timeout, message: 'request timed out' })
 
-const SILENT_MS = gatewayLimits.statusTimeoutMs.value
 /** A referral does not wait for a replica that lags by more blocks than this. */
 const NEAR_BLOCKS = 2
 const NONE: readonly Link[] = []
@@ -75,6 +75,8 @@ export interface RouteOptions {
 export interface Router {
   /** Serves the body from replicas at a single head whose number is at least `minBlock`. */
   route(body: Uint8Array, limits: RouteOptions): Promise<RouteResult>
+  /** Returns the head of the last read lease, if requests cannot be bound because that lease has ended. */
+  expiredLease(): HeadContext | undefined
   /** Returns the head that `route` would bind to now, or undefined if it would wait. */
   boundNow(limits: Pick<RouteOptions, 'minBlock' | 'caller'>): HeadContext | undefined
   /**
@@ -92,6 +94,7 @@ interface Chosen {
 /** Serves bodies while no replica can (forward/stand-in.ts). */
 interface StandIn {
   isAvailable(): boolean
+  leftForMs(head: HeadContext): number | undefined
   serve(
     body: Uint8Array,
     head: HeadContext,
@@ -100,7 +103,7 @@ interface StandIn {
 }
 
 interface Deps extends AttemptDeps {
-  readonly head: Head
+  readonly head: HeadView
   readonly links: Links
   readonly standIn?: () => StandIn
 }
@@ -112,6 +115,7 @@ export function createRouter(deps: Deps): Router {
   const all = { ...deps, balancer, policy, attempts: new Attempts(balancer, deps) }
 
   return {
+    expiredLease: () => (head.bind(clock.nowMs(), 0) === undefined ? head.served() : undefined),
     boundNow: ({ minBlock, caller }) => head.bind(clock.nowMs(), minBlock, caller.burst),
     async head(minBlock, caller, untilMs = 0) {
       const startMs = clock.nowMs()
@@ -148,8 +152,10 @@ class RoutingTask implements ReplicaRequest {
   #busy = NONE
   #backoff: Backoff | undefined
   #failure: 'unavailable' | 'late' = 'unavailable'
-  /** The addresses that went silent during this request, once for each time. */
-  #silences: readonly string[] = []
+  /** The streams that this request may have silenced, once for each time. */
+  #silences = NONE
+  /** The replica that was last found silent. Its other streams are probably about to be. */
+  #silentGroup: string | undefined
   /** Set if a holder has left the bound head, so that another one will be served. */
   #isHeadLeft = false
 
@@ -169,11 +175,13 @@ class RoutingTask implements ReplicaRequest {
     let attempt: Attempt | undefined
     for (let count = 0; count < ATTEMPTS_MAX; count++) {
       if (attempt === undefined) {
-        const chosen =
+        let chosen =
           this.#choose() ??
           (await (this.#busy === NONE ? this.#waitForReplica(() => this.#choose()) : this.#waitWhileBusy()))
         if (!chosen) break
         if ('response' in chosen) return chosen
+        const nearerMs = count === 0 ? this.#expectsNearerUntilMs(chosen) : undefined
+        if (nearerMs !== undefined) chosen = await this.#waitForNearer(chosen, nearerMs)
         attempt = attempts.begin(this, chosen, this.#limits.repeatable && count === 0 ? 'hedged' : 'unhedged')
       }
       const outcome = await attempt.outcome
@@ -182,7 +190,8 @@ class RoutingTask implements ReplicaRequest {
       if (outcome.kind === 'notHeld' || outcome.kind === 'response') this.#burst = undefined
       if (outcome.kind !== 'response') {
         if (!this.#shouldRetry(attempt, outcome)) break
-        if (isOverload(outcome) && count > 0) count-- // only the first counts, so that no later one is hedged
+        // These are repeated until the deadline. Only the first counts, so that no later one is hedged.
+        if ((isOverload(outcome) || outcome.kind === 'notHeld') && count > 0) count--
         attempt = attempt.hedge?.attempt
         continue
       }
@@ -225,13 +234,29 @@ class RoutingTask implements ReplicaRequest {
     if (this.#isSuspect())
       return balancer.pick(
         this.needs,
-        (link) => this.#silences.includes(link.address) && !links.includes(link),
+        (link) => this.#silences.some(({ address }) => address === link.address) && !links.includes(link),
       )
+    const group = this.#silentGroup
+    const apart = group && balancer.pick(this.needs, (link) => link.group !== group && !links.includes(link))
+    if (apart) return apart
     return balancer.pick(this.needs, links === NONE ? undefined : (link) => !links.includes(link))
   }
 
+  #expectsNearerUntilMs({ holder, head }: Chosen): number | undefined {
+    return this.#deps.policy.expectsNearerUntilMs(holder.link, head, this.needs.part)
+  }
+
+  async #waitForNearer(far: Chosen, untilMs: number): Promise<Chosen> {
+    this.caller.explain?.('waited for a nearer replica to reach the new head')
+    const isOver = () => this.#expectsNearerUntilMs(far) === undefined || undefined
+    await this.#deps.head.wait(isOver, Math.min(untilMs, this.untilMs), this.caller.signal)
+    return this.#choose() ?? far
+  }
+
+  /** A request can stall a replica, but cannot make its host unreachable. */
   #isSuspect(): boolean {
-    return this.#silences.length >= UNRESPONSIVE_REPLICAS_MAX
+    if (this.#silences.length < UNRESPONSIVE_REPLICAS_MAX) return false
+    return this.#silences.filter((link) => !link.wasUnreachable()).length >= UNRESPONSIVE_REPLICAS_MAX
   }
 
   #wait<T>(ready: () => T | undefined, sinceMs = this.#deps.clock.nowMs()): Promise<T | undefined> {
@@ -262,7 +287,8 @@ class RoutingTask implements ReplicaRequest {
     const { part } = this.needs
     let stoodIn: Routed | undefined
     for (let hasWaited = false; ; hasWaited = true) {
-      if (policy.needsStandIn(part)) stoodIn ??= await this.#standIn()
+      const isOutdated = stoodIn === undefined || stoodIn.head.position !== this.#bind()?.position
+      if (isOutdated && policy.needsStandIn(part)) stoodIn = (await this.#standIn()) ?? stoodIn
       if (stoodIn !== undefined && !needsLaterHead(stoodIn.response)) return stoodIn
       if (this.#isOver()) {
         this.#failure = 'late'
@@ -271,11 +297,22 @@ class RoutingTask implements ReplicaRequest {
       const isExpected =
         this.#bind() === undefined
           ? policy.expectsHead(this.#limits.minBlock)
-          : this.#isHeadLeft || this.#isSuspect() || policy.expectsReplica(part)
+          : this.#isHeadLeft ||
+            this.#isSuspect() ||
+            policy.expectsReplica(part) ||
+            this.#followsReorg(stoodIn)
       if (hasWaited && !isExpected) return ready() ?? stoodIn
       const found = await this.#wait(ready)
       if (found !== undefined) return found
+      // A replica that still reports the head may have it again, and the next block may be far off.
+      if (this.#isHeadLeft && !this.#isOver()) this.#tried = NONE
     }
+  }
+
+  /** Returns true if the execution clients have just left the head of a stand-in, so that another will be served. */
+  #followsReorg(stoodIn: Routed | undefined): boolean {
+    const leftMs = stoodIn && this.#deps.standIn?.().leftForMs(stoodIn.head)
+    return leftMs !== undefined && leftMs < gatewayLimits.outageWaitMaxMs.value
   }
 
   /** Has an execution client serve the body. Returns undefined if none may, or as soon as a replica is back. */
@@ -341,7 +378,7 @@ class RoutingTask implements ReplicaRequest {
   }
 
   /** Records a failed attempt, and returns whether to retry. */
-  #shouldRetry({ holder, hedge }: Attempt, outcome: Exclude<Outcome, { kind: 'response' }>): boolean {
+  #shouldRetry({ holder, hedge, sentMs }: Attempt, outcome: Exclude<Outcome, { kind: 'response' }>): boolean {
     const { metrics, policy } = this.#deps
     if (outcome.kind === 'silent') policy.noteUnanswered()
     if (outcome.kind === 'late' || this.caller.signal.aborted) {
@@ -350,7 +387,7 @@ class RoutingTask implements ReplicaRequest {
       return false
     }
     // A silent replica is no holder until it reports again, and then deserves another attempt.
-    if (outcome.kind === 'silent') this.#silences = [...this.#silences, holder.link.address]
+    if (outcome.kind === 'silent') this.#noteSilence(holder.link, sentMs)
     else this.#tried = [...this.#tried, holder.link]
     this.#isHeadLeft ||= outcome.kind === 'notHeld'
     if (isOverload(outcome)) this.#busy = [...this.#busy, holder.link]
@@ -360,6 +397,13 @@ class RoutingTask implements ReplicaRequest {
       return false
     }
     return this.#limits.repeatable || !mayHaveRun(outcome)
+  }
+
+  /** A request cannot have caused a silence that began before it was sent. */
+  #noteSilence(link: Link, sentMs: number): void {
+    this.#silentGroup = link.group
+    const silentMs = sentMs - (link.lastStatus()?.atMs ?? sentMs)
+    if (silentMs <= 2 * STATUS_INTERVAL_MS) this.#silences = [...this.#silences, link]
   }
 
   /**
@@ -381,11 +425,7 @@ class RoutingTask implements ReplicaRequest {
      * Returns whether a replica is worth waiting for. An archive replica is often the last to reach a new
      * head.
      */
-    const mayCatchUp = (link: Link): boolean => {
-      const { status, atMs = 0 } = link.lastStatus() ?? {}
-      const isNear = (status?.head?.head.number ?? -Infinity) + NEAR_BLOCKS >= head.head.number
-      return !tried.has(link) && status?.phase === 'ready' && isNear && clock.nowMs() - atMs <= SILENT_MS
-    }
+    const mayCatchUp = (link: Link): boolean => !tried.has(link) && isWithin(NEAR_BLOCKS, link, head, clock)
     return async (body, fits) => {
       const fitting = links.all('replica').filter(fits)
       if (fitting.length === 0) return 'none'

@@ -3,7 +3,10 @@ import { mock, test } from 'node:test'
 import '#test/support/wasm.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import { openHarness, PROVIDER_KEY, rpc, type StubHandler } from '#gateway/testing/harness.ts'
-import { headAt } from '#gateway/testing/stub-replica.ts'
+import { block, headAt } from '#gateway/testing/stub-replica.ts'
+import { fromUtf8 } from '#lib/bytes.ts'
+import { oldStateMessage } from '#rpc/forward-reasons.ts'
+import type { ResponseItem } from '#rpc/response.ts'
 import { errorText } from '#rpc/errors.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import { partReadBy } from '#rpc/method-parts.ts'
@@ -46,6 +49,152 @@ test('hedges stay within their budget if all replicas are slow, and heavy calls 
   assert.equal(await requestsFor(BALANCE), 210)
 })
 
+/** Opens a harness whose replicas, and then masters, are at these round trips. */
+async function openZones(config: Parameters<typeof openHarness>[0], roundTripsMs: readonly number[]) {
+  const stage = await openHarness(config)
+  const addresses = [...stage.replicas.map((_, i) => `r${i}:1`), ...stage.masters.map((_, i) => `m${i}:1`)]
+  for (const [i, address] of addresses.entries()) stage.transport.delay(address, (roundTripsMs[i] ?? 0) / 2)
+  await stage.clock.advance(9_000)
+  return { ...stage, received: () => stage.replicas.map(({ received }) => received.splice(0).length) }
+}
+
+test('every kind of read goes to the nearest replicas, which share it evenly', async () => {
+  const replicas = [0, 1, 2, 3].map(returning)
+  await using stage = await openZones({ replicas }, [80, 0.2, 3, 160])
+  for (const body of [BALANCE, rpc('eth_call', [{}]), rpc('eth_getLogs', [{}]), [BALANCE, OLD_BALANCE]]) {
+    for (let i = 0; i < 4; i++) await stage.post(body)
+    assert.deepEqual(stage.received(), [0, 2, 2, 0], JSON.stringify(body))
+  }
+})
+
+test("reads stay in the zone of a replica on the gateway's host, except in a burst or when it is lost", async () => {
+  for (const [roundTripsMs, expected] of [
+    [
+      [0.1, 1, 2],
+      [6, 0, 0],
+    ],
+    [
+      [0.1, 0.3, 1],
+      [3, 3, 0],
+    ],
+    [
+      [0.1, 0.3, 0.3],
+      [2, 2, 2],
+    ],
+  ] as const) {
+    await using stage = await openZones({ replicas: [0, 1, 2].map(returning) }, roundTripsMs)
+    stage.transport.colocate('r0:1')
+    stage.transport.cut('r0:1')
+    assert.ok('result' in (await stage.post(BALANCE)).json)
+    stage.transport.heal('r0:1')
+    await stage.clock.advance(3_000)
+    stage.received()
+    for (let i = 0; i < 6; i++) await stage.post(BALANCE)
+    assert.deepEqual(stage.received(), expected)
+    await Promise.all([...Array.from({ length: 200 }, () => stage.begin(BALANCE)), stage.clock.advance(100)])
+    assert.ok(stage.received().every((count) => count > 0))
+  }
+})
+
+test('a replica on a LAN keeps its share although most of its heartbeats are late', async () => {
+  await using stage = await openHarness({ replicas: [0, 1].map(returning) })
+  for (let i = 0; i < 20; i++) {
+    stage.transport.delay('r0:1', i % 5 === 4 ? 0 : 25)
+    await stage.clock.advance(500)
+  }
+  for (let i = 0; i < 10; i++) await stage.post(BALANCE)
+  assert.equal(stage.replicas[0]?.received.length, 5)
+})
+
+test('calls spill over to a far replica while the near one has a longer queue than the detour takes', async () => {
+  let freeMs = 0
+  const queued: StubHandler = async () => {
+    freeMs = Math.max(freeMs, stage.clock.nowMs()) + 10
+    await stage.clock.sleep(freeMs - stage.clock.nowMs())
+    return { result: 'near' }
+  }
+  await using stage = await openZones({ replicas: [{ respond: queued }, returning('far')] }, [0, 80])
+  const send = async (everyMs: number): Promise<number> => {
+    const responses = []
+    for (let i = 0; i < 100; i++, await stage.clock.advance(everyMs))
+      responses.push(stage.begin(rpc('eth_call', [{}])))
+    await stage.clock.advance(1_000)
+    return Math.max(...(await Promise.all(responses)).map(({ ms }) => ms))
+  }
+  await send(12)
+  assert.deepEqual(stage.received(), [100, 0])
+  assert.ok((await send(4)) < 120)
+  assert.ok(stage.received().every((count) => count > 40))
+})
+
+test('distance alone causes no hedge and opens no breaker, but a stalled near replica does', async () => {
+  let delayMs = 60
+  const respond: StubHandler = () => stage.clock.sleep(delayMs).then(() => ({ result: 'near' }))
+  await using stage = await openZones({ replicas: [{ respond }, returning(1), returning(2)] }, [0, 80, 80])
+  await stage.post(BALANCE)
+  assert.deepEqual(stage.received(), [1, 0, 0])
+  delayMs = 1_000
+  assert.equal((await stage.post(BALANCE)).ms, 20 + 80 + 80)
+  stage.transport.cut('r0:1')
+  await stage.clock.advance(50)
+  stage.received()
+  for (let i = 0; i < 12; i++) await stage.post(BALANCE)
+  assert.deepEqual(stage.received(), [0, 6, 6])
+})
+
+test('after a new head, reads wait for the near replica, but no longer than the detour would take', async () => {
+  await using stage = await openZones({ replicas: ['near', 'far', 'far'].map(returning) }, [0, 80, 80])
+  const [near, ...far] = stage.replicas
+  const moveFar = async (position: number): Promise<void> => {
+    for (const replica of far) replica.apply(headAt(position))
+    await stage.clock.advance(45)
+  }
+  await moveFar(6)
+  stage.clock.after(30, () => near?.apply(headAt(6)))
+  const waited = await stage.post(BALANCE, EXPLAIN)
+  assert.deepEqual([waited.json.result, waited.ms], ['near', 30])
+  assert.match(waited.headers['x-drover-explain'] ?? '', /waited for a nearer replica/)
+  await moveFar(7)
+  assert.deepEqual([(await stage.post(BALANCE)).ms, (await stage.post(BALANCE)).ms], [160, 80])
+  await moveFar(8)
+  assert.equal((await stage.post(BALANCE)).ms, 80, 'a replica that is two blocks behind is not waited for')
+})
+
+test('a forwarded call goes to the nearest master, and a far one is not hedged for its distance', async () => {
+  const asked: string[] = []
+  const masters = ['far', 'near', 'far'].map((name) => () => (asked.push(name), { result: name }))
+  await using stage = await openZones({ replicas: [cannot], masters }, [0, 300, 0, 300])
+  await stage.post(OLD_BALANCE)
+  stage.transport.cut('m1:1')
+  await stage.post(OLD_BALANCE)
+  await stage.clock.advance(500)
+  assert.deepEqual(asked, ['near', 'far'])
+})
+
+test('a read of `pending` outlasts the wait for a far first master that lags', async () => {
+  const masters = ['first', 'second'].map((result) => () => ({ result }))
+  await using stage = await openZones({ replicas: [cannot], masters }, [0, 400, 0])
+  const read = async () => (await stage.post(rpc('eth_getBalance', ['0x1', 'pending']))).json.result
+  assert.equal(await read(), 'first')
+  const [first = assert.fail()] = stage.masters
+  first.client = { ...first.client, number: 104 }
+  await stage.clock.advance(400)
+  assert.equal(await read(), 'second')
+})
+
+test('a replica whose status is retransmitted once stays in use, near or far', async () => {
+  for (const roundTripMs of [0, 160]) {
+    await using stage = await openZones({ replicas: [returning(1)] }, [roundTripMs])
+    for (const lateMs of [0, 30, 60, 99]) {
+      await stage.clock.advance(1_000 + lateMs)
+      stage.transport.stall('r0:1')
+      await stage.clock.advance(roundTripMs + 290)
+      assert.ok(stage.gateway.isReady(), `at ${roundTripMs} ms`)
+      stage.transport.heal('r0:1')
+    }
+  }
+})
+
 test('the only replica receives requests even with an open circuit breaker', async () => {
   let isBroken = true
   await using stage = await openHarness({
@@ -72,6 +221,34 @@ test('old state is read from the archive and a proof from the replica with a tri
     const { json } = await stage.post([OLD_BALANCE, rpc('eth_getProof', ['0x1', [], 'latest'])])
     assert.deepEqual([json[0].result, json[1].result], ['old', 'proof'])
     assert.equal((await stage.post(byHash)).json.result, 'old')
+  }
+})
+
+test('an old state that is named by hash is read from the only replica that covers it, which may have to fetch keys', async () => {
+  const historyFroms = [10, 20, 30, 40, 50, 60, 70, 80]
+  await using stage = await openHarness({
+    replicas: historyFroms.map((historyFrom) => ({ ...cannot, historyFrom })),
+    masters: [() => ({ error: { code: -32000, message: 'missing trie node' } })],
+  })
+  for (const [i, replica] of stage.replicas.entries())
+    replica.respond = async (body, { head }) => {
+      const { id, method, params, waitForState } = JSON.parse(fromUtf8(body))
+      const [reason, error] =
+        i === 0
+          ? ['missing_state', retryError('not_synced')]
+          : ['old_state', { code: -32000, message: oldStateMessage(15, 'pruned') }]
+      const request = JSON.stringify({ method, params, held: true, reason })
+      const item: ResponseItem =
+        i === 0 && waitForState
+          ? { kind: 'responded', json: JSON.stringify({ jsonrpc: '2.0', id, result: 'old' }) }
+          : { kind: 'forward', request, otherwise: errorText(JSON.stringify(id), error) }
+      return { batch: false, items: [item], block: head.head }
+    }
+  Object.assign(stage.replicas[0] ?? {}, { hasPartialState: true })
+  await stage.clock.advance(200)
+  for (let i = 0; i < 24; i++) {
+    const at = i % 2 === 0 ? '0xf' : { blockHash: block(15).hash }
+    assert.equal((await stage.post(rpc('eth_getBalance', [`0x${i}`, at]))).json.result, 'old')
   }
 })
 
@@ -116,7 +293,7 @@ test('replicas that each store one part share a batch at one head, and the node 
   const { headers } = await stage.post(BALANCE, EXPLAIN)
   assert.equal(
     headers['x-drover-explain'],
-    'sent to replica at r0:1 (needs state, light, holders 1, open breakers 0, load 0)',
+    'sent to replica at r0:1 (needs state, light, holders 1, nearer 0, open breakers 0, load 0, round trip 0.0 ms)',
   )
   await stage.replicas[1]?.port.close()
   const logs = rpc('eth_getLogs', [{}])
@@ -382,6 +559,17 @@ test('a request waits until its deadline for a block that the node has', async (
   await stage.clock.advance(5_010)
   for (const { status, json } of await Promise.all(late))
     assert.deepEqual([status, json.error.code], [200, -32002])
+})
+
+test('a read that was sent to two replicas as they became unreachable goes to the third', async () => {
+  await using stage = await openHarness({ replicas: [0, 1, 2].map(returning), timeoutMs: 30_000 })
+  for (const address of ['r0:1', 'r1:1']) stage.transport.partition(address)
+  // Some of these are hedged from one of the two to the other.
+  const reads = Array.from({ length: 12 }, () => stage.begin(BALANCE))
+  await stage.clock.advance(10_000)
+  for (const address of ['r0:1', 'r1:1']) stage.transport.heal(address)
+  await stage.clock.advance(3_000)
+  for (const { json, ms } of await Promise.all(reads)) assert.deepEqual([json.result, ms < 10_000], [2, true])
 })
 
 test('a call that only a stalled archive can serve waits for it', async () => {

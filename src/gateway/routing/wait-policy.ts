@@ -9,20 +9,25 @@
 import { covers, type NeededPart } from '#chain/part.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Link } from '#link/client.ts'
-import type { Head } from '#gateway/head/head.ts'
+import type { HeadView } from '#gateway/head/head.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
+import { STATUS_TIMEOUT_MS } from '#gateway/head/machine/liveness.ts'
+import { STATUS_INTERVAL_MS } from '#link/codec/link.ts'
+import type { RoundTripView } from '#net/round-trip.ts'
+import { distanceMs, isFarther, SAME_DISTANCE_MS } from '#net/distance.ts'
 import type { Balancer } from './balancer.ts'
-import type { Links } from './links.ts'
+import { feedOf, type Links } from './links.ts'
 
 const OUTAGE_WAIT_MS = gatewayLimits.outageWaitMaxMs.value
+const LEASE_WAIT_MS = gatewayLimits.leaseWaitMaxMs.value
 const STAND_IN_DELAY_MS = gatewayLimits.standInDelayMs.value
 /** A replica that falls silent with this many requests in flight is more likely busy than stalled. */
 export const BUSY_REQUESTS_MIN = 64
 const BUSY_WAIT_MS = 3_000
-const SILENT_MS = gatewayLimits.statusTimeoutMs.value
 
 interface Deps {
-  readonly head: Pick<Head, 'served' | 'holders'>
+  readonly head: Pick<HeadView, 'served' | 'holders' | 'withoutLeaseMs'>
   readonly links: Pick<Links, 'all'>
   readonly balancer: Pick<Balancer, 'holding'>
   readonly clock: Clock
@@ -33,10 +38,12 @@ export class WaitPolicy {
   /** When each part was first missed among `#holders`. */
   readonly #absentSinceMs = new Map<NeededPart, number>()
   #holders: readonly string[] = []
-  /** When a request first found no head to bind to, while this position was served. */
-  #unbound: { readonly position: number | undefined; readonly sinceMs: number } | undefined
+  /** When a request first found that the gateway has no head yet. */
+  #headlessSinceMs: number | undefined
   /** The requests that were in flight when replicas fell silent, and since when they are counted. */
   #unanswered = { count: 0, sinceMs: Number.NEGATIVE_INFINITY }
+  /** When a request for this position was first about to go to a far replica. */
+  #sentFar = { position: -1, sinceMs: 0 }
 
   constructor(deps: Deps) {
     this.#deps = deps
@@ -53,6 +60,28 @@ export class WaitPolicy {
     const sinceMs = this.#absentSinceMs.get(part) ?? nowMs
     this.#absentSinceMs.set(part, sinceMs)
     return nowMs - sinceMs
+  }
+
+  /**
+   * Returns until when a request should wait for a nearer replica to reach a new head, instead of going to
+   * `chosen`, or undefined if it should not. The wait ends once it has cost as much as the detour would have.
+   */
+  expectsNearerUntilMs(chosen: Link, at: HeadContext, part: NeededPart): number | undefined {
+    const { links, balancer, clock } = this.#deps
+    const farMs = distanceMs(chosen.roundTrip)
+    if (farMs <= SAME_DISTANCE_MS) return undefined
+    const nowMs = clock.nowMs()
+    if (this.#sentFar.position !== at.position) this.#sentFar = { position: at.position, sinceMs: nowMs }
+    const isNearer = ({ roundTrip }: Link): boolean => isFarther(chosen.roundTrip, roundTrip)
+    const { sinceMs } = this.#sentFar
+    if (nowMs >= sinceMs + farMs || balancer.holding(part).some(({ link }) => isNearer(link)))
+      return undefined
+    const nearer = links
+      .all('replica')
+      .filter((link) => isNearer(link) && covers(link.member.holds ?? 'all', part))
+      .filter((link) => feedOf(link.member) === feedOf(chosen.member) && isWithin(1, link, at, clock))
+    const untilMs = sinceMs + farMs - Math.min(...nearer.map(({ roundTrip }) => distanceMs(roundTrip)))
+    return nowMs < untilMs ? untilMs : undefined
   }
 
   /** Records that a request was in flight at a replica that has fallen silent. */
@@ -89,9 +118,9 @@ export class WaitPolicy {
     const { head, clock } = this.#deps
     const served = head.served()
     if (served !== undefined && served.head.number < minBlock) return this.exists(minBlock)
-    if (this.#unbound === undefined || this.#unbound.position !== served?.position)
-      this.#unbound = { position: served?.position, sinceMs: clock.nowMs() }
-    return clock.nowMs() - this.#unbound.sinceMs < OUTAGE_WAIT_MS
+    if (served !== undefined) return (head.withoutLeaseMs?.() ?? 0) < LEASE_WAIT_MS
+    this.#headlessSinceMs ??= clock.nowMs()
+    return clock.nowMs() - this.#headlessSinceMs < OUTAGE_WAIT_MS
   }
 
   /**
@@ -114,6 +143,26 @@ export class WaitPolicy {
 
 /** Returns true for a replica that is connected and was ready, but whose status is overdue. */
 export function isStalled(link: Link, clock: Clock): boolean {
+  return link.lastStatus()?.status.phase === 'ready' && !isResponsive(link, clock)
+}
+
+/** Returns true for a member that has sent a status, and whose next one is not overdue. */
+export function isResponsive(link: Link, clock: Clock): boolean {
   const last = link.lastStatus()
-  return last?.status.phase === 'ready' && clock.nowMs() - last.atMs > SILENT_MS
+  return last !== undefined && clock.nowMs() - last.atMs <= statusTimeoutMs(link.roundTrip)
+}
+
+/**
+ * Returns how long a member may go without a status before it receives no requests. Distance alone does not
+ * widen the gap between two statuses, but one that TCP has to retransmit is late by a round trip and 200 ms.
+ */
+export function statusTimeoutMs(roundTrip: RoundTripView): number {
+  return Math.min(2 * STATUS_INTERVAL_MS + roundTrip.timeoutMs(), STATUS_TIMEOUT_MS.max)
+}
+
+/** Returns true for a responsive, ready replica that is at most this many blocks behind a head. */
+export function isWithin(blocks: number, link: Link, { head }: HeadContext, clock: Clock): boolean {
+  const status = link.lastStatus()?.status
+  const number = status?.phase === 'ready' ? status.head?.head.number : undefined
+  return number !== undefined && number + blocks >= head.number && isResponsive(link, clock)
 }

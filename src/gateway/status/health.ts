@@ -1,5 +1,5 @@
 /**
- * The gateway's health, as `/ready`, `eth_syncing` and `/status` report it (docs/health.md).
+ * The gateway's health, as `/ready`, `eth_syncing` and `/status` report it (docs/operations/health.md).
  *
  * Two questions are kept apart. *Can this gateway serve?* decides `/ready`. *Is its head current?* decides
  * `eth_syncing` and the alerts, and affects `/ready` only through a maximum lag that the operator sets. Otherwise an
@@ -7,6 +7,7 @@
  */
 import { publicBlockTimeMs } from '#chain/fork/public-chains.ts'
 import { type FreshnessChecker, type MaxLag, MAX_LAG_FORMS, parseMaxLag } from '#gateway/group/freshness.ts'
+import type { StandIn } from '#gateway/forward/stand-in.ts'
 import type { Head } from '#gateway/head/head.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayConditions } from '#gateway/metrics.ts'
@@ -21,6 +22,7 @@ import {
   text,
 } from '#rpc/http.ts'
 import type { SyncStatus, WatchSyncStatus } from '#rpc/sync-status.ts'
+import type { GatewayStatus } from './status.ts'
 import type { StatusTimestamps } from './status-timestamps.ts'
 
 const CHECK_INTERVAL_MS = 500
@@ -29,14 +31,18 @@ const LAG_MS_MAX = gatewayLimits.headLagTimeoutMs.value
 const LAG_BLOCKS = { count: 4, waitMs: 3_000 }
 /** Time without a replica that has the served head, after which that head counts as stopped. */
 const UNHELD_MS_MAX = 15_000
+/** geth keeps the state of 128 blocks. The margin gives a load balancer time to notice before reads fail. */
+const STAND_IN_LAG_BLOCKS_MAX = 96
+/** Time for the served head to follow a reorg of the execution clients. Reads wait for longer than this. */
+const REORG_MS_MAX = 3_000
 /** Bounds the record of unserved blocks. It spans more than `LAG_MS_MAX`. */
 const SIGHTINGS_MAX = 128
 /** How long `/ready` waits for the head's timestamp before it uses that of an earlier head. */
 const TIMESTAMP_WAIT_MS = 500
 
 export interface HealthDeps {
-  readonly head: Pick<Head, 'served'>
-  readonly canServe: () => boolean
+  readonly head: Pick<Head, 'served' | 'isReady'>
+  readonly standIn: Pick<StandIn, 'isAvailable' | 'leftForMs'>
   readonly links: LinksView
   readonly pins: Pick<FreshnessChecker, 'highest' | 'timestampOf'>
   readonly times: Pick<StatusTimestamps, 'isResponsive'>
@@ -87,7 +93,23 @@ export class Health {
     if (lagText !== undefined && maxLag === undefined) return text(400, `max-lag must be ${MAX_LAG_FORMS}`)
     if (Number.isFinite(maxLag?.lagSeconds))
       await Promise.race([this.#readTimestamp(), this.#deps.clock.sleep(TIMESTAMP_WAIT_MS)])
-    return readyResponse(this.#whyUnableToServe() ?? this.#whyTooOld(maxLag), this.#deps.condition())
+    const reason = this.#whyDraining() ?? this.#whyUnableToServe() ?? this.#whyTooOld(maxLag)
+    return readyResponse(reason, this.#deps.condition())
+  }
+
+  /** Returns what a caller gets who reads at the head, and why `/ready` fails if it does. */
+  describe(): Pick<GatewayStatus, 'service' | 'notReadyReason'> {
+    const { head, conditions } = this.#deps
+    const unable = this.#whyUnableToServe()
+    const served = head.served()
+    const notReadyReason = this.#whyDraining() ?? unable ?? this.#whyTooOld(this.#maxLag)
+    if (unable !== undefined) {
+      const lacksLease = served !== undefined && !('isOwn' in served) && conditions.has('gateway/no-lease')
+      const hasFinalized = lacksLease && this.#responsive('replica').length > 0
+      return { service: hasFinalized ? 'finalized blocks only' : 'refusing', notReadyReason }
+    }
+    if (!head.isReady()) return { service: 'through the node', notReadyReason }
+    return { service: this.syncStatus() === undefined ? 'serving' : 'stale head', notReadyReason }
   }
 
   /** Returns the status for `eth_syncing`, or undefined if the served head is current. It never waits. */
@@ -119,15 +141,30 @@ export class Health {
     return () => void this.#watchers.delete(changed)
   }
 
+  #whyDraining(): string | undefined {
+    return this.#isDraining
+      ? 'this gateway is draining: it will exit after serving its pending requests'
+      : undefined
+  }
+
   #whyUnableToServe(): string | undefined {
-    const { head, links, canServe } = this.#deps
+    const { head, links, standIn, pins, conditions } = this.#deps
     const [served, identity] = [head.served(), links.identity()]
-    if (this.#isDraining) return 'this gateway is draining: it will exit after serving its pending requests'
     if (served === undefined)
       return 'there is no head to serve yet: the cluster is starting, or its masters are waiting for the execution client to sync'
     if (served.head.number === 0 && identity !== undefined && publicBlockTimeMs(identity) !== undefined)
       return 'the head is the genesis block of a public chain: the execution client has not synced yet'
-    return canServe() ? undefined : 'no member can serve the current head, or the gateway has no read lease'
+    if (head.isReady()) return undefined
+    if (conditions.has('gateway/no-lease') && !('isOwn' in served))
+      return `this gateway has no read lease from the coordinator of its group: it serves only blocks up to finalized block ${served.finalized.number}, by number or hash`
+    const noReplica = `no replica that this gateway can reach has the served head, block ${served.head.number}`
+    if (!standIn.isAvailable()) return `${noReplica}, and no execution client can serve reads instead`
+    if ((standIn.leftForMs(served) ?? 0) >= REORG_MS_MAX)
+      return `${noReplica}, and the execution clients have left that block`
+    const blocks = pins.highest() - served.head.number
+    return blocks > STAND_IN_LAG_BLOCKS_MAX
+      ? `${noReplica}, and the execution clients are ${blocks} blocks ahead, so they will not keep its state`
+      : undefined
   }
 
   #whyTooOld(maxLag: MaxLag | undefined): string | undefined {

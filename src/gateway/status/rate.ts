@@ -5,6 +5,7 @@
 import type { Clock } from '#io/clock.ts'
 
 const SECONDS = 60
+const RECENT_SECONDS = 4
 
 export interface Rate {
   count(): void
@@ -12,6 +13,8 @@ export interface Rate {
   perSecond(): number
   /** Includes the current second. */
   inLastMinute(): number
+  /** Counts the last few seconds and the current one. */
+  recently(): number
 }
 
 export function createRate(clock: Clock): Rate {
@@ -38,6 +41,10 @@ export function createRate(clock: Clock): Rate {
     perSecond() {
       turn()
       return before.at(-1) ?? 0
+    },
+    recently() {
+      turn()
+      return before.slice(-RECENT_SECONDS).reduce((sum, count) => sum + count, inSecond)
     },
     inLastMinute() {
       turn()

@@ -24,6 +24,11 @@ import type { ServedHead, StatusTimestamps } from './status-timestamps.ts'
 import type { ReadsSummary } from './recent-reads.ts'
 
 export interface GatewayStatus {
+  readonly id: string
+  /** What a caller gets who reads at the head. */
+  readonly service: 'serving' | 'stale head' | 'through the node' | 'finalized blocks only' | 'refusing'
+  /** Present while `/ready` fails. */
+  readonly notReadyReason?: string | undefined
   /** Time since the gateway started. */
   readonly upSeconds: number
   readonly cluster: string | null
@@ -66,6 +71,8 @@ export interface GatewayStatus {
   readonly requestsPerSecond: number
   /** Requests that were rejected or could not be served. */
   readonly failedInLastMinute: number
+  /** All requests of the last five seconds, and those of them that failed. */
+  readonly recent: { readonly requests: number; readonly failed: number }
   /** Who served the reads. Absent in the status of an older release. */
   readonly readsInLastMinute?: ReadsSummary
   /** Transactions that the gateway tracks until a block includes them. */
@@ -112,7 +119,7 @@ export interface ReplicaSummary
   readonly conditions: readonly string[]
   /** The newest feed record version that it can read; null while it is unreachable. */
   readonly recordVersion: number | null
-  /** True if its store was attached to a running node, and so started with partial state (docs/attach.md). */
+  /** True if its store was attached to a running node, and so started with partial state (docs/get-started/attach.md). */
   readonly hasPartialState: boolean
   /** Present if it stores only this part of the chain. */
   readonly holds?: Part
@@ -137,7 +144,8 @@ export interface MasterSummary {
   readonly profile?: ClientSummary
 }
 
-export interface StatusInputs extends Pick<GatewayStatus, 'unlisted' | 'group' | 'syncing'> {
+export interface StatusInputs
+  extends Pick<GatewayStatus, 'id' | 'service' | 'notReadyReason' | 'unlisted' | 'group' | 'syncing'> {
   readonly links: LinksView
   readonly served: HeadContext | undefined
   readonly times: StatusTimestamps
@@ -149,6 +157,7 @@ export interface StatusInputs extends Pick<GatewayStatus, 'unlisted' | 'group' |
     | 'inFlight'
     | 'requestsPerSecond'
     | 'failedInLastMinute'
+    | 'recent'
     | 'readsInLastMinute'
     | 'pendingTransactions'
   >
@@ -166,6 +175,9 @@ export function describeGateway(inputs: StatusInputs): GatewayStatus {
     ...known.map((s) => s.announcedNumber ?? s.head.head.number),
   )
   return {
+    id: inputs.id,
+    service: inputs.service,
+    notReadyReason: inputs.notReadyReason,
     upSeconds: times.upSeconds(),
     cluster: identity?.cluster ?? null,
     chainId: identity?.chainId ?? null,

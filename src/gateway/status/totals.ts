@@ -7,7 +7,10 @@ type Summed = 'requests' | 'inFlight' | 'requestsPerSecond' | 'failedInLastMinut
 
 export interface Totals {
   /** The fields that replace those of a worker's own status. */
-  readonly fields: Pick<GatewayStatus, Summed | 'upSeconds' | 'conditions' | 'readsInLastMinute' | 'workers'>
+  readonly fields: Pick<
+    GatewayStatus,
+    Summed | 'id' | 'recent' | 'upSeconds' | 'conditions' | 'readsInLastMinute' | 'workers'
+  >
   /** Requests in flight, by the address of the replica or master. */
   readonly inFlight: ReadonlyMap<string, number>
 }
@@ -20,6 +23,7 @@ export interface Totals {
 export function sumStatuses(
   statuses: readonly GatewayStatus[],
   primary: {
+    readonly id: string
     readonly upSeconds: number
     readonly requests: number
     readonly workers: readonly WorkerSummary[]
@@ -35,6 +39,10 @@ export function sumStatuses(
     inFlight: sum('inFlight'),
     requestsPerSecond: sum('requestsPerSecond'),
     failedInLastMinute: sum('failedInLastMinute'),
+    recent: {
+      requests: statuses.reduce((total, { recent }) => total + recent.requests, 0),
+      failed: statuses.reduce((total, { recent }) => total + recent.failed, 0),
+    },
     conditions: [...new Set(statuses.flatMap(({ conditions }) => conditions))],
     readsInLastMinute: sumReads(statuses.flatMap(({ readsInLastMinute }) => readsInLastMinute ?? [])),
   }

@@ -3,6 +3,9 @@ import type { GatewayStatus } from '#gateway/status/status.ts'
 
 export function gatewayStatus(members: Pick<GatewayStatus, 'replicas' | 'masters'>): GatewayStatus {
   return {
+    id: 'gateway',
+    service: 'serving',
+    recent: { requests: 0, failed: 0 },
     upSeconds: 9,
     cluster: 'c',
     chainId: 1,

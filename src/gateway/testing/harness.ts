@@ -8,9 +8,12 @@ import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { type HttpClient, type HttpRequest, bodyToBytes } from '#io/net/http.ts'
 import { openScope } from '#lib/scope.ts'
-import { createMemoryTransport } from '#io/testing/memory-transport.ts'
+import { createMemoryTransport, type MemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { type GatewaySettings, startGateway } from '#gateway/gateway.ts'
+import { Fault } from '#lib/fault.ts'
+import { type GatewaySettings, type GroupConfig, startGateway } from '#gateway/gateway.ts'
+import { createMemoryStore } from '#gateway/group/memory-store.ts'
+import type { GroupStore } from '#gateway/group/store.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import { type StubResponse, type StubMaster, startStubMaster } from './stub-master.ts'
 import { headAt, SECRET, type StubReplica, startStubReplica } from './stub-replica.ts'
@@ -35,15 +38,26 @@ interface HarnessOptions {
   readonly lenientParams?: boolean
   readonly maxLag?: GatewaySettings['maxLag']
   readonly isShort?: () => boolean
+  readonly timeoutMs?: number
+  /** Puts the gateway into a group whose coordinator is another gateway. */
+  readonly isInGroup?: boolean
 }
 
 export const PROVIDER_KEY = 'the-key-of-the-provider'
-const LIMITS = {
+export const LIMITS = {
   bodyBytesMax: 100_000,
   requestTimeMaxMs: 5_000,
   callerRequestsMax: 512,
   requestsInFlightMax: 512,
   requestsQueuedMax: 0,
+}
+
+export const GROUP_SETTINGS = {
+  group: 'main',
+  consistency: 'strict',
+  failoverMode: 'safe',
+  leaseDurationMs: 1_000,
+  failoverMs: 0,
 }
 
 export function rpc(method: string, params: readonly unknown[] = [], id: unknown = 1) {
@@ -79,10 +93,11 @@ export async function openHarness(config: HarnessOptions) {
         { respond: response },
       ),
     )
-  const directory = createDirectory({
+  const members = {
     replica: replicas.map((_, i) => `r${i}:1`),
     master: masters.map((_, i) => `m${i}:1`),
-  })
+  }
+  const directory = createDirectory(members)
   const own = {
     directory,
     random: createPrng(1),
@@ -91,34 +106,35 @@ export async function openHarness(config: HarnessOptions) {
     outside: outsideOf(config),
     memory: { isShort: config.isShort ?? (() => false) },
   }
+  const group = createGroup(deps.transport)
+  if (config.isInGroup) {
+    const sharing = group.sharing(COORDINATOR)
+    const others = {
+      ...own,
+      directory: createDirectory(members),
+      random: createPrng(2),
+      meter: createMeterRegistry(),
+      sharing,
+    }
+    startGateway({ id: 'coordinator', secret: SECRET, ...LIMITS }, { ...deps, ...others }, scope)
+    await clock.advance(1_500)
+  }
   const gateway = startGateway(
     {
       id: 'test',
       secret: SECRET,
       ...LIMITS,
+      requestTimeMaxMs: config.timeoutMs ?? LIMITS.requestTimeMaxMs,
       cacheBytes: config.cacheBytes ?? 0,
       maxLag: config.maxLag,
       preconfirmations: config.preconfirmations ?? false,
       lenientParams: config.lenientParams ?? false,
     },
-    { ...deps, ...own },
+    { ...deps, ...own, sharing: config.isInGroup ? group.sharing(FOLLOWER) : undefined },
     scope,
   )
   await clock.advance(50)
-  /** Sends a request without advancing virtual time. */
-  const begin = async (body: unknown, more?: Partial<HttpRequest>) => {
-    const startMs = clock.nowMs()
-    const response = await gateway.handle(requestOf(body, more))
-    const json = JSON.parse(fromUtf8(bodyToBytes(response)))
-    response.taken?.()
-    return { ...response, json, ms: clock.nowMs() - startMs }
-  }
-  const post: typeof begin = async (body, more) => {
-    let isOver = false
-    const response = begin(body, more).finally(() => (isOver = true))
-    while (!isOver) await clock.advance(5)
-    return response
-  }
+  const { begin, post } = callerOf(gateway, clock)
   let position = 5
   const grow = async (afterMs = 0): Promise<void> => {
     await clock.advance(afterMs)
@@ -134,7 +150,67 @@ export async function openHarness(config: HarnessOptions) {
     begin,
     post,
     grow,
-    [Symbol.asyncDispose]: () => scope.close(),
+    /** Starts another gateway, which shares nothing with the first but the replicas, masters and external servers. */
+    async addGateway() {
+      const apart = { directory: createDirectory(members), meter: createMeterRegistry() }
+      const other = startGateway(
+        { id: 'other', secret: SECRET, ...LIMITS },
+        { ...deps, ...own, ...apart },
+        scope,
+      )
+      await clock.advance(50)
+      return callerOf(other, clock)
+    },
+    cutFromGroup: group.cutFollower,
+    /** Hides the replicas from this gateway, but not from its coordinator. */
+    cutFromReplicas: () => directory.set({ ...members, replica: [] }),
+    async [Symbol.asyncDispose]() {
+      const closed = scope.close()
+      if (config.isInGroup) await clock.advance(5_000) // leaving a group takes time
+      await closed
+    },
+  }
+}
+
+function callerOf(gateway: ReturnType<typeof startGateway>, clock: ReturnType<typeof createVirtualClock>) {
+  /** Sends a request without advancing virtual time. */
+  const begin = async (body: unknown, more?: Partial<HttpRequest>) => {
+    const startMs = clock.nowMs()
+    const response = await gateway.handle(requestOf(body, more))
+    const json = JSON.parse(fromUtf8(bodyToBytes(response)))
+    response.taken?.()
+    return { ...response, json, ms: clock.nowMs() - startMs }
+  }
+  const post: typeof begin = async (body, more) => {
+    let isOver = false
+    const response = begin(body, more).finally(() => (isOver = true))
+    while (!isOver) await clock.advance(5)
+    return response
+  }
+  return { begin, post }
+}
+
+const [COORDINATOR, FOLLOWER] = ['g1:1', 'g2:1']
+
+function createGroup(transport: MemoryTransport) {
+  const store = createMemoryStore()
+  let isCut = false
+  const storeAt = (address: string): GroupStore => {
+    if (isCut && address === FOLLOWER) throw new Fault('control/unavailable', 'the gateway is cut off')
+    return store
+  }
+  return {
+    sharing: (address: string): GroupConfig => ({
+      settings: { ...GROUP_SETTINGS, listen: address },
+      control: {
+        list: async (...args) => storeAt(address).list(...args),
+        write: async (...args) => storeAt(address).write(...args),
+      },
+    }),
+    cutFollower(): void {
+      isCut = true
+      for (const address of [COORDINATOR, FOLLOWER]) transport.stall(address)
+    },
   }
 }
 

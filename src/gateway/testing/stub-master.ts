@@ -17,7 +17,9 @@ import {
   type ClientStatus,
   clientUnavailable,
   OTHER_CHAIN,
+  writeMasterResponse,
 } from '#link/codec/master-status.ts'
+import { PROVE_ABSENCE, RECORD_TRANSACTION } from '#link/codec/sent-transactions.ts'
 import { block, SECRET } from './stub-replica.ts'
 
 export type StubResponse =
@@ -87,6 +89,12 @@ export async function startStubMaster(
       async forward(lent, work) {
         if (master.forward !== undefined) return master.forward(lent, work)
         const { method, params } = JSON.parse(fromUtf8(lent)) as { method: string; params: unknown[] }
+        // The stub keeps no record of sent transactions, and a real master passes neither call to its client.
+        if (method === PROVE_ABSENCE || method === RECORD_TRANSACTION)
+          return {
+            batch: false,
+            items: [{ kind: 'responded', json: writeMasterResponse({ kind: 'result', json: 'false' }) }],
+          }
         master.received.push(method)
         master.callers.add(work.client)
         const response = await master.respond(method, params)

@@ -40,6 +40,7 @@ export interface StubReplica {
   /** Head moves to send before the next status. */
   readonly moves: HeadMove[]
   phase: 'ready' | 'catchingUp'
+  hasPartialState?: boolean
   conditions?: readonly string[]
   syncProgress?: ReplicaStatus['syncProgress']
   respond: NonNullable<LinkServerDeps['handle']>
@@ -126,6 +127,7 @@ export async function startStubReplica(
         historyFrom: options.historyFrom ?? 0,
         chainFrom: options.chainFrom ?? 0,
         passed: [],
+        hasPartialState: replica.hasPartialState === true,
         conditions: replica.conditions,
         syncProgress: replica.syncProgress,
         settings: replica.settings,

@@ -7,18 +7,14 @@ import type { Hex } from '#lib/bytes.ts'
 import type { ForwardResponse } from '#gateway/forward/master-request.ts'
 import type { CallLimits } from '#gateway/forward/endpoint.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'
-import { atServedHead } from '#gateway/forward/transaction-lookup.ts'
+import { atServedHead, type SearchedRange } from '#gateway/forward/transaction-lookup.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
+import { isUnmined, type ReceiptPollDeps } from './receipt-polls.ts'
 import type { Tracking, TransactionTracker } from './tracker.ts'
 
-interface Deps extends Tracking {
+interface Deps extends Tracking, ReceiptPollDeps {
   readonly forward: Forwarder
 }
-
-/**
- * The block range that a replica has searched without finding the transaction: its head and its oldest block.
- */
-export type SearchedRange = Parameters<typeof atServedHead>[2]
 
 /**
  * Returns the highest `pending` nonce of all execution clients at the head, advanced past any consecutive
@@ -49,14 +45,18 @@ export async function pendingNonce(
 export async function transactionStatus(
   hash: string,
   { searched, ...limits }: CallLimits & { readonly searched: SearchedRange },
-  { forward, tracker, sync }: Deps,
+  deps: Deps,
 ): Promise<ForwardResponse | undefined> {
+  const { forward, tracker, sync } = deps
   if (sync !== undefined) await sync()
-  const responses = await forward.requestAll({ method: 'eth_getTransactionByHash', params: [hash] }, limits)
-  const status = statusFrom(responses, {
-    searched,
-    own: tracker.find(hash.toLowerCase(), limits.caller.client),
-  })
+  const find = () => tracker.find(hash.toLowerCase(), limits.caller.client)
+  // No pool changes these two statuses, so only an old block could.
+  const isDecided = (own = find()): boolean => own?.status === 'pending' || own?.replacedBy !== undefined
+  const responses =
+    isDecided() && (await isUnmined([hash], { ...limits, searched }, deps)) && isDecided()
+      ? []
+      : await forward.requestAll({ method: 'eth_getTransactionByHash', params: [hash] }, limits)
+  const status = statusFrom(responses, { searched, own: find() })
   // A rejected rebroadcast may be the first sign of a block, and so may the replacement that is inferred from it.
   if (status === undefined || !/"(refusal|replaced)"/.test(status.json)) return status
   return { ...status, clientHead: await requestClientHead(forward, limits) }

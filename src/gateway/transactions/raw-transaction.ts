@@ -5,16 +5,18 @@ import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { concatBytes, type Hex, toHex, tryFromHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
+import type { SenderNonce, SentTransaction } from '#link/codec/sent-transactions.ts'
 
 const BLOB_TYPE = 3
 /** The newest type that this release decodes (EIP-7702). */
 const TYPE_MAX = 4
 const RLP_LIMITS = { bytesMax: 8 * 1024 * 1024, itemsMax: 16_384 }
 
-/** A sender and a nonce. The chain can include only one transaction for each such pair. */
-export interface SenderNonce {
-  readonly from: Hex
-  readonly nonce: number
+/** Returns undefined unless the parameters contain a signed transaction, or one of an unknown type. */
+export function identifyTransaction(params: unknown): SentTransaction | undefined {
+  const senderNonce = senderNonceOf(params)
+  const hash = senderNonce !== undefined || hasUnknownType(params) ? transactionHash(params) : undefined
+  return hash && { hash, senderNonce }
 }
 
 /**
@@ -29,7 +31,7 @@ export function transactionHash(params: unknown): Hex | undefined {
  * Recovers the sender and the nonce. Returns undefined if the transaction cannot be decoded, as for a type
  * that this release does not support.
  */
-export function senderNonceOf(params: unknown): SenderNonce | undefined {
+function senderNonceOf(params: unknown): SenderNonce | undefined {
   return withRawBytes(params, (bytes) => {
     const transaction = decodeTransaction(bytes)
     const from = recoverSender(transaction)
@@ -38,7 +40,7 @@ export function senderNonceOf(params: unknown): SenderNonce | undefined {
 }
 
 /** Returns whether the parameters contain a typed transaction (EIP-2718) that only the chain's clients can read. */
-export function hasUnknownType(params: unknown): boolean {
+function hasUnknownType(params: unknown): boolean {
   return (
     withRawBytes(params, ([type = 0, list = 0]) => type > TYPE_MAX && type < 0x80 && list >= 0xc0) === true
   )

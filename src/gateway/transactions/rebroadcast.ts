@@ -117,7 +117,8 @@ function chooseDue(open: readonly PendingEntry[], nowMs: number): PendingEntry[]
 }
 
 async function resendOne(one: PendingEntry, batch: object, { lanes, commit, clock }: Deps): Promise<void> {
-  const response = await lanes[one.lane]([one.raw], clock.nowMs() + ROUND_MS, { batch })
+  const transaction = { hash: one.hash, senderNonce: one.senderNonce }
+  const response = await lanes[one.lane]([one.raw], clock.nowMs() + ROUND_MS, { batch, transaction })
   if (response === undefined || response === RELAYS_UNREACHABLE) return
   const rejection = errorMessageOf(response)?.slice(0, REJECTION_CHARACTERS_MAX)
   if (rejection !== one.rejection) void commit({ kind: 'rebroadcast', hash: one.hash, rejection })

@@ -18,7 +18,7 @@ import { type ForwardResponse, gatewayError } from '#gateway/forward/master-requ
 import type { Forwarder } from '#gateway/forward/forward.ts'
 import { atServedHead, isAbsent } from '#gateway/forward/transaction-lookup.ts'
 import type { Tracking, Visibility } from './tracker.ts'
-import { senderNonceOf, transactionHash } from './raw-transaction.ts'
+import { identifyTransaction, transactionHash } from './raw-transaction.ts'
 import type { Submit } from './submit.ts'
 
 /** geth's default timeout for `eth_sendRawTransactionSync`. */
@@ -89,8 +89,9 @@ export function createTransactionSender(deps: {
   ): Promise<Sent | undefined> => {
     const { untilMs, caller } = limits
     const { client, explain } = caller
+    const transaction = identifyTransaction(params)
     // A WebSocket may pass one batch on in several parts, which share their burst.
-    const sender = { client, explain, batch: caller.burst ?? caller, reportHeadFrom: 0, method }
+    const sender = { client, explain, batch: caller.burst ?? caller, reportHeadFrom: 0, method, transaction }
     const reply = await deps.lanes[lane](params, untilMs, sender)
     const included = reply?.errorKind === 'nonceTooLow' ? await findIncluded(params, limits) : undefined
     const response = included ?? reply
@@ -104,7 +105,8 @@ export function createTransactionSender(deps: {
       response?.kind === 'result' &&
       typeof raw === 'string'
     ) {
-      const accepted = { hash: JSON.parse(response.json), senderNonce: senderNonceOf(params), lane, client }
+      const hash = String(JSON.parse(response.json)).toLowerCase()
+      const accepted = { hash, senderNonce: transaction?.senderNonce, lane, client }
       await deps.commit({ kind: 'accept', accepted, raw })
     }
     return response

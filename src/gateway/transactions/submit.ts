@@ -7,18 +7,18 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Link } from '#link/client.ts'
 import type { Caller } from '#link/requests.ts'
-import { FORWARD_HEDGE_MS } from '#gateway/limits.ts'
 import {
   requestMaster,
   encodeCall,
   type ForwardResponse,
   gatewayError,
 } from '#gateway/forward/master-request.ts'
-import type { MasterSelector } from '#gateway/forward/master-selector.ts'
+import { type MasterSelector, slowAfterMs } from '#gateway/forward/master-selector.ts'
 import type { CallLimits, Endpoint } from '#gateway/forward/endpoint.ts'
 import { CODE } from '#rpc/errors.ts'
 import { DeliveryOrder } from './delivery-order.ts'
-import { hasUnknownType, senderNonceOf, transactionHash } from './raw-transaction.ts'
+import type { SentTransaction } from '#link/codec/sent-transactions.ts'
+import { transactionHash } from './raw-transaction.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 
 const SEND = 'eth_sendRawTransaction'
@@ -44,6 +44,8 @@ export type Submit = (
 export interface Sender extends Pick<Caller, 'client' | 'explain'> {
   /** Identifies the transactions that each server must receive in order. */
   readonly batch: object
+  /** Masters record it for the polls of its receipt. Undefined if the bytes are not a transaction. */
+  readonly transaction: SentTransaction | undefined
   /** Set to 0 if a caller will see a rejection. See `ForwardRequest.reportHeadFrom`. */
   readonly reportHeadFrom?: number
   /** Default: `eth_sendRawTransaction`. */
@@ -72,11 +74,11 @@ export function createSubmit(deps: SubmitDeps): Submit {
 function createBroadcast({ masters, clock }: SubmitDeps) {
   const order = new DeliveryOrder<Link>()
   return async (params: unknown, untilMs: number, sender: Sender) => {
-    const { client, explain, batch, reportHeadFrom, method = SEND } = sender
+    const { client, explain, batch, reportHeadFrom, transaction, method = SEND } = sender
     const leading = await masters.wait(masters.atHead, untilMs)
     const [first] = leading
     const links = [...leading, ...masters.alive().filter((link) => !leading.includes(link))]
-    const body = encodeCall(method, params, { reportHeadFrom })
+    const body = encodeCall(method, params, { reportHeadFrom, transaction })
     for (const { member } of links) explain?.(`sent to the execution client of ${member.name}`)
     const responses = links.map((): ForwardResponse | undefined => undefined)
     const changed = new Set<() => void>()
@@ -111,7 +113,7 @@ function createBroadcast({ masters, clock }: SubmitDeps) {
       {
         changed,
         clock,
-        timeMs: FORWARD_HEDGE_MS,
+        timeMs: slowAfterMs(links),
       },
     )
     // A rejection waits for the other clients at the head: a caller that receives it must not find the
@@ -135,19 +137,28 @@ function createBroadcast({ masters, clock }: SubmitDeps) {
 /**
  * Returns a `Submit` that sends a raw transaction to all private relays and never to a master. The first
  * acceptance is the response.
+ *
+ * @param record passes the hash, sender and nonce to the masters, which cannot reconstruct the transaction from them
  */
 export function createPrivateSubmit(
   relays: readonly Endpoint[],
   clientHead: (limits: CallLimits) => Promise<BlockRef | undefined>,
+  record: (transaction: SentTransaction, limits: CallLimits) => Promise<void>,
 ): Submit {
   const order = new DeliveryOrder<Endpoint>()
-  return async (params, untilMs, { client, explain, batch, reportHeadFrom: from, method = SEND }) => {
+  return async (
+    params,
+    untilMs,
+    { client, explain, batch, reportHeadFrom: from, transaction, method = SEND },
+  ) => {
     if (relays.length === 0) return NO_RELAY
-    if (senderNonceOf(params) === undefined && !hasUnknownType(params)) return UNSIGNED
+    if (transaction === undefined) return UNSIGNED
     explain?.(`sent to ${relays.length} private relays`)
     const accepted = Promise.withResolvers<ForwardResponse>()
-    const hash = JSON.stringify(transactionHash(params))
+    const hash = JSON.stringify(transaction.hash)
     const limits = { untilMs, caller: { signal: new AbortController().signal, client } }
+    // Masters would look up a transaction of an unknown type by its hash, which their clients must not see.
+    const recorded = transaction.senderNonce && record(transaction, limits)
     const requests = relays.map((relay) =>
       order.send(batch, relay, () => relay.request(method, params, limits)),
     )
@@ -161,6 +172,7 @@ export function createPrivateSubmit(
     })
     const all = await Promise.race([accepted.promise.then((reply) => [reply]), Promise.all(responses)])
     for (const [i, relay] of relays.entries()) order.precede(batch, relay, requests[i] as Promise<unknown>)
+    await recorded
     const response = best(all) ?? RELAYS_UNREACHABLE
     const relay = relays[all.indexOf(response)]
     if (response.kind === 'result' || relay === undefined || from === undefined) return response

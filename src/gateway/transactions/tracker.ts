@@ -6,7 +6,7 @@
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { Clock } from '#io/clock.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import type { SenderNonce } from './raw-transaction.ts'
+import type { SenderNonce } from '#link/codec/sent-transactions.ts'
 
 const PENDING_MAX = gatewayLimits.trackedTransactionsMax.value
 const BYTES_MAX = gatewayLimits.trackedTransactionsBytesMax.value

@@ -192,7 +192,7 @@ test('a flood of unknown hashes goes to one master, and does not hide transactio
   assert.equal(requestCount() - later, 2, 'the next second has a new budget')
 })
 
-test('a hung execution client delays a lookup only briefly, and only if no other one has the transaction', async () => {
+test('a hung execution client delays a lookup only briefly', async () => {
   const working = pool('all')
   await using stage = await rig([() => new Promise(() => {}), working])
   const raw = await signed(0)
@@ -200,8 +200,21 @@ test('a hung execution client delays a lookup only briefly, and only if no other
   const found = await stage.post(rpc('eth_getRawTransactionByHash', [hashOf(raw)]))
   const unknown = await stage.post(rpc('eth_getTransactionByHash', [hashOf('0x')]))
   assert.deepEqual([found.json.result, unknown.json.result], [raw, null])
-  assert(found.ms < 50, `${found.ms} ms`)
-  assert(unknown.ms < 300, `${unknown.ms} ms`)
+  assert(found.ms < 300, `${found.ms} ms`)
+  assert(unknown.ms < 550, `${unknown.ms} ms`)
+  await stage.call('eth_sendRawTransaction', [raw])
+  const sent = await stage.post(rpc('eth_getRawTransactionByHash', [hashOf(raw)]))
+  assert.equal(sent.json.result, raw)
+  assert(sent.ms < 50, `a transaction that was sent through the gateway took ${sent.ms} ms`)
+})
+
+test('a slow client that lacks a transaction does not cancel the lookup at the one that has it', async () => {
+  const slow =
+    (ms: number, result: unknown): StubHandler =>
+    () =>
+      stage.clock.sleep(ms).then(() => ({ result }))
+  await using stage = await rig([slow(300, null), slow(100, '0x01')])
+  assert.equal(await stage.call('eth_getRawTransactionByHash', [hashOf('0x01')]), '0x01')
 })
 
 const lacking: StubHandler = () => ({ error: { code: -32601, message: 'the method does not exist' } })

@@ -1,5 +1,5 @@
 /**
- * Transaction handling in the gateway, from submission to inclusion (docs/transactions.md). Wires together
+ * Transaction handling in the gateway, from submission to inclusion (docs/develop/transactions.md). Wires together
  * sending, tracking, rebroadcast and the queries about pending transactions.
  */
 import type { Clock } from '#io/clock.ts'
@@ -11,11 +11,12 @@ import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { Router } from '#gateway/routing/router.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { ForwardRequest } from '#gateway/forward/master-request.ts'
-import { searchesPool } from '#gateway/forward/transaction-lookup.ts'
+import { type SearchedRange, searchesPool } from '#gateway/forward/transaction-lookup.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import { pendingNonce, requestClientHead, type SearchedRange, transactionStatus } from './pending-queries.ts'
+import { pendingNonce, requestClientHead, transactionStatus } from './pending-queries.ts'
 import { type Tracking, TransactionTracker } from './tracker.ts'
 import { createRebroadcast } from './rebroadcast.ts'
+import { isUnmined, recordAtMasters } from './receipt-polls.ts'
 import { createTransactionSender } from './send.ts'
 import { createPrivateSubmit, createSubmit } from './submit.ts'
 
@@ -42,14 +43,19 @@ export function startTransactions(
   const tracking = deps.tracking ?? createOwnTracking(deps.clock)
   const { tracker } = tracking
   const clientHead = (limits: CallLimits) => requestClientHead(deps.forward, limits)
-  const lanes = { public: createSubmit(deps), private: createPrivateSubmit(deps.relays, clientHead) }
+  const lanes = {
+    public: createSubmit(deps),
+    private: createPrivateSubmit(deps.relays, clientHead, (...args) => recordAtMasters(...args, deps)),
+  }
   const all = { ...deps, ...tracking, lanes }
   return {
     ...createTransactionSender(all),
     pendingNonce: (address: string, limits: CallLimits) => pendingNonce(address, limits, all),
     status: (hash: string, searched: SearchedRange, limits: CallLimits) =>
       transactionStatus(hash, { ...limits, searched }, all),
-    searchesAllPools: createPoolSearch(tracker, deps.clock),
+    isUnmined: (params: unknown, searched: SearchedRange, limits: CallLimits) =>
+      isUnmined(params, { ...limits, searched }, all),
+    planPoolSearch: createPoolSearch(tracker, deps.clock),
     headMoved: createRebroadcast(all, (task) => scope.spawn('rebroadcast transactions', task)),
     waitingCount: () => tracker.count,
   }
@@ -61,10 +67,12 @@ function createOwnTracking(clock: Clock): Tracking {
 }
 
 /**
- * Returns whether a lookup should search all pools. Call it once per lookup, because a true result may spend
- * budget.
+ * Decides whether a lookup searches all pools. Call it once per lookup, because a search may spend budget.
  */
-type SearchesAllPools = (call: ForwardRequest, client: CallerKey) => boolean
+type PlanPoolSearch = (
+  call: ForwardRequest,
+  client: CallerKey,
+) => Pick<ForwardRequest, 'isForAllPools' | 'isTracked'>
 
 /**
  * Decides which transaction lookups search the pools of all masters' execution clients. Pools differ, because
@@ -72,17 +80,17 @@ type SearchesAllPools = (call: ForwardRequest, client: CallerKey) => boolean
  * always searched for. Any other hash may have come through another gateway, but callers poll many unknown
  * hashes, so those searches have a budget. Beyond the budget, only one master is queried.
  */
-function createPoolSearch(tracker: TransactionTracker, clock: Clock): SearchesAllPools {
+function createPoolSearch(tracker: TransactionTracker, clock: Clock): PlanPoolSearch {
   let sinceMs = Number.NEGATIVE_INFINITY
   let searches = 0
   return ({ method, params }, client) => {
-    if (!searchesPool(method) || !Array.isArray(params)) return false
+    if (!searchesPool(method) || !Array.isArray(params)) return {}
     const own = tracker.find(String(params[0]).toLowerCase(), client)
-    if (own?.status === 'pending' && own.lane === 'public') return true
+    if (own?.status === 'pending' && own.lane === 'public') return { isForAllPools: true, isTracked: true }
     if (clock.nowMs() - sinceMs >= 1_000) {
       sinceMs = clock.nowMs()
       searches = 0
     }
-    return ++searches <= SEARCHES_MAX
+    return { isForAllPools: ++searches <= SEARCHES_MAX }
   }
 }

@@ -3,7 +3,7 @@
  * are available, and is cheap. A *sync* fetches data from one of them, and is expensive.
  *
  * If both share the same slots, scans fill them as the network grows. Rejected nodes then scan again, and
- * syncs stop everywhere (see the plot in docs/gossip.md). Scans therefore have their own slots, are limited
+ * syncs stop everywhere (see the plot in docs/internals/gossip.md). Scans therefore have their own slots, are limited
  * in rate and fan-out, and their results are reused.
  */
 import type { Prng } from '#lib/prng.ts'

@@ -33,7 +33,8 @@ export function pair<A, B>(first: Schema<A>, second: Schema<B>): Schema<readonly
   return v.tuple([first, second])
 }
 
-export const addressSchema = text(128, /^\P{Cc}+$/u)
+/** Fits the longest host name with a port. */
+export const addressSchema = text(260, /^\P{Cc}+$/u)
 export const hashSchema = matching('a 32-byte hash', /^0x[\da-f]{64}$/)
 export const chainIdSchema = v.union([integer(), matching('a decimal integer', /^\d{16,20}$/)])
 

@@ -61,6 +61,12 @@ export function stateServers(membership: MembershipView): KnownMember[] {
     .sort((a, b) => rank(a) - rank(b) || load(a) - load(b))
 }
 
+/** Returns the link addresses of the other live replicas. */
+export function otherReplicas(membership: MembershipView): string[] {
+  const replicas = membership.others('alive').filter(({ record }) => record.role === 'replica')
+  return linksOf(replicas, membership)
+}
+
 /** Returns the link addresses of the best state servers, and of the best live ones that serve the whole state. */
 export function bestStateServers(membership: MembershipView): { servers: string[]; full: string[] } {
   const servers = stateServers(membership)

@@ -119,8 +119,9 @@ export class MembershipView {
     const beforeMs = this.#clock.nowMs() - this.#forgetMs()
     for (const { owner, lastSeenMs, record } of this.table.rows.values()) {
       if (lastSeenMs >= beforeMs || owner === this.self) continue
+      const hasMoved = !this.members().some((member) => member.owner === owner)
       this.table.forget(owner)
-      if (!record.hasLeft) this.noteLost(owner)
+      if (!record.hasLeft && !hasMoved) this.noteLost(owner)
     }
   }
 

@@ -16,9 +16,8 @@ import type { BroadcastPayload } from '#gossip/codec/frames.ts'
 import type { Links } from './links.ts'
 import { type NodeEffect, type NodeEvent, type GossipNode, stepNode } from './node.ts'
 
-/** Time without a message after which a neighbour is replaced and probed. */
-const NEIGHBOUR_TIMEOUT_MS = 4 * TICK_MS
-const SILENT_TICKS_MAX = NEIGHBOUR_TIMEOUT_MS / TICK_MS
+/** Bounds of the time without a message after which a neighbour is replaced and probed. */
+const NEIGHBOUR_TIMEOUT_MS = { min: 4 * TICK_MS, max: PROBE_TIMEOUT_MS }
 /** A new neighbour may have to be dialled first. */
 const GRACE_TICKS = PROBE_TIMEOUT_MS / TICK_MS
 const CYCLE_TICKS = 10_000 / TICK_MS
@@ -40,6 +39,8 @@ export interface GossipDriverDeps {
   readonly log: Logger
   /** Addresses through which the node may join. */
   readonly contacts: () => readonly string[]
+  /** Called with the advertised address of the member that has responded at an address. */
+  readonly onReached: (address: string, peer: string) => void
   readonly onBroadcast: (payload: BroadcastPayload) => void
   readonly onNeighbour: (peer: string) => void
   /** Called when a neighbour's connection breaks or times out. */
@@ -104,7 +105,7 @@ export class GossipDriver {
   tick(): void {
     for (const [peer, ticks] of this.#silentTicks) {
       this.#silentTicks.set(peer, ticks + 1)
-      if (ticks + 1 < SILENT_TICKS_MAX) continue
+      if (ticks + 1 < this.#silentTicksMax(peer)) continue
       this.#deps.links.drop(peer)
       this.lost(peer)
     }
@@ -123,6 +124,7 @@ export class GossipDriver {
     this.#dialling.add(address)
     try {
       const peer = await this.#deps.links.connect(address)
+      this.#deps.onReached(address, peer)
       if (isWanted(peer)) this.step({ kind: 'contactFound', peer })
     } catch (error) {
       if (!(error instanceof Fault)) throw error
@@ -138,6 +140,13 @@ export class GossipDriver {
   close(): void {
     this.#isClosed = true
     this.#timer?.cancel()
+  }
+
+  /** Allows for a keep-alive that TCP retransmits twice, the second time after twice the timeout. */
+  #silentTicksMax(peer: string): number {
+    const { min, max } = NEIGHBOUR_TIMEOUT_MS
+    const timeoutMs = TICK_MS + 3 * (this.#deps.links.roundTripTo(peer)?.timeoutMs() ?? 0)
+    return Math.round(Math.min(Math.max(timeoutMs, min), max) / TICK_MS)
   }
 
   #findContact(): void {

@@ -5,12 +5,13 @@
  * to neighbours stay open. If two peers dial each other simultaneously, both send on the same connection, and
  * the other one times out as idle.
  */
-import { initiateHandshake, type HandshakeDeps } from '#net/handshake.ts'
+import { dial, type DialDeps } from '#net/dial.ts'
 import type { PeerIdentity } from '#net/handshake-machine.ts'
+import type { RoundTripView } from '#net/round-trip.ts'
 import { Fault } from '#lib/fault.ts'
-import type { Connection, Transport } from '#io/net/transport.ts'
+import type { PeerConnection } from '#net/heartbeat.ts'
 import { MEMBERS_MAX } from '#gossip/codec/facts.ts'
-import { PROBE_TIMEOUT_MS, TICK_MS } from '#gossip/limits.ts'
+import { TICK_MS } from '#gossip/limits.ts'
 import { addressSchema, parseGossip } from '#gossip/codec/facts.ts'
 import { decodeFrame, encodeFrame, type Frame } from '#gossip/codec/frames.ts'
 import { GOSSIP_VERSIONS } from '#net/versions.ts'
@@ -25,8 +26,7 @@ const QUEUED_BYTES_MAX = 32 << 20
 const WAITING_BYTES_MAX = 64 << 10
 const IDLE_TICKS = { dialled: 3_000 / TICK_MS, accepted: 30_000 / TICK_MS }
 
-export interface LinksDeps extends HandshakeDeps {
-  readonly transport: Transport
+export interface LinksDeps extends DialDeps {
   /** Receives each frame. If it throws a Fault, the connection is closed. */
   readonly onFrame: (peer: string, frame: Frame) => void
   /**
@@ -37,11 +37,14 @@ export interface LinksDeps extends HandshakeDeps {
   readonly onSent?: (bytes: number) => void
   /** Returns true if a response from the peer is pending, which keeps an idle connection open. */
   readonly isAwaited?: (peer: string) => boolean
+  /** Returns false for an address whose failure does not belong in the table of peers. */
+  readonly isExpected?: (address: string) => boolean
 }
 
-interface PeerConnection {
+interface PeerLink {
   readonly peer: string
-  readonly connection: Connection
+  readonly connection: PeerConnection
+  readonly roundTrip: RoundTripView
   readonly side: keyof typeof IDLE_TICKS
   idleTicks: number
 }
@@ -50,11 +53,10 @@ export class Links {
   readonly #own: PeerIdentity & { readonly secret: string | undefined }
   readonly #deps: LinksDeps
   /** Frames are sent on a peer's first connection. */
-  readonly #byPeer = new Map<string, readonly PeerConnection[]>()
+  readonly #byPeer = new Map<string, readonly PeerLink[]>()
   readonly #waiting = new Map<string, { readonly frames: Uint8Array[]; bytes: number }>()
-  /** Includes connections that are still in their handshake. */
-  readonly #connections = new Set<Connection>()
-  #isClosed = false
+  readonly #connections = new Set<PeerConnection>()
+  readonly #closing = new AbortController()
 
   /**
    * @param own this member's identity, which is read again for each dial. Its `name` is the member's address.
@@ -67,6 +69,10 @@ export class Links {
   /** The number of connections and pending dials. */
   get count(): number {
     return this.#connections.size + this.#waiting.size
+  }
+
+  roundTripTo(peer: string): RoundTripView | undefined {
+    return this.#byPeer.get(peer)?.[0]?.roundTrip
   }
 
   send(peer: string, frame: Frame): void {
@@ -86,31 +92,39 @@ export class Links {
    */
   async connect(address: string): Promise<string> {
     if (this.#byPeer.has(address)) return address
-    const connection = await this.#deps.transport.connect(address, {
-      timeoutMs: PROBE_TIMEOUT_MS,
-    })
-    if (this.#isClosed) connection.close()
-    this.#connections.add(connection)
-    try {
-      const call = { ...this.#own, role: 'member', service: 'gossip', versions: GOSSIP_VERSIONS } as const
-      return await initiateHandshake(connection, call, {
-        ...this.#deps,
-        take: ({ name }) => this.add(connection, name, 'dialled'),
-      })
-    } catch (error) {
-      this.#connections.delete(connection)
-      throw error
-    }
+    const { name, cluster, secret } = this.#own
+    const call = {
+      name,
+      cluster,
+      secret,
+      role: 'member',
+      service: 'gossip',
+      versions: GOSSIP_VERSIONS,
+    } as const
+    const peers = this.#deps.isExpected?.(address) === false ? undefined : this.#deps.peers
+    return dial(
+      { ...call, address, peerRole: 'member' },
+      { ...this.#deps, peers, take: (connection, host) => this.add(connection, host.name, 'dialled') },
+      this.#closing.signal,
+    )
   }
 
   /**
    * Adds a connection that has completed its handshake, and returns the peer's address. @throws Fault
    * member/malformed
    */
-  add(connection: Connection, name: string, side: PeerConnection['side']): string {
+  add(
+    connection: PeerConnection & { readonly roundTrip: RoundTripView },
+    name: string,
+    side: PeerLink['side'],
+  ): string {
     const peer = parseGossip(addressSchema, name)
-    const link = { peer, connection, side, idleTicks: 0 }
-    if (this.#isClosed || peer === this.#own.name || this.#connections.size >= CONNECTIONS_MAX) {
+    const link = { peer, connection, roundTrip: connection.roundTrip, side, idleTicks: 0 }
+    if (
+      this.#closing.signal.aborted ||
+      peer === this.#own.name ||
+      this.#connections.size >= CONNECTIONS_MAX
+    ) {
       this.#closeLink(link)
       return peer
     }
@@ -129,12 +143,13 @@ export class Links {
   }
 
   tick(): void {
-    const queued = (link: PeerConnection): number => link.connection.queuedBytes()
+    const queued = (link: PeerLink): number => link.connection.queuedBytes()
     let allBytes = 0
     for (const link of [...this.#byPeer.values()].flat().sort((a, b) => queued(a) - queued(b))) {
       allBytes += queued(link)
       if (allBytes > QUEUED_BYTES_MAX || queued(link) > QUEUED_BYTES_MAX / 4)
         this.#lose(link, 'the peer reads too slowly')
+      else if (this.#isSuperseded(link)) this.#closeLink(link)
       else if (++link.idleTicks > IDLE_TICKS[link.side] && !this.#deps.isAwaited?.(link.peer))
         this.#closeLink(link)
     }
@@ -146,14 +161,20 @@ export class Links {
   }
 
   close(): void {
-    this.#isClosed = true
     for (const peer of this.#byPeer.keys()) this.drop(peer)
-    for (const connection of this.#connections) connection.close()
+    this.#closing.abort()
+  }
+
+  /** Returns true for a dead connection of a peer that has dialled again. Frames would still be sent on it. */
+  #isSuperseded({ peer, connection }: PeerLink): boolean {
+    return (
+      connection.isSilent() && this.#byPeer.get(peer)?.some((other) => !other.connection.isSilent()) === true
+    )
   }
 
   #sendAfterDial(peer: string, bytes: Uint8Array): void {
     const known = this.#waiting.get(peer)
-    if (known === undefined && (this.#isClosed || this.count >= CONNECTIONS_MAX)) return
+    if (known === undefined && (this.#closing.signal.aborted || this.count >= CONNECTIONS_MAX)) return
     const waiting = known ?? { frames: [], bytes: 0 }
     if (waiting.bytes + bytes.length > WAITING_BYTES_MAX) return
     waiting.bytes += bytes.length
@@ -171,17 +192,17 @@ export class Links {
       cause = error
     }
     this.#waiting.delete(peer)
-    if (!this.#byPeer.has(peer) && !this.#isClosed) this.#deps.onLost(peer, cause)
+    if (!this.#byPeer.has(peer) && !this.#closing.signal.aborted) this.#deps.onLost(peer, cause)
   }
 
-  #lose(link: PeerConnection, cause: unknown): void {
+  #lose(link: PeerLink, cause: unknown): void {
     if (!this.#connections.has(link.connection)) return
     this.#closeLink(link)
     const wasInUse = link.idleTicks < IDLE_TICKS.dialled / 2
     if (wasInUse && !this.#byPeer.has(link.peer)) this.#deps.onLost(link.peer, cause ?? 'connection closed')
   }
 
-  #closeLink(link: PeerConnection): void {
+  #closeLink(link: PeerLink): void {
     const others = this.#byPeer.get(link.peer)?.filter((other) => other !== link) ?? []
     if (others.length === 0) this.#byPeer.delete(link.peer)
     else this.#byPeer.set(link.peer, others)

@@ -9,6 +9,7 @@
  */
 import { faultCode } from '#lib/fault.ts'
 import { type KnownMember, VOTE_WINDOW_MS } from '#gossip/membership/health.ts'
+import type { Contacts } from '#gossip/net/contacts.ts'
 import { ignoreFault } from '#gossip/net/requests.ts'
 import { VOTES_MAX } from '#gossip/codec/facts.ts'
 import type { TaskDeps } from './deps.ts'
@@ -19,12 +20,12 @@ const PROBERS_PER_TICK = 2
 
 export class FailureDetector {
   readonly #deps: TaskDeps
-  readonly #contacts: readonly string[]
+  readonly #contacts: Contacts
   readonly #probing = new Set<string>()
   #hasNewVotes = false
   #failing = 0
 
-  constructor(contacts: readonly string[], deps: TaskDeps) {
+  constructor(contacts: Contacts, deps: TaskDeps) {
     this.#contacts = contacts
     this.#deps = deps
   }
@@ -91,7 +92,7 @@ export class FailureDetector {
     const { gossip, admission, membership } = this.#deps
     const isSeparated = (peer: string): boolean => !alive.some(({ owner }) => owner === peer)
     const separated = [
-      ...this.#contacts.filter(isSeparated),
+      ...this.#contacts.all().filter((contact) => isSeparated(this.#contacts.memberAt(contact))),
       ...failing.map(({ owner }) => owner),
       ...membership.lost(),
     ]

@@ -7,7 +7,7 @@ import { createPrng } from '#lib/prng.ts'
 import type { Clock } from '#io/clock.ts'
 import { type Fields, silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import type { Connection, Transport } from '#io/net/transport.ts'
+import type { Connection, Listener, Transport } from '#io/net/transport.ts'
 import { openScope } from '#lib/scope.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock, type VirtualClock } from '#io/testing/virtual-clock.ts'
@@ -98,6 +98,20 @@ export function createTestCluster(seed: number | string = 1) {
       const all = await Promise.all(Array.from({ length: count }, (_, n) => start(n)))
       await clock.advance(2_000)
       return all as never
+    },
+    /** Forwards the connections to one address to another, like a mapped port. */
+    forward(from: string, to: string): Promise<Listener> {
+      const relay = async (near: Connection): Promise<void> => {
+        const far = await network.connect(to, { timeoutMs: 1 })
+        for (const [one, other] of [
+          [near, far],
+          [far, near],
+        ] as const) {
+          one.onMessage((message) => other.send(message))
+          one.onLost(() => other.close())
+        }
+      }
+      return network.listen(from, (near) => void relay(near).catch(() => near.close()))
     },
     /** Partitions these members from all others. An empty list heals the partition. */
     partition(members: readonly TestMember[]): void {

@@ -24,6 +24,7 @@ export interface HttpServer {
       /** Serves HTTPS. */
       readonly certificate?: ServerCertificate | undefined
       readonly gate?: HttpGate
+      readonly cors?: CorsHeaders
       /**
        * Called when a response stream fails or the owner of an upgraded connection throws. For logs and
        * metrics.
@@ -33,6 +34,15 @@ export interface HttpServer {
     handler: HttpHandler<HttpResponse | HttpUpgrade>,
   ): Promise<HttpListener>
 }
+
+/**
+ * Returns the headers to send in place of a response's own, given the request's `Origin`. It also applies to the
+ * responses of the gate and to the server's own errors.
+ */
+export type CorsHeaders = (
+  headers: HttpResponse['headers'],
+  origin: string | undefined,
+) => HttpResponse['headers']
 
 /** A TLS certificate and its private key, both in PEM. */
 export interface ServerCertificate {

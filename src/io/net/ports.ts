@@ -6,11 +6,12 @@
  */
 
 export const PORTS = {
-  feed: { name: 'a feed port', flags: ['listen'] },
-  link: { name: 'a link port', flags: ['link'] },
-  gossip: { name: 'a gossip port', flags: ['gossip-listen'] },
-  control: { name: 'a control store port', flags: ['control-listen'] },
-  group: { name: 'a gateway group port', flags: ['group-listen'] },
+  feed: { name: "a feed host's internal port", flags: ['listen'] },
+  link: { name: 'the internal port of a replica or master', flags: ['listen'] },
+  gossip: { name: 'an internal port for gossip', flags: ['listen'] },
+  status: { name: 'an internal port for status reports', flags: ['listen'] },
+  control: { name: "a control store member's internal port", flags: ['listen'] },
+  group: { name: "a gateway's internal port", flags: ['listen'] },
   master: { name: "a master's HTTP port", flags: ['host', 'port'] },
   replica: { name: "a replica's HTTP port", flags: ['host', 'port'] },
   gateway: { name: "a gateway's HTTP port", flags: ['host', 'port'] },
@@ -23,12 +24,12 @@ export const PORTS = {
 export type PortKind = keyof typeof PORTS
 
 export const PORT_KIND_HEADER = 'x-drover-port'
-/** Accompanies the kind on a replica's or master's HTTP port, which is easily mistaken for its link port. */
+/** Accompanies the kind on a replica's or master's HTTP port, which is easily mistaken for its internal port. */
 export const LINK_PORT_HEADER = 'x-drover-link-port'
 
 export interface PortIdentity {
   readonly kind?: PortKind | undefined
-  /** The link address of the same process. Only its port number is disclosed. */
+  /** The advertised address of the same process. Only its port number is disclosed. */
   readonly link?: string | undefined
 }
 

@@ -16,11 +16,34 @@ export interface Transport {
    */
   listen(address: string, onConnection: (connection: Connection) => void, kind?: PortKind): Promise<Listener>
   /**
-   * Connects to `host:port` or `unix:PATH`.
+   * Connects to `host:port` or `unix:PATH`, or to a thread behind such an address (`threadAddress`). It resolves the
+   * host name each time. Only the connection manager (`net/dial.ts`) calls this.
    *
-   * @throws Fault net/unreachable, handshake/tls
+   * @throws Fault net/unreachable, handshake/tls, or net/timeout if the peer accepts the connection but stays silent
    */
-  connect(address: string, options: { readonly timeoutMs: number }): Promise<Connection>
+  connect(address: string, options: ConnectOptions): Promise<Connection>
+}
+
+export interface ConnectOptions {
+  /** Time for the TCP handshake with one address. */
+  readonly timeoutMs: number
+  /** The service that the handshake will request. The server uses it to choose the thread. */
+  readonly service?: string | undefined
+  /** Ends the attempt early. It has no effect on an established connection. */
+  readonly signal?: AbortSignal | undefined
+}
+
+/**
+ * Returns the address of the nth thread or worker process behind a port. Number 0 has the port's own address.
+ */
+export function threadAddress(address: string, thread: number): string {
+  return thread === 0 ? address : `${address}#${thread}`
+}
+
+/** Splits the result of `threadAddress` into its arguments. */
+export function splitThread(full: string): { readonly address: string; readonly thread: number } {
+  const [, address = full, thread = 0] = /^(.+)#([1-9]\d{0,3})$/.exec(full) ?? []
+  return { address, thread: Number(thread) }
 }
 
 export interface Listener {
@@ -37,6 +60,8 @@ export interface Listener {
  */
 export interface Connection {
   readonly peer: string
+  /** True if this end has dialled a process on its own host. */
+  readonly isSameHost?: boolean
   /**
    * Queues one message of at most 64 MiB, the concatenation of `parts`. Messages queued in the same event
    * loop turn are written together. Large parts are not copied, so they must not be modified afterwards. A
@@ -50,6 +75,11 @@ export interface Connection {
   flush?(): void
   /** Returns the bytes that are queued but not yet accepted by the operating system, for backpressure. */
   queuedBytes(): number
+  /**
+   * Returns the bytes received so far, including those of an incomplete message. Optional for transports that
+   * deliver a message all at once.
+   */
+  receivedBytes?(): number
   /**
    * Resolves when the operating system has accepted all currently queued bytes, or the connection is lost.
    */
@@ -73,7 +103,8 @@ export interface Connection {
 }
 
 /** Returns true if only processes on this machine can reach the address (`host:port` or `unix:PATH`). */
-export function isLocal(address: string): boolean {
+export function isLocal(full: string): boolean {
+  const { address } = splitThread(full)
   return address.startsWith('unix:') || /^(localhost|127(\.\d{1,3}){3}|::1|\[::1\]):\d+$/.test(address)
 }
 

@@ -17,14 +17,15 @@ import {
 export interface MemoryTransport extends Transport {
   /** Breaks all connections to this address at both ends, and refuses new ones until `heal`. */
   cut(address: string): void
-  /**
-   * Keeps the connections to this address open, but delivers nothing until `heal`, like a stopped process or
-   * a partition.
-   */
+  /** Keeps the connections to this address open and accepts new ones, but delivers nothing, like a stopped process. */
   stall(address: string): void
+  /** Like `stall`, but new connections time out, as they do if packets are dropped. */
+  partition(address: string): void
   heal(address: string): void
   /** Sets the delay of later messages to and from this address. */
   delay(address: string, ms: number): void
+  /** Puts this address on the host of its later callers. */
+  colocate(address: string): void
 }
 
 interface ConnectionEnd extends Connection {
@@ -34,8 +35,9 @@ interface ConnectionEnd extends Connection {
 
 interface Endpoint {
   accept: ((connection: Connection) => void) | undefined
-  state: 'open' | 'cut' | 'stalled'
+  state: 'open' | 'cut' | 'stalled' | 'partitioned'
   delayMs: number
+  isSameHost?: boolean
   readonly ends: Set<ConnectionEnd>
 }
 
@@ -80,12 +82,15 @@ export function createMemoryTransport(clock: Clock): MemoryTransport {
     },
     async connect(address, { timeoutMs }) {
       const endpoint = at(address)
-      if (endpoint.state === 'stalled') await clock.sleep(timeoutMs)
-      if (endpoint.state !== 'open' || endpoint.accept === undefined)
+      if (endpoint.state === 'partitioned') {
+        await clock.sleep(timeoutMs)
+        throw new Fault('net/unreachable', `no response from ${address}`, { address })
+      }
+      if (endpoint.state === 'cut' || endpoint.accept === undefined)
         throw new Fault('net/unreachable', `nothing listens at ${address}`, { address })
       const [near, far] = createPair(clock, endpoint, address)
       endpoint.accept(far)
-      return near
+      return Object.assign(near, { isSameHost: endpoint.isSameHost === true })
     },
     cut(address) {
       at(address).state = 'cut'
@@ -94,9 +99,15 @@ export function createMemoryTransport(clock: Clock): MemoryTransport {
     stall(address) {
       at(address).state = 'stalled'
     },
+    partition(address) {
+      at(address).state = 'partitioned'
+    },
     heal(address) {
       at(address).state = 'open'
       for (const end of at(address).ends) end.deliver()
+    },
+    colocate(address) {
+      at(address).isSameHost = true
     },
     delay(address, ms) {
       at(address).delayMs = ms
@@ -156,7 +167,11 @@ function createEnd(
       end.deliver()
     },
     deliver() {
-      while (endpoint.state !== 'stalled' && lost === undefined && onMessage !== undefined) {
+      while (
+        (endpoint.state === 'open' || endpoint.state === 'cut') &&
+        lost === undefined &&
+        onMessage !== undefined
+      ) {
         const message = inbox.shift()
         if (message === undefined) return
         if (message.length > bytesMax) closeWith(messageTooLong(peer, message.length, bytesMax))

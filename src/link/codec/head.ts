@@ -82,10 +82,10 @@ export function readPassedHeads(reader: LinkReader): readonly LinkHead[] {
 }
 
 /** Writes a head move. Block numbers follow from the common ancestor, so only hashes are written. */
-export function writeMove(out: LinkWriter, { position, change }: HeadMove): void {
+export function writeMove(out: LinkWriter, { position, change, isDirect }: HeadMove): void {
   out.u64(position).u8(change === 'cut' ? 1 : 0)
   if (change === 'cut') return
-  out.block(change.join)
+  out.u8(isDirect ? 1 : 0).block(change.join)
   for (const blocks of [change.removed, change.added]) {
     out.u32(blocks.length)
     for (const { hash } of blocks) out.hash(hash)
@@ -95,6 +95,7 @@ export function writeMove(out: LinkWriter, { position, change }: HeadMove): void
 export function readMove(reader: LinkReader): HeadMove {
   const position = reader.u64()
   if (reader.flag()) return { position, change: 'cut' }
+  const isDirect = reader.flag()
   const join = reader.block()
   const removed = readHashes(reader)
   const added = readHashes(reader)
@@ -103,6 +104,7 @@ export function readMove(reader: LinkReader): HeadMove {
   return {
     position,
     change: { join, removed: removed.toReversed().map(above).toReversed(), added: added.map(above) },
+    ...(isDirect && { isDirect }),
   }
 }
 

@@ -19,7 +19,7 @@ export interface Member {
   readonly genesisHash: BlockHash
   readonly generation: number
   /**
-   * Number of link connections that this member offers, one per RPC thread, at `streamAddress(address, 0 …
+   * Number of link connections that this member offers, one per RPC thread, at `threadAddress(address, 0 …
    * streams - 1)`.
    */
   readonly streams: number

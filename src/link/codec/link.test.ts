@@ -28,7 +28,6 @@ import {
   encodeToServer,
   LINK_PHASES,
   REJECT_REASONS,
-  streamAddress,
   type ToCaller,
   type ToServer,
 } from './link.ts'
@@ -163,6 +162,7 @@ const toCaller: fc.Arbitrary<ToCaller> = fc.oneof(
           source: fc.constant('witness'),
           sideChains: fc.constantFrom(...SIDE_CHAINS),
           oldest: fc.dictionary(fc.constantFrom(...RESOURCES), u64, { noNullPrototype: true }),
+          oldestReceipts: u64,
         }),
       }),
     ),
@@ -178,6 +178,7 @@ const toCaller: fc.Arbitrary<ToCaller> = fc.oneof(
     position: u64,
     change: fc.oneof(fc.constant('cut' as const), change),
   }),
+  record({ kind: fc.constant('headMoved'), position: u64, change, isDirect: fc.constant(true) }),
   record({
     kind: fc.constant('pending'),
     transactions: fc.array(
@@ -375,10 +376,3 @@ test('ResponseCollector rejects a response that exceeds the buffer limit', () =>
 function isLinkFault(error: unknown): boolean {
   return error instanceof Fault && error.code === 'link/malformed'
 }
-
-test('streamAddress returns consecutive ports or numbered socket paths', () => {
-  const three = (first: string): string[] => [0, 1, 2].map((n) => streamAddress(first, n))
-  assert.deepEqual(three('127.0.0.1:8556'), ['127.0.0.1:8556', '127.0.0.1:8557', '127.0.0.1:8558'])
-  assert.deepEqual(three('[::1]:8556'), ['[::1]:8556', '[::1]:8557', '[::1]:8558'])
-  assert.deepEqual(three('unix:/run/r1'), ['unix:/run/r1', 'unix:/run/r1.1', 'unix:/run/r1.2'])
-})

@@ -107,17 +107,6 @@ export interface SubscriptionEvent {
 /** Maximum number of link connections per member. */
 export const STREAMS_MAX = 64
 
-/**
- * Returns the address of a member's nth link connection, counted from 0: the first port plus `n`, or the
- * first socket path with the suffix `.n`.
- */
-export function streamAddress(first: string, n: number): string {
-  if (n === 0) return first
-  if (first.startsWith('unix:')) return `${first}.${n}`
-  const colon = first.lastIndexOf(':')
-  return `${first.slice(0, colon)}:${Number(first.slice(colon + 1)) + n}`
-}
-
 export interface ReplicaStatus {
   readonly kind: 'status'
   readonly phase: LinkPhase
@@ -177,7 +166,7 @@ export interface ReplicaStatus {
 
 /** Progress of a replica's state sync or backfill of data from before the start of its feed. */
 export interface SyncProgress {
-  /** `state`, `trie`, `history` or `index`. Another release may define others. */
+  /** `state`, `trie`, `backfill` or `index`. Another release may define others. */
   readonly what: string
   /** Reaches 1,000 only on completion. */
   readonly permille: number

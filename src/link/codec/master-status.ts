@@ -80,6 +80,8 @@ export interface ClientSummary {
   readonly sideChains: SideChains
   /** The oldest block for which the client has each resource. A resource that it does not serve is absent. */
   readonly oldest: Readonly<Partial<Record<Resource, number>>>
+  /** The oldest block whose receipts and logs the client stores. `oldest` may only say where its indexes end. */
+  readonly oldestReceipts?: number | undefined
 }
 
 /**
@@ -135,16 +137,18 @@ function readUntrustedRules(reader: LinkReader): UntrustedRules {
   return { reason: reader.text(), remedy: reader.text(), ...(reader.flag() && { matched: reader.u64() }) }
 }
 
-function writeClientSummary(out: LinkWriter, { version, source, sideChains, oldest }: ClientSummary): void {
+function writeClientSummary(out: LinkWriter, summary: ClientSummary): void {
+  const { version, source, sideChains, oldest } = summary
   out.text(version).text(source).u8(SIDE_CHAINS.indexOf(sideChains))
   for (const resource of RESOURCES) out.optionalU64(oldest[resource])
+  out.optionalU64(summary.oldestReceipts)
 }
 
 function readClientSummary(reader: LinkReader): ClientSummary {
   const [version, source, sideChains] = [reader.text(), reader.text(), reader.oneOf(SIDE_CHAINS)]
   const oldest: Partial<Record<Resource, number>> = {}
   for (const resource of RESOURCES) if (reader.flag()) oldest[resource] = reader.u64()
-  return { version, source, sideChains, oldest }
+  return { version, source, sideChains, oldest, ...(reader.flag() && { oldestReceipts: reader.u64() }) }
 }
 
 /** Maximum number of pending transactions per message. */
@@ -187,10 +191,34 @@ export function readPending(reader: LinkReader): readonly PendingTransaction[] {
 }
 
 /**
- * A master's successful response is always this prefix, the JSON result, and `}`, so a gateway need not parse
- * it.
+ * The member `history` of a master's response to a read of old blocks.
+ *
+ * - `fetched`: the blocks are finalized, and the execution client has responded without a check of its head.
+ * - `cached`: the same, but the call did not reach the client.
+ * - `incomplete`: the client may have pruned the data, which its result does not show.
  */
-export const RESULT_PREFIX = '{"jsonrpc":"2.0","id":1,"result":'
+export type HistoryMark = 'fetched' | 'cached' | 'incomplete'
+
+/** The JSON text of a result or of an error object. */
+export interface MasterResponse {
+  readonly kind: 'result' | 'error'
+  readonly json: string
+  readonly history?: HistoryMark | undefined
+}
+
+const RESPONSE_PREFIX = /^\{"jsonrpc":"2\.0","id":1,(?:"history":"(\w+)",)?"(result|error)":/
+
+/** Writes a master's JSON-RPC response. Its members have a fixed order, so that a gateway need not parse it. */
+export function writeMasterResponse({ kind, json, history }: MasterResponse): string {
+  return `{"jsonrpc":"2.0","id":1,${history ? `"history":"${history}",` : ''}"${kind}":${json}}`
+}
+
+/** Reads what `writeMasterResponse` has written. Returns undefined for any other text. */
+export function readMasterResponse(text: string): MasterResponse | undefined {
+  const [prefix, history, kind] = RESPONSE_PREFIX.exec(text) ?? []
+  if (prefix === undefined) return undefined
+  return { kind, json: text.slice(prefix.length, -1), history } as MasterResponse
+}
 
 /** Part of a master's `retry` response if the block that a call is pinned to is not canonical. */
 export const OTHER_CHAIN = RETRY_REASONS.client_on_other_chain.message

@@ -39,6 +39,12 @@ const rows: Field<readonly { readonly key: Uint8Array; readonly value: Uint8Arra
   read: rlpPairs,
 }
 
+const CLAIMS = ['none', 'candidate', 'fetching'] as const
+const claim: Field<(typeof CLAIMS)[number]> = {
+  write: (value) => rlpOf(CLAIMS.indexOf(value)),
+  read: (item, what) => CLAIMS[rlpNumber(item, what)] ?? 'none',
+}
+
 const listed: Field<
   readonly { readonly file: string; readonly bytes: number; readonly writtenAtMs: number }[]
 > = {
@@ -68,10 +74,14 @@ const MESSAGES = {
   /** Served by a replica: the approximate number of storage slots of the contract with this address hash. */
   slotCount: { request: { account: bytes }, response: { slots: number } },
   /**
-   * Served by a replica: a block and its receipts, as a frame with an empty delta. `frame` is empty if the replica
-   * lacks the block.
+   * Served by a replica: up to `count` blocks from number `newest` down, with their receipts, as frames with an empty
+   * delta. `frames` is empty if the replica is busy, or if it lacks that block: it has those in `from`..`to`. `rank`
+   * and `claim` elect the replica that backfills from the node (replica/state-sync/backfill/peer-blocks.ts).
    */
-  block: { request: { hash: bytes }, response: { frame: bytes, isPending: flag } },
+  blocks: {
+    request: { newest: number, count: number },
+    response: { frames: list, from: number, to: number, rank: number, claim },
+  },
   /** Served by a replica: see store/base-state/join-point.ts. */
   joinPoint: { request: {}, response: { point: bytes } },
   /**
@@ -106,7 +116,8 @@ type Fields = Readonly<Record<string, Field<unknown>>>
 type Values<F> = { readonly [K in keyof F]: F[K] extends Field<infer T> ? T : never }
 type StateRequest<N extends Name> = Values<(typeof MESSAGES)[N]['request']>
 type StateResponse<N extends Name> = Values<(typeof MESSAGES)[N]['response']>
-export type BackfillBlock = StateResponse<'block'>
+export type BlockRange = StateRequest<'blocks'>
+export type BlockResponse = StateResponse<'blocks'>
 type Exchange = (request: Uint8Array) => Promise<Uint8Array>
 
 /**
@@ -161,4 +172,20 @@ function read(fields: Fields, item: RlpItem | undefined): unknown {
   return Object.fromEntries(
     Object.entries(fields).map(([name, field], i) => [name, field.read(items[i], name)]),
   )
+}
+
+/** Backfill's source of old blocks other than the node: snapshots and other replicas. */
+export interface BlockSource {
+  /**
+   * Fetches encoded frames, newest first and possibly fewer than requested. They are not verified.
+   *
+   * @returns no frames and `isPending` if they will become available, or undefined if they must come from the node
+   */
+  fetch(
+    range: BlockRange,
+  ): Promise<{ readonly frames: readonly Uint8Array[]; readonly isPending: boolean } | undefined>
+  /** Reports that the frame of this block failed verification. Its origin is avoided for a while. */
+  reject(number: number): void
+  /** Leaves the node to another replica. Call it once all blocks from the node are stored, and no more will be fetched. */
+  release(): void
 }

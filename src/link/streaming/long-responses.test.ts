@@ -43,11 +43,10 @@ async function rig(response: () => ResponseItem) {
       forward: () => ({ batch: false, items: [response()] }),
     },
   )
-  const connection = await transport.connect('r:1', { timeoutMs: 100 })
   const opening = openLink(
-    connection,
-    { address: 'r:1', group: 'r:1', name: 'g', secret: 'sesame' },
+    { address: 'r:1', name: 'g', secret: 'sesame' },
     {
+      transport,
       clock,
       random: createPrng(2),
       chunks: createBufferPool(CHUNK_BYTES, 100),
@@ -57,7 +56,7 @@ async function rig(response: () => ResponseItem) {
     },
   )
   await clock.advance(10)
-  return { clock, port, connection, link: await opening }
+  return { clock, port, link: await opening }
 }
 
 /** Creates a stream that counts the parts it has produced. Each part is filled with its index. */
@@ -128,9 +127,9 @@ test('cancelling a streamed response stops its producer and no other', async () 
 })
 
 test('a streamed response fails when its link is lost', async () => {
-  const { clock, link, connection } = await rig(counting(50).item)
+  const { clock, link } = await rig(counting(50).item)
   const stream = await requestStream(link, () => clock.advance(20))
-  connection.close()
+  link.close()
   await assert.rejects(
     readAll(stream, () => clock.advance(20)),
     /link lost/,

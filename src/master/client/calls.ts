@@ -8,6 +8,7 @@ import { afterGrace } from '#io/pauses.ts'
 import { CALLS_IN_FLIGHT_MAX, CALLS_QUEUED_MAX } from '#master/client-limits.ts'
 import { Semaphore } from '#lib/semaphore.ts'
 import { classifyError } from '#rpc/dialect/client-errors.ts'
+import type { ResponsePacer } from './response-pacer.ts'
 
 export interface RpcError {
   readonly code: number
@@ -45,16 +46,37 @@ export interface CallLimits {
   readonly timeoutMs: number
   /** Default: `CALLS_IN_FLIGHT_MAX`. */
   readonly inFlightMax?: number | undefined
+  /** Paces the large responses of all trackers that share it. Without one, each response is parsed on arrival. */
+  readonly pacer?: ResponsePacer | undefined
 }
 
 export function createCallTracker(
-  { timeoutMs, inFlightMax = CALLS_IN_FLIGHT_MAX }: CallLimits,
+  { timeoutMs, inFlightMax = CALLS_IN_FLIGHT_MAX, pacer }: CallLimits,
   clock: Clock,
   send: (text: string, id: number) => Promise<void>,
 ): CallTracker {
   const pending = new Map<number, Pending>()
   const semaphore = new Semaphore(inFlightMax)
   let lastId = 0
+  let failed = new AbortController()
+
+  const settle = (text: string, id: number | undefined): void => {
+    const response = parseMessage(text)
+    const pendingCall = pending.get(id ?? response?.id ?? 0)
+    if (pendingCall === undefined) return
+    if (response === undefined)
+      pendingCall.fail(
+        new Fault(
+          'master/client-bad-response',
+          `invalid JSON-RPC response from execution client: ${text.slice(0, 200)}`,
+        ),
+      )
+    // Some proxies send `"error":null` alongside a result.
+    else
+      pendingCall.settle(
+        response.error ? { error: response.error } : { result: response.result, ...exactResult(text) },
+      )
+  }
 
   return {
     async request(method, params, batchCalls) {
@@ -90,23 +112,12 @@ export function createCallTracker(
       }
     },
     receive(text, id) {
-      const response = parseMessage(text)
-      const pendingCall = pending.get(id ?? response?.id ?? 0)
-      if (pendingCall === undefined) return
-      if (response === undefined)
-        pendingCall.fail(
-          new Fault(
-            'master/client-bad-response',
-            `invalid JSON-RPC response from execution client: ${text.slice(0, 200)}`,
-          ),
-        )
-      // Some proxies send `"error":null` alongside a result.
-      else
-        pendingCall.settle(
-          response.error ? { error: response.error } : { result: response.result, ...exactResult(text) },
-        )
+      if (pacer === undefined) settle(text, id)
+      else pacer(text.length, () => settle(text, id), failed.signal)
     },
     failAll(fault) {
+      failed.abort()
+      failed = new AbortController()
       for (const call of pending.values()) call.fail(fault)
     },
   }

@@ -248,3 +248,22 @@ test('ChainWalker fills a gap near the head from the feed, at most once per head
   assert.deepEqual(await outcomeWith(second, 14_000), ['master/client-error', first])
   assert.deepEqual(await outcomeWith(second, 15_000), ['reached', fourth], 'geth does not admit the gap')
 })
+
+test('AnnouncedHeads knows a previous head only within one connection', async () => {
+  const announced = new AnnouncedHeads()
+  const observe = (hash: string) => announced.observe(async () => ({ hash: hash as BlockHash }))
+  await observe('0x1')
+  announced.add('0x2')
+  await observe('0x3') // a response may overtake the announcement
+  announced.add('0x3')
+  announced.interrupt()
+  const stale = observe('0x4')
+  announced.interrupt()
+  await stale
+  announced.add('0x7')
+  announced.add('0x9')
+  assert.deepEqual(
+    ['0x2', '0x3', '0x7', '0x9'].map((hash) => announced.previous(hash)),
+    ['0x1', '0x2', undefined, '0x7'],
+  )
+})

@@ -15,6 +15,7 @@ import type { HttpClient } from '#io/net/http.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Random } from '#io/random.ts'
 import type { WebSocketClient, WebSocketConnection } from '#io/net/web-socket.ts'
+import { redial } from '#net/redial.ts'
 import * as limits from '#master/client-limits.ts'
 import {
   type CallLimits,
@@ -49,6 +50,8 @@ export interface ExecutionClient {
   connected(): boolean
   /** Returns why the last connection ended, or undefined while connected. */
   disconnectReason?(): string | undefined
+  /** Returns for how long a call has waited with no response to any call, if that is measured. */
+  silentMs?(): number
   /** Describes the current or last connection. Its `id` changes with each reconnect. */
   connection?(): { readonly id: number; readonly heads: 'subscription' | 'polling' }
   /**
@@ -63,6 +66,8 @@ export interface ClientOptions extends CallLimits {
   readonly url: string
   /** ws(s):// or ipc:PATH, if `url` is http(s):// and heads come from a different endpoint. */
   readonly headsUrl?: string | undefined
+  /** If true, a socket subscribes to nothing, and `run` calls `onHead` only when it has connected. */
+  readonly isForCallsOnly?: boolean
 }
 
 export interface ExecutionClientDeps {
@@ -167,7 +172,7 @@ class ReconnectingClient implements ExecutionClient {
   run(onHead: OnHead, signal: AbortSignal): Promise<void> {
     const connect = (): Promise<void> =>
       this.#mayPoll() ? this.#subscribeOrPoll(onHead, signal) : this.#subscribeHeads(onHead, signal)
-    return keepConnected(connect, (reason) => this.#onLost(reason), this.#deps, signal)
+    return redial(connect, { ...this.#deps, onFailure: ({ message }) => this.#onLost(message) }, signal)
   }
 
   #mayPoll(): boolean {
@@ -189,7 +194,14 @@ class ReconnectingClient implements ExecutionClient {
       if (!this.#mayPoll()) this.#onConnected()
       const calls = this.#overHttp ? headCalls(connection, this.#options, this.#deps) : this.#calls
       const onSubscribed = (refusal: string | undefined): void => this.#onSubscribed(refusal)
-      await listen(connection, calls, { url: this.#redactedHeadsUrl, onHead, onSubscribed, signal })
+      const { isForCallsOnly = false } = this.#options
+      await listen(connection, calls, {
+        url: this.#redactedHeadsUrl,
+        isForCallsOnly,
+        onHead,
+        onSubscribed,
+        signal,
+      })
     } catch (error) {
       if (isResponseTooLarge(error)) {
         this.#oversized = (error as Fault).cause
@@ -273,6 +285,7 @@ class ReconnectingClient implements ExecutionClient {
 
 interface HeadListener {
   readonly url: string
+  readonly isForCallsOnly: boolean
   readonly onHead: OnHead
   /** Called with the client's response to the subscription: undefined, or why it refused. */
   readonly onSubscribed: (refusal: string | undefined) => void
@@ -287,7 +300,7 @@ interface HeadListener {
 async function listen(
   connection: WebSocketConnection,
   calls: CallTracker,
-  { url, onHead, onSubscribed, signal }: HeadListener,
+  { url, isForCallsOnly, onHead, onSubscribed, signal }: HeadListener,
 ): Promise<void> {
   const { promise: ended, reject: fail } = Promise.withResolvers<never>()
   connection.onLost((cause) => fail(lost(url, cause)))
@@ -297,13 +310,15 @@ async function listen(
     const hash = (notification.result as { readonly hash?: unknown } | null | undefined)?.hash
     onHead(typeof hash === 'string' ? hash : undefined)
   })
-  const subscribed = await orAborted(
-    Promise.race([ended, calls.request('eth_subscribe', ['newHeads'])]),
-    signal,
-  )
-  if (subscribed === undefined) return
-  if ('error' in subscribed) onSubscribed(subscribed.error.message)
-  else onSubscribed(subscribed.result === null ? 'it returned null' : undefined)
+  if (!isForCallsOnly) {
+    const subscribed = await orAborted(
+      Promise.race([ended, calls.request('eth_subscribe', ['newHeads'])]),
+      signal,
+    )
+    if (subscribed === undefined) return
+    if ('error' in subscribed) onSubscribed(subscribed.error.message)
+    else onSubscribed(subscribed.result === null ? 'it returned null' : undefined)
+  }
   onHead()
   await orAborted(ended, signal)
 }
@@ -328,32 +343,6 @@ async function trySubscribe(
   } catch (error) {
     if (hasDeliveredHeads || faultCode(error) === undefined) throw error
     return messageOf(error)
-  }
-}
-
-/**
- * Calls `connect`, which runs as long as its connection, in a loop with exponential backoff and jitter. A
- * long-lived connection resets the backoff.
- */
-export async function keepConnected(
-  connect: () => Promise<void>,
-  onLost: (reason: string) => void,
-  { clock, random }: Pick<ExecutionClientDeps, 'clock' | 'random'>,
-  signal: AbortSignal,
-): Promise<void> {
-  let pauseMs = limits.RECONNECT_MS_MIN
-  while (!signal.aborted) {
-    const startedMs = clock.nowMs()
-    try {
-      await connect()
-    } catch (error) {
-      if (signal.aborted) return
-      if (faultCode(error) === undefined) throw error
-      onLost(messageOf(error))
-    }
-    if (clock.nowMs() - startedMs > limits.RECONNECT_MS_MAX) pauseMs = limits.RECONNECT_MS_MIN
-    await clock.sleep(pauseMs * (0.75 + random.unit() / 2), signal).catch(() => {})
-    pauseMs = Math.min(2 * pauseMs, limits.RECONNECT_MS_MAX)
   }
 }
 

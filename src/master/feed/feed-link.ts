@@ -18,7 +18,7 @@ import type { MasterConditions, MasterMetrics } from '#master/metrics.ts'
 
 const READ_BYTES_MAX = 8 * 1024 * 1024
 const REOPEN_MS_MIN = 100
-const REOPEN_MS_MAX = 5_000
+const REOPEN_MS_MAX = 1_000
 
 export interface FeedLinkDeps {
   readonly openLog: () => Promise<RecordLog>

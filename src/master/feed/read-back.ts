@@ -4,7 +4,7 @@
  *
  * This module alone decides whether a block is published, so an acknowledged append, an append with an
  * unknown outcome and another master's frame are all treated alike. It runs fork choice over every record, as
- * each replica does, to determine which blocks are finalized (docs/fork-choice.md). It also detects a second
+ * each replica does, to determine which blocks are finalized (docs/internals/fork-choice.md). It also detects a second
  * process with the same id.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'

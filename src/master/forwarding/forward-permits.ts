@@ -2,7 +2,8 @@
  * The concurrency cap on the calls that a master forwards to its execution client, for all gateways and replicas
  * together. An eighth of it is reserved for transactions and another for proofs, so that slow reads delay neither.
  * The rest is open to every call. Callers take turns, and one caller cannot hold all open permits with slow
- * calls. Its light reads take their own turns, so that they do not wait behind those.
+ * calls. Its light reads take their own turns, so that they do not wait behind those. The bulk calls of backfill use
+ * a quarter of the cap at most, and only permits that nobody is waiting for.
  */
 import { anySignal } from '#lib/abort.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
@@ -10,6 +11,7 @@ import { Semaphore } from '#lib/semaphore.ts'
 import { isSend, methodOf } from '#rpc/method-table.ts'
 
 const RESERVED_SHARE = 1 / 8
+const BULK_SHARE = 1 / 4
 const PROOFS = /^(eth_getProof|debug_executionWitness)$/
 
 /** Hands out the permits for forwarded calls. The links bound how many calls can wait. */
@@ -17,6 +19,7 @@ export class ForwardPermits {
   readonly #open: Semaphore
   readonly #transactions: Semaphore
   readonly #proofs: Semaphore
+  readonly #bulk: Semaphore
 
   /** @param callsMax at least 3 */
   constructor(callsMax: number) {
@@ -24,6 +27,7 @@ export class ForwardPermits {
     this.#open = new Semaphore(callsMax - 2 * reserved, { fairShare: true })
     this.#transactions = new Semaphore(reserved)
     this.#proofs = new Semaphore(reserved)
+    this.#bulk = new Semaphore(Math.ceil(BULK_SHARE * callsMax))
   }
 
   /** Waits for a permit, and returns the function that releases it. Returns undefined if the signal ends the wait. */
@@ -33,6 +37,19 @@ export class ForwardPermits {
     const caller = isLight && client !== undefined ? ~client >>> 0 : client
     const pool = pools.find((each) => each.tryAcquire(caller)) ?? (await acquireAny(pools, caller, signal))
     return pool && (() => pool.release(caller))
+  }
+
+  /** Like `acquire`, for a bulk call. It waits only behind other bulk calls, and also returns undefined if no permit is spare. */
+  async acquireBulk(signal: AbortSignal): Promise<(() => void) | undefined> {
+    if ((await this.#bulk.acquire({ signal })) !== 'acquired') return undefined
+    if (this.#open.waiting > 0 || !this.#open.tryAcquire()) {
+      this.#bulk.release()
+      return undefined
+    }
+    return () => {
+      this.#open.release()
+      this.#bulk.release()
+    }
   }
 
   #poolsFor(method: string): readonly Semaphore[] {

@@ -201,6 +201,21 @@ test("one caller's slow reads do not starve other callers, and reads starve neit
   assert(await reaches('eth_getProof'))
 })
 
+test('bulk calls use a quarter of the permits, and none that another call is waiting for', async () => {
+  const reached: string[] = []
+  const clock = createVirtualClock()
+  const forward = forwarderTo(
+    (method) => (reached.push(method), clock.sleep(100).then(() => ({ result: 1 }))),
+  )
+  const bulk = Array.from({ length: 8 }, () => forward({ ...call('debug_getRawBlock', ['0x1']), bulk: true }))
+  await clock.advance(1)
+  assert.equal(reached.length, CALLS_MAX / 4)
+  for (let user = 1; user <= 2 * CALLS_MAX; user++) void forward(call('eth_call'), undefined, user)
+  await clock.advance(1_000)
+  const kinds = (await Promise.all(bulk)).map(({ kind }) => kind)
+  assert.deepEqual(kinds, [...Array(4).fill('responded'), ...Array(4).fill('retry')])
+})
+
 test('a log range query uses its own connection, which closes on response, cancellation or timeout', async () => {
   const clock = createVirtualClock()
   let open = 0

@@ -8,18 +8,22 @@
  *
  * A call that cannot be pinned by a block hash carries a block of the served chain (`at`). That block must be canonical on
  * the client before and after the call, or the gateway retries on another master. A call that is not pinned at all
- * asks for the client's head (`reportHeadFrom`), which becomes the block of the response.
+ * asks for the client's head (`reportHeadFrom`), which becomes the block of the response. A call about finalized
+ * blocks needs neither, and may be served from the cache (history-cache.ts).
  */
+import { orAborted } from '#lib/abort.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import type { Caller } from '#link/requests.ts'
 import type { LinkHandler } from '#link/server-deps.ts'
 import type { RpcResponse } from '#rpc/response.ts'
 import { CODE } from '#rpc/errors.ts'
 import { isSend, methodOf } from '#rpc/method-table.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
-import { mayRevealBlock, type Outcome } from '#rpc/revealed-head.ts'
-import { RESULT_PREFIX, type ClientState } from '#link/codec/master-status.ts'
+import type { NamedHash } from '#rpc/history-reads.ts'
+import { lookUp, mayRevealBlock, type Outcome } from '#rpc/revealed-head.ts'
+import type { ClientState } from '#link/codec/master-status.ts'
 import type { CancellableRequest } from '#master/client/cancellable-calls.ts'
 import { isResponseTooLarge, type RpcError, type RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
@@ -27,11 +31,19 @@ import { classifyError, isMissingData, methodNotFound, toGethError } from '#rpc/
 import { toGethResult } from '#rpc/dialect/client-results.ts'
 import { isForwardable } from '#master/client/ipc-allowlist.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
-import { requestAdapted } from '#master/profile/adapt-calls.ts'
+import { createCallAdapter } from '#master/profile/adapt-calls.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
 import { diagnoseError } from './diagnose-error.ts'
 import { createHeadReader } from './head-reader.ts'
+import { type HistoryCache, type Read, toLinkResponse } from './history-cache.ts'
 import { ForwardPermits } from './forward-permits.ts'
+import { type ChainView, SentTransactions } from './sent-transactions.ts'
+import {
+  type AbsenceQuery,
+  PROVE_ABSENCE,
+  RECORD_TRANSACTION,
+  type SentTransaction,
+} from '#link/codec/sent-transactions.ts'
 import { retryError, type RetryReason } from '#rpc/retry-reasons.ts'
 
 /** A larger call gets a dedicated connection, because a client may close the connection that it arrives on. */
@@ -42,16 +54,31 @@ const SHARED_BODY_BYTES_MAX = 4 * 1024 * 1024
  * other call.
  */
 const UNBOUNDED_RESPONSE =
-  /^(debug_trace|trace_|(eth_createAccessList|eth_getLogs|eth_pendingTransactions|eth_simulateV1|txpool_content|txpool_inspect)$)/
+  /^(debug_trace|trace_|(eth_callMany|eth_createAccessList|eth_getLogs|eth_pendingTransactions|eth_simulateV1|txpool_content|txpool_inspect)$)/
 
 /** A replica requests a proof for every cold read. A client that serves none gets one in this many. */
 const REFUSED_PROOFS_PER_RETRY = 256
 
-interface Call {
+interface Body {
   readonly method?: unknown
   readonly params?: unknown
   readonly at?: { readonly number?: unknown; readonly hash?: unknown }
   readonly reportHeadFrom?: unknown
+  readonly transaction?: SentTransaction
+  /** The caller's finalized block. Without it, a call bypasses the history cache. */
+  readonly finalized?: unknown
+  /** The number of the served block that the call names by a hash. */
+  readonly blockNumber?: unknown
+  /** True for a call of backfill, which yields to all others. */
+  readonly bulk?: unknown
+}
+
+interface Call extends Body {
+  readonly method: string
+  readonly params: readonly unknown[]
+  readonly isLarge: boolean
+  /** Called if the client has the transaction that the call sends. */
+  readonly onAccepted: (() => void) | undefined
 }
 
 export function createForwarder(deps: {
@@ -61,75 +88,148 @@ export function createForwarder(deps: {
   readonly cancellableRequest?: CancellableRequest | undefined
   readonly clientState: () => ClientState
   readonly profile?: () => ClientProfile | undefined
+  readonly chain?: () => ChainView | undefined
+  readonly history?: HistoryCache
   /** Receives the client's own message. */
   readonly onTransactionRejected?: (message: string) => void
   readonly metrics: MasterMetrics
 }): LinkHandler<undefined> {
-  const { client, cancellableRequest, clientState, metrics } = deps
+  const { client, cancellableRequest, clientState, history, metrics } = deps
   const permits = new ForwardPermits(deps.callsMax)
   /** The proofs requested since the client last refused one, while its profile has none. */
   let sinceRefusedProof: number | undefined
+  const requestAdapted = createCallAdapter()
   const readHead = createHeadReader(client)
-  const withHead = async (response: RpcResponse, call: Call, outcome: Outcome): Promise<RpcResponse> => {
-    const { method, params, reportHeadFrom: from } = call
-    if (typeof from !== 'number') return response
-    const request: ExecutionClient['request'] = (name, values) => client.request(name, values)
-    if (!(await mayRevealBlock({ method: String(method), params, from }, outcome, request))) return response
+  const sent = new SentTransactions({
+    chain: () => deps.chain?.(),
+    async request(method, params, caller) {
+      const release = await permits.acquire(method, caller, new AbortController().signal)
+      try {
+        return clientState() === 'connected' ? await client.request(method, params) : undefined
+      } catch (error) {
+        if (faultCode(error) === undefined) throw error
+        return undefined // the client is unreachable or slow
+      } finally {
+        release?.()
+      }
+    },
+  })
+  const isDoubtedProof = (method: string): boolean =>
+    method === 'eth_getProof' && deps.profile?.()?.stateproofs.kind === 'refused'
+
+  /** Makes one call, and translates its outcome into geth's. */
+  const execute = async ({ method, params, isLarge }: Call, signal: AbortSignal): Promise<Outcome> => {
+    const isDedicated = cancellableRequest !== undefined && (isLarge || isUnbounded(method))
+    const request: ExecutionClient['request'] = (name, values) =>
+      isDedicated
+        ? cancellableRequest(name, values, signal).catch(rejectIfTooLarge)
+        : client.request(name, values)
+    const hasProofs = !isDoubtedProof(method)
+    const own = await requestAdapted(request, deps.profile?.(), [method, params])
+    const outcome = await diagnoseError(client, own, { method, params, hasProofs })
+    if (!hasProofs) sinceRefusedProof = isRefusal(outcome) ? 0 : undefined
+    if ('result' in outcome) return { result: toGethResult(method, outcome.exact ?? outcome.result) ?? null }
+    if (isSend(method)) deps.onTransactionRejected?.(String(outcome.error.message))
+    return { error: toGethError(method, outcome.error, params) }
+  }
+
+  /** Makes a call with the checks of the client's chain that it needs. */
+  const respond = async (call: Call, signal: AbortSignal, read: Read | undefined): Promise<RpcResponse> => {
+    const { method, params, at, reportHeadFrom: from } = call
+    const isUnchecked = read !== undefined && history?.mayBeFinal(read) === true
+    const wasLocated = read?.location !== undefined
+    if (!isUnchecked && !(await isOnChain(client, at))) return retryLater('client_on_other_chain')
+    const outcome = await execute(call, signal)
+    const { error } = outcome
+    if (error !== undefined && ['overloaded', 'unavailable'].includes(classifyError(error)))
+      return retryLater('client_unavailable', error.message)
+    if (error === undefined || classifyError(error) === 'alreadyKnown') call.onAccepted?.()
+    const request = onceEach(client)
+    // The lookup would otherwise follow in `mayRevealBlock`.
+    const find = typeof from === 'number' ? ({ hash, by }: NamedHash) => lookUp(hash, by, request) : undefined
+    if (read !== undefined) await history?.locate(read, outcome, find)
+    const own = { kind: error ? 'error' : 'result', json: JSON.stringify(error ?? outcome.result) } as const
+    const settled = read && history?.settle(read, outcome, own)
+    const response = toLinkResponse({ ...own, history: settled?.mark })
+    if (settled?.isFinal) return response
+    // The hash has turned out not to be in a finalized block, so the call needs both checks after all.
+    if (isUnchecked && !wasLocated && at !== undefined) return respond(call, signal, undefined)
+    if (!(await isOnChain(client, at))) return retryLater('client_on_other_chain')
+    if (typeof from !== 'number' || !(await mayRevealBlock({ method, params, from }, outcome, request)))
+      return response
     const block = await readHead()
     return block ? { ...response, block } : retryLater('client_unavailable', 'it reports no head')
   }
-  return async (body, work) => {
-    const call = parse(body)
-    if (call === undefined) return failure({ code: -32600, message: 'invalid request' })
-    const { method, params, at } = call
-    if (typeof method !== 'string') return failure({ code: -32600, message: 'invalid request' })
-    if (!isForwardable(method)) return failure(methodNotFound(method))
-    const list = params ?? []
-    // Use geth's message, because other clients word this error differently.
-    if (!Array.isArray(list)) return failure({ code: -32602, message: 'non-array args' })
-    if (hasForbiddenParams(method, list)) return failure({ code: -32602, message: 'too many arguments' })
-    const state = clientState()
-    if (state !== 'connected') return retryLater('client_unavailable', state)
-    const isDoubtedProof = method === 'eth_getProof' && deps.profile?.()?.stateproofs.kind === 'refused'
-    if (isDoubtedProof && sinceRefusedProof !== undefined && ++sinceRefusedProof < REFUSED_PROOFS_PER_RETRY)
-      return failure(methodNotFound(method))
-    const isLarge = body.length > SHARED_BODY_BYTES_MAX
-    const release = await permits.acquire(method, work.client, work.signal)
-    if (release === undefined) return retryLater('client_unavailable', 'the call was cancelled')
+
+  const send = async (call: Call, caller: Caller, read?: Read): Promise<RpcResponse> => {
+    const { client: key, signal } = caller
+    const release = await (call.bulk
+      ? permits.acquireBulk(signal)
+      : permits.acquire(call.method, key, signal))
+    if (release === undefined)
+      return retryLater('client_unavailable', signal.aborted ? 'the call was cancelled' : 'it is busy')
     try {
       // The client may have stalled while the call was queued. Another master can still take it.
-      const stateNow = clientState()
-      if (stateNow !== 'connected') return retryLater('client_unavailable', stateNow)
+      const state = clientState()
+      if (state !== 'connected') return retryLater('client_unavailable', state)
       metrics.forwardedCalls.add(1)
-      if (!(await isOnChain(client, at))) return retryLater('client_on_other_chain')
-      const isDedicated = cancellableRequest !== undefined && (isLarge || isUnbounded(method))
-      const request: ExecutionClient['request'] = (name, values) =>
-        isDedicated
-          ? cancellableRequest(name, values, work.signal).catch(rejectIfTooLarge)
-          : client.request(name, values)
-      const own = await requestAdapted(request, deps.profile?.(), [method, list])
-      const outcome = await diagnoseError(client, own, { method, params: list, hasProofs: !isDoubtedProof })
-      if (isDoubtedProof) sinceRefusedProof = isRefusal(outcome) ? 0 : undefined
-      if (!(await isOnChain(client, at))) return retryLater('client_on_other_chain')
-      if ('result' in outcome) {
-        const result = toGethResult(method, outcome.exact ?? outcome.result) ?? null
-        const response = toResponse('responded', `${RESULT_PREFIX}${JSON.stringify(result)}}`)
-        return await withHead(response, call, { result })
-      }
-      if (isSend(method)) deps.onTransactionRejected?.(String(outcome.error.message))
-      const error = toGethError(method, outcome.error, list)
-      const kind = classifyError(error)
-      return kind === 'overloaded' || kind === 'unavailable'
-        ? retryLater('client_unavailable', error.message)
-        : await withHead(failure(error), call, { error })
+      return await respond(call, caller.signal, read)
     } catch (error) {
       if (faultCode(error) === undefined) throw error
       if (faultCode(error) === 'net/response-too-large') return failure(TOO_LARGE)
-      if (isLarge && REFUSED_AS_TOO_LARGE.test(messageOf(error))) return failure(REQUEST_TOO_LARGE)
+      if (call.isLarge && REFUSED_AS_TOO_LARGE.test(messageOf(error))) return failure(REQUEST_TOO_LARGE)
       return retryLater('client_unavailable', messageOf(error)) // the client is unreachable or slow
     } finally {
       release()
     }
+  }
+
+  return async (body, work) => {
+    const given = parse(body)
+    if (given === undefined) return failure({ code: -32600, message: 'invalid request' })
+    const { method, finalized } = given
+    if (typeof method !== 'string') return failure({ code: -32600, message: 'invalid request' })
+    if (!isForwardable(method)) return failure(methodNotFound(method))
+    const list = given.params ?? []
+    // Use geth's message, because other clients word this error differently.
+    if (!Array.isArray(list)) return failure({ code: -32602, message: 'non-array args' })
+    if (hasForbiddenParams(method, list)) return failure({ code: -32602, message: 'too many arguments' })
+    const checkSent = given.transaction && sent.record(given.transaction, work.client)
+    if (method === PROVE_ABSENCE)
+      return verdict(await orAborted(sent.provesAbsence(list[0] as AbsenceQuery), work.signal))
+    if (method === RECORD_TRANSACTION) {
+      checkSent?.()
+      return verdict(true)
+    }
+    const state = clientState()
+    if (state !== 'connected') return retryLater('client_unavailable', state)
+    if (
+      isDoubtedProof(method) &&
+      sinceRefusedProof !== undefined &&
+      ++sinceRefusedProof < REFUSED_PROOFS_PER_RETRY
+    )
+      return failure(methodNotFound(method))
+    const call = {
+      ...given,
+      method,
+      params: list,
+      onAccepted: checkSent,
+      isLarge: body.length > SHARED_BODY_BYTES_MAX,
+    }
+    const read = typeof finalized === 'number' ? history?.open({ ...call, finalized }) : undefined
+    if (history === undefined || read === undefined) return send(call, work)
+    return history.serve(read, work, (caller) => send(call, caller, read))
+  }
+}
+
+/** Returns a function that sends each distinct call to the client only once. */
+function onceEach(client: Pick<ExecutionClient, 'request'>): ExecutionClient['request'] {
+  const sent = new Map<string, Promise<RpcOutcome>>()
+  return (method, params) => {
+    const key = JSON.stringify([method, params])
+    const outcome = sent.get(key) ?? client.request(method, params)
+    sent.set(key, outcome)
+    return outcome
   }
 }
 
@@ -163,7 +263,7 @@ async function isOnChain(client: Pick<ExecutionClient, 'request'>, at: Call['at'
   return 'result' in outcome && (outcome.result as { readonly hash?: unknown } | null)?.hash === at.hash
 }
 
-function parse(body: Uint8Array): Call | undefined {
+function parse(body: Uint8Array): Body | undefined {
   try {
     // geth and replicas accept the prefix 0X, but reth does not.
     const value: unknown = JSON.parse(fromUtf8(body).replace(/"0X(?=[\da-fA-F]*")/g, '"0x'))
@@ -175,6 +275,10 @@ function parse(body: Uint8Array): Call | undefined {
 
 function toResponse(kind: 'responded' | 'retry', json: string): RpcResponse {
   return { batch: false, items: [{ kind, json }] }
+}
+
+function verdict(result = false): RpcResponse {
+  return toLinkResponse({ kind: 'result', json: String(result) })
 }
 
 function failure(error: RpcError): RpcResponse {

@@ -4,7 +4,7 @@
  * handshake includes the cluster id.
  */
 import { toJsonInteger } from '#lib/json-integer.ts'
-import { requireSecretUnlessLocal } from '#net/listen.ts'
+import type { ListenAt } from '#net/listen.ts'
 import { startLinkServer } from '#link/server.ts'
 import type { PendingSource } from '#link/server-deps.ts'
 import type { Subscribe } from '#link/shared-subscriptions.ts'
@@ -25,13 +25,13 @@ import { Fault } from '#lib/fault.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { createStateResponder } from '#link/codec/state-sync.ts'
 import { createForwarder } from './forwarder.ts'
+import { HistoryCache } from './history-cache.ts'
 import type { MasterStatusSource } from './status-tracker.ts'
 import type { WatchedClient } from './watched-client.ts'
 
 export interface MasterLinkOptions {
   readonly id: string
-  /** `host:port` or `unix:PATH`. */
-  readonly link: string
+  readonly link: ListenAt
   readonly secret: string | undefined
   readonly forwardedCallsMax: number
 }
@@ -55,13 +55,8 @@ export interface MasterLinkDeps {
   readonly subscribe?: Subscribe | undefined
 }
 
-/**
- * Spawns a task in `scope` that listens for gateways once the master has joined its feed.
- *
- * @throws Fault handshake/secret-required if it would listen on a non-local address without a secret
- */
+/** Spawns a task in `scope` that listens for gateways once the master has joined its feed. */
 export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps, scope: Scope): void {
-  requireSecretUnlessLocal(options.link, options.secret, 'link')
   const { statusSource, client, forwardClient } = deps
   const request: ExecutionClient['request'] = (method, params) =>
     (forwardClient?.connected() ? forwardClient : client).request(method, params)
@@ -115,6 +110,8 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
           callsMax: options.forwardedCallsMax,
           clientState,
           profile: () => statusSource.now()?.profile,
+          chain: () => statusSource.now()?.chain,
+          history: new HistoryCache({ ...deps, client: statusSource.now }),
           onTransactionRejected: (message) => statusSource.now()?.settings?.onRejection(message),
         }),
         state: serveClientEnode(client, deps.log),

@@ -8,7 +8,9 @@ import type { LinkHead } from '#link/codec/head.ts'
 import { type ClientSummary, RESOURCES, type Resource } from '#link/codec/master-status.ts'
 import { type ClientProfile, oldestAt } from '#master/profile/profile.ts'
 import type { Session } from '#master/session/session.ts'
+import type { Finality } from '#master/session/shared-finality.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
+import type { ChainView } from './sent-transactions.ts'
 
 export interface MasterStatusSource {
   /** Resolves once this master has joined its feed. */
@@ -25,6 +27,7 @@ export interface MasterStatusSnapshot {
   /** The newest heads that fork choice decided, in order. */
   readonly decided: readonly LinkHead[]
   readonly clientNumber: number
+  readonly chain?: ChainView | undefined
   /** How many blocks the client is behind the highest decided head. */
   readonly behind: number
   /** True if the client may stall, because one of its masters holds or has requested a maintenance lease. */
@@ -38,6 +41,8 @@ export interface MasterStatusSnapshot {
   readonly stopped?: Session['stopped']
   readonly rules?: Session['untrustedRules']
   readonly profile?: ClientProfile | undefined
+  /** Undefined while the client's finalized blocks cannot be relied on. */
+  readonly finality?: Finality | undefined
   readonly settings?: Session['settings'] | undefined
   readonly summary?: ClientSummary | undefined
 }
@@ -68,7 +73,8 @@ export function createStatusTracker(session: () => Session): StatusTracker {
       if (readBack === undefined) return undefined
       const { phase, maintaining, clientHead, polledNumber, options, isDevNode, conditions } = session()
       const clientNumber = Math.max(clientHead?.number ?? 0, polledNumber ?? 0)
-      const highest = readBack.heads()?.head.number ?? 0
+      const heads = readBack.heads()
+      const highest = heads?.head.number ?? 0
       return {
         isDraining: phase === 'draining',
         isDevNode,
@@ -78,16 +84,22 @@ export function createStatusTracker(session: () => Session): StatusTracker {
         stopped: session().stopped,
         rules: session().untrustedRules,
         profile: session().profile?.now(),
+        finality: finalityOf(session()),
         settings: session().settings,
         summary: summarizeClient(session(), clientNumber),
         applied: (readBack.last()?.position ?? -1) + 1,
         decided: readBack.decided(),
         clientNumber,
+        chain: heads && { ...heads, startBlockNumber: readBack.startBlockNumber(), clientNumber },
         behind: Math.max(0, highest - clientNumber),
         isMaintained: maintaining || readBack.leases.open().some(({ client }) => client === options.clientId),
       }
     },
   }
+}
+
+function finalityOf({ profile, finality }: Session): Finality | undefined {
+  return profile?.isCurrent() && profile.now().notReadyReason === undefined ? finality?.now() : undefined
 }
 
 function summarizeClient({ profile, source }: Session, head: number): ClientSummary | undefined {
@@ -101,5 +113,6 @@ function summarizeClient({ profile, source }: Session, head: number): ClientSumm
     source: profile.isSufficient() ? source() : 'none',
     sideChains: profile.sideChains(),
     oldest,
+    ...(now.storedReceipts.kind === 'offered' && { oldestReceipts: oldestAt(now.storedReceipts, head) }),
   }
 }

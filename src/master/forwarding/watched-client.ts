@@ -2,6 +2,7 @@
  * Detects an unresponsive execution client. The connection to a hung client can stay open for a long time, so
  * its state alone is not enough.
  */
+import { faultCode } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { masterLimits } from '#master/limits.ts'
@@ -27,11 +28,15 @@ export function watchClient(client: ExecutionClient, clock: Clock): WatchedClien
       const result = await call()
       hasResponded = true
       return result
+    } catch (error) {
+      hasResponded = faultCode(error) === 'master/client-error'
+      throw error
     } finally {
       waiting--
       if (hasResponded) sinceMs = waiting === 0 ? undefined : clock.nowMs()
     }
   }
+  const silentMs = (): number => (sinceMs === undefined ? 0 : clock.nowMs() - sinceMs)
   return {
     request: (method, params) => watched(() => client.request(method, params)),
     call: (method, params) => watched(() => client.call(method, params)),
@@ -40,6 +45,7 @@ export function watchClient(client: ExecutionClient, clock: Clock): WatchedClien
     ...(client.connection && { connection: client.connection }),
     ...(client.requestBatch && { requestBatch: client.requestBatch }),
     run: client.run,
-    isSilent: () => sinceMs !== undefined && clock.nowMs() - sinceMs > SILENT_MS,
+    silentMs,
+    isSilent: () => silentMs() > SILENT_MS,
   }
 }

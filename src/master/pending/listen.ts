@@ -11,12 +11,8 @@ import { orAborted } from '#lib/abort.ts'
 import type { PendingForm } from '#link/codec/master-status.ts'
 import { toGethResult } from '#rpc/dialect/client-results.ts'
 import { createCallTracker, parseNotification } from '#master/client/calls.ts'
-import {
-  type ExecutionClientDeps,
-  type ClientOptions,
-  type ExecutionClient,
-  keepConnected,
-} from '#master/client/client.ts'
+import { type ExecutionClientDeps, type ClientOptions, type ExecutionClient } from '#master/client/client.ts'
+import { redial } from '#net/redial.ts'
 import * as limits from '#master/client-limits.ts'
 
 /** Polling interval for pending transactions if the client has no WebSocket. */
@@ -73,7 +69,7 @@ export function createPendingListener(options: ClientOptions, deps: ListenDeps):
         } else backoff.reset()
         throw error
       })
-    return keepConnected(connect, onLost, deps, signal)
+    return redial(connect, { ...deps, onFailure: ({ message }) => onLost(message) }, signal)
   }
 }
 

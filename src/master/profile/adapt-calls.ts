@@ -1,5 +1,7 @@
 /** Rewrites forwarded calls into the form that the execution client accepts, according to its profile. */
 import type { RpcOutcome } from '#master/client/calls.ts'
+import { composeAccountInfo } from '#rpc/dialect/account-info.ts'
+import { classifyError } from '#rpc/dialect/client-errors.ts'
 import type { ClientProfile } from './profile.ts'
 
 type Request = (method: string, params: readonly unknown[]) => Promise<RpcOutcome>
@@ -7,8 +9,28 @@ type Request = (method: string, params: readonly unknown[]) => Promise<RpcOutcom
 const HASH = /^0x[0-9a-f]{64}$/i
 const NOT_FOUND: RpcOutcome = { error: { code: -32000, message: 'header not found' } }
 
-/** Sends a call through `request`, under the client's name for the method and with its kind of block selector. */
-export function requestAdapted(
+/**
+ * Creates a function that sends a call through `request`, under the client's name for the method and with its kind of
+ * block selector. Once the client has refused `eth_getAccountInfo`, that method is composed of others.
+ */
+export function createCallAdapter(): typeof requestAdapted {
+  let lacksAccountInfo = false
+  return async (request, profile, [method, params]) => {
+    if (method !== 'eth_getAccountInfo') return requestAdapted(request, profile, [method, params])
+    if (!lacksAccountInfo) {
+      const outcome = await request(method, params)
+      if ('result' in outcome || classifyError(outcome.error) !== 'unsupported') return outcome
+      lacksAccountInfo = true
+    }
+    const composed = await composeAccountInfo(
+      (part) => request(part, params),
+      (outcome) => ('result' in outcome ? outcome.result : undefined),
+    )
+    return 'failure' in composed ? composed.failure : composed
+  }
+}
+
+function requestAdapted(
   request: Request,
   profile: ClientProfile | undefined,
   [method, params]: readonly [string, readonly unknown[]],

@@ -11,7 +11,7 @@ import type { RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { WITNESS_METHODS } from '#master/client/fetch-witness.ts'
 import { assertIpcMethod } from '#master/client/ipc-allowlist.ts'
-import { requestAdapted } from './adapt-calls.ts'
+import { createCallAdapter } from './adapt-calls.ts'
 import { probeClient } from './probe.ts'
 import { canStart, oldestAt, stateSourceOf } from './profile.ts'
 import { explainNoState } from './remedies.ts'
@@ -191,6 +191,41 @@ test('probeClient measures a range that the client overstates', async () => {
   assert.deepEqual([oldestAt(restarted.stateproofs, 1_010), canStart(restarted)], [999, true])
 })
 
+test('probeClient tells pruned receipts from a short index', async () => {
+  const oldestOf = async (oldReceipts: readonly object[]) => {
+    const { client } = fakeClient({})
+    const request: ExecutionClient['request'] = async (method, params) => {
+      const outcome = await client.request(method, params)
+      const extended = (more: object) => ({ result: { ...(outcome as { result: object }).result, ...more } })
+      if (method === 'eth_capabilities') return extended({ logs: { oldestBlock: hex(900) } })
+      if (method === 'eth_getBlockByNumber') return extended({ transactions: ['0x01', '0x02'] })
+      return method === 'eth_getBlockReceipts' ? { result: oldReceipts } : outcome
+    }
+    return oldestAt((await probeClient({ ...client, request }, undefined)).storedReceipts, 1_010)
+  }
+  assert.deepEqual([await oldestOf([{}, {}]), await oldestOf([{}])], [0, 910])
+})
+
+test('probeClient finds pruned receipts behind empty first blocks, if the client has no claims', async () => {
+  const { client } = fakeClient({ claims: 'none' })
+  const request: ExecutionClient['request'] = async (method, params) => {
+    const isReceipts = method === 'eth_getBlockReceipts'
+    const outcome = await client.request(isReceipts ? 'eth_getBlockByHash' : method, params)
+    if (!method.startsWith('eth_getBlock')) return outcome
+    const { result } = outcome as { result: { number: string } }
+    const number = Number(result.number)
+    return {
+      result: isReceipts
+        ? number < 900
+          ? []
+          : [{}]
+        : { ...result, transactions: number < 50 ? [] : ['0x01'] },
+    }
+  }
+  const { storedReceipts } = await probeClient({ ...client, request }, undefined)
+  assert.deepEqual([oldestAt(storedReceipts, 1_000), oldestAt(storedReceipts, 1_010)], [900, 910])
+})
+
 test('probeClient leaves open at block 0 only what a later block can change', async () => {
   const withWitness = await fakeClient({ head: 0, witness: WITNESS_METHODS[1] }).probe()
   assert.deepEqual([withWitness.witness.kind, canStart(withWitness)], ['unknown', true])
@@ -294,7 +329,8 @@ test('ProfileTracker backs off while the client refuses, and notices when it sto
   assert.equal(tracker.isSufficient(), true)
 })
 
-test("requestAdapted uses the client's name for a witness, and a number where it takes no hash", async () => {
+test("createCallAdapter uses the client's name for a witness, and a number where it takes no hash", async () => {
+  const requestAdapted = createCallAdapter()
   const { client, probe, hashOf } = fakeClient({ witness: WITNESS_METHODS[1], rawReceipts: 'number' })
   const profile = await probe()
   const send = (method: string, hash: string) => requestAdapted(client.request, profile, [method, [hash]])

@@ -5,7 +5,7 @@
  * A call counts as offered only if its result has the right content. An error with any code, a `null` and a
  * malformed result all count as a refusal, but a rate limit fails the whole probe (retrying-client.ts). A probe
  * costs the client one witness and about 25 small calls, and up to 16 more for each resource whose range
- * `eth_capabilities` does not state correctly.
+ * `eth_capabilities` does not state correctly. Receipts may take twice as many.
  */
 import { anyBlockFromRlp } from '#chain/block/block-rlp.ts'
 import { witnessFromJson } from '#chain/block/witness.ts'
@@ -50,6 +50,9 @@ const EDGE_BLOCKS = 16
 const HEAD_ATTEMPTS_MAX = 3
 /** A client that is this close to the block that it syncs to counts as synced. */
 const SYNCED_WITHIN_BLOCKS = 32
+/** Blocks that are sampled below the claimed receipts, and how many of those must have transactions. */
+const RECEIPT_SAMPLES = 6
+const COMPLETE_SAMPLES_MIN = 2
 const TEXT_CHARACTERS_MAX = 200
 const EVERYTHING: Retention = { kind: 'offered', oldest: 0 }
 
@@ -57,7 +60,7 @@ const EVERYTHING: Retention = { kind: 'offered', oldest: 0 }
 type ProbedBlock = Pick<Header, 'number' | 'stateRoot'> & {
   readonly hash: string
   readonly parentHash: string
-  readonly hasTransactions: boolean
+  readonly transactionCount: number
 }
 
 /** A refusal, with the code and kind of the client's error, or with the error of the transport. */
@@ -116,6 +119,7 @@ const DEV_NODE: DataProfile = {
   blocks: EVERYTHING,
   receipts: EVERYTHING,
   logs: EVERYTHING,
+  storedReceipts: EVERYTHING,
   tx: EVERYTHING,
 }
 
@@ -178,7 +182,68 @@ async function probeData(client: ExecutionClient, { heavy, head, claims }: Conte
     // No single call shows where an index ends.
     logs: claims.logs ?? receipts,
     tx: claims.tx ?? blocks,
+    storedReceipts: await (Object.values(claims).every((claim) => claim === undefined)
+      ? findStoredReceipts(client, head.number, receipts)
+      : probeStoredReceipts(client, head.number, { blocks, receipts, logs: claims.logs })),
   }
+}
+
+/**
+ * Finds out whether the receipts end where the client says, or only its indexes do. In the second case, the older
+ * blocks have a receipt for each transaction.
+ */
+async function probeStoredReceipts(
+  client: ExecutionClient,
+  head: number,
+  found: Pick<ClientProfile, 'blocks' | 'receipts'> & { readonly logs: Retention | undefined },
+): Promise<Retention | Refusal> {
+  const { blocks, receipts, logs = receipts } = found
+  const claimed = oldestAt(logs, head) > oldestAt(receipts, head) ? logs : receipts
+  const [first, end] = [Math.max(1, oldestAt(blocks, head)), oldestAt(claimed, head)]
+  if (claimed.kind === 'refused' || end <= first) return claimed
+  // reth moves the end of a receipt filter with its head, and claims no window for that.
+  const pruned = { ...claimed, window: claimed.window ?? Math.max(0, head - end) }
+  let complete = 0
+  for (const number of samplesOf(first, end)) {
+    const isComplete = await hasAllReceipts(client, number)
+    if (isComplete === false) return pruned
+    if (isComplete) complete++
+  }
+  return complete >= COMPLETE_SAMPLES_MIN ? blocks : pruned
+}
+
+/**
+ * Finds where the receipts of a client without claims end. `measured` may be too wide, because an empty block passes
+ * that probe, and a chain's first blocks are usually empty.
+ */
+async function findStoredReceipts(
+  client: ExecutionClient,
+  head: number,
+  measured: Retention | Refusal,
+): Promise<Retention | Refusal> {
+  if (measured.kind === 'refused') return measured
+  for (const number of samplesOf(Math.max(1, measured.oldest), head)) {
+    const isComplete = await hasAllReceipts(client, number)
+    if (isComplete) break
+    if (isComplete === undefined) continue
+    const oldest = await findOldest(head, number, async (one) => (await hasAllReceipts(client, one)) === true)
+    return { kind: 'offered', oldest, window: head - oldest }
+  }
+  // Pruning may advance before the next probe.
+  return measured.oldest > 1 ? { ...measured, window: Math.max(0, head - measured.oldest) } : measured
+}
+
+function samplesOf(first: number, end: number): ReadonlySet<number> {
+  const step = Math.max(0, end - first) / RECEIPT_SAMPLES
+  return new Set(Array.from({ length: RECEIPT_SAMPLES }, (_, i) => Math.floor(first + step * i)))
+}
+
+/** Returns whether a block has a receipt for each transaction, or undefined if it is missing or empty. */
+async function hasAllReceipts(client: ExecutionClient, number: number): Promise<boolean | undefined> {
+  const block = await blockAt(client, number)
+  if (block === undefined || block.transactionCount === 0) return undefined
+  const isComplete = (list: unknown): boolean => jsonList(list, 'receipts').length >= block.transactionCount
+  return (await attempt(client, ['eth_getBlockReceipts', [block.hash]], isComplete)).kind === 'offered'
 }
 
 /**
@@ -281,7 +346,7 @@ function probeReceipts(client: ExecutionClient, block: ProbedBlock): Promise<Att
   return attempt(
     client,
     ['eth_getBlockReceipts', [block.hash]],
-    (receipts) => jsonList(receipts, 'receipts').length > 0 || !block.hasTransactions,
+    (receipts) => jsonList(receipts, 'receipts').length > 0 || block.transactionCount === 0,
   )
 }
 
@@ -401,7 +466,7 @@ function probedBlock(result: unknown): ProbedBlock {
     hash: jsonHash(json['hash'], 'hash'),
     parentHash: jsonHash(json['parentHash'], 'parentHash'),
     stateRoot: jsonFixed(json['stateRoot'], 32, 'stateRoot'),
-    hasTransactions: jsonList(json['transactions'] ?? [], 'transactions').length > 0,
+    transactionCount: jsonList(json['transactions'] ?? [], 'transactions').length,
   }
 }
 

@@ -20,6 +20,11 @@ export interface ClientProfile extends Readonly<Record<Resource, Retention | Ref
   readonly rawBlocks: Selector
   /** How `debug_getRawReceipts` accepts a block. */
   readonly rawReceipts: Selector
+  /**
+   * The blocks whose receipts and logs are complete. A client may leave out older ones without an error. Its claims
+   * for `receipts` and `logs` can be narrower, because they also depend on its indexes.
+   */
+  readonly storedReceipts: Retention | Refusal
 }
 
 /** The blocks for which a client has some data. */

@@ -75,6 +75,11 @@ export class ProfileTracker {
     return this.#profile
   }
 
+  /** Returns false from a reconnect until the next probe, because the client may be another one. */
+  isCurrent(): boolean {
+    return this.#connection === this.#client.connection?.().id
+  }
+
   /** Returns whether the client gives this master what it needs to prove blocks. */
   isSufficient(): boolean {
     const { heavy, hasProvenStore } = this.#deps

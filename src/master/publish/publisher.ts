@@ -4,7 +4,7 @@
  * Only the newest heartbeat is queued, replacing any that could not be appended, and it never waits for a
  * frame's grace period.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { configText } from '#chain/fork/later-forks.ts'
 import { messageOf } from '#lib/fault.ts'
 import type { Clock, Timer } from '#io/clock.ts'
@@ -44,6 +44,8 @@ export interface PublisherDeps {
    * head.
    */
   readonly receivedAtMs?: (head: BlockRef) => number | undefined
+  /** Returns the head from which the client moved straight to `head`, if that is known. */
+  readonly previousHead?: (head: BlockRef) => BlockHash | undefined
   /** Returns the priority fee that the client suggests at a head. */
   readonly suggestedTip?: (head: BlockRef) => number | undefined
 }
@@ -225,11 +227,13 @@ export class Publisher {
     const { readBack, clock } = this.#deps
     const receivedAtMs = body.kind === 'headEvent' ? this.#deps.receivedAtMs?.(body.head) : undefined
     const suggestedTip = body.kind === 'headEvent' ? this.#deps.suggestedTip?.(body.head) : undefined
+    const previousHead = body.kind === 'headEvent' ? this.#deps.previousHead?.(body.head) : undefined
     const isVote = (body.kind === 'headEvent' || body.kind === 'rebase') && readBack.trust().agree() > 1
     const annotated = {
       ...body,
       ...(receivedAtMs !== undefined && { receivedAtMs }),
       ...(suggestedTip !== undefined && { suggestedTip }),
+      ...(previousHead !== undefined && { previousHead }),
       ...(isVote && { client: this.#deps.clientId }),
     } as RecordBody
     return { ...readBack.envelope(annotated), writtenAtMs: Math.floor(clock.wallMs()) }

@@ -18,14 +18,18 @@ function master() {
   const write = (message: string): void => void lines.push(message)
   const metrics = createMasterMetrics(createMeterRegistry())
   const log = { ...silent, warn: write, info: write }
-  const seen = { client: 100, cluster: 100, connected: true, isReceiving: true }
+  const seen = { client: 100, cluster: 100, connected: true, isReceiving: true, silentMs: 0 }
   const session = {
     options: { heartbeatMs: 500 },
     deps: {
       clock,
       log,
       metrics,
-      client: { connected: () => seen.connected, disconnectReason: () => 'rejected' },
+      client: {
+        connected: () => seen.connected,
+        disconnectReason: () => 'rejected',
+        silentMs: () => seen.silentMs,
+      },
     },
     conditions: createMasterConditions({ log, metrics }),
     phase: 'serving',
@@ -44,11 +48,12 @@ function master() {
   }
   const pass = async (ms: number): Promise<void> => {
     for (let at = 0; at < ms; at += 500) {
+      if (seen.silentMs > 0) seen.silentMs += 500
       if (seen.isReceiving) session.lastRecordAtMs = clock.nowMs()
       await clock.advance(500)
     }
   }
-  return { clock, seen, lines, ready, pass, end: () => stop.abort() }
+  return { session, clock, seen, lines, ready, pass, end: () => stop.abort() }
 }
 
 test('/ready is 503 while the client lags or is unreachable, and each change is logged once', async () => {
@@ -73,12 +78,29 @@ test('/ready is 503 while the client lags or is unreachable, and each change is 
 })
 
 test('watchHealth reports a silent feed if no heartbeat is read back, and /ready stays 200', async () => {
-  const { seen, lines, ready, pass, end } = master()
+  const { session, seen, lines, ready, pass, end } = master()
   await pass(2_000)
   seen.isReceiving = false
   await pass(20_000)
-  assert.deepEqual(lines, ['the feed is silent: no records from any master'])
+  assert.deepEqual(lines, ['the feed responds, but has no new records'])
   assert.equal(ready(), '200 ready')
+  session.conditions.set('feed/unreachable', true)
+  await pass(20_000)
+  assert.deepEqual(session.conditions.all(), ['feed/unreachable'])
+  assert.equal(lines.length, 2, 'the end of the silence is not logged as a recovery')
+  end()
+})
+
+test('watchHealth reports a client that stops responding as unreachable, never as behind', async () => {
+  const { seen, lines, ready, pass, end } = master()
+  await pass(2_000)
+  Object.assign(seen, { silentMs: 1, cluster: 120 })
+  await pass(4_000)
+  assert.match(ready(), /^503 the execution client is unreachable/)
+  await pass(20_000)
+  Object.assign(seen, { silentMs: 0, client: 120 })
+  await pass(1_000)
+  assert.deepEqual(lines, ['the execution client is unreachable', 'the execution client is reachable again'])
   end()
 })
 

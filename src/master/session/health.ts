@@ -15,6 +15,9 @@ import { masterLimits } from '#master/limits.ts'
 export const BEHIND_BLOCKS_MAX = 3
 const SILENT_MS_MAX = masterLimits.feedSilenceTimeoutMs.value
 const BEHIND_MS_MAX = masterLimits.clientLagTimeoutMs.value
+const STALL_MS = masterLimits.clientStallTimeoutMs.value
+const UNRESPONSIVE_MS = masterLimits.clientUnreachableTimeoutMs.value
+const OWN_RECORDS_MISSING = "not even this master's heartbeats come back: check the feed host or the brokers"
 
 /** Updates the health conditions once per heartbeat interval, until the signal is aborted. */
 export async function watchHealth(session: Session, signal: AbortSignal): Promise<void> {
@@ -29,18 +32,37 @@ export async function watchHealth(session: Session, signal: AbortSignal): Promis
     const lateMs = Math.max(0, clock.nowMs() - dueMs - options.heartbeatMs)
     session.lastRecordAtMs = Math.min(clock.nowMs(), session.lastRecordAtMs + lateMs)
     inSyncAtMs += lateMs
-    const reason = client.disconnectReason?.()
-    conditions.set('master/client-unreachable', !client.connected(), reason === undefined ? {} : { reason })
+    checkReachable(session, lateMs)
+    // The head of a client that does not respond is unknown.
+    const isKnown = client.connected() && (client.silentMs?.() ?? 0) <= STALL_MS
     const behind = session.phase === 'serving' ? (session.clusterHead() ?? 0) - clientNumber(session) : 0
-    if (behind <= BEHIND_BLOCKS_MAX) inSyncAtMs = clock.nowMs()
+    if (behind <= BEHIND_BLOCKS_MAX || !isKnown) inSyncAtMs = clock.nowMs()
     const isBehind = clock.nowMs() - inSyncAtMs > BEHIND_MS_MAX
-    conditions.set('master/client-behind', isBehind, { blocks: behind })
+    if (conditions.has('master/client-unreachable')) conditions.withdraw('master/client-behind')
+    else if (isBehind || behind <= BEHIND_BLOCKS_MAX)
+      conditions.set('master/client-behind', isBehind, { blocks: behind })
     // No records arrive before the feed is connected or while it is unreachable. Do not also report it as
     // silent.
-    if (session.clusterHead() === undefined || conditions.has('feed/unreachable'))
+    if (session.clusterHead() === undefined || conditions.has('feed/unreachable')) {
       session.lastRecordAtMs = clock.nowMs()
-    conditions.set('feed/silent', clock.nowMs() - session.lastRecordAtMs > SILENT_MS_MAX)
+      conditions.withdraw('feed/silent')
+    }
+    conditions.set('feed/silent', clock.nowMs() - session.lastRecordAtMs > SILENT_MS_MAX, {
+      ...(!conditions.has('feed/silent') && { remedy: OWN_RECORDS_MISSING }),
+    })
   }
+}
+
+/** Reports a client without a connection, or one that has stopped responding on a connection that seems open. */
+function checkReachable({ conditions, deps: { client } }: Session, pausedMs: number): void {
+  const silentMs = client.silentMs?.() ?? 0
+  if (!client.connected())
+    conditions.set('master/client-unreachable', true, { reason: client.disconnectReason?.() })
+  else if (silentMs - pausedMs > UNRESPONSIVE_MS)
+    conditions.set('master/client-unreachable', true, {
+      reason: `no response for ${Math.round(silentMs)} ms`,
+    })
+  else if (silentMs <= UNRESPONSIVE_MS) conditions.set('master/client-unreachable', false)
 }
 
 /** Sets the condition that follows from the client's profile. */

@@ -12,6 +12,7 @@ import type { RecordLog } from '#io/record-log/record-log.ts'
 import type { Disk } from '#io/storage/disk.ts'
 import type { Phase } from '#feed/records/records.ts'
 import type { ClientCareTracker } from './client-care-status.ts'
+import type { AnnouncedHeads } from '#master/announced-heads.ts'
 import type { Notify } from '#master/notify.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
@@ -22,6 +23,7 @@ import type { MasterConditions, MasterMetrics } from '#master/metrics.ts'
 import type { DisputeReport, StopReport, UntrustedRules } from '#link/codec/master-status.ts'
 import type { RulesTracker } from '#master/source/chain-config.ts'
 import type { SettingsTracker } from '#master/profile/settings-tracker.ts'
+import type { SharedFinality } from './shared-finality.ts'
 
 export interface FollowerOptions {
   readonly id: string
@@ -73,6 +75,7 @@ export interface Session {
   readonly deps: FollowerDeps
   /** Notified when the client's head may have changed. */
   readonly headChanged: Notify
+  readonly announced: AnnouncedHeads
   readonly clientCare: ClientCareTracker
   readonly conditions: MasterConditions
   /** Number of the cluster's head, once there is a connection to the feed. */
@@ -90,6 +93,8 @@ export interface Session {
   source?: () => FrameSource
   /** The client's profile, once it has been probed. */
   profile?: ProfileTracker
+  /** Present once the feed is open, unless the client is a dev node, which may revert any block. */
+  finality?: SharedFinality
   /** The client's settings and fee suggestions. Those of a dev node are not followed. */
   settings?: SettingsTracker
   /** True if the client is a dev node, which can change its state without a block (source/dev-node.ts). */

@@ -35,7 +35,7 @@ export interface FoundChanges {
 
 /**
  * Creates a client's change sources in the order of preference. The first two need no P2P connection. The walk comes
- * before the hints because the client executes nothing for it, and because it misses no key. docs/benchmarks.md has
+ * before the hints because the client executes nothing for it, and because it misses no key. docs/reference/benchmarks.md has
  * the cost of each.
  *
  * @param signal closes the connection to the client's P2P port

@@ -37,6 +37,8 @@ export interface LocalStoreHost {
   exists(): boolean
   /** Returns whether a replica, snapshot or peer is known from which an empty store can be filled. */
   hasSource(): boolean
+  /** True if there is a store or a named source, or if the master has joined others that may have one. */
+  readonly mayBeFilled: boolean
   /** Returns the free disk space in bytes that the store may still use. Negative if it must give some back. */
   spareBytes(): number
   /** Returns the free disk space that a new store is expected to need, or 0 if that is not known. */

@@ -70,7 +70,8 @@ export function statelessSource(
         const found = await probeChangeSources(client, sourceDeps)
         if (found !== undefined && found.proving.length > 0) profile.observeChanges()
       }
-      const own = await chooseStrategy(client, { ...deps, heavy, profile, retention, mayHaveStore: !!store })
+      const mayHaveStore = local?.host.mayBeFilled === true
+      const own = await chooseStrategy(client, { ...deps, heavy, profile, retention, mayHaveStore })
       let opened: OpenFeed | undefined
       const revision = (): number => opened?.readBack.trust().revision() ?? 0
       const orReplica = (inner: StateStrategy): StateStrategy =>

@@ -2,6 +2,7 @@
 import { type Part, PARTS } from '#chain/part.ts'
 import { memoryOptions } from '#io/memory-guard.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { corsOptions } from '#rpc/cors.ts'
 import { gateOptions } from '#rpc/gate.ts'
 import { rpcSettingsOptions } from '#rpc/settings.ts'
 
@@ -60,14 +61,6 @@ export const replicaOptions = {
     group: 'JSON-RPC',
     help: 'Listen port; 0 picks a free port',
   },
-  link: {
-    flag: 'link',
-    type: 'text',
-    default: '127.0.0.1:8556',
-    value: 'address',
-    group: 'Cluster',
-    help: 'Listen address for gateways: host:port or unix:PATH',
-  },
   rpcThreads: {
     flag: 'rpc-threads',
     type: 'integer',
@@ -75,7 +68,7 @@ export const replicaOptions = {
     min: 0,
     max: 64,
     group: 'JSON-RPC',
-    help: 'Number of RPC threads; 0 uses half the cores, at most 8. Each takes a link address, counting up from --link',
+    help: 'Number of RPC threads; 0 uses half the cores, at most 8',
   },
   computeThreads: {
     flag: 'compute-threads',
@@ -92,7 +85,7 @@ export const replicaOptions = {
     default: '',
     value: 'address,...',
     group: 'Cluster',
-    help: 'Link addresses of the masters, for state that predates the feed, and for traces beyond the state history',
+    help: 'Internal addresses of the masters, for state that predates the feed, and for traces beyond the state history',
   },
   drainNoticeMs: {
     flag: 'drain-delay',
@@ -112,12 +105,12 @@ export const replicaOptions = {
   horizon: {
     flag: 'state-history',
     type: 'horizon',
-    default: '128',
+    default: '10000,32GB',
     min: 128,
     max: 1_000_000_000,
     value: 'limit',
     group: 'Storage',
-    help: 'State history to keep: a number of blocks, a duration (30d), a size (20GB) or all. Always reaches the finalized block',
+    help: 'State history to keep: a number of blocks, a duration (30d), a size (20GB) or all. With a size after a comma, the first bound reached applies. Always reaches the finalized block',
   },
   verify: {
     flag: 'verify',
@@ -143,7 +136,7 @@ export const replicaOptions = {
     min: 5_000,
     max: 604_800_000,
     group: 'Cluster',
-    help: 'Report not ready to gateways and load balancers after the feed has been silent for this long',
+    help: "Fail this replica's /ready after the feed has been silent for this long. Gateways still use it while it has their head",
   },
   feedRetentionMinMs: {
     flag: 'min-feed-retention',
@@ -190,6 +183,7 @@ export const replicaOptions = {
     help: 'Maximum size of a WebSocket message',
     over: 'the connection is closed with code 1009',
   },
+  ...corsOptions,
   ...gateOptions,
   ...memoryOptions,
 } as const satisfies OptionTable

@@ -6,6 +6,7 @@ import { Backoff } from '#lib/backoff.ts'
 import type { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
+import { isFarther } from '#net/distance.ts'
 import { SYNC_BACKOFF_MAX_MS } from './limits.ts'
 import type { SourceCandidate } from './source.ts'
 
@@ -68,9 +69,14 @@ export class Failover {
     return sources.find(({ name }) => (this.#records.get(name)?.retryAtMs ?? nowMs) <= nowMs)
   }
 
-  /** Reports whether a local source has appeared, which is much faster than the one in use. */
-  hasBetterThan({ isLocal }: SourceCandidate): boolean {
-    return !isLocal && this.#deps.sources().some((one) => one.isLocal && !this.#records.has(one.name))
+  /** Reports whether the source in use is no longer listed, or a much faster one has appeared: a local or a nearer one. */
+  hasBetterThan({ name, isLocal }: SourceCandidate): boolean {
+    if (isLocal) return false
+    const sources = this.#deps.sources()
+    const used = sources.find((one) => one.name === name)
+    const isBetter = (one: SourceCandidate): boolean =>
+      one.isLocal || isFarther(used?.roundTrip, one.roundTrip)
+    return used === undefined || sources.some((one) => isBetter(one) && !this.#records.has(one.name))
   }
 
   /** Records that `source` has delivered state or, without one, that no state is needed. */

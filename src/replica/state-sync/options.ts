@@ -6,7 +6,7 @@ export const stateSyncOptions = {
     flag: 'state-sync',
     type: 'switch',
     group: 'State sync',
-    help: 'Download the full state from the P2P port of a node in the background. Requires a master or --state-sync-enode',
+    help: 'Download the full state from the P2P port of a node in the background, unless gossip finds a replica that has it or is downloading it. Requires a master or --state-sync-enode',
   },
   stateFrom: {
     flag: 'state-from',
@@ -15,7 +15,7 @@ export const stateSyncOptions = {
     default: '',
     value: 'address,...',
     group: 'State sync',
-    help: 'Link addresses of replicas to sync the full state from. They also provide a start position on a trimmed feed (default: found by gossip)',
+    help: 'Internal addresses of replicas to sync the full state from. They also provide a start position on a trimmed feed (default: found by gossip)',
   },
   skipStateSync: {
     flag: 'skip-state-sync',
@@ -47,8 +47,8 @@ export const stateSyncOptions = {
     default: '8GiB',
     min: 0,
     group: 'State sync',
-    help: 'Disk space that state sync and block backfill must leave free',
-    over: 'they pause until space is available',
+    help: 'Disk space that state sync, block backfill and a state history with a size limit must leave free',
+    over: 'they pause, and the history stops growing, until space is available',
   },
   joinEveryMs: {
     flag: 'join-point-interval',

@@ -5,6 +5,7 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
 import { assert } from '#lib/assert.ts'
+import type { RoundTripView } from '#net/round-trip.ts'
 import type { Range } from '#store/base-state/entries.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { FetchProof } from '#store/trie/find-wrong-leaves.ts'
@@ -38,6 +39,8 @@ export interface SourceCandidate<S = Source> {
   readonly name: string
   /** True if it reads from this machine's disk. */
   readonly isLocal?: boolean
+  /** Set once the distance to it is known. */
+  readonly roundTrip?: RoundTripView | undefined
   /** Opens the source. Aborting the signal closes it. */
   open(signal: AbortSignal): Promise<S>
 }

@@ -1,6 +1,6 @@
 /**
  * Builds the sources of state sync from the options and from gossip: an imported dump, other replicas, and the
- * P2P ports of nodes that the operator or a master names. Also fetches join points and backfill blocks from
+ * P2P ports of nodes that the operator or a master names. Also fetches join points from
  * other replicas.
  */
 import { type Exchange, openExchange } from '#net/exchange.ts'
@@ -10,13 +10,16 @@ import { anySignal } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
 import type { PeerAddress, PeerDialer } from '#io/net/peer.ts'
 import type { Transport } from '#io/net/transport.ts'
+import type { PeerTable } from '#net/peers.ts'
 import type { Random } from '#io/random.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { createThrottle } from '#store/progress/throttle.ts'
 import { decodeJoinPoint, type FetchJoinPoint } from '#store/base-state/join-point.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { type StateRequester, createStateRequester } from '#link/codec/state-sync.ts'
-import { createBackfillClient } from './serve/backfill.ts'
+import { measureMaster } from '#link/measure.ts'
+import { nearestFirst } from '#net/distance.ts'
+import type { RoundTripView } from '#net/round-trip.ts'
 import { importSource, type VerifiedDump } from './import/import-source.ts'
 import { memberProofSource, memberSource } from './member-source.ts'
 import type { StateSyncOptions } from './options.ts'
@@ -51,15 +54,20 @@ export interface DiscoveredPeers {
         readonly servers: readonly string[]
         readonly slot: readonly string[]
         readonly full: readonly string[]
+        /** Whether a replica with `--state-sync` leaves the download from a node to another replica. */
+        readonly isFollowing?: boolean
       }
     | undefined
   /** The members that serve snapshots, best first. Undefined if this replica fetches none from members. */
   readonly snapshots: readonly string[] | undefined
+  /** The other live replicas, which backfill takes blocks from. Undefined until the members are known. */
+  readonly replicas?: readonly string[] | undefined
 }
 
-interface CallDeps {
+export interface CallDeps {
   readonly found?: (() => DiscoveredPeers) | undefined
   readonly transport: Transport
+  readonly peers?: PeerTable
   readonly clock: Clock
   readonly random: Random
 }
@@ -78,7 +86,7 @@ type NodeSource = Source & ProofSource
 
 /**
  * Returns a function that lists the sources in the order in which to try them. Replicas come before nodes, to
- * spare the nodes. A replica with `--state-sync` turns to replicas from gossip only if no node serves it.
+ * spare the nodes. Of the replicas with `--state-sync`, one uses the nodes and the others follow it (gossip/tasks/state-election.ts).
  */
 export function createSources(options: SourceOptions, deps: SourceDeps): () => SourceCandidate[] {
   const { stateSync, stateFrom, syncDutyCyclePercent } = options
@@ -97,11 +105,11 @@ export function createSources(options: SourceOptions, deps: SourceDeps): () => S
   return () => {
     const { state } = deps.found?.() ?? {}
     // A copy that was discarded as wrong probably came from the first replica, so the next one starts elsewhere.
-    const first =
-      inSnapshot(deps.store, (snapshot) => snapshot.repairMarker().copyNumberMin) % stateFrom.length
+    const discarded = inSnapshot(deps.store, (snapshot) => snapshot.repairMarker().copyNumberMin)
+    const first = discarded % stateFrom.length
     const named = [...stateFrom.slice(first), ...stateFrom.slice(0, first)]
     const sources = [...(deps.dump.exists() ? [imported] : []), ...named.map(member)]
-    if (stateSync)
+    if (stateSync && (!state?.isFollowing || discarded > 0))
       return [
         ...sources,
         ...orNone(nodes(), 'no master has been discovered'),
@@ -129,7 +137,7 @@ export function createProofSources(options: SourceOptions, deps: DialDeps): Sour
   ]
 }
 
-/** Returns a function that lists the nodes in `--state-sync-enode`, or else the clients of the masters. */
+/** Returns a function that lists the nodes in `--state-sync-enode`, or else the clients of the masters, the nearest first. */
 function createNodeSources(options: SourceOptions, deps: DialDeps): () => SourceCandidate<NodeSource>[] {
   const { stateSyncEnodes, syncDutyCyclePercent } = options
   const call = (address: string, signal: AbortSignal): Promise<StateRequester> =>
@@ -144,9 +152,21 @@ function createNodeSources(options: SourceOptions, deps: DialDeps): () => Source
       () => withSyncedState(deps.store, blockToRead),
     )
   }
+  const masters = (): readonly string[] => deps.found?.().masters ?? options.masters
+  let roundTrips = new Map<string, RoundTripView | undefined>()
+  /** Runs beside a download, which moves to a nearer master if there is one (failover.ts). */
+  const measureMasters = async (signal: AbortSignal): Promise<void> => {
+    const { id: name, secret } = options
+    const measure = async (address: string) =>
+      [address, await measureMaster({ address, name, secret }, deps, signal)] as const
+    const measured = await Promise.all(masters().map(measure))
+    if (!signal.aborted) roundTrips = new Map(measured)
+  }
   const clientOfMaster = (address: string): SourceCandidate<NodeSource> => ({
     name: `the client of master ${address}`,
+    roundTrip: roundTrips.get(address),
     async open(signal) {
+      if (masters().length > 1 && masters().some((one) => !roundTrips.has(one))) void measureMasters(signal)
       const master = await call(address, signal)
       const { enode } = await master('enode', {})
       if (enode === '')
@@ -175,7 +195,9 @@ function createNodeSources(options: SourceOptions, deps: DialDeps): () => Source
     }),
   )
   return () =>
-    namedPeers.length > 0 ? namedPeers : (deps.found?.().masters ?? options.masters).map(clientOfMaster)
+    namedPeers.length > 0
+      ? namedPeers
+      : [...nearestFirst(masters().map(clientOfMaster), ({ roundTrip }) => roundTrip)]
 }
 
 /** Returns the candidates or, if gossip has found none, one that fails with the reason. */
@@ -212,24 +234,10 @@ export function createJoinPointFetcher(
 }
 
 /**
- * Creates a function that fetches backfill blocks from the replicas from `--state-from` or gossip.
- * @returns undefined with `--state-sync`, because such a replica backfills from the execution client
+ * Connects to the `state` service of another member, until the signal is aborted.
+ * @throws Fault handshake/*, net/*
  */
-export function createBackfillFetcher(
-  options: Caller & Pick<StateSyncOptions, 'stateFrom' | 'stateSync'>,
-  deps: CallDeps,
-  signal: AbortSignal,
-): ReturnType<typeof createBackfillClient> | undefined {
-  if (options.stateSync) return undefined
-  const call = (address: string, until: AbortSignal) => callMember({ ...options, address }, deps, until)
-  return createBackfillClient(
-    () => deps.found?.().state?.servers ?? options.stateFrom,
-    { call, clock: deps.clock },
-    signal,
-  )
-}
-
-async function callMember(
+export async function callMember(
   {
     id,
     secret,

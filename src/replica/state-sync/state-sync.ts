@@ -1,7 +1,7 @@
 /**
  * Entry point of state sync, which makes a cluster independent of its execution client's state. A replica
  * downloads the full state from a node or another member, or loads it from a dump, and serves it to other members. See
- * docs/state-sync.md.
+ * docs/concepts/state-sync.md.
  */
 import type { Exchange } from '#net/exchange.ts'
 import { createConditions } from '#telemetry/conditions.ts'
@@ -30,6 +30,8 @@ export interface StateSyncDeps extends Omit<StateSyncerDeps & SourceDeps, 'store
    * for requests from other members.
    */
   readonly startChunkFetcher?: (onStalled: (reason: string | undefined) => void) => StateHandlers
+  /** The handlers that serve old blocks. */
+  readonly blockHandlers?: StateHandlers
 }
 
 /**
@@ -86,15 +88,10 @@ export function startStateSync(
     if (opened === undefined) throw notReady('replica is catching up')
     return opened.snapshot()
   }
-  // Only a replica with `--state-sync` never waits for another one, so only it lets others wait for its
-  // backfill.
-  const isBackfilling = (): boolean =>
-    options.stateSync && (sharedStatus.backfillProgress()?.permille ?? 1_000) < 1_000
   const serve = createStateServer({ snapshot }, deps.copy, {
     prove: options.prove,
-    isBackfilling,
     hasNoSource: () => conditions.has('state-sync/no-source'),
-    extraHandlers: deps.startChunkFetcher?.(stallReporter('chunks')),
+    extraHandlers: { ...deps.blockHandlers, ...deps.startChunkFetcher?.(stallReporter('chunks')) },
   })
   return async (request) => {
     if (scope.signal.aborted) throw notReady('replica is shutting down')

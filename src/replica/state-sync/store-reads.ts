@@ -52,7 +52,7 @@ export function requireApplied(store: Pick<Store, 'snapshot'>, block: BlockRef):
 }
 
 /**
- * Reads the fences and disputes from the stored fork-choice state (docs/proof.md). A fence replaces a block's
+ * Reads the fences and disputes from the stored fork-choice state (docs/concepts/verification.md). A fence replaces a block's
  * frame without changing its hash.
  */
 export function readDisputeState(
@@ -64,6 +64,7 @@ export function readDisputeState(
   return { revision, voidFrom, isDisputed: voidFrom !== undefined || dispute !== undefined }
 }
 
+/** Creates the Fault state-sync/not-ready, which rejects a request that may succeed later. */
 export function notReady(reason: string): Fault<'state-sync/not-ready'> {
   return new Fault('state-sync/not-ready', reason)
 }

@@ -18,6 +18,10 @@ import { FIRST_ROW, OVERLAY } from '#store/base-state/local-layer.ts'
 import { Tag } from '#store/rows/rows.ts'
 import { inSnapshot } from '#store/store.ts'
 import { createStateRequester } from '#link/codec/state-sync.ts'
+import { silent } from '#io/logger.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { RoundTrip } from '#net/round-trip.ts'
+import { Failover } from './failover.ts'
 import { memberSource } from './member-source.ts'
 import { fetchAccounts } from './snap/pages.ts'
 import { createStateServer } from './serve/state-server.ts'
@@ -371,4 +375,18 @@ test('the state server rejects malformed requests with a Fault', async () => {
   await assert.rejects(request('rows', { from: wrong }), { code: 'state-sync/malformed' })
   await assert.rejects(request('codes', { hashes: [wrong] }), { code: 'state-sync/malformed' })
   await assert.rejects(request('enode', {}), /check its address/)
+})
+
+test('a download moves to a nearer source, unless that is about as near or has failed', () => {
+  const at = (roundTripMs: number) => {
+    const roundTrip = new RoundTrip()
+    roundTrip.add(roundTripMs)
+    return { name: `at ${roundTripMs} ms`, roundTrip, open: () => assert.fail() }
+  }
+  const [far, near, nearest] = [at(80), at(3), at(1)]
+  const sources = () => [far, near, nearest]
+  const failover = new Failover({ sources, onProblem() {}, clock: createVirtualClock(), log: silent })
+  assert.deepEqual([failover.hasBetterThan(far), failover.hasBetterThan(near)], [true, false])
+  for (const source of [near, nearest]) failover.failed(new Fault('net/lost', 'lost'), source)
+  assert.equal(failover.hasBetterThan(far), false)
 })

@@ -23,12 +23,15 @@ export const REPLICA_CONDITIONS = [
   'chain/stalled',
   'head/stale',
   'replica/no-masters',
+  'replica/short-history',
   'state-sync/stalled',
   'state-sync/no-source',
   'trie/mismatch',
   'trie/no-state',
   'trie/stalled',
   'snapshot/wrong-state',
+  'backfill/stalled',
+  'backfill/pruned',
 ] as const satisfies readonly ConditionCode[]
 export type ReplicaCondition = (typeof REPLICA_CONDITIONS)[number]
 
@@ -59,6 +62,11 @@ export function createApplierMetrics(meter: Meter) {
       'drover_replica_verified_block',
       'Verified block: the highest block up to which every block is proven.',
     ),
+    historyBlocks: meter.gauge(
+      'drover_replica_state_history_blocks',
+      'State history length: blocks below the head whose state can be read.',
+    ),
+    historyBytes: meter.gauge('drover_replica_state_history_bytes', 'State history size on disk.'),
     position: meter.gauge('drover_replica_feed_position', 'Feed position: the next record to read.'),
     feedFirst: meter.gauge('drover_replica_feed_first_position', 'Oldest retained feed position.'),
     feedRetentionMargin: meter.gauge(

@@ -1,6 +1,6 @@
 /**
  * Decodes the `cursor` option of `eth_subscribe`, a Drover extension that adds a resumable cursor to each
- * notification (docs/subscriptions.md).
+ * notification (docs/develop/subscriptions.md).
  */
 import { invalidArgument } from './geth-hex.ts'
 import { isPlainObject } from './go-struct.ts'

@@ -78,11 +78,15 @@ export function anyBytes(
  * @throws RpcFailure
  */
 export function quantity(value: unknown, bits: number, into: DecodeTarget): bigint {
-  if (typeof value !== 'string') throw cannotUnmarshal('non-string', into)
-  if (value === '') return 0n
-  const read = readNumber(value, bits)
+  const read = tryQuantity(value, bits)
   if (typeof read === 'string') throw cannotUnmarshal(read, into)
   return read
+}
+
+/** Decodes a value as {@link quantity} does, but returns Go's description of an invalid one. */
+export function tryQuantity(value: unknown, bits: number): bigint | string {
+  if (typeof value !== 'string') return 'non-string'
+  return value === '' ? 0n : readNumber(value, bits)
 }
 
 /**

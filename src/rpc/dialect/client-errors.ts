@@ -10,7 +10,7 @@ import { fromHex } from '#lib/bytes.ts'
 import { revertMessage } from '#rpc/encode/revert.ts'
 import { CODE, type RpcError } from '#rpc/errors.ts'
 import { isConditionalSend, methodOf } from '#rpc/method-table.ts'
-import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import { PASS_THROUGH, STATE_CONTEXT } from '#rpc/pass-through/table.ts'
 import { ERROR_TABLE, HEAD_INDEPENDENT, type ErrorKind } from './error-table.ts'
 
 /** Erigon and Nethermind put a category before the reason why their pool rejects a transaction. */
@@ -67,6 +67,7 @@ export function toGethError(method: string, error: RpcError, params?: unknown): 
   const { kind, message } = lookUp(error, method)
   // No replica has such a method, so callers expect the words of the client that does.
   if (PASS_THROUGH.has(method) && !ABOUT_THE_SERVER.includes(kind)) return error
+  if (method === 'eth_callMany' && message.startsWith('call_many error')) return error // as on a replica
   // Bundlers recognise a failed condition by its code.
   if (kind === 'other' && isConditionalSend(method)) return error
   const reverted = revertOf(error)
@@ -139,7 +140,8 @@ function revertOf(error: RpcError): RpcError | undefined {
 
 /** geth words this error by the method, and by whether the block was selected by its hash. */
 function unknownBlockMessage(method: string, params: unknown): string {
-  const given = Array.isArray(params) ? params[methodOf(method)?.block?.index ?? 0] : undefined
+  const { index = 0 } = method === 'eth_callMany' ? STATE_CONTEXT : (methodOf(method)?.block ?? {})
+  const given = Array.isArray(params) ? params[index] : undefined
   const selector: unknown = given?.blockHash ?? given?.blockNumber ?? given
   const isHex = typeof selector === 'string' && /^0x[\da-f]{1,64}$/i.test(selector)
   const isHash = isHex && selector.length === 66

@@ -9,13 +9,16 @@
 import { fieldNames, isPlainObject, nameOf } from '#rpc/decode/go-struct.ts'
 import { type Method, METHODS } from '#rpc/method-table.ts'
 import { signatureOf } from '#rpc/signature.ts'
+import { canonicalParams } from './lenient-params.ts'
 import { createParamRewrites, type Rewrite, unchanged, type ValueRewrites } from './param-shapes.ts'
 
 /** Returns the parameters of a call in a form that all clients read alike. */
 export function toClientParams(method: string, params: unknown): unknown {
   const rewrites = REWRITES.get(method)
   if (rewrites === undefined || !Array.isArray(params)) return params
-  return params.map((value, i) => (rewrites[i] ?? unchanged)(value))
+  // A replica accepts reth's forms for this method.
+  const list = method === 'eth_callMany' ? (canonicalParams(method, params) as unknown[]) : params
+  return list.map((value, i) => (rewrites[i] ?? unchanged)(value))
 }
 
 const hex: Rewrite = (value) =>
@@ -63,13 +66,13 @@ const VALUES: ValueRewrites = {
   struct,
 }
 const rewriteOfRead = createParamRewrites({ ...VALUES, struct: structWithOneInput })
-/** A method that builds a transaction rejects differing `input` and `data` in geth too. */
+/** For a method that builds a transaction, and for `eth_callMany`, a replica too rejects differing `input` and `data`. */
 const rewriteOfTransaction = createParamRewrites(VALUES)
 
 /** geth has no trace filter, and a replica matches its names exactly. */
 const REWRITES: ReadonlyMap<string, readonly Rewrite[]> = new Map(
   Object.entries<Method>(METHODS).map(([name, method]) => {
-    const rewriteOf = name.endsWith('Transaction') ? rewriteOfTransaction : rewriteOfRead
+    const rewriteOf = /Transaction$|^eth_callMany$/.test(name) ? rewriteOfTransaction : rewriteOfRead
     const { params } = signatureOf(method)
     return [name, params.map((param) => (param.type === 'traceFilter' ? unchanged : rewriteOf(param)))]
   }),

@@ -1,6 +1,6 @@
 /**
  * Rewrites the parts of other clients' results that have an exact equivalent in geth's. geth's own results,
- * and results of an unexpected shape, pass through unchanged. docs/dialects.md lists what remains.
+ * and results of an unexpected shape, pass through unchanged. docs/reference/differences-from-geth.md lists what remains.
  */
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'

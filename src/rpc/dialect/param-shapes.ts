@@ -75,29 +75,33 @@ export function createParamRewrites(values: ValueRewrites): (param: Signature['p
       movePrecompileToAddress: address,
     }),
   )
-  const blockOverrides = struct(
-    {
-      number: quantity,
-      difficulty: quantity,
-      time: quantity,
-      gasLimit: quantity,
-      feeRecipient: address,
-      prevRandao: hash,
-      baseFeePerGas: quantity,
-      blobBaseFee: quantity,
-      beaconRoot: hash,
-      withdrawals: unchanged,
-    },
-    {
-      blockNumber: 'number',
-      timestamp: 'time',
-      coinbase: 'feeRecipient',
-      random: 'prevRandao',
-      baseFee: 'baseFeePerGas',
-      parentBeaconBlockRoot: 'beaconRoot',
-      blockHash: undefined,
-    },
-  )
+  const blockFields = {
+    number: quantity,
+    difficulty: quantity,
+    time: quantity,
+    gasLimit: quantity,
+    feeRecipient: address,
+    prevRandao: hash,
+    baseFeePerGas: quantity,
+    blobBaseFee: quantity,
+    beaconRoot: hash,
+    withdrawals: unchanged,
+  }
+  const rethBlockNames = {
+    blockNumber: 'number',
+    timestamp: 'time',
+    coinbase: 'feeRecipient',
+    random: 'prevRandao',
+    baseFee: 'baseFeePerGas',
+    parentBeaconBlockRoot: 'beaconRoot',
+  }
+  const blockOverrides = struct(blockFields, { ...rethBlockNames, blockHash: undefined })
+  /** Drops the fields that reth ignores, because a gateway would take some of them for the block. */
+  const stateContext: Rewrite = (value) => {
+    if (!isPlainObject(value)) return value
+    const { blockNumber: selector, transactionIndex } = value as Readonly<Record<string, unknown>>
+    return { blockNumber: block(bareBlock(selector)), transactionIndex }
+  }
   const traceBound: Rewrite = (value) => quantity(blockNumber(value))
   const byType: Readonly<Partial<Record<TypeName, Rewrite>>> = {
     address,
@@ -115,6 +119,7 @@ export function createParamRewrites(values: ValueRewrites): (param: Signature['p
     number: blockNumber,
     quantity,
     slot,
+    stateContext,
     traceFilter: struct({
       fromBlock: traceBound,
       toBlock: traceBound,
@@ -137,6 +142,10 @@ export function createParamRewrites(values: ValueRewrites): (param: Signature['p
       blockStateCalls: listOf(struct({ blockOverrides, stateOverrides, calls: listOf(call) })),
       ...asGiven('traceTransfers', 'validation', 'returnFullTransactions'),
     }),
+    bundles: struct({
+      transactions: listOf(call),
+      blockOverride: struct({ ...blockFields, blockHash: mapOf(unchanged, hash) }, rethBlockNames),
+    }),
     slots: mapOf(address, listOf(paddedSlot)),
     /** Each element is a call and its trace types. */
     calls: (pair) => (Array.isArray(pair) && pair.length > 0 ? pair.with(0, call(pair[0])) : pair),
@@ -147,6 +156,13 @@ export function createParamRewrites(values: ValueRewrites): (param: Signature['p
     const rewrite = (type === 'object' ? byName[name] : name === 'id' ? undefined : byType[type]) ?? unchanged
     return isList ? listOf(rewrite) : rewrite
   }
+}
+
+/** Replaces an object of EIP-1898 with its hash or number, because a gateway pins no block inside two objects. */
+function bareBlock(value: unknown): unknown {
+  if (!isPlainObject(value)) return value
+  const { blockHash, blockNumber } = value as Readonly<Record<string, unknown>>
+  return blockHash != null && blockNumber != null ? value : (blockHash ?? blockNumber ?? value)
 }
 
 function asGiven(...names: readonly string[]): Readonly<Record<string, Rewrite>> {

@@ -86,7 +86,7 @@ test('pinParams pins every block parameter of every method', () => {
 test('pinParams keeps the other fields of a context, and does not trust an ambiguous one', () => {
   const pinned = (...params: unknown[]) => ({ kind: 'forward', params, isPinned: true })
   assert.deepEqual(
-    pin('eth_callMany', [[], { BlockNumber: 'latest', transactionIndex: 1 }]),
+    pin('debug_traceCallMany', [[], { BlockNumber: 'latest', transactionIndex: 1 }]),
     pinned([], { blockNumber: '0x10', transactionIndex: 1 }),
   )
   assert.deepEqual(
@@ -98,7 +98,7 @@ test('pinParams keeps the other fields of a context, and does not trust an ambig
   assert.deepEqual(pin('parity_listStorageKeys', listing), { ...pinned(...listing), isPinned: false })
   assert.deepEqual(pin('eth_callBundle', [[], 'latest']), pinned([], '0x10'))
   for (const context of [{ blockNumber: '0x1', BlockNumber: '0x11' }, { blockHash: hashOf(9) }, ['latest']])
-    assert.deepEqual(pin('eth_callMany', [[], context]), { ...pinned([], context), isPinned: false })
+    assert.deepEqual(pin('debug_traceCallMany', [[], context]), { ...pinned([], context), isPinned: false })
 })
 
 test('an old hash in a call that also reads later blocks does not exempt it from the hold', async () => {
@@ -108,7 +108,7 @@ test('an old hash in a call that also reads later blocks does not exempt it from
     }))
   assert.equal(await mayReveal('ots_getBlockDetailsByHash', hashOf(1)), false)
   assert.equal(await mayReveal('reth_getBlockExecutionOutcome', hashOf(1), '0x20'), true)
-  assert.equal(await mayReveal('eth_callMany', [], { blockHash: hashOf(1) }), true)
+  assert.equal(await mayReveal('debug_traceCallMany', [], { blockHash: hashOf(1) }), true)
   assert.equal(await mayReveal('debug_codeByHash', hashOf(1), 'pending'), true)
   assert.equal(await mayReveal('l2_outputsSince', hashOf(1)), true)
 })

@@ -70,6 +70,42 @@ export function oldestSelected(
   return Math.min(chain.head.head.number, ...numbers)
 }
 
+/**
+ * Lists the blocks that a call names by number, or by the hash of a block or of a transaction.
+ *
+ * @returns undefined if the call names no block, has a tag, or may read the head
+ */
+export function selectedBlocks(
+  method: PassThroughMethod,
+  params: unknown,
+): (number | { readonly hash: string; readonly by: BlockParam['by'] })[] | undefined {
+  const selectors = selectorsOf(method, params) ?? []
+  const blocks = selectors.flatMap(
+    ({ param: { by }, value }): NonNullable<ReturnType<typeof selectedBlocks>> => {
+      if (typeof value !== 'string') return []
+      if (HASH.test(value)) return [{ hash: value.toLowerCase(), by }]
+      return by === 'block' && QUANTITY.test(value) ? [Number(value)] : []
+    },
+  )
+  return blocks.length > 0 && blocks.length === selectors.length ? blocks : undefined
+}
+
+/** Lists the values that select a call's blocks, with their defaults. Returns undefined if it may read other blocks. */
+export function selectorsOf(
+  method: PassThroughMethod,
+  params: unknown,
+): readonly Pick<Selector, 'param' | 'value'>[] | undefined {
+  if (method.readsHead === true || !Array.isArray(params)) return undefined
+  if (method.blocks.some((param) => hasOtherSpelling(param, params[param.index]))) return undefined
+  return method.blocks.flatMap((param) => selectorAt(param, params[param.index]) ?? [])
+}
+
+/** Returns true if a block is selected by a key such as `ToBlock`, which only some decoders read as `toBlock`. */
+function hasOtherSpelling({ field = 'blockNumber' }: BlockParam, parameter: unknown): boolean {
+  const names = fieldNames(field, 'blockHash')
+  return isPlainObject(parameter) && Object.keys(parameter).some((key) => (nameOf(names, key) ?? key) !== key)
+}
+
 /** A value that selects a block. */
 interface Selector {
   readonly param: BlockParam
@@ -90,7 +126,7 @@ function selectorAt(param: BlockParam, parameter: unknown): Selector | undefined
     return isAbsent ? undefined : { param, value, replace: (_, pinned) => pinned }
   }
   const name = field ?? 'blockNumber'
-  const hashes = name === 'blockHash' ? [] : valuesOf(parameter, 'blockHash')
+  const hashes = name === 'blockHash' || param.ignoresBlockHash ? [] : valuesOf(parameter, 'blockHash')
   const values = [...valuesOf(parameter, name), ...hashes]
   // Clients differ in which of several values counts, and in whether a call's context may have a hash.
   if (values.length > 1 || (hashes.length > 0 && field !== undefined && !FILTER_END.test(field)))

@@ -1,6 +1,6 @@
 /**
  * The pass-through table: the read-only methods and built-in tracers of execution clients that replicas lack,
- * and that a gateway forwards instead (docs/pass-through.md).
+ * and that a gateway forwards instead (docs/production/pass-through.md).
  *
  * Replicas pin a call with this table, gateways decide from it what a caller may use, and the docs list it. To
  * add a method, read its handler in each client that has it, and look for parameters that name a file.
@@ -39,6 +39,8 @@ export interface BlockParam {
   readonly ignoresTags?: true
   /** Set if clients accept only a hash. A tag is then left for them to reject. */
   readonly isHashOnly?: true
+  /** Set if a `blockHash` beside the field selects nothing. */
+  readonly ignoresBlockHash?: true
 }
 
 const block = (index: number, field?: string): BlockParam => ({
@@ -52,6 +54,8 @@ const latest = (index: number, field?: string): BlockParam => ({
   defaultsToLatest: true,
 })
 const hash = (index: number): BlockParam => ({ ...block(index), isHashOnly: true })
+/** The block of `eth_callMany`, which replicas serve, and of `debug_traceCallMany`. */
+export const STATE_CONTEXT = latest(1, 'blockNumber')
 const TRANSACTION: BlockParam = { index: 0, by: 'transaction', defaultsToLatest: false }
 const FILTER = [block(0, 'fromBlock'), latest(0, 'toBlock'), block(0, 'blockHash')]
 
@@ -76,9 +80,7 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   eth_protocolVersion: read('reth, Erigon, Nethermind, Besu'),
   // reth takes one object, and Erigon a list of transaction hashes and a block.
   eth_callBundle: execute('reth, Erigon', block(0, 'stateBlockNumber'), block(1)),
-  eth_callMany: execute('reth, Erigon', latest(1, 'blockNumber')),
   eth_getAccount: read('reth, Nethermind', latest(1)),
-  eth_getAccountInfo: read('reth, Nethermind', latest(1)),
   eth_getBlockAccessList: read('reth, Erigon, Nethermind, Besu', block(0)),
   eth_getBlockAccessListByBlockHash: read('reth', block(0)),
   eth_getBlockAccessListByBlockNumber: read('reth', block(0)),
@@ -127,7 +129,7 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   debug_stateRootWithUpdates: witness('reth', latest(1)),
   debug_stateSize: read('bor', latest(0)),
   debug_storageRangeAt: range('geth, Erigon, Nethermind, Besu, bor', block(0)),
-  debug_traceCallMany: execute('reth, Erigon, Nethermind', latest(1, 'blockNumber')),
+  debug_traceCallMany: execute('reth, Erigon, Nethermind', STATE_CONTEXT),
   debug_traceTransactionByBlockAndIndex: execute('Nethermind', block(0)),
   debug_traceTransactionByBlockhashAndIndex: execute('Nethermind', block(0)),
   debug_traceTransactionInBlockByHash: { ...execute('Nethermind'), readsHead: true },
@@ -258,6 +260,8 @@ export const REPLICA_TRACERS = [
   'flatCallTracer',
   'prestateTracer',
   '4byteTracer',
+  'erc7562Tracer',
+  'keccak256PreimageTracer',
   'noopTracer',
   'muxTracer',
 ] as const
@@ -273,9 +277,7 @@ const script: ClientTracer = { clients: 'geth, Erigon, bor', isJavaScript: true 
 /** The built-in tracers that only clients have. A client evaluates any name that it lacks as JavaScript. */
 export const CLIENT_TRACERS: ReadonlyMap<string, ClientTracer> = new Map(
   Object.entries({
-    erc7562Tracer: { clients: 'geth, reth, bor' },
-    keccak256PreimageTracer: { clients: 'geth, Nethermind' },
-    stateGasTracer: { clients: 'reth, Nethermind' },
+    stateGasTracer: { clients: 'Nethermind' },
     '4byteTracerLegacy': script,
     bigramTracer: { ...script, clients: 'geth, bor' },
     callTracerLegacy: script,

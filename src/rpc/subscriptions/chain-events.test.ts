@@ -77,8 +77,13 @@ function rig(...heads: readonly string[]) {
     learn(...positions: readonly number[]) {
       for (const position of positions) {
         const [from, to] = [chains[position - 2], chains[position - 1]] as [BlockRef[], BlockRef[]]
-        events.addMove({ position, change: changeOf(from, to) })
+        events.addMove({ position, change: changeOf(from, to), isDirect: true })
       }
+    },
+    /** Reports a move whose intermediate blocks no master has seen arrive. */
+    learnUnseen(position: number) {
+      const [from, to] = [chains[position - 2], chains[position - 1]] as [BlockRef[], BlockRef[]]
+      events.addMove({ position, change: changeOf(from, to) })
     },
     serve(position: number) {
       const head = chains[position - 1]?.at(-1) as BlockRef
@@ -101,6 +106,25 @@ test('ChainEvents delivers skipped heads in order if they are on the new branch'
   serve(5)
   await clock.advance(1)
   assert.deepEqual(received('a'), ['3b', '5b', '6b'])
+  await scope.close()
+})
+
+test('ChainEvents delivers each block of a move that is not known to be direct', async () => {
+  const { learn, learnUnseen, serve, open, received, clock, scope } = rig(
+    '0 1',
+    '0 1 2 3 4',
+    '0 1 2 3 4 5 6',
+    '0 1 2 3 4 5b 6b 7b',
+  )
+  serve(1)
+  open('a')
+  learnUnseen(2)
+  learn(3)
+  serve(3)
+  learnUnseen(4)
+  serve(4)
+  await clock.advance(1)
+  assert.deepEqual(received('a'), ['2', '3', '4', '6', '5b', '6b', '7b'])
   await scope.close()
 })
 

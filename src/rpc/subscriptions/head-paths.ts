@@ -2,8 +2,8 @@
  * Finds the path between two served heads from the moves of the cluster's head, reading block headers where
  * moves are missing.
  *
- * Replicas retain only the latest moves, so a gateway that is new or was disconnected cannot determine which
- * older blocks were heads. It lists all of those blocks as heads.
+ * A block on the path is listed as a head unless it is known not to have been one. Nothing is known about blocks that
+ * arrived while no master was listening, or whose moves this gateway has missed.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadChange, HeadMove } from '#chain/block/head-move.ts'
@@ -32,9 +32,9 @@ export function createHeadPaths({ parentOf }: Pick<BlockReader, 'parentOf'>): He
   const moveOf = (change: HeadChange, from: ServedPosition, to: ServedPosition): ServedMove => {
     // Prefer the position at which the block became the head: `from.position` may be a later change of
     // finality.
-    const since = lineage.headAt(from.head.hash) ?? from.position
+    const since = Math.min(lineage.headAt(from.head.hash) ?? from.position, from.position)
     const wasHead = ({ hash }: BlockRef): boolean =>
-      hash === to.head.hash || !lineage.wasAdded(hash) || (lineage.headAt(hash) ?? 0) > since
+      hash === to.head.hash || !lineage.wasPassedOver(hash) || (lineage.headAt(hash) ?? -1) >= since
     return { from, to, change, heads: change.added.filter(wasHead) }
   }
   const find: HeadPaths['find'] = async (from, to) => {

@@ -3,7 +3,7 @@
  * requests. Once the cluster is idle it also checks for leaks: no request may remain, and no connection
  * beyond those that each role needs.
  */
-import { IN_FLIGHT_MAX } from '#sim/cluster/gateway.ts'
+import { IN_FLIGHT_MAX, PRODUCTION_LIMITS } from '#sim/cluster/gateway.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
 
 /**
@@ -14,25 +14,28 @@ const TIMERS_MAX = 100
 const CONNECTIONS_MAX = 60
 /** Maximum number of scheduled events in the whole simulation. */
 const EVENTS_MAX = 4_000
-/** Maximum timers of an idle process: loop delays, connection deadlines and heartbeats. */
+/** Maximum timers of an idle process: loop delays and deadlines. Each connection adds one for its heartbeat. */
 const IDLE_TIMERS_MAX = 12
 /** A local store adds the loops that watch it, fill it and check its feed. */
 const LOCAL_STORE_TIMERS = 6
 
 export function createBoundedChecker({ world, network, cluster }: CheckerDeps): Checker {
   const fail = (what: string): void => world.violate('P7', what)
+  const inFlightMax = cluster.isProduction ? PRODUCTION_LIMITS.requestsInFlightMax : IN_FLIGHT_MAX
+  // Each request has a connection and timers of its own.
+  const scale = cluster.isProduction ? 10 : 1
   return {
     onSample() {
       for (const process of cluster.processes) {
         const timers = process.incarnation()?.timers() ?? 0
-        if (timers > TIMERS_MAX) fail(`${process.name} has ${timers} timers`)
+        if (timers > scale * TIMERS_MAX) fail(`${process.name} has ${timers} timers`)
         const connections = network.connectionsOf(process.name).length
-        if (connections > CONNECTIONS_MAX) fail(`${process.name} has ${connections} connections`)
+        if (connections > scale * CONNECTIONS_MAX) fail(`${process.name} has ${connections} connections`)
       }
       if (world.scheduler.pendingCount() > EVENTS_MAX)
         fail(`${world.scheduler.pendingCount()} events are scheduled`)
       const inFlight = cluster.runningGateway()?.status().inFlight ?? 0
-      if (inFlight > IN_FLIGHT_MAX) fail(`the gateway has ${inFlight} requests in flight`)
+      if (inFlight > inFlightMax) fail(`the gateway has ${inFlight} requests in flight`)
     },
     pendingWork: findLeak,
     onEnd() {
@@ -46,11 +49,13 @@ export function createBoundedChecker({ world, network, cluster }: CheckerDeps): 
     const masters = cluster.masters.length
     const replicas = cluster.replicas.length
     const gateways = cluster.gateways.length
+    // After a lost packet, two gateways may have dialled each other in search of the coordinator.
+    const peers = (network.topology.loss > 0 ? 2 : 1) * (gateways - 1)
     const expected = new Map<string, number>([
       ['feed', masters + replicas + 1 + cluster.masters.filter(({ local }) => local).length],
       ...cluster.gateways.map(({ name }): [string, number] => [
         name,
-        replicas * cluster.streams + masters + gateways - 1,
+        replicas * cluster.streams + masters + peers + cluster.control.members.length,
       ]),
       // Execution client, feed and gateways. An attached cluster adds the witness connection and the
       // replicas, and a local store reads the feed.
@@ -71,7 +76,8 @@ export function createBoundedChecker({ world, network, cluster }: CheckerDeps): 
     for (const process of cluster.processes) {
       const timers = process.incarnation()?.timers() ?? 0
       const hasStore = cluster.masters.some((master) => master.process === process && master.local)
-      if (timers > IDLE_TIMERS_MAX + (hasStore ? LOCAL_STORE_TIMERS : 0))
+      const heartbeats = network.connectionsOf(process.name).length
+      if (timers > IDLE_TIMERS_MAX + heartbeats + (hasStore ? LOCAL_STORE_TIMERS : 0))
         return `${process.name} has ${timers} timers when idle`
     }
     const inFlight = cluster.runningGateway()?.status().inFlight ?? 0

@@ -1,6 +1,6 @@
 /**
  * Interface of an invariant checker: the hooks that a simulation run calls, and the components that a checker
- * may inspect. Each promise in docs/promises.md has a checker in its own file.
+ * may inspect. Each promise in docs/internals/promises.md has a checker in its own file.
  */
 import type { Frame } from '#chain/block/frame.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'

@@ -1,5 +1,5 @@
 /**
- * Checks that masters avoid duplicate frames wherever they can (docs/fork-choice.md).
+ * Checks that masters avoid duplicate frames wherever they can (docs/internals/fork-choice.md).
  *
  * A master must not publish a frame if it could know that the feed already holds the complete frame with the
  * same delta. It is expected to know every record that it has read. After opening the feed or a long stall it

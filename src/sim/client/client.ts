@@ -11,7 +11,14 @@ import { keccak256 } from '#wasm/keccak.ts'
 import type { Prng } from '#lib/prng.ts'
 import type { ConnectionEnd, Network } from '#sim/net/network.ts'
 import type { Incarnation, Program } from '#sim/world/incarnation.ts'
-import { ancestor, ancestorAt, type ClientView, type Consensus, describe } from './consensus.ts'
+import {
+  ancestor,
+  ancestorAt,
+  type ClientView,
+  commonAncestor,
+  type Consensus,
+  describe,
+} from './consensus.ts'
 import type { BuiltBlock } from './block-builder.ts'
 import { type Offer, offers, withAlteredByte } from './offer.ts'
 import { handleRpc, type TxPool } from './rpc-handler.ts'
@@ -60,6 +67,7 @@ export class SimClient {
   readonly #deps: SimClientDeps
   readonly #known = new Set<string>()
   readonly #received = new Set<string>()
+  readonly #unannounced = new Set<BuiltBlock>()
   #view: ClientView
   #onBlockResponse: (() => void) | undefined
   #onUpdate: (() => void) | undefined
@@ -78,6 +86,11 @@ export class SimClient {
 
   head(): BuiltBlock {
     return this.#view.head
+  }
+
+  /** Reports whether the client has ever added this block to its chain without announcing it as a head. */
+  hasPassedOver(block: BuiltBlock): boolean {
+    return this.#unannounced.has(block)
   }
 
   /** Reports whether the client has ever received this transaction. */
@@ -140,8 +153,12 @@ export class SimClient {
       if (next.head === before.head && next.safe === before.safe && next.finalized === before.finalized)
         return
       this.#import(next)
-      if (next.head !== before.head && !random.chance(this.faults.dropNotificationChance))
-        notifySubscribers(subscribers, next.head)
+      if (next.head === before.head) return
+      const isAnnounced = !random.chance(this.faults.dropNotificationChance)
+      if (isAnnounced) notifySubscribers(subscribers, next.head)
+      const join = commonAncestor(before.head, next.head)
+      for (let at = next.head; at !== join; at = at.parent as BuiltBlock)
+        if (at !== next.head || !isAnnounced) this.#unannounced.add(at)
     }
     const scheduleUpdate = (): void =>
       void incarnation.after(between(this.faults.importDelayMs, random), update)

@@ -11,6 +11,9 @@ export function linkAddress(replica: string): string {
 export function masterLinkAddress(master: string): string {
   return `${master}:8641`
 }
+export function controlAddress(member: string): string {
+  return `${member}:8670`
+}
 export function operatorUrl(master: string): string {
   return `http://${master}:${OPERATOR_PORT}`
 }

@@ -15,6 +15,7 @@ import { createStoreDisk, type StoreDisk, type StoreFaults } from '#sim/storage/
 import { SimProcess } from '#sim/world/process.ts'
 import type { World } from '#sim/world/world.ts'
 import { auditorProgram } from './auditor.ts'
+import { type ControlStore, createControlStore } from './control.ts'
 import { seedStaleBase } from './state-fetch.ts'
 import { createFeedMonitor, type FeedMonitor } from './feed-monitor.ts'
 import { feedHostProgram } from './feed-host.ts'
@@ -29,8 +30,10 @@ import type { Dishonesty } from '#sim/fault/dishonest-master.ts'
 export interface Cluster {
   readonly feed: SimProcess
   readonly gateways: readonly SimProcess[]
-  /** The control store. Used only if there are several gateways. */
+  /** A model of the control store. Several gateways use it, unless `control` has members. */
   readonly store: SimStore
+  readonly control: ControlStore
+  readonly isProduction: boolean
   readonly masters: readonly Master[]
   readonly replicas: readonly Replica[]
   readonly clients: readonly { readonly process: SimProcess; readonly client: SimClient }[]
@@ -92,6 +95,8 @@ export interface ClusterOptions {
   readonly offers: readonly Offer[] | undefined
   /** Gives gateways a request timeout that suffices for an outage of the replicas. */
   readonly outlastsOutage: boolean
+  /** Gives gateways their default limits and timers, and a control store with one member for each. */
+  readonly isProduction: boolean
 }
 
 export interface ClusterDeps {
@@ -122,6 +127,8 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
   const replicas = createReplicas(options, { ...deps, masters })
   const running: Gateway[] = []
   const store = new SimStore(world)
+  const { isProduction } = options
+  const control = createControlStore(isProduction ? options.gateways : 0, world, network)
   const gateways = times(
     options.gateways,
     (i) =>
@@ -133,7 +140,8 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
           masters: masters.map(({ process }) => process.name),
           network,
           outlastsOutage: options.outlastsOutage,
-          store: options.gateways > 1 ? store : undefined,
+          isProduction,
+          store: isProduction ? control : options.gateways > 1 ? store : undefined,
           onStart: (started) => {
             running[i] = started
           },
@@ -146,12 +154,15 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
     ...clients.map(({ process }) => process),
     ...masters.map(({ process }) => process),
     ...replicas.map(({ process }) => process),
+    ...control.members,
     ...gateways,
   ]
   return {
     feed,
     gateways,
     store,
+    control,
+    isProduction,
     masters,
     replicas,
     clients,

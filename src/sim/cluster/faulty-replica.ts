@@ -7,6 +7,7 @@
  * positions, and heads that are already safe, are unaffected.
  */
 import { concatBytes } from '#lib/bytes.ts'
+import { isHeartbeat } from '#net/heartbeat.ts'
 import type { Connection, Transport } from '#io/net/transport.ts'
 import { decodeToCaller, decodeToServer, encodeToCaller } from '#link/codec/link.ts'
 import type { LinkHead } from '#link/codec/head.ts'
@@ -46,14 +47,14 @@ function corruptingConnection(connection: Connection, corruption: Corruption): C
     ...connection,
     send(...parts) {
       if (handshakeLeft.out > 0) handshakeLeft.out--
-      else if (corruption.isOn) return sendCorrupted(parts)
+      else if (corruption.isOn && !isHeartbeat(concatBytes(...parts))) return sendCorrupted(parts)
       connection.send(...parts)
     },
     onMessage: (handler, lent, bytesMax) =>
       connection.onMessage(
         (bytes) => {
           if (handshakeLeft.in > 0) handshakeLeft.in--
-          else inspectRequest(bytes)
+          else if (!isHeartbeat(bytes)) inspectRequest(bytes)
           handler(bytes)
         },
         lent,

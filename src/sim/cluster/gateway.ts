@@ -2,12 +2,12 @@
 import { createDirectory } from '#link/directory.ts'
 import { openScope } from '#lib/scope.ts'
 import { type Gateway, startGateway } from '#gateway/gateway.ts'
-import type { SimStore } from '#sim/head-switch/store.ts'
+import type { GroupStore } from '#gateway/group/store.ts'
 import { createHttpServer } from '#sim/net/http.ts'
 import type { Network } from '#sim/net/network.ts'
 import { createTransport } from '#sim/net/transport.ts'
 import { noopMeter } from '#sim/world/meter.ts'
-import type { Program } from '#sim/world/incarnation.ts'
+import type { Incarnation, Program } from '#sim/world/incarnation.ts'
 import { GATEWAY_PORT, linkAddress, masterLinkAddress, SECRET } from './addresses.ts'
 import { aborted } from '#lib/abort.ts'
 
@@ -16,7 +16,9 @@ export interface GatewayDeps {
   readonly masters: readonly string[]
   readonly network: Network
   /** The control store, or undefined for a standalone gateway. */
-  readonly store: SimStore | undefined
+  readonly store: { client(incarnation: Incarnation): GroupStore } | undefined
+  /** See `ClusterOptions`. */
+  readonly isProduction: boolean
   /** See `ClusterOptions`. */
   readonly outlastsOutage: boolean
   readonly onStart: (gateway: Gateway) => void
@@ -37,6 +39,14 @@ const GROUP_SETTINGS = {
   leaseDurationMs: 400,
   failoverMs: 0,
 }
+/** The defaults of the command line. */
+export const PRODUCTION_LIMITS = {
+  requestTimeMaxMs: 30_000,
+  requestsInFlightMax: 1_024,
+  requestsQueuedMax: 16_384,
+  callerRequestsMax: 1_024,
+}
+const PRODUCTION_GROUP_SETTINGS = { ...GROUP_SETTINGS, leaseDurationMs: 1_000 }
 
 export function gatewayProgram({
   replicas,
@@ -44,6 +54,7 @@ export function gatewayProgram({
   network,
   store,
   outlastsOutage,
+  isProduction,
   onStart,
 }: GatewayDeps): Program {
   return async (incarnation) => {
@@ -58,10 +69,14 @@ export function gatewayProgram({
         requestsQueuedMax: QUEUED_MAX,
         cacheBytes: CACHE_BYTES,
         callerRequestsMax: CALLER_REQUESTS_MAX,
+        ...(isProduction && PRODUCTION_LIMITS),
       },
       {
         sharing: store && {
-          settings: { ...GROUP_SETTINGS, groupListen: `${incarnation.name}:8660` },
+          settings: {
+            ...(isProduction ? PRODUCTION_GROUP_SETTINGS : GROUP_SETTINGS),
+            listen: `${incarnation.name}:8660`,
+          },
           control: store.client(incarnation),
         },
         transport: createTransport(incarnation, network),

@@ -96,6 +96,7 @@ export function hostLocalStore(
   return {
     host: {
       exists: () => local.files !== undefined,
+      mayBeFilled: true,
       hasSource: () => true,
       spareBytes: () => (local.isDiskLow ? -1 : Number.POSITIVE_INFINITY),
       requiredBytes: () => 0,

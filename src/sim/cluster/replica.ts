@@ -25,7 +25,7 @@ import { noopMeter } from '#sim/world/meter.ts'
 import type { Program } from '#sim/world/incarnation.ts'
 import { openStore } from '#store/open-store.ts'
 import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
-import { streamAddress } from '#link/codec/link.ts'
+import { threadAddress } from '#io/net/transport.ts'
 import { FEED, linkAddress, SECRET } from './addresses.ts'
 import { startStateFetch } from './state-fetch.ts'
 import { aborted } from '#lib/abort.ts'
@@ -102,7 +102,7 @@ export function replicaProgram(deps: ReplicaDeps): Program {
       return startRpcService(
         {
           id,
-          link: streamAddress(linkAddress(id), thread),
+          link: threadAddress(linkAddress(id), thread),
           streams: deps.streams,
           clientVersion: 'drover/simulated',
           serve: 'eager',

@@ -61,7 +61,7 @@ export function startStateFetch(incarnation: Incarnation, deps: StateFetchDeps):
   const kv: KeyValue = disk.open(incarnation, faults, random)
   if (incarnation.number > 1 && random.chance(LOST_CHANCE)) emptyTables(disk.kv)
   const request = createMasterClient(
-    { name, masters: deps.masters.map(masterLinkAddress), secret: SECRET },
+    { name, masters: deps.masters.map(masterLinkAddress), secret: SECRET, usesCache: true },
     {
       clock,
       log,

@@ -10,7 +10,7 @@ import type { EntryId, Message } from '#control/raft/messages.ts'
 import { propose } from '#control/raft/proposals.ts'
 import { type RaftEvent, step } from '#control/raft/raft.ts'
 import { createRaft, type Raft, type RaftOptions, type PersistedState } from '#control/raft/state.ts'
-import { raftOptionsOf, defaultSizes } from '#control/server/settings.ts'
+import { raftOptionsOf, defaultSettings } from '#control/server/settings.ts'
 import type { World } from '#sim/world/world.ts'
 import { RaftChecker } from './raft-checker.ts'
 
@@ -64,7 +64,7 @@ export class RaftWalk {
     }
     const voters = IDS.slice(0, random.pick([1, 2, 3, 3, 3, 4, 5, 5]))
     const sizes = {
-      ...defaultSizes,
+      ...defaultSettings,
       electionMs: ELECTION_TICKS,
       electionTicks: ELECTION_TICKS,
       heartbeatTicks: 1,

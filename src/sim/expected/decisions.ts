@@ -1,5 +1,5 @@
 /**
- * Reference implementation of fork choice. It applies the rules in docs/fork-choice.md to the feed's records,
+ * Reference implementation of fork choice. It applies the rules in docs/internals/fork-choice.md to the feed's records,
  * but takes the chain from the block builder instead of from frames. It is independent of the production fork
  * choice, so it detects any change in that code's behaviour.
  */

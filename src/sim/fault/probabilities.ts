@@ -38,6 +38,8 @@ export const SCENARIOS = [
   'throttled',
   'local-proving',
   'unknown-forks',
+  'zones',
+  'hosts',
 ] as const
 export type ScenarioName = (typeof SCENARIOS)[number]
 
@@ -81,6 +83,8 @@ const MAX_PROBABILITIES: Probabilities = {
 
 const SCENARIO_FAULTS: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways'>, readonly FaultName[]>> = {
   calm: [],
+  zones: [],
+  hosts: ['reorg'],
   crashes: ['kill', 'stop', 'killAtCommit', 'powerLoss', 'clientRestart', 'reorg'],
   network: ['breakConnection', 'partition', 'isolate', 'slowNetwork', 'pause', 'reorg'],
   disk: ['powerLoss', 'slowDisk', 'fullDisk', 'failingDisk', 'fullStore', 'kill'],

@@ -16,6 +16,10 @@ export interface SimFeed {
   head: DecidedHead
   /** True while the feed's masters are down. */
   isStopped: boolean
+  /** Set while its replicas cannot read its end. */
+  isUnreachable?: boolean
+  /** Records after the head's that its replicas have not applied, as while they hold back a lower head. */
+  unapplied?: number
   holds?: Part
 }
 

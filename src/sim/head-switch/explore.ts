@@ -1,14 +1,18 @@
 /**
- * Model checker for the head switch protocol (model.ts): an exhaustive search over all interleavings within
+ * Model checker for the head switch (model.ts) and the coordinator's authority (authority-model.ts): an exhaustive search over all interleavings within
  * small bounds, and random walks within large bounds.
  */
 import type { World } from '#sim/world/world.ts'
-import { act, type Action, actionsOf, type Bounds, copyOf, createModel, type Model } from './model.ts'
+import { type AuthorityBounds, authoritySpec } from './authority-model.ts'
+import { type Bounds, headSwitchSpec } from './model.ts'
+import type { Action, Spec } from './spec.ts'
 
 const SMALL: Bounds = {
   gateways: 2,
   leased: 2,
   zeroLease: [],
+  voters: [],
+  voterChanges: 0,
   terms: 1,
   heads: 1,
   ticks: 2,
@@ -19,35 +23,66 @@ const SMALL: Bounds = {
   isCoarse: true,
 }
 
-/** The exhaustive searches, cheapest first. */
-export const SEARCHES: readonly (readonly [name: string, bounds: Bounds])[] = [
-  ['one head switch', SMALL],
-  ['head switch, reopening, head switch', { ...SMALL, heads: 2, reopenings: 1, requests: 0 }],
-  ['only zero-length leases', { ...SMALL, zeroLease: [0, 1], heads: 2, requests: 2, ticks: 1 }],
-  ['one gateway with zero-length leases', { ...SMALL, zeroLease: [1], reopenings: 1 }],
-  ['a third gateway joins', { ...SMALL, gateways: 3 }],
-  ['two terms', { ...SMALL, terms: 2, ticks: 3 }],
-  ['a cold start and two terms', { ...SMALL, leased: 0, terms: 2, requests: 2, ticks: 2 }],
-  ['two terms, both gateways report', { ...SMALL, terms: 2, requests: 2, ticks: 1 }],
+const SMALL_GROUP: AuthorityBounds = {
+  gateways: 2,
+  voters: 2,
+  storeUsers: [0, 1],
+  ticks: 3,
+  heartbeats: 1,
+  writes: 2,
+  restarts: 0,
+  hasDuplicates: false,
+}
+
+type Search = (world: World) => { readonly states: number }
+const ofHeadSwitch =
+  (bounds: Partial<Bounds>): Search =>
+  (world) =>
+    search(world, headSwitchSpec({ ...SMALL, ...bounds }))
+const ofAuthority =
+  (bounds: Partial<AuthorityBounds>): Search =>
+  (world) =>
+    search(world, authoritySpec({ ...SMALL_GROUP, ...bounds }))
+
+/** The exhaustive searches. The first two run with the tests. */
+export const SEARCHES: readonly (readonly [name: string, search: Search])[] = [
+  ['one head switch', ofHeadSwitch({})],
+  ['a new gateway alone reaches the store', ofAuthority({ gateways: 3, storeUsers: [2], heartbeats: 2 })],
+  ['two voters compete', ofAuthority({ heartbeats: 2 })],
+  ['a gateway becomes a voter', ofAuthority({ voters: 1 })],
+  ['a voter restarts', ofAuthority({ restarts: 1, heartbeats: 2, writes: 1 })],
+  ['head switch, reopening, head switch', ofHeadSwitch({ heads: 2, reopenings: 1, requests: 0 })],
+  ['only zero-length leases', ofHeadSwitch({ zeroLease: [0, 1], heads: 2, requests: 2, ticks: 1 })],
+  ['one gateway with zero-length leases', ofHeadSwitch({ zeroLease: [1], reopenings: 1 })],
+  ['a third gateway joins', ofHeadSwitch({ gateways: 3 })],
+  ['two terms', ofHeadSwitch({ terms: 2, ticks: 3 })],
+  ['a cold start and two terms', ofHeadSwitch({ leased: 0, terms: 2, requests: 2, ticks: 2 })],
+  ['two terms, both gateways report', ofHeadSwitch({ terms: 2, requests: 2, ticks: 1 })],
+  ['a voter takes over', ofHeadSwitch({ voters: [0], terms: 2, requests: 0, ticks: 3 })],
+  [
+    'a voter is removed and returns',
+    ofHeadSwitch({ gateways: 1, leased: 1, voters: [0], voterChanges: 2, heads: 2 }),
+  ],
 ]
 
 /** Explores all interleavings depth first. Two states count as equal if their 53-bit hashes match. */
-export function search(world: World, bounds: Bounds): { readonly states: number } {
+function search<M>(world: World, spec: Spec<M>): { readonly states: number } {
   const seen = new Set<number>()
-  const path: Action[] = []
-  const visit = (model: Model): string | undefined => {
-    for (const action of actionsOf(model, bounds)) {
-      const next = copyOf(model)
+  const path: Action<M>[] = []
+  const visit = (model: M): string | undefined => {
+    for (const action of spec.actions(model)) {
+      const next = spec.copy(model)
       const known = seen.size
       path.push(action)
       const violation =
-        act(next, action, bounds) ?? (seen.add(hashOf(next)).size > known ? visit(next) : undefined)
+        spec.act(next, action) ??
+        (seen.add(hashOf(spec.essence(next))).size > known ? visit(next) : undefined)
       if (violation !== undefined) return violation
       path.pop()
     }
     return undefined
   }
-  report(world, path, visit(createModel(bounds)))
+  report(world, path, visit(spec.create()))
   return { states: seen.size }
 }
 
@@ -66,11 +101,20 @@ const WEIGHTS: Readonly<Record<string, number>> = {
   times: 0.3,
   begins: 0.5,
   'repeats:': 0.05,
+  restarts: 0.05,
+  resigns: 0.03,
+  removes: 0.2,
+  adds: 0.2,
 }
 
-export function walk(world: World): { readonly steps: number; readonly terms: number } {
+type Walked = { readonly steps: number; readonly terms: number }
+
+export function walkHeadSwitch(world: World): Walked {
   const { random } = world
+  const voters = random.child('voters').pick([[], [], [0], [0, 1]])
   const bounds: Bounds = {
+    voters,
+    voterChanges: voters.length === 0 ? 0 : WALK_STEPS,
     gateways: random.pick([2, 3, 3, 4]),
     leased: random.pick([0, 2]),
     zeroLease: random.pick([[], [], [1]]),
@@ -83,40 +127,63 @@ export function walk(world: World): { readonly steps: number; readonly terms: nu
     requests: WALK_STEPS,
     reopenings: WALK_STEPS,
   }
-  const model = createModel(bounds)
+  return walk(world, headSwitchSpec(bounds))
+}
+
+export function walkAuthority(world: World): Walked {
+  const gateways = world.random.between(2, 4)
+  const all = Array.from({ length: gateways }, (_, i) => i)
+  const bounds: AuthorityBounds = {
+    gateways,
+    voters: world.random.between(1, gateways),
+    storeUsers: world.random.pick([all, all, all.slice(1)]),
+    ticks: WALK_STEPS,
+    heartbeats: WALK_STEPS,
+    writes: WALK_STEPS,
+    restarts: WALK_STEPS,
+    hasDuplicates: true,
+  }
+  return walk(world, authoritySpec(bounds))
+}
+
+function walk<M>(world: World, spec: Spec<M>): Walked {
+  const { random } = world
+  const model = spec.create()
   const speeds = new Map<string, number>()
-  const weightOf = ({ actor, what }: Action): number => {
+  const weightOf = ({ actor, what }: Action<M>): number => {
     if (!speeds.has(actor)) speeds.set(actor, random.pick(SPEEDS))
     return (speeds.get(actor) as number) * (WEIGHTS[what.split(' ', 1)[0] as string] ?? 1)
   }
-  const path: Action[] = []
+  const path: Action<M>[] = []
   let violation: string | undefined
   while (violation === undefined && path.length < WALK_STEPS) {
     if (path.length % SPEED_STEPS === 0) speeds.clear()
-    const actions = actionsOf(model, bounds)
+    const actions = spec.actions(model)
     const weights = actions.map(weightOf)
     let left = random.unit() * weights.reduce((sum, weight) => sum + weight)
-    const action = actions.at(weights.findIndex((weight) => (left -= weight) < 0)) as Action
+    const action = actions.at(weights.findIndex((weight) => (left -= weight) < 0)) as Action<M>
     path.push(action)
-    violation = act(model, action, bounds)
+    violation = spec.act(model, action)
   }
   report(world, path, violation)
-  return { steps: path.length, terms: model.terms.length }
+  return { steps: path.length, terms: spec.terms(model) }
 }
 
-function report(world: World, path: readonly Action[], violation: string | undefined): void {
+function report<M>(world: World, path: readonly Action<M>[], violation: string | undefined): void {
   if (violation !== undefined || world.isVerbose)
     for (const { actor, what } of path) world.trace.line(actor, what)
   if (violation !== undefined) world.violate('P3', violation)
 }
 
-/**
- * Hashes a state, ignoring message order and the coordinators of past terms. The random walks cover their
- * effects.
- */
-function hashOf(model: Model): number {
-  const messages = model.messages.map(hashOfValue).sort((a, b) => a - b)
-  return hashOfValue({ ...model, messages: messages.join(), terms: model.terms.at(-1) })
+/** Hashes a state, ignoring the order of its messages. */
+function hashOf([state, messages]: ReturnType<Spec<unknown>['essence']>): number {
+  return hashOfValue([
+    state,
+    messages
+      .map(hashOfValue)
+      .sort((a, b) => a - b)
+      .join(),
+  ])
 }
 
 function hashOfValue(root: unknown): number {
@@ -126,7 +193,7 @@ function hashOfValue(root: unknown): number {
     high = Math.imul(high ^ word, 0x5bd1e995) ^ (high >>> 13)
   }
   const visit = (value: unknown): void => {
-    if (typeof value === 'number') mix(Math.round(100 * Math.max(value, -1)))
+    if (typeof value === 'number') mix(Math.round(100 * Math.min(Math.max(value, -1), 1e6)))
     else if (typeof value === 'string') for (let i = 0; i < value.length; i++) mix(value.charCodeAt(i))
     else if (typeof value !== 'object' || value === null) mix(value ? -2 : -3)
     else if ('position' in value) visit(value.position)

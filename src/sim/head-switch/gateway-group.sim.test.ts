@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SWITCHED } from '#gateway/group/store.ts'
 import type { GroupSettings } from '#gateway/group/options.ts'
+import { indexOf } from '#gateway/head/leases/messages.ts'
 import { startIdleProcess } from '#sim/control/run-seed.ts'
 import { createWorld } from '#sim/world/world.ts'
 import { createDriver } from '#test/sim/runner/in-process.ts'
@@ -79,17 +80,21 @@ for (const who of ['coordinator', 'second'] as const)
       assert.equal(harness.counts.rejections, 0)
     })
 
-test('a gateway partitioned from the coordinator rejects requests and is not ready, but does not depose it', async () => {
+test('a gateway partitioned from all others rejects requests and is not ready, but does not depose the coordinator', async () => {
   const { harness, coordinator, second, third, run, done, stored, isAtTip } = await setup()
-  harness.network.cut(coordinator.process.name, second.process.name)
+  for (const { process } of [coordinator, third]) harness.network.cut(process.name, second.process.name)
   await run(6)
   assert.equal(await done(harness.request(second)), undefined)
   assert.deepEqual([second.group?.isReady(), third.group?.isReady(), isAtTip(third)], [false, true, true])
+  assert.match(
+    second.group?.status().noLeaseReason ?? '',
+    /^the coordinator gateway1 at .* cannot be reached/,
+  )
   assert.equal((await stored()).record?.term, 1)
 })
 
 test('a gateway that delayed two head switches cannot delay another, and still serves requests', async () => {
-  const { harness, second, third, run, isAtTip } = await setup()
+  const { world, harness, second, third, run, isAtTip } = await setup()
   const moved: boolean[] = []
   for (let i = 0; i < 3; i++) {
     second.process.pause()
@@ -99,6 +104,7 @@ test('a gateway that delayed two head switches cannot delay another, and still s
     await run(1)
   }
   assert.deepEqual([moved, harness.counts.rejections], [[false, false, true], 0])
+  assert.match(world.trace.lines().join(), /gateway\/zero-length-leases/)
 })
 
 test('a coordinator resigns when its replicas are stalled', async () => {
@@ -110,11 +116,13 @@ test('a coordinator resigns when its replicas are stalled', async () => {
 })
 
 test('a new coordinator with lagging replicas serves nothing until they reach the end of the feed', async () => {
-  const { harness, coordinator, second, third, run, done, isolate, isAtTip } = await setup()
+  const { harness, coordinator, second, third, run, done, isolate, isAtTip, stored } = await setup()
   third.isLagging = true
   isolate(third)
   await run(3)
   for (const { process } of [coordinator, second]) process.kill('is killed')
+  const { record, writeRecord } = await stored()
+  assert.ok(record && (await done(writeRecord({ ...record, voters: [] }))), 'any gateway may start a term')
   harness.store.partitioned.clear()
   await run(4)
   assert.equal(await done(harness.request(third)), undefined)
@@ -123,10 +131,63 @@ test('a new coordinator with lagging replicas serves nothing until they reach th
   assert.ok(isAtTip(third))
 })
 
+for (const [when, fault] of [
+  ['its replicas stay behind the end of the feed', { unapplied: 1 }],
+  ['the feed cannot be read', { isUnreachable: true }],
+] as const)
+  test(`a voter takes over at any moment of a head switch while ${when}`, async () => {
+    for (const answer of ['is lost', 'arrives']) {
+      const { harness, coordinator, second, third, feeds, run, pass, done, isolate } = await setup({
+        failoverMs: 0,
+      })
+      const isClosed = ({ group, process }: HarnessGateway): boolean =>
+        group?.bind(process.incarnation()?.clock.nowMs() ?? 0, 0) === undefined
+      const before = harness.lastServed
+      harness.network.setLatency({ min: 5, max: 5 })
+      harness.produceBlock()
+      while (!isClosed(second) || !isClosed(third)) await pass(1)
+      while (answer === 'arrives' && harness.lastServed === before) await pass(1)
+      isolate(coordinator)
+      Object.assign(feeds[0], { isStopped: true, ...fault })
+      await run(3)
+      assert.equal(
+        (await done(harness.request(third)))?.position,
+        feeds[0].head.position,
+        `the reply ${answer}`,
+      )
+    }
+  })
+
+test('a gateway that joins while the replicas stay behind the end of the feed serves the head of the group', async () => {
+  const { harness, third, feeds, run, done } = await setup({ failoverMs: 0 })
+  Object.assign(feeds[0], { isStopped: true, unapplied: 1 })
+  third.process.killAndRestart('is killed')
+  await run(3)
+  assert.equal((await done(harness.request(third)))?.position, feeds[0].head.position)
+  assert.ok(third.group?.isReady())
+})
+
+test('a gateway that the coordinator has stopped waiting for does not take over at the head that it knows', async () => {
+  const { harness, coordinator, second, third, run, done, isolate, stored } = await setup({ failoverMs: 0 })
+  third.isLagging = true
+  isolate(third)
+  await run(3)
+  for (const { process } of [coordinator, second]) process.kill('is killed')
+  const { record, writeRecord } = await stored()
+  assert.ok(record && (await done(writeRecord({ ...record, holder: undefined, votersStep: 0 }))))
+  harness.store.partitioned.clear()
+  await run(4)
+  assert.deepEqual([harness.coordinator(), await done(harness.request(third))], [third, undefined])
+})
+
 test('a new coordinator waits for the longer leases of its predecessor to expire', async () => {
-  const { coordinator, third, run, isolate, isAtTip } = await setup({}, { leaseDurationMs: 5 * LEASE_MS })
+  const { harness, coordinator, third, run, pass, isolate, isAtTip } = await setup(
+    {},
+    { leaseDurationMs: 3 * LEASE_MS },
+  )
+  assert.equal(harness.coordinator(), coordinator)
   isolate(coordinator)
-  await run(0)
+  await pass(LEASE_MS) // with authority, it would end its own lease for the next head switch
   await run(9)
   assert.ok(isAtTip(third))
 })
@@ -150,12 +211,26 @@ test('the gateway group recreates a deleted head record', async () => {
   assert.ok(harness.gateways.every(isAtTip))
 })
 
-test('with session consistency a gateway serves its own heads, and marks them, while the control store is down', async () => {
-  const { harness, second, run, done, isAtTip } = await setup({ consistency: 'session' })
-  const isMarked = async (): Promise<boolean> => 'isOwn' in ((await done(harness.request(second))) as object)
-  for (const { process } of harness.gateways) harness.store.partitioned.add(process.name)
+test('a coordinator overwrites a head record that was restored from an earlier term', async () => {
+  const { harness, coordinator, run, done, stored, isAtTip } = await setup()
+  const { record } = await stored()
+  coordinator.process.killAndRestart('is killed')
   await run(4)
+  const { term } = (await stored()).record ?? {}
+  assert.ok(record && record.term !== term && (await done((await stored()).writeRecord(record))))
+  await run(3)
+  assert.equal((await stored()).record?.term, term)
+  assert.ok(harness.gateways.every(isAtTip))
+})
+
+test('with session consistency a gateway serves its own heads, and marks them, while it is cut off', async () => {
+  const { harness, second, isolate, run, done, isAtTip } = await setup({ consistency: 'session' })
+  const isMarked = async (): Promise<boolean> => 'isOwn' in ((await done(harness.request(second))) as object)
+  isolate(second)
+  await run(6)
   assert.deepEqual([await isMarked(), isAtTip(second), second.group?.isReady()], [true, true, true])
+  harness.counts.rejections = 0
+  harness.network.healAll()
   harness.store.partitioned.clear()
   await run(3)
   assert.deepEqual([await isMarked(), isAtTip(second), harness.counts.rejections], [false, true, 0])
@@ -258,6 +333,22 @@ test('a feed that follows another chain is served only after a forced switch', a
   assert.equal(harness.lastServed?.feed, 'herd/3')
 })
 
+test('a voter whose ceiling is on the old feed completes a forced switch to a lower finalized block', async () => {
+  const { harness, coordinator, second, third, feeds, run, pass, done, stored } = await setup({
+    failoverMs: 0,
+  })
+  const target = harness.addFeed({ ...feeds[1].head, finalized: { ...feeds[1].head.finalized, number: 0 } })
+  for (const feed of harness.feeds) feed.isStopped = true
+  await pass(2 * LEASE_MS)
+  coordinator.process.kill('is killed')
+  const { record, writeRecord } = await stored()
+  const floor = { ...target.head, feed: target.name, position: indexOf(1, target.head.position) }
+  assert.ok(record && (await done(writeRecord({ ...record, floor }))), 'its last write')
+  for (const { process } of [second, third]) process.setClock(1, 5_000) // ends their leases
+  await run(4)
+  assert.deepEqual(await done(harness.request(third)), floor)
+})
+
 test('a coordinator not connected to the standby feed leaves the failover to another gateway', async () => {
   const { coordinator, third, feeds, run, isAtTip } = await setup()
   coordinator.lost.add(feeds[1])
@@ -284,8 +375,10 @@ test('the group fails over from a feed without an index, and does not switch bac
 
 for (const failoverMode of ['safe', 'unclean'])
   test(`after the loss of a site, --failover-mode ${failoverMode} ${failoverMode === 'unclean' ? 'fails over' : 'waits'}`, async () => {
-    const { harness, coordinator, third, feeds, run, isAtTip } = await setup({ failoverMode })
+    const { harness, coordinator, second, third, feeds, run, isAtTip } = await setup({ failoverMode })
     coordinator.process.kill('is killed')
+    // Without their leases, the survivors cannot tell whether a head switch was completed.
+    for (const { process } of [second, third]) process.setClock(1, 5_000)
     for (const { lost, process } of harness.gateways) {
       lost.add(feeds[0])
       harness.store.partitioned.add(process.name)

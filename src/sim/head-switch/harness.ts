@@ -1,10 +1,12 @@
 /**
- * Test harness for a gateway group: three production group members on a simulated network and control store.
+ * Test harness for a gateway group: production group members on a simulated network and control store.
  * Each gateway receives status updates from one replica per feed, with its own lag. No blocks are executed,
  * so runs are cheap. Every response is checked against all earlier responses.
  */
 import { readGroup, type TargetFeed } from '#gateway/group/store.ts'
 import { createConditions } from '#telemetry/conditions.ts'
+import type { Transport } from '#io/net/transport.ts'
+import { Fault } from '#lib/fault.ts'
 import { openScope } from '#lib/scope.ts'
 import { sameHead } from '#chain/block/decided-head.ts'
 import type { GroupHead } from '#gateway/head/leases/messages.ts'
@@ -34,7 +36,16 @@ export interface HarnessGateway {
   isLagging: boolean
   /** Feeds whose replicas the gateway is not connected to. */
   readonly lost: Set<SimFeed>
+  /** Names of the gateways whose attempts to connect to this one fail. */
+  readonly refuses: Set<string>
   readonly applied: Map<SimFeed, SimFeed['head']>
+}
+
+export interface HarnessOptions {
+  readonly gateways?: number
+  readonly leaseMs?: number
+  /** How long a request waits for a lease, before any extension. */
+  readonly waitMs?: number
 }
 
 export class GroupHarness {
@@ -48,14 +59,18 @@ export class GroupHarness {
   lastServed: GroupHead | undefined
   readonly #world: World
   readonly #operator: Incarnation
+  readonly #leaseMs: number
+  readonly #waitMs: number
 
-  constructor(world: World) {
+  constructor(world: World, { gateways = 3, leaseMs = LEASE_MS, waitMs = leaseMs / 2 }: HarnessOptions = {}) {
+    this.#leaseMs = leaseMs
+    this.#waitMs = waitMs
     this.#world = world
     this.#operator = startIdleProcess(world, 'operator')
     this.network = createNetwork(world)
     this.store = new SimStore(world)
     this.chain = new SimChain(world.random.child('chain'))
-    this.gateways = [1, 2, 3].map((n) => {
+    this.gateways = Array.from({ length: gateways }, (_, i) => i + 1).map((n) => {
       const process = new SimProcess(`gateway${n}`, world, (incarnation) =>
         this.#run(gateway, `127.0.0.1:${n}`, incarnation),
       )
@@ -65,6 +80,7 @@ export class GroupHarness {
         settings: {},
         isLagging: false,
         lost: new Set(),
+        refuses: new Set(),
         applied: new Map(),
       }
       return gateway
@@ -105,7 +121,7 @@ export class GroupHarness {
     incarnation?.after(0, () => {
       const arrivedMs = incarnation.clock.nowMs()
       const bind = () => group?.bind(arrivedMs, 0) as GroupHead | undefined
-      void group?.wait(bind, arrivedMs + LEASE_MS / 2, incarnation.signal).then(onResponse)
+      void group?.wait(bind, arrivedMs + this.#waitMs, incarnation.signal).then(onResponse)
     })
     return promise
   }
@@ -128,15 +144,15 @@ export class GroupHarness {
     await (await this.readStored()).writeOrder({ ...wanted, lease: '1' })
   }
 
-  async #run(gateway: HarnessGateway, groupListen: string, incarnation: Incarnation): Promise<void> {
+  async #run(gateway: HarnessGateway, listen: string, incarnation: Incarnation): Promise<void> {
     const scope = openScope(incarnation.name)
     const metrics = createGatewayMetrics(noopMeter)
-    const times = { leaseDurationMs: LEASE_MS, failoverMs: LEASE_MS }
+    const times = { leaseDurationMs: this.#leaseMs, failoverMs: this.#leaseMs }
     const group: GatewayGroup = new GatewayGroup(
       {
         id: incarnation.name,
         group: 'main',
-        groupListen,
+        listen,
         consistency: 'strict',
         failoverMode: 'safe',
         secret: undefined,
@@ -149,15 +165,21 @@ export class GroupHarness {
         log: incarnation.log,
         metrics,
         conditions: createConditions(GATEWAY_CONDITIONS, { log: incarnation.log, gauge: metrics.condition }),
-        transport: createTransport(incarnation, this.network),
+        transport: this.#transportOf(incarnation),
         control: this.store.client(incarnation),
         giveUp() {},
         moved: (head) => this.#onHeadChange(gateway, head as GroupHead),
         hashAt: (_, at, number) =>
           incarnation.clock.sleep(incarnation.random.unit() * 10).then(() => this.chain.hashAt(at, number)),
         requestFeedEnd: (feed, nonce) => {
-          const { head } = this.feeds.find(({ name }) => name === feed) as SimFeed
-          incarnation.after(1, () => group.take({ kind: 'feedEnd', nonce, next: head.position + 1 }, feed))
+          const {
+            head,
+            isUnreachable,
+            unapplied = 0,
+          } = this.feeds.find(({ name }) => name === feed) as SimFeed
+          if (isUnreachable) return
+          const next = head.position + 1 + unapplied
+          incarnation.after(1, () => group.take({ kind: 'feedEnd', nonce, next }, feed))
         },
       },
       scope,
@@ -171,6 +193,20 @@ export class GroupHarness {
     heartbeat()
     await Promise.race([aborted(incarnation.signal), scope.failed])
     await scope.close()
+  }
+
+  #transportOf(incarnation: Incarnation): Transport {
+    const transport = createTransport(incarnation, this.network)
+    const refuses = (address: string): boolean =>
+      this.gateways[Number(address.split(':')[1]) - 1]?.refuses.has(incarnation.name) === true
+    return {
+      ...transport,
+      async connect(address, options) {
+        if (!refuses(address)) return transport.connect(address, options)
+        await incarnation.clock.sleep(options.timeoutMs)
+        throw new Fault('net/unreachable', `${address} cannot be reached: connection timed out`)
+      },
+    }
   }
 
   #sendStatus({ group, isLagging, applied, lost }: HarnessGateway, feed: SimFeed): void {

@@ -2,12 +2,15 @@
  * Abstract model of the head switch protocol around the production coordinator and lease holder state
  * machines, used for exhaustive search and random walks.
  *
+ * It assumes what `authority-model.ts` checks: that a term begins after the authority of all earlier terms has
+ * ended, and that it knows a time by which that was.
+ *
  * Time is an integer, and messages are delivered in any order. Crashes, pauses, partitions and message loss
  * need no actions of their own: the affected process or message is simply never chosen.
  *
  * After each action, every gateway serves every request that it is allowed to, for every possible arrival
  * time, and notifies its subscribers of its head. It is a violation to serve a head older than one that was
- * served before the request arrived.
+ * served before the request arrived, or to lease a head above the ceiling of a voter.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import {
@@ -17,13 +20,21 @@ import {
   type Ledger,
   stepCoordinator,
 } from '#gateway/head/leases/coordinator.ts'
-import { requestLease, bind, createHolder, type Holder, stepHolder } from '#gateway/head/leases/holder.ts'
+import {
+  requestLease,
+  bind,
+  ceilingOf,
+  createHolder,
+  type Holder,
+  stepHolder,
+} from '#gateway/head/leases/holder.ts'
 import {
   compareRounds,
   type GroupHead,
   type ToCoordinator,
   type ToHolder,
 } from '#gateway/head/leases/messages.ts'
+import type { Action as AnyAction, Spec } from './spec.ts'
 
 /** Gateway clocks run at the slowest rate that the protocol allows. */
 const GATEWAY_CLOCK_RATE = 0.96
@@ -34,6 +45,10 @@ export interface Bounds {
   readonly leased: number
   /** Gateways that receive only zero-length leases. */
   readonly zeroLease: readonly number[]
+  /** The voters at the start of each term. The coordinator is none of the gateways. */
+  readonly voters: readonly number[]
+  /** Total number of voters that are added or removed. */
+  readonly voterChanges: number
   readonly terms: number
   readonly heads: number
   readonly ticks: number
@@ -55,23 +70,42 @@ type Envelope = { readonly gateway: number; readonly term: number } & (
   | { readonly down: ToHolder }
 )
 
-export interface Model {
+interface Voters {
+  readonly ids: readonly string[]
+  /** The step in which they last changed. */
+  readonly step: number
+}
+
+interface Model {
   /** The highest position served up to the end of each tick. The last element is the current tick. */
   served: number[]
   feedEnd: number
   stored: Ledger
-  /** The coordinator of each term, with the feed's end at the start of that term. */
+  storedVoters: Voters
+  /** A pending write of the last term. */
+  writingVoters: Voters | undefined
+  /** The coordinator of each term, with its ceiling or the feed's end at the start of that term. */
   terms: { readonly view: Coordinator; readonly end: number }[]
   holders: Holder[]
   messages: Envelope[]
   requests: number
   reopenings: number
+  voterChanges: number
 }
 
-export interface Action {
-  readonly actor: string
-  readonly what: string
-  readonly apply: (model: Model) => void
+type Action = AnyAction<Model>
+
+/** Returns the specification of the head switch within these bounds. */
+export function headSwitchSpec(bounds: Bounds): Spec<Model> {
+  return {
+    create: () => createModel(bounds),
+    copy: copyOf,
+    actions: (model) => actionsOf(model, bounds),
+    act: (model, action) => act(model, action, bounds),
+    // The random walks cover the effects of past coordinators.
+    essence: ({ messages, ...model }) => [{ ...model, terms: model.terms.at(-1) }, messages],
+    terms: (model) => model.terms.length,
+  }
 }
 
 function headAt(position: number): GroupHead {
@@ -80,19 +114,23 @@ function headAt(position: number): GroupHead {
 }
 
 const nowOf = (model: Model): number => model.served.length - 1
+const endedMsOf = (model: Model): number => model.terms.at(-1)?.view.authorityUntilMs ?? 0
 
-export function createModel(bounds: Bounds): Model {
+function createModel(bounds: Bounds): Model {
   const members = Array.from({ length: bounds.leased }, (_, i) => String(i))
   const holders = Array.from({ length: bounds.gateways }, createHolder)
   const model: Model = {
     served: [0],
     feedEnd: 0,
     stored: { members, floor: headAt(0) },
+    storedVoters: { ids: [], step: 0 },
+    writingVoters: undefined,
     terms: [],
     holders,
     messages: [],
     requests: 0,
     reopenings: 0,
+    voterChanges: 0,
   }
   if (members.length > 0) elect(model, bounds)
   for (const gateway of members.keys()) sendLeaseRequest(model, gateway, 1)
@@ -101,7 +139,7 @@ export function createModel(bounds: Bounds): Model {
   return model
 }
 
-export function copyOf(model: Model): Model {
+function copyOf(model: Model): Model {
   const copyMemberStates = ({ gateways }: Coordinator) =>
     new Map(Array.from(gateways, ([id, state]) => [id, { ...state }]))
   return {
@@ -114,7 +152,7 @@ export function copyOf(model: Model): Model {
 }
 
 /** Applies an action to the model, and returns the resulting violation, if any. */
-export function act(model: Model, { apply }: Action, bounds: Bounds): string | undefined {
+function act(model: Model, { apply }: Action, bounds: Bounds): string | undefined {
   apply(model)
   if (bounds.isCoarse) coarsen(model, bounds)
   const { served, holders, messages } = model
@@ -126,17 +164,34 @@ export function act(model: Model, { apply }: Action, bounds: Bounds): string | u
       if (index < before)
         return `gateway ${gateway} serves a request from tick ${tick} at position ${index}, after position ${before} was served`
     }
-  return undefined
+  const phase = model.terms.at(-1)?.view.phase
+  const leased = phase === undefined || phase.kind === 'takeover' ? 0 : phase.served.position
+  const passed = holders.findIndex((_, gateway) => (ceilingAt(model, gateway)?.position ?? leased) < leased)
+  return passed < 0 ? undefined : `position ${leased} is leased, above the ceiling of gateway ${passed}`
+}
+
+/** Returns the ceiling with which a gateway would start the next term. */
+function ceilingAt(
+  { holders, terms, storedVoters: { ids, step } }: Model,
+  gateway: number,
+): GroupHead | undefined {
+  if (!ids.includes(String(gateway))) return undefined
+  return ceilingOf(holders[gateway] as Holder, { term: terms.length, step })
 }
 
 function coarsen(model: Model, bounds: Bounds): void {
   const term = model.terms.length
   const view = model.terms.at(-1)?.view
-  if (term === bounds.terms)
-    stepTerm(model, { bounds, term }, { kind: 'authority', untilMs: nowOf(model) + 1 })
+  if (term === bounds.terms) giveAuthority(model, { bounds, term })
+  if (model.writingVoters !== undefined) {
+    model.storedVoters = model.writingVoters
+    confirmVoters(model, { bounds, term })
+  }
+  if (view !== undefined) stepTerm(model, { bounds, term }, { kind: 'read' })
   while (view?.writing !== undefined) {
     model.stored = view.writing
     stepTerm(model, { bounds, term }, { kind: 'recorded' })
+    stepTerm(model, { bounds, term }, { kind: 'read' })
   }
   model.messages = model.messages.filter((envelope) =>
     'up' in envelope
@@ -145,13 +200,26 @@ function coarsen(model: Model, bounds: Bounds): void {
   )
 }
 
-export function actionsOf(model: Model, bounds: Bounds): Action[] {
+function actionsOf(model: Model, bounds: Bounds): Action[] {
   const actions: Action[] = []
   const add: Add = (actor, what, apply) => void actions.push({ actor, what, apply })
   const term = model.terms.length
   if (nowOf(model) < bounds.ticks) add('time', 'passes', (next) => next.served.push(0))
-  if (term < bounds.terms && nowOf(model) >= (model.terms.at(-1)?.view.authorityUntilMs ?? 0))
+  if (term < bounds.terms && nowOf(model) >= endedMsOf(model)) {
     add('store', 'begins a term', (next) => elect(next, bounds))
+    for (const [gateway, holder] of model.holders.entries()) {
+      const held = bind(holder, endedMsOf(model) * GATEWAY_CLOCK_RATE)
+      if (held !== undefined)
+        add('store', `begins a term at the lease of gateway ${gateway}`, (next) =>
+          elect(next, bounds, { held }),
+        )
+      const ceiling = ceilingAt(model, gateway)
+      if (ceiling !== undefined)
+        add('store', `begins a term with the ceiling of gateway ${gateway}`, (next) =>
+          elect(next, bounds, { ceiling }),
+        )
+    }
+  }
   for (let old = Math.max(1, bounds.isCoarse ? term : term - 1); old <= term; old++) {
     addCoordinatorActions(model, { bounds, term: old }, add)
     for (const [gateway, { round }] of model.holders.entries())
@@ -197,29 +265,77 @@ function addCoordinatorActions(model: Model, at: InTerm, add: Add): void {
   if (view.phase.kind === 'closing' && model.reopenings < bounds.reopenings)
     add(actor, 'times out', (next) => {
       next.reopenings++
-      stepTerm(next, at, { kind: 'tick' })
-      stepTerm(next, at, { kind: 'tick' })
+      stepTerm(next, at, { kind: 'tick', timeoutTicks: 1 })
     })
   if (term < model.terms.length) return
-  const untilMs = nowOf(model) + 1
-  if (view.authorityUntilMs < untilMs)
-    add(actor, 'gets authority', (next) => stepTerm(next, at, { kind: 'authority', untilMs }))
+  if (view.authorityUntilMs < nowOf(model) + 1)
+    add(actor, 'gets authority', (next) => giveAuthority(next, at))
+  addVoterActions(model, at, add)
   const { writing } = view
+  if (writing === undefined && !bounds.isCoarse)
+    add(actor, 'reads the store', (next) => stepTerm(next, at, { kind: 'read' }))
   if (writing === model.stored)
     add('store', 'confirms the write', (next) => stepTerm(next, at, { kind: 'recorded' }))
   else if (writing !== undefined)
     add('store', `writes the members ${writing.members.join()}`, (next) => (next.stored = writing))
 }
 
-function elect(model: Model, bounds: Bounds): void {
+function addVoterActions(model: Model, at: InTerm, add: Add): void {
+  const { bounds, term } = at
+  const { view } = model.terms[term - 1] as Model['terms'][number]
+  const { storedVoters, writingVoters } = model
+  const actor = `coordinator ${term}`
+  if (writingVoters === storedVoters) add('store', 'confirms the voters', (next) => confirmVoters(next, at))
+  else if (writingVoters !== undefined)
+    add(
+      'store',
+      `writes the voters ${writingVoters.ids.join()}`,
+      (next) => (next.storedVoters = writingVoters),
+    )
+  if (writingVoters !== undefined || model.voterChanges >= bounds.voterChanges) return
+  for (const id of Array.from(model.holders.keys(), String)) {
+    const isVoter = view.voters.includes(id)
+    const ids = isVoter ? view.voters.filter((other) => other !== id) : [...view.voters, id].sort()
+    add(actor, `${isVoter ? 'removes' : 'adds'} voter ${id}`, (next) => {
+      next.voterChanges++
+      next.writingVoters = { ids, step: view.round.step }
+      stepTerm(next, at, {
+        kind: 'authority',
+        untilMs: view.authorityUntilMs,
+        voters: isVoter ? view.voters : ids,
+      })
+    })
+    if (!bounds.isCoarse && (view.gateways.get(id)?.shortUntilMs ?? 0) > bounds.ticks + 1)
+      add(actor, `ends the probation of gateway ${id}`, (next) =>
+        Object.assign(next.terms[term - 1]?.view.gateways.get(id) ?? {}, { shortUntilMs: -Infinity }),
+      )
+  }
+}
+
+function confirmVoters(model: Model, at: InTerm): void {
+  model.writingVoters = undefined
+  stepTerm(model, at, { kind: 'authority', untilMs: endedMsOf(model), voters: model.storedVoters.ids })
+}
+
+function giveAuthority(model: Model, at: InTerm, voters = model.terms.at(-1)?.view.voters ?? []): void {
+  stepTerm(model, at, { kind: 'authority', untilMs: nowOf(model) + 1, voters })
+}
+
+function elect(
+  model: Model,
+  bounds: Bounds,
+  { held, ceiling }: { held?: GroupHead; ceiling?: GroupHead } = {},
+): void {
   const term = model.terms.length + 1
   const view = createCoordinator(
     { ...model.stored, term, leaseMsMax: bounds.leaseTicks },
     bounds.leaseTicks,
-    nowOf(model),
+    { endedMs: endedMsOf(model), held, nowMs: nowOf(model) },
   )
-  model.terms.push({ view, end: model.feedEnd })
-  stepTerm(model, { bounds, term }, { kind: 'authority', untilMs: nowOf(model) + 1 })
+  model.terms.push({ view, end: ceiling?.position ?? model.feedEnd })
+  model.storedVoters = { ids: bounds.voters.map(String), step: 0 }
+  model.writingVoters = undefined
+  giveAuthority(model, { bounds, term }, model.storedVoters.ids)
 }
 
 function sendLeaseRequest(model: Model, gateway: number, term: number): void {

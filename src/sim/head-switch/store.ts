@@ -15,7 +15,13 @@ const TIMEOUT_MS = 100
 export class SimStore {
   /** Names of the processes that are partitioned from the store. */
   readonly partitioned = new Set<string>()
+  /** Names of the processes that find another store at this one's address. */
+  readonly replaced = new Set<string>()
+  /** Range of the delay of a request, and of a response. */
+  delayMsMin = 0
   delayMsMax = 2
+  /** Until this time the store has no leader, and holds all requests. */
+  electsUntilMs = 0
   readonly #items = new Map<string, Item>()
   readonly #world: World
   readonly #random: Prng
@@ -52,15 +58,19 @@ export class SimStore {
   #call<const T>(incarnation: Incarnation, work: () => T): Promise<T> {
     const random = this.#random
     const { promise, resolve, reject } = Promise.withResolvers<T>()
-    if (this.partitioned.has(incarnation.name)) {
-      if (random.chance(0.5)) this.#world.scheduler.after(random.unit() * 3 * TIMEOUT_MS, undefined, work)
+    const { scheduler } = this.#world
+    const delayMs = (): number => this.delayMsMin + random.unit() * (this.delayMsMax - this.delayMsMin)
+    if (this.replaced.has(incarnation.name))
+      incarnation.after(delayMs(), () => reject(new Fault('handshake/cluster', 'another cluster')))
+    else if (this.partitioned.has(incarnation.name)) {
+      if (random.chance(0.5)) scheduler.after(random.unit() * 3 * TIMEOUT_MS, undefined, work)
       incarnation.after(TIMEOUT_MS, () =>
         reject(new Fault('control/unavailable', 'request to the simulated control store timed out')),
       )
     } else
-      this.#world.scheduler.after(random.unit() * this.delayMsMax, undefined, () => {
+      scheduler.after(Math.max(0, this.electsUntilMs - scheduler.nowMs()) + delayMs(), undefined, () => {
         const result = work()
-        incarnation.after(random.unit() * this.delayMsMax, () => resolve(result))
+        incarnation.after(delayMs(), () => resolve(result))
       })
     return promise
   }

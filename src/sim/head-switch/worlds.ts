@@ -1,22 +1,26 @@
 /**
- * The two setups ("worlds") of the head switch simulation: a random walk over the bare state machines, and a
- * group of three gateways that must recover from injected faults.
+ * The setups ("worlds") of the head switch simulation: random walks over the bare state machines, and a
+ * group of two to four gateways that must recover from injected faults.
  */
 import type { Prng } from '#lib/prng.ts'
 import type { Driver } from '#sim/scenario/run-seed.ts'
 import type { World } from '#sim/world/world.ts'
-import { walk } from './explore.ts'
+import { walkAuthority, walkHeadSwitch } from './explore.ts'
 import { LEASE_MS, GroupHarness, type HarnessGateway } from './harness.ts'
 
 const FAULTS_MS = 4 * LEASE_MS
 const RECOVERY_MS_MAX = 40 * LEASE_MS
 const REQUEST_INTERVAL_MS = 40
 
-export const HEAD_SWITCH_WORLDS = { machines: async (world: World) => walk(world), gateways: runGateways }
+export const HEAD_SWITCH_WORLDS = {
+  machines: async (world: World) => walkHeadSwitch(world),
+  authority: async (world: World) => walkAuthority(world),
+  gateways: runGateways,
+}
 
 async function runGateways(world: World, drive: Driver): Promise<Readonly<Record<string, number>>> {
   const { random, scheduler } = world
-  const harness = new GroupHarness(world)
+  const harness = new GroupHarness(world, { gateways: random.pick([2, 3, 3, 4]) })
   const every = (ms: number, work: () => unknown): void =>
     void scheduler.after(2 * ms * random.unit(), undefined, () => {
       work()
@@ -98,7 +102,7 @@ function processFaults(
 
 function networkFaults(
   { network, store, gateways }: GroupHarness,
-  { process: { name } }: HarnessGateway,
+  { process: { name }, refuses }: HarnessGateway,
   random: Prng,
 ): Record<string, FaultActions> {
   const names = gateways.map(({ process }) => process.name)
@@ -119,6 +123,14 @@ function networkFaults(
     ),
     isolation: cut(names, [name]),
     'no store': cut([], random.pick([[name], names])),
+    'only it reaches the store': cut(
+      names,
+      names.filter((other) => other !== name),
+    ),
+    'closed port': [
+      () => [names.map((other) => refuses.add(other)), network.resetOne(random.between(0, 999))],
+      () => refuses.clear(),
+    ],
     'lost connection': [() => network.resetOne(random.between(0, 999))],
     'slow network': [
       () => network.setLatency({ min: 1, max: 60 }),

@@ -7,6 +7,7 @@ import { Fault } from '#lib/fault.ts'
 import type { Prng } from '#lib/prng.ts'
 import type { Incarnation } from '#sim/world/incarnation.ts'
 import type { World } from '#sim/world/world.ts'
+import { type Impairment, type Packet, reversed, Topology } from './topology.ts'
 
 /**
  * One end of a connection that carries messages of type `M`. Messages are passed by reference, so copy any
@@ -26,6 +27,7 @@ export interface ConnectionEnd<M> {
 }
 
 export interface Network {
+  readonly topology: Topology
   listen<M>(
     incarnation: Incarnation,
     address: string,
@@ -43,12 +45,22 @@ export interface Network {
   cut(a: string, b: string): void
   heal(a: string, b: string): void
   healAll(): void
+  /** Drops packets until the returned function is called. A blocked connection resumes at its next retransmission. */
+  impair(impairment: Impairment): () => void
+  /**
+   * Takes a process's host off the network without a reset. Its open connections never deliver anything again, and
+   * new ones time out until `plugIn`.
+   */
+  unplug(process: string): void
+  /** Brings the host back at a new IP address: its name works again, but its earlier connections stay dead. */
+  plugIn(process: string): void
   /**
    * Resets the open connection selected by `choice`. Returns its description, or undefined if none is open.
    */
   resetOne(choice: number): string | undefined
   connections(): number
-  connectionsOf(process: string): readonly string[]
+  /** Describes the connections that either end still holds, or only those that can deliver messages. */
+  connectionsOf(process: string, which?: 'working'): readonly string[]
 }
 
 interface Listening {
@@ -65,15 +77,23 @@ interface Item {
 
 export function createNetwork(world: World): Network {
   const random = world.random.child('network')
+  const topology = new Topology(world.random.child('topology'))
   const listeners = new Map<string, Listening>()
   const links = new Set<Link>()
   const cuts = new Set<string>()
+  const unplugged = new Set<string>()
+  const dead = new WeakSet<Link>()
+  /** The process that last listened at each address. */
+  const owners = new Map<string, string>()
   let latency = { min: 0.1, max: 1 }
 
   const isCut = (a: string, b: string): boolean => cuts.size > 0 && cuts.has(pathKey(a, b))
   const latencyMs = (): number => latency.min + random.unit() * (latency.max - latency.min)
   const openLink = (near: Incarnation, far: Incarnation): Link => {
-    const link = new Link(near, far, { world, random, isCut, latencyMs, ended: () => links.delete(link) })
+    const isBlocked = (packet: Packet): boolean =>
+      dead.has(link) || isCut(packet.from, packet.to) || topology.isBlocked(packet)
+    const deps = { world, random, topology, isBlocked, latencyMs }
+    const link: Link = new Link(near, far, { ...deps, ended: () => links.delete(link) })
     links.add(link)
     return link
   }
@@ -82,11 +102,13 @@ export function createNetwork(world: World): Network {
   }
 
   return {
+    topology,
     listen(incarnation, address, accept) {
       if (listeners.get(address)?.incarnation.isAlive() === true)
         throw new Fault('net/port-in-use', `${address} is already in use`, { address })
       const entry: Listening = { incarnation, accept: accept as Listening['accept'] }
       listeners.set(address, entry)
+      owners.set(address, incarnation.name)
       const close = (): void => {
         if (listeners.get(address) === entry) listeners.delete(address)
       }
@@ -97,8 +119,18 @@ export function createNetwork(world: World): Network {
       const { promise, resolve, reject } = Promise.withResolvers<ConnectionEnd<M>>()
       const fail = (reason: string): void =>
         reject(new Fault('net/unreachable', `${address} cannot be reached: ${reason}`, { address }))
-      incarnation.after(latencyMs(), () => {
+      const target = listeners.get(address)?.incarnation.name ?? ''
+      const syn = { from: incarnation.name, to: target, isReply: false }
+      const synAck = reversed(syn)
+      const [synMs, synAckMs] = [topology.delayMs(syn, 'syn'), topology.delayMs(synAck, 'syn')]
+      if (synMs + synAckMs > timeoutMs || topology.isBlocked(syn) || topology.isBlocked(synAck)) {
+        incarnation.after(timeoutMs, () => fail('connection timed out'))
+        return promise
+      }
+      incarnation.after(latencyMs() + synMs, () => {
         const listener = listeners.get(address)
+        if (unplugged.has(incarnation.name) || unplugged.has(owners.get(address) ?? ''))
+          return void incarnation.after(timeoutMs, () => fail('connection timed out'))
         if (listener === undefined || !listener.incarnation.isAlive()) return fail('connection refused')
         const peer = listener.incarnation.name
         if (isCut(incarnation.name, peer)) {
@@ -108,8 +140,8 @@ export function createNetwork(world: World): Network {
         const link = openLink(incarnation, listener.incarnation)
         // The kernel accepts connections on behalf of a paused process, so the dialer connects without
         // waiting for it.
-        listener.incarnation.after(latencyMs(), () => listener.accept(link.far))
-        incarnation.after(latencyMs(), () => resolve(link.near as ConnectionEnd<M>))
+        listener.incarnation.after(latencyMs() + synAckMs, () => listener.accept(link.far))
+        incarnation.after(latencyMs() + synAckMs, () => resolve(link.near as ConnectionEnd<M>))
       })
       return promise
     },
@@ -127,6 +159,18 @@ export function createNetwork(world: World): Network {
       cuts.clear()
       deliverOver(() => true)
     },
+    impair(impairment) {
+      topology.impairments.add(impairment)
+      return () => {
+        topology.impairments.delete(impairment)
+        for (const link of links) link.retransmit()
+      }
+    },
+    unplug(process) {
+      unplugged.add(process)
+      for (const link of links) if (link.touches(process)) dead.add(link)
+    },
+    plugIn: (process) => void unplugged.delete(process),
     resetOne(choice) {
       const open = [...links]
       const link = open[choice % Math.max(1, open.length)]
@@ -134,8 +178,10 @@ export function createNetwork(world: World): Network {
       return link?.describe()
     },
     connections: () => links.size,
-    connectionsOf: (process) =>
-      [...links].filter((link) => link.touches(process)).map((link) => link.describe()),
+    connectionsOf: (process, which) =>
+      [...links]
+        .filter((link) => link.touches(process) && !(which === 'working' && dead.has(link)))
+        .map((link) => link.describe()),
   }
 }
 
@@ -146,7 +192,8 @@ function pathKey(a: string, b: string): string {
 interface LinkDeps {
   readonly world: World
   readonly random: Prng
-  readonly isCut: (a: string, b: string) => boolean
+  readonly topology: Topology
+  readonly isBlocked: (packet: Packet) => boolean
   readonly latencyMs: () => number
   readonly ended: () => void
 }
@@ -163,8 +210,8 @@ class Link {
     const endWhenBoth = (): void => {
       if (this.#outbound.isEnded() && this.#inbound.isEnded()) deps.ended()
     }
-    this.#outbound = new Direction(near, far, deps, endWhenBoth)
-    this.#inbound = new Direction(far, near, deps, endWhenBoth)
+    this.#outbound = new Direction({ from: near, to: far, isReply: false }, deps, endWhenBoth)
+    this.#inbound = new Direction({ from: far, to: near, isReply: true }, deps, endWhenBoth)
     this.near = endOf(near, this.#outbound, this.#inbound, this.#names[1])
     this.far = endOf(far, this.#inbound, this.#outbound, this.#names[0])
     // Data sent before a crash may still arrive, or the crash may reset the connection.
@@ -191,6 +238,10 @@ class Link {
     this.#outbound.healed()
     this.#inbound.healed()
   }
+  retransmit(): void {
+    this.#outbound.retransmit()
+    this.#inbound.retransmit()
+  }
   break(): void {
     const cause = new Fault('net/lost', 'the connection was reset')
     for (const direction of [this.#outbound, this.#inbound]) {
@@ -204,6 +255,7 @@ class Link {
 class Direction {
   readonly #from: Incarnation
   readonly #to: Incarnation
+  readonly #packet: Packet
   readonly #deps: LinkDeps
   readonly #onEnded: () => void
   #onMessage: ((message: unknown) => void) | undefined
@@ -213,6 +265,8 @@ class Direction {
   readonly #queue: Item[] = []
   /** Number of deliveries blocked by a partition. */
   #blocked = 0
+  #blockedSinceMs: number | undefined
+  #unacknowledgedSinceMs: number | undefined
   #lastDueMs = 0
   #inFlightBytes = 0
   /** Incremented by `dropAll`, which invalidates the deliveries scheduled before it. */
@@ -221,7 +275,12 @@ class Direction {
   #ended = false
   #awaitingDrain: (() => void)[] = []
 
-  constructor(from: Incarnation, to: Incarnation, deps: LinkDeps, onEnded: () => void) {
+  constructor(
+    { from, to, isReply }: { from: Incarnation; to: Incarnation; isReply: boolean },
+    deps: LinkDeps,
+    onEnded: () => void,
+  ) {
+    this.#packet = { from: from.name, to: to.name, isReply }
     this.#from = from
     this.#to = to
     this.#deps = deps
@@ -268,9 +327,16 @@ class Direction {
     return this.#ended
   }
   healed(): void {
-    const { world, latencyMs } = this.#deps
-    this.#lastDueMs = Math.max(this.#lastDueMs, world.scheduler.nowMs() + latencyMs())
+    this.#drawDueTime()
     for (; this.#blocked > 0; this.#blocked--) this.#arriveAt(this.#lastDueMs)
+  }
+  retransmit(): void {
+    if (this.#blockedSinceMs === undefined || this.#blocked === 0) return
+    const { world, topology } = this.#deps
+    const nowMs = world.scheduler.nowMs()
+    const dueMs = nowMs + topology.untilRetransmissionMs(nowMs - this.#blockedSinceMs)
+    this.#lastDueMs = Math.max(this.#lastDueMs, dueMs)
+    this.healed()
   }
   listen(handler: (message: unknown) => void): void {
     this.#onMessage = handler
@@ -290,17 +356,29 @@ class Direction {
   }
 
   #enqueue(item: Item): void {
-    const { world, latencyMs } = this.#deps
     this.#queue.push(item)
-    this.#lastDueMs = Math.max(this.#lastDueMs, world.scheduler.nowMs() + latencyMs())
+    this.#drawDueTime()
     this.#arriveAt(this.#lastDueMs)
+  }
+
+  /** A message never overtakes an earlier one, so one retransmission delays all that follow. */
+  #drawDueTime(): void {
+    const { world, topology, latencyMs } = this.#deps
+    const delayMs = latencyMs() + topology.delayMs(this.#packet)
+    this.#lastDueMs = Math.max(this.#lastDueMs, world.scheduler.nowMs() + delayMs)
   }
 
   /** Each arrival delivers the oldest item, so delays never change the order. */
   #arriveAt(dueMs: number): void {
     const epoch = this.#epoch
-    this.#to.after(dueMs - this.#deps.world.scheduler.nowMs(), () => {
+    const { world, topology } = this.#deps
+    const arrive = (): void => {
       if (epoch === this.#epoch) this.#arrive()
+    }
+    this.#to.after(dueMs - world.scheduler.nowMs(), () => {
+      const queuedMs = topology.enqueue(this.#to.name, world.scheduler.nowMs())
+      if (queuedMs === 0) arrive()
+      else this.#to.after(queuedMs, arrive)
     })
   }
 
@@ -313,12 +391,23 @@ class Direction {
     for (const drained of this.#awaitingDrain.splice(0)) this.#from.after(0, drained)
   }
 
+  /** A sender whose acknowledgements are dropped goes on for one timeout, and then only retransmits. */
+  #lacksAcknowledgements(): boolean {
+    const { world, topology } = this.#deps
+    const nowMs = world.scheduler.nowMs()
+    const isBlocked = topology.impairments.size > 0 && topology.isBlocked(reversed(this.#packet))
+    this.#unacknowledgedSinceMs = isBlocked ? (this.#unacknowledgedSinceMs ?? nowMs) : undefined
+    return nowMs > (this.#unacknowledgedSinceMs ?? nowMs) + topology.retransmitTimeoutMs()
+  }
+
   #arrive(): void {
     if (this.#ended) return
-    if (this.#deps.isCut(this.#from.name, this.#to.name)) {
+    if (this.#deps.isBlocked(this.#packet) || this.#lacksAcknowledgements()) {
       this.#blocked++
+      this.#blockedSinceMs ??= this.#deps.world.scheduler.nowMs()
       return
     }
+    this.#blockedSinceMs = undefined
     const item = this.#queue.shift()
     if (item === undefined) return
     this.#inFlightBytes -= item.bytes

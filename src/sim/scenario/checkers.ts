@@ -22,6 +22,7 @@ import { createNothingLostChecker } from '#sim/checker/nothing-lost.ts'
 import { createOneHeadChecker } from '#sim/checker/one-head.ts'
 import { createProvenChecker } from '#sim/checker/proven.ts'
 import { createPublishedOnceChecker } from '#sim/checker/published-once.ts'
+import { checkWithoutLease } from '#sim/checker/without-lease.ts'
 import { createSubscriptionChecker } from '#sim/user/subscriber.ts'
 import { type StateAvailability, stateAvailabilityOf } from '#sim/expected/state-availability.ts'
 import type { ScenarioName } from '#sim/fault/probabilities.ts'
@@ -29,6 +30,7 @@ import type { ForkPlan } from '#sim/fault/unknown-fork.ts'
 import { noCompression } from '#sim/storage/no-compression.ts'
 import { type Exchange, type Query, RETRYABLE_CODES } from '#sim/user/exchange.ts'
 import { openStore } from '#store/open-store.ts'
+import { WARM_UP_MS } from './zones.ts'
 
 export interface Checkers {
   onExchange(exchange: Exchange): void
@@ -55,18 +57,21 @@ export function createCheckers(
   const { world, consensus, cluster } = deps
   const fetchedState = createFetchedStateChecker(deps)
   const localProving = createLocalProvingChecker(deps)
+  const [exact, neverInvented] = [createExactChecker(deps), createNeverInventedChecker(deps)]
+  const nothingLost = createNothingLostChecker(deps, genesis)
+  const subscribed = cluster.isProduction ? cluster.gateways : cluster.gateways.slice(0, 1)
   const checkers: readonly Checker[] = [
     createAtomicChecker(deps),
     createOneHeadChecker(deps),
-    createExactChecker(deps),
+    exact,
     fetchedState,
     createProvenChecker(deps),
     localProving,
-    createNeverInventedChecker(deps),
-    createNothingLostChecker(deps, genesis),
+    neverInvented,
+    nothingLost,
     createPublishedOnceChecker(deps),
     createBoundedChecker(deps),
-    createSubscriptionChecker(deps),
+    ...subscribed.map((_, i) => createSubscriptionChecker(deps, i)),
     createExactFramesChecker(deps),
     ...(forkPlan ? [createTrustedRulesChecker(deps, forkPlan), createHeadMovesChecker(deps, forkPlan)] : []),
   ]
@@ -103,10 +108,16 @@ export function createCheckers(
       // These faults may delay a request, but not fail it.
       if ((scenario === 'replica-outage' || scenario === 'throttled') && responses > 0)
         requiredFromMs = Math.min(requiredFromMs, exchange.receivedMs)
+      if (scenario === 'zones') requiredFromMs = WARM_UP_MS
       if (scenario === 'dropped-blocks') checkLatestReads(exchange)
       else if (exchange.sentMs >= requiredFromMs && !exchange.isInBurst)
         checkLiveness(exchange, deps, availability)
-      if (outcome.kind !== 'responded' || outcome.head === undefined) return
+      if (outcome.kind !== 'responded') return
+      if (outcome.head === undefined) {
+        const response = checkWithoutLease(exchange, outcome.items, deps)
+        for (const checker of [exact, neverInvented, nothingLost]) checker.onResponse?.(response)
+        return
+      }
       const block = consensus.block(outcome.head.hash)
       if (block === undefined || block.number !== outcome.head.number)
         return world.violate('P1', `${exchange.user} was served at a block that was never built`)

@@ -14,6 +14,14 @@ export interface ScenarioOptions {
   readonly users: number
   /** Duration of the fault injection phase, in simulated time. */
   readonly faultsMs: number
+  /** In `zones` and `hosts`: the round trip between two zones. */
+  readonly roundTripMs?: number | undefined
+  /** In `zones`: the packet loss between two hosts. */
+  readonly lossPercent?: number | undefined
+  /** In `zones`: the load on the first zone's gateway. */
+  readonly readsPerSecond?: number | undefined
+  /** In `hosts`: a key of `HOST_FAULTS`. */
+  readonly fault?: string | undefined
 }
 
 export const defaultOptions: ScenarioOptions = {
@@ -74,6 +82,8 @@ const ATTACHED_CHANCE: Partial<Record<ScenarioName, number>> = {
   'dishonest-master': 0.3,
   'deep-reorgs': 0,
   'unknown-forks': 0.7,
+  zones: 0,
+  hosts: 0,
 }
 const DEFAULT_ATTACHED_CHANCE = 0.5
 /** Maximum number of blocks that execution clients have before a cluster attaches to them. */
@@ -109,6 +119,7 @@ const FAULTS_MS_MIN: Partial<Record<ScenarioName, number>> = {
   throttled: 6_000,
   'local-proving': 8_000,
   'unknown-forks': 5_000,
+  zones: 18_000,
 }
 
 /**
@@ -134,6 +145,8 @@ const MASTERS_MIN: Partial<Record<ScenarioName, number>> = {
   'dishonest-master': 3,
 }
 
+const ZONES_SIZES = { masters: 2, replicas: 3, blockMs: 2_000, heartbeatMs: 1_000 }
+
 /** Draws the sizes that the options leave unspecified: 1 to 3 masters and 1 to 3 replicas. */
 export function drawSizes(options: ScenarioOptions, random: Prng): Sizes {
   const { scenario, masters, replicas, blockMs } = options
@@ -148,6 +161,7 @@ export function drawSizes(options: ScenarioOptions, random: Prng): Sizes {
     streams: random.between(1, 2),
     partBytesMax: random.pick([600, 1_100, 900_000]),
   }
+  if (scenario === 'zones' || scenario === 'hosts') Object.assign(sizes, ZONES_SIZES)
   const paced = isMaintenance ? { ...sizes, blockMs: random.pick(MAINTENANCE_BLOCK_MS) } : sizes
   return blockMs === undefined ? paced : { ...paced, blockMs }
 }

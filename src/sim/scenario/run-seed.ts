@@ -6,6 +6,7 @@
  * must then reach the execution clients' head within a bounded time. Finally, all data that should be
  * identical is compared. The first violation ends the run.
  */
+import { CALLER_SILENCE_MS_MAX } from '#net/heartbeat.ts'
 import { type BlockBuilder, createBlockBuilder, type StateRoots } from '#sim/client/block-builder.ts'
 import {
   Consensus,
@@ -24,12 +25,13 @@ import { ForkPlan } from '#sim/fault/unknown-fork.ts'
 import { createMaintenanceMonitor } from '#sim/checker/exclusive-maintenance.ts'
 import { createNetwork, type Network } from '#sim/net/network.ts'
 import { fencingProgram, operatorProgram } from '#sim/user/operator.ts'
-import { userProgram } from '#sim/user/user.ts'
+import { type UserDeps, userProgram } from '#sim/user/user.ts'
 import { SimProcess } from '#sim/world/process.ts'
 import type { Violation } from '#sim/world/violation.ts'
 import { createWorld, type World } from '#sim/world/world.ts'
 import { createCheckers } from './checkers.ts'
 import { findUnconverged, hasNonCanonicalHead } from './convergence.ts'
+import { createHosts, type OutageSummary } from './hosts.ts'
 import {
   drawBlocksBefore,
   drawLocalStores,
@@ -38,6 +40,7 @@ import {
   faultsMsOf,
   type ScenarioOptions,
 } from './options.ts'
+import { createZones, type ReadSummary } from './zones.ts'
 
 /**
  * Drives the simulation by calling `turn` until it returns false. The promises of each turn must settle
@@ -61,6 +64,10 @@ export interface SeedRun {
   readonly framesWithoutRules: number
   /** Number of completed maintenance windows. */
   readonly maintenances: number
+  /** Set in the `zones` scenario. */
+  readonly reads: ReadSummary | undefined
+  /** Set in the `hosts` scenario. */
+  readonly outage: OutageSummary | undefined
 }
 
 /** Number and interval of the blocks in the recovery phase. */
@@ -71,6 +78,8 @@ const GROWTH_MS_MAX = 10_000
 const CONVERGE_MS_MAX = 20_000
 /** Time allowed for remaining work to finish, such as request deadlines and history pruning. */
 const DRAIN_MS = { min: 200, max: 1_500 }
+/** A server keeps the connection of a caller that has vanished, and a caller waits for its response. */
+const HOSTS_DRAIN_MS_MAX = CALLER_SILENCE_MS_MAX + 5_000
 const SAMPLE_MS = 120
 const STEP_MS = 50
 const AUDIT_MS_MAX = 500
@@ -83,6 +92,8 @@ const LIVENESS_CHECK_MS = 300
  */
 const HORIZON_BLOCKS = 9
 const HORIZON_BLOCKS_DEEP = 70
+/** In `hosts`, so that there are finalized blocks to read from the start. */
+const HOSTS_INITIAL_BLOCKS = 8
 
 /** Block builders are shared by all runs in this process, which is safe because blocks are immutable. */
 const builders = new Map<StateRoots, BlockBuilder>()
@@ -101,20 +112,22 @@ export async function runSeed(
 ): Promise<SeedRun> {
   const world = createWorld(seed, parts.verbosity)
   const simulation = createSimulation(options, world)
-  const { consensus, cluster, checkers, faults, users, operators } = simulation
+  const { consensus, cluster, checkers, faults, users, operators, zones, hosts } = simulation
   const runner = createRunner(world, parts.drive)
   const sample = (): void => {
     checkers.onSample()
+    hosts?.onSample()
     world.scheduler.after(SAMPLE_MS, undefined, sample)
   }
 
   world.trace.line('world', simulation.summary)
   cluster.start()
-  for (const user of [...users, ...operators.processes]) user.start()
+  for (const user of [...users, ...operators.processes, ...(zones?.callers ?? [])]) user.start()
   consensus.start()
   faults.start()
   sample()
-  await runner.runUntil(faultsMsOf(options))
+  await (hosts?.run(runner) ?? runner.runUntil(faultsMsOf(options)))
+  for (const caller of (zones ?? hosts)?.callers ?? []) caller.stop()
   if (world.violation() === undefined) await recover(simulation, runner)
   return {
     seed,
@@ -128,6 +141,8 @@ export async function runSeed(
     localBlocks: checkers.localBlocks(),
     framesWithoutRules: checkers.framesWithoutRules(),
     maintenances: operators.maintenance.count(),
+    reads: zones?.summary(),
+    outage: hosts?.summary(),
   }
 }
 
@@ -150,6 +165,8 @@ function createSimulation(options: ScenarioOptions, world: World) {
   const builder = builderOf((tries ?? forkPlan) === undefined && !isAttached ? 'fake' : 'true')
   const probabilities = probabilitiesOf(options.scenario, world.random.child('scenario'))
   const network = createNetwork(world)
+  const hasHosts = options.scenario === 'hosts'
+  const hasZones = options.scenario === 'zones' || hasHosts
   const isDeep = options.scenario === 'deep-reorgs'
   const consensus = new Consensus(
     {
@@ -162,7 +179,7 @@ function createSimulation(options: ScenarioOptions, world: World) {
     builder,
     world,
   )
-  const horizonBlocks = isDeep ? HORIZON_BLOCKS_DEEP : HORIZON_BLOCKS
+  const horizonBlocks = isDeep || hasHosts ? HORIZON_BLOCKS_DEEP : HORIZON_BLOCKS
   const cluster = createCluster(
     {
       ...sizes,
@@ -177,7 +194,8 @@ function createSimulation(options: ScenarioOptions, world: World) {
       dropsBlocks: options.scenario === 'dropped-blocks',
       outlastsOutage: options.scenario === 'replica-outage',
       dishonesty,
-      gateways: options.scenario === 'gateways' ? 3 : 1,
+      gateways: options.scenario === 'gateways' || hasZones ? 3 : 1,
+      isProduction: hasZones,
     },
     { world, network, consensus, builder },
   )
@@ -186,10 +204,14 @@ function createSimulation(options: ScenarioOptions, world: World) {
     forkPlan,
   })
   const faults = createFaultPlan(probabilities, { world, network, cluster, consensus, forkPlan })
-  const users = createUsers(options.users, { world, network, consensus, cluster, checkers })
+  const thinkMs = { min: 20, max: hasHosts ? 600 : 200 }
+  const users = createUsers(options.users, { world, network, consensus, cluster, checkers, thinkMs })
   const operators = createOperators(options, { world, network, cluster })
+  const callerDeps = { world, network, consensus, cluster, onExchange: checkers.onExchange }
+  const zones = options.scenario === 'zones' ? createZones(options, callerDeps) : undefined
+  const hosts = hasHosts ? createHosts(options, callerDeps) : undefined
   const summary = `${options.scenario}, ${sizes.masters} masters, ${sizes.replicas} replicas, a block every ${sizes.blockMs} ms${tries === undefined ? '' : ', state tries'}${isAttached ? `, attached to clients with ${blocksBefore} blocks` : ''}${forkPlan?.describe() ?? ''}`
-  return { world, consensus, cluster, checkers, faults, users, operators, summary }
+  return { world, consensus, cluster, checkers, faults, users, operators, zones, hosts, summary }
 }
 
 function chancesOf(
@@ -206,6 +228,7 @@ function depthsOf(
   blocksBefore: number | undefined,
 ): ConsensusOptions['depths'] {
   if (blocksBefore !== undefined) return { ...SHORT_HISTORY, initialBlocks: blocksBefore }
+  if (scenario === 'hosts') return { ...SHORT_HISTORY, initialBlocks: HOSTS_INITIAL_BLOCKS }
   return scenario === 'deep-reorgs' ? DEEP : SHALLOW
 }
 
@@ -217,7 +240,11 @@ interface ActorDeps {
 
 function createUsers(
   count: number,
-  deps: ActorDeps & { readonly consensus: Consensus; readonly checkers: ReturnType<typeof createCheckers> },
+  deps: ActorDeps &
+    Pick<UserDeps, 'thinkMs'> & {
+      readonly consensus: Consensus
+      readonly checkers: ReturnType<typeof createCheckers>
+    },
 ): SimProcess[] {
   const { world, network, consensus, cluster, checkers } = deps
   const { isAttached } = cluster
@@ -235,7 +262,7 @@ function createUsers(
           newest: () => consensus.canonical().head,
           nowMs: () => world.scheduler.nowMs(),
           onExchange: checkers.onExchange,
-          thinkMs: { min: 20, max: 200 },
+          thinkMs: deps.thinkMs,
           requestsCode: isAttached,
           requestsCalls: hasFork,
           // A gateway passes on the proofs of a client that lies.
@@ -350,7 +377,11 @@ async function recover(simulation: Simulation, runner: ReturnType<typeof createR
   for (const user of users) user.stop()
   const drainMs = world.scheduler.nowMs() + DRAIN_MS.min
   await runner.runUntil(drainMs)
-  await runner.runWhile(() => checkers.hasPendingWork(), drainMs, DRAIN_MS.max)
+  await runner.runWhile(
+    () => checkers.hasPendingWork(),
+    drainMs,
+    simulation.hosts ? HOSTS_DRAIN_MS_MAX : DRAIN_MS.max,
+  )
   // Masters keep sending heartbeats, so the auditor needs time to read the last acknowledged records.
   await runner.runWhile(
     () => !cluster.monitor.isAuditorCaughtUp(),

@@ -40,6 +40,8 @@ export interface Exchange {
   /** True if the request was part of a concurrent burst, some of which the rate limits may reject. */
   readonly isInBurst: boolean
   readonly queries: readonly Query[]
+  /** The response's `X-Drover-Explain` header, if the user asked for it. */
+  readonly route?: string | undefined
   readonly outcome:
     | {
         readonly kind: 'responded'

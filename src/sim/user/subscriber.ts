@@ -1,7 +1,8 @@
 /**
  * Checker for gateway subscriptions. A subscriber must be notified of every served head, and of the logs of
  * every block that joins or leaves the served chain, without gaps or duplicates (P5) and never before the
- * block is served (P3). The checker resubscribes after each gateway restart.
+ * block is served (P3). A block may join the chain without a notification as a head only if a subscriber of some
+ * execution client would have got none either. The checker resubscribes after each gateway restart.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
@@ -17,15 +18,21 @@ interface Log {
   readonly removed: boolean
 }
 
-export function createSubscriptionChecker({ world, consensus, cluster }: CheckerDeps): Checker {
+/** Subscribes to the gateway at `index`. */
+export function createSubscriptionChecker(
+  { world, consensus, cluster }: CheckerDeps,
+  index: number,
+): Checker {
   let current: Subscriber | undefined
   let subscribers = 0
   const attach = (): void => {
-    const gateway = cluster.runningGateway()
+    const gateway = cluster.runningGateway(index)
     const head = headOf(gateway)
     if (gateway === undefined || head === undefined) return
     if (current?.gateway === gateway) return current.served(head)
-    const subscriber = new Subscriber(gateway, head)
+    const subscriber = new Subscriber(gateway, head, (block) =>
+      cluster.clients.some(({ client }) => client.hasPassedOver(block)),
+    )
     current = subscriber
     const { events } = gateway.sockets
     const id = `subscriber ${++subscribers}`
@@ -80,8 +87,10 @@ class Subscriber {
   readonly #notifiedHeads = new Set<BuiltBlock>()
   /** Heads that the gateway was seen to serve, but that have not been delivered yet. */
   readonly #dueHeads = new Set<BuiltBlock>()
+  readonly #maySkip: (block: BuiltBlock) => boolean
 
-  constructor(gateway: Gateway, from: BuiltBlock) {
+  constructor(gateway: Gateway, from: BuiltBlock, maySkip: (block: BuiltBlock) => boolean) {
+    this.#maySkip = maySkip
     this.gateway = gateway
     this.#from = this.#lastHead = from
     this.#notifiedHeads.add(from)
@@ -97,6 +106,9 @@ class Subscriber {
     this.#lastHead = head
     this.#notifiedHeads.add(head)
     this.#dueHeads.delete(head)
+    for (let below = head.parent; below !== undefined && !isOnChain(last, below); below = below.parent)
+      if (!this.#maySkip(below))
+        return `a subscriber was not notified of ${describe(below)}, which was the head of every client that had it`
     // An ancestor may follow: the served head steps down if the chain returns to it from another branch.
     return head === last ? `a subscriber was notified twice of head ${describe(head)}` : undefined
   }

@@ -127,7 +127,11 @@ function drawSelector(random: Prng, seen: readonly BuiltBlock[]): BlockSelector 
   return block === undefined ? 'latest' : random.chance(0.5) ? block.number : { hash: block.hash }
 }
 
-function drawQueryAbout(block: BuiltBlock, random: Prng, stateAt: (selector: BlockSelector) => Query): Query {
+export function drawQueryAbout(
+  block: BuiltBlock,
+  random: Prng,
+  stateAt: (selector: BlockSelector) => Query,
+): Query {
   const transaction = block.block.transactions[0]
   switch (random.between(1, 5)) {
     case 1:
@@ -148,11 +152,17 @@ function drawQueryAbout(block: BuiltBlock, random: Prng, stateAt: (selector: Blo
   }
 }
 
-async function sendBatch(
+interface SendOptions extends Pick<Exchange, 'minBlock' | 'isInBurst'> {
+  readonly gateway: string
+  readonly isExplained?: boolean
+  readonly timeoutMs?: number
+}
+
+export async function sendBatch(
   incarnation: Incarnation,
-  { network, nowMs }: UserDeps,
+  { network, nowMs }: Pick<UserDeps, 'network' | 'nowMs'>,
   queries: readonly Query[],
-  { minBlock, isInBurst, gateway }: Pick<Exchange, 'minBlock' | 'isInBurst'> & { readonly gateway: string },
+  { minBlock, isInBurst, gateway, isExplained, timeoutMs = TIMEOUT_MS }: SendOptions,
 ): Promise<Exchange> {
   const sentMs = nowMs()
   const request = { user: incarnation.name, sentMs, minBlock, isInBurst, queries }
@@ -164,9 +174,10 @@ async function sendBatch(
         headers: {
           'content-type': 'application/json',
           ...(minBlock > 0 && { 'x-min-block': String(minBlock) }),
+          ...(isExplained && { 'x-drover-explain': '1' }),
         },
         body: encodeBatch(queries),
-        timeoutMs: TIMEOUT_MS,
+        timeoutMs,
         responseBytesMax: RESPONSE_BYTES_MAX,
       },
     )
@@ -178,7 +189,7 @@ async function sendBatch(
       items === undefined
         ? { kind: 'failed', reason: `status ${status}` }
         : { kind: 'responded', status, head, items }
-    return { ...request, receivedMs: nowMs(), outcome }
+    return { ...request, receivedMs: nowMs(), route: headers['x-drover-explain'], outcome }
   } catch (error) {
     return { ...request, receivedMs: nowMs(), outcome: { kind: 'failed', reason: messageOf(error) } }
   }

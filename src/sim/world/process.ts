@@ -18,7 +18,7 @@ import type { World } from './world.ts'
 /** Fault codes with which a process may legitimately exit during a run. The supervisor then restarts it. */
 const EXPECTED_EXITS: readonly (readonly [process: string, code: string])[] = [
   // The master restarted while records of its previous incarnation were still in transit, so its epoch is
-  // already in use (docs/fork-choice.md).
+  // already in use (docs/internals/fork-choice.md).
   ['master', 'master/duplicate-id'],
   ['master', 'master/fenced'],
   // The process cannot open its log or create its store, so it has nothing to serve.

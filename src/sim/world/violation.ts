@@ -1,5 +1,5 @@
 /**
- * Invariant violations. A run checks the promises P1 to P8 and P10 (docs/promises.md), the control store's safety
+ * Invariant violations. A run checks the promises P1 to P8 and P10 (docs/internals/promises.md), the control store's safety
  * (`control`), liveness (`live`), and the absence of unexpected errors (`bug`). The first violation ends the
  * run.
  */

@@ -10,6 +10,7 @@ import type { SortedRows } from '#store/chunks/sorted-rows.ts'
 import { u32 } from '#store/codec/bytes.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { encodeBlockFrame } from '#feed/codec/frame.ts'
+import type { ProgressCallback } from '#snapshot/repository/verify.ts'
 import type { LayerDeps } from './layers.ts'
 import type { PinnedBlock } from './pinned-block.ts'
 
@@ -19,23 +20,20 @@ const SMALL_BYTES = CHUNK_BYTES_MAX / 4
 /**
  * Writes the store's blocks that the chunks of an earlier snapshot of the same chain lack, and returns the
  * combined run. Chunks below a gap that the store cannot fill are left out.
+ *
+ * @param start the feed's start block. The blocks up to it are history (history.ts).
  */
 export async function writeBlocks(
-  { point, read }: PinnedBlock,
-  before: Run,
+  pinned: PinnedBlock,
+  { before, start }: { readonly before: Run; readonly start: number },
   { repository, step }: Omit<LayerDeps, 'base'>,
 ): Promise<Run> {
-  const oldest = read(({ chainFrom }) => chainFrom)
-  async function* rows(from: number, to: number): SortedRows {
-    for (let number = from; number <= to; number++) {
-      await step('writing blocks', (number - from) / (to + 1 - from))
-      yield [{ key: u32(number), value: read((view) => frameOf(view, number)) }]
-    }
-  }
+  const oldest = pinned.read(({ chainFrom }) => Math.max(chainFrom, start + 1))
+  const rows = (from: number, to: number): SortedRows => blockRows(pinned, { from, to }, step)
   const last = before.at(-1)
   const kept = last && last.bytes < SMALL_BYTES && Number(last.first) >= oldest ? before.slice(0, -1) : before
   const run: Chunk[] = []
-  let to = point.header.number
+  let to = pinned.point.header.number
   for (const chunk of kept.toReversed()) {
     const from = Number(chunk.last) + 1
     if (from <= to && from < oldest) break
@@ -43,6 +41,18 @@ export async function writeBlocks(
     to = Number(chunk.first) - 1
   }
   return [...(await repository.writeRun(rows(oldest, to), 'none')), ...run]
+}
+
+/** Streams a range of the store's blocks as the rows of block chunks. */
+export async function* blockRows(
+  { read }: PinnedBlock,
+  { from, to }: { readonly from: number; readonly to: number },
+  step: ProgressCallback,
+): SortedRows {
+  for (let number = from; number <= to; number++) {
+    await step('writing blocks', (number - from) / (to + 1 - from))
+    yield [{ key: u32(number), value: read((view) => frameOf(view, number)) }]
+  }
 }
 
 function frameOf(view: Snapshot, number: number): Uint8Array {

@@ -18,6 +18,7 @@ import type { Manifest, Run } from '#store/chunks/manifest.ts'
 import type { SortedRows } from '#store/chunks/sorted-rows.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { writeBlocks } from './blocks.ts'
+import { writeHistory } from './history.ts'
 import { type LayerDeps, writeLayers, writeTrie } from './layers.ts'
 import { readState, type StateDeps } from './read-state.ts'
 import { notReady, type PinnedBlock, pinHead, readForkChoiceState } from './pinned-block.ts'
@@ -47,6 +48,7 @@ export interface TakeDeps extends StateDeps, LayerDeps, VerifyDeps {
  * @param waitMs how long to wait for the block to be finalized
  * @param dropsBlocks allows a snapshot that lacks old blocks which the previous one has
  * @param trie whether to include the state trie
+ * @param everyMs the interval between snapshots, of which block history may take half
  * @throws Fault snapshot/*
  */
 export async function takeSnapshot(
@@ -54,7 +56,13 @@ export async function takeSnapshot(
     waitMs,
     dropsBlocks = false,
     trie = false,
-  }: { readonly waitMs: number; readonly dropsBlocks?: boolean; readonly trie?: boolean },
+    everyMs = Number.POSITIVE_INFINITY,
+  }: {
+    readonly waitMs: number
+    readonly dropsBlocks?: boolean
+    readonly trie?: boolean
+    readonly everyMs?: number | undefined
+  },
   deps: TakeDeps,
 ): Promise<Manifest> {
   for (let attempt = 1; ; attempt++) {
@@ -64,7 +72,7 @@ export async function takeSnapshot(
       const state = await readState(pinned.point.header.number, pinned.read, deps)
       await deps.holdHistory(undefined)
       await untilFinalized(pinned, waitMs, deps)
-      return await publish({ pinned, state, takenAtMs, dropsBlocks, hasTrie: trie }, deps)
+      return await publish({ pinned, state, takenAtMs, dropsBlocks, hasTrie: trie, everyMs }, deps)
     } catch (error) {
       if (faultCode(error) !== 'snapshot/aborted' || attempt === ATTEMPTS_MAX) throw error
       deps.log.warn('restarting snapshot', { reason: messageOf(error) })
@@ -98,10 +106,11 @@ interface Capture {
   readonly takenAtMs: number
   readonly dropsBlocks: boolean
   readonly hasTrie: boolean
+  readonly everyMs: number
 }
 
 async function publish(
-  { pinned, state, takenAtMs, dropsBlocks, hasTrie }: Capture,
+  { pinned, state, takenAtMs, dropsBlocks, hasTrie, everyMs }: Capture,
   deps: TakeDeps,
 ): Promise<Manifest> {
   const { repository } = deps
@@ -114,6 +123,12 @@ async function publish(
   const storageFault = faults.find(({ code }) => code === 'snapshot/storage')
   if (last === undefined && storageFault !== undefined && !dropsBlocks) throw storageFault
   const checkpoint = await deps.checkpointAt?.(pinned.point)
+  // A killed run may have left chunks that this one needs.
+  const isStored = await repository.inventory()
+  const start = pinned.read(readForkChoiceState).startBlockNumber ?? -1
+  const plan = { upTo: start, earlier: found, dropsBlocks, budgetMs: everyMs / 2 }
+  const history = await writeHistory(pinned, plan, { ...deps, isStored })
+  const lastBlocks = last?.blocks.filter((chunk) => Number(chunk.last) > start) ?? []
   const fields = {
     cluster,
     chainId: String(chainId),
@@ -124,6 +139,7 @@ async function publish(
     stateRoot: toHex(header.stateRoot),
     takenAtMs,
     hasPlainKeys: pinned.read(({ hasPartialState }) => !hasPartialState),
+    history: history.length > 0 ? history : undefined,
     joinPoint: await repository.put(encodeJoinPoint(pinned.point)),
     checkpoint: checkpoint && (await repository.put(checkpoint)),
   }
@@ -131,8 +147,12 @@ async function publish(
     before: Pick<Manifest, 'layers' | 'blocks' | 'trie'>,
     target: Repository,
   ): Promise<Omit<Manifest, 'id'>> => {
-    const blocks = await writeBlocks(pinned, before.blocks, { ...deps, repository: target })
-    if (last !== undefined && !dropsBlocks) requireOldBlocks(blocks, last, pinned)
+    const blocks = await writeBlocks(
+      pinned,
+      { before: before.blocks, start },
+      { ...deps, repository: target },
+    )
+    if (!dropsBlocks) requireOldBlocks(blocks, lastBlocks)
     const layers = await writeLayers(state(), before.layers, { ...deps, repository: target })
     const trie = hasTrie
       ? await writeTrie({ rows: state(), hasPlainKeys: fields.hasPlainKeys }, before.trie, {
@@ -144,14 +164,13 @@ async function publish(
     await verifySnapshot(draft, deps, before.blocks)
     return draft
   }
-  // A killed run may have left chunks that this one needs.
-  const skipping = await repository.skippingStoredChunks()
-  const draft = await writeOn(last ?? { layers: [], blocks: [] }, skipping).catch(async (error: unknown) => {
+  const previous = { layers: last?.layers ?? [], trie: last?.trie, blocks: lastBlocks }
+  const draft = await writeOn(previous, repository.skipping(isStored)).catch(async (error: unknown) => {
     if (faultCode(error) !== 'snapshot/damaged') throw error
     deps.log.warn('found a damaged chunk: writing a new base for this snapshot', {
       reason: messageOf(error),
     })
-    return writeOn({ layers: [], blocks: await readable(last?.blocks ?? [], deps) }, repository)
+    return writeOn({ layers: [], blocks: await readable(lastBlocks, deps) }, repository)
   })
   deps.lock.check()
   return repository.publish('manifests', draft)
@@ -159,11 +178,11 @@ async function publish(
 
 /**
  * Rejects a snapshot that lacks old blocks of the previous one: pruning would delete them, and the feed may
- * no longer have them. After a feed gap they are lost in any case.
+ * no longer have them.
  */
-function requireOldBlocks(blocks: Run, last: Manifest, { read }: PinnedBlock): void {
-  const [from, had] = [Number(blocks[0]?.first ?? Number.POSITIVE_INFINITY), Number(last.blocks[0]?.first)]
-  if (from > had && (read(readForkChoiceState).startBlockNumber ?? 0) <= last.block.number)
+function requireOldBlocks(blocks: Run, before: Run): void {
+  const [from, had] = [Number(blocks[0]?.first ?? Number.POSITIVE_INFINITY), Number(before[0]?.first)]
+  if (from > had)
     throw notReady(
       `it would lack blocks from ${had} on, which the previous snapshot has. Take it from a replica that has them, or add --drop-old-blocks`,
     )

@@ -14,6 +14,10 @@ import { collectFault } from './repository.ts'
 
 const TTL_MS = snapshotLimits.snapshotLockTtlMs.value
 const RENEW_EVERY_MS = TTL_MS / 12
+const EXCLUDES = { write: /^prune/, prune: /^(prune|write)/, create: /^create/, retain: /^retain/ }
+
+/** The scheduled jobs, each of which runs on one machine at a time. */
+export type Job = 'create' | 'retain'
 
 export interface Lock extends AsyncDisposable {
   /**
@@ -24,13 +28,13 @@ export interface Lock extends AsyncDisposable {
 }
 
 /**
- * Acquires the repository lock and renews it until it is disposed. A `prune` lock is exclusive; `write` locks
- * do not exclude each other.
+ * Acquires the repository lock and renews it until it is disposed. A `prune` lock excludes `prune` and `write`
+ * locks, and a job's lock only others of that job.
  * @throws Fault snapshot/busy, snapshot/storage
  */
 export async function lockRepository(
   objects: ObjectStore,
-  kind: 'write' | 'prune',
+  kind: 'write' | 'prune' | Job,
   { clock, random }: { readonly clock: Clock; readonly random: Random },
 ): Promise<Lock> {
   const own = `${kind}-${toHex(random.bytes(8)).slice(2)}`
@@ -47,7 +51,7 @@ export async function lockRepository(
     await collectFault([], objects.remove(`locks/${own}`)) // if this fails, the lock expires
   }
   await renew()
-  const conflict = await findConflictingLock(objects, own)
+  const conflict = await findConflictingLock(objects, own, kind)
   if (conflict !== undefined) {
     await release()
     throw new Fault(
@@ -71,12 +75,16 @@ export async function lockRepository(
   }
 }
 
-async function findConflictingLock(objects: ObjectStore, own: string): Promise<string | undefined> {
+async function findConflictingLock(
+  objects: ObjectStore,
+  own: string,
+  kind: keyof typeof EXCLUDES,
+): Promise<string | undefined> {
   const locks = await objects.list('locks')
   const nowMs = locks.find(({ file }) => file === own)?.writtenAtMs ?? 0
   for (const { file, writtenAtMs } of locks) {
     if (nowMs - writtenAtMs > TTL_MS) await objects.remove(`locks/${file}`)
-    else if (file !== own && (file.startsWith('prune') || own.startsWith('prune'))) return file
+    else if (file !== own && EXCLUDES[kind].test(file)) return file
   }
   return undefined
 }

@@ -6,6 +6,7 @@
 import { Fault } from '#lib/fault.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
 import { allBlobsOf, blobsOf, chunkName, type Manifest } from '#store/chunks/manifest.ts'
+import { chunksOf } from './history.ts'
 import type { Lock } from './lock.ts'
 import { type ClientBackup, inParallel, type Repository } from './repository.ts'
 
@@ -20,7 +21,7 @@ export interface PruneOptions {
 /**
  * Deletes all but the newest `keep` complete snapshots of each feed and backups of each client, along with
  * unreferenced chunks. The newest `keep` snapshots with a master's checkpoint are kept too. Deletes nothing
- * if any manifest is unreadable.
+ * if any manifest, or the list of a kept snapshot's history, is unreadable.
  *
  * @returns the numbers of objects removed (excluding chunks) and kept, and the bytes of chunks freed
  * @throws Fault snapshot/*
@@ -42,6 +43,7 @@ export async function prune(
       ({ name }) => name,
     ).values(),
   ].flatMap((copies) => newest(copies, options.keep, (copy) => blobsOfClient(copy).every(isStored)))
+  const history = await blobsOfHistory(keptSnapshots, repository)
   const remove = async (name: string): Promise<void> => {
     lock.check()
     await repository.first.remove(name)
@@ -51,9 +53,20 @@ export async function prune(
     ...clients.found.filter((one) => !keptClients.includes(one)).map(({ id }) => `clients/${id}`),
   ]
   await inParallel([...old, ...(await unfinishedWrites(repository))], remove)
-  const used = [...keptSnapshots.flatMap(allBlobsOf), ...keptClients.flatMap(blobsOfClient)]
+  const used = [...keptSnapshots.flatMap(allBlobsOf), ...history, ...keptClients.flatMap(blobsOfClient)]
   const freedBytes = await removeUnusedChunks(repository, used, remove)
   return { removed: old.length, kept: keptSnapshots.length + keptClients.length, freedBytes }
+}
+
+async function blobsOfHistory(snapshots: readonly Manifest[], repository: Repository): Promise<Blob[]> {
+  const segments = new Map(
+    snapshots.flatMap(({ history = [] }) => history.map((one) => [one.index.hash, one])),
+  )
+  const blobs: Blob[][] = []
+  await inParallel(segments.values(), async (one) =>
+    blobs.push([one.index, ...(await chunksOf(one, repository))]),
+  )
+  return blobs.flat()
 }
 
 /**

@@ -87,11 +87,11 @@ export class Repository {
   }
 
   /**
-   * Returns the same repository, except that it skips writing the chunks that it has now. Such a chunk may be
+   * Returns the same repository, except that it skips writing the chunks of an inventory. Such a chunk may be
    * damaged, so read it back.
    */
-  async skippingStoredChunks(): Promise<Repository> {
-    return new Repository(this.#locations, this.#hashing, await this.inventory())
+  skipping(isStored: (blob: Blob) => boolean): Repository {
+    return new Repository(this.#locations, this.#hashing, isStored)
   }
 
   /**

@@ -17,6 +17,7 @@ import { consumeTrie, type SnapshotState } from '#store/chunks/trie-rows.ts'
 import { getU32 } from '#store/codec/bytes.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import { findRootMismatch } from '#feed/codec/frame-check.ts'
+import { chunksOf, framesOf } from './history.ts'
 import type { Repository } from './repository.ts'
 
 /**
@@ -33,7 +34,8 @@ export interface VerifyDeps {
 }
 
 /**
- * Verifies a snapshot's join point, blocks and state root, and returns the counts of its state rows.
+ * Verifies a snapshot's join point, blocks and state root, and returns the counts of its state rows. Its
+ * history is left to `verifyHistory`.
  *
  * @param proven chunks whose blocks were verified earlier. Only their hashes and their first and last blocks
  *   are checked again.
@@ -50,7 +52,7 @@ export async function verifySnapshot(
   if (!sameBlock(header, manifest.block) || toHex(header.stateRoot) !== manifest.stateRoot || !isSamePosition)
     throw new Fault('snapshot/unproven', 'manifest and its join point refer to different blocks')
   if (manifest.checkpoint) await repository.get(manifest.checkpoint)
-  await verifyBlocks(manifest, new Set(proven), deps)
+  await verifyBlocks({ ...manifest, proven: new Set(proven) }, deps)
   const state = (what: string): SortedRows => withProgress(what, repository.state(manifest.layers), step)
   const counts = await proveRows(state('verifying the state'), manifest)
   if (manifest.trie)
@@ -60,6 +62,29 @@ export async function verifySnapshot(
       repository,
     )
   return counts
+}
+
+/**
+ * Verifies every block of a snapshot's history, and that each segment leads to the blocks that follow it.
+ * @throws Fault snapshot/damaged, snapshot/unproven, snapshot/storage
+ */
+export async function verifyHistory(
+  { history = [], blocks: [next] }: Pick<Manifest, 'history' | 'blocks'>,
+  deps: VerifyDeps,
+): Promise<void> {
+  const hashes = new Map(history.map(({ last }) => [last.number, last.hash]))
+  for (const [i, segment] of history.entries()) {
+    const blocks = await chunksOf(segment, deps.repository)
+    const step = () => deps.step('verifying block history', i / history.length)
+    await verifyBlocks(
+      { blocks, block: segment.last, parent: hashes.get(segment.first - 1) },
+      { ...deps, step },
+    )
+  }
+  const number = Number(next?.first)
+  if (next === undefined || !hashes.has(number - 1)) return
+  const frame = (await framesOf(next, deps.repository)).get(number) as Uint8Array
+  provenHash(decodeFrame(frame, deps.compress, 'covered'), number, hashes.get(number - 1))
 }
 
 async function verifyTrie(
@@ -77,13 +102,23 @@ async function verifyTrie(
   })
 }
 
-async function verifyBlocks(
-  { blocks, block }: Pick<Manifest, 'blocks' | 'block'>,
-  proven: ReadonlySet<Chunk>,
+/**
+ * Verifies the roots of a run of blocks, and that their hashes lead from `parent`, if it is known, to `block`.
+ * @throws Fault snapshot/damaged, snapshot/unproven, snapshot/storage
+ */
+export async function verifyBlocks(
+  {
+    blocks,
+    block,
+    parent,
+    proven,
+  }: Pick<Manifest, 'blocks' | 'block'> & {
+    readonly parent?: BlockHash | undefined
+    readonly proven?: ReadonlySet<Chunk>
+  },
   { repository, compress, step }: VerifyDeps,
 ): Promise<void> {
   const first = Number(blocks[0]?.first)
-  let parent: BlockHash | undefined
   for (const chunk of blocks)
     for await (const rows of repository.rows([chunk]))
       for (const { key, value } of rows) {
@@ -91,7 +126,7 @@ async function verifyBlocks(
         await step('verifying blocks', (number - first) / (block.number + 1 - first))
         const isInner = number > Number(chunk.first) && number < Number(chunk.last)
         parent =
-          isInner && proven.has(chunk)
+          isInner && proven?.has(chunk)
             ? undefined
             : provenHash(decodeFrame(value, compress, 'covered'), number, parent)
       }

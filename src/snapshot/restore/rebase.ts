@@ -8,11 +8,10 @@ import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Compressor } from '#io/compress.ts'
 import { type Logger, createProblemLog } from '#io/logger.ts'
-import type { Row } from '#io/storage/key-value.ts'
+import { framesOf } from '#snapshot/repository/history.ts'
 import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
 import type { ReadKey } from '#store/chunks/lookup.ts'
 import { chunkName, type Manifest } from '#store/chunks/manifest.ts'
-import { getU32 } from '#store/codec/bytes.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
@@ -123,18 +122,12 @@ export async function storeBlocks(
     const number = inSnapshot(deps.store, ({ chainFrom }) => chainFrom - 1)
     const chunk = blocks.find(({ last }) => Number(last) >= number)
     if (chunk === undefined || Number(chunk.first) > number) return undefined
-    const rows = await collectFault([], allRows(deps.base.rows([chunk])))
+    const rows = await collectFault([], framesOf(chunk, deps.base))
     if (rows === undefined) return chunkName(chunk.hash)
     do await deps.clock.sleep(0, signal)
     while (prependSome(rows, deps))
     if (inSnapshot(deps.store, ({ chainFrom }) => chainFrom > Number(chunk.first))) return undefined
   }
-}
-
-async function allRows(stream: AsyncIterable<Row[]>): Promise<Map<number, Uint8Array>> {
-  const frames = new Map<number, Uint8Array>()
-  for await (const rows of stream) for (const { key, value } of rows) frames.set(getU32(key, 0), value)
-  return frames
 }
 
 /** Stores as many blocks as fit in one short transaction. Returns false if it stored none. */

@@ -11,6 +11,10 @@ import type { ObjectInfo, ObjectStore } from '#io/storage/object-store.ts'
 import { networkReason } from '#lib/network-error.ts'
 import { storageLimits } from './limits.ts'
 
+const CONNECT_TIMEOUT_MS = 5_000
+/** Long enough for a slow link to empty the kernel's send buffer, which looks like silence. */
+const SILENCE_MS_MAX = 30_000
+
 /**
  * Opens a bucket as object storage, until the signal is aborted. The methods throw Fault snapshot/storage.
  * @param address `s3://BUCKET/PREFIX`
@@ -60,6 +64,8 @@ function createClient(endpoint: string | undefined): S3Client {
   return new S3Client({
     ...(endpoint && { endpoint, forcePathStyle: true, region: process.env['AWS_REGION'] ?? 'us-east-1' }),
     maxAttempts: 8,
+    // By default the SDK waits on a dead connection for as long as TCP does, and never gets to its next attempt.
+    requestHandler: { connectionTimeout: CONNECT_TIMEOUT_MS, socketTimeout: SILENCE_MS_MAX },
     // Every object is verified against its name, and many S3-compatible servers reject these checksums.
     requestChecksumCalculation: 'WHEN_REQUIRED',
     responseChecksumValidation: 'WHEN_REQUIRED',

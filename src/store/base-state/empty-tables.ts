@@ -1,14 +1,19 @@
 /** Clears the tables of a key-value store, optionally keeping its metadata. */
 import { equalBytes } from '#lib/bytes.ts'
-import { type KeyValue, TABLES } from '#io/storage/key-value.ts'
+import { type KeyValue, type Table, TABLES } from '#io/storage/key-value.ts'
 
 /**
  * Removes all rows of `kv`, in one transaction per table.
  *
  * @param keep `'meta'` to keep that whole table, or the key of the only `meta` row to keep
+ * @param keptTables other tables to keep
  */
-export function emptyTables(kv: KeyValue, keep?: 'meta' | Uint8Array): void {
-  for (const table of TABLES) if (table !== 'meta') kv.clear(table)
+export function emptyTables(
+  kv: KeyValue,
+  keep?: 'meta' | Uint8Array,
+  keptTables: readonly Table[] = [],
+): void {
+  for (const table of TABLES) if (table !== 'meta' && !keptTables.includes(table)) kv.clear(table)
   if (keep === undefined) kv.clear('meta')
   else if (keep !== 'meta') emptyMeta(kv, keep)
 }

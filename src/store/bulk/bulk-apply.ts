@@ -143,7 +143,8 @@ export class BulkRun implements BulkApply {
     this.#writeState(this.#proven?.latest ?? this.#takeValues())
     this.#writeTrie()
     const last = this.#last
-    while (!this.#kv.write((tx) => prune(tx, { ...readStatus(tx), historyFrom: last.number }, ROWS_MAX)));
+    // Compaction prunes the rest later, because a long history would keep the store from being served for minutes.
+    this.#kv.write((tx) => prune(tx, { ...readStatus(tx), historyFrom: last.number }, ROWS_MAX))
     if (!this.#context.hasPartialState) this.#prunePreimages()
     return this.#kv.write((tx) => moveHead(tx, last, this.#context, change))
   }

@@ -1,6 +1,6 @@
 /**
  * The snapshot manifest: a JSON document that lists a snapshot's chunks. Its id is the keccak-256 hash of its
- * bytes. See docs/snapshots.md for the format.
+ * bytes. See docs/operations/snapshots.md for the format.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#wasm/keccak.ts'
@@ -13,6 +13,16 @@ const SCHEMA = 2
 
 /** Chunks whose keys ascend from one to the next. */
 export type Run = readonly Chunk[]
+
+/** Consecutive blocks of a snapshot's history. */
+export interface Segment {
+  readonly first: number
+  readonly last: BlockRef
+  /** The total size of its chunks. */
+  readonly bytes: number
+  /** The run of its chunks, as JSON. They have the format of `Manifest.blocks`. */
+  readonly index: Blob
+}
 
 export interface Manifest {
   readonly id: string
@@ -39,8 +49,13 @@ export interface Manifest {
   readonly layers: readonly Run[]
   /** The rows of the state's trie (trie-rows.ts), in layers like the state. Only stores that keep a trie read it. */
   readonly trie?: { readonly storage: readonly Run[]; readonly accounts: readonly Run[] } | undefined
-  /** Maps a block number (4 bytes) to its frame without the delta. */
+  /** The blocks of the feed. Maps a block number (4 bytes) to its frame without the delta. */
   readonly blocks: Run
+  /**
+   * The blocks up to the feed's start block, ordered by `first`. Segments may overlap or leave gaps. A replica takes
+   * only as many as its `--block-history` asks for.
+   */
+  readonly history?: readonly Segment[] | undefined
   /** Hashes of the chunks that the newest blocks accessed, most used first. */
   readonly hot: readonly string[]
   /** The encoded join point (store/base-state/join-point.ts). */
@@ -93,13 +108,13 @@ export function blobsOf({ layers, blocks, joinPoint, checkpoint }: Omit<Manifest
   return [...layers.flat(), ...blocks, joinPoint, ...(checkpoint ? [checkpoint] : [])]
 }
 
-/** Lists every blob that a manifest references, including those of its trie. */
+/** Lists every blob that a manifest references, including those of its trie, but not its history. */
 export function allBlobsOf(manifest: Omit<Manifest, 'id'>): Blob[] {
   return [...blobsOf(manifest), ...Object.values(manifest.trie ?? {}).flat(2)]
 }
 
 /** Returns the total size of the blobs in bytes. */
-export function bytesOf(blobs: readonly Blob[]): number {
+export function bytesOf(blobs: readonly Pick<Blob, 'bytes'>[]): number {
   return blobs.reduce((sum, { bytes }) => sum + bytes, 0)
 }
 

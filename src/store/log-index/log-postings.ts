@@ -3,25 +3,49 @@
  * up to `Status.indexed`. Each block first gets a run of its own. Runs are later joined into wider ones, so
  * that a query needs one search per 128 blocks.
  */
+import type { Receipt } from '#chain/transaction/receipt.ts'
 import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { getU32, u32 } from '#store/codec/bytes.ts'
 import { LOG_ADDRESS_AT, LOG_FIXED_BYTES } from '#store/codec/receipt.ts'
 import type { Status } from '#store/meta.ts'
 import { takeFromRun } from '#store/history/runs.ts'
 import { ADDRESS, termHash } from './log-term.ts'
-import { firstRunFrom, isOfBlock, postingOf, POSTINGS, RUN_BLOCKS, runOf } from './posting-runs.ts'
+import {
+  firstRunFrom,
+  isOfBlock,
+  packPostings,
+  postingOf,
+  POSTINGS,
+  RUN_BLOCKS,
+  runOf,
+} from './posting-runs.ts'
 
 type Seeks = Pick<ReadTx, 'seek' | 'next'>
+type Puts = Pick<WriteTx, 'put'>
 
 /** Writes the postings of a block whose logs are stored. Returns their number. */
 export function indexBlock(tx: WriteTx, block: number): number {
   const postings: number[] = []
   visitTerms(tx, block, (term, logIndex) => postings.push(postingOf(term, block, logIndex)))
+  return putPostings(tx, block, postings)
+}
+
+/** Writes the same rows as {@link indexBlock}, without reading the store. */
+export function indexReceipts(into: Puts, block: number, receipts: readonly Pick<Receipt, 'logs'>[]): void {
+  const postings = receipts
+    .flatMap(({ logs }) => logs)
+    .flatMap(({ address, topics }, logIndex) =>
+      [address, ...topics].map((term, i) => postingOf(termHash(ADDRESS + i, term), block, logIndex)),
+    )
+  putPostings(into, block, postings)
+}
+
+function putPostings(tx: Puts, block: number, postings: number[]): number {
   const sorted = new Float64Array(postings).sort()
   postings.length = 0
   for (let i = 0; i < sorted.length; i++)
     if (i === 0 || sorted[i] !== sorted[i - 1]) postings.push(sorted[i] as number)
-  POSTINGS.pack(tx, runOf(0, block), postings)
+  packPostings(tx, runOf(0, block), postings)
   return postings.length
 }
 

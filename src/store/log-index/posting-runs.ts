@@ -7,7 +7,7 @@
  *     row key (bytes)   = 0xf0 + level ‖ first block 4 ‖ last posting 8
  */
 import { concatBytes } from '#lib/bytes.ts'
-import type { ReadTx } from '#io/storage/key-value.ts'
+import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { getU32, putU32 } from '#store/codec/bytes.ts'
 import { PART_BYTES } from '#store/parts.ts'
 import { fillingOrder, rowIn, type RunLayout } from '#store/history/runs.ts'
@@ -45,15 +45,18 @@ export const POSTINGS: RunLayout<number> = {
     for (let at = 0; at < value.length; at += POSTING_BYTES) postings.push(view.getFloat64(at))
     return postings
   },
-  pack(tx, run, postings) {
-    for (const row of fillingOrder(Math.ceil(postings.length / ROW_POSTINGS))) {
-      const from = row * ROW_POSTINGS
-      const count = Math.min(ROW_POSTINGS, postings.length - from)
-      const key = keyOf(run, postings[from + count - 1] as number)
-      for (let i = 0; i < count; i++) view.setFloat64(POSTING_BYTES * i, postings[from + i] as number)
-      tx.put('postings', key, bytes.subarray(0, POSTING_BYTES * count))
-    }
-  },
+  pack: packPostings,
+}
+
+/** Writes ascending postings as new rows of a run. */
+export function packPostings(tx: Pick<WriteTx, 'put'>, run: Uint8Array, postings: readonly number[]): void {
+  for (const row of fillingOrder(Math.ceil(postings.length / ROW_POSTINGS))) {
+    const from = row * ROW_POSTINGS
+    const count = Math.min(ROW_POSTINGS, postings.length - from)
+    const key = keyOf(run, postings[from + count - 1] as number)
+    for (let i = 0; i < count; i++) view.setFloat64(POSTING_BYTES * i, postings[from + i] as number)
+    tx.put('postings', key, bytes.subarray(0, POSTING_BYTES * count))
+  }
 }
 
 /**

@@ -42,6 +42,7 @@ const FIELDS = {
   trieConditions: 22,
   trieSeconds: 23,
   syncedStateOpen: 24,
+  backfillConditions: 25,
 } as const
 const FIELDS_BYTES = 8 * Object.keys(FIELDS).length
 
@@ -81,7 +82,7 @@ export interface SharedStatus {
   /** The replica has reached the end that the feed had at startup. */
   isReady(): boolean
   setReady(): void
-  /** The replica's active conditions, as reported by its applier, its state syncer and its trie builder. */
+  /** The replica's active conditions, as reported by its applier, state syncer, trie builder and backfill. */
   conditions(): readonly ConditionCode[]
   /** The condition that is shown to callers. Cheap enough to read on every request. */
   shownCondition(): ConditionCode | undefined
@@ -91,11 +92,7 @@ export interface SharedStatus {
   setConditions(codes: readonly ConditionCode[]): void
   setStateSyncConditions(codes: readonly ConditionCode[]): void
   setTrieConditions(codes: readonly ConditionCode[]): void
-  /**
-   * True if the feed has been silent for too long. Local blocks may be outdated, so gateways use other
-   * replicas.
-   */
-  isStale(): boolean
+  setBackfillConditions(codes: readonly ConditionCode[]): void
   /** Whole seconds since the last feed record was received. */
   silentSeconds(): number
   setSilentSeconds(seconds: number): void
@@ -182,7 +179,9 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
   const set = (field: keyof typeof FIELDS, value: number | bigint): void =>
     void Atomics.store(numbers, FIELDS[field], BigInt(value))
   const conditions = (): readonly ConditionCode[] =>
-    conditionsIn(load('conditions') | load('stateSyncConditions') | load('trieConditions'))
+    conditionsIn(
+      load('conditions') | load('stateSyncConditions') | load('trieConditions') | load('backfillConditions'),
+    )
   const ahead = (): number => (get('applied') < get('aheadUntil') ? get('aheadNumber') : 0)
   return {
     settings: new SharedSettings(buffer, FIELDS_BYTES),
@@ -212,7 +211,7 @@ export function createSharedStatus(buffer: SharedArrayBuffer): SharedStatus {
     setConditions: (codes) => set('conditions', conditionBits(codes)),
     setStateSyncConditions: (codes) => set('stateSyncConditions', conditionBits(codes)),
     setTrieConditions: (codes) => set('trieConditions', conditionBits(codes)),
-    isStale: () => conditions().includes('feed/stale'),
+    setBackfillConditions: (codes) => set('backfillConditions', conditionBits(codes)),
     silentSeconds: () => get('silentSeconds'),
     setSilentSeconds: (seconds) => set('silentSeconds', Math.floor(seconds)),
     backfillProgress() {

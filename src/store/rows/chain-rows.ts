@@ -208,11 +208,17 @@ export function readTimestamp(tx: Gets, number: number): number | undefined {
   return rlp && timestampIn(rlp)
 }
 
-export function findTransaction(tx: Gets, hash: Hash32): { number: number; index: number } | undefined {
+/** Finds a transaction among the blocks that `hasBlock` accepts. A retained block of another branch may have it too. */
+export function findTransaction(
+  tx: Gets,
+  hash: Hash32,
+  hasBlock: (number: number) => boolean,
+): { number: number; index: number } | undefined {
   const locations = tx.get('transactions', hash.slice(0, PREFIX_BYTES))?.slice()
   if (locations === undefined) return undefined
   for (let at = 0; at < locations.length; at += LOCATION_BYTES) {
     const location = { number: getU32(locations, at), index: getU32(locations, at + 4) }
+    if (!hasBlock(location.number)) continue
     const found = readTransactionHash(tx, location.number, location.index)
     if (equalBytes(found, hash)) return location
   }

@@ -203,7 +203,8 @@ function initialLabels(sets: LabelSets): readonly Labels[] {
   return second === undefined ? first[1].map((value) => ({ [first[0]]: value })) : []
 }
 
-function sampleLine({ metricName, labels, value }: Sample): string {
+/** Formats a sample as a line of the Prometheus text format. */
+export function sampleLine({ metricName, labels, value }: Sample): string {
   const pairs = Object.entries(labels).map(([label, text]) => `${label}=${JSON.stringify(text)}`)
   return `${metricName}${pairs.length === 0 ? '' : `{${pairs.join(',')}}`} ${value}\n`
 }

@@ -9,15 +9,15 @@ import { messageOf } from '#lib/fault.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
-import type { Meter, ScrapableMeter } from '#io/meter.ts'
-import { createMeterRegistry, type MetricsSnapshot } from '#telemetry/metrics/meter-registry.ts'
+import type { Collect, CollectingMeter, Meter, ScrapableMeter } from '#io/meter.ts'
+import { createMeterRegistry, type MetricsSnapshot, sampleLine } from '#telemetry/metrics/meter-registry.ts'
 import { type CollectedThread, ThreadCollector } from '#telemetry/metrics/thread-collector.ts'
 import { loadPrometheusRenderer, type PrometheusRenderer } from './prometheus.ts'
 
 /** Bounds what a thread that is killed can lose, and how stale the values of a busy thread are. */
 const SNAPSHOT_INTERVAL_MS = 1_000
 
-export interface ProcessMeter extends ScrapableMeter {
+export interface ProcessMeter extends ScrapableMeter, CollectingMeter {
   /** Renders the metrics of all threads in the Prometheus text format. */
   render(): Promise<string>
   /** Returns a port to transfer to a new worker thread, for `createThreadMeter`. */
@@ -48,12 +48,14 @@ export function createProcessMeter({
 }): ProcessMeter {
   const own = createMeterRegistry()
   const threads = new ThreadCollector(clock)
+  const collected = new Map<string, CollectedCounter>()
   let renderer: PrometheusRenderer | undefined
   const render = coalesce(async () => {
     try {
       await threads.refresh()
       renderer ??= loadPrometheusRenderer()
-      return await renderer([own.snapshot(), ...threads.snapshots()])
+      const text = await renderer([own.snapshot(), ...threads.snapshots()])
+      return text + [...collected.values()].map(renderCollected).join('')
     } catch (error) {
       log.error('cannot render metrics', { error: messageOf(error) })
       throw error
@@ -68,6 +70,7 @@ export function createProcessMeter({
   return {
     ...own,
     render,
+    collectedCounter: (name, help, _labels, collect) => void collected.set(name, { name, help, collect }),
     connectProcess: (requestSnapshot) => threads.add(requestSnapshot),
     connectThread() {
       const { port1: port, port2: remote } = new MessageChannel()
@@ -92,6 +95,18 @@ export function createProcessMeter({
       return series.length === 0 ? undefined : series.reduce((sum, { value }) => sum + value, 0)
     },
   }
+}
+
+interface CollectedCounter {
+  readonly name: string
+  readonly help: string
+  readonly collect: Collect
+}
+
+/** Bypasses the library, whose aggregation would block the thread for long with the series of thousands of keys. */
+function renderCollected({ name, help, collect }: CollectedCounter): string {
+  const lines = collect().map(([labels, value]) => sampleLine({ metricName: name, labels, value }))
+  return `\n# HELP ${name} ${help}\n# TYPE ${name} counter\n${lines.join('')}`
 }
 
 export type ThreadKind = 'rpc' | 'compute' | 'applier' | 'state_sync' | 'executor' | 'gateway'

@@ -73,7 +73,7 @@ export class Follower {
         `ipc:${client}`,
         '--feed',
         feedAddress,
-        '--link',
+        '--listen',
         `unix:${join(dir, 'link.sock')}`,
       ],
       ...[

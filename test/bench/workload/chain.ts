@@ -100,6 +100,12 @@ export class ChainBuilder {
     return pools
   }
 
+  /** Reads the traders' nonces, to continue a chain that another builder has begun. */
+  async resume(net: Devnet): Promise<void> {
+    for (const trader of this.#traders)
+      trader.nonce = Number(await nodeOf(net).rpc('eth_getTransactionCount', trader.address, 'latest'))
+  }
+
   /** Produces a block of 10 transactions and about 330 logs, which is a cheap way to a long history. */
   async produceLight(net: Devnet): Promise<BuiltBlock> {
     const txs = await this.signTraffic(9)

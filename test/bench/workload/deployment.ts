@@ -220,7 +220,7 @@ export class Deployment {
       id,
       '--datadir',
       join(this.#net.dir, id),
-      '--link',
+      '--listen',
       this.#link(id),
       '--feed',
       this.#link('feed'),

@@ -120,7 +120,8 @@ async function followBlock(
   return { delayMs: gatewayMs - nodeMs, nodeCpuMs: nodeCpuMs(), masterCpuMs: masterCpuMs() }
 }
 
-async function subscribe(url: string, stack: AsyncDisposableStack): Promise<WebSocket> {
+/** Opens a WebSocket that is subscribed to `newHeads`. */
+export async function subscribe(url: string, stack: AsyncDisposableStack): Promise<WebSocket> {
   const socket = new WebSocket(url)
   stack.defer(() => socket.terminate())
   await once(socket, 'open')
@@ -129,7 +130,8 @@ async function subscribe(url: string, stack: AsyncDisposableStack): Promise<WebS
   return socket
 }
 
-async function arrivalMs(socket: WebSocket, hash: string): Promise<number> {
+/** Returns the time at which a block is announced on a subscribed socket. */
+export async function arrivalMs(socket: WebSocket, hash: string): Promise<number> {
   const signal = AbortSignal.timeout(scaled(HEAD_TIMEOUT_MS))
   for await (const [data] of on(socket, 'message', { signal, close: ['close'] }))
     if (JSON.parse(String(data)).params.result.hash === hash) return performance.now()

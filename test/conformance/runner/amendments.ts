@@ -1,7 +1,7 @@
 /**
  * Amendments to recorded responses. The outside suites were recorded from older releases of geth, and the release
  * that Drover follows answers a few of their requests differently. Each entry changes only what geth has changed,
- * and running a suite against geth itself checks that (docs/conformance.md).
+ * and running a suite against geth itself checks that (docs/internals/conformance.md).
  */
 
 /** Rewrites the JSON text of a response. */

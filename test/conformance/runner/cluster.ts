@@ -63,7 +63,7 @@ export async function startSuiteCluster(suite: string): Promise<SuiteCluster> {
   const replica = new DroverProcess(
     'replica',
     ...[...genesis, '--feed', address, '--datadir', join(dir, 'replica'), '--port', String(port)],
-    ...['--link', `unix:${join(dir, 'replica.sock')}`, '--trie', '--state-history', String(HORIZON_BLOCKS)],
+    ...['--listen', `unix:${join(dir, 'replica.sock')}`, '--trie', '--state-history', String(HORIZON_BLOCKS)],
   )
   const stop = async (): Promise<void> => {
     await replica.stop()

@@ -1,5 +1,5 @@
 /**
- * Reads a directory of recorded blocks, each with the state that its execution needs (docs/conformance.md).
+ * Reads a directory of recorded blocks, each with the state that its execution needs (docs/internals/conformance.md).
  */
 import assert from 'node:assert/strict'
 import { globSync } from 'node:fs'

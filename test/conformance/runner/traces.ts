@@ -28,6 +28,7 @@ const TRACERS: Readonly<Record<string, string>> = {
   call_tracer: 'callTracer',
   call_tracer_withLog: 'callTracer',
   call_tracer_flat: 'flatCallTracer',
+  erc7562_tracer: 'erc7562Tracer',
   prestate_tracer: 'prestateTracer',
   prestate_tracer_with_diff_mode: 'prestateTracer',
 }
@@ -67,13 +68,20 @@ function judge(path: string): Verdict {
   if (tracer === undefined)
     return { kind: 'skipped', reason: `no tracer is known for the directory ${folder}` }
   try {
-    const vector = JSON.parse(readFileSync(path, 'utf8')) as Vector
+    const vector = JSON.parse(readFileSync(path, 'utf8'), withLogIndex) as Vector
     const compared = tracer === 'flatCallTracer' ? withoutPosition : withoutRemoved
     const reason = firstDifference(compared(vector.result), compared(traceOf(vector, tracer)))
     return reason === undefined ? { kind: 'passed' } : { kind: 'failed', reason }
   } catch (error) {
     return { kind: 'failed', reason: (error as Error).message }
   }
+}
+
+/** Some vectors omit the index of their only log, which Go reads as 0. */
+function withLogIndex(key: string, value: unknown): unknown {
+  return key === 'logs' && Array.isArray(value)
+    ? value.map((log: object) => ({ index: '0x0', ...log }))
+    : value
 }
 
 function traceOf(vector: Vector, tracer: string): unknown {

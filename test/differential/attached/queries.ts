@@ -99,7 +99,7 @@ const METHODS: readonly Method[] = [
     'debug_traceCall',
     'state',
     5,
-    (context) => [draw.callObject(context), anySelector(context), draw.traceConfig(context)],
+    (context) => [draw.callObject(context), anySelector(context), draw.plainTraceCallConfig(context)],
   ],
   ['debug_traceBlockByNumber', 'state', 3, (context) => [numberOrTag(context), draw.traceConfig(context)]],
   ['debug_traceBlockByHash', 'state', 3, (context) => [hash(context), draw.traceConfig(context)]],

@@ -81,7 +81,7 @@ test(
       for (const [chain, message] of cases) {
         const { code, output } = await DroverProcess.run(
           ...['master', '--client', client.url, '--chain', chain, '--feed', feed, '--port', '0'],
-          ...['--datadir', join(net.dir, 'master'), '--link', `unix:${join(net.dir, 'link.sock')}`],
+          ...['--datadir', join(net.dir, 'master'), '--listen', `unix:${join(net.dir, 'link.sock')}`],
         )
         assert.match(output, message)
         assert.notEqual(code, 0)

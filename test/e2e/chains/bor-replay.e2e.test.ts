@@ -126,7 +126,7 @@ async function follow(
       '--rpc-threads',
       '1',
     ],
-    // Traces run at low priority, and can wait long on a busy machine.
+    // A generous timeout, for a busy machine.
     gatewayOptions: [
       '--request-timeout',
       '2m',

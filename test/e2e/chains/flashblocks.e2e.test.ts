@@ -98,7 +98,8 @@ test('flashblocks are passed through', { ...needs('geth'), timeout: scaled(400_0
 
 /** Lists a call at `pending` for each method that takes a block, except for filters and Drover's own methods. */
 function callsAtPending(): (readonly [method: string, params: unknown[]])[] {
-  return Object.entries(METHODS).flatMap(([name, method]) => {
+  return Object.entries(METHODS).flatMap(([name, method]): (readonly [string, unknown[]])[] => {
+    if (name === 'eth_callMany') return [[name, [[{ transactions: [] }], { blockNumber: 'pending' }]]]
     const { params } = signatureOf(method)
     const last = params.findLastIndex(
       ({ type, isList, mayBeNull }) => !mayBeNull || isList || type === 'block',

@@ -33,9 +33,8 @@ test(
       await ended
       rmSync(dir, { recursive: true, force: true })
     })
-    const [genesisFile, configFile] = [join(dir, 'genesis.json'), join(dir, 'master.json')]
+    const genesisFile = join(dir, 'genesis.json')
     writeFileSync(genesisFile, execFileSync(GETH, ['--dev', 'dumpgenesis']))
-    writeFileSync(configFile, '{}')
     const [from] = (await waitFor('geth', WAIT_MS, () => result(node, 'eth_accounts', []))) as string[]
     await result(node, 'eth_sendTransaction', [{ from, to: RECIPIENT, value: '0x1' }])
     const cluster = await startCluster({
@@ -43,14 +42,13 @@ test(
       genesisFile,
       isAttached: true,
       replicas: 1,
-      masterOptions: () => ['--config', configFile, '--local-proving=off'],
+      masterOptions: () => ['--local-proving=off'],
     })
     await using _ = { [Symbol.asyncDispose]: cluster.stop }
     const { master, gateway } = cluster
-    const restartWith = async (options: object) => {
+    const restartWith = async (...more: string[]) => {
       await master.stop()
-      writeFileSync(configFile, JSON.stringify(options))
-      await master.start()
+      await master.withArgs(...more).start()
     }
     const callsRunAt = (by: 'node' | 'replica') =>
       untilCallsRun(gateway.url, { by, condition: by === 'node' ? 'fork/no-rules' : null })
@@ -74,13 +72,15 @@ test(
       findings: object[]
     }
     assert.equal(trustRulesAt, null)
-    assert.match(JSON.stringify(findings), /invalid opcode: DUPN/)
+    // The three opcodes of EIP-8024 make one finding, which shows whichever of them was answered first.
+    assert.match(JSON.stringify(findings), /invalid opcode: (DUPN|SWAPN|EXCHANGE)/)
+    assert.match(JSON.stringify(findings), /invalid opcode: SLOTNUM/)
     assert.doesNotMatch(JSON.stringify(findings), /refused/)
     await callsRunAt('node')
 
-    await restartWith({ 'trust-rules-at': 0 })
+    await restartWith('--trust-rules-at=0')
     await callsRunAt('replica')
-    await restartWith({})
+    await restartWith()
     await callsRunAt('node')
     await cluster.stop()
 

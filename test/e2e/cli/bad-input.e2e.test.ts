@@ -35,7 +35,7 @@ const replicaArgs = (more: Record<string, string>): string[] =>
     feed: `unix:${join(dir, 'nobody')}`,
     datadir: join(dir, 'r'),
     port: '0',
-    link: `unix:${join(dir, 'rl')}`,
+    listen: `unix:${join(dir, 'rl')}`,
     ...more,
   }).flatMap(([flag, value]) => [`--${flag}`, value])
 
@@ -93,16 +93,16 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
     1,
     /no store in \S+typo/,
   ],
-  ['a missing config file', ['gateway', '--config', join(dir, 'none.json')], 2, /config file .*none\.json/],
+  ['a missing cluster file', ['gateway', '--config', join(dir, 'none.json')], 2, /cluster file .*none\.json/],
   [
-    'a config file that is not JSON',
+    'a cluster file that is not YAML',
     ['gateway', '--config', file('broken.json', '{')],
     2,
-    /config file .*JSON/,
+    /broken\.json:1: invalid YAML/,
   ],
   [
-    'a config file with an unknown key',
-    ['gateway', '--config', file('key.json', '{"prot":1}')],
+    'a cluster file with an unknown key',
+    ['gateway', '--config', file('key.json', '{"cluster":"a","chain":1,"gateway":{"prot":1}}')],
     2,
     /"prot".*"port"/,
   ],
@@ -310,7 +310,10 @@ test('a cluster rejects bad requests and mismatched chains', needs('anvil'), asy
     await t.test('a replica address given as the feed is rejected', async () => {
       const link = `unix:${join(cluster?.dir ?? '', 'r1.sock')}`
       const { output, code } = await DroverProcess.run('feed', 'inspect', '--feed', link)
-      assert.match(output, /--feed \S+ is a link port, not a feed port.*options\/wrong-port/)
+      assert.match(
+        output,
+        /--feed \S+ is the internal port of a replica or master, not a feed host's internal port.*options\/wrong-port/,
+      )
       assert.doesNotMatch(output, /^\s+at /m)
       assert.equal(code, 2)
     })

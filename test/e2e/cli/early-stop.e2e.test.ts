@@ -19,7 +19,7 @@ writeFileSync(genesis, JSON.stringify(devGenesis(1_700_000_000)))
 
 const withStore = (role: string, ...more: readonly string[]): string[] => {
   const own = mkdtempSync(join(dir, 'p'))
-  const pathArgs = ['--datadir', join(own, 'data'), '--link', `unix:${join(own, 'link')}`]
+  const pathArgs = ['--datadir', join(own, 'data'), '--listen', `unix:${join(own, 'link')}`]
   return [role, '--feed', CLOSED_PORT, '--port', '0', ...pathArgs, ...more]
 }
 

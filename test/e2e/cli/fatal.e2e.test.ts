@@ -23,14 +23,14 @@ const genesis = join(dir, 'genesis.json')
 writeFileSync(genesis, JSON.stringify(devGenesis(1_700_000_000)))
 
 const [ANY, CLOSED] = ['127.0.0.1:0', '127.0.0.1:1']
-const store = { genesis, feed: CLOSED, port: '0', link: ANY }
+const store = { genesis, feed: CLOSED, port: '0', listen: ANY }
 const ROLES = {
   master: { ...store, client: CLOSED, datadir: join(dir, 'm') },
   replica: { ...store, datadir: join(dir, 'r'), 'rpc-threads': '2' },
   gateway: { replicas: CLOSED, port: '0' },
   dashboard: { gateway: CLOSED, port: '0' },
   'feed serve': { listen: ANY, datadir: join(dir, 'f') },
-  'control serve': { 'control-id': '1', 'control-listen': ANY, 'control-datadir': join(dir, 'c') },
+  'control serve': { 'control-id': '1', listen: ANY, 'control-datadir': join(dir, 'c') },
 }
 
 async function lastLineOf(role: keyof typeof ROLES, flags: Record<string, string>) {
@@ -42,19 +42,19 @@ async function lastLineOf(role: keyof typeof ROLES, flags: Record<string, string
 
 for (const [role, flag, value] of [
   ['master', 'port', port],
-  ['master', 'link', taken],
+  ['master', 'listen', taken],
   ['replica', 'port', port],
-  ['replica', 'link', taken],
-  ['replica', 'link', `unix:${join(dir, 'missing', 'link')}`],
+  ['replica', 'listen', taken],
+  ['replica', 'listen', `unix:${join(dir, 'missing', 'link')}`],
   ['replica', 'host', '192.0.2.1'],
   ['gateway', 'port', port],
   ['gateway', 'admin-port', port],
-  ['gateway', 'gossip-listen', taken],
+  ['gateway', 'listen', taken],
   ['dashboard', 'port', port],
   ['feed serve', 'listen', 'nonsense'],
   ['feed serve', 'listen', '0.0.0.0:0'],
   ['feed serve', 'metrics-port', port],
-  ['control serve', 'control-listen', taken],
+  ['control serve', 'listen', taken],
   ['control serve', 'control-port', port],
 ] as const)
   test(`${role} ends with an error that names an unusable --${flag}`, async () => {

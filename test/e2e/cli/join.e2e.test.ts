@@ -52,7 +52,7 @@ test(
       dir,
       '--port',
       '0',
-      '--link',
+      '--listen',
       `unix:${join(dir, 'link')}`,
     ]
     const replica = new DroverProcess('replica', '--join', contact, ...replicaArgs)
@@ -93,11 +93,11 @@ test(
     const { output } = await DroverProcess.run('status', '--members', '--join', contact)
     t.diagnostic(`${requested} requests\n${output}`)
     for (const line of [
-      'new +replica +left',
-      'feed +feed host',
-      'm1 +master',
-      'gateway +gateway',
-      'dashboard +dashboard',
+      '\nleft +new',
+      '\nfeed +\\S+',
+      '\nm1 .*connected',
+      '\ngateway +serving',
+      'top methods.*eth_getBalance',
     ])
       assert.match(output, new RegExp(line))
   },

@@ -184,7 +184,7 @@ async function useViem(url: string, transport: Transport): Promise<void> {
   )
 }
 
-/** @param mayRepeat ethers polls overlapping ranges if two blocks come between its polls (docs/clients.md) */
+/** @param mayRepeat ethers polls overlapping ranges if two blocks come between its polls (docs/develop/consistency.md) */
 async function useEthers(provider: JsonRpcApiProvider, { mayRepeat = false } = {}): Promise<void> {
   try {
     const wallet = new NonceManager(new Wallet(KEYS[1] as string, provider))

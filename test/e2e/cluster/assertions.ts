@@ -70,7 +70,7 @@ export async function assertStoresMatchFreshReplica(cluster: Cluster, genesisFil
   const scratch = new DroverProcess(
     'replica',
     ...['--id', 'scratch', '--genesis', genesisFile, '--feed', cluster.feedAddress, '--datadir', data],
-    ...['--port', '0', '--link', `unix:${join(cluster.dir, 'scratch.sock')}`, '--log-format', 'text'],
+    ...['--port', '0', '--listen', `unix:${join(cluster.dir, 'scratch.sock')}`, '--log-format', 'text'],
   )
   await using _ = { [Symbol.asyncDispose]: () => scratch.stop() }
   await scratch.start()

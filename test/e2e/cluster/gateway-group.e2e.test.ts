@@ -82,10 +82,19 @@ test('a gateway group that shares one control store', needs('geth'), async (t) =
     assert.deepEqual(violations, [])
     assert.ok(counts.requests > 20 && counts.notifications > 0)
   })
+  await t.test('keeps advancing the head without the control store', async () => {
+    await group.members[0]?.kill('SIGKILL')
+    await waitFor(
+      'the loss of the store',
+      60_000,
+      async () => (await statusAt(first)).group?.isStoreReachable === false || undefined,
+    )
+    await waitForNewBlocks(first, 2)
+  })
   await t.test(
-    'rejects requests without the control store, or marks responses as session-consistent',
+    'rejects requests if a gateway fails too, or marks responses as session-consistent',
     async () => {
-      await group.members[0]?.kill('SIGKILL')
+      await group.gateways[1]?.kill('SIGKILL')
       await waitFor(
         'a rejection',
         60_000,

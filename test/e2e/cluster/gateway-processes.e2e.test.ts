@@ -160,8 +160,10 @@ test('a gateway of several processes', needs('geth'), async (t) => {
     )
     const served = responses.filter(({ status }) => status === 200).length
     assertAdmitted(served, KEYS.http.burst, startMs)
-    const usage = { calls: served, units: served, rejections: responses.length - served }
-    await eventually(async () => assert.deepEqual(JSON.parse(await page(`${admin}/keys`)).http, usage))
+    const usage = { calls: served, units: served, rejections: { rate: responses.length - served } }
+    await eventually(async () =>
+      assert.partialDeepStrictEqual(JSON.parse(await page(`${admin}/keys`)).http, usage),
+    )
   })
 
   await t.test("enforces a key's rate across its WebSockets, and their number", async () => {
@@ -285,6 +287,13 @@ test('a gateway of several processes', needs('geth'), async (t) => {
     await headMoves()
   })
 
+  await t.test('serves requests and notifications after all these failures', async () => {
+    const { counts } = clients.checker
+    const { requests, notifications } = counts // `requests` counts only the successful ones
+    await waitFor('50 more responses', WAIT_MS, () => counts.requests > requests + 50 || undefined)
+    await waitFor('a notification', WAIT_MS, () => counts.notifications > notifications || undefined)
+  })
+
   await t.test('drains all workers on SIGTERM', async () => {
     const workers = await allReady(admin, WORKERS)
     const waiting = post(url, rpc('eth_blockNumber'), FRESH)
@@ -308,7 +317,6 @@ test('a gateway of several processes', needs('geth'), async (t) => {
     const { counts, violations } = await clients.stop()
     t.diagnostic(JSON.stringify(counts))
     assert.deepEqual(violations, [])
-    assert.ok(counts.requests - counts.failed > 50 && counts.notifications > 0)
   })
 
   await t.test('joins the gateway group of a control store', async () => {

@@ -7,8 +7,10 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
-import { fetchDashboardStatus } from '#cli/dashboard/remote-status.ts'
-import { fetchStatus, renderStatus } from '#cli/dashboard/status.ts'
+import { fetchDashboardStatus } from '#test/support/dashboard-status.ts'
+import { fetchReports } from '#cli/dashboard/collect.ts'
+import { fetchStatus } from '#cli/dashboard/status.ts'
+import { statusFromReports } from '#dashboard/model/view-model.ts'
 import type { ClusterStatus, Verdict } from '#dashboard/contract.ts'
 import { smallDisksMissing } from '#test/support/small-disk.ts'
 import { findListenerPid } from '#io/node/process/listener.ts'
@@ -38,7 +40,9 @@ test('the dashboard and drover status report each failure state', {
         await waitFor(
           `drover status with ${title}`,
           TIMEOUT_MS,
-          async () => renderStatus(await fetchStatus(url)).startsWith(`${title}. `) || undefined,
+          async () =>
+            statusFromReports(await fetchReports(url), Date.now()).status.verdict.title === title ||
+            undefined,
         )
       }),
     )

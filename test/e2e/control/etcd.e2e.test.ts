@@ -3,9 +3,20 @@ import { test } from 'node:test'
 import { addApiKey, listApiKeys, removeApiKey } from '#control/client/api-keys.ts'
 import { addGeneration, CONFIG, parseGenerations, useGeneration } from '#control/client/cluster-config.ts'
 import { controlContract } from '#control/control.contract.ts'
+import { openControl } from '#cli/control/open.ts'
+import { checkEtcd } from '#control/etcd/check.ts'
+import { createEtcdGateway } from '#control/etcd/node/gateway.ts'
+import { silent } from '#io/logger.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createResolver } from '#io/node/net/resolver.ts'
+import { PeerTable } from '#net/peers.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/prerequisites.ts'
+import { startSilentProxy } from '#test/support/silent-proxy.ts'
+import { waitFor } from '#test/support/wait.ts'
 import { postJson, startControlRig } from './rig.ts'
+
+const WAIT_MS = 60_000
 
 test('the Control interface works on a real etcd', needs('etcd'), async (t) => {
   await using rig = await startControlRig('etcd', {
@@ -18,6 +29,63 @@ test('the Control interface works on a real etcd', needs('etcd'), async (t) => {
 
   await t.test('a short lease is extended to 2 s, and the holder receives the actual duration', async () => {
     assert.equal((await control.grant(500)).ttlMs, 2_000)
+  })
+  await t.test('a member is dialled again while DNS hangs', async () => {
+    let lookups = 0
+    const found = [{ address: '127.0.0.1', family: 4 }]
+    const resolver = createResolver(async () => (++lookups > 1 ? new Promise(() => {}) : found))
+    const addresses = [`etcd.invalid:${(await rig.leader()).port}`]
+    for (let i = 0; i < 3; i++) {
+      const gateway = createEtcdGateway(undefined, resolver)
+      const [check] = await checkEtcd({ addresses, namespace: 'drover' }, { clock: createClock(), gateway })
+      gateway.close()
+      assert.ok(check !== undefined && !('error' in check), JSON.stringify(check))
+    }
+    assert.equal(lookups, 2)
+  })
+  await t.test('a member that goes silent is left, reported, and used again on new connections', async () => {
+    const { port } = await rig.leader()
+    using first = await startSilentProxy(port)
+    using second = await startSilentProxy(port)
+    const [clock, addresses] = [createClock(), [first.address, second.address]]
+    const peers = new PeerTable(clock)
+    const client = openControl(
+      { control: `etcd://${addresses.join()}`, controlTimeoutMs: WAIT_MS },
+      silent,
+      peers,
+    )
+    using _closing = { [Symbol.dispose]: () => client.close() }
+    const states = (expected: string) =>
+      waitFor(expected, WAIT_MS, () => {
+        const found = addresses.map((address) => peers.list().find((peer) => peer.address === address)?.state)
+        return found.join() === expected || undefined
+      })
+    const stop = new AbortController()
+    const changes = client.watch('failover', (await client.list('failover')).revision, stop.signal)
+    const watch = changes[Symbol.asyncIterator]()
+    const roundTrip = async (value: string): Promise<void> => {
+      const [change] = await Promise.all([watch.next(), client.write([{ key: 'failover', value }])])
+      assert.equal(change.value[0].value, value)
+    }
+    await roundTrip('both')
+    // These leave idle connections, which must not be tried one by one after the member's return.
+    await Promise.all(Array.from({ length: 100 }, () => client.get('failover')))
+    first.silence()
+    await roundTrip('second')
+    const gateway = createEtcdGateway()
+    const checks = await checkEtcd({ addresses, namespace: 'drover' }, { clock, gateway })
+    gateway.close()
+    assert.deepEqual(
+      checks.map((check) => 'error' in check),
+      [true, false],
+    )
+    await states('unreachable,connected')
+    first.resume()
+    await states('connected,connected')
+    second.silence()
+    await roundTrip('first')
+    stop.abort()
+    await watch.return?.()
   })
   await t.test('a watch from a compacted revision is rejected', async () => {
     await postJson((await rig.leader()).port, '/v3/kv/compaction', {

@@ -26,15 +26,7 @@ test('a control store of three real members', async (t) => {
     ],
   )
   const replacement = new DroverProcess(
-    ...[
-      'control',
-      'serve',
-      '--control-id=4',
-      '--control-datadir',
-      join(rig.dir, '4'),
-      '--control-listen',
-      listen,
-    ],
+    ...['control', 'serve', '--control-id=4', '--control-datadir', join(rig.dir, '4'), '--listen', listen],
   )
   t.after(() => Promise.all([feedHost, replacement].map((process) => process.kill('SIGKILL'))))
   await controlContract(t, rig.client)

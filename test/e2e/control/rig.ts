@@ -129,8 +129,8 @@ function argsOf(engine: Engine, endpoints: readonly Omit<RigMember, 'process'>[]
       'initial-advertise-peer-urls': peer,
       'listen-client-urls': client,
       'advertise-client-urls': client,
-      'election-timeout': 150,
-      'heartbeat-interval': 15,
+      'election-timeout': 500,
+      'heartbeat-interval': 50,
     },
   }
   return Object.entries(flags[engine]).map(([flag, value]) => `--${flag}=${value}`)

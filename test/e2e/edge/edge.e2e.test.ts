@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import { connect as connectHttp2 } from 'node:http2'
 import { once } from 'node:events'
 import { copyFileSync, readFileSync, writeFileSync } from 'node:fs'
+import { request as plainRequest } from 'node:http'
 import { request } from 'node:https'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
@@ -18,14 +19,17 @@ import { signatureOf } from '#rpc/signature.ts'
 import { HOLDERS, startTokenChain, TOKEN, type TokenChain } from '#test/e2e/clients/token-chain.ts'
 import { startControlRig } from '#test/e2e/control/rig.ts'
 import { callData, Wallet } from '#test/e2e/geth/wallet.ts'
+import { startBrowser } from '#test/support/browser.ts'
 import { makeAuthority } from '#test/support/certificates.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
+import { freePort } from '#test/support/free-port.ts'
 import { post, result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 
 const WAIT_MS = 60_000
 const KEY = 'the-key-of-the-shop'
+const ORIGIN = 'https://app.example'
 
 test('an edge gateway in front of partial replicas', {
   ...needs('geth', 'openssl'),
@@ -38,7 +42,7 @@ test('an edge gateway in front of partial replicas', {
   const link = (id: string): string => `unix:${join(dir, `${id}.sock`)}`
   const start = async (...words: string[]) => {
     const process = running.adopt(
-      new DroverProcess(...words, '--port', '0'),
+      new DroverProcess(...words, ...(words.includes('--port') ? [] : ['--port', '0'])),
       async (one) => void (await one.kill('SIGKILL')),
     )
     return { process, ...((await process.start()) as { http: string; admin: string }) }
@@ -54,13 +58,15 @@ test('an edge gateway in front of partial replicas', {
       feedAddress,
       '--datadir',
       join(dir, id),
-      '--link',
+      '--listen',
       link(id),
       ...more,
     )
   const authority = makeAuthority(dir, 'authority')
   const files = { ...authority.issue('first'), keys: join(dir, 'keys.json'), audit: join(dir, 'audit') }
   writeFileSync(files.keys, JSON.stringify({ shop: { key: KEY, lane: 'private' } }))
+  const replicaPort = String(await freePort())
+  const replicaUrl = `http://127.0.0.1:${replicaPort}`
   const [edge] = await Promise.all([
     start(
       ...[
@@ -84,7 +90,7 @@ test('an edge gateway in front of partial replicas', {
       ],
       ...['--upstreams', `http://127.0.0.1:9/${KEY},${chain.geth.http}`, '--private-relays', chain.geth.http],
     ),
-    replica('state', '--serve', 'state', '--trie'),
+    replica('state', '--serve', 'state', '--trie', '--port', replicaPort, '--cors-origins', ORIGIN),
     replica('index', '--serve', 'index'),
   ])
   const tls = { ca: readFileSync(files.ca), servername: 'first' }
@@ -131,6 +137,10 @@ test('an edge gateway in front of partial replicas', {
       assert.equal(rejected.headers.get('x-drover-forwarded'), null)
       assert.match(await rejected.text(), /not found/)
     }
+    const inside = [[{ transactions: [{}] }], { transactionIndex: 0 }]
+    // geth lacks the method, but the upstream that is down may have it.
+    await assert.rejects(result(edge.admin, 'eth_callMany', inside), /no upstream is available/)
+    await assert.rejects(result(replicaUrl, 'eth_callMany', inside), /needs a replica with --serve all/)
   })
 
   await t.test(
@@ -230,7 +240,146 @@ test('an edge gateway in front of partial replicas', {
       assert.equal((await post(`${(await start(...words)).http}/${key}`, rpc('eth_chainId'))).status, 403)
     },
   )
+
+  await t.test("a replica's --cors-origins applies to each kind of response, and to WebSockets", () =>
+    checkOrigins(replicaUrl),
+  )
+
+  await t.test('two gateways, of which one has two processes', async (group) => {
+    await using control = await startControlRig('drover', { count: 1 })
+    const command = async (...more: string[]) =>
+      (await DroverProcess.run('key', ...more, ...control.flags, '--control-timeout=60s')).output.trim()
+    const [limited, oneSocket, web] = await Promise.all([
+      command('add', 'limited', '--rate', '1', '--burst', '20'),
+      command('add', 'single', '--sockets', '1'),
+      command('add', 'web', '--origins', 'http://localhost:*'),
+    ])
+    const words = [
+      'gateway',
+      '--replicas',
+      link('r1'),
+      '--keys',
+      'control',
+      '--admin-port',
+      '0',
+      ...control.flags,
+    ]
+    const gateways = await Promise.all([
+      start(...words, '--id', 'g1', '--cors-origins', `${ORIGIN},http://127.0.0.1:*`),
+      start(...words, '--id', 'g2', '--processes', '2'),
+    ])
+    const [single, several] = gateways
+    for (const { admin } of gateways)
+      await waitFor('a lease', WAIT_MS, () => result(admin, 'eth_blockNumber'))
+    const metricsAt = async (admin: string) => (await fetch(`${admin}/metrics`)).text()
+
+    await group.test("share a key's WebSockets and its rate, and report its usage", async () => {
+      const socket = new WebSocket(`${single.http}/${oneSocket}`)
+      await once(socket, 'open')
+      await waitFor('the WebSocket to count at the other gateway', WAIT_MS, async () => {
+        const other = new WebSocket(`${several.http}/${oneSocket}`).on('open', () => other.close())
+        await once(other, 'close').catch(() => {})
+        return /key="single",reason="sockets"/.test(await metricsAt(several.admin)) || undefined
+      })
+      socket.close()
+      const batch = Array(600).fill(rpc('eth_chainId'))
+      assert.equal((await post(`${several.http}/${limited}`, batch)).status, 200)
+      // On its own, the other gateway would make the key wait for one second at most.
+      await waitFor('the debt to reach the other gateway', WAIT_MS, async () => {
+        const { headers } = await post(`${single.http}/${limited}`, rpc('eth_chainId'))
+        return Number(headers.get('retry-after')) > 300 || undefined
+      })
+      const metrics = await metricsAt(several.admin)
+      assert.match(metrics, /^drover_gateway_key_calls_total\{key="limited"\} 600$/m)
+      assert.match(metrics, /^drover_gateway_key_calls_total\{key="web"\} 0$/m)
+      assert.ok(!metrics.includes(limited))
+      await command('remove', 'limited')
+      for (const { admin } of gateways)
+        await waitFor(
+          'the series to go',
+          WAIT_MS,
+          async () => !/key="limited"/.test(await metricsAt(admin)) || undefined,
+        )
+    })
+
+    await group.test('apply --cors-origins to the admin port', () => checkOrigins(single.admin))
+
+    await group.test("let a browser use a key only from the key's origins", needs('chromium'), async () => {
+      const browser = await startBrowser()
+      running.defer(() => browser.close())
+      for (const [host, expected] of [
+        ['localhost', /^200 a {"jsonrpc.*"result".*\n200 a .*"result".*\nopen$/],
+        [
+          '127.0.0.1',
+          /^(403 a .*origin http:\/\/127.0.0.1:\d+ is not allowed for this API key.*\n){2}error$/,
+        ],
+      ] as const) {
+        const url = `http://${host}:${new URL(edge.admin).port}/live`
+        const page = await browser.open(url, { width: 800, scheme: 'light' })
+        await waitFor(
+          'the page',
+          WAIT_MS,
+          async () => (await page.evaluate('location.href')) === url || undefined,
+        )
+        for (const { http } of gateways)
+          assert.match(String(await page.evaluate(browserScript(http, web))), expected)
+      }
+    })
+  })
 })
+
+/** Checks a port that allows `ORIGIN`, with responses of the handler and of the HTTP server itself. */
+async function checkOrigins(url: string): Promise<void> {
+  const session = connectHttp2(url)
+  const tooLarge = { 'content-length': '999999999' }
+  for (const origin of [ORIGIN, 'https://other.example']) {
+    for (const [method, path, more] of [
+      ['POST', '/', {}],
+      ['POST', '/', tooLarge],
+      ['OPTIONS', '/', {}],
+      ['GET', '/missing', {}],
+      ['GET', '/metrics', { 'accept-encoding': 'gzip' }],
+    ] as const) {
+      const headers = { origin, 'content-type': 'application/json', ...more }
+      const first = plainRequest(url + path, { method, headers, agent: false }).on('error', () => {})
+      const second = session.request({ ':method': method, ':path': path, ...headers }).on('error', () => {})
+      if (more === tooLarge) first.flushHeaders()
+      else for (const one of [first, second]) one.end()
+      const [[{ headers: ofFirst }], [ofSecond]] = await Promise.all([
+        once(first, 'response'),
+        once(second, 'response'),
+      ])
+      for (const got of [ofFirst, ofSecond]) {
+        assert.equal(
+          got['access-control-allow-origin'],
+          origin === ORIGIN ? origin : undefined,
+          `${method} ${path}`,
+        )
+        assert.equal(/X-Block-Number/.test(got['access-control-expose-headers']), origin === ORIGIN)
+        assert.match(got.vary, /Origin$/)
+      }
+      for (const one of [first, second]) one.destroy()
+    }
+    const socket = new WebSocket(url, { origin })
+    if (origin === ORIGIN) await once(socket, 'open').then(() => socket.close())
+    else await assert.rejects(once(socket, 'open'), /403/)
+  }
+  session.destroy()
+}
+
+/** Returns a script that uses a key in the path, in a header and for a WebSocket. It yields a line for each. */
+function browserScript(url: string, key: string): string {
+  return `(async () => {
+    const call = async (url, more) => {
+      const headers = { 'content-type': 'application/json', 'x-request-id': 'a', ...more }
+      const response = await fetch(url, { method: 'POST', headers, body: '${JSON.stringify(rpc('eth_chainId'))}' })
+      return [response.status, response.headers.get('x-request-id'), await response.text()].join(' ')
+    }
+    const socket = new WebSocket('${url.replace('http', 'ws')}/${key}')
+    const opened = new Promise((resolve) => (socket.onopen = socket.onerror = ({ type }) => resolve(type)))
+    return [await call('${url}/${key}'), await call('${url}', { authorization: 'Bearer ${key}' }), await opened].join('\\n')
+  })()`
+}
 
 /** Returns a call of each method that needs at most one part of the data. */
 async function callsOf({ geth }: TokenChain): Promise<unknown[]> {
@@ -256,6 +405,7 @@ async function callsOf({ geth }: TokenChain): Promise<unknown[]> {
     filter: { fromBlock: '0x0' },
     simulation: { blockStateCalls: [{ calls: [call] }] },
     calls: [[call, ['trace']]],
+    bundles: [{ transactions: [call] }],
   }
   return Object.entries(METHODS)
     .filter(([name]) => partReadBy(name) !== 'all' && name !== 'eth_capabilities')

@@ -40,7 +40,7 @@ export async function assertRefused(
       'm1',
       '--feed',
       `unix:${dir}/feed`,
-      '--link',
+      '--listen',
       `unix:${dir}/link`,
     )
     const dev = await run('dev', '--replicas', '1', '--dashboard-port', `${await freePort()}`)

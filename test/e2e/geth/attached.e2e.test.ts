@@ -13,6 +13,9 @@ import { isRight, summary } from '#test/differential/attached/command.ts'
 import { createAttachedRunner, type AttachedRunner } from '#test/differential/attached/run.ts'
 import { type AttachedRig, startAttachedRig } from './attached/rig.ts'
 import { assertNodeShare, type SocketProxy, startSocketProxy } from './attached/node-share.ts'
+import { assertPollsStayOffNode } from './attached/receipt-polls.ts'
+import { assertValidationsStayOffNode } from './attached/validations.ts'
+import { assertHistoryCostsOnce } from './attached/history-calls.ts'
 import { assertMissingMastersNamed } from './attached/missing-masters.ts'
 
 const SIZES = { accounts: 2_000, slots: 6_000 }
@@ -65,8 +68,18 @@ async function runComparisons(
   await t.test('the share of reads served without the node agrees with a proxy on its socket', async (part) =>
     part.diagnostic(await assertNodeShare(cluster, proxy)),
   )
+  await t.test('a read of history costs the node one call, and then none', () =>
+    assertHistoryCostsOnce(rig, cluster.url, proxy),
+  )
+  await t.test(
+    'a bundler’s validation is traced by replicas, and costs the node nothing once they have its state',
+    () => assertValidationsStayOffNode(rig, cluster, proxy),
+  )
   await t.test('a replica and a gateway without --masters name that option', () =>
     assertMissingMastersNamed(cluster),
+  )
+  await t.test('receipt polls at two gateways do not reach the node', async (part) =>
+    part.diagnostic(await assertPollsStayOffNode(rig, cluster, proxy)),
   )
   rig.network.begin()
   await t.test('responses match while blocks arrive', (part) => assertMatchesArchive(part, judge, lines))

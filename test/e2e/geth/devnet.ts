@@ -97,10 +97,12 @@ export class Devnet implements BlockProducer {
       readonly alloc: Alloc
       readonly nodes?: number
       readonly chainId?: bigint
+      /** Where its directory is created. */
+      readonly parentDir?: string | undefined
     },
   ): Promise<Devnet> {
     const fork = options.fork ?? 'osaka'
-    const net = new Devnet(mkdtempSync(join(tmpdir(), 'drover-geth-')))
+    const net = new Devnet(mkdtempSync(join(options.parentDir ?? tmpdir(), 'drover-geth-')))
     net.fork = fork
     mkdirSync(net.dir, { recursive: true })
     writeFileSync(join(net.dir, 'jwt.hex'), net.#jwt)
@@ -128,7 +130,7 @@ export class Devnet implements BlockProducer {
 
   /** Adds a node. Unless its data directory exists, it is at genesis until blocks are imported. */
   async addNode(
-    more: Partial<Pick<NodeSettings, 'geth' | 'scheme' | 'kind' | 'args'>> = {},
+    more: Partial<Pick<NodeSettings, 'geth' | 'scheme' | 'kind' | 'args' | 'host'>> = {},
   ): Promise<GethNode> {
     const node = new GethNode({
       geth: GETH,

@@ -212,7 +212,7 @@ test(
     )
     const master = new DroverProcess(
       ...['master', '--client', `ipc:${ipc}`, '--feed', address, '--datadir', join(dir, 'master')],
-      ...['--port', String(port), '--link', `unix:${join(dir, 'link')}`],
+      ...['--port', String(port), '--listen', `unix:${join(dir, 'link')}`],
     )
     t.after(async () => {
       await Promise.all([master.stop(), feed.stop(), geth.kill('SIGKILL') && once(geth, 'exit')])

@@ -44,17 +44,21 @@ export class Network implements BlockProducer {
     readonly kind?: NodeSettings['kind']
     /** Extra options for the clients, instead of `args`. */
     readonly clientArgs?: readonly string[]
+    /** The simulated hosts of the builder and of each client. All data is in the first one's directory. */
+    readonly hosts?: readonly (NodeSettings['host'] & { readonly dir: string })[]
   }): Promise<Network> {
     const { scenario = createScenario(), args = [], kind = 'archive', clientArgs = args } = options
     const net = await Devnet.start({
       ...options.genesis,
       alloc: { ...options.alloc, ...scenario.alloc },
       nodes: 0,
+      parentDir: options.hosts?.[0]?.dir,
     })
     try {
-      await net.addNode({ args })
+      await net.addNode({ args, host: options.hosts?.[0] })
       const nodes: GethNode[] = []
-      for (let i = 0; i < options.clients; i++) nodes.push(await net.addNode({ args: clientArgs, kind }))
+      for (let i = 0; i < options.clients; i++)
+        nodes.push(await net.addNode({ args: clientArgs, kind, host: options.hosts?.[i + 1] }))
       return new Network(net, nodes, scenario, options.blockTimeMs)
     } catch (error) {
       await net.stop()

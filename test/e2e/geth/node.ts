@@ -36,6 +36,10 @@ export interface NodeSettings {
    */
   readonly kind?: 'archive' | 'ordinary' | 'reth'
   readonly args: readonly string[]
+  /** A simulated host to run on (test/chaos/hosts/host.ts). Default: this machine, on loopback. */
+  readonly host?:
+    | { readonly address: string; command(words: readonly string[]): [string, ...string[]] }
+    | undefined
 }
 
 const API = 'eth,net,web3,debug,txpool,admin,testing'
@@ -54,10 +58,13 @@ export class GethNode {
   }
 
   get http(): string {
-    return `http://127.0.0.1:${this.ports.http}`
+    return `http://${this.#address}:${this.ports.http}`
   }
   get webSocket(): string {
-    return `ws://127.0.0.1:${this.ports.ws}`
+    return `ws://${this.#address}:${this.ports.ws}`
+  }
+  get #address(): string {
+    return this.settings.host?.address ?? '127.0.0.1'
   }
   /** The IPC socket of an ordinary node. It serves every namespace. */
   get ipc(): string {
@@ -100,9 +107,11 @@ export class GethNode {
       ...(isReth ? this.#rethFlags : this.#gethFlags),
       ...['--datadir', settings.dir, '--http', '--http.port', String(ports.http)],
       ...['--authrpc.port', String(ports.auth), '--authrpc.jwtsecret', settings.jwtFile],
+      ...(settings.host === undefined ? [] : ['--http.addr', '0.0.0.0', '--authrpc.addr', '0.0.0.0']),
       ...settings.args,
     ]
-    const child = spawn(binary, args, { stdio: ['ignore', log, log] })
+    const [program, ...words] = settings.host?.command([binary, ...args]) ?? [binary, ...args]
+    const child = spawn(program, words, { stdio: ['ignore', log, log] })
     closeSync(log)
     this.#process = child
     for (const end = Date.now() + scaled(START_MS); ; ) {
@@ -193,7 +202,7 @@ export class GethNode {
     const head = `${text({ alg: 'HS256', typ: 'JWT' })}.${text({ iat: Math.floor(Date.now() / 1_000) })}`
     const key = Buffer.from(this.settings.jwtSecret, 'hex')
     const signature = createHmac('sha256', key).update(head).digest('base64url')
-    const url = `http://127.0.0.1:${this.ports.auth}`
+    const url = `http://${this.#address}:${this.ports.auth}`
     return this.#post(url, method, params, { authorization: `Bearer ${head}.${signature}` })
   }
 

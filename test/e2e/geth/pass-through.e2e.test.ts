@@ -21,6 +21,8 @@ import { Wallet } from './wallet.ts'
 const HISTORY = 8
 const WAIT_MS = 180_000
 const COUNT_STEPS = '{n:0,step(){this.n++},fault(){},result(){return this.n}}'
+/** For geth, a tracer that replicas lack. Without JavaScript reth has none, so it gets one whose output equals geth's. */
+const CLIENT_TRACER = { geth: { tracer: 'opcountTracer' }, reth: { tracer: '4byteTracer' } }
 const FORWARDED = 'debug_accountRange,debug_execution*,debug_storageRangeAt,jsTracers,admin_peers,l2_absent'
 /** Returns the number of the block that it runs in. */
 const READ_NUMBER = { data: '0x435f5260205ff3' }
@@ -57,7 +59,7 @@ for (const client of ['geth', 'reth'] as const)
       client: `ipc:${rig.socket}`,
       more: [
         ...['--replicas', '1', '--state', 'on-demand'],
-        ...['--forward-methods', FORWARDED, '--deny-methods', 'keccak256PreimageTracer,eth_getUncle*'],
+        ...['--forward-methods', FORWARDED, '--deny-methods', 'unigramTracer,eth_getUncle*'],
       ],
       isRight: (url) => isRight(rig, url),
       firstResponseMsMax: WAIT_MS,
@@ -69,9 +71,11 @@ for (const client of ['geth', 'reth'] as const)
     const stage = { rig, cluster, blocks }
     await t.test("responses equal the client's", () => compareWithClient(stage, client))
     await t.test("errors for unknown blocks equal the client's", () => compareUnknownBlocks(stage, client))
+    await t.test('replicas trace as geth does, whichever the client', () => compareReplicaTracers(stage))
     await t.test('what is off or forbidden is rejected', () => checkRejections(stage))
     await t.test('trace_* works before the feed', () => traceHistory(stage))
-    await t.test('log pages and traceChain cross the start of the feed', () => readHistory(stage))
+    await t.test("reth's methods work at every block", () => useRethMethods(stage, client))
+    await t.test('log pages and traceChain cross the start of the feed', () => readHistory(stage, client))
     if (client === 'geth') {
       await t.test('trace_* works at pending', () => tracePending(stage))
       await t.test('debug_getRaw* works at pending', () => readRawPending(stage))
@@ -83,13 +87,17 @@ for (const client of ['geth', 'reth'] as const)
 
 async function compareWithClient({ rig, cluster, blocks }: Stage, client: 'geth' | 'reth'): Promise<void> {
   const tracers = [
-    { tracer: 'erc7562Tracer' },
-    // A build of reth may lack JavaScript, and its muxTracer takes only the common tracers.
+    CLIENT_TRACER[client],
+    // reth's muxTracer takes only the common tracers.
     ...(client === 'geth'
-      ? [{ tracer: COUNT_STEPS }, { tracer: 'muxTracer', tracerConfig: { opcountTracer: {} } }]
+      ? [
+          { tracer: COUNT_STEPS },
+          { tracer: 'muxTracer', tracerConfig: { opcountTracer: {}, erc7562Tracer: {} } },
+        ]
       : []),
   ]
   const calls: Call[] = [['debug_getBadBlocks'], ['admin_peers'], ['eth_pendingTransactions']]
+  calls.push(['debug_traceBlockByHash', blocks[0].hash, { tracer: 'erc7562Tracer' }])
   for (const { number, hash, transactions } of blocks) {
     const [transaction] = transactions
     const rlp = await socketResult(rig.socket, 'debug_getRawBlock', [number])
@@ -113,6 +121,7 @@ async function compareWithClient({ rig, cluster, blocks }: Stage, client: 'geth'
           { blockNumber: hash },
           { tracer: 'callTracer' },
         ],
+        ['eth_callMany', [{ transactions: [READ_NUMBER] }], { blockNumber: hash, transactionIndex: 1 }],
         ['eth_getAccountInfo', `0x${'00'.repeat(17)}0fee00`, number],
         ['ots_getBlockDetails', Number(number)],
         ['ots_traceTransaction', transaction],
@@ -135,9 +144,28 @@ async function compareWithClient({ rig, cluster, blocks }: Stage, client: 'geth'
   assert.deepEqual([modules.includes('ots'), modules.includes('miner')], [client === 'reth', false])
 }
 
+async function compareReplicaTracers({ rig, cluster, blocks: [, head] }: Stage): Promise<void> {
+  const options = {
+    tracer: 'muxTracer',
+    tracerConfig: { erc7562Tracer: { withLog: true }, keccak256PreimageTracer: {} },
+  }
+  const calls: Call[] = [
+    ['debug_traceCall', READ_NUMBER, head.number, options],
+    ['debug_traceCall', READ_NUMBER, head.number, { ...options, txIndex: '0x1' }],
+    ['debug_traceBlockByHash', head.hash, options],
+    ['debug_traceTransaction', head.transactions.at(-1), options],
+  ]
+  for (const [method, ...params] of calls)
+    assert.deepEqual(
+      await result(cluster.url, method, params),
+      await result(rig.twin, method, params),
+      method,
+    )
+}
+
 async function compareUnknownBlocks(stage: Stage, client: 'geth' | 'reth'): Promise<void> {
   const hash = `0x${'11'.repeat(32)}`
-  const tracer = { tracer: 'erc7562Tracer' }
+  const tracer = CLIENT_TRACER[client]
   const at = (block: string): Call[] =>
     client === 'geth'
       ? [
@@ -149,8 +177,8 @@ async function compareUnknownBlocks(stage: Stage, client: 'geth' | 'reth'): Prom
           [block === hash ? 'debug_traceBlockByHash' : 'debug_traceBlockByNumber', block, tracer],
         ]
       : [
-          ['eth_callMany', [{ transactions: [READ_NUMBER] }], { blockNumber: block }],
-          ['eth_getAccountInfo', hash.slice(0, 42), block],
+          ['debug_traceCallMany', [{ transactions: [READ_NUMBER] }], { blockNumber: block }],
+          ['eth_getAccount', hash.slice(0, 42), block],
           ['trace_blockOpcodeGas', block],
           [block === hash ? 'ots_getBlockDetailsByHash' : 'ots_getBlockDetails', block],
         ]
@@ -206,7 +234,7 @@ async function checkRejections({ rig, cluster }: Stage): Promise<void> {
   assert.equal((await direct(rig, ['l2_absent'])).error?.code, -32601)
   assert.match((await errorOf('debug_dbGet', '0x00'))?.message ?? '', /--forward-methods debug_dbGet$/)
   assert.match((await errorOf('eth_getUncleCountByBlockNumber', 'latest'))?.message ?? '', /--deny-methods$/)
-  const muxed = { Tracer: 'muxTracer', tracerConfig: { keccak256PreimageTracer: {} } }
+  const muxed = { Tracer: 'muxTracer', tracerConfig: { unigramTracer: {} } }
   for (const block of ['latest', '0x1', 'pending'])
     assert.match(
       (await errorOf('debug_traceCall', READ_NUMBER, block, muxed))?.message ?? '',
@@ -238,6 +266,57 @@ async function traceHistory({ rig, cluster: { url }, blocks: [old, head] }: Stag
   const traced = await result(url, 'trace_call', [READ_NUMBER, ['trace'], old.number])
   assert.equal(Number((traced as { output: string }).output), 3)
   assert.deepEqual(await result(url, 'trace_callMany', [[[READ_NUMBER, ['trace']]], old.number]), [traced])
+}
+
+/** The head's state is cold at first, and only the client has that of the old block and of `pending`. */
+async function useRethMethods(stage: Stage, client: 'geth' | 'reth'): Promise<void> {
+  const [{ rig }, { url }, [old, head]] = [stage, stage.cluster, stage.blocks]
+  const contract = '0x000f3df6d732807ef1319fb7b8bb8522d0beac02' // EIP-4788
+  for (const block of [old.number, old.hash, head.number, 'finalized', 'earliest', 'pending'])
+    for (const address of [contract, new Wallet('payer').address, `0x${'43'.repeat(20)}`]) {
+      const [balance, nonce, code] = await Promise.all(
+        ['eth_getBalance', 'eth_getTransactionCount', 'eth_getCode'].map((method) =>
+          socketResult(rig.socket, method, [address, block]),
+        ),
+      )
+      assert.deepEqual(
+        await result(url, 'eth_getAccountInfo', [address, block]),
+        { balance, nonce, code },
+        block,
+      )
+    }
+
+  const to = `0x${'44'.repeat(20)}`
+  const pay = { from: new Wallet('payer').address, to, value: '0x7' }
+  const readBalance = { data: `0x73${to.slice(2)}315f5260205ff3` }
+  const bundles = [{ transactions: [pay, pay] }, { transactions: [readBalance, READ_NUMBER] }]
+  const cases: [context: object, number: number][] = [
+    [{}, HISTORY + 1],
+    [{ blockNumber: { blockHash: head.hash }, transactionIndex: 1 }, HISTORY + 1],
+    [{ blockNumber: old.number }, 3],
+    [{ blockNumber: old.hash }, 3],
+    ...(client === 'geth' ? [[{ blockNumber: 'pending' }, HISTORY + 2] as [object, number]] : []),
+  ]
+  for (const [context, number] of cases) {
+    const [, read] = (await result(url, 'eth_callMany', [bundles, context])) as { value: string }[][]
+    assert.deepEqual(
+      read?.map(({ value }) => Number(value)),
+      [14, number],
+      JSON.stringify(context),
+    )
+  }
+  for (const blockNumber of [old.number, 'pending']) {
+    const call = [
+      'eth_callMany',
+      [{ transactions: [{ to, gas: '0x1' }] }],
+      { blockNumber, transactionIndex: 0 },
+    ] as const
+    if (client === 'reth') await assertSame(stage, call)
+    else {
+      const { error } = await rpcCall(url, call[0], call.slice(1))
+      assert.match(`${error?.code} ${error?.message}`, /^-32000 .* no execution client serves eth_callMany/)
+    }
+  }
 }
 
 async function tracePending({ rig, cluster: { url } }: Stage): Promise<void> {
@@ -281,7 +360,10 @@ async function tracePending({ rig, cluster: { url } }: Stage): Promise<void> {
     )
 }
 
-async function readHistory({ rig, cluster: { url }, blocks: [, head] }: Stage): Promise<void> {
+async function readHistory(
+  { rig, cluster: { url }, blocks: [, head] }: Stage,
+  client: 'geth' | 'reth',
+): Promise<void> {
   const filter = { fromBlock: '0x0', toBlock: head.number }
   const expected = (await result(rig.twin, 'eth_getLogs', [filter])) as {
     blockHash: string
@@ -294,7 +376,8 @@ async function readHistory({ rig, cluster: { url }, blocks: [, head] }: Stage): 
   assert.ok(expected.length > 6)
   assert.deepEqual(positions(logs), positions(expected))
 
-  const options = { tracer: 'erc7562Tracer' }
+  // The replica traces the last block, and geth those before the feed.
+  const options = client === 'geth' ? { tracer: 'erc7562Tracer' } : CLIENT_TRACER.reth
   const socket = new WebSocket(url.replace('http', 'ws'))
   const chain: { hash: string; traces: unknown }[] = []
   socket.onmessage = ({ data }) => chain.push(...[JSON.parse(data).params?.result ?? []].flat())
@@ -341,7 +424,7 @@ async function checkPinning(t: TestContext, stage: Stage, client: 'geth' | 'reth
   const { rig, cluster, blocks } = stage
   const feed = childrenOf(cluster.process.pid).find(({ argv }) => argv.includes('feed'))
   assert.ok(feed !== undefined)
-  const tracer = { tracer: 'erc7562Tracer' }
+  const tracer = CLIENT_TRACER[client]
   process.kill(feed.pid, 'SIGSTOP')
   t.after(() => process.kill(feed.pid, 'SIGCONT'))
   await rig.network.block()

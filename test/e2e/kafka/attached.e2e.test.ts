@@ -46,12 +46,12 @@ test('a cluster attached to a running geth works with its feed on Kafka', {
   const feed = ['--feed', `kafka://${broker.address}/attached`]
   const master = new DroverProcess(
     ...['master', '--id', 'm1', '--client', `ipc:${rig.socket}`, ...feed, '--datadir', join(dir, 'm1')],
-    ...['--port', '0', '--link', String(masterLink)],
+    ...['--port', '0', '--listen', String(masterLink)],
   )
   const replica = new DroverProcess(
     ...['replica', '--id', 'r1', '--masters', String(masterLink), ...feed, '--datadir', join(dir, 'r1')],
     ...['--chain-id', String(DEVNET_CHAIN_ID)],
-    ...['--port', '0', '--link', String(replicaLink)],
+    ...['--port', '0', '--listen', String(replicaLink)],
   )
   const gateway = new DroverProcess(
     ...[

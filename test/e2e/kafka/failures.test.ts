@@ -71,7 +71,7 @@ test('with three brokers the feed survives a dead or paused leader without losin
       openKafkaRecordLog({ ...OPEN, brokers: addresses, topic: TOPIC, mayCreate: true })
     // The topic is not created with a lower replication factor: losing a broker could then lose acknowledged
     // records, and the factor is never checked again.
-    await assert.rejects(open(), /cannot be reached: create topic .*Replication factor/)
+    await assert.rejects(open(), /fewer than 3 brokers have ever joined/)
     await late?.start()
     const opened = (): Promise<RecordLog> => waitFor('the feed', RECOVERY_MS, () => open())
     let log = await opened()
@@ -79,7 +79,7 @@ test('with three brokers the feed survives a dead or paused leader without losin
     const settings = await kafka.settings(TOPIC)
     assert.equal(settings.get('min.insync.replicas'), '2')
     assert.equal(settings.get('unclean.leader.election.enable'), 'false')
-    assert.equal((await kafka.topic(TOPIC))?.replicas, 3)
+    assert.equal((await kafka.topic(TOPIC))?.replicas.length, 3)
 
     // A topic that was created while there was only one broker.
     await kafka.create('alone', 1, Object.fromEntries(settings))

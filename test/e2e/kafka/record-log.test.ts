@@ -3,16 +3,25 @@
  * Kafka.
  */
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import type { AddressInfo } from 'node:net'
 import { after, before, suite, test } from 'node:test'
+import { createServer } from 'node:tls'
 import { queryObjects } from 'node:v8'
 import { utf8 } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
+import { checkKafka } from '#feed/kafka/check.ts'
 import { openKafkaClient } from '#feed/kafka/client.ts'
 import { openKafkaRecordLog } from '#feed/kafka/record-log.ts'
+import { openTopic } from '#feed/kafka/topic.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createResolver } from '#io/node/net/resolver.ts'
+import { PeerTable } from '#net/peers.ts'
 import type { LogRecord, TrimmableLog } from '#io/record-log/record-log.ts'
 import { recordLogContract } from '#io/record-log/record-log.contract.ts'
 import { type KafkaBroker, makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/prerequisites.ts'
+import { startSilentProxy } from '#test/support/silent-proxy.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { textsOf } from './read-records.ts'
 
@@ -150,8 +159,7 @@ suite('a feed on Kafka', needs('kafka'), () => {
     const topic = newTopic()
     const log = await open(topic)
     await log.append([utf8('a'), utf8('b'), utf8('c')])
-    const kafka = client()
-    await kafka.trim(topic, 2)
+    await log.trim(2)
     assert.deepEqual(await log.bounds(), { first: 2, next: 3 })
     await assert.rejects(log.read(0, FOREVER), (error) => faultCode(error) === 'feed/too-old')
     await assert.rejects(
@@ -160,7 +168,8 @@ suite('a feed on Kafka', needs('kafka'), () => {
     )
     assert.deepEqual(await log.read(4, FOREVER), [])
 
-    await kafka.append(topic, [{ value: utf8('foreign'), headers: new Map() }])
+    const kafka = await openTopic(client(), { topic, mayCreate: false })
+    await kafka.append([{ value: utf8('foreign'), headers: new Map() }])
     await assert.rejects(log.read(3, FOREVER), (error) => faultCode(error) === 'feed/damaged')
     await kafka.close()
     await log.close()
@@ -208,6 +217,64 @@ suite('a feed on Kafka', needs('kafka'), () => {
       acknowledged,
     )
     await log.close()
+  })
+
+  test('a silent first address does not stop a reader, is reported, and is dialled again', async () => {
+    const topic = newTopic()
+    await (await open(topic)).close()
+    using proxy = await startSilentProxy(Number(broker.address.split(':')[1]))
+    proxy.silence()
+    const peers = new PeerTable(createClock())
+    const options = { ...OPEN, brokers: [proxy.address, broker.address], topic }
+    const stateOf = (address: string) => peers.list().find((peer) => peer.address === address)?.state
+    const log = await openKafkaRecordLog({ ...options, mayCreate: false, peers })
+    assert.deepEqual(await log.append([utf8('a')]), [0])
+    assert.deepEqual(await log.bounds(), { first: 0, next: 1 })
+    const { brokers, problem } = await checkKafka(options)
+    assert.deepEqual([problem, ...brokers.map((one) => 'error' in one)], [undefined, true, false])
+    await waitFor(
+      'the silent address',
+      RECOVERY_MS,
+      () => stateOf(proxy.address) === 'unreachable' || undefined,
+    )
+    proxy.resume()
+    await waitFor('its return', RECOVERY_MS, () => stateOf(proxy.address) === 'connected' || undefined)
+    await log.close()
+    assert.deepEqual(peers.list(), [])
+  })
+
+  test('a feed reopens while DNS hangs, at whichever address of the name accepts connections', async () => {
+    for (const addresses of [['127.0.0.1'], ['127.0.0.2', '127.0.0.1']]) {
+      let lookups = 0
+      const resolver = createResolver(async () =>
+        ++lookups > 1 ? new Promise(() => {}) : addresses.map((address) => ({ address, family: 4 })),
+      )
+      const brokers = [broker.address.replace(/.*:/, 'broker.invalid:')]
+      const options = { ...OPEN, brokers, topic: newTopic(), mayCreate: true, resolver }
+      for (const position of [0, 1, 2]) {
+        const log = await openKafkaRecordLog(options)
+        assert.deepEqual(await log.append([utf8('a')]), [position])
+        await log.close()
+      }
+      assert.equal(lookups, 2)
+    }
+  })
+
+  test("the TLS handshake names the broker's host", async (t) => {
+    let name: string | undefined
+    const server = createServer({
+      SNICallback(given, done) {
+        name = given
+        done(new Error('no certificate'))
+      },
+    })
+    t.after(() => server.close())
+    await once(server.listen(0, '127.0.0.1'), 'listening')
+    const brokers = [`localhost:${(server.address() as AddressInfo).port}`]
+    await assert.rejects(
+      openKafkaRecordLog({ ...OPEN, tlsAuthorities: '', brokers, topic: 'a', mayCreate: false }),
+    )
+    assert.equal(name, 'localhost')
   })
 
   test('opening a feed without a broker fails immediately with a clear error', async () => {

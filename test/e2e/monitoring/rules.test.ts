@@ -22,6 +22,7 @@ const HEALTHY: Readonly<Record<string, string>> = {
   ...gauge('up{job="drover-gateway",instance="g"', '1'),
   ...gauge('drover_gateway_head_block{instance="g"', '1000+1x200'),
   ...gauge('drover_gateway_condition{code="gateway/head-behind",instance="g"', '0'),
+  ...gauge('drover_peers_unreachable{role="replica",instance="g"', '0'),
   ...gauge('drover_gateway_routable_replicas{instance="g"', '3'),
   ...gauge('drover_gateway_requests_total{outcome="unavailable",instance="g"', '0'),
   ...each(['m1', 'm2'], (id) => ({
@@ -81,6 +82,7 @@ const CASES: readonly (readonly [what: string, changes: readonly Change[], firin
     [withValues('routable', '0'), headStalled],
     'NoRoutableReplicas ServedHeadBehind',
   ],
+  ['the gateway cannot reach a replica', [withValues('peers_unreachable', '1')], 'PeerUnreachable'],
   ['one master is down', [withValues('job="drover-master",instance="m2"', '0')], 'MasterDown'],
   [
     'all masters are down',

@@ -6,10 +6,11 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { concat, fromRlp, getContractAddress, keccak256, sha256, toRlp, zeroHash } from 'viem'
+import { type SocketProxy, startSocketProxy } from '#test/e2e/geth/attached/node-share.ts'
 import { Devnet, type Hex, toHex } from '#test/e2e/geth/devnet.ts'
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
-import { startAttached } from '#test/support/attached-cluster.ts'
+import { type AttachedCluster, startAttached } from '#test/support/attached-cluster.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { PROGRAMS } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
@@ -35,6 +36,8 @@ export interface Facts {
   /** The blocks with transactions. The feed starts in their middle. */
   readonly from: number
   readonly to: number
+  /** The last block before the feed. It is finalized. */
+  readonly lastOld: number
   readonly token: Hex
   readonly holder: Hex
   readonly entryPoint: Hex
@@ -52,6 +55,10 @@ export interface Chain {
   readonly facts: Facts
   readonly geth: Endpoint
   readonly gateway: Endpoint
+  /** The proxy through which the master reaches the node. */
+  readonly socket: SocketProxy
+  /** Replaces the cluster with a new one, and waits until it has backfilled the blocks with transactions. */
+  restartWithBackfill(): Promise<Endpoint>
   /** Mines the pool's transactions while `work` runs. */
   whileMining<T>(work: () => Promise<T>): Promise<T>
 }
@@ -68,7 +75,8 @@ export async function startChain(stack: AsyncDisposableStack): Promise<Chain> {
   stack.defer(() => net.stop())
   const node = await net.addNode({
     kind: 'ordinary',
-    args: ['--http.api', 'eth,net,web3,debug,admin,testing'],
+    // After ten empty blocks, forge offers a tip of 1 wei, which geth accepts but does not mine by default.
+    args: ['--http.api', 'eth,net,web3,debug,admin,testing', '--miner.gasprice', '1'],
   })
   await importEmptyBlocks(net, node)
 
@@ -97,16 +105,19 @@ export async function startChain(stack: AsyncDisposableStack): Promise<Chain> {
       })
   }
   await addBusyBlocks()
+  const { hash } = (await node.rpc('eth_getBlockByNumber', 'latest', false)) as { hash: Hex }
+  await net.setHead(node, hash, { safe: hash, finalized: hash })
 
+  const socket = stack.adopt(await startSocketProxy(node.ipc), (proxy) => proxy.close())
   const serves = async (url: string): Promise<boolean> =>
     (await result(url, 'eth_blockNumber')) === (await node.rpc('eth_blockNumber'))
-  const cluster = await startAttached({
-    client: `ipc:${node.ipc}`,
-    more: ['--forward-methods', 'jsTracers'],
-    isRight: serves,
-    firstResponseMsMax: WAIT_MS,
-  })
-  stack.defer(() => cluster.stop())
+  const attach = async (...flags: string[]) => {
+    const more = [...flags, '--log-level', 'info']
+    const options = { client: `ipc:${socket.path}`, more, isRight: serves, firstResponseMsMax: WAIT_MS }
+    return stack.adopt(await startAttached(options), (started) => started.stop())
+  }
+  const cluster = await attach('--forward-methods', 'jsTracers')
+  for (const id of ['r1', 'r2']) await untilLogged(cluster, id, 'state sync complete')
   await addBusyBlocks()
   await waitFor(
     'the gateway to serve the head',
@@ -117,6 +128,7 @@ export async function startChain(stack: AsyncDisposableStack): Promise<Chain> {
     facts: {
       from,
       to: from + 2 * BUSY_BLOCKS,
+      lastOld: from + BUSY_BLOCKS - 1,
       token: token.address,
       holder,
       entryPoint: entryPoint.address,
@@ -125,6 +137,15 @@ export async function startChain(stack: AsyncDisposableStack): Promise<Chain> {
     },
     geth: { url: node.http, key: atGeth.key },
     gateway: { url: cluster.url, key: atGateway.key },
+    socket,
+    async restartWithBackfill() {
+      await cluster.stop()
+      const blocks = Number(await node.rpc('eth_blockNumber')) - from + 1
+      const started = await attach('--block-history', String(blocks), '--replicas', '1')
+      await untilLogged(started, 'r1', 'backfill complete')
+      await untilLogged(started, 'r1', 'state sync complete')
+      return { url: started.url, key: atGateway.key }
+    },
     async whileMining(work) {
       const running = work()
       const ended = Promise.allSettled([running])
@@ -133,6 +154,11 @@ export async function startChain(stack: AsyncDisposableStack): Promise<Chain> {
       return running
     },
   }
+}
+
+async function untilLogged({ process }: AttachedCluster, id: string, message: string): Promise<void> {
+  const matches = (line: string): boolean => line.includes(`"${id}"`) && line.includes(message)
+  await waitFor(`"${message}" from ${id}`, WAIT_MS, () => process.log.split('\n').find(matches))
 }
 
 /** Deploys a compiled contract of ERC-4337's reference implementation, which the bundler depends on. */

@@ -1,14 +1,17 @@
 /** How each program is run, and which of its output is compared. Only the URL differs between the two runs. */
 import { execFile } from 'node:child_process'
-import { cpSync, globSync, readFileSync, writeFileSync } from 'node:fs'
+import { cpSync, globSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { Contract, JsonRpcProvider } from 'ethers'
+import { contract } from '#test/e2e/geth/wallet.ts'
 import { PROGRAMS } from '#test/support/prerequisites.ts'
 import { scaled } from '#test/support/wait.ts'
 import type { Endpoint, Facts } from './chain.ts'
+import { traceValidations } from './validations.ts'
 
 const FORGE = join(PROGRAMS, 'node_modules', '@foundry-rs', 'forge-linux-amd64', 'bin', 'forge')
+const SENDERS_MODULES = join(PROGRAMS, 'senders', 'node_modules')
 const RUN_MS_MAX = scaled(240_000)
 
 export interface Task extends Facts, Endpoint {
@@ -20,7 +23,7 @@ export interface Task extends Facts, Endpoint {
 export type Program = (task: Task) => Promise<Record<string, readonly string[]>>
 
 /** Programs that only read. They run while the chain stands still. */
-export const READERS: Record<string, Program> = {
+export const READERS = {
   async 'ethers queryFilter from block 0'({ url, token }) {
     const provider = new JsonRpcProvider(url)
     const abi = ['event Transfer(address indexed from, address indexed to, uint256 value)']
@@ -46,19 +49,9 @@ export const READERS: Record<string, Program> = {
   Subsquid: (task) => script('subsquid.cjs', task),
 
   async 'ethereum-etl'(task) {
-    const etl = (line: string) =>
-      run(task, 'python3', ['-m', 'ethereumetl', ...line.split(' '), '-p', task.url], {
-        PYTHONPATH: join(PROGRAMS, 'etl'),
-      })
-    const range = `-s ${task.from} -e ${task.to}`
-    await etl(
-      `export_blocks_and_transactions ${range} --blocks-output blocks.csv --transactions-output transactions.csv`,
-    )
-    const hashes = readFileSync(join(task.dir, 'transactions.csv'), 'utf8').match(/^0x\w+/gm) ?? []
-    writeFileSync(join(task.dir, 'hashes.txt'), hashes.join('\n'))
-    await etl('export_receipts_and_logs -t hashes.txt --receipts-output receipts.csv --logs-output logs.csv')
-    await etl(`export_token_transfers ${range} -o transfers.csv`)
-    await etl(`export_geth_traces ${range} -o traces.json`)
+    await exportBlocks(task, task.to)
+    await etl(task, `export_token_transfers -s ${task.from} -e ${task.to} -o transfers.csv`)
+    await etl(task, `export_geth_traces -s ${task.from} -e ${task.to} -o traces.json`)
     return filesIn(task.dir, '*.{csv,json}')
   },
 
@@ -67,10 +60,18 @@ export const READERS: Record<string, Program> = {
     await run(task, 'python3', words, { PYTHONPATH: join(PROGRAMS, 'cryo') })
     return filesIn(task.dir, '*.csv')
   },
+
+  'ERC-4337 validations': traceValidations,
+} satisfies Record<string, Program>
+
+/** Exports the blocks from before the feed, and their receipts, with ethereum-etl. */
+export const exportOldBlocks: Program = async (task) => {
+  await exportBlocks(task, task.lastOld)
+  return filesIn(task.dir, '*.csv')
 }
 
 /** Programs that send transactions. Each run has its own account, so addresses and hashes are left out. */
-export const SENDERS: Record<string, Program> = {
+export const SENDERS = {
   async 'forge script --broadcast'(task) {
     await forge(
       task,
@@ -85,7 +86,34 @@ export const SENDERS: Record<string, Program> = {
   },
 
   "MetaMask's test bundler": (task) => script('bundler.cjs', task),
-}
+
+  async 'Hardhat Ignition'(task) {
+    cpSync(join(import.meta.dirname, 'hardhat'), task.dir, { recursive: true })
+    writeFileSync(join(task.dir, 'package.json'), '{"type":"module"}')
+    symlinkSync(SENDERS_MODULES, join(task.dir, 'node_modules'))
+    const line =
+      'node_modules/.bin/hardhat ignition deploy ignition/modules/token.js --network endpoint --deployment-id token'
+    await run(task, process.execPath, line.split(' '), {
+      HOME: task.dir,
+      HARDHAT_DISABLE_TELEMETRY: 'true',
+      HARDHAT_IGNITION_CONFIRM_DEPLOYMENT: 'true',
+      CI: 'true',
+      ...{ URL: task.url, KEY: task.key, HOLDER: task.holder, TOKEN: JSON.stringify(contract('Token')) },
+    })
+    const journal = readFileSync(join(task.dir, 'ignition', 'deployments', 'token', 'journal.jsonl'), 'utf8')
+    const receipts = journal.match(/^.*"TRANSACTION_CONFIRM".*$/gm)?.map((entry) => {
+      const { futureId, receipt }: { futureId: string; receipt: Omit<ForgeReceipt, 'gasUsed'> } =
+        JSON.parse(entry)
+      return [futureId, receipt.status, ...receipt.logs.map(({ data }) => data)].join()
+    })
+    return { receipts: receipts ?? [] }
+  },
+
+  "Safe's protocol kit"(task) {
+    symlinkSync(SENDERS_MODULES, join(task.dir, 'node_modules'))
+    return script('safe.cjs', task)
+  },
+} satisfies Record<string, Program>
 
 interface ForgeTest {
   readonly status: string
@@ -98,6 +126,22 @@ interface ForgeReceipt {
   readonly status: string
   readonly gasUsed: string
   readonly logs: readonly { readonly data: string }[]
+}
+
+async function exportBlocks(task: Task, last: number): Promise<void> {
+  const outputs = '--blocks-output blocks.csv --transactions-output transactions.csv'
+  await etl(task, `export_blocks_and_transactions -s ${task.from} -e ${last} ${outputs}`)
+  const hashes = readFileSync(join(task.dir, 'transactions.csv'), 'utf8').match(/^0x\w+/gm) ?? []
+  writeFileSync(join(task.dir, 'hashes.txt'), hashes.join('\n'))
+  await etl(
+    task,
+    'export_receipts_and_logs -t hashes.txt --receipts-output receipts.csv --logs-output logs.csv',
+  )
+}
+
+function etl(task: Task, line: string): Promise<string> {
+  const words = ['-m', 'ethereumetl', ...line.split(' '), '-p', task.url]
+  return run(task, 'python3', words, { PYTHONPATH: join(PROGRAMS, 'etl') })
 }
 
 /** Runs forge in a copy of the project, without its cache of RPC responses and without other network access. */

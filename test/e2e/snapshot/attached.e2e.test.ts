@@ -68,7 +68,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
       path(id),
       '--port',
       `${port}`,
-      '--link',
+      '--listen',
       pool.linkOf(id),
       '--feed',
       pool.feed,
@@ -199,15 +199,17 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
   await t.test(
     'a replica with one join address finds a snapshot and then serves it to the next replica',
     async () => {
-      const contact = ['--join', pool.linkOf('gossip')]
+      const contact = ['--join', pool.feed]
       const seed = await pool.replica('seed', '--snapshots', path('snapshots'), '--compute-threads', '0')
       let provider = { name: 'seed', process: seed.process }
       for (const name of ['found', 'next']) {
         const offered = new RegExp(`^snapshots +${provider.name} \\(block \\d+, generation 1\\)$`, 'm')
+        // This cluster has no gateway, so the command's exit code is not 0.
         await waitFor(
           'the offer',
           WAIT_MS,
-          async () => offered.exec(await drover('status', '--members', ...contact)) ?? undefined,
+          async () =>
+            offered.exec((await DroverProcess.run('status', '--members', ...contact)).output) ?? undefined,
         )
         const { process, url } = await pool.replica(name, '--compute-threads', '0')
         await untilLogged(process, 'downloaded all chunks')

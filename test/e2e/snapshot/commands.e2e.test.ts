@@ -170,7 +170,7 @@ test('a replica that cannot reach the head serves finalized blocks, but is not r
     path('r1'),
     '--port',
     `${port}`,
-    '--link',
+    '--listen',
     `unix:${path('r1.link')}`,
   ]
   await process('replica', ...own, '--feed', (await host(made)).address, '--rpc-threads', '1').start()

@@ -9,6 +9,8 @@ import { openScope } from '#lib/scope.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { Compactor } from '#replica/sync/follow/compaction.ts'
 import { snapshotLimits } from '#snapshot/limits.ts'
+import { createApplierMetrics } from '#replica/sync/metrics.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { openStore } from '#store/open-store.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot } from '#store/store.ts'
@@ -32,7 +34,12 @@ test('a replica holds history for a snapshot up to a limit, and releases the hol
   const keptFrom = (): number => {
     const compactor = new Compactor(
       { kind: 'blocks', blocks: 1 },
-      { store, sharedStatus, clock: createVirtualClock() },
+      {
+        store,
+        sharedStatus,
+        clock: createVirtualClock(),
+        metrics: createApplierMetrics(createMeterRegistry()),
+      },
     )
     while (compactor.step(store.commit));
     return inSnapshot(store, ({ historyFrom }) => historyFrom)

@@ -13,6 +13,7 @@ import { KEYS, type TestBlock, viewOf } from '#replica/state-sync/testing/changi
 import { planCapacity } from '#snapshot/plan.ts'
 import { joinCheckFromRecords } from '#snapshot/repository/feed-coverage.ts'
 import { lockRepository } from '#snapshot/repository/lock.ts'
+import { claimRun } from '#snapshot/repository/schedule.ts'
 import { objectReadHandlers } from '#snapshot/repository/peer.ts'
 import { prune } from '#snapshot/repository/prune.ts'
 import { verifySnapshot } from '#snapshot/repository/verify.ts'
@@ -349,6 +350,28 @@ test('a prune and a writer exclude each other until the lock of a killed one exp
   await lockRepository(objects, 'prune', deps)
   assert.throws(writer.check, { code: 'snapshot/busy' })
   await assert.rejects(lockRepository(objects, 'write', deps), { code: 'snapshot/busy' })
+})
+
+test('machines take turns at a scheduled job, and one takes over from a machine that was lost during a run', async () => {
+  let [nowMs, lastMs] = [0, undefined as number | undefined]
+  const { objects } = memoryRepository(1, () => nowMs)
+  const deps = { clock: { ...createVirtualClock(), nowMs: () => nowMs }, random: createRandom() }
+  const ageMs = async () => (lastMs === undefined ? undefined : nowMs - lastMs)
+  const claim = (job: 'create' | 'retain' = 'create') => claimRun(objects, { job, everyMs: 1e6, ageMs }, deps)
+  const waitMs = async (job?: 'retain') => ((await claim(job)) as { waitMs?: number }).waitMs
+  assert.equal(await waitMs(), undefined)
+  assert.notEqual(await waitMs(), undefined)
+  assert.equal(await waitMs('retain'), undefined)
+  await (await lockRepository(objects, 'prune', deps))[Symbol.asyncDispose]()
+  nowMs = 121_000
+  const second = await claim()
+  assert.ok('check' in second)
+  await second[Symbol.asyncDispose]()
+  lastMs = nowMs
+  nowMs += 400_000
+  assert.ok(((await waitMs()) ?? 0) >= 600_000)
+  nowMs += 600_000
+  assert.equal(await waitMs(), undefined)
 })
 
 test('a feed cannot be joined at a snapshot from before a gap or from another feed', async () => {

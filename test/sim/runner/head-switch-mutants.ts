@@ -11,19 +11,27 @@ function mutantsOf(scenario: string, file: string, rows: readonly Row[]): Mutant
     replace,
     caughtBy: ['P3'],
     scenario,
-    seedsMin: scenario === 'head-switch-machines' ? 5_000 : 600,
+    seedsMin: scenario.endsWith('gateways') ? 600 : 5_000,
   }))
 }
 
-function tested(words: string, file: string, [name, find, replace]: Row): TestedMutant {
+function tested(
+  words: string,
+  file: string,
+  [name, find, replace]: Row,
+  suite = 'src/sim/head-switch/gateway-group.sim.test.ts',
+): TestedMutant {
   return {
     name: `head-switch: ${name}`,
     file: `src/${file}.ts`,
     find,
     replace,
-    test: ['src/sim/head-switch/gateway-group.sim.test.ts', words],
+    test: [suite, words],
   }
 }
+
+const forAvailability = (words: string, file: string, row: Row): TestedMutant =>
+  tested(words, `gateway/${file}`, row, 'test/sim/group-availability.e2e.test.ts')
 
 const CLOSE = 'holder.untilMs = -Infinity // only'
 const DATE = 'request.sentMs + forMs'
@@ -58,6 +66,10 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
     ],
     ['an expired lease is reported as valid', 'valid: bind(holder, nowMs)', 'valid: bind(holder, -1)'],
     ['a report omits the latest head', 'high: holder.head', 'high: undefined'],
+    ['a close does not raise the ceiling', 'holder.ceiling &&= {', 'void {'],
+    ['a zero-length lease sets a ceiling', 'holder.ceiling = forMs > 0', 'holder.ceiling = true'],
+    ['a ceiling outlasts its term', 'ceiling?.round.term === votingSince.term', 'ceiling'],
+    ['a ceiling outlasts a removal from the voters', ' && ceiling.round.step >= votingSince.step', ''],
   ]),
   ...mutantsOf('head-switch-machines', 'gateway/head/leases/coordinator', [
     ['a head switch does not wait for an unresponsive gateway', ALL_BACK, `${ALL_BACK} || phase.ticks > 1`],
@@ -70,7 +82,7 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
       "message.round.step % 2 && view.phase.kind === 'closing'",
     ],
     ['a coordinator does not check its authority', 'nowMs >= view.authorityUntilMs', 'false'],
-    ['a new coordinator does not wait for older leases', 'nowMs + withClockDrift(leaseMsMax)', 'nowMs'],
+    ['a new coordinator does not wait for older leases', 'endedMs + withClockDrift(leaseMsMax)', 'endedMs'],
     ['a gateway gets a lease before it is recorded', RECORDED, 'false'],
     [
       'a gateway with zero-length leases is not recorded',
@@ -78,6 +90,8 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
       `(nowMs >= gateway.shortUntilMs && ${RECORDED})`,
     ],
     ['a gateway gets a lease while it is being removed', ' && writing.members.includes(id)', ''],
+    ['a head switch does not wait for a voter without a lease', '...holders, ...uninformed', '...holders'],
+    ['a reply to one close counts for the next', 'gateway.hasConfirmed = false', ';'],
     ['a member is removed without a floor', 'latest(ledger.floor, phase.served)', 'ledger.floor'],
     [
       "a takeover starts at a replica's head instead of the feed's end",
@@ -85,21 +99,57 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
       'view.end',
     ],
   ]),
+  ...mutantsOf('head-switch-authority', 'gateway/head/leases/authority', [
+    ['a new gateway may start a term', '    : Infinity', '    : endMs'],
+    [
+      'a voter starts a term before its promise expires',
+      'Math.max(sinceMs, candidate.promisedUntilMs)',
+      'sinceMs',
+    ],
+    ['a promise ignores clock drift', 'withClockDrift(forMs)', 'forMs'],
+    ['a promise is counted for too long', 'sentMs + forMs', 'sentMs + 2 * forMs'],
+    [
+      'a restarted voter ignores its forgotten promises',
+      'Math.max(endMs, candidate.forgottenUntilMs)',
+      'endMs',
+    ],
+    [
+      'a restarted voter promises for its predecessor',
+      'promises.get(id)?.untilMs ?? -Infinity',
+      'Math.max(...[...promises.values()].map((one) => (nameOf(one.id) === nameOf(id) ? one.untilMs : -Infinity)))',
+    ],
+    ['one promise is enough', 'Math.min(...promisersOf(authority)', 'Math.max(...promisersOf(authority)'],
+    [
+      'a voter that is being added need not promise',
+      '[...voters, ...added].filter(({ id }) => id !== self)',
+      'voters.filter(({ id }) => id !== self)',
+    ],
+    [
+      'a voter that is being removed need not promise',
+      'authority.writing ??= next',
+      'authority.voters = authority.writing ??= next',
+    ],
+    ['a gateway without a valid promise becomes a voter', 'nowMs < untilMs && ', ''],
+    ['a gateway promises while its claim is in transit', ' || term <= (candidate.claim?.term ?? 0)', ''],
+    ['a claim is forgotten when it times out', 'if (candidate.claim?.revision !== revision) ', ''],
+    ['a gateway promises to a term that it has replaced', 'term < candidate.known.term || ', ''],
+    [
+      'a successor overlooks the terms before the last',
+      'Math.max(sinceMs, candidate.promisedUntilMs)',
+      'candidate.promisedUntilMs',
+    ],
+  ]),
   ...mutantsOf('head-switch-gateways', 'gateway/group/leader-election', [
     [
-      'a doubted coordinator is replaced immediately',
-      'withClockDrift(leaseTimings(old.leaseMsMax).authorityMs)',
-      '0',
+      'a successor assumes that all leases have expired',
+      'begin(record, endedMs,',
+      'begin(record, -Infinity,',
     ],
-    [
-      'a coordinator ignores that it is marked as doubted',
-      'const { record, order } = stored',
-      'const { order } = stored, record = { ...stored.record, isDoubted: false }',
-    ],
-    ['a successor loses the member list', 'old?.members ?? [id]', '[id]'],
+    ['a successor loses the member list', 'old?.members ?? [self.id]', '[self.id]'],
   ]),
   ...mutantsOf('head-switch-gateways', 'gateway/group/gateway-group', [
     ['a request is bound without a lease', 'head?.isOwn ? head : this.#lease.bind(arrivedMs)', 'head'],
+    ['a successor resumes at a lease that had ended', 'this.#lease.heldAt(endedMs)', 'this.#lease.head()'],
   ]),
   ...mutantsOf('gateways', 'gateway/gateway', [
     ['each gateway serves its own head', 'gatewayGroup ?? createHead(', 'createHead('],
@@ -109,10 +159,55 @@ export const headSwitchMutants: readonly (Mutant | TestedMutant)[] = [
     'deps.feeds.readEndsAgain()',
     '',
   ]),
+  tested('stay behind the end', 'gateway/group/coordinator-term', [
+    'a new coordinator ignores its ceiling',
+    'isEnd = hasCeiling || ',
+    'isEnd = ',
+  ]),
+  tested('ceiling is on the old feed', 'gateway/group/coordinator-term', [
+    'a new coordinator proposes a ceiling on the old feed',
+    'latest(this.#ceiling, ledger.floor)',
+    'this.#ceiling',
+  ]),
+  tested('stopped waiting for', 'gateway/group/leader-election', [
+    'a gateway that was no voter relies on its ceiling',
+    ' && includes(old.voters, self.id)',
+    '',
+  ]),
   tested('longer leases', 'gateway/group/leader-election', [
     'a successor waits only for its own lease duration',
-    'Math.max(old?.leaseMsMax ?? 0, leaseDurationMs)',
-    'leaseDurationMs',
+    'Math.max(old?.leaseMsMax ?? 0, this.#settings.leaseDurationMs)',
+    'this.#settings.leaseDurationMs',
+  ]),
+  forAvailability('the same id', 'group/leader-election', [
+    'a coordinator ignores that it is marked as doubted',
+    'leaseMsMax, isDoubted: false }',
+    'leaseMsMax }',
+  ]),
+  forAvailability('the same id', 'group/leader-election', [
+    'a doubted coordinator is replaced immediately',
+    'if (ignoredMs < graceMs) return',
+    '',
+  ]),
+  forAvailability('stopped being a voter', 'head/leases/coordinator', [
+    'a member is removed while the control store is down',
+    "if (input.kind === 'read') view.writing",
+    'view.writing',
+  ]),
+  forAvailability('round trip grows', 'head/leases/coordinator', [
+    'a slow voter gets no time to give up its ceiling',
+    'gateway.isSuspect = gateway.mayHaveCeiling',
+    'gateway.isSuspect = false',
+  ]),
+  forAvailability('one after the other', 'group/leader-election', [
+    'a coordinator ignores the support of a doubter',
+    'doubter.support > lead.followers.support()',
+    'false',
+  ]),
+  forAvailability('gives way once', 'group/followers', [
+    'a coordinator removes most voters at once',
+    'isWaiting ? left',
+    'false ? left',
   ]),
   tested('another chain', 'gateway/head/leases/succession', [
     'a feed switch may drop the finalized block',

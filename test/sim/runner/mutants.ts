@@ -11,6 +11,8 @@ export interface Mutant {
   /** The guarantees, any of which may be the first that this bug violates. */
   readonly caughtBy: readonly string[]
   readonly scenario: string
+  /** The outage of the `hosts` scenario. */
+  readonly fault?: string
   /** The minimum number of seeds to run, for a bug that few seeds trigger. */
   readonly seedsMin?: number
 }
@@ -479,6 +481,20 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     seedsMin: 200,
   },
   {
+    name: "history: a client's finalized blocks are believed although they are not the feed's",
+    file: 'src/master/session/shared-finality.ts',
+    find: 'if (isOnChain) this.#confirmed = wanted',
+    replace: 'if (isOnChain || wanted) this.#confirmed = wanted',
+    test: ['src/gateway/history.e2e.test.ts', 'while clients reorg'],
+  },
+  {
+    name: "history: a pruned client's logs are returned while the client that has them is unavailable",
+    file: 'src/gateway/forward/forward.ts',
+    find: 'return covered.length < masters.count() ? undecided : reply',
+    replace: 'return reply',
+    test: ['src/gateway/history.e2e.test.ts', 'only if no client has more'],
+  },
+  {
     name: 'order: a held response is released at another block of its height',
     file: 'src/gateway/forward/hold.ts',
     find: 'return hash === served.head.hash',
@@ -506,6 +522,41 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     find: 'included ?? reply',
     replace: 'reply',
     test: ['src/gateway/batch-order.test.ts', 'a resent transaction'],
+  },
+  {
+    name: 'polls: an old transaction that is sent again loses its receipt',
+    file: 'src/master/forwarding/sent-transactions.ts',
+    find: ' || (await read.count) > nonce',
+    replace: '',
+    test: ['src/gateway/transactions/receipt-polls.test.ts', 'a receipt poll is exact'],
+  },
+  {
+    name: 'polls: a floor rules out blocks of a branch that is still served',
+    file: 'src/master/forwarding/sent-transactions.ts',
+    find: 'chainFrom - 1 <= settled',
+    replace: 'true',
+    test: ['src/gateway/transactions/receipt-polls.test.ts', 'while the node stands in'],
+  },
+  {
+    name: 'polls: a referral forgets that the first replica has found the receipt',
+    file: 'src/gateway/routing/referral.ts',
+    find: "read.reason === 'client_only' ? read.reason : ",
+    replace: '',
+    test: ['src/gateway/transactions/receipt-polls.test.ts', 'finds but cannot encode'],
+  },
+  {
+    name: 'polls: only one master is asked',
+    file: 'src/gateway/transactions/receipt-polls.ts',
+    find: 'links.map(async',
+    replace: 'links.slice(0, 1).map(async',
+    test: ['src/gateway/transactions/receipt-polls.test.ts', 'while a master is paused'],
+  },
+  {
+    name: 'polls: a poll runs before the send in its batch',
+    file: 'src/gateway/batch-order.ts',
+    find: ' && !polls.has(call)',
+    replace: '',
+    test: ['src/gateway/transactions/receipt-polls.test.ts', 'in the batch that sends'],
   },
   {
     name: 'order: the side effects of a batch run concurrently',
@@ -718,7 +769,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a store keeps its old state when the feed resumes after a gap',
     file: 'src/store/initialise.ts',
-    find: "  emptyTables(kv, 'meta')",
+    find: "  emptyTables(kv, 'meta', reading(kv, readRetained).length > 0 ? CHAIN_TABLES : [])",
     replace: '',
     caughtBy: ['P1', 'P5', 'bug'],
     scenario: 'attached',
@@ -770,6 +821,14 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     replace: 'for (const block of moved.change.removed.length > 0 ? [] : heads)',
     caughtBy: ['P5'],
     scenario: 'reorgs',
+  },
+  {
+    name: 'subscribers miss the heads that no master saw',
+    file: 'src/feed/fork-choice/head-selection.ts',
+    find: 'event.previousHead === from.hash &&',
+    replace: 'true &&',
+    caughtBy: ['P5'],
+    scenario: 'crashes',
   },
   {
     name: 'subscribers are not notified of removed logs',
@@ -852,5 +911,59 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     caughtBy: ['live'],
     scenario: 'local-proving',
     seedsMin: 100,
+  },
+  {
+    name: 'hosts: any block number is served without a lease',
+    file: 'src/gateway/finalized-reads.ts',
+    find: 'one > finalized.number',
+    replace: 'false',
+    caughtBy: ['P3', 'P4'],
+    scenario: 'hosts',
+    fault: 'cut-leaders-host',
+  },
+  {
+    name: 'hosts: any known hash is served without a lease',
+    file: 'src/gateway/finalized-reads.ts',
+    find: ' && Number(number) <= finalized.number',
+    replace: '',
+    caughtBy: ['P3'],
+    scenario: 'hosts',
+    fault: 'cut-leaders-host',
+  },
+  {
+    name: 'hosts: finalized blocks wait for a lease',
+    file: 'src/gateway/finalized-reads.ts',
+    find: 'if (candidates.length === 0)',
+    replace: 'if (true)',
+    caughtBy: ['live'],
+    scenario: 'hosts',
+    fault: 'cut-leaders-host',
+  },
+  {
+    name: 'hosts: a gateway without a lease stays ready',
+    file: 'src/gateway/group/gateway-group.ts',
+    find: '(this.#isCutOff && !head.isOwn)',
+    replace: 'false',
+    caughtBy: ['live'],
+    scenario: 'hosts',
+    fault: 'cut-leaders-host',
+  },
+  {
+    name: 'hosts: a dead connection is never redialled',
+    file: 'src/net/dial.ts',
+    find: 'if (probing === undefined) void',
+    replace: 'if (false) void',
+    caughtBy: ['live'],
+    scenario: 'hosts',
+    fault: 'moved-follower-host',
+  },
+  {
+    name: 'hosts: blocks of an outage count as skipped by the node',
+    file: 'src/feed/fork-choice/head-selection.ts',
+    find: 'event.previousHead === from.hash',
+    replace: 'true',
+    caughtBy: ['P5'],
+    scenario: 'hosts',
+    fault: 'masters-killed',
   },
 ]

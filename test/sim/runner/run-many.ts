@@ -30,6 +30,8 @@ const ALL = SCENARIOS.filter(
       'unknown-forks',
       'dishonest-master',
       'gateways',
+      'zones',
+      'hosts',
     ].includes(name),
 )
 
@@ -97,12 +99,8 @@ export async function runMany(many: ManyOptions, options: ScenarioOptions): Prom
 
 /** Formats the options that differ from the defaults as flags for a replay command. */
 function flags(options: ScenarioOptions): string {
-  return Object.entries({ ...options, 'faults-ms': options.faultsMs })
-    .filter(([name, value]) => {
-      const byDefault =
-        name === 'faults-ms' ? defaultOptions.faultsMs : defaultOptions[name as keyof ScenarioOptions]
-      return name !== 'faultsMs' && value !== byDefault
-    })
-    .map(([name, value]) => ` --${name} ${value}`)
+  return Object.entries(options)
+    .filter(([name, value]) => value !== defaultOptions[name as keyof ScenarioOptions])
+    .map(([name, value]) => ` --${name.replace(/[A-Z]/g, (capital) => `-${capital.toLowerCase()}`)} ${value}`)
     .join('')
 }

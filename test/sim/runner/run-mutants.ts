@@ -129,6 +129,7 @@ async function bySeeds(mutant: Mutant, folder: string, { from, ...requested }: S
   const seeds = Math.max(requested.seeds, mutant.seedsMin ?? 0)
   const startedMs = performance.now()
   const args = ['--from', String(from), '--seeds', String(seeds), '--scenario', mutant.scenario]
+  if (mutant.fault !== undefined) args.push('--fault', mutant.fault)
   const { stdout, stderr } = await run(folder, ['tools/sim.ts', ...args, '--until-failure'])
   const [, guarantee, what = ''] = /VIOLATION {2}(\w+): (.*)/.exec(stdout) ?? []
   const seed = /seed (\d+) failed/.exec(stdout)?.[1]

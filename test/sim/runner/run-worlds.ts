@@ -6,7 +6,7 @@
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { CONTROL_WORLDS } from '#sim/control/run-seed.ts'
-import { search, SEARCHES } from '#sim/head-switch/explore.ts'
+import { SEARCHES } from '#sim/head-switch/explore.ts'
 import { HEAD_SWITCH_WORLDS } from '#sim/head-switch/worlds.ts'
 import type { Driver } from '#sim/scenario/run-seed.ts'
 import { createWorld, type World } from '#sim/world/world.ts'
@@ -74,9 +74,9 @@ export async function runWorldsInParallel(
   return (await Promise.all(ends)).every(([code]) => code === 0)
 }
 
-function runSearch([name, bounds]: (typeof SEARCHES)[number]): boolean {
+function runSearch([name, search]: (typeof SEARCHES)[number]): boolean {
   const world = createWorld(0, 'short')
-  const { states } = search(world, bounds)
+  const { states } = search(world)
   const isClean = world.violation() === undefined
   console.log(isClean ? `${name}: all ${states} states are clean` : [name, ...world.trace.lines()].join('\n'))
   return isClean

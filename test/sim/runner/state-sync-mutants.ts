@@ -134,11 +134,18 @@ export const stateSyncMutants: readonly TestedMutant[] = [
     test: ['test/conformance/backfill.test.ts', 'a tampered log'],
   },
   {
-    name: 'state-sync: any block is accepted when backfilling from a replica',
+    name: 'state-sync: a backfilled block need not be the parent of its child',
+    file: 'src/replica/sync/backfill/backfill.ts',
+    find: ' || rows.block.hash !== hash',
+    replace: '',
+    test: ['test/conformance/backfill.test.ts', 'parent of its child'],
+  },
+  {
+    name: 'state-sync: the RLP of a backfilled block is not verified',
     file: 'src/replica/sync/backfill/fetch-block.ts',
-    find: 'block.header.hash !== hash',
-    replace: 'false',
-    test: ['test/conformance/backfill.test.ts', 'verifies blocks'],
+    find: 'findRootMismatch({ block, receipts }) === undefined',
+    replace: 'true',
+    test: ['test/conformance/backfill.test.ts', 'whose RLP is tampered'],
   },
   {
     name: 'state-sync: receipts backfilled from a replica are not verified',

@@ -233,10 +233,17 @@ export const storeMutants: readonly TestedMutant[] = [
   },
   {
     name: 'cleared storage: a slot is fetched after its clearing',
-    file: 'src/replica/rpc/view/rpc-context.ts',
+    file: 'src/replica/rpc/state-fetch/fetch-target.ts',
     find: 'snapshot.lastClearedAt > number',
     replace: 'false',
     test: ['src/replica/rpc/batch/partial-state.test.ts', 'a cleared slot'],
+  },
+  {
+    name: 'side chain: a key is fetched after the block that changes it',
+    file: 'src/replica/rpc/trace-state/traced-state.ts',
+    find: 'snapshot.isSideChain || ',
+    replace: '',
+    test: ['src/replica/rpc/state-fetch/fetch-target.test.ts', 'a key that was fetched'],
   },
   {
     name: 'cleared storage: the trie keeps the hidden slots',

@@ -1,11 +1,12 @@
 /**
- * The primary of a gateway with `--processes` (docs/gateways.md). It serves no requests. It accepts connections for its
+ * The primary of a gateway with `--processes` (docs/concepts/one-head.md). It serves no requests. It accepts connections for its
  * workers, supervises them, and holds what a gateway has only once: the limits of API keys, the order of changes to the
  * tracked transactions, the audit log and, without `--control`, the head record of the workers' gateway group.
  */
 import { type Access, openAccess } from '#cli/gateway/access.ts'
 import type { GatewayValues } from '#cli/gateway/options.ts'
-import type { MemberSources, Serving } from '#cli/gateway/serving.ts'
+import type { ClusterAccess, MemberSources, Serving } from '#cli/gateway/serving.ts'
+import type { ProcessPort } from '#cli/shared/port.ts'
 import { ownRelease } from '#cli/shared/release.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { LimitAuthority } from '#gateway/auth/shared-limits.ts'
@@ -18,6 +19,7 @@ import type { GatewayStatus } from '#gateway/status/status.ts'
 import { sumStatuses, type Totals, withTotals } from '#gateway/status/totals.ts'
 import { TransactionTracker } from '#gateway/transactions/tracker.ts'
 import type { HttpListener } from '#io/net/http.ts'
+import { type Arrival, handleOf } from '#io/node/net/preamble.ts'
 import { assert } from '#lib/assert.ts'
 import { toHex } from '#lib/bytes.ts'
 import { urlOf } from '#lib/url-format.ts'
@@ -30,6 +32,8 @@ import { workerOptions } from './worker-options.ts'
 
 /** How long `/status` and `/keys` wait for a busy worker, whose previous report is used instead. */
 const GATHER_MS = 250
+/** Sockets of the internal port that a worker has not confirmed yet. Further callers are told to try again. */
+const PASSING_PEERS_MAX = 32
 const SECRET_BYTES = 16
 /** The size that OpenSSL requires. */
 const TICKET_KEYS_BYTES = 48
@@ -41,10 +45,10 @@ const TICKET_KEYS_BYTES = 48
  */
 export async function startPrimary(
   values: GatewayValues,
-  members: MemberSources,
+  cluster: ClusterAccess,
   runtime: Runtime,
 ): Promise<Serving> {
-  const primary = new Primary(values, members, runtime)
+  const primary = new Primary(values, cluster, runtime)
   const urls = await primary.start()
   return {
     urls,
@@ -57,7 +61,10 @@ export async function startPrimary(
 }
 
 class Primary {
+  readonly #port: ProcessPort
+  readonly #passingPeers = new WeakMap<Worker, number>()
   readonly #members: MemberSources
+  readonly #collectReports: ClusterAccess['collectReports']
   readonly #runtime: Runtime
   readonly #supervisor: Supervisor
   readonly #acceptor = new Acceptor(() => this.#supervisor.all())
@@ -71,14 +78,16 @@ class Primary {
   /** For each worker, the functions that give up the filter calls which wait for it. */
   readonly #relayed = new Map<Worker, Set<() => void>>()
   readonly #gather = coalesce(() => this.#askAll(GATHER_MS, (worker) => this.#requestReport(worker)))
-  #values: GatewayValues
+  #values: GatewayValues & { readonly control?: string }
   #settings: LiveSettings = { members: { replica: [], master: [] } }
   #access: Access | undefined
   #limits: LimitAuthority | undefined
   #exitedRequests = 0
   #isDraining = false
 
-  constructor(values: GatewayValues, members: MemberSources, runtime: Runtime) {
+  constructor(values: GatewayValues, { members, port, collectReports }: ClusterAccess, runtime: Runtime) {
+    this.#collectReports = collectReports
+    this.#port = port
     this.#values = values
     this.#members = members
     this.#runtime = runtime
@@ -134,6 +143,7 @@ class Primary {
       adminPort = await this.#acceptor.listen('gateway-admin', adminHost, adminPort)
     // A replacement gets the secret that the gateway started with, even if its file has changed.
     this.#values = { ...this.#values, port, adminPort, secret: runtime.secret, secretPath: undefined }
+    this.#port.divert((arrival) => this.#passPeer(arrival))
     await this.#supervisor.start(processes)
     await this.#gather()
     return {
@@ -182,6 +192,7 @@ class Primary {
         release: this.#release,
         groupSecret: this.#groupSecret,
         usesGossip: this.#members.unlisted !== undefined,
+        port: { address: this.#port.address, localAddress: this.#port.localAddress },
       }),
       subscribe: () => {
         this.#subscribers.add(worker)
@@ -210,10 +221,29 @@ class Primary {
       },
       relay: ({ to, message }) => this.#relay(this.#supervisor.at(to), { from: index, message }),
       audit: (lines) => lines.forEach((line) => this.#access?.appendAudit?.(line)),
-      metrics: () => this.#runtime.meter.render(),
+      metrics: async () => {
+        if (this.#limits !== undefined) await this.#gather() // the usage of keys comes with the reports
+        return this.#runtime.meter.render()
+      },
+      clusterReports: () => this.#gather().then(this.#collectReports),
       totals: () => this.#gather().then(() => this.#totals()),
       usage: () => this.#gather().then(() => this.#access?.usage() ?? {}),
     }
+  }
+
+  /** Passes a socket of the internal port to the worker that its preamble names, counted from 1. */
+  #passPeer({ socket, head, thread }: Arrival): boolean {
+    const worker = this.#supervisor.at(thread - 1)
+    if (worker === undefined || !this.#subscribers.has(worker)) return false
+    const passing = (): number => this.#passingPeers.get(worker) ?? 0
+    if (passing() >= PASSING_PEERS_MAX) return false
+    this.#passingPeers.set(worker, passing() + 1)
+    handleOf(socket).readStop() // a paused socket would still read ahead
+    void unlessExited(worker.channel.call('acceptPeer', head, socket)).then(() => {
+      this.#passingPeers.set(worker, passing() - 1)
+      socket.destroy()
+    })
+    return true
   }
 
   #update(settings: LiveSettings): void {
@@ -232,6 +262,9 @@ class Primary {
     if (report === undefined) return
     if (worker.report === undefined) this.#welcome(worker)
     Object.assign(worker, { report, missedBeats: 0, connections: report.connections })
+    // Without a control store, the workers' group has no member but this gateway.
+    const peers = report.peers.filter(({ role }) => role !== 'gateway' || this.#values.control !== undefined)
+    this.#runtime.peers.include(`worker ${worker.index}`, peers)
     this.#slots.report(worker.index, report.slots)
     for (const spending of report.spending) this.#limits?.report(worker.index, spending)
     this.#access?.accounts?.addUsage(report.usage)
@@ -269,6 +302,7 @@ class Primary {
     return sumStatuses(
       all.flatMap(({ report }) => report?.status ?? []),
       {
+        id: this.#values.id,
         upSeconds: Math.floor((this.#runtime.clock.nowMs() - this.#startMs) / 1_000),
         requests: this.#exitedRequests,
         workers: all.map((worker) => worker.summary()),

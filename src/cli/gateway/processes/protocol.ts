@@ -1,11 +1,12 @@
 /** The calls between a gateway's primary and its workers. Both run the same release, so they are not versioned. */
 import type { Socket } from 'node:net'
 import type { GatewayValues } from '#cli/gateway/options.ts'
+import type { ProcessPort } from '#cli/shared/port.ts'
 import type { ApiKeys } from '#control/client/api-keys.ts'
 import type { Claim, ClaimReply, Spending } from '#gateway/auth/shared-limits.ts'
+import type { Usage } from '#gateway/rate-limit/usage.ts'
 import type { FilterMessage, FilterReply } from '#gateway/filters/shared-filters.ts'
 import type { GroupStore } from '#gateway/group/store.ts'
-import type { Usage } from '#gateway/rate-limit/token-bucket.ts'
 import type { Identity } from '#gateway/routing/links.ts'
 import type { SlotDemand, SlotGrants } from '#gateway/routing/shared-slots.ts'
 import type { UsageCounts } from '#gateway/routing/usage-sampler.ts'
@@ -15,6 +16,7 @@ import type { TrackerChange } from '#gateway/transactions/tracker.ts'
 import type { HttpListener, ServerCertificate } from '#io/net/http.ts'
 import type { PortKind } from '#io/net/ports.ts'
 import type { Members } from '#link/directory.ts'
+import type { PeerStatus } from '#net/peers.ts'
 import type { MetricsSnapshot } from '#telemetry/metrics/meter-registry.ts'
 
 export interface WorkerSetup {
@@ -24,6 +26,8 @@ export interface WorkerSetup {
   /** Authenticates the connections between the workers if there is no control store. */
   readonly groupSecret: string
   readonly usesGossip: boolean
+  /** The gateway's internal port. */
+  readonly port: Pick<ProcessPort, 'address' | 'localAddress'>
 }
 
 /** See `WorkerDeps`. */
@@ -42,6 +46,7 @@ export interface LiveSettings extends Choices {
 export interface WorkerReport {
   readonly status: GatewayStatus
   readonly isReady: boolean
+  readonly peers: readonly PeerStatus[]
   readonly connections: number
   readonly slots: SlotDemand
   readonly spending: readonly Spending[]
@@ -70,11 +75,14 @@ export interface PrimaryMethods {
 
   metrics(): Promise<string>
   totals(): Promise<Totals>
+  clusterReports(): Promise<string>
   usage(): Promise<Record<string, Usage>>
 }
 
 export interface WorkerMethods {
   accept(port: PortKind, socket: Socket): void
+  /** A socket of the internal port, from a gateway of the group. `head` is what the primary has read from it. */
+  acceptPeer(head: Uint8Array, socket: Socket): void
   update(settings: LiveSettings): void
   track(changes: readonly TrackerChange[]): void
   filter(received: { readonly from: number; readonly message: FilterMessage }): Promise<FilterReply>

@@ -1,8 +1,8 @@
 /** Derives the options of each worker from those of the gateway, so that its limits hold for all workers together. */
+import { shortenId } from '#gateway/group/short-id.ts'
 import { shareOf } from '#gateway/routing/shared-slots.ts'
 import { memoryOptions } from '#io/memory-guard.ts'
 import { Fault } from '#lib/fault.ts'
-import { streamAddress } from '#link/codec/link.ts'
 import type { GatewayValues } from '#cli/gateway/options.ts'
 
 /** Leaves room for the worker's number in the 48 characters that a gateway group keeps of an id. */
@@ -11,7 +11,11 @@ const MEMORY_BYTES_MIN = memoryOptions.memoryMaxBytes.min
 const MIB = 1024 * 1024
 
 /** @throws Fault options/invalid if an option cannot be combined with `--processes` */
-export function checkProcesses({ processes, consistency, memoryMaxBytes = Infinity }: GatewayValues): void {
+export function checkProcesses({
+  processes,
+  consistency,
+  memoryMaxBytes = Infinity,
+}: Pick<GatewayValues, 'processes' | 'consistency' | 'memoryMaxBytes'>): void {
   if (processes === 1) return
   if (consistency === 'session')
     throw new Fault(
@@ -26,13 +30,16 @@ export function checkProcesses({ processes, consistency, memoryMaxBytes = Infini
     )
 }
 
+/** Returns an id that all processes of a gateway have in common, given the options of one that serves requests. */
+export function gatewayIdOf({ id, processes }: GatewayValues): string {
+  return processes === 1 ? shortenId(id, ID_CHARACTERS_MAX) : id.slice(0, id.lastIndexOf('.'))
+}
+
 export function workerOptions(values: GatewayValues, index: number): GatewayValues {
-  const { id, processes, groupListen, memoryMaxBytes } = values
-  const isFixed = groupListen !== undefined && !groupListen.endsWith(':0')
+  const { id, processes, memoryMaxBytes } = values
   return {
     ...values,
-    id: `${id.slice(0, ID_CHARACTERS_MAX)}.${index + 1}`,
-    groupListen: isFixed ? streamAddress(groupListen, index) : groupListen,
+    id: `${shortenId(id, ID_CHARACTERS_MAX)}.${index + 1}`,
     cacheBytes: shareOf(values.cacheBytes, processes),
     requestsInFlightMax: shareOf(values.requestsInFlightMax, processes),
     requestsQueuedMax: shareOf(values.requestsQueuedMax, processes),

@@ -4,15 +4,20 @@
  */
 import type { Socket } from 'node:net'
 import { openGroupConfig } from '#cli/control/gateway-group.ts'
+import type { ControlSettings } from '#cli/control/open.ts'
 import type { Access } from '#cli/gateway/access.ts'
 import { closeListeners } from '#cli/gateway/drain.ts'
 import { openPorts } from '#cli/gateway/ports.ts'
 import { startGatewayIn } from '#cli/gateway/serving.ts'
+import { openDivertedPort } from '#cli/shared/port.ts'
+import { threadAddress } from '#io/net/transport.ts'
+import type { ServicePort } from '#net/listen.ts'
 import { createRuntime, type Runtime } from '#cli/shared/runtime.ts'
 import { Accounts } from '#gateway/auth/accounts.ts'
 import { accessLimits } from '#gateway/auth/limits.ts'
 import { SharedLimits } from '#gateway/auth/shared-limits.ts'
 import type { GroupConfig, WorkerDeps } from '#gateway/gateway.ts'
+import { LEASE_DURATION_MS } from '#gateway/group/options.ts'
 import { createGatewayMetrics } from '#gateway/metrics.ts'
 import type { Totals } from '#gateway/status/totals.ts'
 import { TransactionTracker } from '#gateway/transactions/tracker.ts'
@@ -71,17 +76,22 @@ export async function runWorker(
     totals: () => totals,
     refreshTotals: async () => void (totals = await primary.call('totals', undefined)),
   }
+  const port = await openWorkerPort(setup, primary, runtime)
   primary.serve({ stop: () => stopped.resolve() })
   await primary.call('subscribe', undefined)
 
   const gateway = await startGatewayIn(runtime, values, {
     directory,
     unlisted: setup.usesGossip ? () => unlisted : undefined,
-    sharing: (await openGroupConfig(values, runtime)) ?? groupOfWorkers(setup, primary),
+    sharing: (await openGroupConfig(values, port, runtime)) ?? groupOfWorkers(setup, port, primary),
     worker,
     meter: { ...meter, render: () => primary.call('metrics', undefined) },
   })
-  const { listeners } = await openPorts(values, gateway, { ...runtime, access })
+  const { listeners } = await openPorts(values, gateway, {
+    ...runtime,
+    access,
+    collectReports: () => primary.call('clusterReports', undefined),
+  })
   const measureLoop = declareThreadMetrics(meter, 'gateway')
   primary.serve({
     report(known) {
@@ -89,6 +99,7 @@ export async function runWorker(
       return {
         status: gateway.ownStatus(),
         isReady: gateway.isReady(),
+        peers: runtime.peers.list(),
         connections: incoming.count(),
         slots: gateway.resizeSlots(known.slots),
         spending: access.sharedLimits?.takeSpending() ?? [],
@@ -137,10 +148,32 @@ function receiveConnections(primary: PrimaryChannel) {
   return { source, count: () => count }
 }
 
+/** Opens this worker's share of the gateway's internal port. */
+async function openWorkerPort(
+  { index, values, port: { address, localAddress } }: WorkerSetup,
+  primary: PrimaryChannel,
+  runtime: Runtime,
+): Promise<ServicePort> {
+  // Without a control store, only the other workers dial this one.
+  const isGrouped = (values as Partial<ControlSettings>).control !== undefined
+  const advertise = (): string => threadAddress(isGrouped ? address : localAddress, index + 1)
+  const port = await openDivertedPort(
+    { kind: 'group', name: values.id, services: ['head-switch'], listen: localAddress, advertise },
+    values,
+    runtime,
+  )
+  primary.serve({ acceptPeer: (head, socket) => port.receive(socket, head) })
+  return port
+}
+
 /** Without a control store, the workers form a gateway group whose head record is in the primary. */
-function groupOfWorkers({ values, groupSecret }: WorkerSetup, primary: PrimaryChannel): GroupConfig {
+function groupOfWorkers(
+  { values, groupSecret }: WorkerSetup,
+  listen: ServicePort,
+  primary: PrimaryChannel,
+): GroupConfig {
   return {
-    settings: { ...values, groupListen: '127.0.0.1:0' },
+    settings: { ...values, listen, leaseDurationMs: LEASE_DURATION_MS },
     secret: groupSecret,
     control: {
       list: (prefix) => primary.call('listGroup', prefix),

@@ -1,9 +1,11 @@
 /** Entry file of a replica's applier thread. It applies the feed, and is the only writer of the store. */
+import { statfsSync } from 'node:fs'
 import { join } from 'node:path'
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { resolveChainId, feedOpener, type FeedSettings } from '#cli/shared/feed.ts'
 import { acceptRpcThreads } from '#cli/replica/rpc-ports.ts'
+import { startBackfill } from '#cli/replica/backfill.ts'
 import { readerStarter } from '#cli/replica/reader-thread.ts'
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
 import { type GenesisSettings, genesisSource } from '#cli/shared/genesis-file.ts'
@@ -29,17 +31,18 @@ import {
   createSharedStatus,
 } from '#store/progress/shared-status.ts'
 import { followFeed } from '#replica/sync/follow/follow-feed.ts'
+import { SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
 import { type ReplicaOptions, parseServeOption } from '#replica/rpc/options.ts'
+import { connectBlockSource } from '#replica/state-sync/backfill/block-source.ts'
 import { relayTo } from '#replica/state-sync/serve/relay.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import { type DiscoveredPeers, createJoinPointFetcher } from '#replica/state-sync/sources.ts'
-import type { BackfillOptions } from '#replica/sync/backfill/options.ts'
+import { type BackfillOptions, parseBackfillBlocks } from '#replica/sync/backfill/options.ts'
 import { openStore } from '#store/open-store.ts'
-import { storedConfig } from '#store/stored-config.ts'
 import { PrefetchPool } from '#cli/shared/prefetch-pool.ts'
+import { createThreadPeers } from '#cli/shared/thread-peers.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
 import { lowerOwnPriority } from '#io/node/thread/priority.ts'
-import { startBackfill } from './backfill.ts'
 import { openBaseSources, startTrieBuilder } from './trie.ts'
 import { usesSnapshots } from '#cli/snapshot/support/locations.ts'
 import { startSnapshotSync } from '#cli/snapshot/support/replica.ts'
@@ -66,17 +69,21 @@ export interface ApplierThreadData {
    * Port to the state sync thread. Undefined if the replica syncs no state, and in that thread's own data.
    */
   readonly stateSyncPort?: MessagePort | undefined
+  /** Connects the applier's backfill with its source in the state sync thread. Undefined without `--block-history`. */
+  readonly backfillPort?: MessagePort | undefined
 }
 
 const MAINTAIN_EVERY_MS = 60_000
 
-const { options, sharedStatus, meterPort, memory, stateSyncPort } = workerData as ApplierThreadData
+const { options, sharedStatus, meterPort, memory, stateSyncPort, backfillPort } =
+  workerData as ApplierThreadData
 
 await runThread('applier', async ({ scope, onCommand }) => {
   // No block waits for a master's store, so its upkeep yields to the node, the executor and any replica beside them.
   if (options.isLocalStore) lowerOwnPriority()
   installCommittedWasm()
   scope.defer(() => stateSyncPort?.close())
+  scope.defer(() => backfillPort?.close())
   const log = loggerFor(options.id, options)
   const genesis = genesisSource(options)
   const chainId = genesis?.config.chainId ?? resolveChainId(options)
@@ -95,29 +102,32 @@ await runThread('applier', async ({ scope, onCommand }) => {
   )
 
   const clock = createClock()
+  const peers = createThreadPeers(clock, scope)
   // A master has just read the same rows, to prove the block.
   const prefetchTrie = options.isLocalStore ? undefined : new PrefetchPool(options, log, scope).trie
   const progress = createSharedStatus(sharedStatus)
   const trieOptions = { ...options, mayFindState: stateSyncPort !== undefined || usesSnapshots(options) }
   const sources = await openBaseSources(trieOptions, { sharedStatus: progress, clock }, scope)
+  const { holds } = parseServeOption(options)
   const store = openStore(kv, {
     ...sources,
     compress,
     prefetchTrie,
     trie: options.trie,
-    holds: parseServeOption(options).holds,
+    holds,
+    blockHistory: parseBackfillBlocks(options),
   })
   if (!options.trie && store.trieStatus().kind !== 'none') {
     log.info('dropping the state trie, because --trie is not set')
     store.dropTrie()
   }
   const metrics = createApplierMetrics(meter)
-  const config = storedConfig(genesis?.config, () => store, progress)
   const found = subscribeToPeers(options.found, scope)
   let applier: Applier | undefined
   const commit: Applier['tryCommit'] = (change) => applier?.tryCommit(change) === true
-  const backgroundDeps = { store, commit, sharedStatus: progress, clock, log }
-  startBackfill(options, { ...backgroundDeps, found, config, meter }, scope)
+  const backgroundDeps = { peers, store, commit, sharedStatus: progress, clock, log }
+  const members = backfillPort && connectBlockSource(createMailbox(backfillPort), scope.signal)
+  startBackfill(options, { ...backgroundDeps, members, found, meter, condition: metrics.condition }, scope)
   const restore = startSnapshotSync(options, { ...backgroundDeps, kv, found }, scope)
   const canWrite = (): boolean => progress.isReady() && applier?.canCommit() === true
   startTrieBuilder(
@@ -128,7 +138,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
   scope.spawn('follow the feed', (signal) =>
     followFeed(
       {
-        horizon: options.horizon,
+        horizon: options.isLocalStore || holds === 'index' ? SHORTEST_WINDOW : options.horizon,
         staleAfterMs: options.staleAfterMs,
         feedRetentionMinMs: options.feedRetentionMinMs,
         verify: options.verify as 'digest' | 'strict',
@@ -139,6 +149,10 @@ await runThread('applier', async ({ scope, onCommand }) => {
         sharedStatus: progress,
         onApplier: (next) => (applier = next),
         restore,
+        isDiskLow() {
+          const { bavail, bsize } = statfsSync(options.dataPath)
+          return bavail * bsize < options.freeDiskBytesMin
+        },
         hasNoStateSource:
           options.masters.length === 0 && stateSyncPort === undefined && restore === undefined,
         compress,
@@ -155,6 +169,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
               random: createRandom(),
               found,
               transport: transportFor(options),
+              peers,
               stateSyncThread: relayTo(createMailbox(stateSyncPort)),
             },
           ),
@@ -162,6 +177,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
           chainId,
           mayCreate: false,
           role: 'replica',
+          peers,
         }),
         rpcThreads: rpcThreads.all,
         startReader: readerStarter(options, chainId, { clock, log }),

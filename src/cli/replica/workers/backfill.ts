@@ -1,62 +1,81 @@
-/**
- * Starts the block backfill (`--block-history`). It runs in the applier thread, because that is the only
- * writer of the store.
- */
-import { statfsSync } from 'node:fs'
+/** Entry file of a backfill thread. It fetches and verifies ranges of old blocks, and returns their store rows. */
+import { type MessagePort, workerData } from 'node:worker_threads'
 import type { FeedSettings } from '#cli/shared/feed.ts'
+import { type GenesisSettings, genesisSource } from '#cli/shared/genesis-file.ts'
 import { resolveSecret } from '#cli/shared/secret.ts'
+import { createThreadPeers } from '#cli/shared/thread-peers.ts'
 import { transportFor } from '#cli/shared/tls.ts'
-import { createBufferPool } from '#lib/buffer-pool.ts'
+import { installCommittedWasm } from '#cli/shared/wasm.ts'
+import { runThread } from '#cli/shared/worker-entry.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createZstd } from '#io/node/compress/zstd.ts'
 import { createRandom } from '#io/node/random/random.ts'
-import type { Scope } from '#lib/scope.ts'
-import { createMasterClient } from '#replica/rpc/state-fetch/master-client.ts'
-import type { ReplicaOptions } from '#replica/rpc/options.ts'
-import { runBackfill, type BackfillDeps } from '#replica/sync/backfill/backfill.ts'
-import { parseBackfillBlocks, type BackfillOptions } from '#replica/sync/backfill/options.ts'
-import type { StateSyncOptions } from '#replica/state-sync/options.ts'
-import { type DiscoveredPeers, createBackfillFetcher } from '#replica/state-sync/sources.ts'
+import { lowerOwnPriority } from '#io/node/thread/priority.ts'
+import { createBufferPool } from '#lib/buffer-pool.ts'
+import { CHUNK_BYTES } from '#link/codec/response.ts'
+import { createBulkClient } from '#replica/sync/backfill/bulk-client.ts'
+import type { CallClient } from '#replica/sync/backfill/fetch-block.ts'
+import {
+  createRangePreparer,
+  type PreparedRange,
+  type RangeJob,
+} from '#replica/sync/backfill/prepare-range.ts'
+import type { StoredFork, StoreIdentity } from '#store/identity.ts'
+import { storedConfig } from '#store/stored-config.ts'
 
-/** Size and number of the pooled buffers that hold responses from masters. */
-const CHUNK_BYTES = 65_536
-const CHUNKS_MAX = 64
-
-/**
- * Backfills older blocks from other replicas and from masters, in the background. Does nothing if
- * `--block-history` requests none.
- */
-export function startBackfill(
-  options: ReplicaOptions & BackfillOptions & StateSyncOptions & FeedSettings,
-  deps: Omit<BackfillDeps, 'clients' | 'hasFreeSpace'> & {
-    readonly found: (() => DiscoveredPeers) | undefined
-  },
-  scope: Scope,
-): void {
-  const blocks = parseBackfillBlocks(options)
-  if (blocks === 0) return
-  const linkDeps = {
-    ...deps,
-    transport: transportFor(options),
-    random: createRandom(),
-    chunks: createBufferPool(CHUNK_BYTES, CHUNKS_MAX),
-    signal: scope.signal,
-  }
-  const clients = options.masters.map((master) =>
-    createMasterClient({ name: options.id, masters: [master], secret: resolveSecret(options) }, linkDeps),
-  )
-  const members = createBackfillFetcher(
-    { ...options, secret: resolveSecret(options) },
-    linkDeps,
-    scope.signal,
-  )
-  const hasFreeSpace = (): boolean => {
-    const { bavail, bsize } = statfsSync(options.dataPath)
-    return bavail * bsize > options.freeDiskBytesMin
-  }
-  scope.spawn('backfill blocks', (signal) =>
-    runBackfill(
-      { blocks, loadPercent: options.syncDutyCyclePercent },
-      { ...deps, clients, members, hasFreeSpace },
-      signal,
-    ),
-  )
+export interface BackfillThreadData {
+  readonly options: FeedSettings & GenesisSettings & { readonly id: string }
+  readonly identity: StoreIdentity | undefined
+  readonly port: MessagePort
 }
+
+export interface BackfillRequest {
+  readonly id: number
+  readonly job: RangeJob
+  /** The store's forks, and the revision of that list. */
+  readonly forks: readonly StoredFork[]
+  readonly revision: number
+}
+
+export type BackfillResponse = PreparedRange & { readonly id: number }
+
+/** Pooled buffers for the responses of masters. */
+const CHUNKS_MAX = 128
+
+const { options, identity, port } = workerData as BackfillThreadData
+
+await runThread('backfill', async ({ scope }) => {
+  lowerOwnPriority()
+  installCommittedWasm()
+  scope.defer(() => port.close())
+  const clock = createClock()
+  const linkDeps = {
+    clock,
+    random: createRandom(),
+    transport: transportFor(options),
+    peers: createThreadPeers(clock, scope),
+    chunks: createBufferPool(CHUNK_BYTES, CHUNKS_MAX),
+  }
+  const caller = { name: options.id, secret: resolveSecret(options) }
+  const clients = new Map<string, CallClient>()
+  const clientOf = (address: string): CallClient => {
+    const client = clients.get(address) ?? createBulkClient({ ...caller, address }, linkDeps, scope.signal)
+    clients.set(address, client)
+    return client
+  }
+  let latest: Pick<BackfillRequest, 'forks' | 'revision'> = { forks: [], revision: -1 }
+  const store = { identity: () => identity, forks: () => latest.forks }
+  const config = storedConfig(genesisSource(options)?.config, () => store, {
+    forksRevision: () => latest.revision,
+  })
+  const prepare = createRangePreparer({ clientOf, config, compress: createZstd(), clock })
+  port.on('message', ({ id, job, ...forks }: BackfillRequest) => {
+    latest = forks
+    if (scope.signal.aborted) return
+    scope.spawn('prepare a range', async () => {
+      const prepared = await prepare(job)
+      const buffers = prepared.blocks.map(({ packed }) => packed.buffer as ArrayBuffer)
+      port.postMessage({ id, ...prepared } satisfies BackfillResponse, buffers)
+    })
+  })
+})

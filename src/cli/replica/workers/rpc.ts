@@ -7,11 +7,14 @@ import { installCommittedWasm, loadAddon } from '#cli/shared/wasm.ts'
 import { type GenesisSettings, genesisSource } from '#cli/shared/genesis-file.ts'
 import { httpServerFor } from '#cli/shared/http.ts'
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
+import { openDivertedPort, type ProcessPort } from '#cli/shared/port.ts'
+import { type ChannelEnd, receiveSockets } from '#io/node/net/thread-channel.ts'
 import { resolveSecret, type SecretSettings } from '#cli/shared/secret.ts'
 import { openTraceSpools } from '#cli/replica/trace-spools.ts'
 import { type TlsSettings, transportFor } from '#cli/shared/tls.ts'
 import { tracerFor, type TraceSettings } from '#cli/shared/traces.ts'
 import { dropInstances, nativeEvmBytes } from '#wasm/evm.ts'
+import { checkSocketOrigins, createCorsHeaders, parseCorsOrigins } from '#rpc/cors.ts'
 import { withSockets } from '#rpc/subscriptions/socket/sockets.ts'
 import { urlOf } from '#lib/url-format.ts'
 import { createClock } from '#io/node/clock/clock.ts'
@@ -57,11 +60,13 @@ export interface RpcThreadData {
   readonly compute: MessagePort | undefined
   /** Reports missing state keys to the main thread, which fetches them. Undefined without masters. */
   readonly missingKeysPort: MessagePort | undefined
-  /**
-   * This thread's link address, the replica's number of links, and whether the address is free or still held
-   * by the thread that this one replaces.
-   */
-  readonly link: { readonly address: string; readonly streams: number; readonly isFree: boolean }
+  /** The addresses of the replica's internal port, this thread's number there, and the number of RPC threads. */
+  readonly link: Pick<ProcessPort, 'address' | 'localAddress'> & {
+    readonly slot: number
+    readonly streams: number
+  }
+  /** Delivers the sockets of the internal port that this thread serves. */
+  readonly sockets: ChannelEnd
   /** True if other threads listen on the same port. */
   readonly sharesPort: boolean
 }
@@ -78,7 +83,7 @@ const DRAIN_TIMEOUT_MS = 10_000
 const data = workerData as RpcThreadData
 const { options, memory, applier, link } = data
 
-await runThread('rpc', async ({ scope, onCommand, emit, stop }) => {
+await runThread('rpc', async ({ scope, onCommand, stop }) => {
   installCommittedWasm()
   const log = loggerFor(options.id, options)
   const meter = createThreadMeter(data.meterPort, 'rpc', scope)
@@ -110,14 +115,17 @@ await runThread('rpc', async ({ scope, onCommand, emit, stop }) => {
 
   const random = createRandom()
   const sharedStatus = createSharedStatus(data.sharedStatus)
-  const linkFree = Promise.withResolvers<void>()
-  if (link.isFree) linkFree.resolve()
-  scope.defer(() => linkFree.resolve())
+  const port = await openDivertedPort(
+    { kind: 'link', name: options.id, services: ['link', 'state'], listen: link.localAddress },
+    options,
+    { log, clock, random, scope },
+  )
+  await receiveSockets(data.sockets, port.receive, scope)
 
   const service = await startRpcService(
     {
       ...options,
-      link: link.address,
+      link: port,
       streams: link.streams,
       clientVersion: data.clientVersion,
       serve: parseServeOption(options).serve,
@@ -139,7 +147,6 @@ await runThread('rpc', async ({ scope, onCommand, emit, stop }) => {
       memory: guard,
       tracer: await tracerFor(options, 'drover-replica', { clock, log, meter, scope }),
       renderMetrics: meter.render,
-      linkFree: linkFree.promise,
       nextTurn: setImmediate,
       compute: data.compute && createMailbox<ComputeRequest, ComputeReply>(data.compute),
     },
@@ -152,7 +159,6 @@ await runThread('rpc', async ({ scope, onCommand, emit, stop }) => {
 
   const drain = async (noticeMs: number): Promise<void> => {
     const draining = service.drain()
-    void draining.closed.then(() => emit('linkReleased'))
     await clock.sleep(noticeMs, scope.signal)
     const timeout = clock.sleep(DRAIN_TIMEOUT_MS, scope.signal)
     await Promise.all([
@@ -162,10 +168,9 @@ await runThread('rpc', async ({ scope, onCommand, emit, stop }) => {
     stop()
   }
   onCommand((command) => {
-    if (command.kind === 'openLink') linkFree.resolve()
     if (command.kind === 'drain') scope.spawn('drain', () => drain(command.noticeMs))
   })
-  log.info('JSON-RPC server started', { http: urlOf(options), link: link.address })
+  log.info('JSON-RPC server started', { http: urlOf(options), thread: link.slot })
 })
 
 type Close = HttpListener['close']
@@ -177,22 +182,21 @@ type Close = HttpListener['close']
 async function listen(service: RpcService, scope: Scope): Promise<Close> {
   const { host, port, bodyBytesMax, messageBytesMax } = options
   const shared = data.sharesPort ? { shared: 'reusePort' as const } : {}
+  const origins = parseCorsOrigins(options)
+  const sockets = createWebSocketServer({ messageBytesMax, sender: loadAddon() })
   const listener = await httpServerFor().listen(
     {
       kind: 'replica',
-      link: options.link,
+      link: link.address,
       host,
       port,
       bodyBytesMax,
       gate: service.gate,
+      cors: createCorsHeaders(origins),
       onBroken: service.onBroken,
       ...shared,
     },
-    withSockets(
-      service.handle,
-      service.sockets,
-      createWebSocketServer({ messageBytesMax, sender: loadAddon() }),
-    ),
+    checkSocketOrigins(withSockets(service.handle, service.sockets, sockets), origins),
   )
   let closing: Promise<void> | undefined
   const close: Close = (grace) => (closing ??= listener.close(grace))

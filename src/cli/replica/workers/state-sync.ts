@@ -1,6 +1,6 @@
 /**
  * Entry file of a replica's state sync thread. It downloads the full state and the chunks of the replica's
- * snapshot, and serves both to other members.
+ * snapshot, and serves both to other members. It also exchanges old blocks with them.
  */
 import { join } from 'node:path'
 import { workerData } from 'node:worker_threads'
@@ -17,6 +17,7 @@ import {
   syncedStatePath,
   verifiedDump,
 } from '#cli/replica/synced-state.ts'
+import { downloadsState } from '#cli/replica/writer-threads.ts'
 import { transportFor } from '#cli/shared/tls.ts'
 import { KeccakStream } from '#wasm/keccak-stream.ts'
 import { createClock } from '#io/node/clock/clock.ts'
@@ -28,23 +29,25 @@ import { loadOrCreateNodeKey } from '#devp2p/rlpx/node-key.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { createThreadMeter } from '#telemetry/node/process-meter.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
+import { createStateResponder } from '#link/codec/state-sync.ts'
 import { type StateSyncDeps, startStateSync } from '#replica/state-sync/state-sync.ts'
 import { serveRelayed } from '#replica/state-sync/serve/relay.ts'
 import { openStore } from '#store/open-store.ts'
 import { createSharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
+import { startBlockExchange } from './block-source.ts'
 import type { ApplierThreadData } from './applier.ts'
+import { createThreadPeers } from '#cli/shared/thread-peers.ts'
 import { runThread } from '#cli/shared/worker-entry.ts'
 
-const { options, sharedStatus, meterPort } = workerData as ApplierThreadData
+const { options, sharedStatus, meterPort, backfillPort } = workerData as ApplierThreadData
 
 await runThread('state-sync', async ({ scope, onCommand }) => {
   installCommittedWasm()
-  const copy = openSyncedState(options, 'writer', scope)
+  const copy = downloadsState(options) ? openSyncedState(options, 'writer', scope) : undefined
   const meter = createThreadMeter(meterPort, 'state_sync', scope)
   let store: Store | undefined
   const deps = {
-    copy,
     dump: verifiedDump(options),
     requireFreeSpace: () => requireFreeSpace(syncedStatePath(options), options),
     sharedStatus: createSharedStatus(sharedStatus),
@@ -66,6 +69,7 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
     ),
     found: subscribeToPeers(options.found, scope),
     transport: transportFor(options),
+    peers: createThreadPeers(createClock(), scope),
     log: loggerFor(options.id, options),
     meter,
     condition: createApplierMetrics(meter).condition,
@@ -73,10 +77,13 @@ await runThread('state-sync', async ({ scope, onCommand }) => {
   deps.sharedStatus.setSyncedStateOpen()
   const startChunkFetcher: StateSyncDeps['startChunkFetcher'] = (onStalled) =>
     startChunkService(options, { ...deps, onStalled }, scope)
-  const serve = startStateSync(
-    { ...options, secret: resolveSecret(options) },
-    { ...deps, startChunkFetcher },
-    scope,
-  )
+  const blockHandlers = await startBlockExchange(options, { ...deps, backfillPort }, scope)
+  const serve = copy
+    ? startStateSync(
+        { ...options, secret: resolveSecret(options) },
+        { ...deps, copy, startChunkFetcher, blockHandlers },
+        scope,
+      )
+    : createStateResponder(blockHandlers)
   onCommand(acceptRpcThreads((port) => serveRelayed(createMailbox(port), serve), scope))
 })

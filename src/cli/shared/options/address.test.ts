@@ -21,8 +21,9 @@ test('every address option declares what it connects to, or configures a known l
   // These name the execution client's devp2p port, where a probe would use up geth's allowance of inbound dials.
   const unchecked = ['state-sync-enode', 'peer-host']
   const unknown = options
+    .filter(({ name }) => name !== 'init') // it only writes its addresses into a file
     .filter(({ spec }) => /url|address|host/i.test(spec.value ?? '') && spec.address === undefined)
-    .filter(({ spec }) => ![...listenFlags, ...unchecked].includes(spec.flag))
+    .filter(({ spec }) => ![...listenFlags, 'advertise', ...unchecked].includes(spec.flag))
   assert.deepEqual(
     unknown.map(({ name, spec }) => `${name} --${spec.flag}`),
     [],
@@ -34,6 +35,7 @@ test('the flags that messages name for each kind of port are options of the comm
     feed: ['feed serve'],
     link: ['master', 'replica'],
     gossip: ['master', 'replica', 'gateway', 'feed serve', 'control serve', 'dashboard'],
+    status: ['master', 'replica', 'gateway', 'feed serve', 'control serve', 'dashboard'],
     control: ['control serve', 'gateway'],
     group: ['gateway'],
     master: ['master'],

@@ -24,7 +24,6 @@ const URL_KINDS: { readonly [Kind in AddressKind]?: typeof HTTP } = {
   },
   master: HTTP,
   replica: HTTP,
-  dashboard: HTTP,
   metrics: HTTP,
   'json-rpc': HTTP,
   'http-service': HTTP,
@@ -60,7 +59,7 @@ function toUrl(text: string, schemes: readonly string[]): string | undefined {
   return URL.canParse(url) ? url : undefined
 }
 
-/** A shell does not expand the tilde in `ipc:~/…` or `--client=~/…`, and neither does a config file. */
+/** A shell does not expand the tilde in `ipc:~/…` or `--client=~/…`, and neither does the cluster file. */
 function toIpc(path: string): string | undefined {
   return path === '' ? undefined : `ipc:${path.replace(/^~(?=\/|$)/, () => homedir())}`
 }

@@ -16,12 +16,20 @@ const PLACEHOLDERS: Record<OptionSpec['type'], string> = {
   switch: '',
 }
 
-/** Every command accepts this option in addition to those of its table. */
+/** A command that reads the cluster file accepts this option in addition to those of its table. */
 export const configOption = {
   flag: 'config',
   type: 'text',
   value: 'file',
-  help: 'Read options from a JSON file of flag names and values',
+  help: 'Read options from this cluster file (docs/reference/cluster-file.md)',
+} as const satisfies OptionSpec
+
+/** Accepted wherever `--config` is. */
+export const machineOption = {
+  flag: 'machine',
+  type: 'text',
+  value: 'name',
+  help: "This machine's name in the cluster file (default: found by its host name or an address)",
 } as const satisfies OptionSpec
 
 export interface CommandLine {
@@ -40,7 +48,7 @@ export function flagUsage({ flag, type, value, choices }: OptionSpec): string {
  * @throws Fault options/unknown, options/invalid
  */
 export function parseCommandLine(table: OptionTable, args: readonly string[]): CommandLine {
-  const specs: OptionSpec[] = [...Object.values(table), configOption]
+  const specs: OptionSpec[] = [...Object.values(table), configOption, machineOption]
   const parser = createParser('drover').option('--help-all')
   const attributes = specs.map((spec) => [spec.flag, addOption(parser, spec)] as const)
   return withFaults(() => {
@@ -56,9 +64,46 @@ export function parseCommandLine(table: OptionTable, args: readonly string[]): C
     }
     if (specs.some(({ flag }) => name === `--${flag}`))
       throw new Fault('options/invalid', `${name} takes no value: use ${name} or --no-${name.slice(2)}`)
+    if (Object.hasOwn(REMOVED_FLAGS, name.slice(2))) throw removedFlag(name, name.slice(2))
+    if (/^--control-(id|initial-cluster)$/.test(name) && specs.some(({ flag }) => flag === 'control-datadir'))
+      throw new Fault(
+        'options/unknown',
+        `${name} is only for drover control serve: an embedded member needs only --control-datadir, and the gateways' addresses in --control`,
+      )
     parser.parse([name], { from: 'user' }) // throws, and suggests a similar flag
     throw new Fault('options/unknown', `unknown option '${name}'`)
   })
+}
+
+/** Returns false for the commands that write the cluster file, or run a cluster or a member of their own. */
+export function readsClusterFile(command: string): boolean {
+  return !['init', 'dev', 'control serve'].includes(command)
+}
+
+const ONE_PORT = 'a process has one internal port, which --listen sets (docs/reference/ports.md)'
+
+/** Flags that no longer exist, with what replaces each. */
+export const REMOVED_FLAGS: Readonly<Record<string, string>> = {
+  link: ONE_PORT,
+  dashboard:
+    'drover status reads the same status from any member, with --join, --gateway or the cluster file',
+  'query-timeout': 'drover status waits a few seconds for each member',
+  'state-above': 'drover status --members lists each snapshot with its block and generation',
+  'state-generation': 'drover status --members lists each snapshot with its block and generation',
+  'gossip-listen': ONE_PORT,
+  'group-listen': ONE_PORT,
+  'control-listen': ONE_PORT,
+  'control-election-timeout':
+    'the timeout follows the measured round trips (docs/production/control-store.md#timeouts)',
+  'lease-duration':
+    "a gateway group's timers follow its measured round trips (docs/concepts/one-head.md#how-it-works)",
+  'members-file':
+    'a gateway discovers its members with --join, which the cluster file sets (docs/reference/cluster-file.md)',
+}
+
+/** Creates the error for one of `REMOVED_FLAGS`. `written` is the flag or variable as the user wrote it. */
+export function removedFlag(written: string, flag: string): Fault {
+  return new Fault('options/unknown', `${written} has been removed: ${REMOVED_FLAGS[flag]}`)
 }
 
 /** Returns the name under which commander stores the option's value. */

@@ -14,17 +14,19 @@ export function formatValue(spec: OptionSpec, value: unknown): string {
   return formatText(spec, String(value))
 }
 
+/** Returns a text that `parseHorizon` accepts. */
 function formatHorizon(horizon: Horizon): string {
-  switch (horizon.kind) {
-    case 'blocks':
-      return String(horizon.blocks)
-    case 'time':
-      return formatQuantity(1_000 * horizon.seconds, 'ms')
-    case 'bytes':
-      return formatQuantity(horizon.bytes, 'bytes')
-    case 'all':
-      return 'all'
-  }
+  if (horizon.kind === 'all') return 'all'
+  const size = horizon.bytes === undefined ? [] : [formatSize(horizon.bytes)]
+  if (horizon.kind === 'bytes') return size.join()
+  return [
+    horizon.kind === 'blocks' ? horizon.blocks : formatQuantity(1_000 * horizon.seconds, 'ms'),
+    ...size,
+  ].join()
+}
+
+function formatSize(bytes: number): string {
+  return bytes % 1e9 === 0 ? `${bytes / 1e9}GB` : formatQuantity(bytes, 'bytes').replaceAll(/[ ,]/g, '')
 }
 
 function formatText(spec: OptionSpec, text: string): string {

@@ -1,7 +1,7 @@
 /** Renders a command's help with commander: description, examples, and the options under their group headings. */
 import { Command, Help, Option } from 'commander'
 import { OPTION_GROUPS, type OptionSpec, type OptionTable } from '#lib/options.ts'
-import { configOption, flagUsage } from './flags.ts'
+import { configOption, flagUsage, machineOption, readsClusterFile } from './flags.ts'
 import { environmentName } from './parse.ts'
 
 export interface CommandHelp {
@@ -43,7 +43,8 @@ export function renderHelp(
     .description(`${summary}.\n\n${description}\n\nExamples:\n  ${examples.join('\n  ')}`)
     .helpOption(false)
     .configureHelp(helpLayout)
-  for (const [heading, members] of groupOptions([...shown, configOption]))
+  const fileOptions = [configOption, ...(all || name === 'run' ? [machineOption] : [])]
+  for (const [heading, members] of groupOptions([...shown, ...(readsClusterFile(name) ? fileOptions : [])]))
     for (const spec of members)
       command.addOption(new Option(flagUsage(spec), describe(spec)).helpGroup(`${heading}:`))
   const example = shown[0]?.flag ?? configOption.flag

@@ -3,6 +3,8 @@ import test from 'node:test'
 import { Fault } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { parseOptions, type OptionSources } from './parse.ts'
+import { formatValue } from './format.ts'
+import { parseHorizon } from './units.ts'
 
 const table = {
   port: { flag: 'port', type: 'integer', default: '8545', min: 1, max: 65_535, help: 'where to listen' },
@@ -33,7 +35,11 @@ const faultOf = (act: () => unknown): Fault => {
 }
 
 test('parseOptions prefers a flag to the environment, that to the file, and that to the default', () => {
-  const file = { port: 1, 'block-time': '3s', datadir: 'c' }
+  const file = {
+    port: { text: '1', source: '' },
+    'block-time': { text: '3s', source: '' },
+    datadir: { text: 'c', source: '' },
+  }
   const environment = { DROVER_PORT: '2', DROVER_BLOCK_TIME: '250ms' }
   const { values, origins } = parse({ args: ['--port', '3'], environment, file })
   assert.equal(values.port, 3)
@@ -42,7 +48,7 @@ test('parseOptions prefers a flag to the environment, that to the file, and that
   assert.equal(values.cacheBytes, 67_108_864)
   assert.deepEqual(
     [origins.port, origins.blockTimeMs, origins.data, origins.cacheBytes, origins.masters],
-    ['flag', 'environment', 'config file', 'default', 'absent'],
+    ['flag', 'environment', 'cluster file', 'default', 'absent'],
   )
 })
 
@@ -129,4 +135,15 @@ test('parseOptions states the bounds of durations and sizes with their units', (
   assert.throws(() => parseFlags('--wait', '0s'), /at least 50ms, not "0s"/)
   assert.throws(() => parseFlags('--size', '1MiB'), /at most 2KiB, not "1MiB"/)
   assert.throws(() => parseFlags('--history', '16'), /at least 128, not "16"/)
+  assert.throws(() => parseFlags('--history', '16,1GB'), /at least 128, not "16,1GB"/)
+})
+
+test('a history limit is one bound, or blocks or a duration with a size, and its display is a valid value', () => {
+  assert.deepEqual(parseHorizon('10000,16GB'), { kind: 'blocks', blocks: 10_000, bytes: 16e9 })
+  assert.deepEqual(parseHorizon('1GiB, 2h'), { kind: 'time', seconds: 7_200, bytes: 2 ** 30 })
+  for (const text of ['128,', '128,256', '128,1d', 'all,1GB', '1GB,2GB', '128,1GB,1d'])
+    assert.equal(parseHorizon(text), undefined, text)
+  const spec = { flag: 'history', type: 'horizon', help: 'History' } as const
+  for (const text of ['all', '128', '30d', '1500MB', '10000,16GB', '1.5s,1234567B', '1d,3GiB'])
+    assert.deepEqual(parseHorizon(formatValue(spec, parseHorizon(text))), parseHorizon(text), text)
 })

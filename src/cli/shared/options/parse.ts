@@ -1,6 +1,6 @@
 /**
  * Resolves an option table to typed values, and records the origin of each. In order of precedence, the sources are
- * flags, the environment, the config file, the control store and the default.
+ * flags, the environment, the cluster file, the control store and the default.
  */
 import { parseUint64, toJsonInteger } from '#lib/json-integer.ts'
 import { Fault } from '#lib/fault.ts'
@@ -10,15 +10,29 @@ import { formatValue } from './format.ts'
 import { parseBytes, parseDuration, parseHorizon } from './units.ts'
 import { normalizeAddress } from './address.ts'
 
-export type Origin = 'flag' | 'environment' | 'config file' | 'control store' | 'default' | 'absent'
+export type Origin = 'flag' | 'environment' | 'cluster file' | 'control store' | 'default' | 'absent'
+
+export type Environment = Readonly<Record<string, string | undefined>>
+
+/** The value that the cluster file gives an option. */
+export interface FileOption {
+  readonly text: string
+  /** `FILE:LINE`, or `derived from FILE`. */
+  readonly source: string
+  /** A variable that the value needs and that is not set. It is an error only if the value is used. */
+  readonly unset?: string
+}
+
+/** Maps each flag to its value. */
+export type FileOptions = Readonly<Record<string, FileOption>>
 
 /** The raw sources from which options are resolved. */
 export interface OptionSources {
   /** Arguments after the command's name. */
   readonly args: readonly string[]
-  readonly environment: Readonly<Record<string, string | undefined>>
-  /** The parsed config file: flag names and values. Undefined if there is no file. */
-  readonly file?: Readonly<Record<string, unknown>>
+  readonly environment: Environment
+  /** What the cluster file gives this command. */
+  readonly file?: FileOptions
   /** Flag names and values from the control store. */
   readonly stored?: Readonly<Record<string, string>> | undefined
 }
@@ -40,7 +54,8 @@ export function parseOptions<T extends OptionTable>(table: T, sources: OptionSou
   const parsed = resolveOptions(table, sources)
   for (const [name, spec] of Object.entries(table)) {
     if (!spec.required || parsed.values[name] !== undefined) continue
-    const hint = `${flagUsage(spec)}, ${environmentName(spec.flag)} or the config file`
+    const inFile = sources.file === undefined ? '' : ', or in the cluster file'
+    const hint = `${flagUsage(spec)} or ${environmentName(spec.flag)}${inFile}`
     throw new Fault('options/missing', `--${spec.flag} is required: set it with ${hint}`)
   }
   return parsed
@@ -54,8 +69,9 @@ export function resolveOptions<T extends OptionTable>(table: T, sources: OptionS
   for (const [name, spec] of Object.entries(table)) {
     const { text, origin } = lookUp(spec, flags[spec.flag], sources)
     origins[name] = origin
+    const subject = { name: `--${spec.flag} (from ${origin})`, quotesText: true }
     values[name] =
-      text === undefined ? (spec.type === 'switch' ? false : undefined) : valueOf(spec, text, origin)
+      text === undefined ? (spec.type === 'switch' ? false : undefined) : parseValue(spec, text, subject)
   }
   return { values: values as OptionValues<T>, origins: origins as ParsedOptions<T>['origins'], operands }
 }
@@ -69,12 +85,9 @@ function lookUp(
   const variable = sources.environment[environmentName(spec.flag)]
   if (variable !== undefined) return { text: variable, origin: 'environment' }
   const entry = sources.file?.[spec.flag]
-  if (entry !== undefined) {
-    if (spec.type === 'uint64' && typeof entry === 'number' && entry > Number.MAX_SAFE_INTEGER)
-      throw new Fault('options/invalid', `${spec.flag} in the config file exceeds 2^53: put it in quotes`)
-    const text = Array.isArray(entry) ? entry.join(',') : String(entry)
-    return { text, origin: 'config file' }
-  }
+  if (entry?.unset !== undefined)
+    throw new Fault('options/config-file', `${entry.source}: the variable ${entry.unset} is not set`)
+  if (entry !== undefined) return { text: entry.text, origin: 'cluster file' }
   const stored = sources.stored?.[spec.flag]
   if (stored !== undefined) return { text: stored, origin: 'control store' }
   return spec.default === undefined
@@ -82,9 +95,20 @@ function lookUp(
     : { text: spec.default, origin: 'default' }
 }
 
-function valueOf(spec: OptionSpec, text: string, origin: Origin): unknown {
+/**
+ * Parses the text of one option.
+ *
+ * @param name how an error refers to the option
+ * @param quotesText whether an error may contain the text
+ * @throws Fault options/invalid
+ */
+export function parseValue(
+  spec: OptionSpec,
+  text: string,
+  { name, quotesText }: { readonly name: string; readonly quotesText: boolean },
+): unknown {
   const invalid = (expected: string): Fault =>
-    new Fault('options/invalid', `--${spec.flag} (from ${origin}) must be ${expected}, not "${text}"`)
+    new Fault('options/invalid', `${name} must be ${expected}${quotesText ? `, not "${text}"` : ''}`)
   // Without the space before the unit, so that the bound is itself a valid value.
   const bound = (value: number): string =>
     spec.type === 'horizon' ? String(value) : formatValue(spec, value).replace(' ', '')
@@ -98,14 +122,15 @@ function valueOf(spec: OptionSpec, text: string, origin: Origin): unknown {
     if (spec.secret !== 'url') return invalid(forms)
     // The text is not shown, because it may hold an API key.
     const advice = `use ${forms}, and percent-encode a password`
-    return new Fault('options/invalid', `--${spec.flag} (from ${origin}) is not a valid URL: ${advice}`)
+    return new Fault('options/invalid', `${name} is not a valid URL: ${advice}`)
   }
   const checked = (item: string): string =>
     spec.address === undefined ? item : normalizeAddress(spec.address, item, invalidUrl)
   switch (spec.type) {
     case 'text':
       if (text === '') throw invalid('a non-empty string')
-      return checked(text)
+      // As in --listen, an IPv6 address may be in brackets.
+      return spec.value === 'host' ? text.replace(/^\[(.+)\]$/, '$1') : checked(text)
     case 'integer':
       return bounded(/^\d{1,15}$/.test(text) ? Number(text) : undefined, 'a whole number')
     case 'uint64': {
@@ -123,7 +148,9 @@ function valueOf(spec: OptionSpec, text: string, origin: Origin): unknown {
     case 'horizon': {
       const horizon = parseHorizon(text)
       if (horizon === undefined)
-        throw invalid('a number of blocks, a duration such as 12h, a size such as 20GB, or all')
+        throw invalid(
+          'a number of blocks, a duration such as 12h, a size such as 20GB, a pair such as 10000,20GB, or all',
+        )
       if (horizon.kind === 'blocks') bounded(horizon.blocks, 'a number of blocks')
       return horizon
     }

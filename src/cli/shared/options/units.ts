@@ -30,8 +30,19 @@ export function parseBytes(text: string): number | undefined {
   )
 }
 
-/** Parses a history limit: `128` (blocks), `12h`, `20GB` or `all`. Returns undefined if it is malformed. */
+/**
+ * Parses a history limit: `128` (blocks), `12h`, `20GB`, `all`, or one of the first two with a size, as in
+ * `12h,20GB`. Returns undefined if it is malformed.
+ */
 export function parseHorizon(text: string): Horizon | undefined {
+  const bounds = text.split(',').map((part) => parseBound(part.trim()))
+  if (bounds.length === 1) return bounds[0]
+  const age = bounds.find((bound) => bound?.kind === 'blocks' || bound?.kind === 'time')
+  const size = bounds.find((bound) => bound?.kind === 'bytes')
+  return bounds.length === 2 && age && size ? { ...age, bytes: size.bytes } : undefined
+}
+
+function parseBound(text: string): Horizon | undefined {
   if (text === 'all') return { kind: 'all' }
   if (/^\d{1,15}$/.test(text)) return { kind: 'blocks', blocks: Number(text) }
   const milliseconds = parseDuration(text)

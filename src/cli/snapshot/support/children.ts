@@ -1,7 +1,7 @@
 /** Starts a role as a child process of a command, and waits for a replica to finish syncing. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import { superviseChild } from '#cli/dev/supervisor.ts'
+import { superviseChild } from '#cli/shared/supervisor.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import type { OptionTable } from '#lib/options.ts'

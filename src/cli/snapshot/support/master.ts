@@ -3,13 +3,14 @@
  * it has one) and its execution client's data directory.
  */
 import { join } from 'node:path'
+import type { clientOptions } from '#cli/master/options.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { Fault } from '#lib/fault.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { createRandom } from '#io/node/random/random.ts'
-import type { OptionTable, OptionValues } from '#lib/options.ts'
+import type { OptionValues } from '#lib/options.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { openScope } from '#lib/scope.ts'
 import { ReadBack } from '#master/feed/read-back.ts'
@@ -21,7 +22,6 @@ import {
   decodeCheckpoint,
   encodeCheckpoint,
 } from '#master/publish/checkpoint.ts'
-import { repositoryOptions } from '#snapshot/options.ts'
 import { recordsBetween } from '#snapshot/repository/feed-coverage.ts'
 import type { ClientBackup } from '#snapshot/repository/repository.ts'
 import type { ProgressCallback } from '#snapshot/repository/verify.ts'
@@ -37,33 +37,6 @@ import { createProgressCallback } from './progress.ts'
  * remembers.
  */
 const MASTER_BLOCKS = 2_048
-
-export const clientOptions = {
-  clientPath: {
-    flag: 'client-datadir',
-    type: 'text',
-    value: 'dir',
-    group: 'Snapshots',
-    help: 'Data directory of the execution client. If it is empty, the newest backup in --snapshots is restored into it',
-  },
-  clientName: {
-    flag: 'client-backup-name',
-    type: 'text',
-    default: 'client',
-    value: 'name',
-    group: 'Snapshots',
-    help: 'Name of the execution client backup, to distinguish different clients',
-  },
-  clientStart: {
-    flag: 'client-start',
-    type: 'text',
-    value: 'command',
-    group: 'Snapshots',
-    help: 'Shell command that starts the client and returns. Runs after a backup or restore',
-  },
-} as const satisfies OptionTable
-
-export const masterSnapshotOptions = { ...repositoryOptions, ...clientOptions }
 
 type Settings = MasterOptions & LocationSettings & OptionValues<typeof clientOptions>
 

@@ -91,6 +91,11 @@ export function changeMembers(member: Member, specs: readonly MemberSpec[]): Top
   const problem = validateChange(specs, { ...target, outgoing: [] }, member)
   if (problem !== undefined) return invalid(problem)
   const outstanding = specs.filter(({ id, as }) => memberRoleOf(membership, id) !== as)
+  const moved = specs.find(
+    ({ id, address }) =>
+      address !== undefined && member.store.addresses.has(id) && member.store.addresses.get(id) !== address,
+  )
+  if (moved !== undefined) return proposeAddress(member, moved)
   if (outstanding.length === 0) return topologyOf(member)
   const newMembers = outstanding.filter(({ id }) => memberRoleOf(membership, id) === 'removed')
   if (newMembers.length > 0)
@@ -124,14 +129,24 @@ function validateChange(
     const known = store.addresses.get(id)
     if (known === undefined) {
       if (as === 'removed' || address === undefined) return `there is no member ${id}`
-      const owner = membersOf(target).find((other) => store.addresses.get(other) === address)
-      if (owner !== undefined) return `${address} is already the address of member ${owner}`
     } else if (as !== 'removed' && memberRoleOf(raft.membership, id) === 'removed')
       return `id ${id} has been used before: choose a new one`
-    else if ((address ?? known) !== known)
-      return `member ${id} has the address ${known}: a new address needs a new id`
+    const owner = membersOf(target).find((other) => other !== id && store.addresses.get(other) === address)
+    if (address !== undefined && owner !== undefined)
+      return `${address} is already the address of member ${owner}`
   }
   return undefined
+}
+
+/** Moves a member. One that responds at its old address stays there, because the new process must be a copy of it. */
+function proposeAddress(member: Member, { id, address }: MemberSpec): ErrorReply {
+  if (id !== member.settings.id && healthOf(member, id)?.isResponsive)
+    return invalid(`member ${id} still responds at ${member.store.addresses.get(id)}: stop it there first`)
+  propose(member.raft, {
+    data: entryData(quotaOf(member), [JSON.stringify({ kind: 'address', id, address })]),
+  })
+  member.wake()
+  return notYet('address change started')
 }
 
 function proposeChange(member: Member, specs: readonly MemberSpec[]): ErrorReply {

@@ -70,8 +70,31 @@ export async function openDataDir(
   }
 }
 
+/**
+ * Returns the id of the member that owns a data directory, or undefined if it is new. The directory of a member that has
+ * never joined a store is reset, because only a new member can create one.
+ *
+ * @throws Fault control/damaged, disk/*
+ */
+export async function recoverMemberId(deps: DiskDeps): Promise<number | undefined> {
+  const { disk } = deps
+  const identity = (await readMetadataFile(MEMBER, deps)) as Identity | undefined
+  if (identity === undefined || identity.store !== undefined) return identity?.id
+  const manifest = (await readMetadataFile(MANIFEST, deps)) as Manifest | undefined
+  if (manifest?.mark.index !== 0) return identity.id
+  // The journal goes first, so that a crash leaves a directory that is reset again.
+  for (const name of (await disk.list()).filter(isJournal)) await disk.remove(name)
+  await disk.syncDirectory()
+  await disk.remove(MEMBER)
+  return undefined
+}
+
+function isJournal(name: string): boolean {
+  return name.endsWith('.log')
+}
+
 async function initDataDir({ id, initialMembers }: MemberSettings, deps: DiskDeps): Promise<Identity> {
-  if ((await deps.disk.list()).some((name) => name.endsWith('.log')))
+  if ((await deps.disk.list()).some(isJournal))
     throw new Fault(
       'options/control',
       'this data directory has a log but no "member" file: point --control-datadir at an empty directory',

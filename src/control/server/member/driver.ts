@@ -4,7 +4,7 @@
  */
 import { Fault } from '#lib/fault.ts'
 import type { Timer } from '#io/clock.ts'
-import type { Transport } from '#io/net/transport.ts'
+import type { DialDeps } from '#net/dial.ts'
 import { takeEffects } from '#control/raft/effects.ts'
 import { NO_MEMBER, memberRoleOf } from '#control/raft/membership.ts'
 import { step } from '#control/raft/raft.ts'
@@ -19,6 +19,8 @@ import { Writes } from './writes.ts'
 
 /** Cap of the election timeout after failed elections, as a share of the configured one. */
 const ELECTION_BACKOFF_MAX_PERCENT = 3_200
+/** A vote takes one round trip. The rest makes it likely that one candidate is clearly the first. */
+const ELECTION_ROUND_TRIPS = 4
 const PROBE_ELECTIONS = 10
 const OFFER_ELECTIONS = 2
 const STUCK_ELECTIONS_MAX = 4
@@ -45,9 +47,11 @@ export class Driver {
   /** Number of terms that this member has entered since it last had a leader. */
   #leaderlessTerms = 0
   #timer: Timer | undefined
+  /** The last term in which this member knew a leader. */
+  #ledTerm = 0
   #seen = { term: 0, leader: NO_MEMBER }
 
-  constructor(deps: Omit<Member, 'step' | 'wake'>, transport: Transport) {
+  constructor(deps: Omit<Member, 'step' | 'wake'>, network: Pick<DialDeps, 'transport' | 'peers'>) {
     const { raft, clock } = deps
     this.member = {
       ...deps,
@@ -57,7 +61,7 @@ export class Driver {
       },
       wake: () => this.#wake(),
     }
-    this.peers = new Peers(this.member, transport)
+    this.peers = new Peers(this.member, network)
     this.persistence = new Persistence(this.member, this.peers)
     this.writes = new Writes(this.member)
     this.reads = new Reads(this.member)
@@ -124,7 +128,11 @@ export class Driver {
     if (leader !== NO_MEMBER) this.#leaderlessTerms = 0
     else if (term !== this.#seen.term) this.#leaderlessTerms++
     this.#seen = { term, leader }
-    if (leader !== NO_MEMBER) this.member.log.info('control store leader elected', { leader, term })
+    // A follower that missed some heartbeats finds the same leader again.
+    if (leader !== NO_MEMBER && term !== this.#ledTerm) {
+      this.#ledTerm = term
+      this.member.log.info('control store leader elected', { leader, term })
+    }
     this.#abandon()
   }
 
@@ -143,11 +151,12 @@ export class Driver {
 
   /**
    * Schedules the next tick. Leases rely on a minimum time between ticks, so missed ticks are skipped and a
-   * timer that fires early is set again.
+   * timer that fires early is set again. Ticks are longer than that minimum if a voter is far away.
    */
   #tickAt(dueMs: number): void {
     const { clock, settings } = this.member
-    const tickMs = settings.electionMs / settings.electionTicks
+    const electionMs = Math.max(settings.electionMs, ELECTION_ROUND_TRIPS * this.peers.farthestVoterMs())
+    const tickMs = electionMs / settings.electionTicks
     this.#timer = clock.after(Math.ceil(dueMs - clock.nowMs()), () =>
       this.#guarded(() => {
         if (clock.nowMs() < dueMs) return this.#tickAt(dueMs)

@@ -4,9 +4,10 @@
  */
 import { ConnectionPool } from '#control/client/connections.ts'
 import type { ServerInfo } from '#net/handshake-machine.ts'
+import { distanceMs } from '#net/distance.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import type { Transport } from '#io/net/transport.ts'
+import type { DialDeps } from '#net/dial.ts'
 import { membersOf } from '#control/raft/membership.ts'
 import type { Message } from '#control/raft/messages.ts'
 import { encodePeerMessage, type PeerMessage } from '#control/codec/raft-messages.ts'
@@ -32,7 +33,7 @@ export class Peers {
    */
   readonly #hosts = new Map<string, ServerInfo>()
 
-  constructor(member: Member, transport: Transport) {
+  constructor(member: Member, { transport, peers }: Pick<DialDeps, 'transport' | 'peers'>) {
     const {
       settings: { id, secret },
       dataDir: { identity },
@@ -44,6 +45,7 @@ export class Peers {
       () => ({ role: 'control', name: `${id} ${identity.journals[id]}`, cluster: identity.store, secret }),
       {
         transport,
+        peers,
         clock,
         random,
         onHandshake: (address, host) => {
@@ -56,7 +58,15 @@ export class Peers {
   }
 
   addressOf(id: number): string | undefined {
-    return this.#member.store.addresses.get(id) ?? this.advertised.get(id)
+    const [stored, advertised] = [this.#member.store.addresses.get(id), this.advertised.get(id)]
+    // The leader may have moved in an entry that this member can only get by responding to it.
+    return id === this.#member.raft.leader ? (advertised ?? stored) : (stored ?? advertised)
+  }
+
+  /** Returns the round trip to the farthest connected voter. */
+  farthestVoterMs(): number {
+    const { voters } = this.#member.raft.membership
+    return Math.max(0, ...voters.map((id) => distanceMs(this.pool.roundTripTo(this.addressOf(id) ?? ''))))
   }
 
   /** Queues messages to other members until `flush`. Messages to this member are delivered immediately. */
@@ -81,10 +91,7 @@ export class Peers {
     this.pool.flush()
   }
 
-  /**
-   * Probes all peers. This closes connections that have died silently, and keeps those between followers
-   * ready for an election.
-   */
+  /** Probes all peers, which keeps the connections between followers ready for an election. */
   probe(timeoutMs: number): void {
     const { log, scope } = this.#member
     for (const [id, address] of this.#others()) {

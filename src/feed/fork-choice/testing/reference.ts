@@ -1,6 +1,6 @@
 /**
  * Slow reference implementation of fork choice, for differential tests. At each record it rescans the whole
- * history and keeps only its decisions. It implements the rules of docs/fork-choice.md, but no limits (1,024
+ * history and keeps only its decisions. It implements the rules of docs/internals/fork-choice.md, but no limits (1,024
  * blocks, 64 producers) and no effects.
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'

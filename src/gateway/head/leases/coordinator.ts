@@ -1,5 +1,5 @@
 /**
- * State machine of the coordinator for one term (rules C1 to C7 and T1 to T3 in README.md). It issues read
+ * State machine of the coordinator for one term (rules C1 to C8 and T0 to T3 in README.md). It issues read
  * leases on a single head, and switches to the next head only after every lease was returned or has expired.
  * Inputs are always recorded, but nothing is sent or decided without authority. All times are readings of the
  * coordinator's monotonic clock.
@@ -20,11 +20,6 @@ import {
 /** Clock drift bound. Safety requires that no clock runs faster than another by more than this factor. */
 export const CLOCK_RATIO_MAX = 1.05
 export const GATEWAYS_MAX = 128
-/**
- * Timeout for a reply to `close`. Counted in ticks, so that a pause of the coordinator is not blamed on other
- * gateways.
- */
-const CLOSE_TIMEOUT_TICKS = 2
 /** C7: a gateway that is late twice within this time gets zero-length leases for the same duration. */
 const PROBATION_MS = 60_000
 
@@ -53,6 +48,10 @@ interface MemberState {
   isSuspect: boolean
   lateMs: number
   shortUntilMs: number
+  /** It has replied to the `close` of the current round. */
+  hasConfirmed: boolean
+  /** False if it is known to have no ceiling (G6), so that a head switch need not inform it. */
+  mayHaveCeiling: boolean
 }
 
 export interface Coordinator {
@@ -62,6 +61,8 @@ export interface Coordinator {
   readonly gateways: Map<string, MemberState>
   round: Round
   authorityUntilMs: number
+  /** The other gateways that may start the next term. */
+  voters: readonly string[]
   phase:
     | { readonly kind: 'takeover' }
     | { readonly kind: 'open'; readonly served: GroupHead }
@@ -70,6 +71,7 @@ export interface Coordinator {
         readonly served: GroupHead
         readonly target: GroupHead
         readonly ticks: number
+        readonly isOverdue: boolean
       }
   ledger: Ledger
   /** A pending write. The driver stores it in the control store and then sends `recorded`. */
@@ -82,10 +84,11 @@ export type CoordinatorInput =
   | { readonly kind: 'message'; readonly from: string; readonly message: ToCoordinator }
   /** The connection to a gateway was lost. This does not end its lease. */
   | { readonly kind: 'lost'; readonly from: string }
-  /** No later term can start before `untilMs`. */
-  | { readonly kind: 'authority'; readonly untilMs: number }
+  /** No later term can start before `untilMs`. `voters` includes those of a pending write. */
+  | { readonly kind: 'authority'; readonly untilMs: number; readonly voters: readonly string[] }
   /**
-   * Enough replicas have this head. `isEnd` means that it has reached a feed end that was read in this term.
+   * Enough replicas have this head. `isEnd` means that no earlier term has leased a later one: it has reached this
+   * gateway's ceiling, or a feed end that was read in this term.
    */
   | { readonly kind: 'ready'; readonly head: GroupHead; readonly isEnd: boolean }
   /**
@@ -93,7 +96,13 @@ export type CoordinatorInput =
    * `lastKnown`.
    */
   | { readonly kind: 'switch'; readonly from: GroupHead | 'any'; readonly to: GroupHead }
-  | { readonly kind: 'recorded' | 'tick' }
+  /**
+   * `timeoutTicks` is the timeout for a reply to `close`. It is counted in ticks, so that a pause of the coordinator is
+   * not blamed on other gateways.
+   */
+  | { readonly kind: 'tick'; readonly timeoutTicks: number }
+  /** The control store has answered a read, or has confirmed the pending write. */
+  | { readonly kind: 'read' | 'recorded' }
 
 export interface Send {
   readonly to: string
@@ -106,25 +115,32 @@ export interface Term extends Ledger {
   readonly leaseMsMax: number
 }
 
+/** What a new coordinator knows about the end of the earlier terms. */
+export interface Handover {
+  /** A time by which their authority had ended. */
+  readonly endedMs: number
+  /** The head of its own lease, if that was still valid at `endedMs`. No head switch can have followed it (T0). */
+  readonly held: GroupHead | undefined
+}
+
 /**
  * Creates the coordinator state for a new term. It assumes that every recorded member still holds a
  * full-length lease.
- *
- * @param nowMs a time after the authority of all earlier terms has ended
  */
 export function createCoordinator(
   { term, members, floor, leaseMsMax }: Term,
   leaseDurationMs: number,
-  nowMs: number,
+  { endedMs, held, nowMs }: Handover & { readonly nowMs: number },
 ): Coordinator {
-  const inheritedUntilMs = nowMs + withClockDrift(leaseMsMax)
+  const inheritedUntilMs = endedMs + withClockDrift(leaseMsMax)
   return {
     leaseDurationMs,
     inheritedUntilMs,
     gateways: new Map(members.map((id) => [id, createMemberState(inheritedUntilMs, nowMs)])),
     round: { term, step: 0 },
     authorityUntilMs: -Infinity,
-    phase: { kind: 'takeover' },
+    voters: [],
+    phase: held === undefined ? { kind: 'takeover' } : { kind: 'open', served: held },
     ledger: { members, floor },
     writing: undefined,
     ready: undefined,
@@ -141,6 +157,8 @@ function createMemberState(untilMs: number, lastMessageMs: number): MemberState 
     isSuspect: true,
     lateMs: -Infinity,
     shortUntilMs: -Infinity,
+    hasConfirmed: false,
+    mayHaveCeiling: true,
   }
 }
 
@@ -161,7 +179,8 @@ export function stepCoordinator(view: Coordinator, input: CoordinatorInput, nowM
     ...beginHeadSwitch(view, nowMs),
     ...finishHeadSwitch(view, nowMs),
   ]
-  view.writing ??= nextLedger(view, nowMs)
+  // A gateway gets no lease while its removal is pending, so no write starts while the control store is down.
+  if (input.kind === 'read') view.writing ??= nextLedger(view, nowMs)
   return sends
 }
 
@@ -177,6 +196,7 @@ function recordInput(view: Coordinator, input: CoordinatorInput, nowMs: number):
     }
     case 'authority':
       view.authorityUntilMs = input.untilMs
+      view.voters = input.voters
       return
     case 'ready':
       view.ready = input.head
@@ -190,8 +210,11 @@ function recordInput(view: Coordinator, input: CoordinatorInput, nowMs: number):
       view.ledger = view.writing ?? view.ledger
       view.writing = undefined
       return
+    case 'read':
+      return
     case 'tick':
-      if (phase.kind === 'closing') view.phase = { ...phase, ticks: phase.ticks + 1 }
+      if (phase.kind === 'closing')
+        view.phase = { ...phase, ticks: phase.ticks + 1, isOverdue: phase.ticks + 1 >= input.timeoutTicks }
   }
 }
 
@@ -200,11 +223,11 @@ function receive(
   { from, message }: CoordinatorInput & { kind: 'message' },
   nowMs: number,
 ): void {
-  if (!view.gateways.has(from) && view.gateways.size >= GATEWAYS_MAX) return
+  if (!view.gateways.has(from) && view.gateways.size >= GATEWAYS_MAX && !view.voters.includes(from)) return
   const gateway = view.gateways.get(from) ?? createMemberState(-Infinity, nowMs)
   view.gateways.set(from, gateway)
   if (message.kind === 'leave') {
-    Object.assign(gateway, { untilMs: -Infinity, lastMessageMs: -Infinity, nonce: 0 })
+    Object.assign(gateway, { untilMs: -Infinity, lastMessageMs: -Infinity, nonce: 0, mayHaveCeiling: false })
     return
   }
   Object.assign(gateway, {
@@ -214,7 +237,13 @@ function receive(
   })
   const isOfRound = compareRounds(message.round, view.round) === 0
   if (isOfRound && message.kind === 'report') gateway.report = message
-  if (isOfRound && view.phase.kind === 'closing') gateway.untilMs = -Infinity
+  if (isOfRound && view.phase.kind === 'closing')
+    Object.assign(gateway, { untilMs: -Infinity, hasConfirmed: true })
+  if (nowMs >= gateway.shortUntilMs) return
+  // It has learnt of this round from a lease, and probation begins with a round, so that lease had no duration.
+  if (isOfRound && view.phase.kind === 'open') gateway.mayHaveCeiling = false
+  // Until then the round must stay open, or a slow voter would miss one `close` after another.
+  gateway.isSuspect = gateway.mayHaveCeiling && view.voters.includes(from) && isRecorded(view, from)
 }
 
 /** Takeover (T1 to T3): finds a head that is not older than any head served so far. */
@@ -257,7 +286,8 @@ function remind({ phase, round }: Coordinator, to: string, message: ToCoordinato
   if (phase.kind === 'open' || message.kind === 'leave') return []
   if (phase.kind === 'takeover')
     return message.kind === 'request' ? [{ to, message: { kind: 'requestReport', round } }] : []
-  return compareRounds(message.round, round) < 0 ? [{ to, message: { kind: 'close', round } }] : []
+  const { target } = phase
+  return compareRounds(message.round, round) < 0 ? [{ to, message: { kind: 'close', round, target } }] : []
 }
 
 function serveLeaseRequests(view: Coordinator, nowMs: number): Send[] {
@@ -270,6 +300,7 @@ function issueLease(view: Coordinator, [to, gateway]: readonly [string, MemberSt
   const forMs = nonce === 0 || nowMs < gateway.shortUntilMs ? 0 : view.leaseDurationMs
   if (phase.kind !== 'open' || !isRecorded(view, to)) return []
   if (forMs > 0) gateway.untilMs = Math.max(gateway.untilMs, nowMs + withClockDrift(forMs))
+  gateway.mayHaveCeiling ||= forMs > 0
   gateway.nonce = 0
   return [{ to, message: { kind: 'lease', round, head: phase.served, nonce, forMs } }]
 }
@@ -279,17 +310,17 @@ function isRecorded({ ledger, writing = ledger }: Coordinator, id: string): bool
   return ledger.members.includes(id) && writing.members.includes(id)
 }
 
-/** C3: starts a head switch by sending `close` to all lease holders. */
+/** C3: starts a head switch by sending `close` to all lease holders and voters. */
 function beginHeadSwitch(view: Coordinator, nowMs: number): Send[] {
   const { phase, ledger, writing = ledger } = view
   const isSwitching = switchesOf(writing.floor) > switchesOf(ledger.floor)
   if (phase.kind !== 'open' || isSwitching) return []
   const target = nextAfter(latest(phase.served, ledger.floor), view.ready)
   if (sameHead(target, phase.served)) return []
-  const holders = holdersAt(view, nowMs)
-  if (holders.some(([, { isSuspect }]) => isSuspect)) return []
-  enter(view, { kind: 'closing', served: phase.served, target, ticks: 0 })
-  return holders.map(([to]) => ({ to, message: { kind: 'close', round: view.round } }))
+  const awaited = awaitedAt(view, nowMs)
+  if (awaited.some((id) => view.gateways.get(id)?.isSuspect ?? true)) return []
+  enter(view, { kind: 'closing', served: phase.served, target, ticks: 0, isOverdue: false })
+  return awaited.map((to) => ({ to, message: { kind: 'close', round: view.round, target } }))
 }
 
 /**
@@ -299,13 +330,13 @@ function beginHeadSwitch(view: Coordinator, nowMs: number): Send[] {
 function finishHeadSwitch(view: Coordinator, nowMs: number): Send[] {
   const { phase } = view
   if (phase.kind !== 'closing') return []
-  const silent = holdersAt(view, nowMs)
+  const silent = awaitedAt(view, nowMs)
   if (silent.length === 0) {
     enter(view, { kind: 'open', served: phase.target })
     return [...view.gateways].flatMap((entry) => issueLease(view, entry, nowMs))
   }
-  if (phase.ticks < CLOSE_TIMEOUT_TICKS) return []
-  for (const [, gateway] of silent) {
+  if (!phase.isOverdue) return []
+  for (const gateway of silent.flatMap((id) => view.gateways.get(id) ?? [])) {
     if (nowMs < gateway.lateMs + PROBATION_MS) gateway.shortUntilMs = nowMs + PROBATION_MS
     Object.assign(gateway, { isSuspect: true, lateMs: nowMs })
   }
@@ -313,13 +344,20 @@ function finishHeadSwitch(view: Coordinator, nowMs: number): Send[] {
   return []
 }
 
-function holdersAt({ gateways }: Coordinator, nowMs: number): [string, MemberState][] {
-  return [...gateways].filter(([, { untilMs }]) => nowMs < untilMs)
+/** Returns the gateways that must still reply before the head may move: lease holders (C4) and voters (C8). */
+function awaitedAt({ gateways, voters }: Coordinator, nowMs: number): string[] {
+  const holders = [...gateways].flatMap(([id, { untilMs }]) => (nowMs < untilMs ? id : []))
+  const uninformed = voters.filter((id) => {
+    const voter = gateways.get(id)
+    return voter === undefined || (voter.mayHaveCeiling && !voter.hasConfirmed)
+  })
+  return [...new Set([...holders, ...uninformed])]
 }
 
 function enter(view: Coordinator, phase: Coordinator['phase']): void {
   view.phase = phase
   view.round = { term: view.round.term, step: view.round.step + 1 }
+  for (const gateway of view.gateways.values()) gateway.hasConfirmed = false
 }
 
 /**

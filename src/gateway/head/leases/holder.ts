@@ -1,6 +1,6 @@
 /**
  * State machine of a lease holder, the gateway's side of the head switch protocol. It holds a read lease and
- * binds requests to the leased head (rules G1 to G5 in README.md). All times are readings of this gateway's
+ * binds requests to the leased head (rules G1 to G6 in README.md). All times are readings of this gateway's
  * monotonic clock.
  */
 import { sameHead } from '#chain/block/decided-head.ts'
@@ -21,6 +21,8 @@ export interface Holder {
   /** The head of the newest lease, even if that lease has expired. */
   head: GroupHead | undefined
   untilMs: number
+  /** While this gateway is a voter, the term of `round` leases no later head without telling it first (G6 and C8). */
+  ceiling: { readonly head: GroupHead; readonly round: Round } | undefined
   /** Nonce of the newest lease request. */
   nonce: number
   requests: readonly { readonly nonce: number; readonly sentMs: number }[]
@@ -28,7 +30,14 @@ export interface Holder {
 
 /** Creates the state of a gateway that holds no lease yet. */
 export function createHolder(): Holder {
-  return { round: { term: 0, step: 0 }, head: undefined, untilMs: -Infinity, nonce: 0, requests: [] }
+  return {
+    round: { term: 0, step: 0 },
+    head: undefined,
+    untilMs: -Infinity,
+    ceiling: undefined,
+    nonce: 0,
+    requests: [],
+  }
 }
 
 /**
@@ -38,6 +47,16 @@ export function createHolder(): Holder {
  */
 export function bind(holder: Holder, arrivedMs: number): GroupHead | undefined {
   return arrivedMs < holder.untilMs ? holder.head : undefined
+}
+
+/**
+ * Returns an upper bound for every head that was leased in a term that has ended, if this gateway knows one (T3).
+ *
+ * @param votingSince a round of that term from which this gateway was a voter until the end
+ */
+export function ceilingOf({ ceiling }: Holder, votingSince: Round): GroupHead | undefined {
+  const isValid = ceiling?.round.term === votingSince.term && ceiling.round.step >= votingSince.step
+  return isValid ? ceiling.head : undefined
 }
 
 /** Builds a lease request and records its send time, from which the lease will be measured (G3). */
@@ -68,13 +87,15 @@ export function stepHolder(holder: Holder, message: ToHolder, nowMs: number): To
       return undefined
     case 'close':
       holder.untilMs = -Infinity // only a new lease allows binding again
+      holder.ceiling &&= { head: message.target, round: message.round }
       return requestLease(holder, nowMs)
     case 'requestReport':
       return { ...requestLease(holder, nowMs), kind: 'report', valid: bind(holder, nowMs), high: holder.head }
   }
 }
 
-function acceptLease(holder: Holder, { head, nonce, forMs }: Lease): void {
+function acceptLease(holder: Holder, { round, head, nonce, forMs }: Lease): void {
+  holder.ceiling = forMs > 0 ? { head, round } : undefined
   if (holder.head === undefined || !sameHead(holder.head, head)) {
     holder.head = head
     holder.untilMs = -Infinity

@@ -77,8 +77,8 @@ export interface Report {
 
 export type ToHolder =
   | Lease
-  /** Stop binding: the head is about to move. */
-  | { readonly kind: 'close'; readonly round: Round }
+  /** Stop binding: the head is about to move to `target`. */
+  | { readonly kind: 'close'; readonly round: Round; readonly target: GroupHead }
   /** A new coordinator requests a report. */
   | { readonly kind: 'requestReport'; readonly round: Round }
 
@@ -92,5 +92,32 @@ export interface Lease {
    */
   readonly nonce: number
   /** Lease duration, measured from when that request was sent. */
+  readonly forMs: number
+}
+
+/** One incarnation of a gateway. Its id is its `--id`, a slash and a random suffix. */
+export interface Peer {
+  readonly id: string
+  readonly address: string
+}
+
+/** Requests a promise. The coordinator sends it even without authority. */
+export interface Heartbeat {
+  readonly kind: 'heartbeat'
+  readonly term: number
+  readonly coordinator: Peer
+  /** A reading of the coordinator's clock. */
+  readonly sentMs: number
+  /** The longest round trip between the coordinator and a voter, from which all gateways derive their timers. */
+  readonly roundTripMs: number
+  /** Some of the voters whose promise the coordinator lacks. Empty while it has authority. */
+  readonly missing: readonly string[]
+}
+
+/** The sender will start no term within `forMs` of the heartbeat that was sent at `sentMs`. */
+export interface TermPromise {
+  readonly kind: 'promise'
+  readonly term: number
+  readonly sentMs: number
   readonly forMs: number
 }

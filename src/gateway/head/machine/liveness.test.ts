@@ -16,6 +16,6 @@ function start(): ScriptStep {
 }
 
 function inputOf(kind: string | undefined, id: string, nowMs: number): LivenessInput {
-  if (kind === 'seen') return { kind, id, nowMs }
+  if (kind === 'seen') return { kind, id, nowMs, timeoutMs: 300 }
   return kind === 'left' ? { kind, id } : { kind: 'tick', nowMs }
 }

@@ -5,8 +5,8 @@
  * immediately, and all ready sockets are read in between.
  */
 
-/** Three link heartbeats. A replica that is silent for longer receives no requests. */
-export const SILENT_MS = 300
+/** Bounds of the time without a status after which a replica is silent. The lower one applies on a quiet LAN. */
+export const STATUS_TIMEOUT_MS = { min: 400, max: 1_000 }
 /**
  * Delay from suspecting a replica to the next tick. A timer this short fires after the sockets that were
  * already ready have been read.
@@ -14,45 +14,45 @@ export const SILENT_MS = 300
 const SUSPECT_MS = 1
 
 export interface Liveness {
-  /** Time of the last status from each live replica. */
-  readonly lastSeenMs: Map<string, number>
+  /** When the next status of each live replica is overdue. */
+  readonly dueMs: Map<string, number>
   readonly suspects: Set<string>
 }
 
 export type LivenessInput =
-  | { readonly kind: 'seen'; readonly id: string; readonly nowMs: number }
+  | { readonly kind: 'seen'; readonly id: string; readonly nowMs: number; readonly timeoutMs: number }
   /** Stops monitoring the replica. */
   | { readonly kind: 'left'; readonly id: string }
   | { readonly kind: 'tick'; readonly nowMs: number }
 
 export function createLiveness(): Liveness {
-  return { lastSeenMs: new Map(), suspects: new Set() }
+  return { dueMs: new Map(), suspects: new Set() }
 }
 
 /** Applies one input, and returns the replicas that were just declared silent. */
 export function stepLiveness(view: Liveness, input: LivenessInput): readonly string[] {
   if (input.kind === 'tick') return findSilent(view, input.nowMs)
   view.suspects.delete(input.id)
-  if (input.kind === 'seen') view.lastSeenMs.set(input.id, input.nowMs)
-  else view.lastSeenMs.delete(input.id)
+  if (input.kind === 'seen') view.dueMs.set(input.id, input.nowMs + input.timeoutMs)
+  else view.dueMs.delete(input.id)
   return []
 }
 
 export function isAlive(view: Liveness, id: string): boolean {
-  return view.lastSeenMs.has(id)
+  return view.dueMs.has(id)
 }
 
 /** Returns when the next tick is needed, or Infinity if no replica is alive. */
-export function livenessTickMs({ lastSeenMs }: Liveness, nowMs: number): number {
-  return Math.max(Math.min(...lastSeenMs.values()) + SILENT_MS, nowMs + SUSPECT_MS)
+export function livenessTickMs({ dueMs }: Liveness, nowMs: number): number {
+  return Math.max(Math.min(...dueMs.values()), nowMs + SUSPECT_MS)
 }
 
-function findSilent({ lastSeenMs, suspects }: Liveness, nowMs: number): readonly string[] {
-  const overdue = [...lastSeenMs].filter(([, ms]) => nowMs >= ms + SILENT_MS).map(([id]) => id)
+function findSilent({ dueMs, suspects }: Liveness, nowMs: number): readonly string[] {
+  const overdue = [...dueMs].filter(([, ms]) => nowMs >= ms).map(([id]) => id)
   const silent = overdue.filter((id) => suspects.has(id))
   for (const id of overdue) suspects.add(id)
   for (const id of silent) {
-    lastSeenMs.delete(id)
+    dueMs.delete(id)
     suspects.delete(id)
   }
   return silent

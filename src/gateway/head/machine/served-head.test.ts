@@ -2,7 +2,6 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import type { DecidedHead } from '#chain/block/decided-head.ts'
-import { SILENT_MS } from './liveness.ts'
 import { QUORUM_TIMEOUT_MS_MAX, QUORUM_TIMEOUT_MS_MIN } from './quorum-timeout.ts'
 import {
   createServedHead,
@@ -16,9 +15,21 @@ import {
 import { block, headIn, numberIn, printHead, replay, type ScriptStep } from './testing/script-test.ts'
 
 const NONCE = 7
+const SILENT_MS = 300
 
 test('the served-head machine matches the scripts in testdata/served-head.txt', () =>
   replay('served-head', start))
+
+test('stale replicas do not outvote one that follows the feed, but decide while all are stale', () => {
+  const view = createServedHead(NONCE)
+  const [old, next] = [headIn('9:5:1'), headIn('10:6:1')]
+  for (const id of ['r1', 'r2', 'r3']) step(view, { ...status(id, old, 0), isStale: true })
+  step(view, { kind: 'feedEnd', nonce: NONCE, next: 10, nowMs: 1 })
+  assert.deepEqual(servedHead(view), old)
+  step(view, status('r1', next, 2))
+  step(view, { kind: 'tick', nowMs: 2 + QUORUM_TIMEOUT_MS_MAX })
+  assert.deepEqual(servedHead(view), next)
+})
 
 function start(): ScriptStep {
   const view = createServedHead(NONCE)
@@ -49,7 +60,18 @@ function status(id: string, head: DecidedHead, nowMs: number): HeadInput & { kin
   const role = id.startsWith('m') ? 'master' : 'replica'
   const servesProven = id.startsWith('v')
   const applied = head.position + 1
-  return { kind: 'status', id, group, role, servesProven, applied, head, routable: true, nowMs }
+  return {
+    kind: 'status',
+    id,
+    group,
+    role,
+    servesProven,
+    applied,
+    head,
+    routable: true,
+    timeoutMs: SILENT_MS,
+    nowMs,
+  }
 }
 
 function print(effect: HeadEffect): string {

@@ -131,7 +131,8 @@ export function step(view: ServedHead, input: HeadInput): HeadEffect[] {
   const { nowMs } = input
   switch (input.kind) {
     case 'status':
-      if (!recordStatus(view, input)) return effects // ticks handle whatever changes with time alone
+      // Ticks handle whatever changes with time alone, unless the stream's timeout has shrunk.
+      if (!recordStatus(view, input) && livenessTickMs(view.liveness, nowMs) >= view.armedMs) return effects
       break
     case 'lost':
       removeStream(view, input.id)

@@ -5,7 +5,7 @@
 import { type NeededPart, type Part, unionOf } from '#chain/part.ts'
 import { type Claims, createClaims, isTrusted, type Role, stepClaims, vouchesFor } from './claims.ts'
 import { type DecidedHead, sameHead } from '#chain/block/decided-head.ts'
-import { createLiveness, isAlive, type Liveness, stepLiveness } from './liveness.ts'
+import { createLiveness, isAlive, type Liveness, STATUS_TIMEOUT_MS, stepLiveness } from './liveness.ts'
 
 /**
  * A silent replica keeps its vote for this long. Otherwise a faulty replica would decide alone as soon as the
@@ -34,6 +34,10 @@ export interface Status {
   readonly passed?: readonly DecidedHead[]
   /** False while it is catching up or draining. */
   readonly routable: boolean
+  /** Set if its feed has been silent for too long. */
+  readonly isStale?: boolean | undefined
+  /** How long the stream may now be silent. Default: as long as on a LAN. */
+  readonly timeoutMs?: number
   readonly nowMs: number
 }
 
@@ -45,6 +49,7 @@ export interface Stream {
   readonly head: DecidedHead
   /** When its vote expires. Only a routable replica has a vote. */
   readonly votesUntilMs: number
+  readonly isStale: boolean
 }
 
 export interface Streams {
@@ -64,11 +69,13 @@ export function createStreams(): Streams {
 export function recordStatus(view: Streams, status: Status): boolean {
   const { id, group, role, servesProven = false, applied, head, passed = [], routable, nowMs } = status
   const isVoter = routable && role === 'replica'
+  const isStale = status.isStale === true
   const before = view.streams.get(id)
   const isRepeated =
     isVoter &&
     isAlive(view.liveness, id) &&
     before?.applied === applied &&
+    before.isStale === isStale &&
     sameHead(before.head, head) &&
     passed.length === 0
   view.streams.set(id, {
@@ -78,8 +85,10 @@ export function recordStatus(view: Streams, status: Status): boolean {
     applied,
     head,
     votesUntilMs: isVoter ? nowMs + VOTE_KEPT_MS : 0,
+    isStale,
   })
-  stepLiveness(view.liveness, { kind: isVoter ? 'seen' : 'left', id, nowMs })
+  const { timeoutMs = STATUS_TIMEOUT_MS.min } = status
+  stepLiveness(view.liveness, isVoter ? { kind: 'seen', id, nowMs, timeoutMs } : { kind: 'left', id })
   if (routable && !isRepeated)
     for (const one of [...passed, head])
       stepClaims(view.claims, { kind: 'claim', group, role, servesProven, head: one, nowMs })
@@ -98,8 +107,11 @@ export function removeStream(view: Streams, id: string): void {
     stepClaims(view.claims, { kind: 'left', group })
 }
 
+/** Returns the replicas that have a vote. Stale ones have it only while all are stale. */
 export function votersAt({ streams }: Streams, nowMs: number): ReadonlySet<string> {
-  return groupsOf([...streams].filter(([, { votesUntilMs }]) => nowMs < votesUntilMs))
+  const voters = [...streams].filter(([, { votesUntilMs }]) => nowMs < votesUntilMs)
+  const current = voters.filter(([, { isStale }]) => !isStale)
+  return groupsOf(current.length > 0 ? current : voters)
 }
 
 /** Returns the streams of live, trusted replicas. */

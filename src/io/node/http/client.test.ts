@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict'
-import { createServer, type Server } from 'node:http'
+import { once } from 'node:events'
+import { createServer, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { after, before, test } from 'node:test'
+import { createHostProbe } from '#io/node/net/foreign-socket.ts'
 import { createHttpClient } from './client.ts'
 
 let server: Server
@@ -79,4 +81,23 @@ test("an aborted request rejects with the signal's reason", async () => {
   const pending = client.request(`${url}/never`, { ...limits, method: 'GET', signal: abort.signal })
   abort.abort(new Error('no longer needed'))
   await assert.rejects(pending, { message: 'no longer needed' })
+})
+
+test('a slow request fails early only if the host of its server is unreachable', async (t) => {
+  t.mock.timers.enable({ apis: ['setInterval'] })
+  const probe = createHostProbe()
+  for (const isReachable of [true, false]) {
+    const probed = Promise.withResolvers<boolean>()
+    const own = createHttpClient((host, port) => {
+      probed.resolve(isReachable && probe(host, port))
+      return probed.promise
+    })
+    t.after(() => own.close())
+    const pending = own.request(`${url}/never`, { ...limits, method: 'GET' })
+    const [, response] = (await once(server, 'request')) as [unknown, ServerResponse]
+    t.mock.timers.tick(2_000)
+    if (await probed.promise) assert.equal((response.end(), await pending).status, 200)
+    else await assert.rejects(pending, { code: 'net/unreachable', message: /does not accept a new one/ })
+    assert.equal(await probed.promise, isReachable)
+  }
 })

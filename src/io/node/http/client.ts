@@ -1,7 +1,7 @@
 /**
  * The HttpClient implementation on node:http and node:https. Connections are kept alive and limited per
  * origin. One deadline covers a request from its start to the last byte, and an oversized response is aborted
- * instead of buffered.
+ * instead of buffered. A request fails before its deadline if the server's host is unreachable.
  */
 import { Agent as PlainAgent, type IncomingMessage, request as plainRequest } from 'node:http'
 import { Agent as SecureAgent, request as secureRequest } from 'node:https'
@@ -9,6 +9,13 @@ import { Fault } from '#lib/fault.ts'
 import { redactUrl } from '#lib/url-format.ts'
 import type { HttpClient } from '#io/net/http.ts'
 import { networkReason } from '#lib/network-error.ts'
+import {
+  createHostProbe,
+  limitConnectTime,
+  type ProbeHost,
+  watchSocket,
+} from '#io/node/net/foreign-socket.ts'
+import { createResolver, lookupOptions } from '#io/node/net/resolver.ts'
 
 /** Maximum open sockets per origin. Further requests queue, and the wait counts towards their timeout. */
 const SOCKETS_MAX = 256
@@ -19,17 +26,19 @@ type Response = Awaited<ReturnType<HttpClient['request']>>
 type RequestOptions = Parameters<HttpClient['request']>[1]
 
 /** Creates an HTTP client with its own connection pool. `close` destroys the pool's sockets. */
-export function createHttpClient(): HttpClient & { close(): void } {
+export function createHttpClient(probe = createHostProbe()): HttpClient & { close(): void } {
   const agentOptions = {
     keepAlive: true,
     maxSockets: SOCKETS_MAX,
     timeout: IDLE_SOCKET_MS,
     scheduling: 'lifo',
+    ...lookupOptions(createResolver()),
   } as const
   const plain = new PlainAgent(agentOptions)
   const secure = new SecureAgent(agentOptions)
   return {
-    request: (url, options) => exchange(url, options, url.startsWith('https:') ? secure : plain),
+    request: (url, options) =>
+      exchange(url, options, { agent: url.startsWith('https:') ? secure : plain, probe }),
     close() {
       plain.destroy()
       secure.destroy()
@@ -37,7 +46,11 @@ export function createHttpClient(): HttpClient & { close(): void } {
   }
 }
 
-function exchange(url: string, options: RequestOptions, agent: PlainAgent): Promise<Response> {
+function exchange(
+  url: string,
+  options: RequestOptions,
+  { agent, probe }: { readonly agent: PlainAgent; readonly probe: ProbeHost },
+): Promise<Response> {
   const { promise, resolve, reject } = Promise.withResolvers<Response>()
   const body = options.body
   const headers: Record<string, string | number> = { ...options.headers }
@@ -57,6 +70,11 @@ function exchange(url: string, options: RequestOptions, agent: PlainAgent): Prom
   )
   const aborted = (): void => fail(options.signal?.reason)
   options.signal?.addEventListener('abort', aborted, { once: true })
+  let stopWatching = (): void => {}
+  request.once('socket', (socket) => {
+    if (socket.connecting) limitConnectTime(socket, request.host)
+    stopWatching = watchSocket(socket, { probe, onDead: (reason) => fail(unreachable(redactedUrl, reason)) })
+  })
 
   request.on(
     'response',
@@ -67,6 +85,7 @@ function exchange(url: string, options: RequestOptions, agent: PlainAgent): Prom
   if (options.signal?.aborted === true) aborted()
   return promise.finally(() => {
     clearTimeout(deadline)
+    stopWatching()
     options.signal?.removeEventListener('abort', aborted)
   })
 }

@@ -38,7 +38,10 @@ export type ConnectionSource = (address: ListenAddress, take: (socket: Socket) =
 export function createOwnHttpServer(limits: Partial<HttpLimits> = {}, source?: ConnectionSource): HttpServer {
   const all = { ...limitValues(), ...limits }
   return {
-    async listen({ host, port, kind, link, bodyBytesMax, shared, gate, certificate, onBroken }, handler) {
+    async listen(
+      { host, port, kind, link, bodyBytesMax, shared, gate, cors, certificate, onBroken },
+      handler,
+    ) {
       const connections = new Connections(all.connectionsMax)
       const newConnections = new Connections(all.newConnectionsMax)
       let unreadBytes = 0
@@ -46,6 +49,7 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}, source?: C
       const sharedState: ConnectionHost = {
         handler,
         gate,
+        cors: cors ?? ((headers) => headers),
         batcher: new RequestBatcher(all),
         limits: { ...all, bodyBytesMax },
         identityHeaders: identityHeaders({ kind, link }),

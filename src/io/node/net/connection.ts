@@ -100,6 +100,7 @@ export function createConnection(socket: Socket, peer: string, stream: MessageSt
     },
     flush,
     queuedBytes: () => outbox.bytes + socket.writableLength,
+    receivedBytes: () => stream.receivedBytes,
     drained() {
       flush()
       // The socket calls back in the order of writes, and also when it is destroyed.

@@ -24,6 +24,7 @@ export class MessageStream {
   /** True while the messages of one read are delivered. `onDelivered` follows. */
   isDelivering = false
   onDelivered = (): void => {}
+  receivedBytes = 0
 
   /**
    * Sets the message handler.
@@ -48,6 +49,7 @@ export class MessageStream {
    * one is announced.
    */
   commit(count: number): number | undefined {
+    this.receivedBytes += count
     this.isDelivering = true
     const tooLong = this.#deliverComplete(count)
     this.isDelivering = false

@@ -34,6 +34,7 @@ export function createPendingConnection(socket: Socket, peer: string): PendingCo
         queuedCalls.push((one) => one.send(...parts))
       },
       queuedBytes: () => real?.queuedBytes() ?? queuedBytes,
+      receivedBytes: () => real?.receivedBytes?.() ?? 0,
       drained: () => settled.promise.then(() => real?.drained()),
       onMessage(...handler) {
         if (real !== undefined) return real.onMessage(...handler)

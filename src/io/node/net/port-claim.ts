@@ -3,6 +3,7 @@
  * unnoticed. So the port is first bound without it, under a lock. A second bind then shows whether the system
  * supports sharing.
  */
+import { statSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -37,10 +38,11 @@ export async function claimPort(host: string, wanted: number): Promise<PortClaim
   }
 }
 
-/** The OS shares a port only among processes of one user, so other users need not see the lock. */
+/** The OS shares a port only among processes of one user and network namespace, so no others need to see the lock. */
 function lockPort(host: string, port: number): () => void {
   // Use the numeric user ID, because a container may run as a user without a name.
-  const name = `drover-${process.geteuid?.() ?? 'own'}-${host.replaceAll(/[^\w.-]/g, '_')}-${port}.lock`
+  const network = statSync('/proc/self/ns/net', { throwIfNoEntry: false })?.ino ?? 0
+  const name = `drover-${process.geteuid?.() ?? 'own'}-${network}-${host.replaceAll(/[^\w.-]/g, '_')}-${port}.lock`
   try {
     return lockFile(join(tmpdir(), name))
   } catch (cause) {

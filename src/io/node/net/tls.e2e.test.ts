@@ -19,6 +19,7 @@ import { identityOf, makeAuthority } from '#test/support/certificates.ts'
 import '#test/support/wasm.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { TLS_HANDSHAKE_TIMEOUT_MS, type TlsIdentity } from './tls.ts'
+import { readPreamble, sendPreamble } from './preamble.ts'
 import { createTransport } from './transport.ts'
 
 const missing = needs('openssl')
@@ -168,23 +169,32 @@ function testAll(): void {
 
   const failures: Record<string, (socket: net.Socket) => void> = {
     'is frozen': () => {},
-    'resets the connection': (socket) => socket.once('data', () => socket.resetAndDestroy()),
-    'closes the connection': (socket) => socket.once('data', () => socket.end()),
+    'resets the connection': (socket) => socket.once('data', () => socket.resetAndDestroy()).resume(),
+    'closes the connection': (socket) => socket.once('data', () => socket.end()).resume(),
     'ends before its verdict': (socket) =>
       tls.createServer(host, (secured) => secured.end()).emit('connection', socket),
     'freezes before its verdict': (socket) => tls.createServer(host).emit('connection', socket),
   }
   for (const [name, failure] of Object.entries(failures))
-    test(`connect fails with the retryable net/unreachable if the server ${name} in the TLS handshake`, async (t) => {
+    test(`connect fails with a retryable error if the server ${name} in the TLS handshake`, async (t) => {
       const server = net.createServer((socket) => {
         t.after(() => socket.destroy())
-        failure(socket.on('error', () => {}))
+        readPreamble(
+          socket.on('error', () => {}),
+          ({ head }) => {
+            socket.unshift(head)
+            failure(socket)
+          },
+        )
       })
       t.after(() => server.close())
       await once(server.listen(0, '127.0.0.1'), 'listening')
       const address = `127.0.0.1:${(server.address() as net.AddressInfo).port}`
       await assert.rejects(createTransport(caller).connect(address, { timeoutMs: 100 }), {
-        code: 'net/unreachable',
+        // Only a server that closes the connection may lack TLS.
+        ...(/froz|freez/.test(name)
+          ? { code: 'net/timeout', message: /is stalled[^-]*$/ }
+          : { code: 'net/unreachable' }),
       })
     })
 
@@ -192,6 +202,7 @@ function testAll(): void {
     t.mock.timers.enable({ apis: ['setTimeout'] })
     const came = Promise.withResolvers<Connection>()
     const socket = net.connect(await listen(t, came.resolve), '127.0.0.1')
+    sendPreamble(socket, { service: '', thread: 0 })
     const lost = Promise.withResolvers<unknown>()
     const closed = once(socket, 'close')
     socket.resume()
@@ -224,6 +235,7 @@ function testAll(): void {
   test('closing a connection during its TLS handshake closes the socket', async (t) => {
     const port = await listen(t, (connection) => connection.close())
     const socket = net.connect(port, '127.0.0.1')
+    sendPreamble(socket, { service: '', thread: 0 })
     socket.resume()
     await once(socket, 'close')
   })

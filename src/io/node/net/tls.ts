@@ -23,6 +23,9 @@ export interface TlsIdentity {
   readonly ca: string
 }
 
+/** Credentials, or a function that returns the current ones for each connection. */
+export type TlsSource = TlsIdentity | (() => TlsIdentity)
+
 /** Time for an incoming connection to complete its TLS handshake. */
 export const TLS_HANDSHAKE_TIMEOUT_MS = 4_000
 const VERDICT_BYTES_MAX = 100
@@ -46,7 +49,7 @@ export function connectTls(options: tls.ConnectionOptions, identity: TlsIdentity
 /**
  * Completes the client side. Resolves when both ends have accepted each other's certificate.
  *
- * @throws Fault handshake/tls, net/unreachable
+ * @throws Fault handshake/tls, net/unreachable, net/timeout
  */
 export function verifyServer(connection: Connection, socket: tls.TLSSocket): Promise<void> {
   const { promise, resolve, reject } = Promise.withResolvers<void>()
@@ -70,7 +73,7 @@ export function acceptTls(rawSocket: Socket, identity: TlsIdentity, kind?: PortK
   const peer = peerOf(rawSocket)
   const { connection: early, fail, establish } = createPendingConnection(rawSocket, peer)
   const timer = setTimeout(() => {
-    fail(handshakeFault(peer, `timed out after ${TLS_HANDSHAKE_TIMEOUT_MS} ms`))
+    fail(tlsTimeoutFault(peer, TLS_HANDSHAKE_TIMEOUT_MS))
     rawSocket.destroy()
   }, TLS_HANDSHAKE_TIMEOUT_MS)
   rawSocket.once('close', () => clearTimeout(timer))
@@ -90,6 +93,7 @@ export function acceptTls(rawSocket: Socket, identity: TlsIdentity, kind?: PortK
       rawSocket.write(notHttpResponse(kind))
       return fail(httpCallerFault(peer))
     }
+    if (protocolErrorOf(cause) === undefined) return fail(cause) // the caller has hung up
     if (cause.code !== 'ERR_SSL_WRONG_VERSION_NUMBER') return fail(handshakeFault(peer, cause))
     rawSocket.write(ALERT)
     fail(
@@ -148,14 +152,20 @@ function reasonOf(code: string): string {
 }
 
 /**
- * Creates the Fault for a client handshake that failed before a certificate was verified. A frozen, dying or
- * overloaded server causes a timeout, reset or close, so these are retryable. A server without TLS also
- * closes the connection, so the message keeps its hint.
+ * Creates the Fault for a client handshake that failed before a certificate was verified. A dying or
+ * overloaded server causes a reset or close, so these are retryable. A server without TLS also closes the
+ * connection, so the message keeps its hint.
  */
 export function tlsConnectFault(address: string, cause: unknown): Fault {
   const fault = handshakeFault(address, cause)
   if (protocolErrorOf(cause) !== undefined) return fault
   return new Fault('net/unreachable', fault.message, { address }, { cause })
+}
+
+/** Creates the Fault for a peer that falls silent in the TLS handshake, which no TLS option can cause. */
+export function tlsTimeoutFault(peer: string, timeoutMs: number): Fault {
+  const message = `connected with ${peer}, but the TLS handshake timed out after ${timeoutMs} ms: that process is stalled, or packets are being lost`
+  return new Fault('net/timeout', message, { peer })
 }
 
 function protocolErrorOf(cause: unknown): string | undefined {

@@ -5,7 +5,13 @@ import test from 'node:test'
 import type { Connection } from '#io/net/transport.ts'
 import { transportContract } from '#io/net/transport.contract.ts'
 import { CLOSE_TIMEOUT_MS } from './connection.ts'
-import { createTransport } from './transport.ts'
+import { sendPreamble } from './preamble.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { createResolver, SLOW_LOOKUP_MS } from './resolver.ts'
+import { loadAddon } from '#cli/shared/wasm.ts'
+import { openScope } from '#lib/scope.ts'
+import { createThreadChannel, receiveSockets, WAITING_SOCKETS_MAX } from './thread-channel.ts'
+import { createSocketReceiver, createTransport } from './transport.ts'
 
 transportContract('TCP', () => ({
   listening: createTransport(),
@@ -93,6 +99,7 @@ test('queued bytes are not overwritten by later sends', async () => {
   })
   const [host, port] = listener.address.split(':') as [string, string]
   const socket = net.connect({ host, port: Number(port) })
+  sendPreamble(socket, { service: '', thread: 0 })
   await sent.promise
   assert(queuedBytes() > 0, 'more than a socket holds')
   let left = messages.length * 30_004
@@ -127,6 +134,7 @@ test('close ends a connection even if the peer reads nothing', async (t) => {
   const [host, port] = listener.address.split(':') as [string, string]
   const socket = net.connect({ host, port: Number(port) })
   socket.on('error', () => {}) // a reset
+  sendPreamble(socket, { service: '', thread: 0 })
   const connection = await accepted.promise
   const lost = new Promise((resolve) => connection.onLost(resolve))
   connection.send(new Uint8Array(40_000_000))
@@ -137,4 +145,124 @@ test('close ends a connection even if the peer reads nothing', async (t) => {
   assert.ok(connection.queuedBytes() === 0)
   socket.destroy()
   await listener.close()
+})
+
+test('connect resolves the name each time, tries all its addresses, and survives a failure of DNS', async (t) => {
+  const listener = await createTransport().listen('127.0.0.1:0', () => {})
+  t.after(() => listener.close())
+  let addresses: readonly string[] = []
+  const resolver = createResolver(async () => {
+    if (addresses.length === 0) throw Object.assign(new Error(), { code: 'EAI_AGAIN' })
+    return addresses.map((address) => ({ address, family: 4 }))
+  })
+  const connect = () =>
+    createTransport(undefined, resolver).connect(listener.address.replace(/.*:/, 'peer:'), {
+      timeoutMs: 60_000,
+    })
+  await assert.rejects(connect(), { code: 'net/unreachable', message: /DNS lookup failed/ })
+  addresses = ['127.0.0.2']
+  await assert.rejects(connect(), { code: 'net/unreachable', message: /refused/ })
+  for (addresses of [['127.0.0.2', '127.0.0.1'], []]) {
+    const connection = await connect()
+    connection.close()
+    assert.equal(connection.isSameHost, true)
+  }
+})
+
+test('a slow DNS lookup is shared, and the previous addresses are used meanwhile', async (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] })
+  const lookups: ((address: string) => void)[] = []
+  const resolve = createResolver(
+    () => new Promise((found) => lookups.push((address) => found([{ address, family: 4 }]))),
+  )
+  const addressOf = async (): Promise<unknown> => (await resolve('peer'))[0]?.address
+  const first = addressOf()
+  lookups[0]?.('old')
+  assert.equal(await first, 'old')
+  const meanwhile = Promise.all([addressOf(), addressOf(), addressOf()])
+  t.mock.timers.tick(SLOW_LOOKUP_MS)
+  assert.deepEqual([await meanwhile, lookups.length], [['old', 'old', 'old'], 2])
+  const last = addressOf()
+  lookups[1]?.('new')
+  assert.equal(await last, 'new')
+})
+
+test('receivedBytes counts the bytes of a message that is still incomplete', async (t) => {
+  const accepted = Promise.withResolvers<Connection>()
+  const listener = await createTransport().listen('127.0.0.1:0', accepted.resolve)
+  t.after(() => listener.close())
+  const socket = net.connect(Number(listener.address.split(':')[1]), '127.0.0.1')
+  socket.on('error', () => {}).write(Uint8Array.of(0, 0, 64, 0, 1, 2, 3))
+  const connection = await accepted.promise
+  connection.onMessage(() => assert.fail('the message has 4 MiB'))
+  await waitFor('seven bytes', 30_000, () => connection.receivedBytes?.() === 7 || undefined)
+})
+
+for (const [how, addon] of [
+  ['as a descriptor', loadAddon()],
+  ['through a relay', undefined],
+] as const)
+  test(`a socket that is diverted ${how} loses no bytes, and its end is noticed`, async () => {
+    await using scope = openScope('test')
+    const channel = createThreadChannel(addon)
+    scope.defer(() => channel.close())
+    const receiver = createSocketReceiver()
+    const lost = Promise.withResolvers<unknown>()
+    await receiver.listen('127.0.0.1:0', (connection) => {
+      connection.onMessage((message) => connection.send(message))
+      connection.onLost(lost.resolve)
+    })
+    await receiveSockets(channel.end, receiver.receive, scope)
+    const destinations: string[] = []
+    const listener = await createTransport(undefined, undefined, (arrival) => {
+      destinations.push(`${arrival.service} ${arrival.thread}`)
+      return channel.send(arrival)
+    }).listen('127.0.0.1:0', () => assert.fail('the listener got a diverted socket'))
+    scope.defer(() => listener.close())
+
+    const connection = await createTransport().connect(`${listener.address}#300`, {
+      timeoutMs: 10_000,
+      service: 'link',
+    })
+    const messages = [filled(10, 1), filled(300_000, 2), filled(1, 3)]
+    const echoed: Uint8Array[] = []
+    const done = Promise.withResolvers<void>()
+    connection.onMessage((message) => echoed.push(message) === messages.length && done.resolve())
+    for (const message of messages) connection.send(message)
+    connection.flush?.()
+    await done.promise
+    assert.deepEqual([destinations, echoed], [['link 300'], messages])
+    connection.close()
+    await lost.promise
+  })
+
+test('a thread that takes no sockets holds a limited number, which are closed when it exits', async (t) => {
+  const addon = loadAddon()
+  if (addon === undefined) return t.skip('needs the native addon')
+  const channel = createThreadChannel(addon)
+  const kept = Promise.withResolvers<void>()
+  const listener = await createTransport(undefined, undefined, channel.send).listen('127.0.0.1:0', () =>
+    kept.resolve(),
+  )
+  const ends: Promise<unknown>[] = []
+  for (let i = 0; i <= WAITING_SOCKETS_MAX; i++) {
+    const connection = await createTransport().connect(listener.address, { timeoutMs: 10_000 })
+    connection.onMessage(() => {})
+    ends.push(new Promise((resolve) => connection.onLost(resolve)))
+  }
+  await kept.promise
+  channel.close()
+  await listener.close()
+  await Promise.all(ends)
+})
+
+test('connect fails with a Fault if the peer is gone when the preamble is written', async (t) => {
+  const listener = await createTransport().listen('127.0.0.1:0', () => {})
+  t.after(() => listener.close())
+  t.mock.method(net.Socket.prototype, 'write', function (this: net.Socket) {
+    this.destroy(new Error('write EPIPE'))
+  })
+  await assert.rejects(createTransport().connect(listener.address, { timeoutMs: 10_000 }), {
+    code: 'net/unreachable',
+  })
 })

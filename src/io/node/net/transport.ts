@@ -2,41 +2,69 @@
  * The Transport implementation on TCP and Unix sockets. With a TLS identity, TCP connections use mutual TLS
  * (`tls.ts`).
  */
+import { once } from 'node:events'
 import { lstatSync, unlinkSync } from 'node:fs'
 import net from 'node:net'
+import { orAborted } from '#lib/abort.ts'
 import { Fault } from '#lib/fault.ts'
-import type { Listener, Transport } from '#io/net/transport.ts'
+import {
+  type Connection,
+  type ConnectOptions,
+  isLocal,
+  type Listener,
+  splitThread,
+  type Transport,
+} from '#io/net/transport.ts'
 import { networkReason } from '#lib/network-error.ts'
 import { flagsOf, type PortKind } from '#io/net/ports.ts'
 import { wrapAccepted, createConnection, rejectOversized } from './connection.ts'
 import { MessageStream } from './message-stream.ts'
-import { acceptTls, connectTls, tlsConnectFault, verifyServer, type TlsIdentity } from './tls.ts'
+import {
+  acceptTls,
+  connectTls,
+  tlsConnectFault,
+  tlsTimeoutFault,
+  verifyServer,
+  type TlsIdentity,
+  type TlsSource,
+} from './tls.ts'
+import { type Arrival, readPreamble, sendPreamble } from './preamble.ts'
+import { createResolver, lookupOptions, type Resolve } from './resolver.ts'
 import { listenFault } from './listen-fault.ts'
 
 /** A Unix socket counts as alive if probing it takes longer than this. */
 const STALE_PROBE_MS = 500
-/** A machine that resets sends nothing. Without TCP keep-alive, its peers would wait for it forever. */
-const KEEP_ALIVE_MS = 5_000
+
+/** Sockets per listener that have not sent their preamble yet; the oldest is closed on overflow. */
+const SILENT_SOCKETS_MAX = 256
+const PREAMBLE_TIMEOUT_MS = 5_000
+
+/** Returns true if it has passed the socket to another thread or process, which serves it from then on. */
+export type Divert = (arrival: Arrival) => boolean
 
 /**
  * Creates a transport on real sockets.
  *
  * @param identity enables TLS on TCP connections; without it nothing is encrypted
+ * @param divert sees each accepted socket before the listener does
  */
-export function createTransport(identity?: TlsIdentity): Transport {
-  const identityAt = (address: string): TlsIdentity | undefined =>
-    address.startsWith('unix:') ? undefined : identity
+export function createTransport(
+  identity?: TlsSource,
+  resolver: Resolve = createResolver(),
+  divert?: Divert,
+): Transport {
   return {
     async listen(address, onConnection, kind) {
-      const own = identityAt(address)
       const bindTo = parseSocketAddress(address, kind)
       await removeStaleSocket(address)
       const sockets = new Set<net.Socket>()
+      const awaitPreamble = createPreambleReader((arrival) => {
+        if (divert?.(arrival) !== true) onConnection(accept(arrival, identityAt(address, identity), kind))
+      })
       const server = net.createServer({ noDelay: true }, (socket) => {
-        socket.setKeepAlive(true, KEEP_ALIVE_MS)
         sockets.add(socket)
         socket.on('close', () => sockets.delete(socket))
-        onConnection(own === undefined ? wrapAccepted(socket, kind) : acceptTls(socket, own, kind))
+        awaitPreamble(socket)
       })
       const { promise, resolve, reject } = Promise.withResolvers<void>()
       server.once('error', (error) => reject(listenFault(error, address, kind)))
@@ -48,46 +76,156 @@ export function createTransport(identity?: TlsIdentity): Transport {
           server.close() // releases the address immediately and unlinks a Unix socket
         },
         async close() {
-          const closed = Promise.withResolvers<void>()
-          server.close(() => closed.resolve())
-          for (const socket of sockets) socket.destroy()
-          await closed.promise
+          // The callback of `close` would also wait for the worker processes that got a socket, even dead ones.
+          server.close()
+          const closed = [...sockets].map(
+            (socket) => new Promise((done) => socket.once('close', done).destroy()),
+          )
+          await Promise.all(closed)
         },
       } satisfies Listener
     },
-    async connect(address, { timeoutMs }) {
-      const own = identityAt(address)
-      const { promise, resolve, reject } = Promise.withResolvers<void>()
-      const stream = new MessageStream()
-      const connectOptions = {
-        ...parseSocketAddress(address),
-        // Otherwise Node would allocate 64 KB for each read.
-        onread: {
-          buffer: () => stream.freeSpace(),
-          callback: (count: number) =>
-            rejectOversized(stream.commit(count), { stream, socket, peer: address }),
+    connect: (address, options) =>
+      connect(address, options, { identity: identityAt(address, identity), resolve: resolver }),
+  }
+}
+
+async function connect(
+  address: string,
+  { timeoutMs, service = '', signal = new AbortController().signal }: ConnectOptions,
+  { identity, resolve }: { readonly identity: TlsIdentity | undefined; readonly resolve: Resolve },
+): Promise<Connection> {
+  const { address: port, thread } = splitThread(address)
+  const endpoint = parseSocketAddress(port)
+  const lookup = endpoint.host === undefined || net.isIP(endpoint.host) ? [] : resolve(endpoint.host)
+  const addresses = await orAborted(Promise.resolve(lookup), signal).catch((cause: unknown) => {
+    throw unreachable(address, cause)
+  })
+  if (addresses === undefined || signal.aborted) throw unreachable(address, signal.reason)
+  const stream = new MessageStream()
+  const connectOptions = {
+    ...endpoint,
+    ...lookupOptions(async () => addresses),
+    autoSelectFamilyAttemptTimeout: Math.ceil(timeoutMs / 2),
+    // Otherwise Node would allocate 64 KB for each read.
+    onread: {
+      buffer: () => stream.freeSpace(),
+      callback: (count: number) => rejectOversized(stream.commit(count), { stream, socket, peer: address }),
+    },
+  }
+  const secured = identity === undefined ? undefined : connectTls(connectOptions, identity)
+  const socket: net.Socket = secured ?? net.connect(connectOptions)
+  sendPreamble(socket, { service, thread })
+  socket.on('error', () => {}) // writing the preamble may fail before the connection has its listeners
+  socket.setNoDelay(true)
+  let cancelTimeout = destroyAfter(socket, (timeoutMs * (1 + Math.max(1, addresses.length))) / 2, (ms) =>
+    unreachable(address, `no response within ${ms} ms`),
+  )
+  let isReached = false
+  socket.once('connect', () => {
+    isReached = true
+    cancelTimeout()
+    // TLS needs two more round trips, and the CPU of both processes.
+    if (secured !== undefined)
+      cancelTimeout = destroyAfter(socket, 4 * timeoutMs, (ms) => tlsTimeoutFault(address, ms))
+  })
+  const abort = (): void => void socket.destroy(unreachable(address, signal.reason))
+  signal.addEventListener('abort', abort)
+  try {
+    await once(socket, secured === undefined ? 'connect' : 'secureConnect').catch((cause: unknown) => {
+      throw cause instanceof Fault ? cause : (isReached ? tlsConnectFault : unreachable)(address, cause)
+    })
+    if (socket.destroyed) throw unreachable(address, socket.errored)
+    const connection = createConnection(socket, address, stream)
+    // A Unix socket has neither address.
+    const isSameHost = socket.remoteAddress === socket.localAddress || isLocal(`${socket.remoteAddress}:0`)
+    if (secured !== undefined) await verifyServer(connection, secured)
+    return { ...connection, isSameHost }
+  } finally {
+    cancelTimeout()
+    signal.removeEventListener('abort', abort)
+  }
+}
+
+/**
+ * Destroys the socket after a delay, and returns a function that cancels this. Sockets are polled once more first,
+ * because timers fire before that after a pause of this process.
+ */
+function destroyAfter(socket: net.Socket, delayMs: number, faultOf: (delayMs: number) => Fault): () => void {
+  let immediate: NodeJS.Immediate | undefined
+  const timer = setTimeout(() => (immediate = setImmediate(() => socket.destroy(faultOf(delayMs)))), delayMs)
+  return () => {
+    clearTimeout(timer)
+    clearImmediate(immediate)
+  }
+}
+
+/** The listening half of a transport, for a thread or process to which another one diverts the sockets of its port. */
+export interface SocketReceiver extends Pick<Transport, 'listen'> {
+  /** Serves a socket as if the listener had accepted it. `head` is what was read from it after the preamble. */
+  receive(socket: net.Socket, head: Uint8Array): void
+}
+
+/** Creates a receiver. Its `listen` binds nothing, and takes the address that the other thread or process has bound. */
+export function createSocketReceiver(identity?: TlsSource): SocketReceiver {
+  const sockets = new Set<net.Socket>()
+  let serve: SocketReceiver['receive'] | undefined
+  return {
+    async listen(address, onConnection, kind) {
+      serve = (socket, head) => onConnection(accept({ socket, head }, identityAt(address, identity), kind))
+      const stopListening = async (): Promise<void> => void (serve = undefined)
+      return {
+        address,
+        stopListening,
+        close() {
+          for (const socket of sockets) socket.destroy()
+          return stopListening()
         },
       }
-      const secured = own === undefined ? undefined : connectTls(connectOptions, own)
-      const socket: net.Socket = secured ?? net.connect(connectOptions)
-      socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS)
-      const timer = setTimeout(
-        () => socket.destroy(new Error(`no response within ${timeoutMs} ms`)),
-        timeoutMs,
-      )
-      let isReached = false
-      socket.once('connect', () => (isReached = true))
-      socket.once(secured === undefined ? 'connect' : 'secureConnect', () => resolve())
-      socket.once('error', (cause) => reject((isReached ? tlsConnectFault : unreachable)(address, cause)))
-      try {
-        await promise
-        const connection = createConnection(socket, address, stream)
-        if (secured !== undefined) await verifyServer(connection, secured)
-        return connection
-      } finally {
-        clearTimeout(timer)
-      }
     },
+    receive(socket, head) {
+      if (serve === undefined) return void socket.destroy()
+      sockets.add(socket)
+      socket.on('close', () => sockets.delete(socket))
+      serve(socket, head)
+    },
+  }
+}
+
+function identityAt(address: string, identity: TlsSource | undefined): TlsIdentity | undefined {
+  if (address.startsWith('unix:')) return undefined
+  return typeof identity === 'function' ? identity() : identity
+}
+
+function accept(
+  { socket, head }: Pick<Arrival, 'socket' | 'head'>,
+  identity: TlsIdentity | undefined,
+  kind: PortKind | undefined,
+): Connection {
+  if (head.length > 0) socket.unshift(head)
+  return identity === undefined ? wrapAccepted(socket, kind) : acceptTls(socket, identity, kind)
+}
+
+/** Returns a function that waits for the preamble of an accepted socket, within the limits of one listener. */
+function createPreambleReader(onArrival: (arrival: Arrival) => void): (socket: net.Socket) => void {
+  const silent = new Set<net.Socket>()
+  return (socket) => {
+    const [oldest] = silent
+    if (oldest !== undefined && silent.size >= SILENT_SOCKETS_MAX) {
+      silent.delete(oldest)
+      oldest.destroy()
+    }
+    const timer = setTimeout(() => socket.destroy(), PREAMBLE_TIMEOUT_MS)
+    const forget = (): void => {
+      clearTimeout(timer)
+      silent.delete(socket)
+    }
+    silent.add(socket)
+    socket.on('error', () => {}).once('close', forget) // `close` follows an error
+    readPreamble(socket, (arrival) => {
+      forget()
+      onArrival(arrival)
+    })
   }
 }
 

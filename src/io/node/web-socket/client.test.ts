@@ -109,6 +109,7 @@ test('the client pings a silent peer and disconnects a minute after its last byt
   connection.onMessage(received.resolve)
   connection.onLost(lost.resolve)
   const [peer] = (await accepted) as [WebSocket]
+  mute.on('connection', (other) => other.terminate())
   const pinged = (afterMs: number): Promise<unknown> => {
     t.mock.timers.tick(afterMs)
     return once(peer, 'ping')
@@ -117,6 +118,30 @@ test('the client pings a silent peer and disconnects a minute after its last byt
   peer.send('here')
   await received.promise
   await pinged(60_000)
-  t.mock.timers.tick(15_000)
+  t.mock.timers.tick(1_000)
   assert.match(String(await lost.promise), /no data or pong/)
+})
+
+test('the client gives up a silent connection within seconds if its host is unreachable', async (t) => {
+  t.mock.timers.enable({ apis: ['setInterval'] })
+  const connection = await createWebSocketClient(async () => false).connect(url, limits)
+  const lost = new Promise((resolve) => connection.onLost(resolve))
+  connection.onMessage(() => {})
+  t.mock.timers.tick(2_000)
+  assert.match(String(await lost), /silent, and 127.0.0.1 does not accept a new one/)
+})
+
+test('the client gives up a silent connection within seconds if a new one gets a response', async (t) => {
+  t.mock.timers.enable({ apis: ['setInterval'] })
+  const accepted = once(server, 'connection')
+  const connection = await client.connect(url, limits)
+  const [peer] = (await accepted) as [WebSocket]
+  peer.pause() // like a dead backend behind a load balancer
+  const lost = new Promise((resolve) => connection.onLost(resolve))
+  await new Promise((welcomed) => connection.onMessage(welcomed))
+  const compared = once(server, 'connection')
+  t.mock.timers.tick(6_000)
+  await once(((await compared) as [WebSocket])[0], 'close')
+  t.mock.timers.tick(2_000)
+  assert.match(String(await lost), /silent, but a new one gets a response/)
 })

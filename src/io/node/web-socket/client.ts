@@ -10,19 +10,19 @@ import { Fault } from '#lib/fault.ts'
 import { redactUrl } from '#lib/url-format.ts'
 import type { WebSocketClient, WebSocketConnection } from '#io/net/web-socket.ts'
 import { networkReason } from '#lib/network-error.ts'
+import { createHostProbe, type ProbeHost, watchSocket } from '#io/node/net/foreign-socket.ts'
+import { createResolver, lookupOptions } from '#io/node/net/resolver.ts'
 
-/**
- * Silence is counted in checks rather than time, so that a pause of this process is not blamed on the peer.
- */
-const SILENT_CHECKS_MAX = 4
-/** Time without any data from the execution client, not even a pong, before reconnecting. */
+/** Time without any data, not even a pong, before reconnecting to an execution client whose host is reachable. */
 const IDLE_TIMEOUT_MS = 60_000
-const CHECK_EVERY_MS = IDLE_TIMEOUT_MS / SILENT_CHECKS_MAX
+/** The interval at which a silent connection is compared with a new one, as between Drover's processes. */
+const COMPARE_MS = 5_000
 /** geth's write buffer has 1 KiB, so the default of `ws` (16,384 fragments) could reject a 16 MiB response. */
 const FRAGMENTS_MAX = 256 * 1024
 
 /** Creates a client. `ws` is loaded by the first connection, so a process that uses IPC or HTTP never pays for it. */
-export function createWebSocketClient(): WebSocketClient {
+export function createWebSocketClient(probe = createHostProbe()): WebSocketClient {
+  const lookup = lookupOptions(createResolver())
   return {
     async connect(url, { timeoutMs, messageBytesMax }) {
       const { WebSocket } = await import('ws')
@@ -34,13 +34,10 @@ export function createWebSocketClient(): WebSocketClient {
         const { auth } = urlToHttpOptions(address)
         address.username = address.password = address.hash = ''
         const limits = { maxPayload: messageBytesMax, maxFragments: FRAGMENTS_MAX }
-        webSocket = new WebSocket(address, {
-          ...limits,
-          auth,
-          perMessageDeflate: false,
-          skipUTF8Validation: true,
-        })
-        const connection = connectionOf(webSocket, messageBytesMax)
+        const options = { ...limits, ...lookup, auth, perMessageDeflate: false, skipUTF8Validation: true }
+        const open = (): WebSocket => new WebSocket(address, options)
+        webSocket = open()
+        const connection = connectionOf(webSocket, messageBytesMax, { probe, open })
         await once(webSocket, 'open', { signal: timeout })
         return connection
       } catch (cause) {
@@ -53,7 +50,11 @@ export function createWebSocketClient(): WebSocketClient {
 }
 
 /** Adapts a WebSocket that is still connecting. It stays paused until the message handler is set. */
-function connectionOf(webSocket: WebSocket, messageBytesMax: number): WebSocketConnection {
+function connectionOf(
+  webSocket: WebSocket,
+  messageBytesMax: number,
+  { probe, open }: { readonly probe: ProbeHost; readonly open: () => WebSocket },
+): WebSocketConnection {
   let socket: Socket
   let cause: unknown
   const lost = Promise.withResolvers<unknown>()
@@ -81,22 +82,34 @@ function connectionOf(webSocket: WebSocket, messageBytesMax: number): WebSocketC
         else handler(data.toString())
       })
       webSocket.resume()
-      watchSilence(socket, { ping: () => webSocket.ping(), fail })
+      const onDead = (reason: string): void => fail(new Fault('net/lost', reason))
+      /** Set once a new connection has responded. A server that was only paused then gets two more checks. */
+      let compared: { readonly bytesRead: number; checks: number } | undefined
+      const onSilent = (silentMs: number): void => {
+        if (silentMs >= IDLE_TIMEOUT_MS) return onDead(`no data or pong received for ${silentMs} ms`)
+        const { bytesRead } = socket
+        if (compared?.bytesRead === bytesRead && ++compared.checks > 1)
+          return onDead('the connection is silent, but a new one gets a response')
+        webSocket.ping()
+        if (silentMs % COMPARE_MS === 0)
+          void respondsToPing(open()).then((responds) => responds && (compared = { bytesRead, checks: 0 }))
+      }
+      watchSocket(socket, { probe, onDead, onSilent })
     },
     onLost: (handler) => void lost.promise.then(handler),
     close: () => webSocket.terminate(),
   }
 }
 
-/** Pings a silent peer and eventually fails the connection. TCP needs 15 minutes to detect a vanished host, or never does. */
-function watchSilence(socket: Socket, peer: { ping(): void; fail(reason: Fault): void }): void {
-  let [readBytes, silentChecks] = [socket.bytesRead, 0]
-  const checks = setInterval(() => {
-    if (socket.destroyed) return clearInterval(checks)
-    silentChecks = socket.bytesRead === readBytes ? silentChecks + 1 : 0
-    readBytes = socket.bytesRead
-    if (silentChecks === SILENT_CHECKS_MAX)
-      peer.fail(new Fault('net/lost', `no data or pong received for ${IDLE_TIMEOUT_MS} ms`))
-    else if (silentChecks > 0) peer.ping()
-  }, CHECK_EVERY_MS).unref()
+/** Checks whether a new connection gets a pong in time, and closes it. */
+function respondsToPing(webSocket: WebSocket): Promise<boolean> {
+  const timer = setTimeout(() => webSocket.terminate(), COMPARE_MS).unref()
+  return new Promise<boolean>((resolve) => {
+    webSocket.once('open', () => webSocket.ping())
+    webSocket.once('pong', () => resolve(true))
+    webSocket.on('error', () => {}).once('close', () => resolve(false)) // `close` follows an error
+  }).finally(() => {
+    clearTimeout(timer)
+    webSocket.terminate()
+  })
 }

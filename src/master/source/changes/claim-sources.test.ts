@@ -82,7 +82,7 @@ function rootOf(state: MapState): Uint8Array {
   return stateRoot(accounts, slots)
 }
 
-/** Applies the definition in docs/feed.md to two whole states. */
+/** Applies the definition in docs/internals/feed.md to two whole states. */
 function changesBetween(before: MapState, after: MapState) {
   const text = (value: unknown): string =>
     JSON.stringify(value, (_, v) => (typeof v === 'bigint' ? `${v}` : v))

@@ -1,6 +1,6 @@
 /**
  * Executes a JSON-RPC batch, or a single call, at one head: every call reads the same block (P8 in
- * docs/promises.md).
+ * docs/internals/promises.md).
  *
  * A long batch yields between calls, and replaces its store snapshot with a fresh one at the same head before
  * it gets too old. If the store can no longer serve that head, the outcome is `notHeld`.

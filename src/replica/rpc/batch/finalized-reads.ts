@@ -3,7 +3,7 @@
  *
  * Every call must select, by number or hash, a finalized block that is in the store, so that the rest of the
  * feed cannot change the result. Any other call (a tag, an unknown hash, a transaction by hash) may depend on
- * blocks that the replica has not reached yet (P3 and P4 in docs/promises.md).
+ * blocks that the replica has not reached yet (P3 and P4 in docs/internals/promises.md).
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { logFilter } from '#rpc/decode/filter.ts'

@@ -210,8 +210,9 @@ test('a cleared slot is zero from that block on, and is fetched at an earlier bl
     (await request('eth_getStorageAt', MISSING, '0x0', 'latest')).result,
     toHex(new Uint8Array(32)),
   )
-  const { requested } = await request('eth_getStorageAt', MISSING, '0x0', '0x65')
+  const { requested, otherwise } = await request('eth_getStorageAt', MISSING, '0x0', '0x65')
   assert.deepEqual(requested.at(-1), { blockHash: paidAt })
+  assert.equal(otherwise.error.code, -32000, 'no retry helps once the client has pruned that block')
   assert.deepEqual(
     missed.map(({ block }) => block),
     [paidAt],
@@ -223,4 +224,22 @@ test('a cleared slot is not fetched for a base snapshot in which it is already c
   const { request, missed, paidAt } = replica({ isFurther: true, clears: true, isRebased: true })
   const { requested } = await request('eth_getStorageAt', MISSING, '0x0', '0x65')
   assert.deepEqual([requested.at(-1), missed], [{ blockHash: paidAt }, []])
+})
+
+test('the slots of other accounts are still fetched at the head after a block has cleared one', async () => {
+  for (const isRebased of [false, true]) {
+    const { request, missed, head } = replica({ isFurther: true, clears: true, isRebased })
+    const { otherwise } = await request('eth_getStorageAt', toHex(PAID), '0x0', '0x65')
+    assert.deepEqual([otherwise.error.code, missed.map(({ block }) => block)], [-32005, [head]])
+  }
+})
+
+test('the state of the start block is served, although its body is not stored', async () => {
+  const { request, missed, head } = replica()
+  assert.equal((await request('eth_getBalance', toHex(PAID), '0x64')).result, '0x0')
+  await request('eth_getBalance', MISSING, '0x64')
+  assert.deepEqual(
+    missed.map(({ block }) => block),
+    [head],
+  )
 })

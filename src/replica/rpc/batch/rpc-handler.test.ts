@@ -389,7 +389,7 @@ test('calls that need an execution client are forwarded with a fallback response
       serverError(
         'historical state of block 2 is not available: this replica holds the state of blocks 3 to 5',
       ),
-      { ...call('eth_getBalance', alice, { blockHash }), held: true },
+      { ...call('eth_getBalance', alice, { blockHash }), held: true, blockNumber: 2 },
     ],
     [
       call('eth_sendRawTransaction', '0x00'),

@@ -151,7 +151,8 @@ async function handleAsync(
       await clock.sleep(backoff.nextMs(), request.signal)
       if (isLate(request, deps)) return failAll(body, TIMED_OUT)
     } else if (outcome.kind === 'notHeld') {
-      if (request.head !== undefined) return outcome
+      // The store may still have a gateway's head, if only what the batch had read was revised or pruned.
+      if (request.head !== undefined && attempts > 1) return outcome
       if (attempts++ === REORG_RESTARTS_MAX) return failAll(body, retryError('reorg'))
     } else if (!mayWait) return failAll(body, notReadyError(outcome))
     else if (changed === undefined)

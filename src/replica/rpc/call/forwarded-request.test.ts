@@ -110,3 +110,18 @@ test('forwardedRequest keeps unknown fields, the options of a tracer and invalid
   ] as const)
     assert.deepEqual(forwarded(method, ...params), { params })
 })
+
+test('forwardedRequest pins the state context of eth_callMany, without the fields that a replica ignores', () => {
+  const bundles = [{ transactions: [{ To: '0xaa', gas: 9 }], blockOverride: { timestamp: 1 } }]
+  const canonical = [{ transactions: [{ to: '0xaa', gas: '0x9' }], blockOverride: { time: '0x1' } }]
+  for (const [context, blockNumber] of [
+    [null, '0x14'],
+    [{ BlockNumber: '0x1', blockHash: ref(9).hash }, '0x14'],
+    [{ blockNumber: { blockNumber: 'safe' } }, '0xf'],
+    [{ blockNumber: { blockHash: ref(9).hash } }, ref(9).hash],
+  ])
+    assert.deepEqual(forwarded('eth_callMany', bundles, context), {
+      params: [canonical, { blockNumber }],
+      at: AT,
+    })
+})

@@ -10,13 +10,17 @@
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
+import { fromHex } from '#lib/bytes.ts'
 import type { Call } from '#rpc/envelope.ts'
 import { rawFilter } from '#rpc/decode/filter.ts'
 import { isPlainObject } from '#rpc/decode/go-struct.ts'
 import { blockSelector, hash32, LATEST, type Tag } from '#rpc/decode/params.ts'
 import { toClientParams } from '#rpc/dialect/client-params.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
+import { historyReadOf } from '#rpc/history-reads.ts'
 import { type Method, methodOf } from '#rpc/method-table.ts'
+import { pinParams } from '#rpc/pass-through/pin.ts'
+import { STATE_CONTEXT } from '#rpc/pass-through/table.ts'
 import { isUnsetFinalityTag, type RpcContext } from '#replica/rpc/view/rpc-context.ts'
 
 export const BY_TRANSACTION = /^(debug_traceTransaction|trace_(transaction|get|replayTransaction))$/
@@ -45,6 +49,7 @@ export function unsetTagOf({ method, params }: Call, view: View): Tag | undefine
 export function forwardedRequest(original: Call, view: View): string {
   const call = { ...original, params: toClientParams(original.method, original.params) }
   const { idText, method, params } = call
+  if (method === 'eth_callMany') return pinnedCallMany(call, view)
   const block = methodOf(method)?.block
   const own = Array.isArray(params) ? blockNamedBy(method, params[0], view) : undefined
   if (own !== undefined) return JSON.stringify({ ...JSON.parse(plainRequest(call)), at: own })
@@ -65,6 +70,32 @@ export function forwardedRequest(original: Call, view: View): string {
   const isByHash = block.by === 'hash' && typeof pinnedBlock === 'object'
   const pin = isByHash ? { held: true } : { at: { number: quantityText(head.number), hash: head.hash } }
   return JSON.stringify({ ...called, params: pinnedParams, ...pin })
+}
+
+/** Pins the block in the state context. */
+function pinnedCallMany(call: Call, { head, snapshot }: View): string {
+  const method = { clients: '', blocks: [STATE_CONTEXT] }
+  const pinning = pinParams(method, call.params, { head, numberOf: (hash) => snapshot.numberOf(hash) })
+  if (pinning.kind !== 'forward' || !pinning.isPinned) return plainRequest(call)
+  const at = { number: quantityText(head.head.number), hash: head.head.hash }
+  return JSON.stringify({ ...JSON.parse(plainRequest({ ...call, params: pinning.params })), at })
+}
+
+/**
+ * Adds the field `blockNumber` to a request that names a served block by its hash, or by that of a transaction. The
+ * master would otherwise have to ask its client whether the block is finalized.
+ */
+export function withBlockNumber(request: string, { snapshot, head }: View): string {
+  const { method, params, tracerParams } = JSON.parse(request) as Call & { readonly tracerParams?: unknown }
+  const named = historyReadOf({ method, params: tracerParams ?? params })?.named
+  if (named === undefined || (named.by === 'transaction' && snapshot.holds === 'state')) return request
+  const number =
+    named.by === 'block'
+      ? snapshot.numberOf(named.hash as BlockHash)
+      : snapshot.transaction(fromHex(named.hash))?.number
+  return number === undefined || number > head.head.number
+    ? request
+    : `${request.slice(0, -1)},"blockNumber":${number}}`
 }
 
 /**

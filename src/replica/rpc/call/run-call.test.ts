@@ -72,6 +72,7 @@ type Served = {
 const OUTCOMES = {
   eth_call: ['no_rules', CALL], eth_estimateGas: ['no_rules', CALL], eth_createAccessList: ['no_rules', CALL],
   eth_simulateV1: ['no_rules', { blockStateCalls: [{}] }], eth_fillTransaction: ['no_rules', { ...CALL, nonce: '0x0' }],
+  eth_callMany: ['no_rules', [{ transactions: [CALL] }]],
   eth_config: ['client_only'], eth_baseFee: ['no_rules'], eth_blobBaseFee: ['no_rules'], eth_gasPrice: ['no_rules'],
   eth_maxPriorityFeePerGas: ['no_rules'], eth_feeHistory: ['no_rules', '0x1', AT, []],
   debug_traceCall: ['no_rules', CALL, AT], debug_traceTransaction: ['no_rules', TRANSACTION], debug_traceBlock: ['no_rules', RLP],
@@ -81,7 +82,7 @@ const OUTCOMES = {
   trace_replayTransaction: ['no_rules', TRANSACTION, ['trace']], trace_replayBlockTransactions: ['no_rules', AT, ['trace']],
 
   eth_getBalance: ['answered', WHO], eth_getTransactionCount: ['answered', WHO], eth_getCode: ['answered', WHO],
-  eth_getStorageAt: ['answered', WHO, '0x0'], eth_getStorageValues: ['answered', { [WHO]: [`0x${'00'.repeat(32)}`] }],
+  eth_getAccountInfo: ['answered', WHO], eth_getStorageAt: ['answered', WHO, '0x0'], eth_getStorageValues: ['answered', { [WHO]: [`0x${'00'.repeat(32)}`] }],
   eth_getBlockByNumber: ['answered', AT, true], eth_getBlockByHash: ['answered', HASH, true],
   eth_getHeaderByNumber: ['answered', AT], eth_getHeaderByHash: ['answered', HASH],
   eth_getBlockTransactionCountByNumber: ['answered', AT], eth_getBlockTransactionCountByHash: ['answered', HASH],

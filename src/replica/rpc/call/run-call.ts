@@ -44,6 +44,7 @@ import {
   forwardedRequest,
   plainRequest,
   unsetTagOf,
+  withBlockNumber,
 } from './forwarded-request.ts'
 import { type Handler, isResumable, type Methods, type Result } from './handler.ts'
 import { requireRules } from '#replica/rpc/view/block-rules.ts'
@@ -126,7 +127,8 @@ export function* runCallInSteps(
   if (handler === undefined) return handleNonLocal(call)
   try {
     const { holds } = context.snapshot
-    if (holds !== 'all' && !covers(holds, partReadBy(call.method))) return forwardUnstored(call, context)
+    if (holds !== 'all' && !covers(holds, partReadBy(call.method, call.params)))
+      return forwardUnstored(call, context)
     // Its parameter is a block, whose layout may have changed with the rules.
     if (call.method === 'debug_traceBlock') requireRules(context, context.head.head.number)
     const result = yield* invokeHandler(handler, call, context)
@@ -152,7 +154,8 @@ export function* runCallInSteps(
       const { need } = error
       const fallback = isUnfetchable(error, context) ? NO_MASTERS : error.fallback
       if (isOwn && 'error' in fallback) return { ...failure(call, fallback.error), need }
-      return { ...forward(call, fallback, forwardedRequest(withSettings(call, context), context)), need }
+      const request = withBlockNumber(forwardedRequest(withSettings(call, context), context), context)
+      return { ...forward(call, fallback, request), need }
     }
     if (error instanceof BlockNotYetServed || error instanceof OffloadRequired) return error
     if (error instanceof ScanPaused)
@@ -184,7 +187,7 @@ function passThrough(
 ): CallAttempt {
   const request = passThroughRequest(call, method, context)
   if (request instanceof BlockNotYetServed) return request
-  return forward(call, { reason: 'pass_through', error }, request)
+  return forward(call, { reason: 'pass_through', error }, withBlockNumber(request, context))
 }
 
 /** Forwards a call for a block hash that this replica does not know. `notFound` is the response if no client does. */
@@ -216,7 +219,7 @@ function unknownRules(fault: unknown): ForwardRequired {
  * @throws RpcFailure, ClientTracerRequired, and as `precheckTrace` does
  */
 function forwardUnstored(call: Call, context: RpcContext): CallResponse {
-  const part = partReadBy(call.method)
+  const part = partReadBy(call.method, call.params)
   if (part === 'all') checkParams(call.method, call.params) // it may reach no other replica
   const [tracer] = clientTracersOf(call)
   if (tracer !== undefined) throw new ClientTracerRequired(tracer)
@@ -231,7 +234,7 @@ function forwardUnstored(call: Call, context: RpcContext): CallResponse {
       reason: 'not_stored',
       error: { code: CODE.server, message: `${call.method} needs a replica with --serve ${part}` },
     },
-    part === 'all' ? forwardedRequest(call, context) : plainRequest(call),
+    part === 'all' ? withBlockNumber(forwardedRequest(call, context), context) : plainRequest(call),
   )
 }
 

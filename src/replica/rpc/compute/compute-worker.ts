@@ -19,6 +19,8 @@ import {
   DeadlineExceeded,
   OffloadRequired,
 } from '#replica/rpc/view/rpc-context.ts'
+import type { MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
+import { needOf } from '#replica/rpc/state-fetch/state-need.ts'
 import { declareCallMetrics } from '#replica/rpc/call/call-metrics.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Methods } from '#replica/rpc/call/handler.ts'
@@ -85,6 +87,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
     const untilMs = startMs + timeoutMs
     let sliceEndsMs = startMs + SLICE_MS
     let slices = 1
+    const awaited: MissingKeys[] = []
     const view = openRenewingSnapshot(head.head, { store, clock, revisionOf })
     try {
       const context: RpcContext = {
@@ -102,7 +105,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
           methods.get(call.method)?.costClass === 'compute'
             ? supplied
             : undefined,
-        missed: deps.missed,
+        missed: call.waitsForState && supplied ? (missing) => void awaited.push(missing) : deps.missed,
         paging: call.notification ? undefined : call.paging,
         spools: deps.spools,
         client,
@@ -124,8 +127,9 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
       const attempt = runCall(call, context, methods, log)
       assert(!(attempt instanceof OffloadRequired), 'a call on a compute worker is never offloaded again')
       if (attempt instanceof BlockNotYetServed) return post({ kind: 'tooLow', number: attempt.number })
-      if (attempt.need !== undefined)
-        return queue.post({ job, outcome: { kind: 'responded', item: attempt.item }, need: attempt.need })
+      const need = attempt.need ?? (attempt.item.kind === 'forward' ? needOf(awaited) : undefined)
+      if (need !== undefined)
+        return queue.post({ job, outcome: { kind: 'responded', item: attempt.item }, need })
       if (attempt.progress !== undefined)
         return post({ kind: 'responded', item: attempt.item, progress: attempt.progress })
       metrics.count(call.method, (clock.nowMs() - startMs) / 1_000, attempt.errorCode)

@@ -339,16 +339,18 @@ test('a suspended call starts again if a repair or a late fork changes what it m
     [({ write }) => write((writer) => writer.repair({ kind: 'code', code: Uint8Array.of(1) })), 2],
     [({ sharedStatus }) => sharedStatus.incrementForksRevision(), 2],
   ]
-  for (const [change, expected] of changes) {
-    const at = replica()
-    at.add()
-    at.hooks.onTurn = () => {
-      at.hooks.onTurn = () => {}
+  for (const [change, expected] of changes)
+    for (const isFromGateway of [false, true]) {
+      const at = replica()
       at.add()
-      change(at)
+      at.hooks.onTurn = () => {
+        at.hooks.onTurn = () => {}
+        if (!isFromGateway) at.add()
+        change(at)
+      }
+      const { numbers } = await at.requestAs(isFromGateway ? { head: at.servedHead() } : {}, HEAVY)
+      assert.deepEqual(numbers, [isFromGateway ? 1 : expected])
     }
-    assert.deepEqual((await at.request(HEAVY)).numbers, [expected])
-  }
 })
 
 test('a call with much to do before its first instruction never starts on the RPC thread', async () => {

@@ -12,6 +12,7 @@ import { openRpcDocument } from '#rpc/open-rpc.ts'
 import { signingMethods } from '#rpc/signing.ts'
 import { readParams, required } from '#rpc/decode/params.ts'
 import { createAccessList } from './access-list.ts'
+import { ethCallMany } from './call-many.ts'
 import { callMethods } from './calls.ts'
 import { fillTransaction } from './fill-transaction.ts'
 import { createNearestRulesCall } from './nearest-rules.ts'
@@ -150,6 +151,7 @@ function executionMethods(suggestedTip: (context: RpcContext) => bigint) {
   return {
     ...calls,
     drover_callWithNearestRules: createNearestRulesCall(calls),
+    eth_callMany: ethCallMany,
     eth_createAccessList: createAccessList(runner, suggestedTip),
     eth_fillTransaction: fillTransaction(runner, suggestedTip),
     eth_simulateV1: createSimulate(),

@@ -48,7 +48,7 @@ import {
 } from '#replica/rpc/view/rpc-context.ts'
 import { callContext, callMergeRule } from './call-context.ts'
 import { withSourceAt } from './parity-pending.ts'
-import { type Replayable, type TraceSource, withSource } from './parity-sources.ts'
+import { type Replayable, requireBlock, type TraceSource, withSource } from './parity-sources.ts'
 import { createLocatedTracer, createReplayTracer, type FlatTrace } from './parity-tracer.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import { exceeds } from '#chain/client-settings.ts'
@@ -190,12 +190,6 @@ function gasOf(call: CallObject, { view, header, environment, gasMax }: CallCont
   const balance = balanceOf(call.from ?? new Uint8Array(20), view)
   const spare = typeof balance === 'bigint' ? balance - (call.value ?? 0n) : 0n
   return least(spare > 0n ? spare / price : 0n, least(environment?.gasLimit ?? header.gasLimit, gasMax))
-}
-
-function requireBlock(source: TraceSource, where: BlockSelector): number {
-  const number = source.findBlock(where)
-  if (number !== undefined) return number
-  throw failed('server', where.kind === 'hash' ? 'header for hash not found' : 'header not found')
 }
 
 function transactionTraces(context: RpcContext, hash: Uint8Array): readonly FlatTrace[] | undefined {

@@ -16,7 +16,7 @@ import { toHex } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { BlockSelector } from '#rpc/decode/params.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
-import { CODE } from '#rpc/errors.ts'
+import { CODE, failed } from '#rpc/errors.ts'
 import type { ClientCall, Subject } from '#replica/rpc/state-fetch/state-need.ts'
 import { ClientCalls } from '#replica/rpc/trace-state/client-calls.ts'
 import { type Position, PRESTATE_TRACER, PrestateView } from '#replica/rpc/trace-state/prestate-view.ts'
@@ -87,6 +87,17 @@ export function withSource<T>(context: RpcContext, of: Subject, trace: (source: 
       'the execution client must retain the state of this block, and serve the debug or trace API'
     throw untraceable(context, `${remedy} (${messageOf(error)})`)
   }
+}
+
+/**
+ * Returns the number of a block on the served chain.
+ *
+ * @throws RpcFailure if there is no such block
+ */
+export function requireBlock(source: TraceSource, where: BlockSelector): number {
+  const number = source.findBlock(where)
+  if (number !== undefined) return number
+  throw failed('server', where.kind === 'hash' ? 'header for hash not found' : 'header not found')
 }
 
 /** The fallback error is not retryable, because geth has no trace_* for the forwarded call. */

@@ -1,6 +1,6 @@
 /**
  * Tracers for the Parity (OpenEthereum) format: `trace`, `stateDiff` and `vmTrace`. Clients differ in its
- * details, and these follow reth (docs/clients.md). Unlike in geth's flatCallTracer, the outermost frame
+ * details, and these follow reth (docs/develop/consistency.md). Unlike in geth's flatCallTracer, the outermost frame
  * excludes the intrinsic gas, the refund and the calldata floor.
  */
 import { precompilesOf } from '#evm/precompiles.ts'

@@ -21,6 +21,7 @@ import { jsonBytes } from '#rpc/encode/json-bytes.ts'
 import { type RpcContext, notSynced, viewAt } from '#replica/rpc/view/rpc-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 
+const NO_CODE = new Uint8Array(0)
 const ADDRESS = required(address)
 const AT = optional<BlockSelector>(blockSelector, LATEST)
 
@@ -37,9 +38,14 @@ export function stateMethods() {
     },
     eth_getCode: (params, context) => {
       const { record, view } = accountOf(readParams(params, ADDRESS, AT), context)
-      const hash = record.subarray(40, 72)
-      const isEmpty = hash.every((byte) => byte === 0) || toHex(hash) === EMPTY_CODE_HASH
-      return isEmpty ? '0x' : codeText(codeOf(view, hash, context))
+      const code = codeOf(view, record, context)
+      return code.length === 0 ? '0x' : codeText(code)
+    },
+    eth_getAccountInfo: (params, context) => {
+      const { record, view } = accountOf(readParams(params, ADDRESS, AT), context)
+      const fields = `{"balance":"${quantityOfBytes(record, 8, 40)}","nonce":"${quantityOfBytes(record, 0, 8)}","code":`
+      const code = codeOf(view, record, context)
+      return new EncodedResult(jsonBytes((out) => void out.text(fields).hex(code).text('}')))
     },
     eth_getStorageAt: (params, context) => {
       const [who, text, where] = readParams(params, ADDRESS, required(string), AT)
@@ -103,7 +109,9 @@ function codeText(code: Uint8Array): EncodedResult {
   return new EncodedResult(jsonBytes((out) => void out.hex(code)))
 }
 
-function codeOf(view: StateView, hash: Uint8Array, { snapshot }: RpcContext): Uint8Array {
+function codeOf(view: StateView, record: Uint8Array, { snapshot }: RpcContext): Uint8Array {
+  const hash = record.subarray(40, 72)
+  if (hash.every((byte) => byte === 0) || toHex(hash) === EMPTY_CODE_HASH) return NO_CODE
   const code = view.code(hash)
   if (code === undefined && snapshot.hasPartialState) throw notSynced()
   if (code === undefined) throw new Fault('store/damaged', `the code ${toHex(hash)} is not in the store`)

@@ -47,7 +47,7 @@ const retry = (json: string): ResponseItem => ({ kind: 'retry', json })
 const forward: ResponseItem = { kind: 'forward', request: '{}', otherwise: '"otherwise"' }
 const silentItem: ResponseItem = { kind: 'silent' }
 
-test('a response reports its block in headers that CORS exposes to browsers', async () => {
+test('a response reports its block in its headers', async () => {
   const { status, headers, body } = await edge([responded('1')]).request()
   assert.equal(status, 200)
   assert.equal(body, '1')
@@ -55,11 +55,6 @@ test('a response reports its block in headers that CORS exposes to browsers', as
   assert.equal(headers['x-block-hash'], HASH)
   assert.equal(headers['x-verified-number'], '5')
   assert.equal(headers['content-type'], 'application/json')
-  assert.equal(headers['access-control-allow-origin'], '*')
-  assert.match(
-    headers['access-control-expose-headers'] as string,
-    /X-Block-Number, X-Block-Hash, X-Verified-Number/,
-  )
 })
 
 test('responses at the same block each report their own verified number', () => {

@@ -57,7 +57,8 @@ export function linkStatus({
         : undefined
       : base && { what: 'state', ...base }
     const { verdict } = snapshot.repairMarker()
-    const isServing = sharedStatus.isReady() && !sharedStatus.isStale() && verdict !== 'wrongRows'
+    // A stale replica stays available to gateways, which send it requests only while it has the served head.
+    const isServing = sharedStatus.isReady() && verdict !== 'wrongRows'
     const chainFrom = snapshot.hasPartialState ? snapshot.headersFrom + 1 : snapshot.chainFrom
     return {
       kind: 'status',
@@ -80,7 +81,7 @@ export function linkStatus({
       syncProgress: [
         verdict === 'trusted' || state?.permille !== 1_000 ? state : undefined,
         trieProgress(snapshot, sharedStatus),
-        history && { what: 'history', ...history },
+        history && { what: 'backfill', ...history },
         indexProgress(snapshot, sharedStatus),
       ].filter((fill) => fill !== undefined),
       settings: Object.entries({ ...settings, tip: sharedStatus.settings.suggestedTip(head.head.number) })

@@ -5,6 +5,7 @@
  * A new replica has no store until it has read its feed, and responds "not ready" until then. Afterwards,
  * requests are served from store snapshots, and the link reports every change to the gateways.
  */
+import type { ListenAt } from '#net/listen.ts'
 import { toJsonInteger } from '#lib/json-integer.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
@@ -49,8 +50,8 @@ import { createRetryCounter } from '#rpc/retry-metrics.ts'
 
 export interface RpcServiceOptions extends RpcHandlerOptions {
   readonly id: string
-  /** The address at which gateways connect to this thread. */
-  readonly link: string
+  /** The port at which gateways connect to this thread. */
+  readonly link: ListenAt
   /** The cluster's secret; undefined if the cluster runs on this machine alone. */
   readonly secret: string | undefined
   /** The proof level at which a block counts as verified. */
@@ -92,8 +93,6 @@ export interface RpcServiceDeps {
   /** See `SlicedCallsDeps`. */
   readonly nextTurn?: RpcHandlerDeps['nextTurn']
   readonly sliceMs?: RpcHandlerDeps['sliceMs']
-  /** Resolves when the thread that this one replaces has released the link's address. */
-  readonly linkFree?: Promise<void>
 }
 
 export interface RpcService {
@@ -170,8 +169,7 @@ export async function startRpcService(
     store = deps.openStore()
     scope.defer(() => rpcHandler.releaseIdleSnapshot())
     storeOpened.resolve()
-    await deps.linkFree
-    if (signal.aborted || draining) return
+    if (draining) return
     const port = await openLink(options, deps, { rpcHandler, store, applier })
     link = port
     scope.defer(() => port.close())
@@ -197,7 +195,7 @@ export async function startRpcService(
     storeOpened: storeOpened.promise,
     drain() {
       draining = true
-      return link?.drain() ?? { closed: Promise.resolve(), done: Promise.resolve() }
+      return link?.drain() ?? { done: Promise.resolve() }
     },
   }
 }

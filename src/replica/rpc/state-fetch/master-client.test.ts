@@ -8,20 +8,14 @@ import { startLinkServer } from '#link/server.ts'
 import { silent } from '#io/logger.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { ResponseItem } from '#rpc/response.ts'
 import { createMasterClient } from './master-client.ts'
 
-test('the master client fails over when an execution client is down or lacks the data, and stays with the next master', async () => {
+/** Starts a master at `unix:NAME` for each response. */
+async function startMasters(responses: Readonly<Record<string, ResponseItem>>) {
   const clock = createVirtualClock()
   const deps = { clock, random: createPrng(1), transport: createMemoryTransport(clock), log: silent }
   const chain = { cluster: 'c', chainId: 1, generation: 1, genesisHash: `0x${'00'.repeat(32)}` as BlockHash }
-  const responses = {
-    down: { kind: 'retry', json: '{}' },
-    pruned: {
-      kind: 'responded',
-      json: '{"error":{"code":-32000,"message":"historical state is not available"}}',
-    },
-    archive: { kind: 'responded', json: '{"result":7}' },
-  } as const
   const received: string[] = []
   for (const [name, item] of Object.entries(responses))
     await startLinkServer(
@@ -45,6 +39,34 @@ test('the master client fails over when an execution client is down or lacks the
       { name: 'r1', masters, secret: undefined },
       { ...deps, chunks: createBufferPool(1_024, 1), signal: new AbortController().signal },
     )
+  return { ...deps, received, clientOf }
+}
+
+const ARCHIVE = { kind: 'responded', json: '{"result":7}' } as const
+
+test('the master client moves from a far master to the nearest, and stays with the first on a LAN', async () => {
+  const { clock, transport, received, clientOf } = await startMasters({ a: ARCHIVE, b: ARCHIVE, c: ARCHIVE })
+  for (const delaysMs of [
+    [2, 1, 0],
+    [80, 0, 40],
+  ]) {
+    const addresses = ['unix:a', 'unix:b', 'unix:c']
+    for (const [i, address] of addresses.entries()) transport.delay(address, delaysMs[i] as number)
+    const request = clientOf(...addresses)
+    for (let i = 0; i < 2; i++) await Promise.all([request('eth_getProof', []), clock.advance(2_000)])
+  }
+  assert.deepEqual(received, ['a', 'a', 'a', 'b'])
+})
+
+test('the master client fails over when an execution client is down or lacks the data, and stays with the next master', async () => {
+  const { clock, received, clientOf } = await startMasters({
+    down: { kind: 'retry', json: '{}' },
+    pruned: {
+      kind: 'responded',
+      json: '{"error":{"code":-32000,"message":"historical state is not available"}}',
+    },
+    archive: ARCHIVE,
+  })
   const request = clientOf('unix:down', 'unix:pruned', 'unix:archive')
   const next = async () => (await Promise.all([request('eth_getProof', []), clock.advance(100)]))[0]
   assert.deepEqual([await next(), await next()], [7, 7])

@@ -1,17 +1,18 @@
 /**
  * A replica's client for querying execution clients through the masters, used to read data that predates the
  * feed. It connects to a master when it first needs it, and stays with the one that last had a result. If a
- * master does not respond, or its client lacks the method or the data, the request goes to the next one.
+ * master does not respond, or its client lacks the method or the data, the request goes to the next one. While
+ * the master in use is far away, the others are measured now and then, and a nearer one takes its place.
  */
 import { utf8 } from '#lib/bytes.ts'
 import type { BufferPool } from '#lib/buffer-pool.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { type Link, openLink } from '#link/client.ts'
-import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
-import type { Transport } from '#io/net/transport.ts'
-import type { Random } from '#io/random.ts'
-import { clientUnavailable } from '#link/codec/master-status.ts'
+import type { DialDeps } from '#net/dial.ts'
+import { clientUnavailable, type HistoryMark } from '#link/codec/master-status.ts'
+import { measureMaster } from '#link/measure.ts'
+import { distanceMs, isFarther, SAME_DISTANCE_MS } from '#net/distance.ts'
 import { responseText } from '#link/codec/response.ts'
 import { classifyError, isMissingData } from '#rpc/dialect/client-errors.ts'
 import type { RpcError } from '#rpc/errors.ts'
@@ -21,11 +22,10 @@ import type { ExecutionClientRpc } from './state-fetcher.ts'
 const DEADLINE_MS = 5_000
 /** Delay before the masters are asked again, if the execution client of one has stalled. */
 const STALL_RETRY_MS = 250
+/** The shortest interval between two searches for a nearer master. */
+const MEASURE_EVERY_MS = 60_000
 
-export interface MasterClientDeps {
-  readonly transport: Transport
-  readonly clock: Clock
-  readonly random: Random
+export interface MasterClientDeps extends DialDeps {
   readonly chunks: BufferPool
   readonly log: Logger
   /** Aborted when the replica shuts down. */
@@ -41,31 +41,25 @@ export function createMasterClient(
     readonly name: string
     readonly masters: readonly string[]
     readonly secret: string | undefined
+    /** Lets the masters cache the results about blocks that they know to be finalized. */
+    readonly usesCache?: boolean
   },
   deps: MasterClientDeps,
 ): ExecutionClientRpc {
   const links = new Map<string, Promise<Link | undefined>>()
   let preferred = 0
   const reported = new Set<string>()
+  let measuredMs = Number.NEGATIVE_INFINITY
 
   const open = async (address: string, onEnded: () => void): Promise<Link | undefined> => {
-    let close = (): void => {}
-    const forget = (): void => {
-      deps.signal.removeEventListener('abort', close)
-      onEnded()
-    }
     try {
-      const connection = await deps.transport.connect(address, { timeoutMs: DEADLINE_MS })
-      close = () => connection.close()
-      deps.signal.addEventListener('abort', close)
-      if (deps.signal.aborted) close()
       const { name, secret } = options
       const link = await openLink(
-        connection,
-        { address, group: address, name, secret },
+        { address, peerRole: 'master', name, secret },
         { ...deps, onOpen: () => {}, onStatus: () => {}, onFeedEnd: () => {} },
+        deps.signal,
       )
-      void link.ended.then(forget)
+      void link.ended.then(onEnded)
       return link
     } catch (error) {
       if (!(error instanceof Fault)) throw error
@@ -76,7 +70,7 @@ export function createMasterClient(
         address,
         reason: messageOf(error),
       })
-      forget()
+      onEnded()
       return undefined
     }
   }
@@ -90,35 +84,51 @@ export function createMasterClient(
     links.set(address, opening)
     const link = await opening
     const outcome = await link?.request({ body, deadlineMs: DEADLINE_MS }, { signal: deps.signal })
-    // A master that still sends its status is only busy. Otherwise the connection may be dead.
-    const silentMs = deps.clock.nowMs() - (link?.lastStatus()?.atMs ?? -Infinity)
-    if (outcome?.kind === 'late' && silentMs > DEADLINE_MS / 2) link?.close()
     const [item] = outcome?.kind === 'response' ? outcome.response.items : []
     if (item?.kind === 'retry' && item.json.includes(clientUnavailable('silent'))) onStalled()
     const text = outcome?.kind === 'response' ? responseText(outcome.response) : undefined
     return text === undefined ? undefined : (JSON.parse(text) as ClientResponse)
   }
+  const preferNearer = async (): Promise<void> => {
+    const { masters, name, secret } = options
+    const current = masters[preferred] as string
+    let nearest = (await links.get(current))?.roundTrip
+    if (distanceMs(nearest) <= SAME_DISTANCE_MS || deps.clock.nowMs() < measuredMs + MEASURE_EVERY_MS) return
+    measuredMs = deps.clock.nowMs()
+    const measure = async (address: string, index: number): Promise<void> => {
+      const other =
+        address === current ? undefined : await measureMaster({ address, name, secret }, deps, deps.signal)
+      if (isFarther(nearest, other)) [nearest, preferred] = [other, index]
+    }
+    await Promise.all(masters.map(measure))
+  }
   const request: ExecutionClientRpc = async (method, params, onUnavailable) => {
-    const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
+    const finalized = options.usesCache ? Number.MAX_SAFE_INTEGER : undefined
+    const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params, finalized }))
     const { masters } = options
     const [first, untilMs] = [preferred, deps.clock.nowMs() + DEADLINE_MS]
-    let hasResponse = false
     let rounds = 1
+    /** A result from a client that may have pruned the data. It counts only if all the others have responded. */
+    let incomplete: unknown
+    const responded = new Set<number>()
     for (let i = 0; i < rounds * masters.length && !deps.signal.aborted; i++) {
       const index = (first + i) % masters.length
       if (i > 0 && index === first) await deps.clock.sleep(STALL_RETRY_MS)
       const onStalled = (): void => void (rounds = 2 + Math.floor(i / masters.length))
       const response = await send(masters[index] as string, body, onStalled)
       const kind = response?.error && classifyError(response.error)
-      if (response !== undefined && kind !== 'unsupported' && !isMissingData(kind)) {
-        preferred = index
+      if (response?.history === 'incomplete') incomplete = response.result
+      else if (response !== undefined && kind !== 'unsupported' && !isMissingData(kind)) {
+        if (index !== first) preferred = index
+        void preferNearer()
         return response.result
       }
-      hasResponse ||= response !== undefined
+      if (response !== undefined) responded.add(index)
       if (response === undefined && preferred === index) preferred = (index + 1) % masters.length
       if (deps.clock.nowMs() >= untilMs) break
     }
-    if (!hasResponse) onUnavailable?.()
+    if (responded.size === masters.length && incomplete !== undefined) return incomplete
+    if (responded.size === 0 || incomplete !== undefined) onUnavailable?.()
     return undefined
   }
   let inFlight = 0
@@ -141,4 +151,5 @@ export function createMasterClient(
 interface ClientResponse {
   readonly result?: unknown
   readonly error?: RpcError
+  readonly history?: HistoryMark
 }

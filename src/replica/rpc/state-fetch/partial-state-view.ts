@@ -6,7 +6,7 @@
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { EMPTY_CODE_HASH, Lookup, type StateView } from '#chain/state-view.ts'
 import { copyOf, equalBytes, fromHex, toHex } from '#lib/bytes.ts'
-import type { MissingKey, MissingKeys } from './missing-keys.ts'
+import type { MissingKey } from './missing-keys.ts'
 
 const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)
 /** Offset of the code hash in the 72-byte account record. */
@@ -14,14 +14,12 @@ const CODE_HASH_AT = 40
 
 export class PartialStateView implements StateView {
   readonly #view: StateView
-  readonly #target: Omit<MissingKeys, 'keys'>
-  readonly #onMissing: (missing: MissingKeys) => void
+  readonly #report: (key: MissingKey) => void
   readonly #contracts: { readonly address: Address; readonly codeHash: Uint8Array }[] = []
 
-  constructor(view: StateView, target: Omit<MissingKeys, 'keys'>, onMissing: (missing: MissingKeys) => void) {
+  constructor(view: StateView, onMissing: (key: MissingKey) => void) {
     this.#view = view
-    this.#target = target
-    this.#onMissing = onMissing
+    this.#report = onMissing
   }
 
   account(address: Address, out: Uint8Array): Lookup {
@@ -50,9 +48,5 @@ export class PartialStateView implements StateView {
 
   blockHash(number: number, out: Uint8Array): Lookup {
     return this.#view.blockHash(number, out)
-  }
-
-  #report(key: MissingKey): void {
-    this.#onMissing({ ...this.#target, keys: [key] })
   }
 }

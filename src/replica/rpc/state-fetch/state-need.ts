@@ -49,6 +49,14 @@ export type StateNeed = { readonly of: Subject } & Resumable &
     | { readonly kind: 'responses'; readonly calls: readonly ClientCall[] }
   )
 
+/** Requests the keys that a call has missed, as far as they are fetched at the same block as the first. */
+export function needOf(missed: readonly MissingKeys[]): StateNeed | undefined {
+  const [first] = missed
+  if (first === undefined) return undefined
+  const keys = missed.flatMap((missing) => (missing.block === first.block ? missing.keys : []))
+  return { of: 'request', kind: 'keys', cold: { ...first, keys } }
+}
+
 /** The result of a trace's last request for state. JSON from the execution client is not verified yet. */
 export type SuppliedState = { readonly of?: Subject } & Resumable &
   (

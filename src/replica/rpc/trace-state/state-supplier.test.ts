@@ -4,7 +4,12 @@ import type { BlockHash } from '#chain/block/block-ref.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { StateNeed } from '#replica/rpc/state-fetch/state-need.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
-import { CONCURRENT_FETCHES_MAX, createStateSupplierFactory, FETCH_ROUNDS_MAX } from './state-supplier.ts'
+import {
+  CONCURRENT_FETCHES_MAX,
+  createStateSupplierFactory,
+  FETCH_ROUNDS_MAX,
+  UNAIDED_ROUNDS_MAX,
+} from './state-supplier.ts'
 
 const block = '0x01' as BlockHash
 const WITNESS: StateNeed = { of: 7, kind: 'witness', block }
@@ -55,6 +60,15 @@ test('the supplier gives up after its round limit, after its timeout, or on abor
   assert.equal(await slow(WITNESS, signal), undefined)
   assert.equal(await begin()(WITNESS, AbortSignal.abort()), undefined)
   assert.deepEqual(requested, [])
+})
+
+test('a call that the client cannot trace at its block is traced at the head, and may fetch more single keys', async () => {
+  const { requested, begin } = rig()
+  const supply = begin()
+  await supply({ of: 7, kind: 'prestates', calls: [[{}, { blockHash: block }]] }, signal)
+  assert.deepEqual(requested, ['debug_traceCall', 'debug_traceCall'])
+  for (let i = 0; i < UNAIDED_ROUNDS_MAX; i++) assert.ok(await supply(KEYS, signal))
+  assert.equal(await supply(KEYS, signal), undefined)
 })
 
 test('a stalled witness request does not delay other traces below the concurrency limit', async () => {

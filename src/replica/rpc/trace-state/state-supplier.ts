@@ -19,6 +19,8 @@ import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 const TIME_MAX_MS = replicaRpcLimits.traceStateFetchTimeoutMs.value
 /** Rounds of requests for single keys per traced block or call, after which it falls back to an execution client. */
 export const FETCH_ROUNDS_MAX = 16
+/** The same for a call that the execution client has failed to trace, so that it is no fallback. */
+export const UNAIDED_ROUNDS_MAX = 256
 /** Traces that fetch missing state concurrently. */
 export const CONCURRENT_FETCHES_MAX = 4
 /** Calls of one trace that are in flight to the execution client. */
@@ -41,23 +43,34 @@ export function createStateSupplierFactory(deps: SupplierDeps): () => StateSuppl
   return () => {
     const untilMs = deps.clock.nowMs() + TIME_MAX_MS
     let rounds = 0
+    let roundsMax = FETCH_ROUNDS_MAX
     let subject: Subject | undefined
     let responses = new Map<string, unknown>()
     return async (need, signal) => {
       if (need.of !== subject) [subject, rounds, responses] = [need.of, 0, new Map()]
-      if ((need.kind === 'keys' || need.kind === 'responses') && ++rounds > FETCH_ROUNDS_MAX) return undefined
+      if ((need.kind === 'keys' || need.kind === 'responses') && ++rounds > roundsMax) return undefined
       const isWanted = (): boolean => !signal.aborted && deps.clock.nowMs() <= untilMs
       await fetches.acquire()
       try {
         // Always store proven state, so that the next attempt gets further.
         if (need.kind !== 'keep' && !isWanted()) return undefined
-        const supplied = await handleNeed(need, isWanted, responses)
+        const supplied = await handleNeed(need, {
+          isWanted,
+          responses,
+          onUntraced: () => (roundsMax = UNAIDED_ROUNDS_MAX),
+        })
         return supplied && { ...supplied, of: need.of, ...(need.progress && { progress: need.progress }) }
       } finally {
         fetches.release()
       }
     }
   }
+}
+
+interface Attempt {
+  readonly isWanted: () => boolean
+  readonly responses: Map<string, unknown>
+  readonly onUntraced: () => void
 }
 
 function createNeedHandler({ request, fetcher }: SupplierDeps) {
@@ -78,8 +91,7 @@ function createNeedHandler({ request, fetcher }: SupplierDeps) {
   }
   return async (
     need: StateNeed,
-    isWanted: () => boolean,
-    responses: Map<string, unknown>,
+    { isWanted, responses, onUntraced }: Attempt,
   ): Promise<SuppliedState | undefined> => {
     switch (need.kind) {
       case 'witness':
@@ -89,7 +101,13 @@ function createNeedHandler({ request, fetcher }: SupplierDeps) {
         return fetcher.store(need.first, need.found) ? NOTHING : undefined
       case 'prestates': {
         const jsons: unknown[] = []
-        for (const params of need.calls) if (isWanted()) jsons.push(await request('debug_traceCall', params))
+        for (const params of need.calls) {
+          if (!isWanted()) break
+          const json = await request('debug_traceCall', params)
+          if (json === undefined) onUntraced()
+          // If the client has pruned the block, the same call at its head reads mostly the same keys.
+          jsons.push(json ?? (await request('debug_traceCall', params.with(1, 'latest'))))
+        }
         return { kind: 'prestates', jsons }
       }
       case 'responses': {

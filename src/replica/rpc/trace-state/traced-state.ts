@@ -17,12 +17,13 @@ import { faultCode } from '#lib/fault.ts'
 import { isPlainObject } from '#rpc/decode/go-struct.ts'
 import { CODE } from '#rpc/errors.ts'
 import type { FetchedValue } from '#store/base-state/base.ts'
+import { blockToFetch, fetchTarget } from '#replica/rpc/state-fetch/fetch-target.ts'
 import type { MissingKey } from '#replica/rpc/state-fetch/missing-keys.ts'
 import { PartialStateView } from '#replica/rpc/state-fetch/partial-state-view.ts'
 import type { StateNeed } from '#replica/rpc/state-fetch/state-need.ts'
 import {
   type RpcContext,
-  fetchTarget,
+  lostState,
   notSynced,
   ForwardRequired,
   headerAt,
@@ -42,9 +43,11 @@ const CODE_HASH_AT = 40
  */
 export function stateOfBlock(context: RpcContext, replay: Omit<Replay, 'pace'>): StateView {
   const { supplied, snapshot } = context
-  const target = supplied && fetchTarget(context, replay.block.header.number - 1)
-  if (supplied === undefined || target === undefined) return replay.view
   const { number: of, hash: block } = replay.block.header
+  // A key that is missing at the parent may have changed since, if it was cleared or the block is not canonical.
+  const isAtParent = snapshot.isSideChain || snapshot.lastClearedAt >= of
+  const target = supplied && fetchTarget(context, isAtParent ? of - 1 : context.head.head.number)
+  if (supplied === undefined || target === undefined) return replay.view
   const view = snapshot.stateAt(of - 1)
   if (supplied.of === of && supplied.kind === 'witness') {
     const found = provenBy(
@@ -59,9 +62,11 @@ export function stateOfBlock(context: RpcContext, replay: Omit<Replay, 'pace'>):
     const message = `block ${of} cannot be traced: this replica lacks state that it reads, and the execution client has witnesses of blocks ${range}`
     throw new ForwardRequired({ reason: 'old_state', error: { code: CODE.server, message } })
   }
-  return new PartialStateView(view, target, (missing) => {
+  return new PartialStateView(view, (key) => {
     throw requireState(
-      supplied.of === of ? { of, kind: 'keys', cold: missing } : { of, kind: 'witness', block },
+      supplied.of === of
+        ? { of, kind: 'keys', cold: { ...target, keys: [key] } }
+        : { of, kind: 'witness', block },
     )
   })
 }
@@ -83,14 +88,18 @@ export function stateOfCalls(
   rawCalls: readonly RawCall[],
 ): StateView | undefined {
   const { supplied, snapshot } = context
-  const target = supplied && fetchTarget(context, number)
-  if (supplied === undefined || target === undefined) return undefined
+  if (supplied === undefined || fetchTarget(context, context.head.head.number) === undefined) return undefined
   const view = snapshot.stateAt(number)
   const of = 'calls'
-  return new PartialStateView(view, target, (missing) => {
+  return new PartialStateView(view, (key) => {
+    const fetchAt = blockToFetch(context, number, key)
+    const target = fetchTarget(context, fetchAt)
+    if (target === undefined) throw lostState(number, key)
     if (supplied.of === of) {
       const named = supplied.kind === 'prestates' ? missingOf(supplied.jsons, view) : []
-      throw requireState({ of, kind: 'keys', cold: { ...missing, keys: [...missing.keys, ...named] } })
+      const keys = [key, ...named.filter((other) => blockToFetch(context, number, other) === fetchAt)]
+      const { fallback } = fetchAt < context.head.head.number ? lostState(number, key) : notSynced()
+      throw new ForwardRequired(fallback, { of, kind: 'keys', cold: { ...target, keys } })
     }
     const at = { blockHash: snapshot.hashAt(number) }
     const tracer = { tracer: 'prestateTracer', tracerConfig: { disableCode: true, includeEmpty: true } }

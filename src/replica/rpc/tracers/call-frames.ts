@@ -3,7 +3,7 @@
  */
 import type { EvmLog } from '#wasm/evm-values.ts'
 import { type EnteredFrame, FRAME_OPCODE, type ExitedFrame, type RunWatcher } from '#wasm/run-watcher.ts'
-import { haltText } from '#evm/error-text/halt-text.ts'
+import { isOutOfGas, tracedHaltText } from '#evm/error-text/halt-text.ts'
 import type { TraceBudget } from '#replica/rpc/view/trace-output.ts'
 import type { TracedTransaction } from './tracer.ts'
 
@@ -23,12 +23,15 @@ export interface Frame extends EnteredFrame {
   output: Uint8Array
   /** Undefined if the frame succeeded. */
   error: string | undefined
+  isOutOfGas: boolean
 }
 
 export interface FrameTree {
   readonly frames: NonNullable<RunWatcher['frames']>
   /** Returns the top-level frame, once the transaction has run. */
   root(): Frame | undefined
+  /** Returns the innermost frame that has not exited. */
+  current(): Frame | undefined
 }
 
 export interface FrameOptions {
@@ -63,6 +66,7 @@ export function watchFrames(
   }
   return {
     root: () => root,
+    current: () => open.at(-1)?.frame,
     frames: {
       enter(entered) {
         // The top frame includes the transaction's intrinsic gas.
@@ -75,6 +79,7 @@ export function watchFrames(
           gasUsed: 0n,
           output: NO_BYTES,
           error: undefined,
+          isOutOfGas: false,
         }
         open.push({ frame, logsBefore: logs })
         if (isKept()) budget.reserve(FRAME_BYTES + 2 * entered.input.length)
@@ -106,13 +111,14 @@ const NO_BYTES = new Uint8Array(0)
 function finish(frame: Frame, left: ExitedFrame, spec: number): void {
   frame.gasUsed = left.gasUsed
   frame.error = errorOf(frame, left, spec)
+  frame.isOutOfGas = frame.error === undefined ? left.reason === 'CodeNotStored' : isOutOfGas(frame.error)
   if (left.kind !== 'halt') frame.output = left.output
 }
 
 function errorOf({ opcode }: Frame, left: ExitedFrame, spec: number): string | undefined {
   if (left.kind === 'success') return undefined
   if (left.kind === 'revert') return REVERTED
-  return haltText(left, isCreation(opcode), spec)
+  return tracedHaltText(left, isCreation(opcode), spec)
 }
 
 export function isCreation(opcode: number): boolean {

@@ -46,14 +46,8 @@ interface StateGas {
 }
 
 function writeFrame(out: JsonBytes, frame: Frame, stateGas: StateGas | undefined): void {
-  const { opcode, from, to, value, gas, gasUsed, input, output, error, calls, logs } = frame
-  const reason = error === REVERTED ? revertReason(output) : undefined
-  out.text('{"from":').hex(from).put(N.gas).integer(gas).put(N.gasUsed).integer(gasUsed)
-  if (!isCreation(opcode) || error === undefined) out.put(N.to).hex(to)
-  out.put(N.input).hex(input)
-  if (output.length > 0) out.put(N.output).hex(output)
-  if (error !== undefined) out.put(N.error).text(JSON.stringify(error))
-  if (reason !== undefined && reason !== '') out.put(N.revertReason).text(JSON.stringify(reason))
+  const { opcode, value, calls, logs } = frame
+  writeCall(out, frame)
   if (calls.length > 0) writeList(out.put(N.calls), calls, (_, call) => writeFrame(out, call, stateGas && {}))
   if (logs.length > 0) writeList(out.put(N.logs), logs, writeLog)
   if (value !== undefined) out.put(N.value).integer(value)
@@ -71,13 +65,31 @@ function writeFrame(out: JsonBytes, frame: Frame, stateGas: StateGas | undefined
   out.text(',"type":"').text(nameOf(opcode)).text('"}')
 }
 
-function writeLog(out: JsonBytes, { address, topics, data, index, position }: FrameLog): void {
+/** Opens the object of a frame, and writes its arguments and its outcome. */
+export function writeCall(
+  out: JsonBytes,
+  { opcode, from, to, gas, gasUsed, input, output, error }: Frame,
+): void {
+  const reason = error === REVERTED ? revertReason(output) : undefined
+  out.text('{"from":').hex(from).put(N.gas).integer(gas).put(N.gasUsed).integer(gasUsed)
+  if (!isCreation(opcode) || error === undefined) out.put(N.to).hex(to)
+  out.put(N.input).hex(input)
+  if (output.length > 0) out.put(N.output).hex(output)
+  if (error !== undefined) out.put(N.error).text(JSON.stringify(error))
+  if (reason !== undefined && reason !== '') out.put(N.revertReason).text(JSON.stringify(reason))
+}
+
+export function writeLog(out: JsonBytes, { address, topics, data, index, position }: FrameLog): void {
   out.put(JSON_TEXT.address).hex(address)
   writeList(out.put(N.topics), topics, (_, topic) => out.hex(topic))
   out.put(N.data).hex(data).put(N.index).integer(index).put(N.position).integer(position).put(JSON_TEXT.close)
 }
 
-function writeList<T>(out: JsonBytes, items: readonly T[], write: (out: JsonBytes, item: T) => void): void {
+export function writeList<T>(
+  out: JsonBytes,
+  items: readonly T[],
+  write: (out: JsonBytes, item: T) => void,
+): void {
   out.put(JSON_TEXT.openList)
   for (const [i, item] of items.entries()) write(i === 0 ? out : out.put(JSON_TEXT.comma), item)
   out.put(JSON_TEXT.closeList)

@@ -6,12 +6,18 @@ import { CODE, failed, type RpcError, type RpcFailure } from '#rpc/errors.ts'
 import { CLIENT_TRACERS, REPLICA_TRACERS } from '#rpc/pass-through/table.ts'
 import { unknownTracerError } from '#rpc/pass-through/tracers.ts'
 import type { TraceConfig } from '#rpc/decode/trace-config.ts'
-import { goKind } from '#rpc/decode/geth-hex.ts'
+import { goKind, tryQuantity } from '#rpc/decode/geth-hex.ts'
 import { fieldNames, isPlainObject, structFields } from '#rpc/decode/go-struct.ts'
 import { createCallTracer } from './call-tracer.ts'
+import { createErc7562Tracer, type Erc7562TracerConfig } from './erc7562-tracer.ts'
 import { createFlatCallTracer } from './flat-call-tracer.ts'
 import { createPrestateTracer } from './prestate-tracer.ts'
-import { createFourByteTracer, createMuxTracer, createNoopTracer } from './small-tracers.ts'
+import {
+  createFourByteTracer,
+  createMuxTracer,
+  createNoopTracer,
+  createPreimageTracer,
+} from './small-tracers.ts'
 import { createStructLogger } from './struct-logger.ts'
 import type { Tracer, TracerDeps } from './tracer.ts'
 
@@ -33,6 +39,8 @@ const TRACERS: Readonly<Record<(typeof REPLICA_TRACERS)[number], Create>> = {
     return createPrestateTracer(read, deps)
   },
   '4byteTracer': (_, deps) => createFourByteTracer(deps),
+  erc7562Tracer: (config, deps) => createErc7562Tracer(erc7562Config(config), deps),
+  keccak256PreimageTracer: (_, deps) => createPreimageTracer(deps),
   noopTracer: (_, deps) => createNoopTracer(deps),
   muxTracer: (config, deps) => {
     if (config !== null && !isPlainObject(config)) throw wrongKind(config, 'map[string]json.RawMessage')
@@ -86,19 +94,50 @@ function flags<const N extends string>(
   let error: RpcFailure | undefined
   for (const [name, given] of structFields(value, fieldNames(...names))) {
     if (typeof given === 'boolean') read[name] = given
-    else if (given !== null) error ??= wrongField(given, `${struct}.${name}`)
+    else if (given !== null) error ??= wrongField(goKind(given), `${struct}.${name}`, 'bool')
   }
   if (error !== undefined) throw error
   return read
+}
+
+const ERC7562_FIELDS = fieldNames('stackTopItemsSize', 'ignoredOpcodes', 'withLog')
+
+/** `stackTopItemsSize` is only validated, because it has no effect on geth's output. */
+function erc7562Config(value: unknown): Erc7562TracerConfig {
+  if (value === null) return {}
+  if (!isPlainObject(value)) throw wrongKind(value, 'native.erc7562TracerConfig')
+  let ignoredOpcodes: readonly number[] | undefined
+  let withLog = false
+  let error: RpcFailure | undefined
+  for (const [name, given] of structFields(value, ERC7562_FIELDS)) {
+    const field = `erc7562TracerConfig.${name}`
+    if (name === 'ignoredOpcodes') {
+      ignoredOpcodes = Array.isArray(given) ? given.map((each) => opcodeOf(each, field)) : undefined
+      if (given !== null && !Array.isArray(given))
+        error ??= wrongField(goKind(given), field, '[]hexutil.Uint64')
+    } else if (given === null) continue
+    else if (name === 'withLog') {
+      if (typeof given === 'boolean') withLog = given
+      else error ??= wrongField(goKind(given), field, 'bool')
+    } else if (typeof given !== 'number') error ??= wrongField(goKind(given), field, 'int')
+    else if (!Number.isInteger(given) || Math.abs(given) > 2 ** 63)
+      error ??= wrongField(`number ${given}`, field, 'int')
+  }
+  if (error !== undefined) throw error
+  return { ignoredOpcodes, withLog }
+}
+
+/** geth takes the lowest byte of any 64-bit quantity. */
+function opcodeOf(value: unknown, field: string): number {
+  const read = tryQuantity(value, 64)
+  if (typeof read === 'string') throw wrongField(read, field, 'hexutil.Uint64')
+  return Number(read & 0xffn)
 }
 
 function wrongKind(value: unknown, type: string): RpcFailure {
   return failed('server', `json: cannot unmarshal ${goKind(value)} into Go value of type ${type}`)
 }
 
-function wrongField(value: unknown, field: string): RpcFailure {
-  return failed(
-    'server',
-    `json: cannot unmarshal ${goKind(value)} into Go struct field ${field} of type bool`,
-  )
+function wrongField(what: string, field: string, type: string): RpcFailure {
+  return failed('server', `json: cannot unmarshal ${what} into Go struct field ${field} of type ${type}`)
 }

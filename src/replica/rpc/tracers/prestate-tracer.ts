@@ -50,14 +50,14 @@ export function createPrestateTracer(
           budget.reserve(ACCOUNT_BYTES + 2 * account.before.code.length + SLOT_BYTES * slots.length)
           const isShown = config.includeEmpty === true || !isEmpty(account.before)
           if (config.diffMode !== true || isPruned(account)) {
-            if (isShown) pre.push(priorValuesOf(account, slots))
+            if (isShown) pre.push(priorValuesOf(account, slots, config))
             return
           }
           const changed = changeOf(account, slots, config)
           if (changed === undefined) return
           post.push(changed)
           const kept = slots.filter((slot) => !isZero(slot.before) && !equalBytes(slot.before, slot.after))
-          if (isShown) pre.push(priorValuesOf(account, kept))
+          if (isShown) pre.push(priorValuesOf(account, kept, config))
         },
       },
     },
@@ -70,12 +70,17 @@ export function createPrestateTracer(
   }
 }
 
-function priorValuesOf({ address, before }: TouchedAccount, slots: readonly TouchedSlot[]): ShownAccount {
+function priorValuesOf(
+  { address, before }: TouchedAccount,
+  slots: readonly TouchedSlot[],
+  { disableCode }: PrestateTracerConfig,
+): ShownAccount {
   const { balance, nonce, code, codeHash } = before
   return {
     address,
     balance,
-    code: code.length > 0 ? code : undefined,
+    // Another tracer of a muxTracer may have asked for the code.
+    code: disableCode !== true && code.length > 0 ? code : undefined,
     codeHash: equalBytes(codeHash, NO_CODE_HASH) ? undefined : codeHash,
     nonce: nonce > 0n ? nonce : undefined,
     slots,

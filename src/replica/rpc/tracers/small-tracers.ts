@@ -1,7 +1,8 @@
-/** geth's small tracers (eth/tracers/native): 4byteTracer, noopTracer and muxTracer. */
+/** geth's small tracers (eth/tracers/native): 4byteTracer, keccak256PreimageTracer, noopTracer and muxTracer. */
 import { FRAME_OPCODE, type RunWatcher } from '#wasm/run-watcher.ts'
 import { precompilesOf } from '#evm/precompiles.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
+import type { TraceBudget } from '#replica/rpc/view/trace-output.ts'
 import type { Tracer, TracerDeps } from './tracer.ts'
 
 const CALLS: readonly number[] = [
@@ -12,6 +13,7 @@ const CALLS: readonly number[] = [
 ]
 /** Heap size of one entry. Several tracers may share the heap. */
 const NAME_BYTES = 200
+const PREIMAGE_BYTES = 400
 
 /** Creates a tracer that counts calls by function selector and argument size. */
 export function createFourByteTracer({ traced, budget, out }: TracerDeps): Tracer {
@@ -35,11 +37,37 @@ export function createFourByteTracer({ traced, budget, out }: TracerDeps): Trace
   }
 }
 
+/** Creates a tracer that maps the result of each KECCAK256 to its input. */
+export function createPreimageTracer({ budget, out }: TracerDeps): Tracer {
+  const { preimages, preimage } = collectPreimages(budget)
+  return {
+    watcher: { preimage },
+    write() {
+      out.text('{')
+      for (const [i, hash] of [...preimages.keys()].sort().entries())
+        out.text(`${i === 0 ? '' : ','}"${hash}":`).hex(preimages.get(hash) as Uint8Array)
+      out.text('}')
+    },
+  }
+}
+
+/** Returns a watcher's `preimage` callback, and the distinct preimages that it has received, by hash. */
+export function collectPreimages(budget: TraceBudget) {
+  const preimages = new Map<Hex, Uint8Array>()
+  const preimage = (hash: Uint8Array, bytes: Uint8Array): void => {
+    const name = toHex(hash)
+    if (preimages.has(name)) return
+    budget.reserve(PREIMAGE_BYTES + 2 * bytes.length)
+    preimages.set(name, bytes)
+  }
+  return { preimages, preimage }
+}
+
 export function createNoopTracer({ out }: TracerDeps): Tracer {
   return { watcher: {}, write: () => void out.text('{}') }
 }
 
-/** Creates a tracer that runs several tracers in one execution, and keys their results by name. */
+/** Creates a tracer that runs several tracers in one execution, and keys their results by name, in sorted order. */
 export function createMuxTracer(
   tracers: readonly (readonly [name: string, tracer: Tracer])[],
   { out }: TracerDeps,
@@ -48,7 +76,7 @@ export function createMuxTracer(
     watcher: combineWatchers(tracers.map(([, { watcher }]) => watcher)),
     write(ended) {
       out.text('{')
-      for (const [i, [name, tracer]] of tracers.entries()) {
+      for (const [i, [name, tracer]] of tracers.toSorted(([a], [b]) => (a < b ? -1 : 1)).entries()) {
         out.text(`${i === 0 ? '' : ','}${JSON.stringify(name)}:`)
         tracer.write(ended)
       }
@@ -59,6 +87,8 @@ export function createMuxTracer(
 
 function combineWatchers(watchers: readonly RunWatcher[]): RunWatcher {
   const frames = watchers.flatMap((watcher) => watcher.frames ?? [])
+  const opcodes = watchers.flatMap((watcher) => watcher.opcodes ?? [])
+  const preimages = watchers.flatMap((watcher) => watcher.preimage ?? [])
   const touched = watchers.flatMap((watcher) => watcher.touched ?? [])
   return {
     ...(frames.length > 0 && {
@@ -66,7 +96,19 @@ function combineWatchers(watchers: readonly RunWatcher[]): RunWatcher {
         enter: (frame) => frames.forEach((each) => each.enter(frame)),
         exit: (left) => frames.forEach((each) => each.exit(left)),
         log: (log) => frames.forEach((each) => each.log?.(log)),
+        lateLog: (log) => frames.forEach((each) => each.lateLog?.(log)),
       },
+    }),
+    ...(opcodes.length > 0 && {
+      opcodes: {
+        count: (...used) => opcodes.forEach((each) => each.count(...used)),
+        slot: (...used) => opcodes.forEach((each) => each.slot(...used)),
+        codeAccess: (address) => opcodes.forEach((each) => each.codeAccess(address)),
+        codeSize: (...used) => opcodes.forEach((each) => each.codeSize(...used)),
+      },
+    }),
+    ...(preimages.length > 0 && {
+      preimage: (hash, bytes) => preimages.forEach((each) => each(hash, bytes)),
     }),
     ...(touched.length > 0 && {
       touched: {

@@ -3,6 +3,7 @@ import test from 'node:test'
 import '#test/support/wasm.ts'
 import { code } from '#evm/testing/bytecode.ts'
 import { address, createWorld, nextBlock } from '#evm/testing/world.ts'
+import type { Replay } from '#evm/trace/block-session.ts'
 import { unpaced } from '#lib/pace.ts'
 import type { TraceConfig } from '#rpc/decode/trace-config.ts'
 import { JsonBytes } from '#rpc/encode/json-bytes.ts'
@@ -12,23 +13,28 @@ import { traceTransactions } from './trace-block.ts'
 import { DeadlineExceeded } from '#replica/rpc/view/rpc-context.ts'
 import { createTraceBudget } from '#replica/rpc/view/trace-output.ts'
 import { parseGenesis } from '#chain/fork/genesis-file.ts'
+import type { Fork } from '#chain/fork/rules.ts'
 import { borConfig } from '#chain/testing/other-configs.ts'
 import { MapState } from '#evm/testing/map-state.ts'
-import { fromUtf8, toHex } from '#lib/bytes.ts'
+import { fromHex, fromUtf8, toHex } from '#lib/bytes.ts'
 
 const world = createWorld({
   1: { balance: 10n ** 18n },
   3: { code: code('JUMPDEST 0 JUMP') },
   // Calls an empty account as often as it can.
   4: { code: code('JUMPDEST 0 0 0 0 0 0 STATICCALL POP 0 JUMP') },
+  // Hashes a megabyte that differs each time, and never pays for it: it calls itself with little gas to do that.
+  5: {
+    code: code(`CALLDATASIZE 24 JUMPI JUMPDEST GAS 0 MSTORE 0 0 32 0 ADDRESS 99 STATICCALL 4 JUMP
+      JUMPDEST 0 CALLDATALOAD 0 MSTORE 1000000 0 KECCAK256`),
+  },
 })
 const send = (to: number, nonce: number) => ({ from: address(1), to: address(to), nonce })
 
 function trace(
   config: TraceConfig,
   block: ReturnType<typeof nextBlock>,
-  nowMs = () => 0,
-  pace = unpaced,
+  { nowMs = (): number => 0, pace = unpaced, bytesMax = undefined as number | undefined } = {},
 ): void {
   traceTransactions(
     { nowMs, pace, snapshot: { hasPartialState: false } },
@@ -40,7 +46,7 @@ function trace(
       last: 0,
       around: (_, run) => run(),
     },
-    { out: new JsonBytes(), budget: createTraceBudget() },
+    { out: new JsonBytes(), budget: createTraceBudget(bytesMax) },
   )
 }
 
@@ -48,7 +54,7 @@ test("a transaction that exceeds its trace timeout fails with geth's error", () 
   let now = 0
   const endless = nextBlock(world, [{ ...send(3, 0), gas: 16_000_000n }])
   assert.throws(
-    () => trace({ tracer: 'callTracer', timeout: '50ms' }, endless, () => now++),
+    () => trace({ tracer: 'callTracer', timeout: '50ms' }, endless, { nowMs: () => now++ }),
     (error) => error instanceof RpcFailure && error.error.message === 'execution timeout',
   )
 })
@@ -59,15 +65,21 @@ test("a trace that exceeds the call timeout reports the server's limit", () => {
     throw new DeadlineExceeded()
   }
   assert.throws(
-    () => trace({ timeout: '60s', tracer: 'callTracer' }, endless, () => 0, over),
+    () => trace({ timeout: '60s', tracer: 'callTracer' }, endless, { pace: over }),
     /execution timeout: .*--rpc-evm-timeout/,
   )
 })
 
 test('a trace fails if its call frames exceed the memory budget', () => {
   const crowded = nextBlock(world, [{ ...send(4, 0), gas: 16_000_000n }])
-  for (const tracer of ['callTracer', 'flatCallTracer'])
+  for (const tracer of ['callTracer', 'flatCallTracer', 'erc7562Tracer'])
     assert.throws(() => trace({ tracer }, crowded), /response too large/)
+})
+
+test('a trace fails if its preimages exceed the memory budget', () => {
+  const block = nextBlock(world, [{ ...send(5, 0), gas: 100_000n }])
+  for (const tracer of ['erc7562Tracer', 'keccak256PreimageTracer'])
+    assert.throws(() => trace({ tracer }, block, { bytesMax: 5e6 }), /response too large/)
 })
 
 test('an oversized trace fails with its limit instead of being truncated', () => {
@@ -75,6 +87,51 @@ test('an oversized trace fails with its limit instead of being truncated', () =>
   budget.reserve(100)
   assert.throws(() => budget.reserve(1), /too large: the trace has more than 100 bytes/)
 })
+
+test('before Homestead, a creation that cannot pay for its code is out of gas without failing', () => {
+  // The init code returns 1,000 bytes.
+  const creator = code(`${toHex(code('1000 0 RETURN'))} 0 MSTORE 6 26 0 CREATE`)
+  const [{ outOfGas, error, output }] = traceInFork('frontier', creator, 'erc7562Tracer').calls
+  assert.deepEqual([outOfGas, error, output], [true, undefined, `0x${'00'.repeat(1_000)}`])
+})
+
+test('code in the form of a delegation is followed only from Prague on', () => {
+  const delegation = fromHex(`0xef0100${toHex(address(3)).slice(2)}`)
+  const errors = (['prague', 'cancun', 'prague'] as const).map(
+    (fork) => traceInFork(fork, delegation, 'callTracer').error,
+  )
+  assert.deepEqual(errors, [undefined, 'invalid opcode: opcode 0xef not defined', undefined])
+})
+
+test('a prestate has the account that an instruction of a later fork references', () => {
+  const other = toHex(address(3))
+  for (const program of [
+    `${other} EXTCODEHASH`,
+    `0 0 0 0 ${other} 0 DELEGATECALL`,
+    `0 0 0 0 ${other} 0 STATICCALL`,
+  ])
+    assert.ok(other in traceInFork('frontier', code(program), 'prestateTracer'), program)
+})
+
+/** Traces a call to this code. Account 3 has code too. */
+function traceInFork(fork: Fork, bytecode: Uint8Array, tracer: string) {
+  const accounts = { 1: { balance: 10n ** 18n }, 2: { code: bytecode }, 3: { code: code('STOP') } }
+  const old = createWorld(accounts, fork)
+  const block = nextBlock(old, [{ ...send(2, 0), gas: 100_000n }])
+  const transactions = block.transactions.map((one) => ({ ...one, type: 0 as const, gasPrice: 10n ** 9n }))
+  return traceToJson({ ...old, block: { ...block, transactions } }, { tracer })
+}
+
+function traceToJson(replay: Omit<Replay, 'pace'>, config: TraceConfig) {
+  const out = new JsonBytes()
+  traceTransactions(
+    { nowMs: () => 0, pace: unpaced, snapshot: { hasPartialState: false } },
+    replay,
+    { tracer: (deps) => createTracer(config, deps), first: 0, last: 0, around: (_, run) => run() },
+    { out, budget: createTraceBudget() },
+  )
+  return JSON.parse(fromUtf8(out.view()))
+}
 
 /** Traces a call with 100 wei and a tip to a contract on Polygon, and returns the JSON. */
 function traceOnPolygon(bytecode: string, config: TraceConfig) {
@@ -90,14 +147,7 @@ function traceOnPolygon(bytecode: string, config: TraceConfig) {
   const [view, rules] = [MapState.fromGenesis(genesis), genesis.config.rulesAt(1, 0)]
   const block = nextBlock({ ...genesis, view, rules }, [{ ...send(2, 0), value: 100n }])
   const transactions = block.transactions.map((one) => ({ ...one, maxPriorityFeePerGas: 1n }))
-  const out = new JsonBytes()
-  traceTransactions(
-    { nowMs: () => 0, pace: unpaced, snapshot: { hasPartialState: false } },
-    { block: { ...block, transactions }, rules, view },
-    { tracer: (deps) => createTracer(config, deps), first: 0, last: 0, around: (_, run) => run() },
-    { out, budget: createTraceBudget() },
-  )
-  return JSON.parse(fromUtf8(out.view()))
+  return traceToJson({ block: { ...block, transactions }, rules, view }, config)
 }
 
 test("callTracer shows Polygon's log of a transfer in the frame that it starts, and that of the tip last", () => {
@@ -115,6 +165,9 @@ test("callTracer shows Polygon's log of a transfer in the frame that it starts, 
   assert.deepEqual(logsOf(traced(calls, false)), [[[100, 0, 0], [tip, 3, 3]], [[[5, 1, 0]]], [[[6, 2, 0]]], [[]]]) // biome-ignore format: one tree
   assert.deepEqual(logsOf(traced(calls, true)), [[[100, 0, 0], [tip, 3, 0]]]) // biome-ignore format: one tree
   assert.deepEqual(logsOf(traced(`${pay('05', 'aa')}5f5ffd`, false)), [[], [[]]])
+  const tracerConfig = { callTracer: { withLog: true }, erc7562Tracer: { withLog: true } }
+  for (const muxed of Object.values<Traced>(traceOnPolygon(calls, { tracer: 'muxTracer', tracerConfig })))
+    assert.deepEqual(logsOf(muxed), logsOf(traced(calls, false)))
 })
 
 test("the struct logger shows Chicago's storage prices", () => {

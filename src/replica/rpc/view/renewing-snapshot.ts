@@ -134,6 +134,7 @@ function facade(underlying: Underlying): Omit<Snapshot, keyof ReturnType<typeof 
   return {
     identity: () => underlying.current.identity(),
     first: () => underlying.current.first(),
+    retainedTo: () => underlying.current.retainedTo(),
     baseMarker: () => underlying.current.baseMarker(),
     repairMarker: () => underlying.current.repairMarker(),
     corrections: (range) => underlying.current.corrections(range),
@@ -146,6 +147,7 @@ function facade(underlying: Underlying): Omit<Snapshot, keyof ReturnType<typeof 
     seeksAt: (number) => underlying.current.seeksAt(number),
     changedBy: (number) => underlying.current.changedBy(requireRetained(underlying, number - 1) + 1),
     valueAt: (number, tagged) => underlying.current.valueAt(requireRetained(underlying, number), tagged),
+    isCleared: (account) => underlying.current.isCleared(account),
     plainSlots: (range) => underlying.current.plainSlots(range),
     hasHashOnlySlots: (account, number) =>
       underlying.current.hasHashOnlySlots(account, requireRetained(underlying, number)),

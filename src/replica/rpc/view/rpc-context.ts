@@ -1,6 +1,6 @@
 /**
  * The context that JSON-RPC method handlers run in: one store snapshot and one head for all calls of a
- * request (P8 in docs/promises.md).
+ * request (P8 in docs/internals/promises.md).
  *
  * Resolves block tags, numbers and hashes against that head, and defines the exceptions with which a handler
  * signals that a call must wait, be forwarded or be offloaded.
@@ -9,9 +9,7 @@ import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref
 import type { Header } from '#chain/header/header.ts'
 import type { ChainConfig, Rules } from '#chain/fork/rules.ts'
 import type { StateView } from '#chain/state-view.ts'
-import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { assert } from '#lib/assert.ts'
-import { equalBytes, fromHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Pace } from '#lib/pace.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
@@ -21,7 +19,8 @@ import type { Json } from '#rpc/encode/encode.ts'
 import { CODE, failed, type RpcError } from '#rpc/errors.ts'
 import type { BlockSelector, Tag } from '#rpc/decode/params.ts'
 import type { Snapshot } from '#store/snapshot.ts'
-import type { MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
+import { blockToFetch, fetchTarget } from '#replica/rpc/state-fetch/fetch-target.ts'
+import type { MissingKey, MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
 import { PartialStateView } from '#replica/rpc/state-fetch/partial-state-view.ts'
 import type { StateNeed, SuppliedState } from '#replica/rpc/state-fetch/state-need.ts'
 import { rulesOfBlock } from './block-rules.ts'
@@ -29,10 +28,9 @@ import { type Branch, branchTo } from './side-chain.ts'
 import type { ResultCache } from './result-cache.ts'
 import type { Paging } from './result-page.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
-import type { ForwardReason } from '#rpc/forward-reasons.ts'
+import { type ForwardReason, oldStateMessage } from '#rpc/forward-reasons.ts'
 import type { RpcSettings } from '#rpc/settings.ts'
 
-const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
 /** History seeks per key allowed on an RPC thread. `finalized` on a 200 ms chain needs about 400. */
 export const SEEKS_MAX = 512
 
@@ -438,26 +436,30 @@ function viewOf(context: RpcContext, number: number): StateView {
   if (offloadNow !== undefined && number < context.head.head.number && snapshot.seeksAt(number) > SEEKS_MAX)
     return { account: offloadNow, slot: offloadNow, code: offloadNow, blockHash: offloadNow }
   const view = snapshot.stateAt(number)
-  const target = missed && fetchTarget(context, number)
-  return target === undefined || missed === undefined ? view : new PartialStateView(view, target, missed)
+  const head = context.head.head.number
+  if (missed === undefined || !snapshot.hasPartialState) return view
+  return new PartialStateView(view, (key) => {
+    const at = blockToFetch(context, number, key)
+    const target = fetchTarget(context, at)
+    if (target !== undefined) missed({ ...target, keys: [key] })
+    if (at < head) throw lostState(number, key)
+  })
 }
 
 /**
- * Returns the block at which to fetch state that is missing at block `number`, or undefined if none can be fetched.
- * This is normally the head: a key that is missing at an old block has not changed since, and execution clients
- * prune old state. The exception is a slot whose account a later block has cleared.
+ * Forwards a call that reads cleared storage or replaced code. The fallback is final, because no retry can succeed
+ * once the execution client has pruned that block.
  */
-export function fetchTarget(context: RpcContext, number: number): Omit<MissingKeys, 'keys'> | undefined {
-  const { snapshot, head } = context
-  if (!snapshot.hasPartialState) return undefined
-  const base = snapshot.baseMarker()?.block ?? snapshot.first()
-  const at = snapshot.lastClearedAt > number ? number : head.head.number
-  // Fetched state is stored as that of the base's block, and outlives this store and its markers.
-  if (at < base.number) return undefined
-  const { hash: block, stateRoot } = headerAt(context, at)
-  // anvil's block 0 has the empty state root, which proves nothing.
-  if (equalBytes(stateRoot, EMPTY_ROOT)) return undefined
-  return { first: base.hash, block, stateRoot }
+export function lostState(number: number, { kind, address }: MissingKey): ForwardRequired {
+  return oldState(
+    number,
+    `this replica lacks the earlier ${kind === 'code' ? 'code' : 'storage'} of ${address}`,
+  )
+}
+
+function oldState(number: number, reason: string): ForwardRequired {
+  const error = { code: CODE.server, message: oldStateMessage(number, reason) }
+  return new ForwardRequired({ reason: 'old_state', error })
 }
 
 function stateNumber(context: RpcContext, selector: BlockSelector): number {
@@ -467,7 +469,7 @@ function stateNumber(context: RpcContext, selector: BlockSelector): number {
       error: { code: -32000, message: 'pending state is not available' },
     })
   }
-  const number = restoredNumber(context, selector) ?? findNumber(context, selector)
+  const number = startNumber(context, selector) ?? findNumber(context, selector)
   if (number === undefined) {
     throw failed('server', selector.kind === 'hash' ? 'header for hash not found' : 'header not found')
   }
@@ -481,19 +483,17 @@ function stateNumber(context: RpcContext, selector: BlockSelector): number {
       snapshot.historyFrom > head.head.number
         ? 'its branch forks off before the retained state history'
         : `this replica holds the state of blocks ${range}`
-    const message = `historical state of block ${number} is not available: ${reason}`
-    throw new ForwardRequired({ reason: 'old_state', error: { code: -32000, message } })
+    throw oldState(number, reason)
   }
   return number
 }
 
-/** Resolves the block of a restored snapshot, whose state is available before its body is. */
-function restoredNumber({ snapshot }: RpcContext, selector: BlockSelector): number | undefined {
+/** Resolves the block of a restored snapshot or the start block, whose state is available without its body. */
+function startNumber({ snapshot, missed }: RpcContext, selector: BlockSelector): number | undefined {
   if (selector.kind === 'tag' || snapshot.historyFrom >= snapshot.chainFrom) return undefined
   const number = selector.kind === 'number' ? selector.number : snapshot.numberOf(selector.hash)
-  return number === snapshot.historyFrom && number === snapshot.baseMarker()?.block.number
-    ? number
-    : undefined
+  const isAvailable = missed !== undefined || number === snapshot.baseMarker()?.block.number
+  return number === snapshot.historyFrom && isAvailable ? number : undefined
 }
 
 /** Returns true if the head is on this snapshot's canonical chain and its state is retained. */

@@ -3,7 +3,7 @@
  * the latest commit.
  *
  * The applier increments the sequence number in the shared status before it commits, so a snapshot with the
- * same sequence number is up to date. Otherwise each request opens a new one (docs/architecture.md). No
+ * same sequence number is up to date. Otherwise each request opens a new one (docs/concepts/architecture.md). No
  * snapshot is shared for longer than SHARED_MS_MAX, because an old reader prevents LMDB from reusing pages.
  * Frequently decoded data, such as the head's header and state view, is cached with the snapshot.
  */

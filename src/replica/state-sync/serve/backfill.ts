@@ -1,73 +1,69 @@
 /**
- * Server and client for backfill between replicas, so that only one of them requests old blocks from the
- * execution client. The receiver verifies each block.
+ * Serves ranges of stored blocks to replicas that backfill, whether this replica has them from the feed or from its own
+ * backfill. All callers share one duty cycle. Every response also tells which blocks the store has, and whether this
+ * replica is the one that fetches from the node (backfill/peer-blocks.ts).
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
 import { encodeBlockFrame } from '#feed/codec/frame.ts'
-import { fromHex, toHex } from '#lib/bytes.ts'
-import { Fault } from '#lib/fault.ts'
-import { anySignal } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
-import { SYNC_BACKOFF_MAX_MS } from '#replica/state-sync/limits.ts'
+import type { BlockRange, BlockResponse } from '#link/codec/state-sync.ts'
+import { pauseAfter } from '#store/progress/throttle.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
-import type { StateRequester, BackfillBlock } from '#link/codec/state-sync.ts'
 
-/**
- * Returns the block with this hash and its receipts, or an empty response if the store lacks it.
- * @param isBackfilling whether this replica is still backfilling from an execution client, so the block may
- *   arrive later
- */
-export function serveBackfillBlock(
-  store: Pick<Store, 'snapshot'>,
-  hash: Uint8Array,
-  isBackfilling: boolean,
-): BackfillBlock {
-  return inSnapshot(store, (snapshot) => {
-    const number = snapshot.numberOf(toHex(hash) as BlockHash) ?? -1
-    const frame = number >= snapshot.chainFrom ? snapshot.blockFrame(number) : undefined
-    if (frame === undefined) return { frame: new Uint8Array(0), isPending: isBackfilling }
-    return { frame: encodeBlockFrame(frame, snapshot.compress), isPending: false }
-  })
+/** A response ends with the block that reaches one of these. */
+const [RESPONSE_BYTES_MAX, WORK_MS_MAX] = [4 << 20, 50]
+/** Callers that may wait for their turn. Any other gets no frames, and tries another replica. */
+const WAITING_MAX = 4
+
+export interface BlockServerDeps {
+  readonly store: Pick<Store, 'snapshot'>
+  /** Returns this replica's part in the election. */
+  readonly election: () => Pick<BlockResponse, 'rank' | 'claim'>
+  readonly clock: Pick<Clock, 'nowMs' | 'sleep'>
 }
 
-/**
- * Creates a function that requests a block from other replicas. It tries them in order and stays connected to
- * the first that has the block or will have it. If none does, it returns undefined and skips all replicas for
- * a while.
- */
-export function createBackfillClient(
-  addresses: () => readonly string[],
-  {
-    call,
-    clock,
-  }: {
-    readonly call: (address: string, signal: AbortSignal) => Promise<StateRequester>
-    readonly clock: Clock
-  },
-  signal: AbortSignal,
-): (hash: BlockHash) => Promise<BackfillBlock | undefined> {
-  let connection:
-    | { readonly address: string; readonly request: Promise<StateRequester>; readonly end: AbortController }
-    | undefined
-  let skipUntilMs = Number.NEGATIVE_INFINITY
-  const dial = (address: string) => {
-    const end = new AbortController()
-    return { address, end, request: call(address, anySignal(signal, end.signal)) }
-  }
-  return async (hash) => {
-    if (clock.nowMs() < skipUntilMs) return undefined
-    for (const address of connection === undefined ? addresses() : [connection.address, ...addresses()]) {
-      connection ??= dial(address)
-      try {
-        const response = await (await connection.request)('block', { hash: fromHex(hash) })
-        if (response.frame.length > 0 || response.isPending) return response
-      } catch (error) {
-        if (!(error instanceof Fault)) throw error
+/** Creates the handler of `blocks` requests. */
+export function createBlockServer(
+  dutyCyclePercent: number,
+  { store, election, clock }: BlockServerDeps,
+): (range: BlockRange) => Promise<BlockResponse> {
+  let turn: Promise<unknown> = Promise.resolve()
+  let [waiting, resumeMs] = [0, Number.NEGATIVE_INFINITY]
+  const respond = ({ newest, count }: BlockRange): BlockResponse => {
+    // Read the claim first: a replica gives it up only after it has stored what it fetched.
+    const own = election()
+    return inSnapshot(store, (view) => {
+      const hasBlocks = view.holds !== 'state' && view.catchingUpTo === undefined
+      const [from, to] = hasBlocks ? [view.chainFrom, view.heads.head.number] : [1, 0]
+      const frames: Uint8Array[] = []
+      const untilMs = clock.nowMs() + WORK_MS_MAX
+      for (let bytes = 0; hasBlocks && frames.length < count && bytes < RESPONSE_BYTES_MAX; ) {
+        const frame = view.blockFrame(newest - frames.length)
+        if (frame === undefined) break
+        frames.push(encodeBlockFrame(frame, view.compress))
+        bytes += frames.at(-1)?.length ?? 0
+        if (clock.nowMs() >= untilMs) break
       }
-      connection.end.abort()
-      connection = undefined
-    }
-    skipUntilMs = clock.nowMs() + SYNC_BACKOFF_MAX_MS
-    return undefined
+      return { ...own, from, to, frames }
+    })
   }
+  const respondInTurn = async (range: BlockRange): Promise<BlockResponse> => {
+    if (resumeMs > clock.nowMs()) await clock.sleep(resumeMs - clock.nowMs())
+    const startMs = clock.nowMs()
+    const response = respond(range)
+    resumeMs = clock.nowMs() + pauseAfter(clock.nowMs() - startMs, dutyCyclePercent)
+    return response
+  }
+  return async (range) => {
+    const status = respond({ ...range, count: 0 })
+    if (range.count === 0 || !hasBlock(status, range.newest) || waiting >= WAITING_MAX) return status
+    waiting++
+    const response = turn.then(() => respondInTurn(range)).finally(() => waiting--)
+    turn = response.catch(() => {}) // its caller gets the error
+    return response
+  }
+}
+
+/** Checks whether the replica that sent a response has a block. */
+export function hasBlock({ from, to }: Pick<BlockResponse, 'from' | 'to'>, number: number): boolean {
+  return from <= number && number <= to
 }

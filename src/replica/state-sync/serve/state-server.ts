@@ -1,5 +1,5 @@
 /**
- * Serves state sync requests from other members: ranges, bytecode, proofs, old blocks, prestates and join points.
+ * Serves state sync requests from other members: ranges, bytecode, proofs, prestates and join points.
  * Each response is one short read.
  */
 import { describeBlock } from '#chain/block/block-ref.ts'
@@ -33,7 +33,6 @@ import {
   withSyncedState,
 } from '#replica/state-sync/store-reads.ts'
 import { offeredJoinPoint } from './join-points.ts'
-import { serveBackfillBlock } from './backfill.ts'
 import { createPrestateHandler } from './prestates.ts'
 
 /** Packs in one response to a member (240 KB). */
@@ -53,12 +52,10 @@ export function createStateServer(
   copy: Pick<KeyValue, 'read'>,
   {
     prove,
-    isBackfilling,
     hasNoSource,
     extraHandlers,
   }: {
     readonly prove: string
-    readonly isBackfilling?: () => boolean
     readonly hasNoSource?: () => boolean
     readonly extraHandlers?: StateHandlers | undefined
   },
@@ -122,10 +119,6 @@ export function createStateServer(
         if (!isEnd(mark.next)) throw notReady('replica has not finished state sync')
         return { slots: reading(copy, (tx) => estimateSlotCount(tx, mark, account)) }
       }),
-    block({ hash }) {
-      if (hash.length !== HASH_BYTES) throw malformed()
-      return serveBackfillBlock(store, hash, isBackfilling?.() === true)
-    },
     prestate: prove === 'root' || prove === 'hash' ? () => ({ rows: [] }) : createPrestateHandler(store),
     joinPoint: () => ({ point: reading(copy, offeredJoinPoint) }),
   })

@@ -1,148 +1,405 @@
 /**
- * Backfill: downloads the blocks that predate the feed into the store, newest first, one per transaction.
+ * Backfill: downloads the blocks that predate the feed into the store, newest first. This file coordinates it
+ * in the applier thread. Workers fetch, verify and encode ranges of blocks (prepare-range.ts).
  *
- * The store's oldest block determines the next one, so backfill keeps no state of its own: it resumes after a
- * kill, and starts over when the store is reset. Each block is followed by a pause proportional to the time
- * it took, so backfill slows down when the execution client or the applier is busy.
+ * 1. A round takes ranges from one source: a snapshot or replica that has the next block, or else a master's client.
+ * 2. Ranges are requested by number, so several can be in flight. They are stored in order, in short commits.
+ * 3. The round is followed by a pause proportional to its duration, which keeps the duty cycle.
+ *
+ * A block is stored only if its hash is the parent hash of the store's oldest block. Backfill therefore needs no
+ * state of its own: it resumes after a kill, and starts over when the store is reset. Only a failure for exactly
+ * that hash is held against a source. Any other just ends the round.
  */
-import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import { type ChainConfig, MISMATCH_KEY } from '#chain/fork/rules.ts'
+import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import { decodeState } from '#feed/fork-choice/machine-state.ts'
 import { assert } from '#lib/assert.ts'
 import { Backoff } from '#lib/backoff.ts'
-import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
-import { type Logger, createProblemLog } from '#io/logger.ts'
+import type { Logger } from '#io/logger.ts'
 import type { Meter } from '#io/meter.ts'
+import type { BlockRange, BlockSource } from '#link/codec/state-sync.ts'
 import { pauseAfter } from '#store/progress/throttle.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
+import type { OlderRows } from '#store/rows/older-rows.ts'
+import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
+import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
-import type { BackfillBlock } from '#link/codec/state-sync.ts'
-import { type CallClient, fetchVerifiedBlock, verifyReplicaBlock } from './fetch-block.ts'
+import { type Conditions, createConditions } from '#telemetry/conditions.ts'
+import type { RangeFailure, RangeJob, PreparedRange } from './prepare-range.ts'
 import { createProgress } from './progress.ts'
 
 /** Pause after a failure, and between checks while no block is missing. */
 const IDLE_MS = 1_000
-/** Cap of the backoff while a block cannot be fetched, for example because the client has pruned it. */
+/** Cap of the backoff after failures. */
 const RETRY_MS_MAX = 30_000
+/** For this long, an execution client that cannot provide a block is not asked for it again. */
+const REFUSAL_MS = 600_000
+/** Consecutive failures of all sources after which backfill counts as stalled. */
+const STALLED_FAILURES = 3
+/** A few megabytes of rows on mainnet. */
+const RANGE_BLOCKS = 16
+/** The length of a round at full duty, where no pause follows it. */
+const FULL_DUTY_RANGES = 64
+/** A commit takes no further block after this long, because a new head may be waiting. */
+const COMMIT_MS = 4
+/** Log index entries merged per commit, which takes about as long. */
+const MERGED_POSTINGS_MAX = 12_000
+
+const BACKFILL_CONDITIONS = ['backfill/pruned', 'backfill/stalled'] as const
+type BackfillCondition = (typeof BACKFILL_CONDITIONS)[number]
+
+export interface RangeWorkers {
+  /** The number of ranges in flight at full duty. */
+  readonly rangesMax: number
+  prepare(job: RangeJob): Promise<PreparedRange>
+  /** Frees the workers' threads and connections until the next `prepare`. */
+  release(): void
+}
 
 export interface BackfillDeps {
   readonly store: Pick<Store, 'snapshot'>
-  readonly config: Pick<ChainConfig, 'rulesAt'>
   readonly sharedStatus: SharedStatus
   /** Commits a change. Returns false if the store cannot be written now. */
   readonly commit: (change: (writer: StoreWriter) => void) => boolean
   /** Returns whether the disk has more free space than backfill must leave. */
   readonly hasFreeSpace: () => boolean
-  /** One execution client for each master. After a failure the next one is used. */
-  readonly clients: readonly CallClient[]
-  /**
-   * Fetches a block from other replicas, which are tried first. Returns undefined if none has it or will have
-   * it.
-   */
-  readonly members?: ((hash: BlockHash) => Promise<BackfillBlock | undefined>) | undefined
+  /** Returns the addresses of the current masters. */
+  readonly masters: () => readonly string[]
+  /** Snapshots and other replicas, which are tried first. */
+  readonly members?: BlockSource | undefined
+  readonly workers: RangeWorkers
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
+  readonly condition: { set(value: number, labels: { readonly code: BackfillCondition }): void }
 }
 
-/**
- * Backfills blocks until the signal is aborted. It waits until the replica is ready, and retries after a
- * Fault.
- *
- * @param blocks how many blocks to store, counting down from the feed's start block, which is included
- * @param loadPercent the duty cycle, in percent
- */
-export async function runBackfill(
-  { blocks, loadPercent }: { readonly blocks: number; readonly loadPercent: number },
+interface BackfillSettings {
+  /** How many blocks to store, counting down from the feed's start block, which is included. */
+  readonly blocks: number
+  /** The duty cycle, in percent. */
+  readonly loadPercent: number
+}
+
+/** Backfills blocks until the signal is aborted. It waits until the replica is ready. */
+export function runBackfill(
+  settings: BackfillSettings,
   deps: BackfillDeps,
   signal: AbortSignal,
 ): Promise<void> {
-  const { store, clients, clock, config } = deps
-  const progress = createProgress(deps)
-  const problem = createProblemLog(deps.log, {
-    message: 'cannot backfill block: retrying at each master in turn',
-    resolved: 'backfill resumed',
-  })
-  const backoff = new Backoff({ minMs: IDLE_MS, maxMs: RETRY_MS_MAX })
-  let failures = 0
-  let turn = 0
-  let tryMembers = true
-  /** Backfills one block. Returns the pause that must follow, in milliseconds. */
-  const copy = async (block: BlockRef): Promise<number> => {
-    const startMs = clock.nowMs()
-    let fromMember: BackfillBlock | undefined
-    try {
-      if (!deps.hasFreeSpace())
-        throw new Fault('backfill/disk-low', 'free disk space is below --min-free-disk')
-      const callClient = clients[turn % clients.length] as CallClient
-      fromMember = tryMembers ? await deps.members?.(block.hash) : undefined
-      if (fromMember?.isPending) return IDLE_MS
-      const { compress, isChildWithoutRules } = inSnapshot(store, (snapshot) => ({
-        compress: snapshot.compress,
-        isChildWithoutRules: snapshot.isWithoutRules(block.number + 1),
-      }))
-      const older = await (fromMember
-        ? verifyReplicaBlock(block.hash, fromMember, { compress, clock })
-        : fetchVerifiedBlock({ hash: block.hash, isChildWithoutRules }, { callClient, config, clock }))
-      // The store may have been reset in the meantime.
-      if (signal.aborted || findMissing(store, blocks)?.next?.hash !== block.hash) return 0
-      if (!deps.commit((writer) => writer.prepend(older))) return IDLE_MS
-    } catch (error) {
-      if (!(error instanceof Fault)) throw error
-      if (error.code === 'chain/unknown-fork' && error.detail['key'] !== MISMATCH_KEY) {
-        blocks = findMissing(store, blocks)?.copied ?? blocks
-        deps.log.warn('backfill cannot go past this block: the execution client serves older ones', {
-          block: describeBlock(block),
-          reason: error.message,
-        })
-        return IDLE_MS
-      }
-      if (!signal.aborted)
-        problem.report({ block: describeBlock(block), code: error.code, reason: error.message })
-      // Alternate between replicas and execution clients, so that one faulty source cannot stall backfill.
-      if (!tryMembers || deps.members === undefined) turn++
-      tryMembers = !tryMembers
-      // Every source gets a turn before the pauses grow.
-      return ++failures <= 2 * clients.length ? IDLE_MS : backoff.nextMs()
+  return new Backfill(settings, deps, signal).run()
+}
+
+/** Turns a range into a job for the workers, which may cover only its newest blocks, or declines it. */
+type Source = (range: BlockRange) => Promise<RangeJob | 'pending' | 'absent'>
+
+type Round =
+  | { readonly kind: 'stored'; readonly pauseMs: number }
+  | { readonly kind: 'failed'; readonly failure: RangeFailure }
+  /** `pending` also stands for a store that cannot be written now. */
+  | { readonly kind: 'pending' | 'absent' }
+
+class Backfill {
+  readonly #deps: BackfillDeps
+  readonly #signal: AbortSignal
+  readonly #loadPercent: number
+  readonly #progress: ReturnType<typeof createProgress>
+  readonly #conditions: Conditions<BackfillCondition>
+  readonly #backoff = new Backoff({ minMs: IDLE_MS, maxMs: RETRY_MS_MAX })
+  readonly #feedStart = createFeedStartReader()
+  readonly #oldestWanted = (snapshot: Snapshot): number =>
+    Math.max(this.#oldestMin, this.#feedStart(snapshot) + 1 - this.#blocks)
+  readonly #blocks: number
+  /** Raised above a block that cannot be proven. */
+  #oldestMin = 0
+  #failures = 0
+  /** While true, a round is a single block. It tests a source cheaply, and starts the first worker. */
+  #isProbing = true
+  /** The master whose client provided the last blocks. */
+  #preferred: string | undefined
+  /** By master: why its client cannot provide the block `number` or any older one. */
+  readonly #refusals = new Map<string, { number: number; failure: RangeFailure; untilMs: number }>()
+  /** The block for which an invalid response was last logged. */
+  #rejected: number | undefined
+
+  constructor({ blocks, loadPercent }: BackfillSettings, deps: BackfillDeps, signal: AbortSignal) {
+    this.#deps = deps
+    this.#signal = signal
+    this.#blocks = blocks
+    this.#loadPercent = loadPercent
+    this.#progress = createProgress(deps)
+    this.#conditions = createConditions(BACKFILL_CONDITIONS, {
+      log: deps.log,
+      gauge: deps.condition,
+      changed: deps.sharedStatus.setBackfillConditions,
+    })
+  }
+
+  async run(): Promise<void> {
+    while (!this.#signal.aborted) {
+      const missing = this.#showProgress()
+      if (missing?.left === 0) this.#recover()
+      if (missing?.next === undefined) this.#release()
+      await this.#sleep(missing?.next === undefined ? IDLE_MS : await this.#step(missing.next, missing))
     }
-    problem.resolved()
-    failures = 0
-    backoff.reset()
-    tryMembers = true
-    const workMs = clock.nowMs() - startMs
-    const pauseMs = pauseAfter(workMs, loadPercent)
-    progress.copied(workMs + pauseMs, fromMember ? 'replica' : 'client')
-    return pauseMs
   }
-  while (!signal.aborted) {
-    const missing = deps.sharedStatus.isReady() ? findMissing(store, blocks) : undefined
-    if (missing !== undefined) progress.show(missing)
-    const pauseMs = missing?.next === undefined ? IDLE_MS : await copy(missing.next)
-    await clock.sleep(pauseMs, signal).catch(() => {}) // aborted: the loop ends
+
+  /** Tries each source until one provides blocks. Returns the pause that must follow, in milliseconds. */
+  async #step(next: BlockRef, missing: Missing): Promise<number> {
+    const { members, masters, hasFreeSpace, clock } = this.#deps
+    if (!hasFreeSpace())
+      return this.#fail(next, {
+        code: 'backfill/disk-low',
+        reason: 'free disk space is below --min-free-disk',
+      })
+    if (members !== undefined) {
+      const round = await this.#round(peerSource(members), next, missing)
+      if (round.kind === 'failed') {
+        members.reject(next.number)
+        return this.#fail(next, round.failure)
+      }
+      if (round.kind !== 'absent') return round.kind === 'stored' ? round.pauseMs : IDLE_MS
+    }
+    for (const [master, { number, untilMs }] of this.#refusals)
+      if (next.number > number || clock.nowMs() >= untilMs) this.#refusals.delete(master)
+    const failures: RangeFailure[] = []
+    const rank = (master: string): number => Number(master !== this.#preferred)
+    for (const master of masters().toSorted((a, b) => rank(a) - rank(b))) {
+      const refusal = this.#refusals.get(master)
+      const round: Round = refusal
+        ? { kind: 'failed', failure: refusal.failure }
+        : await this.#round(clientSource(master, next, missing), next, missing)
+      if (round.kind === 'stored') this.#preferred = master
+      if (round.kind !== 'failed') return round.kind === 'stored' ? round.pauseMs : IDLE_MS
+      const { failure } = round
+      if (failure.code === 'backfill/unprovable') return this.#endAbove(next, missing, failure)
+      if (!refusal && (failure.code === 'backfill/pruned' || failure.code === 'backfill/rules-mismatch'))
+        this.#refusals.set(master, { number: next.number, failure, untilMs: clock.nowMs() + REFUSAL_MS })
+      failures.push({ ...failure, reason: `${master}: ${failure.reason}` })
+    }
+    const reason = failures.map((failure) => failure.reason).join('; ') || 'no master is known'
+    const unpruned = failures.find(({ code }) => code !== 'backfill/pruned')
+    return this.#fail(next, { code: (unpruned ?? failures[0])?.code ?? 'backfill/unavailable', reason })
   }
+
+  /** Stores ranges from one source, beginning with the block `next`. */
+  async #round(source: Source, next: BlockRef, { gap }: Missing): Promise<Round> {
+    const { workers, clock, hasFreeSpace } = this.#deps
+    const isProbe = this.#isProbing
+    const inFlightMax = Math.ceil((workers.rangesMax * this.#loadPercent) / 100)
+    const ranges = this.#loadPercent < 100 ? inFlightMax : FULL_DUTY_RANGES
+    const startMs = clock.nowMs()
+    const inFlight: { readonly job: RangeJob; readonly prepared: Promise<PreparedRange> }[] = []
+    let [newest, unrequested] = [next.number, Math.min(gap, isProbe ? 1 : ranges * RANGE_BLOCKS)]
+    let [stored, accountedMs] = [0, startMs]
+    let end: Round = { kind: 'pending' }
+    while (!this.#signal.aborted && hasFreeSpace()) {
+      while (inFlight.length < inFlightMax && unrequested > 0) {
+        const job = await source({ newest, count: Math.min(unrequested, RANGE_BLOCKS) })
+        if (typeof job === 'string') [end, unrequested] = [{ kind: job }, 0]
+        else {
+          inFlight.push({ job, prepared: workers.prepare(job) })
+          newest -= job.count
+          unrequested -= job.count
+        }
+      }
+      const first = inFlight.shift()
+      if (first === undefined) break
+      const { job } = first
+      const { blocks, failure } = await first.prepared
+      if (this.#signal.aborted) break
+      if (stored === 0 && blocks[0]?.block.hash !== next.hash)
+        end = { kind: 'failed', failure: (blocks.length === 0 && failure) || OTHER_BLOCK }
+      else end = { kind: 'pending' }
+      const count = await this.#store(blocks, job)
+      if (count > 0) {
+        stored += count
+        const nowMs = clock.nowMs()
+        const ms = isProbe ? undefined : ((nowMs - accountedMs) * 100) / this.#loadPercent
+        this.#progress.copied(count, ms, job.kind)
+        accountedMs = nowMs
+        this.#recover()
+        this.#showProgress()
+      }
+      if (count < job.count) break
+    }
+    // Waiting for the discarded ranges keeps memory bounded.
+    await Promise.all(inFlight.map(({ prepared }) => prepared))
+    if (stored > 0) {
+      this.#isProbing = false
+      return { kind: 'stored', pauseMs: isProbe ? 0 : pauseAfter(clock.nowMs() - startMs, this.#loadPercent) }
+    }
+    if (end.kind === 'failed') this.#noteFailure(next, end.failure)
+    return end
+  }
+
+  /** Commits blocks for as long as each is the parent of the store's oldest. Returns their number. */
+  async #store(blocks: readonly OlderRows[], { kind }: RangeJob): Promise<number> {
+    const { store, commit, clock } = this.#deps
+    let count = 0
+    while (count < blocks.length && !this.#signal.aborted) {
+      // Other tasks may have extended or reset the store in the meantime.
+      const missing = findMissing(store, this.#oldestWanted)
+      let [hash, isChildWithoutRules] = [missing?.next?.hash, missing?.isOldestWithoutRules]
+      const takeNext = (): OlderRows | undefined => {
+        const rows = blocks[count]
+        if (rows === undefined || rows.block.hash !== hash) return undefined
+        // The request for this block was made before its child turned out to be without rules.
+        if (kind === 'client' && isChildWithoutRules && !rows.isWithoutRules) return undefined
+        ;[hash, isChildWithoutRules] = [rows.parent, rows.isWithoutRules]
+        return rows
+      }
+      let rows = takeNext()
+      const untilMs = clock.nowMs() + COMMIT_MS
+      const write = (writer: StoreWriter): void => {
+        while (rows !== undefined) {
+          const isOldest = writer.prependRows(rows) === rows.block.number
+          count++
+          rows = isOldest && clock.nowMs() < untilMs ? takeNext() : undefined
+        }
+      }
+      if (rows === undefined || !commit(write)) break
+      await this.#sleep(0)
+    }
+    // Left to compaction, the merging of the new index entries would be outside the duty cycle.
+    const shouldMerge = (): boolean =>
+      inSnapshot(store, (snapshot) => snapshot.nextMaintenanceTask() === 'joinPostings')
+    while (count > 0 && !this.#signal.aborted && shouldMerge()) {
+      if (!commit((writer) => writer.joinPostings(MERGED_POSTINGS_MAX))) break
+      await this.#sleep(0)
+    }
+    return count
+  }
+
+  #noteFailure(block: BlockRef, { code, reason }: RangeFailure): void {
+    this.#isProbing = true
+    const fields = { block: describeBlock(block), code, reason }
+    if (code !== 'backfill/unproven' || this.#rejected === block.number)
+      return this.#deps.log.debug('cannot backfill block', fields)
+    this.#rejected = block.number
+    this.#deps.log.warn('backfill rejected an invalid block; trying other sources', fields)
+  }
+
+  /** Records that no source has provided the block. Returns the pause before the next attempt. */
+  #fail(block: BlockRef, { code, reason }: RangeFailure): number {
+    if (this.#signal.aborted) return 0
+    const fields = { block: describeBlock(block), reason }
+    if (code === 'backfill/pruned') {
+      this.#conditions.withdraw('backfill/stalled')
+      this.#conditions.set('backfill/pruned', true, fields)
+      this.#failures = 0
+    } else if (++this.#failures >= STALLED_FAILURES) {
+      this.#conditions.withdraw('backfill/pruned')
+      this.#conditions.set('backfill/stalled', true, { ...fields, cause: code })
+    }
+    this.#showProgress()
+    if (code === 'backfill/pruned' || code === 'backfill/rules-mismatch' || code === 'backfill/disk-low')
+      this.#release()
+    // Another replica may reach a master.
+    else if (this.#failures >= STALLED_FAILURES) this.#deps.members?.release()
+    if (code === 'backfill/pruned') return RETRY_MS_MAX
+    return this.#failures < STALLED_FAILURES ? IDLE_MS : this.#backoff.nextMs()
+  }
+
+  #endAbove(block: BlockRef, { oldest }: Missing, { reason }: RangeFailure): number {
+    this.#oldestMin = oldest
+    this.#deps.log.warn('backfill cannot go past this block: the execution client serves older ones', {
+      block: describeBlock(block),
+      reason,
+    })
+    return 0
+  }
+
+  #recover(): void {
+    this.#failures = 0
+    this.#backoff.reset()
+    for (const code of BACKFILL_CONDITIONS) this.#conditions.set(code, false)
+  }
+
+  #release(): void {
+    this.#deps.members?.release()
+    this.#deps.workers.release()
+    this.#isProbing = true
+  }
+
+  #showProgress(): Missing | undefined {
+    const { sharedStatus, store } = this.#deps
+    const missing = sharedStatus.isReady() ? findMissing(store, this.#oldestWanted) : undefined
+    if (missing !== undefined) this.#progress.show(missing, { isStopped: this.#conditions.all().length > 0 })
+    return missing
+  }
+
+  #sleep(ms: number): Promise<void> {
+    return this.#deps.clock.sleep(ms, this.#signal).catch(() => {}) // aborted: every loop ends
+  }
+}
+
+const OTHER_BLOCK: RangeFailure = {
+  code: 'backfill/unproven',
+  reason: 'the source returned a different block',
+}
+
+function peerSource(members: BlockSource): Source {
+  return async (range) => {
+    const response = await members.fetch(range)
+    const frames = response?.frames.slice(0, range.count) ?? []
+    if (frames.length > 0) return { kind: 'replica', newest: range.newest, count: frames.length, frames }
+    return response?.isPending ? 'pending' : 'absent'
+  }
+}
+
+function clientSource(master: string, next: BlockRef, { isOldestWithoutRules }: Missing): Source {
+  return async (range) => ({
+    kind: 'client',
+    ...range,
+    master,
+    hash: range.newest === next.number ? next.hash : undefined,
+    isChildWithoutRules: isOldestWithoutRules,
+  })
 }
 
 interface Missing {
   /** Number of the oldest block that is stored in full. */
   readonly oldest: number
+  readonly isOldestWithoutRules: boolean
   readonly copied: number
   readonly left: number
+  /** The number of blocks to fetch down to the first one that a reset has retained. */
+  readonly gap: number
   readonly next?: BlockRef
 }
 
 /** Determines which blocks remain to be backfilled. Returns undefined during a multi-transaction commit. */
-function findMissing(store: BackfillDeps['store'], blocks: number): Missing | undefined {
-  const snapshot = store.snapshot()
-  try {
+function findMissing(
+  store: BackfillDeps['store'],
+  oldestWanted: (snapshot: Snapshot) => number,
+): Missing | undefined {
+  return inSnapshot(store, (snapshot) => {
     const { chainFrom: oldest, headersFrom: base, catchingUpTo } = snapshot
     if (catchingUpTo !== undefined) return undefined
-    const left = Math.max(0, oldest - Math.max(0, base + 1 - blocks))
-    const counts = { oldest, left, copied: base + 1 - oldest }
+    const left = Math.max(0, oldest - oldestWanted(snapshot))
+    const isOldestWithoutRules = snapshot.isWithoutRules(oldest)
+    // A retained block that is not on the chain is replaced.
+    const gap = Math.min(left, Math.max(1, oldest - 1 - (snapshot.retainedTo() ?? -1)))
+    const counts = { oldest, isOldestWithoutRules, left, gap, copied: base + 1 - oldest }
     if (left === 0) return counts
     const hash = oldest > base ? snapshot.hashAt(base) : snapshot.header(oldest)?.parentHash
     assert(hash !== undefined, 'a store has the headers of its start block and its oldest block')
     return { ...counts, next: { number: oldest - 1, hash } }
-  } finally {
-    snapshot.release()
+  })
+}
+
+/**
+ * Creates a reader of the feed's start block. A store from a snapshot or a join point begins later, and counts from the
+ * same block as all others. It changes only with the store's own first block, so it is decoded only then.
+ */
+function createFeedStartReader(): (snapshot: Snapshot) => number {
+  let known: { readonly headersFrom: number; readonly start: number } | undefined
+  return ({ headersFrom, machine }) => {
+    if (known?.headersFrom === headersFrom) return known.start
+    const progress = machine()
+    if (progress === undefined) return headersFrom
+    const { startBlockNumber } = decodeState(decodeFeedProgress(progress).machine).state
+    return (known = { headersFrom, start: startBlockNumber ?? headersFrom }).start
   }
 }

@@ -1,7 +1,8 @@
 /**
- * Fetches a block for backfill and verifies all of it. The expected hash is its child's parent hash. The
- * header must have that hash, the body and receipts must match the header's roots, and senders are recovered
- * from the signatures. A block without known rules is stored as such, with the client's JSON.
+ * Fetches a block for backfill and verifies all of it: the body and receipts must match the header's roots, and
+ * senders are recovered from the signatures. RLP is the cheapest form for the client and the replica. JSON serves
+ * for everything else, and decides whether a block is missing. A block without known rules is stored as such,
+ * with the client's JSON.
  */
 import {
   blockFromJson,
@@ -9,59 +10,163 @@ import {
   needsRawBlock,
   receiptFromJson,
 } from '#chain/block/block-json.ts'
-import type { Address, BlockHash } from '#chain/block/block-ref.ts'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { blockFromRlp } from '#chain/block/block-rlp.ts'
 import { blobBaseFee } from '#chain/block/fees.ts'
 import type { Block, BlockFrame } from '#chain/block/frame.ts'
 import { blockDifference, type Difference, receiptsDifference } from '#chain/block/verify-block.ts'
-import { jsonBigint, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
-import { type ChainConfig, MISMATCH_KEY } from '#chain/fork/rules.ts'
+import {
+  jsonBigint,
+  jsonBytes,
+  jsonHash,
+  jsonList,
+  jsonNumber,
+  jsonObject,
+} from '#chain/codec/json-fields.ts'
+import { decodeRlp } from '#chain/codec/rlp.ts'
+import { type ChainConfig, isActive, MISMATCH_KEY } from '#chain/fork/rules.ts'
+import type { Header } from '#chain/header/header.ts'
 import { headerFromJson } from '#chain/header/header-json.ts'
+import { decodeReceipt } from '#chain/transaction/receipt-rlp.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
+import { isSystem } from '#chain/transaction/transaction.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import { findRootMismatch } from '#feed/codec/frame-check.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Compressor } from '#io/compress.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
-import type { BackfillBlock } from '#link/codec/state-sync.ts'
+import { Fault, faultCode, messageOf, unlessFault } from '#lib/fault.ts'
+import type { BlockRange } from '#link/codec/state-sync.ts'
+import { classifyError, isMissingData } from '#rpc/dialect/client-errors.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
+import type { RpcError } from '#rpc/errors.ts'
 import { fetchOpaqueBlock } from '#rpc/fetch-opaque-block.ts'
 
 /** Yellow Paper §11.1. */
 const OMMERS_MAX = 2
 /** EIP-4844. */
 const BLOB_TYPE = 3
-/** About 5 ms of work. */
-const SENDERS_PER_YIELD = 16
 
-/** Calls a JSON-RPC method on an execution client. Returns undefined if no result is available now. */
-export type CallClient = (method: string, params: readonly unknown[]) => Promise<unknown>
+/**
+ * Calls a JSON-RPC method on an execution client, and returns its response.
+ *
+ * @throws Fault backfill/unavailable if the client cannot be asked now
+ */
+export type CallClient = (
+  method: string,
+  params: readonly unknown[],
+) => Promise<{ readonly result?: unknown; readonly error?: RpcError }>
+
+/** A block is requested by its hash if that is known. */
+interface Wanted {
+  readonly number: number
+  readonly hash: BlockHash | undefined
+}
 
 export interface FetchDeps {
   readonly callClient: CallClient
   readonly config: Pick<ChainConfig, 'rulesAt'>
-  /** Sleeping lets the thread apply a new block in the meantime. */
+  /** Returns the client's blob gas price at a block, or undefined if it does not tell. */
+  readonly blobPriceAt: (number: number) => Promise<bigint | undefined>
   readonly clock: Clock
 }
 
 /**
- * Fetches a block and its receipts from an execution client, and verifies them.
+ * Fetches a block and its receipts as RLP, and verifies them.
+ *
+ * @returns undefined if the client does not provide them in this form, or if they alone do not prove the block
+ * @throws Fault backfill/unavailable
+ */
+export async function fetchRawBlock(
+  { number, hash }: Wanted,
+  deps: FetchDeps,
+): Promise<BlockFrame | undefined> {
+  const [rawBlock, rawReceipts] = await Promise.all(
+    ['debug_getRawBlock', 'debug_getRawReceipts'].map((method) =>
+      deps.callClient(method, [hash ?? quantityText(number)]),
+    ),
+  )
+  const frame = unlessFault(() => {
+    const block = { ...blockFromRlp(decodeRlp(jsonBytes(rawBlock?.result, 'a raw block'))), senders: [] }
+    const { header, transactions } = block
+    if (header.hash !== (hash ?? header.hash)) return undefined
+    // The JSON receipt of a system transaction may have fields that its RLP lacks.
+    if (transactions.some(isSystem) || hasUnprovenTransactions(header, deps)) return undefined
+    const listed = transactions.length === 0 ? [] : jsonList(rawReceipts?.result, 'raw receipts')
+    const receipts = listed.map((one) => decodeReceipt(jsonBytes(one, 'a raw receipt')))
+    return findRootMismatch({ block, receipts }) === undefined ? withSenders({ block, receipts }) : undefined
+  })
+  if (frame === undefined || blobIndexIn(frame.block) < 0) return frame
+  const reported = await deps.blobPriceAt(number)
+  return reported !== undefined && reported === ownBlobPrice(frame.block.header, deps) ? frame : undefined
+}
+
+/** Creates the `blobPriceAt` of a range. It makes one call for all blocks, when the first price is needed. */
+export function blobPricesOf(
+  { newest, count }: BlockRange,
+  callClient: CallClient,
+): FetchDeps['blobPriceAt'] {
+  let response: ReturnType<CallClient> | undefined
+  return async (number) => {
+    response ??= callClient('eth_feeHistory', [quantityText(count), quantityText(newest), []])
+    const { result } = await response
+    return unlessFault(() => {
+      const { oldestBlock, baseFeePerBlobGas } = jsonObject(result, 'a fee history')
+      const prices = jsonList(baseFeePerBlobGas, 'baseFeePerBlobGas')
+      return jsonBigint(prices[number - jsonNumber(oldestBlock, 'oldestBlock')], 'baseFeePerBlobGas')
+    })
+  }
+}
+
+/**
+ * Fetches a block and its receipts as JSON, and verifies them.
  *
  * @param isChildWithoutRules if so, the block is too, because it is not known since when the rules have been wrong
- * @throws Fault backfill/unavailable, backfill/unproven, backfill/rules-mismatch, chain/*
+ * @throws Fault backfill/pruned, backfill/unavailable, backfill/unproven, backfill/rules-mismatch, chain/*
  */
-export async function fetchVerifiedBlock(
-  { hash, isChildWithoutRules }: { readonly hash: BlockHash; readonly isChildWithoutRules: boolean },
+export async function fetchJsonBlock(
+  { isChildWithoutRules, ...wanted }: Wanted & { readonly isChildWithoutRules: boolean },
   deps: FetchDeps,
 ): Promise<BlockFrame> {
+  try {
+    return await fetchInAnyLayout(wanted, isChildWithoutRules, deps)
+  } catch (error) {
+    if (faultCode(error) !== 'backfill/pruned' || wanted.hash === undefined) throw error
+    // A client that is still syncing will get the block.
+    const { result: head } = await deps.callClient('eth_getBlockByNumber', ['latest', false])
+    if (Number((head as { readonly number?: unknown } | undefined)?.number) >= wanted.number) throw error
+    throw new Fault('backfill/unavailable', 'the execution client has not reached this block yet')
+  }
+}
+
+async function fetchInAnyLayout(
+  wanted: Wanted,
+  isChildWithoutRules: boolean,
+  deps: FetchDeps,
+): Promise<BlockFrame> {
+  const method = wanted.hash === undefined ? 'eth_getBlockByNumber' : 'eth_getBlockByHash'
+  const json = await need(deps, method, [wanted.hash ?? quantityText(wanted.number), true])
+  const { hash: claimed, transactions } = jsonObject(json, 'block')
+  const hash = wanted.hash ?? (jsonHash(claimed, 'hash') as BlockHash)
   let cause: Fault | undefined
   try {
-    const frame = isChildWithoutRules ? undefined : await fetchWithRules(hash, deps)
+    const frame = isChildWithoutRules ? undefined : await fetchWithRules(hash, json, deps)
     if (frame !== undefined) return frame
   } catch (error) {
-    if (!(error instanceof Fault) || !isUnknownRule(error)) throw error
+    if (!(error instanceof Fault)) throw error
+    const isEmpty = Array.isArray(transactions) && transactions.length === 0
+    if (error.detail['field'] === 'transactionsRoot' && isEmpty)
+      throw pruned('it returns the block without its transactions')
+    if (!isUnknownRule(error)) throw error
     cause = error
   }
-  const fetched = await fetchOpaqueBlock(hash, { call: deps.callClient, clock: deps.clock })
-  if (fetched === undefined) throw unavailable('eth_getBlockByHash or eth_getBlockReceipts')
+  const call = async (name: string, params: readonly unknown[]): Promise<unknown> => {
+    if (name === 'eth_getBlockByHash') return json
+    const count = jsonList(transactions, 'transactions').length
+    if (name === 'eth_getBlockReceipts' && count > 0) return needReceipts(deps, hash, 1)
+    return (await deps.callClient(name, params)).result
+  }
+  const fetched = await fetchOpaqueBlock(hash, { call, clock: deps.clock })
+  if (fetched === undefined) throw pruned('it returns the block without its transactions')
   if (fetched.frame.clientJson?.uncommitted) throw unprovenTransactions()
   // The JSON was wrong, not of an unknown layout.
   if (cause !== undefined && cause.code !== 'chain/unknown-fork' && fetched.ignored.length > 0) throw cause
@@ -75,11 +180,56 @@ function isUnknownRule(error: Fault): boolean {
   return error.code === 'chain/unknown-transaction-type' || error.code === 'chain/header-mismatch'
 }
 
-function unavailable(method: string): Fault {
-  return new Fault(
-    'backfill/unavailable',
-    `${method} returned no result: the master or its execution client is unreachable, or the client does not have the block`,
+/** Returns undefined if the header has unknown fields. */
+async function fetchWithRules(
+  hash: BlockHash,
+  json: unknown,
+  deps: FetchDeps,
+): Promise<BlockFrame | undefined> {
+  const header = checkedHeaderFromJson(json, hash)
+  if (header.hasUnknownFields) return undefined
+  if (hasUnprovenTransactions(header, deps)) throw unprovenTransactions()
+  const named = jsonList(jsonObject(json, 'block')['uncles'] ?? [], 'uncles').slice(0, OMMERS_MAX)
+  const ommers = await Promise.all(
+    named.map((_, i) => need(deps, 'eth_getUncleByBlockHashAndIndex', [hash, `0x${i}`])),
   )
+  const raw = needsRawBlock(json) ? await need(deps, 'debug_getRawBlock', [hash]) : undefined
+  const block = { ...blockFromJson(json, hash, raw), ommers: ommers.map((ommer) => headerFromJson(ommer)) }
+  rejectIfDifferent(blockDifference(block))
+  const count = block.transactions.length
+  const receiptsJson = count === 0 ? [] : await needReceipts(deps, hash, count)
+  const receipts = block.transactions.map(({ type }, i) => receiptFromJson(receiptsJson[i], type))
+  // reth stores only a status, so its receipts cannot match the receipts root of such a block.
+  const needsStateRoots = !isActive(deps.config.rulesAt(header.number, header.timestamp), 'byzantium')
+  if (needsStateRoots && receipts.some(({ outcome }) => 'status' in outcome))
+    throw pruned('it does not keep the state roots of receipts from before Byzantium')
+  rejectIfDifferent(receiptsDifference(block, receipts))
+  checkBlobPrice(block, receiptsJson, deps)
+  return withSenders({ block, receipts })
+}
+
+/** Returns the result of a call without which the block cannot be stored. */
+async function need({ callClient }: FetchDeps, method: string, params: readonly unknown[]): Promise<unknown> {
+  const { result = null, error } = await callClient(method, params)
+  if (result !== null) return result
+  if (error === undefined) throw pruned(`${method} returns null`)
+  if (isMissingData(classifyError(error))) throw pruned(`${method} returns "${error.message}"`)
+  throw new Fault('backfill/unavailable', `the execution client rejected ${method}: ${error.message}`)
+}
+
+/** A client that prunes receipts may return an empty list, or only those of certain contracts. */
+async function needReceipts(deps: FetchDeps, hash: BlockHash, countMin: number): Promise<readonly unknown[]> {
+  const receipts = jsonList(await need(deps, 'eth_getBlockReceipts', [hash]), 'receipts')
+  if (receipts.length < countMin) throw pruned('eth_getBlockReceipts returns too few receipts')
+  return receipts
+}
+
+function pruned(evidence: string): Fault {
+  return new Fault('backfill/pruned', `the execution client has pruned this block (${evidence})`)
+}
+
+function hasUnprovenTransactions({ number, timestamp }: Header, { config }: FetchDeps): boolean {
+  return config.rulesAt(number, timestamp).set.hasUnprovenTransactions === true
 }
 
 function unprovenTransactions(): Fault {
@@ -87,54 +237,22 @@ function unprovenTransactions(): Fault {
   return new Fault('chain/unknown-fork', message, { isFinal: true })
 }
 
-/** Returns undefined if the header has unknown fields. */
-async function fetchWithRules(
-  hash: BlockHash,
-  { callClient, config, clock }: FetchDeps,
-): Promise<BlockFrame | undefined> {
-  const need = async (method: string, ...more: readonly unknown[]): Promise<unknown> => {
-    const result = await callClient(method, [hash, ...more])
-    if (result !== undefined && result !== null) return result
-    throw unavailable(method)
-  }
-  const json = await need('eth_getBlockByHash', true)
-  const { number, timestamp, hasUnknownFields } = checkedHeaderFromJson(json, hash)
-  if (hasUnknownFields) return undefined
-  if (config.rulesAt(number, timestamp).set.hasUnprovenTransactions) throw unprovenTransactions()
-  const named = jsonList(jsonObject(json, 'block')['uncles'] ?? [], 'uncles').slice(0, OMMERS_MAX)
-  const ommers = await Promise.all(named.map((_, i) => need('eth_getUncleByBlockHashAndIndex', `0x${i}`)))
-  const raw = needsRawBlock(json) ? await need('debug_getRawBlock') : undefined
-  const block = { ...blockFromJson(json, hash, raw), ommers: ommers.map((ommer) => headerFromJson(ommer)) }
-  rejectIfDifferent(blockDifference(block))
-  const receiptsJson =
-    block.transactions.length === 0 ? [] : jsonList(await need('eth_getBlockReceipts'), 'receipts')
-  const receipts = block.transactions.map(({ type }, i) => receiptFromJson(receiptsJson[i], type))
-  rejectIfDifferent(receiptsDifference(block, receipts))
-  checkBlobPrice(block, receiptsJson, config)
-  return { block: { ...block, senders: await recoverSenders({ block }, clock) }, receipts }
-}
-
 /**
- * Verifies a block from another replica, with the same root and signature checks as `fetchVerifiedBlock`.
+ * Decodes and verifies a frame from another replica, with the same root and signature checks as a client's block.
+ *
  * @throws Fault backfill/unproven, chain/*
  */
-export async function verifyReplicaBlock(
-  hash: BlockHash,
-  received: BackfillBlock,
-  { compress, clock }: { readonly compress: Compressor; readonly clock: Clock },
-): Promise<BlockFrame> {
-  const frame = decodeReceived(received, compress)
-  if (frame.block.header.hash !== hash)
-    throw new Fault('backfill/unproven', 'another replica returned a different block')
+export function verifyReplicaBlock(bytes: Uint8Array, compress: Compressor): BlockFrame {
+  const frame = decodeReceived(bytes, compress)
   const reason = findRootMismatch(frame)
   if (reason !== undefined)
     throw new Fault('backfill/unproven', `another replica returned a block whose ${reason}`)
-  return { ...frame, block: { ...frame.block, senders: await recoverSenders(frame, clock) } }
+  return withSenders(frame)
 }
 
-function decodeReceived({ frame }: BackfillBlock, compress: Compressor): BlockFrame {
+function decodeReceived(bytes: Uint8Array, compress: Compressor): BlockFrame {
   try {
-    return decodeFrame(frame, compress)
+    return decodeFrame(bytes, compress)
   } catch (cause) {
     // The protobuf decoder throws plain errors.
     throw new Fault(
@@ -158,16 +276,11 @@ function rejectIfDifferent(difference: Difference | undefined): void {
  * Checks the blob gas price, which no root covers and which a replica computes itself. Rules from
  * `eth_config` are wrong for blocks of earlier forks.
  */
-function checkBlobPrice(
-  { header, transactions }: Block,
-  receipts: readonly unknown[],
-  config: Pick<ChainConfig, 'rulesAt'>,
-): void {
-  const index = transactions.findIndex(({ type }) => type === BLOB_TYPE)
+function checkBlobPrice(block: Block, receipts: readonly unknown[], deps: FetchDeps): void {
+  const index = blobIndexIn(block)
   if (index < 0) return
   const reported = jsonBigint(jsonObject(receipts[index], 'receipt')['blobGasPrice'], 'blobGasPrice')
-  const { blob } = config.rulesAt(header.number, header.timestamp)
-  const own = blob && blobBaseFee(header.excessBlobGas ?? 0n, blob)
+  const own = ownBlobPrice(block.header, deps)
   if (own !== reported)
     throw new Fault(
       'backfill/rules-mismatch',
@@ -175,18 +288,24 @@ function checkBlobPrice(
     )
 }
 
-async function recoverSenders(
-  { block, withoutRules }: Pick<BlockFrame, 'block' | 'withoutRules'>,
-  clock: Clock,
-): Promise<Address[]> {
-  const senders: Address[] = []
-  for (const [i, transaction] of block.transactions.entries()) {
-    if (i % SENDERS_PER_YIELD === 0) await clock.sleep(0)
+function blobIndexIn({ transactions }: Block): number {
+  return transactions.findIndex(({ type }) => type === BLOB_TYPE)
+}
+
+function ownBlobPrice(header: Header, { config }: FetchDeps): bigint | undefined {
+  const { blob } = config.rulesAt(header.number, header.timestamp)
+  return blob && blobBaseFee(header.excessBlobGas ?? 0n, blob)
+}
+
+/** Replaces the claimed senders with recovered ones. */
+function withSenders(frame: BlockFrame): BlockFrame {
+  const { block, withoutRules } = frame
+  const senders = block.transactions.map((transaction, i) => {
     // Frontier rules accept every signature that a later fork does.
     const sender = recoverSender(transaction, 'frontier') ?? (withoutRules && block.senders[i])
     if (sender === undefined)
       throw new Fault('backfill/unproven', `transaction ${i} has an invalid signature`)
-    senders.push(sender)
-  }
-  return senders
+    return sender
+  })
+  return { ...frame, block: { ...block, senders } }
 }

@@ -22,5 +22,8 @@ export type BackfillOptions = OptionValues<typeof backfillOptions>
 export function parseBackfillBlocks({ history }: BackfillOptions): number {
   if (history === 'all') return Number.POSITIVE_INFINITY
   if (/^\d{1,10}$/.test(history)) return Number(history)
-  throw new Fault('options/invalid', `--block-history takes a number of blocks or "all", not "${history}"`)
+  throw new Fault(
+    'options/invalid',
+    `--block-history takes a number of blocks, such as 216000 for 30 days of mainnet, or "all", not "${history}"`,
+  )
 }

@@ -9,7 +9,7 @@ import type { SharedStatus } from '#store/progress/shared-status.ts'
 
 const LOG_EVERY_MS = 30_000
 /** The mean time per block covers about this many blocks. */
-const MEAN_BLOCKS = 256
+const MEAN_BLOCKS = 1_024
 
 export function createProgress({
   sharedStatus,
@@ -32,27 +32,35 @@ export function createProgress({
   }
   let count = 0
   let fromReplicas = 0
+  let timedBlocks = 0
   let meanMs = 0
   let logged = { ms: Number.NEGATIVE_INFINITY, count }
   return {
     /**
-     * Records a backfilled block.
-     * @param ms the time that it took, including its pause
+     * Records backfilled blocks.
+     * @param ms the time that they took, including their pause, unless it is not typical
      */
-    copied(ms: number, source: 'replica' | 'client'): void {
-      if (source === 'replica') fromReplicas++
-      meanMs += (ms - meanMs) / Math.min(++count, MEAN_BLOCKS)
+    copied(blocks: number, ms: number | undefined, source: 'replica' | 'client'): void {
+      count += blocks
+      if (source === 'replica') fromReplicas += blocks
+      if (ms === undefined) return
+      timedBlocks = Math.min(timedBlocks + blocks, MEAN_BLOCKS)
+      meanMs += (ms - blocks * meanMs) / timedBlocks
     },
-    show({ oldest, copied, left }: Readonly<Record<'oldest' | 'copied' | 'left', number>>): void {
-      const secondsLeft = Math.ceil((left * meanMs) / 1_000)
+    show(
+      { oldest, copied, left }: Readonly<Record<'oldest' | 'copied' | 'left', number>>,
+      { isStopped }: { readonly isStopped: boolean },
+    ): void {
+      const secondsLeft = isStopped ? 0 : Math.ceil((left * meanMs) / 1_000)
       sharedStatus.setBackfillProgress({
-        permille: Math.floor((1_000 * copied) / (copied + left)),
+        permille: left === 0 ? 1_000 : Math.floor((1_000 * copied) / (copied + left)),
         secondsLeft,
       })
       gauges.oldest.set(oldest)
       gauges.left.set(left)
       gauges.seconds.set(secondsLeft)
-      if (count === logged.count || (left > 0 && clock.nowMs() - logged.ms < LOG_EVERY_MS)) return
+      const isDue = left === 0 || (secondsLeft > 0 && clock.nowMs() - logged.ms >= LOG_EVERY_MS)
+      if (count === logged.count || !isDue) return
       logged = { ms: clock.nowMs(), count }
       if (left === 0) log.info('backfill complete', { oldest, fromReplicas })
       else log.info('backfilling blocks', { oldest, blocksLeft: left, secondsLeft })

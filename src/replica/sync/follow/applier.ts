@@ -1,6 +1,6 @@
 /**
  * The applier: applies feed records to the store, as its only writer. Each record passes through fork choice
- * (docs/fork-choice.md). The decisions are collected and written in one transaction, together with the
+ * (docs/internals/fork-choice.md). The decisions are collected and written in one transaction, together with the
  * fork-choice state and the feed position. A kill at any point therefore loses nothing and applies nothing
  * twice, and a reorg is atomic.
  *
@@ -41,7 +41,7 @@ import {
   type CommitWriterDeps,
 } from './commit-writer.ts'
 import { headerBlockTimeMs } from './state-history.ts'
-import { Compactor } from './compaction.ts'
+import { Compactor, type CompactorDeps } from './compaction.ts'
 import { UnappliedFrames } from '#replica/sync/side-chain/unapplied-frames.ts'
 import { sideBlocksRetainedAbove } from '#feed/fork-choice/tree.ts'
 import type { ForkTracker } from '#replica/sync/commit/fork-schedule.ts'
@@ -64,7 +64,9 @@ export interface ApplierOptions extends CommitWriterOptions {
   readonly verify: VerifyMode
 }
 
-export interface ApplierDeps extends Omit<CommitWriterDeps, 'frames'> {
+export interface ApplierDeps
+  extends Omit<CommitWriterDeps, 'frames'>,
+    Pick<CompactorDeps, 'conditions' | 'isDiskLow'> {
   readonly forks?: ForkTracker | undefined
   readonly settings?: AnnouncedSettings | undefined
   /**
@@ -284,7 +286,8 @@ export class Applier {
       case 'fenced':
         return this.#handleFence(effect)
       case 'alarm':
-        this.#reportAlarm(effect.alarm)
+        // Older alarms were reported in their time. A dispute that is still open is a condition.
+        if (this.#deps.sharedStatus.isReady()) this.#reportAlarm(effect.alarm)
         return
       case 'adopted':
         assert(false, 'a feed is adopted only when its store is created')
@@ -393,14 +396,15 @@ export class Applier {
 class HeadMoveQueue {
   #moves: HeadMove[] = []
 
-  push(position: number, { join, undo, apply }: Extract<FeedEffect, { kind: 'headMoved' }>): void {
+  push(position: number, { join, undo, apply, isDirect }: Extract<FeedEffect, { kind: 'headMoved' }>): void {
     // A block whose frame is merely replaced stays canonical, and its header commits to the same logs.
     const same = apply.filter(({ hash }, i) => hash === undo.at(-1 - i)?.hash)
     const [removed, added] = [undo.slice(0, undo.length - same.length), apply.slice(same.length)]
     const count = removed.length + added.length
     if (count === 0) return
     const change = count > MOVE_BLOCKS_MAX ? 'cut' : { join: same.at(-1) ?? join, removed, added }
-    if (this.#moves.push({ position, change }) > RETAINED_MOVES_MAX) this.#moves.shift()
+    if (this.#moves.push({ position, change, ...(isDirect && { isDirect }) }) > RETAINED_MOVES_MAX)
+      this.#moves.shift()
   }
 
   drain(): readonly HeadMove[] {

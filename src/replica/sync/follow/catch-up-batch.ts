@@ -17,7 +17,6 @@ import { type BlockRows, blockRows } from '#store/rows/block-rows.ts'
 import { type BulkApply, inSnapshot } from '#store/store.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
-import { createAlarmLog } from '#replica/sync/commit/alarm-log.ts'
 import type { ApplierOptions, ApplierDeps } from './applier.ts'
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
 import { type AnnouncingStep, announcingStep } from '#replica/sync/commit/announce.ts'
@@ -45,7 +44,6 @@ export class CatchUpBatch {
   readonly #stepMachine: AnnouncingStep
   /** The target block of an earlier run that was interrupted. */
   readonly #interruptedTarget: number | undefined
-  readonly #reportAlarm: ReturnType<typeof createAlarmLog>
   readonly #bulk: BulkApply
   readonly #pending = new PendingHeadChange()
   /** Blocks that this batch has moved from the side-chain store to the canonical chain. */
@@ -75,7 +73,6 @@ export class CatchUpBatch {
     this.#start = start
     this.#stepMachine = announcingStep(start.machine, deps)
     this.#bulk = deps.store.bulk(catchUpBudget(deps.memory).batchBytesMax)
-    this.#reportAlarm = createAlarmLog(deps)
     this.#heartbeats = createHeartbeatBuffer(this.#applied, deps)
     this.#decidedAt = start.decidedAt
     this.#verified = start.heads.verified
@@ -140,8 +137,7 @@ export class CatchUpBatch {
       case 'fenced':
         for (const { hash } of effect.blocks) this.#frames.delete(hash)
         return sideChain.discard(effect.blocks, effect.from)
-      case 'alarm':
-        return this.#reportAlarm(effect.alarm)
+      case 'alarm': // reported in its time
       case 'finalityMoved': // read from fork choice at the end
         return
       case 'adopted':

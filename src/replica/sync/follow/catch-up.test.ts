@@ -25,6 +25,7 @@ import { address, damaged, Feed, headAt, partsOf, stored } from '#replica/sync/t
 import { allRows, plansOf, publishHistory } from '#replica/sync/testing/history.ts'
 import { killAfter, Killed } from '#store/testing/kill-after.ts'
 import { type ReaderFaults, inProcessReader } from '#replica/sync/testing/reader.ts'
+import { SIZE_PER_CATCH_UP_BYTE } from './state-history.ts'
 
 const options: ApplierOptions = {
   horizon: { kind: 'blocks', blocks: 4 },
@@ -117,6 +118,36 @@ test('a store that caught up in batches is identical to one that applied blocks 
     }),
     { numRuns: 25 },
   )
+})
+
+test('catch-up writes history for fewer blocks than the window only if a size limit says so, and for at least 128', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  for (const frame of feed.branch(undefined, '', 140))
+    await feed.publish('m1', ...partsOf(frame), headAt(frame, frame))
+  const { next } = await feed.log.bounds()
+  const lastRecords = await feed.log.read(next - 2 * 135, { maxBytes: 1e9 })
+  const bytesOf135 = lastRecords.reduce((sum, { bytes }) => sum + bytes.length, 0)
+  const batchedWith = async (size: { readonly bytes?: number }): Promise<number> => {
+    const store = openStore(memoryKeyValue(), { compress: stored })
+    const deps = {
+      store,
+      feed: feed.log,
+      compress: stored,
+      log: silent,
+      clock: createVirtualClock(),
+      sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
+      metrics: createApplierMetrics(createMeterRegistry()),
+    }
+    await prepareStore(store, feed.chain.genesis, feed.log, signal)
+    const horizon = { kind: 'blocks', blocks: 10_000, ...size } as const
+    const start = await catchUp({ ...options, horizon }, deps, signal, { batchBlocks: 1_024, blocksMin: 1 })
+    return start.heads.head.number
+  }
+  assert.equal(await batchedWith({}), 0)
+  assert.equal(await batchedWith({ bytes: 16e9 }), 0)
+  assert.equal(await batchedWith({ bytes: SIZE_PER_CATCH_UP_BYTE * bytesOf135 }), 4)
+  assert.equal(await batchedWith({ bytes: 1 }), 140 - 128)
 })
 
 test('a lower head within a catch-up batch lowers the announced number', async () => {

@@ -5,7 +5,8 @@
  * the head was a block that was never undone later. Blocks that are finalized and older than the state
  * history window need no history, so they are applied in batches (`Store.bulk`). Each batch ends at a point
  * where the store, the fork-choice state and the feed position agree. A read-ahead thread supplies the
- * records if there is one (reader.ts). The applier handles the remaining blocks.
+ * records if there is one (reader.ts). The applier handles the remaining blocks. If the window has a size limit,
+ * batches may also cover its older part, so that a long window does not delay the start.
  *
  * A kill leaves the store either at such a point or marked with the block that it was heading for. In the
  * second case the same blocks, or more, are applied again.
@@ -15,7 +16,12 @@ import type { RecordLog } from '#io/record-log/record-log.ts'
 import { inSnapshot } from '#store/store.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { Applier, type ApplierOptions } from './applier.ts'
-import { blockSecondsInFeed, blockSecondsInStore, blocksWithHistory } from './state-history.ts'
+import {
+  blockSecondsInFeed,
+  blockSecondsInStore,
+  blocksWithHistory,
+  feedBytesWithHistory,
+} from './state-history.ts'
 import type { StartReader } from '#replica/sync/read-ahead/prepared-frame.ts'
 import { catchUpBudget } from '#replica/sync/read-ahead/memory-budget.ts'
 import { RecordStream } from '#replica/sync/read-ahead/record-stream.ts'
@@ -69,7 +75,7 @@ export async function catchUp(
   const scan = await scanFeed(
     feed,
     readStartingPoint(store),
-    { end: next, horizonBlocks, resumeTarget: marked },
+    { end: next, horizonBlocks, horizonBytes: feedBytesWithHistory(options.horizon), resumeTarget: marked },
     signal,
   )
   if (scan.reset !== undefined) await skipTo(scan.reset, found.position, deps, signal)

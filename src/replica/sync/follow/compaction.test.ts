@@ -4,6 +4,8 @@ import test from 'node:test'
 import { bigintTo } from '#lib/bytes.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { estimateRows } from '#replica/sync/commit/commit-size.ts'
+import { createApplierMetrics } from '#replica/sync/metrics.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { openStore } from '#store/open-store.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot } from '#store/store.ts'
@@ -19,7 +21,12 @@ test('Compactor spreads a merge over blocks that arrive quickly, and finishes it
   const clock = { ...createVirtualClock(), nowMs: () => nowMs }
   const compactor = new Compactor(
     { kind: 'all' },
-    { store, clock, sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)) },
+    {
+      store,
+      clock,
+      metrics: createApplierMetrics(createMeterRegistry()),
+      sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
+    },
   )
   const taskAfter = (ms: number) => {
     nowMs += ms

@@ -11,7 +11,7 @@ import type { Horizon } from '#lib/options.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import { MERGE_POLICY } from '#store/diff-layers/limits.ts'
-import { oldestRetained } from './state-history.ts'
+import { HistoryLimit, type HistoryLimitDeps } from './history-limit.ts'
 
 /** Log index entries merged per transaction. Each entry moves twice, so this exceeds twice the new ones. */
 const MERGED_POSTINGS_MAX = 24_000
@@ -30,8 +30,14 @@ const MERGE_PAUSE_MS = 1_000
 /** A change counts as two rows, so merging is at least a fifth faster than new blocks arrive. */
 const ROWS_PER_MERGE_STEP = (2 * MERGE_POLICY.stepChanges) / 1.2
 
+export interface CompactorDeps extends HistoryLimitDeps {
+  readonly store: Store
+  readonly clock: Clock
+  readonly sharedStatus: SharedStatus
+}
+
 export class Compactor {
-  readonly #horizon: Horizon
+  readonly #historyLimit: HistoryLimit
   readonly #store: Store
   readonly #clock: Clock
   readonly #sharedStatus: SharedStatus
@@ -49,18 +55,11 @@ export class Compactor {
   #mergeSteps = 0
   #isMergePaused = false
 
-  constructor(
-    horizon: Horizon,
-    {
-      store,
-      clock,
-      sharedStatus,
-    }: { readonly store: Store; readonly clock: Clock; readonly sharedStatus: SharedStatus },
-  ) {
-    this.#horizon = horizon
-    this.#store = store
-    this.#clock = clock
-    this.#sharedStatus = sharedStatus
+  constructor(horizon: Horizon, deps: CompactorDeps) {
+    this.#historyLimit = new HistoryLimit(horizon, deps)
+    this.#store = deps.store
+    this.#clock = deps.clock
+    this.#sharedStatus = deps.sharedStatus
   }
 
   /** Records a commit with this many new blocks and rows (commit-size.ts). */
@@ -114,12 +113,12 @@ export class Compactor {
       const task = snapshot.nextMaintenanceTask()
       // The size of the history is meaningful only after the old rows are deleted.
       if (task === 'prune') return { task, from: prunedTo, isAny: true }
-      const wanted = oldestRetained(this.#horizon, { ...snapshot, historyFrom: prunedTo }, () =>
-        this.#store.historyBytes(),
-      )
+      const wanted = this.#historyLimit.oldest({ ...snapshot, historyFrom: prunedTo })
       const kept = Math.min(wanted, this.#sharedStatus.pinnedFrom())
       const from = kept > prunedTo ? kept : undefined
-      return { task, from, isAny: task !== undefined || from !== undefined || indexed < heads.head.number }
+      const isAny = task !== undefined || from !== undefined || indexed < heads.head.number
+      if (!isAny) this.#historyLimit.updateMetrics(snapshot)
+      return { task, from, isAny }
     })
   }
 }

@@ -34,9 +34,9 @@ function replica({
     log: silent,
     gauge: metrics.condition,
     changed(codes) {
-      const wasStale = sharedStatus.isStale()
+      const wasStale = isStale(sharedStatus)
       sharedStatus.setConditions(codes)
-      if (sharedStatus.isStale() !== wasStale) moves.push(sharedStatus.isStale())
+      if (isStale(sharedStatus) !== wasStale) moves.push(isStale(sharedStatus))
     },
   })
   const health = createFeedHealth(
@@ -77,28 +77,32 @@ function replica({
   }
 }
 
-test("a replica with a silent feed goes out of service, and returns after some time at the feed's end", async () => {
+function isStale(status: { conditions(): readonly string[] }): boolean {
+  return status.conditions().includes('feed/stale')
+}
+
+test("a replica with a silent feed is not ready, and returns after some time at the feed's end", async () => {
   const { sharedStatus, clock, moves, value, live, end } = replica()
   await live(10_000, 2_000)
   await clock.advance(59_000)
-  assert.equal(sharedStatus.isStale(), false)
+  assert.equal(isStale(sharedStatus), false)
   await clock.advance(2_000)
-  assert.equal(sharedStatus.isStale(), true)
+  assert.equal(isStale(sharedStatus), true)
   assert.ok(value('feed_idle_seconds') > 60)
 
   sharedStatus.setFeedEnd(100) // reconnected, with a large backlog
   await live(10_000, 2_000)
-  assert.equal(sharedStatus.isStale(), true)
+  assert.equal(isStale(sharedStatus), true)
   sharedStatus.setApplied(100)
   await live(2_000, 2_000)
-  assert.equal(sharedStatus.isStale(), true, 'not at once')
+  assert.equal(isStale(sharedStatus), true, 'not at once')
   await live(3_000, 2_000)
-  assert.equal(sharedStatus.isStale(), false)
+  assert.equal(isStale(sharedStatus), false)
   assert.deepEqual(moves, [true, false])
   end()
 })
 
-test('a paused process does not report the feed as silent, but goes out of service after a long pause', async () => {
+test('a paused process does not report the feed as silent, but is not ready after a long pause', async () => {
   const { sharedStatus, clock, conditions, live, end } = replica()
   const isSilentAfter = async (pausedMs: number, runMs: number): Promise<boolean> => {
     clock.pause(pausedMs)
@@ -111,7 +115,7 @@ test('a paused process does not report the feed as silent, but goes out of servi
   assert.equal(await isSilentAfter(5_000, 0), true, 'a pause does not end a silence')
   await live(2_000, 2_000)
   assert.equal(await isSilentAfter(61_000, 0), false)
-  assert.equal(sharedStatus.isStale(), true)
+  assert.equal(isStale(sharedStatus), true)
   end()
 })
 
@@ -147,7 +151,7 @@ test('a stalled chain is detected in block times and distinguished from a silent
   assert.equal(value('chain_stalled'), 0)
   await live(5_000, NO_BLOCKS)
   assert.equal(value('chain_stalled'), 1)
-  assert.equal(sharedStatus.isStale(), false)
+  assert.equal(isStale(sharedStatus), false)
   await live(4_000, 2_000)
   assert.equal(value('chain_stalled'), 0)
   await clock.advance(30_000)
@@ -251,9 +255,9 @@ test('with a heartbeat every ten seconds, a stale replica returns at the second 
   await clock.advance(61_000)
   await live(500, NO_BLOCKS)
   await clock.advance(9_500)
-  assert.equal(sharedStatus.isStale(), true)
+  assert.equal(isStale(sharedStatus), true)
   await live(500, NO_BLOCKS)
   await clock.advance(1_000)
-  assert.equal(sharedStatus.isStale(), false)
+  assert.equal(isStale(sharedStatus), false)
   end()
 })

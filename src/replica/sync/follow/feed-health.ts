@@ -57,7 +57,10 @@ export function createFeedHealth(
     metrics.feedIdle.set(silentMs / 1_000)
     sharedStatus.setSilentSeconds(silentMs / 1_000)
     // An unreachable feed is also silent. Report only one of the two conditions.
-    if (conditions.has('feed/unreachable')) listenedSinceMs = nowMs
+    if (conditions.has('feed/unreachable')) {
+      listenedSinceMs = nowMs
+      conditions.withdraw('feed/silent')
+    }
     // A late check means that this process was paused, which is not the feed's fault.
     const lateMs = Math.max(0, nowMs - checkedMs - 2 * CHECK_INTERVAL_MS)
     listenedSinceMs = Math.min(nowMs, Math.max(receivedMs, listenedSinceMs) + lateMs)
@@ -82,7 +85,7 @@ export function createFeedHealth(
       while (!signal.aborted) {
         const nowMs = clock.nowMs()
         checkEnd(nowMs)
-        checkChain(nowMs - receivedMs < STALLED_MS_MIN)
+        checkChain(nowMs - receivedMs < STALLED_MS_MIN && !conditions.has('feed/unreachable'))
         checkFeed(nowMs)
         await clock.sleep(CHECK_INTERVAL_MS, signal).catch(() => {}) // aborted: the loop ends
       }

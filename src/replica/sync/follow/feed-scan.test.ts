@@ -8,7 +8,7 @@ test('thinning a day of 200 ms blocks visits each entry only a few times', () =>
   let settled: FinalizedBlock[] = []
   let looks = 0
   for (let number = 1; number <= blocks && looks < 3 * blocks; number++) {
-    settled.push({ position: number, block: { number, hash: '0x' as BlockHash } })
+    settled.push({ position: number, block: { number, hash: '0x' as BlockHash }, scannedBytes: 0 })
     const kept = thin(settled)
     if (kept !== settled) looks += settled.length
     settled = kept

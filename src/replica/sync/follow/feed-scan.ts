@@ -9,18 +9,23 @@ import type { RecordLog } from '#io/record-log/record-log.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { type StoreReset, planReset } from '#replica/sync/commit/reset-store.ts'
 import type { StartingPoint } from './starting-point.ts'
+import { SHORTEST_WINDOW } from './state-history.ts'
 import { readRange } from '#replica/sync/read-ahead/read-range.ts'
 
 /** After the record at `position`, `block` is the head, and it stays canonical. */
 export interface FinalizedBlock {
   readonly position: number
   readonly block: BlockRef
+  /** The size of the scanned records up to this one. */
+  readonly scannedBytes: number
 }
 
 export interface FeedScanOptions {
   /** One past the last position to scan. */
   readonly end: number
+  /** How many of the newest blocks need history, as long as their records take no more than `horizonBytes`. */
   readonly horizonBlocks: number
+  readonly horizonBytes: number
   /**
    * The target of an interrupted catch-up. It must be reached in any case, because it was finalized when that
    * run started.
@@ -35,8 +40,8 @@ const THINNED_BLOCKS = 64
 
 export interface FeedScan {
   /**
-   * In ascending order. The last is at or below both fork choice's floor and the head minus the state history
-   * window.
+   * In ascending order. The last is at or below fork choice's floor, and below the blocks that need
+   * history.
    */
   readonly finalized: readonly FinalizedBlock[]
   /** Position of the last record that undid a block which the store has. */
@@ -48,15 +53,17 @@ export interface FeedScan {
 export async function scanFeed(
   feed: RecordLog,
   { machine, position, heads: { head } }: StartingPoint,
-  { end, horizonBlocks, resumeTarget }: FeedScanOptions,
+  { end, horizonBlocks, horizonBytes, resumeTarget }: FeedScanOptions,
   signal: AbortSignal,
 ): Promise<FeedScan> {
   let finalized: FinalizedBlock[] = []
   const thin = createThinning(resumeTarget)
+  let scannedBytes = 0
   let undoneAt: number | undefined
   let reset: StoreReset | undefined
   for await (const records of readRange(feed, position, end, signal))
     for (const record of records) {
+      scannedBytes += record.bytes.length
       for (const effect of machine.step(record.position, decodeRecord(record.bytes))) {
         if (effect.kind === 'rebased') {
           reset = planReset(record, effect.rebase, machine)
@@ -70,13 +77,19 @@ export async function scanFeed(
           while ((finalized.at(-1)?.block.number ?? -1) >= lowest.number) finalized.pop()
         // If one record moves the head twice, the second move counts.
         if (finalized.at(-1)?.position === record.position) finalized.pop()
-        finalized.push({ position: record.position, block: effect.to })
+        finalized.push({ position: record.position, block: effect.to, scannedBytes })
       }
       finalized = thin(finalized)
     }
   const heads = machine.heads()
   assert(heads !== undefined, 'a scan starts after the generation record')
-  const limit = Math.max(Math.min(heads.floor.number, heads.head.number - horizonBlocks), resumeTarget ?? 0)
+  const bySize =
+    finalized.findLast((entry) => scannedBytes - entry.scannedBytes > horizonBytes)?.block.number ?? 0
+  const withoutHistory = Math.max(
+    heads.head.number - horizonBlocks,
+    Math.min(bySize, heads.head.number - SHORTEST_WINDOW.blocks),
+  )
+  const limit = Math.max(Math.min(heads.floor.number, withoutHistory), resumeTarget ?? 0)
   return { finalized: finalized.filter(({ block }) => block.number <= limit), undoneAt, reset }
 }
 

@@ -27,7 +27,7 @@ import { createForkTracker, type ForkTracker } from '#replica/sync/commit/fork-s
 import { AnnouncedSettings } from '#replica/sync/commit/announced-settings.ts'
 
 const RECONNECT_MS_MIN = 100
-const RECONNECT_MS_MAX = 5_000
+const RECONNECT_MS_MAX = 1_000
 const PROGRESS_EVERY_MS = 2_000
 /** Pause between two compaction steps, so that other work on this thread can run. */
 const COMPACTION_PAUSE_MS = 2
@@ -38,7 +38,7 @@ const COMPACTION_PAUSE_MS = 2
 const COMPACTION_STEPS_PER_BATCH = 4
 const DISK_LOW_PAUSE_MS = 1_000
 
-export interface FollowDeps extends Omit<ApplierDeps, 'moved'> {
+export interface FollowDeps extends Omit<ApplierDeps, 'moved' | 'conditions'> {
   /** Not needed for an attached feed, which starts at a block of a running node. */
   readonly genesis: GenesisSource | undefined
   /** May replace the store with a snapshot, before any reader has opened it. */

@@ -5,6 +5,11 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Horizon } from '#lib/options.ts'
 import { Feed, partsOf, stored } from '#replica/sync/testing/feed.ts'
+import { silent } from '#io/logger.ts'
+import { createApplierMetrics, REPLICA_CONDITIONS } from '#replica/sync/metrics.ts'
+import { createConditions } from '#telemetry/conditions.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { HistoryLimit, LOW_DISK_BYTES_MIN } from './history-limit.ts'
 import {
   blockSecondsInFeed,
   blockSecondsInStore,
@@ -44,6 +49,69 @@ test('a window in time keeps the state that was current that long before the hea
 test('a window in bytes prunes a few blocks at a time while the history is too large', () => {
   assert.equal(kept({ kind: 'bytes', bytes: 1_000 }, 1_001), 116)
   assert.equal(kept({ kind: 'bytes', bytes: 1_000 }, 1_000), 100)
+})
+
+test('with a size, the bound that is reached first applies', () => {
+  assert.equal(kept({ kind: 'blocks', blocks: 128, bytes: 1_000 }, 1_001), 872)
+  assert.equal(kept({ kind: 'blocks', blocks: 2_000, bytes: 1_000 }, 1_001), 116)
+  assert.equal(kept({ kind: 'time', seconds: 1_000_000, bytes: 1_000 }, 1_001), 116)
+  assert.equal(kept({ kind: 'time', seconds: 12 * 200, bytes: 1_000 }, 1_000), 800)
+})
+
+/** Returns a function that gives the oldest retained block, and whether the history counts as short. */
+function limited(horizon: Horizon) {
+  const metrics = createApplierMetrics(createMeterRegistry())
+  const conditions = createConditions(REPLICA_CONDITIONS, { log: silent, gauge: metrics.condition })
+  let now = { bytes: 0, isDiskLow: false }
+  const store = { historyBytes: () => now.bytes }
+  const limit = new HistoryLimit(horizon, { store, metrics, conditions, isDiskLow: () => now.isDiskLow })
+  return (bytes: number, { isDiskLow = false, historyFrom = 100 } = {}) => {
+    now = { bytes, isDiskLow }
+    return [limit.oldest({ ...snapshot, historyFrom }), conditions.has('replica/short-history')]
+  }
+}
+
+test('the history counts as short from when its size prunes it until the window fits again', () => {
+  const at = limited({ kind: 'blocks', blocks: 900, bytes: 1_000 })
+  assert.deepEqual(at(1_000), [100, false])
+  assert.deepEqual(at(1_001), [116, true])
+  assert.deepEqual(at(800, { historyFrom: 116 }), [116, true])
+  assert.deepEqual(at(950, { historyFrom: 99 }), [100, true])
+  assert.deepEqual(at(800, { historyFrom: 99 }), [100, false])
+  assert.deepEqual(limited({ kind: 'bytes', bytes: 1_000 })(1_001), [116, false])
+})
+
+test('on a low disk, a history with a size limit stops growing, unless it is small', () => {
+  const low = { isDiskLow: true }
+  for (const horizon of [
+    { kind: 'blocks', blocks: 900, bytes: 16e9 },
+    { kind: 'bytes', bytes: 16e9 },
+  ] as const) {
+    const [large, small] = [limited(horizon), limited(horizon)]
+    assert.deepEqual(
+      [large(1e9, low), large(1e9 + 1, low), large(1e9 + 1)],
+      [
+        [100, false],
+        [116, true],
+        [100, false],
+      ],
+    )
+    assert.deepEqual(
+      [small(1, low), small(LOW_DISK_BYTES_MIN, low)],
+      [
+        [100, false],
+        [100, false],
+      ],
+    )
+  }
+  for (const at of [limited({ kind: 'blocks', blocks: 900 }), limited({ kind: 'all' })])
+    assert.deepEqual(
+      [at(1e9, low), at(1e12, low)],
+      [
+        [100, false],
+        [100, false],
+      ],
+    )
 })
 
 test('an archive prunes nothing and applies every block with its history', () => {

@@ -1,7 +1,7 @@
 /**
  * The state history window: how far back state can be read. The operator sets it as a block count, a span of
- * chain time, a size, or everything. The history of unfinalized blocks is always kept, because they may have
- * to be undone. This file also measures the block time, which converts time to blocks.
+ * chain time, a size, one of the first two with a size, or everything. The history of unfinalized blocks is always
+ * kept, because they may have to be undone. This file also measures the block time, which converts time to blocks.
  */
 import type { Header } from '#chain/header/header.ts'
 import { isPlausibleBlockTime, medianGapMs } from '#chain/header/timestamps.ts'
@@ -19,14 +19,20 @@ import { decodeRecord } from '#feed/codec/record.ts'
 const BLOCKS_AT_ONCE = 16
 /** Block time assumed if neither the store nor the feed shows it: that of the fastest chains. */
 const LEAST_BLOCK_SECONDS = 0.2
-/** The assumed size of a block's history if it is unknown: that of an empty block. */
-const LEAST_BLOCK_BYTES = 4_096
+/**
+ * Blocks with history are applied one by one, which is slower than in batches. This is the ratio of the size
+ * limit to the size of their feed records. With the default limit, that allows about 700 mainnet blocks.
+ */
+export const SIZE_PER_CATCH_UP_BYTE = 256
 const SAMPLE_BLOCKS = 100
 const MEDIAN_BLOCKS = 16
 /** How many of the feed's newest records are searched for blocks. On mainnet most of them are heartbeats. */
 const SAMPLE_RECORDS = 512
 
-type Reads = Pick<Snapshot, 'heads' | 'historyFrom' | 'chainFrom' | 'header'>
+/** The shortest window, which equals geth's. It is enough for a store that serves no state to callers. */
+export const SHORTEST_WINDOW = { kind: 'blocks', blocks: 128 } as const satisfies Horizon
+
+export type Reads = Pick<Snapshot, 'heads' | 'historyFrom' | 'chainFrom' | 'header'>
 
 /**
  * Returns the oldest block whose state the window requires, but never one that is already pruned.
@@ -38,6 +44,16 @@ export function oldestRetained(horizon: Horizon, snapshot: Reads, historyBytes: 
 }
 
 function wanted(horizon: Horizon, snapshot: Reads, historyBytes: () => number): number {
+  const bytesMax = sizeLimitOf(horizon)
+  const isTooLarge = bytesMax !== undefined && historyBytes() > bytesMax
+  return Math.max(oldestByAge(horizon, snapshot), isTooLarge ? snapshot.historyFrom + BLOCKS_AT_ONCE : 0)
+}
+
+export function sizeLimitOf(horizon: Horizon): number | undefined {
+  return horizon.kind === 'all' ? undefined : horizon.bytes
+}
+
+function oldestByAge(horizon: Horizon, snapshot: Reads): number {
   const head = snapshot.heads.head.number
   switch (horizon.kind) {
     case 'blocks':
@@ -45,7 +61,6 @@ function wanted(horizon: Horizon, snapshot: Reads, historyBytes: () => number): 
     case 'time':
       return firstAfter(snapshot, secondsOf(snapshot, head) - horizon.seconds) - 1
     case 'bytes':
-      return snapshot.historyFrom + (historyBytes() > horizon.bytes ? BLOCKS_AT_ONCE : 0)
     case 'all':
       return snapshot.historyFrom
   }
@@ -77,10 +92,14 @@ export function blocksWithHistory(horizon: Horizon, blockSeconds = LEAST_BLOCK_S
     case 'time':
       return Math.ceil((2 * horizon.seconds) / blockSeconds) // twice, because the chain may have become faster
     case 'bytes':
-      return Math.ceil(horizon.bytes / LEAST_BLOCK_BYTES)
     case 'all':
       return Number.POSITIVE_INFINITY
   }
+}
+
+/** Returns how many bytes of the feed's newest records a store that is far behind applies with history. */
+export function feedBytesWithHistory(horizon: Horizon): number {
+  return (sizeLimitOf(horizon) ?? Number.POSITIVE_INFINITY) / SIZE_PER_CATCH_UP_BYTE
 }
 
 /** Returns the recent block time in seconds, or undefined if the store has too few blocks. */

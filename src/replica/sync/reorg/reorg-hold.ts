@@ -1,5 +1,5 @@
 /**
- * Delays a reorg to a shorter branch, to keep the head number from going backwards (P3 in docs/promises.md).
+ * Delays a reorg to a shorter branch, to keep the head number from going backwards (P3 in docs/internals/promises.md).
  * A decided head below the served one is held back until a decided head is at least as high, for at most two
  * block times. Most reorgs therefore keep or raise the head number, and an unavoidable decrease happens in a
  * single step.

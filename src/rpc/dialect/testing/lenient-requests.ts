@@ -87,6 +87,7 @@ function paramsOf(method: Method, subjects: Subjects, form: Form): unknown {
     filter: { fromBlock: number, toBlock: tag, address, topics: [null, [hash]] },
     quantity: quantity(1),
     slot: slot(26),
+    stateContext: { blockNumber: number, transactionIndex: -1 },
     text: 'trace',
     traceFilter: { fromBlock: number, toBlock: tag, toAddress: [address] },
     // Parameters of the type `object`, by name.
@@ -97,6 +98,7 @@ function paramsOf(method: Method, subjects: Subjects, form: Form): unknown {
     simulation: { blockStateCalls: [{ blockOverrides, stateOverrides: overrides, calls: [call] }] },
     slots: { [key(subjects.address)]: [hash] },
     calls: [call, ['trace']],
+    bundles: { transactions: [call], blockOverride: blockOverrides },
     params: {},
   }
   const { params } = signatureOf(method)

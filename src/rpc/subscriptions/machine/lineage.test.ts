@@ -118,12 +118,14 @@ test('Lineage.headAt returns the feed position that last made a block the head',
     number: [7, 8, 9, 8][i] as number,
     hash: hash as BlockHash,
   })) as [BlockRef, BlockRef, BlockRef, BlockRef]
-  lineage.addMove({ position: 3, change: { join, removed: [], added: [one, two] } })
+  lineage.addMove({ position: 3, change: { join, removed: [], added: [one, two] }, isDirect: true })
   lineage.addMove({ position: 5, change: { join, removed: [two, one], added: [other] } })
-  lineage.addMove({ position: 8, change: { join, removed: [other], added: [one, two] } })
-  lineage.addMove({ position: 3, change: { join, removed: [], added: [one, two] } })
+  lineage.addMove({ position: 8, change: { join, removed: [other], added: [one, two] }, isDirect: true })
+  lineage.addMove({ position: 3, change: { join, removed: [], added: [one, two] }, isDirect: true })
   assert.deepEqual(
     [one, two, other].map(({ hash }) => lineage.headAt(hash)),
     [undefined, 8, 5],
   )
+  lineage.addMove({ position: 9, change: { join, removed: [other], added: [one, two] } })
+  assert.equal(lineage.headAt(one.hash), 9, 'each block of a move that is not direct may have been a head')
 })

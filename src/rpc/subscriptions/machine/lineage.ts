@@ -7,7 +7,7 @@
  * about heads still agree about parents.
  *
  * A move also records which block became the head and at which feed position, so a gateway that skips a head
- * can still notify its subscribers of it.
+ * can still notify its subscribers of it. Every added block counts as a head, unless the move is direct.
  */
 import { LRUCache } from 'lru-cache'
 import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
@@ -20,8 +20,8 @@ export interface Lineage {
   between(from: BlockRef, to: BlockRef): HeadChange | UnknownParent
   /** Returns the feed position that last made this block the head, or undefined if no recorded move did. */
   headAt(block: BlockHash): number | undefined
-  /** Returns true if a recorded move added this block, as the head or below it. */
-  wasAdded(block: BlockHash): boolean
+  /** Returns true if a direct move added this block below the head. */
+  wasPassedOver(block: BlockHash): boolean
 }
 
 /**
@@ -35,7 +35,7 @@ export interface UnknownParent {
 export function createLineage(blocksMax: number): Lineage {
   // Lookups use `peek`: only a move that names a block again makes it recent.
   const parents = new LRUCache<BlockHash, BlockRef>({ max: blocksMax })
-  /** 0 for a block that was added below a head. */
+  const passedOver = new LRUCache<BlockHash, true>({ max: blocksMax })
   const headAt = new LRUCache<BlockHash, number>({ max: blocksMax })
   const addParent: Lineage['addParent'] = (block, parent) => void parents.set(block, parent)
   const addBranch = (blocks: readonly BlockRef[], join: BlockRef): void => {
@@ -43,17 +43,19 @@ export function createLineage(blocksMax: number): Lineage {
   }
   return {
     addParent,
-    addMove({ position, change }) {
+    addMove({ position, change, isDirect }) {
       if (change === 'cut') return
       addBranch(change.removed.toReversed(), change.join)
       addBranch(change.added, change.join)
-      for (const { hash } of change.added) headAt.set(hash, headAt.peek(hash) ?? 0)
-      const { hash } = change.added.at(-1) ?? change.join
+      const head = change.added.at(-1) ?? change.join
+      const below = change.added.slice(0, -1)
+      if (isDirect) for (const { hash } of below) passedOver.set(hash, true)
       // A replica that connects later reports older moves again.
-      headAt.set(hash, Math.max(position, headAt.peek(hash) ?? 0))
+      for (const { hash } of isDirect ? [head] : [...below, head])
+        headAt.set(hash, Math.max(position, headAt.peek(hash) ?? 0))
     },
-    headAt: (block) => headAt.peek(block) || undefined,
-    wasAdded: (block) => headAt.has(block),
+    headAt: (block) => headAt.peek(block),
+    wasPassedOver: (block) => passedOver.has(block),
     between(from, to) {
       const removed: BlockRef[] = []
       const added: BlockRef[] = []

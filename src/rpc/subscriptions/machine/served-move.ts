@@ -10,8 +10,8 @@ export interface ServedMove {
   readonly to: ServedPosition
   readonly change: HeadChange
   /**
-   * The added blocks that were at some point the cluster's head, oldest first. geth reports one head per fork
-   * choice update, however many blocks the update adds.
+   * The added blocks that were or may have been a head, oldest first. geth reports one head per fork choice
+   * update, however many blocks the update adds.
    */
   readonly heads: readonly BlockRef[]
 }

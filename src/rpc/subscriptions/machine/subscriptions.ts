@@ -1,6 +1,6 @@
 /**
  * Subscription state machine: turns moves of the served head into events for consumers, as geth does
- * (docs/subscriptions.md).
+ * (docs/develop/subscriptions.md).
  *
  * A move contains only block references. The machine requests a block's header or receipts when a consumer
  * needs them, and holds back later events of that kind until they arrive. Each consumer therefore receives

@@ -1,6 +1,6 @@
 /**
  * Plays recorded scenarios from genesis against a cluster that follows geth, and compares every message
- * (docs/conformance.md).
+ * (docs/internals/conformance.md).
  *
  * The notifications of each subscription must be in order, and so must the responses on each connection.
  * Their interleaving is not checked, because it varies in geth too.
@@ -49,7 +49,7 @@ const SKIPPED: Readonly<Record<Subject, Readonly<Record<string, string>>>> = {
 }
 
 /**
- * Requests whose responses differ on purpose (docs/errors.md), by scenario and id. They are sent but not
+ * Requests whose responses differ on purpose (docs/reference/errors.md), by scenario and id. They are sent but not
  * compared.
  */
 const INTENDED: Readonly<Record<string, { readonly ids: readonly number[]; readonly reason: string }>> = {

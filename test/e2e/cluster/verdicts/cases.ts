@@ -134,7 +134,7 @@ function shortages(fixture: VerdictFixture): VerdictCases {
     'a replica has too little memory': {
       ...restart(r2, [...r2.args, '--max-memory', '128MiB']),
       title: /^r2: memory is low$/,
-      effect: /^Rejecting new requests/,
+      effect: /^Delaying new requests/,
     },
     'maintenance takes longer than announced': {
       async begin() {

@@ -1,6 +1,6 @@
 /** Test fixture for the verdict cases (cases.ts): a cluster of seven members with an open dashboard. */
 import { join } from 'node:path'
-import { followDashboardStatus, fetchDashboardStatus } from '#cli/dashboard/remote-status.ts'
+import { followDashboardStatus, fetchDashboardStatus } from '#test/support/dashboard-status.ts'
 import type { Verdict } from '#dashboard/contract.ts'
 import { openRig, type Rig } from '#test/chaos/rig.ts'
 import { mountSmallDisk, type SmallDisk, smallDisksMissing } from '#test/support/small-disk.ts'
@@ -27,6 +27,7 @@ export async function openVerdictFixture(): Promise<VerdictFixture> {
     replicas: 3,
     clientFlags: ['--disable-code-size-limit'],
     hostOptions: ['--segment-size', '64KiB', '--trim-secret', TRIM_SECRET],
+    gatewayOptions: ['--id', 'gateway'],
     prepare(dir) {
       if (smallDisksMissing() === undefined) disk = mountSmallDisk(join(dir, 'r1'), DISK_MB)
     },

@@ -3,7 +3,6 @@ import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { fetchStatus, renderStatus } from '#cli/dashboard/status.ts'
 import type { AttachedCluster } from '#test/support/attached-cluster.ts'
 import { childrenOf, DroverProcess } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
@@ -20,7 +19,7 @@ export async function assertMissingMastersNamed(cluster: AttachedCluster): Promi
   const replica = new DroverProcess(
     'replica',
     ...['--feed', argv[argv.indexOf('--feed') + 1] as string, '--datadir', join(dir, 'store')],
-    ...['--link', link, '--port', '0', '--rpc-threads', '1'],
+    ...['--listen', link, '--port', '0', '--rpc-threads', '1'],
   )
   const gateway = new DroverProcess('gateway', '--replicas', link, '--port', String(port))
   try {
@@ -34,7 +33,7 @@ export async function assertMissingMastersNamed(cluster: AttachedCluster): Promi
       assert.equal(error?.code, -32000, method)
       assert.match(error.message, /with --masters$/)
     }
-    const status = renderStatus(await fetchStatus(url))
+    const { output: status } = await DroverProcess.run('status', '--gateway', url)
     assert.doesNotMatch(status, /^Healthy/)
     assert.match(status, /gateway\/no-masters.*replica\/no-masters/s)
   } finally {

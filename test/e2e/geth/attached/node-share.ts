@@ -24,7 +24,7 @@ const SLOW_MS = 400
 
 export interface SocketProxy {
   readonly path: string
-  /** Starts recording, and returns a function that ends it and returns the text that was sent to the node. */
+  /** Starts recording, and returns a function that ends it and returns the text that was sent to the node, with a NUL between connections. */
   record(): () => string
   close(): void
 }
@@ -51,7 +51,7 @@ export async function startSocketProxy(socket: string): Promise<SocketProxy> {
     path,
     record() {
       const texts = (recorded = new Map())
-      return () => ((recorded = undefined), [...texts.values()].join())
+      return () => ((recorded = undefined), [...texts.values()].join('\0'))
     },
     close: () => void server.close(),
   }

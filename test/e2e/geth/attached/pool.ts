@@ -49,8 +49,7 @@ export async function startPool(
   const dir = mkdtempSync(join(tmpdir(), 'drover-pool-'))
   const linkOf = (id: string): string => `unix:${join(dir, `${id}.link`)}`
   const feed = linkOf('feed')
-  const finding = (...options: string[]): string[] =>
-    discovery === 'gossip' ? ['--join', linkOf('gossip')] : options
+  const finding = (...options: string[]): string[] => (discovery === 'gossip' ? ['--join', feed] : options)
   const processes: DroverProcess[] = []
   const start = async (...words: readonly string[]): Promise<DroverProcess> => {
     const process = new DroverProcess(...words)
@@ -60,7 +59,7 @@ export async function startPool(
   }
   const member = async (role: string, id: string, options: readonly string[]): Promise<PoolMember> => {
     const [port, link, dataPath] = [await freePort(), linkOf(id), join(dir, id)]
-    const memberArgs = role === 'gateway' ? [] : ['--id', id, '--datadir', dataPath, '--link', link]
+    const memberArgs = role === 'gateway' ? [] : ['--id', id, '--datadir', dataPath, '--listen', link]
     const url = `http://127.0.0.1:${port}`
     const metric = async (name: string): Promise<number> =>
       Number(new RegExp(`^${name} (\\S+)$`, 'm').exec(await (await fetch(`${url}/metrics`)).text())?.[1])
@@ -78,8 +77,7 @@ export async function startPool(
   }
   try {
     const trimmed = ['--segment-size', '64KiB', '--trim-secret', TRIM_SECRET]
-    const gossipArgs = discovery === 'gossip' ? ['--gossip-listen', linkOf('gossip')] : []
-    await start('feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', feed, ...trimmed, ...gossipArgs)
+    await start('feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', feed, ...trimmed)
     const addMaster: Pool['addMaster'] = (id, ...options) => {
       const disk = options.includes('--min-free-disk') ? [] : ['--min-free-disk', '0']
       return member('master', id, ['--feed', feed, ...finding(), ...disk, ...options])

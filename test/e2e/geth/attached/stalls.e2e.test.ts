@@ -86,20 +86,22 @@ test('a cluster beside geth rides out bursts and stalls', needs('geth'), async (
     for (const process of processes) process.signal('SIGCONT')
   }
 
-  await t.test('1,000 receipts from before the feed are all answered, within the cap', async () => {
+  // The master would cache the receipt of a known transaction.
+  const unknownHash = (i: number): string => `0x${String(i).padStart(64, '0')}`
+
+  await t.test('1,000 forwarded receipt lookups are all answered, within the cap', async () => {
     proxy.delayMs = 2
-    const hashOf = (i: number) => old.transactions[i % old.transactions.length]
     const receipts = await Promise.all(
-      Array.from({ length: 1_000 }, (_, i) => result(url, 'eth_getTransactionReceipt', [hashOf(i)])),
+      Array.from({ length: 1_000 }, (_, i) => result(url, 'eth_getTransactionReceipt', [unknownHash(i)])),
     )
-    for (const receipt of receipts) assert.equal((receipt as { blockHash: string }).blockHash, old.hash)
+    for (const receipt of receipts) assert.equal(receipt, null)
     assert.ok(proxy.counted >= 1_000 && proxy.peak <= CAP, `${proxy.peak} of ${proxy.counted} calls at once`)
   })
 
   await t.test('a forwarded call may outlast --client-timeout, and reaches the node once', async () => {
     Object.assign(proxy, { delayMs: 1_500, counted: 0 })
-    await result(url, 'eth_getTransactionReceipt', [old.transactions[0]])
-    assert.equal(proxy.counted, 1)
+    const receipt = await result(url, 'eth_getTransactionReceipt', [old.transactions[0]])
+    assert.deepEqual([(receipt as { blockHash: string }).blockHash, proxy.counted], [old.hash, 1])
     proxy.delayMs = 0
   })
 

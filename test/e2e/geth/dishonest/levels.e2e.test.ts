@@ -1,6 +1,6 @@
 /**
  * Tests which falsified data each proof level detects. Production masters follow a real geth through a lying
- * proxy, and the feed shows what replicas would receive. The result must equal the table in docs/proof.md;
+ * proxy, and the feed shows what replicas would receive. The result must equal the table in docs/concepts/verification.md;
  * UPDATE=1 rewrites that table.
  */
 import assert from 'node:assert/strict'
@@ -15,7 +15,7 @@ import { provenPartOf, startMasters } from './masters.ts'
 import { type Lie, NO_RAW_BLOCKS, startProxy } from './proxy.ts'
 import { LIES, RAW_BLOCK_LIES, RAW_RECEIPT_LIES, startWorld, WITHOUT_RULES } from './world.ts'
 
-const PAGE = new URL('../../../../docs/proof.md', import.meta.url)
+const PAGE = new URL('../../../../docs/internals/change-sources.md', import.meta.url)
 const TABLE = /^\| the client … \|.*\n(?:\|.*\n)+/m
 const FALSIFIED_BLOCK = 2
 
@@ -46,7 +46,7 @@ const SETUPS: readonly Setup[] = [
 ]
 
 test(
-  'each proof level detects the lies listed in docs/proof.md, and the feed still reaches the previous block',
+  'each proof level detects the lies listed in docs/internals/change-sources.md, and the feed still reaches the previous block',
   needs('geth'),
   async (t) => {
     const world = await startWorld({ hasPeerPort: true })

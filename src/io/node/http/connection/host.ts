@@ -3,11 +3,12 @@ import type { HeadReader } from '#io/node/http/message/head-reader.ts'
 import type { ReaderLimits } from '#io/node/http/message/request-reader.ts'
 import type { ResponseHeadWriter } from '#io/node/http/message/response-head.ts'
 import type { RequestBatcher } from '#io/node/http/message/request-batcher.ts'
-import type { HttpGate, HttpHandler, HttpResponse, HttpUpgrade } from '#io/net/http.ts'
+import type { CorsHeaders, HttpGate, HttpHandler, HttpResponse, HttpUpgrade } from '#io/net/http.ts'
 
 export interface ConnectionHost {
   readonly handler: HttpHandler<HttpResult>
   readonly gate: HttpGate | undefined
+  readonly cors: CorsHeaders
   readonly limits: ReaderLimits
   readonly batcher: RequestBatcher
   /** Added to the response to a malformed request. */

@@ -47,7 +47,7 @@ export class RequestIntake {
   }
 
   takeHead(): IntakeStep {
-    const { reader, deadline } = this.#deps
+    const { reader, writer, deadline } = this.#deps
     const wasInHead = reader.isInHead
     const head = reader.takeHead()
     if (head === undefined) {
@@ -56,6 +56,7 @@ export class RequestIntake {
       return 'nothing'
     }
     if (head === 'http2') return head
+    writer.origin = head instanceof Rejection ? head.origin : head.headers['origin']
     if (head instanceof Rejection) return this.#reject(head)
     const request = new Request(head, this.#client)
     const gateResponse = this.#admitted.enter(request)

@@ -23,9 +23,11 @@ interface StreamedResponse extends Pick<StreamSink, 'over' | 'end' | 'broke'> {
   sent(): void
 }
 
-type WriterHost = Readonly<Pick<ConnectionHost, 'writeHead' | 'dateSeconds' | 'identityHeaders'>>
+type WriterHost = Readonly<Pick<ConnectionHost, 'writeHead' | 'dateSeconds' | 'identityHeaders' | 'cors'>>
 
 export class ResponseWriter {
+  /** The `Origin` of the request that the next response answers. */
+  origin: string | undefined
   readonly #outbox: ResponseSender
   readonly #host: WriterHost
 
@@ -75,9 +77,15 @@ export class ResponseWriter {
     bodyBytes: ResponseHeadFields['bodyBytes'],
     connection: ResponseHeadFields['connection'],
   ): string | undefined {
-    const { dateSeconds, writeHead } = this.#host
+    const { dateSeconds, writeHead, cors } = this.#host
     try {
-      return writeHead({ status, headers, bodyBytes, connection, dateSeconds })
+      return writeHead({
+        status,
+        headers: status === 101 ? headers : cors(headers, this.origin),
+        bodyBytes,
+        connection,
+        dateSeconds,
+      })
     } catch {
       return undefined
     }

@@ -229,7 +229,10 @@ export class Http2Exchange {
   /** Returns false if a header is invalid or the stream has ended. */
   #sendHead({ status, headers }: Pick<HttpResponse, 'status' | 'headers'>): boolean {
     try {
-      this.#stream.respond({ ...headers, ':status': status })
+      this.#stream.respond({
+        ...this.#owner.host.cors(headers, this.#head.headers['origin']),
+        ':status': status,
+      })
       return true
     } catch {
       return false

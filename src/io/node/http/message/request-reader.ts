@@ -17,8 +17,11 @@ import type { HttpGate } from '#io/net/http.ts'
 export class Rejection {
   readonly status: number
   readonly text: string
+  /** The request's `Origin`, if its head could be parsed. */
+  readonly origin: string | undefined
 
-  constructor(status: number, text: string) {
+  constructor(status: number, text: string, origin?: string) {
+    this.origin = origin
     this.status = status
     this.text = text
   }
@@ -172,8 +175,12 @@ function leadingEmptyLine(bytes: Buffer): number | undefined {
 
 /** Uses geth's wording. */
 export function tooLarge(
-  { chunked, length }: Pick<RequestHead, 'chunked' | 'length'>,
+  { chunked, length, headers }: Pick<RequestHead, 'chunked' | 'length' | 'headers'>,
   bytesMax: number,
 ): Rejection {
-  return new Rejection(413, `content length too large (${chunked ? 'chunked' : length}>${bytesMax})`)
+  return new Rejection(
+    413,
+    `content length too large (${chunked ? 'chunked' : length}>${bytesMax})`,
+    headers['origin'],
+  )
 }

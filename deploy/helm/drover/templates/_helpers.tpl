@@ -1,0 +1,234 @@
+{{/* The prefix of all names. It leaves room for a role and an ordinal within the 48 characters of an id. */}}
+{{- define "drover.name" -}}
+{{- ternary .Release.Name (printf "%s-drover" .Release.Name) (contains "drover" .Release.Name) | trunc 36 | trimSuffix "-" -}}
+{{- end }}
+
+{{- define "drover.cluster" -}}
+{{- .Values.config.cluster | default .Release.Name | replace "." "-" -}}
+{{- end }}
+
+{{/* Takes the root context and, optionally, a role. */}}
+{{- define "drover.selector" -}}
+app.kubernetes.io/name: drover
+app.kubernetes.io/instance: {{ .root.Release.Name | quote }}
+{{- with .role }}
+app.kubernetes.io/component: {{ . }}
+{{- end }}
+{{- end }}
+
+{{/* Takes the root context and, optionally, a role. */}}
+{{- define "drover.metadata" -}}
+name: {{ include "drover.name" .root }}{{ with .role }}-{{ . }}{{ end }}
+namespace: {{ .root.Release.Namespace | quote }}
+labels:
+  {{- include "drover.selector" . | nindent 2 }}
+  app.kubernetes.io/version: {{ .root.Chart.AppVersion | quote }}
+  app.kubernetes.io/managed-by: {{ .root.Release.Service }}
+{{- end }}
+
+{{/* The ports of each role: the internal one, and the one with /metrics, /live and /ready. */}}
+{{- define "drover.ports" -}}
+master: { internal: 8641, metrics: 8640 }
+replica: { internal: 8556, metrics: 8555 }
+gateway: { internal: 8610, metrics: 8611 }
+{{- end }}
+
+{{- define "drover.rpcPort" -}}
+{{- dig "gateway" "port" 8545 .Values.config | int -}}
+{{- end }}
+
+{{/* The cluster file. */}}
+{{- define "drover.config" -}}
+{{- $config := deepCopy .Values.config }}
+{{- $name := include "drover.name" . }}
+{{- $ports := include "drover.ports" . | fromYaml }}
+{{- range $key := list "machines" "join" "datadir" "secret" "secretFile" "tls" }}
+  {{- if hasKey $config $key }}
+    {{- fail (printf "config.%s is not supported: the chart sets the addresses, the volumes and the secrets" $key) }}
+  {{- end }}
+{{- end }}
+{{- range $role, $_ := $ports }}
+  {{- range $key := list "id" "listen" "advertise" "host" "adminHost" "adminPort" "datadir" (ternary "" "port" (eq $role "gateway")) }}
+    {{- if hasKey (get $config $role | default dict) $key }}
+      {{- fail (printf "config.%s.%s is not supported: the chart sets it" $role $key) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- if not (dig "feed" "kafka" nil $config) }}
+  {{- fail "set config.feed.kafka to the addresses of your Kafka brokers" }}
+{{- end }}
+{{- if not (dig "control" "etcd" nil $config) }}
+  {{- if gt (int .Values.gateway.count) 1 }}
+    {{- fail "several gateways share their head through etcd: set config.control.etcd to its client URLs, or gateway.count to 1" }}
+  {{- end }}
+  {{- $_ := unset $config "control" }}
+{{- end }}
+{{- $own := dict "cluster" (include "drover.cluster" .) "secretFile" "/run/secrets/drover/secret" }}
+{{- $join := list }}
+{{- range $role, $port := $ports }}
+  {{- $join = append $join (printf "%s-%s:%d" $name $role (int $port.internal)) }}
+{{- end }}
+{{- $_ := set $own "join" $join }}
+{{- $_ := set $own "replica" (dict "host" "0.0.0.0") }}
+{{- $_ := set $own "gateway" (dict "adminHost" "0.0.0.0") }}
+{{- if .Values.existingTlsSecret }}
+  {{- $_ := set $own "tls" (dict "cert" "/run/secrets/tls/tls.crt" "key" "/run/secrets/tls/tls.key" "ca" "/run/secrets/tls/ca.crt") }}
+{{- end }}
+{{- mergeOverwrite $config $own | toYaml }}
+{{- end }}
+
+{{/* The fields that all containers share. Takes the root context. */}}
+{{- define "drover.container" -}}
+image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion | toString) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+env:
+  - { name: DROVER_CONFIG, value: /etc/drover/drover.yaml }
+  - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+  - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
+  - { name: POD_INDEX, valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } } }
+  {{- with .Values.env }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+{{- with .Values.envFrom }}
+envFrom: {{- toYaml . | nindent 2 }}
+{{- end }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: { drop: [ALL] }
+volumeMounts:
+  - { name: config, mountPath: /etc/drover, readOnly: true }
+  - { name: secret, mountPath: /run/secrets/drover, readOnly: true }
+  {{- if .Values.existingTlsSecret }}
+  - { name: tls, mountPath: /run/secrets/tls, readOnly: true }
+  {{- end }}
+  - { name: data, mountPath: /var/lib/drover }
+  - { name: tmp, mountPath: /tmp }
+  {{- with .Values.extraVolumeMounts }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+{{- end }}
+
+{{/*
+A StatefulSet, because a process must keep its id across restarts.
+Takes the root context, the role, the role's values, its `containers` as text, and the `count` unless an autoscaler owns it.
+*/}}
+{{- define "drover.statefulSet" -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {{- include "drover.metadata" . | nindent 2 }}
+spec:
+  serviceName: {{ include "drover.name" .root }}-{{ .role }}
+  {{- if not (kindIs "invalid" .count) }}
+  replicas: {{ int .count }}
+  {{- end }}
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {{- include "drover.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "drover.selector" . | nindent 8 }}
+      annotations:
+        checksum/config: {{ include "drover.config" .root | sha256sum }}
+        {{- with .values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      # Service links would define variables such as DROVER_PORT, which Drover reads as options.
+      enableServiceLinks: false
+      # PID 1 cannot kill itself, which Drover does when its shutdown hangs.
+      shareProcessNamespace: true
+      terminationGracePeriodSeconds: 60
+      automountServiceAccountToken: false
+      {{- with .root.Values.serviceAccountName }}
+      serviceAccountName: {{ . }}
+      {{- end }}
+      {{- with .root.Values.image.pullSecrets }}
+      imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1000
+        fsGroup: 1000
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      {{- with pick .values "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" "priorityClassName" }}
+      {{- toYaml . | nindent 6 }}
+      {{- end }}
+      {{- if not (hasKey .values "topologySpreadConstraints") }}
+      topologySpreadConstraints:
+        {{- range $key := list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
+        - maxSkew: 1
+          topologyKey: {{ $key }}
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "drover.selector" $ | nindent 14 }}
+        {{- end }}
+      {{- end }}
+      containers: {{- .containers | nindent 8 }}
+      volumes:
+        - { name: config, configMap: { name: {{ include "drover.name" .root }} } }
+        - name: secret
+          secret:
+            secretName: {{ .root.Values.existingSecret | quote }}
+            defaultMode: 0440
+            items: [{ key: secret, path: secret }]
+        {{- with .root.Values.existingTlsSecret }}
+        - { name: tls, secret: { secretName: {{ quote . }}, defaultMode: 0440 } }
+        {{- end }}
+        - { name: tmp, emptyDir: {} }
+        {{- if not .values.persistence }}
+        - { name: data, emptyDir: {} }
+        {{- end }}
+        {{- with .root.Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+  {{- with .values.persistence }}
+  volumeClaimTemplates:
+    - metadata: { name: data }
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .storageClass }}
+        storageClassName: {{ . }}
+        {{- end }}
+        resources: { requests: { storage: {{ .size }} } }
+  {{- end }}
+{{- end }}
+
+{{/* The containers of a master, replica or gateway. Takes the root context, the role, its values and its ports. */}}
+{{- define "drover.memberContainers" -}}
+- name: {{ .role }}
+  args: [{{ .role }}, "--id=$(POD_NAME)", "--advertise=$(POD_IP)"]
+  {{- include "drover.container" .root | nindent 2 }}
+  ports:
+    - { name: internal, containerPort: {{ int .ports.internal }} }
+    - { name: metrics, containerPort: {{ int .ports.metrics }} }
+    {{- if eq .role "gateway" }}
+    - { name: rpc, containerPort: {{ include "drover.rpcPort" .root }} }
+    {{- end }}
+  # A replica may restore a snapshot or wait for a master before it listens.
+  startupProbe: { httpGet: { path: /live, port: metrics }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 10800 }
+  livenessProbe: { httpGet: { path: /live, port: metrics }, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6 }
+  # Two failures take less time than a gateway's drain delay.
+  readinessProbe: { httpGet: { path: /ready, port: metrics }, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 2 }
+  {{- if eq .role "replica" }}
+  lifecycle:
+    preStop: { exec: { command: [drover, drain] } }
+  {{- end }}
+  resources: {{- toYaml .values.resources | nindent 4 }}
+{{- if and (eq .role "replica") .root.Values.config.snapshots }}
+# Whichever replica finds that a snapshot is due takes it.
+- name: snapshot
+  args: [snapshot, create, "--interval={{ .root.Values.config.snapshots.every | default "6h" }}"]
+  {{- include "drover.container" .root | nindent 2 }}
+  resources: {{- toYaml .root.Values.snapshots.resources | nindent 4 }}
+{{- end }}
+{{- end }}
+
+{{/* The container that trims the feed. Takes the root context. */}}
+{{- define "drover.retainContainer" -}}
+- name: retain
+  args: [snapshot, retain, "--interval={{ .Values.config.snapshots.retentionTime | default "1d" }}", --datadir=/var/lib/drover/snapshots]
+  {{- include "drover.container" . | nindent 2 }}
+  resources: {{- toYaml .Values.snapshots.resources | nindent 4 }}
+{{- end }}

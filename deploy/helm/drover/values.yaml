@@ -1,0 +1,97 @@
+# The defaults of the Drover chart. docs/production/kubernetes.md explains how to install it.
+
+image:
+  # No registry has the image yet: build the Containerfile and push it to your own.
+  repository: drover
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# An existing Secret whose key `secret` is the cluster secret.
+existingSecret: drover
+# An existing Secret with tls.crt, tls.key and ca.crt, as cert-manager writes them. It enables mutual TLS between the pods.
+existingTlsSecret: ""
+
+# The cluster file (docs/reference/cluster-file.md), without `machines`. The chart adds the addresses, the secret and the certificates.
+# ${POD_INDEX} is the pod's ordinal, and any other ${VARIABLE} comes from `env` or `envFrom`.
+config:
+  # The default is the release's name.
+  cluster: ""
+  chain: mainnet
+  feed:
+    # Required, such as [kafka-0.kafka:9092, kafka-1.kafka:9092, kafka-2.kafka:9092].
+    kafka: []
+  control:
+    # Required for more than one gateway, such as [http://etcd-0.etcd:2379, http://etcd-1.etcd:2379, http://etcd-2.etcd:2379].
+    etcd: []
+  master:
+    # Each master needs an execution client of its own, and not a Service that balances between several.
+    client: ws://geth-${POD_INDEX}.geth:8546
+  replica:
+    # Drover would otherwise count the cores of the Kubernetes node.
+    rpcThreads: 2
+  gateway:
+    # Lets a call that waits for its receipt see the next block.
+    drainTimeout: 15s
+  # snapshots: { url: s3://BUCKET/PREFIX, every: 6h, keep: 3 }
+
+# For every pod, such as the credentials of Kafka or S3.
+env: []
+envFrom: []
+extraVolumes: []
+extraVolumeMounts: []
+serviceAccountName: ""
+
+# Each role also accepts nodeSelector, tolerations, affinity, topologySpreadConstraints, priorityClassName and podAnnotations.
+master:
+  count: 2
+  resources:
+    requests: { cpu: "1", memory: 2Gi }
+    limits: { memory: 2Gi }
+  persistence: { size: 10Gi, storageClass: "" }
+
+replica:
+  # Set this to null if an autoscaler of your own, such as KEDA, owns the number. An upgrade then leaves it alone.
+  count: 2
+  autoscaling:
+    enabled: false
+    minReplicas: 2
+    maxReplicas: 6
+    targetCPUUtilizationPercentage: 60
+  # There is no memory limit, because it would also limit the page cache, in which the store is read.
+  resources:
+    requests: { cpu: "2", memory: 4Gi }
+  persistence: { size: 300Gi, storageClass: "" }
+
+gateway:
+  count: 3
+  resources:
+    requests: { cpu: "1", memory: 512Mi }
+    limits: { memory: 1Gi }
+
+# Used only with config.snapshots. Snapshots are taken by a second container of each replica, and one more pod trims the
+# feed after a test restore, which needs a volume as large as a replica's.
+snapshots:
+  resources:
+    requests: { cpu: 100m, memory: 512Mi }
+
+service:
+  type: ClusterIP
+  port: 8545
+  annotations: {}
+
+networkPolicy:
+  enabled: true
+  # The peers that may call the gateways. An empty list allows all.
+  callers: []
+  # The peers that may read /metrics. The same ports serve JSON-RPC without an API key.
+  monitoring:
+    - namespaceSelector:
+        matchLabels: { kubernetes.io/metadata.name: monitoring }
+
+serviceMonitor:
+  # Needs the Prometheus Operator.
+  enabled: false
+  interval: 5s
+  labels: {}

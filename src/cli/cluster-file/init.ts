@@ -1,0 +1,247 @@
+/** `drover init`: writes a cluster file with its schema, secrets and certificates. It never replaces a file. */
+import { randomBytes } from 'node:crypto'
+import { lstatSync, rmSync, writeFileSync } from 'node:fs'
+import { hostname } from 'node:os'
+import { dirname, join, resolve } from 'node:path'
+import { Document } from 'yaml'
+import { fetchChainId } from '#cli/doctor/require-client.ts'
+import { DEFAULT_CLUSTER_FILE, defineCommand } from '#cli/shared/command.ts'
+import { wrap } from '#cli/shared/options/help.ts'
+import { PRESET_NAMES, presetConfig } from '#chain/fork/presets.ts'
+import { isLocal } from '#io/net/transport.ts'
+import { makeDirectory } from '#io/node/disk/make-directory.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { masterOptions } from '#master/options.ts'
+import { createCertificates } from './certificates.ts'
+import { type ClusterFile, parseClusterFile } from './cluster-file.ts'
+import { DEFAULT_DATADIR, PROCESS_OPTIONS } from './layout.ts'
+import { renderSchema, SCHEMA_FILE } from './schema.ts'
+
+const [PRIVATE, PUBLIC] = [0o600, 0o644]
+const [RPC_PORT, SPARE_RPC_PORT] = [8545, 8547]
+
+const options = {
+  clientUrl: {
+    ...masterOptions.clientUrl,
+    help: "Execution client on each master's machine: ipc:PATH, ws:// or http://",
+  },
+  machines: {
+    flag: 'machines',
+    type: 'list',
+    default: '',
+    value: 'name=address,...',
+    help: 'The machines. A name alone is also its address (default: only this machine)',
+  },
+  kafka: {
+    flag: 'kafka',
+    type: 'list',
+    default: '',
+    value: 'host:port,...',
+    help: 'Kafka brokers (default: an embedded feed on the first machine)',
+  },
+  etcd: {
+    flag: 'etcd',
+    type: 'list',
+    default: '',
+    value: 'url,...',
+    help: 'Client URLs of etcd (default: the built-in control store)',
+  },
+  snapshots: {
+    flag: 'snapshots',
+    type: 'text',
+    value: 'location',
+    help: 'Take snapshots and trim the feed: s3://BUCKET/PREFIX, or a directory that all machines share',
+  },
+  chain: {
+    ...masterOptions.chain,
+    help: "A public network, a chain ID or a genesis file (default: the client's chain)",
+  },
+  cluster: { flag: 'cluster', type: 'text', default: 'main', value: 'name', help: 'Name of the cluster' },
+  dataPath: {
+    flag: 'datadir',
+    type: 'text',
+    default: DEFAULT_DATADIR,
+    value: 'dir',
+    help: 'Data directory on each machine',
+  },
+  directory: {
+    flag: 'dir',
+    type: 'text',
+    default: dirname(DEFAULT_CLUSTER_FILE),
+    value: 'dir',
+    help: 'Directory to write the files to',
+  },
+} as const satisfies OptionTable
+
+type Values = OptionValues<typeof options>
+
+export const initCommand = defineCommand({
+  name: 'init',
+  description:
+    'Every machine gets a replica and a gateway, and the first two a master. Review the file, copy the directory to each machine, and start drover run there (docs/reference/cluster-file.md).',
+  examples: [
+    'drover init --client /var/lib/geth/geth.ipc',
+    'drover init --client /var/lib/geth/geth.ipc --chain mainnet \\\n    --machines node1=10.0.0.1,node2=10.0.0.2,node3=10.0.0.3 \\\n    --kafka k1:9092,k2:9092,k3:9092 --etcd e1:2379,e2:2379,e3:2379',
+  ],
+  options,
+  async run({ values }) {
+    const path = resolve(values.directory, 'drover.yaml')
+    requireAbsent(path)
+    const text = renderClusterFile({ ...values, chain: values.chain ?? (await fetchChain(values.clientUrl)) })
+    const file = checkRendered(text, path)
+    const hosts = file.machines.flatMap(({ name, address }) => [address.replaceAll(/[[\]]/g, ''), name])
+    const { ca, cert, key } = await createCertificates(values.cluster, [...new Set([...hosts, 'localhost'])])
+    const secrets = ['secret', 'dashboard-token', ...(file.feed.kind === 'embedded' ? ['trim-secret'] : [])]
+    // The path or query of a URL may be an API key.
+    const hasCredentials = /^(?!ipc:).*(@|\?|\/\/.*\/.)/.test(values.clientUrl)
+    writeAll(dirname(path), [
+      ...secrets.map((name) => [name, `${randomBytes(32).toString('hex')}\n`, PRIVATE] as const),
+      ['tls/ca.pem', ca, PUBLIC],
+      ['tls/cert.pem', cert, PUBLIC],
+      ['tls/key.pem', key, PRIVATE],
+      [SCHEMA_FILE, renderSchema(), PUBLIC],
+      ['drover.yaml', text, hasCredentials ? PRIVATE : PUBLIC],
+    ])
+    const command = `drover run${path === DEFAULT_CLUSTER_FILE ? '' : ` --config ${path}`}`
+    const next =
+      file.machines.length === 1
+        ? 'Review the file, and start the cluster as a user who can read these files:'
+        : `Review the file, and copy ${dirname(path)} to every machine. Then run this on each, as a user who can read these files:`
+    const paragraphs = [`Wrote ${path}, with its schema, secrets and certificates.`, ...file.warnings, next]
+    process.stdout.write(`${paragraphs.map((one) => wrap(one)).join('\n\n')}\n\n  ${command}\n`)
+  },
+})
+
+/** Renders the cluster file for the options of `drover init`. */
+export function renderClusterFile(values: Omit<Values, 'directory'> & { readonly chain: string }): string {
+  const { cluster, chain, clientUrl, kafka, etcd, snapshots } = values
+  const listed =
+    values.machines.length > 0
+      ? values.machines
+      : [`${hostname().replace(/\..*/, '').slice(0, 36)}=127.0.0.1`]
+  const machines = listed.map((entry, i) => {
+    const [name = '', address = name] = entry.split('=')
+    const roles = [...(i < 2 ? ['master'] : []), 'replica', 'gateway', ...(i === 0 ? ['dashboard'] : [])]
+    return { name, address, roles }
+  })
+  const first = inline(machines[0]?.name)
+  const client = URL.parse(clientUrl)
+  const isPortTaken =
+    Number(client?.port) === RPC_PORT &&
+    (isLocal(client?.host ?? '') || machines.some(({ address }) => address === client?.hostname))
+  const commented = (line: string, comment: string): string => `${line.padEnd(33)} # ${comment}`
+  const lines = [
+    `# yaml-language-server: $schema=./${SCHEMA_FILE}`,
+    '# The same file on every machine. The keys of a role are its flags in camelCase.',
+    `cluster: ${inline(cluster)}`,
+    commented(
+      `chain: ${inline(/[./]/.test(chain) ? resolve(chain) : chain)}`,
+      'a node on another chain is refused',
+    ),
+    `datadir: ${inline(resolve(values.dataPath))}`,
+    commented('secretFile: secret', 'paths are relative to this file'),
+    'tls: { cert: tls/cert.pem, key: tls/key.pem, ca: tls/ca.pem }',
+    '',
+    commented('machines:', 'drover run finds its own by host name or address'),
+    ...machines.map(({ name, ...entry }) => `  ${inline(name)}: ${inline(entry)}`),
+    '',
+    'feed:',
+    ...(kafka.length > 0
+      ? [`  kafka: ${inline(kafka)}`]
+      : [
+          machines.length > 1
+            ? commented(
+                `  embedded: ${first}`,
+                `no new blocks while ${first} is down; use kafka to avoid that`,
+              )
+            : `  embedded: ${first}`,
+          '  trimSecretFile: trim-secret',
+        ]),
+    ...(etcd.length > 0 ? ['control:', `  etcd: ${inline(etcd)}`] : []),
+    '',
+    'master:',
+    `  client: ${inline(clientUrl.replace(/^ipc:(.*)/, (_, path: string) => resolve(path)))}`,
+    'replica:',
+    commented(
+      `  stateHistory: ${PROCESS_OPTIONS.replica.horizon.default}`,
+      'blocks and size, whichever comes first; or 30d, or all',
+    ),
+    'gateway:',
+    isPortTaken
+      ? commented(`  port: ${SPARE_RPC_PORT}`, `the node uses ${RPC_PORT}`)
+      : commented(`  port: ${RPC_PORT}`, 'open to every caller that can reach it'),
+    'dashboard:',
+    '  dashboardTokenFile: dashboard-token',
+    '',
+    snapshots === undefined
+      ? '# snapshots: { url: s3://BUCKET/PREFIX, every: 6h, keep: 3 }'
+      : `snapshots: ${inline({ url: snapshots.includes(':') ? snapshots : resolve(snapshots), every: '6h', keep: '3' })}`,
+  ]
+  return `${lines.join('\n')}\n`
+}
+
+/** Renders a value on one line, in quotes only where YAML needs them. */
+function inline(value: unknown): string {
+  const text = new Document(value, { schema: 'failsafe' }).toString({ collectionStyle: 'flow', lineWidth: 0 })
+  return text.trimEnd().replaceAll(/(?<=\[) | (?=\])/g, '')
+}
+
+/** The file does not exist yet, so its line numbers would not help. */
+function checkRendered(text: string, path: string): ClusterFile {
+  try {
+    return parseClusterFile(text, { path, environment: {} })
+  } catch (error) {
+    if (!(error instanceof Fault)) throw error
+    const mistakes = error.message.split('\n').filter((line) => line.startsWith(path))
+    const reasons = mistakes.map((line) => line.slice(path.length).replace(/^:\d+: /, ''))
+    throw new Fault('options/invalid', `these options do not describe a valid cluster: ${reasons.join('; ')}`)
+  }
+}
+
+/** Returns the name of the client's chain if it is a public network, and otherwise its chain ID. */
+async function fetchChain(url: string): Promise<string> {
+  const id = (await fetchChainId(url))?.toString()
+  if (id !== undefined) return PRESET_NAMES.find((name) => String(presetConfig(name)['chainId']) === id) ?? id
+  throw new Fault(
+    'options/missing',
+    'the client did not report its chain: start it, or name the chain, as in --chain mainnet',
+  )
+}
+
+/** Writes all files or none. @throws Fault options/exists, disk/not-writable */
+function writeAll(
+  directory: string,
+  files: readonly (readonly [name: string, text: string, mode: number])[],
+): void {
+  for (const [name] of files) requireAbsent(join(directory, name))
+  const written: string[] = []
+  try {
+    for (const [name, text, mode] of files) {
+      const path = join(directory, name)
+      makeDirectory(dirname(path))
+      writeFileSync(path, text, { mode, flag: 'wx', flush: true })
+      written.push(path)
+    }
+  } catch (cause) {
+    for (const path of written) rmSync(path)
+    throw new Fault(
+      'disk/not-writable',
+      `cannot write to ${directory}: ${messageOf(cause)}; run as a user who may, or choose another --dir`,
+      {},
+      { cause },
+    )
+  }
+}
+
+function requireAbsent(path: string): void {
+  try {
+    lstatSync(path)
+  } catch {
+    return // if it is only inaccessible, the write reports that
+  }
+  throw new Fault(
+    'options/exists',
+    `${path} already exists, and drover init replaces nothing: edit the cluster file, or choose another --dir`,
+  )
+}

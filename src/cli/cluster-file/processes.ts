@@ -1,0 +1,293 @@
+/**
+ * Derives the options of every process from a cluster's topology. A machine's entry overrides the role's section, which
+ * overrides what is derived here.
+ *
+ * Internal ports authenticate their callers, and a master's HTTP port its admin requests, so they listen on all
+ * addresses, as does the gateway's public port. A port that needs no credentials listens on loopback.
+ */
+import { join } from 'node:path'
+import type { FileOptions } from '#cli/shared/options/parse.ts'
+import { USUAL_PORTS } from '#net/options.ts'
+import { DEFAULT_DATADIR, PROCESS_OPTIONS, type Role, SECTIONS } from './layout.ts'
+import { parseDuration } from '#cli/shared/options/units.ts'
+import { type Host, isLoopback, optionsIn, splitAddress, type Topology } from './topology.ts'
+
+/** A process with an internal port. */
+export type Member = Role | 'feed'
+
+export interface Process {
+  readonly role: Member | 'snapshot' | 'retain'
+  /** The command, such as `feed serve`, and the arguments that it needs besides `--config` and `--machine`. */
+  readonly command: string
+  readonly args: readonly string[]
+  /** The advertised `HOST:PORT` of its internal port. */
+  readonly address: string | undefined
+  readonly options: FileOptions
+}
+
+/** Each one stops before those that it depends on. */
+const STOP_ORDER = ['dashboard', 'gateway', 'replica', 'master', 'feed'] as const
+/** A gateway's admin port, unless the file sets another. */
+export const ADMIN_PORT = 8611
+/** Any one seed is enough to join, so a large cluster does not list all its members. */
+const SEEDS_MAX = 16
+/** The machines that compete for each snapshot. */
+const SNAPSHOT_MACHINES = 3
+
+/** Lists the processes that `drover run` starts on a machine, in the order in which they stop. */
+export function processesOf(topology: Topology, host: Host): Process[] {
+  const members = membersOn(topology, host).map((role) => ({
+    role,
+    command: role === 'feed' ? 'feed serve' : role,
+    args: [],
+    address: addressOf(topology, host, role),
+    options: memberOptions(topology, host, role),
+  }))
+  return [...snapshotProcesses(topology, host), ...members]
+}
+
+export function membersOn({ feed }: Topology, { name, roles }: Host): Member[] {
+  return STOP_ORDER.filter((role) =>
+    role === 'feed' ? feed.kind === 'embedded' && feed.host.name === name : roles.includes(role),
+  )
+}
+
+/** Returns all options of a role on a machine, by flag. */
+export function memberOptions(topology: Topology, host: Host, role: Member): FileOptions {
+  const { control: _, ...withoutControl } = clusterOptions(topology)
+  return {
+    // Only gateways use the control store, so that blocks flow whether it is up or not.
+    ...(role === 'gateway' ? clusterOptions(topology) : withoutControl),
+    ...derived(topology, {
+      id: host.name && `${host.name}-${role}`,
+      datadir: join(dataPathOf(topology, host), role),
+      listen: `${publicHost(host)}:${USUAL_PORTS[role]}`,
+      advertise: host.address,
+    }),
+    ...defaultsOf(topology, host, role),
+    ...writtenOptions(topology, host, role),
+  }
+}
+
+/** Returns the options with which any command connects to the cluster. */
+export function clusterOptions(topology: Topology): FileOptions {
+  const { document, feed, control, hosts } = topology
+  const addressesOf = (role: Member) =>
+    hosts.flatMap(
+      (host) => (membersOn(topology, host).includes(role) && addressOf(topology, host, role)) || [],
+    )
+  // A master joins only after it has read the feed, so it is the last resort.
+  const seeds = (['gateway', 'replica', 'feed', 'master'] as const).flatMap((role) =>
+    addressesOf(role).slice(0, SEEDS_MAX / 4),
+  )
+  return {
+    ...derived(topology, {
+      feed: feed.address ?? addressesOf('feed')[0],
+      'chain-id': topology.chainId,
+      control: control.address ?? (addressesOf('gateway').join() || undefined),
+      join: seeds.join(),
+    }),
+    ...pick(document.options, /^(secret|secret-file|join|log-.*)$/),
+    ...optionsIn(document, 'tls'),
+    ...pick(optionsIn(document, 'feed'), /^kafka-/),
+    ...pick(optionsIn(document, 'control'), /^(etcd-|control-)/),
+  }
+}
+
+/** Returns the options of the commands that use the cluster's snapshots. */
+export function repositoryOptions({ document }: Topology): FileOptions {
+  return pick(optionsIn(document, 'snapshots'), /^(snapshots|s3-endpoint)$/)
+}
+
+/** Returns the options of `snapshot create` or `snapshot retain` on a machine. */
+export function snapshotOptions(
+  topology: Topology,
+  host: Host | undefined,
+  role: 'snapshot' | 'retain',
+): FileOptions {
+  const { document } = topology
+  const replica = host?.roles.includes('replica') ? memberOptions(topology, host, 'replica') : {}
+  return {
+    ...clusterOptions(topology),
+    ...derived(topology, { keep: document.sections['snapshots'] && SECTIONS.snapshots.keep.default }),
+    ...pick(optionsIn(document, 'snapshots'), /^(?!interval$)/),
+    ...(role === 'snapshot'
+      ? pick(replica, /^datadir$/)
+      : {
+          ...derived(topology, { datadir: host && join(dataPathOf(topology, host), 'snapshots') }),
+          ...pick(optionsIn(document, 'feed'), /^trim-secret/),
+        }),
+  }
+}
+
+/**
+ * Returns the URL of a process's HTTP port, or of a gateway's admin port.
+ *
+ * @param from the machine of the caller, if it is known
+ */
+export function urlOf(
+  topology: Topology,
+  { host, role, from }: { readonly host: Host; readonly role: Role; readonly from: Host | undefined },
+): { readonly url: string; readonly isReachable: boolean } {
+  const written = writtenOptions(topology, host, role)
+  const prefix = role === 'gateway' ? 'admin-' : ''
+  const bound = written[`${prefix}host`]?.text || (role === 'master' ? publicHost(host) : privateHost(host))
+  const usual = role === 'gateway' ? ADMIN_PORT : PROCESS_OPTIONS[role].port.default
+  const isOwn = from?.name === host.name
+  const reached = !isOwn
+    ? host.address
+    : isWildcard(bound)
+      ? privateHost(host)
+      : bound.replace(/^([^[]*:.*)$/, '[$1]')
+  return {
+    url: `http://${reached ?? privateHost(host)}:${written[`${prefix}port`]?.text || usual}`,
+    isReachable: isOwn || isLoopback(host) || !/^(127\.|localhost$|\[?::1\]?$)/.test(bound),
+  }
+}
+
+export function isWildcard(host: string): boolean {
+  return /^(0\.0\.0\.0|::|\[::\])$/.test(host)
+}
+
+/** Keeps the options whose flags match. */
+export function pick(options: FileOptions, flags: RegExp): FileOptions {
+  return Object.fromEntries(Object.entries(options).filter(([flag]) => flags.test(flag)))
+}
+
+/** Marks values as derived from the file, and drops those that are undefined. */
+export function derived(
+  { path }: Topology,
+  values: Readonly<Record<string, string | number | boolean | undefined>>,
+): FileOptions {
+  const present = Object.entries(values).filter(([, value]) => value !== undefined)
+  return Object.fromEntries(
+    present.map(([flag, value]) => [flag, { text: String(value), source: `derived from ${path}` }]),
+  )
+}
+
+function defaultsOf(topology: Topology, host: Host, role: Member): FileOptions {
+  const { document, control } = topology
+  const [anyHost, ownHost] = [publicHost(host), privateHost(host)].map((one) => one.replaceAll(/[[\]]/g, ''))
+  const written = writtenOptions(topology, host, role)
+  switch (role) {
+    case 'feed':
+      return derived(topology, { 'metrics-host': ownHost })
+    case 'master':
+      return {
+        ...derived(topology, { host: anyHost }),
+        ...pick(document.options, /^(cluster|chain)$/),
+        ...repositoryOptions(topology),
+      }
+    case 'replica': {
+      const genesis = pick(optionsIn(document, 'master'), /^genesis$/)
+      const needsState =
+        !genesis['genesis'] &&
+        written['skip-state-sync']?.text !== 'true' &&
+        !/index/.test(written['serve']?.text ?? '')
+      return {
+        ...derived(topology, { host: ownHost, 'state-sync': needsState }),
+        ...genesis,
+        ...repositoryOptions(topology),
+      }
+    }
+    case 'gateway': {
+      const embedsMember = control.kind === 'built-in' && (control.address ?? host.name) !== undefined
+      return derived(topology, {
+        host: anyHost,
+        'admin-host': ownHost,
+        'admin-port': ADMIN_PORT,
+        'control-host': ownHost,
+        'control-datadir': embedsMember ? join(dataPathOf(topology, host), 'control') : undefined,
+        'control-cache-dir': join(dataPathOf(topology, host), 'control-cache'),
+      })
+    }
+    case 'dashboard':
+      return dashboardDefaults(topology, host)
+  }
+}
+
+function dashboardDefaults(topology: Topology, host: Host): FileOptions {
+  const written = writtenOptions(topology, host, 'dashboard')
+  const { 'tls-cert': cert, 'tls-key': key } = optionsIn(topology.document, 'tls')
+  const hasToken = (written['dashboard-token'] ?? written['dashboard-token-file']) !== undefined
+  const isPublic = hasToken && (written['dashboard-cert'] ?? cert) !== undefined
+  const reachable = (role: Role) =>
+    topology.hosts
+      .filter(({ roles }) => roles.includes(role))
+      .map((other) => ({ name: other.name, ...urlOf(topology, { host: other, role, from: host }) }))
+      .filter(({ name, isReachable }) => name !== undefined && isReachable)
+  const gateways = reachable('gateway')
+  const metrics = (['master', 'replica'] as const).flatMap((role) =>
+    reachable(role).map(({ name, url }) => `${name}-${role}=${url}`),
+  )
+  return {
+    ...derived(topology, {
+      host: (isPublic ? publicHost(host) : privateHost(host)).replaceAll(/[[\]]/g, ''),
+      gateway: (gateways.find(({ name }) => name === host.name) ?? gateways[0])?.url,
+      metrics: metrics.join(),
+    }),
+    ...(isPublic &&
+      !written['dashboard-cert'] &&
+      cert &&
+      key && { 'dashboard-cert': cert, 'dashboard-key': key }),
+    ...(host.name !== undefined &&
+      host.roles.includes('master') &&
+      pick(writtenOptions(topology, host, 'master'), /^client$/)),
+  }
+}
+
+function snapshotProcesses(topology: Topology, host: Host): Process[] {
+  const written = topology.document.sections['snapshots']?.options
+  const hasAllData = (one: Host): boolean =>
+    one.roles.includes('replica') &&
+    !/state|index/.test(writtenOptions(topology, one, 'replica')['serve']?.text ?? '')
+  const takers = topology.hosts.filter(hasAllData).slice(0, SNAPSHOT_MACHINES)
+  if (written === undefined || !takers.some(({ name }) => name === host.name)) return []
+  const { every, retentionTime } = SECTIONS.snapshots
+  const [everyMs = 0, retainMs = 0] = [every, retentionTime].map(({ flag, default: usual }) =>
+    parseDuration(written[flag]?.text ?? usual),
+  )
+  // Each trim restores a snapshot first, so trims are no more frequent than the retention time makes useful.
+  const trimMs = Math.min(Math.max(everyMs, retainMs), every.max)
+  const scheduled = (role: 'snapshot' | 'retain', intervalMs: number): Process => ({
+    role,
+    command: role === 'snapshot' ? 'snapshot create' : 'snapshot retain',
+    args: [`--interval=${intervalMs / 1_000}s`],
+    address: undefined,
+    options: snapshotOptions(topology, host, role),
+  })
+  return [
+    scheduled('snapshot', everyMs),
+    ...(written['trim']?.text === 'false' ? [] : [scheduled('retain', trimMs)]),
+  ]
+}
+
+/** Returns the advertised address of a process. It is undefined without machines. */
+export function addressOf(topology: Topology, host: Host, role: Member): string | undefined {
+  if (host.address === undefined) return undefined
+  const { advertise, listen } = writtenOptions(topology, host, role)
+  if (advertise !== undefined && splitAddress(advertise.text) !== undefined) return advertise.text
+  return `${advertise?.text ?? host.address}:${splitAddress(listen?.text ?? '')?.port ?? USUAL_PORTS[role]}`
+}
+
+function writtenOptions({ document }: Topology, { entry }: Host, role: Member): FileOptions {
+  return { ...optionsIn(document, role), ...entry.sections[role]?.options }
+}
+
+/** Machines with loopback addresses are really one, so each gets a directory of its own. */
+function dataPathOf({ document, hosts }: Topology, host: Host): string {
+  const shared = document.options['datadir']?.text ?? DEFAULT_DATADIR
+  return (
+    host.entry.options['datadir']?.text ??
+    (hosts.length > 1 && isLoopback(host) ? join(shared, host.name ?? '') : shared)
+  )
+}
+
+function publicHost(host: Host): string {
+  if (host.address !== undefined && isLoopback(host)) return host.address
+  return host.address?.startsWith('[') ? '[::]' : '0.0.0.0'
+}
+
+function privateHost(host: Host): string {
+  return host.address !== undefined && isLoopback(host) ? host.address : '127.0.0.1'
+}

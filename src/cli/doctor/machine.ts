@@ -1,0 +1,151 @@
+/** Checks what the roles of this machine need from it: an address, their files, disk space, memory and descriptors. */
+import { accessSync, constants, existsSync, statfsSync, statSync } from 'node:fs'
+import { totalmem } from 'node:os'
+import { dirname } from 'node:path'
+import type { ClusterFile, Machine } from '#cli/cluster-file/cluster-file.ts'
+import { PROCESS_OPTIONS } from '#cli/cluster-file/layout.ts'
+import type { Process } from '#cli/cluster-file/processes.ts'
+import { checkMachine } from '#cli/cluster-file/run.ts'
+import { isLoopback } from '#cli/cluster-file/topology.ts'
+import { environmentName } from '#cli/shared/options/parse.ts'
+import { parseBytes } from '#cli/shared/options/units.ts'
+import { httpLimits } from '#io/node/http/limits.ts'
+import { resolvesToLoopback } from '#io/node/net/own-address.ts'
+import { openFilesMax } from '#io/node/process/usage.ts'
+import { messageOf } from '#lib/fault.ts'
+import type { Finding } from '#master/profile/findings.ts'
+import { attempt } from './report.ts'
+
+const GB = 1e9
+/** For blocks of mainnet's size (docs/operations/operations.md#sizing). */
+const MEMORY_BYTES: Partial<Record<Process['role'], number>> = {
+  replica: 2 * GB,
+  master: GB,
+  gateway: GB / 4,
+}
+/** The upper estimate for a copy of mainnet's state (docs/get-started/attach.md#sizes-and-times), plus the default state history. */
+const MAINNET_STATE_BYTES = (120 + 4) * GB
+const DISK_BYTES_MIN = GB / 4
+/** An HTTP server keeps a tenth of the limit for other uses. */
+const OPEN_FILES_MIN = httpLimits.connectionsMax.value / 0.9
+const SECRET_FILES = /^(.*(secret|token)-file|.*-key|engine-jwt)$/
+
+/** Returns the findings about this machine, apart from its ports. */
+export async function checkMachineResources(machine: Machine, file: ClusterFile): Promise<Finding[]> {
+  return [
+    await describeMachine(machine),
+    ...(await attempt('files', () => checkFiles(checkMachine({ file, machine })))),
+    ...checkDisks(machine, file),
+    checkMemory(machine),
+    checkOpenFiles(),
+  ]
+}
+
+/** Returns the text of a process's option, which a variable overrides. */
+export function textOf({ options }: Process, flag: string): string | undefined {
+  return process.env[environmentName(flag)] ?? options[flag]?.text
+}
+
+/** Checks that this user could create files in a directory. Returns its nearest existing ancestor, or the reason why not. */
+export function findWritable(path: string): { readonly existing: string } | { readonly error: string } {
+  let existing = path
+  while (!existsSync(existing) && dirname(existing) !== existing) existing = dirname(existing)
+  try {
+    accessSync(existing, constants.W_OK | constants.X_OK)
+  } catch (error) {
+    return { error: messageOf(error) }
+  }
+  return statSync(existing).isDirectory() ? { existing } : { error: `${existing} is not a directory` }
+}
+
+async function describeMachine(machine: Machine): Promise<Finding> {
+  const { name, address, processes } = machine
+  const roles = processes.map(({ command }) => command).toReversed()
+  const isHidden = !isLoopback(machine) && (await resolvesToLoopback(address))
+  const note = isHidden
+    ? `. Here ${address} resolves to a loopback address, which works only if the other machines resolve it to this one; drover doctor there checks that`
+    : ''
+  return { topic: 'machine', status: 'ok', text: `${name}, at ${address}, runs ${roles.join(', ')}${note}` }
+}
+
+function checkFiles({ processes }: Machine): Finding[] {
+  const paths = processes.flatMap((one) =>
+    Object.keys(one.options).flatMap((flag) => (SECRET_FILES.test(flag) && textOf(one, flag)) || []),
+  )
+  const exposed = [...new Set(paths)].filter(
+    (path) => existsSync(path) && statSync(path).mode & constants.S_IRWXO,
+  )
+  if (exposed.length === 0)
+    return [{ topic: 'files', status: 'ok', text: 'all are readable, and the secrets are private' }]
+  const text = `every user of this machine has access to ${exposed.join(', ')}`
+  return [{ topic: 'files', status: 'limited', text, remedy: `chmod o= ${exposed.join(' ')}` }]
+}
+
+/** Returns one finding for each file system, and one for each place that is not writable. */
+function checkDisks({ processes }: Machine, { chain }: ClusterFile): Finding[] {
+  const topic = 'disk'
+  const directories = processes.flatMap((owner) =>
+    (owner.role === 'gateway' ? ['control-datadir', 'control-cache-dir'] : ['datadir']).flatMap((flag) => {
+      const path = owner.role === 'dashboard' ? undefined : textOf(owner, flag)
+      return path === undefined ? [] : { owner, path, ...findWritable(path) }
+    }),
+  )
+  const groups = Map.groupBy(directories, (one) => ('error' in one ? one.error : statSync(one.existing).dev))
+  return [...groups.values()].flatMap((group): Finding | [] => {
+    const [first] = group
+    if (first === undefined) return []
+    const where = [...new Set(group.map(({ path }) => (group.length > 1 ? dirname(path) : path)))].join(', ')
+    if ('error' in first) {
+      const remedy =
+        'create it for the user that runs Drover, and run drover doctor as that user; or change datadir'
+      return { topic, status: 'failed', text: `cannot write to ${where}: ${first.error}`, remedy }
+    }
+    const { bavail, bsize } = statfsSync(first.existing)
+    const text = `${where} is writable, with ${inGb(bavail * bsize)} free`
+    const remedy = 'free up space, or change datadir'
+    if (bavail * bsize < DISK_BYTES_MIN) return { topic, status: 'failed', text, remedy }
+    const replica = group.find(({ owner }) => owner.role === 'replica')
+    if (replica === undefined) return { topic, status: 'ok', text }
+    const { flag, default: usual } = PROCESS_OPTIONS.replica.freeDiskBytesMin
+    const willCopy =
+      /^(mainnet|1)$/i.test(chain) &&
+      textOf(replica.owner, 'state-sync') === 'true' &&
+      !existsSync(replica.path)
+    const needed =
+      (parseBytes(textOf(replica.owner, flag) ?? usual) ?? 0) + (willCopy ? MAINNET_STATE_BYTES : 0)
+    return bavail * bsize >= needed
+      ? { topic, status: 'ok', text }
+      : {
+          topic,
+          status: 'limited',
+          text: `${text}, but the replica needs ${inGb(needed)} to copy the state`,
+          remedy,
+        }
+  })
+}
+
+function checkMemory({ processes }: Machine): Finding {
+  const bytes = Math.min(process.constrainedMemory() || Infinity, totalmem())
+  const needed = processes.reduce((sum, { role }) => sum + (MEMORY_BYTES[role] ?? 0), 0)
+  const text = `${inGb(bytes)}; with blocks of mainnet's size, these roles need ${inGb(needed)} besides the node`
+  return bytes >= needed
+    ? { topic: 'memory', status: 'ok', text }
+    : { topic: 'memory', status: 'limited', text, remedy: 'add memory, or move a role to another machine' }
+}
+
+function checkOpenFiles(): Finding {
+  const limit = openFilesMax()
+  const text = `each process may open ${limit} files and connections`
+  return limit >= OPEN_FILES_MIN
+    ? { topic: 'open files', status: 'ok', text }
+    : {
+        topic: 'open files',
+        status: 'limited',
+        text,
+        remedy: 'ulimit -n 65536, or LimitNOFILE=65536 in the unit',
+      }
+}
+
+function inGb(bytes: number): string {
+  return `${(bytes / GB).toFixed(1)} GB`
+}

@@ -1,0 +1,60 @@
+/** Options of a master's local store, and of its execution client's backups. */
+import type { OptionTable } from '#lib/options.ts'
+import { stateSyncOptions } from '#replica/state-sync/options.ts'
+import { repositoryOptions } from '#snapshot/options.ts'
+
+export const localStoreOptions = {
+  localProving: {
+    flag: 'local-proving',
+    type: 'choice',
+    choices: ['auto', 'off'],
+    default: 'auto',
+    value: 'mode',
+    group: 'Verification',
+    help: 'With auto, an attached master copies the state into --datadir if it finds a source and the disk has room (about 450 GB on mainnet), and then proves blocks without witnesses. With off, it always uses the state of the execution client',
+  },
+  stateSync: {
+    ...stateSyncOptions.stateSync,
+    help: 'Fill the local store from the P2P port of the execution client, or of the nodes in --state-sync-enode',
+  },
+  stateSyncEnodes: {
+    ...stateSyncOptions.stateSyncEnodes,
+    help: 'enode://KEY@HOST:PORT of any nodes of the chain that serve snap/1, tried in order (default: the execution client)',
+  },
+  syncDutyCyclePercent: {
+    ...stateSyncOptions.syncDutyCyclePercent,
+    help: 'Duty cycle at which the local store is filled, in percent',
+  },
+  freeDiskBytesMin: {
+    ...stateSyncOptions.freeDiskBytesMin,
+    help: 'Disk space that the local store must leave free',
+    over: 'the store is deleted, and the master uses witnesses. If its client has none, the store is only stopped',
+  },
+} as const satisfies OptionTable
+
+export const clientOptions = {
+  clientPath: {
+    flag: 'client-datadir',
+    type: 'text',
+    value: 'dir',
+    group: 'Snapshots',
+    help: 'Data directory of the execution client. If it is empty, the newest backup in --snapshots is restored into it',
+  },
+  clientName: {
+    flag: 'client-backup-name',
+    type: 'text',
+    default: 'client',
+    value: 'name',
+    group: 'Snapshots',
+    help: 'Name of the execution client backup, to distinguish different clients',
+  },
+  clientStart: {
+    flag: 'client-start',
+    type: 'text',
+    value: 'command',
+    group: 'Snapshots',
+    help: 'Shell command that starts the client and returns. Runs after a backup or restore',
+  },
+} as const satisfies OptionTable
+
+export const masterSnapshotOptions = { ...repositoryOptions, ...clientOptions }

@@ -1,0 +1,44 @@
+/**
+ * Starts the block backfill (`--block-history`). The applier thread coordinates it, because that is the only
+ * writer of the store.
+ */
+import { statfsSync } from 'node:fs'
+import type { FeedSettings } from '#cli/shared/feed.ts'
+import type { GenesisSettings } from '#cli/shared/genesis-file.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
+import { runBackfill, type BackfillDeps } from '#replica/sync/backfill/backfill.ts'
+import { parseBackfillBlocks, type BackfillOptions } from '#replica/sync/backfill/options.ts'
+import type { StateSyncOptions } from '#replica/state-sync/options.ts'
+import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
+import type { Store } from '#store/store.ts'
+import { BackfillThreads } from './backfill-threads.ts'
+
+/**
+ * Backfills older blocks from other replicas and from masters, in the background. Does nothing if
+ * `--block-history` requests none.
+ */
+export function startBackfill(
+  options: ReplicaOptions & BackfillOptions & StateSyncOptions & FeedSettings & GenesisSettings,
+  deps: Omit<BackfillDeps, 'masters' | 'workers' | 'hasFreeSpace'> & {
+    readonly store: Store
+    readonly found: (() => DiscoveredPeers) | undefined
+  },
+  scope: Scope,
+): void {
+  const blocks = parseBackfillBlocks(options)
+  if (blocks === 0) return
+  const workers = new BackfillThreads(options, deps, scope)
+  const masters = (): readonly string[] => deps.found?.().masters ?? options.masters
+  const hasFreeSpace = (): boolean => {
+    const { bavail, bsize } = statfsSync(options.dataPath)
+    return bavail * bsize > options.freeDiskBytesMin
+  }
+  scope.spawn('backfill blocks', (signal) =>
+    runBackfill(
+      { blocks, loadPercent: options.syncDutyCyclePercent },
+      { ...deps, masters, workers, hasFreeSpace },
+      signal,
+    ),
+  )
+}

@@ -1,0 +1,36 @@
+/** The options of `drover snapshot create` and `drover snapshot retain` that the cluster file also sets. */
+import type { OptionTable } from '#lib/options.ts'
+
+export const keepOption = { flag: 'keep', type: 'integer', min: 1 } as const
+
+export const scheduleOptions = {
+  everyMs: {
+    flag: 'interval',
+    type: 'duration',
+    min: 1_000,
+    max: 14 * 86_400_000,
+    value: 'duration',
+    help: 'Keep running, and repeat once the last run on any machine is this old. A failed run is logged and retried within ten minutes',
+  },
+  loadPercent: {
+    flag: 'duty-cycle',
+    type: 'integer',
+    default: '50',
+    min: 1,
+    max: 100,
+    value: 'percent',
+    help: 'Share of time spent working, in percent, to limit the load on the machine',
+  },
+  trie: {
+    flag: 'trie',
+    type: 'switch',
+    help: 'Include the state trie, so that members that keep one need not build it. It is about four times as large as the state',
+  },
+  retainAgeMs: {
+    flag: 'retention-time',
+    type: 'duration',
+    default: '1d',
+    value: 'duration',
+    help: 'Always keep records younger than this, for stopped members and other readers',
+  },
+} as const satisfies OptionTable

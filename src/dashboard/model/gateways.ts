@@ -1,0 +1,176 @@
+/** Combines the statuses of all gateways: what callers get at each, and one report of the replicas and masters. */
+import type { Gateway } from '#dashboard/contract.ts'
+import type { GatewayReport, MasterReport, ReplicaReport } from '#dashboard/gateway-report.ts'
+import { compare, hostOfPeer, type Peer, type Reachability } from './reachability.ts'
+
+/** A gateway counts as failing requests if this many, and this share, have failed in the last few seconds. */
+const FAILURES_MIN = { count: 2, share: 0.01 }
+const FORWARDED_MAX = 5
+
+/** Lists the gateways by name. One without a current status is `unknown`. */
+export function describeGateways({ peers }: Reachability): Gateway[] {
+  return gatewaysIn(peers).map((peer) => {
+    const status = peer.gateway?.status
+    const { requests = 0, failed = 0 } = status?.recent ?? {}
+    return {
+      id: peer.id,
+      host: hostOfPeer(peer),
+      service: status?.service ?? 'unknown',
+      isReady: status === undefined ? null : status.notReadyReason === undefined,
+      reason: status?.group?.noLeaseReason ?? status?.notReadyReason ?? null,
+      isCoordinator: status?.group?.isCoordinator === true,
+      head: status?.head?.number ?? null,
+      requestsPerSecond: status?.requestsPerSecond ?? null,
+      isFailingRequests: failed >= Math.max(FAILURES_MIN.count, FAILURES_MIN.share * requests),
+      reachesMaster:
+        status === undefined || status.masters.length === 0
+          ? null
+          : status.masters.some(({ client }) => client !== 'unlinked'),
+    }
+  })
+}
+
+/** Returns the gateways among `peers`, sorted by name. */
+export function gatewaysIn(peers: readonly Peer[]): Peer[] {
+  return peers.filter(({ role }) => role === 'gateway').sort((a, b) => compare(a.id, b.id))
+}
+
+/**
+ * Merges the gateways' statuses into one. It has the highest served head, the sum of the traffic, and each replica and
+ * master as a gateway that reaches it sees it, or else as it reports itself.
+ *
+ * @returns undefined if no gateway has a current status
+ */
+export function mergeGateways(reachability: Reachability): GatewayReport | undefined {
+  const heard = reachability.peers.flatMap(({ gateway }) => gateway ?? [])
+  const all = heard.sort((a, b) => b.at - a.at).map(({ status }) => status)
+  const [base] = all.toSorted((a, b) => (b.head?.number ?? -1) - (a.head?.number ?? -1))
+  if (base === undefined) return undefined
+  const first = <Key extends 'leader' | 'dispute' | 'stopped' | 'rules' | 'syncing'>(key: Key) =>
+    all.find((status) => status[key] != null)?.[key] ?? base[key]
+  const reads = all.flatMap(({ readsInLastMinute }) => readsInLastMinute ?? [])
+  return {
+    ...base,
+    leader: first('leader'),
+    dispute: first('dispute'),
+    stopped: first('stopped'),
+    rules: first('rules'),
+    syncing: first('syncing'),
+    requestsPerSecond: sum(all.map(({ requestsPerSecond }) => requestsPerSecond)),
+    failedInLastMinute: sum(all.map(({ failedInLastMinute }) => failedInLastMinute)),
+    ...(reads.length > 1 && { readsInLastMinute: sumReads(reads) }),
+    ...mergeMembers(all, reachability),
+  }
+}
+
+/** Lists each replica and master once. */
+export function mergeMembers(
+  all: readonly GatewayReport[],
+  reachability: Reachability,
+): Pick<GatewayReport, 'replicas' | 'masters'> {
+  return { replicas: mergeReplicas(all, reachability), masters: mergeLines(all, reachability, MASTERS) }
+}
+
+interface LineKind<Line> {
+  readonly role: 'replica' | 'master'
+  of(status: GatewayReport): readonly Line[]
+  isReached(line: Line): boolean
+  /** Describes a member that no gateway reaches, from its own report if there is one. */
+  fromPeer(peer: Peer): Line
+}
+
+const REPLICAS: LineKind<ReplicaReport> = {
+  role: 'replica',
+  of: ({ replicas }) => replicas,
+  isReached: ({ phase }) => phase !== 'unreachable',
+  fromPeer: ({ id, address, report }) => ({
+    id,
+    address: address ?? id,
+    phase:
+      report === undefined
+        ? 'unreachable'
+        : report.conditions.includes('replica/catching-up')
+          ? 'catchingUp'
+          : 'ready',
+    phaseSeconds: null,
+    head: report?.head ?? null,
+    lag: null,
+    routable: false,
+    conditions: report?.conditions ?? [],
+  }),
+}
+
+const MASTERS: LineKind<MasterReport> = {
+  role: 'master',
+  of: ({ masters }) => masters,
+  isReached: ({ client }) => client !== 'unlinked',
+  fromPeer: ({ id, address, report }) => ({
+    id,
+    address: address ?? id,
+    client:
+      report === undefined
+        ? 'unlinked'
+        : report.conditions.includes('master/client-unreachable')
+          ? 'unreachable'
+          : 'connected',
+    clientSeconds: null,
+    head: report?.head ?? null,
+    behind: null,
+    conditions: report?.conditions ?? [],
+  }),
+}
+
+function mergeReplicas(all: readonly GatewayReport[], reachability: Reachability): ReplicaReport[] {
+  const byAddress = Map.groupBy(all.flatMap(REPLICAS.of), ({ address }) => address)
+  return mergeLines(all, reachability, REPLICAS).map((line) => {
+    const same = REPLICAS.isReached(line) ? (byAddress.get(line.address) ?? []) : []
+    return { ...line, routable: same.some(({ routable }) => routable) }
+  })
+}
+
+function mergeLines<
+  Line extends { readonly id: string; readonly address: string; readonly conditions?: readonly string[] },
+>(all: readonly GatewayReport[], { peers, find }: Reachability, kind: LineKind<Line>): Line[] {
+  const byPeer = Map.groupBy(all.flatMap(kind.of), ({ address, id }) => find(kind.role, address, id))
+  return peers
+    .filter(({ role }) => role === kind.role)
+    .map((peer) => {
+      const lines = byPeer.get(peer) ?? []
+      const reached = peer.state === 'up' ? lines.find(kind.isReached) : undefined
+      const lost = peer.report === undefined ? lines.find((line) => !kind.isReached(line)) : undefined
+      const line = reached ?? lost ?? kind.fromPeer(peer)
+      return { ...line, id: reached?.id ?? peer.id, conditions: conditionsOf(peer, line.conditions) }
+    })
+    .sort((a, b) => compare(a.id, b.id))
+}
+
+/** Adds the conditions of gossip, which are only in a member's own report, to those of its role. */
+export function conditionsOf(peer: Peer | undefined, ofRole: readonly string[] = []): string[] {
+  return [
+    ...new Set([...ofRole, ...(peer?.report?.conditions.filter((code) => code.startsWith('member/')) ?? [])]),
+  ]
+}
+
+type ReadCounts = NonNullable<GatewayReport['readsInLastMinute']>
+
+function sumReads(all: readonly ReadCounts[]): ReadCounts {
+  const bySource: Record<string, number> = {}
+  for (const [source, count] of all.flatMap((reads) => Object.entries(reads.bySource)))
+    bySource[source] = (bySource[source] ?? 0) + count
+  const groups = Map.groupBy(
+    all.flatMap(({ forwarded }) => forwarded),
+    ({ method, text }) => `${method} ${text}`,
+  )
+  return {
+    bySource,
+    compared: sum(all.map(({ compared = 0 }) => compared)),
+    forwarded: [...groups.values()]
+      .map((same) => same.reduce((total, { count }) => ({ ...total, count: total.count + count })))
+      .sort((a, b) => b.count - a.count)
+      .slice(0, FORWARDED_MAX),
+  }
+}
+
+function sum(values: readonly number[]): number {
+  return values.reduce((total, value) => total + value, 0)
+}

@@ -1,0 +1,356 @@
+/**
+ * Works out who reaches whom from the members' reports.
+ *
+ * A member is up if there is a sign of life that is no older than the latest failure to reach it: its own report, or
+ * another member's connection to it. So a member that is cut off from one place is not down, and an old report does not
+ * hide a new failure. Only the connections that members keep open count as paths; gossip dials at random.
+ */
+import type { Endpoint, Network, Role, UnreachablePath } from '#dashboard/contract.ts'
+import type { GatewayReport } from '#dashboard/gateway-report.ts'
+import { hostOf } from '#dashboard/reports/collect.ts'
+import {
+  type ClusterReports,
+  EXTERNAL_SERVICES,
+  type MemberAddress,
+  type MemberReport,
+  OCCASIONAL_SERVICES,
+} from '#dashboard/reports/member-report.ts'
+
+/** A path to a member that is up is listed only after this long, because lost packets cause shorter gaps. */
+const CUT_MS_MIN = 2_000
+/** Bounds the status document. The verdict uses all paths. */
+export const PATHS_MAX = 1_000
+const NEVER = Number.NEGATIVE_INFINITY
+
+export interface Observations {
+  readonly at: number
+  /** `at` is when the collection began. */
+  readonly collected?: (ClusterReports & { readonly at: number }) | undefined
+  /** True if the collection is too old to show more than which gateways exist. */
+  readonly isOutdated: boolean
+  /** The latest status of the gateway that pushes it. */
+  readonly followed?:
+    | { readonly status: GatewayReport; readonly at: number; readonly isLost: boolean }
+    | undefined
+  /** The members that the cluster file lists. */
+  readonly expected: readonly MemberAddress[]
+  /** Returns the time of the latest status on the observer's own link to a member, if that link is up. */
+  readonly linkedAt: (address: string) => number | undefined
+}
+
+/** A member, a Kafka broker or a member of etcd. */
+export interface Peer {
+  readonly role: MemberAddress['role']
+  /** The address stands in for a name that is unknown. */
+  id: string
+  readonly address: string | null
+  /** `kafka` or `etcd`, if it is not one of Drover's processes. */
+  external?: string
+  /** Its own report and, for a gateway, its status. Both are removed if it has failed since. */
+  report?: MemberReport | undefined
+  gateway?: { readonly status: GatewayReport; readonly at: number } | undefined
+  /** `missing`: the cluster file lists it, but no member has ever seen it. */
+  state: 'up' | 'down' | 'missing'
+  aliveAt: number
+  failedAt: number
+  /** When the first path to it failed, if known. */
+  downSince: number | null
+}
+
+export interface Reachability extends Omit<Network, 'summary'> {
+  readonly peers: readonly Peer[]
+  /** The peer at the end of each unreachable path, unless that is an execution client. */
+  readonly targets: ReadonlyMap<UnreachablePath, Peer>
+  find(role: Peer['role'], address: string, name?: string): Peer | undefined
+}
+
+interface Path {
+  readonly from: Peer | undefined
+  readonly to: Peer | 'client' | 'feed'
+  readonly service: string
+  readonly isConnected: boolean
+  readonly since: number | null
+  readonly error: string | null
+}
+
+/** Combines the observations into the state of each peer and of the paths between them. */
+export function assessReachability(observations: Observations): Reachability {
+  const directory = listPeers(observations)
+  const { peers } = directory
+  const paths = peers.flatMap((peer) => pathsFrom(peer, directory, observations))
+  for (const peer of peers) {
+    // A member of the built-in control store runs in the gateway at its address.
+    if (peer.role === 'gateway') sawAlive(peer, directory.find('control', peer.address)?.aliveAt ?? NEVER)
+    if (peer.address !== null) sawAlive(peer, observations.linkedAt(peer.address) ?? NEVER)
+    if (peer.aliveAt > NEVER && peer.aliveAt >= peer.failedAt) peer.state = 'up'
+    else peer.report = peer.gateway = undefined
+  }
+  const current = paths.filter(({ from }) => from?.state === 'up')
+  const targets = new Map<UnreachablePath, Peer>()
+  const unreachable = [
+    ...cutsIn(current, observations.at),
+    ...failedRequests(current, directory, observations),
+  ].map((cut) => {
+    const path = describePath(cut)
+    if (typeof cut.to === 'object') targets.set(path, cut.to)
+    return path
+  })
+  return {
+    peers,
+    targets,
+    find: directory.find,
+    unreachable: unreachable.sort((a, b) => compare(a.from, b.from) || compare(a.to, b.to)),
+    lostHosts: lostHostsOf(peers),
+    feed: feedOf(peers),
+    control: controlOf(peers),
+    roundTrips: roundTripsOf(peers),
+  }
+}
+
+class Directory {
+  readonly peers: Peer[] = []
+  readonly #byKey = new Map<string, Peer>()
+
+  /** Finds a peer by its address or else by its name, because others may know it under another address. */
+  readonly find = (role: Peer['role'], address?: string | null, name?: string): Peer | undefined =>
+    this.#byKey.get(`${role} at ${address}`) ?? this.#byKey.get(`${role} ${name}`)
+
+  ensure(role: Peer['role'], address: string, name?: string): Peer {
+    const peer = this.find(role, address, name) ?? this.add(role, address, name)
+    this.alias(peer, address)
+    return peer
+  }
+
+  alias(peer: Peer, address: string): void {
+    this.#byKey.set(`${peer.role} at ${address}`, peer)
+  }
+
+  add(role: Peer['role'], address: string | null, name: string | undefined): Peer {
+    // The names of feed hosts and control members are not unique, and mean little to an operator.
+    const isNamed = name !== undefined && name !== address && role !== 'feed' && role !== 'control'
+    const id = isNamed ? name : (address ?? role)
+    const peer: Peer = { role, id, address, state: 'down', aliveAt: NEVER, failedAt: NEVER, downSince: null }
+    this.peers.push(peer)
+    if (address !== null) this.alias(peer, address)
+    if (isNamed && !this.#byKey.has(`${role} ${name}`)) this.#byKey.set(`${role} ${name}`, peer)
+    return peer
+  }
+}
+
+/** Lists everything that a report or the cluster file mentions, beginning with the members that reported. */
+function listPeers({ collected, isOutdated, followed, expected }: Observations): Directory {
+  const directory = new Directory()
+  const { reports: all = [], at = NEVER } = collected ?? {}
+  const reports = isOutdated ? [] : all
+  // What callers get at these gateways is no longer known, and must not be assumed.
+  for (const { role, address, name } of isOutdated ? all : [])
+    if (role === 'gateway') sawAlive(directory.add(role, address, name), at)
+  for (const report of reports) {
+    if (report.role === 'dashboard') continue
+    const peer = directory.add(report.role, report.address, report.name)
+    const control = report.control && directory.ensure('control', report.address)
+    if (control !== undefined) sawAlive(control, at)
+    for (const alias of report.aliases ?? [])
+      for (const same of [peer, control ?? peer]) directory.alias(same, alias)
+    Object.assign(peer, { report, aliveAt: at, gateway: report.gateway && { status: report.gateway, at } })
+  }
+  if (followed !== undefined) {
+    const { status, isLost } = followed
+    const peer = directory.find('gateway', null, status.id) ?? directory.add('gateway', null, status.id)
+    if (isLost) sawFail(peer, followed.at + 1)
+    else Object.assign(peer, { gateway: followed, aliveAt: Math.max(peer.aliveAt, followed.at) })
+  }
+  const known = reports.flatMap(({ members }) => members)
+  for (const { role, address, name, hasLeft } of known) if (!hasLeft) directory.ensure(role, address, name)
+  // While the followed gateway is lost, its replicas and masters stay listed.
+  for (const { address, id } of followed?.status.replicas ?? []) directory.ensure('replica', address, id)
+  for (const { address, id } of followed?.status.masters ?? []) directory.ensure('master', address, id)
+  for (const address of reports.flatMap(({ control }) => control?.members ?? []))
+    directory.ensure('control', address)
+  const seen = new Set([...known, ...reports].map(({ role, name }) => `${role} ${name}`))
+  for (const { role, address, name } of expected) {
+    if (reports.length === 0) break
+    const isNew = directory.find(role, address, name) === undefined && !seen.has(`${role} ${name}`)
+    const peer = directory.ensure(role, address, name)
+    if (isNew) peer.state = 'missing'
+  }
+  return directory
+}
+
+/** Lists the paths that a peer reports, and notes what they show about the peers at their ends. */
+function pathsFrom(from: Peer, directory: Directory, { collected }: Observations): Path[] {
+  const paths: Path[] = []
+  const add = (path: Omit<Path, 'from'>, at: number): void => {
+    paths.push({ from, ...path })
+    if (typeof path.to !== 'object') return
+    if (path.isConnected) sawAlive(path.to, at)
+    else if (path.since !== null) sawFail(path.to, path.since)
+  }
+  const { peers = [], conditions = [] } = from.report ?? {}
+  const at = collected?.at ?? NEVER
+  for (const { service, role, address, name, isConnected, forMs, error = null } of peers) {
+    const isLink = service === 'link' && from.gateway !== undefined // the gateway's status is more recent
+    if (address === undefined || isLink || OCCASIONAL_SERVICES.includes(service)) {
+      const peer = directory.find(role, address, name)
+      if (isConnected && peer !== undefined) sawAlive(peer, at)
+      continue
+    }
+    const to = directory.ensure(role, address, name)
+    if (EXTERNAL_SERVICES.includes(service)) to.external = service
+    add({ to, service, isConnected, since: at - forMs, error }, at)
+  }
+  const isFeedCut = paths.some(
+    ({ to, isConnected }) => typeof to === 'object' && to.role === 'feed' && !isConnected,
+  )
+  const unknown = { isConnected: false, since: null, error: null }
+  if (conditions.includes('feed/unreachable') && !isFeedCut)
+    add({ to: 'feed', service: 'feed', ...unknown }, at)
+  if (conditions.includes('master/client-unreachable'))
+    add({ to: 'client', service: 'client', ...unknown }, at)
+  if (from.gateway === undefined) return paths
+
+  const { status, at: statusAt } = from.gateway
+  const errors = new Map(peers.map(({ service, address, error }) => [`${service} ${address}`, error]))
+  const link = (to: Peer, address: string, isConnected: boolean, seconds: number | null): void => {
+    const since = seconds === null ? null : statusAt - 1_000 * seconds
+    add({ to, service: 'link', isConnected, since, error: errors.get(`link ${address}`) ?? null }, statusAt)
+  }
+  for (const { address, id, phase, phaseSeconds } of status.replicas)
+    link(directory.ensure('replica', address, id), address, phase !== 'unreachable', phaseSeconds)
+  for (const { address, id, client, clientSeconds } of status.masters) {
+    const master = directory.ensure('master', address, id)
+    link(master, address, client !== 'unlinked', clientSeconds)
+    if (client !== 'silent' && client !== 'unreachable') continue
+    const since = statusAt - 1_000 * (clientSeconds ?? 0)
+    paths.push({ from: master, to: 'client', service: 'client', ...unknown, since })
+  }
+  return paths
+}
+
+function sawAlive(peer: Peer, at: number): void {
+  peer.aliveAt = Math.max(peer.aliveAt, at)
+}
+
+function sawFail(peer: Peer, at: number): void {
+  peer.failedAt = Math.max(peer.failedAt, at)
+  peer.downSince = peer.failedAt
+}
+
+/** Returns one failed path for each pair. A peer that is reached under another address is not cut off. */
+function cutsIn(paths: readonly Path[], at: number): Path[] {
+  const pairOf = ({ from, to }: Path): string =>
+    `${from?.role} ${from?.id} ${typeof to === 'object' ? `${to.role} ${to.id}` : to}`
+  const working = new Set(
+    paths.flatMap((path) => (path.isConnected ? `${path.service} ${pairOf(path)}` : [])),
+  )
+  const cuts = new Map<string, Path>()
+  for (const path of paths) {
+    const { to, since, isConnected } = path
+    if (isConnected || working.has(`${path.service} ${pairOf(path)}`)) continue
+    // That member is of no use, and counts as down, but the path to it works.
+    if (path.service === 'etcd' && path.error?.endsWith('no leader')) continue
+    if (path.service === 'link' && typeof to === 'object' && isStarting(to)) continue
+    const isBrief = since !== null && at - since < CUT_MS_MIN && (typeof to !== 'object' || to.state === 'up')
+    if (!isBrief && cuts.get(pairOf(path))?.since == null) cuts.set(pairOf(path), path)
+  }
+  return [...cuts.values()]
+}
+
+/** Returns true if a replica or master reports that it is still reading the feed, and so may accept no link yet. */
+export function isStarting({ role, report }: Peer): boolean {
+  if (report === undefined) return false
+  return role === 'master' ? report.head === undefined : report.conditions.includes('replica/catching-up')
+}
+
+/** Lists the failed requests for the report of each peer that is down, and that no member tries to connect to. */
+function failedRequests(paths: readonly Path[], directory: Directory, { collected }: Observations): Path[] {
+  const dialled = new Set(paths.map(({ to }) => to))
+  const unheard = new Map(collected?.unheard.map(({ address, failures }) => [address, failures]))
+  return directory.peers.flatMap((to) => {
+    if (to.state === 'up' || dialled.has(to)) return []
+    return (unheard.get(to.address ?? '') ?? [{ from: null, error: null }]).map(({ from, error }) => ({
+      from: directory.peers.find(({ report }) => report?.address === from),
+      to,
+      service: 'status',
+      isConnected: false,
+      since: to.downSince,
+      error,
+    }))
+  })
+}
+
+function describePath({ from, to, since, error }: Path): UnreachablePath {
+  const fromHost = hostOfPeer(from)
+  const toRole: Role = typeof to === 'object' ? to.role : to
+  return {
+    from: from?.id ?? 'here',
+    fromRole: from?.role ?? 'operator',
+    fromHost,
+    to: typeof to === 'object' ? to.id : to,
+    toRole,
+    toHost: typeof to === 'object' ? hostOfPeer(to) : null,
+    since,
+    error,
+  }
+}
+
+/** Returns the host of a peer's address, or null if the address is unknown. */
+export function hostOfPeer(peer: Peer | undefined): string | null {
+  return peer?.address == null ? null : hostOf(peer.address)
+}
+
+/** Lists the hosts of several processes that are all down. One process that is down says nothing about its host. */
+function lostHostsOf(peers: readonly Peer[]): string[] {
+  const hosts = Map.groupBy(peers, hostOfPeer)
+  hosts.delete(null)
+  const isLost = (all: readonly Peer[]): boolean =>
+    new Set(all.map(({ address }) => address)).size > 1 && all.every(({ state }) => state !== 'up')
+  const lost = [...hosts].flatMap(([host, all]) => (host !== null && isLost(all) ? host : []))
+  return lost.length === hosts.size ? [] : lost.sort(compare)
+}
+
+function endpointsOf(peers: readonly Peer[], role: Role): { members: Endpoint[]; isExternal: boolean } {
+  const all = peers.filter((peer) => peer.role === role).sort((a, b) => compare(a.id, b.id))
+  return {
+    members: all.map(({ id, state }) => ({ id, isReachable: state === 'up' })),
+    isExternal: all.some(({ external }) => external !== undefined),
+  }
+}
+
+function feedOf(peers: readonly Peer[]): Network['feed'] {
+  const { members, isExternal } = endpointsOf(peers, 'feed')
+  return members.length === 0 ? null : { kind: isExternal ? 'kafka' : 'embedded', members }
+}
+
+function controlOf(peers: readonly Peer[]): Network['control'] {
+  const { members, isExternal } = endpointsOf(peers, 'control')
+  if (members.length === 0) return null
+  // A member of etcd that has no leader counts as unreachable, so one that is reachable proves a quorum.
+  if (isExternal)
+    return { kind: 'etcd', leader: null, hasQuorum: members.some(({ isReachable }) => isReachable), members }
+  const views = peers.flatMap(({ report }) => report?.control ?? [])
+  const isUp = (address: string | null): boolean =>
+    members.some(({ id, isReachable }) => isReachable && id === address)
+  const leader = views.find((view) => isUp(view.leader))?.leader ?? null
+  const reachable = members.filter(({ isReachable }) => isReachable).length
+  const hasQuorum = views.length > 0 ? leader !== null : 2 * reachable > members.length
+  return { kind: 'built-in', leader, hasQuorum, members }
+}
+
+/** Returns the shortest round trip between each pair of hosts. Longer ones include a busy process. */
+function roundTripsOf(peers: readonly Peer[]): Network['roundTrips'] {
+  const pairs = new Map<string, Network['roundTrips'][number]>()
+  for (const { report } of peers)
+    for (const { address, roundTripMs, isConnected } of report?.peers ?? []) {
+      if (report === undefined || address === undefined || roundTripMs === undefined || !isConnected) continue
+      const [from = '', to = ''] = [hostOf(report.address), hostOf(address)].sort(compare)
+      const ms = Math.min(Math.round(roundTripMs * 10) / 10, pairs.get(`${from} ${to}`)?.ms ?? Infinity)
+      if (from !== to) pairs.set(`${from} ${to}`, { from, to, ms })
+    }
+  return [...pairs.values()].sort((a, b) => b.ms - a.ms).slice(0, PATHS_MAX)
+}
+
+/** Orders names the same way on every machine. */
+export function compare(a: string, b: string): number {
+  return a < b ? -1 : Number(a > b)
+}

@@ -1,0 +1,139 @@
+/**
+ * What a member reports of itself for the cluster's status, and the reports of a whole cluster. Durations are
+ * measured by the reporter, so clocks need not agree.
+ */
+import * as v from 'valibot'
+import { Fault } from '#lib/fault.ts'
+import { boundedArray, integer, parse, type Schema } from '#lib/schema.ts'
+import type { PeerStatus } from '#net/peers.ts'
+import { type GatewayReport, isGatewayReport } from '#dashboard/gateway-report.ts'
+
+/** Members from which reports are collected; further ones are left out. */
+export const MEMBERS_MAX = 2_048
+const TEXT_CHARACTERS_MAX = 400
+
+export const REPORTING_ROLES = ['master', 'replica', 'gateway', 'feed', 'control'] as const
+export type ReportingRole = (typeof REPORTING_ROLES)[number]
+
+/** Services of software that has no report. */
+export const EXTERNAL_SERVICES: readonly string[] = ['kafka', 'etcd']
+/** Connections of these services come and go, so a failed one is not a path that the cluster needs. */
+export const OCCASIONAL_SERVICES: readonly string[] = ['gossip', 'state']
+
+export interface MemberAddress {
+  readonly name: string
+  readonly role: ReportingRole
+  readonly address: string
+}
+
+export interface MemberReport extends Omit<MemberAddress, 'role'> {
+  /** A dashboard reports only whom it knows, so that a collection can start there. */
+  readonly role: ReportingRole | 'dashboard'
+  /** Other addresses at which the collector has reached it. */
+  readonly aliases?: readonly string[] | undefined
+  /** Codes of its active conditions (telemetry/condition-table.ts). */
+  readonly conditions: readonly string[]
+  readonly head?: number | undefined
+  /** Its connections, and those that it fails to open. Brokers and etcd members count as `feed` and `control`. */
+  readonly peers: readonly PeerReport[]
+  /** The members that it knows through gossip. */
+  readonly members: readonly (MemberAddress & { readonly hasLeft: boolean })[]
+  readonly gateway?: GatewayReport | undefined
+  /** Present if it runs a member of the built-in control store. Members are named by address. */
+  readonly control?: { readonly leader: string | null; readonly members: readonly string[] } | undefined
+}
+
+/** Returns what one component of a process knows. The lists of all components are joined. */
+export type ReportPart = () => Partial<
+  Pick<MemberReport, 'conditions' | 'head' | 'members' | 'gateway' | 'control'>
+> & {
+  readonly peers?: readonly PeerStatus[]
+}
+
+export interface PeerReport {
+  readonly service: string
+  readonly role: ReportingRole
+  /** Undefined until the first handshake. */
+  readonly name?: string | undefined
+  /** Undefined for a peer that has dialled the reporter. */
+  readonly address?: string | undefined
+  readonly isConnected: boolean
+  /** How long it has been connected, or not. */
+  readonly forMs: number
+  readonly roundTripMs?: number | undefined
+  readonly error?: string | undefined
+}
+
+export interface ClusterReports {
+  readonly reports: readonly MemberReport[]
+  /** The addresses from which no report arrived. */
+  readonly unheard: readonly {
+    readonly address: string
+    /** The attempts. `from` is the address of a member, or null for a collector that is not one. */
+    readonly failures: readonly { readonly from: string | null; readonly error: string }[]
+  }[]
+}
+
+/** Control characters are replaced, because a terminal would interpret them. */
+const text = v.pipe(
+  v.string(),
+  v.transform((all) => all.slice(0, TEXT_CHARACTERS_MAX).replaceAll(/\p{Cc}/gu, ' ')),
+)
+const role = v.picklist(REPORTING_ROLES)
+const addressFields = { name: text, role, address: text }
+const list = <T>(item: Schema<T>) => boundedArray(item, MEMBERS_MAX)
+
+const memberReport: Schema<MemberReport> = v.object({
+  ...addressFields,
+  role: v.picklist([...REPORTING_ROLES, 'dashboard']),
+  aliases: v.optional(list(text)),
+  conditions: list(text),
+  head: v.optional(integer()),
+  peers: list(
+    v.object({
+      service: text,
+      role,
+      name: v.optional(text),
+      address: v.optional(text),
+      isConnected: v.boolean(),
+      forMs: integer(),
+      roundTripMs: v.optional(v.number()),
+      error: v.optional(text),
+    }),
+  ),
+  members: list(v.object({ ...addressFields, hasLeft: v.boolean() })),
+  gateway: v.optional(v.custom<GatewayReport>(isGatewayReport, "must be a gateway's status")),
+  control: v.optional(v.object({ leader: v.nullable(text), members: list(text) })),
+})
+
+const clusterReports: Schema<ClusterReports> = v.object({
+  reports: list(memberReport),
+  unheard: list(
+    v.object({ address: text, failures: list(v.object({ from: v.nullable(text), error: text })) }),
+  ),
+})
+
+/** Parses the JSON of one member's report. @throws Fault status/malformed */
+export function parseMemberReport(json: string): MemberReport {
+  return parseJson(memberReport, json)
+}
+
+/** Parses the JSON of a gateway's `/status/cluster`. @throws Fault status/malformed */
+export function parseClusterReports(json: string): ClusterReports {
+  return parseJson(clusterReports, json)
+}
+
+function parseJson<T>(schema: Schema<T>, json: string): T {
+  const malformed = (problem: string): Fault =>
+    new Fault(
+      'status/malformed',
+      `the report${problem}: check the address, and that both ends run the same release`,
+    )
+  let value: unknown
+  try {
+    value = JSON.parse(json)
+  } catch {
+    throw malformed(' is not JSON')
+  }
+  return parse(schema, value, malformed)
+}

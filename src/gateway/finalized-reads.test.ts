@@ -1,0 +1,141 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/wasm.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
+import { METHODS } from '#rpc/method-table.ts'
+import { signatureOf } from '#rpc/signature.ts'
+import { openHarness, requestOf, rpc, type StubHandler } from './testing/harness.ts'
+import { block, headAt } from './testing/stub-replica.ts'
+
+/** The finalized block of the stubs' heads. */
+const FINALIZED = 80
+const ADDRESS = `0x${'11'.repeat(20)}`
+const UNKNOWN_HASH = `0x${'ee'.repeat(32)}`
+const NO_LEASE = /^gateway cannot confirm the current head \(it serves only blocks up to finalized block 80,/
+
+/** Each block has one transaction, with the hash of the block. */
+const respond: StubHandler = (method, params) => {
+  if (method !== 'eth_getHeaderByHash' && method !== 'eth_getTransactionReceipt') return { result: method }
+  const [hash] = params as [string]
+  const number = quantityText(Number(hash) / 16)
+  return { result: hash === UNKNOWN_HASH ? null : { number, blockNumber: number } }
+}
+
+/** Opens a gateway that has had a lease, and has been cut off from its group for a long time. */
+async function openCutOff(handler = respond) {
+  const harness = await openHarness({ replicas: [{ respond: handler }], isInGroup: true })
+  assert.equal((await harness.post(rpc('eth_blockNumber'))).json.result, '0x69')
+  harness.cutFromGroup()
+  await harness.clock.advance(12_000)
+  return harness
+}
+
+/** Builds the parameters of a method, with `selector` in each place that names a block or a transaction. */
+function paramsOf(method: keyof typeof METHODS, selector: unknown): unknown[] {
+  return signatureOf(METHODS[method]).params.map(({ type }) => {
+    if (type === 'filter' || type === 'traceFilter') return { fromBlock: '0x1', toBlock: selector }
+    return type === 'block' || type === 'number' || type === 'hash' ? selector : ADDRESS
+  })
+}
+
+test('a gateway without a lease serves each method for a finalized block, and for no tag or later block', async () => {
+  await using harness = await openCutOff()
+  const methods = (Object.keys(METHODS) as (keyof typeof METHODS)[]).filter(
+    (method) =>
+      METHODS[method].where === 'replica' &&
+      signatureOf(METHODS[method]).params.some(({ type }) =>
+        /^(block|number|hash|(traceF|f)ilter)$/.test(type),
+      ),
+  )
+  const servedFor = async (selector: unknown): Promise<string[]> => {
+    const { json, headers } = await harness.post(methods.map((one) => rpc(one, paramsOf(one, selector), one)))
+    assert.equal(headers['x-block-number'], undefined)
+    for (const { error } of json) if (error) assert.match(error.message, NO_LEASE)
+    return json.flatMap((one: { id: string }) => ('result' in one ? one.id : []))
+  }
+  const beyond = [quantityText(FINALIZED + 1), block(FINALIZED + 1).hash, { blockHash: UNKNOWN_HASH }]
+  for (const selector of [
+    'latest',
+    'safe',
+    'finalized',
+    'earliest',
+    'pending',
+    null,
+    UNKNOWN_HASH,
+    ...beyond,
+  ])
+    assert.deepEqual(await servedFor(selector), [], JSON.stringify(selector))
+  const served = [...(await servedFor(quantityText(FINALIZED))), ...(await servedFor(block(FINALIZED).hash))]
+  assert.deepEqual(
+    methods.filter((method) => !served.includes(method)),
+    ['debug_traceBadBlock', 'drover_getLogs', 'drover_transactionStatus'],
+  )
+})
+
+test('a gateway without a lease serves no filter that a replica may read as ending at the head', async () => {
+  await using harness = await openCutOff()
+  const [fromBlock, toBlock, blockHash] = ['0x1', '0x2', block(2).hash]
+  const { json } = await harness.post([
+    rpc('eth_getLogs', [{ fromBlock, toBlock, TOBLOCK: null }]),
+    rpc('eth_getLogs', [{ blockHash, BlockHash: null }]),
+    rpc('trace_filter', [{ fromBlock, ToBlock: toBlock }]),
+    rpc('trace_filter', [{ blockHash }]),
+    rpc('eth_callMany', [[], { BlockNumber: toBlock }]),
+    rpc('eth_getLogs', [{ blockHash, toBlock: null }]),
+  ])
+  assert.equal(json.pop().result, 'eth_getLogs')
+  for (const { error } of json) assert.match(error?.message ?? '', NO_LEASE)
+})
+
+test('X-Min-Block does not reveal how far the replicas of a gateway without a lease are', async () => {
+  await using harness = await openCutOff()
+  const { json } = await harness.post(rpc('eth_getBalance', [ADDRESS, '0x1']), {
+    headers: { 'x-min-block': '1000' },
+  })
+  assert.equal(json.result, 'eth_getBalance')
+})
+
+test('a gateway without a lease never reports a finalized object as absent', async () => {
+  const responses = [
+    { result: null },
+    { error: { code: -32000, message: 'header not found' } },
+    { error: { code: -32000, message: 'historical state of block 7 is not available: it has 9 to 300' } },
+    { error: { code: 3, message: 'execution reverted' } },
+  ]
+  await using harness = await openCutOff((_, params) => responses[Number((params as string[])[1])])
+  const { json } = await harness.post(responses.map((_, i) => rpc('eth_call', [{}, quantityText(i)])))
+  for (const { error } of json.slice(0, 3)) assert.match(error.message, NO_LEASE)
+  assert.equal(json[3].error.message, 'execution reverted')
+})
+
+test('a gateway without a lease reads at the newest head of its replicas, but only up to its last lease', async () => {
+  await using harness = await openCutOff()
+  const later = { ...headAt(300), safe: block(390), finalized: block(380) }
+  harness.replicas[0]?.apply(later)
+  await harness.clock.advance(200)
+  const balanceAt = (number: number) => harness.post(rpc('eth_getBalance', [ADDRESS, quantityText(number)]))
+  const { json, ms } = await balanceAt(FINALIZED)
+  assert.equal(json.result, 'eth_getBalance')
+  assert.ok(ms < 50, 'without waiting for a lease')
+  assert.deepEqual(harness.replicas[0]?.received.at(-1)?.head.head, later.head)
+  assert.match((await balanceAt(380)).json.error.message, NO_LEASE)
+})
+
+test('a gateway that loses its lease is not ready before a read fails, and serves finalized blocks throughout', async () => {
+  await using harness = await openHarness({ replicas: [{ respond }], isInGroup: true, timeoutMs: 30_000 })
+  await harness.post(rpc('eth_blockNumber'))
+  harness.cutFromGroup()
+  let [unreadyMs, failedMs] = [Infinity, Infinity]
+  const finalizedReads = []
+  for (const startMs = harness.clock.nowMs(); harness.clock.nowMs() < startMs + 12_000; ) {
+    const ready = await harness.gateway.handle(requestOf('', { method: 'GET', target: '/ready' }))
+    if (ready.status === 503) unreadyMs = Math.min(unreadyMs, harness.clock.nowMs())
+    void harness.begin(rpc('eth_blockNumber')).then(({ json }) => {
+      if (json.error) failedMs = Math.min(failedMs, harness.clock.nowMs())
+    })
+    finalizedReads.push(harness.begin(rpc('eth_getBalance', [ADDRESS, '0x1'])))
+    await harness.clock.advance(250)
+  }
+  assert.ok(failedMs < Infinity && failedMs - unreadyMs >= 5_000, `${unreadyMs} ms and ${failedMs} ms`)
+  for (const { json } of await Promise.all(finalizedReads)) assert.equal(json.result, 'eth_getBalance')
+})

@@ -1,0 +1,162 @@
+/**
+ * Serves reads of finalized blocks while a gateway has no read lease (docs/concepts/one-head.md).
+ *
+ * No reorg reaches the finalized block of the last lease, so every head that the group serves from then on agrees
+ * about the blocks up to it. A call qualifies if it names each of its blocks by number, or by the hash of the block or
+ * of one of its transactions. It is read at the local head (`group/local-head.ts`), which the response does not reveal.
+ *
+ * Invariant: a call that is served here has no tag, and its response never says that something is absent. All other
+ * calls of the body wait for a lease as usual.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { fromUtf8, utf8 } from '#lib/bytes.ts'
+import type { Clock } from '#io/clock.ts'
+import { collectBody } from '#io/net/http.ts'
+import { classifyError, isMissingData } from '#rpc/dialect/client-errors.ts'
+import { CODE, type RpcError } from '#rpc/errors.ts'
+import { blockSpecOf, type NamedHash } from '#rpc/history-reads.ts'
+import { selectedBlocks } from '#rpc/pass-through/pin.ts'
+import type { ResponseText } from '#rpc/response.ts'
+import { bodyOf } from '#rpc/subscriptions/response-texts.ts'
+import type { RequestLimits } from './batch-execution.ts'
+import { mapInChunks } from './batch-order.ts'
+import type { Dispatcher, DispatchResult } from './dispatcher.ts'
+import { type Call, type Calls, isSettled, readCalls, type Settled } from './forward/calls.ts'
+import type { MethodScan } from './forward/method-scan.ts'
+import type { HeadView } from './head/head.ts'
+import { WAIT_MS } from './routing/router.ts'
+
+/** Methods that depend on no block, but are served by replicas. Libraries call them when they connect. */
+const CONSTANT = /^(net_(version|listening)|web3_(clientVersion|sha3)|eth_accounts)$/
+
+export interface FinalizedReadsDeps {
+  /** The group's head. */
+  readonly head: HeadView
+  /** Returns the finalized block of the last lease, or undefined if no read can do without a lease. */
+  readonly finalized: () => BlockRef | undefined
+  /** Dispatches at the group's head. */
+  readonly leased: Dispatcher
+  /** Dispatches at the local head. */
+  readonly local: Dispatcher
+  readonly batchCallsMax: () => number
+  readonly clock: Clock
+}
+
+/** Wraps the dispatcher of a gateway in a group, so that reads of finalized blocks do not depend on its lease. */
+export function withFinalizedReads(deps: FinalizedReadsDeps): Dispatcher {
+  const { head, leased, clock } = deps
+  return {
+    dispatch(input, limits) {
+      const arrivedMs = clock.nowMs()
+      const finalized = deps.finalized()
+      if (finalized === undefined || head.bind(arrivedMs, 0, limits.caller.burst) !== undefined)
+        return leased.dispatch(input, limits)
+      const calls = input.kind === 'calls' ? input : readCalls(input.body, deps.batchCallsMax())
+      if (typeof calls === 'string') return leased.dispatch(input, limits)
+      const candidates = calls.items.flatMap((item) => candidateOf(item, finalized) ?? [])
+      if (candidates.length === 0) return leased.dispatch(input, limits)
+      return dispatchWithoutLease({ input, calls, candidates, finalized, arrivedMs }, limits, deps)
+    },
+  }
+}
+
+/** A call that qualifies if each of its hashes belongs to a finalized block. */
+interface Candidate {
+  readonly call: Call
+  readonly hashes: readonly NamedHash[]
+}
+
+function candidateOf(item: Call | Settled, finalized: BlockRef): Candidate | undefined {
+  if (isSettled(item) || item.where !== 'replica' || item.notification || !item.repeatable) return undefined
+  const { method } = item
+  if (CONSTANT.test(method)) return { call: item, hashes: [] }
+  const spec = blockSpecOf(method)
+  const blocks = spec && selectedBlocks(spec, item.params)
+  if (blocks === undefined || blocks.some((one) => typeof one === 'number' && one > finalized.number))
+    return undefined
+  return { call: item, hashes: blocks.filter((one) => typeof one !== 'number') }
+}
+
+interface Body {
+  readonly input: MethodScan | Calls
+  readonly calls: Calls
+  readonly candidates: readonly Candidate[]
+  readonly finalized: BlockRef
+  readonly arrivedMs: number
+}
+
+async function dispatchWithoutLease(
+  { input, calls, candidates, finalized, arrivedMs }: Body,
+  limits: RequestLimits,
+  { head, leased, local }: FinalizedReadsDeps,
+): Promise<DispatchResult | string> {
+  // A head switch ends within a round trip, and the response can then name its head as usual.
+  const untilMs = Math.min(limits.untilMs, arrivedMs + WAIT_MS - (head.withoutLeaseMs?.() ?? 0))
+  if (await head.wait(() => head.bind(arrivedMs, 0), untilMs, limits.caller.signal))
+    return leased.dispatch(input, limits)
+
+  const isFinalized = createFinalityCheck(finalized, local, limits)
+  const qualified = await mapInChunks(candidates, async ({ call, hashes }) =>
+    (await Promise.all(hashes.map(isFinalized))).every(Boolean) ? [call] : [],
+  )
+  const items = qualified.flat()
+  if (items.length === 0) return leased.dispatch(input, limits)
+  limits.caller.explain?.(
+    `no read lease: served calls about blocks up to finalized block ${finalized.number}`,
+  )
+  // The results hold at every later head too, and meeting a minimum would reveal the local head.
+  const read = await local.dispatch(subsetOf(calls, items), { ...limits, minBlock: 0 })
+  if (typeof read === 'string') return read
+  const answers = new Map<Call | Settled, Settled>()
+  for (const [i, call] of items.entries()) {
+    const outcome = read.outcomes?.[i]
+    if (outcome !== undefined && holdsAtEveryHead(outcome.json)) answers.set(call, outcome)
+  }
+  const rest = await leased.dispatch(
+    { ...calls, items: calls.items.map((item) => answers.get(item) ?? item) },
+    limits,
+  )
+  if (typeof rest === 'string') return rest
+  const free = (): void => [read, rest].forEach((one) => one.free?.())
+  return { ...rest, forwarded: rest.forwarded || read.forwarded, free }
+}
+
+function subsetOf({ batch }: Calls, items: readonly Call[]): Calls {
+  const methods = items.map(({ method }) => method)
+  return { kind: 'calls', body: bodyOf(items, batch), batch, count: items.length, methods, items }
+}
+
+/** Returns the test of whether a hash belongs to a block up to `finalized`. The calls of a body share its lookups. */
+function createFinalityCheck(finalized: BlockRef, local: Dispatcher, { untilMs, caller }: RequestLimits) {
+  const lookups = new Map<string, Promise<boolean>>()
+  const lookUp = async ({ hash, by }: NamedHash): Promise<boolean> => {
+    const [method, field] =
+      by === 'block' ? ['eth_getHeaderByHash', 'number'] : ['eth_getTransactionReceipt', 'blockNumber']
+    const call = readCalls(utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: [hash] }))) as Calls
+    const { signal, client } = caller
+    const found = await local.dispatch(call, { minBlock: 0, untilMs, caller: { signal, client } })
+    if (typeof found === 'string' || found.jsons[0] === undefined) return false
+    const bytes = await collectBody({ body: found.jsons[0] }).catch(() => undefined) // the replica failed midway
+    const number: unknown = bytes && JSON.parse(fromUtf8(bytes)).result?.[field]
+    found.free?.()
+    return typeof number === 'string' && Number(number) <= finalized.number
+  }
+  return (named: NamedHash): Promise<boolean> => {
+    const key = `${named.by} ${named.hash}`
+    const lookup = lookups.get(key) ?? lookUp(named)
+    lookups.set(key, lookup)
+    return lookup
+  }
+}
+
+/**
+ * Returns false for a response that reports something as absent or unavailable, which may also name the local head.
+ * Errors and `null` are always strings.
+ */
+function holdsAtEveryHead(json: ResponseText | undefined): boolean {
+  if (typeof json !== 'string') return json !== undefined
+  if (json.endsWith('"result":null}')) return false
+  const { error } = JSON.parse(json) as { readonly error?: RpcError }
+  if (error === undefined) return true
+  return error.code !== CODE.limit && !isMissingData(classifyError(error))
+}

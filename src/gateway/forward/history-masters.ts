@@ -1,0 +1,75 @@
+/**
+ * Chooses among masters for a read of old blocks. Their execution clients may have pruned different data, and each
+ * master has a cache of its own (master/forwarding/history-cache.ts). So every gateway uses the same order: the
+ * clients that have the data come first, then the nearest, and then the masters' names decide.
+ */
+import { sameBlock } from '#chain/block/block-ref.ts'
+import type { Link } from '#link/client.ts'
+import { nearestFirst } from '#net/distance.ts'
+import { type HistoryRead, historyReadOf } from '#rpc/history-reads.ts'
+import { feedOf } from '#gateway/routing/links.ts'
+import type { ForwardRequest } from './master-request.ts'
+import { masterStatus } from './master-selector.ts'
+
+/** Clients that follow the same chain, or keep the same window, differ by this much from time to time. */
+const SKEW_BLOCKS = 8
+
+export interface History extends HistoryRead {
+  readonly head: NonNullable<ForwardRequest['head']>
+}
+
+/** Describes a call that reads a finalized block or one from before the feed, or that may turn out to. */
+export function historyOf(call: ForwardRequest): History | undefined {
+  const { head, held, chainFrom = 0 } = call
+  const read = head && historyReadOf(call)
+  if (head === undefined || read === undefined) return undefined
+  const isOld = read.range ? read.range.from <= Math.max(head.finalized.number, chainFrom - 1) : held !== true
+  return isOld ? { ...read, head } : undefined
+}
+
+/** Orders masters for a read. */
+export function orderForHistory(masters: readonly Link[], read: History): readonly Link[] {
+  const byName = masters.toSorted((a, b) => (a.member.name < b.member.name ? -1 : 1))
+  const from = read.range?.from ?? 0
+  const best = Math.min(...masters.map((link) => oldestAt(link, read)))
+  const lackOf = (link: Link): number => {
+    const oldest = oldestAt(link, read)
+    return oldest <= (best <= from ? from : best + SKEW_BLOCKS)
+      ? 0
+      : Math.min(oldest, Number.MAX_SAFE_INTEGER)
+  }
+  const isOff = (link: Link): number => {
+    const number = masterStatus(link.lastStatus()?.status)?.client.number ?? 0
+    return Number(number + SKEW_BLOCKS < read.head.head.number || finalizedFor(link, read) === 0)
+  }
+  return nearestFirst(byName, ({ roundTrip }) => roundTrip).toSorted(
+    (a, b) => lackOf(a) - lackOf(b) || isOff(a) - isOff(b),
+  )
+}
+
+/** Returns true if a client has pruned the blocks of a read, and another one has pruned as much. */
+export function hasPrunedAsMuch(other: Link, pruned: Link, read: History): boolean {
+  const [from, oldest, others] = [read.range?.from ?? 0, oldestAt(pruned, read), oldestAt(other, read)]
+  return oldest > from && others > from && others + SKEW_BLOCKS >= oldest
+}
+
+/**
+ * Returns the newest block that a master may treat as finalized for a read, or 0. After a forced switch, a master of
+ * another feed may have finalized other blocks.
+ */
+export function finalizedFor(master: Link, { head: { feed, finalized } }: History): number {
+  if (feed === undefined || feed === feedOf(master.member)) return finalized.number
+  const own = masterStatus(master.lastStatus()?.status)?.head?.finalized
+  return own !== undefined && sameBlock(own, finalized) ? finalized.number : 0
+}
+
+/** Returns the oldest block for which a client can serve a read. One that has not been probed may have all. */
+function oldestAt(master: Link, { needs, named }: HistoryRead): number {
+  const profile = masterStatus(master.lastStatus()?.status)?.client.profile
+  if (profile === undefined) return 0
+  const oldest = (needs === 'receipts' ? profile.oldestReceipts : profile.oldest[needs]) ?? Infinity
+  const index = named?.by === 'transaction' ? (profile.oldest.tx ?? Infinity) : 0
+  // The genesis block has no transactions, so a client that starts at block 1 has all there is.
+  const first = Math.max(oldest, index)
+  return first === 1 ? 0 : first
+}

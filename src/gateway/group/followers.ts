@@ -1,0 +1,171 @@
+/**
+ * The coordinator's view of the other gateways during one term: it sends them heartbeats, collects their promises
+ * (`head/leases/authority.ts`), measures their round trips, and chooses the voters.
+ */
+import type { Clock } from '#io/clock.ts'
+import { RoundTrip } from '#net/round-trip.ts'
+import {
+  type Authority,
+  changeVoters,
+  createAuthority,
+  type Election,
+  promisedUntilMs,
+  promisersOf,
+  recordPromise,
+} from '#gateway/head/leases/authority.ts'
+import { GATEWAYS_MAX } from '#gateway/head/leases/coordinator.ts'
+import type { Heartbeat, Peer } from '#gateway/head/leases/messages.ts'
+import type { FromCoordinator, FromGateway } from './codec.ts'
+import type { GroupConnections } from './connections.ts'
+import { type LeaseTimings, leaseTimings } from './options.ts'
+
+/** Number of missing promises that a heartbeat names. */
+const MISSING_NAMED_MAX = 8
+
+interface Follower {
+  /** The gateway that delivered its last message: itself, or one that relays for it. */
+  via: string
+  lastMessageMs: number
+  lastPromiseMs: number
+  hasLeft: boolean
+  readonly roundTrip: RoundTrip
+}
+
+export interface FollowersSettings {
+  readonly self: Peer
+  readonly leaseDurationMs: number
+  /** The previous coordinator's measurement, which applies until this one has its own. */
+  readonly roundTripMs: number
+}
+
+export interface FollowersDeps {
+  readonly clock: Clock
+  readonly connections: GroupConnections
+}
+
+export class Followers {
+  readonly authority: Authority
+  times: LeaseTimings
+  readonly #settings: FollowersSettings
+  readonly #deps: FollowersDeps
+  readonly #followers = new Map<string, Follower>()
+  readonly #startedMs: number
+  #roundTripMs: number
+  /** Promises that answer an earlier heartbeat are ignored. */
+  #validFromMs = -Infinity
+  /** Since when most voters' promises have been missing. */
+  #minoritySinceMs = Infinity
+
+  constructor(election: Election, settings: FollowersSettings, deps: FollowersDeps) {
+    this.authority = createAuthority(settings.self.id, election)
+    this.#settings = settings
+    this.#deps = deps
+    this.#startedMs = deps.clock.nowMs()
+    this.#roundTripMs = settings.roundTripMs
+    this.times = leaseTimings(settings.leaseDurationMs, settings.roundTripMs)
+  }
+
+  /** Records any message of another gateway, which arrived on the connection from `via`. */
+  receive(via: string, { from, message }: FromGateway): void {
+    const nowMs = this.#deps.clock.nowMs()
+    const known = this.#followers.get(from.id)
+    if (from.id === this.#settings.self.id || (!known && this.#followers.size >= GATEWAYS_MAX - 1)) return
+    const follower = known ?? {
+      via,
+      lastMessageMs: nowMs,
+      lastPromiseMs: -Infinity,
+      hasLeft: false,
+      roundTrip: new RoundTrip(),
+    }
+    this.#followers.set(from.id, Object.assign(follower, { via, lastMessageMs: nowMs }))
+    if (message.kind === 'leave') follower.hasLeft = true
+    else if (known === undefined) this.send(from.id, this.#heartbeat())
+    if (message.kind !== 'promise' || message.term !== this.authority.term) return
+    if (message.sentMs < this.#validFromMs) return
+    recordPromise(this.authority, from, message)
+    follower.lastPromiseMs = nowMs
+    // Heartbeats that queued during a partition or a pause say nothing about the distance.
+    if (nowMs < message.sentMs + message.forMs) follower.roundTrip.add(nowMs - message.sentMs)
+  }
+
+  send(to: string, message: FromCoordinator['message']): void {
+    this.#deps.connections.toAccepted(this.#followers.get(to)?.via ?? to, { to, message })
+  }
+
+  /** Sends a heartbeat on every connection, and through the relay of each gateway that has one. */
+  sendHeartbeats(): void {
+    const { clock, connections } = this.#deps
+    const { self, leaseDurationMs } = this.#settings
+    for (const [id, { lastMessageMs }] of this.#followers) {
+      if (clock.nowMs() < lastMessageMs + this.times.recoveryMs) continue
+      this.#followers.delete(id)
+      this.authority.promises.delete(id)
+    }
+    const measured = [...this.#followers.values()].flatMap(({ roundTrip }) => roundTrip.smoothedMs() ?? [])
+    if (measured.length > 0) this.#roundTripMs = Math.ceil(Math.max(...measured))
+    this.times = leaseTimings(leaseDurationMs, this.#roundTripMs)
+    const message = this.#heartbeat()
+    for (const to of connections.accepted()) connections.toAccepted(to, { to, message })
+    for (const [id, { via }] of this.#followers) if (via !== id) this.send(id, message)
+    // Without authority, this gateway looks for a later term as the others would.
+    if (message.missing.length === 0) this.send(self.id, message)
+  }
+
+  /** Returns the voters whose promise has expired. */
+  missing(): string[] {
+    const nowMs = this.#deps.clock.nowMs()
+    return promisersOf(this.authority).flatMap(({ id }) =>
+      nowMs < promisedUntilMs(this.authority, id) ? [] : id,
+    )
+  }
+
+  /** Returns the gateways that have stopped answering heartbeats. */
+  silent(): string[] {
+    const sinceMs = this.#deps.clock.nowMs() - this.times.silenceMs
+    return [...this.#followers].flatMap(([id, { lastPromiseMs }]) => (lastPromiseMs < sinceMs ? id : []))
+  }
+
+  /** Returns the number of gateways that follow this coordinator, including itself. */
+  support(): number {
+    const nowMs = this.#deps.clock.nowMs()
+    return 1 + [...this.authority.promises.values()].filter(({ untilMs }) => nowMs < untilMs).length
+  }
+
+  /**
+   * Prepares a write that adds new gateways to the voters, and removes those that have left or are silent. Call it
+   * when the control store has just answered.
+   *
+   * @param graceMs how long to wait if most voters are silent, so that they can start a term if they are alive
+   */
+  chooseVoters(graceMs: number): void {
+    const nowMs = this.#deps.clock.nowMs()
+    const { promiseMs } = this.times
+    const left = [...this.#followers].flatMap(([id, { hasLeft }]) => (hasLeft ? id : []))
+    const remaining = this.authority.voters.filter(({ id }) => !left.includes(id))
+    const missing = nowMs < this.#startedMs + promiseMs ? [] : this.missing()
+    // Promises expire one after the other, so a voter that is only silent so far counts as lost too.
+    const lost = new Set([...missing, ...this.silent()])
+    const isMinority =
+      missing.length > 0 && 2 * remaining.filter(({ id }) => lost.has(id)).length > remaining.length
+    this.#minoritySinceMs = isMinority ? Math.min(this.#minoritySinceMs, nowMs) : Infinity
+    const isWaiting = isMinority && nowMs < this.#minoritySinceMs + graceMs + this.#roundTripMs * 2
+    changeVoters(this.authority, isWaiting ? left : [...left, ...missing], nowMs)
+  }
+
+  /** Discards all promises, including those in transit, after this machine may have been suspended. */
+  forgetPromises(): void {
+    this.#validFromMs = this.#deps.clock.nowMs()
+    this.authority.promises.clear()
+  }
+
+  #heartbeat(): Heartbeat {
+    return {
+      kind: 'heartbeat',
+      term: this.authority.term,
+      coordinator: this.#settings.self,
+      sentMs: this.#deps.clock.nowMs(),
+      roundTripMs: this.#roundTripMs,
+      missing: this.missing().slice(0, MISSING_NAMED_MAX),
+    }
+  }
+}

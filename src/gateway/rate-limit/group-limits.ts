@@ -1,0 +1,300 @@
+/**
+ * The limits of API keys across a gateway group (docs/production/public-gateway.md#limits-across-gateways, decision 71).
+ *
+ * Ten times a second, each gateway reports what its accounts have spent and how many WebSockets they have. The
+ * coordinator adds the spending to one bucket for each account, and replies with the buckets that have changed. A
+ * gateway checks requests against its copy of these buckets, besides its own ones, and so never waits for a reply.
+ *
+ * A bucket is the time at which it is full again, as in the generic cell rate algorithm (GCRA). Costs are milliseconds
+ * of the account's rate, so the coordinator needs no key table.
+ *
+ * Invariant: no bucket is emptier than an exact one that saw every request at once. Lost, late and repeated messages
+ * therefore make the limit more lenient, and never reject a caller who is within it.
+ */
+import { ANONYMOUS } from '#control/client/api-keys.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Account } from './token-bucket.ts'
+
+export const REPORT_INTERVAL_MS = 100
+/**
+ * Spending counts as if it had happened this long before it was added. Of a report that is even older, the part that
+ * the rate has covered meanwhile is dropped.
+ */
+const DELAY_MS = 500
+/** An older report is ignored, and the WebSockets of a gateway that is silent for this long stop counting. */
+const SILENCE_MS = 1_000
+/** Sizes of the lists in one message. A typical entry takes 30 bytes. */
+const BUCKETS_BYTES_MAX = 24 * 1024
+const SOCKETS_BYTES_MAX = 8 * 1024
+const ENTRY_OVERHEAD_BYTES = 18
+/** Anonymous accounts that have a bucket, and that wait to be sent to one gateway. Keys are bounded by their table. */
+const ADDRESSES_MAX = 65_536
+const UNSENT_ADDRESSES_MAX = 1_024
+
+/** Values by `Account.id`. */
+type Entries = readonly (readonly [id: string, value: number])[]
+
+export interface UsageReport {
+  readonly kind: 'usage'
+  /** The same for all processes of one gateway. */
+  readonly gateway: string
+  /** By the sender's clock. */
+  readonly sentMs: number
+  /** The coordinator that last replied, and a time by its clock that is not later than any of the spending. */
+  readonly since: { readonly coordinator: string; readonly ms: number } | undefined
+  readonly spentMs: Entries
+  readonly sockets: Entries
+}
+
+export interface UsageReply {
+  readonly kind: 'usageReply'
+  readonly coordinator: string
+  /** By the coordinator's clock. */
+  readonly nowMs: number
+  /** The report's `sentMs`. */
+  readonly sentMs: number
+  /** The time until each bucket is full. */
+  readonly refillMs: Entries
+  /** The WebSockets at the other gateways. */
+  readonly sockets: Entries
+}
+
+/** A gateway's side. Each of its processes has one. */
+export class GroupLimits {
+  readonly #gateway: string
+  readonly #clock: Clock
+  readonly #buckets = new Buckets()
+  readonly #spentMs = new Map<string, number>()
+  readonly #withSockets = new Set<Account>()
+  #reportedMs = -Infinity
+  #reply: Pick<UsageReply, 'coordinator' | 'sentMs'> & { readonly clockOffsetMs: number }
+  #sockets: ReadonlyMap<string, number> = new Map()
+
+  /** @param gateway the id of the whole gateway, also in a worker */
+  constructor(gateway: string, clock: Clock) {
+    this.#gateway = gateway
+    this.#clock = clock
+    this.#reply = { coordinator: '', sentMs: -Infinity, clockOffsetMs: -Infinity }
+  }
+
+  /** Returns the time until the group's bucket can pay `units`, by the rules of `Account.waitMs`. */
+  waitMs(account: Account, units: number, nowMs: number): number {
+    const { rate } = account.terms
+    if (rate === undefined) return 0
+    const spareMs = (Math.max(0, account.burst - units) * 1_000) / rate
+    return Math.max(0, this.#buckets.fullAtMs(account.id) - nowMs - spareMs)
+  }
+
+  spend({ id, terms: { rate } }: Account, units: number): void {
+    if (rate === undefined || units === 0) return
+    const costMs = (units * 1_000) / rate
+    this.#buckets.add(id, costMs, this.#clock.nowMs())
+    if (hasRoom(this.#spentMs, id, ADDRESSES_MAX))
+      this.#spentMs.set(id, (this.#spentMs.get(id) ?? 0) + costMs)
+  }
+
+  socketOpened(account: Account): void {
+    this.#withSockets.add(account)
+  }
+
+  socketsElsewhere({ id }: Account): number {
+    return this.#clock.nowMs() < this.#reply.sentMs + SILENCE_MS ? (this.#sockets.get(id) ?? 0) : 0
+  }
+
+  /** Returns the next report. Call it regularly, even without a coordinator, because it also forgets idle accounts. */
+  report(): UsageReport {
+    const sentMs = this.#clock.nowMs()
+    const { coordinator, clockOffsetMs } = this.#reply
+    const sinceMs = this.#reportedMs + clockOffsetMs
+    const spentMs = [...this.#spentMs].map(([id, ms]) => [id, Math.floor(ms * 1_000) / 1_000] as const)
+    const sockets: [string, number][] = []
+    for (const account of this.#withSockets)
+      if (account.sockets.size === 0) this.#withSockets.delete(account)
+      else if (account.terms.sockets !== undefined) sockets.push([account.id, account.sockets.size])
+    this.#spentMs.clear()
+    this.#buckets.sweep(sentMs)
+    this.#reportedMs = sentMs
+    return {
+      kind: 'usage',
+      gateway: this.#gateway,
+      sentMs,
+      since: Number.isFinite(sinceMs) ? { coordinator, ms: sinceMs } : undefined,
+      spentMs: largest(spentMs, BUCKETS_BYTES_MAX),
+      sockets: largest(sockets, SOCKETS_BYTES_MAX),
+    }
+  }
+
+  receive({ coordinator, nowMs, sentMs, refillMs, sockets }: UsageReply): void {
+    // The reply was made after the report was sent and before now. Both conversions choose the lenient end.
+    for (const [id, ms] of refillMs) this.#buckets.raise(id, sentMs + ms)
+    if (sentMs < this.#reply.sentMs) return
+    this.#reply = { coordinator, sentMs, clockOffsetMs: nowMs - this.#clock.nowMs() }
+    this.#sockets = new Map(sockets)
+  }
+}
+
+interface Reporter {
+  readonly gateway: string
+  /** The buckets that have changed since the last reply to it. */
+  readonly unsent: Set<string>
+  sentMs: number
+  receivedMs: number
+  sockets: Entries
+}
+
+/** The coordinator's side. */
+export class GroupUsage {
+  readonly #id: string
+  readonly #clock: Clock
+  readonly #buckets = new Buckets()
+  readonly #reporters = new Map<string, Reporter>()
+  /** For each account, its WebSockets by gateway. */
+  readonly #sockets = new Map<string, Map<string, number>>()
+
+  /** @param id unique to this run of the process, like its clock */
+  constructor(id: string, clock: Clock) {
+    this.#id = id
+    this.#clock = clock
+  }
+
+  /** Adds the report of the process `from`. Returns undefined for one that has already arrived by another route. */
+  receive(from: string, report: UsageReport): UsageReply | undefined {
+    const nowMs = this.#clock.nowMs()
+    const { sentMs, since } = report
+    const reporter = this.#reporterOf(from, report.gateway, nowMs)
+    if (sentMs <= reporter.sentMs) return undefined
+    Object.assign(reporter, { sentMs, receivedMs: nowMs })
+    const ageMs = since?.coordinator === this.#id ? nowMs - since.ms : Infinity
+    if (ageMs < SILENCE_MS) {
+      this.#addSpending(report.spentMs, Math.max(0, ageMs - DELAY_MS), nowMs)
+      this.#setSockets(reporter, report.sockets)
+    }
+    return {
+      kind: 'usageReply',
+      coordinator: this.#id,
+      nowMs,
+      sentMs,
+      refillMs: this.#takeUnsent(reporter, nowMs),
+      sockets: this.#socketsBesides(reporter.gateway),
+    }
+  }
+
+  /** Forgets full buckets and silent gateways. Call it regularly. */
+  sweep(): void {
+    const nowMs = this.#clock.nowMs()
+    this.#buckets.sweep(nowMs)
+    for (const [id, reporter] of this.#reporters) {
+      if (nowMs < reporter.receivedMs + SILENCE_MS) continue
+      this.#setSockets(reporter, [])
+      this.#reporters.delete(id)
+    }
+  }
+
+  #reporterOf(id: string, gateway: string, nowMs: number): Reporter {
+    const known = this.#reporters.get(id)
+    if (known !== undefined) return known
+    const reporter = { gateway, unsent: new Set<string>(), sentMs: -Infinity, receivedMs: nowMs, sockets: [] }
+    for (const account of this.#buckets.ids())
+      if (hasRoom(reporter.unsent, account, UNSENT_ADDRESSES_MAX)) reporter.unsent.add(account)
+    this.#reporters.set(id, reporter)
+    return reporter
+  }
+
+  #addSpending(spentMs: Entries, lateMs: number, nowMs: number): void {
+    for (const [id, ms] of spentMs) {
+      if (ms <= lateMs || this.#buckets.add(id, ms - lateMs, nowMs) <= nowMs) continue
+      for (const { unsent } of this.#reporters.values())
+        if (hasRoom(unsent, id, UNSENT_ADDRESSES_MAX)) unsent.add(id)
+    }
+  }
+
+  #takeUnsent({ unsent }: Reporter, nowMs: number): Entries {
+    const all: [string, number][] = []
+    for (const id of unsent) {
+      const refillMs = Math.floor(this.#buckets.fullAtMs(id) - nowMs)
+      if (refillMs > 0) all.push([id, refillMs])
+      else unsent.delete(id)
+    }
+    const taken = largest(all, BUCKETS_BYTES_MAX)
+    for (const [id] of taken) unsent.delete(id)
+    return taken
+  }
+
+  #setSockets(reporter: Reporter, sockets: Entries): void {
+    const add = (id: string, count: number): void => {
+      const counts = this.#sockets.get(id) ?? new Map<string, number>()
+      const sum = (counts.get(reporter.gateway) ?? 0) + count
+      if (sum === 0) counts.delete(reporter.gateway)
+      else counts.set(reporter.gateway, sum)
+      if (counts.size === 0) this.#sockets.delete(id)
+      else this.#sockets.set(id, counts)
+    }
+    for (const [id, count] of sockets) add(id, count)
+    for (const [id, count] of reporter.sockets) add(id, -count)
+    reporter.sockets = sockets
+  }
+
+  /** Leaves out the gateway's own WebSockets, which it counts exactly. */
+  #socketsBesides(gateway: string): Entries {
+    const all: [string, number][] = []
+    for (const [id, counts] of this.#sockets) {
+      let sum = 0
+      for (const [other, count] of counts) if (other !== gateway) sum += count
+      if (sum > 0) all.push([id, sum])
+    }
+    return largest(all, SOCKETS_BYTES_MAX)
+  }
+}
+
+/** The buckets that are not full, by account. */
+class Buckets {
+  readonly #fullAtMs = new Map<string, number>()
+  #sweptMs = -Infinity
+
+  fullAtMs(id: string): number {
+    return this.#fullAtMs.get(id) ?? -Infinity
+  }
+
+  ids(): Iterable<string> {
+    return this.#fullAtMs.keys()
+  }
+
+  /** Adds spending that is at most `DELAY_MS` old, and returns when the bucket is full again. */
+  add(id: string, costMs: number, nowMs: number): number {
+    const fullAtMs = Math.max(this.fullAtMs(id), nowMs - DELAY_MS) + costMs
+    this.raise(id, fullAtMs)
+    return fullAtMs
+  }
+
+  raise(id: string, fullAtMs: number): void {
+    if (fullAtMs > this.fullAtMs(id) && hasRoom(this.#fullAtMs, id, ADDRESSES_MAX))
+      this.#fullAtMs.set(id, fullAtMs)
+  }
+
+  sweep(nowMs: number): void {
+    if (nowMs < this.#sweptMs + SILENCE_MS) return
+    this.#sweptMs = nowMs
+    for (const [id, fullAtMs] of this.#fullAtMs) if (fullAtMs <= nowMs - DELAY_MS) this.#fullAtMs.delete(id)
+  }
+}
+
+const ADDRESS_PREFIX = `${ANONYMOUS} `
+
+function isAddress(id: string): boolean {
+  return id.startsWith(ADDRESS_PREFIX)
+}
+
+/** Always admits a key, so that a flood of addresses cannot displace it. */
+function hasRoom(ids: ReadonlySet<string> | ReadonlyMap<string, number>, id: string, max: number): boolean {
+  return ids.size < max || !isAddress(id) || ids.has(id)
+}
+
+/** Returns the entries that fit. If some do not, keys come before addresses, and large values before small ones. */
+function largest(entries: Entries, bytesMax: number): Entries {
+  const bytesOf = ([id]: Entries[number]): number => id.length + ENTRY_OVERHEAD_BYTES
+  if (entries.reduce((sum, entry) => sum + bytesOf(entry), 0) <= bytesMax) return entries
+  let bytes = 0
+  return entries
+    .toSorted(([a, ofA], [b, ofB]) => Number(isAddress(a)) - Number(isAddress(b)) || ofB - ofA)
+    .filter((entry) => (bytes += bytesOf(entry)) <= bytesMax)
+}

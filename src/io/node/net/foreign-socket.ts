@@ -1,0 +1,91 @@
+/**
+ * Detects dead connections to servers that are not Drover's: execution clients, upstreams and relays
+ * (docs/internals/connections.md). They send no heartbeats, and a slow response looks like a dead connection. So when a socket
+ * is silent, new connections to the same IP address check whether the host is still there.
+ */
+import { connect, isIP, type Socket } from 'node:net'
+
+/** Time for a TCP handshake, in which the kernel sends at least three SYNs. */
+export const TCP_CONNECT_TIMEOUT_MS = 3_500
+/** Silence is counted in checks rather than time, so that a pause of this process is not blamed on the peer. */
+export const CHECK_INTERVAL_MS = 1_000
+const SILENT_CHECKS_BEFORE_PROBE = 2
+/** The result of a probe is shared with other sockets for this long, which limits the probes that a server sees. */
+const PROBE_REUSE_MS = 2_000
+
+/** Resolves to false if a host does not respond to a TCP handshake. */
+export type ProbeHost = (host: string, port: number) => Promise<boolean>
+
+/** Destroys a connecting socket if its TCP handshake times out. The DNS lookup before it does not count. */
+export function limitConnectTime(socket: Socket, host: string): Socket {
+  let timer: NodeJS.Timeout | undefined
+  const expire = (): void => {
+    if (socket.connecting)
+      socket.destroy(Object.assign(new Error('connect timed out'), { code: 'ETIMEDOUT' }))
+  }
+  // After a pause of this process, the socket is polled once more.
+  const restart = (): void => {
+    clearTimeout(timer)
+    timer = setTimeout(() => setImmediate(expire), TCP_CONNECT_TIMEOUT_MS).unref()
+  }
+  // Each address of a name is one attempt. The attempt at an IP address may have begun already.
+  socket.on('connectionAttempt', restart)
+  if (isIP(host)) restart()
+  for (const event of ['connect', 'close']) socket.once(event, () => clearTimeout(timer))
+  return socket
+}
+
+/** Creates a probe that opens at most one connection per address at a time. */
+export function createHostProbe(): ProbeHost {
+  const recent = new Map<string, Promise<boolean>>()
+  return (host, port) => {
+    const key = `${host} ${port}`
+    const known = recent.get(key)
+    if (known !== undefined) return known
+    const { promise, resolve } = Promise.withResolvers<boolean>()
+    const socket = limitConnectTime(connect({ host, port }).unref(), host)
+    socket.once('connect', () => socket.destroy())
+    socket.once('close', () => {
+      resolve(true)
+      setTimeout(() => recent.delete(key), PROBE_REUSE_MS).unref()
+    })
+    // A server that refuses new connections may be finishing its requests before it stops.
+    socket.once('error', ({ code = '' }: NodeJS.ErrnoException) =>
+      resolve(!/^E(TIMEDOUT|\w+UNREACH)$/.test(code)),
+    )
+    recent.set(key, promise)
+    return promise
+  }
+}
+
+export interface SocketWatcher {
+  readonly probe: ProbeHost
+  /** Called if the socket is silent and its host is unreachable. */
+  readonly onDead: (reason: string) => void
+  /** Called at each check that finds nothing received, with the duration of the silence. */
+  readonly onSilent?: (silentMs: number) => void
+}
+
+/** Watches a socket until it is destroyed or the returned function is called. */
+export function watchSocket(socket: Socket, { probe, onDead, onSilent }: SocketWatcher): () => void {
+  let [bytesRead, silentChecks] = [socket.bytesRead, 0]
+  let isWatching = true
+  const stop = (): void => {
+    isWatching = false
+    clearInterval(checks)
+  }
+  const checks = setInterval(() => {
+    if (socket.destroyed) return stop()
+    silentChecks = socket.bytesRead === bytesRead ? silentChecks + 1 : 0
+    const before = (bytesRead = socket.bytesRead)
+    if (silentChecks > 0) onSilent?.(silentChecks * CHECK_INTERVAL_MS)
+    const { remoteAddress: host, remotePort: port } = socket
+    if (silentChecks < SILENT_CHECKS_BEFORE_PROBE || host === undefined || port === undefined) return
+    void probe(host, port).then((isReachable) => {
+      if (isReachable || !isWatching || socket.bytesRead !== before) return
+      stop()
+      onDead(`the connection is silent, and ${host} does not accept a new one`)
+    })
+  }, CHECK_INTERVAL_MS).unref()
+  return stop
+}

@@ -1,0 +1,63 @@
+/** Works out how other machines reach this one, for a process that listens on a wildcard address or a host name. */
+import { createSocket } from 'node:dgram'
+import { lookup } from 'node:dns/promises'
+import { isIP } from 'node:net'
+import { networkInterfaces } from 'node:os'
+import { setTimeout as sleep } from 'node:timers/promises'
+
+const LOOKUP_TIMEOUT_MS = 2_000
+const PEERS_MAX = 4
+/** Addresses for documentation (RFC 5737, RFC 3849), which only a default route leads to. */
+const BEYOND_DEFAULT_ROUTE = ['192.0.2.1', '2001:db8::1']
+
+/**
+ * Returns the IP address from which this machine would connect to one of `peers` (host names or IP addresses). Without
+ * a route to any of them, it returns the address of the default route, or of any interface, or 127.0.0.1. No packet is
+ * sent to the peers.
+ *
+ * @param family 4 excludes IPv6 addresses
+ */
+export async function findOwnAddress(peers: readonly string[], family: 4 | 'any'): Promise<string> {
+  const resolved = await Promise.all(peers.slice(0, PEERS_MAX).map((peer) => resolve(peer)))
+  const sources = await Promise.all([...resolved.flat(), ...BEYOND_DEFAULT_ROUTE].map(sourceAddressFor))
+  const interfaces = Object.values(networkInterfaces()).flatMap((all = []) =>
+    all.map(({ address }) => address),
+  )
+  const isUsable = (ip: string): boolean =>
+    !isLoopback(ip) && !ip.startsWith('fe80:') && (family === 'any' || isIP(ip) === family)
+  return [...sources.flat(), ...interfaces].find(isUsable) ?? '127.0.0.1'
+}
+
+/** Returns true if a listener on this host name would bind a loopback address, such as Debian's 127.0.1.1. */
+export async function resolvesToLoopback(name: string): Promise<boolean> {
+  return isIP(name) === 0 && (await resolve(name)).some(isLoopback)
+}
+
+/** Returns true for an IPv6 address, and for a name that resolves to nothing else. */
+export async function isOnlyIpv6(host: string): Promise<boolean> {
+  const found = await resolve(host, 'all')
+  return found.length > 0 && found.every((ip) => isIP(ip) === 6)
+}
+
+function isLoopback(ip: string): boolean {
+  return ip.startsWith('127.') || ip === '::1'
+}
+
+/** Returns the address that a socket would use, or all of them, or none. */
+function resolve(host: string, which: 'first' | 'all' = 'first'): Promise<string[]> {
+  const found = lookup(host, { all: true }).then(
+    (all) => all.slice(0, which === 'all' ? undefined : 1).map(({ address }) => address),
+    () => [], // the processes of a cluster start in any order, and a name may not exist before its process
+  )
+  return Promise.race([found, sleep(LOOKUP_TIMEOUT_MS, [], { ref: false })])
+}
+
+/** Connecting a UDP socket only selects a route. Returns no address if there is no route. */
+function sourceAddressFor(ip: string): Promise<string[]> {
+  const socket = createSocket(isIP(ip) === 6 ? 'udp6' : 'udp4')
+  return new Promise<string[]>((done) => {
+    socket.once('error', () => done([]))
+    socket.once('connect', () => done([socket.address().address]))
+    socket.connect(9, ip)
+  }).finally(() => socket.close())
+}

@@ -1,0 +1,84 @@
+/**
+ * The preamble of a connection between Drover's processes: it names the service and the thread that the caller wants
+ * (docs/internals/handshake.md). It is sent in plain text before TLS, because a socket can move to another thread or process only
+ * while it has no TLS state. It is a routing hint and grants nothing: the handshake that follows names the service again.
+ *
+ *     00 'D' 'R' 'V' ‖ thread (2 bytes, big-endian) ‖ length of the service (1 byte) ‖ service
+ */
+import { writeSync } from 'node:fs'
+import type { Socket } from 'node:net'
+
+/** No message length, TLS record or HTTP request begins with these bytes. */
+const MAGIC = Buffer.from('\0DRV', 'latin1')
+const HEADER_BYTES = MAGIC.length + 3
+
+export interface Destination {
+  /** Empty if the caller named none. */
+  readonly service: string
+  readonly thread: number
+}
+
+/** An accepted socket after its preamble. The socket is paused, and `head` is what was read beyond the preamble. */
+export interface Arrival extends Destination {
+  readonly socket: Socket
+  readonly head: Uint8Array
+}
+
+/** Makes a socket that is still connecting send the preamble before anything else, including a TLS ClientHello. */
+export function sendPreamble(socket: Socket, { service, thread }: Destination): void {
+  const bytes = Buffer.concat([
+    MAGIC,
+    Buffer.of(thread >>> 8, thread & 0xff, service.length),
+    Buffer.from(service),
+  ])
+  socket.prependOnceListener('connect', () => {
+    if (!('encrypted' in socket)) return void socket.write(bytes)
+    // Writing to a TLS socket would encrypt the bytes, and TLS on top of an existing socket cannot use `onread`.
+    try {
+      writeSync(handleOf(socket).fd, bytes)
+    } catch (error) {
+      socket.destroy(error as Error)
+    }
+  })
+}
+
+/**
+ * Reads the preamble of an accepted socket. A socket that begins with other bytes arrives with all of them and without
+ * a service, so that the protocols behind it can explain the mistake.
+ */
+export function readPreamble(socket: Socket, onArrival: (arrival: Arrival) => void): void {
+  let bytes = Buffer.alloc(0)
+  const onData = (chunk: Buffer): void => {
+    bytes = Buffer.concat([bytes, chunk])
+    const parsed = parsePreamble(bytes)
+    if (parsed === undefined) return
+    socket.off('data', onData).pause()
+    onArrival({ ...parsed, socket })
+  }
+  socket.on('data', onData)
+}
+
+/** Returns undefined while the preamble is incomplete. */
+function parsePreamble(bytes: Buffer): Omit<Arrival, 'socket'> | undefined {
+  const start = bytes.subarray(0, MAGIC.length)
+  if (!start.equals(MAGIC.subarray(0, start.length))) return { service: '', thread: 0, head: bytes }
+  const end = HEADER_BYTES + (bytes[HEADER_BYTES - 1] ?? 0)
+  if (bytes.length < end) return undefined
+  return {
+    service: bytes.toString('latin1', HEADER_BYTES, end),
+    thread: bytes.readUInt16BE(MAGIC.length),
+    // A copy, because posting a view of Node's buffer pool to another thread would copy the whole pool.
+    head: new Uint8Array(bytes.subarray(end)),
+  }
+}
+
+/** The parts of a socket's libuv handle that Node offers no public API for. */
+interface Handle {
+  readonly fd: number
+  readStop(): void
+}
+
+/** Returns the libuv handle of an open socket. */
+export function handleOf(socket: Socket): Handle {
+  return (socket as unknown as { readonly _handle: Handle })._handle
+}

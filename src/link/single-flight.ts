@@ -1,0 +1,77 @@
+/**
+ * Request coalescing (single flight): one in-flight call that several callers wait for. It is cancelled only
+ * when the last caller has disconnected.
+ */
+import type { Caller } from './requests.ts'
+
+/**
+ * What a joined caller receives: the shared result, undefined if it must send its own request, or `left` if
+ * it was aborted.
+ */
+type FlightResult<T> = T | undefined | 'left'
+
+interface Waiter<T> {
+  readonly caller: Caller
+  readonly settle?: (result: FlightResult<T>) => void
+}
+
+/** The caller on whose behalf the shared call is sent. Its signal is aborted once all callers have left. */
+export class SingleFlight<T> implements Caller {
+  readonly #first: Caller
+  #joined: Set<Waiter<T>> | undefined
+  /** Abort signals are expensive to create, so callers are watched only once the response is slow. */
+  #watched: { readonly all: AbortController; readonly listeners: Map<Waiter<T>, () => void> } | undefined
+
+  constructor(first: Caller) {
+    this.#first = first
+  }
+
+  get burst(): Caller['burst'] {
+    return this.#first.burst
+  }
+  get client(): Caller['client'] {
+    return this.#first.client
+  }
+  get traceparent(): Caller['traceparent'] {
+    return this.#first.traceparent
+  }
+  get explain(): Caller['explain'] {
+    return this.#first.explain
+  }
+  get signal(): AbortSignal {
+    if (this.#watched === undefined) {
+      this.#watched = { all: new AbortController(), listeners: new Map() }
+      this.#watch([{ caller: this.#first }, ...(this.#joined ?? [])])
+    }
+    return this.#watched.all.signal
+  }
+
+  join(caller: Caller): Promise<FlightResult<T>> {
+    const { promise, resolve } = Promise.withResolvers<FlightResult<T>>()
+    const waiter = { caller, settle: resolve }
+    ;(this.#joined ??= new Set()).add(waiter)
+    this.#watch([waiter])
+    return promise
+  }
+
+  complete(shared: T | undefined): void {
+    this.#watched?.listeners.forEach((leave, { caller }) => caller.signal.removeEventListener('abort', leave))
+    this.#joined?.forEach(({ settle }) => settle?.(shared))
+  }
+
+  #watch(waiters: readonly Waiter<T>[]): void {
+    if (this.#watched === undefined) return
+    const { all, listeners } = this.#watched
+    for (const waiter of waiters) {
+      const leave = (): void => {
+        listeners.delete(waiter)
+        this.#joined?.delete(waiter)
+        waiter.settle?.('left')
+        if (listeners.size === 0) all.abort('all callers have disconnected')
+      }
+      listeners.set(waiter, leave)
+      waiter.caller.signal.addEventListener('abort', leave)
+    }
+    for (const waiter of waiters) if (waiter.caller.signal.aborted) listeners.get(waiter)?.()
+  }
+}

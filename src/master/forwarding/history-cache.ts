@@ -1,0 +1,273 @@
+/**
+ * The history cache: the execution client's results about finalized blocks, for all gateways and replicas. Identical
+ * calls in flight are coalesced.
+ *
+ * A block counts as finalized if it is so for the caller, on the feed and at the client (session/shared-finality.ts).
+ * If a call names a hash, its block is known from the replica, from an earlier result, or from its own result.
+ *
+ * Invariant: an entry is served only in the epoch in which its call was sent, and only while the client's profile says
+ * that it has the data. history-rules.ts decides what is stored at all.
+ */
+import type { Clock } from '#io/clock.ts'
+import { Generations } from '#lib/generations.ts'
+import { type HistoryMark, type MasterResponse, writeMasterResponse } from '#link/codec/master-status.ts'
+import type { Caller } from '#link/requests.ts'
+import { SingleFlight } from '#link/single-flight.ts'
+import { classifyError, isIndependentOfHead, isMissingData } from '#rpc/dialect/client-errors.ts'
+import { type HistoryRead, historyReadOf, type NamedHash } from '#rpc/history-reads.ts'
+import type { RpcResponse } from '#rpc/response.ts'
+import { numberNamedBy, type Outcome } from '#rpc/revealed-head.ts'
+import type { BlockRange } from '#rpc/size-errors.ts'
+import { masterLimits } from '#master/limits.ts'
+import type { MasterMetrics } from '#master/metrics.ts'
+import {
+  type HistoryCall,
+  isAbsent,
+  keyOf,
+  mayBeIncomplete,
+  resourcesBehind,
+  retains,
+  suggestsRewind,
+} from './history-rules.ts'
+import type { MasterStatusSnapshot } from './status-tracker.ts'
+
+/** The share of the cache for the block numbers of hashes, and the largest share for one response. */
+const HASHES_SHARE = 1 / 8
+const ENTRY_SHARE = 1 / 8
+/**
+ * The lifetime of what may still change: a block that is known only by its hash may be on a side chain, which geth
+ * deletes about this long after finality.
+ */
+const PROVISIONAL_MS = 60_000
+/** Methods whose result is a block, and those whose result or its items name a transaction and its block. */
+const RETURNS_BLOCK = /^eth_get(Block|Header)By/
+const RETURNS_POSITIONS = /^(eth_get(BlockReceipts|Transaction|Logs)|trace_(block|transaction|filter)$)/
+
+export interface HistoryDeps {
+  readonly client: () => Pick<MasterStatusSnapshot, 'finality' | 'profile' | 'clientNumber'> | undefined
+  readonly clock: Clock
+  readonly metrics: Pick<MasterMetrics, 'historyReads' | 'historyCacheBytes'>
+}
+
+/** The blocks of a call. */
+interface Location {
+  readonly range: BlockRange
+  /** Infinity if the blocks are canonical. */
+  readonly expiresAtMs: number
+}
+
+interface Entry extends Location {
+  readonly response: MasterResponse
+  /** What the client must still have. */
+  readonly resources: readonly HistoryRead['needs'][]
+}
+
+/** One call, from its arrival to its response. */
+export interface Read extends HistoryCall, HistoryRead {
+  readonly epoch: number | undefined
+  /** The newest block that was finalized for everyone when the call arrived, or -1. */
+  readonly finalized: number
+  location: Location | undefined
+  /** The response, once it is known to hold for every identical call. */
+  entry?: Entry
+}
+
+export class HistoryCache {
+  readonly #deps: HistoryDeps
+  readonly #entries: Generations<Entry>
+  readonly #locations: Generations<Location>
+  readonly #flights = new Map<string, SingleFlight<Entry>>()
+  #epoch: number | undefined
+
+  constructor(deps: HistoryDeps, bytesMax = masterLimits.historyCacheBytesMax.value) {
+    this.#deps = deps
+    this.#entries = new Generations((1 - HASHES_SHARE) * bytesMax, ({ response }) => response.json.length)
+    this.#locations = new Generations(HASHES_SHARE * bytesMax, () => 0)
+  }
+
+  /**
+   * Begins a call. Returns undefined if it does not name all its blocks.
+   *
+   * @param call.finalized the newest block that is finalized for the caller
+   */
+  open(call: HistoryCall & { readonly finalized: number; readonly blockNumber?: unknown }): Read | undefined {
+    const read = historyReadOf(call)
+    if (read === undefined) return undefined
+    const { method, params } = call
+    const finality = this.#finality()
+    const finalized = Math.min(finality?.number ?? -1, call.finalized || -1)
+    const location = read.range
+      ? { range: read.range, expiresAtMs: Infinity }
+      : this.#fresh(this.#locations.get(hashKey(read.named as NamedHash)))
+    return { ...read, method, params, epoch: finality?.epoch, finalized, location }
+  }
+
+  /** Returns true if a call is about finalized blocks, or may turn out to be. */
+  mayBeFinal({ location, finalized }: Read): boolean {
+    return (location?.range.to ?? 0) <= finalized
+  }
+
+  /** Returns the response from the cache or from an identical call in flight, or else what `send` returns. */
+  async serve(
+    read: Read,
+    caller: Caller,
+    send: (caller: Caller) => Promise<RpcResponse>,
+  ): Promise<RpcResponse> {
+    if (!this.mayBeFinal(read)) return send(caller)
+    const { historyReads } = this.#deps.metrics
+    const key = this.#keyOf(read)
+    // The hash of a block may not have been known to be canonical when its entry was stored.
+    const keys = [key, ...(read.named ? [keyOf(read)] : []), read.method]
+    const cached = keys.map((one) => this.#entries.get(one)).find((entry) => this.#fits(entry, read))
+    if (cached !== undefined) {
+      historyReads.add(1, { result: 'hit' })
+      return toLinkResponse(cached.response)
+    }
+    const running = keys.map((one) => this.#flights.get(one)).find(Boolean)
+    if (running !== undefined) {
+      const entry = await running.join(caller)
+      if (entry === 'left' || entry === undefined || !this.#fits(entry, read)) return send(caller)
+      historyReads.add(1, { result: 'shared' })
+      return toLinkResponse(entry.response)
+    }
+    const flight = new SingleFlight<Entry>(caller)
+    this.#flights.set(key, flight)
+    try {
+      return await send(flight)
+    } finally {
+      this.#flights.delete(key)
+      flight.complete(read.entry)
+    }
+  }
+
+  /**
+   * Finds the block of a call that names an unknown hash.
+   *
+   * @param lookUp asks the client, if the caller needs the block's number anyway
+   * @throws the errors of `lookUp`
+   */
+  async locate(
+    read: Read,
+    { result, error }: Outcome,
+    lookUp: ((named: NamedHash) => Promise<number | undefined>) | undefined,
+  ): Promise<void> {
+    const { named, method } = read
+    if (named === undefined || read.location !== undefined) return
+    if (error ? isMissingData(classifyError(error)) || isIndependentOfHead(error) : isAbsent(method, result))
+      return
+    const number = numberNamedBy(method, result) ?? (await lookUp?.(named))
+    if (number === undefined) return
+    // Clients index only the transactions of canonical blocks.
+    const expiresAtMs = named.by === 'transaction' ? Infinity : this.#deps.clock.nowMs() + PROVISIONAL_MS
+    read.location = { range: { from: number, to: number }, expiresAtMs }
+    if (this.#isFinal(read)) this.#locations.set(hashKey(named), read.location)
+  }
+
+  /**
+   * Takes the client's response to a call, and caches it if it is permanent.
+   *
+   * @returns `isFinal` if the response holds at every head, so that the client's head needs no check
+   */
+  settle(
+    read: Read,
+    outcome: Outcome,
+    response: MasterResponse,
+  ): { readonly isFinal: boolean; readonly mark: HistoryMark | undefined } {
+    const { location, method } = read
+    const { result, error } = outcome
+    const client = this.#deps.client()
+    if (location === undefined || client?.profile === undefined) return { isFinal: false, mark: undefined }
+    const { from } = location.range
+    const has = (resource: HistoryRead['needs']): boolean => retains(client, resource, from)
+    // A block above the finalized one may be absent because the client has not reached it.
+    const isOld = from <= read.finalized || !isAbsent(method, result)
+    const isIncomplete = error === undefined && isOld && mayBeIncomplete(read, result, { client, from })
+    const isFinal = this.#isFinal(read) && (!suggestsRewind(method, outcome) || !has('blocks'))
+    if (!isFinal) return { isFinal, mark: isIncomplete ? 'incomplete' : undefined }
+    const { metrics, clock } = this.#deps
+    metrics.historyReads.add(1, { result: 'miss' })
+    const shared = { ...response, history: isIncomplete ? ('incomplete' as const) : ('cached' as const) }
+    read.entry = { ...location, response: shared, resources: [] }
+    const resources = error === undefined ? resourcesBehind(read, result) : undefined
+    if (resources?.every(has)) {
+      this.#learnHashes(read, result)
+      if (response.json.length <= ENTRY_SHARE * this.#entries.bytesMax)
+        this.#entries.set(this.#keyOf(read), { ...read.entry, resources })
+    } else if (error !== undefined && method.startsWith('trace_') && classifyError(error) === 'unsupported') {
+      // A replica tries the client's own trace_* for each old block, before it traces the block itself.
+      const expiresAtMs = clock.nowMs() + PROVISIONAL_MS
+      this.#entries.set(method, { ...read.entry, range: { from: 0, to: 0 }, expiresAtMs })
+    }
+    this.#reportSize()
+    return { isFinal, mark: isIncomplete ? 'incomplete' : 'fetched' }
+  }
+
+  /** Records the hashes in a result, so that a later call that names one of them needs no lookup. */
+  #learnHashes({ method, location }: Read, result: unknown): void {
+    if (location?.expiresAtMs !== Infinity) return
+    const learn = (by: NamedHash['by'], hash: unknown, blockNumber: unknown): void => {
+      const number = Number(blockNumber ?? Number.NaN)
+      if (typeof hash !== 'string' || !(number >= location.range.from && number <= location.range.to)) return
+      const key = hashKey({ by, hash: hash.toLowerCase() })
+      if (this.#locations.get(key)?.expiresAtMs !== Infinity)
+        this.#locations.set(key, { range: { from: number, to: number }, expiresAtMs: Infinity })
+    }
+    const items = [result].flat() as readonly (Readonly<Record<string, unknown>> | null)[]
+    if (RETURNS_BLOCK.test(method)) {
+      const { hash, number, transactions } = items[0] ?? {}
+      learn('block', hash, number)
+      for (const one of Array.isArray(transactions) ? transactions : [])
+        learn('transaction', one?.hash ?? one, number)
+    } else if (RETURNS_POSITIONS.test(method))
+      for (const item of items) {
+        learn('block', item?.['blockHash'], item?.['blockNumber'])
+        learn('transaction', item?.['transactionHash'], item?.['blockNumber'])
+      }
+  }
+
+  #keyOf(read: Read): string {
+    const { named, location } = read
+    return keyOf(read, named && location?.expiresAtMs === Infinity ? location.range.from : undefined)
+  }
+
+  #fits(entry: Entry | undefined, read: Read): boolean {
+    const client = this.#deps.client()
+    if (entry === undefined || client === undefined || client.finality?.epoch !== read.epoch) return false
+    const { range, resources } = entry
+    const isRetained = resources.every((resource) => retains(client, resource, range.from))
+    return isRetained && range.to <= read.finalized && this.#fresh(entry) !== undefined
+  }
+
+  #fresh(location: Location | undefined): Location | undefined {
+    return location !== undefined && this.#deps.clock.nowMs() < location.expiresAtMs ? location : undefined
+  }
+
+  #isFinal(read: Read): boolean {
+    return read.location !== undefined && this.mayBeFinal(read) && this.#finality()?.epoch === read.epoch
+  }
+
+  /** Returns the current finality, after it has dropped the entries of an earlier epoch. */
+  #finality(): MasterStatusSnapshot['finality'] {
+    const finality = this.#deps.client()?.finality
+    if (finality !== undefined && finality.epoch !== this.#epoch) {
+      this.#epoch = finality.epoch
+      this.#entries.clear()
+      this.#locations.clear()
+      this.#reportSize()
+    }
+    return finality
+  }
+
+  #reportSize(): void {
+    this.#deps.metrics.historyCacheBytes.set(this.#entries.bytes + this.#locations.bytes)
+  }
+}
+
+/** Wraps the response to one call for the link. */
+export function toLinkResponse(response: MasterResponse): RpcResponse {
+  return { batch: false, items: [{ kind: 'responded', json: writeMasterResponse(response) }] }
+}
+
+function hashKey({ by, hash }: NamedHash): string {
+  return `${by[0]}${hash}`
+}

@@ -1,0 +1,137 @@
+/**
+ * The rules of the history cache: which results about finalized blocks are permanent, which may be incomplete, and
+ * which requests are the same.
+ *
+ * Clients report pruned blocks and state with an error, but reth leaves out the logs and receipts that it has pruned.
+ * So a result from receipts, and any empty one, counts only if the client's profile says that it has the data.
+ */
+import { toHex, utf8 } from '#lib/bytes.ts'
+import { isPlainObject } from '#rpc/decode/go-struct.ts'
+import { classifyError } from '#rpc/dialect/client-errors.ts'
+import { blockSpecOf, type HistoryRead } from '#rpc/history-reads.ts'
+import { CLIENT_TRACERS, PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import { clientTracersOf } from '#rpc/pass-through/tracers.ts'
+import type { Outcome } from '#rpc/revealed-head.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { oldestAt } from '#master/profile/profile.ts'
+import type { MasterStatusSnapshot } from './status-tracker.ts'
+
+export interface HistoryCall {
+  readonly method: string
+  readonly params: readonly unknown[]
+}
+
+type ClientData = Pick<MasterStatusSnapshot, 'profile' | 'clientNumber'>
+
+/** Methods whose result depends on more than the blocks that they name. */
+const IMPERMANENT: ReadonlySet<string> = new Set([
+  'eth_createAccessList', // geth fills in the fees that it suggests at its head
+  'eth_feeHistory', // its range is cut to what the client has and allows
+  'eth_callBundle', // Erigon takes transactions from its pool
+  // These describe the client's database, or depend on the preimages in it.
+  'debug_accountRange',
+  'debug_dumpBlock',
+  'debug_getAccessibleState',
+  'debug_stateSize',
+  'debug_storageRangeAt',
+  'bor_getInvalidPreconfBlocks',
+])
+/** Methods that have a result for every block. */
+const OF_WHOLE_BLOCK = /^(eth_get(Block|Header|UncleCount)|debug_getRaw(Block|Header|Receipts)$|trace_block$)/
+const EMPTY = /^0x0*$/
+const INTERRUPTED = /timeout|timed out|abort|cancel|interrupt/i
+/** The client may prune for a new head before the master has seen it. */
+const HEAD_LEAD_BLOCKS = 2
+/** V8 hashes only the length of a string of 16,384 characters or more. */
+const KEY_CHARACTERS_MAX = 4_096
+
+/** Returns true for the result of a lookup that has found nothing. */
+export function isAbsent(method: string, result: unknown): boolean {
+  return result === null || (result === '0x' && method.includes('Raw'))
+}
+
+/** Returns true if a client that has just lost its finalized blocks might respond like this. */
+export function suggestsRewind(method: string, { result, error }: Outcome): boolean {
+  return error === undefined
+    ? isAbsent(method, result)
+    : ['unknownBlock', 'other'].includes(classifyError(error))
+}
+
+/** Returns true if another client may have more than this result shows, for blocks from number `from` on. */
+export function mayBeIncomplete(
+  { method, needs }: HistoryCall & Pick<HistoryRead, 'needs'>,
+  result: unknown,
+  { client, from }: { readonly client: ClientData; readonly from: number },
+): boolean {
+  if (isAbsent(method, result) && OF_WHOLE_BLOCK.test(method)) return true
+  if (isAbsent(method, result) && !retains(client, 'blocks', from)) return true
+  // Nothing is known of a client that does not serve a block's receipts.
+  const isMeasured = needs === 'receipts' && client.profile?.storedReceipts.kind === 'offered'
+  return isMeasured && (result === null || Array.isArray(result)) && !retains(client, 'receipts', from)
+}
+
+/** Returns the resources that the client must have for a result to be cached, or undefined if it never is. */
+export function resourcesBehind(
+  call: HistoryCall & Pick<HistoryRead, 'needs'>,
+  result: unknown,
+): readonly HistoryRead['needs'][] | undefined {
+  const { method, needs } = call
+  if (IMPERMANENT.has(method) || isAbsent(method, result) || hasFailedItem(result)) return undefined
+  // A script may read the clock.
+  if (
+    clientTracersOf(call).some((name) => !CLIENT_TRACERS.has(name) || CLIENT_TRACERS.get(name)?.isJavaScript)
+  )
+    return undefined
+  const isEmpty = Array.isArray(result)
+    ? result.length === 0
+    : typeof result === 'string' && EMPTY.test(result)
+  return isEmpty || needs === 'receipts' ? ['blocks', needs] : ['blocks']
+}
+
+/** Returns whether a client whose head is at `clientNumber` has a resource for the blocks from number `from` on. */
+export function retains(
+  { profile, clientNumber }: ClientData,
+  resource: HistoryRead['needs'],
+  from: number,
+): boolean {
+  if (profile === undefined) return false
+  const retention = profile[resource === 'receipts' ? 'storedReceipts' : resource]
+  // A probe reports block 1 if the client does not serve the genesis, which has no transactions.
+  return oldestAt(retention, clientNumber + HEAD_LEAD_BLOCKS) <= Math.max(1, from)
+}
+
+/** A trace of several transactions reports a timeout or missing state in the item of the one that it concerns. */
+function hasFailedItem(result: unknown, isItem = false): boolean {
+  if (Array.isArray(result)) return result.some((item) => hasFailedItem(item, true))
+  if (!isPlainObject(result)) return false
+  const { error, action } = result as Readonly<Record<string, unknown>>
+  // The error of a call frame is usually the EVM's.
+  return error != null && ((isItem && action === undefined) || INTERRUPTED.test(JSON.stringify(error)))
+}
+
+/**
+ * Returns a key that is the same for the usual spellings of a request.
+ *
+ * @param number the canonical block that the call names by its hash, which then has the key of the call by number
+ */
+export function keyOf({ method, params }: HistoryCall, number?: number): string {
+  const given = params.slice(0, params.findLastIndex((value) => value !== null) + 1)
+  const [only] = blockSpecOf(method)?.blocks ?? []
+  // No replica has validated the parameters of a pass-through method.
+  const isRenamed =
+    number !== undefined && only?.by === 'block' && only.field === undefined && !PASS_THROUGH.has(method)
+  if (isRenamed) given[only.index] = `0x${number.toString(16)}`
+  const key = `${isRenamed ? method.replace('Hash', 'Number') : method} ${JSON.stringify(given, normalize)}`
+  return key.length > KEY_CHARACTERS_MAX ? toHex(keccak256(utf8(key))) : key
+}
+
+function normalize(_: string, value: unknown): unknown {
+  if (typeof value === 'string') return /^0x[\da-fA-F]*$/.test(value) ? value.toLowerCase() : value
+  if (!isPlainObject(value)) return value
+  const entries = Object.entries(value)
+  // Go takes the last of the keys that differ only in case, so their order matters.
+  const names = new Set(entries.map(([name]) => name.toLowerCase().toUpperCase()))
+  return names.size < entries.length
+    ? value
+    : Object.fromEntries(entries.sort(([a], [b]) => (a < b ? -1 : 1)))
+}

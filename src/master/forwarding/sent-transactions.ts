@@ -1,0 +1,182 @@
+/**
+ * Records the transactions that gateways have sent, so that polls for their receipts need not reach the execution
+ * client (docs/develop/transactions.md#receipt-polls). A replica searches its own blocks, and this module rules out the
+ * older ones.
+ *
+ * If a transaction's nonce is unused at a block, neither that block nor an ancestor includes it. Among the ancestors
+ * of the feed's head is its floor, which no reorg undoes. So one read of the nonce at that head rules out the blocks
+ * up to the floor for good, even if the transaction is replaced later, and also for the sender's later transactions.
+ *
+ * That the client accepts a transaction proves nothing: it may have passed it on to a sequencer unchecked, and some
+ * clients report a mined one as already known.
+ */
+import { LRUCache } from 'lru-cache'
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { CallerKey } from '#lib/fairness/caller-key.ts'
+import type { AbsenceQuery, SenderNonce, SentTransaction } from '#link/codec/sent-transactions.ts'
+import type { RpcOutcome } from '#master/client/calls.ts'
+import { masterLimits } from '#master/limits.ts'
+
+const TRANSACTIONS_MAX = masterLimits.sentTransactionsMax.value
+const PER_CALLER_MAX = masterLimits.sentTransactionsPerCallerMax.value
+/** Senders whose last nonce read is kept. Forgetting one costs another read. */
+const SENDERS_MAX = 16_384
+/** Reads that may wait for the client. They outlive their requests, so the links do not bound them. */
+const READS_MAX = 1_024
+const NO_BLOCK = -1
+const QUANTITY = /^0x[\da-f]+$/i
+
+/** What a master knows about the chain. */
+export interface ChainView {
+  readonly head: BlockRef
+  /** The newest ancestor of `head` that is never undone. */
+  readonly floor: BlockRef
+  /** The block before the feed's first. Undefined if the feed starts at genesis. */
+  readonly startBlockNumber: number | undefined
+  readonly clientNumber: number
+}
+
+interface Deps {
+  readonly chain: () => ChainView | undefined
+  /** Resolves to undefined if the client is unavailable. */
+  readonly request: (method: string, params: unknown[], caller: CallerKey) => Promise<RpcOutcome | undefined>
+}
+
+interface Entry extends SentTransaction {
+  readonly caller: CallerKey
+  /** No block up to this one includes the transaction. */
+  absentUpTo: number
+  /** The check that began when the transaction was sent, while it is in flight. */
+  checking?: Promise<unknown> | undefined
+}
+
+/** A block, and the number of an ancestor that is never undone. */
+interface Anchor {
+  readonly block: BlockRef
+  readonly floor: number
+}
+
+interface NonceRead extends Anchor {
+  /** Infinity if the read failed. */
+  readonly count: Promise<number>
+}
+
+export class SentTransactions {
+  readonly #deps: Deps
+  readonly #entries = new LRUCache<string, Entry>({
+    max: TRANSACTIONS_MAX,
+    dispose: (entry) => this.#disown(entry),
+  })
+  /** The hashes that each caller was the first to send, oldest first. */
+  readonly #byCaller = new Map<CallerKey, Set<string>>()
+  readonly #nonces = new LRUCache<string, NonceRead>({ max: SENDERS_MAX })
+  #reads = 0
+
+  constructor(deps: Deps) {
+    this.#deps = deps
+  }
+
+  /**
+   * Records a transaction. Call it before the client gets the transaction, so that the feed's head predates its block.
+   *
+   * @returns the function that checks the transaction ahead of the first poll. A rejected one is not worth that.
+   */
+  record(transaction: SentTransaction, caller: CallerKey): () => void {
+    const entry = this.#entries.get(transaction.hash) ?? this.#add(transaction, caller)
+    const { head, floor, startBlockNumber: start } = this.#deps.chain() ?? {}
+    return () => {
+      // The replicas of a feed that starts at genesis usually have all blocks.
+      if (head === undefined || floor === undefined || start === undefined) return
+      if (entry.absentUpTo >= start || entry.checking !== undefined) return
+      const anchor = { block: head, floor: floor.number }
+      const check = entry.senderNonce
+        ? this.#checkNonce(entry, entry.senderNonce, { ...anchor, upTo: start })
+        : this.#checkPool(entry, anchor)
+      entry.checking = check.finally(() => (entry.checking = undefined))
+    }
+  }
+
+  /** Returns true if a recorded transaction is proven to be in no block below `chainFrom`. */
+  async provesAbsence({ hash, chainFrom, head, finalized }: AbsenceQuery): Promise<boolean> {
+    const entry = this.#entries.get(hash)
+    if (entry === undefined) return false
+    await entry.checking
+    const chain = this.#deps.chain()
+    // A floor says nothing about blocks that a reorg may have removed, and a gateway may still serve those.
+    const start = chain?.startBlockNumber ?? 0
+    const settled = head.number < start ? finalized : Math.max(finalized, start)
+    const upTo = chainFrom - 1 <= settled ? chainFrom - 1 : Infinity
+    if (entry.absentUpTo >= upTo) return true
+    if (entry.senderNonce === undefined) return false
+    // The nonce at the gateway's head always decides the query. It decides later ones only if its floor is known.
+    const floor = chain?.head.hash === head.hash ? chain.floor.number : NO_BLOCK
+    return this.#checkNonce(entry, entry.senderNonce, { block: head, floor, upTo })
+  }
+
+  /** Returns whether the nonce is unused at `block`, or at an earlier read whose floor reaches `upTo`. */
+  async #checkNonce(
+    entry: Entry,
+    { from, nonce }: SenderNonce,
+    { upTo, ...anchor }: Anchor & { readonly upTo: number },
+  ): Promise<boolean> {
+    const last = this.#nonces.get(from)
+    const isEnough = last !== undefined && last.floor >= upTo && (await last.count) <= nonce
+    const read = isEnough ? last : this.#readNonce(from, anchor, entry.caller)
+    if (read === undefined || (await read.count) > nonce) return false
+    entry.absentUpTo = Math.max(entry.absentUpTo, read.floor)
+    return true
+  }
+
+  /** Reads a sender's nonce, once for each block. Returns undefined if the client lacks the block so far. */
+  #readNonce(from: string, anchor: Anchor, caller: CallerKey): NonceRead | undefined {
+    const last = this.#nonces.get(from)
+    const isSame = last?.block.hash === anchor.block.hash
+    if (isSame && last.floor >= anchor.floor) return last
+    if (!isSame && !this.#clientHas(anchor.block)) return undefined
+    const ask = async (): Promise<number> => {
+      const params = [from, { blockHash: anchor.block.hash }]
+      const outcome = await this.#request('eth_getTransactionCount', params, caller)
+      if (outcome === undefined) this.#nonces.delete(from)
+      const result = outcome !== undefined && 'result' in outcome ? outcome.result : undefined
+      return typeof result === 'string' && QUANTITY.test(result) ? Number(result) : Infinity
+    }
+    const read = { ...anchor, count: isSame ? last.count : ask() }
+    this.#nonces.set(from, read)
+    return read
+  }
+
+  /** A transaction of an unknown type may have no such nonce, but the client can report that it is not in an old block. */
+  async #checkPool(entry: Entry, { block, floor }: Anchor): Promise<void> {
+    if (!this.#clientHas(block)) return
+    const outcome = await this.#request('eth_getTransactionByHash', [entry.hash], entry.caller)
+    const found = outcome !== undefined && 'result' in outcome ? outcome.result : undefined
+    if (typeof found !== 'object' || found === null) return
+    const { blockNumber } = found as { readonly blockNumber?: unknown }
+    if (Number(blockNumber ?? Infinity) > floor) entry.absentUpTo = floor
+  }
+
+  #clientHas({ number }: BlockRef): boolean {
+    return (this.#deps.chain()?.clientNumber ?? NO_BLOCK) >= number
+  }
+
+  async #request(...call: Parameters<Deps['request']>): Promise<RpcOutcome | undefined> {
+    if (this.#reads >= READS_MAX) return undefined
+    this.#reads++
+    return this.#deps.request(...call).finally(() => this.#reads--)
+  }
+
+  #add({ hash, senderNonce }: SentTransaction, caller: CallerKey): Entry {
+    const entry = { hash, senderNonce, caller, absentUpTo: NO_BLOCK }
+    const own = this.#byCaller.get(caller) ?? new Set<string>()
+    this.#byCaller.set(caller, own.add(hash))
+    if (own.size > PER_CALLER_MAX) this.#entries.delete(own.values().next().value as string)
+    this.#entries.set(hash, entry)
+    return entry
+  }
+
+  #disown({ hash, caller }: Entry): void {
+    const own = this.#byCaller.get(caller)
+    own?.delete(hash)
+    if (own?.size === 0) this.#byCaller.delete(caller)
+  }
+}

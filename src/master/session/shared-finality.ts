@@ -1,0 +1,79 @@
+/**
+ * Tracks the newest block that is finalized both on the feed and at the execution client. A forwarded call about
+ * the blocks up to it needs no check of the client's head, and its result can be cached.
+ *
+ * Each poll of the client's finalized block confirms that the feed's finalized block is on the client's chain. A new
+ * epoch begins if it is not, if the client's finality has moved back, or if the connection is a new one. What the
+ * client has said in an earlier epoch may no longer hold.
+ */
+import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { fetchRef } from '#master/client/fetch.ts'
+
+export interface Finality {
+  readonly number: number
+  readonly epoch: number
+}
+
+export interface FinalityPoll {
+  readonly head: BlockRef | undefined
+  readonly finalized: BlockRef | undefined
+  /** The id of the connection before the poll. */
+  readonly connection: number | undefined
+}
+
+export class SharedFinality {
+  readonly #client: ExecutionClient
+  readonly #ofFeed: () => BlockRef | undefined
+  #polled: FinalityPoll | undefined
+  /** The newest finalized block of the feed that was on the client's chain at the last poll. */
+  #confirmed: BlockRef | undefined
+  #epoch = 0
+
+  constructor(client: ExecutionClient, ofFeed: () => BlockRef | undefined) {
+    this.#client = client
+    this.#ofFeed = ofFeed
+  }
+
+  /** Returns undefined while no block is known to be finalized at both. */
+  now(): Finality | undefined {
+    const { finalized, connection } = this.#polled ?? {}
+    if (finalized === undefined || connection !== this.#client.connection?.().id) return undefined
+    const shared = isSame(this.#ofFeed(), finalized) ? finalized : this.#confirmed
+    // Block 0 stands for a feed without finality.
+    const number = Math.min(shared?.number ?? 0, finalized.number)
+    return number > 0 ? { number, epoch: this.#epoch } : undefined
+  }
+
+  /**
+   * Records a poll. It costs one more call if the client and the feed differ in their finalized block.
+   *
+   * @throws the errors of ExecutionClient.request
+   */
+  async observe(poll: FinalityPoll): Promise<void> {
+    const { head, finalized, connection } = poll
+    const before = this.#polled
+    if (connection !== before?.connection || (finalized?.number ?? 0) < (before?.finalized?.number ?? 0))
+      this.#reset()
+    const ofFeed = this.#ofFeed()
+    // A client that lags behind the feed can still have the blocks that it had.
+    const wanted = ofFeed !== undefined && ofFeed.number <= (head?.number ?? 0) ? ofFeed : this.#confirmed
+    const isOnChain =
+      finalized !== undefined &&
+      wanted !== undefined &&
+      wanted.number > 0 &&
+      (sameBlock(wanted, finalized) || isSame(await fetchRef(this.#client, wanted.number), wanted))
+    if (isOnChain) this.#confirmed = wanted
+    else this.#reset()
+    this.#polled = poll
+  }
+
+  #reset(): void {
+    this.#polled = this.#confirmed = undefined
+    this.#epoch++
+  }
+}
+
+function isSame(block: BlockRef | undefined, other: BlockRef): boolean {
+  return block !== undefined && sameBlock(block, other)
+}

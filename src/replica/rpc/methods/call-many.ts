@@ -1,0 +1,112 @@
+/**
+ * eth_callMany, with reth's results. geth lacks the method, so a forwarded call may find nobody to serve it. Calls
+ * after a whole block therefore get their state as those of trace_callMany do, from the client if the store lacks it.
+ */
+import { type BundleCallResult, callMany } from '#evm/call/call-many.ts'
+import { stateBeforeTransaction } from '#evm/trace/block-session.ts'
+import { toHex } from '#lib/bytes.ts'
+import { type CallManyRequest, callManyParams } from '#rpc/decode/bundles.ts'
+import type { Json } from '#rpc/encode/encode.ts'
+import { rethRevertMessage } from '#rpc/encode/revert.ts'
+import { CODE, failed, RpcFailure } from '#rpc/errors.ts'
+import { rpcLimits } from '#rpc/limits.ts'
+import type { Handler } from '#replica/rpc/call/handler.ts'
+import { replayOf } from '#replica/rpc/tracers/replayed-block.ts'
+import { requireRules } from '#replica/rpc/view/block-rules.ts'
+import {
+  type BlockState,
+  findNumber,
+  ForwardRequired,
+  missingState,
+  prunedHistory,
+  type RpcContext,
+} from '#replica/rpc/view/rpc-context.ts'
+import { evmPace } from './call-context.ts'
+import { withSourceAt } from './parity-pending.ts'
+import { requireBlock } from './parity-sources.ts'
+
+export const ethCallMany: Handler = (params, context) => {
+  const request = callManyParams(params)
+  try {
+    const inside = stateInsideBlock(request, context)
+    return inside === undefined ? callAfterBlock(request, context) : resultsAt(inside, request, context)
+  } catch (error) {
+    throw error instanceof ForwardRequired ? withOwnFallback(error, context) : error
+  }
+}
+
+/**
+ * Returns the state after the transactions that precede the index, or undefined if the index is their number. As in
+ * reth, a higher index gives the state after all transactions, but before withdrawals and rewards.
+ */
+function stateInsideBlock(
+  { where, transactionIndex }: CallManyRequest,
+  context: RpcContext,
+): BlockState | undefined {
+  if (transactionIndex === undefined) return undefined
+  const number = findNumber(context, where)
+  if (number === undefined) return undefined
+  requireRules(context, number)
+  const count = context.snapshot.rawBlock(number)?.transactions.length
+  if (count === undefined) throw prunedHistory(context)
+  if (transactionIndex === count) return undefined
+  const replay = { ...replayOf(context, number, transactionIndex), pace: evmPace(context) }
+  const before = stateBeforeTransaction(replay, Math.min(transactionIndex, count))
+  if ('reason' in before) throw missingState(context)
+  return { view: before.view, header: replay.block.header, rules: replay.rules }
+}
+
+function callAfterBlock(request: CallManyRequest, context: RpcContext): Json {
+  const { bundles, where, rawOverrides: stateOverrides } = request
+  const calls = bundles.flatMap(({ raw }) =>
+    raw.calls.map((call) => ({ call, stateOverrides, blockOverrides: raw.block })),
+  )
+  return withSourceAt(context, where, (source) => {
+    let results: Json = null
+    source.withState(requireBlock(source, where), calls, (state) => {
+      results = resultsAt(state, request, context)
+    })
+    return results
+  })
+}
+
+function resultsAt(state: BlockState, { bundles, overrides }: CallManyRequest, context: RpcContext): Json {
+  const outputBytesMax = rpcLimits.simulatedBytesMax.value
+  const outcome = callMany(bundles, overrides, {
+    ...state,
+    gasMax: context.gasMax,
+    pace: evmPace(context),
+    outputBytesMax,
+  })
+  switch (outcome.kind) {
+    case 'executed':
+      return outcome.results.map((results) => results.map(resultJson))
+    case 'rejected': {
+      const { code, bundle, call, message } = outcome
+      throw new RpcFailure({
+        code,
+        message: `call_many error in bundle ${bundle} and transaction ${call}: ${message}`,
+      })
+    }
+    case 'tooLarge':
+      throw failed('tooLarge', `response too large: the calls may return ${outputBytesMax} bytes in all`)
+    case 'missing':
+      throw missingState(context)
+  }
+}
+
+function resultJson(result: BundleCallResult): Json {
+  if (result.kind === 'halted') return { error: result.reason }
+  return result.kind === 'returned'
+    ? { value: toHex(result.output) }
+    : { error: rethRevertMessage(result.output) }
+}
+
+/** Replaces the error that a caller gets if no execution client has the method. */
+function withOwnFallback(forward: ForwardRequired, { snapshot, head }: RpcContext): ForwardRequired {
+  const { reason } = forward.fallback
+  if (reason !== 'pending' && reason !== 'old_block' && reason !== 'old_state') return forward
+  const range = `${snapshot.historyFrom} to ${head.head.number}`
+  const message = `state is not available: this replica has that of blocks ${range}, and no execution client serves eth_callMany at the requested one`
+  return new ForwardRequired({ reason, error: { code: CODE.server, message } }, forward.need)
+}

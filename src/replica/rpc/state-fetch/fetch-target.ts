@@ -1,0 +1,58 @@
+/**
+ * Chooses the block at which missing state is fetched. This is normally the head, because execution clients prune
+ * old state: the store has the previous value of everything that a block has changed, so a key that is missing at an
+ * old block still has the same value. The exceptions are the slots of a cleared account, replaced code, and side
+ * chains.
+ */
+import type { HeadContext } from '#chain/block/head-context.ts'
+import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
+import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { assert } from '#lib/assert.ts'
+import { equalBytes, fromHex, toHex } from '#lib/bytes.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import type { MissingKey, MissingKeys } from './missing-keys.ts'
+
+const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
+/** Offset of the code hash in the 72-byte account record. */
+const CODE_HASH_AT = 40
+
+interface View {
+  readonly snapshot: Snapshot
+  readonly head: HeadContext
+}
+
+/** Describes a fetch at block `number`. Returns undefined if nothing can be fetched there. */
+export function fetchTarget({ snapshot }: View, number: number): Omit<MissingKeys, 'keys'> | undefined {
+  if (!snapshot.hasPartialState) return undefined
+  const base = snapshot.baseMarker()?.block ?? snapshot.first()
+  // Fetched state is stored as that of the base's block, and outlives this store and its markers.
+  if (number < base.number) return undefined
+  const header = snapshot.header(number)
+  assert(header !== undefined, 'a block whose state can be read has its header')
+  // anvil's block 0 has the empty state root, which proves nothing.
+  if (equalBytes(header.stateRoot, EMPTY_ROOT)) return undefined
+  return { first: base.hash, block: header.hash, stateRoot: header.stateRoot }
+}
+
+/** Returns the block at which to fetch a key that is missing at block `number`. */
+export function blockToFetch(view: View, number: number, key: MissingKey): number {
+  const { snapshot } = view
+  if (snapshot.isSideChain) return number
+  const head = view.head.head.number
+  const address = fromHex(key.address)
+  switch (key.kind) {
+    case 'account':
+      return head
+    case 'slot':
+      return snapshot.lastClearedAt > number && snapshot.isCleared(keccak256(address)) ? number : head
+    case 'code': {
+      const [before, now] = [number, head].map((at) => {
+        const account = new Uint8Array(ACCOUNT_BYTES)
+        const lookup = snapshot.stateAt(at).account(address, account)
+        return lookup === Lookup.found ? toHex(account, CODE_HASH_AT) : lookup
+      })
+      return now === before || now === Lookup.missing ? head : number
+    }
+  }
+}

@@ -1,0 +1,72 @@
+/**
+ * Applies the size limit of the state history window, and reports the window to the operator.
+ *
+ * While the disk is low, a history with a size limit stops growing. It is not shrunk, because LMDB reuses freed pages
+ * but never returns them to the file system.
+ */
+import type { Horizon } from '#lib/options.ts'
+import type { Conditions } from '#telemetry/conditions.ts'
+import type { ApplierMetrics, ReplicaCondition } from '#replica/sync/metrics.ts'
+import type { Store } from '#store/store.ts'
+import { oldestRetained, type Reads, sizeLimitOf } from './state-history.ts'
+
+/** A history may reach this size on any disk. A small chain needs no more for its whole window. */
+export const LOW_DISK_BYTES_MIN = 256e6
+/** The condition clears only below this share of the limit, because history is freed a segment at a time. */
+const FULL_WINDOW_SHARE = 0.9
+
+export interface HistoryLimitDeps {
+  readonly store: Pick<Store, 'historyBytes'>
+  readonly metrics: Pick<ApplierMetrics, 'historyBlocks' | 'historyBytes'>
+  readonly conditions?: Pick<Conditions<ReplicaCondition>, 'set'> | undefined
+  /** Returns true while less than `--min-free-disk` is free. */
+  readonly isDiskLow?: (() => boolean) | undefined
+}
+
+export class HistoryLimit {
+  readonly #horizon: Horizon
+  readonly #deps: HistoryLimitDeps
+  /** The size of the history when the disk became low. */
+  #lowDiskBytes: number | undefined
+
+  constructor(horizon: Horizon, deps: HistoryLimitDeps) {
+    this.#horizon = horizon
+    this.#deps = deps
+  }
+
+  /** Returns the oldest block whose state is to be kept, and updates the condition `replica/short-history`. */
+  oldest(snapshot: Reads): number {
+    const { store, conditions, isDiskLow } = this.#deps
+    const horizon = this.#horizon
+    const configured = sizeLimitOf(horizon)
+    if (configured === undefined) return oldestRetained(horizon, snapshot, store.historyBytes)
+    const bytes = store.historyBytes()
+    this.#lowDiskBytes = isDiskLow?.()
+      ? (this.#lowDiskBytes ?? Math.max(bytes, LOW_DISK_BYTES_MIN))
+      : undefined
+    const bytesMax = Math.min(configured, this.#lowDiskBytes ?? configured)
+    // A size on its own is the window that the operator has asked for.
+    const isSizeAlone = horizon.kind === 'bytes'
+    const intended = oldestRetained(horizon, snapshot, () => (isSizeAlone ? bytes : 0))
+    const oldest = Math.max(
+      intended,
+      oldestRetained({ kind: 'bytes', bytes: bytesMax }, snapshot, () => bytes),
+    )
+    const share = intended > snapshot.historyFrom ? FULL_WINDOW_SHARE : 0.5
+    if (oldest > intended)
+      conditions?.set('replica/short-history', true, {
+        limitedBy: bytesMax < configured ? '--min-free-disk' : '--state-history',
+        blocks: snapshot.heads.head.number - oldest,
+        bytes,
+      })
+    else if (isSizeAlone ? bytesMax === configured : bytes < share * bytesMax)
+      conditions?.set('replica/short-history', false)
+    return oldest
+  }
+
+  updateMetrics({ heads, historyFrom }: Reads): void {
+    const { store, metrics } = this.#deps
+    metrics.historyBlocks.set(heads.head.number - historyFrom)
+    metrics.historyBytes.set(store.historyBytes())
+  }
+}

@@ -1,0 +1,115 @@
+/**
+ * Keeps the blocks of a store across a reset, so that backfill has to fetch only the gap. Their rows stay where they
+ * are, below `chainFrom`, where no reader looks. When backfill stores the child of the newest one, they all become
+ * part of the chain again. A retained block that turns out not to be on the chain is replaced.
+ */
+import type { Header } from '#chain/header/header.ts'
+import { assert } from '#lib/assert.ts'
+import { fromUtf8, utf8 } from '#lib/bytes.ts'
+import type { Compressor } from '#io/compress.ts'
+import { type KeyValue, type ReadTx, reading, type Table, type WriteTx } from '#io/storage/key-value.ts'
+import type { StoreStartBlock } from './identity.ts'
+import { indexBlock, unindexBlock } from './log-index/log-postings.ts'
+import { readRestart, type Status } from './meta.ts'
+import { getParts, removeParts, replaceParts } from './parts.ts'
+import { hashText, readBlockHash, readHeader, removeBlock } from './rows/chain-rows.ts'
+import { readStoredReceipts } from './stored-block.ts'
+
+const RETAINED_KEY = utf8('retained')
+const HASH_BYTES = 32
+
+/** The tables that hold blocks and their indexes. */
+export const CHAIN_TABLES: readonly Table[] = [
+  'headers', 'bodies', 'receipts', 'blockHashes', 'hashes', 'transactions', 'logs', 'postings',
+] // biome-ignore format: one table
+
+/** Consecutive retained blocks. The log index covers them up to `indexed`. */
+export interface RetainedRange {
+  readonly from: number
+  readonly to: number
+  readonly indexed: number
+}
+
+/** Lists the retained ranges, newest first. There is one for each gap that backfill has not closed. */
+export function readRetained(tx: Pick<ReadTx, 'get'>): RetainedRange[] {
+  const row = getParts(tx, 'meta', RETAINED_KEY)
+  return row === undefined ? [] : JSON.parse(fromUtf8(row))
+}
+
+/**
+ * Retains the blocks of a store that is about to be reset, if backfill will get down to them.
+ *
+ * @param oldestWanted the oldest block that backfill will store after the reset
+ */
+export function retainBlocks(tx: WriteTx, status: Readonly<Status>, oldestWanted: number): void {
+  if (readRestart(tx) !== undefined) return // a failed reset is being repeated
+  const to = status.heads.head.number
+  // An interrupted catch-up batch leaves rows above the head.
+  const isWhole = status.catchingUpTo === undefined && readBlockHash(tx, to + 1) === undefined
+  if (!isWhole || to + 1 < oldestWanted) return forgetRetained(tx)
+  const bodiless = status.olderBlocks === 0 ? readHeader(tx, status.chainFrom - 1) : undefined
+  if (bodiless !== undefined) removeBlock(tx, bodiless, [])
+  const from = status.chainFrom - status.olderBlocks
+  putRetained(tx, [{ from, to, indexed: status.indexed }, ...readRetained(tx)])
+}
+
+/**
+ * Removes the retained blocks that the new start block shows to be reorged out, because BLOCKHASH reads their rows,
+ * and indexes the others. Each block takes one transaction, so an interrupted call is resumed by the next.
+ */
+export function settleRetained(kv: KeyValue, start: StoreStartBlock, compress: Compressor): void {
+  const { header, hashesBelow } = start
+  const isStale = (tx: ReadTx, number: number): boolean => {
+    const at = hashesBelow.length - HASH_BYTES * (header.number - number)
+    if (at < 0) return false
+    return readHeader(tx, number)?.hash !== hashText(hashesBelow.subarray(at, at + HASH_BYTES))
+  }
+  for (;;) {
+    const [top, ...older] = reading(kv, readRetained)
+    if (top === undefined) return
+    if (reading(kv, (tx) => isStale(tx, top.to))) kv.write((tx) => removeNewest(tx, compress))
+    else if (top.indexed >= top.to) return
+    else
+      kv.write((tx) => {
+        indexBlock(tx, top.indexed + 1)
+        putRetained(tx, [{ ...top, indexed: top.indexed + 1 }, ...older])
+      })
+  }
+}
+
+/** Removes the retained block with this number, if there is one, before backfill stores the canonical one. */
+export function replaceRetained(tx: WriteTx, number: number, compress: Compressor): void {
+  if (readRetained(tx)[0]?.to === number) removeNewest(tx, compress)
+}
+
+/** Adds the newest retained range to the chain, if it ends at the parent of the store's oldest block. */
+export function rejoinRetained(
+  tx: WriteTx,
+  status: Status,
+  oldest: Pick<Header, 'number' | 'parentHash'>,
+): void {
+  const [top, ...older] = readRetained(tx)
+  if (top?.to !== oldest.number - 1 || readHeader(tx, top.to)?.hash !== oldest.parentHash) return
+  status.olderBlocks += top.to + 1 - top.from
+  putRetained(tx, older)
+}
+
+export function forgetRetained(tx: WriteTx): void {
+  removeParts(tx, 'meta', RETAINED_KEY)
+}
+
+function removeNewest(tx: WriteTx, compress: Compressor): void {
+  const [top, ...older] = readRetained(tx)
+  assert(top !== undefined, 'a block must be retained')
+  const [header, receipts] = [readHeader(tx, top.to), readStoredReceipts(tx, top.to, { compress })]
+  assert(header !== undefined && receipts !== undefined, 'a retained block must be stored in full')
+  if (top.to <= top.indexed) unindexBlock(tx, top.to)
+  removeBlock(tx, header, receipts)
+  putRetained(tx, [{ ...top, to: top.to - 1, indexed: Math.min(top.indexed, top.to - 1) }, ...older])
+}
+
+function putRetained(tx: WriteTx, ranges: readonly RetainedRange[]): void {
+  const filled = ranges.filter(({ from, to }) => from <= to)
+  if (filled.length === 0) forgetRetained(tx)
+  else replaceParts(tx, 'meta', RETAINED_KEY, utf8(JSON.stringify(filled)))
+}

@@ -1,0 +1,51 @@
+/**
+ * Precomputes the store rows of a block from before the feed, including those of the log index. This needs no
+ * access to the store, so another thread can do it. All fields are plain data.
+ */
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { type BlockFrame, refOf } from '#chain/block/frame.ts'
+import type { Compressor } from '#io/compress.ts'
+import { concatBytes } from '#lib/bytes.ts'
+import { indexReceipts } from '#store/log-index/log-postings.ts'
+import { type BlockSink, putBlock } from './chain-rows.ts'
+import { RowPacker } from './packed-rows.ts'
+
+export interface OlderRows {
+  readonly block: BlockRef
+  readonly parent: BlockHash
+  readonly isWithoutRules: boolean
+  /** See packed-rows.ts. The array has a buffer of its own. */
+  readonly packed: Uint8Array
+}
+
+/** Placeholder provenance. Only undo reads it, and undo never reaches a block from before the feed. */
+const WITHOUT_DELTA = {
+  senders: 'recovered',
+  source: 'file',
+  level: 'none',
+  deltaHash: new Uint8Array(32),
+} as const
+
+/** Reused for every block. */
+const [rows, laterRows] = [new RowPacker(), new RowPacker()]
+
+/** Encodes a block and its receipts as the rows that `StoreWriter.prependRows` takes. */
+export function olderRows(frame: BlockFrame, compress: Compressor): OlderRows {
+  const { header } = frame.block
+  for (const packer of [rows, laterRows]) packer.clear() // an earlier frame may have thrown
+  let count = 0
+  const sink: BlockSink = {
+    // LMDB leaves pages half empty if ascending rows go before others. Every second row therefore comes later, and fills them.
+    append: (table, key, value) => (count++ % 2 === 0 ? rows : laterRows).put(table, key, value),
+    put: (table, key, value) => rows.put(table, key, value),
+    location: (prefix, location) => rows.location(prefix, location),
+  }
+  putBlock(sink, { ...frame, ...WITHOUT_DELTA }, compress)
+  indexReceipts(rows, header.number, frame.receipts)
+  return {
+    block: refOf(header),
+    parent: header.parentHash,
+    isWithoutRules: frame.withoutRules === true,
+    packed: concatBytes(rows.done(), laterRows.done()),
+  }
+}

@@ -1,0 +1,84 @@
+/**
+ * Compares `eth_callMany` and `eth_getAccountInfo` with reth, on a short chain that geth builds. The edge cases run
+ * against recorded responses of reth 2.5.1. With DROVER_RETH, `UPDATE=1` records them again, and drawn requests run too.
+ */
+import assert from 'node:assert/strict'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import test from 'node:test'
+import fc from 'fast-check'
+import { decodeRlpAt } from '#chain/codec/rlp.ts'
+import { fromHex } from '#lib/bytes.ts'
+import { Devnet, type Hex, toHex } from '#test/e2e/geth/devnet.ts'
+import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
+import { type JsonRpcResponse, rpcCall } from '#test/support/json-rpc.ts'
+import { needs, RETH } from '#test/support/prerequisites.ts'
+import { sized } from '#test/support/size.ts'
+import { CONTRACTS, COUNTER, drawnParams, EDGE_CASES, OTHER, PAYER } from './call-many-requests.ts'
+import { createExecutedChain, senderTo } from './executed-chain.ts'
+
+const RECORDED = join(import.meta.dirname, 'testdata', 'reth-call-many.json')
+const DRAWN = sized(500, 5_000)
+
+test("eth_callMany and eth_getAccountInfo give reth's responses", needs('geth'), async (t) => {
+  const net = await Devnet.start({
+    alloc: { ...fund(PAYER), ...CONTRACTS },
+    fields: { timestamp: '0x60000000' },
+  })
+  t.after(() => net.stop())
+  const reth = RETH === undefined ? undefined : await net.addNode({ kind: 'reth' })
+  const send = await buildChain(net)
+  const ours = async (method: string, params: readonly unknown[]) => outcomeOf(await send(method, params))
+
+  if (reth !== undefined && process.env['UPDATE'] === '1') {
+    const lines = []
+    for (const [name, [method, ...params]] of Object.entries(EDGE_CASES))
+      lines.push(`"${name}": ${JSON.stringify(outcomeOf(await rpcCall(reth.http, method, params)))}`)
+    writeFileSync(RECORDED, `{\n${lines.join(',\n')}\n}\n`)
+  }
+  const recorded = JSON.parse(readFileSync(RECORDED, 'utf8'))
+  for (const [name, [method, ...params]] of Object.entries(EDGE_CASES))
+    await t.test(name, async () => assert.deepEqual(await ours(method, params), recorded[name]))
+
+  await t.test('the number of calls and their output are limited', async () => {
+    const codeOf = async (call: object, length: number) =>
+      (await send('eth_callMany', [[{ transactions: Array(length).fill(call) }]])).error?.code
+    assert.equal(await codeOf({ to: OTHER }, 10_001), -38026)
+    assert.equal(await codeOf({ input: '0x621000005ffd' }, 16), undefined) // each reverts with 1 MiB
+    assert.equal(await codeOf({ input: '0x621000005ffd' }, 17), -32003)
+  })
+
+  await t.test(`${DRAWN} drawn requests`, needs('reth-binary'), async (part) => {
+    let executed = 0
+    const agrees = async (params: readonly unknown[]): Promise<void> => {
+      const expected = outcomeOf(await rpcCall(reth?.http ?? '', 'eth_callMany', params))
+      if ('result' in expected) executed++
+      assert.deepEqual(await ours('eth_callMany', params), expected)
+    }
+    await fc.assert(fc.asyncProperty(drawnParams, agrees), { numRuns: DRAWN })
+    part.diagnostic(`${executed} have a result`)
+    assert.ok(executed > DRAWN / 3)
+  })
+})
+
+/** Builds an empty block, and two with three calls of the counter and a withdrawal. Returns a replica at the last. */
+async function buildChain(net: Devnet): Promise<ReturnType<typeof senderTo>> {
+  const payer = new Wallet('payer')
+  const chain = createExecutedChain(readFileSync(net.genesisFile, 'utf8'))
+  for (const length of [0, 3, 3]) {
+    const txs = await Promise.all(Array.from({ length }, () => payer.sign({ to: COUNTER, gas: 100_000n })))
+    const withdrawals = [{ index: '0x0', validatorIndex: '0x0', address: OTHER, amount: '0x1' }] as const
+    const { number } = await net.produce({ txs, withdrawals })
+    const rlp = (await net.nodes[0]?.rpc('debug_getRawBlock', toHex(number))) as Hex
+    chain.add(decodeRlpAt(fromHex(rlp), 0).item, true)
+  }
+  return senderTo(chain.rpcHandler())
+}
+
+/** Only the code counts if the parameters cannot be decoded, because Drover words that error as geth does. */
+function outcomeOf({ result, error }: JsonRpcResponse): object {
+  if (error === undefined) return { result }
+  return /^(Invalid params|invalid argument|missing value)/.test(error.message)
+    ? { error: error.code }
+    : { error }
+}
