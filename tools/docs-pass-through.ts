@@ -23,10 +23,10 @@ export function renderForwardedMethods(): string {
   return `# Forwarded methods and tracers
 
 This page lists the methods, tracers and subscriptions that only execution clients have, and that a gateway
-[passes through](../production/pass-through.md). It is generated from the pass-through table by \`node tools/docs.ts\`.
+[passes through](../operations/forwarding.md). It is generated from the pass-through table by \`node tools/docs.ts\`.
 
 "Block" gives the positions of the parameters that select a block, counted from 0. With \`?\`, a missing value means the
-served head. "Cost" is in [cost units](../production/public-gateway.md#cost-units). The entries for Erigon, Nethermind, Besu and bor were read from
+served head. "Cost" is in [cost units](api-keys.md#cost-units). The entries for Erigon, Nethermind, Besu and bor were read from
 their sources, and what a node offers also depends on its version and flags.
 
 | method | clients | block | default | cost |

@@ -244,7 +244,7 @@ This page lists the JSON-RPC methods that Drover supports. It is generated from 
 In the last column, "client" is a master's execution client. Where it is listed with "replica", it serves only what no
 replica has: pending state, its transaction pool, and data older than the feed. That requires a gateway that is linked
 to a master. Over a WebSocket, Drover also supports \`eth_subscribe\`, \`eth_unsubscribe\` and \`debug_subscribe\`
-([subscriptions](../develop/subscriptions.md)). A gateway also [passes through](../production/pass-through.md) the client's other read-only methods.
+([subscriptions](../develop/subscriptions.md)). A gateway also [passes through](../operations/forwarding.md) the client's other read-only methods.
 
 | method | parameters | result | description | served by |
 |---|---|---|---|---|

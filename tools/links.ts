@@ -1,5 +1,5 @@
 /**
- * Checks references to the docs: relative links in Markdown, and paths such as `docs/operations/health.md#ready` in any file,
+ * Checks references to the docs: relative links in Markdown, and paths such as `docs/reference/health.md#ready` in any file,
  * which includes error messages and alert rules. Each must name an existing file, and its anchor a heading in that file.
  */
 import { existsSync, globSync, readFileSync } from 'node:fs'

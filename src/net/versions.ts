@@ -1,7 +1,7 @@
 /**
  * The versions of all wire and record formats. A release that changes a format increments its number here and
  * still supports the previous version, so the processes of a cluster can be upgraded in any order
- * (docs/operations/upgrading.md).
+ * (docs/operations/upgrade.md).
  */
 
 /** An inclusive range of versions. */
@@ -45,7 +45,7 @@ export const FEED_HOST_VERSIONS = newestTwo('feedHost')
  * builds wrote version 1.
  */
 export const RECORD_VERSIONS_READ: Versions = { from: 2, to: NEWEST.feedRecord }
-/** A master writes the version that its feed has (docs/operations/upgrading.md). */
+/** A master writes the version that its feed has (docs/operations/upgrade.md). */
 export const RECORD_VERSIONS_WRITTEN: Versions = {
   from: Math.max(RECORD_VERSIONS_READ.from, NEWEST.feedRecord - 1),
   to: NEWEST.feedRecord,

@@ -1,5 +1,5 @@
 /**
- * Cross-origin resource sharing (CORS) for the JSON-RPC ports (docs/production/public-gateway.md#browsers-and-origins). As in geth, an
+ * Cross-origin resource sharing (CORS) for the JSON-RPC ports (docs/operations/security.md#browsers-and-origins). As in geth, an
  * HTTP request from another origin is served without CORS headers, and a WebSocket from one is rejected, because
  * browsers apply no CORS to WebSockets.
  */

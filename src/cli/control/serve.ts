@@ -25,7 +25,7 @@ export const runtimeOptions = { ...secretOptions, ...tlsOptions, ...logOptions }
 export const controlServeCommand = defineCommand({
   name: 'control serve',
   description:
-    'The control store replicates settings, generations and API keys with Raft. Three members tolerate the loss of one (docs/production/control-store.md).',
+    'The control store replicates settings, generations and API keys with Raft. Three members tolerate the loss of one (docs/operations/control-store.md).',
   examples: [
     'drover control serve --control-id 1 --control-datadir ./c1 \\\n    --control-initial-cluster 1=a:8670,2=b:8670,3=c:8670',
   ],

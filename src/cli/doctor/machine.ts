@@ -17,7 +17,7 @@ import type { Finding } from '#master/profile/findings.ts'
 import { attempt } from './report.ts'
 
 const GB = 1e9
-/** For blocks of mainnet's size (docs/operations/operations.md#sizing). */
+/** For blocks of mainnet's size (docs/production/requirements.md#sizing). */
 const MEMORY_BYTES: Partial<Record<Process['role'], number>> = {
   replica: 2 * GB,
   master: GB,

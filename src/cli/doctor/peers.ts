@@ -112,7 +112,7 @@ export function judgeGreeting(
     isClockOff && { text: 'the clocks differ', remedy: 'run NTP on both machines' },
     release !== ownRelease() && {
       text: `this is release ${ownRelease()}`,
-      remedy: 'finish the upgrade (docs/operations/upgrading.md)',
+      remedy: 'finish the upgrade (docs/operations/upgrade.md)',
     },
     fileDigest !== undefined &&
       fileDigest !== digestOfFile(file.path) && {

@@ -29,6 +29,6 @@ export function describeUntrustedForks(
     text: `${reason}, so the client may have to serve all calls${upcoming.length > 0 ? `; ${ahead}` : ''}`,
     remedy: unknown.some((fork) => lacksRules(fork, json))
       ? LACKING_RULES_REMEDY
-      : 'upgrade drover, or start the cluster and run drover compare --untrusted-rules (docs/operations/next-fork.md)',
+      : 'upgrade drover, or start the cluster and run drover compare --untrusted-rules (docs/operations/hard-fork.md)',
   }
 }

@@ -1,5 +1,5 @@
 /**
- * Drains a gateway before it exits (docs/operations/health.md):
+ * Drains a gateway before it exits (docs/reference/health.md):
  *
  * 1. `/ready` fails for `--drain-delay`, while all requests are still served.
  * 2. The listeners close. Each connection ends after its last response, and each WebSocket with code 1001.

@@ -1,5 +1,5 @@
 /**
- * `drover state import`: gives a replica the full state from a dump (docs/production/state-import.md).
+ * `drover state import`: gives a replica the full state from a dump (docs/operations/full-state.md).
  *
  * The command stages the dump in a database of its own, computes its state root, finds the block with that root
  * and waits until it is finalized. It then renames the database, and the replica's state sync loads it from
@@ -159,7 +159,7 @@ async function openDump(directory: string, scope: Scope): Promise<{ dump: Dump; 
     if (dump[table].length === 0)
       throw new Fault(
         'state-import/malformed',
-        `${directory} has no ${table}.json: write it with \`reth db list ${table} --json --len N\`, as docs/production/state-import.md describes`,
+        `${directory} has no ${table}.json: write it with \`reth db list ${table} --json --len N\`, as docs/operations/full-state.md describes`,
       )
   }
   return { dump, origin: JSON.stringify(origin) }

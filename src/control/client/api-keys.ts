@@ -1,5 +1,5 @@
 /**
- * API keys of a cluster, stored at `keys/NAME` in the control store (docs/production/public-gateway.md). Only a key's digest is
+ * API keys of a cluster, stored at `keys/NAME` in the control store (docs/operations/security.md). Only a key's digest is
  * stored, together with its policy.
  */
 import * as v from 'valibot'

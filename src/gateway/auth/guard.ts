@@ -1,5 +1,5 @@
 /**
- * Authentication and rate-limiting middleware for the public port (docs/production/public-gateway.md). It resolves the account of
+ * Authentication and rate-limiting middleware for the public port (docs/operations/security.md). It resolves the account of
  * each request and WebSocket, charges that account, assigns a request id and writes the audit log. Without
  * API keys and an audit log it parses no body.
  */

@@ -1,4 +1,4 @@
-/** The usage counters of an API key, for `/keys` and Prometheus (docs/production/public-gateway.md#usage-by-key). */
+/** The usage counters of an API key, for `/keys` and Prometheus (docs/reference/api-keys.md#usage-by-key). */
 import type { CollectingMeter } from '#io/meter.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { ByteParts } from '#lib/bytes.ts'

@@ -1,5 +1,5 @@
 /**
- * The gateway's health, as `/ready`, `eth_syncing` and `/status` report it (docs/operations/health.md).
+ * The gateway's health, as `/ready`, `eth_syncing` and `/status` report it (docs/reference/health.md).
  *
  * Two questions are kept apart. *Can this gateway serve?* decides `/ready`. *Is its head current?* decides
  * `eth_syncing` and the alerts, and affects `/ready` only through a maximum lag that the operator sets. Otherwise an

@@ -1,6 +1,6 @@
 /**
  * The pass-through table: the read-only methods and built-in tracers of execution clients that replicas lack,
- * and that a gateway forwards instead (docs/production/pass-through.md).
+ * and that a gateway forwards instead (docs/operations/forwarding.md).
  *
  * Replicas pin a call with this table, gateways decide from it what a caller may use, and the docs list it. To
  * add a method, read its handler in each client that has it, and look for parameters that name a file.

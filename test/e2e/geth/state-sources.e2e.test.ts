@@ -1,6 +1,6 @@
 /**
  * A cluster beside a client that serves no snap/1 gets the full state from a dump and from another node. With
- * DROVER_RETH, that client is reth and the dump is made as docs/production/state-import.md describes. Otherwise it is a geth
+ * DROVER_RETH, that client is reth and the dump is made as docs/operations/full-state.md describes. Otherwise it is a geth
  * with snap turned off, and the dump is read from an archive node.
  */
 import '#test/support/wasm.ts'

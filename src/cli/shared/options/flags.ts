@@ -94,7 +94,7 @@ export const REMOVED_FLAGS: Readonly<Record<string, string>> = {
   'group-listen': ONE_PORT,
   'control-listen': ONE_PORT,
   'control-election-timeout':
-    'the timeout follows the measured round trips (docs/production/control-store.md#timeouts)',
+    'the timeout follows the measured round trips (docs/operations/control-store.md#timeouts)',
   'lease-duration':
     "a gateway group's timers follow its measured round trips (docs/concepts/one-head.md#how-it-works)",
   'members-file':
