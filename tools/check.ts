@@ -1,7 +1,6 @@
 /** `npm run check`: runs all static checks in parallel and prints a verdict for each. */
 import { spawn } from 'node:child_process'
 import { enableCompileCache } from 'node:module'
-import { constants, setPriority } from 'node:os'
 import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
 import { checkClientNames } from './client-names.ts'
 import { checkCrateHashes } from './crate-hashes.ts'
@@ -45,10 +44,8 @@ const runInProcess = async (name: string, check: () => Promise<readonly string[]
   return { name, ok: problems.length === 0, output: problems.join('\n'), seconds }
 }
 
-// The linter embeds the TypeScript compiler, so one pass does both checks. It takes longest, so everything
-// that starts after it runs at a lower CPU priority.
+// The linter embeds the TypeScript compiler, so one pass does both checks. It takes longest, so it starts first.
 const linted = run('types, lint, import direction, cycles', 'oxlint', ['--type-aware', '--type-check'])
-setPriority(constants.priority.PRIORITY_LOW)
 
 // The drift checks load every command, so they are imported late: from the compile cache, and while the other
 // checks run.
