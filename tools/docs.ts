@@ -74,7 +74,7 @@ An option takes its value from the first of these sources that has one:
 1. The flag. For a list, separate the values with commas or repeat the flag. \`--no-NAME\` disables a boolean option.
 2. The environment variable. A boolean is \`true\` or \`false\`.
 3. The [cluster file](cluster-file.md) (\`--config FILE\` or \`DROVER_CONFIG\`), for this machine (\`--machine\`).
-4. The [control store](../production/control-store.md#settings-generations-and-api-keys).
+4. The [control store](../operations/control-store.md#settings-generations-and-api-keys).
 5. The default.
 
 Commands can share an environment, because each ignores the options of the others. A name that
