@@ -1,6 +1,6 @@
 /**
  * The settings of an execution client that its callers can observe. A master learns them, and announces them on the
- * feed so that replicas and gateways respond as that client does (docs/get-started/attach.md).
+ * feed so that replicas and gateways respond as that client does (docs/production/move-traffic.md).
  */
 
 /**

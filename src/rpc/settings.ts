@@ -1,7 +1,7 @@
 /**
  * The JSON-RPC settings of an endpoint. Each comes from a replica's option if the operator has set one, else from
  * the execution client, else from a default. Gateways adopt the settings of their replicas, so that a request meets
- * the same limits whoever serves it (docs/get-started/attach.md).
+ * the same limits whoever serves it (docs/production/move-traffic.md).
  */
 import type { ClientSettings } from '#chain/client-settings.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'

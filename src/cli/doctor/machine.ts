@@ -17,13 +17,13 @@ import type { Finding } from '#master/profile/findings.ts'
 import { attempt } from './report.ts'
 
 const GB = 1e9
-/** For blocks of mainnet's size (docs/production/requirements.md#sizing). */
+/** For blocks of mainnet's size (docs/production/requirements.md#mainnet). */
 const MEMORY_BYTES: Partial<Record<Process['role'], number>> = {
   replica: 2 * GB,
   master: GB,
   gateway: GB / 4,
 }
-/** The upper estimate for a copy of mainnet's state (docs/get-started/attach.md#sizes-and-times), plus the default state history. */
+/** The upper estimate for a copy of mainnet's state (docs/production/requirements.md#mainnet), plus the default state history. */
 const MAINNET_STATE_BYTES = (120 + 4) * GB
 const DISK_BYTES_MIN = GB / 4
 /** An HTTP server keeps a tenth of the limit for other uses. */

@@ -92,7 +92,7 @@ export function settingsFindings(settings: ClientSettings): Finding[] {
     value === undefined ? [] : `${name} ${value === 0 ? 'unlimited' : value}`,
   )
   if (learned.length === 0) return []
-  const text = `${learned.join(', ')}. Other limits are options (docs/get-started/attach.md)`
+  const text = `${learned.join(', ')}. Other limits are options (docs/production/move-traffic.md)`
   return [{ topic: 'settings', status: 'ok', text }]
 }
 

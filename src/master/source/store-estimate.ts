@@ -2,7 +2,7 @@
 import { presetNameOf } from '#chain/fork/presets.ts'
 import { TRIE_BYTES_PER_LEAF } from '#store/trie/limits.ts'
 
-/** Disk space for each account or slot: its synced state (docs/get-started/attach.md) and its share of the trie. */
+/** Disk space for each account or slot: its synced state (docs/concepts/state-sync.md) and its share of the trie. */
 export const STORE_BYTES_PER_LEAF = 50 + TRIE_BYTES_PER_LEAF
 
 /** Accounts and slots. */
