@@ -41,7 +41,7 @@ export function renderListeners(): string {
 | ${dashboard.port.default} | dashboard \`--port\` | the dashboard | a token, with HTTPS | all addresses if it has a token |
 
 Each process also has one *internal port*, \`--listen\`, for all other processes of the cluster. It requires the cluster
-secret, and is encrypted with [the TLS options](../operations/security.md#tls-inside-the-cluster). With a cluster file it
+secret, and is encrypted with [the TLS options](../operations/security.md). With a cluster file it
 listens on all addresses. Without one, a gateway or dashboard takes any free port.
 
 | internal port | role |

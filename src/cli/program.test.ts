@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import type { OptionSpec } from '#lib/options.ts'
+import { MACHINE_KEYS, SECTIONS, TOP_KEYS } from './cluster-file/layout.ts'
 import { registry } from './commands.ts'
 import { helpOrVersion, requireCommand } from './program.ts'
 import { loadCommands, readSources } from './shared/command.ts'
@@ -54,6 +56,25 @@ test('every command shows examples and at most 15 options, and the rest with --h
       assert.ok(flagsIn(short).includes(flag), `${name} --${flag}`)
     assert.equal(await output(`help ${name}`), short)
   }
+})
+
+test('there are at most 50 commands, and at most 194 options apart from limits', () => {
+  // An option counts once, whichever commands take it and whatever its key in the cluster file is.
+  const tables = [
+    ...commands.map(({ options }) => options),
+    TOP_KEYS,
+    MACHINE_KEYS,
+    ...Object.values(SECTIONS),
+  ]
+  const specs: OptionSpec[] = [
+    ...tables.flatMap((table) => Object.values<OptionSpec>(table)),
+    configOption,
+    machineOption,
+  ]
+  const limits = specs.flatMap(({ flag, over }) => (over === undefined ? [] : flag))
+  const { size } = new Set(specs.map(({ flag }) => flag).filter((flag) => !limits.includes(flag)))
+  assert.ok(size <= 194, `${size} options: derive the new one, make it a constant, or remove another`)
+  assert.ok(registry.length <= 50, `${registry.length} commands: extend an existing one, or remove another`)
 })
 
 test('every example is a valid command line', async () => {

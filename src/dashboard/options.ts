@@ -47,7 +47,7 @@ export const dashboardOptions = {
     default: '127.0.0.1',
     value: 'host',
     group: 'HTTP',
-    help: 'Listen address. A non-loopback address requires --dashboard-cert, --dashboard-key and a token',
+    help: 'Listen address. A non-loopback address requires --https-cert, --https-key and a token',
   },
   port: {
     flag: 'port',

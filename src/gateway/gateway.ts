@@ -176,7 +176,6 @@ export interface GatewaySettings
       | 'masters'
       | 'trustedProxies'
       | 'lenientParams'
-      | 'syncSendTimeoutMs'
       | 'messageBytesMax'
     >,
     ForwardLists {
@@ -188,7 +187,6 @@ export interface GatewaySettings
   /** The lag beyond which `/ready` fails. */
   readonly maxLag?: MaxLag | undefined
   readonly lenientParams?: boolean
-  readonly syncSendTimeoutMs?: number
   readonly trustedProxies?: readonly string[]
   /** The cluster's secret; undefined if all members are on this machine. */
   readonly secret: string | undefined
@@ -419,7 +417,6 @@ function startForwarding(
   const devNodeOverride: DevNodeOverride = createDevNodeOverride({ forward, head, clock, conditions })
   const transactions = startTransactions(
     {
-      syncTimeoutMs: options.syncSendTimeoutMs,
       preconfirmations: options.preconfirmations,
       tracking: deps.worker?.tracking,
       masters,

@@ -82,15 +82,6 @@ export const gatewayOptions = {
     help: 'Maximum size of a WebSocket message',
     over: 'the connection is closed with code 1009',
   },
-  syncSendTimeoutMs: {
-    flag: 'txsync-timeout',
-    type: 'duration',
-    default: '20s',
-    min: 1,
-    max: 300_000,
-    group: 'JSON-RPC',
-    help: 'How long eth_sendRawTransactionSync waits if the call states no timeout. --request-timeout limits every such wait',
-  },
   requestsInFlightMax: {
     flag: 'max-in-flight',
     type: 'integer',

@@ -1,5 +1,4 @@
 /** The declarative option tables of commands, and the types of their parsed values. */
-import type { JsonInteger } from './json-integer.ts'
 import type { LimitUnit } from './limit.ts'
 
 /** The headings of a command's help, in order. Options without a group come first. */
@@ -37,7 +36,6 @@ export interface OptionSpec {
   readonly type:
     | 'text'
     | 'integer'
-    | 'uint64'
     | 'ratio'
     | 'duration'
     | 'bytes'
@@ -77,7 +75,7 @@ export type AddressKind =
   // The URL of a Drover process. `gateway-rpc` may be a WebSocket; `metrics` are NAME=URL.
   | ('master' | 'replica' | 'gateway' | 'gateway-rpc' | 'metrics')
   // The URL of an execution client, a JSON-RPC provider or another service.
-  | ('client' | 'client-heads' | 'json-rpc' | 'http-service')
+  | ('client' | 'json-rpc' | 'http-service')
 
 /**
  * How much history to keep: a number of blocks, a duration by block timestamps, a size, or everything. The first
@@ -106,6 +104,4 @@ type Value<S extends OptionSpec> = S['type'] extends 'integer' | 'ratio' | 'dura
       ? boolean
       : S['type'] extends 'horizon'
         ? Horizon
-        : S['type'] extends 'uint64'
-          ? JsonInteger
-          : string
+        : string

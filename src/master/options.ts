@@ -1,6 +1,9 @@
 /** Options of `drover master`. */
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
+/** The longest interval between heartbeats. A master sends two per block time if that is more often. */
+export const HEARTBEAT_MS = 1_000
+
 export const masterOptions = {
   id: {
     flag: 'id',
@@ -18,15 +21,6 @@ export const masterOptions = {
     value: 'url',
     group: 'Execution client',
     help: 'Execution client: ipc:PATH, ws:// or http://. With http://, new heads arrive over a WebSocket at the same address, or else by polling',
-  },
-  clientHeadsUrl: {
-    flag: 'client-heads',
-    type: 'text',
-    address: 'client-heads',
-    secret: 'url',
-    value: 'url',
-    group: 'Execution client',
-    help: 'ws:// or ipc:PATH address for new heads, if --client is http:// and WebSocket is on another port',
   },
   clientId: {
     flag: 'client-id',
@@ -113,15 +107,6 @@ export const masterOptions = {
     group: 'Verification',
     help: "Number of masters, on distinct clients, that must derive the same state changes before a block becomes the head. Fixed when the feed is created (default: the feed's, or 1)",
   },
-  heartbeatMs: {
-    flag: 'heartbeat-interval',
-    type: 'duration',
-    default: '1s',
-    min: 10,
-    max: 10_000,
-    group: 'Cluster',
-    help: 'Maximum interval between heartbeats on the feed. On fast chains, use half the block time',
-  },
   clientTimeoutMs: {
     flag: 'client-timeout',
     type: 'duration',
@@ -156,13 +141,6 @@ export const masterOptions = {
     type: 'switch',
     group: 'Execution client',
     help: "Peer this execution client with those of the other masters. Requires the client's `admin` API",
-  },
-  peerHost: {
-    flag: 'peer-host',
-    type: 'text',
-    value: 'host',
-    group: 'Execution client',
-    help: 'Address at which peers reach this execution client (default: the address that it advertises, or the host of --client if it advertises loopback)',
   },
   engineUrl: {
     flag: 'engine',

@@ -32,13 +32,6 @@ export const rpcSettingsOptions = {
     help: 'Timeout of one EVM call',
     over: 'the call fails with -32002',
   },
-  minPriorityFee: {
-    ...LIMIT,
-    flag: 'min-priority-fee',
-    value: 'wei',
-    group: 'JSON-RPC',
-    help: "Lowest priority fee to suggest. Only needed if the execution client suggests less than its own pool's minimum",
-  },
   batchRequestLimit: {
     ...LIMIT,
     flag: 'batch-request-limit',
@@ -108,6 +101,8 @@ export type SettingsOptions = {
 
 /** The settings in effect, named like their options. A limit of 0 means none. */
 export type RpcSettings = Readonly<Record<keyof SettingsOptions, number>> & {
+  /** The lowest tip that the clients' pools accept, in wei per gas. */
+  readonly minPriorityFee: number
   /** The client's own limit on `toBlock - fromBlock`, unless the operator has set `filterBlocksMax`. */
   readonly logRangeLimit: number
   /** True if some execution client has a higher gas cap, so that forwarded calls must state the one in effect. */
@@ -125,7 +120,7 @@ export function resolveSettings(options: SettingsOptions, learned: LearnedSettin
   return {
     callGasMax,
     isGasCapLowered: callGasMax > 0 && (highestGasCap === 0 || highestGasCap > callGasMax),
-    minPriorityFee: options.minPriorityFee ?? learned.minPriorityFee ?? 0,
+    minPriorityFee: learned.minPriorityFee ?? 0,
     batchRequestLimit:
       options.batchRequestLimit ?? learned.batchRequestLimit ?? specs.batchRequestLimit.fallback,
     batchResponseBytesMax: options.batchResponseBytesMax ?? Number(specs.batchResponseBytesMax.default),

@@ -33,21 +33,6 @@ export const baseOptions = {
     group: 'Snapshots',
     help: 'Restore from a directory, s3://BUCKET/PREFIX, peer:ADDRESS or gossip, tried in order (default with --join: gossip)',
   },
-  basePath: {
-    flag: 'base-datadir',
-    type: 'text',
-    value: 'dir',
-    group: 'Snapshots',
-    help: "Directory for this replica's base snapshot, which may be on a slower disk (default: inside --datadir)",
-  },
-  rebaseIntervalMs: {
-    flag: 'rebase-interval',
-    type: 'duration',
-    default: '10m',
-    min: 1_000,
-    group: 'Snapshots',
-    help: 'How often to check for a newer snapshot and drop the local state that it covers',
-  },
 } as const satisfies OptionTable
 
 export const metricsOptions = {

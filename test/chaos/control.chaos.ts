@@ -24,9 +24,9 @@ export const scenario: ChaosScenario = {
     const { skip } = needs('etcd')
     if (engine === 'etcd' && skip !== undefined) exitWithError('test:chaos control', skip)
     const [clock, random] = [createClock(), createPrng(integerFlag(flags, 'seed', 1))]
-    // A small threshold, so that a member that was down needs a snapshot.
+    // A small store compacts its log early, so that a member that was down needs a snapshot.
     await using rig = await startControlRig(engine, {
-      flags: engine === 'drover' ? ['--control-snapshot-threshold=8KiB'] : [],
+      flags: engine === 'drover' ? ['--control-max-size=32KiB'] : [],
     })
     const workload = new Workload({
       keys: 8,

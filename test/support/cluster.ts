@@ -19,7 +19,7 @@ export const NO_SECURITY: FeedSettings = {
   tlsCaPath: undefined,
   kafkaTls: false,
   kafkaAuthoritiesPath: undefined,
-  kafkaAllowRetention: false,
+  acceptHistoryLoss: false,
   kafkaSasl: 'none',
   kafkaUser: undefined,
   kafkaPassword: undefined,

@@ -62,7 +62,7 @@ test('ids, addresses, seeds, the topic and the control members follow from the m
     advertise: '10.0.0.3:18556',
     host: '127.0.0.1',
     feed: 'kafka://k1:9092,k2:9092/eu',
-    'chain-id': '1',
+    chain: '1',
     'state-sync': 'true',
     'state-history': '256',
     snapshots: 's3://backups/eu',
@@ -86,7 +86,7 @@ test('ids, addresses, seeds, the topic and the control members follow from the m
   assert.match(optionsOf('master', 'a')['join'] ?? '', /b\.internal:8610.*10\.0\.0\.3:18556/)
   assert.partialDeepStrictEqual(optionsOf('dashboard', 'a'), {
     host: '0.0.0.0',
-    'dashboard-key': '/etc/drover/tls/key.pem',
+    'https-key': '/etc/drover/tls/key.pem',
   })
   assert.equal(optionsOf('dashboard', 'a', FILE.replace(/^dashboard.*/m, ''))['host'], '127.0.0.1')
   const onEtcd = optionsOf('gateway', 'a', `${FILE}control: { etcd: [https://e1:2379, https://e2:2379/] }`)
@@ -131,7 +131,7 @@ test("every flag of a role has a key in the file, and every key of a role's sect
     const { options } =
       commands.find(({ name }) => name === (role === 'feed' ? 'feed serve' : role)) ?? assert.fail(role)
     const flags = Object.values(options).map(({ flag }) => flag)
-    const derived = ['feed', 'control', 'chain-id', 'control-cache-dir']
+    const derived = ['feed', 'control', 'chain', 'control-cache-dir']
     assert.deepEqual(
       flags.filter((flag) => !(keyOf(flag) in SECTIONS[role]) && ![...shared, ...derived].includes(flag)),
       [],
@@ -277,7 +277,7 @@ test('a Kafka topic takes its chain ID from a genesis file or its config, before
   const bigints = (_: string, value: unknown) => (typeof value === 'bigint' ? Number(value) : value)
   for (const file of [config, { config, alloc: {} }]) {
     writeFileSync(path, JSON.stringify(file, bigints))
-    assert.equal(optionsOf('replica', 'a', FILE.replace('mainnet', path))['chain-id'], '7')
+    assert.equal(optionsOf('replica', 'a', FILE.replace('mainnet', path))['chain'], '7')
   }
 })
 

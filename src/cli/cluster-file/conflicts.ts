@@ -34,8 +34,6 @@ export const HTTP_LISTENERS = ['', 'admin-', 'metrics-', 'control-'].map(
 const NEEDS = [
   ['https-cert', 'https-key'],
   ['https-key', 'https-cert'],
-  ['dashboard-cert', 'dashboard-key'],
-  ['dashboard-key', 'dashboard-cert'],
   ['engine', 'engine-jwt'],
   ['etcd-cert', 'etcd-key'],
   ['etcd-key', 'etcd-cert'],
@@ -94,15 +92,15 @@ function checkProcess(process: Process, report: Report): void {
         host.entry.source,
         `the dashboard on ${host.name} cannot reach the admin port of a gateway: move it to a machine with a gateway, or set gateway.adminHost`,
       )
-    const hasToken = options['dashboard-token'] ?? options['dashboard-token-file']
+    const hasToken = options['dashboard-token-file']
     if (
       options['host']?.text &&
       !isLocal(`${options['host'].text}:0`) &&
-      !(hasToken && options['dashboard-cert'])
+      !(hasToken && options['https-cert'])
     )
       report(
         at('host'),
-        'a dashboard that other machines can reach needs dashboardTokenFile, and tls or dashboardCert',
+        'a dashboard that other machines can reach needs dashboardTokenFile, and tls or httpsCert',
       )
   }
   try {
@@ -173,7 +171,7 @@ function claimsOf(process: Process): Claim[] {
   return [
     claim('advertise', `the address ${addressOf(topology, host, role)}`),
     ...(textOf('id') ? [claim('id', `the id ${textOf('id')}`)] : []),
-    ...['datadir', 'base-datadir', 'control-datadir'].flatMap((flag) =>
+    ...['datadir', 'control-datadir'].flatMap((flag) =>
       textOf(flag) ? claim(flag, `${textOf(flag)} on ${host.name}`) : [],
     ),
     ...port('listen', splitAddress(textOf('listen') ?? '')),

@@ -206,7 +206,7 @@ function expand(
 
 /** Resolves a value that is a path against the directory of the file. */
 function absolute({ flag, value, address }: OptionSpec, text: string, directory: string): string {
-  if (address === 'client' || address === 'client-heads') {
+  if (address === 'client') {
     const [, scheme = '', path] = /^(ipc:|unix:)?([^:~][^:]*)$/.exec(text) ?? []
     return path === undefined || path.startsWith('//') ? text : scheme + resolve(directory, path)
   }

@@ -35,7 +35,7 @@ export const DEFAULT_DATADIR = '/var/lib/drover'
 
 /** The flags that are the same for all processes, and therefore have no key in a role's section. */
 const CLUSTER_WIDE =
-  /^(cluster|chain|chain-id|feed|join|control|control-timeout|generation|log-format|secret(-file)?|(tls|kafka|etcd)-.*)$/
+  /^(cluster|chain|feed|join|control|control-timeout|generation|log-format|secret(-file)?|(tls|kafka|etcd)-.*)$/
 
 const internalPort = listenOptions('0.0.0.0:PORT')
 

@@ -123,7 +123,7 @@ export function optionsFor(command: string, cluster: ClusterContext): FileOption
     ...pick(optionsIn(file.document, 'gateway'), /^group$/),
     ...local('gateway', /^group$/),
     ...local('master', /^(client(-.*)?|genesis)$/),
-    ...(ON_REPLICA.includes(command) && local('replica', /^(datadir|base-datadir|trie|min-free-disk)$/)),
+    ...(ON_REPLICA.includes(command) && local('replica', /^(datadir|trie|min-free-disk)$/)),
     ...endpointsFor(command, file, host),
   }
   if (command === 'run') return options

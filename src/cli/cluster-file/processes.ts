@@ -83,13 +83,13 @@ export function clusterOptions(topology: Topology): FileOptions {
   return {
     ...derived(topology, {
       feed: feed.address ?? addressesOf('feed')[0],
-      'chain-id': topology.chainId,
+      chain: topology.chainId,
       control: control.address ?? (addressesOf('gateway').join() || undefined),
       join: seeds.join(),
     }),
     ...pick(document.options, /^(secret|secret-file|join|log-.*)$/),
     ...optionsIn(document, 'tls'),
-    ...pick(optionsIn(document, 'feed'), /^kafka-/),
+    ...pick(optionsIn(document, 'feed'), /^(kafka-|accept-history-loss$)/),
     ...pick(optionsIn(document, 'control'), /^(etcd-|control-)/),
   }
 }
@@ -209,8 +209,8 @@ function defaultsOf(topology: Topology, host: Host, role: Member): FileOptions {
 function dashboardDefaults(topology: Topology, host: Host): FileOptions {
   const written = writtenOptions(topology, host, 'dashboard')
   const { 'tls-cert': cert, 'tls-key': key } = optionsIn(topology.document, 'tls')
-  const hasToken = (written['dashboard-token'] ?? written['dashboard-token-file']) !== undefined
-  const isPublic = hasToken && (written['dashboard-cert'] ?? cert) !== undefined
+  const hasToken = written['dashboard-token-file'] !== undefined
+  const isPublic = hasToken && (written['https-cert'] ?? cert) !== undefined
   const reachable = (role: Role) =>
     topology.hosts
       .filter(({ roles }) => roles.includes(role))
@@ -226,10 +226,7 @@ function dashboardDefaults(topology: Topology, host: Host): FileOptions {
       gateway: (gateways.find(({ name }) => name === host.name) ?? gateways[0])?.url,
       metrics: metrics.join(),
     }),
-    ...(isPublic &&
-      !written['dashboard-cert'] &&
-      cert &&
-      key && { 'dashboard-cert': cert, 'dashboard-key': key }),
+    ...(isPublic && !written['https-cert'] && cert && key && { 'https-cert': cert, 'https-key': key }),
     ...(host.name !== undefined &&
       host.roles.includes('master') &&
       pick(writtenOptions(topology, host, 'master'), /^client$/)),

@@ -9,7 +9,7 @@ import type { ChildProcess } from 'node:child_process'
 import { accessSync, constants } from 'node:fs'
 import { isatty } from 'node:tty'
 import { fileURLToPath } from 'node:url'
-import { sendAdminCommand } from '#cli/replica/admin-commands.ts'
+import { requestDrain } from '#cli/replica/drain-request.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { writeLogLine } from '#cli/shared/fatal.ts'
 import { loggerFor, logOptions } from '#cli/shared/logging.ts'
@@ -175,7 +175,7 @@ function stop({ process: { role, options }, child }: Running, signal: NodeJS.Sig
   return child.stop((running: ChildProcess) => {
     if (role !== 'replica' || signal !== 'SIGTERM' || dataPath === undefined) running.kill(signal)
     // It cannot drain while it is still starting.
-    else sendAdminCommand(dataPath, 'drain').catch(() => running.kill(signal))
+    else requestDrain(dataPath).catch(() => running.kill(signal))
   })
 }
 

@@ -55,8 +55,6 @@ function formsOf({ type, min, max, choices }: OptionSpec): object[] {
       return [SCALAR]
     case 'integer':
       return [integer]
-    case 'uint64':
-      return [integer, text(String.raw`\d+`)]
     case 'ratio':
       return [{ type: 'number', minimum: 0, maximum: 1 }]
     case 'duration':

@@ -2,9 +2,8 @@
 import { isIP } from 'node:net'
 import { nearest } from '#cli/shared/options/nearest.ts'
 import type { Environment, FileOption, FileOptions } from '#cli/shared/options/parse.ts'
-import { parseChainId } from '#chain/fork/genesis-file.ts'
-import { PRESET_NAMES, presetConfig } from '#chain/fork/presets.ts'
-import { parseFile } from '#cli/shared/genesis-file.ts'
+import { PRESET_NAMES } from '#chain/fork/presets.ts'
+import { readChainId } from '#cli/shared/expected-chain.ts'
 import { isLocal } from '#io/net/transport.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Report, Section } from './document.ts'
@@ -65,7 +64,7 @@ export function readTopology(
       path,
       cluster: cluster.text,
       chain: chain.text,
-      chainId: readChainId(chain, feed, report),
+      chainId: checkChain(chain, feed, report),
       hosts,
       feed,
       control: readControl(document, cluster.text, report),
@@ -215,7 +214,7 @@ function readFeed(
   const options = optionsIn(document, 'feed')
   const { kafka, embedded, generation } = options
   for (const [flag, { source }] of Object.entries(options))
-    if (/^(kafka|generation$)/.test(flag) !== (kafka !== undefined))
+    if (flag !== 'accept-history-loss' && /^(kafka|generation$)/.test(flag) !== (kafka !== undefined))
       report(source, `feed.${keyOf(flag)} ${kafka ? 'cannot be combined with' : 'requires'} feed.kafka`)
   if (kafka !== undefined) {
     checkAddresses(kafka, 'feed.kafka', report)
@@ -281,7 +280,7 @@ function checkAddresses({ text, source }: FileOption, key: string, report: Repor
   else if (new Set(addresses).size < addresses.length) report(source, `${key} lists an address twice`)
 }
 
-function readChainId(
+function checkChain(
   { text, source }: FileOption,
   feed: Topology['feed'],
   report: Report,
@@ -297,9 +296,8 @@ function readChainId(
     return undefined
   }
   if (feed.kind !== 'kafka') return undefined
-  if (!isFile) return String(PRESET_NAMES.includes(name) ? presetConfig(name)['chainId'] : BigInt(name))
   try {
-    return String(parseFile(text, parseChainId))
+    return String(readChainId(text))
   } catch (error) {
     if (!(error instanceof Fault)) throw error
     report(source, error.message)

@@ -1,7 +1,7 @@
 /** Starts a member of the control store, either for `drover control serve` or embedded in another process. */
 import { flushCompileCache } from 'node:module'
 import { createRuntime, type Runtime } from '#cli/shared/runtime.ts'
-import { loadSecret } from '#cli/shared/secret.ts'
+import { loadSecretFile } from '#cli/shared/secret.ts'
 import { controlLimits } from '#control/client/limits.ts'
 import { urlOf } from '#lib/url-format.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
@@ -62,8 +62,10 @@ export function prepareMember(values: MemberValues): {
     const { id, initialMembers } = await identify({ ...runtime, disk, checksum })
     const memory = joinMemories(createHeapMemory(), createProcessMemory({ maxBytes: values.memoryMaxBytes }))
     const { isShort: isShortOfMemory } = startMemoryGuard({ ...runtime, memory }, scope)
+    // A snapshot then writes at most four times as much as the log that it replaces.
+    const snapshotAfterBytes = Math.ceil(values.sizeBytesMax / 4)
     const running = await startControlMember(
-      { ...defaultSettings, ...values, id, initialMembers, listen, secret },
+      { ...defaultSettings, ...values, snapshotAfterBytes, id, initialMembers, listen, secret },
       { ...runtime, disk, checksum, isShortOfMemory, afterTurn: setImmediate },
     )
     scope.defer(() => running.close())
@@ -104,13 +106,13 @@ export function prepareMember(values: MemberValues): {
 }
 
 function readControlToken(
-  { controlToken, controlTokenPath, controlHost, controlPort }: MemberValues,
+  { controlTokenPath, controlHost, controlPort }: MemberValues,
   secret: string | undefined,
 ): string | undefined {
-  const token = loadSecret('control-token', controlToken, controlTokenPath)
+  const token = loadSecretFile('control-token-file', controlTokenPath)
   if (token !== undefined && token === secret)
     throw controlOptionError(
-      '--control-token must differ from the cluster secret, because it is sent over plain HTTP',
+      'the token in --control-token-file must differ from the cluster secret, because it is sent over plain HTTP',
     )
   if (
     token === undefined &&

@@ -10,14 +10,14 @@ function optionsOf(rows: Record<string, string>, own = {}): Record<string, strin
 
 test("storedOptions returns only the role's own shared settings, without paths, the quorum or unknown flags", () => {
   const keys = [
-    'master/heartbeat-interval',
+    'master/client-timeout',
     'master/datadir',
     'master/master-quorum',
     'master/of-a-later-release',
     'replica/port',
   ]
   assert.deepEqual(optionsOf(Object.fromEntries(keys.map((key) => [`settings/${key}`, '2']))), {
-    'heartbeat-interval': '2',
+    'client-timeout': '2',
   })
 })
 

@@ -1,6 +1,6 @@
 /** Builds the connections through which `drover dashboard` and `drover status --watch` monitor a cluster. */
 import type { ClusterContext } from '#cli/cluster-file/machine.ts'
-import { feedChainId } from '#cli/feed/address.ts'
+import { feedChain } from '#cli/feed/address.ts'
 import { createSocketClient } from '#cli/shared/client-address.ts'
 import { resolveChainId, feedOpener, feedOptions } from '#cli/shared/feed.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
@@ -20,7 +20,7 @@ const CLIENT_TIMEOUT_MS = 2_000
 
 /** Options for connecting to the cluster's processes. */
 export const clusterConnectionOptions = {
-  chainId: feedChainId,
+  chain: feedChain,
   ...feedOptions,
   ...logOptions,
 } as const satisfies OptionTable
@@ -49,11 +49,11 @@ export function prepareClusterMonitor(
   values: ClusterOptions & OptionValues<typeof clusterConnectionOptions> & KnownMembers,
   runtime: Runtime,
 ): { readonly settings: ClusterSettings; readonly deps: () => ClusterDeps } {
-  const { feed, chainId, clientUrl } = values
+  const { feed, chain, clientUrl } = values
   const openLog =
     feed === undefined
       ? undefined
-      : feedOpener(feed, values, { chainId: resolveChainId({ feed, chainId }), mayCreate: false })
+      : feedOpener(feed, values, { chainId: resolveChainId({ feed, chain }), mayCreate: false })
   return {
     settings: {
       gatewayUrl: values.gatewayUrl.replace(/\/$/, ''),

@@ -27,7 +27,7 @@ export const dashboardCommand = defineCommand({
     "Shows the cluster's health, load and resource use, and follows each block from the node to the gateways. Access from other machines requires TLS and a token.",
   examples: [
     'drover dashboard --gateway http://127.0.0.1:8545 --feed 127.0.0.1:8650',
-    'drover dashboard --host 0.0.0.0 --dashboard-token-file token \\\n    --dashboard-cert cert.pem --dashboard-key key.pem',
+    'drover dashboard --host 0.0.0.0 --dashboard-token-file token \\\n    --https-cert cert.pem --https-key key.pem',
   ],
   featured: [
     'host',
@@ -36,8 +36,8 @@ export const dashboardCommand = defineCommand({
     'feed',
     'client',
     'metrics',
-    'dashboard-cert',
-    'dashboard-key',
+    'https-cert',
+    'https-key',
     'dashboard-token-file',
     'secret-file',
   ],

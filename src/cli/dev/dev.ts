@@ -47,8 +47,8 @@ import { makeDirectory } from '#io/node/disk/make-directory.ts'
 import { corsOptions, parseCorsOrigins } from '#rpc/cors.ts'
 import { rpcSettingsOptions } from '#rpc/settings.ts'
 
-const { bodyBytesMax, requestTimeMaxMs, syncSendTimeoutMs } = gatewayOptions
-const gatewaySettings = { bodyBytesMax, requestTimeMaxMs, syncSendTimeoutMs, ...corsOptions }
+const { bodyBytesMax, requestTimeMaxMs } = gatewayOptions
+const gatewaySettings = { bodyBytesMax, requestTimeMaxMs, ...corsOptions }
 
 const options = {
   port: {

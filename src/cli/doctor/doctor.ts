@@ -16,11 +16,10 @@ import type { Finding } from '#master/profile/findings.ts'
 import { type Examination, examineClient } from './examine.ts'
 import { attempt, renderFindings } from './report.ts'
 
-const { clientHeadsUrl, clientTimeoutMs, chain, genesisPath } = masterOptions
+const { clientTimeoutMs, chain, genesisPath } = masterOptions
 const { required: _, ...clientUrl } = masterOptions.clientUrl
 const options = {
   clientUrl: { ...clientUrl, help: 'Check only this execution client: ipc:PATH, ws:// or http://' },
-  clientHeadsUrl,
   clientTimeoutMs,
   chain,
   genesisPath,
@@ -61,7 +60,7 @@ const command = defineCommand({
     'drover doctor --client ipc:/tmp/reth.ipc --chain mainnet',
     'drover doctor --client http://127.0.0.1:8545 --json',
   ],
-  featured: ['client', 'client-heads', 'chain', 'genesis', 'json'],
+  featured: ['client', 'chain', 'genesis', 'json'],
   options,
   async run({ values, origins, cluster }) {
     installCommittedWasm()

@@ -35,7 +35,6 @@ import { SettingsTracker } from '#master/profile/settings-tracker.ts'
 
 export interface ExamineOptions {
   readonly clientUrl: string
-  readonly clientHeadsUrl?: string | undefined
   readonly clientTimeoutMs: number
   readonly genesis: GenesisBlock | undefined
   readonly expected: ExpectedChain | undefined
@@ -55,7 +54,7 @@ export interface Examination {
  * @throws Fault options/invalid if no client responds at the address, master/missing-method, and the errors of ExecutionClient.call
  */
 export async function examineClient(options: ExamineOptions): Promise<Examination> {
-  const { clientUrl: url, clientHeadsUrl: headsUrl, clientTimeoutMs: timeoutMs, genesis } = options
+  const { clientUrl: url, clientTimeoutMs: timeoutMs, genesis } = options
   await requireClient(url)
   const scope = openScope('examine client')
   try {
@@ -63,7 +62,7 @@ export async function examineClient(options: ExamineOptions): Promise<Examinatio
     scope.defer(() => http.close())
     const deps = { clock, http, random: createRandom(), webSocket: createSocketClient(), log: silent }
     const connect = async (): Promise<ExecutionClient> => {
-      const client = createExecutionClient({ url, headsUrl, timeoutMs }, deps)
+      const client = createExecutionClient({ url, timeoutMs }, deps)
       const connected = new AbortController()
       scope.spawn('client', (signal) => client.run(() => connected.abort(), signal))
       await aborted(anySignal(connected.signal, scope.signal, AbortSignal.timeout(timeoutMs)))

@@ -35,7 +35,7 @@ export async function checkBrokers({ feed, chainId }: ClusterFile, valuesOf: Val
   const checking = checkKafka({
     brokers,
     topic,
-    allowRetention: values.kafkaAllowRetention,
+    allowRetention: values.acceptHistoryLoss,
     ...securityOf(values),
   })
   return judgeKafka(await inTime(`the brokers ${brokers.join(', ')}`, checking), {

@@ -15,7 +15,7 @@ import type { FeedRecord } from '#feed/records/records.ts'
 import { checkFrame } from '#feed/codec/frame-check.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { defineCommand } from '#cli/shared/command.ts'
-import { feedAddress, feedChainId, oneFeedOptions } from './address.ts'
+import { feedAddress, feedChain, oneFeedOptions } from './address.ts'
 import { readAll } from './read-all.ts'
 
 const stateSyncOptions = {
@@ -25,7 +25,7 @@ const stateSyncOptions = {
     help: 'Source feed: host:port, unix:PATH or kafka://BROKERS/CLUSTER',
   },
   to: { ...feedAddress, flag: 'to', help: 'Target feed, which must be empty or hold a prefix of the source' },
-  chainId: feedChainId,
+  chain: feedChain,
   follow: { flag: 'follow', type: 'switch', help: 'Keep copying new records until stopped' },
 } as const satisfies OptionTable
 
@@ -59,20 +59,18 @@ export const feedCopyCommand = defineCommand({
   name: 'feed copy',
   description:
     'Copies records between feed hosts and Kafka, preserving their positions. Run the same command again to resume. No other process may write to the target.',
-  examples: [
-    'drover feed copy --from 127.0.0.1:8650 --chain-id 1 \\\n    --to kafka://127.0.0.1:9092/mainnet',
-  ],
+  examples: ['drover feed copy --from 127.0.0.1:8650 --chain 1 \\\n    --to kafka://127.0.0.1:9092/mainnet'],
   options: { ...stateSyncOptions, ...feedOptions },
   async run({ values }) {
     installCommittedWasm() // the handshake needs its hash functions
     // Open the feeds sequentially: loading the Kafka client blocks this thread, so a concurrent handshake
     // would time out.
     const from = await feedOpener(values.from, values, {
-      chainId: resolveChainId({ feed: values.from, chainId: values.chainId }),
+      chainId: resolveChainId({ feed: values.from, chain: values.chain }),
       mayCreate: false,
     })()
     const to = await feedOpener(values.to, values, {
-      chainId: resolveChainId({ feed: values.to, chainId: values.chainId }),
+      chainId: resolveChainId({ feed: values.to, chain: values.chain }),
       mayCreate: true,
     })()
     const start = await findResumePosition(from, to)

@@ -75,7 +75,7 @@ export const feedTrimCommand = defineCommand({
   examples: [
     'drover feed trim --feed 127.0.0.1:8650 --before 100000 \\\n    --gateway http://127.0.0.1:8545 --master http://127.0.0.1:8640 \\\n    --trim-secret-file trim.secret --accept-history-loss',
   ],
-  options: { ...options, ...trimSecretOptions, ...feedOptions },
+  options: { ...options, ...trimSecretOptions, ...feedOptions, acceptHistoryLoss: options.acceptHistoryLoss },
   async run({ values }) {
     const { before } = values
     const trimSecret = requireTrimSecret(values)

@@ -30,7 +30,7 @@ import { openSegmentedLog } from '#io/record-log/segmented-log.ts'
 import { gossipLimits } from '#gossip/limits.ts'
 import { gossipOptions } from '#gossip/options.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
-import { defineCommand, rejectFlagsWithout } from '#cli/shared/command.ts'
+import { defineCommand } from '#cli/shared/command.ts'
 import { oneFeedOptions } from './address.ts'
 import { summarizeFeed } from './summary.ts'
 
@@ -130,9 +130,8 @@ const inspectOptions = {
   summary: {
     flag: 'summary',
     type: 'switch',
-    help: "Print the feed's range, size, generation, blocks and record counts. Reads the entire feed",
+    help: "Print the feed's range, size and generation, then read the entire feed for its blocks and record counts",
   },
-  quick: { flag: 'quick', type: 'switch', help: 'With --summary, read only the first record' },
 } as const satisfies OptionTable
 
 const READ_BYTES = 1_000_000
@@ -146,13 +145,12 @@ export const feedInspectCommand = defineCommand({
   ],
   options: { ...inspectOptions, ...feedOptions },
   async run({ values, origins }) {
-    rejectFlagsWithout('--summary', values.summary, { options: { quick: inspectOptions.quick }, origins })
     if (values.summary && [origins.from, origins.limit, origins.follow].includes('flag'))
       throw new Fault('options/invalid', '--summary cannot be combined with --from, --limit or --follow')
     installCommittedWasm() // the handshake needs its hash functions
     const log = await feedOpener(values.feed, values, { chainId: resolveChainId(values), mayCreate: false })()
     if (values.summary) {
-      process.stdout.write(await summarizeFeed(log, values))
+      for await (const lines of summarizeFeed(log)) process.stdout.write(lines)
       return log.close()
     }
     const { first, next } = await log.bounds()

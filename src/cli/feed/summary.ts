@@ -9,18 +9,15 @@ import { decodeFrame } from '#feed/codec/frame.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { readAll } from './read-all.ts'
 
-/** Reads the entire feed, or only its first record if `quick` is set, and returns the summary as text. */
-export async function summarizeFeed(
-  log: TrimmableLog,
-  { quick }: { readonly quick: boolean },
-): Promise<string> {
-  const stats = createFeedStats()
-  const { first, next } = quick
-    ? await log.bounds()
-    : await readAll(log, 'records', (records) => records.forEach(stats.add))
-  if (quick && first < next) (await log.read(first, { maxBytes: 1 })).forEach(stats.add)
-  const segments = await log.segments()
-  return describeFeed({ identity: await log.identity(), first, next, segments }, stats, quick)
+/** Yields the summary in two parts: what the first record shows, and then what takes a read of the entire feed. */
+export async function* summarizeFeed(log: TrimmableLog): AsyncGenerator<string> {
+  const { first, next } = await log.bounds()
+  const start = createFeedStats()
+  if (first < next) (await log.read(first, { maxBytes: 1 })).forEach(start.add)
+  yield describeRange({ identity: await log.identity(), first, next, segments: await log.segments() }, start)
+  const whole = createFeedStats()
+  await readAll(log, 'records', (records) => records.forEach(whole.add))
+  yield describeContents(whole)
 }
 
 interface BlockTime {
@@ -80,15 +77,9 @@ interface FeedInfo {
   readonly segments: readonly LogSegment[]
 }
 
-function describeFeed(
-  { identity, first, next, segments }: FeedInfo,
-  stats: FeedStats,
-  quick: boolean,
-): string {
+function describeRange({ identity, first, next, segments }: FeedInfo, stats: FeedStats): string {
   const bytes = segments.reduce((sum, each) => sum + each.bytes, 0)
   const begun = segments.find(({ startedMs }) => startedMs !== undefined)?.startedMs
-  const blocks = stats.blocks()
-  const line = (name: string, text: string): string => `${name.padEnd(12)}${text}\n`
   return [
     line('feed', identity),
     line(
@@ -101,18 +92,21 @@ function describeFeed(
       'on disk',
       `${formatQuantity(bytes, 'bytes')}${segments.length > 1 ? ` in ${segments.length} segments` : ''}${begun === undefined ? '' : `, since ${iso(begun)}`}`,
     ),
-    ...(quick || blocks === undefined
-      ? []
-      : [
-          line('oldest', `block ${blocks.oldest.name}, ${iso(blocks.oldest.timeMs)}`),
-          line('newest', `block ${blocks.newest.name}, ${iso(blocks.newest.timeMs)}`),
-        ]),
-    ...(quick
-      ? []
-      : [...stats.kinds()].map(([kind, sum]) =>
-          line(kind, `${sum.records} records, ${formatQuantity(sum.bytes, 'bytes')}`),
-        )),
   ].join('')
+}
+
+function describeContents(stats: FeedStats): string {
+  const ends = Object.entries(stats.blocks() ?? {})
+  return [
+    ...ends.map(([end, { name, timeMs }]) => line(end, `block ${name}, ${iso(timeMs)}`)),
+    ...[...stats.kinds()].map(([kind, sum]) =>
+      line(kind, `${sum.records} records, ${formatQuantity(sum.bytes, 'bytes')}`),
+    ),
+  ].join('')
+}
+
+function line(name: string, text: string): string {
+  return `${name.padEnd(12)}${text}\n`
 }
 
 function iso(ms: number): string {

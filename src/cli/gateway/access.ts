@@ -59,7 +59,7 @@ export async function openAccess(
     usage: async () => accounts?.usage() ?? {},
     watchCertificate(onLoad) {
       const paths = [httpsCertPath, httpsKeyPath].filter((path) => path !== undefined)
-      const load = (): void => onLoad(loadCertificate('https', httpsCertPath, httpsKeyPath))
+      const load = (): void => onLoad(loadCertificate(httpsCertPath, httpsKeyPath))
       if (paths.length > 0) watchFiles(paths, load, runtime)
     },
   }

@@ -1,7 +1,7 @@
 /** The option table of `drover gateway`. */
 import { logOptions } from '#cli/shared/logging.ts'
 import { secretOptions } from '#cli/shared/secret.ts'
-import { tlsOptions } from '#cli/shared/tls.ts'
+import { httpsOptions, tlsOptions } from '#cli/shared/tls.ts'
 import { traceOptions } from '#cli/shared/traces.ts'
 import { routeOptions } from '#gateway/forward/options.ts'
 import type { MaxLag } from '#gateway/group/freshness.ts'
@@ -29,20 +29,7 @@ const edgeOptions = {
     group: 'Access control',
     help: 'Override the rate-limit cost of methods, as in eth_call=10,trace_*=200',
   },
-  httpsCertPath: {
-    flag: 'https-cert',
-    type: 'text',
-    value: 'file',
-    group: 'JSON-RPC',
-    help: 'Serve HTTPS and WSS with this PEM certificate chain. Reloaded when it changes',
-  },
-  httpsKeyPath: {
-    flag: 'https-key',
-    type: 'text',
-    value: 'file',
-    group: 'JSON-RPC',
-    help: 'Private key of --https-cert, in PEM',
-  },
+  ...httpsOptions,
   maxLagText: {
     flag: 'max-lag',
     type: 'text',

@@ -47,7 +47,7 @@ const MEMBERSHIP_SYNC_TIMEOUT_MS = 3_000
 const GENESIS_FILE = 'fetched-genesis.json'
 
 type ConfiguredOptions = ReplicaOptions & StateSyncOptions & BackfillOptions & BaseOptions & GossipOptions
-type DiscoverableOptions = Pick<ConfiguredOptions, 'feed' | 'chainId' | 'genesisPath' | 'masters'>
+type DiscoverableOptions = Pick<ConfiguredOptions, 'feed' | 'chain' | 'genesisPath' | 'masters'>
 
 export interface JoinedReplica {
   /** The replica's options, with discovered values in place of unset ones. */
@@ -172,7 +172,7 @@ async function fillOptions(
   { member, cache }: { readonly member: Member; readonly cache: MemberCache },
   runtime: Runtime,
 ): Promise<DiscoverableOptions> {
-  const { feed, chainId, genesisPath, masters } = configured
+  const { feed, genesisPath, masters } = configured
   const isEnough =
     configured.join.length === 0 || (feed !== undefined && (genesisPath !== undefined || masters.length > 0))
   const needsMaster =
@@ -199,11 +199,11 @@ async function fillOptions(
         runtime,
         poll,
       )
-  if (chain === 'unknown') return { feed, chainId, genesisPath, masters }
+  if (chain === 'unknown') return { feed, chain: configured.chain, genesisPath, masters }
   cache.update({ chain })
   const filled = {
     feed: feed ?? chain.feed,
-    chainId: chainId ?? chain.chainId,
+    chain: configured.chain ?? String(chain.chainId),
     genesisPath:
       genesisPath ??
       (chain.genesis && (await downloadGenesis({ ...configured, hash: chain.genesis }, member, runtime))),

@@ -28,11 +28,10 @@ import { importChain, type ImportProgress } from '#master/import/importer.ts'
 import { masterLimits } from '#master/limits.ts'
 import { type ExecutorReply, type ExecutorRequest, createExecutorClient } from '#master/execute/messages.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
-import { masterOptions } from '#master/options.ts'
-import { aborted } from '#lib/abort.ts'
+import { HEARTBEAT_MS, masterOptions } from '#master/options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 
-const HEARTBEAT_MS = 1_000
+const SENDER_THREADS_MAX = 8
 
 const importOptions = {
   id: {
@@ -74,15 +73,6 @@ const importOptions = {
     default: 'true',
     help: 'Verify every state root. --no-trie is faster, but cannot import blocks older than Byzantium',
   },
-  senderThreads: {
-    flag: 'sender-threads',
-    type: 'integer',
-    default: String(Math.min(availableParallelism(), 8)),
-    min: 1,
-    max: 64,
-    help: 'Number of threads that recover transaction senders',
-  },
-  keepRunning: { flag: 'keep-running', type: 'switch', help: 'Keep running as a master after the import' },
 } as const satisfies OptionTable
 
 export const importCommand = defineCommand({
@@ -121,7 +111,7 @@ export const importCommand = defineCommand({
       const executor = createExecutorClient(createMailbox<ExecutorRequest, ExecutorReply>(channel.port1))
       scope.defer(() => channel.port1.close())
       scope.defer(() => executor.close())
-      const pool = await startSenderPool(values.senderThreads, scope)
+      const pool = await startSenderPool(Math.min(availableParallelism(), SENDER_THREADS_MAX), scope)
       const { feed } = values
       const { sink, start } =
         feed === undefined
@@ -172,10 +162,6 @@ export const importCommand = defineCommand({
         blocks: last?.blocks ?? 0,
         ...(last && rates(last, elapsedMs)),
       })
-      if (values.keepRunning && !stop.aborted) {
-        sink.phase('serving')
-        await aborted(stop)
-      }
       sink.phase('draining')
       await sink.flushed()
     })

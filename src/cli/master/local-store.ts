@@ -16,7 +16,6 @@ import { resolveOptions } from '#cli/shared/options/parse.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
 import { lockLocalChunks, usesSnapshots } from '#cli/snapshot/support/locations.ts'
 import { Fault } from '#lib/fault.ts'
-import { toJsonInteger } from '#lib/json-integer.ts'
 import type { OptionValues } from '#lib/options.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { createProcessMemory } from '#io/node/memory/memory.ts'
@@ -75,7 +74,7 @@ export function createLocalStoreHost(
     },
     requiredBytes: ({ genesisHash }) => (1 + HEADROOM) * (estimateStore(genesisHash)?.bytes ?? 0),
     start: ({ chainId }) =>
-      startStore({ ...options, masters: [ownAddress()], chainId: toJsonInteger(chainId) }, member, runtime),
+      startStore({ ...options, masters: [ownAddress()], chain: String(chainId) }, member, runtime),
     async remove() {
       const bytes = bytesIn(path)
       await removeDirectory(discarded)

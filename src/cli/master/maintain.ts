@@ -31,13 +31,6 @@ const options = {
     value: 'text',
     help: 'Reason to record in the logs of the other masters (default: the command)',
   },
-  others: {
-    flag: 'min-other-clients',
-    type: 'integer',
-    min: 0,
-    max: 64,
-    help: "Number of other clients that must be at the head (default: the feed's --master-quorum)",
-  },
   waitMs: {
     flag: 'wait',
     type: 'duration',
@@ -111,11 +104,11 @@ export const maintainCommand = defineCommand({
     }
     if (operands.length === 0)
       throw new Fault('options/missing', 'no command to run; usage: drover maintain --master URL -- COMMAND')
-    const { others, alarmAfterMs, override } = values
+    const { alarmAfterMs, override } = values
     const reason = values.reason ?? operands.join(' ').slice(0, 200)
     const lease = await acquireLease(
       master,
-      { action: 'begin', reason, others, alarmAfterMs, override },
+      { action: 'begin', reason, alarmAfterMs, override },
       values.waitMs,
     )
     process.exitCode = await runCommand(operands, lease, master)

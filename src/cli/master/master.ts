@@ -60,7 +60,7 @@ import { createAdminHandler } from '#master/admin-server.ts'
 import { createClientSubscriptions } from '#master/pending/client-subscriptions.ts'
 import { createPendingListener } from '#master/pending/listen.ts'
 import { createPendingSource } from '#master/pending/source.ts'
-import { type MasterOptions, masterOptions } from '#master/options.ts'
+import { HEARTBEAT_MS, type MasterOptions, masterOptions } from '#master/options.ts'
 import { executeSource } from '#master/source/execute.ts'
 import { statelessSource } from '#master/source/stateless.ts'
 import { createReplicaStateFetcher } from '#master/source/proofs/replica-state.ts'
@@ -275,7 +275,7 @@ function connectClient(values: MasterOptions, { clock, random, log, scope }: Run
   scope.defer(() => http.close())
   const isHttp = values.clientUrl.startsWith('http')
   const clientDeps = { clock, random, http, webSocket: createSocketClient(), log }
-  const clientUrls = { url: values.clientUrl, headsUrl: values.clientHeadsUrl }
+  const clientUrls = { url: values.clientUrl }
   const connect = (timeoutMs = values.clientTimeoutMs, to = log): ExecutionClient =>
     createExecutionClient({ ...clientUrls, timeoutMs }, { ...clientDeps, log: to })
   const client = watchClient(connect(), clock)
@@ -335,11 +335,11 @@ function followerOptions(values: MasterOptions & FeedSettings): FollowerOptions 
     cluster: resolveCluster(values),
     generation: resolveGeneration(values),
     agree: values.agree,
-    heartbeatMs: values.heartbeatMs,
+    heartbeatMs: HEARTBEAT_MS,
     clientId: resolveClientId(values),
     flushEveryMs: values.flushEveryMs,
     ...(values.peerClients && {
-      peering: { host: values.peerHost, clientHost: clientHostOf(values.clientUrl) },
+      peering: { clientHost: clientHostOf(values.clientUrl) },
     }),
   }
 }

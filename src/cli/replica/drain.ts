@@ -1,16 +1,11 @@
-/** `drover drain`: stops a running replica, or restarts its RPC threads, without failing any request. */
-import { sendAdminCommand } from './admin-commands.ts'
+/** `drover drain`: stops a running replica without failing any request. */
+import { requestDrain } from './drain-request.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { datadirOption } from '#cli/shared/options/datadir.ts'
 
 const options = {
   dataPath: datadirOption('Data directory of the running replica'),
-  threadsOnly: {
-    flag: 'threads-only',
-    type: 'switch',
-    help: 'Restart the RPC threads one at a time, and keep the replica running',
-  },
 } as const satisfies OptionTable
 
 export const drainCommand = defineCommand({
@@ -20,7 +15,7 @@ export const drainCommand = defineCommand({
   examples: ['drover drain --datadir ./r1'],
   options,
   async run({ values }) {
-    await sendAdminCommand(values.dataPath, values.threadsOnly ? 'renew' : 'drain')
-    process.stdout.write(values.threadsOnly ? 'RPC threads restarted\n' : 'replica stopped\n')
+    await requestDrain(values.dataPath)
+    process.stdout.write('replica stopped\n')
   },
 })

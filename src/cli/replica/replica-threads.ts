@@ -2,8 +2,7 @@
  * Starts and connects the threads of a replica: the applier, state sync, compute and RPC threads.
  *
  * Each RPC thread has a channel for its share of the internal port's sockets, a mailbox to the applier, a mailbox to the
- * compute queue, and a port for its metrics. During a graceful restart, an RPC thread keeps serving until its successor listens on the same
- * port, so no request is rejected.
+ * compute queue, and a port for its metrics.
  */
 import { availableParallelism, totalmem } from 'node:os'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
@@ -11,7 +10,7 @@ import type { RpcThreadData } from '#cli/replica/workers/rpc.ts'
 import type { ApplierThreadData } from '#cli/replica/workers/applier.ts'
 import type { ComputeThreadData } from '#cli/replica/workers/compute.ts'
 import { createSharedStatus } from '#store/progress/shared-status.ts'
-import { Fault, messageOf } from '#lib/fault.ts'
+import { messageOf } from '#lib/fault.ts'
 import type { PortClaim } from '#io/node/net/port-claim.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import type { Scope } from '#lib/scope.ts'
@@ -63,8 +62,6 @@ export interface ReplicaThreadsOptions {
 export interface ReplicaThreads {
   /** Stops accepting requests, finishes the open ones, and stops all RPC threads. */
   drain(noticeMs: number): Promise<void>
-  /** Restarts the RPC threads one at a time. @throws Fault replica/port-not-shared */
-  restartRpcThreads(): Promise<void>
 }
 
 /** Starts all threads of a replica, and resolves once they are running. They stop with the scope. */
@@ -142,27 +139,7 @@ export async function startReplicaThreads(
       for (const slot of slots) slot.thread().send({ kind: 'drain', noticeMs })
       await Promise.all(slots.map((slot) => slot.thread().exited))
     },
-    async restartRpcThreads() {
-      if (!options.port.canShare)
-        throw new Fault(
-          'replica/port-not-shared',
-          'cannot restart RPC threads: this platform cannot share a port between threads; restart the process instead',
-        )
-      for (const [index, slot] of slots.entries()) {
-        await replaceRpcThread(slot, () => startRpcThread(index))
-        log.info('restarted RPC thread', { slot: index })
-      }
-    },
   }
-}
-
-/** Replaces one RPC thread. The new thread starts serving before the old one drains. */
-async function replaceRpcThread(slot: ThreadSlot, startNext: () => Promise<Thread>): Promise<void> {
-  const old = slot.thread()
-  const next = await startNext()
-  slot.replace(next)
-  old.send({ kind: 'drain', noticeMs: 0 })
-  await old.exited
 }
 
 interface PooledThreadSpec extends ThreadSpec {

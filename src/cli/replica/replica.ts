@@ -14,7 +14,7 @@ import { logOptions } from '#cli/shared/logging.ts'
 import { checkLinkAddress } from '#cli/shared/members.ts'
 import { prepareJoin } from '#cli/gossip/join.ts'
 import { joinAsReplica } from '#cli/gossip/replica.ts'
-import { type AdminCommand, listenForAdminCommands } from './admin-commands.ts'
+import { listenForDrain } from './drain-request.ts'
 import { startMissingStateFetcher } from './missing-state.ts'
 import { startReplicaThreads } from './replica-threads.ts'
 import { isStateSyncEnabled } from './synced-state.ts'
@@ -143,12 +143,7 @@ export const replicaCommand = defineCommand({
         ...(validated ?? validateOptions({ ...values, ...options })),
         found: found?.(),
       }
-      if (
-        replica.snapshots.length > 0 ||
-        replica.found?.snapshots ||
-        replica.basePath ||
-        usesSnapshots(replica)
-      )
+      if (replica.snapshots.length > 0 || replica.found?.snapshots || usesSnapshots(replica))
         lockLocalChunks(replica, scope)
       const memory = new SharedArrayBuffer(SHARED_MEMORY_BYTES)
       const processMemory = createProcessMemory({ maxBytes: values.memoryMaxBytes })
@@ -169,12 +164,11 @@ export const replicaCommand = defineCommand({
       )
       reduceGcFrequency(processMemory) // only after the threads have loaded, because a V8 flag invalidates the compile cache
       void lowerPriority(V8_HELPERS, HELPERS_NICE)
-      const execute = async (command: AdminCommand): Promise<void> => {
-        if (command === 'renew') return threads.restartRpcThreads()
+      const drain = async (): Promise<void> => {
         await threads.drain(values.drainNoticeMs)
         void scope.close().catch(() => {}) // the caller that awaits the service gets the error
       }
-      listenForAdminCommands(values.dataPath, execute, log)
+      listenForDrain(values.dataPath, drain, log)
       return { address: port.address }
     }
     await runService(runtime, start, { stopMs: STOP_MS })

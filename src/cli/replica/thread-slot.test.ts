@@ -116,32 +116,17 @@ test('a thread slot retries a failed start and counts it as a failure', async ()
   await close()
 })
 
-test('a thread slot does not restart a thread that was stopped or already replaced', async () => {
-  const { clock, close, slot, threads, last } = await setup()
-  const next = thread()
-  slot.replace(next.one)
-  last().fail('while it drained')
-  await clock.advance(1_000)
-  assert.equal(threads.length, 1)
-  assert.equal(slot.thread(), next.one)
-  slot.detach()
-  next.end()
-  await clock.advance(1_000)
-  assert.equal(threads.length, 1)
-  await close()
-})
-
-test('a thread slot restarts a replacement thread that fails', async () => {
-  const { clock, close, slot, threads, last } = await setup()
-  const next = thread()
-  slot.replace(next.one)
-  last().end()
-  await clock.advance(0)
-  next.fail('later')
-  await clock.advance(FIRST_PAUSE_MS)
-  assert.equal(threads.length, 2)
-  assert.equal(slot.thread(), last().one)
-  await close()
+test('a thread slot does not restart a thread that was stopped, or that fails while it drains', async () => {
+  for (const isDraining of [false, true]) {
+    const { clock, close, slot, threads, last } = await setup()
+    if (isDraining) {
+      slot.detach()
+      last().fail('while it drained')
+    } else last().end()
+    await clock.advance(1_000)
+    assert.equal(threads.length, 1)
+    await close()
+  }
 })
 
 test('createRestartCounter without a limit allows any number of restarts and caps the delay', () => {

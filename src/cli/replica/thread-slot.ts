@@ -20,8 +20,6 @@ const FIRST_BACKOFF_MS = 50
 
 export interface ThreadSlot {
   thread(): Thread
-  /** Puts a new thread into the slot. The caller must stop the old one. */
-  replace(thread: Thread): void
   /** Stops supervising, so that the thread is not restarted when it exits. */
   detach(): void
 }
@@ -67,15 +65,13 @@ export async function openThreadSlot(
         await thread.stopped
       } catch (error) {
         await thread.exited
-        // A thread that `replace` has already swapped out needs no restart.
-        if (!isDetached && !signal.aborted && current === thread) await replaceFailed(error)
+        if (!isDetached && !signal.aborted) await replaceFailed(error)
       }
       if (current === thread) return // it was stopped on purpose and has no successor
     }
   })
   return {
     thread: () => current,
-    replace: (thread) => void (current = thread),
     detach: () => void (isDetached = true),
   }
 }

@@ -79,7 +79,6 @@ const CASES: Record<AddressKind, readonly [prefix: string, accepted: readonly Po
   'gateway-rpc': ['http://', ['gateway', 'gateway-admin', 'replica'], "not a gateway's HTTP port"],
   metrics: ['r1=http://', [...JSON_RPC, 'master', 'metrics'], 'not the HTTP port of a replica or master'],
   client: ['http://', [], 'not an execution client'],
-  'client-heads': ['ws://', [], 'not an execution client'],
   'json-rpc': ['http://', JSON_RPC, 'not a JSON-RPC endpoint'],
   'http-service': ['http://', [], 'not the external service'],
 }

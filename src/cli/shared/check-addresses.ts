@@ -55,7 +55,6 @@ const EXPECTATIONS: Readonly<Record<AddressKind, Expectation>> = {
     text: 'not the HTTP port of a replica or master: use the address that it sets with --host and --port',
   },
   client: CLIENT,
-  'client-heads': CLIENT,
   'json-rpc': {
     accepts: JSON_RPC_PORTS,
     text: 'not a JSON-RPC endpoint: use the URL of a node or provider',

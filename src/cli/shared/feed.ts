@@ -2,7 +2,6 @@
  * Opens the feed from command-line options: an embedded feed through its feed host, or a Kafka topic. The
  * rest of the code sees the same record log interface for both.
  */
-import type { JsonInteger } from '#lib/json-integer.ts'
 import { readFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import type { Role } from '#net/handshake-machine.ts'
@@ -21,6 +20,7 @@ import { createResolver } from '#io/node/net/resolver.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import type { TrimmableLog } from '#io/record-log/record-log.ts'
+import { readChainId } from './expected-chain.ts'
 import { resolveSecret, secretOptions, resolveTrimSecret, type TrimSecretSettings } from './secret.ts'
 import { tlsOptions, transportFor } from './tls.ts'
 
@@ -54,8 +54,8 @@ export const feedOptions = {
     group: 'Kafka',
     help: 'SASL password. Prefer the environment or a cluster file, because other users can read command lines',
   },
-  kafkaAllowRetention: {
-    flag: 'kafka-allow-retention',
+  acceptHistoryLoss: {
+    flag: 'accept-history-loss',
     type: 'switch',
     group: 'Kafka',
     help: 'Accept a topic whose retention policy deletes old records. New masters and replicas then need a snapshot',
@@ -116,7 +116,7 @@ export function feedOpener(
       resolver,
       topic,
       mayCreate,
-      allowRetention: settings.kafkaAllowRetention,
+      allowRetention: settings.acceptHistoryLoss,
       warn,
       ...security,
     })
@@ -163,20 +163,20 @@ export function resolveCluster({
 
 /**
  * Returns the chain ID needed to open the feed. Kafka requires it because it is part of the topic name. An
- * embedded feed does not, so the default is 0.
+ * embedded feed does not, so it gets 0.
  *
- * @throws Fault options/feed
+ * @throws Fault options/feed, options/invalid, options/genesis
  */
 export function resolveChainId({
   feed,
-  chainId,
+  chain,
 }: {
   readonly feed: string
-  readonly chainId?: JsonInteger | undefined
+  readonly chain: string | undefined
 }): bigint {
-  if (chainId === undefined && isKafkaAddress(feed))
-    throw feedOptionFault('a Kafka feed requires the chain ID: add --chain-id')
-  return BigInt(chainId ?? 0)
+  if (!isKafkaAddress(feed)) return 0n
+  if (chain === undefined) throw feedOptionFault('a Kafka feed requires the chain ID: add --chain')
+  return readChainId(chain)
 }
 
 /**

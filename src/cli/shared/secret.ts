@@ -71,26 +71,33 @@ export function resolveTrimSecret({ trimSecret, trimSecretPath }: TrimSecretSett
  *
  * @throws Fault options/secret if both are set, the file cannot be read, or the secret is too short
  */
-export function loadSecret(
-  flag: string,
-  value: string | undefined,
-  path: string | undefined,
-): string | undefined {
+function loadSecret(flag: string, value: string | undefined, path: string | undefined): string | undefined {
   if (value !== undefined && path !== undefined)
     throw secretFault(`--${flag} and --${flag}-file are mutually exclusive: set only one`)
-  const secret = path === undefined ? value : readSecret(flag, path)
-  if (secret !== undefined && secret.length < SECRET_CHARACTERS_MIN)
-    throw secretFault(
-      `--${flag} has only ${secret.length} characters: use at least ${SECRET_CHARACTERS_MIN}, for example from openssl rand -hex 32`,
-    )
-  return secret
+  return loadSecretFile(`${flag}-file`, path) ?? (value === undefined ? undefined : checkLength(flag, value))
+}
+
+/**
+ * Reads a secret from the file that `--FLAG` names, or returns undefined if there is no path.
+ *
+ * @throws Fault options/secret if the file cannot be read, or the secret is too short
+ */
+export function loadSecretFile(flag: string, path: string | undefined): string | undefined {
+  return path === undefined ? undefined : checkLength(flag, readSecret(flag, path))
+}
+
+function checkLength(flag: string, secret: string): string {
+  if (secret.length >= SECRET_CHARACTERS_MIN) return secret
+  throw secretFault(
+    `--${flag} has only ${secret.length} characters: use at least ${SECRET_CHARACTERS_MIN}, for example from openssl rand -hex 32`,
+  )
 }
 
 function readSecret(flag: string, path: string): string {
   try {
     return readFileSync(path, 'utf8').trim()
   } catch (error) {
-    throw secretFault(`cannot read --${flag}-file ${path}: ${messageOf(error)}`)
+    throw secretFault(`cannot read --${flag} ${path}: ${messageOf(error)}`)
   }
 }
 

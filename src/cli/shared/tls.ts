@@ -38,6 +38,24 @@ export const tlsOptions = {
   },
 } as const satisfies OptionTable
 
+/** Options of a public server: a gateway or the dashboard. */
+export const httpsOptions = {
+  httpsCertPath: {
+    flag: 'https-cert',
+    type: 'text',
+    value: 'file',
+    group: 'Access control',
+    help: 'Serve HTTPS with this PEM certificate chain. A gateway reloads it when it changes',
+  },
+  httpsKeyPath: {
+    flag: 'https-key',
+    type: 'text',
+    value: 'file',
+    group: 'Access control',
+    help: 'Private key of --https-cert, in PEM',
+  },
+} as const satisfies OptionTable
+
 export interface TlsSettings {
   readonly tlsCertPath?: string | undefined
   readonly tlsKeyPath?: string | undefined
@@ -105,20 +123,19 @@ export function loadIdentity({ tlsCertPath, tlsKeyPath, tlsCaPath }: TlsSettings
 }
 
 /**
- * Loads the certificate and key of a public server from `--NAME-cert` and `--NAME-key`.
+ * Loads the certificate and key of a public server from `--https-cert` and `--https-key`.
  *
  * @throws Fault options/tls if a file is missing or invalid, or the two do not match
  */
 export function loadCertificate(
-  name: string,
   certPath: string | undefined,
   keyPath: string | undefined,
 ): ServerCertificate {
-  const together = `--${name}-cert and --${name}-key must be set together`
-  const cert = readPem(`${name}-cert`, certPath, { parse: parseChain, together })
-  const key = readPem(`${name}-key`, keyPath, { parse: createPrivateKey, together })
+  const together = '--https-cert and --https-key must be set together'
+  const cert = readPem('https-cert', certPath, { parse: parseChain, together })
+  const key = readPem('https-key', keyPath, { parse: createPrivateKey, together })
   if (cert.parsed.checkPrivateKey(key.parsed)) return { cert: cert.pem, key: key.pem }
-  throw tlsFault(`--${name}-key ${keyPath} does not match --${name}-cert ${certPath}`)
+  throw tlsFault(`--https-key ${keyPath} does not match --https-cert ${certPath}`)
 }
 
 /**

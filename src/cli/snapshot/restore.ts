@@ -15,7 +15,6 @@ import { printLine } from '#cli/snapshot/support/progress.ts'
 import { Fault } from '#lib/fault.ts'
 import { openRefillable } from '#store/lmdb/open-refillable.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
-import { baseOptions } from '#snapshot/options.ts'
 import type { Repository } from '#snapshot/repository/repository.ts'
 import { fetchChunks } from '#snapshot/restore/fetch.ts'
 import { restoreHistory } from '#snapshot/restore/history.ts'
@@ -34,7 +33,6 @@ export const restoreCommand = defineCommand({
   examples: ['drover snapshot restore --snapshots ./snapshots --datadir ./r3'],
   options: {
     dataPath: datadirOption('Data directory of the new replica'),
-    basePath: baseOptions.basePath,
     trie: {
       flag: 'trie',
       type: 'switch',

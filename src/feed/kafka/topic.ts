@@ -130,7 +130,7 @@ export async function inspectTopic(
   )
   const corrections = broken.map(({ setting, wanted }) => `${setting}=${wanted}`).join(',')
   const hint = broken.some(({ isRetention }) => isRetention)
-    ? ' (or accept the loss of old records with --kafka-allow-retention)'
+    ? ' (or accept the loss of old records with --accept-history-loss)'
     : ''
   const problem = `the topic ${name} cannot hold a feed (${mismatches.join('; ')}); correct it with: kafka-configs.sh --bootstrap-server ${client.where} --alter --entity-type topics --entity-name ${name} --add-config ${corrections}${hint}`
   return { problem, warnings, minInSync }

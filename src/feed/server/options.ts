@@ -52,7 +52,7 @@ export const feedHostOptions = {
     flag: 'accept-history-loss',
     type: 'switch',
     group: 'Retention',
-    help: 'Confirm that new masters and replicas will need a snapshot to start. Required with --retention-size and --retention-time',
+    help: 'Confirm that new masters and replicas will need a snapshot to start. Required with --retention-size, --retention-time or retention on a Kafka topic',
   },
 } as const satisfies OptionTable
 

@@ -58,8 +58,6 @@ export interface TransactionSender {
 }
 
 export function createTransactionSender(deps: {
-  /** For a call that states no timeout. Default: geth's. */
-  readonly syncTimeoutMs?: number | undefined
   readonly preconfirmations?: boolean | undefined
   readonly lanes: Readonly<Record<Visibility, Submit>>
   readonly commit: Tracking['commit']
@@ -156,7 +154,7 @@ export function createTransactionSender(deps: {
     send,
     sendPrivate: (params, limits) => sendIn('private', params, limits),
     async sendSync(params, { untilMs, caller }) {
-      const wanted = timeoutIn(params, deps.syncTimeoutMs)
+      const wanted = timeoutIn(params)
       if (typeof wanted === 'object') return gatewayError(wanted)
       const response = await send((params as unknown[]).slice(0, 1), { untilMs, caller })
       if (response?.kind !== 'result') return response
@@ -176,14 +174,14 @@ export function createTransactionSender(deps: {
 }
 
 /** Parses the timeout parameter in milliseconds, or returns the error for invalid parameters. */
-function timeoutIn(params: unknown, defaultMs = TIMEOUT_MS): number | RpcError {
+function timeoutIn(params: unknown): number | RpcError {
   try {
     const [, timeoutMs] = readParams(
       params,
       required((value, index) => anyBytes(value, { index, type: 'hexutil.Bytes' })),
       optional(wholeNumber, 0),
     )
-    return timeoutMs === 0 ? defaultMs : timeoutMs
+    return timeoutMs === 0 ? TIMEOUT_MS : timeoutMs
   } catch (error) {
     if (error instanceof RpcFailure) return error.error
     throw error

@@ -26,7 +26,6 @@ export type Transactions = ReturnType<typeof startTransactions>
 
 export function startTransactions(
   deps: {
-    readonly syncTimeoutMs?: number | undefined
     readonly preconfirmations?: boolean | undefined
     readonly masters: MasterSelector
     readonly relays: readonly Endpoint[]

@@ -8,24 +8,20 @@ import type { Session } from '#master/session/session.ts'
 import { PEER_CHECK_INTERVAL_MS, peerClients, advertisedEnode } from './peering.ts'
 
 const KEY = 'ab'.repeat(64)
-const options = { host: undefined, clientHost: '10.0.0.7' }
+const options = { clientHost: '10.0.0.7' }
 
 test('advertisedEnode replaces a loopback address with the host at which the master reaches the client', () => {
   for (const nowhere of ['127.0.0.1', '0.0.0.0', '[::]', '[::1]', 'localhost'])
     assert.equal(advertisedEnode(`enode://${KEY}@${nowhere}:30303`, options), `enode://${KEY}@10.0.0.7:30303`)
   assert.equal(
-    advertisedEnode(`enode://${KEY}@127.0.0.1:30303?discport=0`, { ...options, clientHost: '[2001:db8::1]' }),
+    advertisedEnode(`enode://${KEY}@127.0.0.1:30303?discport=0`, { clientHost: '[2001:db8::1]' }),
     `enode://${KEY}@[2001:db8::1]:30303?discport=0`,
   )
 })
 
-test('advertisedEnode keeps a routable address unless the operator overrides it', () => {
+test('advertisedEnode keeps a routable address', () => {
   const enode = `enode://${KEY}@192.0.2.1:30303`
   assert.equal(advertisedEnode(enode, options), enode)
-  assert.equal(
-    advertisedEnode(enode, { ...options, host: 'geth.example' }),
-    `enode://${KEY}@geth.example:30303`,
-  )
 })
 
 /** Starts a master whose client already has the peer `enodeAt(1)`. */

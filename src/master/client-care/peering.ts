@@ -152,10 +152,10 @@ function keyOf(enode: string): string | undefined {
 }
 
 /** Rewrites the client's enode with a host that other clients can reach. */
-export function advertisedEnode(enode: string, { host, clientHost }: PeeringOptions): string {
+export function advertisedEnode(enode: string, { clientHost }: PeeringOptions): string {
   const [, key, reportedHost = '', ports] = ENODE.exec(enode) ?? []
   const isLocalOnly = reportedHost === 'localhost' || /^(127\.|0\.0\.0\.0|\[::1?\])/.test(reportedHost)
-  const reached = host ?? (isLocalOnly ? clientHost : reportedHost)
+  const reached = isLocalOnly ? clientHost : reportedHost
   const written = reached.includes(':') && !reached.startsWith('[') ? `[${reached}]` : reached
   return `enode://${key}@${written}${ports}`
 }

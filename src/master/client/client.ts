@@ -64,8 +64,6 @@ export interface ExecutionClient {
 export interface ClientOptions extends CallLimits {
   /** ws(s)://, http(s):// or ipc:PATH. */
   readonly url: string
-  /** ws(s):// or ipc:PATH, if `url` is http(s):// and heads come from a different endpoint. */
-  readonly headsUrl?: string | undefined
   /** If true, a socket subscribes to nothing, and `run` calls `onHead` only when it has connected. */
   readonly isForCallsOnly?: boolean
 }
@@ -80,7 +78,6 @@ export interface ExecutionClientDeps {
 }
 
 const ADDRESS = /^((http|ws)s?:\/\/|ipc:.)/
-const HEADS_ADDRESS = /^(wss?:\/\/|ipc:.)/
 
 /**
  * Creates the connection to an execution client. Nothing is dialled until `run` is called.
@@ -126,14 +123,14 @@ class ReconnectingClient implements ExecutionClient {
     this.#deps = deps
     this.#overHttp = /^https?:/.test(options.url)
     this.#overIpc = options.url.startsWith('ipc:')
-    this.#headsUrl = options.headsUrl ?? options.url.replace(/^http/, 'ws')
+    this.#headsUrl = options.url.replace(/^http/, 'ws')
     this.#redactedUrl = redactUrl(options.url)
     this.#redactedHeadsUrl = redactUrl(this.#headsUrl)
-    if (!ADDRESS.test(options.url) || !HEADS_ADDRESS.test(this.#headsUrl))
+    if (!ADDRESS.test(options.url))
       throw new Fault(
         'master/client-url',
-        `invalid execution client URL ${this.#redactedUrl}: use ipc:PATH, ws://… or http://… for calls, and ipc:PATH or ws://… for heads`,
-        { client: this.#redactedUrl, heads: this.#redactedHeadsUrl },
+        `invalid execution client URL ${this.#redactedUrl}: use ipc:PATH, ws://… or http://…`,
+        { client: this.#redactedUrl },
       )
     this.#calls = createCallTracker(options, deps.clock, async (text, id) => {
       if (this.#overHttp) this.#calls.receive(await post(deps.http, options, text), id)
@@ -171,12 +168,8 @@ class ReconnectingClient implements ExecutionClient {
 
   run(onHead: OnHead, signal: AbortSignal): Promise<void> {
     const connect = (): Promise<void> =>
-      this.#mayPoll() ? this.#subscribeOrPoll(onHead, signal) : this.#subscribeHeads(onHead, signal)
+      this.#overHttp ? this.#subscribeOrPoll(onHead, signal) : this.#subscribeHeads(onHead, signal)
     return redial(connect, { ...this.#deps, onFailure: ({ message }) => this.#onLost(message) }, signal)
-  }
-
-  #mayPoll(): boolean {
-    return this.#overHttp && this.#options.headsUrl === undefined
   }
 
   /** Subscribes to heads over WebSocket or IPC. Runs until the connection ends. */
@@ -191,7 +184,7 @@ class ReconnectingClient implements ExecutionClient {
       if (signal.aborted) return
       this.#socket = connection
       // Polling stays in charge until the subscription works, so that a refused one interrupts nothing.
-      if (!this.#mayPoll()) this.#onConnected()
+      if (!this.#overHttp) this.#onConnected()
       const calls = this.#overHttp ? headCalls(connection, this.#options, this.#deps) : this.#calls
       const onSubscribed = (refusal: string | undefined): void => this.#onSubscribed(refusal)
       const { isForCallsOnly = false } = this.#options
@@ -230,10 +223,10 @@ class ReconnectingClient implements ExecutionClient {
    */
   #onSubscribed(refusal: string | undefined): void {
     this.#isSubscribed = refusal === undefined
-    if (refusal === undefined && this.#mayPoll()) this.#onConnected()
+    if (refusal === undefined && this.#overHttp) this.#onConnected()
     if (refusal === undefined) return
     const client = this.#redactedHeadsUrl
-    if (this.#mayPoll())
+    if (this.#overHttp)
       throw new Fault('master/no-heads', `cannot subscribe to newHeads at ${client}: ${refusal}`, {})
     this.#deps.log.info('execution client refuses to announce heads; polling for them', {
       client,

@@ -11,7 +11,6 @@ import type { Maintenance } from './maintenance.ts'
 
 const PATH = '/maintenance'
 const REASON_CHARACTERS_MAX = 200
-const OTHERS_MAX = 64
 /** Largest value of --alert-after. */
 const ALARM_MS_MAX = 7 * 24 * 3_600_000
 
@@ -23,7 +22,6 @@ const requestSchema = v.variant('action', [
   v.object({
     action: v.literal('begin'),
     reason: boundedString(1, REASON_CHARACTERS_MAX),
-    others: v.optional(integer(0, OTHERS_MAX)),
     alarmAfterMs: integer(1, ALARM_MS_MAX),
     override: v.optional(v.boolean(), false),
   }),

@@ -54,15 +54,10 @@ function master() {
   return { session, post, release, open }
 }
 
-test('a lease requires as many other clients as the head needs, unless the operator sets a number', async () => {
-  for (const [others, requested] of [
-    [undefined, 2],
-    [1, 1],
-  ]) {
-    const { post, open } = master()
-    await post({ action: 'begin', reason: 'a test', alarmAfterMs: 1_000, others })
-    assert.equal(open[0]?.others, requested)
-  }
+test('a lease requires as many other clients as the head needs', async () => {
+  const { post, open } = master()
+  await post({ action: 'begin', reason: 'a test', alarmAfterMs: 1_000 })
+  assert.equal(open[0]?.others, 2)
 })
 
 test('ending a released lease does not end the next lease', async () => {

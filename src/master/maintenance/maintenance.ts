@@ -21,8 +21,6 @@ import { type Session, setPhase } from '#master/session/session.ts'
 
 export interface MaintenanceRequest {
   readonly reason: string
-  /** How many other clients must keep serving at the head. Defaults to as many as the head needs. */
-  readonly others?: number | undefined
   readonly alarmAfterMs: number
   readonly override: boolean
 }
@@ -107,7 +105,7 @@ export class Maintenance {
     if (this.#session.maintaining)
       return { kind: 'rejected', reason: 'this master is already under maintenance' }
     // A leader loses its rank by requesting a lease, so do not request one that would be denied.
-    const others = request.others ?? feed.leases.requiredClients()
+    const others = feed.leases.requiredClients()
     const reason = request.override
       ? undefined
       : feed.leases.rejectionReason(this.#session.options.clientId, others)

@@ -55,12 +55,12 @@ class Session {
   #connection: WebSocketConnection | undefined
   #lastCallId = 0
 
-  constructor({ url, headsUrl, timeoutMs }: ClientOptions, { clock, webSocket }: Deps) {
+  constructor({ url, timeoutMs }: ClientOptions, { clock, webSocket }: Deps) {
     this.#timeoutMs = timeoutMs
     this.#clock = clock
-    const mayLackSocket = headsUrl === undefined && url.startsWith('http')
+    const mayLackSocket = url.startsWith('http')
     webSocket
-      .connect(headsUrl ?? url.replace(/^http/, 'ws'), {
+      .connect(url.replace(/^http/, 'ws'), {
         timeoutMs: limits.CONNECT_TIMEOUT_MS,
         messageBytesMax: limits.RESPONSE_BYTES_MAX,
       })

@@ -43,7 +43,7 @@ export interface ListenDeps extends Pick<ExecutionClientDeps, 'clock' | 'random'
  */
 export function createPendingListener(options: ClientOptions, deps: ListenDeps): ListenPending {
   const isHttp = /^https?:/.test(options.url)
-  const url = options.headsUrl ?? options.url.replace(/^http/, 'ws')
+  const url = options.url.replace(/^http/, 'ws')
   let lastReason = ''
   const onLost = (reason: string): void => {
     if (reason !== lastReason)

@@ -25,7 +25,7 @@ const CLIENTS: readonly (Remedies & { readonly name: RegExp })[] = [
     proofs: 'keep eth in the --http.api of geth, and let any proxy in front of it pass eth_getProof',
     state: 'geth has the state of 128 blocks once it has imported that many; --gcmode archive keeps more',
     subscription:
-      'connect over IPC (--client ipc:PATH), or start geth with --ws and add --client-heads ws://HOST:8546',
+      'connect over IPC (--client ipc:PATH), or start geth with --ws and pass --client ws://HOST:8546',
     admin: 'connect over IPC (--client ipc:PATH)',
     snap: 'start geth without --snapshot=false, and with --maxpeers above 0',
   },
@@ -37,7 +37,7 @@ const CLIENTS: readonly (Remedies & { readonly name: RegExp })[] = [
     proofs: 'start reth with --rpc.eth-proof-window 256',
     state: 'raise --prune.account-history.distance and --prune.storage-history.distance of reth',
     subscription:
-      'connect over IPC (--client ipc:/tmp/reth.ipc), or start reth with --ws and add --client-heads ws://HOST:8546',
+      'connect over IPC (--client ipc:/tmp/reth.ipc), or start reth with --ws and pass --client ws://HOST:8546',
     admin: 'connect over IPC (--client ipc:/tmp/reth.ipc)',
     snap: undefined,
   },
@@ -69,7 +69,7 @@ const CLIENTS: readonly (Remedies & { readonly name: RegExp })[] = [
     debug: 'add DEBUG to --rpc-http-api of Besu (--rpc-ws-api for WebSocket)',
     proofs: 'start Besu with --bonsai-historical-block-limit 512',
     state: 'start Besu with --bonsai-historical-block-limit 512',
-    subscription: 'start Besu with --rpc-ws-enabled and add --client-heads ws://HOST:8546',
+    subscription: 'start Besu with --rpc-ws-enabled and pass --client ws://HOST:8546',
     admin: 'add ADMIN to --rpc-http-api of Besu (--rpc-ws-api for WebSocket)',
     snap: 'start Besu with --snapsync-server-enabled',
   },
@@ -82,7 +82,7 @@ const ANY_CLIENT: Remedies = {
   proofs:
     'make the client serve eth_getProof for its newest 128 blocks (Erigon: --prune.include-commitment-history; reth: --rpc.eth-proof-window 256)',
   state: 'make the client keep the state of its newest 128 blocks',
-  subscription: "connect over IPC or WebSocket, or pass the client's WebSocket address as --client-heads",
+  subscription: "pass the client's IPC or WebSocket address as --client",
   admin: "connect over IPC (--client ipc:PATH), or enable the client's admin API",
   snap: "enable the client's snap server, if it has one",
 }

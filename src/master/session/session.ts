@@ -49,8 +49,6 @@ export interface FollowerOptions {
 }
 
 export interface PeeringOptions {
-  /** The host at which other clients reach ours. It overrides the client's own report. */
-  readonly host: string | undefined
   /** The host at which the master reaches the client. Used if the client reports only a loopback address. */
   readonly clientHost: string
 }

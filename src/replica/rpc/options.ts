@@ -21,11 +21,12 @@ export const replicaOptions = {
     group: 'Storage',
     help: 'geth-format genesis file. Only needed if the feed starts at block 0',
   },
-  chainId: {
-    flag: 'chain-id',
-    type: 'uint64',
+  chain: {
+    flag: 'chain',
+    type: 'text',
+    value: 'name|id|file',
     group: 'Cluster',
-    help: 'Chain ID. Only needed for a Kafka feed without --genesis',
+    help: 'A public network, a chain ID or a genesis file. Only needed for a Kafka feed without --genesis or --join',
   },
   dataPath: {
     flag: 'datadir',
@@ -137,13 +138,6 @@ export const replicaOptions = {
     max: 604_800_000,
     group: 'Cluster',
     help: "Fail this replica's /ready after the feed has been silent for this long. Gateways still use it while it has their head",
-  },
-  feedRetentionMinMs: {
-    flag: 'min-feed-retention',
-    type: 'duration',
-    default: '1h',
-    group: 'Cluster',
-    help: "Warn if the feed's retention would not cover an outage of this replica for this long",
   },
   serve: {
     flag: 'serve',

@@ -50,14 +50,6 @@ export const stateSyncOptions = {
     help: 'Disk space that state sync, block backfill and a state history with a size limit must leave free',
     over: 'they pause, and the history stops growing, until space is available',
   },
-  joinEveryMs: {
-    flag: 'join-point-interval',
-    type: 'duration',
-    default: '10m',
-    min: 1_000,
-    group: 'State sync',
-    help: 'How often a replica with the full state records a feed position at which new replicas can start',
-  },
 } as const satisfies OptionTable
 
 export type StateSyncOptions = OptionValues<typeof stateSyncOptions>

@@ -13,7 +13,7 @@ import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 import { type StateSyncerDeps, runStateSyncer } from './syncer.ts'
 import { createStateServer } from './serve/state-server.ts'
-import type { StateSyncOptions } from './options.ts'
+import { JOIN_POINT_INTERVAL } from './serve/join-points.ts'
 import { type SourceOptions, type SourceDeps, createSources } from './sources.ts'
 import { notReady } from './store-reads.ts'
 import type { StateHandlers } from '#link/codec/state-sync.ts'
@@ -41,7 +41,7 @@ export interface StateSyncDeps extends Omit<StateSyncerDeps & SourceDeps, 'store
  * @returns the handler for state requests from other members
  */
 export function startStateSync(
-  options: SourceOptions & Pick<StateSyncOptions, 'joinEveryMs'> & { readonly prove: string },
+  options: SourceOptions & { readonly prove: string },
   deps: StateSyncDeps,
   scope: Scope,
 ): Exchange {
@@ -72,7 +72,7 @@ export function startStateSync(
     while (!sharedStatus.baseProgress() && isIdle() && reading(deps.copy, readSyncMarker) === undefined)
       await clock.sleep(POLL_INTERVAL_MS, signal)
     await runStateSyncer(
-      options,
+      JOIN_POINT_INTERVAL,
       {
         ...deps,
         store,

@@ -23,10 +23,9 @@ import { FIRST_KEY, isEnd, type Range } from '#store/base-state/entries.ts'
 import { clearOverlay } from '#store/base-state/local-layer.ts'
 import { codeHashIn } from '#store/rows/rows.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
-import { createJoinPointUpdater } from './serve/join-points.ts'
+import { createJoinPointUpdater, type JOIN_POINT_INTERVAL } from './serve/join-points.ts'
 import { Failover, type SyncProblem } from './failover.ts'
 import { CODES_MAX } from './limits.ts'
-import type { StateSyncOptions } from './options.ts'
 import { createProgress, type Progress } from './progress.ts'
 import type { Source, SourceCandidate } from './source.ts'
 import { notReady, requireApplied } from './store-reads.ts'
@@ -58,13 +57,13 @@ export interface StateSyncerDeps {
 
 /** Runs state sync, and then keeps a join point up to date. Throws the signal's reason when it is aborted. */
 export async function runStateSyncer(
-  { joinEveryMs }: Pick<StateSyncOptions, 'joinEveryMs'>,
+  joinPointInterval: typeof JOIN_POINT_INTERVAL,
   deps: StateSyncerDeps,
   signal: AbortSignal,
 ): Promise<never> {
   const { clock } = deps
   const progress = createProgress(deps)
-  const updateJoinPoint = createJoinPointUpdater(joinEveryMs, deps)
+  const updateJoinPoint = createJoinPointUpdater(joinPointInterval, deps)
   const failover = new Failover(deps)
   const isIdle = (): boolean =>
     inSnapshot(deps.store, (snapshot) => {

@@ -4,6 +4,7 @@
  * manifest is written last, which signals to the applier that it is complete (rebase.ts).
  */
 import { describeBlock } from '#chain/block/block-ref.ts'
+import { Backoff } from '#lib/backoff.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
@@ -18,6 +19,8 @@ import { canRebaseOnto } from './rebase.ts'
 
 const POLL_INTERVAL_MS = 250
 const RETRY_MS = 5_000
+/** The pause between checks for a newer snapshot. */
+const REBASE_INTERVAL = { minMs: 1_000, maxMs: 600_000 }
 /** This long after a rebase, no reader uses the old snapshot any more. */
 const READER_GRACE_MS = 5_000
 
@@ -47,17 +50,18 @@ interface RebaseState {
 }
 
 /**
- * Keeps the store's base snapshot complete and intact, and checks for a newer one every `rebaseIntervalMs`.
+ * Keeps the store's base snapshot complete and intact, and checks for a newer one at growing intervals.
  * Reports Faults to `onStalled` and retries.
  * @throws the signal's reason when it is aborted
  */
 export async function runChunkFetcher(
-  { rebaseIntervalMs, keepsCopy }: { readonly rebaseIntervalMs: number; readonly keepsCopy: boolean },
+  { keepsCopy }: { readonly keepsCopy: boolean },
   deps: ChunkFetcherDeps,
   signal: AbortSignal,
 ): Promise<never> {
   const { store, clock, wanted } = deps
   const rebaseState: RebaseState = { keepsCopy }
+  const backoff = new Backoff(REBASE_INTERVAL)
   let [lastId, completeId]: (string | undefined)[] = []
   for (let nextCheckMs = clock.nowMs(); ; ) {
     const id = inSnapshot(store, (view) => view.baseMarker()?.id)
@@ -73,7 +77,7 @@ export async function runChunkFetcher(
     }
     if (clock.nowMs() >= nextCheckMs) {
       await collectFault(faults, prepareRebase({ id, rebaseState }, deps, signal))
-      if (faults.length === 0) nextCheckMs = clock.nowMs() + rebaseIntervalMs
+      if (faults.length === 0) nextCheckMs = clock.nowMs() + backoff.nextMs()
     }
     signal.throwIfAborted()
     deps.onStalled(faults.find(({ code }) => code !== 'snapshot/aborted')?.message)

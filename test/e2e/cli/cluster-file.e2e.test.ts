@@ -140,7 +140,7 @@ test(
     await untilStatus(new RegExp(`^Host ${hosts[2]} is unreachable\\. `))
 
     assert.equal(await n1.kill('SIGTERM'), 0)
-    const stopped = [...n1.log.matchAll(/^(\w+) +\| \S+ info  (?:stopping|received admin command) /gm)].map(
+    const stopped = [...n1.log.matchAll(/^(\w+) +\| \S+ info  (?:stopping|drain requested) /gm)].map(
       ([, role]) => role,
     )
     assert.deepEqual([...new Set(stopped)], ['dashboard', 'gateway', 'replica', 'master', 'feed'])

@@ -110,13 +110,13 @@ test('remote access to the dashboard requires TLS and a token', {
   writeFileSync(token, `${TOKEN}\n`)
   const [open, tls] = [
     ['--host', '0.0.0.0'],
-    ['--dashboard-cert', cert, '--dashboard-key', key],
+    ['--https-cert', cert, '--https-key', key],
   ]
   const rejections = [open, [...open, ...tls], [...open, '--dashboard-token-file', token]]
   for (const args of rejections) {
     const { code, output } = await DroverProcess.run('dashboard', ...args)
     assert.notEqual(code, 0)
-    assert.match(output, /add --dashboard-cert, --dashboard-key and --dashboard-token-file, or omit --host/)
+    assert.match(output, /add --https-cert, --https-key and --dashboard-token-file, or omit --host/)
   }
   const port = String(await freePort())
   const dashboard = new DroverProcess(

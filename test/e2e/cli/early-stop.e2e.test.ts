@@ -25,7 +25,7 @@ const withStore = (role: string, ...more: readonly string[]): string[] => {
 
 const ROLES = {
   'a replica': withStore('replica', '--genesis', genesis),
-  'a replica that syncs state': withStore('replica', '--chain-id', '1337', '--state-from', CLOSED_PORT),
+  'a replica that syncs state': withStore('replica', '--chain', '1337', '--state-from', CLOSED_PORT),
   'a replica with snapshots': withStore('replica', '--genesis', genesis, '--snapshots', dir),
   'a master': withStore('master', '--client', `ws://${CLOSED_PORT}`, '--genesis', genesis),
   'a master without a genesis': withStore('master', '--client', `ws://${CLOSED_PORT}`),

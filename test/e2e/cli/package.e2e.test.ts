@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
 import test from 'node:test'
@@ -73,13 +73,6 @@ test('the installed package runs a cluster and its dashboard in an empty directo
     assert.partialDeepStrictEqual(trace, { gasUsed: '0x5208' })
     for (const file of ['', 'page.js', 'style.css'])
       assert.equal((await fetch(`${dev.page}/${file}`)).status, 200, file)
-
-    const manifest = join(dir, 'node_modules', 'drover', 'package.json')
-    writeFileSync(manifest, readFileSync(manifest, 'utf8').replace(`"${ownRelease()}"`, '"99.0.0"'))
-    await assert.rejects(
-      run(dir, 'npx', ...DROVER, 'drain', '--threads-only', '--datadir=own/r1'),
-      /release 99\.0\.0 was installed over the files of this running process/,
-    )
   })
 
   await t.test('drover dev follows the chain of a geth node', needs('geth'), async () => {

@@ -101,15 +101,6 @@ test('no request fails while replicas leave and return', rigNeeds(), async (t) =
         await noneFailed()
       }
     })
-    await t.test('the RPC threads of a replica are replaced', async () => {
-      const pid = replicas[0]?.process.pid
-      const { code, output } = await DroverProcess.run('drain', '--threads-only', '--datadir', folder(0))
-      assert.equal(code, 0, output)
-      assert.equal(replicas[0]?.process.pid, pid)
-      await replicas[0]?.process.waitForLog(/restarted RPC thread/)
-      await allReady(gateway.url)
-      await noneFailed()
-    })
     await t.test('a replica is killed', async () => {
       const process = replicas[1]?.process as DroverProcess
       await process.kill('SIGKILL')

@@ -41,7 +41,7 @@ test('two masters connect their execution clients as peers', {
         kv: memoryKeyValue(),
         id: `m${i + 1}`,
         openLog: async () => ({ ...log, close: async () => {} }),
-        more: { peering: { host: undefined, clientHost: '127.0.0.1' } },
+        more: { peering: { clientHost: '127.0.0.1' } },
       })
       masters.push(master)
       return master

@@ -50,7 +50,7 @@ test('a cluster attached to a running geth works with its feed on Kafka', {
   )
   const replica = new DroverProcess(
     ...['replica', '--id', 'r1', '--masters', String(masterLink), ...feed, '--datadir', join(dir, 'r1')],
-    ...['--chain-id', String(DEVNET_CHAIN_ID)],
+    ...['--chain', String(DEVNET_CHAIN_ID)],
     ...['--port', '0', '--listen', String(replicaLink)],
   )
   const gateway = new DroverProcess(

@@ -32,7 +32,7 @@ test('a feed can be copied from an embedded host to Kafka and back', {
   const cluster = await startCluster({ client: anvil.webSocket, genesisFile, replicas: 1 })
   try {
     const to = `kafka://${broker.address}/moved`
-    const chain = ['--chain-id', String(DEV_CHAIN_ID)]
+    const chain = ['--chain', String(DEV_CHAIN_ID)]
     const run = (...words: readonly string[]) => DroverProcess.run('feed', ...words, ...chain)
     const count = (output: string): number => Number(/(\d+) records copied/.exec(output)?.[1] ?? Number.NaN)
 
@@ -86,17 +86,14 @@ test('a feed can be copied from an embedded host to Kafka and back', {
     assert.match(unnamed.output, /the positions of the masters are unknown/)
     const trimmed = await run(...trim, '--accept-history-loss', '--ignore-replicas', '--ignore-masters')
     assert.match(trimmed.output, /5 records deleted; the feed now holds positions 5 to \d+/)
-    assert.match(
-      (await run('inspect', '--summary', '--feed', to, '--quick')).output,
-      /its record was trimmed/,
-    )
+    assert.match((await run('inspect', '--summary', '--feed', to)).output, /its record was trimmed/)
     const unproven = await run('verify', '--feed', to)
     assert.match(unproven.output, /starts at position 5/)
     assert.notEqual(unproven.code, 0)
 
     const missing = await DroverProcess.run('feed', 'verify', '--feed', to)
     assert.equal(missing.code, 2)
-    assert.match(missing.output, /add --chain-id/)
+    assert.match(missing.output, /add --chain/)
   } finally {
     await cluster.stop()
     await anvil.stop()

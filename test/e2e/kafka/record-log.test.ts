@@ -103,7 +103,7 @@ suite('a feed on Kafka', needs('kafka'), () => {
     })
   })
 
-  test('a topic with retention is rejected without --kafka-allow-retention', async () => {
+  test('a topic with retention is rejected without --accept-history-loss', async () => {
     const topic = newTopic()
     const kafka = client()
     const others = { 'max.message.bytes': '8388608', 'message.timestamp.type': 'LogAppendTime' }
@@ -111,7 +111,7 @@ suite('a feed on Kafka', needs('kafka'), () => {
     await kafka.close()
     await assert.rejects(open(topic), (error) => {
       assert.equal(faultCode(error), 'feed/topic-settings')
-      assert.match((error as Error).message, /retention\.ms is 3600000, not -1.*--kafka-allow-retention/)
+      assert.match((error as Error).message, /retention\.ms is 3600000, not -1.*--accept-history-loss/)
       return true
     })
     const log = await openKafkaRecordLog({

@@ -77,7 +77,7 @@ suite('a broker with TLS and SASL', needs('kafka'), () => {
         kafkaSasl: 'plain',
         kafkaUser: 'drover',
         kafkaPassword: PASSWORD,
-        kafkaAllowRetention: false,
+        acceptHistoryLoss: false,
         ...given,
       },
       { chainId: CHAIN, mayCreate: true },
@@ -134,14 +134,7 @@ suite('a broker with TLS and SASL', needs('kafka'), () => {
     const log = await open({}, 'shown')
     await log.close()
     const { code, output } = await DroverProcess.run(
-      ...[
-        'feed',
-        'inspect',
-        '--feed',
-        `kafka://127.0.0.1:${ports.secured}/shown`,
-        '--chain-id',
-        String(CHAIN),
-      ],
+      ...['feed', 'inspect', '--feed', `kafka://127.0.0.1:${ports.secured}/shown`, '--chain', String(CHAIN)],
       ...['--kafka-tls', '--kafka-ca', authority.file, '--kafka-sasl', 'scram-sha-512'],
       ...['--kafka-user', 'drover', '--kafka-password', PASSWORD],
     )

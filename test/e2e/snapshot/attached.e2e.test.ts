@@ -3,7 +3,7 @@
  * must serve state from chunks.
  */
 import assert from 'node:assert/strict'
-import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync, symlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import test from 'node:test'
 import { feedOpener } from '#cli/shared/feed.ts'
@@ -92,15 +92,10 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
     const { layers } = JSON.parse(readFileSync(path(folder, 'manifests', id), 'utf8')) as Manifest
     return path(folder, 'chunks', layers[0]?.[0]?.hash ?? '')
   }
-  const r2 = await replica(
-    'r2',
-    '--snapshots',
-    path('snapshots'),
-    '--base-datadir',
-    path('slow'),
-    '--rebase-interval',
-    '1s',
-  )
+  const r2 = await replica('r2', '--snapshots', path('snapshots'))
+  // Its base snapshot is on another disk.
+  for (const name of ['r2', 'slow']) mkdirSync(path(name), { recursive: true })
+  symlinkSync(path('slow'), path('r2', 'snapshot'))
   const r3 = await replica('r3', '--snapshots', `peer:${pool.linkOf('r2')}`)
   for (let i = 0; i < 16; i++) await rig.network.block()
   await untilStateSynced(r1)
@@ -160,7 +155,7 @@ test('snapshots in a cluster attached to geth', { ...needs('geth'), timeout: sca
   await t.test(
     'a replica rebases onto its own snapshot across a kill, and so does one with synced state',
     async () => {
-      const copier = await replica('r1', '--snapshots', path('snapshots'), '--rebase-interval', '1s')
+      const copier = await replica('r1', '--snapshots', path('snapshots'))
       await Promise.all([
         create('r2'),
         untilLogged(r2.process, 'fetching a newer').then(() => r2.process.kill('SIGKILL')),

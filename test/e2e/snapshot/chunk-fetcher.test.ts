@@ -62,7 +62,7 @@ async function replica(t: TestContext) {
   const copied = () => world.copiedTo && ({ next: world.copiedTo } as StateSyncMarker)
   const keep = (options: { readonly keepsCopy: boolean }): void =>
     void runChunkFetcher(
-      { ...options, rebaseIntervalMs: 1_000 },
+      options,
       {
         store: { snapshot: () => ({ ...store.snapshot(), stateSyncMarker: copied }) },
         repository: location.repository,

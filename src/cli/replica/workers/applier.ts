@@ -74,6 +74,8 @@ export interface ApplierThreadData {
 }
 
 const MAINTAIN_EVERY_MS = 60_000
+/** The replica warns if the feed's retention would not cover an outage of this length. */
+const FEED_RETENTION_MIN_MS = 3_600_000
 
 const { options, sharedStatus, meterPort, memory, stateSyncPort, backfillPort } =
   workerData as ApplierThreadData
@@ -140,7 +142,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
       {
         horizon: options.isLocalStore || holds === 'index' ? SHORTEST_WINDOW : options.horizon,
         staleAfterMs: options.staleAfterMs,
-        feedRetentionMinMs: options.feedRetentionMinMs,
+        feedRetentionMinMs: FEED_RETENTION_MIN_MS,
         verify: options.verify as 'digest' | 'strict',
         prove: options.prove as Level,
       },

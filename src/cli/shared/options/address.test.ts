@@ -19,7 +19,7 @@ function parse(spec: OptionSpec, text: string): string {
 
 test('every address option declares what it connects to, or configures a known listener', () => {
   // These name the execution client's devp2p port, where a probe would use up geth's allowance of inbound dials.
-  const unchecked = ['state-sync-enode', 'peer-host']
+  const unchecked = ['state-sync-enode']
   const unknown = options
     .filter(({ name }) => name !== 'init') // it only writes its addresses into a file
     .filter(({ spec }) => /url|address|host/i.test(spec.value ?? '') && spec.address === undefined)
@@ -60,17 +60,16 @@ test('every option that takes a URL accepts HOST:PORT, and rejects other schemes
   assert.ok(urlOptions.length > 20)
   for (const { spec } of urlOptions) {
     const name = spec.address === 'metrics' ? 'r1=' : ''
-    const scheme = spec.address === 'client-heads' ? 'ws' : 'http'
     for (const [text, url] of [
-      ['localhost:8545', `${scheme}://localhost:8545`],
-      ['10.0.0.1:8545/path', `${scheme}://10.0.0.1:8545/path`],
-      ['[::1]:8545', `${scheme}://[::1]:8545`],
-      [':8545', `${scheme}://127.0.0.1:8545`],
-      ['node.example:443/key', `${scheme}s://node.example:443/key`],
-      [`${scheme.toUpperCase()}S://node.example`, `${scheme}s://node.example`],
+      ['localhost:8545', 'http://localhost:8545'],
+      ['10.0.0.1:8545/path', 'http://10.0.0.1:8545/path'],
+      ['[::1]:8545', 'http://[::1]:8545'],
+      [':8545', 'http://127.0.0.1:8545'],
+      ['node.example:443/key', `https://node.example:443/key`],
+      ['HTTPS://node.example', 'https://node.example'],
     ])
       assert.equal(parse(spec, name + text), name + url, `--${spec.flag} ${text}`)
-    for (const text of ['ftp://node:21', 'node:99999', `${scheme}://`])
+    for (const text of ['ftp://node:21', 'node:99999', 'http://'])
       assert.throws(() => parse(spec, name + text), {
         code: 'options/invalid',
         message: new RegExp(`^--${spec.flag} .*HOST:PORT`),

@@ -13,10 +13,6 @@ const URL_KINDS: { readonly [Kind in AddressKind]?: typeof HTTP } = {
     schemes: ['http', 'https', 'ws', 'wss', 'ipc'],
     forms: 'the path of an IPC socket, HOST:PORT, or an http(s):// or ws(s):// URL',
   },
-  'client-heads': {
-    schemes: ['ws', 'wss', 'ipc'],
-    forms: 'the path of an IPC socket, HOST:PORT, or a ws(s):// URL',
-  },
   gateway: HTTP,
   'gateway-rpc': {
     schemes: ['http', 'https', 'ws', 'wss'],

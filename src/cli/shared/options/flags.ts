@@ -6,7 +6,6 @@ import type { OptionSpec, OptionTable } from '#lib/options.ts'
 const PLACEHOLDERS: Record<OptionSpec['type'], string> = {
   text: 'text',
   integer: 'n',
-  uint64: 'n',
   ratio: 'ratio',
   duration: 'duration',
   bytes: 'size',

@@ -2,7 +2,6 @@
  * Resolves an option table to typed values, and records the origin of each. In order of precedence, the sources are
  * flags, the environment, the cluster file, the control store and the default.
  */
-import { parseUint64, toJsonInteger } from '#lib/json-integer.ts'
 import { Fault } from '#lib/fault.ts'
 import type { OptionSpec, OptionTable, OptionValues } from '#lib/options.ts'
 import { flagUsage, parseCommandLine } from './flags.ts'
@@ -133,11 +132,6 @@ export function parseValue(
       return spec.value === 'host' ? text.replace(/^\[(.+)\]$/, '$1') : checked(text)
     case 'integer':
       return bounded(/^\d{1,15}$/.test(text) ? Number(text) : undefined, 'a whole number')
-    case 'uint64': {
-      const integer = parseUint64(text)
-      if (integer === undefined) throw invalid('a whole number below 2^64')
-      return toJsonInteger(integer)
-    }
     case 'ratio':
       if (!/^\d*\.?\d+$/.test(text) || Number(text) > 1) throw invalid('a number from 0 to 1')
       return Number(text)

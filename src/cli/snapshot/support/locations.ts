@@ -2,7 +2,7 @@
  * Opens the storage locations that `--snapshots` names (a directory, S3 or a peer), and a replica's local
  * chunk directory (`snapshot` in its data directory).
  */
-import { existsSync, readdirSync, realpathSync, symlinkSync, writeFileSync } from 'node:fs'
+import { existsSync, readdirSync, writeFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join, resolve } from 'node:path'
 import { BroadcastChannel } from 'node:worker_threads'
@@ -132,25 +132,17 @@ export function openLocalChunks(owner: Owner, freeBytesMin = 0): Repository {
 }
 
 /**
- * Creates and locks the replica's local chunk directory. With `--base-datadir`, the data directory gets a
- * symbolic link to it, so that other commands need only `--datadir`.
+ * Creates and locks the replica's local chunk directory. It may be a mount point or a symbolic link.
  *
  * @throws Fault options/invalid, store/locked
  */
-export function lockLocalChunks(
-  owner: Owner & Pick<BaseOptions, 'basePath' | 'snapshots'>,
-  scope: Scope,
-): void {
-  const link = localChunksPath(owner)
-  const path = resolve(owner.basePath ?? link)
+export function lockLocalChunks(owner: Owner & Pick<BaseOptions, 'snapshots'>, scope: Scope): void {
+  const path = resolve(localChunksPath(owner))
   try {
     for (const dir of [owner.dataPath, path]) makeDirectory(dir)
     const isShared = owner.snapshots.some((location) => resolve(location) === path)
     if (isShared || (readdirSync(path).includes('chunks') && !existsSync(join(path, OWNER_MARKER))))
       throw new Error('it is a snapshot repository; each replica needs its own empty directory')
-    if (!existsSync(link)) symlinkSync(path, link)
-    if (realpathSync(link) !== realpathSync(path))
-      throw new Error(`move the files of ${link} there, and delete that directory or link`)
     writeFileSync(join(path, OWNER_MARKER), '')
   } catch (cause) {
     throw new Fault(

@@ -130,7 +130,7 @@ export function startChunkService(
       const store = deps.openStore()
       if (store.hasPartialState())
         await runChunkFetcher(
-          { ...options, keepsCopy: options.snapshots.length === 0 },
+          { keepsCopy: options.snapshots.length === 0 },
           { ...deps, store, base, repository, wanted },
           signal,
         )

@@ -75,7 +75,10 @@ export function createControlHttp(driver: Driver, deps: HttpDeps): { gate: HttpG
         )
       if (expected && !isSameProof(expected, keccak256(utf8(authorization))))
         return errorResponse(
-          errorReply('control/token', 'send "Authorization: Bearer TOKEN" with the --control-token'),
+          errorReply(
+            'control/token',
+            'send "Authorization: Bearer TOKEN" with the token in --control-token-file',
+          ),
         )
       deps.onRequestBytes(bytes - REQUEST_BYTES)
       if (heldBytes > effectiveLimit(driver.member, HELD_BYTES_MAX)) return busy

@@ -4,6 +4,7 @@
  * the offered join point, which is stored with the synced state.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
+import { Backoff } from '#lib/backoff.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { KeyValue, ReadTx } from '#io/storage/key-value.ts'
@@ -15,6 +16,8 @@ import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
 import { notReady, readDisputeState, withSyncedState } from '#replica/state-sync/store-reads.ts'
 
+/** The pause after a join point doubles, so that it is short while a cluster is being set up and replicas join. */
+export const JOIN_POINT_INTERVAL = { minMs: 1_000, maxMs: 600_000 }
 const OFFERED = utf8('join point')
 
 /**
@@ -22,7 +25,7 @@ const OFFERED = utf8('join point')
  * That function throws Fault state-sync/not-ready or store/*.
  */
 export function createJoinPointUpdater(
-  everyMs: number,
+  interval: typeof JOIN_POINT_INTERVAL,
   {
     store,
     copy,
@@ -30,6 +33,7 @@ export function createJoinPointUpdater(
   }: { readonly store: Pick<Store, 'snapshot'>; readonly copy: KeyValue; readonly clock: Clock },
 ): () => void {
   let candidate: (JoinPoint & { readonly revision: number }) | undefined
+  const backoff = new Backoff(interval)
   let dueMs = clock.nowMs()
   return () =>
     withSyncedState(store, (snapshot, mark) => {
@@ -47,7 +51,7 @@ export function createJoinPointUpdater(
         putSyncMarker(tx, { ...mark, joinFrom: point.joined.position })
       })
       candidate = undefined
-      dueMs = clock.nowMs() + everyMs
+      dueMs = clock.nowMs() + backoff.nextMs()
     })
 }
 

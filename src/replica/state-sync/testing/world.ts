@@ -181,7 +181,7 @@ export class Replica {
       onProblem: (problem: SyncProblem | undefined) => (this.problem = problem),
       requireFreeSpace: () => this.#world.requireFreeSpace(),
     }
-    void runStateSyncer({ joinEveryMs: BLOCK_MS }, deps, signal).catch((error: unknown) => {
+    void runStateSyncer({ minMs: BLOCK_MS, maxMs: BLOCK_MS }, deps, signal).catch((error: unknown) => {
       if (!signal.aborted) throw error
     })
     return this

@@ -24,7 +24,7 @@ test('a block falsified by one of two execution clients is never served', needs(
     genesisFile: net.genesisFile,
     masters: 2,
     replicas: 1,
-    masterOptions: () => ['--master-quorum', '2', '--heartbeat-interval', '200ms'],
+    masterOptions: () => ['--master-quorum', '2'],
   })
   t.after(() => cluster.stop())
   const [replica] = cluster.replicas

@@ -37,7 +37,6 @@ test(
       masters: 2,
       replicaOptions: ['--rpc-threads', '1'],
       lastReplica: ['--trie'],
-      masterOptions: () => ['--heartbeat-interval', '200ms'],
     })
     t.after(() => cluster.stop())
     const [liar, honest] = cluster.masters

@@ -1,5 +1,5 @@
 /**
- * Sends admin commands to a running replica without opening a port. The sender writes the command to a file
+ * Asks a running replica to drain, without opening a port. The sender writes the command to a file
  * in the data directory and sends SIGUSR2, so it needs permission to signal the process. The pid comes from a
  * lock file that the replica holds, so the signal never reaches another process that has reused the pid.
  */
@@ -10,35 +10,27 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import { lockHolderPid, lockFile } from '#io/node/disk/directory-lock.ts'
 import type { Logger } from '#io/logger.ts'
 
-export const ADMIN_COMMANDS = ['drain', 'renew'] as const
-/** `drain`: stop accepting requests, finish the open ones, and exit. `renew`: restart the RPC threads. */
-export type AdminCommand = (typeof ADMIN_COMMANDS)[number]
-
+const COMMAND = 'drain'
 const SIGNAL = 'SIGUSR2'
-/** Longer than the slowest command takes: the drain notice, the drain itself and the shutdown. */
+/** Longer than the drain notice, the drain itself and the shutdown. */
 const COMMAND_TIMEOUT_MS = 120_000
 const POLL_INTERVAL_MS = 50
 /** If a command fails, the replica overwrites the command file with this prefix and the error. */
 const FAILED = 'failed: '
 
-/** Executes incoming commands one at a time until the process exits. The data directory must exist. */
-export function listenForAdminCommands(
-  dataPath: string,
-  execute: (command: AdminCommand) => Promise<void>,
-  log: Logger,
-): void {
+/** Calls `drain` for each request, one at a time, until the process exits. The data directory must exist. */
+export function listenForDrain(dataPath: string, drain: () => Promise<void>, log: Logger): void {
   const file = commandFile(dataPath)
   let last = Promise.resolve()
   const handlePending = async (): Promise<void> => {
-    const command = ADMIN_COMMANDS.find((one) => one === readCommand(file))
-    if (command === undefined)
-      return log.warn('ignoring signal: no admin command is pending', { signal: SIGNAL, file })
-    log.info('received admin command', { command })
+    if (readCommand(file) !== COMMAND)
+      return log.warn('ignoring signal: no drain was requested', { signal: SIGNAL, file })
+    log.info('drain requested')
     try {
-      await execute(command)
+      await drain()
       rmSync(file, { force: true })
     } catch (error) {
-      log.error('admin command failed', { command, error: messageOf(error) })
+      log.error('drain failed', { error: messageOf(error) })
       writeFileSync(file, FAILED + messageOf(error))
     }
   }
@@ -50,11 +42,11 @@ export function listenForAdminCommands(
 }
 
 /**
- * Sends a command to the replica that runs on `dataPath`, and waits until it has been executed.
+ * Asks the replica that runs on `dataPath` to drain, and waits until it has exited.
  *
  * @throws Fault drain/no-replica, drain/failed, drain/timeout
  */
-export async function sendAdminCommand(dataPath: string, command: AdminCommand): Promise<void> {
+export async function requestDrain(dataPath: string): Promise<void> {
   const pid = lockHolderPid(lockPath(dataPath))
   if (pid === undefined)
     throw new Fault(
@@ -64,7 +56,7 @@ export async function sendAdminCommand(dataPath: string, command: AdminCommand):
     )
   const file = commandFile(dataPath)
   try {
-    writeFileSync(`${file}.new`, command)
+    writeFileSync(`${file}.new`, COMMAND)
     renameSync(`${file}.new`, file)
     process.kill(pid, SIGNAL)
   } catch (cause) {
@@ -84,21 +76,11 @@ export async function sendAdminCommand(dataPath: string, command: AdminCommand):
         pid,
       })
     }
-    if (command === 'drain' ? hasExited : content === undefined) return
-    if (hasExited)
-      throw new Fault(
-        'drain/failed',
-        `the replica (pid ${pid}) exited before completing the command; see its log`,
-        { pid },
-      )
+    if (hasExited) return
   }
-  throw new Fault(
-    'drain/timeout',
-    `timed out waiting for the replica (pid ${pid}) to complete the command; see its log`,
-    {
-      pid,
-    },
-  )
+  throw new Fault('drain/timeout', `timed out waiting for the replica (pid ${pid}) to exit; see its log`, {
+    pid,
+  })
 }
 
 function readCommand(file: string): string | undefined {
