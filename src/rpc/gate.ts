@@ -25,6 +25,25 @@ type Head = Pick<RpcHttpRequest, 'method' | 'headers'> & { readonly remote: stri
 
 /** Options of every role that has a gate. */
 export const gateOptions = {
+  bodyBytesMax: {
+    flag: 'max-request-size',
+    type: 'bytes',
+    default: '5MiB',
+    min: 1_024,
+    group: 'Limits',
+    help: 'Maximum size of an HTTP request body',
+    over: 'the request is rejected with HTTP 413',
+  },
+  messageBytesMax: {
+    flag: 'max-message-size',
+    type: 'bytes',
+    default: '32MiB',
+    min: 1_024,
+    max: 48 * 1024 * 1024,
+    group: 'Limits',
+    help: 'Maximum size of a WebSocket message',
+    over: 'the connection is closed with code 1009',
+  },
   requestTimeMaxMs: {
     flag: 'request-timeout',
     type: 'duration',

@@ -35,26 +35,5 @@ export const baseOptions = {
   },
 } as const satisfies OptionTable
 
-export const metricsOptions = {
-  metricsHost: {
-    flag: 'metrics-host',
-    type: 'text',
-    default: '127.0.0.1',
-    value: 'host',
-    group: 'Telemetry',
-    help: 'Listen address for /live and /metrics',
-  },
-  metricsPort: {
-    flag: 'metrics-port',
-    type: 'integer',
-    min: 0,
-    max: 65_535,
-    value: 'port',
-    group: 'Telemetry',
-    help: 'Port for /live and /metrics; 0 picks a free port (default: disabled)',
-  },
-} as const satisfies OptionTable
-
-export type MetricsOptions = OptionValues<typeof metricsOptions>
 export type RepositoryOptions = OptionValues<typeof repositoryOptions>
 export type BaseOptions = OptionValues<typeof baseOptions>

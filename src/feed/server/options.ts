@@ -1,5 +1,6 @@
 /** Options of `drover feed serve`. */
 import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { metricsOptions } from '#telemetry/metrics/options.ts'
 
 export const feedHostOptions = {
   dataPath: {
@@ -9,23 +10,7 @@ export const feedHostOptions = {
     value: 'dir',
     help: 'Data directory for the log segments',
   },
-  metricsHost: {
-    flag: 'metrics-host',
-    type: 'text',
-    default: '127.0.0.1',
-    value: 'host',
-    group: 'Telemetry',
-    help: 'Listen address for /live and /metrics',
-  },
-  metricsPort: {
-    flag: 'metrics-port',
-    type: 'integer',
-    min: 0,
-    max: 65_535,
-    value: 'port',
-    group: 'Telemetry',
-    help: 'Port for /live and /metrics; 0 picks a free port (default: disabled)',
-  },
+  ...metricsOptions,
   segmentBytesMax: {
     flag: 'segment-size',
     type: 'bytes',

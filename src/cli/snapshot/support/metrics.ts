@@ -5,7 +5,7 @@ import type { Logger } from '#io/logger.ts'
 import type { Meter, ScrapableMeter } from '#io/meter.ts'
 import { createMetricsHandler } from '#telemetry/metrics/endpoints.ts'
 import type { Scope } from '#lib/scope.ts'
-import type { MetricsOptions } from '#snapshot/options.ts'
+import type { MetricsOptions } from '#telemetry/metrics/options.ts'
 import type { Repository } from '#snapshot/repository/repository.ts'
 
 /**
