@@ -5,7 +5,7 @@ import { MACHINE_KEYS, SECTIONS, TOP_KEYS } from './cluster-file/layout.ts'
 import { registry } from './commands.ts'
 import { helpOrVersion, requireCommand } from './program.ts'
 import { loadCommands, readSources } from './shared/command.ts'
-import { configOption, machineOption } from './shared/options/flags.ts'
+import { configOption, machineOption, readsDefaultFile } from './shared/options/flags.ts'
 import { parseOptions } from './shared/options/parse.ts'
 import { ownRelease } from './shared/release.ts'
 
@@ -75,6 +75,13 @@ test('there are at most 50 commands, and at most 194 options apart from limits',
   const { size } = new Set(specs.map(({ flag }) => flag).filter((flag) => !limits.includes(flag)))
   assert.ok(size <= 194, `${size} options: derive the new one, make it a constant, or remove another`)
   assert.ok(registry.length <= 50, `${registry.length} commands: extend an existing one, or remove another`)
+})
+
+test('a command reads the default cluster file unless it starts a member or needs no cluster', () => {
+  assert.deepEqual(registry.flatMap(({ name }) => (readsDefaultFile(name) ? [] : name)).sort(), [
+    ...['completion', 'config show', 'control serve', 'dashboard', 'dev', 'feed serve', 'gateway', 'import'],
+    ...['init', 'master', 'replica'],
+  ])
 })
 
 test('every example is a valid command line', async () => {

@@ -1,7 +1,7 @@
 /** A subcommand of `drover`: its help, its option table, and the function that runs it. */
 import { existsSync } from 'node:fs'
 import type { ClusterContext } from '#cli/cluster-file/machine.ts'
-import { parseCommandLine, REMOVED_FLAGS, removedFlag } from '#cli/shared/options/flags.ts'
+import { parseCommandLine, readsDefaultFile, REMOVED_FLAGS, removedFlag } from '#cli/shared/options/flags.ts'
 import type { CommandHelp } from '#cli/shared/options/help.ts'
 import { nearest } from '#cli/shared/options/nearest.ts'
 import {
@@ -21,8 +21,6 @@ import { loggerFor } from './logging.ts'
 import type { ProcessPort } from './port.ts'
 
 export const DEFAULT_CLUSTER_FILE = '/etc/drover/drover.yaml'
-/** The commands that read that file unless `--config` names another. */
-const READ_DEFAULT_FILE = ['run', 'doctor', 'status']
 
 /** Present if the command has a cluster file. */
 interface InCluster {
@@ -111,9 +109,7 @@ export async function readSources(
     )
   await rejectUnknownVariables(command, environment, registry)
   const usual =
-    READ_DEFAULT_FILE.includes(command.name) && existsSync(DEFAULT_CLUSTER_FILE)
-      ? DEFAULT_CLUSTER_FILE
-      : undefined
+    readsDefaultFile(command.name) && existsSync(DEFAULT_CLUSTER_FILE) ? DEFAULT_CLUSTER_FILE : undefined
   const path = flags['config'] ?? environment['DROVER_CONFIG'] ?? usual
   if (command.name === 'init') {
     if (flags['config'] === undefined) return { args, environment }

@@ -79,6 +79,15 @@ export function readsClusterFile(command: string): boolean {
   return !['init', 'dev', 'control serve'].includes(command)
 }
 
+/**
+ * Returns true for the commands that read /etc/drover/drover.yaml unless `--config` names another file, which are those
+ * that operate the cluster. One that starts a role or publishes blocks must not join that cluster unasked.
+ */
+export function readsDefaultFile(command: string): boolean {
+  const startsMember = ['master', 'replica', 'gateway', 'dashboard', 'feed serve', 'import'].includes(command)
+  return readsClusterFile(command) && !startsMember && !['config show', 'completion'].includes(command)
+}
+
 const ONE_PORT = 'a process has one internal port, which --listen sets (docs/reference/ports.md)'
 
 /** Flags that no longer exist, with what replaces each. */
