@@ -18,7 +18,7 @@ import { type Method, METHODS } from '#rpc/method-table.ts'
 import { type Signature, signatureOf, TYPES } from '#rpc/signature.ts'
 import { renderKeys, renderListeners } from './docs-cluster-file.ts'
 import { renderForwardedMethods } from './docs-pass-through.ts'
-import { alerts, SEVERITIES } from './monitoring/alerts.ts'
+import { alerts, runbookOf, SEVERITIES } from './monitoring/alerts.ts'
 import { declaredMetrics, type Metric, rolesWith } from './monitoring/metrics.ts'
 import { SOURCES } from '#gateway/forward/origin.ts'
 import { FORWARD_REASONS } from '#rpc/forward-reasons.ts'
@@ -173,7 +173,7 @@ ${conditions.join('\n')}
 
 ## Alerts
 
-\`deploy/prometheus/drover.rules.yml\` defines these Prometheus alerts. In the table, r1 stands for the instance
+\`deploy/prometheus/drover.rules.yml\` defines these Prometheus alerts, each linked to its runbook. In the table, r1 stands for the instance
 and N for the current value.
 
 | alert | severity | summary | description |
@@ -269,7 +269,8 @@ function servedBy({ where, forwarded }: Method): string {
 function alertRows(): readonly string[] {
   const example = { who: 'r1', head: 'block N', ahead: 'N blocks', serving: 'Routable replicas: N.' }
   return alerts(example).map(
-    ({ name, level, title, text }) => `| \`${name}\` | ${SEVERITIES[level]} | ${title} | ${text} |`,
+    ({ name, level, title, text }) =>
+      `| [\`${name}\`](${runbookOf(name).replace('docs', '..')}) | ${SEVERITIES[level]} | ${title} | ${text} |`,
   )
 }
 

@@ -1,6 +1,6 @@
 /**
  * `npm run linearizability -- DIR`: runs the linearizability checker on each history listed in
- * `DIR/verdicts.json`, and compares the result with the expected verdict (docs/operations/control-store.md).
+ * `DIR/verdicts.json`, and compares the result with the expected verdict (docs/internals/control-store.md).
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'

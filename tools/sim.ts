@@ -4,7 +4,7 @@
  *                          without --from it starts at a new seed, and prints it; --mutants starts at 1
  *   --jobs J               runs J seeds or mutants in parallel, each in its own process
  *   --scenario all         rotates through the scenarios; a long run prints its progress and the command that continues it
- *   --scenario control     the control store instead of the cluster (docs/operations/control-store.md)
+ *   --scenario control     the control store instead of the cluster (docs/internals/control-store.md)
  *   --scenario head-switch only the read leases of a gateway group (docs/concepts/one-head.md)
  *   --scenario zones       three zones, with --round-trip-ms, --loss-percent and --reads-per-second
  *   --scenario hosts       the same cluster through one outage, with --fault and --round-trip-ms

@@ -10,6 +10,7 @@ groups:
         annotations:
           summary: Gateway is down
           description: Requests to it fail. The replicas still serve at their own addresses. Restart it. It needs no stored data.
+          runbook: docs/operations/runbooks.md#drovergatewaydown
       - alert: DroverGatewayHasNoHead
         expr: up{job="drover-gateway"} == 1 unless on (instance) drover_gateway_head_block
         for: 1m
@@ -18,6 +19,7 @@ groups:
         annotations:
           summary: Waiting for the first block
           description: "Requests are served as soon as one replica has it. If this lasts, check the master’s log: it begins a feed only after its execution client has synced."
+          runbook: docs/operations/runbooks.md#drovergatewayhasnohead
       - alert: DroverNoRoutableReplicas
         expr: drover_gateway_routable_replicas == 0
         for: 15s
@@ -26,6 +28,7 @@ groups:
         annotations:
           summary: No replica is available
           description: "Reads go to an execution client if one has the served head, and otherwise fail. Check the first replica’s log: one cause often stops all replicas."
+          runbook: docs/operations/runbooks.md#drovernoroutablereplicas
       - alert: DroverMastersDisagree
         expr: max by (cluster) (drover_replica_condition{code="feed/disputed"}) == 1
         for: 0s
@@ -34,6 +37,7 @@ groups:
         annotations:
           summary: Masters disagree about a block
           description: 'The head stays at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, whose state may be wrong. The masters’ logs name both masters and a key. Check that key on a node that you trust, then fence the wrong master: drover fence MASTER --from BLOCK.'
+          runbook: docs/operations/runbooks.md#drovermastersdisagree
       - alert: DroverClientDown
         expr: min by (cluster) (drover_master_condition{code="master/client-unreachable"}) == 1
         for: 30s
@@ -42,6 +46,7 @@ groups:
         annotations:
           summary: Execution client is down
           description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}. No new blocks arrive. Transactions are rejected. If attached to a running node: Transactions are rejected, and so are reads that need the execution client. Restart the execution client. The masters resume automatically.'
+          runbook: docs/operations/runbooks.md#droverclientdown
       - alert: DroverChainStalled
         expr: max by (cluster) (drover_replica_condition{code="chain/stalled"}) == 1 unless on (cluster) min by (cluster) (drover_master_condition{code="master/client-unreachable"}) == 1
         for: 15s
@@ -50,6 +55,7 @@ groups:
         annotations:
           summary: Chain stalled
           description: Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}. Drover is working, but the execution client has no newer block. Check the execution client and its consensus client.
+          runbook: docs/operations/runbooks.md#droverchainstalled
       - alert: DroverFeedStalled
         expr: up{job="drover-feed-host"} == 0 or min by (cluster) (drover_master_condition{code="feed/unreachable"}) == 1
         for: 30s
@@ -58,6 +64,7 @@ groups:
         annotations:
           summary: Feed stalled
           description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which is falling behind. A running master still accepts transactions. If attached to a running node: State that no replica has stays readable until the execution client prunes it. Check the feed host or the brokers: they may be down or out of disk space.'
+          runbook: docs/operations/runbooks.md#droverfeedstalled
       - alert: DroverAllMastersDown
         expr: max by (cluster) (up{job="drover-master"}) == 0
         for: 30s
@@ -66,6 +73,7 @@ groups:
         annotations:
           summary: All masters are down
           description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which is falling behind. Transactions are rejected. If attached to a running node: Transactions are rejected, and so are reads that need the execution client. Start a master. It resumes from the end of the feed.'
+          runbook: docs/operations/runbooks.md#droverallmastersdown
       - alert: DroverMastersStalled
         expr: max by (cluster) (drover_master_client_head_block) > max by (cluster) (drover_master_head_block) and on (cluster) sum by (cluster) (increase(drover_master_frames_published_total[1m])) == 0 and on (cluster) max by (cluster) (drover_master_condition{code="feed/unreachable"}) == 0
         for: 1m
@@ -74,6 +82,7 @@ groups:
         annotations:
           summary: Masters stalled
           description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which is falling behind. Transactions still reach the execution client. If attached to a running node: State that no replica has stays readable until the execution client prunes it. A block may not match its header, or the feed is slow. Check the masters’ logs.'
+          runbook: docs/operations/runbooks.md#drovermastersstalled
       - alert: DroverMastersBehind
         expr: max by (cluster) (drover_master_client_head_block) - max by (cluster) (drover_master_head_block) > 3 and on (cluster) sum by (cluster) (increase(drover_master_frames_published_total[1m])) > 0
         for: 1m
@@ -82,6 +91,7 @@ groups:
         annotations:
           summary: Masters are catching up
           description: 'Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, and the execution client is {{ $value }} blocks ahead. If attached to a running node: State that no replica has stays readable until the execution client prunes it. Wait. If the lag grows, the masters’ machine is too slow.'
+          runbook: docs/operations/runbooks.md#drovermastersbehind
       - alert: DroverServedHeadBehind
         expr: drover_gateway_condition{code="gateway/head-behind"} == 1 or on (cluster) max by (cluster) (drover_master_client_head_block) - on (cluster) max by (cluster) (drover_gateway_head_block) > 10
         for: 1m
@@ -90,6 +100,7 @@ groups:
         annotations:
           summary: Served head is behind the execution client
           description: Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, and eth_syncing reports the lag. Check the feed, the masters and the replicas, in this order.
+          runbook: docs/operations/runbooks.md#droverservedheadbehind
       - alert: DroverServedHeadOld
         expr: min by (cluster) (drover_replica_condition{code="head/stale"}) == 1 unless on (cluster) max by (cluster) (drover_replica_condition{code="chain/stalled"}) == 1
         for: 1m
@@ -98,6 +109,7 @@ groups:
         annotations:
           summary: Served head is old
           description: Reads are served at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the latest block of the replicas{{ end }}, which is older than five block times. Check that the execution client is synced and has a consensus client, and that the clocks are right.
+          runbook: docs/operations/runbooks.md#droverservedheadold
       - alert: DroverPeerUnreachable
         expr: sum by (cluster, job, instance) (drover_peers_unreachable) > 0
         for: 1m
@@ -106,6 +118,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reach another member"
           description: Run drover status to see what is unreachable from where. Check that both ends are running, the network and firewall between them, and the advertised address.
+          runbook: docs/operations/runbooks.md#droverpeerunreachable
       - alert: DroverReplicaDown
         expr: up{job="drover-replica"} == 0
         for: 30s
@@ -114,6 +127,7 @@ groups:
         annotations:
           summary: Replica {{ $labels.instance }} is down
           description: 'Routable replicas: {{ with printf "max(drover_gateway_routable_replicas{cluster=%q})" $labels.cluster | query }}{{ . | first | value | printf "%.0f" }}{{ else }}none{{ end }}. Restart it: it resumes from its last block.'
+          runbook: docs/operations/runbooks.md#droverreplicadown
       - alert: DroverReplicaBehind
         expr: max by (cluster, instance) (drover_replica_condition{code=~"replica/catching-up|replica/behind"}) == 1
         for: 2m
@@ -122,6 +136,7 @@ groups:
         annotations:
           summary: Replica {{ $labels.instance }} is catching up
           description: 'Routable replicas: {{ with printf "max(drover_gateway_routable_replicas{cluster=%q})" $labels.cluster | query }}{{ . | first | value | printf "%.0f" }}{{ else }}none{{ end }}. Wait. If the lag grows, the disk or the CPU is too slow.'
+          runbook: docs/operations/runbooks.md#droverreplicabehind
       - alert: DroverMasterDown
         expr: up{job="drover-master"} == 0 and on (cluster) max by (cluster) (up{job="drover-master"}) == 1
         for: 30s
@@ -130,6 +145,7 @@ groups:
         annotations:
           summary: Master {{ $labels.instance }} is down
           description: Another master is publishing new blocks. Restart it before the other one fails.
+          runbook: docs/operations/runbooks.md#drovermasterdown
       - alert: DroverFollowingWithoutRules
         expr: max by (cluster) (drover_master_condition{code="fork/no-rules"} or drover_replica_condition{code="fork/no-rules"}) == 1
         for: 1m
@@ -138,6 +154,7 @@ groups:
         annotations:
           summary: Following without rules
           description: The execution client serves calls, estimates, traces and fees. See drover status or a master's log for the reason, and whether to upgrade drover or set --trust-rules-at.
+          runbook: docs/operations/runbooks.md#droverfollowingwithoutrules
       - alert: DroverStateSyncNoSource
         expr: drover_replica_condition{code="state-sync/no-source"} == 1
         for: 5m
@@ -146,6 +163,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: state sync has no source"
           description: Requests are served, but state that is read for the first time comes from the execution client. Name a node of this chain that serves snap/1, such as geth or Nethermind, with --state-sync-enode, or load a dump with `drover state import`.
+          runbook: docs/operations/runbooks.md#droverstatesyncnosource
       - alert: DroverReplicaBadFrame
         expr: drover_replica_condition{code="replica/bad-frame"} == 1
         for: 15s
@@ -154,6 +172,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: sync has stopped at a bad frame"
           description: See the log for the reason; fence the master that published the frame, or install a fixed release and remove the store's directory.
+          runbook: docs/operations/runbooks.md#droverreplicabadframe
       - alert: DroverReplicaNoMasters
         expr: drover_replica_condition{code="replica/no-masters"} == 1
         for: 5m
@@ -162,6 +181,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the replica cannot fetch state from before its feed: reads of that state need an execution client"
           description: Start the replica with --masters.
+          runbook: docs/operations/runbooks.md#droverreplicanomasters
       - alert: DroverReplicaShortHistory
         expr: drover_replica_condition{code="replica/short-history"} == 1
         for: 5m
@@ -170,6 +190,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: state history is shorter than configured: it has reached its size limit, or the disk is low"
           description: Raise the size in --state-history and keep more than --min-free-disk free, or ask for fewer blocks.
+          runbook: docs/operations/runbooks.md#droverreplicashorthistory
       - alert: DroverStoreDiskLow
         expr: drover_replica_condition{code="store/disk-low"} == 1 or drover_master_condition{code="store/disk-low"} == 1
         for: 15s
@@ -178,6 +199,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the disk is full: block writes are paused"
           description: Free disk space; writing resumes automatically.
+          runbook: docs/operations/runbooks.md#droverstoredisklow
       - alert: DroverStateSyncStalled
         expr: drover_replica_condition{code="state-sync/stalled"} == 1
         for: 5m
@@ -186,6 +208,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: state sync is stalled: the execution client serves the missing state"
           description: See the replica's log for the reason; it retries automatically.
+          runbook: docs/operations/runbooks.md#droverstatesyncstalled
       - alert: DroverTrieNoState
         expr: drover_replica_condition{code="trie/no-state"} == 1
         for: 5m
@@ -194,6 +217,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the state trie cannot be built: this replica has no source of the full state"
           description: Add --state-sync, --state-from or --snapshots, or load a dump with `drover state import`; otherwise remove --trie.
+          runbook: docs/operations/runbooks.md#drovertrienostate
       - alert: DroverTrieStalled
         expr: drover_replica_condition{code="trie/stalled"} == 1
         for: 5m
@@ -202,6 +226,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the build of the state trie is stalled"
           description: See the log for the reason, such as low disk space; it retries automatically.
+          runbook: docs/operations/runbooks.md#drovertriestalled
       - alert: DroverTrieMismatch
         expr: drover_replica_condition{code="trie/mismatch"} == 1
         for: 15s
@@ -210,6 +235,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the copy of the state does not match the state root: state is fetched from the execution client until the copy is repaired"
           description: A replica with --trie repairs it from a node that serves snap/1 or from another replica with --trie; see the log if the condition lasts.
+          runbook: docs/operations/runbooks.md#drovertriemismatch
       - alert: DroverReplicaWrongState
         expr: drover_replica_condition{code="replica/wrong-state"} == 1
         for: 15s
@@ -218,6 +244,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a value that a block wrote to the store does not match the state root: this replica is out of service"
           description: Fence the master that published the wrong delta or, if the disk is at fault, remove the store's directory.
+          runbook: docs/operations/runbooks.md#droverreplicawrongstate
       - alert: DroverSnapshotWrongState
         expr: drover_replica_condition{code="snapshot/wrong-state"} == 1
         for: 5m
@@ -226,6 +253,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the base snapshot has wrong values: this replica has corrected them, and does not serve the snapshot"
           description: Create a new snapshot from this replica, so that all replicas rebase onto it.
+          runbook: docs/operations/runbooks.md#droversnapshotwrongstate
       - alert: DroverBackfillStalled
         expr: drover_replica_condition{code="backfill/stalled"} == 1
         for: 5m
@@ -234,6 +262,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: backfill is stalled: the execution client serves the older blocks"
           description: See the replica's log for the reason, such as an unreachable master or low disk space; it retries automatically.
+          runbook: docs/operations/runbooks.md#droverbackfillstalled
       - alert: DroverFeedUnreachable
         expr: drover_replica_condition{code="feed/unreachable"} == 1 or drover_master_condition{code="feed/unreachable"} == 1
         for: 5m
@@ -242,6 +271,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the feed is unreachable or rejects the connection: retrying"
           description: See the log for the reason; check the feed host or the brokers, and the network.
+          runbook: docs/operations/runbooks.md#droverfeedunreachable
       - alert: DroverFeedSilent
         expr: drover_replica_condition{code="feed/silent"} == 1 or drover_master_condition{code="feed/silent"} == 1
         for: 5m
@@ -250,6 +280,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the feed responds, but has no new records"
           description: Check that a master is running, and see its log for why it cannot append.
+          runbook: docs/operations/runbooks.md#droverfeedsilent
       - alert: DroverFeedStale
         expr: drover_replica_condition{code="feed/stale"} == 1
         for: 15s
@@ -258,6 +289,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: no feed record has arrived for longer than --stale-after: this replica is not ready for direct requests until records arrive again"
           description: With feed/unreachable, check the feed host or the brokers, and the network; otherwise check the masters.
+          runbook: docs/operations/runbooks.md#droverfeedstale
       - alert: DroverFeedLowRetention
         expr: drover_replica_condition{code="feed/low-retention"} == 1
         for: 5m
@@ -266,6 +298,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: feed retention is low: this replica could not catch up after more than a short downtime"
           description: Avoid stopping this replica for long, and increase the retention of the feed.
+          runbook: docs/operations/runbooks.md#droverfeedlowretention
       - alert: DroverFeedUnconfirmed
         expr: drover_master_condition{code="feed/unconfirmed"} == 1
         for: 15s
@@ -274,6 +307,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: too few masters confirm new blocks: the head waits for as many execution clients as --master-quorum requires"
           description: Check the other masters and their execution clients; masters with the same --client-id count once.
+          runbook: docs/operations/runbooks.md#droverfeedunconfirmed
       - alert: DroverMemoryLow
         expr: drover_memory_pressure == 1
         for: 15s
@@ -282,6 +316,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: memory is low: delaying new requests"
           description: Give the process more memory, or add replicas.
+          runbook: docs/operations/runbooks.md#drovermemorylow
       - alert: DroverGatewayHeadStalled
         expr: drover_gateway_condition{code="gateway/head-stalled"} == 1
         for: 15s
@@ -290,6 +325,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the served head is stalled although a newer head exists"
           description: Compare the releases and options of the replicas; see the gateway log for the reason.
+          runbook: docs/operations/runbooks.md#drovergatewayheadstalled
       - alert: DroverGatewayDuplicateId
         expr: drover_gateway_condition{code="gateway/duplicate-id"} == 1
         for: 5m
@@ -298,6 +334,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: two members have the same id"
           description: The gateway's log has their addresses; give each its own --id, or delete the file `id` from a copied data directory.
+          runbook: docs/operations/runbooks.md#drovergatewayduplicateid
       - alert: DroverGatewayFeedMissing
         expr: drover_gateway_condition{code="gateway/feed-missing"} == 1
         for: 15s
@@ -306,6 +343,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the linked replicas do not have the head that the gateways serve"
           description: Configure the same replicas on all gateways. If that feed is permanently lost, run drover switch --force, or restart a gateway that has no --control.
+          runbook: docs/operations/runbooks.md#drovergatewayfeedmissing
       - alert: DroverGatewayNoLease
         expr: drover_gateway_condition{code="gateway/no-lease"} == 1
         for: 15s
@@ -314,6 +352,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the gateway cannot obtain a read lease, so it cannot serve the head of its group"
           description: Check the quorum of the control store, and that each gateway can reach the advertised address (--listen, --advertise) of the others. With --processes alone, check that the machine is not overloaded.
+          runbook: docs/operations/runbooks.md#drovergatewaynolease
       - alert: DroverGatewayVotersGone
         expr: drover_gateway_condition{code="gateway/voters-gone"} == 1
         for: 15s
@@ -322,6 +361,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: none of the gateways that may coordinate the group responds, and this one is not among them"
           description: Start one of the gateways that the log names, with the same --id. If all of them are gone for good, run drover switch --force.
+          runbook: docs/operations/runbooks.md#drovergatewayvotersgone
       - alert: DroverGatewayNoControlStore
         expr: drover_gateway_condition{code="gateway/no-control-store"} == 1
         for: 5m
@@ -330,6 +370,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the gateway cannot reach the control store: without it, the group serves only as long as none of its gateways fails or restarts"
           description: Check the quorum of the control store and the network to it, and restart no gateway until it is back.
+          runbook: docs/operations/runbooks.md#drovergatewaynocontrolstore
       - alert: DroverGatewayZeroLengthLeases
         expr: drover_gateway_condition{code="gateway/zero-length-leases"} == 1
         for: 5m
@@ -338,6 +379,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the gateway was late for two head switches within a minute, so each of its reads waits for a round trip to the coordinator"
           description: Check this machine for CPU saturation, and the network to the coordinator for packet loss.
+          runbook: docs/operations/runbooks.md#drovergatewayzerolengthleases
       - alert: DroverGatewayNoMasters
         expr: drover_gateway_condition{code="gateway/no-masters"} == 1
         for: 5m
@@ -346,6 +388,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the gateway has no masters: transactions and the reads that need an execution client fail"
           description: List the internal addresses of the masters in --masters, or start a master with --join.
+          runbook: docs/operations/runbooks.md#drovergatewaynomasters
       - alert: DroverGatewayPartMissing
         expr: drover_gateway_condition{code="gateway/part-missing"} == 1
         for: 5m
@@ -354,6 +397,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: no replica stores one part of the chain: the calls that read it fail"
           description: Add a replica with --serve all, or one each with --serve state and --serve index.
+          runbook: docs/operations/runbooks.md#drovergatewaypartmissing
       - alert: DroverMaintenanceOverdue
         expr: drover_master_condition{code="maintenance/overdue"} == 1
         for: 5m
@@ -362,6 +406,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: maintenance of an execution client is taking longer than announced"
           description: Drover maintain --status shows which execution client is affected.
+          runbook: docs/operations/runbooks.md#drovermaintenanceoverdue
       - alert: DroverMasterIdInUse
         expr: drover_master_condition{code="master/id-in-use"} == 1
         for: 15s
@@ -370,6 +415,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: another master is running with this id: this one waits until it stops"
           description: Give each master its own --id, or delete the file `id` from a copied data directory.
+          runbook: docs/operations/runbooks.md#drovermasteridinuse
       - alert: DroverMasterClientSyncing
         expr: drover_master_condition{code="master/client-syncing"} == 1
         for: 5m
@@ -378,6 +424,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the execution client is syncing: a new feed begins only after it has synced"
           description: Wait; if the master's log shows no progress, check the client's peers and its consensus client.
+          runbook: docs/operations/runbooks.md#drovermasterclientsyncing
       - alert: DroverMasterClientUnreachable
         expr: drover_master_condition{code="master/client-unreachable"} == 1
         for: 5m
@@ -386,6 +433,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the execution client is unreachable"
           description: Check the execution client, the network and the --client address.
+          runbook: docs/operations/runbooks.md#drovermasterclientunreachable
       - alert: DroverMasterClientUnsupported
         expr: drover_master_condition{code="master/client-unsupported"} == 1
         for: 15s
@@ -394,6 +442,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the execution client serves neither witnesses nor proofs below its head: this master publishes no blocks"
           description: The master's log and drover doctor name the client's flag to set; the master resumes by itself.
+          runbook: docs/operations/runbooks.md#drovermasterclientunsupported
       - alert: DroverMasterClientBehind
         expr: drover_master_condition{code="master/client-behind"} == 1
         for: 5m
@@ -402,6 +451,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the execution client is behind the cluster's head"
           description: Check its consensus client and its peers; --engine and --peer-clients help it catch up.
+          runbook: docs/operations/runbooks.md#drovermasterclientbehind
       - alert: DroverMasterReorgTooDeep
         expr: drover_master_condition{code="master/reorg-too-deep"} == 1
         for: 5m
@@ -410,6 +460,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the execution client's branch forks below the oldest block that can be undone: this master publishes no blocks"
           description: If the client is on a stale branch, check its consensus client; if the chain has reorged below the feed's start block or finalized block, start a new feed.
+          runbook: docs/operations/runbooks.md#drovermasterreorgtoodeep
       - alert: DroverMasterLocalStore
         expr: drover_master_condition{code="master/local-store"} == 1
         for: 5m
@@ -418,6 +469,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the local store cannot be used: this master needs its execution client's state for each block"
           description: See the master's log for the reason, such as low disk space; it retries automatically. To run without a local store, pass --local-proving off.
+          runbook: docs/operations/runbooks.md#drovermasterlocalstore
       - alert: DroverForkAhead
         expr: drover_replica_condition{code="fork/ahead"} == 1 or drover_master_condition{code="fork/ahead"} == 1
         for: 5m
@@ -426,6 +478,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the chain has scheduled a fork for which this release has no trusted rules"
           description: Upgrade drover before the fork, replicas first, or make sure that the execution clients can serve all calls; drover status shows its name and date.
+          runbook: docs/operations/runbooks.md#droverforkahead
       - alert: DroverForkStopped
         expr: drover_replica_condition{code="fork/stopped"} == 1 or drover_master_condition{code="fork/stopped"} == 1
         for: 15s
@@ -434,6 +487,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a master has stopped at a block that no source proves: its head stays at that block's parent, and it keeps retrying"
           description: The master's log and drover status give the reason for each source; make the execution client offer one of them, or upgrade drover.
+          runbook: docs/operations/runbooks.md#droverforkstopped
       - alert: DroverForkPassed
         expr: drover_replica_condition{code="fork/passed"} == 1
         for: 15s
@@ -442,6 +496,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the masters have rules for the head that this replica lacks: execution clients serve calls, fees, transactions and receipts"
           description: Upgrade this replica; its store is kept.
+          runbook: docs/operations/runbooks.md#droverforkpassed
       - alert: DroverForkClientOutdated
         expr: drover_master_condition{code="fork/client-outdated"} == 1
         for: 5m
@@ -450,6 +505,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the execution client does not schedule a fork of this chain, and will leave the chain at that fork"
           description: Upgrade the execution client; if the fork was postponed, upgrade drover or correct the config file.
+          runbook: docs/operations/runbooks.md#droverforkclientoutdated
       - alert: DroverForkSchedulesDiffer
         expr: drover_replica_condition{code="fork/schedules-differ"} == 1
         for: 5m
@@ -458,6 +514,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the masters' execution clients disagree about an upcoming fork"
           description: Upgrade all execution clients before the fork.
+          runbook: docs/operations/runbooks.md#droverforkschedulesdiffer
       - alert: DroverMemberUnreachable
         expr: drover_gossip_condition{code="member/unreachable"} == 1
         for: 5m
@@ -466,6 +523,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: another member cannot reach this process at its advertised address"
           description: Set --advertise to the address at which other machines reach the --listen port, and check port mappings and firewalls.
+          runbook: docs/operations/runbooks.md#drovermemberunreachable
       - alert: DroverSingleReplicaLeft
         expr: drover_gateway_routable_replicas == 1 and on (cluster) count by (cluster) (up{job="drover-replica"}) > 1
         for: 1m
@@ -474,6 +532,7 @@ groups:
         annotations:
           summary: Only one replica is routable
           description: Requests will fail if it goes down. Run drover status to see the state of the other replicas.
+          runbook: docs/operations/runbooks.md#droversinglereplicaleft
       - alert: DroverRequestsFailing
         expr: sum by (cluster) (increase(drover_gateway_requests_total{outcome!="served"}[5m])) > 0
         for: 0s
@@ -482,6 +541,7 @@ groups:
         annotations:
           summary: Requests are failing
           description: A gateway was overloaded, or could not reach the member that a request needed. The metric drover_rpc_retryable_errors_total shows the reason.
+          runbook: docs/operations/runbooks.md#droverrequestsfailing
       - alert: DroverHeadMismatch
         expr: increase(drover_gateway_head_mismatches_total[10m]) > 0
         for: 0s
@@ -490,6 +550,7 @@ groups:
         annotations:
           summary: A replica or master reported a different head than the majority
           description: The gateway has stopped routing requests to it, and has logged its address.
+          runbook: docs/operations/runbooks.md#droverheadmismatch
       - alert: DroverBlockRejected
         expr: increase(drover_master_blocks_rejected_total[10m]) > 0
         for: 0s
@@ -498,6 +559,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejected a block"
           description: The block failed verification against its header. The master has logged the block and the mismatching field.
+          runbook: docs/operations/runbooks.md#droverblockrejected
       - alert: DroverMaintenanceTooFewClients
         expr: increase(drover_master_maintenance_alarms_total{reason="too_few_clients"}[1h]) > 0
         for: 0s
@@ -506,3 +568,4 @@ groups:
         annotations:
           summary: Too few execution clients are serving during maintenance
           description: Start the other clients or end the maintenance. Run drover maintain --status to see who holds the lease.
+          runbook: docs/operations/runbooks.md#drovermaintenancetoofewclients

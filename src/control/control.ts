@@ -1,6 +1,6 @@
 /**
  * Interface of the control store: a small, strongly consistent key-value store shared by all processes
- * (docs/operations/control-store.md). It is backed by Drover's own Raft members or by etcd, and one contract test covers both.
+ * (docs/internals/control-store.md). It is backed by Drover's own Raft members or by etcd, and one contract test covers both.
  *
  * Every call retries until its deadline, and a write takes effect at most once. Any call may throw the Faults
  * control/invalid, control/busy and control/unavailable. After control/unavailable, a write may still take
@@ -82,7 +82,7 @@ export interface Lease {
   readonly id: string
   /**
    * The granted TTL, which may be longer than requested. It counts from the *call* of `grant` or `renew`.
-   * etcd may end the lease earlier if its leader stalls (docs/operations/control-store.md).
+   * etcd may end the lease earlier if its leader stalls (docs/internals/control-store.md).
    */
   readonly ttlMs: number
 }

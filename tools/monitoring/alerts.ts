@@ -25,6 +25,13 @@ export const JOBS = {
 
 export const SEVERITIES = { critical: 'critical', warning: 'warning', ok: 'info' } as const
 
+export const RUNBOOKS = 'docs/operations/runbooks.md'
+
+/** Returns the path of an alert's section in the runbooks, from the root of the package. */
+export function runbookOf(name: string): string {
+  return `${RUNBOOKS}#${name.toLowerCase()}`
+}
+
 export interface Alert {
   readonly name: string
   readonly expression: string

@@ -1,6 +1,6 @@
 /** Generates the Prometheus and Grafana files in deploy/, and checks their queries against the declared metrics. */
 import { renderYaml } from '#tools/yaml.ts'
-import { alerts, JOBS, SEVERITIES } from './alerts.ts'
+import { alerts, JOBS, runbookOf, SEVERITIES } from './alerts.ts'
 import { expressionsOf, grafanaDashboard } from './grafana.ts'
 import { declaredMetrics, type Metric, unknownNames } from './metrics.ts'
 
@@ -45,7 +45,7 @@ function rules(): unknown {
     expr: expression,
     for: held,
     labels: { severity: SEVERITIES[level] },
-    annotations: { summary: title, description: text },
+    annotations: { summary: title, description: text, runbook: runbookOf(name) },
   }))
   return { groups: [{ name: 'drover', rules: all }] }
 }

@@ -1,6 +1,6 @@
 /**
  * Parses a genesis `config` in geth's format into the chain's rules. No rule is guessed: from an unknown fork on, and
- * on a chain without a rule set, `rulesAt` throws. Such blocks are followed without rules (docs/operations/hard-fork.md).
+ * on a chain without a rule set, `rulesAt` throws. Such blocks are followed without rules (docs/concepts/forks.md).
  */
 import { borFamily } from '#chain/bor/schedule.ts'
 import { jsonBigint, type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'

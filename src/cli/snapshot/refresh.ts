@@ -73,7 +73,7 @@ type Values = OptionValues<typeof options>
 export const refreshCommand = defineCommand({
   name: 'refresh',
   description:
-    'The new generation has its own feed and stores, and runs beside the old one until the switch. Run the same command again to resume after a failure (docs/operations/recovery.md).',
+    'The new generation has its own feed and stores, and runs beside the old one until the switch. Run the same command again to resume after a failure (docs/operations/standby.md).',
   examples: [
     "drover refresh --control 127.0.0.1:8670 --new-feed 10.0.0.1:8651 \\\n    --start 'systemctl start drover-$DROVER_GENERATION.target' \\\n    --stop 'systemctl stop drover-$DROVER_GENERATION.target'",
   ],

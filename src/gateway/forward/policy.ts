@@ -166,7 +166,7 @@ function problemOf(entry: string, flag: string, forwarded: readonly string[]): s
   if (entry.startsWith(SUBSCRIPTION) && !entry.includes('*'))
     return isOwnSubscription(entry.slice(SUBSCRIPTION.length)) ? 'Drover serves it by itself' : undefined
   if (isDenial && /^(eth|debug)_(un)?subscribe$/.test(entry))
-    return 'subscriptions can be denied only with `deny` of an API key (docs/operations/security.md)'
+    return 'subscriptions can be denied only with `deny` of an API key (docs/reference/api-keys.md)'
   const reason = TRACER_NAME.test(entry) ? undefined : forbiddenBecause(entry)
   const isSigning = reason?.startsWith('signs')
   if ((methodOf(entry) !== undefined && !isSigning) || (REPLICA_TRACERS as readonly string[]).includes(entry))

@@ -1,4 +1,4 @@
-/** The limits of API keys across whole gateways, in virtual time. The bounds are those of docs/operations/security.md. */
+/** The limits of API keys across whole gateways, in virtual time. The bounds are those of docs/reference/api-keys.md. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/wasm.ts'

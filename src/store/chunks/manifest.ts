@@ -1,6 +1,6 @@
 /**
  * The snapshot manifest: a JSON document that lists a snapshot's chunks. Its id is the keccak-256 hash of its
- * bytes. See docs/operations/snapshots.md for the format.
+ * bytes. See docs/internals/snapshots.md for the format.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#wasm/keccak.ts'

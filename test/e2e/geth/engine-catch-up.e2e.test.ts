@@ -20,7 +20,7 @@ import { createScenario } from './scenario.ts'
 import { fund, Wallet } from './wallet.ts'
 
 const WAIT_MS = 60_000
-/** `BLOCKS=300` measures the figure in docs/operations/restart-node.md. */
+/** `BLOCKS=300` measures a longer catch-up. */
 const BLOCKS = Number(process.env['BLOCKS'] ?? sized(24, 60))
 const BLOCKS_MORE = Math.ceil(BLOCKS / 2)
 /** EIP-7002. */

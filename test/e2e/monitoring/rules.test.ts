@@ -185,7 +185,11 @@ test('an alert has the same text as the verdict on the dashboard', skip, () => {
   const { title, effect, advice } = CHAIN_STALLED
   const alert = {
     exp_labels: { severity: 'critical', cluster: 'c' },
-    exp_annotations: { summary: title, description: `${effect} ${advice}` },
+    exp_annotations: {
+      summary: title,
+      description: `${effect} ${advice}`,
+      runbook: 'docs/operations/runbooks.md#droverchainstalled',
+    },
   }
   const wanted = { alertname: 'DroverChainStalled', eval_time: '10m', exp_alerts: [alert] }
   assertAlerts([withValues('chain/stalled', '1'), headStalled, clientStalled], { alert_rule_test: [wanted] })

@@ -1,5 +1,5 @@
 /**
- * HTTP API of the control store: `POST /NAME` with a JSON object (docs/operations/control-store.md). Any member serves
+ * HTTP API of the control store: `POST /NAME` with a JSON object (docs/internals/control-store.md). Any member serves
  * requests. A follower forwards a write to the leader without retrying, because a write without a session
  * could take effect twice.
  */
