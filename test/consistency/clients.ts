@@ -52,7 +52,7 @@ export class Clients {
         notified: (header: unknown) =>
           this.#take({ kind: 'notified', client: i, block: blockIn(header) as Block }),
       }
-      const hasSocket = (i + 1) % WEB_SOCKET_EVERY === 0 && webSocketUrls.length > 0
+      const hasSocket = usesWebSocket(i) && webSocketUrls.length > 0
       const own = (all: readonly string[]) => (options.isSticky ? [all[i % all.length] as string] : all)
       return this.#run(
         i,
@@ -135,6 +135,8 @@ export class Clients {
     return (await rpcCall(this.#options.reference, method, params).catch(() => undefined))?.result ?? null
   }
 }
+
+export const usesWebSocket = (client: number): boolean => (client + 1) % WEB_SOCKET_EVERY === 0
 
 const NUMBER: Query = ['eth_blockNumber', [], (result) => ({ of: 'number', number: Number(result) })]
 const tagged = (of: 'latest' | 'finalized'): Query => [

@@ -16,8 +16,8 @@ export interface Verdict {
   readonly summary: string
 }
 
-/** A suite that runs longer is assumed to hang. */
-const TIMEOUT_MS = 90 * 60_000
+/** A suite that runs longer is assumed to hang. The soak test takes two hours. */
+const TIMEOUT_MS = 150 * 60_000
 const SUMMARY = { lines: 3, lineLength: 300 }
 /**
  * Matches lines for the summary: not progress, JSON, stack traces, or the version that Node prints after an

@@ -12,6 +12,7 @@ export interface Read {
   /** Absent while the read is in flight. */
   readonly doneMs?: number
   readonly error?: string | undefined
+  readonly isOverWebSocket?: boolean
   /** The outcome of a successful read that no cache could answer. */
   readonly uncached?: { readonly isRight: boolean; readonly headBuiltMs: number | undefined }
 }
@@ -33,12 +34,16 @@ export interface Notification {
   readonly parentHash: string
   /** Undefined if the chain has no such block. */
   readonly builtMs: number | undefined
+  /** A node imported the parent without making it its head, so no notification of it is due. */
+  readonly mayLackParent?: boolean
 }
 
 export interface Transaction {
   readonly gateway: string
   readonly sentMs: number
   outcome: 'pending' | 'refused' | 'included' | 'lost'
+  /** Why it was refused. */
+  error?: string | undefined
 }
 
 export interface StatusRun {
@@ -160,7 +165,11 @@ function checkReads({ expected, faultMs, reads, probes }: Trial, gateway: string
   ]
 }
 
-function checkSubscriber({ expected, faultMs, notifications }: Trial, gateway: string): string[] {
+/** Checks the notifications from `faultMs` on. Earlier ones only show which blocks the subscriber has. */
+export function checkSubscriber(
+  { expected, faultMs, notifications }: Pick<Trial, 'expected' | 'faultMs' | 'notifications'>,
+  gateway: string,
+): string[] {
   const own = notifications.filter((each) => each.gateway === gateway)
   const mayClose = expected.mayFail?.includes(gateway) || expected.allMayFailAfterMs !== undefined
   const received = new Set<string>()
@@ -175,7 +184,7 @@ function checkSubscriber({ expected, faultMs, notifications }: Trial, gateway: s
     if (head.connection !== last.connection) return mayClose ? [] : ['was disconnected']
     if (head.builtMs <= (last.builtMs ?? 0))
       return [`stepped back to block ${head.number} after ${last.number}`]
-    return hasParent
+    return hasParent || head.mayLackParent
       ? []
       : [`skipped a head: got block ${head.number} after ${last.number}, without its parent`]
   })
@@ -249,7 +258,7 @@ function names({ status }: StatusRun, { from, to }: Cut): boolean {
 }
 
 /** Describes the first of several problems of one kind. */
-function counted<T>(problems: readonly T[], describe: (first: T) => string): string[] {
+export function counted<T>(problems: readonly T[], describe: (first: T) => string): string[] {
   const more = problems.length > 1 ? ` (and ${problems.length - 1} more)` : ''
   return problems.slice(0, 1).map((first) => `${describe(first)}${more}`)
 }

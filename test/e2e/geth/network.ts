@@ -4,6 +4,7 @@
  * branch that is one block longer, in a single head change.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { GETH } from '#test/support/prerequisites.ts'
 import { type Alloc, type BlockProducer, type BuildOptions, type BuiltBlock, Devnet } from './devnet.ts'
 import type { Finality, GenesisOptions, Hex } from './devnet.ts'
 import { DrivenClient, type Tip } from './driven-client.ts'
@@ -42,6 +43,8 @@ export class Network implements BlockProducer {
     readonly args?: readonly string[]
     /** Kind of the clients. The builder is always an archive. */
     readonly kind?: NodeSettings['kind']
+    /** The clients' binary, if it is not the builder's. */
+    readonly clientGeth?: string | undefined
     /** Extra options for the clients, instead of `args`. */
     readonly clientArgs?: readonly string[]
     /** The simulated hosts of the builder and of each client. All data is in the first one's directory. */
@@ -57,8 +60,9 @@ export class Network implements BlockProducer {
     try {
       await net.addNode({ args, host: options.hosts?.[0] })
       const nodes: GethNode[] = []
+      const geth = options.clientGeth ?? GETH
       for (let i = 0; i < options.clients; i++)
-        nodes.push(await net.addNode({ args: clientArgs, kind, host: options.hosts?.[i + 1] }))
+        nodes.push(await net.addNode({ geth, args: clientArgs, kind, host: options.hosts?.[i + 1] }))
       return new Network(net, nodes, scenario, options.blockTimeMs)
     } catch (error) {
       await net.stop()
@@ -77,7 +81,7 @@ export class Network implements BlockProducer {
   get accounts(): readonly string[] {
     return Object.keys(this.#scenario.alloc)
   }
-  /** Every block that was ever built, by hash. */
+  /** Every block that was built and not forgotten, by hash. */
   get blocks(): ReadonlyMap<Hex, BuiltBlock> {
     return this.#blocks
   }
@@ -104,6 +108,15 @@ export class Network implements BlockProducer {
   /** Replaces the newest `depth` blocks with `depth + 1` others. */
   reorg(depth: number): Promise<void> {
     return this.#make(() => this.#scenario.reorg(this, depth))
+  }
+
+  /** Drops the records of the blocks below `number`, which every client must already have. */
+  forgetBelow(number: number): void {
+    for (const block of this.#blocks.values()) {
+      if (block.number >= number) return
+      this.#blocks.delete(block.hash)
+      this.builtAtMs.delete(block.hash)
+    }
   }
 
   /** Builds blocks at a steady rate until `quiet()`. */
