@@ -192,7 +192,7 @@ test('a transaction goes to every master, tolerates one that is down or already 
   const takes: Master = () => ({ result: HASH })
   const send = async (masters: Record<string, Master>) => {
     const { call, requested, scope } = await rig({ masters })
-    const response = await call('eth_sendRawTransaction', [RAW])
+    const response = await call('eth_sendRawTransaction', [RAW], 300)
     await scope.close()
     return { response, requested: requested.length }
   }
@@ -267,7 +267,7 @@ test('a lookup of a transaction in no block goes to a master, and never returns 
   const request = async (masters: Record<string, Master>) => {
     const { call, replicas, scope } = await rig({ masters })
     for (const replica of replicas) replica.respond = async (body) => forward(body)
-    const response = await call('eth_getTransactionByHash', [HASH])
+    const response = await call('eth_getTransactionByHash', [HASH], 300)
     await scope.close()
     return response
   }
@@ -493,7 +493,7 @@ test('reads of pending skip masters that lag, are under maintenance, unresponsiv
   assert(!requested.includes('a:1 txpool_status'))
   b.client = { state: 'connected', number: 104, behind: 1 }
   b.changed()
-  await clock.advance(1)
+  await clock.advance(5_000) // until then, it waits for a client to catch up
   assert.equal((await call('txpool_status', [], 1_000)).error.code, -32005, 'pending is never below latest')
   await scope.close()
 })

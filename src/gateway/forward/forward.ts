@@ -116,8 +116,8 @@ export function createForwarder(deps: {
   }
 
   /**
-   * Runs `round` with the available masters. If none responds, runs it again once another one has
-   * recovered.
+   * Runs `round` with the available masters. If none responds, runs it again once another one has recovered. A client
+   * that went down during the call gets it only once more, because the call may have been the cause.
    */
   const withMasters = async <T>(
     { method, params, hasFallback, ...forMaster }: ForwardRequest,
@@ -130,6 +130,7 @@ export function createForwarder(deps: {
     round: (masters: Round) => Promise<T | undefined>,
   ): Promise<T | undefined> => {
     const tried = new Set<Link>()
+    const repeated = new Set<Link>()
     let hasResponse = false
     const send: Round['send'] = async (link, each) => {
       tried.add(link)
@@ -147,6 +148,11 @@ export function createForwarder(deps: {
     do {
       const result = await round({ chosen, send, history })
       if (result !== undefined || hasResponse || hasFallback) return result
+      const failed = [...tried].filter((link) => !repeated.has(link))
+      for (const link of await masters.wentDown(failed, { untilMs, caller })) {
+        tried.delete(link)
+        repeated.add(link)
+      }
       chosen = await masters.waitForRecovery(untried, { untilMs, caller })
     } while (chosen.length > 0)
     return undefined

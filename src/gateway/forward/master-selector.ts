@@ -46,11 +46,16 @@ export interface MasterSelector {
   /** Returns the masters that are still connected, but whose status or whose execution client is overdue. */
   stalled(): readonly Link[]
   /**
-   * Waits until `choose` returns a master, for as long as one is stalled or the last one has only just become
-   * unavailable. Returns none at the deadline. In a long stall only some calls may wait, because they would otherwise
-   * take the gateway's capacity from the reads that replicas serve.
+   * Waits until `choose` returns a master, for as long as one is stalled, or the last one that was available, or
+   * at the head, has only just ceased to be. Returns none at the deadline. In a long stall only some calls may wait,
+   * because they would otherwise take the gateway's capacity from the reads that replicas serve.
    */
   waitForRecovery(choose: () => readonly Link[], limits: CallLimits): Promise<readonly Link[]>
+  /**
+   * Returns those of the masters that have just failed a call because they or their execution clients went down, as in
+   * a restart. It waits briefly for their statuses, which follow the failure.
+   */
+  wentDown(failed: readonly Link[], limits: CallLimits): Promise<readonly Link[]>
   /** Call it for each status of a master. */
   onStatus(): void
 }
@@ -79,12 +84,16 @@ export function createMasterSelector(deps: {
     })
   }
   const waiting = new Semaphore(gatewayLimits.stalledReadsMax.value, { fairShare: true })
-  /** When a master was last eligible. */
-  let availableMs = clock.nowMs()
-  const isLongOutage = (): boolean => clock.nowMs() - availableMs >= OUTAGE_WAIT_MS
-  const isExpected = (): boolean =>
-    stalled().length > 0 || (links.members('master').length > 0 && eligible().length === 0 && !isLongOutage())
+  /** When a master was last eligible, and when an eligible one was last at the head. */
+  let [availableMs, atHeadMs] = [clock.nowMs(), Number.NEGATIVE_INFINITY]
+  const isRecent = (atMs: number): boolean => clock.nowMs() - atMs < OUTAGE_WAIT_MS
   const isAtHead = (link: Link): boolean => (statusOf(link)?.client.number ?? -1) >= served()
+  const isExpected = (): boolean => {
+    if (stalled().length > 0) return true
+    const available = eligible()
+    if (available.length === 0) return links.members('master').length > 0 && isRecent(availableMs)
+    return !available.some(isAtHead) && isRecent(atHeadMs)
+  }
   /** The master that serves reads of `pending`, and since when its execution client has been lagging. */
   const first = deps.pendingMaster ?? createOwnChoice()
   let lagsSinceMs: number | undefined
@@ -126,7 +135,15 @@ export function createMasterSelector(deps: {
     },
     stalled,
     onStatus() {
-      if (eligible().length > 0) availableMs = clock.nowMs()
+      const available = eligible()
+      if (available.length > 0) availableMs = clock.nowMs()
+      if (available.some(isAtHead)) atHeadMs = clock.nowMs()
+    },
+    async wentDown(failed, { untilMs, caller }) {
+      const down = (): Link[] => failed.filter((link) => !eligible().includes(link))
+      if (down().length < failed.length && !caller.signal.aborted)
+        await clock.sleep(Math.max(0, Math.min(2 * STALL_POLL_MS, untilMs - clock.nowMs())))
+      return down()
     },
     async waitForRecovery(choose, { untilMs, caller }) {
       if (choose().length === 0 && !isExpected()) return []

@@ -77,7 +77,7 @@ async function rig(anvilAt?: number) {
     )
     for (const [id, tag] of tags.entries())
       socket.emitMessage({ jsonrpc: '2.0', id, method: 'eth_getBalance', params: ['0xaa', tag] })
-    await clock.advance(200)
+    await clock.advance(600)
     return socket.received.map((one) => (one as { result: unknown }).result)
   }
   return { clock, replicas, post, apply, answerBy, burst }

@@ -57,23 +57,36 @@ interface SubmitDeps {
   readonly clock: Clock
 }
 
-/** Creates a `Submit` that waits for a master to recover if no execution client has received the transaction. */
+/**
+ * Creates a `Submit` that waits for a master to recover if no execution client has received the transaction. If a client
+ * went down instead of responding, it sends the transaction only once more, because that may have been the cause.
+ */
 export function createSubmit(deps: SubmitDeps): Submit {
   const { masters } = deps
   const broadcast = createBroadcast(deps)
   return async (params, untilMs, sender) => {
     const limits = { untilMs, caller: { signal: new AbortController().signal, client: sender.client } }
+    let mayBeSent = false
     do {
-      const response = await broadcast(params, untilMs, sender)
-      if (response !== 'unsent') return response
+      const outcome = await broadcast(params, untilMs, sender)
+      // The client may have passed the transaction on before it went down.
+      if (!Array.isArray(outcome)) return mayBeSent && !isFinal(outcome) ? undefined : outcome
+      if (outcome.length === 0) continue
+      if (mayBeSent || (await masters.wentDown(outcome, limits)).length === 0) return undefined
+      mayBeSent = true
     } while ((await masters.waitForRecovery(masters.ordered, limits)).length > 0)
     return undefined
   }
 }
 
+/** If no master responds, the broadcast returns those whose clients may have received the transaction. */
 function createBroadcast({ masters, clock }: SubmitDeps) {
   const order = new DeliveryOrder<Link>()
-  return async (params: unknown, untilMs: number, sender: Sender) => {
+  return async (
+    params: unknown,
+    untilMs: number,
+    sender: Sender,
+  ): Promise<ForwardResponse | Link[] | undefined> => {
     const { client, explain, batch, reportHeadFrom, transaction, method = SEND } = sender
     const leading = await masters.wait(masters.atHead, untilMs)
     const [first] = leading
@@ -83,13 +96,13 @@ function createBroadcast({ masters, clock }: SubmitDeps) {
     const responses = links.map((): ForwardResponse | undefined => undefined)
     const changed = new Set<() => void>()
     let open = links.length
-    let deferred = 0
-    const onDeferred = (): void => void deferred++
+    const reached = new Set(links)
     let leadingOpen = leading.length
     // Use a fresh signal, so that every master receives the transaction even if the caller disconnects.
     const caller: Caller = { signal: new AbortController().signal, client }
     const unfinished = new Map<Link, Promise<void>>()
     for (const [i, link] of links.entries()) {
+      const onDeferred = (): void => void reached.delete(link)
       const request = order.send(batch, link, () =>
         requestMaster(link, body, { untilMs, caller, clock, isTransaction: true, onDeferred }),
       )
@@ -124,13 +137,13 @@ function createBroadcast({ masters, clock }: SubmitDeps) {
       return response.kind === 'result' || leadingOpen === 0 || isNonceUsed(response)
     }
     await until(isDecided, { changed, clock, timeMs: Math.max(0, untilMs - clock.nowMs()) })
-    if (deferred === links.length) return 'unsent'
+    if (open === 0 && best(responses) === undefined) return [...reached]
     for (const [link, request] of unfinished) order.precede(batch, link, request)
     const response = ofLeading() ?? best(responses)
     // A client at the head whose response was lost may have accepted it, and a caller that receives a
     // rejection may sign another transaction.
     const isOpen = responses.slice(0, leading.length).includes(undefined)
-    return isOpen && response?.kind === 'error' && !isNonceUsed(response) ? undefined : response
+    return isOpen && !isFinal(response) ? undefined : response
   }
 }
 
@@ -189,6 +202,11 @@ function best(responses: readonly (ForwardResponse | undefined)[]): ForwardRespo
     return isNonceUsed(reply) ? 1 : CLIENT_SPECIFIC.includes(reply.errorKind) ? 3 : 2
   }
   return responses.filter((reply) => reply !== undefined).sort((a, b) => rank(a) - rank(b))[0]
+}
+
+/** Returns true for a response that holds whatever another client has done with the transaction. */
+function isFinal(response: ForwardResponse | undefined): boolean {
+  return response !== undefined && (response.kind === 'result' || isNonceUsed(response))
 }
 
 /** Returns true for the only final rejection: a block includes this transaction, or another one with its nonce. */
