@@ -80,7 +80,7 @@ async function soak(
     {
       variant,
       dir,
-      snapshotEveryMs: Math.max(5_000, thirdMs / 40),
+      snapshotEveryMs: Math.max(8_000, thirdMs / 40),
       chain: {
         finalizedBehind: isQuick ? 10 : 64,
         reorgDepths: [1, 2, 1, 5],
@@ -91,6 +91,7 @@ async function soak(
     ends,
   )
   await cluster.waitUntilHealthy()
+  for (const problem of cluster.readLogs()) log(`during the start, ${problem}`)
   const load = await Load.start(cluster, isQuick ? 2 : 10)
   const recorder = new Recorder({ cluster, load, dir, log })
   const over = new AbortController()

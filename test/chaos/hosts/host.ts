@@ -91,7 +91,22 @@ export class Host {
     // No host reaches this machine's proxy.
     const unset = Object.keys(process.env).flatMap((name) => (/_proxy$/i.test(name) ? ['-u', name] : []))
     const set = Object.entries({ TMPDIR: join(this.dir, 'tmp'), ...env }).map((pair) => pair.join('='))
-    return ['nsenter', '-t', String(this.pid), '-n', '-m', '-u', 'env', '-C', cwd, ...unset, ...set, ...words]
+    // Linux may share the CPU equally between sessions. Each of Drover's processes has its own, and would starve the rest.
+    return [
+      'setsid',
+      'nsenter',
+      '-t',
+      String(this.pid),
+      '-n',
+      '-m',
+      '-u',
+      'env',
+      '-C',
+      cwd,
+      ...unset,
+      ...set,
+      ...words,
+    ]
   }
 
   /** Starts a process that appends its output to the file `log`. */

@@ -5,7 +5,16 @@
  */
 import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
-import { closeSync, fstatSync, openSync, readdirSync, readFileSync, readSync, writeFileSync } from 'node:fs'
+import {
+  appendFileSync,
+  closeSync,
+  fstatSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  readSync,
+  writeFileSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseDocument } from 'yaml'
@@ -151,12 +160,23 @@ export class ProductionCluster {
     let last = ''
     const isHealthy = async (): Promise<true | undefined> => {
       await sleep(STATUS_EVERY_MS)
+      // The command takes a second of CPU, so it runs only if it may succeed.
+      for (const url of MACHINES.flatMap((name) => [
+        this.#urlOf(name, 'replica'),
+        this.#urlOf(name, 'gateway'),
+      ])) {
+        last = `${url} is not ready`
+        const response = await fetch(`${url}/ready`)
+        last += `: ${await response.text()}`
+        if (!response.ok) return undefined
+      }
       const { stdout, stderr } = await this.#network
         .host('node3')
         .run(['drover', 'status', '--json'], { env: this.#env })
       last = stderr
       const { verdict } = JSON.parse(stdout) as ClusterStatus
       last = JSON.stringify(verdict)
+      appendFileSync(join(this.#options.dir, 'status.log'), `${new Date().toISOString()} ${last}\n`)
       return verdict.level === 'ok' || undefined
     }
     await waitFor('a healthy cluster', WAIT_MS, isHealthy).catch((error: Error) => {
