@@ -109,7 +109,7 @@ export function runScheduled(values: Settings, run: (task: SnapshotTask) => Prom
         if (everyMs === undefined || !(error instanceof Fault) || error.code.startsWith('options/'))
           throw error
         // A new cluster has neither the state nor a snapshot for hours.
-        const level = /^snapshot\/(not-ready|none)$/.test(error.code) ? 'warn' : 'error'
+        const level = /^(snapshot\/(not-ready|none)|store\/not-found)$/.test(error.code) ? 'warn' : 'error'
         if (!stop.aborted) deps.log[level]('scheduled run failed', { code: error.code, error: error.message })
         nextMs = performance.now() + Math.min(everyMs, RETRY_MS)
         outcome = 'failed'

@@ -7,7 +7,9 @@ import { after, test } from 'node:test'
 import { utf8 } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
 import { discardStore, markDirty } from './dirty-marker.ts'
+import { PAGE_BYTES } from './data-file.ts'
 import { openLmdb } from './key-value.ts'
+import { lmdb } from './load.ts'
 import { openReserve } from './reserve.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'drover-lmdb-'))
@@ -37,6 +39,23 @@ test('openLmdb rejects a path that is a file, and the error includes the path', 
     code(() => openLmdb({ path: join(path, 'below'), mode: 'writer', durable: false })),
     'store/not-a-directory',
   )
+})
+
+test('openLmdb does not blame another release for a store whose tables are still being created', async () => {
+  for (const [hasRow, expected] of [
+    [false, 'store/not-found'],
+    [true, 'store/schema'],
+  ] as const) {
+    const path = join(directory, `some-tables-${hasRow}`)
+    const root = lmdb.open({ path, noSubdir: false, pageSize: PAGE_BYTES })
+    const table = root.openDB({ name: 'accounts' })
+    if (hasRow) table.putSync('key', 'value')
+    await root.close()
+    assert.equal(
+      code(() => openLmdb({ path, mode: 'reader', durable: false })),
+      expected,
+    )
+  }
 })
 
 test('openLmdb disables read-ahead for a new file or one larger than the page cache', async (t) => {

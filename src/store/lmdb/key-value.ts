@@ -100,7 +100,11 @@ function prepareWriter(path: string): () => void {
 function prepareReader(path: string): () => void {
   if (existsSync(path) && !statSync(path).isDirectory()) throw notADirectory(path)
   if (existsSync(dataFile(path))) return () => {}
-  throw new Fault('store/not-found', `no store found in ${path}: start the process that writes it first`, {
+  throw notFound(path)
+}
+
+function notFound(path: string): Fault {
+  return new Fault('store/not-found', `no store found in ${path}: start the process that writes it first`, {
     path,
   })
 }
@@ -142,7 +146,12 @@ function openTables(options: LmdbOptions, unlock: () => void): LmdbKeyValue {
 function openTable(root: RootDatabase, name: Table, path: string): NativeTable {
   const table = root.openDB({ name, ...TABLE_OPTIONS }) as NativeTable | undefined
   if (table !== undefined) return table
-  // Only a reader gets here, because a writer creates the tables that are missing.
+  // Only a reader gets here, because a writer creates the tables that are missing. It does so one at a time, before
+  // it writes any row.
+  const others = TABLES.map(
+    (other) => root.openDB({ name: other, ...TABLE_OPTIONS }) as NativeTable | undefined,
+  )
+  if (others.every((other) => [...(other?.getKeys({ limit: 1 }) ?? [])].length === 0)) throw notFound(path)
   throw new Fault(
     'store/schema',
     `the store in ${path} has no table ${name}, so a different release wrote it: run that release, or remove the data directory and restart to resync from a snapshot or the feed`,
