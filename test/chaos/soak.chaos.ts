@@ -81,6 +81,7 @@ async function soak(
       variant,
       dir,
       snapshotEveryMs: Math.max(8_000, thirdMs / 40),
+      retentionMs: Math.max(8_000, thirdMs / 20),
       chain: {
         finalizedBehind: isQuick ? 10 : 64,
         reorgDepths: [1, 2, 1, 5],

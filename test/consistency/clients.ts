@@ -67,13 +67,17 @@ export class Clients {
   async stop(): Promise<Verdict> {
     this.#isOver = true
     await this.#tasks
+    for (const { number, hash } of [...this.checker.blocks.values()]) {
+      const canonical = blockIn(await this.#queryReference('eth_getBlockByNumber', hex(number), false))
+      if (canonical === null || canonical.hash === hash) continue
+      this.#take({ kind: 'removed', hash })
+      // One of the last reads by number may have come from this block, before any client saw it as the head.
+      this.#take({ kind: 'truth', hash: canonical.hash, fact: 'number', value: String(number) })
+    }
     await this.#audit()
-    for (const { number, hash } of this.checker.blocks.values()) {
+    for (const hash of this.checker.blocks.keys())
       if (!this.#audited.has(hash))
         this.#take({ kind: 'truth', hash, fact: 'number', value: 'unknown to the reference' })
-      const canonical = blockIn(await this.#queryReference('eth_getBlockByNumber', hex(number), false))
-      if (canonical !== null && canonical.hash !== hash) this.#take({ kind: 'removed', hash })
-    }
     return this.checker.verdict()
   }
 

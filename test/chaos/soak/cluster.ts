@@ -51,6 +51,8 @@ export interface ClusterOptions {
   /** Receives the cluster file and the logs. */
   readonly dir: string
   readonly snapshotEveryMs: number
+  /** Also the interval between trims. */
+  readonly retentionMs: number
   readonly chain: ChainOptions
 }
 
@@ -238,9 +240,10 @@ export class ProductionCluster {
     )
     const path = join(first.dir, 'etc/drover/drover.yaml')
     const file = parseDocument(readFileSync(path, 'utf8'))
-    const every = `${Math.round(this.#options.snapshotEveryMs / 1_000)}s`
+    const { snapshotEveryMs, retentionMs } = this.#options
+    const [every, retentionTime] = [snapshotEveryMs, retentionMs].map((ms) => `${Math.round(ms / 1_000)}s`)
     const changes = {
-      snapshots: { every, retentionTime: every },
+      snapshots: { every, retentionTime },
       replica: {
         host: '0.0.0.0',
         stateHistory: '1000,32GB',
@@ -281,7 +284,7 @@ export class ProductionCluster {
   }
 
   async #waitForLogs(what: string, hasHappened: () => boolean): Promise<void> {
-    await waitFor(what, WAIT_MS + 10 * this.#options.snapshotEveryMs, async () => {
+    await waitFor(what, WAIT_MS + 10 * this.#options.retentionMs, async () => {
       await sleep(1_000)
       this.#scanLogs()
       return hasHappened() || undefined

@@ -81,7 +81,7 @@ export class Load {
     let filter: unknown
     this.producing = this.#produce()
     this.#tasks = Promise.all([
-      this.#repeat(CALL_EVERY_MS / speed, () => {
+      this.#repeat(CALL_EVERY_MS / speed, async () => {
         const call = this.#drawCall(prng)
         if (call !== undefined) void this.#traffic.call(CALLERS[0], ...call)
       }),
@@ -171,9 +171,9 @@ export class Load {
     }
   }
 
-  async #repeat(everyMs: number, task: () => unknown): Promise<void> {
+  async #repeat(everyMs: number, task: () => Promise<void>): Promise<void> {
     while (await sleep(everyMs, true, this.#over).catch(() => false))
-      await Promise.try(task).catch((error: Error) => this.#violations.push(error.message))
+      await task().catch((error: Error) => this.#violations.push(error.message))
   }
 
   /** Draws a call that has a result whichever head is served. */
