@@ -6,10 +6,10 @@
  * to the bundled file there. Every other use of `import.meta.url` still resolves to the location of the
  * source file.
  */
-import { existsSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { createHash } from 'node:crypto'
+import { existsSync, globSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join, relative } from 'node:path'
-import { build, type BuildOptions, type Plugin } from 'esbuild'
-import { withConstants } from './constants.ts'
+import type { BuildOptions, Plugin } from 'esbuild'
 
 export const ROOT = join(import.meta.dirname, '..', '..')
 export const DIST = join(ROOT, 'dist')
@@ -25,16 +25,43 @@ const ENTRIES = [
  * its start.
  */
 const INLINED = ['@bufbuild/protobuf', 'lru-cache', 'valibot']
+/** Everything that determines the bundle. */
+const INPUTS = [
+  'src/**/*.{ts,json}',
+  '{package,tsconfig}.json',
+  'tools/release/{bundle,constants}.ts',
+  ...['esbuild', ...INLINED].map((name) => `node_modules/${name}/package.json`),
+]
+/** Holds the digest of the inputs. It is written last, so an interrupted build is repeated. */
+const DIGEST_FILE = 'inputs.sha256'
 const OWN_URL = /(['`])[\w./-]*\/([\w${}-]+)\.ts\1,\s*import\.meta\.url|import\.meta\.url/g
 
 /**
- * Builds the bundle, and returns the path of its main file. Unchanged files are not rewritten, because they
- * may be in use.
+ * Builds the bundle unless it is up to date, and returns the path of its main file.
  *
  * @param root the root directory of this project or of a copy
  */
 export async function bundle(root = ROOT): Promise<string> {
   const dist = join(root, 'dist')
+  const [main, digestFile] = [join(dist, 'main.js'), join(dist, DIGEST_FILE)]
+  const digest = digestOfInputs(root)
+  if (existsSync(digestFile) && readFileSync(digestFile, 'utf8') === digest) return main
+  mkdirSync(dist, { recursive: true })
+  rmSync(digestFile, { force: true })
+  await build(root, dist)
+  replaceFile(digestFile, digest)
+  return main
+}
+
+function digestOfInputs(root: string): string {
+  const digest = createHash('sha256')
+  for (const file of globSync(INPUTS, { cwd: root }).sort())
+    if (!file.endsWith('.test.ts')) digest.update(`${file}\0`).update(readFileSync(join(root, file)))
+  return `${digest.digest('hex')}\n`
+}
+
+async function build(root: string, dist: string): Promise<void> {
+  const [esbuild, { withConstants }] = await Promise.all([import('esbuild'), import('./constants.ts')])
   const entryPoints = globSync(ENTRIES, { cwd: root, exclude: ['**/*.test.ts'] }).sort()
   const { dependencies } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
     dependencies: object
@@ -61,16 +88,18 @@ export async function bundle(root = ROOT): Promise<string> {
   // Commands load on demand, which splits their code into many small chunks. Worker threads start faster from a
   // build of their own, which has a few large ones.
   const groups = Map.groupBy(entryPoints, (entry) => entry.includes('workers')).values()
-  const builds = await Promise.all([...groups].map((group) => build({ ...options, entryPoints: group })))
+  const builds = await Promise.all([...groups].map((group) => esbuild.build({ ...options, entryPoints: group })))
   const outputFiles = builds.flatMap((result) => result.outputFiles)
-  mkdirSync(dist, { recursive: true })
   for (const old of globSync('*', { cwd: dist }))
-    if (!outputFiles.some(({ path }) => basename(path) === old)) rmSync(join(dist, old))
-  for (const { path, text } of outputFiles) {
-    const code = await withConstants(text)
-    if (!existsSync(path) || readFileSync(path, 'utf8') !== code) writeFileSync(path, code)
-  }
-  return join(dist, 'main.js')
+    if (!outputFiles.some(({ path }) => basename(path) === old)) rmSync(join(dist, old), { force: true })
+  for (const { path, text } of outputFiles) replaceFile(path, await withConstants(text))
+}
+
+/** Replaces a file atomically, because other processes may be loading or building it. */
+function replaceFile(path: string, text: string): void {
+  const temporary = join(path, '..', `.${process.pid}.tmp`)
+  writeFileSync(temporary, text)
+  renameSync(temporary, path)
 }
 
 /**
