@@ -28,6 +28,7 @@ import { httpLimits } from '#io/node/http/limits.ts'
 import { kafkaLimits } from '#feed/kafka/limits.ts'
 import { storeLimits } from '#store/lmdb/limits.ts'
 import { claimPort } from '#io/node/net/port-claim.ts'
+import { reservePort } from '#io/node/net/reserve-port.ts'
 import { reduceGcFrequency, createProcessMemory } from '#io/node/memory/memory.ts'
 import { SHARED_MEMORY_BYTES, shareMemory } from '#io/node/memory/shared.ts'
 import { lowerPriority, V8_HELPERS } from '#io/node/thread/priority.ts'
@@ -125,7 +126,7 @@ export const replicaCommand = defineCommand({
       runtime,
     )
     const start = async () => {
-      const claim = await claimPort(values.host, values.port)
+      const claim = await claimPort(values.host, values.port || (await reservePort(scope, values.host)))
       scope.defer(() => claim.release())
       const port = await openPort()
       const status = createSharedStatus(sharedStatus)

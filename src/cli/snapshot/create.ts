@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { defineCommand } from '#cli/shared/command.ts'
 import { SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
 import { datadirOption } from '#cli/shared/options/datadir.ts'
-import { anyFreePort } from '#cli/dev/free-port.ts'
+import { reservePort } from '#io/node/net/reserve-port.ts'
 import { toEnvironment, startRole, waitUntilSynced } from '#cli/snapshot/support/children.ts'
 import { holdReplica } from '#cli/snapshot/support/hold.ts'
 import { replayAsMaster } from '#cli/snapshot/support/master.ts'
@@ -210,7 +210,7 @@ async function prepareCheckpoint(
  * routes to it.
  */
 async function syncReplica(values: Values, extraArgs: readonly string[], task: SnapshotTask): Promise<void> {
-  const [port, link] = [await anyFreePort(), await anyFreePort()]
+  const [port, link] = [await reservePort(task.scope), await reservePort(task.scope)]
   const baseArgs = [
     '--id',
     'snapshotter',
