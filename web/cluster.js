@@ -20,7 +20,7 @@ const LEVELS = {
 export function renderCluster({ gateways, feed, control, roundTrips, summary }) {
   byId('cluster-panel').hidden = gateways.length < 2 && control === null && roundTrips.length === 0
   const header = '<tr><th>Gateway</th><th>Callers get</th><th>Ready</th><th>Head</th><th>req/s</th></tr>'
-  const leader = control?.leader == null ? '' : `, leader ${control.leader}`
+  const leader = control?.leader == null || control.members.length === 1 ? '' : `, leader ${control.leader}`
   const facts = [
     fact(
       'Feed',

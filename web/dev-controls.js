@@ -1,4 +1,4 @@
-/** Controls that only a dev cluster offers: buttons that kill a member or force a reorg, and an example request. */
+/** Controls that only a dev cluster offers: buttons that stop a member or force a reorg, and an example request. */
 import { byId, escapeHtml, setHtml } from './dom.js'
 import { pluralize } from './format.js'
 
@@ -12,19 +12,21 @@ export function renderDevControls(dev) {
   byId('faults').hidden = dev === null
   byId('example').hidden = dev === null
   if (dev === null) return
-  const { kill, replaceBlocks, request } = dev
-  const killButtons = kill.map(
-    (id) =>
-      `<button type="button" data-kill="${escapeHtml(id)}" aria-label="Kill ${escapeHtml(id)}">${escapeHtml(id)}</button>`,
-  )
-  const reorgButton =
-    replaceBlocks === 0
-      ? ''
-      : `<span>or</span><button type="button" data-reorg>Reorg ${pluralize(replaceBlocks, 'block')}</button>`
-  setHtml(
-    'faults',
-    `<span>Kill</span>${killButtons.join('')}${reorgButton}<span id="fault-error" role="alert"></span>`,
-  )
+  const { stoppable, stopped, replaceBlocks, request } = dev
+  const buttons = stoppable.map((id) => {
+    const isStopped = stopped.includes(id)
+    const [verb, name] = id === 'client' ? ['Stop', 'the node'] : ['Kill', escapeHtml(id)]
+    return `<button type="button" data-command="${isStopped ? 'start' : 'stop'}" data-id="${escapeHtml(id)}">${isStopped ? 'Start' : verb} ${name}</button>`
+  })
+  if (replaceBlocks > 0)
+    buttons.push(
+      `<button type="button" data-command="replaceBlocks">Reorg ${pluralize(replaceBlocks, 'block')}</button>`,
+    )
+  const focused = document.activeElement?.closest('#fault-buttons button')?.getAttribute('data-id')
+  setHtml('fault-buttons', buttons.join(''))
+  // A button is replaced when its label changes.
+  for (const button of byId('fault-buttons').querySelectorAll('button'))
+    if (focused && button.dataset['id'] === focused) button.focus({ preventScroll: true })
   setHtml('example-request', escapeHtml(request))
 }
 
@@ -42,8 +44,7 @@ async function injectFault(command) {
 
 byId('faults').addEventListener('click', ({ target }) => {
   if (!(target instanceof HTMLButtonElement)) return
-  const { kill } = target.dataset
-  void injectFault(kill === undefined ? { kind: 'replaceBlocks' } : { kind: 'kill', id: kill })
+  void injectFault({ kind: target.dataset['command'], id: target.dataset['id'] })
 })
 
 async function copyExample() {

@@ -4,10 +4,11 @@
  */
 import { renderCluster } from './cluster.js'
 import { renderDevControls } from './dev-controls.js'
-import { setHtml } from './dom.js'
+import { escapeHtml, setHtml } from './dom.js'
 import { formatApproxDuration, formatDuration, formatTime } from './format.js'
 import { renderEvents, renderResources, renderSyncProgress, renderTraffic } from './panels.js'
 import { renderReads, renderStats, renderVerdict } from './summary.js'
+import { clientName } from './timeline-labels.js'
 import { renderTimeline } from './timeline.js'
 
 /** @import { ClusterStatus, Verdict } from '../src/dashboard/contract.ts' */
@@ -40,13 +41,10 @@ const disconnectedVerdict = () => ({
 
 function render() {
   if (status === undefined) return
-  const { chain, members, traffic, events, dev } = status
+  const { members, traffic, events, dev } = status
   const verdict = isDisconnected() ? disconnectedVerdict() : status.verdict
   document.title = `${TITLE_PREFIXES[verdict.level]}Drover: ${verdict.title}`
-  setHtml(
-    'chain',
-    chain.id === null ? 'no chain yet' : `chain ${chain.id}${blockTimeText(chain.blockTimeMs)}`,
-  )
+  setHtml('chain', chainText(status))
   renderVerdict(verdict)
   renderReads(status.reads)
   renderStats(status)
@@ -60,10 +58,18 @@ function render() {
   tick()
 }
 
-/** @param {number | null} ms */
-function blockTimeText(ms) {
-  if (ms === null) return ''
-  return ` · block time ${formatApproxDuration(ms > 500 ? Math.round(ms / 100) * 100 : ms)}`
+/** Names the chain and its node, with the block time and the age of the served head. @param {ClusterStatus} status */
+function chainText({ chain: { id, blockTimeMs: ms }, members, blocks }) {
+  if (id === null) return 'no chain yet'
+  const head = blocks.findLast(({ servedAt, replaced }) => servedAt !== null && !replaced)
+  return [
+    `chain ${escapeHtml(id)}`,
+    escapeHtml(clientName(members.find(({ role }) => role === 'client')?.version ?? null)),
+    ms !== null && `block time ${formatApproxDuration(ms > 500 ? Math.round(ms / 100) * 100 : ms)}`,
+    head && `head <span data-since="${head.firstSeenAt}"></span> old`,
+  ]
+    .filter(Boolean)
+    .join(' · ')
 }
 
 /** Updates the elapsed times and the connection indicator, which change without a new status. */

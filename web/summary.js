@@ -4,6 +4,8 @@ import { formatCount, formatDuration, formatShare, formatTime, pluralize, UNKNOW
 
 /** @import { ClusterStatus, Verdict } from '../src/dashboard/contract.ts' */
 
+const SOURCES = ['gateway', 'cache', 'replica', 'node', 'upstream']
+
 /** Renders the verdict with its impact, recommended action and start time. @param {Verdict} verdict */
 export function renderVerdict({ level, title, effect, since, advice }) {
   byId('verdict').className = level
@@ -32,10 +34,10 @@ export function renderReads(reads) {
     return `<rect class="${escapeHtml(source)}" x="${left - share}" width="${share}" height="1"/>`
   })
   const bar = `<svg viewBox="0 0 1 1" preserveAspectRatio="none" aria-hidden="true">${segments.join('')}</svg>`
-  const legend = reads.sources.map(
-    ({ source, share }) =>
-      `<li class="${escapeHtml(source)}">${escapeHtml(source)} ${formatShare(share)}</li>`,
-  )
+  const legend = SOURCES.map((name) => {
+    const share = reads.sources.find(({ source }) => source === name)?.share ?? 0
+    return `<li class="${name}">${name} ${formatShare(share)}</li>`
+  })
   const rows = reads.forwarded.map(
     ({ method, reason, share }) =>
       `<tr><td>${escapeHtml(method)}</td><td class="reason">${escapeHtml(reason)}</td><td>${formatShare(share)}</td></tr>`,

@@ -8,13 +8,22 @@ import { formatBytes, formatCount, formatDuration, pluralize } from './format.js
 export const lastRowAboveFeed = (members) =>
   members.findLastIndex(({ role }) => role === 'client' || role === 'master')
 
-/** Renders each member's name and state to the left of its row. @param {readonly Member[]} members */
-export function renderMemberLabels(members) {
+/** Shortens `Geth/v1.17.8-stable/linux` to `Geth 1.17.8`. @param {string | null} version */
+export const clientName = (version) => (version ?? '').replace(/\/v?/, ' ').split(/[-/+]/)[0] ?? ''
+
+/**
+ * Renders each member's name and state to the left of its row.
+ * @param {readonly Member[]} members
+ * @param {readonly Member[]} gateways those that share the gateway's row
+ */
+export function renderMemberLabels(members, gateways) {
+  const serving = gateways.filter(({ state }) => state === 'at head').length
   // The leader is only known if the dashboard reads the feed or the masters' metrics.
   const isLeaderKnown = members.some(({ role, active }) => role === 'master' && active)
   const rows = members.map((member, i) => {
-    const level = levelOf(member)
-    const state = escapeHtml(stateText(member, isLeaderKnown))
+    const isShared = member.role === 'gateway' && gateways.length > 1
+    const level = isShared && serving > 0 && serving < gateways.length ? 'warning' : levelOf(member)
+    const state = isShared ? `${serving} of ${gateways.length}` : escapeHtml(stateText(member, isLeaderKnown))
     const label = `${statusIcon(level)}<b>${escapeHtml(member.id)}</b><span title="${state}">${state}</span>`
     return `<div class="${level}">${label}</div>${i === lastRowAboveFeed(members) ? '<i>feed</i>' : ''}`
   })
@@ -31,7 +40,7 @@ function levelOf({ state, role }) {
 function stateText({ state, role, behind, active, version }, isLeaderKnown) {
   if (state === 'catching up' && behind !== null) return `${pluralize(behind, 'block')} behind`
   if (state !== 'at head') return state
-  if (role === 'client') return (version ?? '').replace(/\/v?/, ' ').split(/[-/+]/)[0] ?? ''
+  if (role === 'client') return clientName(version)
   if (role === 'master' && !isLeaderKnown) return 'master'
   if (role === 'master') return active ? 'master, leader' : 'master, standby'
   if (role === 'gateway') return 'serving'

@@ -43,10 +43,8 @@ let lastStatus
 export function renderTimeline(status) {
   lastStatus = status
   const { chain } = status
-  // Block times are known for one gateway. The others are listed above the timeline.
-  const members = status.members.filter(
-    ({ role, active }) => role !== 'gateway' || active || status.gateways.length < 2,
-  )
+  const gateways = status.members.filter(({ role }) => role === 'gateway')
+  const members = [...status.members.filter(({ role }) => role !== 'gateway'), ...sharedRow(gateways)]
   const chartWidth = byId('chart').clientWidth
   if (chartWidth < CHART_WIDTH_MIN) return
   const columnCount = Math.max(3, Math.floor(chartWidth / (chartWidth < 400 ? 46 : 62)))
@@ -66,8 +64,29 @@ export function renderTimeline(status) {
     selected === undefined ? -2 * columnWidth : offsetX + blocks.indexOf(selected) * columnWidth
   byId('selection').style.transform = `translateX(${selectionX}px)`
   renderColumns(layout, isRebuilt)
-  renderMemberLabels(members)
+  renderMemberLabels(members, gateways)
   renderBlockDetails(members, selected)
+}
+
+/**
+ * Merges several gateways into one row, because they serve one head. It is hatched only while all are unavailable.
+ * @param {readonly Member[]} gateways
+ * @returns {readonly Member[]}
+ */
+function sharedRow(gateways) {
+  const best = gateways.find(({ state }) => state === 'at head') ?? gateways[0]
+  if (best === undefined || gateways.length === 1) return gateways
+  const outages = gateways
+    .map((gateway) => gateway.outages)
+    .reduce((common, others) =>
+      common.flatMap((a) =>
+        others.flatMap((b) => {
+          const [from, to] = [Math.max(a.from, b.from), Math.min(a.to ?? Infinity, b.to ?? Infinity)]
+          return from < to ? { ...a, from, to: to === Infinity ? null : to } : []
+        }),
+      ),
+    )
+  return [{ ...best, id: 'gateways', outages }]
 }
 
 /** Returns the vertical centre of a member's row. @param {readonly Member[]} members @param {string} id */

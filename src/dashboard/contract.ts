@@ -165,7 +165,7 @@ export interface MemberSummary {
   readonly behind: number | null
   /** Estimated time until a lagging member has caught up, at its rate of the last few seconds. */
   readonly catchUpMs: number | null
-  /** For a master: it is the leader. For a replica: a gateway routes requests to it. For a gateway: the timeline shows it. */
+  /** For a master: it is the leader. For a replica: a gateway routes requests to it. For a gateway: the dashboard follows it directly. */
   readonly active: boolean
   /** Codes of its active conditions (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
@@ -236,7 +236,7 @@ export interface Traffic {
   readonly perSecond: readonly number[]
   /** Load per method over the last minute, busiest first. */
   readonly methods: readonly MethodLoad[]
-  /** Latency at the gateway over the last minute. */
+  /** Latency at the scraped gateways over the last minute. */
   readonly p50Ms: number | null
   readonly p99Ms: number | null
   /** Requests in the last minute that were rejected or received no response. */
@@ -251,9 +251,11 @@ export interface MethodLoad {
 }
 
 export interface DevCapabilities {
-  /** Ids of the members that may be killed. They restart automatically. */
-  readonly kill: readonly string[]
-  /** Depth of the reorg that may be triggered; 0 if the cluster is attached to a running node. */
+  /** Ids of the members that may be stopped. They include `client` if the cluster runs its own anvil. */
+  readonly stoppable: readonly string[]
+  /** Those that have been stopped, and stay down until they are started. */
+  readonly stopped: readonly string[]
+  /** Depth of the reorg that may be triggered; 0 if the node is stopped or is not the cluster's own. */
   readonly replaceBlocks: number
   /** An example request to paste into a terminal. */
   readonly request: string

@@ -82,11 +82,13 @@ export function followCluster(
       ...deps,
       secret: settings.secret,
       onStatus: (address, status) => update(() => model.onMemberStatus(address, status, time())),
+      onDevNode: () => model.onDevNode(),
       onLost: (address) => update(() => model.onMemberLost(address)),
     },
     scope,
   )
   let verdictTitle = ''
+  let followedId: string | undefined
 
   function document() {
     if (client !== undefined) model.setClientConnected(client.connected())
@@ -118,6 +120,7 @@ export function followCluster(
       {
         ...deps,
         onStatus(report) {
+          followedId = report.id
           follow([...report.masters, ...report.replicas].map(({ address }) => address))
           update(() => model.onGatewayStatus(report, time()))
         },
@@ -126,7 +129,11 @@ export function followCluster(
       signal,
     )
   })
-  const addresses = new Map([...settings.metrics, ['gateway', settings.gatewayUrl]])
+  // If the gateways are listed by name, the URL is a duplicate, or a load balancer whose counters would mix.
+  const addresses = (): ReadonlyMap<string, string> =>
+    followedId !== undefined && settings.metrics.has(followedId)
+      ? settings.metrics
+      : new Map([...settings.metrics, ['gateway', settings.gatewayUrl]])
   scope.spawn('scrape metrics', (signal) =>
     scrapeMetrics(
       {

@@ -36,7 +36,7 @@ export const clusterOptions = {
     default: '',
     value: 'name=url,...',
     group: 'Cluster',
-    help: 'HTTP addresses of replicas and masters, to show their load and resource use',
+    help: 'HTTP addresses of replicas, masters and gateways, to show their load and resource use',
   },
 } as const satisfies OptionTable
 

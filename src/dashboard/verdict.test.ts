@@ -89,7 +89,7 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   ],
   [
     'a gateway that is down in a dev cluster',
-    cluster({ gateway: down() }, { dev: {} }),
+    cluster({ gateway: down() }, { dev: { stopped: [] } }),
     'critical: Gateway is down. Requests to it fail. The replicas still serve at their own addresses. → No action needed: it restarts automatically. It needs no stored data.',
   ],
   [
@@ -179,7 +179,7 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
   ],
   [
     'replicas that are down in a dev cluster',
-    cluster({ r2: down(), r3: down() }, { dev: {}, traffic: { failed: 1 } }),
+    cluster({ r2: down(), r3: down() }, { dev: { stopped: [] }, traffic: { failed: 1 } }),
     'warning: Replicas r2 and r3 are down. 1 request failed in the last minute. 1 of 3 replicas is serving. → No action needed: each replica restarts automatically and resumes from its last block.',
   ],
   [

@@ -7,7 +7,7 @@
  */
 import { type Condition, conditionOf } from '#telemetry/condition-table.ts'
 import type { DisputeReport, StopReport } from '#link/codec/master-status.ts'
-import type { Gateway, MemberRole, MemberSummary, Network, Verdict } from './contract.ts'
+import type { DevCapabilities, Gateway, MemberRole, MemberSummary, Network, Verdict } from './contract.ts'
 import type { RulesReport } from './gateway-report.ts'
 import {
   describeMissingState,
@@ -26,8 +26,8 @@ export interface VerdictInput {
   readonly network: NetworkFacts
   readonly served: { readonly number: number } | null
   readonly traffic: { readonly failed: number | null }
-  /** A dev cluster restarts processes that exit. */
-  readonly dev: object | null
+  /** A dev cluster restarts processes that exit, unless its dashboard has stopped them. */
+  readonly dev: Pick<DevCapabilities, 'stopped'> | null
   readonly dispute?: DisputeReport | undefined
   readonly stopped?: StopReport | undefined
   readonly rules?: RulesReport | undefined
@@ -246,7 +246,7 @@ function verdictOn(problem: Problem, about: readonly MemberSummary[], facts: Fac
     ...(callers !== '' && { callers }),
     who: names(about),
     isOne: about.length === 1,
-    isDev: dev !== null,
+    isDev: dev !== null && !about.some(({ id }) => dev.stopped.includes(id)),
     head: served === null ? 'no block' : `block ${count(served.number)}`,
     ahead: blocks(about[0]?.behind ?? 0),
     left: times.includes(null) ? null : timeLeft(Math.max(...times.map((ms) => ms ?? 0))),

@@ -17,7 +17,7 @@ const RECIPIENT = `0x${'42'.repeat(20)}` as const
 
 test('drover dev mines a transaction and serves its result through the gateway', needs('anvil'), async () => {
   const ports = [`--port=${await freePort()}`, `--dashboard-port=${await freePort()}`]
-  const dev = new DroverProcess('dev', ...ports, '--masters=1', '--replicas=1')
+  const dev = new DroverProcess('dev', ...ports, '--masters=1', '--replicas=1', '--gateways=1')
   try {
     const { gateway } = (await dev.start(WAIT_MS)) as { gateway: string }
     const balance = () => result(gateway, 'eth_getBalance', [RECIPIENT, 'latest'])

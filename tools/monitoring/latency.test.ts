@@ -103,7 +103,7 @@ test('loadOf shows gateway and per-method latency within 25 %, from the real exp
       const gateway = createMeterRegistry()
       samples.forEach(observer(createGatewayMetrics(gateway).requestDuration))
       samples.forEach(observeGatewayCalls(gateway))
-      const load = loadOf(readingsOf(await render([gateway.snapshot()])))
+      const load = loadOf([readingsOf(await render([gateway.snapshot()]))])
       for (const shown of [load, load.methods.find(({ method }) => method === 'eth_call')]) {
         assertClose(shown?.p50Ms, samples, 0.5)
         assertClose(shown?.p99Ms, samples, 0.99)

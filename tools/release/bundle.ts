@@ -88,7 +88,9 @@ async function build(root: string, dist: string): Promise<void> {
   // Commands load on demand, which splits their code into many small chunks. Worker threads start faster from a
   // build of their own, which has a few large ones.
   const groups = Map.groupBy(entryPoints, (entry) => entry.includes('workers')).values()
-  const builds = await Promise.all([...groups].map((group) => esbuild.build({ ...options, entryPoints: group })))
+  const builds = await Promise.all(
+    [...groups].map((group) => esbuild.build({ ...options, entryPoints: group })),
+  )
   const outputFiles = builds.flatMap((result) => result.outputFiles)
   for (const old of globSync('*', { cwd: dist }))
     if (!outputFiles.some(({ path }) => basename(path) === old)) rmSync(join(dist, old), { force: true })

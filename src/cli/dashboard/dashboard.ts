@@ -67,7 +67,7 @@ export const dashboardCommand = defineCommand({
       const internal = await openPort()
       await serveReports(internal, { name: 'dashboard', role: 'dashboard', cluster: context }, runtime)
       await join(internal, { name: 'dashboard', role: 'dashboard' })
-      const deps = { ...cluster.deps(), files: readWebFiles(), dev, token }
+      const deps = { ...cluster.deps(), files: readWebFiles(values.gatewayUrl), dev, token }
       const handler = startDashboard(cluster.settings, deps, runtime.scope)
       const { host, port } = await runtime.listen(
         {

@@ -1,6 +1,6 @@
 /**
  * Starts anvil, the dev cluster's execution client, under a watchdog process. With `--datadir`, its chain
- * survives a restart.
+ * survives a restart. Everyone else reaches it through a proxy, so that it can be stopped without losing the chain.
  */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -12,6 +12,8 @@ import { findAnvil } from './anvil-binary.ts'
 import { chainFiles } from './chain-files.ts'
 import { DEV_ACCOUNTS, DEV_CHAIN_ID } from './genesis.ts'
 import { call } from './json-rpc.ts'
+import { startProxy } from './proxy.ts'
+import { reservePort } from '#io/node/net/reserve-port.ts'
 import { superviseChild } from '#cli/shared/supervisor.ts'
 
 /** Time for anvil to respond to its first request. */
@@ -32,6 +34,10 @@ export interface Anvil {
    * number of seconds, because anvil's mining interval could not be restored afterwards.
    */
   readonly replaceBlocks: ((count: number) => Promise<void>) | undefined
+  /** Closes anvil's port and connections, and suspends its process. To the cluster, the node has exited. */
+  stop(): void
+  /** Undoes `stop`. The chain continues from its last block. */
+  start(): Promise<void>
   /** Makes the watchdog save the chain when anvil stops, so that the next start continues it. */
   enablePersistence(): void
 }
@@ -46,7 +52,6 @@ export async function startAnvil(
   options: {
     readonly dir: string
     readonly genesisFile: string
-    readonly port: number
     readonly blockTimeMs: number
     readonly log: Logger
     readonly onExit: (reason: string) => Fault
@@ -55,7 +60,9 @@ export async function startAnvil(
 ): Promise<Anvil> {
   const blockSeconds = options.blockTimeMs / 1_000
   const files = chainFiles(options.dir)
-  const http = `http://127.0.0.1:${options.port}`
+  const [port, proxyPort] = [await reservePort(scope), await reservePort(scope)]
+  scope.signal.throwIfAborted()
+  const http = `http://127.0.0.1:${port}`
   checkChainSaved(options.dir, files.unsaved)
   const argv = [
     fileURLToPath(new URL('./watchdog.ts', import.meta.url)),
@@ -64,7 +71,7 @@ export async function startAnvil(
     findAnvil(),
     // Otherwise anvil would fund accounts that the genesis file does not contain.
     ...['--accounts', String(DEV_ACCOUNTS.length)],
-    ...['--init', options.genesisFile, '--port', String(options.port), '--chain-id', String(DEV_CHAIN_ID)],
+    ...['--init', options.genesisFile, '--port', String(port), '--chain-id', String(DEV_CHAIN_ID)],
     ...[
       '--block-time',
       String(blockSeconds),
@@ -89,9 +96,20 @@ export async function startAnvil(
   await child.ready
   await waitUntilResponsive(http, files.log, scope.signal)
   if (existsSync(files.state)) await call(http, 'anvil_loadState', [readFileSync(files.state, 'utf8')])
+  const openProxy = () => startProxy(proxyPort, () => [port])
+  let closeProxy = await openProxy()
+  scope.defer(() => closeProxy())
   return {
-    http,
-    webSocket: `ws://127.0.0.1:${options.port}`,
+    http: `http://127.0.0.1:${proxyPort}`,
+    webSocket: `ws://127.0.0.1:${proxyPort}`,
+    stop() {
+      closeProxy()
+      child.send({ signal: 'SIGSTOP' })
+    },
+    async start() {
+      child.send({ signal: 'SIGCONT' })
+      closeProxy = await openProxy()
+    },
     replaceBlocks: blockSeconds % 1 === 0 ? (count) => replaceBlocks(http, count, blockSeconds) : undefined,
     enablePersistence: () => writeFileSync(files.unsaved, ''),
   }

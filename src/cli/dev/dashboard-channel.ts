@@ -45,23 +45,28 @@ export function connectDevControl(dev: Peer): () => DevControl | undefined {
 
 /**
  * Attaches the `drover dev` end of the channel: sends the capabilities, again after each restart of the
- * dashboard, and executes the commands that it receives.
+ * dashboard and after each command, and executes the commands that it receives one at a time.
  */
 export function serveDevCommands(
   dashboard: Peer,
-  capabilities: DevCapabilities,
+  capabilities: () => DevCapabilities,
   execute: (command: DevCommand) => Promise<void>,
 ): void {
   const send = (message: ToDashboard): void => dashboard.send(message)
-  send({ kind: 'capabilities', capabilities })
+  const announce = (): void => send({ kind: 'capabilities', capabilities: capabilities() })
+  let previous = Promise.resolve()
+  announce()
   dashboard.onMessage((received) => {
     const message = received as FromDashboard | { readonly kind: 'ready' }
-    if (message.kind === 'ready') send({ kind: 'capabilities', capabilities })
+    if (message.kind === 'ready') announce()
     if (message.kind !== 'command') return
     const { id, command } = message
-    void execute(command).then(
-      () => send({ kind: 'done', id }),
-      (error: unknown) => send({ kind: 'done', id, rejection: String(error) }),
-    )
+    previous = previous
+      .then(() => execute(command))
+      .finally(announce)
+      .then(
+        () => send({ kind: 'done', id }),
+        (error: unknown) => send({ kind: 'done', id, rejection: String(error) }),
+      )
   })
 }

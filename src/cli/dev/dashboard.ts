@@ -1,60 +1,75 @@
 /**
- * Starts the dashboard of a dev cluster and executes its fault-injection commands: killing a member, or
- * triggering a reorg on anvil.
+ * Starts the dashboard of a dev cluster and executes its fault-injection commands: killing a member, stopping anvil,
+ * starting either again, or triggering a reorg.
  */
-import { Fault } from '#lib/fault.ts'
+import type { DevCapabilities } from '#dashboard/contract.ts'
 import type { DevCommand } from '#dashboard/page/dev-commands.ts'
-import { freePortFrom } from './free-port.ts'
-import { serveDevCommands } from './dashboard-channel.ts'
-import type { StartedRoles } from './roles.ts'
 import type { Child } from '#cli/shared/supervisor.ts'
+import type { Anvil } from './anvil.ts'
+import { serveDevCommands } from './dashboard-channel.ts'
+import { listenOnFreePort } from './free-port.ts'
+import type { Starter, StartedRoles } from './roles.ts'
 
 /** Depth of a triggered reorg. It must not reach anvil's finalized block. */
 const REORG_DEPTH = 3
 
 /**
- * Starts the dashboard process on the first free port at or above `options.port`.
+ * Starts the dashboard process on the first free port at or above `preferredPort`.
  *
- * @returns the dashboard's URL
  * @throws Fault net/port-in-use
  */
-export async function startDevDashboard(
-  options: {
-    readonly port: number
-    readonly gateway: string
-    /** An example request to paste into a terminal. */
-    readonly request: string
-  },
-  deps: {
-    readonly start: (name: string, ...args: string[]) => Child
-    readonly roles: StartedRoles
-    readonly replaceBlocks: ((count: number) => Promise<void>) | undefined
-  },
-): Promise<string> {
-  const { roles, replaceBlocks } = deps
-  const port = await freePortFrom(options.port)
-  if (port === undefined)
-    throw new Fault(
-      'net/port-in-use',
-      `no free port found at or above ${options.port}: choose another with --dashboard-port`,
-    )
-  const members = [...roles.masters, ...roles.replicas]
-  const dashboard = deps.start(
-    ...(['dashboard', 'dashboard', '--port', String(port), '--gateway', options.gateway] as const),
-    ...['--feed', roles.feed, '--join', roles.feed],
-    ...['--metrics', members.map(({ id, url }) => `${id}=${url}`).join(',')],
+export function startDevDashboard(
+  preferredPort: number,
+  roles: StartedRoles,
+  { start }: Starter,
+): Promise<{ readonly url: string; readonly child: Child }> {
+  const metrics = [...roles.masters, ...roles.replicas, ...roles.gateways].map(
+    ({ id, url }) => `${id}=${url}`,
   )
-  await dashboard.ready
+  return listenOnFreePort(preferredPort, '--dashboard-port', async (port) => {
+    const child = start(
+      ...([
+        'dashboard',
+        'dashboard',
+        '--port',
+        String(port),
+        '--gateway',
+        `http://127.0.0.1:${roles.port}`,
+      ] as const),
+      ...['--feed', roles.feed, '--join', roles.feed, '--metrics', metrics.join(',')],
+    )
+    await child.ready
+    return { url: `http://127.0.0.1:${port}`, child }
+  })
+}
+
+/**
+ * Offers the dashboard's buttons, and executes their commands.
+ *
+ * @param cluster its `request` is an example to paste into a terminal
+ */
+export function offerFaults(
+  dashboard: Child,
+  cluster: { readonly roles: StartedRoles; readonly anvil: Anvil | undefined; readonly request: string },
+): void {
+  const { roles, anvil, request } = cluster
+  const members = [...roles.masters, ...roles.replicas, ...roles.gateways]
+  const stopped = new Set<string>()
   const execute = async (command: DevCommand): Promise<void> => {
-    if (command.kind === 'replaceBlocks') return replaceBlocks?.(REORG_DEPTH)
-    const pid = members.find(({ id }) => id === command.id)?.child.pid()
-    if (pid !== undefined) process.kill(pid, 'SIGKILL')
+    if (command.kind === 'replaceBlocks')
+      return stopped.has('client') ? undefined : anvil?.replaceBlocks?.(REORG_DEPTH)
+    const { kind, id } = command
+    if (stopped.has(id) === (kind === 'stop')) return // another page was faster
+    const child = members.find((member) => member.id === id)?.child
+    if (child !== undefined) await (kind === 'stop' ? child.kill() : child.revive())
+    else await anvil?.[kind]()
+    if (!stopped.delete(id)) stopped.add(id)
   }
-  const capabilities = {
-    kill: members.map(({ id }) => id),
-    replaceBlocks: replaceBlocks === undefined ? 0 : REORG_DEPTH,
-    request: options.request,
-  }
+  const capabilities = (): DevCapabilities => ({
+    stoppable: [...(anvil === undefined ? [] : ['client']), ...members.map(({ id }) => id)],
+    stopped: [...stopped],
+    replaceBlocks: anvil?.replaceBlocks === undefined || stopped.has('client') ? 0 : REORG_DEPTH,
+    request,
+  })
   serveDevCommands(dashboard, capabilities, execute)
-  return `http://127.0.0.1:${port}`
 }

@@ -8,13 +8,14 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
+import { styleText } from 'node:util'
 import { type Anvil, startAnvil } from './anvil.ts'
 import { chainFiles } from './chain-files.ts'
 import { type Examination, examineClient } from '#cli/doctor/examine.ts'
 import { renderFindings } from '#cli/doctor/report.ts'
-import { anyFreePort, freePortFrom } from './free-port.ts'
-import { DEV_ACCOUNTS, devGenesis } from './genesis.ts'
-import { startDevDashboard } from './dashboard.ts'
+import { DEV_ACCOUNTS, DEV_CHAIN_ID, devGenesis } from './genesis.ts'
+import { offerFaults, startDevDashboard } from './dashboard.ts'
+import { createSteps } from './start-progress.ts'
 import { startStatusLine } from './status-line.ts'
 import { type Child, superviseChild } from '#cli/shared/supervisor.ts'
 import { type Endpoints, readyLine } from './ready-line.ts'
@@ -27,6 +28,7 @@ import { readExpectedChain } from '#cli/shared/expected-chain.ts'
 import { readGenesisBlock } from '#cli/shared/genesis-file.ts'
 import { loggerFor, logOptions } from '#cli/shared/logging.ts'
 import { runService, STOP_ALL_MS } from '#cli/shared/service.ts'
+import { isStyled } from '#cli/shared/terminal.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { lockHolderPid, lockDirectory } from '#io/node/disk/directory-lock.ts'
 import type { Logger } from '#io/logger.ts'
@@ -58,7 +60,7 @@ const options = {
     min: 1,
     max: 65_535,
     value: 'port',
-    help: 'Port of the first gateway. If it is in use, the next free one is used',
+    help: 'JSON-RPC port: of the gateway, or of a load balancer in front of several. If it is in use, the next free one is used',
   },
   dashboardPort: {
     flag: 'dashboard-port',
@@ -72,19 +74,17 @@ const options = {
   masters: {
     flag: 'masters',
     type: 'integer',
-    default: '1',
     min: 1,
     max: 8,
-    help: 'Number of masters, all following the same client',
+    help: 'Number of masters, all following the same client (default: 2, or 1 with --client)',
   },
   replicas: { flag: 'replicas', type: 'integer', default: '2', min: 1, max: 16, help: 'Number of replicas' },
   gateways: {
     flag: 'gateways',
     type: 'integer',
-    default: '1',
     min: 1,
     max: 8,
-    help: 'Number of gateways, which share one head',
+    help: 'Number of gateways, which share one head (default: 2, or 1 with --client)',
   },
   trie: {
     flag: 'trie',
@@ -135,7 +135,7 @@ const options = {
   json: {
     flag: 'json',
     type: 'switch',
-    help: 'Print only one line of JSON, with the URLs of the gateways, replicas and dashboard, once they all respond',
+    help: 'Print only one line of JSON, with the JSON-RPC URL and those of the gateways, replicas and dashboard, once they all respond',
   },
   lenientParams: gatewayOptions.lenientParams,
   forwardMethods: { ...routeOptions.forwardMethods, group: 'JSON-RPC' },
@@ -169,7 +169,7 @@ const CLIENT_TIMEOUT_MS = 10_000
 const PROBE_EVERY_MS = 25
 const PARENT_EVERY_MS = 500
 
-type DevOptions = OptionValues<typeof options>
+type DevOptions = OptionValues<typeof options> & { readonly masters: number; readonly gateways: number }
 
 export const devCommand = defineCommand({
   name: 'dev',
@@ -177,7 +177,7 @@ export const devCommand = defineCommand({
     'Starts anvil, a feed host, masters, replicas, gateways and a dashboard as separate processes, and stops them all on Ctrl-C. With anvil, it also generates a few transfers per block and 20 reads per second.',
   examples: [
     'drover dev',
-    'drover dev --masters 2 --replicas 3 --block-time 250ms',
+    'drover dev --replicas 4 --gateways 3 --block-time 250ms',
     'drover dev --client ipc:/path/to/geth.ipc --datadir ./cluster',
   ],
   featured: [
@@ -196,7 +196,10 @@ export const devCommand = defineCommand({
     'state',
   ],
   options,
-  async run({ values }) {
+  async run({ values: given }) {
+    // Beside a real node, a second master would double the load on it, and may keep another copy of its state.
+    const redundancy = given.clientUrl === undefined ? 2 : 1
+    const values = { ...given, masters: given.masters ?? redundancy, gateways: given.gateways ?? redundancy }
     checkForwardLists(values)
     parseCorsOrigins(values)
     const log = loggerFor('dev', values)
@@ -208,10 +211,10 @@ export const devCommand = defineCommand({
       if (values.json) process.stdout.write(await readyLine(cluster.endpoints, scope.signal))
       else {
         printCluster(cluster)
-        const line = startStatusLine(`${cluster.gateway}/status`, process.stdout)
+        const line = startStatusLine(cluster.endpoints.gateways, process.stdout)
         scope.defer(() => line.stop())
       }
-      return { gateway: cluster.gateway, page: cluster.dashboardUrl }
+      return { gateway: cluster.endpoints.rpc, page: cluster.endpoints.dashboard }
     }
     await runService({ log, scope }, start, { stopMs: STOP_ALL_MS, report: 'afterStop' })
   },
@@ -240,9 +243,8 @@ function argsOf(table: OptionTable, values: Readonly<Record<string, unknown>>): 
 }
 
 interface DevCluster {
-  /** URL of the dashboard. */
-  readonly dashboardUrl: string
-  readonly gateway: string
+  /** False if a member was still catching up when the wait for it ended. */
+  readonly isServing: boolean
   readonly endpoints: Endpoints
   readonly addresses: readonly (readonly [what: string, where: string])[]
   readonly note: string | undefined
@@ -284,21 +286,22 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     )
   const limits = examined?.findings.filter(({ status }) => status !== 'ok') ?? []
   if (!values.json && limits.length > 0) process.stdout.write(`${renderFindings(limits)}\n\n`)
-  if (!values.json) process.stdout.write('starting the cluster …\n')
-  const ports = await gatewayPorts(values)
-  scope.signal.throwIfAborted()
-  const [port] = ports
+  const step = createSteps(values.json ? undefined : process.stdout)
   const usesAnvil = values.clientUrl === undefined
   const genesisPath = usesAnvil ? writeGenesis(dir) : values.genesisPath
-  const anvil = usesAnvil ? await startOwnAnvil(values, { dir, log }, scope) : undefined
+  const describeChain = () => `chain ${DEV_CHAIN_ID}, a block every ${values.blockTimeMs / 1_000} s`
+  const [anvil] = usesAnvil
+    ? await step('anvil', [startOwnAnvil(values, { dir, log }, scope)], describeChain)
+    : []
   const client = values.clientUrl ?? (anvil as Anvil).webSocket
-  const starter = childStarter(values, client, log, scope)
+  const starter = { ...childStarter(values, client, log, scope), step }
   const plan = {
     masters: values.masters,
     replicas: values.replicas,
     trie: values.trie,
     dir,
-    ports,
+    gateways: values.gateways,
+    port: values.port,
     genesisPath,
     chain: values.chain,
     trustRulesAt: values.trustRulesAt,
@@ -326,29 +329,29 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
   }
   const roles = await startRoles(plan, starter, scope)
 
-  const gateway = `http://127.0.0.1:${port}`
-  const gateways = ports.map((each) => `http://127.0.0.1:${each}`)
+  const rpc = `http://127.0.0.1:${roles.port}`
+  const gateways = roles.gateways.map(({ url }) => url)
   const holder = DEV_ACCOUNTS[anvil === undefined ? 0 : 1]
-  const example = `curl -s ${gateway} -H 'content-type: application/json' -d '{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":["${holder}","latest"]}'`
-  const dashboardUrl = await startDevDashboard(
-    { port: values.dashboardPort, gateway, request: example },
-    { start: starter.start, roles, replaceBlocks: anvil?.replaceBlocks },
+  const example = `curl -s ${rpc} -H 'content-type: application/json' -d '{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":["${holder}","latest"]}'`
+  const starting = startDevDashboard(values.dashboardPort, roles, starter)
+  await step('dashboard', [starting])
+  const dashboard = await starting
+  const served = await Promise.all(
+    gateways.map((url) => waitUntilServing(url, values.replicas, scope.signal)),
   )
-  await Promise.all(gateways.map((url) => waitUntilServing(url, values.replicas)))
   starter.markStarted()
   if (anvil !== undefined) {
-    const traffic = await startTraffic(anvil.http, gateway, { blockTimeMs: values.blockTimeMs, log })
-    scope.defer(() => traffic.stop())
+    const traffic = startTraffic(anvil.http, rpc, { blockTimeMs: values.blockTimeMs, log }, scope)
+    await step('traffic', [traffic], () => 'token transfers, and the reads of a wallet')
   }
+  offerFaults(dashboard.child, { roles, anvil, request: example })
   return {
-    dashboardUrl,
-    gateway,
+    isServing: served.every(Boolean),
     example,
-    endpoints: { gateways, replicas: roles.replicas.map(({ url }) => url), dashboard: dashboardUrl },
-    note:
-      port === values.port ? undefined : `port ${values.port} is in use, so the gateway listens on ${port}`,
+    endpoints: { rpc, gateways, replicas: roles.replicas.map(({ url }) => url), dashboard: dashboard.url },
+    note: roles.port === values.port ? undefined : `port ${values.port} is in use`,
     addresses: [
-      ...gateways.map((url) => ['gateway', url] as const),
+      ...roles.gateways.map(({ id, url }) => [id, url] as const),
       ...roles.replicas.map(({ id, url }) => [id, url] as const),
       ...roles.masters.map(({ id, url }) => [id, `${url} (admin and metrics)`] as const),
       ['feed', `${roles.feed} (for --feed)`],
@@ -377,17 +380,6 @@ async function waitForPreviousCluster(
   const deadlineMs = performance.now() + PREVIOUS_CLUSTER_MS_MAX
   while (locks.some((lock) => lockHolderPid(lock) !== undefined) && performance.now() < deadlineMs)
     await sleep(PROBE_EVERY_MS, undefined, { signal })
-}
-
-async function gatewayPorts({ port, gateways }: DevOptions): Promise<number[]> {
-  const ports: number[] = []
-  while (ports.length < gateways) {
-    const free = await freePortFrom((ports.at(-1) ?? port - 1) + 1)
-    if (free === undefined)
-      throw new Fault('net/port-in-use', `no free port found at or above ${port}: choose another with --port`)
-    ports.push(free)
-  }
-  return ports
 }
 
 /**
@@ -443,14 +435,14 @@ function childStarter(values: DevOptions, client: string, log: Logger, scope: Sc
           // command lines.
           variables: args[0] === 'master' || args[0] === 'dashboard' ? { DROVER_CLIENT: client } : {},
           restart: () => isUp,
-          onExit: (reason) =>
-            failScope(
-              scope,
-              new Fault(
-                'dev/role-failed',
-                `the cluster did not start: ${name} exited (${reason}); see its error above`,
-              ),
-            ),
+          onExit(reason, code) {
+            const message = `the cluster did not start: ${name} exited (${reason}); see its error above`
+            // These two have no reserved port, and their callers try the next one.
+            const retries = code === 'net/port-in-use' && (name === 'gateway' || name === 'dashboard')
+            return retries
+              ? new Fault(code, message)
+              : failScope(scope, new Fault('dev/role-failed', message))
+          },
         },
       )
       scope.defer(() => started.stop())
@@ -477,10 +469,8 @@ async function startOwnAnvil(
 ): Promise<Anvil> {
   const onExit = (reason: string): Fault =>
     failScope(scope, new Fault('dev/client-failed', `anvil exited (${reason}); restart drover dev`))
-  const port = await anyFreePort()
-  scope.signal.throwIfAborted()
   const anvil = await startAnvil(
-    { dir, genesisFile: writeGenesis(dir), port, blockTimeMs: values.blockTimeMs, log, onExit },
+    { dir, genesisFile: writeGenesis(dir), blockTimeMs: values.blockTimeMs, log, onExit },
     scope,
   )
   if (values.dataPath !== undefined) anvil.enablePersistence()
@@ -521,18 +511,24 @@ function writeGenesis(dir: string): string {
   return file
 }
 
-function printCluster(cluster: DevCluster): void {
-  const rows = cluster.addresses.map(([what, where]) => `  ${what.padEnd(8)}${where}`)
-  const note = cluster.note === undefined ? '' : `\n  ${cluster.note}\n`
-  process.stdout.write(
-    `\nDashboard: ${cluster.dashboardUrl}\n\n  drover dev is running; press Ctrl-C to stop it\n\n${rows.join('\n')}\n${note}\n  Example request:\n  ${cluster.example}\n\n`,
-  )
+function printCluster({ addresses, endpoints, note, example, isServing }: DevCluster): void {
+  const rows = addresses.map(([what, where]) => `  ${what.padEnd(9)}${where}`).join('\n')
+  const seconds = process.uptime().toFixed(1)
+  const paragraphs = [
+    isStyled(process.stdout) ? styleText('dim', rows) : rows,
+    isServing ? `  Ready in ${seconds} s` : `  Started in ${seconds} s, and still catching up with the chain`,
+    `  JSON-RPC     ${endpoints.rpc}${note === undefined ? '' : ` (${note})`}\n  Dashboard    ${endpoints.dashboard}`,
+    `  Try:  ${example}`,
+    '  drover dev is running. Press Ctrl-C to stop it.',
+  ]
+  process.stdout.write(`\n${paragraphs.join('\n\n')}\n\n`)
 }
 
 /**
- * Waits, for at most `SERVING_MS_MAX`, until the gateway has a head and a master, and all replicas are ready.
+ * Waits, for at most `SERVING_MS_MAX`, until the gateway has a head and a master, and all replicas are ready. Returns
+ * whether that happened.
  */
-async function waitUntilServing(gateway: string, replicas: number): Promise<void> {
+async function waitUntilServing(gateway: string, replicas: number, signal: AbortSignal): Promise<boolean> {
   for (const end = performance.now() + SERVING_MS_MAX; performance.now() < end; ) {
     const status = await fetchStatus(gateway).catch(() => undefined)
     const hasMaster = status?.masters.some(({ client }) => client !== 'unlinked')
@@ -541,7 +537,8 @@ async function waitUntilServing(gateway: string, replicas: number): Promise<void
       hasMaster &&
       status.replicas.filter(({ phase }) => phase === 'ready').length === replicas
     )
-      return
-    await new Promise((resolve) => setTimeout(resolve, PROBE_EVERY_MS))
+      return true
+    await sleep(PROBE_EVERY_MS, undefined, { signal })
   }
+  return false
 }

@@ -11,6 +11,8 @@ const DASHBOARD_TIMEOUT_MS = 10_000
 
 /** The HTTP URLs of a dev cluster. */
 export interface Endpoints {
+  /** Where callers send requests: the only gateway, or the load balancer in front of several. */
+  readonly rpc: string
   readonly gateways: readonly string[]
   readonly replicas: readonly string[]
   readonly dashboard: string
@@ -21,14 +23,14 @@ export interface Endpoints {
  * amount of time, so only `signal` ends the wait.
  */
 export async function readyLine(endpoints: Endpoints, signal: AbortSignal): Promise<string> {
-  const { gateways, replicas, dashboard } = endpoints
+  const { rpc, gateways, replicas, dashboard } = endpoints
   const probe = (): Promise<unknown>[] => [
-    ...[...gateways, ...replicas].map((url) => call(url, 'eth_blockNumber', [])),
+    ...[rpc, ...gateways, ...replicas].map((url) => call(url, 'eth_blockNumber', [])),
     fetchPage(dashboard),
   ]
   while ((await Promise.allSettled(probe())).some(({ status }) => status === 'rejected'))
     await sleep(RETRY_MS, undefined, { signal })
-  return `${JSON.stringify({ gateways, replicas, dashboard })}\n`
+  return `${JSON.stringify({ rpc, gateways, replicas, dashboard })}\n`
 }
 
 async function fetchPage(url: string): Promise<void> {

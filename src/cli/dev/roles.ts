@@ -3,7 +3,10 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Scope } from '#lib/scope.ts'
-import { anyFreePort } from './free-port.ts'
+import { reservePort } from '#io/node/net/reserve-port.ts'
+import { listenOnFreePort } from './free-port.ts'
+import { startLoadBalancer } from './load-balancer.ts'
+import type { Step } from './start-progress.ts'
 import type { Child } from '#cli/shared/supervisor.ts'
 
 /** No load balancer watches a dev cluster, and a service manager may send SIGTERM to all of its processes. */
@@ -14,8 +17,9 @@ export interface RolesPlan {
   readonly replicas: number
   readonly trie: boolean
   readonly dir: string
-  /** One port per gateway. */
-  readonly ports: readonly number[]
+  readonly gateways: number
+  /** The preferred port for JSON-RPC. */
+  readonly port: number
   /** Undefined when attaching to a running node, whose chain is followed from a recent block. */
   readonly genesisPath: string | undefined
   /** The masters' `--chain`. */
@@ -41,6 +45,12 @@ export interface RolesPlan {
   readonly gatewayArgs: readonly string[]
 }
 
+export interface Starter {
+  /** Starts `drover ARGS…` as a supervised process. */
+  start(name: string, ...args: string[]): Child
+  readonly step: Step
+}
+
 /** A running role process and its HTTP URL. */
 export interface StartedRole {
   readonly id: string
@@ -53,12 +63,15 @@ export interface StartedRoles {
   readonly feed: string
   readonly masters: readonly StartedRole[]
   readonly replicas: readonly StartedRole[]
+  readonly gateways: readonly StartedRole[]
+  /** The JSON-RPC port: that of the only gateway, or else of the load balancer. */
+  readonly port: number
 }
 
 /** Starts the feed host, masters, replicas and gateways, and resolves when all are ready. */
 export async function startRoles(
   plan: RolesPlan,
-  { start }: { start(name: string, ...args: string[]): Child },
+  { start, step }: Starter,
   scope: Scope,
 ): Promise<StartedRoles> {
   const { dir, genesisPath } = plan
@@ -70,7 +83,18 @@ export async function startRoles(
   const addressOf = (name: string): string => `unix:${join(sockets, name)}`
   const member = (name: string): string[] => ['--join', feed, '--listen', addressOf(name)]
   const hostArgs = ['--datadir', join(dir, 'feed'), '--listen', feed, '--metrics-port', '0']
-  await start('feed host', 'feed', 'serve', ...hostArgs).ready
+  const feedHost = start('feed host', 'feed', 'serve', ...hostArgs)
+  // Several gateways share a single-member control store, which holds only their head record and is therefore temporary.
+  const control = addressOf('control')
+  const controlArgs = [
+    '--control-id=1',
+    `--control-initial-cluster=1=${control}`,
+    '--control-datadir',
+    join(sockets, 'c1'),
+  ]
+  const store = plan.gateways > 1 ? start('control store', 'control', 'serve', ...controlArgs) : undefined
+  await step('feed', [feedHost.ready])
+  if (store !== undefined) await step('control store', [store.ready])
   const genesis = genesisPath === undefined ? [] : ['--genesis', genesisPath]
   const chain = [...genesis, '--feed', feed]
   const trie = plan.trie ? ['--trie'] : []
@@ -78,7 +102,7 @@ export async function startRoles(
   const masters: (StartedRole & { readonly link: string })[] = []
   for (let i = 1; i <= plan.masters; i++) {
     const id = `m${i}`
-    const port = String(await anyFreePort())
+    const port = String(await reservePort(scope))
     const instanceArgs = ['--id', id, '--datadir', join(dir, id), '--port', port]
     const expected = plan.chain === undefined ? [] : ['--chain', plan.chain]
     if (plan.trustRulesAt !== undefined) expected.push(`--trust-rules-at=${plan.trustRulesAt}`)
@@ -100,7 +124,7 @@ export async function startRoles(
   const replicas: StartedRole[] = []
   for (let i = 1; i <= plan.replicas; i++) {
     const id = `r${i}`
-    const port = String(await anyFreePort())
+    const port = String(await reservePort(scope))
     const instanceArgs = ['--id', id, '--datadir', join(dir, id), '--port', port]
     // With a genesis, a replica needs the masters only to trace blocks beyond its state history.
     const stateArgs =
@@ -125,44 +149,45 @@ export async function startRoles(
     )
     replicas.push({ id, url: `http://127.0.0.1:${port}`, child })
   }
-  const gateways = await startGateways(plan, { sockets, start, member })
-  await Promise.all(
-    [...gateways, ...[...masters, ...replicas].map(({ child }) => child)].map(({ ready }) => ready),
+  await step(
+    'masters',
+    masters.map(({ child }) => child.ready),
   )
-  return { feed, masters, replicas }
-}
-
-/**
- * Starts one gateway per port. Multiple gateways share a single-member control store, which holds only their
- * head record and is therefore temporary.
- */
-async function startGateways(
-  { ports, gatewayArgs }: Pick<RolesPlan, 'ports' | 'gatewayArgs'>,
-  {
-    sockets,
-    start,
-    member,
-  }: { sockets: string; start(name: string, ...args: string[]): Child; member(name: string): string[] },
-): Promise<Child[]> {
-  const gateway = (name: string, port: number, ...more: string[]): Child =>
-    start(
-      name,
-      'gateway',
+  // Gateways come last, because they would warn about members that are still starting.
+  await step(
+    'replicas',
+    replicas.map(({ child }) => child.ready),
+  )
+  const startGateway = async (id: string, port: number, ...more: string[]): Promise<StartedRole> => {
+    const args = [
       '--id',
-      name,
+      id,
       '--port',
       String(port),
-      ...member(name),
+      ...member(id),
       ...NO_DRAIN,
-      ...gatewayArgs,
+      ...plan.gatewayArgs,
       ...more,
-    )
-  if (ports.length === 1) return ports.map((port) => gateway('gateway', port))
-  const control = `unix:${join(sockets, 'control')}`
-  const memberArgs = ['--control-id', '1', '--control-initial-cluster', `1=${control}`]
-  await start('control store', 'control', 'serve', ...memberArgs, '--control-datadir', join(sockets, 'c1'))
-    .ready
-  return ports.map((port, i) =>
-    gateway(`gateway-${i + 1}`, port, '--control', control, '--control-cache-dir', sockets),
+    ]
+    const child = start(id, 'gateway', ...args)
+    await child.ready
+    return { id, url: `http://127.0.0.1:${port}`, child }
+  }
+  if (store === undefined) {
+    let port = plan.port
+    const only = listenOnFreePort(port, '--port', (free) => startGateway('gateway', (port = free)))
+    const gateways = await step('gateway', [only])
+    return { feed, masters, replicas, gateways, port }
+  }
+  const ports = await Promise.all(Array.from({ length: plan.gateways }, () => reservePort(scope)))
+  const gateways = await step(
+    'gateways',
+    ports.map((port, i) =>
+      startGateway(`g${i + 1}`, port, '--control', control, '--control-cache-dir', sockets),
+    ),
   )
+  const port = await listenOnFreePort(plan.port, '--port', (free) =>
+    startLoadBalancer(free, ports, scope).then(() => free),
+  )
+  return { feed, masters, replicas, gateways, port }
 }

@@ -10,18 +10,22 @@ import { ERASE_LINE, isStyled } from '#cli/shared/terminal.ts'
 const TERMINAL_EVERY_MS = 250
 const NON_TERMINAL_EVERY_MS = 10_000
 
-/** Polls the gateway's status at `statusUrl` and writes the status line to `out` until `stop` is called. */
-export function startStatusLine(statusUrl: string, out: NodeJS.WriteStream): { stop(): void } {
+/** Polls the status of the gateways at these URLs, and writes the status line to `out` until `stop` is called. */
+export function startStatusLine(gateways: readonly string[], out: NodeJS.WriteStream): { stop(): void } {
   const redraws = isStyled(out)
   let isStopped = false
   const everyMs = redraws ? TERMINAL_EVERY_MS : NON_TERMINAL_EVERY_MS
   const draw = async (): Promise<void> => {
-    let line: string
-    try {
-      line = renderLine(jsonOf(await httpRequest(statusUrl, { timeoutMs: 2_000 })) as GatewayStatus)
-    } catch {
-      line = 'gateway is not responding'
-    }
+    const polls = await Promise.allSettled(
+      gateways.map(
+        async (url) => jsonOf(await httpRequest(`${url}/status`, { timeoutMs: 2_000 })) as GatewayStatus,
+      ),
+    )
+    const statuses = polls.flatMap((poll) => (poll.status === 'fulfilled' ? poll.value : []))
+    const requestsPerSecond = statuses.reduce((sum, status) => sum + status.requestsPerSecond, 0)
+    const shown = statuses.find(({ head }) => head !== null) ?? statuses[0]
+    const line =
+      shown === undefined ? 'no gateway is responding' : renderLine({ ...shown, requestsPerSecond })
     if (!isStopped) out.write(redraws ? overwriteLine(line, out.columns) : `${line}\n`)
   }
   const timer = setInterval(() => void draw(), everyMs)

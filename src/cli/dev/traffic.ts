@@ -4,6 +4,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Logger } from '#io/logger.ts'
+import type { Scope } from '#lib/scope.ts'
 import { DEV_ACCOUNTS } from './genesis.ts'
 import { call, type JsonRpcUrl } from './json-rpc.ts'
 import token from './token.json' with { type: 'json' }
@@ -14,23 +15,17 @@ const READS_PER_SECOND = 20
 
 const SELECTORS = { mint: '0x40c10f19', transfer: '0xa9059cbb', balanceOf: '0x70a08231' } as const
 
-export interface Traffic {
-  /** Address of the ERC-20. */
-  readonly token: string
-  stop(): Promise<void>
-}
-
 /**
- * Deploys the token, then sends transactions to the execution client and reads to the gateway until `stop` is
- * called.
+ * Deploys the token, then sends transactions to the execution client and reads to the gateways until `scope` closes.
  */
 export async function startTraffic(
   client: JsonRpcUrl,
   gateway: JsonRpcUrl,
   options: { readonly blockTimeMs: number; readonly log: Logger },
-): Promise<Traffic> {
+  scope: Scope,
+): Promise<void> {
   const [owner, ...holders] = DEV_ACCOUNTS
-  const address = await deploy(client, owner)
+  const address = await deploy(client, owner, scope.signal)
   await send(client, {
     from: owner,
     to: address,
@@ -47,39 +42,41 @@ export async function startTraffic(
       await send(client, i === 0 ? { from: owner, to, value: amount } : { from: owner, to: address, data })
     }
   }
+  let reads = 0
   const read = async (): Promise<void> => {
-    const holder = holders[round % holders.length] as string
-    const balanceOf = { to: address, data: SELECTORS.balanceOf + word(holder) }
-    await call(gateway, 'eth_blockNumber', [])
-    await call(gateway, 'eth_call', [balanceOf, 'latest'])
+    const holder = holders[Math.floor(reads / READS_PER_SECOND) % holders.length] as string
+    const requests = [
+      ['eth_blockNumber', []],
+      ['eth_call', [{ to: address, data: SELECTORS.balanceOf + word(holder) }, 'latest']],
+      ['eth_getBlockByNumber', ['latest', false]],
+      ['eth_getBalance', [holder, 'latest']],
+      ['eth_getLogs', [{ address }]],
+    ] as const
+    const [method, params] = requests[reads++ % requests.length] as (typeof requests)[number]
+    // A connection for each read, so that the load balancer spreads them over the gateways.
+    await call(gateway, method, params, { connection: 'close' })
   }
 
-  const running = new AbortController()
-  const tasks = [
-    repeat(sendTransfers, options.blockTimeMs, running.signal, (error) =>
+  scope.spawn('send transfers', (signal) =>
+    repeat(sendTransfers, options.blockTimeMs, signal, (error) =>
       options.log.debug('cannot send generated transaction', { error }),
     ),
-    repeat(read, 2_000 / READS_PER_SECOND, running.signal, (error) =>
+  )
+  scope.spawn('send reads', (signal) =>
+    repeat(read, 1_000 / READS_PER_SECOND, signal, (error) =>
       options.log.debug('generated read request failed', { error }),
     ),
-  ]
-  return {
-    token: address,
-    async stop() {
-      running.abort()
-      await Promise.all(tasks)
-    },
-  }
+  )
 }
 
-async function deploy(client: JsonRpcUrl, from: string): Promise<string> {
+async function deploy(client: JsonRpcUrl, from: string, signal: AbortSignal): Promise<string> {
   const hash = await send(client, { from, data: token.bytecode })
   for (;;) {
     const receipt = (await call(client, 'eth_getTransactionReceipt', [hash])) as {
       contractAddress: string
     } | null
     if (receipt !== null) return receipt.contractAddress
-    await sleep(50)
+    await sleep(50, undefined, { signal })
   }
 }
 

@@ -1,7 +1,7 @@
 /**
  * The watchdog process between `drover dev` and anvil. When its IPC channel closes, it saves anvil's chain if the
  * cluster depends on it, and then stops anvil. The channel also closes when the parent is killed, so a data directory
- * survives `kill -9`, and no process is left behind.
+ * survives `kill -9`, and no process is left behind. A message from the parent suspends or resumes anvil.
  *
  * Arguments: the data directory, anvil's URL, and anvil's command line.
  */
@@ -31,12 +31,14 @@ anvil.on('error', (error) => {
   writeSync(log, `cannot start ${command}: ${error.message}\n`)
   process.exit(1)
 })
+process.on('message', ({ signal }: { signal: 'SIGSTOP' | 'SIGCONT' }) => isStopping || anvil.kill(signal))
 if (process.connected) process.send?.({ kind: 'ready' }, undefined, undefined, () => {})
 else void stop() // the parent exited while this process was loading
 
 async function stop(): Promise<void> {
   if (isStopping) return
   isStopping = true
+  anvil.kill('SIGCONT')
   try {
     if (existsSync(files.unsaved)) await saveChain()
   } catch (error) {

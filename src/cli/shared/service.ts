@@ -1,9 +1,9 @@
 /**
- * Lifecycle of a long-running command: starts it in a scope and reports readiness to its supervisor. Ctrl-C,
+ * Lifecycle of a long-running command: starts it in a scope and reports readiness or failure to its supervisor. Ctrl-C,
  * SIGTERM, SIGHUP or a closed IPC channel to the supervisor triggers a graceful shutdown. A second signal
  * terminates the process immediately.
  */
-import { Fault } from '#lib/fault.ts'
+import { Fault, faultCode } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import { collectAfterLoading } from '#io/node/memory/memory.ts'
 import type { Scope } from '#lib/scope.ts'
@@ -75,6 +75,7 @@ export async function runService(
     if (drain !== undefined) await Promise.race([drain(reason), scope.failed])
   } catch (error) {
     failure = error
+    process.send?.({ kind: 'failed', code: faultCode(error) }, undefined, undefined, () => {})
     if (report === 'atOnce') reportFatal(error)
   } finally {
     setTimeout(() => {

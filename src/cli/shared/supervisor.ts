@@ -35,6 +35,10 @@ export interface Child {
   send(message: object): void
   /** Sets the handler for messages from the child. It stays in effect across restarts. */
   onMessage(handler: (message: object) => void): void
+  /** Sends SIGKILL, and resolves when the child has exited. It stays down until `revive`. */
+  kill(): Promise<void>
+  /** Starts the child again after `kill` has resolved. */
+  revive(): void
   /**
    * Stops the child, and resolves when it has exited. May be called repeatedly.
    *
@@ -63,14 +67,17 @@ export function superviseChild(
     /**
      * Called when the child exited unexpectedly and is not restarted. Returns the Fault with which `ready`
      * rejects.
+     *
+     * @param code of the Fault with which the child's service failed
      */
-    readonly onExit?: (reason: string) => Fault
+    readonly onExit?: (reason: string, code: string | undefined) => Fault
   },
 ): Child {
   const ready = Promise.withResolvers<unknown>()
   let child: ChildProcess | undefined
   let messageHandler: (message: object) => void = () => {}
   let isReady = false
+  let isKilled = false
   let stopping: Promise<void> | undefined
   let [failures, repeats] = [0, 0]
   let previousError: string | undefined
@@ -84,6 +91,7 @@ export function superviseChild(
     isReady = false
     const output = options.onLine === undefined ? 'inherit' : 'pipe'
     let lastError: string | undefined
+    let failedWith: string | undefined
     child = spawn(process.execPath, ['--disable-warning=ExperimentalWarning', ...argv], {
       stdio: ['ignore', output, output, 'ipc'],
       detached: true,
@@ -96,17 +104,20 @@ export function superviseChild(
           options.onLine?.(line)
         })
     child.on('message', (message) => {
-      if ((message as { kind?: unknown }).kind === 'ready') {
+      const { kind, code } = message as { kind?: unknown; code?: string }
+      if (kind === 'failed') failedWith = code
+      if (kind === 'ready') {
         isReady = true
         ready.resolve(message)
       }
       messageHandler(message as object)
     })
+    const started = child
     let hasEnded = false
     const onEnd = (reason: string, isInvalid = false): void => {
-      if (stopping !== undefined || hasEnded) return
+      if (stopping !== undefined || hasEnded || isKilled || started !== child) return
       hasEnded = true
-      if (options.onExit && !options.restart?.()) return ready.reject(options.onExit(reason))
+      if (options.onExit && !options.restart?.()) return ready.reject(options.onExit(reason, failedWith))
       if (performance.now() - startedMs > HEALTHY_MS) failures = 0
       const isStuck = ++failures >= STUCK_FAILURES || isInvalid
       const pauseMs = isStuck
@@ -120,12 +131,11 @@ export function superviseChild(
       else options.log.warn('child process exited; restarting', fields)
       timer = setTimeout(start, pauseMs)
     }
-    const started = child
     started.on('error', (error) => started.pid === undefined && onEnd(error.message))
     started.on('exit', (code, signal) => {
       const end = (): void => onEnd(signal ?? `exit code ${code}`, code === INVALID_OPTIONS)
-      if (options.onLine === undefined) return end()
-      // Its last lines may still be in the pipe, which a process that it started can keep open.
+      if (options.onLine === undefined && !started.connected) return end()
+      // Its last lines or messages may still be in a pipe, which a process that it started can keep open.
       started.once('close', end)
       setTimeout(end, BACKOFF_MS_MIN).unref()
     })
@@ -162,6 +172,15 @@ export function superviseChild(
     // Send errors are ignored: the `exit` handler reports a child that has exited.
     send: (message) => void (child?.connected === true && child.send(message, () => {})),
     onMessage: (handler) => void (messageHandler = handler),
+    async kill() {
+      isKilled = true
+      clearTimeout(timer)
+      if (isRunning()) await new Promise((resolve) => child?.once('exit', resolve).kill('SIGKILL'))
+    },
+    revive() {
+      if (isKilled && stopping === undefined) start()
+      isKilled = false
+    },
     stop: (ask) => (stopping ??= stop(ask)),
   }
 }

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { openScreen } from '#cli/dashboard/screen.ts'
+import { createSteps } from '#cli/dev/start-progress.ts'
 import { startStatusLine } from '#cli/dev/status-line.ts'
 import { createLogger } from '#telemetry/node/logger.ts'
 import { startProgress } from './progress.ts'
@@ -17,7 +18,8 @@ const WRITERS: Record<string, (out: NodeJS.WriteStream) => unknown> = {
       write: (line) => out.write(line),
     }).warn('a'),
   'a progress bar': (out) => startProgress(out).end('done'),
-  'the status line of drover dev': (out) => startStatusLine('http://127.0.0.1:1', out),
+  'the status line of drover dev': (out) => startStatusLine(['http://127.0.0.1:1'], out),
+  'the start of drover dev': (out) => void createSteps(out)('feed', []),
 }
 
 for (const [name, write] of Object.entries(WRITERS))

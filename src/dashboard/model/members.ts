@@ -89,7 +89,7 @@ export function describeMembers(facts: MemberInputs, deps: MemberDeps): readonly
       ...rest,
       ...member,
       ...deps.eventLog.observe(one, facts.at),
-      cost: deps.costOf(one.role === 'gateway' && one.active ? 'gateway' : one.id),
+      cost: deps.costOf(one.id) ?? (one.role === 'gateway' && one.active ? deps.costOf('gateway') : null),
     }
   })
 }

@@ -9,15 +9,11 @@ const METHODS_MAX = 8
 
 export type Load = Omit<Traffic, 'perSecond' | 'failed'>
 
-/**
- * Returns the busiest methods, and the gateway's p50 and p99 latency.
- *
- * @param gateway undefined if its metrics have not been scraped
- */
-export function loadOf(gateway: MetricsWindow | undefined): Load {
-  const edge = bucketsOf(gateway?.increaseByLabels('drover_gateway_request_duration_seconds_bucket') ?? [])
+/** Returns the busiest methods, and the p50 and p99 latency, over all gateways among the scraped processes. */
+export function loadOf(processes: readonly MetricsWindow[]): Load {
+  const edge = bucketsOf(ratesOf(processes, 'drover_gateway_request_duration_seconds_bucket'))
   return {
-    methods: (gateway === undefined ? [] : methodsOf(gateway))
+    methods: methodsOf(processes)
       .filter(({ perSecond }) => perSecond > 0)
       .sort((a, b) => b.perSecond - a.perSecond)
       .slice(0, METHODS_MAX),
@@ -26,13 +22,25 @@ export function loadOf(gateway: MetricsWindow | undefined): Load {
   }
 }
 
-function methodsOf(gateway: MetricsWindow): readonly MethodLoad[] {
-  const series = gateway.increaseByLabels('drover_gateway_call_duration_seconds_bucket')
+function methodsOf(processes: readonly MetricsWindow[]): readonly MethodLoad[] {
+  const series = ratesOf(processes, 'drover_gateway_call_duration_seconds_bucket')
   return [...Map.groupBy(series, ([labels]) => methodIn(labels))].map(([method, own]) => {
     const buckets = bucketsOf(own)
-    const perSecond = (buckets.get(Number.POSITIVE_INFINITY) ?? 0) / Math.max(1, gateway.seconds())
+    const perSecond = buckets.get(Number.POSITIVE_INFINITY) ?? 0
     return { method, perSecond, p50Ms: quantileMs(buckets, 0.5), p99Ms: quantileMs(buckets, 0.99) }
   })
+}
+
+/** Returns the increase per second of each series. The window of a process that has restarted is shorter. */
+function ratesOf(
+  processes: readonly MetricsWindow[],
+  name: string,
+): (readonly [labels: string, rate: number])[] {
+  return processes.flatMap((metrics) =>
+    [...metrics.increaseByLabels(name)].map(
+      ([labels, increase]) => [labels, increase / Math.max(1, metrics.seconds())] as const,
+    ),
+  )
 }
 
 function methodIn(labels: string): string {

@@ -63,6 +63,7 @@ export class ViewModel {
   #gatewayAt = Number.NEGATIVE_INFINITY
   #isGatewayLost = false
   #isClientConnected: boolean | undefined
+  #isDevNode = false
   #clientVersion: string | null = null
   #feedHead: number | undefined
   #perSecond: readonly number[] = []
@@ -82,6 +83,11 @@ export class ViewModel {
 
   setClientConnected(isConnected: boolean): void {
     this.#isClientConnected = isConnected
+  }
+
+  /** Records that the execution client is a dev node, such as anvil. */
+  onDevNode(): void {
+    this.#isDevNode = true
   }
 
   onFeedRecord({ producer, body, writtenAtMs = 0 }: FeedRecord, receivedAt: number): boolean {
@@ -166,7 +172,9 @@ export class ViewModel {
   }
 
   document(at: number): ClusterStatus {
-    const costOf = (id: string): ResourceUsage | null => this.#measured?.costs.get(id) ?? null
+    // What a dev node needs for a tiny chain says nothing about a real node.
+    const costOf = (id: string): ResourceUsage | null =>
+      id === 'client' && this.#isDevNode ? null : (this.#measured?.costs.get(id) ?? null)
     const { reachability, merged } = this.#merge(at)
     const members = describeMembers(this.#memberInputsAt(at, reachability), {
       statuses: this.#statuses,
@@ -177,7 +185,7 @@ export class ViewModel {
     const served = servedIn(this.#report, this.#measured)
     const traffic = {
       ...NO_LOAD,
-      ...(this.#isGatewayUp(at) && this.#measured?.load),
+      ...(merged !== undefined && this.#measured?.load),
       perSecond: this.#perSecond,
       failed: merged?.failedInLastMinute ?? null,
     }

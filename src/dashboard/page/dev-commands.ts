@@ -1,12 +1,14 @@
 /**
- * The commands that the dashboard page can send to a dev cluster: kill a member, or trigger a reorg. Only
- * `drover dev` provides and executes them.
+ * The commands that the dashboard page can send to a dev cluster: stop or start a member, or trigger a reorg.
+ * Only `drover dev` provides and executes them.
  */
 import { fromUtf8 } from '#lib/bytes.ts'
 import type { HttpRequest } from '#io/net/http.ts'
 import type { DevCapabilities } from '#dashboard/contract.ts'
 
-export type DevCommand = { readonly kind: 'kill'; readonly id: string } | { readonly kind: 'replaceBlocks' }
+export type DevCommand =
+  | { readonly kind: 'stop' | 'start'; readonly id: string }
+  | { readonly kind: 'replaceBlocks' }
 
 export interface DevControl {
   readonly capabilities: DevCapabilities
@@ -31,6 +33,7 @@ export function parseCommand(body: Uint8Array, capabilities: DevCapabilities): D
     return undefined
   }
   if (value?.kind === 'replaceBlocks' && capabilities.replaceBlocks > 0) return { kind: 'replaceBlocks' }
-  const id = capabilities.kill.find((each) => each === value?.id)
-  return value?.kind === 'kill' && id !== undefined ? { kind: 'kill', id } : undefined
+  const id = capabilities.stoppable.find((each) => each === value?.id)
+  const kind = value?.kind
+  return (kind === 'stop' || kind === 'start') && id !== undefined ? { kind, id } : undefined
 }

@@ -90,7 +90,7 @@ test('the handler rejects a foreign Host header, which prevents DNS rebinding', 
   assert.deepEqual(statuses, [200, 200, 200, 403, 403, 403])
 })
 
-const KILL = '{"kind":"kill","id":"r2"}'
+const KILL = '{"kind":"stop","id":"r2"}'
 const OWN = { host: HOST, origin: `http://${HOST}`, 'content-type': 'application/json' }
 
 test('/commands is not available outside of a dev cluster', async () => {
@@ -102,7 +102,7 @@ test('/commands is not available outside of a dev cluster', async () => {
 test('/commands executes only the available commands, and only from the dashboard’s own origin', async () => {
   const orders: DevCommand[] = []
   const page = pageOf({
-    capabilities: { kill: ['r1', 'r2'], replaceBlocks: 0, request: 'curl' },
+    capabilities: { stoppable: ['r1', 'r2'], stopped: [], replaceBlocks: 0, request: 'curl' },
     execute: async (command) => void orders.push(command),
   })
   const send = async (headers: HttpRequest['headers'], body: string): Promise<number> =>
@@ -110,12 +110,12 @@ test('/commands executes only the available commands, and only from the dashboar
   assert.equal(await send({ ...OWN, origin: 'http://evil.example' }, KILL), 403)
   assert.equal(await send({ ...OWN, 'content-type': 'text/plain' }, KILL), 403)
   assert.equal(await send({ host: HOST, 'content-type': 'application/json' }, KILL), 403)
-  assert.equal(await send(OWN, '{"kind":"kill","id":"gateway"}'), 400)
+  assert.equal(await send(OWN, '{"kind":"stop","id":"gateway"}'), 400)
   assert.equal(await send(OWN, '{"kind":"replaceBlocks"}'), 400)
   assert.equal(await send(OWN, 'null'), 400)
   assert.deepEqual(orders, [])
   assert.equal(await send(OWN, KILL), 204)
-  assert.deepEqual(orders, [{ kind: 'kill', id: 'r2' }])
+  assert.deepEqual(orders, [{ kind: 'stop', id: 'r2' }])
 })
 
 const TOKEN = 'a token of 20 letters'

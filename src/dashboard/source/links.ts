@@ -3,15 +3,18 @@
  * sends no requests over these links: each member pushes its status whenever its head changes.
  */
 import { createBufferPool } from '#lib/buffer-pool.ts'
-import { createLink, linkTarget, type Status } from '#link/client.ts'
+import { createLink, type Link, linkTarget, type Status } from '#link/client.ts'
 import { type DialDeps, keepConnected } from '#net/dial.ts'
 import { anySignal } from '#lib/abort.ts'
 import type { Scope } from '#lib/scope.ts'
+import { DEV_NODE_OPTIONS } from '#link/codec/hello.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
 
 export interface LinkSource extends DialDeps {
   readonly secret: string | undefined
   readonly onStatus: (address: string, status: Status) => void
+  /** Called before each status of a master that follows a dev node. */
+  readonly onDevNode: () => void
   readonly onLost: (address: string) => void
 }
 
@@ -42,7 +45,10 @@ function maintainLink(address: string, source: LinkSource, signal: AbortSignal):
     chunks: createBufferPool(CHUNK_BYTES, 0),
     onOpen() {},
     onFeedEnd() {},
-    onStatus: (_: unknown, status: Status) => source.onStatus(address, status),
+    onStatus({ member }: Link, status: Status) {
+      if (member.headOptions['client'] === DEV_NODE_OPTIONS.client) source.onDevNode()
+      source.onStatus(address, status)
+    },
   }
   // The gateway already logs why a link fails, so the dashboard only shows the member as down.
   const onLost = (): void => source.onLost(address)

@@ -22,8 +22,8 @@ const SCRAPE_INTERVAL_MS = 2_000
 const IDLE_POLL_MS = 250
 
 export interface MetricsSource {
-  /** The HTTP address of each member, by id. The gateway's id is `gateway`. */
-  readonly addresses: ReadonlyMap<string, string>
+  /** Returns the HTTP address of each member, by id. `gateway` stands for the followed gateway. */
+  readonly addresses: () => ReadonlyMap<string, string>
   /**
    * Returns the execution client's resource usage in the form of Drover's metrics, or undefined if unknown.
    */
@@ -35,7 +35,7 @@ export interface MetricsSource {
 }
 
 export async function scrapeMetrics(source: MetricsSource, signal: AbortSignal): Promise<void> {
-  const { addresses, clock } = source
+  const { clock } = source
   const known = new Map<string, MetricsWindow>()
   const record = (id: string, scrape: Scrape | undefined): void => {
     if (scrape === undefined) return void known.delete(id)
@@ -49,6 +49,8 @@ export async function scrapeMetrics(source: MetricsSource, signal: AbortSignal):
       source.onMetrics(summarize(known))
       while (!source.isWatched()) await clock.sleep(IDLE_POLL_MS, signal)
     }
+    const addresses = source.addresses()
+    if (!addresses.has('gateway')) known.delete('gateway')
     await Promise.all([...addresses].map(async ([id, url]) => record(id, await read(url, source, signal))))
     record('client', source.readClient())
     source.onMetrics(summarize(known))
@@ -67,14 +69,15 @@ async function read(url: string, { http }: MetricsSource, signal: AbortSignal): 
 }
 
 function summarize(known: ReadonlyMap<string, MetricsWindow>): MetricsSummary {
-  const gateway = known.get('gateway')
+  const processes = [...known.values()]
+  const rollbacks = processes.flatMap((metrics) => metrics.value('drover_gateway_head_rollbacks_total') ?? [])
   const costs = [...known].flatMap(([id, metrics]): (readonly [string, ResourceUsage])[] => {
     const cost = costOf(metrics)
     return cost === null ? [] : [[id, cost]]
   })
   return {
-    load: loadOf(gateway),
+    load: loadOf(processes),
     costs: new Map(costs),
-    rollbacks: gateway?.value('drover_gateway_head_rollbacks_total') ?? null,
+    rollbacks: rollbacks.length === 0 ? null : Math.max(...rollbacks),
   }
 }

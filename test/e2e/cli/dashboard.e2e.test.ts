@@ -1,16 +1,17 @@
 /**
- * Opens the dashboard in a real browser, as a new user would: it updates live, shows a kill, and shows the
- * cluster recovering.
+ * Opens the dashboard in a real browser, as a new user would: it updates live, its buttons stop the node and
+ * kill members while reads go on, and it shows the cluster recovering.
  */
 import assert from 'node:assert/strict'
-import { spawnSync } from 'node:child_process'
+import { exec, spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
+import { promisify } from 'node:util'
 import type { ClusterStatus } from '#dashboard/contract.ts'
-import { findListenerPid } from '#io/node/process/listener.ts'
+import { ownRelease } from '#cli/shared/release.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { type Page, startBrowser } from '#test/support/browser.ts'
 import { makeAuthority } from '#test/support/certificates.ts'
@@ -20,11 +21,6 @@ import { scaled, waitFor } from '#test/support/wait.ts'
 
 const WAIT_MS = 60_000
 const TOKEN = 'a token of 20 letters'
-/** Records every title, because a replica may restart so quickly that polling never sees it down. */
-const KEEP_TITLES = `
-  titles = []
-  new MutationObserver(() => titles.push(document.title))
-    .observe(document.querySelector('title'), { childList: true })`
 
 /** Waits until the text of an element matches. */
 const waitForText = (page: Page, selector: string, text: RegExp): Promise<string> =>
@@ -37,14 +33,38 @@ const waitForText = (page: Page, selector: string, text: RegExp): Promise<string
 const waitForExpression = (page: Page, expression: string): Promise<true> =>
   waitFor(expression, WAIT_MS, async () => (await page.evaluate(expression)) === true || undefined)
 
-test('the dashboard shows the timeline of each block, and the effects of a kill and a reorg', {
+/** Waits for the button with this label, and clicks it. */
+const click = (page: Page, label: string): Promise<true> =>
+  waitForExpression(
+    page,
+    `[...document.querySelectorAll('#faults button')].some((button) => button.textContent === '${label}' && !button.click())`,
+  )
+
+/** Checks that the example request succeeds as pasted, without a retry, and that the generated reads are served too. */
+async function assertReadsGoOn(page: Page, gateway: string): Promise<void> {
+  const example = await waitForText(page, '#example-request', /^curl /)
+  for (let i = 0; i < 4; i++) assert.match((await promisify(exec)(example)).stdout, /"result":"0x[1-9a-f]/)
+  const served = async (): Promise<number> => {
+    const metrics = await (await fetch(`${gateway}/metrics`)).text()
+    const counts = metrics.matchAll(
+      /^drover_gateway_calls_total\{method="eth_call",source="(?:replica|cache)"\} (\d+)/gm,
+    )
+    return [...counts].reduce((sum, [, count]) => sum + Number(count), 0)
+  }
+  const before = await served()
+  await waitFor('generated reads', WAIT_MS, async () => (await served()) > before + 1 || undefined)
+}
+
+test('the dashboard shows the timeline of each block, and the effects of its buttons', {
   ...needs('anvil', 'chromium'),
   timeout: scaled(400_000),
 }, async (t) => {
   const ports = ['--port', String(await freePort()), '--dashboard-port', String(await freePort())]
-  const dev = new DroverProcess('dev', '--replicas', '2', ...ports)
+  const dev = new DroverProcess('dev', ...ports)
   t.after(() => dev.stop())
-  const { page: url, gateway: address } = (await dev.start()) as { page: string; gateway: string }
+  const { page: url } = (await dev.start()) as { page: string }
+  const urlOf = (id: string): string =>
+    new RegExp(`^  ${id} +(\\S+)`, 'm').exec(dev.log)?.[1] ?? assert.fail(dev.log)
   const browser = await startBrowser()
   try {
     const page = await browser.open(url, { width: 1280, scheme: 'light' })
@@ -54,18 +74,42 @@ test('the dashboard shows the timeline of each block, and the effects of a kill 
     // The master, two replicas and the gateway each have a block.
     await waitForExpression(page, `document.querySelectorAll('#columns .column .dot').length >= 4`)
 
-    await page.evaluate(KEEP_TITLES)
-    await page.evaluate(`document.querySelector('[data-kill=r2]').click()`)
-    const worst = await waitFor('a title that names r2', WAIT_MS, async () => {
-      const titles = (await page.evaluate('JSON.stringify(titles)')) as string
-      return (JSON.parse(titles) as string[]).find((title) =>
-        /^▲ Drover: Replica r2 is (down|catching up)/.test(title),
-      )
-    })
-    assert.ok(worst)
+    await waitForText(
+      page,
+      '#members',
+      /m1master, (leader|standby)m2master, (leader|standby).*gateways2 of 2/,
+    )
+    await waitForText(page, '#reads', /100 % of [\d,]+ reads.*replica [1-9].*node 0 %/)
+    assert.match(await waitForText(page, '#resources', /gateway avg of 2/), /^RoleCPUMemoryDiskmaster/)
+    await waitForText(page, '#chain', /^chain 31337 · anvil [\d.]+ · .* old$/)
+    assert.equal(await waitForText(page, '#release', /\d/), ownRelease())
+    const links = (await page.evaluate('[...document.links].map(({ href }) => href)')) as string[]
+    assert.deepEqual(
+      await Promise.all(links.map(async (link) => (await fetch(link)).status)),
+      [200, 200, 200],
+    )
+
+    await click(page, 'Stop the node')
+    await waitForText(page, '#verdict h1', /^Execution client is down$/)
+    await assert.rejects(fetch(urlOf('client')))
+    await assertReadsGoOn(page, urlOf('g1'))
+    const headText = `document.querySelector('#stats dd').textContent`
+    const stoppedAt = Number(await page.evaluate(headText))
+    await click(page, 'Start the node')
+    await waitForExpression(page, `Number(${headText}) > ${stoppedAt + 2}`)
     await waitForText(page, '#verdict h1', /^Healthy$/)
 
-    await page.evaluate(`document.querySelector('[data-reorg]').click()`)
+    const coordinator = (await waitForText(page, '#cluster td:has(small)', /^g\d coordinator$/)).slice(0, 2)
+    const survivor = urlOf(coordinator === 'g1' ? 'g2' : 'g1')
+    await click(page, 'Kill r2')
+    await waitForText(page, '#verdict h1', /^Replica r2 is down$/)
+    await click(page, `Kill ${coordinator}`)
+    await waitForText(page, '#verdict h1', new RegExp(`^Gateway ${coordinator} is down$`))
+    await assertReadsGoOn(page, survivor)
+    for (const id of ['r2', coordinator]) await click(page, `Start ${id}`)
+    await waitForText(page, '#verdict h1', /^Healthy$/)
+
+    await click(page, 'Reorg 3 blocks')
     await waitForText(
       page,
       '#events',
@@ -74,15 +118,17 @@ test('the dashboard shows the timeline of each block, and the effects of a kill 
     const struck = await page.evaluate(`document.querySelectorAll('#columns .column.reorged').length`)
     assert.equal(struck, 3)
 
-    const gateway = findListenerPid(address) as number
-    process.kill(gateway, 'SIGSTOP')
+    for (const id of ['g1', 'g2']) await click(page, `Kill ${id}`)
     const dimmed = `getComputedStyle(document.querySelector('#stats')).opacity`
     const title = `document.querySelector('#verdict h1').textContent`
-    await waitForExpression(page, `${title} === 'Gateway is down' && ${dimmed} < 1`)
-    process.kill(gateway, 'SIGCONT')
+    await waitForExpression(page, `${title} === 'No gateway responds' && ${dimmed} < 1`)
+    for (const id of ['g1', 'g2']) await click(page, `Start ${id}`)
     await waitForExpression(page, `${title} === 'Healthy' && ${dimmed} === '1'`)
 
-    await dev.stop()
+    await click(page, 'Stop the node') // a suspended anvil must exit too
+    await waitForText(page, '#faults', /Start the node/)
+    assert.equal(await dev.kill('SIGTERM'), 0)
+    assert.doesNotMatch(dev.log, /did not stop in time/)
     await waitForText(page, '#verdict h1', /^Disconnected from the dashboard server$/)
     const broken = page.errors.filter((error) => !error.includes('/stream'))
     assert.deepEqual(broken, [])

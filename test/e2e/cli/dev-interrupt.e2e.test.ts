@@ -17,7 +17,7 @@ const options = { ...needs('anvil'), skip: needs('anvil').skip || process.platfo
 
 async function createDev(...flags: readonly string[]): Promise<DroverProcess> {
   const ports = [`--port=${await freePort()}`, `--dashboard-port=${await freePort()}`]
-  return new DroverProcess('dev', '--replicas=1', ...ports, ...flags)
+  return new DroverProcess('dev', '--masters=1', '--replicas=1', '--gateways=1', ...ports, ...flags)
 }
 
 function nameOf(pid: number | undefined): string | undefined {

@@ -17,13 +17,9 @@ test('dev --json prints exactly one line, once every endpoint responds', {
   timeout: scaled(400_000),
 }, async () => {
   const ports = ['--port', `${await freePort()}`, '--dashboard-port', `${await freePort()}`]
-  const dev = spawn(
-    process.execPath,
-    [BIN, 'dev', '--json', '--gateways', '2', '--replicas', '1', ...ports],
-    {
-      stdio: ['ignore', 'pipe', 'inherit'],
-    },
-  )
+  const dev = spawn(process.execPath, [BIN, 'dev', '--json', '--masters', '1', '--replicas', '1', ...ports], {
+    stdio: ['ignore', 'pipe', 'inherit'],
+  })
   const closed = once(dev, 'close')
   let stdout = ''
   dev.stdout.on('data', (bytes: Buffer) => (stdout += bytes.toString()))
@@ -33,9 +29,10 @@ test('dev --json prints exactly one line, once every endpoint responds', {
       120_000,
       () => stdout.includes('\n') || dev.exitCode !== null || undefined,
     )
-    const { gateways, replicas, dashboard, ...rest } = JSON.parse(stdout) as Endpoints
+    const { rpc, gateways, replicas, dashboard, ...rest } = JSON.parse(stdout) as Endpoints
     assert.deepEqual([gateways.length, replicas.length, rest], [2, 1, {}])
-    for (const url of [...gateways, ...replicas]) assert.equal(await result(url, 'eth_chainId'), '0x7a69')
+    for (const url of [rpc, ...gateways, ...replicas])
+      assert.equal(await result(url, 'eth_chainId'), '0x7a69')
     assert.equal((await fetch(dashboard)).status, 200)
   } finally {
     dev.kill('SIGTERM')

@@ -140,7 +140,7 @@ for (const whose of ['its own anvil', 'a running anvil'])
     timeout: scaled(400_000),
   }, async () => {
     const running = whose === 'a running anvil' ? await Anvil.plain() : undefined
-    const more = running === undefined ? [] : ['--client', running.http]
+    const more = running === undefined ? ['--masters=1', '--gateways=1'] : ['--client', running.http]
     const dev = new DroverProcess(
       'dev',
       `--dashboard-port=${await freePort()}`,

@@ -26,7 +26,7 @@ test('drover dev with two masters survives the kill of one, restarts it, and lea
   timeout: scaled(400_000),
 }, async () => {
   const port = await freePort()
-  const options = ['--masters', '2', '--replicas', '1', '--block-time', '250ms', '--port', String(port)]
+  const options = ['--gateways', '1', '--replicas', '1', '--block-time', '250ms', '--port', String(port)]
   const dev = new DroverProcess('dev', `--dashboard-port=${await freePort()}`, ...options)
   let children: number[] = []
   try {
@@ -63,4 +63,28 @@ test('drover dev with two masters survives the kill of one, restarts it, and lea
     }
   })
   assert.deepEqual(alive, [], dev.log)
+})
+
+test('drover dev moves on to the next port if one is taken just before its process binds it', {
+  ...needs('anvil'),
+  timeout: scaled(400_000),
+}, async (t) => {
+  const ports = [await freePort(), await freePort()]
+  // Runs first in each process, and takes the port that it was given, as another program might.
+  const thief = `import { createServer } from 'node:net'
+    const port = Number(process.argv[process.argv.indexOf('--port') + 1])
+    if (${JSON.stringify(ports)}.includes(port)) createServer().listen(port, '127.0.0.1').unref()`
+  t.mock.property(process, 'env', {
+    ...process.env,
+    NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(thief)}`,
+  })
+  const sizes = ['--masters=1', '--replicas=1', '--gateways=1']
+  const dev = new DroverProcess('dev', ...sizes, `--port=${ports[0]}`, `--dashboard-port=${ports[1]}`)
+  t.after(() => dev.kill('SIGTERM'))
+
+  const { gateway, page } = (await dev.start()) as { gateway: string; page: string }
+
+  for (const port of ports) await dev.waitForLog(new RegExp(`:${port} is already in use`))
+  assert.equal(await waitFor('a response', RETURN_MS, () => result(gateway, 'eth_chainId')), '0x7a69')
+  assert.equal(await (await fetch(`${page}/live`)).text(), 'live')
 })

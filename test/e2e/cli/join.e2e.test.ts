@@ -34,6 +34,7 @@ test(
     const dev = new DroverProcess(
       'dev',
       `--dashboard-port=${await freePort()}`,
+      '--gateways=1',
       '--masters',
       '1',
       '--replicas',

@@ -19,10 +19,14 @@ test('drover dev cleans up when the shell that npm started exits', {
   const dir = mkdtempSync(join(tmpdir(), 'drover-npm-'))
   const ports = `--port ${await freePort()} --dashboard-port ${await freePort()}`
   // The second command prevents the shell from replacing itself with the process (exec).
-  const shell = spawn('sh', ['-c', `"${process.execPath}" "${MAIN}" dev ${ports}; true`], {
-    env: { ...process.env, npm_lifecycle_event: 'start', TMPDIR: dir },
-    stdio: ['ignore', 'pipe', 'inherit'],
-  })
+  const shell = spawn(
+    'sh',
+    ['-c', `"${process.execPath}" "${MAIN}" dev --masters 1 --replicas 1 --gateways 1 ${ports}; true`],
+    {
+      env: { ...process.env, npm_lifecycle_event: 'start', TMPDIR: dir },
+      stdio: ['ignore', 'pipe', 'inherit'],
+    },
+  )
   let output = ''
   shell.stdout.on('data', (bytes: Buffer) => (output += bytes.toString()))
   try {

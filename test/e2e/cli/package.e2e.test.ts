@@ -65,7 +65,7 @@ test('the installed package runs a cluster and its dashboard in an empty directo
   assert.equal(await run(dir, 'npx', ...DROVER, '--version'), `drover ${ownRelease()}\n`)
 
   await t.test('drover dev runs its own chain', needs('anvil'), async () => {
-    await using dev = await startDev(dir, '--datadir=own')
+    await using dev = await startDev(dir, '--datadir=own', '--masters=1', '--gateways=1')
     const transfer = { from: DEV_ACCOUNTS[0], to: DEV_ACCOUNTS[1], value: '0x1' }
     const trace = await waitFor('a trace', WAIT_MS, () =>
       result(dev.gateway, 'debug_traceCall', [transfer, 'latest', { tracer: 'callTracer' }]),

@@ -35,7 +35,7 @@ test('one status for the cluster, whichever member is asked', {
     return { child, ...ready }
   }
   const ports = [`--port=${await freePort()}`, `--dashboard-port=${await freePort()}`]
-  const { gateway, page } = await start('dev', '--replicas=1', '--masters=1', ...ports)
+  const { gateway, page } = await start('dev', '--replicas=1', '--masters=1', '--gateways=1', ...ports)
   await untilServing(gateway, 1)
   const { replicas, masters } = await fetchStatus(gateway)
   const [replica = '', master = ''] = [replicas[0]?.address, masters[0]?.address]

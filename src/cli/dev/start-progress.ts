@@ -1,0 +1,43 @@
+/**
+ * Shows the start of `drover dev`, one line for each step. A terminal also shows the step in progress, with a spinner.
+ */
+import { ERASE_LINE, isStyled } from '#cli/shared/terminal.ts'
+import { overwriteLine } from './status-line.ts'
+
+const SPINNER = '⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏'
+const FRAME_MS = 100
+const NAME_COLUMNS = 15
+
+/**
+ * Shows a step until all its tasks have finished, and returns their results. If one fails, so does the step, and it
+ * leaves no line.
+ *
+ * @param detail describes the results; the default is their count
+ */
+export type Step = <T>(
+  name: string,
+  tasks: readonly Promise<T>[],
+  detail?: (results: T[]) => string,
+) => Promise<T[]>
+
+/** Returns the function that shows steps on `out`, or shows nothing if that is undefined. Run one step at a time. */
+export function createSteps(out: NodeJS.WriteStream | undefined): Step {
+  if (out === undefined) return (_, tasks) => Promise.all(tasks)
+  const redraws = isStyled(out)
+  return async (name, tasks, detail) => {
+    let [done, frame] = [0, 0]
+    const count = (): string => (tasks.length > 1 ? `${done} of ${tasks.length}` : '')
+    const line = (mark: string, text: string): string =>
+      `  ${mark} ${name.padEnd(NAME_COLUMNS)}${text}`.trimEnd()
+    const draw = (): void =>
+      void out.write(overwriteLine(line(SPINNER.charAt(frame++ % SPINNER.length), count()), out.columns))
+    if (redraws) draw()
+    const timer = redraws ? setInterval(draw, FRAME_MS).unref() : undefined
+    const results = await Promise.all(tasks.map((task) => task.finally(() => done++))).finally(() => {
+      clearInterval(timer)
+      if (redraws) out.write(ERASE_LINE)
+    })
+    out.write(`${line('✓', detail?.(results) ?? count())}\n`)
+    return results
+  }
+}
