@@ -169,7 +169,7 @@ test("the dashboard and a replica's master client reconnect to a new address", a
   const heard = new Set<string>()
   const members = [linkAddress('replica-0'), masterLinkAddress('master-0')]
   followMembers(
-    { ...deps, onStatus: (address) => heard.add(address), onLost() {} },
+    { ...deps, onStatus: (address) => heard.add(address), onDevNode() {}, onLost() {} },
     openScope('test'),
   )(members)
   const call = createMasterClient(

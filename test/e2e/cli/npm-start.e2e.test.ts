@@ -5,11 +5,11 @@ import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
+import { commandLine } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { scaled, waitFor } from '#test/support/wait.ts'
 
-const MAIN = join(import.meta.dirname, '..', '..', '..', 'src', 'cli', 'main.ts')
 const WAIT_MS = 60_000
 
 test('drover dev cleans up when the shell that npm started exits', {
@@ -18,15 +18,12 @@ test('drover dev cleans up when the shell that npm started exits', {
 }, async () => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-npm-'))
   const ports = `--port ${await freePort()} --dashboard-port ${await freePort()}`
+  const drover = [process.execPath, ...commandLine([])].map((word) => `"${word}"`).join(' ')
   // The second command prevents the shell from replacing itself with the process (exec).
-  const shell = spawn(
-    'sh',
-    ['-c', `"${process.execPath}" "${MAIN}" dev --masters 1 --replicas 1 --gateways 1 ${ports}; true`],
-    {
-      env: { ...process.env, npm_lifecycle_event: 'start', TMPDIR: dir },
-      stdio: ['ignore', 'pipe', 'inherit'],
-    },
-  )
+  const shell = spawn('sh', ['-c', `${drover} dev --masters 1 --replicas 1 --gateways 1 ${ports}; true`], {
+    env: { ...process.env, npm_lifecycle_event: 'start', TMPDIR: dir },
+    stdio: ['ignore', 'pipe', 'inherit'],
+  })
   let output = ''
   shell.stdout.on('data', (bytes: Buffer) => (output += bytes.toString()))
   try {
