@@ -6,7 +6,7 @@
  *   pointer = offset 4 ‖ length 4 ‖ CRC-32C 4 ‖ optional Bloom filter of the page's keys
  *
  * The manifest holds the pointer to the root, so a reader can verify one page without reading the whole
- * chunk.
+ * chunk. Pages of small rows do not cross a multiple of their size, so each lies within one page of the disk.
  */
 import { compareBytes, concatBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import { assert } from '#lib/assert.ts'
@@ -16,6 +16,8 @@ import { ByteWriter, getU32, u32 } from '#store/codec/bytes.ts'
 import { decodePage, encodePage, sharedBytes } from './page.ts'
 
 const PAGE_BYTES = 2_048
+/** Room for any account or slot. With less than this left before a boundary, the rest is padded with zeros. */
+const ROOM_BYTES_MIN = 136
 const POINTER_BYTES = 12
 /** These parameters give a false positive rate of 1 in 80. */
 const [FILTER_BITS_PER_KEY, FILTER_PROBES] = [10, 4]
@@ -72,18 +74,23 @@ export class ChunkWriter {
   #add(level: Level, row: Row): void {
     const last = level.rows.at(-1)?.key
     const shared = last === undefined ? 0 : sharedBytes(last, row.key)
-    const bytes = 3 + row.key.length - shared + row.value.length
+    const bytes = 3 + row.key.length + row.value.length
     assert((row.key[shared] ?? -1) > (last?.[shared] ?? -1), 'chunk keys must be in ascending order')
-    if (last !== undefined && level.bytes + bytes > PAGE_BYTES) {
+    if (last !== undefined && level.bytes + bytes - shared > this.#roomBytes()) {
       const short = row.key.slice(0, shared + 1)
       this.#endPage(level, level === this.#data && compareBytes(short, row.key) < 0 ? short : last)
     }
+    level.bytes += level.rows.length > 0 ? bytes - shared : bytes
     level.rows.push(row)
-    level.bytes += bytes
+  }
+
+  #roomBytes(): number {
+    return PAGE_BYTES - (this.#out.length % PAGE_BYTES)
   }
 
   #endPage(level: Level, key: Uint8Array): void {
     const pointer = this.#write(level.rows)
+    if (this.#roomBytes() < ROOM_BYTES_MIN) this.#out.raw(new Uint8Array(this.#roomBytes()))
     level.pointers.push({ key, value: level.hasFilters ? withFilter(pointer, level.rows) : pointer })
     level.rows = []
     level.bytes = 0

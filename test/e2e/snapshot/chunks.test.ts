@@ -2,8 +2,12 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { compareBytes, concatBytes, equalBytes, toHex } from '#lib/bytes.ts'
 import { createPrng, type Prng } from '#lib/prng.ts'
+import { checksum } from '#io/node/checksum/crc32c.ts'
 import type { Row } from '#io/storage/key-value.ts'
+import type { ObjectFiles } from '#io/storage/object-store.ts'
 import { writeLayers } from '#snapshot/create/layers.ts'
+import { kindOf } from '#store/chunks/keys.ts'
+import { createLookup } from '#store/chunks/lookup.ts'
 import { bytesOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
 import type { SortedRows } from '#store/chunks/sorted-rows.ts'
 import { walkLayeredStore } from './layered-store-walk.ts'
@@ -42,6 +46,24 @@ test('layers return the last written state, by key and as a stream, and stay bel
   assert.deepEqual(depths, [1, 2, 3, 4, 4, 2, 1])
 })
 
+test('a lookup of an account or a slot reads only pages that lie within one page of the disk', async () => {
+  const prng = createPrng(3)
+  const rows = randomRows(prng, 20_000).map(({ key }) => ({
+    key,
+    value: prng.bytes(
+      kindOf(key) === 'code' && prng.chance(0.05) ? prng.between(1, 12_000) : prng.between(1, 64),
+    ),
+  }))
+  const { repository, objects } = memoryRepository(300_000)
+  const layers = [await repository.writeRun([rows], 'none')]
+  const read: ObjectFiles['read'] = (name, offset, into) => {
+    assert.ok((offset % 4_096) + into.length <= 4_096, `${into.length} bytes at ${offset}`)
+    return objects.read(name, offset, into)
+  }
+  const lookUp = createLookup(layers, { locations: [{ ...objects, read }], checksum, onMissing: assert.fail })
+  for (const { key, value } of rows) if (kindOf(key) !== 'code') assert.deepEqual(lookUp(key), value)
+})
+
 test('any changed byte of a chunk or manifest fails its hash check, and a lookup then misses instead of returning wrong data', async () => {
   const { repository, chunks, all, wanted } = memoryRepository(2_300)
   const rows = randomRows(createPrng(2), 28)
@@ -57,7 +79,9 @@ test('any changed byte of a chunk or manifest fails its hash check, and a lookup
       await assert.rejects(whole, { code: 'snapshot/damaged' })
       const read = chunks()(id)
       assert.ok(rows.every(({ key, value }) => equalBytes(read(key) ?? value, value)))
-      assert.ok(wanted.delete(name), `byte ${at} of ${name} is noticed`)
+      const isPadding =
+        byte === 0 && content.subarray(at + 1, at + 2_048 - (at % 2_048)).every((one) => one === 0)
+      assert.ok(wanted.delete(name) || isPadding, `byte ${at} of ${name} is noticed`)
       content[at] = byte
     }
 })
