@@ -40,7 +40,7 @@ export function startMissingStateFetcher(
 ): MissingStateFetcher | undefined {
   if (replica.masters.length === 0) return undefined
   // Not durable: after a machine crash the store starts empty, and calls refill it.
-  const kv = openRefillable({ path: basePath(replica), mode: 'writer', durable: false })
+  const kv = openRefillable({ path: basePath(replica), mode: 'writer', durable: false, access: 'random' })
   scope.defer(() => kv.close())
   const request = createMasterClient(
     {

@@ -105,7 +105,7 @@ export function openSyncedState(
   mode: 'writer' | 'reader',
   scope: Pick<Scope, 'defer'>,
 ): KeyValue {
-  const kv = openLmdb({ path: syncedStatePath(options), mode, durable: true, cacheBytes: 0 })
+  const kv = openLmdb({ path: syncedStatePath(options), mode, durable: true, access: 'random' })
   scope.defer(() => kv.close())
   reading(kv, readSyncMarker)
   return kv

@@ -119,7 +119,7 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
     throw notReady(
       `no store in ${values.dataPath}: wait until its replica has started, or set --datadir to a replica's data directory (drover dev uses r1, r2, … inside its own)`,
     )
-  const kv = openLmdb({ path, mode: 'reader', durable: false })
+  const kv = openLmdb({ path, mode: 'reader', durable: false, access: 'random' })
   scope.defer(() => kv.close())
   const copy = openSyncedStateReader(values, scope)
   const store = openStore(kv, { compress: task.compress, copy })

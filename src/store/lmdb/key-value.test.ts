@@ -58,7 +58,7 @@ test('openLmdb does not blame another release for a store whose tables are still
   }
 })
 
-test('openLmdb disables read-ahead for a new file or one larger than the page cache', async (t) => {
+test('openLmdb disables read-ahead for random access, however small the file is', async (t) => {
   if (process.platform !== 'linux') return t.skip('only Linux reports how a file is mapped')
   const path = join(directory, 'pages')
   /** Checks the mapping's VmFlags for `rr`, Linux's flag for random reads. */
@@ -68,15 +68,10 @@ test('openLmdb disables read-ahead for a new file or one larger than the page ca
     assert.ok(flags.length > 0 && new Set(flags).size === 1)
     return flags[0] as boolean
   }
-  for (const [cacheBytes, isRandom] of [
-    [1e9, true], // new
-    [1e9, false],
-    [4_096, true],
-    [undefined, false],
-  ] as const) {
-    const kv = openLmdb({ path, mode: 'writer', durable: false, ...(cacheBytes && { cacheBytes }) })
+  for (const access of ['random', 'random', undefined] as const) {
+    const kv = openLmdb({ path, mode: 'writer', durable: false, ...(access && { access }) })
     kv.write((tx) => tx.put('accounts', new Uint8Array(20), new Uint8Array(9)))
-    assert.equal(isReadAtRandom(), isRandom, `${cacheBytes}`)
+    assert.equal(isReadAtRandom(), access === 'random')
     await kv.close()
   }
 })

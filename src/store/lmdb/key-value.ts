@@ -10,7 +10,7 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import { type KeyValue, type ReadTx, TABLES, type Table, type WriteTx } from '#io/storage/key-value.ts'
 import { lockDirectory } from '#io/node/disk/directory-lock.ts'
 import { checkDirtyMarker, markClean, markDirty, syncIfDirty } from './dirty-marker.ts'
-import { bytesOnDisk, checkDataFile, dataFile, PAGE_BYTES } from './data-file.ts'
+import { checkDataFile, dataFile, PAGE_BYTES } from './data-file.ts'
 import { Buffers, Instructions, type NativeTable } from './native.ts'
 import { diskLow, openReserve, type Reserve } from './reserve.ts'
 import { Transaction, type Tables } from './transaction.ts'
@@ -27,11 +27,10 @@ export interface LmdbOptions {
    */
   readonly durable: boolean
   /**
-   * How much of the file the system can keep in memory. Set by the writer; readers of this process share the
-   * setting. A new or larger file is read without read-ahead: neighbouring pages would evict pages that are
-   * needed. Undefined: the file fits into memory.
+   * `random` turns read-ahead off, whose pages would evict needed ones once the file has outgrown memory (decision 12).
+   * Omit it only to scan a whole file. All threads of a process share the setting of the first that opens the file.
    */
-  readonly cacheBytes?: number
+  readonly access?: 'random'
   /** Overrides `storeLimits.mapStepBytes`. */
   readonly mapStepBytes?: number
   /** Called if `close` could not sync the store in time. */
@@ -110,16 +109,15 @@ function notFound(path: string): Fault {
 }
 
 function openTables(options: LmdbOptions, unlock: () => void): LmdbKeyValue {
-  const { path, durable, cacheBytes, mapStepBytes = storeLimits.mapStepBytes.value } = options
+  const { path, durable, access, mapStepBytes = storeLimits.mapStepBytes.value } = options
   const usedBytes = existsSync(dataFile(path)) ? checkDataFile(path) : 0
   const mapSize = Math.ceil(usedBytes / mapStepBytes + 0.5) * mapStepBytes
   const isWriter = options.mode === 'writer'
-  const bytes = bytesOnDisk(path)
   if (isWriter) checkDirtyMarker(path)
   if (isWriter && !durable) markDirty(path)
   if (isWriter && durable) syncIfDirty(path)
   // lmdb supports this option, but its types lack it.
-  const paging = { noReadAhead: cacheBytes !== undefined && (bytes === 0 || bytes > cacheBytes) }
+  const paging = { noReadAhead: access === 'random' }
   const root = lmdb.open({
     path,
     ...TABLE_OPTIONS,

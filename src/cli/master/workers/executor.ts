@@ -9,8 +9,6 @@ import { type GenesisSettings, genesisSource } from '#cli/shared/genesis-file.ts
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
 import { PrefetchPool } from '#cli/shared/prefetch-pool.ts'
 import type { Logger } from '#io/logger.ts'
-import { freeBytes } from '#io/memory-guard.ts'
-import { createProcessMemory } from '#io/node/memory/memory.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
@@ -64,8 +62,7 @@ await runThread('executor', async ({ scope }) => {
     createStatelessExecutor(mailbox, { ...deps, openStore: localStoreOpener(deps.log, scope) })
     return
   }
-  const cacheBytes = Math.max(0, freeBytes(createProcessMemory({ maxBytes: undefined }).read()))
-  const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'writer', durable, cacheBytes })
+  const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'writer', durable, access: 'random' })
   scope.defer(() => kv.close())
   const maintenance = setInterval(() => kv.maintain(), MAINTAIN_EVERY_MS)
   scope.defer(() => clearInterval(maintenance))

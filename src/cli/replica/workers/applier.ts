@@ -21,7 +21,6 @@ import { createRandom } from '#io/node/random/random.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import type { Level } from '#chain/block/frame.ts'
 import type { Logger } from '#io/logger.ts'
-import { freeBytes } from '#io/memory-guard.ts'
 import { createThreadMeter } from '#telemetry/node/process-meter.ts'
 import { createRpcThreadMux } from '#replica/rpc/server/rpc-thread-mux.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
@@ -195,13 +194,12 @@ await runThread('applier', async ({ scope, onCommand }) => {
  * from a snapshot or the feed.
  */
 function openWriter(path: string, log: Logger): LmdbKeyValue {
-  const cacheBytes = Math.max(0, freeBytes(readShared(memory)))
   const onUnsynced = (): void =>
     log.warn(
       'timed out flushing the store to disk: start and stop the replica again before rebooting, or the store will be rebuilt',
       { path },
     )
-  return openRefillable({ path, mode: 'writer', durable: false, cacheBytes, onUnsynced }, () =>
+  return openRefillable({ path, mode: 'writer', durable: false, access: 'random', onUnsynced }, () =>
     log.warn(
       'unclean shutdown: the machine crashed while the store was being written; rebuilding it from the feed',
       {
