@@ -20,14 +20,19 @@ if (name === undefined || !names.includes(name)) {
 }
 
 // Exit normally on a signal, so that the benchmark's child processes are stopped too.
-for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
+for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.once(signal, () => process.exit(130))
 
 const { bench } = (await import(join(dir, `${name}.bench.ts`))) as { bench: Bench }
 const known = { names: bench.flags, switches: ['quick', 'json'] } as const
 const { switches, flags } = readSubcommandFlags(`bench ${name}`, known, args)
 console.error(`${bench.name}: ${bench.summary}`)
 await startProcessesFromBundle()
-const { rows, more, headline } = await bench.run({
+const {
+  rows,
+  more,
+  headline,
+  violations = [],
+} = await bench.run({
   quick: switches.has('quick'),
   flags,
   log: (line) => console.error(line),
@@ -37,6 +42,8 @@ if (switches.has('json')) {
   console.log(JSON.stringify({ bench: bench.name, rows, ...more }))
   if (headline !== undefined) console.log(JSON.stringify({ bench: bench.name, ...headline }))
 }
+for (const violation of violations) console.error(`failed: ${violation}`)
+if (violations.length > 0) process.exitCode = 1
 
 /** Prints an aligned Markdown table, with a column for each measurement that appears in any row. */
 function print(all: readonly BenchRow[]): void {

@@ -35,5 +35,7 @@ export interface Bench {
     readonly more?: Readonly<Record<string, string | number>>
     /** The main figures, which `--json` prints on a last line of their own. */
     readonly headline?: Readonly<Record<string, number | undefined>>
+    /** The thresholds that the results exceed, if the benchmark has any. They make it fail. */
+    readonly violations?: readonly string[]
   }>
 }
