@@ -196,6 +196,19 @@ export const PROBLEMS = {
       ? null
       : 'Check that it is running, and that the other members can reach its internal port.',
   }),
+  maintenance: ({ who, callers = '', failures }) => ({
+    level: 'warning',
+    title: `The execution client of ${who} is under maintenance`,
+    effect: sentences(callers, failures),
+    advice: 'Wait until it has ended. drover maintain --status shows the lease and its reason.',
+  }),
+  oneClientDown: ({ finding = '', callers = '', failures }) => ({
+    level: 'warning',
+    title: finding,
+    effect: sentences(callers, failures),
+    advice:
+      'Start the execution client, or run drover doctor on that machine. The master resumes automatically.',
+  }),
   unreachable: ({ who, finding = `${who} cannot reach another member`, callers = '', failures }) => ({
     level: 'warning',
     title: finding,

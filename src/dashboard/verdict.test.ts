@@ -23,7 +23,7 @@ const cluster = (
     member('gateway', 'gateway', changed['gateway']),
   ],
   gateways: [],
-  network: { lostHosts: [], feed: null, control: null, hosts: [], cuts: [], services: [] },
+  network: { lostHosts: [], feed: null, control: null, hosts: [], cuts: [], clients: [], services: [] },
   served: { number: 5_166 },
   traffic: { failed: 0 },
   dev: null,
@@ -43,6 +43,11 @@ const lagging = (more: Partial<MemberSummary> = {}): Partial<MemberSummary> => (
 const has = (...conditions: readonly string[]): Partial<MemberSummary> => ({ conditions })
 /** A cluster that is attached to a running node. */
 const ATTACHED = { chain: { hasPartialState: true } }
+
+const CLIENT_CUT = 'm2 cannot reach its execution client'
+const clientCut = (...otherCuts: readonly string[]): Partial<VerdictInput> => ({
+  network: { ...cluster().network, cuts: [...otherCuts, CLIENT_CUT], clients: [CLIENT_CUT] },
+})
 
 const UNTRUSTED = {
   reason: 'this release does not know the fork moonTime 9',
@@ -148,6 +153,16 @@ const CASES: readonly (readonly [string, VerdictInput, string])[] = [
     'warning: m2: the execution client is unreachable. No request failed in the last minute. → Check the execution client, the network and the --client address.',
   ],
   [
+    'a master that cannot reach its execution client',
+    cluster({}, clientCut()),
+    'warning: m2 cannot reach its execution client. No request failed in the last minute. → Start the execution client, or run drover doctor on that machine. The master resumes automatically.',
+  ],
+  [
+    'an execution client that is down for maintenance',
+    cluster({ m2: { state: 'maintaining' } }, clientCut()),
+    'warning: The execution client of m2 is under maintenance. No request failed in the last minute. → Wait until it has ended. drover maintain --status shows the lease and its reason.',
+  ],
+  [
     'a stalled served head',
     cluster({ gateway: has('gateway/head-stalled') }),
     'critical: gateway: the served head is stalled although a newer head exists. Reads are served at block 5,166, which may fall behind. → Compare the releases and options of the replicas; see the gateway log for the reason.',
@@ -205,6 +220,13 @@ for (const [what, facts, text] of CASES)
 test('computeVerdict reports the more severe of two problems', () => {
   const { title, since } = computeVerdict(cluster({ r2: down(), client: down(7_000) }))
   assert.deepEqual([title, since], ['Execution client is down', 7_000])
+})
+
+test('maintenance hides neither another cut nor that it is overdue', () => {
+  const m2 = { state: 'maintaining' } as const
+  assert.equal(computeVerdict(cluster({ m2 }, clientCut('g1 cannot reach r1'))).title, 'g1 cannot reach r1')
+  const overdue = cluster({ m2: { ...m2, ...has('maintenance/overdue') } }, clientCut())
+  assert.equal(computeVerdict(overdue).title, CLIENT_CUT)
 })
 
 test('a healthy verdict starts when the last member recovered', () => {

@@ -38,6 +38,8 @@ export interface NetworkFacts extends Pick<Network, 'lostHosts' | 'feed' | 'cont
   readonly hosts: readonly string[]
   /** Paths that are cut although both ends are up. */
   readonly cuts: readonly string[]
+  /** Those of `cuts` that are between a master and its execution client. */
+  readonly clients: readonly string[]
   /** Feed hosts, brokers and control members that nobody reaches. */
   readonly services: readonly string[]
 }
@@ -140,6 +142,16 @@ const RULES = {
   noQuorum: ({ network }) => (network.control?.hasQuorum === false ? [] : undefined),
   oneGatewayDown: ({ gatewayMembers }) =>
     nonEmpty(gatewayMembers.filter(({ state }) => state === 'down' || state === 'unknown')),
+  maintenance({ masters, network: { cuts, clients, services } }) {
+    const planned = masters.filter(
+      ({ state, conditions }) => state === 'maintaining' && !conditions.includes('maintenance/overdue'),
+    )
+    // Planned work must not hide another failure.
+    const isOnlyFailure = cuts.length + services.length === clients.length
+    return isOnlyFailure && clients.length === planned.length ? nonEmpty(planned) : undefined
+  },
+  oneClientDown: ({ network: { cuts, clients } }) =>
+    clients.length > 0 && clients.length === cuts.length ? [] : undefined,
   unreachable: ({ network }) => (network.cuts.length + network.services.length > 0 ? [] : undefined),
   impaired({ members }) {
     const running = notDown(members)
@@ -293,7 +305,7 @@ function findingOf(
       `${lostHosts.length === 1 ? 'Host' : 'Hosts'} ${listNames(lostHosts)} ${lostHosts.length === 1 ? 'is' : 'are'} unreachable`,
       explain(control?.hasQuorum === false ? [NO_QUORUM] : []),
     ]
-  if (problem === 'unreachable') return [[...cuts, ...services][0] ?? '', '']
+  if (problem === 'unreachable' || problem === 'oneClientDown') return [[...cuts, ...services][0] ?? '', '']
   if (problem === 'gatewayLags')
     return [`${who} ${SERVICE_TEXTS['stale head'][Number(!isOne)]}`, explain(causes)]
   if (problem === 'oneGatewayDown') {

@@ -155,6 +155,8 @@ type CoveredProblem =
   | 'gatewayRefuses'
   | 'gatewayDegraded'
   | 'oneGatewayDown'
+  | 'oneClientDown'
+  | 'maintenance'
   | 'noMasterReachable'
   | 'hostLost'
   | 'noQuorum'

@@ -56,6 +56,7 @@ export function summarizeNetwork(reachability: Reachability): NetworkFacts & { r
     control,
     hosts,
     cuts: [...cuts, ...clients],
+    clients,
     services,
     summary: more > 1 ? [...all.slice(0, SENTENCES_MAX), `${more} more failures are listed by --json`] : all,
   }
