@@ -8,6 +8,8 @@ import { Ajv } from 'ajv'
 import fc from 'fast-check'
 import { parse } from 'yaml'
 import { presetConfig } from '#chain/fork/presets.ts'
+import { unenforcedWarning } from '#cli/gateway/key-command.ts'
+import { maintainCommand } from '#cli/master/maintain.ts'
 import { registry } from '#cli/commands.ts'
 import { loadCommands } from '#cli/shared/command.ts'
 import { type Environment, parseOptions } from '#cli/shared/options/parse.ts'
@@ -102,10 +104,33 @@ test('operator commands get the addresses and credentials of the cluster, on its
   assert.equal(optionsOf('drain', undefined)['datadir'], undefined)
   assert.equal(optionsOf('status', 'b')['gateway'], 'http://127.0.0.1:8611')
   assert.equal(optionsOf('feed trim', 'b')['master'], 'http://127.0.0.1:8640,http://10.0.0.1:8640')
-  assert.equal(optionsOf('maintain', 'c')['master'], undefined)
+  assert.equal(optionsOf('maintain', 'c')['master'], 'http://10.0.0.1:8640')
   assert.equal(optionsOf('switch', 'a')['cluster'], undefined)
   assert.throws(() => optionsOf('master', 'c'), /drover.yaml:8: c runs no master/)
   assert.throws(() => optionsOf('replica', undefined), /set --machine to one of a, b, c/)
+})
+
+test('drover maintain takes no lease for the node of another machine', async () => {
+  const file = read(FILE)
+  const parsed = (machine: string | undefined) => {
+    const cluster = { file, machine: file.machines.find(({ name }) => name === machine) }
+    const master = { text: 'http://127.0.0.1:1', source: 'derived' }
+    return {
+      ...parseOptions(maintainCommand.options, { args: ['--', 'true'], environment: {}, file: { master } }),
+      cluster,
+    }
+  }
+  await assert.rejects(maintainCommand.start(parsed('c')), /c runs no master: .* a or b/)
+  await assert.rejects(maintainCommand.start(parsed(undefined)), /this machine runs no master/)
+  await assert.rejects(maintainCommand.start(parsed('a')), /cannot reach master/)
+})
+
+test('drover key names the gateways that would ignore its keys', () => {
+  const checked = FILE.replace('gateway: { upstreams', 'gateway: { keys: control, upstreams')
+  assert.match(unenforcedWarning(read(FILE)) ?? '', /not checked on a, b, c:/)
+  assert.equal(unenforcedWarning(read(checked)), undefined)
+  const mixed = checked.replace('replica: { advertise', 'gateway: { keys: keys.json }, replica: { advertise')
+  assert.match(unenforcedWarning(read(mixed)) ?? '', /not checked on c:/)
 })
 
 test('every process that a machine runs has all its required options, and valid values', () => {

@@ -146,8 +146,7 @@ function endpointsFor(command: string, file: ClusterFile, from: Host | undefined
   const masters = urlsOf('master')
   const master = {
     fence: masters[0],
-    // Maintenance concerns the node on this machine, so another master must never stand in.
-    maintain: from?.roles.includes('master') ? masters[0] : undefined,
+    maintain: masters[0],
     'feed trim': file.machines.length > 0 ? masters.join() : undefined,
   }[command]
   return derived(file, { gateway: urlsOf('gateway')[0], master })

@@ -1,4 +1,5 @@
 /** Shared code of the commands that connect to the control store, do their work and exit. */
+import type { ClusterFile } from '#cli/cluster-file/cluster-file.ts'
 import { type Command, defineCommand } from '#cli/shared/command.ts'
 import { loggerFor } from '#cli/shared/logging.ts'
 import { secretOptions } from '#cli/shared/secret.ts'
@@ -27,7 +28,11 @@ export function clientCommand<const T extends OptionTable>(definition: {
   /** The accepted operand patterns, such as `add NAME`. An upper-case word matches any argument. */
   readonly forms: readonly string[]
   readonly options?: T
-  run(control: Control | ControlClient, operands: readonly string[], values: OptionValues<T>): Promise<void>
+  run(
+    control: Control | ControlClient,
+    operands: readonly string[],
+    values: OptionValues<T> & { readonly clusterFile: ClusterFile | undefined },
+  ): Promise<void>
 }): Command {
   const { name, description, examples, forms } = definition
   const usage = forms.map((form) => `drover ${name} ${form}`.trim())
@@ -38,7 +43,7 @@ export function clientCommand<const T extends OptionTable>(definition: {
     examples,
     ...(alternatives && { operands: forms.includes('') ? `[${alternatives}]` : alternatives }),
     options: { ...definition.options, ...clientOptions } as OptionTable,
-    async run({ values, operands }) {
+    async run({ values, operands, cluster }) {
       if (!definition.forms.some((form) => matchesForm(operands, form)))
         throw controlOptionError(`usage: ${usage.join(', or ')}`)
       const { openControl } = await import('./open.ts')
@@ -47,7 +52,10 @@ export function clientCommand<const T extends OptionTable>(definition: {
         loggerFor(name, { logLevel: 'warn', logFormat: 'auto' }),
       )
       try {
-        await definition.run(control, operands, values as OptionValues<T>)
+        await definition.run(control, operands, {
+          ...(values as OptionValues<T>),
+          clusterFile: cluster?.file,
+        })
       } finally {
         control.close()
       }

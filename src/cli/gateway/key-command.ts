@@ -1,4 +1,5 @@
 /** `drover key`: manages the API keys in the control store. */
+import type { ClusterFile } from '#cli/cluster-file/cluster-file.ts'
 import { randomBytes } from 'node:crypto'
 import { clientCommand, printLines } from '#cli/control/client-command.ts'
 import { parsePositiveInteger } from '#cli/control/options.ts'
@@ -101,6 +102,8 @@ export const apiKeyCommand = clientCommand({
   async run(control, [verb, name = ''], values) {
     const policy = parsePolicy(values)
     checkMethods(policy)
+    const warning = values.clusterFile && unenforcedWarning(values.clusterFile)
+    if (warning !== undefined) process.stderr.write(`warning: ${warning}\n`)
     if (verb === 'add' && name !== ANONYMOUS) {
       installCommittedWasm()
       const key = randomBytes(KEY_BYTES).toString('hex')
@@ -118,6 +121,17 @@ export const apiKeyCommand = clientCommand({
     )
   },
 })
+
+/** Describes the gateways that ignore the control store's keys. Returns undefined if there are none. */
+export function unenforcedWarning({ machines, path }: ClusterFile): string | undefined {
+  const names = machines.flatMap(({ name, processes }) =>
+    processes.some(({ role, options }) => role === 'gateway' && options['keys']?.text !== 'control')
+      ? name
+      : [],
+  )
+  if (names.length === 0) return undefined
+  return `these keys are not checked on ${names.join(', ')}: set gateway.keys to control in ${path}, and reload`
+}
 
 /**
  * Builds a key policy from the options that were passed. The value `unset` becomes undefined, which clears

@@ -3,6 +3,7 @@
  * first acquires a maintenance lease from the client's master, which ensures that another client is serving
  * and that no other is under maintenance.
  */
+import type { ClusterContext } from '#cli/cluster-file/machine.ts'
 import { formatColumns } from '#cli/shared/options/format.ts'
 import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { sendAdminRequest, describeAuthFailure } from '#cli/shared/master-port.ts'
@@ -90,7 +91,7 @@ export const maintainCommand = defineCommand({
     'drover maintain --master http://127.0.0.1:8640 --status',
   ],
   options: { ...options, ...secretOptions },
-  async run({ values, operands }) {
+  async run({ values, operands, origins, cluster }) {
     installCommittedWasm() // authentication needs its hash functions
     const master = createMaintenanceClient(values.masterUrl, resolveSecret(values))
     if (values.status) {
@@ -104,6 +105,7 @@ export const maintainCommand = defineCommand({
     }
     if (operands.length === 0)
       throw new Fault('options/missing', 'no command to run; usage: drover maintain --master URL -- COMMAND')
+    if (cluster !== undefined && origins.masterUrl === 'cluster file') requireOwnMaster(cluster)
     const { alarmAfterMs, override } = values
     const reason = values.reason ?? operands.join(' ').slice(0, 200)
     const lease = await acquireLease(
@@ -115,6 +117,20 @@ export const maintainCommand = defineCommand({
     await endMaintenance(lease, master)
   },
 })
+
+/**
+ * Any master can show or release a lease, but a new one is for the node of the master that grants it.
+ *
+ * @throws Fault options/machine if the cluster file has no master on this machine
+ */
+function requireOwnMaster({ file, machine }: ClusterContext): void {
+  if (file.machines.length === 0 || machine?.roles.includes('master')) return
+  const names = file.machines.flatMap(({ name, roles }) => (roles.includes('master') ? name : []))
+  throw new Fault(
+    'options/machine',
+    `${machine?.name ?? 'this machine'} runs no master: run this on the machine of the node, ${names.join(' or ')}, or name its master with --master`,
+  )
+}
 
 /**
  * Requests a maintenance lease, retrying for up to `waitMs`, and returns its ID.
