@@ -6,10 +6,11 @@
  * to the bundled file there. Every other use of `import.meta.url` still resolves to the location of the
  * source file.
  */
-import { createHash } from 'node:crypto'
+import { hash } from 'node:crypto'
 import { existsSync, globSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join, relative } from 'node:path'
-import type { BuildOptions, Plugin } from 'esbuild'
+import { build, type BuildOptions, type Plugin } from 'esbuild'
+import { withConstants } from './constants.ts'
 
 export const ROOT = join(import.meta.dirname, '..', '..')
 export const DIST = join(ROOT, 'dist')
@@ -34,6 +35,8 @@ const INPUTS = [
 ]
 /** Holds the digest of the inputs. It is written last, so an interrupted build is repeated. */
 const DIGEST_FILE = 'inputs.sha256'
+/** A declaration of a module that is not `const`. Only those start in the first column. */
+const VARIABLE = /^(export )?(let|var) /m
 const OWN_URL = /(['`])[\w./-]*\/([\w${}-]+)\.ts\1,\s*import\.meta\.url|import\.meta\.url/g
 
 /**
@@ -44,24 +47,23 @@ const OWN_URL = /(['`])[\w./-]*\/([\w${}-]+)\.ts\1,\s*import\.meta\.url|import\.
 export async function bundle(root = ROOT): Promise<string> {
   const dist = join(root, 'dist')
   const [main, digestFile] = [join(dist, 'main.js'), join(dist, DIGEST_FILE)]
-  const digest = digestOfInputs(root)
+  const inputs = readInputs(root)
+  const digest = `${hash('sha256', [...inputs].flat().join('\0'))}\n`
   if (existsSync(digestFile) && readFileSync(digestFile, 'utf8') === digest) return main
   mkdirSync(dist, { recursive: true })
   rmSync(digestFile, { force: true })
-  await build(root, dist)
+  await rebuild(root, dist, inputs)
   replaceFile(digestFile, digest)
   return main
 }
 
-function digestOfInputs(root: string): string {
-  const digest = createHash('sha256')
-  for (const file of globSync(INPUTS, { cwd: root }).sort())
-    if (!file.endsWith('.test.ts')) digest.update(`${file}\0`).update(readFileSync(join(root, file)))
-  return `${digest.digest('hex')}\n`
+/** Returns the text of each input, by its path from the root. */
+function readInputs(root: string): ReadonlyMap<string, string> {
+  const files = globSync(INPUTS, { cwd: root }).filter((file) => !file.endsWith('.test.ts'))
+  return new Map(files.sort().map((file) => [file, readFileSync(join(root, file), 'latin1')]))
 }
 
-async function build(root: string, dist: string): Promise<void> {
-  const [esbuild, { withConstants }] = await Promise.all([import('esbuild'), import('./constants.ts')])
+async function rebuild(root: string, dist: string, inputs: ReadonlyMap<string, string>): Promise<void> {
   const entryPoints = globSync(ENTRIES, { cwd: root, exclude: ['**/*.test.ts'] }).sort()
   const { dependencies } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
     dependencies: object
@@ -79,6 +81,9 @@ async function build(root: string, dist: string): Promise<void> {
       rewriteImportMetaUrls(
         dist,
         entryPoints.map((entry) => basename(entry, '.ts')),
+        [...inputs].flatMap(([file, text]) =>
+          file.endsWith('.ts') && text.includes('import.meta.url') ? file : [],
+        ),
       ),
       httpWithoutFetch,
       keepLicenceNotices,
@@ -88,13 +93,12 @@ async function build(root: string, dist: string): Promise<void> {
   // Commands load on demand, which splits their code into many small chunks. Worker threads start faster from a
   // build of their own, which has a few large ones.
   const groups = Map.groupBy(entryPoints, (entry) => entry.includes('workers')).values()
-  const builds = await Promise.all(
-    [...groups].map((group) => esbuild.build({ ...options, entryPoints: group })),
-  )
+  const builds = await Promise.all([...groups].map((group) => build({ ...options, entryPoints: group })))
   const outputFiles = builds.flatMap((result) => result.outputFiles)
   for (const old of globSync('*', { cwd: dist }))
     if (!outputFiles.some(({ path }) => basename(path) === old)) rmSync(join(dist, old), { force: true })
-  for (const { path, text } of outputFiles) replaceFile(path, await withConstants(text))
+  const isConstant = (file: string): boolean => inputs.has(file) && !VARIABLE.test(inputs.get(file) as string)
+  for (const { path, text } of outputFiles) replaceFile(path, await withConstants(text, isConstant))
 }
 
 /** Replaces a file atomically, because other processes may be loading or building it. */
@@ -143,7 +147,9 @@ const keepLicenceNotices: Plugin = {
     }),
 }
 
-function rewriteImportMetaUrls(dist: string, entries: readonly string[]): Plugin {
+/** @param files those that use `import.meta.url`. esbuild reads the others much faster by itself. */
+function rewriteImportMetaUrls(dist: string, entries: readonly string[], files: readonly string[]): Plugin {
+  const filter = new RegExp(`(${files.map((file) => file.replaceAll(/\W/g, '.')).join('|')})$`)
   const rewritten = (path: string): string =>
     readFileSync(path, 'utf8').replaceAll(OWN_URL, (_, quote?: string, name?: string) => {
       if (name === undefined) return `new URL(${JSON.stringify(relative(dist, path))}, import.meta.url).href`
@@ -153,8 +159,7 @@ function rewriteImportMetaUrls(dist: string, entries: readonly string[]): Plugin
     })
   return {
     name: 'own-urls',
-    setup: (plugin) =>
-      plugin.onLoad({ filter: /\.ts$/ }, ({ path }) => ({ contents: rewritten(path), loader: 'ts' })),
+    setup: (plugin) => plugin.onLoad({ filter }, ({ path }) => ({ contents: rewritten(path), loader: 'ts' })),
   }
 }
 
