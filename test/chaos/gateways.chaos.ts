@@ -1,8 +1,7 @@
 /**
  * Chaos scenario: consistency across a gateway group. Three gateways run behind round-robin HAProxy, with
  * four replicas, Kafka, two masters and a three-member control store. Callers send requests as fast as they
- * can while processes are killed, paused and upgraded and the chain reorgs. As a baseline, the same callers
- * first query the masters' two geth nodes behind the same balancer, without faults.
+ * can while processes are killed, paused and upgraded and the chain reorgs.
  */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -22,7 +21,7 @@ import { startHaproxy } from '#test/support/haproxy.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { numberFlag, integerFlag } from '#tools/flags.ts'
 import type { Verdict } from '#test/consistency/checker.ts'
-import { Clients, type ClientsOptions } from '#test/consistency/clients.ts'
+import { Clients } from '#test/consistency/clients.ts'
 import type { ChaosScenario, ChaosOptions } from './chaos.ts'
 
 const BLOCK_MS = { fast: 250, slow: 2_000 }
@@ -34,13 +33,12 @@ const PAUSE_MS = 2_500
 
 export const scenario: ChaosScenario = {
   name: 'gateways',
-  summary:
-    'callers switch between three gateways while processes fail, compared with two geth nodes behind HAProxy',
-  flags: ['answers', 'seconds', 'clients', 'geth-seconds', 'logs'],
+  summary: 'callers switch between three gateways while processes fail',
+  flags: ['answers', 'seconds', 'clients', 'logs'],
   checkFlags: parseFlags,
   missing: () => needs('geth', 'kafka', 'haproxy').skip,
   async run(options) {
-    const { quick, flags, log } = options
+    const { quick, flags } = options
     await using ends = new AsyncDisposableStack()
     const rig = ends.adopt(await openKafkaRig({ blockTimeMs: BLOCK_MS.slow, blocks: 'light' }), (one) =>
       one.close(),
@@ -49,32 +47,24 @@ export const scenario: ChaosScenario = {
     const group = ends.use(await startGatewayGroup([rig.cluster], { members: 3 }))
     ends.defer(() => keepAllLogs(rig, group, flags['logs']))
     const chain = ends.use(await growChain(rig))
-    const asking = {
+    const balancer = ends.use(await startHaproxy(group.urls, rig.dir))
+    const clients = new Clients({
+      urls: [balancer.url],
       reference: rig.reference.http,
       account: CHANGING_ACCOUNT,
       balances: BATCH_BALANCES,
       clients: parseFlags({ quick, flags }).clients,
-    }
-    const geth = await runGethBaseline(rig, chain, {
-      ...asking,
-      forMs: 1_000 * parseFlags({ quick, flags }).gethSeconds,
     })
-    log(`two geth: ${summaryOf(geth)}`)
-
-    const balancer = ends.use(await startHaproxy(group.urls, rig.dir))
-    const clients = new Clients({ ...asking, urls: [balancer.url] })
-    chain.reorgs = 0
     const { faults, violations } = await injectFaults({ rig, group, chain, clients }, options)
     const ours = await clients.stop()
     return {
-      verdict: `${faults} faults. Drover: ${summaryOf(ours)}. Two geth: ${summaryOf(geth)}`,
+      verdict: `${faults} faults, ${summaryOf(ours)}`,
       violations: [...ours.violations, ...violations],
       counts: {
         ...ours.counts,
         faults,
         reorgs: chain.reorgs,
         holdMsMedianAtMost: holdMsAtMost(await holdsAt(group.urls), 0.5),
-        ...Object.fromEntries(Object.entries(geth.counts).map(([name, count]) => [`geth ${name}`, count])),
       },
     }
   },
@@ -103,28 +93,6 @@ async function growChain({ network }: KafkaRig): Promise<Chain> {
       return growing
     },
   })
-}
-
-async function runGethBaseline(
-  { network, dir }: KafkaRig,
-  chain: Chain,
-  asking: Omit<ClientsOptions, 'urls'> & { forMs: number },
-): Promise<Verdict> {
-  using http = await startHaproxy(
-    network.clients.map(({ node }) => node.http),
-    dir,
-  )
-  using sockets = await startHaproxy(
-    network.clients.map(({ node }) => node.webSocket),
-    dir,
-  )
-  const clients = new Clients({
-    ...asking,
-    urls: [http.url],
-    webSocketUrls: [sockets.url.replace('http', 'ws')],
-  })
-  for (chain.blockMs of [BLOCK_MS.fast, BLOCK_MS.slow]) await sleep(asking.forMs / 2)
-  return clients.stop()
 }
 
 /**
@@ -201,7 +169,6 @@ function keepAllLogs(rig: KafkaRig, { gateways }: TestGatewayGroup, dir: string 
 function parseFlags({ quick, flags }: Pick<ChaosOptions, 'quick' | 'flags'>) {
   return {
     clients: integerFlag(flags, 'clients', 64),
-    gethSeconds: integerFlag(flags, 'geth-seconds', quick ? 4 : 60),
     answers: integerFlag(flags, 'answers', quick ? 100_000 : 10_000_000),
     seconds: numberFlag(flags, 'seconds', Infinity),
   } as const

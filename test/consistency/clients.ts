@@ -28,6 +28,8 @@ export interface ClientsOptions {
   readonly connections?: 'kept' | 'fresh'
   /** Client `i` uses only URL `i` modulo their number, so that an endpoint that hangs holds up only its own clients. */
   readonly isSticky?: boolean
+  /** Further error codes that mean a failed request, such as those of a proxy without a backend. */
+  readonly failureCodes?: readonly number[]
   readonly record?: ((entry: Entry) => void) | undefined
 }
 
@@ -87,13 +89,14 @@ export class Clients {
   }
 
   async #run(client: number, way: ClientTransport): Promise<void> {
-    const { pauseMs } = this.#options
+    const { pauseMs, failureCodes = [] } = this.#options
+    const retried = [...RETRIED, ...failureCodes]
     for (let turn = client; !this.#isOver; turn++) {
       const queries = queriesAt(turn, this.#options, this.checker.head())
       const calls = queries.map(([method, params], id) => ({ jsonrpc: '2.0', id, method, params }))
       this.#take({ kind: 'sent', client })
       const response = await way.send(JSON.stringify(calls.length === 1 ? calls[0] : calls))
-      const observations = observationsOf([response ?? []].flat() as JsonRpcResponse[], queries)
+      const observations = observationsOf([response ?? []].flat() as JsonRpcResponse[], queries, retried)
       if (!observations) this.failure = JSON.stringify(response)?.slice(0, 200) ?? 'the connection failed'
       this.#take(
         observations
@@ -217,9 +220,10 @@ function queriesAt(
 function observationsOf(
   responses: readonly JsonRpcResponse[],
   queries: readonly Query[],
+  retried: typeof RETRIED,
 ): Observation[] | undefined {
   const byId = new Map(responses.map((one) => [one.id, one]))
-  if (queries.some((_, id) => !byId.has(id) || RETRIED.includes(byId.get(id)?.error?.code))) return undefined
+  if (queries.some((_, id) => !byId.has(id) || retried.includes(byId.get(id)?.error?.code))) return undefined
   return queries.map(([, , read], id) => read(byId.get(id)?.result ?? null))
 }
 

@@ -1,18 +1,25 @@
-/** Runs HAProxy as a plain round-robin load balancer: each request goes to the next server that is up. */
-import { spawn } from 'node:child_process'
+/** Runs HAProxy as a round-robin load balancer: each request goes to the next server that is up. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { freePort } from './free-port.ts'
-import { waitFor } from './wait.ts'
+import { ServerProcess } from './server-process.ts'
 
-/** @param readyPath a path to check every second. Without it, a server is up while it accepts connections. */
+export interface HaproxyOptions {
+  /** A path to check every second. Without it, a server is up while it accepts connections. */
+  readonly readyPath?: string
+  /** Further lines of the `listen` section, which override the others. */
+  readonly settings?: readonly string[]
+  /** Further words of each `server` line. */
+  readonly serverSettings?: readonly string[]
+}
+
 export async function startHaproxy(
   urls: readonly string[],
   dir: string,
-  readyPath?: string,
-): Promise<Disposable & { readonly url: string }> {
+  { readyPath, settings = [], serverSettings = [] }: HaproxyOptions = {},
+): Promise<ServerProcess & { readonly url: string }> {
   const address = `127.0.0.1:${await freePort()}`
-  const file = join(dir, `haproxy-${address}.cfg`)
+  const path = join(dir, `haproxy-${address}`)
   const lines = [
     ...['global', `maxconn ${readyPath === undefined ? 400 : 4_000}`, 'nbthread 1'],
     ...['listen rpc', `bind ${address}`, 'mode http', 'balance roundrobin', 'option redispatch 1'],
@@ -20,13 +27,11 @@ export async function startHaproxy(
     ...(readyPath === undefined
       ? []
       : [`option httpchk GET ${readyPath}`, 'timeout check 5s', 'default-server inter 1s fall 2']),
-    ...urls.map((url, i) => `server s${i} ${new URL(url).host} check`),
+    ...settings,
+    ...urls.map((url, i) => `server s${i} ${new URL(url).host} check ${serverSettings[i] ?? ''}`),
   ]
-  writeFileSync(file, `${lines.join('\n')}\n`)
-  const child = spawn('haproxy', ['-db', '-q', '-f', file], { stdio: ['ignore', 'ignore', 'inherit'] })
-  const stop = (): void => void child.kill('SIGKILL')
-  process.once('exit', stop)
+  writeFileSync(`${path}.cfg`, `${lines.join('\n')}\n`)
   const url = `http://${address}`
-  await waitFor('HAProxy', 30_000, () => fetch(url))
-  return { url, [Symbol.dispose]: stop }
+  const haproxy = new ServerProcess(['haproxy', '-db', '-f', `${path}.cfg`], `${path}.log`, () => fetch(url))
+  return Object.assign(await haproxy.start(), { url })
 }

@@ -29,6 +29,8 @@ export const GETH = process.env['GETH'] ?? join(root, '.peers', 'bin', 'geth')
 export const OLD_GETH = process.env['OLD_GETH'] ?? join(root, '.peers', 'old', 'geth')
 /** A reth binary. No registry has one, so most tests that can use it fall back to a stand-in (docs/internals/testing.md). */
 export const RETH = process.env['DROVER_RETH'] ? resolve(process.env['DROVER_RETH']) : undefined
+/** A proxyd binary, for `npm run bench -- proxies`. */
+export const PROXYD = process.env['DROVER_PROXYD'] ? resolve(process.env['DROVER_PROXYD']) : undefined
 
 const SUITES = [
   'bor-devnet',
@@ -75,6 +77,8 @@ const isInstalled: Record<Program, () => boolean> = {
   programs: () => existsSync(join(PROGRAMS, '.done')),
   chromium: () => chromiumPath() !== undefined,
   haproxy: () => spawnSync('haproxy', ['-v']).status === 0,
+  proxyd: () => PROXYD !== undefined && existsSync(PROXYD),
+  redis: () => spawnSync('redis-server', ['--version']).status === 0,
   openssl: () => spawnSync('openssl', ['version']).status === 0,
   prometheus: () => spawnSync('promtool', ['--version']).status === 0,
 }
@@ -94,6 +98,8 @@ const remedy: Record<Program, string> = {
   programs: 'forge, Hardhat and the other real programs are not installed: npm run test:programs',
   chromium: 'Chromium is not installed: apt-get install chromium, or set CHROMIUM to its path',
   haproxy: 'HAProxy is not installed: apt-get install haproxy',
+  proxyd: 'DROVER_PROXYD does not name a proxyd binary',
+  redis: 'Redis is not installed: apt-get install redis-server',
   openssl: 'openssl is not installed',
   prometheus: 'Prometheus is not installed: apt-get install prometheus',
 }
@@ -116,6 +122,8 @@ type Program =
   | 'programs'
   | 'chromium'
   | 'haproxy'
+  | 'proxyd'
+  | 'redis'
   | 'openssl'
   | 'prometheus'
 

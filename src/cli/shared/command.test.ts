@@ -26,7 +26,13 @@ async function read(args: readonly string[], environment: Record<string, string>
 
 test('readSources loads other commands only to look up their variables, siblings first', async () => {
   assert.deepEqual(
-    await read(['--port', '1'], { DROVER_PORT: '2', DROVER_TEST_DATA: '', DROVER_RETH: '', RUNTIME: '' }),
+    await read(['--port', '1'], {
+      DROVER_PORT: '2',
+      DROVER_TEST_DATA: '',
+      DROVER_RETH: '',
+      DROVER_PROXYD: '',
+      RUNTIME: '',
+    }),
     [],
   )
   assert.deepEqual(await read([], { DROVER_BEFORE: '1' }), ['feed trim'])

@@ -155,9 +155,9 @@ async function rejectUnknownVariables(
     Object.values(options).map(({ flag }) => flag)
   const isSibling = ({ name }: CommandEntry): boolean => name.split(' ')[0] === command.name.split(' ')[0]
   const pending = registry.toSorted((a, b) => Number(isSibling(b)) - Number(isSibling(a)))
-  // DROVER_TEST_* and DROVER_RETH configure the test suite, whose child processes inherit them.
+  // DROVER_TEST_*, DROVER_RETH and DROVER_PROXYD configure the test suite, whose child processes inherit them.
   const variables = Object.keys(environment).filter((name) =>
-    /^DROVER_(?!TEST_|RETH$|CONFIG$|MACHINE$)/.test(name),
+    /^DROVER_(?!TEST_|RETH$|PROXYD$|CONFIG$|MACHINE$)/.test(name),
   )
   const known = flagsOf(command)
   for (;;) {

@@ -152,7 +152,7 @@ export function addNode(net: Devnet, args: readonly string[]): Promise<GethNode>
 }
 
 /** Copies a data directory. Pebble never modifies a table file, so those are linked where possible. */
-function copyDatabase(from: string, to: string): void {
+export function copyDatabase(from: string, to: string): void {
   mkdirSync(to)
   const canLink = statSync(from).dev === statSync(to).dev
   for (const entry of readdirSync(from, { withFileTypes: true })) {

@@ -19,8 +19,8 @@ import { FrameReader } from './frame-reader.ts'
 export type Path = 'witness' | 'local' | 'walk'
 
 const SOURCE_OF = { witness: 'witness', local: 'execute', walk: 'walk' } satisfies Record<Path, Source>
-const FULL_SPEED = ['--sync-duty-cycle', '100', '--min-free-disk', '0']
-const NO_CACHE = ['--cache-size', '0']
+export const FULL_SPEED = ['--sync-duty-cycle', '100', '--min-free-disk', '0']
+export const NO_CACHE = ['--cache-size', '0']
 /** One epoch. On mainnet, the finalized block is at least two behind. */
 const FINALITY_LAG_BLOCKS = 32
 const WAIT_MS = 600_000
@@ -248,7 +248,11 @@ export async function metricOf({ id, url }: Member, name: string): Promise<numbe
 }
 
 /** Polls `isDone`, which may throw meanwhile. Fails with the member's log if the member exits or takes too long. */
-async function until(member: Member, what: string, isDone: () => Promise<boolean> | boolean): Promise<void> {
+export async function until(
+  member: Member,
+  what: string,
+  isDone: () => Promise<boolean> | boolean,
+): Promise<void> {
   let cause: unknown
   for (const endMs = performance.now() + WAIT_MS; member.process.isRunning && performance.now() < endMs; ) {
     try {

@@ -7,6 +7,8 @@ import type { Hex } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
 import type { BenchRow } from '#test/bench/bench.ts'
 import { median } from '#test/bench/load.ts'
+import type { BuiltBlock } from '#test/e2e/geth/devnet.ts'
+import type { GethNode } from '#test/e2e/geth/node.ts'
 import type { Bed } from './bed.ts'
 import { type CpuResult, measureCpu, type Server } from './cpu.ts'
 import { type Deployment, type Member, metricOf, pidOf, type Servers } from './deployment.ts'
@@ -132,7 +134,11 @@ function replicaOf({ replica }: Servers): Server {
 }
 
 /** Returns what requests can refer to, in the newest `count` blocks. */
-export async function targetsOf({ node, blocks }: Deployment, bed: Bed, count: number): Promise<Targets> {
+export async function targetsOf(
+  { node, blocks }: { readonly node: GethNode; readonly blocks: readonly BuiltBlock[] },
+  bed: Bed,
+  count: number,
+): Promise<Targets> {
   const recent = blocks.slice(-count)
   const fetched = await Promise.all(recent.map(({ hash }) => node.rpc('eth_getBlockByHash', hash, false)))
   const transactions = (fetched as { transactions: Hex[] }[]).flatMap((block) => block.transactions)

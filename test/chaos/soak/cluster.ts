@@ -107,7 +107,7 @@ export class ProductionCluster {
     for (const name of MACHINES) cluster.#run(name)
     ends.defer(() => Promise.all(hostsOf(MACHINES).map((host) => host.kill())).then(() => {}))
     const gateways = MACHINES.map((name) => cluster.#urlOf(name, 'gateway'))
-    cluster.url = ends.use(await startHaproxy(gateways, options.dir, '/ready')).url
+    cluster.url = ends.use(await startHaproxy(gateways, options.dir, { readyPath: '/ready' })).url
     return cluster
   }
 

@@ -25,7 +25,8 @@ export class Network implements BlockProducer {
   #making: Promise<void> = Promise.resolve()
   #pace: Promise<void> = Promise.resolve()
 
-  private constructor(net: Devnet, nodes: readonly GethNode[], scenario: Scenario, blockTimeMs: number) {
+  /** @param net a running devnet, whose first node is the builder */
+  constructor(net: Devnet, nodes: readonly GethNode[], scenario: Scenario, blockTimeMs: number) {
     this.net = net
     this.#scenario = scenario
     this.#blockTimeMs = blockTimeMs
@@ -93,11 +94,13 @@ export class Network implements BlockProducer {
   /** Builds a block without announcing it. `Scenario` calls this. */
   async produce(options: BuildOptions & Finality): Promise<BuiltBlock> {
     const block = await this.net.produce({ ...options, to: this.nodes })
-    this.#blocks.set(block.hash, block)
-    this.builtAtMs.set(block.hash, performance.now())
-    const { safe, finalized } = options
-    this.#tip = { index: (this.#tip?.index ?? -1) + 1, block, finality: { safe, finalized } }
+    this.#setTip(block, options)
     return block
+  }
+
+  /** Announces a block that the builder already has. */
+  announce(block: BuiltBlock, finality: Finality): Promise<void> {
+    return this.#make(async () => this.#setTip(block, finality))
   }
 
   /** Builds a block now. */
@@ -136,6 +139,12 @@ export class Network implements BlockProducer {
     await this.quiet().catch(() => {})
     await Promise.all(this.clients.map((client) => client.stop()))
     await this.net.stop()
+  }
+
+  #setTip(block: BuiltBlock, { safe, finalized }: Finality): void {
+    this.#blocks.set(block.hash, block)
+    this.builtAtMs.set(block.hash, performance.now())
+    this.#tip = { index: (this.#tip?.index ?? -1) + 1, block, finality: { safe, finalized } }
   }
 
   async #grow(): Promise<void> {

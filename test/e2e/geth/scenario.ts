@@ -23,8 +23,9 @@ const FINALIZED_BEHIND = 16
  * Creates the chain generator.
  *
  * @param weight `light` puts only one token transfer in each block, for a fast chain on a busy machine
+ * @param base the parent of its first block, if that is not genesis
  */
-export function createScenario(weight: 'full' | 'light' = 'full'): Scenario {
+export function createScenario(weight: 'full' | 'light' = 'full', base?: Hex): Scenario {
   const main = new Wallet('main')
   const other = new Wallet('other')
   const delegator = new Wallet('delegator')
@@ -35,7 +36,6 @@ export function createScenario(weight: 'full' | 'light' = 'full'): Scenario {
   let token: Hex = '0x'
   let vectors: Hex = '0x'
   let bomb: Hex = '0x'
-  let genesis: Hex | undefined
   let salt = 0
 
   const deployments = async (): Promise<Hex[]> => {
@@ -116,7 +116,7 @@ export function createScenario(weight: 'full' | 'light' = 'full'): Scenario {
   const add = async (net: BlockProducer, feeRecipient?: Hex): Promise<BuiltBlock> => {
     nonces.push(wallets.map((wallet) => wallet.nonce))
     const number = chain.length + 1
-    const parent = chain.at(-1)?.hash ?? genesis
+    const parent = chain.at(-1)?.hash ?? base
     const block = await net.produce({
       txs: await transactions(number),
       withdrawals: [
@@ -141,7 +141,7 @@ export function createScenario(weight: 'full' | 'light' = 'full'): Scenario {
     alloc: fund(...wallets),
     chain,
     async block(net) {
-      genesis ??= await genesisHash(net)
+      base ??= await genesisHash(net)
       return add(net)
     },
     async reorg(net, depth, afterBlock) {
