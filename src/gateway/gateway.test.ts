@@ -349,7 +349,7 @@ test('a request that hangs replicas reaches only two of them, and light reads co
       taken.add(i)
       const address = addresses[i] as string
       transport.stall(address)
-      return clock.sleep(3_000).then(() => {
+      return replica.block(3_000).then(() => {
         transport.heal(address)
         return echoHead(body, head)
       })

@@ -18,6 +18,8 @@ import type { LinkServerOptions, LinkServerDeps } from './server-deps.ts'
 
 /** Concurrent state sync connections; further ones are closed, and their members retry. */
 const STATE_CONNECTIONS_MAX = 32
+/** A longer gap between two statuses is a stall. No gateway takes a shorter one for silence. */
+const STALL_MS = 3 * STATUS_INTERVAL_MS
 const LINKS_MAX = linkServerLimits.linksMax.value
 
 export interface LinkServer {
@@ -50,14 +52,19 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
   let draining: Draining | undefined
   const done = Promise.withResolvers<void>()
   let timer: Timer | undefined
+  let stalls = 0
+  let pushedMs = deps.clock.nowMs()
 
   const inFlight = (): number => [...callers].reduce((sum, caller) => sum + caller.inFlight(), 0)
   const pushStatus = (toOperators = true): void => {
+    const nowMs = deps.clock.nowMs()
+    if (nowMs - pushedMs > STALL_MS) stalls++
+    pushedMs = nowMs
     if (callers.size === 0) return
     const current = deps.status()
     if (current === undefined) return
     const phase = draining === undefined ? {} : { phase: 'draining' as const }
-    const status = { ...current, ...phase, inFlight: inFlight() }
+    const status = { ...current, ...phase, inFlight: inFlight(), stalls }
     const message = encodeToCaller(status)
     for (const caller of callers) {
       if (!toOperators && operators.has(caller)) continue

@@ -17,6 +17,7 @@ import { createHead } from '#gateway/head/head.ts'
 import { Links } from './links.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
 import { createInternalReader } from './internal-reads.ts'
+import { BLOCK_READS } from './requirements.ts'
 import { createRouter, type RouteResult } from './router.ts'
 import { SECRET, block, echoHead, headAt, startStubReplica } from '#gateway/testing/stub-replica.ts'
 
@@ -84,12 +85,18 @@ async function rig(
   const router = createRouter({ head, links, clock, metrics })
   await clock.advance(50)
   /** Routes a call, advances time, and returns the outcome. */
-  const request = async ({ minBlock = 0, ms = 1, repeatable = true } = {}): Promise<RouteResult> => {
+  const request = async ({
+    minBlock = 0,
+    ms = 1,
+    repeatable = true,
+    needs = BLOCK_READS,
+  } = {}): Promise<RouteResult> => {
     const routed = router.route(CALL, {
       minBlock,
       untilMs: clock.nowMs() + 30_000,
       caller: { signal: forEver },
       repeatable,
+      needs,
     })
     await clock.advance(ms)
     return routed
@@ -181,6 +188,24 @@ test('a request goes to a third replica once the first two are found unreachable
   assert.equal(lost, 3)
   await Promise.all([scope.close(), clock.advance(5_000)])
 })
+
+for (const cause of ['network', 'request'] as const)
+  test(`a request that meets silence after silence is ${cause === 'network' ? 'retried' : 'abandoned'} if the ${cause} caused them`, async () => {
+    const { request, replicas, transport, addresses, clock, scope } = await rig([5, 5, 5])
+    let silences = 0
+    for (const [i, replica] of replicas.entries())
+      replica.respond = async (body, { head }) => {
+        if (++silences > 6) return echoHead(body, head)
+        transport.stall(addresses[i] as string)
+        await (cause === 'network' ? clock.sleep(600) : replica.block(600))
+        transport.heal(addresses[i] as string)
+        return echoHead(body, head)
+      }
+    // A heavy call is not hedged.
+    const { kind } = await request({ ms: 5_000, needs: { part: 'all', lane: 'heavy' } })
+    assert.deepEqual([kind, silences], cause === 'network' ? ['response', 7] : ['unavailable', 4])
+    await Promise.all([scope.close(), clock.advance(5_000)])
+  })
 
 test('the router keeps waiting for the only replica while it is silent, because it may just be slow', async () => {
   const { request, replicas, transport, addresses, clock, scope } = await rig([5])

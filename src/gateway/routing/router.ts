@@ -4,7 +4,7 @@
  *
  * After a failure, another replica is tried. If none has the head, the request waits (wait-policy.ts), and an
  * execution client may stand in. A request during which two replicas went silent may have caused that, so it is sent
- * to no third one, unless their hosts turn out to be unreachable. If a reorg removes the head, the body is rebound to
+ * to no third one, unless the network turns out to be the cause. If a reorg removes the head, the body is rebound to
  * the new one. A busy replica has not failed: the request is offered again until its deadline.
  */
 import { anySignal } from '#lib/abort.ts'
@@ -39,6 +39,7 @@ const TIMED_OUT = JSON.stringify({ code: CODE.timeout, message: 'request timed o
 /** A referral does not wait for a replica that lags by more blocks than this. */
 const NEAR_BLOCKS = 2
 const NONE: readonly Link[] = []
+const NO_SILENCES: readonly Silence[] = []
 
 interface Routed {
   readonly kind: 'response'
@@ -89,6 +90,12 @@ export interface Router {
 interface Chosen {
   readonly head: HeadContext
   readonly holder: Holder
+}
+
+interface Silence {
+  readonly link: Link
+  /** The status that preceded it. */
+  readonly last: ReturnType<Link['lastStatus']>
 }
 
 /** Serves bodies while no replica can (forward/stand-in.ts). */
@@ -152,8 +159,8 @@ class RoutingTask implements ReplicaRequest {
   #busy = NONE
   #backoff: Backoff | undefined
   #failure: 'unavailable' | 'late' = 'unavailable'
-  /** The streams that this request may have silenced, once for each time. */
-  #silences = NONE
+  /** Each time that a stream fell silent while it had this request. */
+  #silences = NO_SILENCES
   /** The replica that was last found silent. Its other streams are probably about to be. */
   #silentGroup: string | undefined
   /** Set if a holder has left the bound head, so that another one will be served. */
@@ -234,7 +241,7 @@ class RoutingTask implements ReplicaRequest {
     if (this.#isSuspect())
       return balancer.pick(
         this.needs,
-        (link) => this.#silences.some(({ address }) => address === link.address) && !links.includes(link),
+        (link) => this.#silences.some((one) => one.link.address === link.address) && !links.includes(link),
       )
     const group = this.#silentGroup
     const apart = group && balancer.pick(this.needs, (link) => link.group !== group && !links.includes(link))
@@ -253,10 +260,12 @@ class RoutingTask implements ReplicaRequest {
     return this.#choose() ?? far
   }
 
-  /** A request can stall a replica, but cannot make its host unreachable. */
   #isSuspect(): boolean {
-    if (this.#silences.length < UNRESPONSIVE_REPLICAS_MAX) return false
-    return this.#silences.filter((link) => !link.wasUnreachable()).length >= UNRESPONSIVE_REPLICAS_MAX
+    return this.#mayHaveStalled(UNRESPONSIVE_REPLICAS_MAX)
+  }
+
+  #mayHaveStalled(times: number): boolean {
+    return this.#silences.length >= times && this.#silences.filter(mayBeStall).length >= times
   }
 
   #wait<T>(ready: () => T | undefined, sinceMs = this.#deps.clock.nowMs()): Promise<T | undefined> {
@@ -392,7 +401,7 @@ class RoutingTask implements ReplicaRequest {
     this.#isHeadLeft ||= outcome.kind === 'notHeld'
     if (isOverload(outcome)) this.#busy = [...this.#busy, holder.link]
     metrics.attemptsFailed.add(1, FAILED_ATTEMPT_LABELS[outcome.kind])
-    if (this.#silences.length === 2 * UNRESPONSIVE_REPLICAS_MAX) {
+    if (this.#mayHaveStalled(2 * UNRESPONSIVE_REPLICAS_MAX)) {
       metrics.poisonRequests.add(1)
       return false
     }
@@ -402,8 +411,9 @@ class RoutingTask implements ReplicaRequest {
   /** A request cannot have caused a silence that began before it was sent. */
   #noteSilence(link: Link, sentMs: number): void {
     this.#silentGroup = link.group
-    const silentMs = sentMs - (link.lastStatus()?.atMs ?? sentMs)
-    if (silentMs <= 2 * STATUS_INTERVAL_MS) this.#silences = [...this.#silences, link]
+    const last = link.lastStatus()
+    const silentMs = sentMs - (last?.atMs ?? sentMs)
+    if (silentMs <= 2 * STATUS_INTERVAL_MS) this.#silences = [...this.#silences, { link, last }]
   }
 
   /**
@@ -452,6 +462,19 @@ class RoutingTask implements ReplicaRequest {
         : 'unreachable'
     }
   }
+}
+
+/**
+ * Returns false once the network is known to have caused a silence: the host is unreachable, or the replica is back
+ * and has not stalled. A request can cause neither.
+ */
+function mayBeStall({ link, last }: Silence): boolean {
+  const now = link.lastStatus()
+  return !link.wasUnreachable() && (now === last || stallsOf(now) !== stallsOf(last))
+}
+
+function stallsOf(last: Silence['last']): number | undefined {
+  return last?.status.kind === 'status' ? last.status.stalls : undefined
 }
 
 function isReferred({ kind }: ResponseItem): boolean {

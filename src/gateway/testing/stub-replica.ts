@@ -35,6 +35,8 @@ export interface StubReplica {
   readonly received: { readonly body: string; readonly head: HeadContext }[]
   /** Applies the feed up to and including this head. */
   apply(head: HeadContext): void
+  /** Blocks its thread, which sends no status meanwhile. */
+  block(ms: number): Promise<void>
   /** The endpoint's settings, as a status reports them. */
   settings?: string
   /** Head moves to send before the next status. */
@@ -69,6 +71,7 @@ export async function startStubReplica(
     readonly feedEnd?: number
     readonly chainId?: number
     readonly generation?: number
+    readonly feed?: string
     readonly holds?: 'state' | 'index'
     readonly keepsTrie?: boolean
     readonly historyFrom?: number
@@ -81,11 +84,28 @@ export async function startStubReplica(
 ): Promise<StubReplica> {
   let now = options.at
   const listeners = new Set<() => void>()
+  let blockedUntilMs = 0
+  const clock: Clock = {
+    ...deps.clock,
+    after(delayMs, callback) {
+      const fire = (): void => {
+        const leftMs = blockedUntilMs - clock.nowMs()
+        if (leftMs > 0) timer = deps.clock.after(leftMs, fire)
+        else callback()
+      }
+      let timer = deps.clock.after(delayMs, fire)
+      return { cancel: () => timer.cancel() }
+    },
+  }
   const replica: Omit<StubReplica, 'port'> = {
     received: [],
     moves: [],
     phase: 'ready',
     respond: async (body, { head }) => echoHead(body, head),
+    block(ms) {
+      blockedUntilMs = clock.nowMs() + ms
+      return clock.sleep(ms)
+    },
     apply(head) {
       now = head
       for (const changed of listeners) changed()
@@ -100,6 +120,7 @@ export async function startStubReplica(
         chainId: options.chainId ?? 1337,
         genesisHash: block(0).hash,
         generation: options.generation ?? 1,
+        feed: options.feed,
         role: 'replica',
         name: options.name ?? `replica at ${options.address}`,
         holds: options.holds,
@@ -110,6 +131,7 @@ export async function startStubReplica(
     },
     {
       ...deps,
+      clock,
       random: createPrng(options.address),
       log: silent,
       handle(lent, context) {

@@ -137,6 +137,7 @@ const toCaller: fc.Arbitrary<ToCaller> = fc.oneof(
     conditions: codes,
     passed: fc.array(head, { maxLength: PASSED_HEADS_MAX }),
     headAgeMs: maybe,
+    stalls: maybe,
     hasPartialState: fc.boolean(),
     joinFrom: maybe,
     backfilledFrom: maybe,

@@ -147,6 +147,11 @@ export interface ReplicaStatus {
    * agree.
    */
   readonly headAgeMs?: number | undefined
+  /**
+   * How often the thread has stalled for long enough to miss heartbeats. After a silence, it tells a stall from
+   * statuses that the network delayed.
+   */
+  readonly stalls?: number | undefined
   /** True if the store has partial state, because it started empty next to a running node. */
   readonly hasPartialState?: boolean | undefined
   /**
@@ -376,7 +381,10 @@ function writeStatus(out: LinkWriter, status: ReplicaStatus): Uint8Array {
   out.optionalU64(status.feedFirst).optionalU64(status.feedCoverSeconds)
   out.optionalU64(status.feedSilentSeconds).codes(status.conditions)
   writePassedHeads(out, status.passed)
-  out.optionalU64(status.headAgeMs).u8(status.hasPartialState === true ? 1 : 0)
+  out
+    .optionalU64(status.headAgeMs)
+    .optionalU64(status.stalls)
+    .u8(status.hasPartialState === true ? 1 : 0)
   const { syncProgress = [], joinFrom } = status
   out.optionalU64(joinFrom).optionalU64(status.backfilledFrom).u8(syncProgress.length)
   for (const { what, permille, secondsLeft } of syncProgress) out.text(what).u32(permille).u32(secondsLeft)
@@ -401,6 +409,7 @@ function readStatus(reader: LinkReader): ReplicaStatus {
     conditions: reader.codes(),
     passed: readPassedHeads(reader),
     headAgeMs: reader.optionalU64(),
+    stalls: reader.optionalU64(),
     hasPartialState: reader.flag(),
     joinFrom: reader.optionalU64(),
     backfilledFrom: reader.optionalU64(),
