@@ -1,7 +1,6 @@
 /**
  * Presents a non-canonical branch as a store snapshot. Blocks up to the fork point come from a snapshot of
- * the canonical chain, and the branch's own blocks come from memory. Blocks are read by number as in any
- * snapshot, but transactions cannot be looked up by hash.
+ * the canonical chain, and the branch's own blocks come from memory.
  */
 import type { Address, BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { type BlockFrame, type Frame, refOf } from '#chain/block/frame.ts'
@@ -13,7 +12,7 @@ import type { TrieReader } from '#chain/trie/rows.ts'
 import { stagedRows, updateStateTrie } from '#chain/trie/state-trie.ts'
 import { Lookup, type StateView } from '#chain/state-view.ts'
 import { assert } from '#lib/assert.ts'
-import { compareBytes, concatBytes, fromHex } from '#lib/bytes.ts'
+import { compareBytes, concatBytes, equalBytes, fromHex } from '#lib/bytes.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
 import { blockAnnexOf, encodeTransactionAnnexes } from './codec/annex.ts'
 import { encodeReceipts } from './codec/receipt.ts'
@@ -108,7 +107,14 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
     },
     ...blockReaders(snapshot, at),
     ...receiptReaders(snapshot, at),
-    transaction: () => undefined,
+    transaction(hash) {
+      for (const { block } of frames) {
+        const index = block.transactions.findIndex((one) => equalBytes(one.hash, hash))
+        if (index >= 0) return { number: block.header.number, index }
+      }
+      const found = snapshot.transaction(hash)
+      return found !== undefined && found.number < from ? found : undefined
+    },
     indexed: Math.min(snapshot.indexed, from - 1),
   }
 }

@@ -39,6 +39,7 @@ import {
   HeadUnavailable,
   OffloadRequired,
 } from '#replica/rpc/view/rpc-context.ts'
+import { chainBeforeReorg } from '#replica/rpc/view/side-chain.ts'
 import type { Offload } from '#replica/rpc/compute/offload.ts'
 import type { HeavyCall, OffloadOutcome } from '#replica/rpc/compute/compute-messages.ts'
 import { shapeOf } from '#replica/rpc/compute/call-history.ts'
@@ -246,7 +247,15 @@ export class BatchExecution implements RpcContext {
 
   start(body: Calls): BatchOutcome | Promise<BatchOutcome> {
     const { head, minBlock = 0 } = this.#request
-    if (head !== undefined && !canServeHead(this.snapshot, head.head)) return NOT_HELD
+    if (head !== undefined && !canServeHead(this.snapshot, head.head)) {
+      // Other namespaces read parts of the store that the view of a branch lacks.
+      const isEth = body.items.every(
+        (item) => item.kind === 'rejected' || item.call.method.startsWith('eth_'),
+      )
+      const before = isEth ? chainBeforeReorg(head.head, this.snapshot, this.cache) : undefined
+      if (before === undefined) return NOT_HELD
+      this.snapshot = before
+    }
     if (this.snapshot.catchingUpTo !== undefined) return SWITCHING
     if (this.head.head.number < minBlock) return { kind: 'tooLow', number: minBlock }
     // If every batch of a burst got a first time slice, this thread would miss its heartbeats.

@@ -16,7 +16,8 @@ import type { StoreWriter } from '#store/store.ts'
 import { createChainBuilder, makeAddress, type NextBlock } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { retainRemoved } from '#store/progress/removed-blocks.ts'
+import { METHODS } from '#rpc/method-table.ts'
+import { invalidateRemoved, retainRemoved } from '#store/progress/removed-blocks.ts'
 import { encodeFrame } from '#feed/codec/frame.ts'
 import type { RequestContext } from './batch-execution.ts'
 import {
@@ -274,6 +275,96 @@ test('a requested head that is non-canonical or ahead of the store yields notHel
   assert.deepEqual(await request(call('eth_blockNumber'), { head: at(side) }), { kind: 'notHeld' })
   const above = chain.next()
   assert.deepEqual(await request(call('eth_blockNumber'), { head: at(above) }), { kind: 'notHeld' })
+})
+
+/** Builds ten blocks with logs. `reorg` builds a branch that replaces the newest `depth`, and `switchTo` applies it. */
+function beforeReorg(options: Parameters<typeof replica>[0] = {}) {
+  const rig = replica(options)
+  const log = (byte: number): Log[][] => [[{ address: ALICE, topics: [], data: Uint8Array.of(byte) }]]
+  const frames = Array.from({ length: 10 }, (_, i) => rig.add({ logs: log(i) }))
+  const reorg = (depth: number, length: number): Frame[] => {
+    const added: Frame[] = []
+    for (let i = 0; i < length; i++) {
+      const parent = added.at(-1) ?? (frames.at(-depth - 1) as Frame)
+      const after = { nonce: 1n, balance: 99n, codeHash: fromHex(EMPTY_CODE_HASH) }
+      added.push(
+        rig.grow({ parent, extra: 'new', logs: log(100 + i), accounts: [{ address: ALICE, after }] }),
+      )
+    }
+    return added
+  }
+  const switchTo = (depth: number, added: readonly Frame[]): void =>
+    rig.write((writer) => {
+      for (const { block } of frames.slice(-depth).toReversed())
+        retainRemoved(writer, block.header, encodeFrame(writer.undo(), stored))
+      for (const frame of added) writer.apply(frame)
+    })
+  return {
+    ...rig,
+    frames,
+    reorg,
+    switchTo,
+    head: { ...at(frames[0] as Frame), head: at(frames[9] as Frame).head },
+  }
+}
+
+test('every eth_ method gives a gateway the same response at its head after a reorg has removed it', async () => {
+  for (const [depth, length] of [
+    [1, 1],
+    [2, 4],
+    [3, 1],
+  ] as const) {
+    // Without a cache, the second response is read again.
+    const { frames, reorg, switchTo, head, items, sharedStatus } = beforeReorg({ cacheBytes: 0 })
+    const added = reorg(depth, length)
+    sharedStatus.announce(20)
+    const blocks = [frames[2], frames[9], added[0]].map((frame) => (frame as Frame).block)
+    const numbers = ['latest', 'finalized', '0x3', '0x9', '0xb']
+    const hashes = blocks.map(({ header }) => header.hash)
+    const transactions = blocks.map(({ transactions: [first] }) => toHex(first?.hash ?? assert.fail()))
+    const selectors = [...numbers, ...hashes]
+    const params: unknown[][] = [
+      [],
+      ...[...selectors, ...transactions].flatMap((one) => [[one], [one, true], [one, '0x0']]),
+      ...selectors.flatMap((one) => [
+        [alice, one],
+        [alice, '0x0', one],
+        [alice, [], one],
+        [{ from: alice, to: alice, value: '0xb' }, one],
+      ]),
+      ...numbers.flatMap((one) => [['0x4', one, [50]], [{ fromBlock: '0x1', toBlock: one }]]),
+      ...hashes.map((blockHash) => [{ blockHash }]),
+    ]
+    const calls = Object.entries(METHODS)
+      .filter(([name, { where }]) => name.startsWith('eth_') && where === 'replica')
+      .flatMap(([name]) => params.map((some) => call(name, ...some)))
+    const read = async (): Promise<string[]> => {
+      const texts: string[] = []
+      for (const one of calls) {
+        const [item = assert.fail()] = await items(one, { head })
+        texts.push(`${JSON.stringify(one)} ${item.kind === 'forward' ? item.request : textOf(item)}`)
+      }
+      return texts
+    }
+    const before = await read()
+    switchTo(depth, added)
+    const after = await read()
+    for (const [i, text] of before.entries()) assert.equal(after[i], text)
+    assert.ok(before.filter((text) => text.includes('"result":{')).length > 30)
+  }
+})
+
+test('a removed head is not served for other namespaces, after a long reorg or after a fence', async () => {
+  const served = async (depth: number, method: string, isFenced = false): Promise<boolean> => {
+    const { reorg, switchTo, head, request, write } = beforeReorg()
+    switchTo(depth, reorg(depth, 1))
+    if (isFenced) write((writer) => invalidateRemoved(writer, 10))
+    return 'items' in (await request(call(method, 'latest'), { head }))
+  }
+  assert.equal(await served(8, 'eth_getHeaderByNumber'), true)
+  assert.equal(await served(9, 'eth_getHeaderByNumber'), false)
+  assert.equal(await served(1, 'debug_getRawHeader'), false)
+  assert.equal(await served(1, 'eth_getHeaderByNumber', true), false)
 })
 
 test("a block above the announced head fails immediately with geth's errors", async () => {

@@ -6,7 +6,7 @@
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import { fromHex } from '#lib/bytes.ts'
-import type { Pace } from '#lib/pace.ts'
+import { type Pace, unpaced } from '#lib/pace.ts'
 import { branchSnapshot } from '#store/branch-snapshot.ts'
 import { removedFrame } from '#store/progress/removed-blocks.ts'
 import type { Snapshot } from '#store/snapshot.ts'
@@ -18,6 +18,8 @@ import { unconfirmedBlocks } from './fork-choice-state.ts'
 const BLOCKS_MAX = replicaRpcLimits.sideChainBlocksMax.value
 /** The longest branch that an RPC thread decodes and applies itself. Nearly all reorgs are this short. */
 const INLINE_BLOCKS_MAX = 2
+/** The longest branch on which a gateway's head is still served after a reorg. */
+const REMOVED_BLOCKS_MAX = 8
 
 export interface Branch {
   readonly snapshot: Snapshot
@@ -39,6 +41,27 @@ export function branchTo(hash: BlockHash, served: BlockRef, reads: ReadContext):
   return { snapshot: branchSnapshot(reads.snapshot, frames, reads.pace), head: refOf(last.block.header) }
 }
 
+/**
+ * Builds a view of the chain as it was before a reorg removed `head`. A gateway group serves that head until each of
+ * its gateways has left it, which takes a whole read lease if one has just failed.
+ *
+ * @returns undefined if no reorg has removed the head, its branch is long, or the state below it is pruned
+ */
+export function chainBeforeReorg(
+  head: BlockRef,
+  snapshot: Snapshot,
+  cache: ResultCache,
+): Snapshot | undefined {
+  if (snapshot.catchingUpTo !== undefined || !wasRemoved(snapshot, head.hash)) return undefined
+  const frames = framesTo(head.hash, head.number, { snapshot, cache, pace: unpaced }, REMOVED_BLOCKS_MAX)
+  if (frames === undefined) return undefined
+  const fork = { number: head.number - frames.length, hash: (frames[0] as Frame).block.header.parentHash }
+  if (fork.number < snapshot.historyFrom) return undefined
+  const branch = branchSnapshot(snapshot, frames)
+  const { heads } = branch
+  return { ...branch, heads: heads.verified.number > fork.number ? { ...heads, verified: fork } : heads }
+}
+
 interface ReadContext {
   readonly snapshot: Snapshot
   readonly cache: ResultCache
@@ -54,9 +77,10 @@ function framesTo(
   hash: BlockHash,
   headNumber: number,
   { snapshot, cache, pace, offloadNow }: ReadContext,
+  blocksMax: number = BLOCKS_MAX,
 ): readonly Frame[] | undefined {
   const frames: Frame[] = []
-  for (let at = hash; frames.length < BLOCKS_MAX; ) {
+  for (let at = hash; frames.length < blocksMax; ) {
     pace()
     const bytes = snapshot.side(fromHex(at)) ?? removedFrame(snapshot, at)
     if (bytes === undefined) return undefined
