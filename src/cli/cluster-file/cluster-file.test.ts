@@ -314,6 +314,19 @@ test('a file warns if all masters depend on one node on another machine', () => 
   for (const own of ['geth.ipc', 'ws://localhost:8546']) assert.equal(warningsWith(own, own), '')
 })
 
+test('a file warns of API keys exactly if its gateways get no control store', () => {
+  const bare = 'cluster: eu\nchain: mainnet\nsecretFile: secret\njoin: [a:8610]\nfeed: { kafka: [k1:9092] }\n'
+  const machines = FILE.replace(/^gateway:.*\n/m, '')
+  const stores = ['control: { etcd: ["http://e:2379"] }\n', 'control: { members: [c:8670] }\n']
+  for (const rest of [bare, ...stores.map((store) => bare + store), machines]) {
+    const text = `${rest}gateway: { keys: keys.json }\n`
+    const hasStore = 'control' in optionsOf('gateway', rest === machines ? 'a' : undefined, text)
+    assert.equal(hasStore, rest !== bare)
+    assert.equal(/each gateway allows an API key its whole rate/.test(read(text).warnings.join()), !hasStore)
+  }
+  assert.deepEqual(read(bare).warnings, [])
+})
+
 test('findMachine goes by name, host name, local address and resolved address, and does not guess', async () => {
   const find = async (hostName: string, addresses: string[], text = FILE) =>
     (await findMachine(read(text), undefined, { hostName, addresses, resolve: async () => ['10.0.0.2'] }))

@@ -96,8 +96,13 @@ export function parseHost(text: string): string | undefined {
   return isIP(bare) === 4 || HOST_NAME.test(bare) ? bare : undefined
 }
 
-/** Describes the losses of one machine that stop the cluster, although it has several. */
+/** Describes the losses of one machine that stop the cluster although it has several, and limits that may not hold. */
 export function warningsOf({ hosts, feed, control, document }: Topology): string[] {
+  const hasStore = control.address !== undefined || document.sections['machines'] !== undefined
+  if (!hasStore && optionsIn(document, 'gateway')['keys'] !== undefined)
+    return [
+      'Without a control store, each gateway allows an API key its whole rate. If you run several gateways, set control.etcd or control.members.',
+    ]
   if (hosts.length < 2) return []
   const [masters, replicas, gateways] = ROLES.map((role) => hosts.filter(({ roles }) => roles.includes(role)))
   const only = (all: readonly Host[] = []) => (all.length === 1 ? all[0]?.name : undefined)

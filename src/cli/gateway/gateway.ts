@@ -4,7 +4,7 @@ import { serveReports } from '#cli/shared/reports.ts'
 import { preparePort } from '#cli/shared/port.ts'
 import { runService } from '#cli/shared/service.ts'
 import { openDirectory } from '#cli/shared/members.ts'
-import { followDirectory, publishTrends } from '#cli/gossip/gateway.ts'
+import { followDirectory, publishTrends, warnOfOtherGateways } from '#cli/gossip/gateway.ts'
 import { prepareJoin } from '#cli/gossip/join.ts'
 import { httpLimits } from '#io/node/http/limits.ts'
 import { webSocketLimits } from '#io/node/web-socket/limits.ts'
@@ -106,6 +106,7 @@ export const gatewayCommand = defineCommand({
         const status = started?.status()
         return { head: status?.head?.number, load: status?.requestsPerSecond }
       })
+      if ((values as { control?: string }).control === undefined) warnOfOtherGateways(member, values.id, log)
       const discovered = discovers ? followDirectory(member, () => started?.status()) : undefined
       const directory = openDirectory(values, discovered)
       const members = { directory, unlisted: discovered && (() => unlistedReplicas(member.membership)) }

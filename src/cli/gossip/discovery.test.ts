@@ -12,7 +12,7 @@ import { openScope } from '#lib/scope.ts'
 import { createTestCluster } from '#gossip/testing/test-cluster.ts'
 import { StateElection } from '#gossip/tasks/state-election.ts'
 import { SHARED_STATUS_BYTES } from '#store/progress/shared-status.ts'
-import { followDirectory } from './gateway.ts'
+import { followDirectory, warnOfOtherGateways } from './gateway.ts'
 import { openPort } from '#net/listen.ts'
 import { bypassOwnAddress, parseAdvertise } from '#cli/shared/addresses.ts'
 import { expandContact, prepareJoin } from './join.ts'
@@ -317,4 +317,26 @@ test('--advertise takes a host with an optional port, and a process dials that a
       code: 'options/invalid',
       message: /^--advertise/,
     })
+})
+
+test('a gateway without a control store warns once when gossip finds another', async () => {
+  await using fixture = await cluster()
+  const { clock, start } = fixture
+  const startGateway = (index: number, name: string) =>
+    start(index, {
+      listen: `${name}:1`,
+      contacts: ['a:1'],
+      secret: 'a secret of this test',
+      record: { name, role: 'gateway' },
+    })
+  const warnings: unknown[] = []
+  const { member } = await startGateway(3, 'g1')
+  warnOfOtherGateways(member, 'g1', { ...silent, warn: (_, fields) => void warnings.push(fields?.['other']) })
+  await clock.advance(2_000)
+  assert.deepEqual(warnings, [])
+  for (const [i, name] of ['g2', 'g3'].entries()) {
+    await startGateway(4 + i, name)
+    await clock.advance(2_000)
+  }
+  assert.deepEqual(warnings, ['g2'])
 })

@@ -8,6 +8,7 @@ import type { UsageCounts } from '#gateway/routing/usage-sampler.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 import { directoryOf } from '#gossip/membership/discovery.ts'
 import { trendOf } from '#gossip/membership/trending.ts'
+import type { Logger } from '#io/logger.ts'
 import type { Member } from '#gossip/member.ts'
 
 const TREND_EVERY_MS = 10_000
@@ -36,6 +37,33 @@ export function followDirectory(member: Member, status: () => GatewayStatus | un
     if (JSON.stringify(next) !== JSON.stringify(members)) directory.set((members = next))
   })
   return directory
+}
+
+/** Warns once if gossip finds another gateway. Call it in a gateway without a control store. */
+export function warnOfOtherGateways(
+  member: Pick<Member, 'membership' | 'watch'>,
+  id: string,
+  log: Logger,
+): void {
+  let hasWarned = false
+  const check = (): void => {
+    if (hasWarned) return
+    const other = member.membership
+      .members()
+      .find(({ record, health }) => record.role === 'gateway' && record.name !== id && health === 'alive')
+    if (other === undefined) return
+    hasWarned = true
+    log.warn(
+      'gateways without a control store do not share their head, and each allows an API key its whole rate',
+      {
+        other: other.record.name,
+        remedy:
+          'give all gateways the same --control, or set control.etcd or control.members in the cluster file',
+      },
+    )
+  }
+  member.watch(check)
+  check()
 }
 
 function isLinked(link: string, status: GatewayStatus | undefined, secondsMax: number): boolean {
