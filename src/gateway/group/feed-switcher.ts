@@ -61,7 +61,7 @@ export class FeedSwitcher {
   readonly #linked = new Map<string, readonly ServableFeed[]>()
   /**
    * The control store lease of the last forced order. A forced switch also applies to the served feed, which
-   * may have been recreated.
+   * may have lost its newest records.
    */
   #forced: string | undefined
   #waitsSinceMs = -Infinity
@@ -114,8 +114,12 @@ export class FeedSwitcher {
     }
     const isForced = order.isForced === true && order.lease !== this.#forced
     if (!isForced && isWanted(this.#state.ledger.floor)) return served && SWITCHED
-    const [to, second] = this.#candidates().filter(isWanted)
+    // Replicas of a lost feed may still run beside those of the feed that has taken its name.
+    const [to, ...others] = this.#candidates()
+      .filter(isWanted)
+      .sort((a, b) => b.head.number - a.head.number)
     if (to === undefined) return 'the coordinator is not connected to a ready replica of that feed'
+    const second = others.find(({ feed }) => !hasSameName(feed, to.feed))
     if (second !== undefined)
       return `both ${to.feed} and ${second.feed} match: specify --cluster and --generation`
     if (isForced) {
@@ -219,6 +223,11 @@ export class FeedSwitcher {
     this.#waitsSinceMs = -Infinity
     this.#behind = undefined
   }
+}
+
+function hasSameName(one: string, other: string): boolean {
+  const [a, b] = [parseFeedName(one), parseFeedName(other)]
+  return a.cluster === b.cluster && a.generation === b.generation
 }
 
 /** Picks at random, so that a candidate that always fails does not starve the others. */

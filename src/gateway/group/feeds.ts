@@ -1,6 +1,5 @@
 /**
- * Tracks the feeds that a gateway group can serve: one `FeedView` for each cluster and generation with a
- * connected member.
+ * Tracks the feeds that a gateway group can serve: one `FeedView` for each feed with a connected member.
  */
 import type { HeadMove } from '#chain/block/head-move.ts'
 import { covers, type NeededPart, unionOf } from '#chain/part.ts'
@@ -31,7 +30,7 @@ export interface FeedSummary {
 
 export function parseFeedName(feed: string): { readonly cluster: string; readonly generation: number } {
   const slash = feed.lastIndexOf('/')
-  return { cluster: feed.slice(0, slash), generation: Number(feed.slice(slash + 1)) }
+  return { cluster: feed.slice(0, slash), generation: Number.parseInt(feed.slice(slash + 1), 10) }
 }
 
 type Deps = FeedViewDeps & { readonly random: Random }

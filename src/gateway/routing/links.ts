@@ -27,16 +27,20 @@ const DRAIN_TIMEOUT_MS = 30_000
 const DRAIN_CHECK_MS = 1_000
 /** A member's first start on a busy machine takes up to eight seconds. */
 const WARN_AFTER_MS = 10_000
+const FEED_ID_CHARACTERS = 8
 
 /** The read-only methods of {@link Links}. */
 export type LinksView = Pick<Links, 'get' | 'all' | 'members' | 'nameOf' | 'identity'>
 
-/** Returns the name of a member's feed: `CLUSTER/GENERATION`. */
-export function feedOf({ cluster, generation }: Identity): string {
-  return `${cluster}/${generation}`
+/**
+ * Returns the name of a member's feed: `CLUSTER/GENERATION@ID`. The id sets a feed that was created again apart from
+ * its predecessor, whose positions mean nothing in it.
+ */
+export function feedOf({ cluster, generation, feed }: Identity): string {
+  return `${cluster}/${generation}${feed ? `@${feed.slice(-FEED_ID_CHARACTERS)}` : ''}`
 }
 
-export type Identity = Pick<Member, 'cluster' | 'chainId' | 'genesisHash' | 'generation'>
+export type Identity = Pick<Member, 'cluster' | 'chainId' | 'genesisHash' | 'generation' | 'feed'>
 
 export interface LinksOptions {
   /** The gateway's name in handshakes. */
@@ -259,6 +263,11 @@ export class Links {
     if (reason !== undefined)
       throw new Fault('gateway/foreign-member', `${link.member.name} at ${link.address} ${reason}`)
     if (left.aborted) return // the address may have another stream already
+    if (this.#isOneFeed && link.member.feed !== ours.feed)
+      this.#deps.log.warn(
+        'member follows a new feed: restart this gateway, unless that feed is a copy of the old one',
+        { address: link.address, name: link.member.name },
+      )
     this.#identity = ours
     this.#links.set(link.address, link)
     this.#knownMembers.set(link.group, link.member)

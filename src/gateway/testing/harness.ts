@@ -41,6 +41,7 @@ interface HarnessOptions {
   readonly timeoutMs?: number
   /** Puts the gateway into a group whose coordinator is another gateway. */
   readonly isInGroup?: boolean
+  readonly failoverMs?: number
 }
 
 export const PROVIDER_KEY = 'the-key-of-the-provider'
@@ -106,7 +107,7 @@ export async function openHarness(config: HarnessOptions) {
     outside: outsideOf(config),
     memory: { isShort: config.isShort ?? (() => false) },
   }
-  const group = createGroup(deps.transport)
+  const group = createGroup(deps.transport, config.failoverMs)
   if (config.isInGroup) {
     const sharing = group.sharing(COORDINATOR)
     const others = {
@@ -192,7 +193,7 @@ function callerOf(gateway: ReturnType<typeof startGateway>, clock: ReturnType<ty
 
 const [COORDINATOR, FOLLOWER] = ['g1:1', 'g2:1']
 
-function createGroup(transport: MemoryTransport) {
+function createGroup(transport: MemoryTransport, failoverMs = GROUP_SETTINGS.failoverMs) {
   const store = createMemoryStore()
   let isCut = false
   const storeAt = (address: string): GroupStore => {
@@ -201,7 +202,7 @@ function createGroup(transport: MemoryTransport) {
   }
   return {
     sharing: (address: string): GroupConfig => ({
-      settings: { ...GROUP_SETTINGS, listen: address },
+      settings: { ...GROUP_SETTINGS, failoverMs, listen: address },
       control: {
         list: async (...args) => storeAt(address).list(...args),
         write: async (...args) => storeAt(address).write(...args),

@@ -31,11 +31,13 @@ export interface Member {
    */
   readonly headOptions: Readonly<Record<string, string>>
   /**
-   * The part of the chain that a replica stores; undefined means `all`. This field and the next are encoded
+   * The part of the chain that a replica stores; undefined means `all`. This field and the next two are encoded
    * among the options, which every release can read.
    */
   readonly holds?: Part | undefined
   readonly keepsTrie?: boolean | undefined
+  /** The identity of its feed (`RecordLog.identity`), which changes if the feed is deleted and created again. */
+  readonly feed?: string | undefined
 }
 
 /**
@@ -52,6 +54,7 @@ export function encodeMember(member: MemberInfo): Uint8Array {
   const options = Object.entries(member.headOptions)
   if (member.holds !== undefined) options.push(['holds', member.holds])
   if (member.keepsTrie) options.push(['trie', 'true'])
+  if (member.feed !== undefined) options.push(['feed', member.feed])
   const chainId = BigInt(member.chainId)
   const out = new LinkWriter().u8(MEMBER_ROLES.indexOf(member.role))
   out.u32(Number(BigInt.asUintN(32, chainId))).u32(Number(chainId >> 32n))
@@ -83,10 +86,15 @@ export function decodeMember(bytes: Uint8Array): MemberInfo {
   return member
 }
 
-function splitOptions({ holds: value, trie, ...headOptions }: Member['headOptions']) {
+function splitOptions({ holds: value, trie, feed, ...headOptions }: Member['headOptions']) {
   const holds = PARTS.find((part) => part === value)
   if (holds !== value) throw malformed('member stores an unknown part of the chain')
-  return { headOptions, ...(holds && { holds }), ...(trie !== undefined && { keepsTrie: true }) }
+  return {
+    headOptions,
+    ...(holds && { holds }),
+    ...(feed !== undefined && { feed }),
+    ...(trie !== undefined && { keepsTrie: true }),
+  }
 }
 
 function readOptions(reader: LinkReader): Readonly<Record<string, string>> {

@@ -86,7 +86,7 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
   scope.spawn('open the link', async (signal) => {
     const identity = await orAborted(statusSource.joined, signal)
     if (identity === undefined) return
-    const { cluster, chainId, genesisHash, generation } = identity
+    const { cluster, chainId, genesisHash, generation, feed } = identity
     const port = await startLinkServer(
       {
         address: options.link,
@@ -100,6 +100,7 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
           chainId: toJsonInteger(chainId),
           genesisHash,
           generation,
+          feed,
         },
       },
       {

@@ -248,12 +248,13 @@ async function openLink(
 ) {
   const identity = store.identity()
   if (identity === undefined) throw new Fault('replica/not-ready', 'the store has no identity')
-  const { cluster, chainId, genesisHash, generation } = identity
+  const { cluster, chainId, genesisHash, generation, feed } = identity
   const member: LinkServerOptions['member'] = {
     cluster,
     chainId: toJsonInteger(chainId),
     genesisHash,
     generation,
+    feed,
     role: 'replica',
     name: options.id,
     streams: options.streams ?? 1,

@@ -1,0 +1,43 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/wasm.ts'
+import { openHarness, rpc, type StubHandler } from '#gateway/testing/harness.ts'
+import { block, headAt, startStubReplica } from '#gateway/testing/stub-replica.ts'
+
+for (const [old, branch] of [
+  ['has stopped', 0],
+  ['still runs', 0],
+  ['has stopped', 1],
+] as const)
+  test(`a group ${branch === 0 ? 'moves' : 'does not move'} to a feed of ${branch === 0 ? 'its' : 'another'} chain that was recreated under its name, if an old replica ${old}`, async () => {
+    const headerOn =
+      (chain: number): StubHandler =>
+      (_, [number]) => ({ result: block(Number(number), chain) })
+    await using stage = await openHarness({
+      replicas: [0, 1].map((i) => ({ feed: 'first', respond: headerOn(i * branch) })),
+      isInGroup: true,
+      failoverMs: 1_000,
+    })
+    const { replicas, clock } = stage
+    const served = (): number | undefined => stage.gateway.status().head?.number
+    await clock.advance(2_000)
+    assert.equal(served(), 105)
+
+    await replicas[1]?.port.close()
+    if (old === 'has stopped') await replicas[0]?.port.close()
+    // The new feed starts at an older block, and its positions start again.
+    const at = (position: number, number: number) => ({
+      ...headAt(position, block(number, branch)),
+      finalized: block(80, branch),
+    })
+    const fresh = await startStubReplica({ address: 'r1:1', feed: 'second', at: at(1, 103) }, stage)
+    fresh.respond = replicas[1]?.respond ?? assert.fail()
+    await clock.advance(5_000)
+    assert.equal(served(), 105)
+
+    fresh.apply(at(2, 107))
+    await clock.advance(5_000)
+    assert.equal(served(), branch === 0 ? 107 : 105)
+    if (branch === 0)
+      assert.equal((await stage.post(rpc('eth_getBalance', ['0x1']))).headers['x-block-number'], '107')
+  })
