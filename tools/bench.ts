@@ -19,8 +19,9 @@ if (name === undefined || !names.includes(name)) {
   process.exit(2)
 }
 
-// Exit normally on a signal, so that the benchmark's child processes are stopped too.
-for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.once(signal, () => process.exit(130))
+// Exit normally on a signal, so that the benchmark's child processes are stopped too. The handler stays, because
+// `timeout` and npm deliver a signal twice, and the second must not interrupt the cleanup.
+for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => process.exit(130))
 
 const { bench } = (await import(join(dir, `${name}.bench.ts`))) as { bench: Bench }
 const known = { names: bench.flags, switches: ['quick', 'json'] } as const
