@@ -4,7 +4,7 @@ import type { Finding } from '#master/profile/findings.ts'
 import { estimateStore, STORE_BYTES_PER_LEAF } from '#master/source/store-estimate.ts'
 
 /** Seconds to copy a million accounts and slots and to build their trie, at the default duty cycle and at 100. */
-const SECONDS_PER_MILLION = { byDefault: 80, fastest: 13 }
+const SECONDS_PER_MILLION = { byDefault: 85, fastest: 16 }
 
 /** Returns the finding on local proving. A master works without it, so it is always `ok`. */
 export function describeLocalProving(genesisHash: string, profile: ClientProfile): Finding {

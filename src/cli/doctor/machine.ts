@@ -23,8 +23,8 @@ const MEMORY_BYTES: Partial<Record<Process['role'], number>> = {
   master: GB,
   gateway: GB / 4,
 }
-/** The upper estimate for a copy of mainnet's state (docs/production/requirements.md#mainnet), plus the default state history. */
-const MAINNET_STATE_BYTES = (120 + 4) * GB
+/** A copy of mainnet's state and code (docs/production/requirements.md#mainnet), plus the default state history. */
+const MAINNET_STATE_BYTES = (132 + 4) * GB
 const DISK_BYTES_MIN = GB / 4
 /** An HTTP server keeps a tenth of the limit for other uses. */
 const OPEN_FILES_MIN = httpLimits.connectionsMax.value / 0.9

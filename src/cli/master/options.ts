@@ -11,7 +11,7 @@ export const localStoreOptions = {
     default: 'auto',
     value: 'mode',
     group: 'Verification',
-    help: 'With auto, an attached master copies the state into --datadir if it finds a source and the disk has room (about 450 GB on mainnet), and then proves blocks without witnesses. With off, it always uses the state of the execution client',
+    help: 'With auto, an attached master copies the state into --datadir if it finds a source and the disk has room (about 480 GB on mainnet), and then proves blocks without witnesses. With off, it always uses the state of the execution client',
   },
   stateSync: {
     ...stateSyncOptions.stateSync,

@@ -88,7 +88,7 @@ const ASSUMED: PlanInputs = {
   clusters: 2,
   replicas: 2,
   clientBytes: 1.2e12,
-  snapshotBytes: 120e9,
+  snapshotBytes: 115e9,
   feedBytes: 3e9,
   machineCost: 100,
   terabyteCost: 80,

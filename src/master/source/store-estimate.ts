@@ -2,8 +2,8 @@
 import { presetNameOf } from '#chain/fork/presets.ts'
 import { TRIE_BYTES_PER_LEAF } from '#store/trie/limits.ts'
 
-/** Disk space for each account or slot: its synced state (docs/concepts/state-sync.md) and its share of the trie. */
-export const STORE_BYTES_PER_LEAF = 50 + TRIE_BYTES_PER_LEAF
+/** Disk space for each account or slot: synced state and code (docs/reference/benchmarks.md#scale), and the trie. */
+export const STORE_BYTES_PER_LEAF = 66 + TRIE_BYTES_PER_LEAF
 
 /** Accounts and slots. */
 const LEAVES: Readonly<Record<string, number>> = { mainnet: 2e9 }

@@ -54,16 +54,20 @@ test('bench scale runs every phase, and removes its files', NEEDS_CGROUPS, async
   assert.deepEqual(beds(), [])
 })
 
-test('bench scale stops its processes and removes its files on repeated signals', NEEDS_CGROUPS, async (t) => {
-  const { child, closed, beds } = startBench(t)
-  const isReplica = ({ argv }: { argv: string[] }): boolean => argv.includes('replica')
-  const { pid } = await waitFor('a replica', 120_000, () => childrenOf(child.pid).find(isReplica))
-  assert.equal(beds().length, 1)
-  const signals = setInterval(() => child.kill('SIGINT'), 1)
-  await closed.finally(() => clearInterval(signals))
-  assert.deepEqual(beds(), [])
-  await waitFor('the replica to exit', 30_000, () => !isAlive(pid) || undefined)
-})
+test(
+  'bench scale stops its processes and removes its files on repeated signals',
+  NEEDS_CGROUPS,
+  async (t) => {
+    const { child, closed, beds } = startBench(t)
+    const isReplica = ({ argv }: { argv: string[] }): boolean => argv.includes('replica')
+    const { pid } = await waitFor('a replica', 120_000, () => childrenOf(child.pid).find(isReplica))
+    assert.equal(beds().length, 1)
+    const signals = setInterval(() => child.kill('SIGINT'), 1)
+    await closed.finally(() => clearInterval(signals))
+    assert.deepEqual(beds(), [])
+    await waitFor('the replica to exit', 30_000, () => !isAlive(pid) || undefined)
+  },
+)
 
 /** A zombie has no command line. It remains if the machine's init process does not reap orphans. */
 function isAlive(pid: number): boolean {
