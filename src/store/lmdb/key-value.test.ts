@@ -10,6 +10,7 @@ import { discardStore, markDirty } from './dirty-marker.ts'
 import { PAGE_BYTES } from './data-file.ts'
 import { openLmdb } from './key-value.ts'
 import { lmdb } from './load.ts'
+import { mapSizeFor } from './map-size.ts'
 import { openReserve } from './reserve.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'drover-lmdb-'))
@@ -221,12 +222,35 @@ test('the disk reserve throws a fault before the transaction if the disk is full
   reserve.close()
 })
 
-test('writes stop before the memory map is full, and a restart enlarges the map', async () => {
+const TIB = 2 ** 40
+
+test('mapSizeFor lets the disk fill up first, and leaves room for a store of any size', () => {
+  for (let diskBytes = 2 ** 30; diskBytes < 14.9 * TIB; diskBytes *= 1.07)
+    for (const share of [0, 0.5, 1])
+      assert.ok(mapSizeFor(share * diskBytes, diskBytes) * (255 / 256) > diskBytes, `${diskBytes} bytes`)
+  // Some network file systems report no capacity, and others 8 EiB.
+  assert.deepEqual([mapSizeFor(0, 0), mapSizeFor(0, 2 ** 63)], [TIB, 15 * TIB])
+  assert.equal(mapSizeFor(19.8 * TIB, 30 * TIB), 21 * TIB)
+})
+
+test('one process can write three stores with the largest memory map', async () => {
+  const options = { mode: 'writer', durable: false, mapBytes: mapSizeFor(0, 2 ** 63) } as const
+  const stores = [1, 2, 3].map((i) => openLmdb({ ...options, path: join(directory, `largest-${i}`) }))
+  for (const kv of stores) {
+    kv.write((tx) => tx.put('code', utf8('key'), utf8('value')))
+    const tx = kv.read()
+    assert.deepEqual(tx.get('code', utf8('key')), utf8('value'))
+    tx.release()
+  }
+  for (const kv of stores) await kv.close()
+})
+
+test('writes stop before the memory map is full, and resume with a larger map', async () => {
   const mapStepBytes = 16 << 20
-  const options = { path: join(directory, 'map'), mode: 'writer', durable: false, mapStepBytes } as const
+  const options = { path: join(directory, 'map'), mode: 'writer', durable: false } as const
   let rows = 0
   for (const steps of [1, 2]) {
-    const kv = openLmdb(options)
+    const kv = openLmdb({ ...options, mapBytes: steps * mapStepBytes })
     const fill = (): void => {
       while (rows < 40_000)
         kv.write((tx) => {

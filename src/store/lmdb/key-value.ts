@@ -3,7 +3,7 @@
  * thread or process. `kill -9` loses nothing, while the effect of a power loss depends on `durable`. Within a
  * process, open the writer before any reader, because all threads share its memory map.
  */
-import { accessSync, constants, existsSync, statSync } from 'node:fs'
+import { accessSync, constants, existsSync, statfsSync, statSync } from 'node:fs'
 import type { RootDatabase } from 'lmdb'
 import { assert } from '#lib/assert.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -16,6 +16,7 @@ import { diskLow, openReserve, type Reserve } from './reserve.ts'
 import { Transaction, type Tables } from './transaction.ts'
 import { lmdb } from './load.ts'
 import { storeLimits } from './limits.ts'
+import { mapSizeFor } from './map-size.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
 
 export interface LmdbOptions {
@@ -31,8 +32,8 @@ export interface LmdbOptions {
    * Omit it only to scan a whole file. All threads of a process share the setting of the first that opens the file.
    */
   readonly access?: 'random'
-  /** Overrides `storeLimits.mapStepBytes`. */
-  readonly mapStepBytes?: number
+  /** Overrides the size of the memory map, which follows from the size of the disk. */
+  readonly mapBytes?: number
   /** Called if `close` could not sync the store in time. */
   readonly onUnsynced?: () => void
 }
@@ -46,7 +47,7 @@ export interface LmdbKeyValue extends KeyValue {
 }
 
 /**
- * Writes stop this fraction of a step (4 GiB) before the end of the map. At the end, lmdb remaps the file
+ * Writes stop this fraction of the map (4 GiB or more) before its end. At the end, lmdb remaps the file
  * inside the transaction without locking out reader threads, and ignores a failure (mdb.c, mdb_page_alloc).
  */
 const MAP_MARGIN_SHARE = 1 / 256
@@ -109,9 +110,10 @@ function notFound(path: string): Fault {
 }
 
 function openTables(options: LmdbOptions, unlock: () => void): LmdbKeyValue {
-  const { path, durable, access, mapStepBytes = storeLimits.mapStepBytes.value } = options
+  const { path, durable, access } = options
   const usedBytes = existsSync(dataFile(path)) ? checkDataFile(path) : 0
-  const mapSize = Math.ceil(usedBytes / mapStepBytes + 0.5) * mapStepBytes
+  const { blocks, bsize } = statfsSync(path)
+  const mapSize = options.mapBytes ?? mapSizeFor(usedBytes, blocks * bsize)
   const isWriter = options.mode === 'writer'
   if (isWriter) checkDirtyMarker(path)
   if (isWriter && !durable) markDirty(path)
@@ -136,7 +138,7 @@ function openTables(options: LmdbOptions, unlock: () => void): LmdbKeyValue {
   const tables = Object.fromEntries(TABLES.map((name) => [name, openTable(root, name, path)])) as Tables
   root.readerCheck()
   const reserve = isWriter && !durable ? openReserve(dataFile(path)) : undefined
-  const usedBytesMax = mapSize - MAP_MARGIN_SHARE * mapStepBytes
+  const usedBytesMax = (1 - MAP_MARGIN_SHARE) * mapSize
   const { onUnsynced } = options
   return keyValue({ root, tables, path, isWriter, durable, reserve, usedBytesMax, unlock, onUnsynced })
 }

@@ -8,11 +8,12 @@ export const storeLimits = {
     what: 'free disk space reserved for a non-durable store',
     over: 'writes stop (`store/disk-low`) until space is freed; stored data is still served',
   },
-  mapStepBytes: {
-    value: 2 ** 40, // address space, not disk: the file is sparse
+  mapBytesMax: {
+    // A file on ext4 must be smaller than 16 TiB, and a replica maps up to three stores into 128 TiB.
+    value: 15 * 2 ** 40,
     unit: 'bytes',
-    what: "step in which a store's memory map is sized at startup, leaving at least half a step for growth",
-    over: 'writes stop (`store/disk-low`) until the process restarts; stored data is still served',
+    what: "size of a store's memory map, which is otherwise twice that of its disk",
+    over: 'writes stop (`store/disk-low`) until a restart adds to the map; stored data is still served',
   },
   closeTimeoutMs: {
     value: 22_000, // a replica has 28 s to stop, and the systemd unit allows 30
