@@ -8,6 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
+import { faultCode } from '#lib/fault.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
@@ -58,27 +59,64 @@ async function assertIntact(log: SegmentedLog, next = 2 * APPENDS): Promise<void
   }
 }
 
-/** Wraps a disk to count the bytes read. */
-function counted(disk: Disk): { disk: Disk; bytes(): number } {
-  let bytes = 0
+/** Wraps a disk to count the bytes read, and the most files that were kept open at once. */
+function counted(disk: Disk): { disk: Disk; bytes(): number; openMost(): number } {
+  let [bytes, openNow, openMost] = [0, 0, 0]
+  const count = (read: Uint8Array): Uint8Array => {
+    bytes += read.length
+    return read
+  }
   return {
     bytes: () => bytes,
+    openMost: () => openMost,
     disk: {
       ...disk,
+      read: (name, offset, length) => disk.read(name, offset, length).then(count),
       async open(name) {
         const file = await disk.open(name)
+        openMost = Math.max(openMost, ++openNow)
         return {
           ...file,
-          async read(offset, length) {
-            const read = await file.read(offset, length)
-            bytes += read.length
-            return read
-          },
+          read: (offset, length) => file.read(offset, length).then(count),
+          close: () => file.close().then(() => void openNow--),
         }
       },
     },
   }
 }
+
+test('a log keeps only its last segment open, while it is opened, read and appended to', async () => {
+  await withSegments(async (dir) => {
+    const { disk, openMost } = counted(createDisk(dir))
+    const log = await open(disk)
+    await assertIntact(log)
+    assert.equal(openMost(), 1)
+    for (let at = 2 * APPENDS; at < 4 * APPENDS; at++)
+      await Promise.all([log.append([utf8(textOf(at))]), log.read(at - 1, { maxBytes: 1 })])
+    await assertIntact(log, 4 * APPENDS)
+    assert.equal(openMost(), 2, 'a segment is closed once its successor exists')
+    await log.close()
+  })
+})
+
+test('a read whose segment a trim has just removed fails as too old, and does not recreate the file', async () => {
+  await withSegments(async (dir, files) => {
+    const disk = createDisk(dir)
+    const codes: Promise<unknown>[] = []
+    const log: SegmentedLog = await open({
+      ...disk,
+      async remove(name) {
+        await disk.remove(name)
+        codes.push(log.read(log.bounds().first, { maxBytes: 1 }).catch(faultCode))
+        await disk.syncDirectory() // the read usually fails before the trim goes on
+      },
+    })
+    await log.trim(2 * APPENDS)
+    assert.deepEqual(await Promise.all(codes), Array(files.length - 1).fill('feed/too-old'))
+    assert.equal(readdirSync(dir).length, 1)
+    await log.close()
+  })
+})
 
 test('opening reads the last segment and only the headers of the others, which are indexed on demand', async () => {
   await withSegments(async (dir, files) => {

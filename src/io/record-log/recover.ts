@@ -3,7 +3,7 @@
  * be torn, so it is read completely. In a finished segment, the first reader scans only the record headers.
  */
 import { Fault } from '#lib/fault.ts'
-import type { DiskFile } from '#io/storage/disk.ts'
+import type { Disk } from '#io/storage/disk.ts'
 import type { Checksum } from './segment.ts'
 import {
   peekPositions,
@@ -76,18 +76,20 @@ function wasSynced(bytes: Uint8Array, from: number, position: number, checksum: 
  *
  * @throws Fault feed/damaged, disk/*
  */
-export async function indexSegment(segment: {
-  readonly file: DiskFile
-  readonly name: string
-  readonly first: number
-  readonly next: number
-  readonly end: number
-}): Promise<number[]> {
-  const { file, name, first, next, end } = segment
+export async function indexSegment(
+  segment: {
+    readonly name: string
+    readonly first: number
+    readonly next: number
+    readonly end: number
+  },
+  disk: Disk,
+): Promise<number[]> {
+  const { name, first, next, end } = segment
   const offsets: number[] = []
   let readBytes = READ_BYTES_MIN
   for (let at = SEGMENT_HEAD_BYTES; at < end; ) {
-    const bytes = await file.read(at, Math.min(readBytes, end - at))
+    const bytes = await disk.read(name, at, Math.min(readBytes, end - at))
     const from = at
     const before = offsets.length
     for (let head = skipRecordAt(bytes, 0); head !== undefined; head = skipRecordAt(bytes, at - from)) {

@@ -13,7 +13,8 @@ import {
 } from './segment.ts'
 
 export interface Segment {
-  readonly file: DiskFile
+  /** Only the last segment is kept open, so that a long log does not run out of file descriptors. */
+  file: DiskFile | undefined
   readonly name: string
   readonly first: number
   /** The creation time in Unix milliseconds, or 0 if unknown. */
@@ -39,14 +40,14 @@ export interface SegmentDeps {
   readonly log: Logger
 }
 
-interface OpenedSegment {
-  readonly file: DiskFile
+interface FoundSegment {
   readonly name: string
   readonly head: SegmentHead
+  readonly size: number
 }
 
 /**
- * Opens all segments of a log, oldest first. Only the last one is read in full, because each header records
+ * Loads all segments of a log, oldest first. Only the last one is read in full, because each header records
  * the end of the previous segment.
  *
  * @throws Fault feed/damaged, feed/version, disk/*
@@ -55,65 +56,49 @@ export async function openSegments(
   names: readonly string[],
   deps: SegmentDeps,
 ): Promise<{ segments: Segment[]; identity: Uint8Array | undefined }> {
-  const opened: OpenedSegment[] = []
-  try {
-    for (const name of names) {
-      const one = await openHead(name, name === names.at(-1), deps)
-      if (one !== undefined) opened.push(one)
+  const found: FoundSegment[] = []
+  for (const name of names) {
+    const one = await readHead(name, name === names.at(-1), deps)
+    if (one !== undefined) found.push(one)
+  }
+  const segments = found.slice(1).map((after, i) => checkFinished(found[i] as FoundSegment, after.head))
+  const newest = found.at(-1)
+  if (newest !== undefined) {
+    const file = await deps.disk.open(newest.name)
+    try {
+      segments.push(await openByScan({ ...newest, file }, newest.name === names.at(-1), deps))
+    } catch (error) {
+      await file.close()
+      throw error
     }
-    return { segments: await loadSegments(opened, names.at(-1), deps), identity: opened[0]?.head.identity }
-  } catch (error) {
-    for (const { file } of opened) await file.close()
-    throw error
   }
-}
-
-async function loadSegments(
-  opened: readonly OpenedSegment[],
-  lastName: string | undefined,
-  deps: SegmentDeps,
-): Promise<Segment[]> {
-  const segments: Segment[] = []
-  for (const [i, one] of opened.entries()) {
-    const after = opened[i + 1]
-    const segment =
-      after === undefined
-        ? await openByScan(one, one.name === lastName, deps)
-        : await openFinished(one, after.head)
-    segments.push(segment)
-  }
-  return segments
+  return { segments, identity: found[0]?.head.identity }
 }
 
 /**
- * Opens a segment and reads its header. If a crash left the last segment without one, removes it and returns
- * undefined.
+ * Reads a segment's header. If a crash left the last segment without one, removes it and returns undefined.
  */
-async function openHead(
+async function readHead(
   name: string,
   isLast: boolean,
   { disk, checksum }: SegmentDeps,
-): Promise<OpenedSegment | undefined> {
+): Promise<FoundSegment | undefined> {
   const file = await disk.open(name)
-  const head = decodeSegmentHead(await file.read(0, SEGMENT_HEAD_BYTES), checksum)
-  if (head !== undefined) return { file, name, head }
-  const size = await file.size()
-  await file.close()
-  if (!isLast || size > SEGMENT_HEAD_BYTES)
-    throw new Fault('feed/damaged', `${name} has no valid segment header`, { name })
+  try {
+    const head = decodeSegmentHead(await file.read(0, SEGMENT_HEAD_BYTES), checksum)
+    const size = await file.size()
+    if (head !== undefined) return { name, head, size }
+    if (!isLast || size > SEGMENT_HEAD_BYTES)
+      throw new Fault('feed/damaged', `${name} has no valid segment header`, { name })
+  } finally {
+    await file.close()
+  }
   await disk.remove(name)
   return undefined
 }
 
-/**
- * Opens a segment that was fully synced before its successor was created, and checks it against the
- * successor's header.
- */
-async function openFinished(
-  { file, name, head }: OpenedSegment,
-  { first, previous }: SegmentHead,
-): Promise<Segment> {
-  const end = await file.size()
+/** Checks a segment that was fully synced before its successor was created against the successor's header. */
+function checkFinished({ name, head, size: end }: FoundSegment, { first, previous }: SegmentHead): Segment {
   if (previous?.first !== head.first)
     throw new Fault(
       'feed/damaged',
@@ -121,17 +106,25 @@ async function openFinished(
       { name },
     )
   if (previous.end !== end) throw damaged(name, Math.min(end, previous.end))
-  return { file, name, first: head.first, startedMs: head.startedMs, next: first, end, offsets: undefined }
+  return {
+    file: undefined,
+    name,
+    first: head.first,
+    startedMs: head.startedMs,
+    next: first,
+    end,
+    offsets: undefined,
+  }
 }
 
 /** Reads all of the newest segment that has a header. Its end may be torn. */
 async function openByScan(
-  { file, name, head }: OpenedSegment,
+  { file, name, head, size }: FoundSegment & { readonly file: DiskFile },
   isLast: boolean,
   deps: SegmentDeps,
 ): Promise<Segment> {
   const { first, startedMs } = head
-  const scan = scanSegment(await file.read(0, await file.size()), first, deps.checksum)
+  const scan = scanSegment(await file.read(0, size), first, deps.checksum)
   if (scan.damagedAt !== undefined || (!isLast && scan.torn > 0))
     throw damaged(name, scan.damagedAt ?? scan.end)
   if (scan.torn > 0) {
@@ -146,6 +139,24 @@ async function openByScan(
   if (isLast) await file.sync()
   const { offsets, end } = scan
   return { file, name, first, startedMs, next: first + offsets.length, end, offsets }
+}
+
+/**
+ * Reads `length` bytes at `offset` of a segment.
+ *
+ * @throws Fault disk/*
+ */
+export async function readSegment(
+  segment: Segment,
+  { offset, length }: { readonly offset: number; readonly length: number },
+  disk: Disk,
+): Promise<Uint8Array> {
+  try {
+    if (segment.file !== undefined) return await segment.file.read(offset, length)
+  } catch (error) {
+    if (segment.file !== undefined) throw error // otherwise the segment was finished during the read
+  }
+  return disk.read(segment.name, offset, length)
 }
 
 export async function makeSegment(

@@ -5,7 +5,8 @@
  *
  * Opening reads the last segment. A torn tail is truncated and reported. Damage to synced data is an error
  * that reports its location, and nothing is truncated. For other segments only the headers are read; each
- * records the end of the previous segment. Damage in them is found when they are read.
+ * records the end of the previous segment. Damage in them is found when they are read, and they are open only
+ * during a read.
  */
 import { toHex } from '#lib/bytes.ts'
 import { assert } from '#lib/assert.ts'
@@ -17,7 +18,7 @@ import type { Random } from '#io/random.ts'
 import type { LogBounds, LogRecord, LogSegment } from './record-log.ts'
 import { type Checksum, decodeRecordAt, encodeAppend, isSegmentName, RECORD_BYTES_MAX } from './segment.ts'
 import { damaged, indexSegment } from './recover.ts'
-import { makeSegment, next, openSegments, type Segment } from './segment-file.ts'
+import { makeSegment, next, openSegments, readSegment, type Segment } from './segment-file.ts'
 
 /** Finished segments whose record offsets are cached in memory. */
 export const INDEXED_SEGMENTS_MAX = 32
@@ -151,7 +152,9 @@ class Log implements SegmentedLog {
     const offsets = await this.#offsetsOf(segment, from)
     const begin = offsets[from - segment.first] as number
     const last = lastWithin(segment, offsets, from, maxBytes)
-    const bytes = await this.#reading(segment, from, () => segment.file.read(begin, last - begin))
+    const bytes = await this.#reading(segment, from, () =>
+      readSegment(segment, { offset: begin, length: last - begin }, this.#deps.disk),
+    )
     const out: LogRecord[] = []
     for (let at = 0; at < bytes.length; ) {
       const record = decodeRecordAt(bytes, at, this.#deps.checksum)
@@ -204,7 +207,7 @@ class Log implements SegmentedLog {
   async close(): Promise<void> {
     this.#closed = true
     await Promise.all([this.#writing, this.#trimming])
-    for (const { file } of this.#segments) await file.close()
+    await this.#segments.at(-1)?.file?.close()
   }
 
   /** Syncs each removal before the next, so that a power loss cannot leave a gap between segments. */
@@ -221,11 +224,9 @@ class Log implements SegmentedLog {
       const [oldest, second] = this.#segments
       if (this.#closed || oldest === undefined || second === undefined || second.first > position)
         return this.bounds()
-      // The file stays open until the segment is off the list, so that a concurrent read is not interrupted.
       await disk.remove(oldest.name)
       this.#segments.shift()
       this.#namesUnsynced = true
-      await oldest.file.close()
     }
   }
 
@@ -234,7 +235,7 @@ class Log implements SegmentedLog {
     if (segment.offsets !== undefined) return segment.offsets
     let indexing = this.#indexing.get(segment)
     if (indexing === undefined) {
-      indexing = indexSegment(segment).finally(() => this.#indexing.delete(segment))
+      indexing = indexSegment(segment, this.#deps.disk).finally(() => this.#indexing.delete(segment))
       this.#indexing.set(segment, indexing)
     }
     const offsets = await this.#reading(segment, from, () => indexing)
@@ -254,6 +255,7 @@ class Log implements SegmentedLog {
     try {
       return await read()
     } catch (error) {
+      await this.#trimming // it may have removed the file, but not yet the segment
       if (this.#segments.includes(segment)) throw this.#logIfDamaged(error)
       throw tooOld(from, this.bounds().first)
     }
@@ -305,7 +307,7 @@ class Log implements SegmentedLog {
     this.#closed = true
     for (const each of this.#pending.splice(0)) each.fail(cause)
     try {
-      await segment.file.truncate(segment.end)
+      await segment.file?.truncate(segment.end)
     } finally {
       this.#broken.resolve(cause)
     }
@@ -330,6 +332,7 @@ class Log implements SegmentedLog {
   async #writeGroup(group: readonly PendingAppend[]): Promise<void> {
     const segment = await this.#activeSegment()
     assert(segment.offsets !== undefined, 'the active segment has its offsets')
+    assert(segment.file !== undefined, 'the active segment is open')
     if (this.#dirty) {
       await segment.file.truncate(segment.end)
       this.#dirty = false
@@ -375,6 +378,9 @@ class Log implements SegmentedLog {
     )
     this.#segments.push(fresh)
     this.#keepOffsets(last)
+    const { file } = last
+    last.file = undefined
+    await file?.close()
     return fresh
   }
 }

@@ -7,6 +7,11 @@ export interface Disk {
   list(): Promise<readonly string[]>
   /** Opens a file for reading and appending. Creates it if it does not exist. */
   open(name: string): Promise<DiskFile>
+  /**
+   * Reads `length` bytes at `offset` of a file without keeping it open. Returns fewer only at the end of the
+   * file, and fails if the file does not exist.
+   */
+  read(name: string, offset: number, length: number): Promise<Uint8Array>
   remove(name: string): Promise<void>
   /**
    * Replaces a small file atomically and durably: write a temporary file, sync, rename, sync the directory.

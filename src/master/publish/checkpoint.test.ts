@@ -187,6 +187,7 @@ function memoryFolder(): { folder: Disk; files: Map<string, Uint8Array>; refuse(
     list: never,
     open: never,
     remove: never,
+    read: never,
     syncDirectory: never,
     readAll: async (name) => files.get(name),
     async replace(name, bytes) {

@@ -117,6 +117,10 @@ function openDisk(
   return {
     list: () => quick(() => [...files.keys()].toSorted()),
     open: (name) => quick(() => openFile(at(name), { op, quick }, deps, random)),
+    read: (name, offset, length) =>
+      quick(() => files.get(name)?.bytes.slice(offset, offset + length)).then(
+        (bytes) => bytes ?? Promise.reject(new Fault('disk/failed', `${name} does not exist`)),
+      ),
     remove: (name) =>
       op(() => {
         const file = files.get(name)

@@ -30,6 +30,11 @@ export function createDisk(dir: string): Disk {
     list: () => guard(dir, async () => (await readdir(dir)).sort()),
     open: (name) =>
       guard(join(dir, name), async () => createFile(await openOrCreate(join(dir, name)), join(dir, name))),
+    read: (name, offset, length) =>
+      guard(join(dir, name), async () => {
+        await using handle = await open(join(dir, name), 'r')
+        return await readFully(handle, offset, length)
+      }),
     remove: (name) => guard(join(dir, name), () => unlink(join(dir, name))),
     async replace(name, bytes) {
       const path = join(dir, name)
