@@ -80,15 +80,6 @@ test("findTrimBlocker rejects a trim while a master's position is unknown, unles
   assert.equal(findTrimBlocker(10, known, { ...MASTERS_ONLY, ignoreMasters: true }), undefined)
 })
 
-test('findTrimBlocker ignores retired masters but still protects the others', () => {
-  const masters = [master('m1', 200, ['m1', 'm2', 'm3'])]
-  const checkWithRetired = (before: number, ...retired: string[]) =>
-    findTrimBlocker(before, { statuses: [], masters }, { ...MASTERS_ONLY, retired }) ?? 'may'
-  assert.match(checkWithRetired(200, 'm2'), /m3 is a master of this feed.* --retired m3 /)
-  assert.equal(checkWithRetired(200, 'm2', 'm3'), 'may')
-  assert.match(checkWithRetired(201, 'm2', 'm3'), /m1 needs the feed/)
-})
-
 test('findTrimBlocker reports the address of an unreachable master and a remedy', async () => {
   const unreachable = await fetchMasterPositions(['http://127.0.0.1:1'], undefined)
   assert.match(

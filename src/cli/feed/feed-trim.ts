@@ -45,12 +45,6 @@ const options = {
     help: 'Gateways to query for the feed positions of replicas',
   },
   ...mastersOptions,
-  retired: {
-    flag: 'retired',
-    type: 'list',
-    value: 'name,...',
-    help: 'Masters that will never restart, and whose positions can be ignored',
-  },
   acceptHistoryLoss: {
     flag: 'accept-history-loss',
     type: 'switch',
@@ -154,7 +148,6 @@ interface TrimFlags {
   readonly acceptHistoryLoss: boolean
   readonly ignoreReplicas: boolean
   readonly ignoreMasters: boolean
-  readonly retired?: readonly string[] | undefined
 }
 
 /**
@@ -171,7 +164,7 @@ export function findTrimBlocker(
     return 'after a trim, new masters and new replicas without a join point can no longer start from the first record. Add --accept-history-loss to confirm, or use drover snapshot retain to trim the feed safely'
   return (
     (flags.ignoreReplicas ? undefined : findReplicaBlocker(before, statuses)) ??
-    (flags.ignoreMasters ? undefined : findMasterBlocker(before, masters, flags))
+    (flags.ignoreMasters ? undefined : findMasterBlocker(before, masters))
   )
 }
 
@@ -193,19 +186,15 @@ function findReplicaBlocker(before: number, statuses: readonly GatewayStatus[]):
   return undefined
 }
 
-function findMasterBlocker(
-  before: number,
-  masters: readonly MasterPosition[],
-  { retired = [] }: TrimFlags,
-): string | undefined {
+function findMasterBlocker(before: number, masters: readonly MasterPosition[]): string | undefined {
   if (masters.length === 0)
     return 'the positions of the masters are unknown: list their HTTP addresses with --master, or add --ignore-masters'
   const unavailable = masters.find((master) => master.kind === 'unavailable')
   if (unavailable !== undefined)
     return `cannot get the position of the master at ${unavailable.url}: ${unavailable.reason}. Start it, or add --ignore-masters (it may then be unable to restart)`
-  const missingId = findMissingMasters(masters).find((id) => !retired.includes(id))
+  const [missingId] = findMissingMasters(masters)
   if (missingId !== undefined)
-    return `${missingId} is a master of this feed, but its position is unknown: add its HTTP address to --master, or add --retired ${missingId} if it will never restart`
+    return `${missingId} is a master of this feed, but its position is unknown: add its HTTP address to --master, or, if it will never restart, wait until the others forget it a day after it stopped`
   const behind = masters.filter((master) => master.kind === 'ok').find(({ needsFrom }) => needsFrom < before)
   if (behind !== undefined)
     return `${behind.id} needs the feed from position ${behind.needsFrom} to restart: trim no further than ${behind.needsFrom}, wait for its next checkpoint, or add --ignore-masters (it will then be unable to restart)`

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
 import type { BlockHash } from '#chain/block/block-ref.ts'
-import { type LeaseEffect, Leases } from './leases.ts'
+import { FORGOTTEN_AFTER_HEARTBEATS, type LeaseEffect, Leases } from './leases.ts'
 import type { MaintenanceLease, Phase, RecordBody } from '#feed/records/records.ts'
 
 const HASH = `0x${'00'.repeat(32)}` as BlockHash
@@ -77,6 +77,22 @@ test('Leases rejects a request and names the clients that are behind, silent or 
   heartbeat('m2', 'serving')
   for (let i = 0; i < 3; i++) heartbeat('m1', 'serving')
   assert.equal(reasonOf(request('m1', 4n)), 'm2 is unresponsive: try again later')
+})
+
+test('Leases forgets a master after a day of silence, however many others there are, until it returns', () => {
+  const { leases, heartbeat } = feed()
+  const listed = (): string[] => leases.clientStatuses(0).map(({ master }) => master)
+  const run = (intervals: number): void => {
+    for (let i = 0; i < intervals; i++) for (const master of ['m1', 'm2']) heartbeat(master, 'serving')
+  }
+  heartbeat('m3', 'serving')
+  run(FORGOTTEN_AFTER_HEARTBEATS)
+  assert.deepEqual(listed(), ['m3', 'm1', 'm2'])
+  run(2)
+  assert.deepEqual(listed(), ['m1', 'm2'])
+  heartbeat('m3', 'serving')
+  run(2)
+  assert.deepEqual(listed(), ['m1', 'm2', 'm3'])
 })
 
 test('Leases counts masters that share a client as one', () => {

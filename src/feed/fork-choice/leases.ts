@@ -17,6 +17,11 @@ import { DOWN_AFTER_HEARTBEATS } from './head-selection.ts'
 const BEHIND_MAX = 3
 /** Maximum number of tracked masters, and of remembered lease decisions. The oldest are evicted first. */
 const KEPT_MAX = 64
+/**
+ * A master is forgotten once it has been silent for this many heartbeats of the others, which is a day at the
+ * default interval. Time without any master, or without the feed, does not count.
+ */
+export const FORGOTTEN_AFTER_HEARTBEATS = 86_400
 
 export interface OpenLease {
   readonly id: bigint
@@ -44,6 +49,8 @@ interface Master {
   head: number
   lastPosition: number
   lastHeartbeats: number[]
+  /** Logical time of its latest record. It advances with the heartbeats of the fastest master. */
+  seenAt: number
 }
 
 /** The whole state, as plain data. */
@@ -90,6 +97,7 @@ export class Leases {
     const { producer: id, body } = record
     const master = this.#master(id)
     master.lastPosition = position
+    this.#advanceTime(master, body.kind === 'heartbeat' ? 1 : 0)
     switch (body.kind) {
       case 'heartbeat':
         master.phase = body.phase
@@ -105,6 +113,16 @@ export class Leases {
         break
     }
     return [...this.#effectsOf(position, record, highest), ...this.#checkRedundancy(highest)]
+  }
+
+  /** Returns false for a master that has never written a record, or that has been forgotten. */
+  knows(id: string): boolean {
+    return this.#masters.has(id)
+  }
+
+  /** Forgets a master that will not return. Its open lease stays, because its client may still be stalled. */
+  forget(id: string): void {
+    this.#masters.delete(id)
   }
 
   open(): readonly OpenLease[] {
@@ -219,6 +237,13 @@ export class Leases {
     return { kind: 'ended', lease, by }
   }
 
+  #advanceTime(master: Master, heartbeats: number): void {
+    master.seenAt += heartbeats
+    for (const { seenAt } of this.#masters.values()) master.seenAt = Math.max(master.seenAt, seenAt)
+    for (const [id, { seenAt }] of this.#masters)
+      if (master.seenAt - seenAt > FORGOTTEN_AFTER_HEARTBEATS) this.#masters.delete(id)
+  }
+
   #master(id: string): Master {
     const known = this.#masters.get(id)
     if (known !== undefined) return known
@@ -228,7 +253,14 @@ export class Leases {
       ]
       this.#masters.delete(oldest)
     }
-    const master: Master = { client: id, phase: undefined, head: 0, lastPosition: 0, lastHeartbeats: [] }
+    const master: Master = {
+      client: id,
+      phase: undefined,
+      head: 0,
+      lastPosition: 0,
+      lastHeartbeats: [],
+      seenAt: 0,
+    }
     this.#masters.set(id, master)
     return master
   }

@@ -81,6 +81,11 @@ export class CompleteFrames {
     for (const hash of this.#complete.keys()) if (!kept.has(hash)) this.#complete.delete(hash)
     for (const current of this.#incarnations.values()) current.unfinished = undefined
   }
+  /** Forgets the incarnations of all other producers. */
+  keepProducers(isKept: (producer: string) => boolean): void {
+    for (const producer of this.#incarnations.keys())
+      if (!isKept(producer)) this.#incarnations.delete(producer)
+  }
   /** Updates the cluster's head and the block below which nothing is undone, as decided by fork choice. */
   setHeads(heads: { readonly head: BlockRef; readonly floor: BlockRef }): void {
     this.#settledNumber = Math.max(heads.floor.number, heads.head.number - REMEMBERED_BLOCKS)

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { createStatusTimestamps } from './status-timestamps.ts'
+import { createStatusTimestamps, MEMBERS_MAX } from './status-timestamps.ts'
 
 test('StatusTimestamps keeps the time at which each recent head was first served', async () => {
   const clock = createVirtualClock()
@@ -45,4 +45,17 @@ test('a connected but silent member counts as down since its last status, and st
   assert.deepEqual([times.isResponsive('r1'), times.stateSeconds('r1')], [false, 3])
   times.recordMemberState('r1', 'ready')
   assert.deepEqual([times.isResponsive('r1'), times.stateSeconds('r1')], [true, 0])
+})
+
+test('StatusTimestamps forgets the members that left longest ago, but never one that still reports', () => {
+  const times = createStatusTimestamps(createVirtualClock())
+  const addresses = Array.from({ length: 3 * MEMBERS_MAX }, (_, i) => `10.0.0.1:${i}`)
+  for (const address of addresses) {
+    times.recordMemberState('steady', 'ready')
+    times.recordMemberState(address, 'ready')
+    times.memberLeft(address)
+  }
+  const remembered = addresses.filter((address) => times.stateSeconds(address) !== null)
+  assert.deepEqual(remembered, addresses.slice(1 - MEMBERS_MAX))
+  assert.equal(times.isResponsive('steady'), true)
 })

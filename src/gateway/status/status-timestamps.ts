@@ -2,6 +2,7 @@
  * Timestamps for `/status`: when the gateway started serving each head, and when each member entered its
  * current state.
  */
+import { LRUCache } from 'lru-cache'
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Clock } from '#io/clock.ts'
 
@@ -12,6 +13,8 @@ import type { Clock } from '#io/clock.ts'
 const HEADS_KEPT = 16
 /** Members send ten statuses per second. This timeout is for display only: routing reacts much sooner. */
 const SILENT_MS = 1_000
+/** A member may get a new address at each start. Above this, the one that left longest ago is forgotten. */
+export const MEMBERS_MAX = 2_048
 
 export interface ServedHead {
   readonly number: number
@@ -50,10 +53,10 @@ export interface StatusTimestamps {
 export function createStatusTimestamps(clock: Clock): StatusTimestamps {
   const startedMs = clock.nowMs()
   const heads: { readonly head: BlockRef; readonly atMs: number }[] = []
-  const members = new Map<
+  const members = new LRUCache<
     string,
     { readonly state: string; readonly sinceMs: number; lastSeenMs: number; isLinked: boolean }
-  >()
+  >({ max: MEMBERS_MAX })
   const isResponsive = (address: string): boolean => {
     const member = members.get(address)
     return member?.isLinked === true && clock.nowMs() - member.lastSeenMs < SILENT_MS

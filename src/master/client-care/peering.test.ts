@@ -27,7 +27,7 @@ test('advertisedEnode keeps a routable address', () => {
 /** Starts a master whose client already has the peer `enodeAt(1)`. */
 async function peered(scope: Scope) {
   const clock = createVirtualClock()
-  const other = { enode: enodeAt(1), isConnected: false }
+  const other = { master: 'other', enode: enodeAt(1), isConnected: false }
   const orders: string[] = []
   const request = async (method: string, [enode]: readonly string[]) => {
     if (method === 'admin_nodeInfo') return { result: { enode: `enode://${KEY}@192.0.2.9:30303` } }
@@ -41,12 +41,12 @@ async function peered(scope: Scope) {
     clientCare: { report() {} },
     heartbeatNow() {},
   } as unknown as Session
-  const clients = () => new Map([['other', { id: 'other', enode: other.enode } as Heartbeat['client']]])
+  const clients = () => new Map([[other.master, { id: 'other', enode: other.enode } as Heartbeat['client']]])
   scope.spawn('peer the clients', (signal) => peerClients(session, clients, signal))
   await clock.advance(0)
   assert.deepEqual(orders.splice(0), [`admin_addPeer ${enodeAt(1)}`])
   /** Returns the admin calls that the client receives at the next check. */
-  return async (now: typeof other): Promise<string[]> => {
+  return async (now: Partial<typeof other>): Promise<string[]> => {
     Object.assign(other, now)
     await clock.advance(PEER_CHECK_INTERVAL_MS)
     return orders.splice(0)
@@ -73,4 +73,14 @@ test('peerClients immediately removes the old enode of a peer whose key changed'
   assert.deepEqual(await ordersAfter({ enode: enodeAt(1, 'ef'), isConnected: true }), [
     `admin_removePeer ${enodeAt(1)}`,
   ])
+})
+
+test("peerClients removes the client of a forgotten master, unless it is another master's now", async () => {
+  await using scope = openScope('test')
+  const ordersAfter = await peered(scope)
+  assert.deepEqual(await ordersAfter({ master: 'renamed', isConnected: true }), [])
+  assert.deepEqual(await ordersAfter({ master: 'new', enode: enodeAt(2, 'ef') }), [
+    `admin_removePeer ${enodeAt(1)}`,
+  ])
+  assert.deepEqual(await ordersAfter({}), [])
 })

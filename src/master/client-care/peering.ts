@@ -5,7 +5,7 @@
  *
  * Each master advertises its client's enode in its heartbeats and adds the other masters' enodes to its own
  * client. Clients keep added peers only in memory, so the master checks them periodically. When a client
- * moves, its old enode is removed.
+ * moves, or its master is fenced or forgotten, its old enode is removed.
  */
 import { Backoff } from '#lib/backoff.ts'
 import { messageOf } from '#lib/fault.ts'
@@ -93,6 +93,13 @@ async function checkPeers(
   }
   const peers = await peerKeys(session)
   const wanted = othersIn(clients, session.options.clientId, own)
+  for (const [master, { enode }] of addedPeers) {
+    if (clients.has(master)) continue
+    // A master with a new ID may run beside the same client.
+    const isWanted = [...clients.values()].some((other) => keyOf(other.enode ?? '') === keyOf(enode))
+    if (!isWanted) await client.request('admin_removePeer', [enode])
+    addedPeers.delete(master)
+  }
   for (const [master, enode] of wanted) {
     const before = addedPeers.get(master)
     const isConnected = peers.has(keyOf(enode) as string)

@@ -105,6 +105,11 @@ export class FeedIndex {
     if (settledNumber - this.#settledTo >= COMPACT_BATCH_BLOCKS) this.#compact(settledNumber)
   }
 
+  /** Forgets where the latest frames of all other producers began. */
+  keepProducers(isKept: (producer: string) => boolean): void {
+    for (const producer of this.#frameStarts.keys()) if (!isKept(producer)) this.#frameStarts.delete(producer)
+  }
+
   /**
    * Returns the canonical hash at `number` while that block can still reorg. Returns undefined below that
    * range and above the head.

@@ -29,8 +29,8 @@ import { decodeRecord } from '#feed/codec/record.ts'
 import { RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'
 import { FeedIndex, type FeedIndexState, type Heads } from './feed-index.ts'
 
-/** Maximum number of masters whose clients are tracked. */
-const CLIENTS_MAX = 64
+/** What a master has learned about the rules outlives it. The records of this many masters are kept. */
+const RULES_RECORDS_MAX = 64
 /** Finalized blocks whose feed position is saved in a checkpoint. */
 const CHECKPOINT_BLOCKS_MAX = 65_536
 
@@ -367,6 +367,7 @@ export class ReadBack {
     switch (effect.kind) {
       case 'alarm':
         this.#callbacks.onAlarm(effect.alarm)
+        if (effect.alarm.code === 'producerEvicted') this.#forgetProducers()
         break
       case 'headMoved':
         this.#progress++
@@ -376,6 +377,8 @@ export class ReadBack {
         break
       case 'fenced':
         this.#frames.keepOnly(this.canonical())
+        this.#forgetProducers()
+        this.#leases.forget(effect.master)
         this.#clients.delete(effect.master)
         this.#rules.delete(effect.master)
         this.#redo = { from: Math.min(effect.from, this.#redo?.from ?? effect.from) }
@@ -386,6 +389,13 @@ export class ReadBack {
         this.#frames.restart()
         break
     }
+  }
+
+  /** Forgets the producers that fork choice no longer tracks. */
+  #forgetProducers(): void {
+    const isTracked = (id: string): boolean => this.#machine.positionOf(id) !== undefined
+    this.#frames.keepProducers(isTracked)
+    this.#index.keepProducers(isTracked)
   }
 
   /** Adds the heads after a record to the feed index and, if the record moved them, to the recent decisions. */
@@ -433,15 +443,14 @@ export class ReadBack {
     return epoch > this.#epoch || (epoch === this.#epoch && incarnation !== this.#incarnation)
   }
 
-  /** Records a master's client. Above the limit, the master with the oldest heartbeat is evicted. */
+  /** Records a master's client and rules, and drops the clients of forgotten masters. */
   #trackClient(master: string, { client, rules }: Heartbeat): void {
-    this.#clients.delete(master)
     this.#clients.set(master, client)
-    if (rules !== undefined) this.#rules.set(master, rules)
-    if (this.#clients.size <= CLIENTS_MAX) return
-    const oldest = this.#clients.keys().next().value as string
-    this.#clients.delete(oldest)
-    this.#rules.delete(oldest)
+    for (const id of this.#clients.keys()) if (!this.#leases.knows(id)) this.#clients.delete(id)
+    if (rules === undefined) return
+    this.#rules.delete(master)
+    this.#rules.set(master, rules)
+    if (this.#rules.size > RULES_RECORDS_MAX) this.#rules.delete(this.#rules.keys().next().value as string)
   }
 }
 

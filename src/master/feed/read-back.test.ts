@@ -1,0 +1,38 @@
+import '#test/support/wasm.ts'
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { createPrng } from '#lib/prng.ts'
+import { encodeRecord } from '#feed/codec/record.ts'
+import { History } from '#feed/fork-choice/testing/history.ts'
+import { ReadBack } from './read-back.ts'
+
+function after(commands: readonly string[]): ReadBack {
+  const history = new History()
+  for (const command of ['generation m1', ...commands]) history.command(command)
+  const readBack = new ReadBack('m1', createPrng(1), { onAlarm: () => {}, onLease: () => {} })
+  for (const [position, record] of history.records.entries())
+    readBack.apply({ position, bytes: encodeRecord(record) })
+  return readBack
+}
+
+test('ReadBack stops listing a master and its client once it is fenced', () => {
+  const both = ['heartbeat m1 serving client=a', 'heartbeat m2 serving client=b']
+  const listed = (readBack: ReadBack): string[][] => [
+    readBack.leases.statuses().map(({ master }) => master),
+    [...readBack.clients().keys()],
+  ]
+  assert.deepEqual(listed(after(both)).flat(), ['m1', 'm2', 'm1', 'm2'])
+  assert.deepEqual(listed(after([...both, 'fence m1 m2 1', ...both])), [['m1'], ['m1']])
+})
+
+test('no part of ReadBack remembers an early master after many others have come and gone', () => {
+  const visits = Array.from({ length: 200 }, (_, i) => [
+    `heartbeat visitor${i}x serving client=c${i}`,
+    `frame visitor${i}x 1 0 1/2`,
+    'heartbeat m1 serving client=a',
+  ])
+  const saved = JSON.stringify(after(visits.flat()).state(), (_, value: unknown) =>
+    typeof value === 'bigint' ? String(value) : value,
+  )
+  assert.equal(new Set(saved.match(/visitor\d+x/g)).size, 63)
+})
