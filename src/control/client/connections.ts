@@ -78,6 +78,8 @@ export class ConnectionPool {
   #connectionTo(address: string): MemberConnection {
     const known = this.#connections.get(address)
     if (known !== undefined && !known.canRedial()) return known
+    // The addresses of former members are never dialled again.
+    for (const [other, ended] of this.#connections) if (ended.canRedial()) this.#connections.delete(other)
     const connection = new MemberConnection(address, this.#call(), this.#deps)
     this.#connections.set(address, connection)
     return connection

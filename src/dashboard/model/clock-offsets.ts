@@ -4,7 +4,11 @@
  * The offset of a writer is the smallest difference between arrival time and write time among its recent
  * records. Clock skew therefore distorts a delay by at most the latency of the fastest record.
  */
+import { LRUCache } from 'lru-cache'
+
 const RECORDS_KEPT = 32
+/** Above this, the writer that has been silent longest is forgotten. */
+const WRITERS_MAX = 64
 
 export interface ClockOffsets {
   /**
@@ -19,7 +23,7 @@ export interface ClockOffsets {
 }
 
 export function createClockOffsets(): ClockOffsets {
-  const offsets = new Map<string, readonly number[]>()
+  const offsets = new LRUCache<string, readonly number[]>({ max: WRITERS_MAX })
   return {
     of(writer, writtenAtMs, receivedAtMs) {
       if (writtenAtMs === 0) return () => receivedAtMs

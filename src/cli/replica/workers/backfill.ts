@@ -13,10 +13,12 @@ import { createRandom } from '#io/node/random/random.ts'
 import { lowerOwnPriority } from '#io/node/thread/priority.ts'
 import { createBufferPool } from '#lib/buffer-pool.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
+import { LRUCache } from 'lru-cache'
 import { createBulkClient } from '#replica/sync/backfill/bulk-client.ts'
 import type { CallClient } from '#replica/sync/backfill/fetch-block.ts'
 import {
   createRangePreparer,
+  MASTERS_MAX,
   type PreparedRange,
   type RangeJob,
 } from '#replica/sync/backfill/prepare-range.ts'
@@ -57,7 +59,7 @@ await runThread('backfill', async ({ scope }) => {
     chunks: createBufferPool(CHUNK_BYTES, CHUNKS_MAX),
   }
   const caller = { name: options.id, secret: resolveSecret(options) }
-  const clients = new Map<string, CallClient>()
+  const clients = new LRUCache<string, CallClient>({ max: MASTERS_MAX })
   const clientOf = (address: string): CallClient => {
     const client = clients.get(address) ?? createBulkClient({ ...caller, address }, linkDeps, scope.signal)
     clients.set(address, client)

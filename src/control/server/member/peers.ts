@@ -94,6 +94,8 @@ export class Peers {
   /** Probes all peers, which keeps the connections between followers ready for an election. */
   probe(timeoutMs: number): void {
     const { log, scope } = this.#member
+    const addresses = new Set(Array.from(this.#others(), ([, address]) => address))
+    for (const address of this.#down) if (!addresses.has(address)) this.#down.delete(address)
     for (const [id, address] of this.#others()) {
       this.#recordJournal(id)
       scope.spawn('probe a member', async () => {

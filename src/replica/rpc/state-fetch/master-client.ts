@@ -66,6 +66,7 @@ export function createMasterClient(
       // A rejected handshake is a configuration error, which no retry will fix.
       const level = error.code.startsWith('handshake/') && !reported.has(address) ? 'warn' : 'debug'
       if (level === 'warn') reported.add(address)
+      for (const former of reported) if (!options.masters.includes(former)) reported.delete(former)
       deps.log[level]('cannot connect to master to fetch missing state', {
         address,
         reason: messageOf(error),

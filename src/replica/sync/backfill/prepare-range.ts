@@ -3,6 +3,7 @@
  * client, several at once, or decodes the frames of another replica. Each block is verified against its own header.
  * Whether that header belongs to the chain is checked when the rows are stored (backfill.ts).
  */
+import { LRUCache } from 'lru-cache'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { BlockFrame } from '#chain/block/frame.ts'
 import { type ChainConfig, MISMATCH_KEY } from '#chain/fork/rules.ts'
@@ -25,6 +26,8 @@ const BLOCKS_IN_FLIGHT = 4
 const RANGE_BYTES_MAX = 16 * 1024 * 1024
 /** After a block that a client provided only as JSON, this many are not requested as RLP first. */
 const JSON_ONLY_BLOCKS = 256
+/** A master may get a new address at each start, so only the most recently used addresses are remembered. */
+export const MASTERS_MAX = 64
 
 export type RangeJob =
   | ClientJob
@@ -61,7 +64,7 @@ export interface PrepareDeps {
 /** Creates the function that prepares ranges, which may be called concurrently. It reports a Fault as `failure`. */
 export function createRangePreparer(deps: PrepareDeps): (job: RangeJob) => Promise<PreparedRange> {
   /** By master: how many more blocks are requested only as JSON. */
-  const jsonOnly = new Map<string, number>()
+  const jsonOnly = new LRUCache<string, number>({ max: MASTERS_MAX })
   const fromClient = (job: ClientJob): ((index: number) => Promise<BlockFrame>) => {
     const callClient = deps.clientOf(job.master)
     const fetchDeps = { ...deps, callClient, blobPriceAt: blobPricesOf(job, callClient) }
