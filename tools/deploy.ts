@@ -23,6 +23,7 @@ const files: Record<string, string> = {
     gateway: MACHINES.map((name) => `${name}:8611`),
     replica: MACHINES.map((name) => `${name}:8555`),
     master: MACHINES.slice(0, 2).map((name) => `${name}:8640`),
+    snapshot: MACHINES.flatMap((name) => [`${name}:8557`, `${name}:8558`]),
   }),
 }
 

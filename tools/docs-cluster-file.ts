@@ -1,6 +1,6 @@
 /** Renders the tables of the cluster file's keys and of the ports, from the tables that the code uses. */
 import { type Keys, MACHINE_KEYS, PROCESS_OPTIONS, SECTIONS, TOP_KEYS } from '#cli/cluster-file/layout.ts'
-import { ADMIN_PORT } from '#cli/cluster-file/processes.ts'
+import { ADMIN_PORT, METRICS_PORT_OFFSETS } from '#cli/cluster-file/processes.ts'
 import { USUAL_PORTS } from '#net/options.ts'
 
 export function renderKeys(): string {
@@ -37,6 +37,7 @@ export function renderListeners(): string {
 | ${gateway.port.default} | gateway \`--port\` | JSON-RPC, WebSocket and \`/ready\`. Without an admin port or keys, also \`/metrics\` and \`/status\` | [API keys](api-keys.md), \`--https-cert\` | all addresses |
 | ${ADMIN_PORT} | gateway \`--admin-port\` | \`/metrics\`, \`/status\`, \`/keys\` and **JSON-RPC without a key**. Off without a cluster file | none | 127.0.0.1 (\`adminHost\`) |
 | ${replica.port.default} | replica \`--port\` | \`/metrics\`, \`/ready\` and **JSON-RPC without a key** | none | 127.0.0.1 (\`host\`) |
+| ${Number(replica.port.default) + METRICS_PORT_OFFSETS.snapshot}, ${Number(replica.port.default) + METRICS_PORT_OFFSETS.retain} | the snapshot and retention jobs of \`drover run\`; they follow the replica's \`port\` | \`/metrics\` | none | 127.0.0.1 (the replica's \`host\`) |
 | ${master.port.default} | master \`--port\` | \`/metrics\`, \`/ready\`, and operators' requests such as \`/maintenance\` | the cluster secret, for operators' requests | all addresses |
 | ${dashboard.port.default} | dashboard \`--port\` | the dashboard | a token, with HTTPS | all addresses if it has a token |
 

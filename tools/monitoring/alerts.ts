@@ -20,6 +20,7 @@ export const JOBS = {
   gateway: 'drover-gateway',
   master: 'drover-master',
   replica: 'drover-replica',
+  snapshot: 'drover-snapshot',
   feedHost: 'drover-feed-host',
 } as const
 
@@ -46,6 +47,7 @@ type Rule = Pick<Alert, 'name' | 'expression' | 'for'>
 
 const up = (job: keyof typeof JOBS): string => `up{job="${JOBS[job]}"}`
 const byCluster = (what: string, metric: string): string => `${what} by (cluster) (${metric})`
+const byTask = (metric: string): string => `max by (cluster, task) (${metric})`
 const condition = (role: Role, ...codes: readonly ConditionCode[]): string =>
   `drover_${role}_condition{code${codes.length > 1 ? '=~' : '='}"${codes.join('|')}"}`
 const clientHead = byCluster('max', 'drover_master_client_head_block')
@@ -262,6 +264,23 @@ function otherAlerts({ who }: ProblemValues): readonly Alert[] {
       level: 'critical',
       title: `${who} rejected a block`,
       text: 'The block failed verification against its header. The master has logged the block and the mismatching field.',
+    },
+    {
+      name: 'DroverSnapshotJobOverdue',
+      // By its last success, so that a job which hangs counts too. A run on a large state takes hours.
+      expression: `time() - ${byTask('drover_snapshot_task_last_success_timestamp_seconds')} > 2 * ${byTask('drover_snapshot_task_interval_seconds')} + 6 * 3600`,
+      for: '5m',
+      level: 'warning',
+      title: 'drover snapshot {{ $labels.task }} has not succeeded recently on any machine',
+      text: 'New replicas take longer to start, and the feed keeps growing. Search the log for "scheduled run failed".',
+    },
+    {
+      name: 'DroverSnapshotJobDown',
+      expression: `${up('snapshot')} == 0`,
+      for: '5m',
+      level: 'warning',
+      title: `${who}: a snapshot job is down`,
+      text: 'Other machines take over its runs if they can. Its log says why it exits.',
     },
     {
       name: 'DroverMaintenanceTooFewClients',

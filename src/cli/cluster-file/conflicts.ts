@@ -14,7 +14,7 @@ import { parseBackfillBlocks } from '#replica/sync/backfill/options.ts'
 import { createCallerResolver } from '#lib/fairness/caller-address.ts'
 import type { Report } from './document.ts'
 import { keyOf, PROCESS_OPTIONS } from './layout.ts'
-import { addressOf, isWildcard, type Member, memberOptions, membersOn } from './processes.ts'
+import { addressOf, isWildcard, type Member, memberOptions, membersOn, snapshotJobsOn } from './processes.ts'
 import { type Host, optionsIn, parseHost, splitAddress, type Topology } from './topology.ts'
 
 /** Something that only one process may have. */
@@ -177,6 +177,9 @@ function claimsOf(process: Process): Claim[] {
     ...port('listen', splitAddress(textOf('listen') ?? '')),
     ...HTTP_LISTENERS.flatMap(([flag, hostFlag]) =>
       port(flag, { host: textOf(hostFlag) ?? '', port: Number(textOf(flag) ?? 0) }),
+    ),
+    ...(role === 'replica' ? snapshotJobsOn(topology, host) : []).flatMap((job) =>
+      port('port', job).map((one) => ({ ...one, owner: `the metrics of the ${job.role} job of ${host.name}` })),
     ),
     ...(isClientHere ? port('client', { host: client.hostname, port: Number(client.port) }) : []),
   ]

@@ -33,6 +33,8 @@ export const ADMIN_PORT = 8611
 const SEEDS_MAX = 16
 /** The machines that compete for each snapshot. */
 const SNAPSHOT_MACHINES = 3
+/** From the replica's HTTP port. The port in between is usually its internal one. */
+export const METRICS_PORT_OFFSETS = { snapshot: 2, retain: 3 }
 
 /** Lists the processes that `drover run` starts on a machine, in the order in which they stop. */
 export function processesOf(topology: Topology, host: Host): Process[] {
@@ -233,30 +235,50 @@ function dashboardDefaults(topology: Topology, host: Host): FileOptions {
   }
 }
 
-function snapshotProcesses(topology: Topology, host: Host): Process[] {
+/**
+ * Lists the snapshot jobs of a machine with the addresses of their metrics. They listen beside the replica's HTTP
+ * port, on 8557 and 8558 by default, so whoever can scrape the replica can scrape them.
+ */
+export function snapshotJobsOn(
+  topology: Topology,
+  host: Host,
+): { readonly role: 'snapshot' | 'retain'; readonly host: string; readonly port: number }[] {
   const written = topology.document.sections['snapshots']?.options
   const hasAllData = (one: Host): boolean =>
     one.roles.includes('replica') &&
     !/state|index/.test(writtenOptions(topology, one, 'replica')['serve']?.text ?? '')
   const takers = topology.hosts.filter(hasAllData).slice(0, SNAPSHOT_MACHINES)
   if (written === undefined || !takers.some(({ name }) => name === host.name)) return []
+  const replica = memberOptions(topology, host, 'replica')
+  const port = Number(replica['port']?.text || PROCESS_OPTIONS.replica.port.default)
+  const roles = written['trim']?.text === 'false' ? (['snapshot'] as const) : (['snapshot', 'retain'] as const)
+  return roles.map((role) => ({
+    role,
+    host: replica['host']?.text || PROCESS_OPTIONS.replica.host.default,
+    port: port > 0 ? port + METRICS_PORT_OFFSETS[role] : 0,
+  }))
+}
+
+function snapshotProcesses(topology: Topology, host: Host): Process[] {
+  const written = topology.document.sections['snapshots']?.options ?? {}
   const { every, retentionTime } = SECTIONS.snapshots
   const [everyMs = 0, retainMs = 0] = [every, retentionTime].map(({ flag, default: usual }) =>
     parseDuration(written[flag]?.text ?? usual),
   )
   // Each trim restores a snapshot first, so trims are no more frequent than the retention time makes useful.
   const trimMs = Math.min(Math.max(everyMs, retainMs), every.max)
-  const scheduled = (role: 'snapshot' | 'retain', intervalMs: number): Process => ({
+  return snapshotJobsOn(topology, host).map(({ role, ...metrics }) => ({
     role,
     command: role === 'snapshot' ? 'snapshot create' : 'snapshot retain',
-    args: [`--interval=${intervalMs / 1_000}s`],
+    // As arguments, so that the same command can also be run by hand.
+    args: [
+      `--interval=${(role === 'snapshot' ? everyMs : trimMs) / 1_000}s`,
+      `--metrics-host=${metrics.host}`,
+      `--metrics-port=${metrics.port}`,
+    ],
     address: undefined,
     options: snapshotOptions(topology, host, role),
-  })
-  return [
-    scheduled('snapshot', everyMs),
-    ...(written['trim']?.text === 'false' ? [] : [scheduled('retain', trimMs)]),
-  ]
+  }))
 }
 
 /** Returns the advertised address of a process. It is undefined without machines. */

@@ -82,7 +82,15 @@ export function runScheduled(values: Settings, run: (task: SnapshotTask) => Prom
     const repository = await openSingleLocation(values, processScope.signal)
     const meter = createProcessMeter({ clock: deps.clock, log: deps.log, scope: processScope })
     const metrics = values.metricsPort === undefined ? undefined : createRunMetrics(meter)
-    await metrics?.measureNewest(repository)
+    let lastAtMs = Date.now() // a new cluster has no snapshot for hours
+    const measure = async (): Promise<void> => {
+      if (metrics === undefined) return
+      await metrics.measureNewest(repository)
+      if (shared === undefined || everyMs === undefined) return
+      lastAtMs = (await shared.lastAtMs(repository)) ?? lastAtMs // the repository may be unreachable
+      metrics.setSchedule(shared.job, { everyMs, lastAtMs })
+    }
+    await measure()
     await serveMetrics(values, { meter, log: deps.log, scope: processScope })
     const step = createProgressCallback(stop, {
       loadPercent,
@@ -115,7 +123,7 @@ export function runScheduled(values: Settings, run: (task: SnapshotTask) => Prom
         outcome = 'failed'
       }
       if (everyMs === undefined || stop.aborted) return
-      await metrics?.measureNewest(repository)
+      await measure()
       if (outcome !== undefined) metrics?.runs.add(1, { outcome })
       await sleep(Math.max(0, nextMs - performance.now()), undefined, { signal: stop }).catch(() => {}) // stopped
     }

@@ -48,8 +48,8 @@ function addressesIn(log: string): Record<string, readonly string[]> {
 function writeConfig(dir: string, addresses: Record<string, readonly string[]>): string {
   const config = parseYaml(readFileSync(join(deploy, 'prometheus.yml'), 'utf8')) as Config
   for (const { job_name, static_configs } of config.scrape_configs) {
-    assert.ok(addresses[job_name]?.length, `the cluster has an address for ${job_name}`)
-    static_configs[0].targets = addresses[job_name]
+    assert.ok(addresses[job_name]?.length || job_name === 'drover-snapshot', `no address for ${job_name}`)
+    static_configs[0].targets = addresses[job_name] ?? [] // `drover dev` takes no snapshots
   }
   const file = join(dir, 'prometheus.yml')
   writeFileSync(file, renderYaml({ ...config, ...sized({ global: EVERY_SECOND }, {}) }))

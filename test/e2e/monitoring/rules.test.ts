@@ -40,6 +40,14 @@ const HEALTHY: Readonly<Record<string, string>> = {
       gauge(`drover_replica_condition{code="${code}",instance="${id}"`, '0'),
     ),
   })),
+  ...each(['create1', 'create2', 'retain1'], (id) => {
+    const labels = `{task="${id.slice(0, -1)}",instance="${id}"`
+    return {
+      ...gauge(`up{job="drover-snapshot",instance="${id}"`, '1'),
+      ...gauge(`drover_snapshot_task_interval_seconds${labels}`, '21600'),
+      ...gauge(`drover_snapshot_task_last_success_timestamp_seconds${labels}`, '-30000'),
+    }
+  }),
 }
 
 function gauge(series: string, values: string): Record<string, string> {
@@ -111,6 +119,13 @@ const CASES: readonly (readonly [what: string, changes: readonly Change[], firin
   ['a replica catches up', [withValues('replica/behind",instance="r1"', '1')], 'ReplicaBehind'],
   ['two masters differ', [withValues('feed/disputed', '1')], 'MastersDisagree'],
   ['a disk is full', [withValues('store/disk-low",instance="r1"', '1')], 'StoreDiskLow'],
+  [
+    'one machine is unaware of the recent snapshots',
+    [withValues('timestamp_seconds{task="create",instance="create1"', '-90000')],
+    '',
+  ],
+  ['retention keeps failing', [withValues('timestamp_seconds{task="retain"', '-90000')], 'SnapshotJobOverdue'],
+  ['a snapshot job is down', [withValues('job="drover-snapshot",instance="create2"', '0')], 'SnapshotJobDown'],
   ['the first request of an hour fails', [withValues('unavailable', '0x110 1')], 'RequestsFailing'],
 ]
 

@@ -98,6 +98,9 @@ test('a snapshot schedule reports its newest snapshot and its failed rounds', as
   renameSync(path('r1/store'), path('gone')) // atomically, because a round may open the store at any time
   await round('failed')
   assert.equal(await metricAt(port, 'drover_snapshot_latest_block'), 0)
+  const ofTask = (name: string) => metricAt(port, `drover_snapshot_task_${name}_seconds{task="create"}`)
+  assert.equal(await ofTask('interval'), 1)
+  assert.ok((await ofTask('last_success_timestamp')) >= Math.floor(startedMs / 1_000))
   assert.ok(
     (await metricAt(port, 'drover_snapshot_latest_timestamp_seconds')) >= Math.floor(startedMs / 1_000),
   )

@@ -6,6 +6,7 @@ import type { Meter, ScrapableMeter } from '#io/meter.ts'
 import { createMetricsHandler } from '#telemetry/metrics/endpoints.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { MetricsOptions } from '#telemetry/metrics/options.ts'
+import type { Job } from '#snapshot/repository/lock.ts'
 import type { Repository } from '#snapshot/repository/repository.ts'
 
 /**
@@ -36,8 +37,23 @@ export function createRunMetrics(meter: Meter) {
     'drover_snapshot_latest_timestamp_seconds',
     'Time of the latest verified snapshot, as a Unix timestamp, or 0 if there is none.',
   )
+  const interval = meter.gauge(
+    'drover_snapshot_task_interval_seconds',
+    'Interval of the scheduled job, from --interval.',
+    { task: ['create', 'retain'] },
+  )
+  const lastSuccess = meter.gauge(
+    'drover_snapshot_task_last_success_timestamp_seconds',
+    'Last success of the scheduled job, on any machine, as a Unix timestamp. Until there is one, the start of this process.',
+    { task: ['create', 'retain'] },
+  )
   return {
     runs,
+    /** Updates the gauges from which an alert can tell that a job is overdue, even while a run hangs. */
+    setSchedule(task: Job, { everyMs, lastAtMs }: { readonly everyMs: number; readonly lastAtMs: number }): void {
+      interval.set(everyMs / 1_000, { task })
+      lastSuccess.set(Math.floor(lastAtMs / 1_000), { task })
+    },
     /** Updates the gauges from the repository, so that a stale snapshot stays visible after a restart. */
     async measureNewest(repository: Repository): Promise<void> {
       const { found, faults } = await repository.list('manifests')
