@@ -123,8 +123,18 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
   scope.defer(() => kv.close())
   const copy = openSyncedStateReader(values, scope)
   const store = openStore(kv, { compress: task.compress, copy })
-  if (store.identity() === undefined) throw notReady('the store is still empty')
+  const identity = store.identity()
+  if (identity === undefined) throw notReady('the store is still empty')
   const { feed } = values
+  // Reading the state may take hours, so each use opens a new connection.
+  const connect =
+    feed === undefined
+      ? undefined
+      : async (): Promise<RecordLog> => {
+          const log = await openFeed({ ...values, feed }, identity, scope)
+          if ((await log.identity()) === identity.feed) return log
+          throw new Fault('feed/foreign', 'the replica follows a different feed than --feed')
+        }
   await using lock = await lockRepository(repository.first, 'write', task)
   if (usesSnapshots(values)) await clock.sleep(REBASE_PAUSE_MS)
   const existedBefore = await repository.inventory()
@@ -138,7 +148,8 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
     step: (what, share) => task.step(what, share).then(lock.check),
     scratch: openScratch(join(values.dataPath, 'snapshot-scratch'), scope),
     holdHistory: holdReplica(values.dataPath, scope),
-    checkpointAt: feed === undefined ? undefined : await prepareCheckpoint({ ...values, feed }, store, task),
+    connect,
+    checkpointAt: connect && (await prepareCheckpoint(values, store, { ...task, connect })),
   })
   const { history = [] } = snapshot
   const blobs = allBlobsOf(snapshot)
@@ -163,20 +174,14 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
  * @throws Fault feed/foreign, snapshot/not-ready
  */
 async function prepareCheckpoint(
-  values: Values & { readonly feed: string },
+  values: Values,
   store: Store,
-  { repository, scope, step }: SnapshotTask,
+  { repository, step, connect }: SnapshotTask & { readonly connect: () => Promise<RecordLog> },
 ): Promise<TakeDeps['checkpointAt']> {
   const { identity, position } = inSnapshot(store, (view) => ({
     identity: view.identity(),
     position: view.position,
   }))
-  // Reading the state may take hours, so each use opens a new connection.
-  const connect = async (): Promise<RecordLog> => {
-    const feed = await openFeed(values, identity, scope)
-    if ((await feed.identity()) === identity.feed) return feed
-    throw new Fault('feed/foreign', 'the replica follows a different feed than --feed')
-  }
   const { first } = await (await connect()).bounds()
   const { checkpointPath: path } = values
   const { found } = await repository.list('manifests')

@@ -8,6 +8,7 @@ import { toHex } from '#lib/bytes.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
 import type { Lock } from '#snapshot/repository/lock.ts'
 import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
 import { verifySnapshot, type VerifyDeps } from '#snapshot/repository/verify.ts'
@@ -21,7 +22,8 @@ import { writeBlocks } from './blocks.ts'
 import { writeHistory } from './history.ts'
 import { type LayerDeps, writeLayers, writeTrie } from './layers.ts'
 import { readState, type StateDeps } from './read-state.ts'
-import { notReady, type PinnedBlock, pinHead, readForkChoiceState } from './pinned-block.ts'
+import { notReady, type PinnedBlock, pinHead, readForkChoiceState, storeMoved } from './pinned-block.ts'
+import { wasReverted } from './reverted-block.ts'
 
 /** Attempts at one snapshot, whose block may be removed by a reorg before it is finalized. */
 const ATTEMPTS_MAX = 5
@@ -36,6 +38,8 @@ export interface TakeDeps extends StateDeps, LayerDeps, VerifyDeps {
   readonly holdHistory: (from: number | undefined) => Promise<void>
   /** Returns a master's checkpoint of the feed at the join point. */
   readonly checkpointAt?: ((point: JoinPoint) => Promise<Uint8Array>) | undefined
+  /** Opens the store's feed. Without it, a reorg that the replica has skipped goes unnoticed. */
+  readonly connect?: (() => Promise<RecordLog>) | undefined
   readonly lock: Pick<Lock, 'check'>
   readonly clock: Pick<Clock, 'nowMs' | 'wallMs' | 'sleep'>
   readonly log: Logger
@@ -72,6 +76,8 @@ export async function takeSnapshot(
       const state = await readState(pinned.point.header.number, pinned.read, deps)
       await deps.holdHistory(undefined)
       await untilFinalized(pinned, waitMs, deps)
+      if (deps.connect && (await wasReverted(pinned.point, await deps.connect())))
+        throw storeMoved(`block ${pinned.point.header.number} was briefly reorged out`)
       return await publish({ pinned, state, takenAtMs, dropsBlocks, hasTrie: trie, everyMs }, deps)
     } catch (error) {
       if (faultCode(error) !== 'snapshot/aborted' || attempt === ATTEMPTS_MAX) throw error
