@@ -10,6 +10,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { AnnouncedHeads } from '#master/announced-heads.ts'
 import type { ExecutionResult, ExecutorClient, ExecutionInput } from '#master/execute/messages.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
+import { BATCHED_ROWS_MAX, ROWS_PER_COMMIT_MAX } from '#store/progress/commit-size.ts'
 import { headerJson } from '#rpc/encode/encode.ts'
 import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import type { ExecutionClient } from './client.ts'
@@ -130,15 +131,19 @@ test('ChainWalker does not mistake temporary errors of a client that is far ahea
   assert.equal(await walk.advance(refAt(2_000), new AbortController().signal), 'left')
 })
 
-test('ChainWalker publishes announced heads on the way, but none below the old head', async () => {
+/** Returns the heads that a walker at block 3 publishes on its way along a branch from block 1. */
+async function headsUpTo(
+  target: number,
+  { isAnnounced, rows }: { readonly isAnnounced: (number: number) => boolean; readonly rows: number },
+): Promise<number[]> {
   const chain = createChainBuilder()
-  const headers = Array.from({ length: 6 }, () => chain.next().block.header)
+  const headers = Array.from({ length: target }, () => chain.next().block.header)
   const headerOf = (hash: unknown) => headers.find((one) => one.hash === hash) ?? assert.fail()
   const first = refOf(headers[0] ?? assert.fail())
   const own = new Map([first, refAt(2), refAt(3)].map(({ number, hash }) => [number, hash]))
   const request = async (what: string, { number }: BlockRef) => (what === 'undoTo' ? first : own.get(number))
   const announced = new AnnouncedHeads()
-  for (const { number, hash } of headers) if (number !== 5) announced.add(hash)
+  for (const { number, hash } of headers) if (isAnnounced(number)) announced.add(hash)
   const named: number[] = []
   const walk = new ChainWalker(refAt(3), {
     clock: createVirtualClock(),
@@ -147,7 +152,7 @@ test('ChainWalker publishes announced heads on the way, but none below the old h
     } as unknown as ExecutionClient,
     executor: { request } as unknown as ExecutorClient,
     fetch: async (hash) => ({ block: { header: headerOf(hash) } }) as ExecutionInput,
-    execute: async ({ block }) => ({ frame: { block: refOf(block.header) } }) as ExecutionResult,
+    execute: async ({ block }) => ({ frame: { block: refOf(block.header), rows } }) as ExecutionResult,
     async onFrame({ block }, role) {
       own.set(block.number, block.hash)
       if (role === 'head') named.push(block.number)
@@ -158,10 +163,24 @@ test('ChainWalker publishes announced heads on the way, but none below the old h
     metrics: createMasterMetrics(createMeterRegistry()),
   })
   assert.equal(
-    await walk.advance(refOf(headers[5] ?? assert.fail()), new AbortController().signal),
+    await walk.advance(refOf(headers.at(-1) ?? assert.fail()), new AbortController().signal),
     'reached',
   )
-  assert.deepEqual(named, [3, 4, 6])
+  return named
+}
+
+test('ChainWalker publishes announced heads on the way, but none below the old head', async () => {
+  assert.deepEqual(await headsUpTo(6, { isAnnounced: (number) => number !== 5, rows: 20 }), [3, 4, 6])
+})
+
+test('ChainWalker catches up in steps that a replica applies in one transaction, whatever the size of the blocks', async () => {
+  for (const rows of [20, 300, 3_999, 5_000, 7_999, 13_000]) {
+    const heads = await headsUpTo(80, { isAnnounced: () => false, rows })
+    const steps = heads.map((head, i) => head - (heads[i - 1] ?? 1))
+    assert.ok(Math.max(...steps) * rows + BATCHED_ROWS_MAX <= ROWS_PER_COMMIT_MAX, `${rows}: ${heads.join()}`)
+    assert.ok(heads.every((head) => head >= 3))
+  }
+  assert.deepEqual(await headsUpTo(80, { isAnnounced: () => false, rows: 20 }), [33, 65, 80])
 })
 
 test('ChainWalker retries a rejected block after a delay, not for each new head', async () => {

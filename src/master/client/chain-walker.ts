@@ -21,6 +21,7 @@ import type {
   ExecutorClient,
   ExecutionInput,
 } from '#master/execute/messages.ts'
+import { ROWS_PER_COMMIT_MAX } from '#store/progress/commit-size.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import { FOLLOW_FAILURE_TIMEOUT_MS, masterLimits } from '#master/limits.ts'
 
@@ -38,6 +39,11 @@ const PREFETCH_BLOCKS_MAX = 8
 const FROM_FEED_BLOCKS = 32
 /** A head event is published at least this often while a long branch is executed. */
 const HEAD_EVENT_EVERY_BLOCKS = 32
+/**
+ * And after blocks with this many rows, about two of mainnet's. A replica does not serve while it applies a head
+ * change of more than `ROWS_PER_COMMIT_MAX`, and all replicas would do so at the same time.
+ */
+const HEAD_EVENT_EVERY_ROWS = ROWS_PER_COMMIT_MAX / 4
 /** Rejected blocks that are remembered, so that each new head on top of one does not execute it again. */
 const REJECTED_BLOCKS_MAX = 64
 /**
@@ -107,7 +113,7 @@ export class ChainWalker<Fetched extends WithHeader = ExecutionInput> {
   readonly #rejected = new Map<BlockHash, { readonly dueMs: number; readonly backoff: Backoff }>()
   #own: BlockRef
   /** Blocks passed to `onFrame` since the last head event, including those of abandoned branches. */
-  #blocksSinceHead = 0
+  #sinceHead = { blocks: 0, rows: 0 }
   /** Since when the client has failed to serve what the child of `above` needs. */
   #failing: { readonly above: BlockHash; readonly sinceMs: number } | undefined
 
@@ -124,7 +130,7 @@ export class ChainWalker<Fetched extends WithHeader = ExecutionInput> {
   /** Resets the local head after the executor was reopened at this block. */
   restart(at: BlockRef): void {
     this.#own = at
-    this.#blocksSinceHead = 0
+    this.#sinceHead = { blocks: 0, rows: 0 }
   }
 
   /**
@@ -187,8 +193,8 @@ export class ChainWalker<Fetched extends WithHeader = ExecutionInput> {
    */
   async #executeValidPrefix(branch: Branch, signal: AbortSignal): Promise<AdvanceResult> {
     const publishLocalHead = async (): Promise<void> => {
-      if (this.#blocksSinceHead === 0) return
-      this.#blocksSinceHead = 0
+      if (this.#sinceHead.blocks === 0) return
+      this.#sinceHead = { blocks: 0, rows: 0 }
       await this.#deps.onHead(this.#own)
     }
     const before = this.#own.number
@@ -232,10 +238,13 @@ export class ChainWalker<Fetched extends WithHeader = ExecutionInput> {
       if ('rejection' in outcome) return this.#reject(fetched.block.header.hash)
       this.#own = outcome.frame.block
       this.#rejected.delete(this.#own.hash)
+      const blocks = ++this.#sinceHead.blocks
+      const rows = (this.#sinceHead.rows += outcome.frame.rows)
+      const wasHead = this.#deps.announced?.consume(this.#own.hash) === true
       // A partly applied reorg must not lower the head.
-      const wasHead = this.#deps.announced?.consume(this.#own.hash) === true && this.#own.number >= before
-      const isHead = ++this.#blocksSinceHead === HEAD_EVENT_EVERY_BLOCKS || this.#own.hash === last || wasHead
-      if (isHead) this.#blocksSinceHead = 0
+      const isDue = (wasHead || rows >= HEAD_EVENT_EVERY_ROWS) && this.#own.number >= before
+      const isHead = blocks === HEAD_EVENT_EVERY_BLOCKS || this.#own.hash === last || isDue
+      if (isHead) this.#sinceHead = { blocks: 0, rows: 0 }
       await this.#deps.onFrame(outcome.frame, isHead ? 'head' : 'passed')
     }
     return 'reached'

@@ -24,6 +24,8 @@ export interface EncodedFrame {
   readonly bytes: Uint8Array
   readonly deltaHash: Hex
   readonly level: Level
+  /** About how many rows a replica writes to apply it. */
+  readonly rows: number
 }
 
 /** A frame as read from the feed: its reassembled bytes and the metadata of its records. */

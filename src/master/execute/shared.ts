@@ -13,6 +13,7 @@ import { depositsIn } from '#evm/block/requests.ts'
 import { concatBytes, equalBytes, toHex } from '#lib/bytes.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Compressor } from '#io/compress.ts'
+import { estimateRows } from '#store/progress/commit-size.ts'
 import { encodeFrame } from '#feed/codec/frame.ts'
 import { checkFrame } from '#feed/codec/frame-check.ts'
 import { newPayload, type PayloadExtras, noPayloadReason } from './engine-payload.ts'
@@ -42,6 +43,7 @@ export function toEncodedFrame(frame: Frame, compress: Compressor): EncodedFrame
     bytes: encodeFrame(frame, compress),
     deltaHash: toHex(frame.deltaHash),
     level: frame.level,
+    rows: estimateRows(frame),
   }
 }
 

@@ -20,18 +20,13 @@ import type { ApplierMetrics } from '#replica/sync/metrics.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
 import type { PendingHeadChange } from '#replica/sync/reorg/pending-head-change.ts'
-import { exceedsRowLimit } from '#replica/sync/commit/commit-size.ts'
+import { BATCHED_ROWS_MAX, exceedsRowLimit, ROWS_PER_COMMIT_MAX } from '#store/progress/commit-size.ts'
 import type { SideChainStore } from '#replica/sync/side-chain/side-chain-store.ts'
 import type { StartingPoint } from './starting-point.ts'
 import { type HeadChangeBlocks, type UndoApplyResult, undoAndApply } from '#replica/sync/reorg/undo-apply.ts'
 import { putPlan, removePlan, type CommitPlan } from '#store/progress/commit-plan.ts'
 import type { UnappliedFrames } from '#replica/sync/side-chain/unapplied-frames.ts'
 import { Fault } from '#lib/fault.ts'
-
-/** Rows of successive heads batched into one transaction: about one mainnet block (decision 19). */
-export const BATCHED_ROWS_MAX = 4_000
-/** Rows per transaction, because LMDB's dirty page list is bounded. A larger reorg takes several. */
-export const ROWS_PER_COMMIT_MAX = 30_000
 
 export interface CommitWriterOptions {
   readonly prove: Level

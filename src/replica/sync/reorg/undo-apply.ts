@@ -15,7 +15,7 @@ import type { Compressor } from '#io/compress.ts'
 import { pruneRemoved, retainRemoved } from '#store/progress/removed-blocks.ts'
 import type { StoreWriter } from '#store/store.ts'
 import { encodeFrame } from '#feed/codec/frame.ts'
-import { estimateRows } from '#replica/sync/commit/commit-size.ts'
+import { estimateRows } from '#store/progress/commit-size.ts'
 import { nextStep, type CommitPlan } from '#store/progress/commit-plan.ts'
 
 export type HeadChangeBlocks = Pick<CommitPlan, 'undo' | 'apply' | 'dropped' | 'voidFrom'>

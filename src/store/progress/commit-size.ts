@@ -4,11 +4,16 @@
  */
 import type { Frame } from '#chain/block/frame.ts'
 
+/** Rows of successive heads batched into one transaction: about one mainnet block (decision 19). */
+export const BATCHED_ROWS_MAX = 4_000
+/** Rows per transaction, because LMDB's dirty page list is bounded. A larger reorg takes several. */
+export const ROWS_PER_COMMIT_MAX = 30_000
 /** Fixed cost of a block: header, hashes and fork-choice state. */
 const BLOCK_OVERHEAD_ROWS = 20
 /** Assumed if the frame is not available. */
 const AVERAGE_BLOCK_ROWS = 3_000
 
+/** Estimates the rows that applying or undoing a frame writes, or those of an average block without one. */
 export function estimateRows(frame: Frame | undefined): number {
   if (frame === undefined) return AVERAGE_BLOCK_ROWS
   const { delta, receipts } = frame
@@ -20,7 +25,7 @@ export function estimateRows(frame: Frame | undefined): number {
   return BLOCK_OVERHEAD_ROWS + state + 3 * receipts.length + logs
 }
 
-/** True if there are several blocks, and the available frames alone exceed the limit of one transaction. */
+/** Returns true if there are several blocks, and the available frames alone exceed the limit of one transaction. */
 export function exceedsRowLimit(frames: readonly (Frame | undefined)[], rowsMax: number): boolean {
   const rows = frames.reduce((sum, frame) => sum + (frame === undefined ? 0 : estimateRows(frame)), 0)
   return frames.length > 1 && rows > rowsMax
