@@ -153,7 +153,12 @@ test("the snapshot jobs serve metrics beside the replica's port, which nothing e
     read(text).machines[0]?.processes.flatMap(({ args }) => args.slice(1).map((arg) => arg.split('=')[1]))
   assert.deepEqual(listeners(FILE), ['127.0.0.1', '8557', '127.0.0.1', '8558'])
   const withReplica = (keys: string): string => FILE.replace('stateHistory: 256', keys)
-  assert.deepEqual(listeners(withReplica('host: 0.0.0.0, port: 9000')), ['0.0.0.0', '9002', '0.0.0.0', '9003'])
+  assert.deepEqual(listeners(withReplica('host: 0.0.0.0, port: 9000')), [
+    '0.0.0.0',
+    '9002',
+    '0.0.0.0',
+    '9003',
+  ])
   assert.match(mistakesIn(withReplica('port: 8542')), /the metrics of the retain job of a both use port 8545/)
 })
 

@@ -179,7 +179,10 @@ function claimsOf(process: Process): Claim[] {
       port(flag, { host: textOf(hostFlag) ?? '', port: Number(textOf(flag) ?? 0) }),
     ),
     ...(role === 'replica' ? snapshotJobsOn(topology, host) : []).flatMap((job) =>
-      port('port', job).map((one) => ({ ...one, owner: `the metrics of the ${job.role} job of ${host.name}` })),
+      port('port', job).map((one) => ({
+        ...one,
+        owner: `the metrics of the ${job.role} job of ${host.name}`,
+      })),
     ),
     ...(isClientHere ? port('client', { host: client.hostname, port: Number(client.port) }) : []),
   ]

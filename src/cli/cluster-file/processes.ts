@@ -251,7 +251,8 @@ export function snapshotJobsOn(
   if (written === undefined || !takers.some(({ name }) => name === host.name)) return []
   const replica = memberOptions(topology, host, 'replica')
   const port = Number(replica['port']?.text || PROCESS_OPTIONS.replica.port.default)
-  const roles = written['trim']?.text === 'false' ? (['snapshot'] as const) : (['snapshot', 'retain'] as const)
+  const roles =
+    written['trim']?.text === 'false' ? (['snapshot'] as const) : (['snapshot', 'retain'] as const)
   return roles.map((role) => ({
     role,
     host: replica['host']?.text || PROCESS_OPTIONS.replica.host.default,

@@ -104,7 +104,7 @@ function threadOptions(settings: Settings): ApplierThreadData['options'] {
 function startStore(
   configured: ApplierThreadData['options'],
   member: MasterMember,
-  { clock, log }: Runtime,
+  { clock, log, scope: processScope }: Runtime,
 ): RunningStore {
   const scope = openScope('local store')
   // Its own meter, because a replica's metrics would make dashboards and alerts take this master for one.
@@ -139,9 +139,15 @@ function startStore(
         isHalted: conditions.includes('replica/bad-frame'),
         problem: conditions.find((code) => OBSTACLES.test(code)),
         filled: filled(),
+        progress: status.applied() + status.sequence(),
       }
     },
-    stop: () => scope.close().catch(() => {}), // `poll` has thrown the error already
+    stop() {
+      const closed = scope.close().catch(() => {}) // `poll` has thrown the error already
+      // `process.exit` would wait for a blocked thread for ever, whereas a shutdown that overruns kills the process.
+      processScope.spawn('stop the local store', () => closed)
+      return closed
+    },
   }
 }
 

@@ -1,11 +1,11 @@
 /**
  * Looks after an attached master's local store: starts it when there is a source and room on the disk, tracks
- * whether the next block can be proven on it, and restarts or replaces it when it fails.
+ * whether the next block can be proven on it, and restarts or replaces it when it fails or hangs.
  *
  * The store itself is a replica's, with a state trie. A `LocalStoreHost` fills it and keeps it in sync with the feed.
  *
- * Invariants: no failure of the store leaves this file, and the store is not written while the disk, which the
- * execution client may share, is nearly full.
+ * Invariants: no failure of the store stops a master that can do without it, and the store is not written while
+ * the disk, which the execution client may share, is nearly full.
  */
 import { Backoff } from '#lib/backoff.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
@@ -25,6 +25,10 @@ const FAILURES_MAX = 3
 const BEHIND_MS_MAX = 30_000
 /** How long a store may stay at a bad frame after the cluster has left it behind. */
 const HALTED_MS_MAX = 600_000
+/** A store that is behind and neither reads nor commits anything for this long is restarted. */
+export const STALLED_MS_MAX = 300_000
+/** Time for the store's threads to stop, which includes a sync of the store. */
+const STOP_MS_MAX = 60_000
 
 /** Faults after which a store can never follow this feed again. */
 const UNUSABLE: ReadonlySet<string | undefined> = new Set([
@@ -62,6 +66,8 @@ export interface RunningStore {
     readonly problem?: string | undefined
     /** The fraction of the state from before the feed that it has. */
     readonly filled: number
+    /** Rises with each feed record that it has processed, and with each commit. */
+    readonly progress: number
   }
   stop(): Promise<void>
 }
@@ -140,7 +146,7 @@ export class LocalStore {
     if (this.#phase === 'ready') this.#setPhase('behind', reason)
   }
 
-  /** Keeps the store running whenever that is possible, until the signal is aborted. */
+  /** Keeps the store running whenever that is possible, until the signal is aborted. @throws Fault thread/failed */
   async run(deps: LocalStoreDeps, signal: AbortSignal): Promise<void> {
     this.#deps = deps
     deps.metrics.localProving.set(0)
@@ -185,8 +191,26 @@ export class LocalStore {
       await deps.executor.request('closeStore', undefined)
       return error
     } finally {
-      await running?.stop()
+      if (running !== undefined) await this.#stop(running, deps)
     }
+  }
+
+  /**
+   * Waits for the store to stop. A thread that is blocked cannot be terminated safely, because it may hold LMDB's
+   * locks, so only a new process can write the store again.
+   *
+   * @throws Fault thread/failed if it does not stop, and the master could publish nothing without it
+   */
+  async #stop(running: RunningStore, { hasFallback }: LocalStoreDeps): Promise<void> {
+    const { promise: failed, reject } = Promise.withResolvers<never>()
+    const check = (): void => {
+      const reason = "the local store's thread is blocked, and only a restart of the master can replace it"
+      this.#turnOff(reason)
+      if (hasFallback()) timer = this.#clock.after(STOP_MS_MAX, check)
+      else reject(new Fault('thread/failed', reason))
+    }
+    let timer = this.#clock.after(STOP_MS_MAX, check)
+    await Promise.race([running.stop(), failed]).finally(() => timer.cancel())
   }
 
   async #mayStart({ identity, hasFallback }: LocalStoreDeps): Promise<boolean> {
@@ -206,8 +230,10 @@ export class LocalStore {
 
   /** Updates the phase until the store fails. */
   async #watch(running: RunningStore, deps: LocalStoreDeps, signal: AbortSignal): Promise<never> {
+    let last = { progress: -1, atMs: 0 }
     for (; ; await this.#clock.sleep(POLL_INTERVAL_MS, signal)) {
-      const { isOpen, isCaughtUp, isHalted, problem, filled } = running.poll()
+      const { isOpen, isCaughtUp, isHalted, problem, filled, progress } = running.poll()
+      if (progress !== last.progress) last = { progress, atMs: this.#clock.nowMs() }
       if (this.#host.spareBytes() < 0)
         throw new Fault('store/disk-low', 'free disk space is below --min-free-disk')
       deps.metrics.localStoreFilled.set(filled)
@@ -222,6 +248,9 @@ export class LocalStore {
       const behindMs = this.#phase === 'behind' ? this.#clock.nowMs() - this.#sinceMs : 0
       if (isHalted && behindMs > HALTED_MS_MAX)
         throw new Fault('store/damaged', 'the store cannot apply a block that the cluster has accepted')
+      // Not a reason to delete the store: an outage of the feed looks the same.
+      if (!isHalted && Math.min(behindMs, this.#clock.nowMs() - last.atMs) > STALLED_MS_MAX)
+        throw new Fault('master/local-store', 'the store has stopped following the feed')
       const lag = behindMs > BEHIND_MS_MAX ? this.#reason : undefined
       const reason = this.#phase === 'filling' ? problem : lag
       deps.conditions.set('master/local-store', reason !== undefined, reason ? { reason } : {})

@@ -201,6 +201,7 @@ function startStore(incarnation: Incarnation, deps: LocalStoreDeps): RunningStor
         isCaughtUp: sharedStatus.isReady(),
         isHalted: sharedStatus.conditions().includes('replica/bad-frame'),
         filled: 1,
+        progress: sharedStatus.applied() + sharedStatus.sequence(),
       }
     },
     stop: () => scope.close().catch(() => {}),

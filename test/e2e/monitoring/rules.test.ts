@@ -124,8 +124,16 @@ const CASES: readonly (readonly [what: string, changes: readonly Change[], firin
     [withValues('timestamp_seconds{task="create",instance="create1"', '-90000')],
     '',
   ],
-  ['retention keeps failing', [withValues('timestamp_seconds{task="retain"', '-90000')], 'SnapshotJobOverdue'],
-  ['a snapshot job is down', [withValues('job="drover-snapshot",instance="create2"', '0')], 'SnapshotJobDown'],
+  [
+    'retention keeps failing',
+    [withValues('timestamp_seconds{task="retain"', '-90000')],
+    'SnapshotJobOverdue',
+  ],
+  [
+    'a snapshot job is down',
+    [withValues('job="drover-snapshot",instance="create2"', '0')],
+    'SnapshotJobDown',
+  ],
   ['the first request of an hour fails', [withValues('unavailable', '0x110 1')], 'RequestsFailing'],
 ]
 

@@ -34,7 +34,11 @@ async function afterBriefReorg(forkNumber: number): Promise<boolean> {
     await prepareStore(store, feed.chain.genesis, feed.log, new AbortController().signal),
   )
   const advance = (frames: readonly Frame[], finalized?: Frame): Promise<void> =>
-    feed.publish('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(frames.at(-1) as Frame, finalized))
+    feed.publish(
+      'm1',
+      ...frames.flatMap((frame) => partsOf(frame)),
+      headAt(frames.at(-1) as Frame, finalized),
+    )
   const read = async () => applier.apply(await feed.log.read(applier.position(), { maxBytes: 1e6 }))
   const chain = feed.branch(undefined, 'a', 6)
   await advance(chain.slice(0, 3))

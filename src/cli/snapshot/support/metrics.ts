@@ -50,7 +50,10 @@ export function createRunMetrics(meter: Meter) {
   return {
     runs,
     /** Updates the gauges from which an alert can tell that a job is overdue, even while a run hangs. */
-    setSchedule(task: Job, { everyMs, lastAtMs }: { readonly everyMs: number; readonly lastAtMs: number }): void {
+    setSchedule(
+      task: Job,
+      { everyMs, lastAtMs }: { readonly everyMs: number; readonly lastAtMs: number },
+    ): void {
       interval.set(everyMs / 1_000, { task })
       lastSuccess.set(Math.floor(lastAtMs / 1_000), { task })
     },

@@ -1,0 +1,72 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { aborted } from '#lib/abort.ts'
+import { openScope } from '#lib/scope.ts'
+import { silent } from '#io/logger.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { LocalStore, type LocalStoreDeps, type LocalStoreHost, STALLED_MS_MAX } from './local-store.ts'
+
+/** Runs a store for several times the limit, and counts how often it is started, stopped and deleted. */
+async function countsFor(behaviour: {
+  readonly isBehind: boolean
+  readonly isProgressing: boolean
+  readonly isBlocked?: boolean
+  readonly hasFallback?: boolean
+}) {
+  await using scope = openScope('test')
+  const clock = createVirtualClock()
+  const counts = { starts: 0, stops: 0, removals: 0 }
+  const host: LocalStoreHost = {
+    exists: () => true,
+    hasSource: () => true,
+    mayBeFilled: true,
+    spareBytes: () => 1,
+    requiredBytes: () => 0,
+    remove: async () => counts.removals++,
+    start() {
+      counts.starts++
+      const status = { isOpen: true, isCaughtUp: true, isHalted: false, filled: 1 }
+      return {
+        poll: () => ({ ...status, progress: behaviour.isProgressing ? clock.nowMs() : 7 }),
+        async stop() {
+          if (behaviour.isBlocked) await aborted(scope.signal)
+          counts.stops++
+        },
+      }
+    },
+  }
+  const obstacle = behaviour.isBehind ? { obstacle: 'distant', reason: 'it lacks blocks' } : undefined
+  const deps = {
+    executor: { request: async () => obstacle },
+    conditions: { set() {} },
+    metrics: createMasterMetrics(createMeterRegistry()),
+    hasFallback: () => behaviour.hasFallback ?? true,
+    onSwitch() {},
+  } as unknown as LocalStoreDeps
+  scope.spawn('run', (signal) => new LocalStore(host, { clock, log: silent }).run(deps, signal))
+  await clock.advance(0)
+  await clock.advance(4.5 * STALLED_MS_MAX)
+  return { ...counts }
+}
+
+test('LocalStore restarts a store that is behind and makes no progress, but never deletes it for that', async () => {
+  const counts = await countsFor({ isBehind: true, isProgressing: false })
+  assert.deepEqual(counts, { starts: 5, stops: 4, removals: 0 })
+})
+
+test('LocalStore leaves a store running that is slow, or that has nothing to do', async () => {
+  for (const isBehind of [true, false])
+    assert.deepEqual(await countsFor({ isBehind, isProgressing: isBehind }), {
+      starts: 1,
+      stops: 0,
+      removals: 0,
+    })
+})
+
+test('LocalStore never starts beside a blocked thread, and ends the master only if that has no fallback', async () => {
+  const blocked = { isBehind: true, isProgressing: false, isBlocked: true }
+  assert.deepEqual(await countsFor(blocked), { starts: 1, stops: 0, removals: 0 })
+  await assert.rejects(countsFor({ ...blocked, hasFallback: false }), { code: 'thread/failed' })
+})
