@@ -28,3 +28,14 @@ scrape_configs:
           - node2:8640
         labels:
           cluster: mainnet
+  - job_name: drover-snapshot
+    static_configs:
+      - targets:
+          - node1:8557
+          - node1:8558
+          - node2:8557
+          - node2:8558
+          - node3:8557
+          - node3:8558
+        labels:
+          cluster: mainnet
