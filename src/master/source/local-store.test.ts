@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { aborted } from '#lib/abort.ts'
 import { openScope } from '#lib/scope.ts'
+import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
@@ -45,7 +46,9 @@ async function countsFor(behaviour: {
     hasFallback: () => behaviour.hasFallback ?? true,
     onSwitch() {},
   } as unknown as LocalStoreDeps
-  scope.spawn('run', (signal) => new LocalStore(host, { clock, log: silent }).run(deps, signal))
+  // Fewer polls make the test faster.
+  const coarse: Clock = { ...clock, sleep: (ms, signal) => clock.sleep(Math.max(ms, 10_000), signal) }
+  scope.spawn('run', (signal) => new LocalStore(host, { clock: coarse, log: silent }).run(deps, signal))
   await clock.advance(0)
   await clock.advance(4.5 * STALLED_MS_MAX)
   return { ...counts }

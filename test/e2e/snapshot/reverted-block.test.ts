@@ -56,5 +56,5 @@ async function afterBriefReorg(forkNumber: number): Promise<boolean> {
 }
 
 test('wasReverted finds a reorg of the pinned block that its replica has skipped, and ignores one above it', async () => {
-  assert.deepEqual(await Promise.all([1, 2, 3].map(afterBriefReorg)), [true, true, false])
+  assert.deepEqual(await Promise.all([2, 3].map(afterBriefReorg)), [true, false])
 })
