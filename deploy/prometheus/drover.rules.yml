@@ -560,6 +560,24 @@ groups:
           summary: "{{ $labels.instance }} rejected a block"
           description: The block failed verification against its header. The master has logged the block and the mismatching field.
           runbook: docs/operations/runbooks.md#droverblockrejected
+      - alert: DroverSnapshotJobOverdue
+        expr: time() - max by (cluster, task) (drover_snapshot_task_last_success_timestamp_seconds) > 2 * max by (cluster, task) (drover_snapshot_task_interval_seconds) + 36 * 3600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: drover snapshot {{ $labels.task }} has not succeeded recently on any machine
+          description: New replicas take longer to start, and the feed keeps growing. Search the log for "scheduled run failed".
+          runbook: docs/operations/runbooks.md#droversnapshotjoboverdue
+      - alert: DroverSnapshotJobDown
+        expr: up{job="drover-snapshot"} == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: a snapshot job is down"
+          description: Other machines take over its runs if they can. Its log says why it exits.
+          runbook: docs/operations/runbooks.md#droversnapshotjobdown
       - alert: DroverMaintenanceTooFewClients
         expr: increase(drover_master_maintenance_alarms_total{reason="too_few_clients"}[1h]) > 0
         for: 0s

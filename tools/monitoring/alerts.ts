@@ -267,8 +267,9 @@ function otherAlerts({ who }: ProblemValues): readonly Alert[] {
     },
     {
       name: 'DroverSnapshotJobOverdue',
-      // By its last success, so that a job which hangs counts too. A run on a large state takes hours.
-      expression: `time() - ${byTask('drover_snapshot_task_last_success_timestamp_seconds')} > 2 * ${byTask('drover_snapshot_task_interval_seconds')} + 6 * 3600`,
+      // By its last success, so that a job which hangs counts too. A snapshot is dated at its start, and
+      // the time allows for two runs on mainnet.
+      expression: `time() - ${byTask('drover_snapshot_task_last_success_timestamp_seconds')} > 2 * ${byTask('drover_snapshot_task_interval_seconds')} + 36 * 3600`,
       for: '5m',
       level: 'warning',
       title: 'drover snapshot {{ $labels.task }} has not succeeded recently on any machine',

@@ -121,12 +121,12 @@ const CASES: readonly (readonly [what: string, changes: readonly Change[], firin
   ['a disk is full', [withValues('store/disk-low",instance="r1"', '1')], 'StoreDiskLow'],
   [
     'one machine is unaware of the recent snapshots',
-    [withValues('timestamp_seconds{task="create",instance="create1"', '-90000')],
+    [withValues('timestamp_seconds{task="create",instance="create1"', '-200000')],
     '',
   ],
   [
     'retention keeps failing',
-    [withValues('timestamp_seconds{task="retain"', '-90000')],
+    [withValues('timestamp_seconds{task="retain"', '-200000')],
     'SnapshotJobOverdue',
   ],
   [
