@@ -4,6 +4,7 @@
  */
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { ClusterStatus } from '#dashboard/contract.ts'
 import { messageOf } from '#lib/fault.ts'
 import { VIOLATIONS } from '#test/consistency/checker.ts'
 import { scaled } from '#test/support/wait.ts'
@@ -133,15 +134,9 @@ export async function waitUntilWell(cluster: HostCluster, traffic: Traffic): Pro
     if (await cluster.isEtcdRetransmitting()) return 'the members of etcd have not reconnected'
     const status = await cluster.status(cluster.gateways[0] as string)
     if (typeof status === 'string') return `drover status failed: ${status}`
-    const isWell =
-      status.verdict.level !== 'critical' &&
-      status.unreachable.length === 0 &&
-      status.members.every(({ state }) => state === 'at head') &&
-      status.gateways.every(({ service }) => service === 'serving')
-    if (isWell) return undefined
+    if (isWell(status)) return undefined
     await sleep(BLOCK_MS)
-    const states = status.members.map(({ id, state }) => `${id} ${state}`)
-    return JSON.stringify({ verdict: status.verdict, unreachable: status.unreachable, states })
+    return describeStatus(status)
   }
   for (; ; await sleep(POLL_MS)) {
     const exited = cluster.findExited()
@@ -149,6 +144,19 @@ export async function waitUntilWell(cluster: HostCluster, traffic: Traffic): Pro
     const problem = await amiss()
     if (problem === undefined || performance.now() > sinceMs + RECOVERY_MS) return problem
   }
+}
+
+export function isWell({ verdict, unreachable, members, gateways }: ClusterStatus): boolean {
+  return (
+    verdict.level !== 'critical' &&
+    unreachable.length === 0 &&
+    members.every(({ state }) => state === 'at head') &&
+    gateways.every(({ service }) => service === 'serving')
+  )
+}
+
+export function describeStatus({ verdict, unreachable, members }: ClusterStatus): string {
+  return JSON.stringify({ verdict, unreachable, states: members.map(({ id, state }) => `${id} ${state}`) })
 }
 
 /** Injects a fault, and returns the function that heals it. */

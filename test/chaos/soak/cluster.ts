@@ -29,6 +29,7 @@ import type { Variant } from '#test/chaos/hosts/layout.ts'
 import { prepareMachines } from '#test/chaos/hosts/machines.ts'
 import { HostNetwork } from '#test/chaos/hosts/network.ts'
 import { BROKER_SETTINGS, SERVICE_PORTS, startEtcd, startKafka } from '#test/chaos/hosts/services.ts'
+import { describeStatus, isWell } from '#test/chaos/hosts/trial.ts'
 import { startHaproxy } from '#test/support/haproxy.ts'
 import { GETH } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
@@ -157,11 +158,17 @@ export class ProductionCluster {
     )
   }
 
-  /** Waits until `drover status` says "Healthy", which the upgrade guide requires before the next machine. */
+  /**
+   * Waits until `drover status` finds every member at the head and every gateway serving. Its verdict stays a warning,
+   * because the feed's retention is so short.
+   */
   async waitUntilHealthy(): Promise<void> {
     let last = ''
+    const exited = (): string | undefined =>
+      [...this.#machines].find(([, { supervisor }]) => typeof supervisor?.exitCode === 'number')?.[0]
     const isHealthy = async (): Promise<true | undefined> => {
       await sleep(STATUS_EVERY_MS)
+      if (exited() !== undefined) return true
       // The command takes a second of CPU, so it runs only if it may succeed.
       for (const url of MACHINES.flatMap((name) => [
         this.#urlOf(name, 'replica'),
@@ -176,14 +183,16 @@ export class ProductionCluster {
         .host('node3')
         .run(['drover', 'status', '--json'], { env: this.#env })
       last = stderr
-      const { verdict } = JSON.parse(stdout) as ClusterStatus
-      last = JSON.stringify(verdict)
+      const status = JSON.parse(stdout) as ClusterStatus
+      last = describeStatus(status)
       appendFileSync(join(this.#options.dir, 'status.log'), `${new Date().toISOString()} ${last}\n`)
-      return verdict.level === 'ok' || undefined
+      return isWell(status) || undefined
     }
     await waitFor('a healthy cluster', WAIT_MS, isHealthy).catch((error: Error) => {
       throw new Error(`${error.message}: ${last}`)
     })
+    const name = exited()
+    if (name !== undefined) throw new Error(`drover run has exited: see ${this.#logOf(name)}`)
   }
 
   /** Reads what the machines have logged since the last call, and returns what must not have happened. */
@@ -248,8 +257,6 @@ export class ProductionCluster {
         host: '0.0.0.0',
         stateHistory: '1000,32GB',
         cacheSize: '4MiB',
-        rebaseInterval: every,
-        minFeedRetention: '0s',
       },
       ...(services.length === 0 && { feed: { segmentSize: '64KiB' } }),
     }
