@@ -15,28 +15,25 @@ import { startEtcd, startKafka } from '#test/chaos/hosts/services.ts'
 import { DEVNET_CHAIN_ID, type Hex, toHex } from '#test/e2e/geth/devnet.ts'
 import { Network } from '#test/e2e/geth/network.ts'
 import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
+import { assertPrinted, DocsPage } from '#test/support/docs-page.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/prerequisites.ts'
 import { sized } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
 
 const WAIT_MS = 120_000
-const GUIDE = readFileSync(new URL('../../../docs/production/three-machines.md', import.meta.url), 'utf8')
-const blocksOf = (language: string): string[] =>
-  [...GUIDE.matchAll(/^```(\w*)\n(.*?)^```$/gms)].flatMap(([, kind, text = '']) =>
-    kind === language ? text : [],
-  )
-const [INIT = '', COPY = '', DOCTOR = '', RUN = '', STATUS = ''] = blocksOf('sh').map((text) => text.trim())
-const [WRITTEN = '', MAPPED_ENTRY = ''] = blocksOf('yaml')
+const GUIDE = new DocsPage('production/three-machines.md')
+const [INIT = '', COPY = '', DOCTOR = '', RUN = '', STATUS = ''] = GUIDE.steps.map(({ command }) => command)
+const [WRITTEN = '', MAPPED_ENTRY = ''] = GUIDE.blocksOf('yaml')
 const withMappedEntry = (text: string): string => text.replace(/^ {2}node3: .*\n/m, MAPPED_ENTRY)
 const MAPPED_PORTS = Object.fromEntries(
-  [...GUIDE.matchAll(/-p (\d+):(\d+)/g)].map(([, outer, inner]) => [outer, Number(inner)]),
+  [...GUIDE.text.matchAll(/-p (\d+):(\d+)/g)].map(([, outer, inner]) => [outer, Number(inner)]),
 )
 
 test('the production guide needs a file of at most 40 lines, four commands and a copy', () => {
-  assert.equal(blocksOf('yaml').length, 2)
+  assert.equal(GUIDE.blocksOf('yaml').length, 2)
   assert.ok(withMappedEntry(WRITTEN).trimEnd().split('\n').length <= 40)
-  const lines = blocksOf('sh').flatMap((text) => text.replaceAll('\\\n', '').trim().split('\n'))
+  const lines = GUIDE.blocksOf('sh').flatMap((text) => text.replaceAll('\\\n', '').trim().split('\n'))
   assert.deepEqual(
     lines.map((line) => /^drover (\w+)[^;&|]*$/.exec(line)?.[1] ?? /scp/.exec(line)?.[0]),
     ['init', 'scp', 'doctor', 'run', 'status'],
@@ -139,6 +136,10 @@ test('the production guide starts three machines, one behind mapped ports, on th
     ['serving', 'serving', 'serving'],
   )
 
+  await t.test('the HAProxy of load-balancer.md serves from the gateways', needs('haproxy'), () =>
+    checkHaproxy(network.host('etcd1')),
+  )
+
   writeFileSync(join(node2.dir, 'other-secret'), 'not the secret of this cluster')
   const [running, rejected] = await Promise.all([
     diagnose(node3),
@@ -168,6 +169,17 @@ test('the production guide starts three machines, one behind mapped ports, on th
   }
   lastStatus = undefined
 })
+
+async function checkHaproxy(host: Host): Promise<void> {
+  const page = new DocsPage('production/load-balancer.md')
+  const [step = assert.fail('the page has no command')] = page.steps
+  writeFileSync(join(host.dir, 'haproxy.cfg'), page.blocksOf('haproxy').join(''))
+  await host.shell('haproxy -D -n 100 -f haproxy.cfg >/dev/null')
+  await waitFor('a response through HAProxy', WAIT_MS, async () => {
+    assertPrinted(await host.shell(step.command), step)
+    return true
+  })
+}
 
 /** Starts a geth that the hosts can reach, and a builder that includes the `pending` transactions. */
 async function startNode(
