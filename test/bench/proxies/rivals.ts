@@ -11,6 +11,7 @@ import { freePort } from '#test/support/free-port.ts'
 import { rpcCall } from '#test/support/json-rpc.ts'
 import { needs, PROXYD } from '#test/support/prerequisites.ts'
 import { ServerProcess } from '#test/support/server-process.ts'
+import { scaled } from '#test/support/wait.ts'
 import { type Chain, headOf } from './chain.ts'
 import { NODE_TIMEOUT_S, PROXY_TIMEOUT_S, type Setup, startBalancer } from './setup.ts'
 
@@ -18,7 +19,7 @@ import { NODE_TIMEOUT_S, PROXY_TIMEOUT_S, type Setup, startBalancer } from './se
 export const PROXYD_FAILURES = [-32010, -32011, -32012, -32013, -32015, -32018]
 
 const HEALTHY_LAG_BLOCKS = 2
-const HEALTH_TIMEOUT_MS = 500
+const HEALTH_TIMEOUT_MS = scaled(500)
 const METHODS = [
   ...['eth_blockNumber', 'eth_chainId', 'eth_call', 'eth_estimateGas', 'eth_getBalance', 'eth_getLogs'],
   ...['eth_getBlockByHash', 'eth_getBlockByNumber', 'eth_getBlockReceipts', 'eth_getTransactionByHash'],
@@ -145,7 +146,7 @@ function proxydConfig(port: number, backends: readonly Backend[], redisUrl: stri
 rpc_url = "${node.http}"
 probe_url = "http://127.0.0.1:${healthPort}"
 probe_period_seconds = 1
-probe_timeout_seconds = 1
+probe_timeout_seconds = ${scaled(1)}
 probe_failure_threshold = 1
 probe_success_threshold = 1
 # The nodes have no peers, and a restarted geth reports its finalized block as the safe one.
@@ -162,6 +163,8 @@ consensus_ha_redis = { url = "${redisUrl}" }`
 rpc_host = "127.0.0.1"
 rpc_port = ${port}
 log_level = "warn"
+max_body_size_bytes = 10485760
+timeout_seconds = ${PROXY_TIMEOUT_S}
 
 [backend]
 response_timeout_seconds = ${NODE_TIMEOUT_S}

@@ -1,6 +1,7 @@
 /** A setup is one way to serve callers from the two nodes. It runs on their two machines, behind one HAProxy. */
 import { startHaproxy } from '#test/support/haproxy.ts'
 import type { ServerProcess } from '#test/support/server-process.ts'
+import { scaled } from '#test/support/wait.ts'
 
 /** A process that fails with its machine. */
 export interface Part {
@@ -21,9 +22,9 @@ export interface Setup {
 }
 
 /** How long a proxy waits for a node before it tries the other. */
-export const NODE_TIMEOUT_S = 3
+export const NODE_TIMEOUT_S = scaled(3)
 /** How long the balancer waits for a proxy or gateway, which may itself be retrying. */
-export const PROXY_TIMEOUT_S = 10
+export const PROXY_TIMEOUT_S = scaled(10)
 
 /**
  * Starts the HAProxy of a setup. It checks each server twice a second, and retries a failed request at the other.
@@ -41,7 +42,7 @@ export function startBalancer(
       'option http-buffer-request',
       'retries 3',
       'retry-on all-retryable-errors',
-      'timeout check 1s',
+      `timeout check ${scaled(1)}s`,
       `timeout server ${options.timeoutS}s`,
     ],
     serverSettings: options.servers ?? [],
