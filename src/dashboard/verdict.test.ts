@@ -229,6 +229,15 @@ test('maintenance hides neither another cut nor that it is overdue', () => {
   assert.equal(computeVerdict(overdue).title, CLIENT_CUT)
 })
 
+test('working replicas are not blamed while the gateways wait for a feed that was replaced', () => {
+  const gateway = has('gateway/feed-missing')
+  const verdictWith = (replica: Partial<MemberSummary>) =>
+    computeVerdict(cluster({ gateway, r1: replica, r2: replica, r3: replica }))
+  assert.equal(verdictWith({ active: false }).level, 'critical')
+  assert.match(verdictWith({ active: false }).advice ?? '', /drover switch --force/)
+  assert.equal(verdictWith(lagging()).title, 'No replica is available')
+})
+
 test('a healthy verdict starts when the last member recovered', () => {
   assert.equal(computeVerdict(cluster({ r2: { since: 9_000 }, m2: { since: null } })).since, 9_000)
 })

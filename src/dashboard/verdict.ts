@@ -96,10 +96,15 @@ const RULES = {
     gatewayMembers.every(isUnheard) ? nonEmpty(gatewayMembers) : undefined,
   noBlockYet: ({ served, gatewayMembers, replicas }) =>
     served === null && !replicas.every(isDown) ? gatewayMembers : undefined,
-  noReplica: ({ serving, replicas, network }) =>
-    serving.length === 0 && !(network.cuts.length > 0 && replicas.some(({ state }) => state === 'at head'))
+  noReplica({ serving, replicas, gatewayMembers, network }) {
+    // Working replicas are not the cause if a path is cut, or if the gateways wait for another feed.
+    const hasOtherCause =
+      network.cuts.length > 0 ||
+      notDown(gatewayMembers)?.every(({ conditions }) => conditions.includes('gateway/feed-missing'))
+    return serving.length === 0 && !(hasOtherCause && replicas.some(({ state }) => state === 'at head'))
       ? replicas
-      : undefined,
+      : undefined
+  },
   gatewayRefuses: (facts) => gatewaysWhere(facts, refuses),
   mastersDiffer: ({ members }) =>
     notDown(members.filter(({ conditions }) => conditions.includes('feed/disputed'))),
