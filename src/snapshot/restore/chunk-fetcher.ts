@@ -19,7 +19,7 @@ import { canRebaseOnto } from './rebase.ts'
 
 const POLL_INTERVAL_MS = 250
 const RETRY_MS = 5_000
-/** The pause between checks for a newer snapshot. */
+/** The pause between checks for a newer snapshot. It doubles after each check, and starts over after a rebase. */
 const REBASE_INTERVAL = { minMs: 1_000, maxMs: 600_000 }
 /** This long after a rebase, no reader uses the old snapshot any more. */
 const READER_GRACE_MS = 5_000
@@ -65,7 +65,10 @@ export async function runChunkFetcher(
   let [lastId, completeId]: (string | undefined)[] = []
   for (let nextCheckMs = clock.nowMs(); ; ) {
     const id = inSnapshot(store, (view) => view.baseMarker()?.id)
-    if (id !== lastId) nextCheckMs = clock.nowMs() + READER_GRACE_MS
+    if (id !== lastId) {
+      nextCheckMs = clock.nowMs() + READER_GRACE_MS
+      backoff.reset()
+    }
     lastId = id
     const faults: Fault[] = []
     if (id === undefined) deps.sharedStatus.setBaseProgress(undefined)
