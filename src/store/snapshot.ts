@@ -104,7 +104,7 @@ export interface Snapshot {
    */
   valueAt(number: number, tagged: Uint8Array): Uint8Array | undefined
   /** Set if the head is not canonical. The store may lack the previous values of the keys that its branch changes. */
-  readonly isSideChain?: true
+  readonly isSideChain?: true | undefined
   /** No canonical block above this one has cleared storage that is in the base state. */
   readonly lastClearedAt: number
   /** Returns true if a canonical block has cleared the base state's storage of the account with this hash. */

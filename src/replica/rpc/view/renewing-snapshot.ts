@@ -111,6 +111,7 @@ function fieldsOf(from: Snapshot) {
     chainFrom,
     hasPartialState,
     holds: from.holds,
+    isSideChain: from.isSideChain,
     headersFrom,
     catchingUpTo,
     indexed,

@@ -5,6 +5,7 @@
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
+import type { StateView } from '#chain/state-view.ts'
 import { fromHex } from '#lib/bytes.ts'
 import { type Pace, unpaced } from '#lib/pace.ts'
 import { branchSnapshot } from '#store/branch-snapshot.ts'
@@ -52,6 +53,8 @@ export function chainBeforeReorg(
   snapshot: Snapshot,
   cache: ResultCache,
 ): Snapshot | undefined {
+  const last = lastViews.get(snapshot)
+  if (last?.heads.head.hash === head.hash) return last
   if (snapshot.catchingUpTo !== undefined || !wasRemoved(snapshot, head.hash)) return undefined
   const frames = framesTo(head.hash, head.number, { snapshot, cache, pace: unpaced }, REMOVED_BLOCKS_MAX)
   if (frames === undefined) return undefined
@@ -59,8 +62,26 @@ export function chainBeforeReorg(
   if (fork.number < snapshot.historyFrom) return undefined
   const branch = branchSnapshot(snapshot, frames)
   const { heads } = branch
-  return { ...branch, heads: heads.verified.number > fork.number ? { ...heads, verified: fork } : heads }
+  const states = new Map<number, StateView>()
+  const view: Snapshot = {
+    ...branch,
+    heads: heads.verified.number > fork.number ? { ...heads, verified: fork } : heads,
+    stateAt(number) {
+      const state = states.get(number) ?? branch.stateAt(number)
+      if (number > fork.number) states.set(number, state)
+      return state
+    },
+    trieRows(number = head.number, pace) {
+      if (number - fork.number > INLINE_BLOCKS_MAX) pace?.('long')
+      return branch.trieRows(number, pace)
+    },
+  }
+  lastViews.set(snapshot, view)
+  return view
 }
+
+/** All requests of a gateway ask for the same head, so those that share a snapshot share its view and its states. */
+const lastViews = new WeakMap<Snapshot, Snapshot>()
 
 interface ReadContext {
   readonly snapshot: Snapshot

@@ -1,0 +1,65 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/wasm.ts'
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import { encodeFrame } from '#feed/codec/frame.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { toHex } from '#lib/bytes.ts'
+import type { Pace } from '#lib/pace.ts'
+import { blockToFetch } from '#replica/rpc/state-fetch/fetch-target.ts'
+import { openStore } from '#store/open-store.ts'
+import { retainRemoved } from '#store/progress/removed-blocks.ts'
+import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { openRenewingSnapshot } from './renewing-snapshot.ts'
+import { createResultCache } from './result-cache.ts'
+import { OffloadRequired } from './rpc-context.ts'
+import { chainBeforeReorg } from './side-chain.ts'
+
+/** A store in which a reorg has removed blocks 3 to 5. */
+function afterReorg() {
+  const chain = createChainBuilder()
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  store.initialise(chain.identity, chain.genesis)
+  const frames = Array.from({ length: 5 }, () => chain.next())
+  store.commit((writer) => frames.forEach((frame) => writer.apply(frame)))
+  store.commit((writer) => {
+    for (const { block } of frames.slice(2).toReversed())
+      retainRemoved(writer, block.header, encodeFrame(writer.undo(), stored))
+  })
+  const snapshot = store.snapshot()
+  const cache = createResultCache(0, createMeterRegistry())
+  const viewAt = (number: number) =>
+    chainBeforeReorg(refOf((frames[number - 1] as Frame).block.header), snapshot, cache) ?? assert.fail()
+  return { store, viewAt }
+}
+
+test('requests at a removed head apply its branch once per snapshot', () => {
+  const { viewAt } = afterReorg()
+  assert.equal(viewAt(5).stateAt(5), viewAt(5).stateAt(5))
+  assert.equal(viewAt(4).heads.head.number, 4)
+})
+
+test('an RPC thread does not update the trie for a long removed branch', () => {
+  const view = afterReorg().viewAt(5)
+  const pace: Pace = (next) => {
+    if (next === 'long') throw new OffloadRequired()
+  }
+  view.proofsAt(4, pace)
+  assert.throws(() => view.proofsAt(5, pace), OffloadRequired)
+})
+
+test('a resumable call does not fetch an older value at a removed head, whose branch may have cleared it', () => {
+  const { store, viewAt } = afterReorg()
+  const view = viewAt(5)
+  const { head } = view.heads
+  const deps = { store, clock: createVirtualClock(), revisionOf: () => '' }
+  const { snapshot } = openRenewingSnapshot(head, deps, view)
+  const key = { kind: 'slot', address: toHex(makeAddress(1)), slot: toHex(new Uint8Array(32)) } as const
+  assert.equal(
+    blockToFetch({ snapshot, head: { position: 0, head, safe: head, finalized: head } }, 2, key),
+    2,
+  )
+})
