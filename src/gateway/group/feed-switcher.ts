@@ -113,11 +113,14 @@ export class FeedSwitcher {
       return cluster === (order.cluster ?? cluster) && generation === (order.generation ?? generation)
     }
     const isForced = order.isForced === true && order.lease !== this.#forced
-    if (!isForced && isWanted(this.#state.ledger.floor)) return served && SWITCHED
+    const { floor } = this.#state.ledger
+    const isServed = ({ feed }: GroupHead): boolean => feed === floor.feed
     // Replicas of a lost feed may still run beside those of the feed that has taken its name.
     const [to, ...others] = this.#candidates()
       .filter(isWanted)
-      .sort((a, b) => b.head.number - a.head.number)
+      .sort((a, b) => b.head.number - a.head.number || Number(isServed(b)) - Number(isServed(a)))
+    const isRecreated = to !== undefined && !isServed(to) && hasSameName(to.feed, floor.feed)
+    if (!isForced && isWanted(floor) && !isRecreated) return served && SWITCHED
     if (to === undefined) return 'the coordinator is not connected to a ready replica of that feed'
     const second = others.find(({ feed }) => !hasSameName(feed, to.feed))
     if (second !== undefined)

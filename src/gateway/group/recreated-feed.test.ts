@@ -3,6 +3,7 @@ import test from 'node:test'
 import '#test/support/wasm.ts'
 import { openHarness, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import { block, headAt, startStubReplica } from '#gateway/testing/stub-replica.ts'
+import { readGroup, SWITCHED } from './store.ts'
 
 for (const [old, branch] of [
   ['has stopped', 0],
@@ -41,3 +42,24 @@ for (const [old, branch] of [
     if (branch === 0)
       assert.equal((await stage.post(rpc('eth_getBalance', ['0x1']))).headers['x-block-number'], '107')
   })
+
+test('without failover, an order for the served generation moves a group to the feed that has taken its name', async () => {
+  const respond: StubHandler = (_, [number]) => ({ result: block(Number(number)) })
+  await using stage = await openHarness({
+    replicas: [0, 1].map(() => ({ feed: 'first', respond })),
+    isInGroup: true,
+  })
+  const { replicas, clock, groupStore } = stage
+  await clock.advance(2_000)
+  await replicas[1]?.port.close()
+  const at = { ...headAt(5, block(107)), position: 1 }
+  const fresh = await startStubReplica({ address: 'r1:1', feed: 'second', at }, stage)
+  fresh.respond = replicas[1]?.respond ?? assert.fail()
+  await clock.advance(5_000)
+  assert.equal(stage.gateway.status().head?.number, 105)
+
+  await (await readGroup(groupStore, 'main')).writeOrder({ generation: 1, lease: 'operator' })
+  await clock.advance(5_000)
+  assert.equal((await readGroup(groupStore, 'main')).order?.response, SWITCHED)
+  assert.equal(stage.gateway.status().head?.number, 107)
+})

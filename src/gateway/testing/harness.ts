@@ -36,6 +36,7 @@ interface HarnessOptions {
   readonly relay?: readonly StubHandler[]
   readonly cacheBytes?: number
   readonly lenientParams?: boolean
+  readonly forwardMethods?: readonly string[]
   readonly maxLag?: GatewaySettings['maxLag']
   readonly isShort?: () => boolean
   readonly timeoutMs?: number
@@ -130,6 +131,7 @@ export async function openHarness(config: HarnessOptions) {
       maxLag: config.maxLag,
       preconfirmations: config.preconfirmations ?? false,
       lenientParams: config.lenientParams ?? false,
+      forwardMethods: config.forwardMethods,
     },
     { ...deps, ...own, sharing: config.isInGroup ? group.sharing(FOLLOWER) : undefined },
     scope,
@@ -151,6 +153,7 @@ export async function openHarness(config: HarnessOptions) {
     begin,
     post,
     grow,
+    groupStore: group.store,
     /** Starts another gateway, which shares nothing with the first but the replicas, masters and external servers. */
     async addGateway() {
       const apart = { directory: createDirectory(members), meter: createMeterRegistry() }
@@ -201,6 +204,7 @@ function createGroup(transport: MemoryTransport, failoverMs = GROUP_SETTINGS.fai
     return store
   }
   return {
+    store,
     sharing: (address: string): GroupConfig => ({
       settings: { ...GROUP_SETTINGS, failoverMs, listen: address },
       control: {
