@@ -94,6 +94,21 @@ test('a call that goes down with the node twice is not sent a third time', async
   }
 })
 
+test('a method that the operator has named is not sent again, because it may have side effects', async () => {
+  for (const restart of [restartNode, restartMaster]) {
+    await using stage = await openHarness({
+      replicas: [{ respond: () => undefined }],
+      masters: [() => undefined],
+      forwardMethods: ['eth_sendBundle'],
+      timeoutMs: 30_000,
+    })
+    interrupt(stage, restart, () => ({ result: HASH }))
+    const { json } = await stage.post(rpc('eth_sendBundle', [{}]))
+    assert.notEqual(json.error, undefined)
+    assert.equal(stage.masters[0]?.received.length, 1)
+  }
+})
+
 test('a call that a running client has failed is not sent to it again', async () => {
   for (const [method, params] of CALLS) {
     await using stage = await open(() => undefined)

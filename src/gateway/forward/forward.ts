@@ -117,7 +117,8 @@ export function createForwarder(deps: {
 
   /**
    * Runs `round` with the available masters. If none responds, runs it again once another one has recovered. A client
-   * that went down during the call gets it only once more, because the call may have been the cause.
+   * that went down during the call gets it only once more, because the call may have been the cause, and not at
+   * all if the call may have side effects.
    */
   const withMasters = async <T>(
     { method, params, hasFallback, ...forMaster }: ForwardRequest,
@@ -148,6 +149,7 @@ export function createForwarder(deps: {
     do {
       const result = await round({ chosen, send, history })
       if (result !== undefined || hasResponse || hasFallback) return result
+      if (tried.size > 0 && methodOf(method)?.repeatable !== true) return undefined
       const failed = [...tried].filter((link) => !repeated.has(link))
       for (const link of await masters.wentDown(failed, { untilMs, caller })) {
         tried.delete(link)
