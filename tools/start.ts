@@ -11,7 +11,7 @@ async function findMain(): Promise<string> {
   process.env['GOGC'] ??= '800'
   try {
     const [{ bundle }, esbuild] = await Promise.all([import('./release/bundle.ts'), import('esbuild')])
-    return pathToFileURL(await bundle().finally(esbuild.stop)).href
+    return pathToFileURL(await bundle().finally(() => void esbuild.stop())).href
   } catch (error) {
     // The checkout may be read-only, or installed without its development dependencies.
     const [reason] = (error as Error).message.split('\n')
