@@ -34,7 +34,7 @@ config:
   gateway:
     # Lets a call that waits for its receipt see the next block.
     drainTimeout: 15s
-  # snapshots: { url: s3://BUCKET/PREFIX, every: 6h, keep: 3 }
+  # snapshots: { url: s3://BUCKET/PREFIX, every: 24h, keep: 3 }
 
 # For every pod, such as the credentials of Kafka or S3.
 env: []

@@ -175,8 +175,8 @@ export function renderClusterFile(values: Omit<Values, 'directory'> & { readonly
     '  dashboardTokenFile: dashboard-token',
     '',
     snapshots === undefined
-      ? '# snapshots: { url: s3://BUCKET/PREFIX, every: 6h, keep: 3 }'
-      : `snapshots: ${inline({ url: snapshots.includes(':') ? snapshots : resolve(snapshots), every: '6h', keep: '3' })}`,
+      ? '# snapshots: { url: s3://BUCKET/PREFIX, every: 24h, keep: 3 }'
+      : `snapshots: ${inline({ url: snapshots.includes(':') ? snapshots : resolve(snapshots), every: '24h', keep: '3' })}`,
   ]
   return `${lines.join('\n')}\n`
 }

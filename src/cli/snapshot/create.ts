@@ -86,7 +86,7 @@ export const createCommand = defineCommand({
     "Run this on the replica's machine, as the replica's user. The replica keeps serving. With --feed, new masters can also start from the snapshot.",
   operands: '[-- <replica options>]',
   examples: [
-    'drover snapshot create --datadir ./r1 --feed 127.0.0.1:8650 \\\n    --snapshots s3://backups/mainnet --interval 6h --keep 3',
+    'drover snapshot create --datadir ./r1 --feed 127.0.0.1:8650 \\\n    --snapshots s3://backups/mainnet --interval 24h --keep 3',
   ],
   options,
   limits: { ...snapshotLimits, ...storageLimits },

@@ -56,7 +56,7 @@ test(
     )
     edit('master:\n', 'master:\n  localProving: off\n')
     edit('gateway:\n', 'gateway:\n  drainDelay: 100ms\n')
-    edit('every: 6h, keep: 3 }\n', 'every: 5s, keep: 1, retentionTime: 1s }\n')
+    edit('every: 24h, keep: 3 }\n', 'every: 5s, keep: 1, retentionTime: 1s }\n')
     edit('feed:\n', 'feed:\n  segmentSize: 64KiB\n')
 
     const [n1, n2, n3] = [1, 2, 3].map(

@@ -219,7 +219,7 @@ spec:
 {{- if and (eq .role "replica") .root.Values.config.snapshots }}
 # Whichever replica finds that a snapshot is due takes it.
 - name: snapshot
-  args: [snapshot, create, "--interval={{ .root.Values.config.snapshots.every | default "6h" }}"]
+  args: [snapshot, create, "--interval={{ .root.Values.config.snapshots.every | default "24h" }}"]
   {{- include "drover.container" .root | nindent 2 }}
   resources: {{- toYaml .root.Values.snapshots.resources | nindent 4 }}
 {{- end }}
