@@ -440,6 +440,8 @@ function viewOf(context: RpcContext, number: number): StateView {
   if (missed === undefined || !snapshot.hasPartialState) return view
   return new PartialStateView(view, (key) => {
     const at = blockToFetch(context, number, key)
+    // The key can be fetched at the next head. A compute thread serves no removed head, so the gateway waits for that.
+    if (at < head && snapshot.isSideChain) offloadNow?.()
     const target = fetchTarget(context, at)
     if (target !== undefined) missed({ ...target, keys: [key] })
     if (at < head) throw lostState(number, key)

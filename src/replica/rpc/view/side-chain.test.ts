@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/wasm.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
+import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
 import { encodeFrame } from '#feed/codec/frame.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { toHex } from '#lib/bytes.ts'
@@ -15,7 +16,7 @@ import { stored } from '#store/testing/stored.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { openRenewingSnapshot } from './renewing-snapshot.ts'
 import { createResultCache } from './result-cache.ts'
-import { OffloadRequired } from './rpc-context.ts'
+import { OffloadRequired, type RpcContext, viewAt as stateViewAt } from './rpc-context.ts'
 import { chainBeforeReorg } from './side-chain.ts'
 
 /** A store in which a reorg has removed blocks 3 to 5. */
@@ -62,4 +63,20 @@ test('a resumable call does not fetch an older value at a removed head, whose br
     blockToFetch({ snapshot, head: { position: 0, head, safe: head, finalized: head } }, 2, key),
     2,
   )
+})
+
+test('a key that is missing below a removed head is not reported as lost', () => {
+  const view = afterReorg().viewAt(5)
+  const { head } = view.heads
+  const stateAt = (number: number) => ({ ...view.stateAt(number), account: () => Lookup.missing })
+  const context = {
+    snapshot: { ...view, hasPartialState: true, stateAt },
+    head: { position: 0, head, safe: head, finalized: head },
+    missed: () => assert.fail('a client may have pruned that block'),
+    offloadNow() {
+      throw new OffloadRequired()
+    },
+  } as unknown as RpcContext
+  const state = stateViewAt(context, { kind: 'number', number: 1 })
+  assert.throws(() => state.account(makeAddress(1), new Uint8Array(ACCOUNT_BYTES)), OffloadRequired)
 })
