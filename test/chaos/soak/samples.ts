@@ -2,7 +2,8 @@
  * The samples of a soak test, and the check for leaks in them.
  *
  * The processes of a role are added up, because connections, the coordinator's duty and the turn to take a snapshot move
- * between them. Each third is represented by its median, which ignores the peaks between garbage collections.
+ * between them. Each third is represented by its lower quartile. A leak raises that as much as the mean, but neither
+ * garbage nor a scheduled job that happens to be running does.
  */
 import { percentile } from '#test/bench/control-load.ts'
 
@@ -55,11 +56,11 @@ export interface Growth {
 export function compareThirds(samples: readonly Sample[]): Growth[] {
   return RESOURCES.flatMap((resource) =>
     rolesIn(samples).map((role) => {
-      const medianOf = (third: number): number => {
+      const levelIn = (third: number): number => {
         const totals = samples.filter((one) => one.third === third).map((one) => totalOf(one, role, resource))
-        return totals.length === 0 ? Number.NaN : percentile(totals, 0.5)
+        return totals.length === 0 ? Number.NaN : percentile(totals, 0.25)
       }
-      return { role, resource, second: medianOf(2), last: medianOf(3) }
+      return { role, resource, second: levelIn(2), last: levelIn(3) }
     }),
   )
 }
