@@ -6,6 +6,10 @@ import { waitFor } from './wait.ts'
 
 const START_MS = 30_000
 
+/** A test that dies leaves no server behind. */
+const servers: ServerProcess[] = []
+process.once('exit', () => servers.forEach((server) => server[Symbol.dispose]()))
+
 export class ServerProcess implements Disposable {
   readonly #command: readonly [string, ...string[]]
   readonly #logFile: string
@@ -17,7 +21,7 @@ export class ServerProcess implements Disposable {
     this.#command = command
     this.#logFile = logFile
     this.#probe = probe
-    process.once('exit', () => this[Symbol.dispose]())
+    servers.push(this)
   }
 
   get pid(): number | undefined {

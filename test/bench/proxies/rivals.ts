@@ -2,24 +2,20 @@
  * The setups without Drover: the two nodes behind HAProxy, and behind two proxyd in consensus mode. Their timers
  * are shorter than the defaults, to suit blocks and faults that come every few seconds.
  */
-import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
-import { createServer } from 'node:http'
 import { join } from 'node:path'
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { freePort } from '#test/support/free-port.ts'
-import { rpcCall } from '#test/support/json-rpc.ts'
 import { needs, PROXYD } from '#test/support/prerequisites.ts'
 import { ServerProcess } from '#test/support/server-process.ts'
 import { scaled } from '#test/support/wait.ts'
-import { type Chain, headOf } from './chain.ts'
+import type { Chain } from './chain.ts'
 import { NODE_TIMEOUT_S, PROXY_TIMEOUT_S, type Setup, startBalancer } from './setup.ts'
 
 /** proxyd's error codes for a backend that is offline, missing, overloaded, invalid, too slow or unhealthy. */
 export const PROXYD_FAILURES = [-32010, -32011, -32012, -32013, -32015, -32018]
 
 const HEALTHY_LAG_BLOCKS = 2
-const HEALTH_TIMEOUT_MS = scaled(500)
 const METHODS = [
   ...['eth_blockNumber', 'eth_chainId', 'eth_call', 'eth_estimateGas', 'eth_getBalance', 'eth_getLogs'],
   ...['eth_getBlockByHash', 'eth_getBlockByNumber', 'eth_getBlockReceipts', 'eth_getTransactionByHash'],
@@ -45,7 +41,7 @@ export async function startRivals(
 ): Promise<{ setups: Setup[]; omitted: string[] }> {
   const backends: Backend[] = []
   for (const { node } of network.clients)
-    backends.push({ node, healthPort: await serveHealth(node, network.builder, ends) })
+    backends.push({ node, healthPort: await startHealthCheck(node, network.builder, { dir, ends }) })
   const context = { backends, dir, ends }
   const candidates = [
     ['HAProxy', needs(), (name: string) => startPlain(name, context)],
@@ -62,21 +58,23 @@ export async function startRivals(
   }
 }
 
-/** Serves the health check that geth lacks: it fails while the node does not respond, or lags the chain. */
-async function serveHealth(node: GethNode, reference: GethNode, ends: AsyncDisposableStack): Promise<number> {
-  const isHealthy = async (): Promise<boolean> => {
-    const head = await headOf(reference.http)
-    const { result } = await rpcCall(node.http, 'eth_blockNumber', [], AbortSignal.timeout(HEALTH_TIMEOUT_MS))
-    return Number(result) >= head - HEALTHY_LAG_BLOCKS
-  }
-  const server = createServer((_, response) => {
-    void isHealthy()
-      .catch(() => false)
-      .then((ok) => response.writeHead(ok ? 200 : 503).end())
-  })
+async function startHealthCheck(
+  node: GethNode,
+  reference: GethNode,
+  { dir, ends }: Omit<Context, 'backends'>,
+): Promise<number> {
   const port = await freePort()
-  await once(server.listen(port, '127.0.0.1'), 'listening')
-  ends.defer(() => server.close().closeAllConnections())
+  const entry = join(import.meta.dirname, 'health-process.ts')
+  const command = [
+    process.execPath,
+    entry,
+    `${port}`,
+    node.http,
+    reference.http,
+    `${HEALTHY_LAG_BLOCKS}`,
+  ] as const
+  const isUp = async () => (await fetch(`http://127.0.0.1:${port}`)).ok || undefined
+  await ends.use(new ServerProcess(command, join(dir, `health-${port}.log`), isUp)).start()
   return port
 }
 
