@@ -46,6 +46,8 @@ const SMALL_SEGMENTS = {
 }
 /** Besides any error, these log messages fail the run. */
 const UNPLANNED = /^child process (exited|did not stop)/
+/** A snapshot or a trim needs the feed, and is tried again after an embedded one has restarted. */
+const JOB_WITHOUT_FEED = /"scheduled run failed".*"code":"(net\/unreachable|feed\/lost)"/
 
 export interface ClusterOptions {
   readonly variant: Variant
@@ -76,6 +78,7 @@ export class ProductionCluster {
   readonly #problems: string[] = []
   #env: Record<string, string> = {}
   #feedStart = 0
+  #isFeedRestarting = false
   #lastStop = { fromMs: 0, toMs: 0 }
 
   private constructor(options: ClusterOptions, network: HostNetwork, chain: Chain) {
@@ -119,9 +122,13 @@ export class ProductionCluster {
 
   /** Restarts a machine's processes, as `systemctl restart drover` does. */
   async restart(name: string): Promise<void> {
+    this.#scanLogs()
+    this.#isFeedRestarting = this.#options.variant === 'built-in' && name === MACHINES[0]
     await this.#stop(name)
     this.#run(name)
     await this.waitUntilHealthy()
+    this.#scanLogs()
+    this.#isFeedRestarting = false
   }
 
   /** Stops a machine until the feed has been trimmed past its position, so that it must restore a snapshot. */
@@ -308,6 +315,7 @@ export class ProductionCluster {
       machine.logBytesRead += whole.length
       for (const line of whole.toString().split('\n')) {
         const [, level, message = ''] = /"level":"(\w+)","message":"(.*?)"/.exec(line) ?? []
+        if (this.#isFeedRestarting && JOB_WITHOUT_FEED.test(line)) continue
         if (level === 'error' || UNPLANNED.test(message)) this.#problems.push(`${name} logged ${line}`)
         if (message.startsWith('created and verified snapshot')) this.counts.snapshots++
         if (message.startsWith('rebased store')) this.counts.rebases++
