@@ -30,7 +30,7 @@ import { createRunDir } from './workload/run-dir.ts'
 
 const PLANS = {
   quick: { fullBlocks: 8, warmUpRounds: 1, rounds: 1, calmMs: 5_000, machines: [0] },
-  full: { fullBlocks: 24, warmUpRounds: 3, rounds: 5, calmMs: 15_000, machines: [0, 1] },
+  full: { fullBlocks: 24, warmUpRounds: 3, rounds: 3, calmMs: 10_000, machines: [0, 1] },
 }
 
 /** A unit of read capacity, which is a node or a replica. */
