@@ -72,18 +72,21 @@ export async function announcePrepared(
 }
 
 /** Starts another node on a copy of the bed, and returns it once it has the head. */
-export async function addCapacity({ bed, network, prepared }: Chain): Promise<GethNode> {
-  const node = await addCopy(network.net, bed)
-  for (const block of prepared) await network.net.importBlock(node, block)
-  await network.net.setHead(node, (prepared.at(-1) as BuiltBlock).hash)
+export async function addCapacity(chain: Chain): Promise<GethNode> {
+  const node = await addCopy(chain.network.net, chain.bed)
+  await catchUp(chain, node)
   return node
 }
 
-/** Starts a killed node from the last state that it had saved, which is the bed's. It then imports what it lost. */
-export async function recover({ bed }: Chain, { node }: DrivenClient): Promise<void> {
+/** Starts a killed node from the last state that it had saved, which is the bed's, and imports what it lost. */
+export async function recover(chain: Chain, client: DrivenClient): Promise<void> {
+  const { node } = client
+  client.hold()
   rmSync(node.settings.dir, { recursive: true })
-  copyDatabase(join(bed.dir, 'node0'), node.settings.dir)
+  copyDatabase(join(chain.bed.dir, 'node0'), node.settings.dir)
   await node.start()
+  await catchUp(chain, node)
+  client.release()
 }
 
 export async function headOf(url: string): Promise<number> {
@@ -92,6 +95,13 @@ export async function headOf(url: string): Promise<number> {
 
 export async function untilAt(url: string, number: number): Promise<void> {
   await waitFor(`block ${number} at ${url}`, WAIT_MS, async () => (await headOf(url)) >= number || undefined)
+}
+
+/** Brings a node from the head of the bed to that of the chain. */
+async function catchUp({ network, prepared }: Chain, node: GethNode): Promise<void> {
+  const blocks = [...prepared, ...network.chain]
+  for (const block of blocks) await network.net.importBlock(node, block)
+  await network.net.setHead(node, (blocks.at(-1) as BuiltBlock).hash)
 }
 
 function addCopy(net: Devnet, bed: Bed): Promise<GethNode> {

@@ -40,8 +40,9 @@ export async function startRivals(
   ends: AsyncDisposableStack,
 ): Promise<{ setups: Setup[]; omitted: string[] }> {
   const backends: Backend[] = []
-  for (const { node } of network.clients)
-    backends.push({ node, healthPort: await startHealthCheck(node, network.builder, { dir, ends }) })
+  const nodes = network.clients.map(({ node }) => node)
+  for (const [i, node] of nodes.entries())
+    backends.push({ node, healthPort: await startHealthCheck(node, nodes[1 - i] as GethNode, { dir, ends }) })
   const context = { backends, dir, ends }
   const candidates = [
     ['HAProxy', needs(), (name: string) => startPlain(name, context)],
@@ -60,7 +61,7 @@ export async function startRivals(
 
 async function startHealthCheck(
   node: GethNode,
-  reference: GethNode,
+  other: GethNode,
   { dir, ends }: Omit<Context, 'backends'>,
 ): Promise<number> {
   const port = await freePort()
@@ -70,7 +71,7 @@ async function startHealthCheck(
     entry,
     `${port}`,
     node.http,
-    reference.http,
+    other.http,
     `${HEALTHY_LAG_BLOCKS}`,
   ] as const
   const isUp = async () => (await fetch(`http://127.0.0.1:${port}`)).ok || undefined
