@@ -90,10 +90,18 @@ test('findTrimBlocker reports the address of an unreachable master and a remedy'
 
 test('findFeedMismatch rejects a gateway that serves another cluster or generation', () => {
   const checkFeed = (cluster: string, generation?: number) =>
-    findFeedMismatch({ cluster, generation }, [status()]) ?? 'may'
+    findFeedMismatch({ identity: 'a', cluster, generation }, [status()]) ?? 'may'
   assert.deepEqual([checkFeed('c', 1), checkFeed('c')], ['may', 'may'])
   assert.match(checkFeed('c', 2), /serves c\/1, which is another feed/)
   assert.match(checkFeed('d'), /another feed/)
+})
+
+test('findFeedMismatch rejects a replica of an earlier feed with the same name', () => {
+  const name = { identity: 'new', cluster: 'c', generation: 1 }
+  const current = status({ ...replica('r1', 5), feed: 'new' })
+  assert.equal(findFeedMismatch(name, [current]), undefined)
+  const stale = status({ ...replica('r2', 900), feed: 'old' })
+  assert.match(findFeedMismatch(name, [current, stale]) ?? '', /^r2 follows another feed/)
 })
 
 test('findTrimBlocker stops at the newest join point of any replica', () => {

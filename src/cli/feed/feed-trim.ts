@@ -102,12 +102,14 @@ export const feedTrimCommand = defineCommand({
 })
 
 interface FeedName {
+  /** Differs from that of an earlier feed with the same cluster and generation. */
+  readonly identity: string
   readonly cluster: string
   /** Known only from the feed's first record or from a Kafka address. */
   readonly generation: number | undefined
 }
 
-/** Determines the cluster and generation of a feed. Returns undefined if the feed is empty. */
+/** Determines the identity, cluster and generation of a feed. Returns undefined if the feed is empty. */
 async function readFeedName(
   log: RecordLog,
   { feed }: { readonly feed: string },
@@ -115,15 +117,16 @@ async function readFeedName(
   const [oldest] = await log.read((await log.bounds()).first, { maxBytes: 1 })
   if (oldest === undefined) return undefined
   const { cluster, body } = decodeRecord(oldest.bytes)
-  if (body.kind === 'generation') return { cluster, generation: body.generation }
-  return { cluster, generation: isKafkaAddress(feed) ? resolveGeneration({ feed }) : undefined }
+  const identity = await log.identity()
+  if (body.kind === 'generation') return { identity, cluster, generation: body.generation }
+  return { identity, cluster, generation: isKafkaAddress(feed) ? resolveGeneration({ feed }) : undefined }
 }
 
 /**
- * Checks that all gateways serve the given feed. A gateway lists only the replicas of its own feed, whose
- * positions are meaningless for any other.
+ * Checks that all gateways serve the given feed, and that their replicas follow it. A replica's positions are
+ * meaningless for any other feed.
  *
- * @returns the reason to reject the trim, or undefined if all gateways match
+ * @returns the reason to reject the trim, or undefined if all of them match
  */
 export function findFeedMismatch(
   name: FeedName | undefined,
@@ -133,7 +136,15 @@ export function findFeedMismatch(
   const other = statuses.find(
     ({ cluster, generation }) => cluster !== name.cluster || generation !== (name.generation ?? generation),
   )
-  if (other === undefined) return undefined
+  if (other === undefined) {
+    const stale = statuses
+      .flatMap(({ replicas }) => replicas)
+      .find(({ feed = name.identity }) => feed !== name.identity)
+    return (
+      stale &&
+      `${stale.id} follows another feed with the same name, so its position does not apply to this one: check --feed and --gateway, or add --ignore-replicas`
+    )
+  }
   const serves =
     other.cluster === null ? 'no feed yet' : `${other.cluster}/${other.generation}, which is another feed`
   return `a gateway serves ${serves}, so the positions of the replicas are unknown: list this feed's gateways with --gateway, or add --ignore-replicas`
@@ -194,7 +205,7 @@ function findMasterBlocker(before: number, masters: readonly MasterPosition[]): 
     return `cannot get the position of the master at ${unavailable.url}: ${unavailable.reason}. Start it, or add --ignore-masters (it may then be unable to restart)`
   const [missingId] = findMissingMasters(masters)
   if (missingId !== undefined)
-    return `${missingId} is a master of this feed, but its position is unknown: add its HTTP address to --master, or, if it will never restart, wait until the others forget it a day after it stopped`
+    return `${missingId} is a master of this feed, but its position is unknown: add its HTTP address to --master, or, if it will never restart, wait until the others forget it, which takes at most a day`
   const behind = masters.filter((master) => master.kind === 'ok').find(({ needsFrom }) => needsFrom < before)
   if (behind !== undefined)
     return `${behind.id} needs the feed from position ${behind.needsFrom} to restart: trim no further than ${behind.needsFrom}, wait for its next checkpoint, or add --ignore-masters (it will then be unable to restart)`

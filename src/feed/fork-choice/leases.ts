@@ -18,8 +18,8 @@ const BEHIND_MAX = 3
 /** Maximum number of tracked masters, and of remembered lease decisions. The oldest are evicted first. */
 const KEPT_MAX = 64
 /**
- * A master is forgotten once it has been silent for this many heartbeats of the others, which is a day at the
- * default interval. Time without any master, or without the feed, does not count.
+ * A master is forgotten once it has been silent for this many heartbeats of the others, which is a day, or
+ * less if blocks are under two seconds apart. Time without any master, or without the feed, does not count.
  */
 export const FORGOTTEN_AFTER_HEARTBEATS = 86_400
 

@@ -123,6 +123,8 @@ export interface ReplicaSummary
   readonly hasPartialState: boolean
   /** Present if it stores only this part of the chain. */
   readonly holds?: Part
+  /** The identity of the feed to which its positions refer (`RecordLog.identity`). Absent while it is not connected. */
+  readonly feed?: string
 }
 
 export interface MasterSummary {
@@ -232,6 +234,7 @@ function describeReplica(address: string, inputs: StatusInputs, highest: number)
     conditions: status?.conditions ?? [],
     recordVersion: link?.member.recordVersion ?? null,
     ...(link?.member.holds && { holds: link.member.holds }),
+    ...(link?.member.feed !== undefined && { feed: link.member.feed }),
     hasPartialState: status?.hasPartialState === true,
     ...(status?.hasPartialState && {
       chainFrom: status.backfilledFrom ?? status.chainFrom,
