@@ -248,7 +248,7 @@ export const PROBLEMS = {
     level: 'warning',
     title: isOne ? `Master ${who} is starting` : `Masters ${who} are starting`,
     effect: sentences(failures, 'A master publishes blocks once it has read the feed.'),
-    advice: 'If this lasts, check its log.',
+    advice: 'If this lasts, check its log. A fenced master exits at every start, until it has a new id.',
   }),
   missing: ({ who, isOne, failures, serving }) => ({
     level: 'warning',

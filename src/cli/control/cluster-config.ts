@@ -29,7 +29,7 @@ export function settingCommand(loadRoles: () => Promise<readonly Role[]>): Comma
     name: 'control setting',
     description:
       'A setting applies to every process of a role that starts with --control, unless a flag, variable or cluster file overrides it. Only numbers, sizes, durations and choices can be stored.',
-    examples: ['drover control setting', 'drover control setting set master heartbeat-interval 500ms'],
+    examples: ['drover control setting', 'drover control setting set master client-timeout 20s'],
     forms: ['', 'set ROLE FLAG VALUE', 'delete ROLE FLAG'],
     async run(control, [verb, name = '', flag = '', value]) {
       if (value !== undefined) checkSetting(await loadRoles(), { name, flag, value })
