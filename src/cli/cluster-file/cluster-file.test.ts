@@ -11,7 +11,7 @@ import { presetConfig } from '#chain/fork/presets.ts'
 import { unenforcedWarning } from '#cli/gateway/key-command.ts'
 import { maintainCommand } from '#cli/master/maintain.ts'
 import { registry } from '#cli/commands.ts'
-import { loadCommands } from '#cli/shared/command.ts'
+import { loadCommands, readSources } from '#cli/shared/command.ts'
 import { type Environment, parseOptions } from '#cli/shared/options/parse.ts'
 import { Fault } from '#lib/fault.ts'
 import { createCertificates } from './certificates.ts'
@@ -391,4 +391,17 @@ test('the certificates are valid on a clock that is a day behind, and for more t
     assert.ok(
       +validFromDate < Date.now() - 86_400_000 && validToDate.getFullYear() > new Date().getFullYear() + 10,
     )
+})
+
+test("snapshot create does not prune a repository that --snapshots names to the file's number", async (t) => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-keep-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  const path = join(dir, 'drover.yaml')
+  writeFileSync(path, FILE)
+  const command = commands.find(({ name }) => name === 'snapshot create') ?? assert.fail()
+  const prunes = async (...more: string[]): Promise<boolean> => {
+    const args = ['--config', path, '--machine', 'a', ...more]
+    return (await readSources(command, { args, environment: {} }, [])).file?.['keep'] !== undefined
+  }
+  assert.deepEqual([await prunes(), await prunes('--snapshots', dir)], [true, false])
 })

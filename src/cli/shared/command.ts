@@ -126,6 +126,11 @@ export async function readSources(
     environment,
   )
   const file = withoutOverridden(optionsFor(command.name, cluster), flags, environment)
+  // The file's `keep` is meant for its own repository, and must not prune another one.
+  if (command.name === 'snapshot create' && flags['snapshots'] !== undefined) {
+    const { keep: _, ...rest } = file
+    return { args, environment, file: rest, cluster }
+  }
   return { args, environment, file, cluster }
 }
 
