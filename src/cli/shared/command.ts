@@ -126,12 +126,25 @@ export async function readSources(
     environment,
   )
   const file = withoutOverridden(optionsFor(command.name, cluster), flags, environment)
+  // Another cluster must not get this one's credentials, masters or snapshots unasked.
+  const isImplied = (flags['config'] ?? environment['DROVER_CONFIG']) === undefined
+  if (isImplied && namesAnotherCluster(flags, file)) return { args, environment }
   // The file's `keep` is meant for its own repository, and must not prune another one.
   if (command.name === 'snapshot create' && flags['snapshots'] !== undefined) {
     const { keep: _, ...rest } = file
     return { args, environment, file: rest, cluster }
   }
   return { args, environment, file, cluster }
+}
+
+/** Returns true if `--feed` is not the cluster file's feed, or `--control` lists none of its control store's members. */
+export function namesAnotherCluster({ feed, control }: Environment, file: FileOptions): boolean {
+  const addressesIn = (text = ''): readonly string[] => text.match(/[^,/]+:\d+/g) ?? [text]
+  const members = addressesIn(file['control']?.text)
+  return (
+    (feed !== undefined && feed !== file['feed']?.text) ||
+    (control !== undefined && !addressesIn(control).some((address) => members.includes(address)))
+  )
 }
 
 /** Drops the cluster file's secret if a flag or variable names a file of that secret, and the reverse. */
