@@ -126,7 +126,8 @@ export const replicaCommand = defineCommand({
       runtime,
     )
     const start = async () => {
-      const claim = await claimPort(values.host, values.port || (await reservePort(scope, values.host)))
+      const wanted = values.port || (await reservePort(scope, { host: values.host, kind: 'replica' }))
+      const claim = await claimPort(values.host, wanted)
       scope.defer(() => claim.release())
       const port = await openPort()
       const status = createSharedStatus(sharedStatus)

@@ -8,6 +8,7 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { listenAt } from '#io/node/http/listening.ts'
+import type { PortKind } from '#io/net/ports.ts'
 import type { Scope } from '#lib/scope.ts'
 
 /**
@@ -15,9 +16,12 @@ import type { Scope } from '#lib/scope.ts'
  *
  * @throws Fault net/listen-failed
  */
-export async function reservePort(scope: Pick<Scope, 'defer'>, host = '127.0.0.1'): Promise<number> {
+export async function reservePort(
+  scope: Pick<Scope, 'defer'>,
+  { host = '127.0.0.1', kind }: { readonly host?: string; readonly kind?: PortKind } = {},
+): Promise<number> {
   const server = createServer()
-  const port = await listenAt(server, { host, port: 0, kind: undefined })
+  const port = await listenAt(server, { host, port: 0, kind })
   try {
     const dialed = connect({ host: (server.address() as AddressInfo).address, port })
     const [[accepted]] = await Promise.all([once(server, 'connection'), once(dialed, 'connect')])
