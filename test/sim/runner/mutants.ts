@@ -450,7 +450,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a transaction that no node accepted is reported as accepted',
     file: 'src/gateway/transactions/submit.ts',
-    find: "return 'unsent'",
+    find: 'return [...reached]',
     replace: "return { kind: 'result', json: JSON.stringify(transactionHash(params)) }",
     caughtBy: ['P5'],
     scenario: 'crashes',
