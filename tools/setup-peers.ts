@@ -3,7 +3,7 @@
  * which is not committed. It uses only package registries, and skips programs that are already installed. A geth
  * of another version is replaced.
  *
- *   --system      also installs Chromium, Prometheus and the network tools with apt-get, which needs root
+ *   --system      also installs Chromium, Prometheus, HAProxy, shells and network tools with apt-get, which needs root
  *   --libraries   also installs the client libraries and tools that `npm run test:chaos` runs
  *   --programs    installs only geth and the programs that `npm run test:programs` runs
  *   --old-geth    also builds an older geth, which a test replaces under a running cluster
@@ -43,10 +43,13 @@ const KAFKA_ARTIFACTS = [
   ['org.slf4j', 'slf4j-simple', '1.7.36'],
 ] as const
 const COPY = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies'
-/** Debian packages, each with a program that it provides. `npm run test:chaos -- hosts` needs all but the first two. */
+/** Debian packages, each with a program that it provides. `npm run test:chaos -- hosts` needs those from iproute2 on. */
 const SYSTEM_PACKAGES = {
   chromium: 'chromium',
   prometheus: 'prometheus',
+  haproxy: 'haproxy',
+  zsh: 'zsh',
+  fish: 'fish',
   iproute2: 'ip',
   nftables: 'nft',
   'vde-switch': 'vde_switch',
