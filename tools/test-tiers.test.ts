@@ -6,7 +6,7 @@ import { filesOf, processGroups } from './test-tiers.ts'
 test('every test file in the repository runs exactly once across the tiers', () => {
   const tiers = ['unit', 'smoke', 'e2e', 'conformance'] as const
   const scheduled = tiers.flatMap((tier) => processGroups(filesOf(tier)).flat())
-  const all = globSync('**/*.test.{ts,js,mjs}', { exclude: ['node_modules/**', 'crates/**'] })
+  const all = globSync('**/*.test.{ts,js,mjs}', { exclude: ['**/node_modules/**', 'crates/**'] })
   assert.deepEqual(scheduled.sort(), all.sort())
 })
 
