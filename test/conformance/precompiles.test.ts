@@ -20,7 +20,7 @@ const dir = testData('precompiles')
 const NOBODY = new Uint8Array(20)
 const NATIVE =
   process.platform === 'linux' && process.arch === 'x64' ? {} : { skip: 'the addon is for linux-x64' }
-const threads = (): number => ('skip' in NATIVE ? 0 : readdirSync('/proc/self/task').length)
+const threads = (): string[] => ('skip' in NATIVE ? [] : readdirSync('/proc/self/task'))
 const THREADS_AT_START = threads()
 
 test(
@@ -74,7 +74,8 @@ test('no precompile starts a thread pool, which would take CPU from light calls'
 }, () => {
   for (const file of ['blsG1MultiExp.json', 'blsG2MultiExp.json', 'pointEvaluation.json'])
     for (const one of readCases(dir, file).slice(0, 5)) callPrecompile(one)
-  assert.equal(threads(), THREADS_AT_START)
+  const started = threads().filter((id) => !THREADS_AT_START.includes(id))
+  assert.deepEqual(started, [])
 })
 
 /** Corrupts the implementation's output, and checks whether the call's output changes. */
