@@ -94,7 +94,9 @@ async function rebuild(root: string, dist: string, inputs: ReadonlyMap<string, s
   // build of their own, which has a few large ones.
   const groups = Map.groupBy(entryPoints, (entry) => entry.includes('workers')).values()
   const builds = await Promise.all([...groups].map((group) => build({ ...options, entryPoints: group })))
-  const outputFiles = builds.flatMap((result) => result.outputFiles)
+  // Node parses the `imports` of the nearest package.json again for every import, and the bundle uses none of them.
+  const manifest = { path: join(dist, 'package.json'), text: '{ "type": "module" }\n' }
+  const outputFiles = [manifest, ...builds.flatMap((result) => result.outputFiles)]
   for (const old of globSync('*', { cwd: dist }))
     if (!outputFiles.some(({ path }) => basename(path) === old)) rmSync(join(dist, old), { force: true })
   const isConstant = (file: string): boolean => inputs.has(file) && !VARIABLE.test(inputs.get(file) as string)
