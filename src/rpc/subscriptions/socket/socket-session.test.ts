@@ -78,9 +78,9 @@ function rig({ response = echo, callerRequestsMax = 10_000, extraData = '0x' } =
   }
   const shared = sessionDeps(deps)
   let ended = 0
-  const open = () => {
+  const open = (more: Partial<typeof shared> = {}) => {
     const socket = createTestSocket()
-    new SocketSession(socket, gate.messagesOf(UPGRADE), shared, () => ended++)
+    new SocketSession(socket, gate.messagesOf(UPGRADE), { ...shared, ...more }, () => ended++)
     return socket
   }
   let position = 1
@@ -91,7 +91,7 @@ function rig({ response = echo, callerRequestsMax = 10_000, extraData = '0x' } =
     events.served({ position, head, safe: block(0), finalized: block(0) })
     await settle()
   }
-  return { open, grow, clock, scope, meter, ended: () => ended }
+  return { open, grow, events, clock, scope, meter, ended: () => ended }
 }
 
 /** Runs all pending callbacks. */
@@ -573,4 +573,35 @@ test('SocketSession rejects newPendingTransactions on a replica and points to a 
   }
   assert.deepEqual(socket.received, [{ jsonrpc: '2.0', id: 1, error }])
   await scope.close()
+})
+
+test('SocketSession starts no subscription of a batch after the connection is lost', async () => {
+  const names = ['newHeads', 'logs', 'transactionReceipts', 'newPendingTransactions', 'syncing', 'relayed']
+  for (const isLost of [false, true]) {
+    const started: string[] = []
+    for (const name of names) {
+      const sent = Promise.withResolvers<void>()
+      const { open, events, scope } = rig({ response: (...args) => sent.promise.then(() => echo(...args)) })
+      const start = () => {
+        started.push(name)
+        return () => {}
+      }
+      const socket = open({
+        events: { ...events, open: start },
+        pending: { open: start, whenActive: () => undefined },
+        watchSyncStatus: start,
+        clientSubscriptions: {
+          has: () => name === 'relayed',
+          open: () => ({ started: Promise.resolve(), stop: start() }),
+        },
+      })
+      const params = name === 'logs' ? [name, {}] : [name]
+      socket.emitMessage([call(1, 'eth_sendRawTransaction', '0x'), call(2, 'eth_subscribe', ...params)])
+      if (isLost) socket.disconnect()
+      sent.resolve()
+      await settle()
+      await scope.close()
+    }
+    assert.deepEqual(started, isLost ? [] : names)
+  }
 })

@@ -137,9 +137,7 @@ export class SocketSession {
       ...deps,
       gate,
       send: this.#notify.bind(this),
-      canStart:
-        deps.isCurrent &&
-        (async () => (await deps.isCurrent?.(this.#disconnected.signal)) === true && !this.#isClosed),
+      canStart: deps.isCurrent && (async () => (await deps.isCurrent?.(this.#disconnected.signal)) === true),
       onLost: (reason) => this.#close(reason === 'slow' ? 'slow' : 'missed'),
       traces: {
         clock: deps.clock,

@@ -91,6 +91,7 @@ export class SocketSubscriptions {
   readonly #held = new HeldNotifications()
   /** Ids of the `traceChain` subscriptions that have not yet sent their last block. */
   readonly #tracing = new Set<string>()
+  #isClosed = false
 
   constructor(deps: SocketSubscriptionsDeps) {
     this.#deps = deps
@@ -120,7 +121,9 @@ export class SocketSubscriptions {
     return newIds.flatMap((id) => this.#held.take(id))
   }
 
+  /** Ends all subscriptions, and rejects those that a running batch has yet to start. */
   closeAll(): void {
+    this.#isClosed = true
     for (const id of [...this.#open.keys()]) this.#end(id)
   }
 
@@ -157,6 +160,7 @@ export class SocketSubscriptions {
 
   /** Counts a new subscription towards the caller's limits, and returns its id. */
   #admit(callBytes: number): string {
+    if (this.#isClosed) throw failed('server', 'the connection is closed')
     const rejection = this.#deps.gate.subscribe(callBytes)
     if (rejection !== undefined) throw new RpcFailure(rejection)
     const id = randomId(this.#deps.random)
