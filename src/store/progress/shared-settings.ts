@@ -2,6 +2,7 @@
  * The part of a replica's shared status that describes the execution clients: their settings, and the priority fee
  * that they suggested at each recent block. The applier writes it, and RPC and compute threads read it.
  */
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { CLIENT_SETTINGS, type ClientSettings } from '#chain/client-settings.ts'
 
 const NAMES = [...CLIENT_SETTINGS, 'highestGasCap'] as const
@@ -11,8 +12,14 @@ type Learned = ClientSettings & { readonly highestGasCap?: number }
 const SUGGESTED_BLOCKS_MAX = 64
 const REVISION = NAMES.length
 const SUGGESTIONS = REVISION + 1
+/**
+ * The cells that follow a block number. Gateways still serve a head for a moment after a reorg has replaced it, so the
+ * first block of each number keeps its fee. Its siblings share another.
+ */
+const [FIRST_HASH, FIRST_TIP, SIBLING_TIP] = [1, 2, 3]
+const CELLS_PER_NUMBER = 4
 
-export const SHARED_SETTINGS_BYTES = 8 * (SUGGESTIONS + 2 * SUGGESTED_BLOCKS_MAX)
+export const SHARED_SETTINGS_BYTES = 8 * (SUGGESTIONS + CELLS_PER_NUMBER * SUGGESTED_BLOCKS_MAX)
 
 /** Atomic access to the clients' settings and suggestions in a SharedArrayBuffer. */
 export class SharedSettings {
@@ -39,22 +46,36 @@ export class SharedSettings {
   }
 
   /** Returns the fee that was suggested at a block, or else at the nearest one, preferring those below it. */
-  suggestedTip(number: number): number | undefined {
-    if (this.#get(cellOf(number)) === number) return this.#get(cellOf(number) + 1)
+  suggestedTip({ number, hash }: BlockRef): number | undefined {
+    const cell = cellOf(number)
+    if (this.#get(cell) === number) return this.#tipIn(cell, hash)
     const known = Array.from({ length: SUGGESTED_BLOCKS_MAX }, (_, i) => this.#get(cellOf(i)) ?? []).flat()
     if (known.length === 0) return undefined
     const below = known.filter((other) => other < number)
-    return this.#get(cellOf(below.length > 0 ? Math.max(...below) : Math.min(...known)) + 1)
+    return this.#tipIn(cellOf(below.length > 0 ? Math.max(...below) : Math.min(...known)), hash)
   }
 
-  setSuggestedTip(number: number, tip: number): void {
-    if (number < (this.#get(cellOf(number)) ?? 0)) return // from a client that is far behind
-    this.#set(cellOf(number) + 1, tip)
-    this.#set(cellOf(number), number)
+  setSuggestedTip({ number, hash }: BlockRef, tip: number): void {
+    const cell = cellOf(number)
+    const known = this.#get(cell)
+    if (number < (known ?? 0)) return // from a client that is far behind
+    if (number !== known) {
+      this.#set(cell + FIRST_HASH, shortHash(hash))
+      this.#set(cell + SIBLING_TIP, undefined)
+    }
+    const isFirst = this.#get(cell + FIRST_HASH) === shortHash(hash)
+    if (isFirst) this.#set(cell + FIRST_TIP, tip)
+    else this.#set(cell + SIBLING_TIP, tip)
+    this.#set(cell, number)
   }
 
   clearSuggestedTips(): void {
     for (let i = 0; i < SUGGESTED_BLOCKS_MAX; i++) this.#set(cellOf(i), undefined)
+  }
+
+  #tipIn(cell: number, hash: BlockHash): number | undefined {
+    const first = this.#get(cell + FIRST_TIP)
+    return this.#get(cell + FIRST_HASH) === shortHash(hash) ? first : (this.#get(cell + SIBLING_TIP) ?? first)
   }
 
   #get(cell: number): number | undefined {
@@ -67,7 +88,12 @@ export class SharedSettings {
   }
 }
 
-/** Returns the cell of a block's number in the ring of suggestions. Its fee is in the next one. */
+/** Returns the cell of a block's number in the ring of suggestions. */
 function cellOf(number: number): number {
-  return SUGGESTIONS + 2 * (number % SUGGESTED_BLOCKS_MAX)
+  return SUGGESTIONS + CELLS_PER_NUMBER * (number % SUGGESTED_BLOCKS_MAX)
+}
+
+/** Returns the last 48 bits of a hash. */
+function shortHash(hash: BlockHash): number {
+  return Number.parseInt(hash.slice(-12), 16)
 }

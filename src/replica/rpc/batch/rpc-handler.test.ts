@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/wasm.ts'
+import { AnnouncedSettings } from '#replica/sync/commit/announced-settings.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import type { Log } from '#chain/transaction/receipt.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
@@ -346,7 +347,21 @@ test('every eth_ method gives a gateway the same response at its head after a re
       }
       return texts
     }
+    const settings = new AnnouncedSettings(sharedStatus.settings, silent)
+    const suggest = ({ block: { header } }: Frame, suggestedTip: number): void =>
+      settings.onRecord({
+        producer: 'm1',
+        body: {
+          kind: 'heartbeat',
+          phase: 'serving',
+          head: header,
+          client: { id: 'a', version: '' },
+          suggestedTip,
+        },
+      })
+    suggest(frames[9] as Frame, 5)
     const before = await read()
+    for (const frame of added) suggest(frame, 7)
     switchTo(depth, added)
     const after = await read()
     for (const [i, text] of before.entries()) assert.equal(after[i], text)

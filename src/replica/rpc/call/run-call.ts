@@ -374,7 +374,7 @@ function withSettings(call: Call, context: RpcContext): Call {
   const { number } = context.head.head
   return withEndpointSettings(call, {
     settings: context.settings,
-    clientTip: context.clientTip?.(number),
+    clientTip: context.clientTip?.(context.head.head),
     blockGasLimit: () => Number(headerAt(context, number).gasLimit),
   })
 }

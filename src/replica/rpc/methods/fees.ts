@@ -39,7 +39,7 @@ export function createTipOracle(): TipOracle {
   return (context) => {
     const { number, timestamp } = headerAt(context, context.head.head.number)
     rulesOfBlock(context, number, timestamp) // throws if there are none
-    const tip = BigInt(context.clientTip?.(number) ?? fromBlocks(context))
+    const tip = BigInt(context.clientTip?.(context.head.head) ?? fromBlocks(context))
     const floor = BigInt(context.settings.minPriorityFee)
     return tip < floor ? floor : tip
   }

@@ -84,7 +84,7 @@ export function linkStatus({
         history && { what: 'backfill', ...history },
         indexProgress(snapshot, sharedStatus),
       ].filter((fill) => fill !== undefined),
-      settings: Object.entries({ ...settings, tip: sharedStatus.settings.suggestedTip(head.head.number) })
+      settings: Object.entries({ ...settings, tip: sharedStatus.settings.suggestedTip(head.head) })
         .map(([name, value]) => `${name}=${Number(value ?? 0)}`)
         .join(' '),
       joinFrom: copied?.joinFrom || undefined,

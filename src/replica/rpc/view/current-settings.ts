@@ -7,7 +7,7 @@ export type CurrentSettings = () => Pick<RpcContext, 'settings' | 'gasMax' | 'cl
 
 /** Returns a function that reads the settings. It is cheap enough to call for each request. */
 export function currentSettings(options: SettingsOptions, shared: SharedSettings): CurrentSettings {
-  const clientTip = (number: number): number | undefined => shared.suggestedTip(number)
+  const clientTip: RpcContext['clientTip'] = (block) => shared.suggestedTip(block)
   let revision: number | undefined
   let current: ReturnType<CurrentSettings>
   return () => {

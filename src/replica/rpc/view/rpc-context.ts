@@ -224,7 +224,7 @@ export interface RpcContext {
   readonly cache: ResultCache
   readonly settings: RpcSettings
   /** Returns the priority fee that the execution clients suggested at a block, if masters announce it. */
-  readonly clientTip?: ((number: number) => number | undefined) | undefined
+  readonly clientTip?: ((block: BlockRef) => number | undefined) | undefined
   /** Present if a long scan can pause, and continue on a compute worker. */
   readonly turn?: Turn | undefined
   /** Gas cap and timeout of one call. */

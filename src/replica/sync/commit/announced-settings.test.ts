@@ -8,6 +8,8 @@ import { SHARED_SETTINGS_BYTES, SharedSettings } from '#store/progress/shared-se
 import { AnnouncedSettings } from './announced-settings.ts'
 import { MISSED_HEARTBEATS_MAX } from './fork-schedule.ts'
 
+const block = (number: number, branch = '') => ({ number, hash: `0x${number}${branch}` as BlockHash })
+
 function replica() {
   const shared = new SharedSettings(new SharedArrayBuffer(SHARED_SETTINGS_BYTES), 0)
   const announced = new AnnouncedSettings(shared, silent)
@@ -16,7 +18,7 @@ function replica() {
     number: number,
     more: { settings?: ClientSettings; suggestedTip?: number },
   ) => {
-    const head = { number, hash: `0x${number}` as BlockHash }
+    const head = block(number)
     const client = { id: producer, version: '' }
     announced.onRecord({ producer, body: { kind: 'heartbeat', phase: 'serving', head, client, ...more } })
   }
@@ -45,9 +47,20 @@ test("each head keeps the highest fee that was suggested for it, and another blo
   heartbeat('m1', 102, { suggestedTip: 0 })
   heartbeat('syncing', 102 - 64, { suggestedTip: 1 })
   assert.deepEqual(
-    [99, 100, 101, 102, 103].map((number) => shared.suggestedTip(number)),
+    [99, 100, 101, 102, 103].map((number) => shared.suggestedTip(block(number))),
     [8, 8, 8, 0, 0],
   )
   for (const master of ['m1', 'm2', 'syncing']) heartbeat(master, 103, {})
-  assert.equal(shared.suggestedTip(103), undefined)
+  assert.equal(shared.suggestedTip(block(103)), undefined)
+})
+
+test('a block and the one that replaces it keep their own fees, until their place in the ring is reused', () => {
+  const { shared } = replica()
+  const tipsAt = (number: number) => ['a', 'b'].map((branch) => shared.suggestedTip(block(number, branch)))
+  shared.setSuggestedTip(block(100, 'a'), 5)
+  shared.setSuggestedTip(block(100, 'b'), 7)
+  shared.setSuggestedTip(block(100, 'a'), 6)
+  assert.deepEqual(tipsAt(100), [6, 7])
+  shared.setSuggestedTip(block(164, 'a'), 9)
+  assert.deepEqual(tipsAt(164), [9, 9])
 })

@@ -60,7 +60,7 @@ export class AnnouncedSettings {
     if (body.kind === 'heartbeat') this.#onHeartbeat(master, body.settings ?? {})
     const suggestions = [...this.#masters.values()].flatMap(({ suggestion }) => suggestion ?? [])
     const tips = suggestions.flatMap((one) => (one.hash === head.hash ? one.tip : []))
-    if (tips.length > 0) this.#shared.setSuggestedTip(head.number, Math.max(...tips))
+    if (tips.length > 0) this.#shared.setSuggestedTip(head, Math.max(...tips))
     else if (suggestions.length === 0 && body.kind === 'heartbeat') this.#shared.clearSuggestedTips()
   }
 
