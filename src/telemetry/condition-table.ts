@@ -218,7 +218,7 @@ export const CONDITIONS = {
     resolved: 'the linked replicas are no longer missing the served head',
     remedy:
       'configure the same replicas on all gateways. If that feed is permanently lost, run drover switch --force, or restart a gateway that has no --control',
-    ready: 'unready',
+    ready: 'ready',
     level: 'error',
   },
   'gateway/no-lease': {

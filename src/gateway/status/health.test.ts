@@ -2,7 +2,9 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/wasm.ts'
 import { openHarness, requestOf, rpc } from '#gateway/testing/harness.ts'
-import { block, headAt } from '#gateway/testing/stub-replica.ts'
+import { block, headAt, startStubReplica } from '#gateway/testing/stub-replica.ts'
+import { GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
+import { notReadyReason } from '#telemetry/condition-table.ts'
 
 const HASH = `0x${'ab'.repeat(32)}`
 const BALANCE = rpc('eth_getBalance', [`0x${'11'.repeat(20)}`, 'latest'])
@@ -163,4 +165,20 @@ test('a draining gateway fails /ready, keeps serving, and then answers every kin
   // These were still waiting at the gate.
   const { json, ms } = await stage.post([rpc('eth_sendRawTransaction', ['0x03']), BALANCE])
   assert.deepEqual([json[0].error.code, json[1].error.code, ms], [-32005, -32005, 0])
+})
+
+test('/ready stays 200 while the client stands in for a missing feed, as the table of conditions says', async () => {
+  await using stage = await cluster({ isInGroup: true })
+  await stage.clock.advance(2_000)
+  await stage.replica.port.close()
+  await startStubReplica({ address: 'r0:1', feed: 'second', at: headAt(1) }, stage)
+  await stage.clock.advance(30_000)
+  const { conditions, service } = stage.gateway.status()
+  assert.ok(conditions.includes('gateway/feed-missing'))
+  assert.deepEqual([service, await stage.ready()], ['through the node', 200])
+  // A gateway does not consult the table. Only the lack of a lease fails its check whatever else works.
+  assert.deepEqual(
+    GATEWAY_CONDITIONS.filter((code) => notReadyReason([code]) !== undefined),
+    ['gateway/no-lease', 'gateway/voters-gone'],
+  )
 })
