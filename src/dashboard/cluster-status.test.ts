@@ -364,3 +364,36 @@ test('under random cuts, the status lists only real ones and all that were repor
   )
   await fc.assert(check, { numRuns: 150 })
 })
+
+test('a fenced master is reported as such while it restarts again and again, until it has a new id', async () => {
+  for (const phase of [{ starting: ['m2'] }, { stopped: ['m2'] }]) {
+    const { status } = await statusFrom({ ...phase, fenced: ['m2'] }, 'g1')
+    assert.equal(status.verdict.title, 'Master m2 is fenced')
+    assert.equal(status.members.find(({ id }) => id === 'm2')?.state, 'fenced')
+  }
+  assert.equal((await statusFrom({ fenced: ['old'] }, 'g1')).status.verdict.title, 'Healthy')
+})
+
+test('a member is stalled under each condition that stops its blocks', async () => {
+  const codes = {
+    m2: [
+      'master/block-rejected',
+      'master/reorg-too-deep',
+      'master/client-unsupported',
+      'fork/stopped',
+      'store/disk-low',
+    ],
+    r2: ['replica/bad-frame', 'replica/wrong-state', 'store/disk-low'],
+  }
+  for (const [name, all] of Object.entries(codes))
+    for (const code of all) {
+      const { status } = await statusFrom({ conditions: { [name]: [code] } }, 'g1')
+      assert.equal(status.members.find(({ id }) => id === name)?.state, 'stalled', code)
+      assert.ok(status.verdict.title.startsWith(`${name}: `), code)
+    }
+})
+
+test('a missing master does not hide that the other one has stalled', async () => {
+  const cluster = { missing: ['m2'], conditions: { m1: ['master/block-rejected'] } }
+  assert.equal((await statusFrom(cluster, 'g1', 'file')).status.verdict.title, 'Masters stalled')
+})

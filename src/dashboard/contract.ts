@@ -147,6 +147,8 @@ export type MemberState =
   | 'down'
   /** The cluster file lists it, but no member has seen it. */
   | 'missing'
+  /** A master whose id the feed excludes. */
+  | 'fenced'
   /** A gateway that serves no reads at the head. */
   | 'refusing'
   /** Others reach it, but its report did not arrive. */

@@ -244,11 +244,17 @@ export const PROBLEMS = {
     effect: sentences(failures, 'Another master is publishing new blocks.'),
     advice: isDev ? 'No action needed: it restarts automatically.' : 'Restart it before the other one fails.',
   }),
+  masterFenced: ({ who, isOne, failures }) => ({
+    level: 'warning',
+    title: isOne ? `Master ${who} is fenced` : `Masters ${who} are fenced`,
+    effect: sentences(failures, 'A fenced master exits at every start.'),
+    advice: 'Repair the cause, then start the master with a new id and an empty data directory.',
+  }),
   masterStarts: ({ who, isOne, failures }) => ({
     level: 'warning',
     title: isOne ? `Master ${who} is starting` : `Masters ${who} are starting`,
     effect: sentences(failures, 'A master publishes blocks once it has read the feed.'),
-    advice: 'If this lasts, check its log. A fenced master exits at every start, until it has a new id.',
+    advice: 'If this lasts, check its log.',
   }),
   missing: ({ who, isOne, failures, serving }) => ({
     level: 'warning',

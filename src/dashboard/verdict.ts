@@ -126,7 +126,7 @@ const RULES = {
       .find((role) => role?.every((member) => worstOf(member)?.level === 'error')),
   mastersStalled: ({ masters }) =>
     masters.some(({ state }) => state === 'stalled') &&
-    masters.every(({ state }) => state === 'down' || state === 'stalled')
+    masters.every((master) => isDown(master) || master.state === 'stalled')
       ? masters
       : undefined,
   mastersCatchUp: ({ masters }) =>
@@ -168,6 +168,7 @@ const RULES = {
   replicaDown: ({ replicas }) => nonEmpty(replicas.filter(({ state }) => state === 'down')),
   replicaCatchesUp: ({ replicas }) => nonEmpty(replicas.filter(({ state }) => state === 'catching up')),
   oneMasterDown: ({ masters }) => nonEmpty(masters.filter(({ state }) => state === 'down')),
+  masterFenced: ({ masters }) => nonEmpty(masters.filter(({ state }) => state === 'fenced')),
   masterStarts: ({ masters }) =>
     nonEmpty(masters.filter(({ state, behind }) => state === 'catching up' && behind === null)),
   missing: ({ members }) => nonEmpty(members.filter(({ state }) => state === 'missing')),
@@ -179,7 +180,7 @@ const RULES = {
 } as const satisfies Readonly<Record<Problem, Rule>>
 
 function isDown({ state }: MemberSummary): boolean {
-  return state === 'down' || state === 'missing'
+  return state === 'down' || state === 'missing' || state === 'fenced'
 }
 
 function isUnheard(member: MemberSummary): boolean {

@@ -163,6 +163,7 @@ type CoveredProblem =
   | 'hostLost'
   | 'noQuorum'
   | 'gatewayLags'
+  | 'masterFenced'
   | 'masterStarts'
   | 'missing'
 

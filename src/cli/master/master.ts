@@ -161,6 +161,7 @@ export const masterCommand = defineCommand({
       const describe = () => ({
         conditions: started?.conditions() ?? [],
         head: started?.statusSource.now()?.clientNumber,
+        fenced: started?.statusSource.now()?.fenced,
       })
       await serveReports(port, { name: values.id, role: 'master', describe, cluster }, runtime)
       requireSecretUnlessLocal(`${values.host}:${values.port}`, secret, 'master')

@@ -5,6 +5,7 @@
 import type { BlockTimeline, ResourceUsage, Member, MemberState } from '#dashboard/contract.ts'
 import { type GatewayReport, isStalled } from '#dashboard/gateway-report.ts'
 import { type ClientPhase, clientState, isFarBehind, replicaState } from '#dashboard/states.ts'
+import type { ConditionCode } from '#telemetry/condition-table.ts'
 import type { EventLog, MemberObservation } from './event-log.ts'
 import type { MemberStatuses } from './member-statuses.ts'
 import type { BlockTimelines } from './block-timelines.ts'
@@ -29,6 +30,17 @@ const UNPUBLISHED_BLOCKS = 3
 const UNPUBLISHED_MS_MIN = 3_000
 /** Assumed until two blocks have been seen: the longest block time among common chains. */
 const BLOCK_TIME_MS_DEFAULT = 12_000
+/** The conditions under which a member processes no more blocks, however small its lag still is. */
+const STALLING: Readonly<Record<'master' | 'replica', readonly ConditionCode[]>> = {
+  master: [
+    'master/block-rejected',
+    'master/reorg-too-deep',
+    'master/client-unsupported',
+    'fork/stopped',
+    'store/disk-low',
+  ],
+  replica: ['replica/bad-frame', 'replica/wrong-state', 'store/disk-low'],
+}
 
 export interface MemberInputs {
   readonly at: number
@@ -164,11 +176,16 @@ function master(line: GatewayReport['masters'][number], facts: MemberInputs, dep
       : Math.max(0, head - Math.max(feedHead, served))
   const conditions = conditionsOf(peer, own?.status.conditions ?? line.conditions)
   const state = ((): MemberState => {
+    // A master that has joined is not fenced, although another feed may exclude the same id.
+    if (
+      (!isUp || isJoining) &&
+      facts.reachability.peers.some(({ report }) => report?.fenced?.includes(line.id))
+    )
+      return 'fenced'
     if (!isUp) return unreachableState(facts, deps.statuses.lastMs(line.address), peer)
     if (isJoining) return 'catching up'
     const reportedState = phase === 'maintenance' ? 'maintaining' : 'at head'
-    if (conditions.includes('master/block-rejected') || conditions.includes('master/reorg-too-deep'))
-      return 'stalled'
+    if (STALLING.master.some((code) => conditions.includes(code))) return 'stalled'
     if (reportedState !== 'at head' || feedHead === undefined) return reportedState
     if (isMasterStalled(facts, deps, own?.sinceMs ?? 0)) return 'stalled'
     return isFarBehind(behind, blockTimeMs) ? 'catching up' : reportedState
@@ -182,7 +199,7 @@ function master(line: GatewayReport['masters'][number], facts: MemberInputs, dep
     behind,
     began: downSince(state, line, deps),
     knownSince: sinceOf(line.clientSeconds, facts),
-    active: state !== 'down' && line.id === facts.leader,
+    active: state !== 'down' && state !== 'fenced' && line.id === facts.leader,
     conditions,
     catchUpMs: own === undefined ? null : estimateCatchUpMs(behind, own.rate, blockTimeMs),
   }
@@ -214,12 +231,15 @@ function replica(line: GatewayReport['replicas'][number], facts: MemberInputs, d
   const behind = status === undefined ? line.lag : Math.max(0, top - status.head.head.number)
   const peer = facts.reachability.find('replica', line.address, line.id)
   const phase = status?.phase ?? line.phase
+  const conditions = conditionsOf(peer, status?.conditions ?? line.conditions)
   const state =
     status === undefined && peer?.state !== 'up'
       ? unreachableState(facts, deps.statuses.lastMs(line.address), peer)
       : phase === 'unreachable'
         ? 'unknown'
-        : replicaState(phase, behind, blockTimeMs)
+        : STALLING.replica.some((code) => conditions.includes(code))
+          ? 'stalled'
+          : replicaState(phase, behind, blockTimeMs)
   return {
     id: line.id,
     address: line.address,
@@ -233,7 +253,7 @@ function replica(line: GatewayReport['replicas'][number], facts: MemberInputs, d
     active:
       state !== 'down' &&
       facts.gatewayAt - (facts.routableAt.get(line.address) ?? -Infinity) < ROUTABLE_GRACE_MS,
-    conditions: conditionsOf(peer, status?.conditions ?? line.conditions),
+    conditions,
     catchUpMs: own === undefined ? null : estimateCatchUpMs(behind, own.rate, blockTimeMs),
   }
 }

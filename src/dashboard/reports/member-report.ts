@@ -34,6 +34,8 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
   /** Codes of its active conditions (telemetry/condition-table.ts). */
   readonly conditions: readonly string[]
   readonly head?: number | undefined
+  /** The ids that are fenced on a master's feed. A fenced master exits before it could report that itself. */
+  readonly fenced?: readonly string[] | undefined
   /** Its connections, and those that it fails to open. Brokers and etcd members count as `feed` and `control`. */
   readonly peers: readonly PeerReport[]
   /** The members that it knows through gossip. */
@@ -45,7 +47,7 @@ export interface MemberReport extends Omit<MemberAddress, 'role'> {
 
 /** Returns what one component of a process knows. The lists of all components are joined. */
 export type ReportPart = () => Partial<
-  Pick<MemberReport, 'conditions' | 'head' | 'members' | 'gateway' | 'control'>
+  Pick<MemberReport, 'conditions' | 'head' | 'fenced' | 'members' | 'gateway' | 'control'>
 > & {
   readonly peers?: readonly PeerStatus[]
 }
@@ -89,6 +91,7 @@ const memberReport: Schema<MemberReport> = v.object({
   aliases: v.optional(list(text)),
   conditions: list(text),
   head: v.optional(integer()),
+  fenced: v.optional(list(text)),
   peers: list(
     v.object({
       service: text,

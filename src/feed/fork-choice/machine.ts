@@ -87,6 +87,8 @@ export interface FeedMachine {
   /** A counter that increases with each fence, and again when the voided frames are replaced. */
   revision(): number
   isFenced(id: string): boolean
+  /** Returns the ids of the fenced masters. */
+  fenced(): readonly string[]
   /** Returns the reason why a fence would not have the intended effect now, or undefined if it would. */
   validateFence(fence: Fence): string | undefined
   /** Producers with an unfinished frame, and the number of parts received. */
@@ -170,6 +172,7 @@ function machine(restored: MachineState | undefined): FeedMachine {
     revision: () => current?.state.revision ?? 0,
     voidFrom: () => current?.state.voidFrom,
     isFenced: (id) => current !== undefined && isFenced(current.state, id),
+    fenced: () => current?.state.fenced.map(({ master }) => master) ?? [],
     validateFence: (fence) => (current === undefined ? 'the feed is empty' : validateFence(current, fence)),
     unfinished: () =>
       new Map(

@@ -23,6 +23,8 @@ test('ReadBack stops listing a master and its client once it is fenced', () => {
   ]
   assert.deepEqual(listed(after(both)).flat(), ['m1', 'm2', 'm1', 'm2'])
   assert.deepEqual(listed(after([...both, 'fence m1 m2 1', ...both])), [['m1'], ['m1']])
+  const trust = after([...both, 'fence m1 m2 1']).trust()
+  assert.deepEqual(trust.fenced(), ['m2'])
 })
 
 test('no part of ReadBack remembers an early master after many others have come and gone', () => {

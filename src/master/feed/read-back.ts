@@ -308,7 +308,10 @@ export class ReadBack {
     return this.#machine.startBlockNumber()
   }
 
-  trust(): Pick<FeedMachine, 'agree' | 'dispute' | 'voidFrom' | 'revision' | 'isFenced' | 'validateFence'> {
+  trust(): Pick<
+    FeedMachine,
+    'agree' | 'dispute' | 'voidFrom' | 'revision' | 'isFenced' | 'fenced' | 'validateFence'
+  > {
     return this.#machine
   }
 

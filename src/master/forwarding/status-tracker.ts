@@ -36,6 +36,8 @@ export interface MasterStatusSnapshot {
   readonly isDevNode: boolean
   /** The master that publishes first. */
   readonly leader: string | undefined
+  /** The ids of the fenced masters. */
+  readonly fenced?: readonly string[]
   readonly conditions: readonly ConditionCode[]
   readonly dispute?: Session['dispute']
   readonly stopped?: Session['stopped']
@@ -79,6 +81,7 @@ export function createStatusTracker(session: () => Session): StatusTracker {
         isDraining: phase === 'draining',
         isDevNode,
         leader: readBack.leader(),
+        fenced: readBack.trust().fenced(),
         conditions: conditions.all(),
         dispute: session().dispute,
         stopped: session().stopped,
