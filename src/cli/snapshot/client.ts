@@ -11,7 +11,7 @@ import { createHttpClient } from '#io/node/http/client.ts'
 import { silent } from '#io/logger.ts'
 import { openScope } from '#lib/scope.ts'
 import { createExecutionClient } from '#master/client/client.ts'
-import { lockRepository } from '#snapshot/repository/lock.ts'
+import { lockForWriting } from '#snapshot/repository/lock.ts'
 import { blobsOfClient } from '#snapshot/repository/prune.ts'
 import { type ClientBackup, inParallel } from '#snapshot/repository/repository.ts'
 import { bytesOf, chunkName } from '#store/chunks/manifest.ts'
@@ -55,7 +55,7 @@ export const clientCommand = defineCommand({
     runScheduled(values, async (task) => {
       const { clientPath, clientName: name, clientStop, clientStart } = values
       const { repository } = task
-      await using lock = await lockRepository(repository.first, 'write', task)
+      await using lock = await lockForWriting(repository, task)
       const head = values.clientUrl === undefined ? undefined : await fetchHead(values.clientUrl, name, task)
       const takenAtMs = Date.now()
       let files: ClientBackup['files']
@@ -72,7 +72,7 @@ export const clientCommand = defineCommand({
           await repository.first.remove(chunkName(String(error.detail['hash'])))
         throw error
       })
-      lock.check()
+      await lock.confirm(() => blobsOfClient({ files }))
       const backup = await repository.publish('clients', { name, takenAtMs, head, files })
       printLine(`excluded private files: ${listPaths(clientPath).filter(isPrivate).join(', ') || 'none'}`)
       printLine(

@@ -25,7 +25,7 @@ import type { RecordLog } from '#io/record-log/record-log.ts'
 import { type Checkpoint, decodeCheckpoint } from '#master/publish/checkpoint.ts'
 import { snapshotLimits } from '#snapshot/limits.ts'
 import { countBlocks } from '#snapshot/repository/history.ts'
-import { lockRepository } from '#snapshot/repository/lock.ts'
+import { lockForWriting } from '#snapshot/repository/lock.ts'
 import { collectFault } from '#snapshot/repository/repository.ts'
 import { notReady } from '#snapshot/create/pinned-block.ts'
 import { type TakeDeps, takeSnapshot } from '#snapshot/create/take.ts'
@@ -135,7 +135,7 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
           if ((await log.identity()) === identity.feed) return log
           throw new Fault('feed/foreign', 'the replica follows a different feed than --feed')
         }
-  await using lock = await lockRepository(repository.first, 'write', task)
+  await using lock = await lockForWriting(repository, task)
   if (usesSnapshots(values)) await clock.sleep(REBASE_PAUSE_MS)
   const existedBefore = await repository.inventory()
   const snapshot = await takeSnapshot(values, {
@@ -145,7 +145,6 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
     copy,
     store,
     base: openLocalChunks(values).withFallback(repository),
-    step: (what, share) => task.step(what, share).then(lock.check),
     scratch: openScratch(join(values.dataPath, 'snapshot-scratch'), scope),
     holdHistory: holdReplica(values.dataPath, scope),
     connect,

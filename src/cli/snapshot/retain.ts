@@ -23,12 +23,12 @@ import { prepareStore } from '#replica/sync/follow/starting-point.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { decodeCheckpoint } from '#master/publish/checkpoint.ts'
 import { joinCheckFromRecords, positionAt, recordsBetween } from '#snapshot/repository/feed-coverage.ts'
-import { lockRepository } from '#snapshot/repository/lock.ts'
+import { lockForWriting } from '#snapshot/repository/lock.ts'
 import { blobsOfClient } from '#snapshot/repository/prune.ts'
 import type { ClientBackup } from '#snapshot/repository/repository.ts'
 import { verifySnapshot } from '#snapshot/repository/verify.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
-import type { Manifest } from '#store/chunks/manifest.ts'
+import { blobsOf, type Manifest } from '#store/chunks/manifest.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 import { keepOption, scheduleOptions } from './options.ts'
@@ -81,7 +81,7 @@ async function retain(values: Values, task: SnapshotTask): Promise<void> {
   const { repository, scope } = task
   const trimSecret = requireTrimSecret(values)
   const { chainId } = await chooseSnapshot(repository)
-  await using lock = await lockRepository(repository.first, 'write', task)
+  await using lock = await lockForWriting(repository, task)
   // A test restore may take hours, so each use opens a new connection.
   const connect = (): Promise<TrimmableLog> => openFeed(values, { chainId, trimSecret }, scope)
   const usable = await usableSnapshots((await repository.list('manifests')).found, await connect())
@@ -97,7 +97,7 @@ async function retain(values: Values, task: SnapshotTask): Promise<void> {
   const [reason, before] = (
     await retentionConstraints(usable.slice(0, values.keep), values, { ...task, feed })
   ).reduce((a, b) => (b[1] < a[1] ? b : a))
-  lock.check()
+  await lock.confirm(() => blobsOf(newest))
   const [previous, { first }] = [await feed.bounds(), await feed.trim(before)]
   printLine(
     `trimmed ${first - previous.first} records: the feed now starts at ${first}, and records from ${before} on are kept for ${reason}`,

@@ -11,6 +11,7 @@ import { loggerFor, logOptions, type LogSettings } from '#cli/shared/logging.ts'
 import { createRunMetrics, serveMetrics } from '#cli/snapshot/support/metrics.ts'
 import { openSingleLocation, type LocationSettings } from '#cli/snapshot/support/locations.ts'
 import { createProgressCallback } from '#cli/snapshot/support/progress.ts'
+import { anySignal } from '#lib/abort.ts'
 import { Fault } from '#lib/fault.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
@@ -26,6 +27,7 @@ import { openScope, type Scope } from '#lib/scope.ts'
 import { type MetricsOptions, metricsOptions } from '#telemetry/metrics/options.ts'
 import { repositoryOptions } from '#snapshot/options.ts'
 import type { Repository } from '#snapshot/repository/repository.ts'
+import { createRetry, type Retry } from '#snapshot/repository/retry.ts'
 import { claimRun, type Schedule } from '#snapshot/repository/schedule.ts'
 import type { ProgressCallback } from '#snapshot/repository/verify.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
@@ -46,6 +48,7 @@ export interface SnapshotTask {
   /** Closes at the end of each run. */
   readonly scope: Scope
   readonly step: ProgressCallback
+  readonly retry: Retry
   readonly compress: Compressor
   readonly clock: Clock
   readonly random: Random
@@ -79,7 +82,8 @@ export function runScheduled(values: Settings, run: (task: SnapshotTask) => Prom
     log: loggerFor('snapshot', values),
   }
   return runTask('snapshot', async (processScope, stop) => {
-    const repository = await openSingleLocation(values, processScope.signal)
+    const retry = createRetry(deps, anySignal(stop, processScope.signal))
+    const repository = await openSingleLocation({ ...values, retry }, processScope.signal)
     const meter = createProcessMeter({ clock: deps.clock, log: deps.log, scope: processScope })
     const metrics = values.metricsPort === undefined ? undefined : createRunMetrics(meter)
     let lastAtMs = Date.now() // a new cluster has no snapshot for hours
@@ -110,7 +114,7 @@ export function runScheduled(values: Settings, run: (task: SnapshotTask) => Prom
         if (claim !== undefined && 'waitMs' in claim) nextMs = performance.now() + claim.waitMs
         else {
           await using _lock = claim
-          await run({ ...deps, repository, scope, step })
+          await run({ ...deps, repository, scope, step, retry })
           outcome = 'succeeded'
         }
       } catch (error) {

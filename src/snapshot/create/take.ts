@@ -9,13 +9,14 @@ import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
-import type { Lock } from '#snapshot/repository/lock.ts'
+import { chunksOf } from '#snapshot/repository/history.ts'
+import type { WriteLock } from '#snapshot/repository/lock.ts'
 import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
 import { verifySnapshot, type VerifyDeps } from '#snapshot/repository/verify.ts'
 import { encodeJoinPoint, type JoinPoint } from '#store/base-state/join-point.ts'
-import type { Chunk } from '#store/chunks/chunk.ts'
+import type { Blob, Chunk } from '#store/chunks/chunk.ts'
 import { chunkFinder } from '#store/chunks/lookup.ts'
-import type { Manifest, Run } from '#store/chunks/manifest.ts'
+import { allBlobsOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
 import type { SortedRows } from '#store/chunks/sorted-rows.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { writeBlocks } from './blocks.ts'
@@ -40,14 +41,14 @@ export interface TakeDeps extends StateDeps, LayerDeps, VerifyDeps {
   readonly checkpointAt?: ((point: JoinPoint) => Promise<Uint8Array>) | undefined
   /** Opens the store's feed. Without it, a reorg that the replica has skipped goes unnoticed. */
   readonly connect?: (() => Promise<RecordLog>) | undefined
-  readonly lock: Pick<Lock, 'check'>
+  readonly lock: Pick<WriteLock, 'confirm'>
   readonly clock: Pick<Clock, 'nowMs' | 'wallMs' | 'sleep'>
   readonly log: Logger
 }
 
 /**
  * Takes, verifies and publishes a snapshot of the store's head, and returns its manifest. Starts over, a
- * limited number of times, if a reorg, a fence or pruning invalidates the block.
+ * limited number of times, if a reorg, a fence or pruning invalidates the block, or a prune deletes its chunks.
  *
  * @param waitMs how long to wait for the block to be finalized
  * @param dropsBlocks allows a snapshot that lacks old blocks which the previous one has
@@ -173,13 +174,28 @@ async function publish(
   const previous = { layers: last?.layers ?? [], trie: last?.trie, blocks: lastBlocks }
   const draft = await writeOn(previous, repository.skipping(isStored)).catch(async (error: unknown) => {
     if (faultCode(error) !== 'snapshot/damaged') throw error
+    await deps.lock.confirm(() => [fields.joinPoint]) // after a prune, a new base would not be enough
     deps.log.warn('found a damaged chunk: writing a new base for this snapshot', {
       reason: messageOf(error),
     })
     return writeOn({ layers: [], blocks: await readable(lastBlocks, deps) }, repository)
   })
-  deps.lock.check()
+  await deps.lock.confirm(() => blobsToConfirm(draft, found, repository))
   return repository.publish('manifests', draft)
+}
+
+/** Lists a draft's chunks, except those of inherited history, which is kept even if some are missing (history.ts). */
+async function* blobsToConfirm(
+  draft: Omit<Manifest, 'id'>,
+  earlier: readonly Manifest[],
+  repository: Repository,
+): AsyncGenerator<Blob> {
+  const inherited = new Set(earlier.flatMap(({ history = [] }) => history.map(({ index }) => index.hash)))
+  yield* allBlobsOf(draft)
+  for (const segment of draft.history ?? []) {
+    yield segment.index
+    if (!inherited.has(segment.index.hash)) yield* await chunksOf(segment, repository)
+  }
 }
 
 /**

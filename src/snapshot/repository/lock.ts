@@ -2,15 +2,21 @@
  * The repository lock, which stops a prune from deleting the chunks of a snapshot that has no manifest yet.
  * Each side writes its lock object first and then lists the others, so at least one of them backs off. Lock
  * ages are measured by the storage's clock alone.
+ *
+ * A writer without a lock harms nobody until it publishes. So one whose lock has expired keeps working, takes a new
+ * lock at the end, and checks that no prune has deleted its chunks.
  */
 import { toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
 import type { Random } from '#io/random.ts'
 import { openScope } from '#lib/scope.ts'
 import type { ObjectStore } from '#io/storage/object-store.ts'
 import { snapshotLimits } from '#snapshot/limits.ts'
-import { collectFault } from './repository.ts'
+import type { Blob } from '#store/chunks/chunk.ts'
+import { collectFault, type Repository } from './repository.ts'
+import type { Retry } from './retry.ts'
 
 const TTL_MS = snapshotLimits.snapshotLockTtlMs.value
 const RENEW_EVERY_MS = TTL_MS / 12
@@ -25,6 +31,52 @@ export interface Lock extends AsyncDisposable {
    * @throws Fault snapshot/busy if it may have expired at any time
    */
   check(): void
+  /** Returns false if the lock may have expired at any time. */
+  isHeld(): boolean
+}
+
+export interface WriteLock extends AsyncDisposable {
+  /**
+   * Makes sure that the lock is held, and that no prune has deleted any of `needed`. Call it right before the step
+   * that relies on them.
+   * @throws Fault snapshot/aborted if one is missing, snapshot/busy, snapshot/storage
+   */
+  confirm(needed: () => Iterable<Blob> | AsyncIterable<Blob>): Promise<void>
+}
+
+/**
+ * Acquires a `write` lock for a job that may stall for longer than a lock lasts.
+ * @throws Fault snapshot/busy, snapshot/storage
+ */
+export async function lockForWriting(
+  repository: Repository,
+  deps: { readonly clock: Clock; readonly random: Random; readonly retry: Retry; readonly log: Logger },
+): Promise<WriteLock> {
+  let lock = await lockRepository(repository.first, 'write', deps)
+  let hasExpired = false
+  return {
+    [Symbol.asyncDispose]: () => lock[Symbol.asyncDispose](),
+    confirm: (needed) =>
+      deps.retry(async () => {
+        if (!lock.isHeld()) {
+          if (!hasExpired) deps.log.warn('repository lock was not renewed in time: taking a new one')
+          hasExpired = true
+          // The old one cannot be reused, because another process may be about to delete it.
+          const expired = lock
+          lock = await lockRepository(repository.first, 'write', deps)
+          await expired[Symbol.asyncDispose]()
+        }
+        if (!hasExpired) return
+        const isStored = await repository.inventory()
+        for await (const blob of needed())
+          if (!isStored(blob))
+            throw new Fault(
+              'snapshot/aborted',
+              `chunk ${blob.hash} was deleted after the lock on ${repository.first.address} had expired: try again`,
+            )
+        lock.check()
+      }),
+  }
 }
 
 /**
@@ -68,6 +120,7 @@ export async function lockRepository(
   })
   return {
     [Symbol.asyncDispose]: release,
+    isHeld,
     check() {
       if (!isHeld())
         throw new Fault('snapshot/busy', `lock on ${objects.address} was not renewed in time: try again`)

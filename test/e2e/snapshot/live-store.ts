@@ -20,7 +20,7 @@ import '#test/support/wasm.ts'
 import { memoryRepository } from './memory-objects.ts'
 
 export const step = async (): Promise<void> => {}
-export const lock = { check() {} }
+export const lock = { check() {}, async confirm() {} }
 
 /** Creates a flat store on a chain with real state roots. Blocks are finalized at a depth of 3. */
 export async function liveStore(seed: number) {

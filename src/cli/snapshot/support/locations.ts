@@ -22,6 +22,7 @@ import type { ObjectStore } from '#io/storage/object-store.ts'
 import { type BaseOptions, GOSSIP_LOCATION, type RepositoryOptions } from '#snapshot/options.ts'
 import { peerObjects } from '#snapshot/repository/peer.ts'
 import { Repository } from '#snapshot/repository/repository.ts'
+import { type Retry, withChunkRetries } from '#snapshot/repository/retry.ts'
 import { openLookups, type ChunkReader } from '#store/chunks/lookup.ts'
 import { createStateRequester } from '#link/codec/state-sync.ts'
 import { makeDirectory } from '#io/node/disk/make-directory.ts'
@@ -33,7 +34,12 @@ const REPORT_INTERVAL_MS = 1_000
 /** Free space to leave, because a snapshot directory may share its disk with a store. */
 export const FREE_BYTES_MIN = 64 << 20
 
-export type LocationSettings = RepositoryOptions & SecretSettings & TlsSettings
+export type LocationSettings = RepositoryOptions &
+  SecretSettings &
+  TlsSettings & {
+    /** Lets a long job outlast an outage of S3, if it has no other location to fall back on. */
+    readonly retry?: Retry
+  }
 type Owner = { readonly dataPath: string }
 
 /**
@@ -81,7 +87,9 @@ export async function openLocation(
   const kind = locationKind(location)
   if (kind === 'folder') return openDirectoryStorage(location, FREE_BYTES_MIN)
   if (kind === 'peer') return openPeer(location, settings, signal)
-  return (await import('#snapshot/storage/s3.ts')).openS3(location, settings.s3Endpoint, signal)
+  const { retry, snapshots, s3Endpoint } = settings
+  const bucket = (await import('#snapshot/storage/s3.ts')).openS3(location, s3Endpoint, signal)
+  return retry && snapshots.length === 1 ? withChunkRetries(bucket, retry) : bucket
 }
 
 /** Opens a `peer:ADDRESS` location, which reads objects from another replica over its link. */

@@ -12,6 +12,7 @@ import { type ReplicaOptions, parseServeOption } from '#replica/rpc/options.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import type { BaseOptions } from '#snapshot/options.ts'
 import { objectReadHandlers } from '#snapshot/repository/peer.ts'
+import { createRetry } from '#snapshot/repository/retry.ts'
 import { type RebaseDeps, runRebaseLoop } from '#snapshot/restore/rebase.ts'
 import { type ChunkFetcherDeps, runChunkFetcher } from '#snapshot/restore/chunk-fetcher.ts'
 import { importTrie, type TrieImportDeps } from '#snapshot/restore/import-trie.ts'
@@ -97,11 +98,12 @@ export async function importSnapshotTrie(
 ): Promise<void> {
   if (!usesSnapshots(options)) return
   const done = new AbortController()
+  const until = anySignal(signal, done.signal)
   try {
     const remote = await openReplicaRepository(
-      { ...options, pausesMax: BUSY_RETRIES_MAX },
+      { ...options, pausesMax: BUSY_RETRIES_MAX, retry: createRetry(deps, until) },
       deps,
-      anySignal(signal, done.signal),
+      until,
     )
     await importTrie({ ...deps, repository: openLocalChunks(options).withFallback(remote) }, signal)
   } finally {

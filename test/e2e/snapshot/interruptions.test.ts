@@ -1,0 +1,99 @@
+/** Interrupts each phase of a snapshot with the events that a run of several hours meets. */
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { silent } from '#io/logger.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { Fault } from '#lib/fault.ts'
+import { lockForWriting, lockRepository } from '#snapshot/repository/lock.ts'
+import { prune } from '#snapshot/repository/prune.ts'
+import { createRetry, withChunkRetries } from '#snapshot/repository/retry.ts'
+import { verifySnapshot } from '#snapshot/repository/verify.ts'
+import { stored } from '#store/testing/stored.ts'
+import { liveStore, step } from './live-store.ts'
+import { memoryRepository } from './memory-objects.ts'
+
+const PHASES = ['writing blocks', 'writing the base layer', 'verifying blocks', 'verifying the state']
+const FIVE_MINUTES_MS = 300_000
+
+async function lockedRepository(signal: AbortSignal) {
+  const clock = createVirtualClock()
+  const { objects, repository } = memoryRepository(1_500, clock.nowMs)
+  const retry = createRetry({ clock: { sleep: clock.advance }, log: silent }, signal)
+  let downUntilMs = 0
+  const ifUp =
+    <A extends unknown[], T>(request: (...args: A) => Promise<T>) =>
+    (...args: A): Promise<T> =>
+      clock.nowMs() < downUntilMs ? Promise.reject(new Fault('snapshot/storage', 'down')) : request(...args)
+  const { address, list, get, put, remove } = objects
+  const flaky = { address, list: ifUp(list), get: ifUp(get), put: ifUp(put), remove: ifUp(remove) }
+  Object.assign(objects, withChunkRetries(flaky, retry))
+  const deps = { clock, retry, random: createRandom(), log: silent }
+  const events = {
+    'a stall': async () => clock.pause(FIVE_MINUTES_MS),
+    'an outage': async (ms = FIVE_MINUTES_MS) => void (downUntilMs = clock.nowMs() + ms),
+    'a stall with a prune': async () => {
+      clock.pause(FIVE_MINUTES_MS)
+      await using lock = await lockRepository(objects, 'prune', deps)
+      await prune(repository, { keep: 1 }, lock)
+    },
+  }
+  return { ...deps, objects, repository, events, lock: await lockForWriting(repository, deps) }
+}
+
+for (const [event, attempts] of [
+  ['a stall', 1],
+  ['an outage', 1],
+  ['a stall with a prune', 2],
+] as const)
+  test(`a snapshot ${attempts === 1 ? 'continues' : 'starts over'} after ${event} in any phase`, async (t) => {
+    for (const phase of PHASES) {
+      const { repository, events, lock } = await lockedRepository(t.signal)
+      let [started, steps] = [0, 0]
+      const snapshot = await (await liveStore(1)).take({
+        repository,
+        lock,
+        holdHistory: async (from) => void (started += Number(from !== undefined)),
+        step: async (what) => (what === phase && steps++ === 0 ? events[event]() : undefined),
+      })
+      assert.deepEqual([steps > 0, started], [true, attempts], phase)
+      await verifySnapshot(snapshot, { repository, compress: stored, step })
+    }
+  })
+
+test('a snapshot is not published if a prune deletes its chunks after they were verified', async (t) => {
+  const { repository, events, lock } = await lockedRepository(t.signal)
+  let calls = 0
+  const confirm: typeof lock.confirm = async (needed) => {
+    if (calls++ === 0) await events['a stall with a prune']()
+    return lock.confirm(needed)
+  }
+  const snapshot = await (await liveStore(1)).take({ repository, lock: { confirm } })
+  assert.equal(calls, 2)
+  await verifySnapshot(snapshot, { repository, compress: stored, step })
+})
+
+test('a writer whose lock has expired looks for its chunks only after a running prune has ended', async (t) => {
+  const { objects, repository, events, lock, ...deps } = await lockedRepository(t.signal)
+  const blob = await repository.put(Uint8Array.of(1))
+  await events['a stall']()
+  const pruning = await lockRepository(objects, 'prune', deps)
+  deps.clock.after(
+    60_000,
+    () => void prune(repository, { keep: 1 }, pruning).then(pruning[Symbol.asyncDispose]),
+  )
+  await assert.rejects(
+    lock.confirm(() => [blob]),
+    { code: 'snapshot/aborted' },
+  )
+})
+
+test('a chunk is retried for 15 minutes, and a request that needs a lock is not retried', async (t) => {
+  const { objects, events, clock } = await lockedRepository(t.signal)
+  await events['an outage'](Infinity)
+  await assert.rejects(objects.remove('chunks/a'))
+  await assert.rejects(objects.put('manifests/a', Uint8Array.of(1)))
+  assert.equal(clock.nowMs(), 0)
+  await assert.rejects(objects.get('chunks/a'), { code: 'snapshot/storage' })
+  assert.equal(clock.nowMs(), 3 * FIVE_MINUTES_MS)
+})
