@@ -4,6 +4,7 @@
  */
 import { ROLES } from '#cli/cluster-file/layout.ts'
 import { optionsFor, requireMachine } from '#cli/cluster-file/machine.ts'
+import { withoutOverridden } from '#cli/cluster-file/overrides.ts'
 import { formatEntry } from '#cli/shared/options/help.ts'
 import {
   environmentName,
@@ -86,7 +87,13 @@ async function showCommands(args: readonly string[], registry: Registry): Promis
         : requireMachine(cluster).processes.map(({ command }) => command)
     return commands
       .filter(({ name }) => names.some((one) => one === name))
-      .map((command) => showConfig(command, { ...sources, file: optionsFor(command.name, cluster) }))
+      .map((command) => {
+        const variable = (flag: string) => sources.environment[environmentName(flag)]
+        return showConfig(command, {
+          ...sources,
+          file: withoutOverridden(optionsFor(command.name, cluster), variable),
+        })
+      })
   }
   const { entry, args: own } = requireCommand(args.slice(nameAt), registry)
   const command = await entry.load()

@@ -12,7 +12,7 @@ import { unenforcedWarning } from '#cli/gateway/key-command.ts'
 import { maintainCommand } from '#cli/master/maintain.ts'
 import { registry } from '#cli/commands.ts'
 import { loadCommands, readSources } from '#cli/shared/command.ts'
-import { type Environment, parseOptions } from '#cli/shared/options/parse.ts'
+import { type Environment, environmentName, parseOptions } from '#cli/shared/options/parse.ts'
 import { Fault } from '#lib/fault.ts'
 import { createCertificates } from './certificates.ts'
 import { parseClusterFile } from './cluster-file.ts'
@@ -393,15 +393,88 @@ test('the certificates are valid on a clock that is a day behind, and for more t
     )
 })
 
-test("snapshot create does not prune a repository that --snapshots names to the file's number", async (t) => {
-  const dir = mkdtempSync(join(tmpdir(), 'drover-keep-'))
+/** Writes a cluster file with credentials for Kafka and etcd, and returns its path. */
+function writeFile(t: test.TestContext): string {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-overrides-'))
   t.after(() => rmSync(dir, { recursive: true }))
-  const path = join(dir, 'drover.yaml')
-  writeFileSync(path, FILE)
-  const command = commands.find(({ name }) => name === 'snapshot create') ?? assert.fail()
-  const prunes = async (...more: string[]): Promise<boolean> => {
-    const args = ['--config', path, '--machine', 'a', ...more]
-    return (await readSources(command, { args, environment: {} }, [])).file?.['keep'] !== undefined
+  const text = FILE.replace('b.internal', '10.0.0.2').replace(
+    'k2:9092] }',
+    'k2:9092], kafkaTls: true, kafkaSasl: plain, kafkaUser: u, kafkaPassword: p }\n' +
+      'control: { etcd: ["https://e1:2379", "https://e2:2379"], etcdCa: ca.pem }',
+  )
+  writeFileSync(join(dir, 'drover.yaml'), text)
+  return join(dir, 'drover.yaml')
+}
+
+/** Returns the file's options for `COMMAND --FLAG=VALUE`, which must be the same with the flag's variable. */
+async function fileOptionsOf(line: string, defaultPath: string, more: Environment = {}) {
+  const [, name, flag = '', value] = /^(.*) --(.*?)=(.*)$/.exec(line) ?? []
+  const command = commands.find((one) => one.name === name) ?? assert.fail(line)
+  const fileWith = async (args: string[], variables: Environment) => {
+    const environment = { DROVER_MACHINE: 'a', ...more, ...variables }
+    return (await readSources(command, { args, environment, defaultPath }, registry)).file
   }
-  assert.deepEqual([await prunes(), await prunes('--snapshots', dir)], [true, false])
+  const file = await fileWith([`--${flag}=${value}`], {})
+  assert.deepEqual(await fileWith([], { [environmentName(flag)]: value }), file, line)
+  return file
+}
+
+test('an overridden address takes the keys that depend on it out of the file', async (t) => {
+  const path = writeFile(t)
+  const optionsWith = async (line: string) => (await fileOptionsOf(line, path, { DROVER_CONFIG: path })) ?? {}
+  for (const [line, dropped] of Object.entries({
+    'snapshot create --snapshots=s3://backups/eu': [],
+    'snapshot create --snapshots=/mnt/archive': ['keep'],
+    'snapshot create --s3-endpoint=http://archive:9000': [],
+    'snapshot create --secret=another': ['secret-file'],
+    'replica --feed=kafka://k2:9092/eu?generation=2': [],
+    'replica --feed=kafka://k3:9092/eu': ['kafka-password', 'kafka-sasl', 'kafka-user'],
+    'gateway --control=etcds://e1:2379/us': [],
+    'gateway --control=10.0.0.9:8670': ['etcd-ca'],
+  })) {
+    const [all, left] = [await optionsWith(line.replace(/--.*/, '--log-level=info')), await optionsWith(line)]
+    assert.deepEqual(
+      Object.keys(all)
+        .filter((flag) => !(flag in left))
+        .sort(),
+      dropped,
+      line,
+    )
+  }
+})
+
+test('a command reads the default file unless one of its addresses is in another cluster', async (t) => {
+  const path = writeFile(t)
+  t.mock.method(process.stderr, 'write', () => true)
+  for (const [line, isRead] of Object.entries({
+    'feed inspect --feed=kafka://k1:9092,k2:9092/eu': true,
+    'feed inspect --feed=kafka://k1:9092,k2:9092/us': false,
+    'feed inspect --feed=kafka://k1:9092,k2:9092/eu?generation=2': false,
+    'feed inspect --feed=127.0.0.1:8650': false,
+    'switch --control=etcds://e2:2379/eu': true,
+    'switch --control=etcds://e2:2379/us': false,
+    'switch --control=etcds://e2:2379': false,
+    'switch --control=unix:/control': false,
+    'status --join=10.0.0.2:8556': true,
+    'status --join=127.0.0.1:8650': true,
+    'status --join=10.9.0.2:8556': false,
+    'maintain --master=http://localhost:8640': true,
+    'maintain --master=:8640': true,
+    'maintain --master=http://[::1]:8640': true,
+    'fence --master=b:8640': true,
+    'fence --master=http://10.9.0.2:8640': false,
+    'feed trim --master=http://10.0.0.1:8640,http://10.0.0.2:8640': true,
+    'feed trim --gateway=https://balancer.example': true,
+    'compare --gateway=http://localhost:8545': true,
+  })) {
+    assert.equal((await fileOptionsOf(line, path)) !== undefined, isRead, line)
+    assert.ok(await fileOptionsOf(line, path, { DROVER_CONFIG: path }), line)
+  }
+  assert.ok(await fileOptionsOf('run --log-level=info', path, { DROVER_FEED: '10.9.0.1:8650' }))
+})
+
+test("status does not change the file's cluster when it is given a gateway", async (t) => {
+  const status = commands.find(({ name }) => name === 'status') ?? assert.fail()
+  const args = ['--config', writeFile(t), '--machine=a', '--gateway=127.0.0.1:1', '--members', '--set=a=1']
+  await assert.rejects(status.run(args, registry), /--set requires --join/)
 })

@@ -171,10 +171,13 @@ function ownIdentity(): Identity {
     get addresses() {
       return Object.values(networkInterfaces()).flatMap((all = []) => all.map(({ address }) => address))
     },
-    async resolve(name) {
-      const timeout = sleep(LOOKUP_TIMEOUT_MS, [], { ref: false })
-      const found = await Promise.race([lookup(name, { all: true }), timeout]).catch(() => []) // it is not this machine
-      return found.map(({ address }) => address)
-    },
+    resolve: resolveHost,
   }
+}
+
+/** Returns the IP addresses of a host, or none if it cannot be resolved in time. */
+export async function resolveHost(name: string): Promise<string[]> {
+  const timeout = sleep(LOOKUP_TIMEOUT_MS, [], { ref: false })
+  const found = await Promise.race([lookup(name, { all: true }), timeout]).catch(() => []) // an unknown name
+  return found.map(({ address }) => address)
 }

@@ -61,13 +61,15 @@ export const statusCommand = defineCommand({
     rejectFlagsWithout('--members', given.members, { options: { set: memberOptions.set }, origins })
     if (given.watch && (given.members || given.json))
       throw new Fault('options/invalid', '--watch cannot be combined with --members or --json')
-    if (given.set !== undefined && given.join.length === 0)
-      throw new Fault('options/missing', '--set requires --join with the internal address of any member')
-    // A gateway that the user names is asked even if there is a cluster file, which may describe another cluster.
+    // A gateway that the user names may belong to another cluster than the file's members and feed.
     const isFromFile = origins.join === 'cluster file'
-    const asksGateway = isFromFile && origins.gatewayUrl === 'flag'
+    const asksGateway = isFromFile && ['flag', 'environment'].includes(origins.gatewayUrl)
+    const join = asksGateway ? [] : given.join
+    const feed = asksGateway && given.watch && origins.feed === 'cluster file' ? undefined : given.feed
+    if (given.set !== undefined && join.length === 0)
+      throw new Fault('options/missing', '--set requires --join with the internal address of any member')
     const expected = isFromFile && !asksGateway ? expectedMembers(cluster) : []
-    const values = { ...given, seeds: asksGateway ? [] : given.join, expected }
+    const values = { ...given, join, feed, seeds: join, expected }
     if (values.watch) return watchCluster(values)
     installCommittedWasm() // the handshake needs its hash functions
     return printStatus(values)

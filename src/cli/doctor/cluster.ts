@@ -7,8 +7,8 @@ import { type ClusterContext, requireMachine } from '#cli/cluster-file/machine.t
 import { PROCESS_OPTIONS } from '#cli/cluster-file/layout.ts'
 import { clusterOptions, type Member, repositoryOptions } from '#cli/cluster-file/processes.ts'
 import { optionsIn } from '#cli/cluster-file/topology.ts'
-import { withoutOverridden } from '#cli/shared/command.ts'
-import { resolveOptions } from '#cli/shared/options/parse.ts'
+import { withoutOverridden } from '#cli/cluster-file/overrides.ts'
+import { environmentName, resolveOptions } from '#cli/shared/options/parse.ts'
 import { resolveSecret, secretOptions } from '#cli/shared/secret.ts'
 import { tlsOptions, transportFor } from '#cli/shared/tls.ts'
 import { gossipOptions } from '#gossip/options.ts'
@@ -28,7 +28,10 @@ export async function checkCluster(
 ): Promise<Finding[]> {
   const { file, machine } = cluster
   const environment = process.env
-  const shared = withoutOverridden({ ...clusterOptions(file), ...repositoryOptions(file) }, {}, environment)
+  const shared = withoutOverridden(
+    { ...clusterOptions(file), ...repositoryOptions(file) },
+    (flag) => environment[environmentName(flag)],
+  )
   const valuesOf: ValuesOf = <T extends OptionTable>(table: T): OptionValues<T> =>
     resolveOptions(table, { args: [], environment, file: shared }).values
   // Loading the Kafka library blocks this thread for most of a second, which would distort the round trips.

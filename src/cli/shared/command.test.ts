@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { defineCommand, namesAnotherCluster, readSources, rejectFlagsWithout } from './command.ts'
+import { defineCommand, readSources, rejectFlagsWithout } from './command.ts'
 
 const commandWith = (name: string, flag: string) =>
   defineCommand({
@@ -54,13 +54,4 @@ test('rejectFlagsWithout rejects a flag outside its mode, but not a shared varia
   })
   rejectFlagsWithout('--watch', true, { options, origins: { value: 'flag' } })
   rejectFlagsWithout('--watch', false, { options, origins: { value: 'environment' } })
-})
-
-test("namesAnotherCluster accepts only the file's feed, and a control store with one of its members", () => {
-  const option = (text: string) => ({ text, source: 'drover.yaml' })
-  const file = { feed: option('kafka://a:9092,b:9092/eu'), control: option('etcd://a:2379,b:2379/eu') }
-  for (const flags of [{}, { feed: file.feed.text }, { control: 'etcd://b:2379/eu' }])
-    assert.equal(namesAnotherCluster(flags, file), false)
-  for (const flags of [{ feed: 'kafka://a:9092,b:9092/us' }, { control: 'c:2379' }, { control: 'unix:/c' }])
-    assert.equal(namesAnotherCluster(flags, file), true)
 })

@@ -7,7 +7,6 @@ import { nearest } from '#cli/shared/options/nearest.ts'
 import {
   type Environment,
   environmentName,
-  type FileOptions,
   type Origin,
   type ParsedOptions,
   parseOptions,
@@ -98,7 +97,9 @@ export async function readSources(
   {
     args,
     environment = process.env,
-  }: Pick<OptionSources, 'args'> & Partial<Pick<OptionSources, 'environment'>>,
+    defaultPath = DEFAULT_CLUSTER_FILE,
+  }: Pick<OptionSources, 'args'> &
+    Partial<Pick<OptionSources, 'environment'>> & { readonly defaultPath?: string },
   registry: Registry,
 ): Promise<OptionSources & InCluster> {
   const { flags, operands } = parseCommandLine(command.options, args)
@@ -108,8 +109,7 @@ export async function readSources(
       `unexpected argument '${operands[0]}'; see drover ${command.name} --help`,
     )
   await rejectUnknownVariables(command, environment, registry)
-  const usual =
-    readsDefaultFile(command.name) && existsSync(DEFAULT_CLUSTER_FILE) ? DEFAULT_CLUSTER_FILE : undefined
+  const usual = readsDefaultFile(command.name) && existsSync(defaultPath) ? defaultPath : undefined
   const path = flags['config'] ?? environment['DROVER_CONFIG'] ?? usual
   if (command.name === 'init') {
     if (flags['config'] === undefined) return { args, environment }
@@ -121,43 +121,28 @@ export async function readSources(
     return { args, environment }
   }
   const { openCluster, optionsFor } = await import('#cli/cluster-file/machine.ts')
+  const { findForeignAddress, withoutOverridden } = await import('#cli/cluster-file/overrides.ts')
   const cluster = await openCluster(
     { path, machine: flags['machine'] ?? environment['DROVER_MACHINE'] },
     environment,
   )
-  const file = withoutOverridden(optionsFor(command.name, cluster), flags, environment)
+  const file = optionsFor(command.name, cluster)
+  // Commands can share an environment, so a variable counts only if this one has its option.
+  const given = Object.fromEntries(
+    Object.values(command.options).map(({ flag }) => [
+      flag,
+      flags[flag] ?? environment[environmentName(flag)],
+    ]),
+  )
   // Another cluster must not get this one's credentials, masters or snapshots unasked.
   const isImplied = (flags['config'] ?? environment['DROVER_CONFIG']) === undefined
-  if (isImplied && namesAnotherCluster(flags, file)) return { args, environment }
-  // The file's `keep` is meant for its own repository, and must not prune another one.
-  if (command.name === 'snapshot create' && flags['snapshots'] !== undefined) {
-    const { keep: _, ...rest } = file
-    return { args, environment, file: rest, cluster }
-  }
-  return { args, environment, file, cluster }
-}
-
-/** Returns true if `--feed` is not the cluster file's feed, or `--control` lists none of its control store's members. */
-export function namesAnotherCluster({ feed, control }: Environment, file: FileOptions): boolean {
-  const addressesIn = (text = ''): readonly string[] => text.match(/[^,/]+:\d+/g) ?? [text]
-  const members = addressesIn(file['control']?.text)
-  return (
-    (feed !== undefined && feed !== file['feed']?.text) ||
-    (control !== undefined && !addressesIn(control).some((address) => members.includes(address)))
+  const foreign = isImplied ? await findForeignAddress(given, file, cluster.file.machines) : undefined
+  if (foreign === undefined)
+    return { args, environment, file: withoutOverridden(file, (flag) => given[flag]), cluster }
+  process.stderr.write(
+    `ignoring ${path}, because --${foreign} is not in that cluster; add --config to use it\n`,
   )
-}
-
-/** Drops the cluster file's secret if a flag or variable names a file of that secret, and the reverse. */
-export function withoutOverridden(
-  file: FileOptions,
-  flags: Environment,
-  environment: Environment,
-): FileOptions {
-  const isOverridden = (flag: string): boolean =>
-    [`${flag}-file`, flag.replace(/-file$/, '')].some(
-      (other) => other !== flag && (flags[other] ?? environment[environmentName(other)]) !== undefined,
-    )
-  return Object.fromEntries(Object.entries(file).filter(([flag]) => !isOverridden(flag)))
+  return { args, environment }
 }
 
 /**
