@@ -85,12 +85,12 @@ export function escapeControls(text: string): string {
   return text.replaceAll(/\p{Cc}/gu, (control) => `\\u${control.charCodeAt(0).toString(16).padStart(4, '0')}`)
 }
 
-/** Writes synchronously, and drops the line if nothing can read it. */
+/** Writes synchronously, and drops the line if it cannot be written. */
 export function writeToStandardError(line: string): void {
   try {
     writeSync(2, line)
   } catch (error) {
-    // The pipe is closed, or it is full and non-blocking. A lost log line must not end the process.
-    if (!['EPIPE', 'EAGAIN'].includes((error as NodeJS.ErrnoException).code ?? '')) throw error
+    // The pipe or terminal is closed, or the pipe or disk is full. A lost log line must not end the process.
+    if ((error as NodeJS.ErrnoException).syscall !== 'write') throw error
   }
 }
