@@ -4,6 +4,7 @@ import '#test/support/wasm.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import { createBufferPool } from '#lib/buffer-pool.ts'
 import { createDirectory } from '#link/directory.ts'
+import type { PendingSource } from '#link/server-deps.ts'
 import { silent } from '#io/logger.ts'
 import { collectBody } from '#io/net/http.ts'
 import type { Connection } from '#io/net/transport.ts'
@@ -203,4 +204,39 @@ test('a worker reads `pending` from the master that another worker has failed ov
     ['m2:1', 'm1:1'],
   )
   await scope.close()
+})
+
+test('Links passes on no event of a retired link that still has a request in flight', async () => {
+  for (const isRetired of [false, true]) {
+    const { clock, transport, scope, open } = rig([])
+    const pending: PendingSource = {
+      follow(reader) {
+        reader.onTransactions([])
+        return { want() {}, stop() {} }
+      },
+    }
+    const member = await startStubReplica({ address: 'r:1', at: headAt(1), pending }, { transport, clock })
+    member.respond = () => new Promise(() => {})
+    const directory = createDirectory({ replica: ['r:1'], master: [] })
+    const names = ['onFeedEnd', 'onMove', 'onPending', 'onStatus']
+    const events = new Set<string>()
+    const links = open({
+      directory,
+      ...Object.fromEntries(names.map((name) => [name, () => events.add(name)])),
+    })
+    await clock.advance(50)
+    const link = links.get('r:1') ?? assert.fail('not connected')
+    void link.request({ head: headAt(1), body: new Uint8Array(1), deadlineMs: 5_000 }, new AbortController())
+    if (isRetired) directory.set({ replica: [], master: [] })
+    await clock.advance(50)
+    events.clear()
+    link.wantPending('hash')
+    link.requestFeedEnd(1)
+    member.moves.push({ position: 2, change: 'cut' })
+    member.apply(headAt(2))
+    await clock.advance(200)
+    assert.equal(link.inFlight(), 1)
+    assert.deepEqual([...events].sort(), isRetired ? [] : names)
+    await scope.close()
+  }
 })

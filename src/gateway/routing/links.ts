@@ -222,6 +222,8 @@ export class Links {
     const { role, address, group, left } = stream
     const retired = Promise.withResolvers<'retired'>()
     const leave = (): void => retired.resolve('retired')
+    // A retired link only finishes its requests. Its events would recreate state that `onLost` has dropped.
+    const isCurrent = (from: Link): boolean => this.#links.get(address) === from
     const link = createLink(
       connection,
       host,
@@ -230,10 +232,13 @@ export class Links {
         ...deps,
         onOpen: (opened) => this.#accept(opened, stream),
         onStatus: (from, status) => {
-          if (this.#links.get(address) !== from) return // it is retired
+          if (!isCurrent(from)) return
           deps.onStatus(from, status)
           if (status.phase === 'draining') leave()
         },
+        onFeedEnd: (nonce, next, from) => isCurrent(from) && deps.onFeedEnd(nonce, next, from),
+        onPending: (from, transactions) => isCurrent(from) && deps.onPending?.(from, transactions),
+        ...(deps.onMove && { onMove: (move, from) => isCurrent(from) && deps.onMove?.(move, from) }),
       },
     )
     if (left.aborted) leave()
@@ -247,7 +252,7 @@ export class Links {
           name: link.member.name,
           cause: cause === undefined ? 'connection closed' : messageOf(cause),
         })
-      if (this.#links.get(address) !== link) return
+      if (!isCurrent(link)) return
       this.#links.delete(address)
       deps.onLost(link)
     })

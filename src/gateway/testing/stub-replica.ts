@@ -79,6 +79,7 @@ export async function startStubReplica(
     readonly streams?: number
     readonly headOptions?: Readonly<Record<string, string>>
     readonly forward?: LinkServerDeps['forward']
+    readonly pending?: LinkServerDeps['pending']
   },
   deps: { readonly transport: Transport; readonly clock: Clock },
 ): Promise<StubReplica> {
@@ -160,6 +161,7 @@ export async function startStubReplica(
       },
       moves: () => replica.moves,
       ...(options.forward && { forward: options.forward }),
+      pending: options.pending,
       feedEnd: async () => options.feedEnd ?? now.position + 1,
     },
   )
