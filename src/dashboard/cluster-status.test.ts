@@ -397,3 +397,25 @@ test('a missing master does not hide that the other one has stalled', async () =
   const cluster = { missing: ['m2'], conditions: { m1: ['master/block-rejected'] } }
   assert.equal((await statusFrom(cluster, 'g1', 'file')).status.verdict.title, 'Masters stalled')
 })
+
+test('a master that is starting counts as publishing no blocks', async () => {
+  const titleOf = async (cluster: CutCluster) =>
+    (await statusFrom(cluster, 'g1', 'file')).status.verdict.title
+  const silent = { r1: ['feed/silent'], r2: ['feed/silent'], r3: ['feed/silent'] }
+  for (const conditions of [{}, silent])
+    for (const other of [{ starting: ['m1', 'm2'] }, { stopped: ['m2'] }, { missing: ['m2'] }])
+      assert.equal(
+        await titleOf({ starting: ['m1'], ...other, conditions }),
+        'No master has finished starting',
+      )
+  assert.equal(
+    await titleOf({ starting: ['m1'], conditions: { m2: ['master/block-rejected'] } }),
+    'Masters stalled',
+  )
+  // A reason why it cannot start comes first.
+  assert.equal(await titleOf({ starting: ['m1', 'm2'], stopped: ['f1'] }), 'Feed stalled')
+  assert.equal(
+    await titleOf({ starting: ['m1'], stopped: ['m2'], conditions: { m1: ['store/disk-low'] } }),
+    'm1: the disk is full',
+  )
+})

@@ -117,11 +117,13 @@ export const PROBLEMS = {
     ),
     advice: 'Check the feed host or the brokers: they may be down or out of disk space.',
   }),
-  noMaster: ({ isOne, head, rejected }) => ({
+  noMaster: ({ finding, isOne, head, rejected }) => ({
     level: 'critical',
-    title: isOne ? 'Master is down' : 'All masters are down',
+    title: finding || (isOne ? 'Master is down' : 'All masters are down'),
     effect: `Reads are served at ${head}, which is falling behind. ${rejected}`,
-    advice: 'Start a master. It resumes from the end of the feed.',
+    advice: finding
+      ? 'If this lasts, check the masters’ logs.'
+      : 'Start a master. It resumes from the end of the feed.',
   }),
   allImpaired: ({ who, head, condition: { message, detail, remedy } }) => ({
     level: 'critical',

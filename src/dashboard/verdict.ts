@@ -114,19 +114,27 @@ const RULES = {
     if (feed?.members.every(({ isReachable }) => !isReachable)) return []
     // Without a master, a working feed is silent too.
     const codes =
-      masters.length > 0 && masters.every(isDown) ? ['feed/unreachable'] : ['feed/unreachable', 'feed/silent']
+      masters.length > 0 && masters.every(isOffFeed)
+        ? ['feed/unreachable']
+        : ['feed/unreachable', 'feed/silent']
     return [masters, replicas]
       .map(notDown)
       .find((role) => role?.every(({ conditions }) => codes.some((code) => conditions.includes(code))))
   },
-  noMaster: ({ masters }) => (masters.every(isDown) ? nonEmpty(masters) : undefined),
+  noMaster({ masters }) {
+    // A condition that keeps a master from starting says more.
+    const hasOtherCause = notDown(masters)?.some(({ conditions }) =>
+      conditions.some((code) => code !== 'feed/silent'),
+    )
+    return masters.every(isOffFeed) && !hasOtherCause ? nonEmpty(masters) : undefined
+  },
   allImpaired: ({ masters, replicas, gatewayMembers }) =>
     [masters, replicas, gatewayMembers]
       .map(notDown)
       .find((role) => role?.every((member) => worstOf(member)?.level === 'error')),
   mastersStalled: ({ masters }) =>
     masters.some(({ state }) => state === 'stalled') &&
-    masters.every((master) => isDown(master) || master.state === 'stalled')
+    masters.every((master) => isOffFeed(master) || master.state === 'stalled')
       ? masters
       : undefined,
   mastersCatchUp: ({ masters }) =>
@@ -169,8 +177,7 @@ const RULES = {
   replicaCatchesUp: ({ replicas }) => nonEmpty(replicas.filter(({ state }) => state === 'catching up')),
   oneMasterDown: ({ masters }) => nonEmpty(masters.filter(({ state }) => state === 'down')),
   masterFenced: ({ masters }) => nonEmpty(masters.filter(({ state }) => state === 'fenced')),
-  masterStarts: ({ masters }) =>
-    nonEmpty(masters.filter(({ state, behind }) => state === 'catching up' && behind === null)),
+  masterStarts: ({ masters }) => nonEmpty(masters.filter(isJoining)),
   missing: ({ members }) => nonEmpty(members.filter(({ state }) => state === 'missing')),
   gatewayDegraded: (facts) => gatewaysWhere(facts, isDegraded),
   // These can last for months, so they must not hide another problem.
@@ -181,6 +188,15 @@ const RULES = {
 
 function isDown({ state }: MemberSummary): boolean {
   return state === 'down' || state === 'missing' || state === 'fenced'
+}
+
+/** Returns true for a master that is running, but has not read the feed yet. */
+function isJoining({ state, behind }: MemberSummary): boolean {
+  return state === 'catching up' && behind === null
+}
+
+function isOffFeed(master: MemberSummary): boolean {
+  return isDown(master) || isJoining(master)
 }
 
 function isUnheard(member: MemberSummary): boolean {
@@ -312,6 +328,8 @@ function findingOf(
       explain(control?.hasQuorum === false ? [NO_QUORUM] : []),
     ]
   if (problem === 'unreachable' || problem === 'oneClientDown') return [[...cuts, ...services][0] ?? '', '']
+  if (problem === 'noMaster' && about.some(isJoining))
+    return ['No master has finished starting', explain(causes)]
   if (problem === 'gatewayLags')
     return [`${who} ${SERVICE_TEXTS['stale head'][Number(!isOne)]}`, explain(causes)]
   if (problem === 'oneGatewayDown') {
