@@ -33,7 +33,7 @@ export function renderMemberLabels(members, gateways) {
 /** @param {Member} member @returns {Level} */
 function levelOf({ state, role }) {
   if (state === 'at head' || state === 'starting') return 'ok'
-  return role === 'replica' || role === 'master' ? 'warning' : 'critical'
+  return role === 'replica' || role === 'master' || state === 'draining' ? 'warning' : 'critical'
 }
 
 /** @param {Member} member @param {boolean} isLeaderKnown */

@@ -12,6 +12,7 @@ export interface GatewayReport {
   readonly id: string
   readonly service: Service
   readonly notReadyReason?: string | undefined
+  readonly isDraining?: boolean | undefined
   readonly recent: { readonly requests: number; readonly failed: number }
   readonly group?: { readonly isCoordinator: boolean; readonly noLeaseReason?: string | null } | undefined
   readonly upSeconds: number

@@ -122,7 +122,7 @@ function rowOf(member: Member, { at, isLeaderKnown }: RowContext): readonly stri
 
 function levelOf({ state, role }: Member): Level {
   if (state === 'at head' || state === 'starting') return 'ok'
-  return role === 'replica' || role === 'master' ? 'warning' : 'critical'
+  return role === 'replica' || role === 'master' || state === 'draining' ? 'warning' : 'critical'
 }
 
 function stateText({ state, role, behind, active }: Member, isLeaderKnown: boolean): string {

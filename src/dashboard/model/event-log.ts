@@ -47,7 +47,8 @@ export interface EventLog {
     member: MemberObservation,
     at: number,
   ): { readonly since: number; readonly outages: readonly Outage[] }
-  forget(address: string): void
+  /** @param key see {@link historyKey} */
+  forget(key: string): void
   addEvent(level: Level, text: string, at: number): void
   /** Newest first. */
   events(): readonly ClusterEvent[]
@@ -69,8 +70,7 @@ export function createEventLog(): EventLog {
   }
   return {
     observe(member, at) {
-      // A gateway's address may be unknown at first.
-      const key = member.role === 'gateway' ? nameOf(member) : (member.address ?? member.id)
+      const key = historyKey(member)
       const history = histories.get(key) ?? previousHistory(member) ?? begin(member, at)
       histories.set(key, history)
       if (history.now.state !== member.state) enter(history, member, at)
@@ -82,13 +82,18 @@ export function createEventLog(): EventLog {
       }
       return { since: history.now.since, outages: history.outages }
     },
-    forget: (address) => void histories.delete(address),
+    forget: (key) => void histories.delete(key),
     addEvent,
     events: () => events,
   }
 }
 
-function nameOf({ role, id }: MemberObservation): string {
+/** Returns the key of a member's history: its address, or the name of a gateway, whose address may be unknown at first. */
+export function historyKey(member: Pick<MemberObservation, 'role' | 'id' | 'address'>): string {
+  return member.role === 'gateway' ? nameOf(member) : (member.address ?? member.id)
+}
+
+function nameOf({ role, id }: Pick<MemberObservation, 'role' | 'id'>): string {
   return `${role} ${id}`
 }
 

@@ -272,14 +272,14 @@ function gateways(facts: MemberInputs): MemberRow[] {
         state: state === 'up' ? 'unknown' : state,
         began: state === 'down' ? (downSince ?? undefined) : undefined,
       }
-    const { service, head, conditions, upSeconds } = gateway.status
+    const { service, head, conditions, upSeconds, isDraining } = gateway.status
     const isRefusing = service === 'refusing' || service === 'finalized blocks only'
     return {
       ...shown,
-      state: head === null ? 'starting' : isRefusing ? 'refusing' : 'at head',
+      state: head === null ? 'starting' : isRefusing ? 'refusing' : isDraining ? 'draining' : 'at head',
       head: head?.number ?? null,
       conditions: conditionsOf(peer, conditions),
-      knownSince: isRefusing ? null : gateway.at - 1_000 * upSeconds,
+      knownSince: isRefusing || isDraining ? null : gateway.at - 1_000 * upSeconds,
     }
   })
 }

@@ -355,3 +355,17 @@ test('the other gateways supply the status while the followed one is down', () =
     ['warning', 'Gateway g1 is down', 7, 0],
   )
 })
+
+test('a gateway is shown as draining, and is forgotten 15 minutes after it was last listed', () => {
+  const outagesAfter = (ms: number) => {
+    const model = new ViewModel(() => null, 0)
+    const show = (fields: Parameters<typeof gatewayReport>[0], at: number) => {
+      model.onGatewayStatus(gatewayReport(fields), at)
+      return model.document(at).members.find(({ role }) => role === 'gateway')
+    }
+    assert.equal(show({ id: 'g1', isDraining: true }, 0)?.state, 'draining')
+    show({ id: 'g2' }, ms)
+    return show({ id: 'g1' }, ms + 1)?.outages.length
+  }
+  assert.deepEqual([outagesAfter(899_000), outagesAfter(901_000)], [1, 0])
+})

@@ -11,14 +11,14 @@ import type { ClusterStatus, ResourceUsage, DevCapabilities } from '#dashboard/c
 import { type GatewayReport, hasPartialState, meanBlockTimeMs } from '#dashboard/gateway-report.ts'
 import type { ClusterReports, MemberAddress } from '#dashboard/reports/member-report.ts'
 import { createClockOffsets } from './clock-offsets.ts'
-import { createEventLog, type EventLog } from './event-log.ts'
+import { createEventLog, type EventLog, historyKey } from './event-log.ts'
 import { createMemberStatuses } from './member-statuses.ts'
 import { independenceOf } from './independence.ts'
 import { createBlockTimelines, type ObservedBlock, type BlockTimelines } from './block-timelines.ts'
 import { createLeaderTracker } from './leader.ts'
 import { describeMembers, type MemberInputs } from './members.ts'
 import type { Load } from './traffic.ts'
-import { describeGateways, mergeGateways } from './gateways.ts'
+import { describeGateways, gatewaysIn, mergeGateways } from './gateways.ts'
 import { summarizeNetwork } from './network-summary.ts'
 import { assessReachability, type Observations, PATHS_MAX, type Reachability } from './reachability.ts'
 import { VerdictTracker } from './verdict-tracker.ts'
@@ -245,7 +245,7 @@ export class ViewModel {
     const merged = mergeGateways(reachability)
     if (merged === undefined) return { reachability, merged }
     this.#report = merged
-    this.#forgetUnlisted(merged, at)
+    this.#forgetUnlisted(merged, reachability, at)
     if (merged.leader != null) this.#leader.claimed(merged.leader)
     this.#noteRouting(merged, collected?.at ?? -Infinity)
     if (!this.#isGatewayUp(at) && collected !== undefined) this.#noteHeads(merged, collected.at)
@@ -283,15 +283,16 @@ export class ViewModel {
   }
 
   /**
-   * Drops members that the gateway has not listed for a while, because a member may get a new address at each
-   * start.
+   * Drops members that the gateway has not listed for a while, because a member may get a new address or id
+   * at each start.
    */
-  #forgetUnlisted({ masters, replicas }: GatewayReport, at: number): void {
+  #forgetUnlisted({ masters, replicas }: GatewayReport, { peers }: Reachability, at: number): void {
     for (const { address } of [...masters, ...replicas]) this.#listedAt.set(address, at)
-    for (const [address, lastAt] of this.#listedAt) {
+    for (const { id } of gatewaysIn(peers)) this.#listedAt.set(historyKey({ role: 'gateway', id }), at)
+    for (const [key, lastAt] of this.#listedAt) {
       if (at - lastAt <= UNLISTED_RETENTION_MS) continue
-      for (const times of [this.#listedAt, this.#routableAt]) times.delete(address)
-      for (const memory of [this.#statuses, this.#eventLog]) memory.forget(address)
+      for (const times of [this.#listedAt, this.#routableAt]) times.delete(key)
+      for (const memory of [this.#statuses, this.#eventLog]) memory.forget(key)
     }
   }
 

@@ -141,7 +141,9 @@ test('two replicas with one id are reported', async () => {
 
 test('a draining gateway fails /ready, keeps serving, and then answers every kind of waiting call', async () => {
   await using stage = await cluster({ replicas: [{ respond: () => ({ result: null }) }] })
+  assert.equal(stage.gateway.status().isDraining, false)
   stage.gateway.failReadiness()
+  assert.equal(stage.gateway.status().isDraining, true)
   assert.deepEqual([await stage.ready(), (await stage.post(BALANCE)).status], [503, 200])
   const receipt = stage.begin(rpc('eth_sendRawTransactionSync', ['0x01']))
   await stage.clock.advance(50)

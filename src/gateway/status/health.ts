@@ -98,18 +98,19 @@ export class Health {
   }
 
   /** Returns what a caller gets who reads at the head, and why `/ready` fails if it does. */
-  describe(): Pick<GatewayStatus, 'service' | 'notReadyReason'> {
+  describe(): Pick<GatewayStatus, 'service' | 'notReadyReason' | 'isDraining'> {
     const { head, conditions } = this.#deps
     const unable = this.#whyUnableToServe()
     const served = head.served()
     const notReadyReason = this.#whyDraining() ?? unable ?? this.#whyTooOld(this.#maxLag)
+    const readiness = { notReadyReason, isDraining: this.#isDraining }
     if (unable !== undefined) {
       const lacksLease = served !== undefined && !('isOwn' in served) && conditions.has('gateway/no-lease')
       const hasFinalized = lacksLease && this.#responsive('replica').length > 0
-      return { service: hasFinalized ? 'finalized blocks only' : 'refusing', notReadyReason }
+      return { service: hasFinalized ? 'finalized blocks only' : 'refusing', ...readiness }
     }
-    if (!head.isReady()) return { service: 'through the node', notReadyReason }
-    return { service: this.syncStatus() === undefined ? 'serving' : 'stale head', notReadyReason }
+    if (!head.isReady()) return { service: 'through the node', ...readiness }
+    return { service: this.syncStatus() === undefined ? 'serving' : 'stale head', ...readiness }
   }
 
   /** Returns the status for `eth_syncing`, or undefined if the served head is current. It never waits. */

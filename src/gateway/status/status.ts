@@ -29,6 +29,7 @@ export interface GatewayStatus {
   readonly service: 'serving' | 'stale head' | 'through the node' | 'finalized blocks only' | 'refusing'
   /** Present while `/ready` fails. */
   readonly notReadyReason?: string | undefined
+  readonly isDraining?: boolean | undefined
   /** Time since the gateway started. */
   readonly upSeconds: number
   readonly cluster: string | null
@@ -147,7 +148,10 @@ export interface MasterSummary {
 }
 
 export interface StatusInputs
-  extends Pick<GatewayStatus, 'id' | 'service' | 'notReadyReason' | 'unlisted' | 'group' | 'syncing'> {
+  extends Pick<
+    GatewayStatus,
+    'id' | 'service' | 'notReadyReason' | 'isDraining' | 'unlisted' | 'group' | 'syncing'
+  > {
   readonly links: LinksView
   readonly served: HeadContext | undefined
   readonly times: StatusTimestamps
@@ -180,6 +184,7 @@ export function describeGateway(inputs: StatusInputs): GatewayStatus {
     id: inputs.id,
     service: inputs.service,
     notReadyReason: inputs.notReadyReason,
+    isDraining: inputs.isDraining,
     upSeconds: times.upSeconds(),
     cluster: identity?.cluster ?? null,
     chainId: identity?.chainId ?? null,
