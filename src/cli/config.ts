@@ -91,7 +91,7 @@ async function showCommands(args: readonly string[], registry: Registry): Promis
         const variable = (flag: string) => sources.environment[environmentName(flag)]
         return showConfig(command, {
           ...sources,
-          file: withoutOverridden(optionsFor(command.name, cluster), variable),
+          file: withoutOverridden(optionsFor(command.name, cluster), variable, command.options),
         })
       })
   }

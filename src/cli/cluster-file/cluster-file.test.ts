@@ -478,3 +478,23 @@ test("status does not change the file's cluster when it is given a gateway", asy
   const args = ['--config', writeFile(t), '--machine=a', '--gateway=127.0.0.1:1', '--members', '--set=a=1']
   await assert.rejects(status.run(args, registry), /--set requires --join/)
 })
+
+test("no command keeps fewer snapshots than the file's keep, however its repository is spelled", async (t) => {
+  const path = writeFile(t)
+  const keeping = commands.filter(({ options }) => options['keep'] !== undefined)
+  assert.deepEqual(keeping.map(({ name }) => name).sort(), [
+    'snapshot create',
+    'snapshot prune',
+    'snapshot retain',
+  ])
+  for (const keep of [1, 7]) {
+    writeFileSync(path, FILE.replace('every: 6h', `keep: ${keep}`))
+    for (const { name, options } of keeping) {
+      const byDefault = Number(options['keep']?.default ?? Infinity)
+      const keptWith = async (flag: string) =>
+        Number((await fileOptionsOf(`${name} ${flag}`, path))?.['keep']?.text ?? byDefault)
+      assert.equal(await keptWith('--snapshots=s3://backups/eu/'), Math.max(keep, byDefault), name)
+      assert.equal(await keptWith('--log-level=info'), keep, name)
+    }
+  }
+})

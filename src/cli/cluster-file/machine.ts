@@ -124,6 +124,7 @@ export function optionsFor(command: string, cluster: ClusterContext): FileOption
     ...local('gateway', /^group$/),
     ...local('master', /^(client(-.*)?|genesis)$/),
     ...(ON_REPLICA.includes(command) && local('replica', /^(datadir|trie|min-free-disk)$/)),
+    ...(command === 'snapshot prune' && pick(snapshotOptions(file, undefined, 'snapshot'), /^keep$/)),
     ...endpointsFor(command, file, host),
   }
   if (command === 'run') return options

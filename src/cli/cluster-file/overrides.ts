@@ -1,6 +1,7 @@
 /** Decides what remains of the cluster file when a flag or variable overrides one of its addresses or secrets. */
 import type { Environment, FileOptions } from '#cli/shared/options/parse.ts'
 import { isLocal } from '#io/net/transport.ts'
+import type { OptionTable } from '#lib/options.ts'
 import type { Machine } from './cluster-file.ts'
 import { resolveHost } from './machine.ts'
 
@@ -14,13 +15,15 @@ const DEPENDENT_KEYS = [
 
 /**
  * Drops the keys that depend on an overridden address. It also drops a secret if a file of that secret is given, and
- * the reverse.
+ * the reverse. `keep` remains if the command's default is lower, because the address may be another spelling of the file's.
  *
  * @param given returns the value of a flag or its variable
+ * @param options the command's options
  */
 export function withoutOverridden(
   file: FileOptions,
   given: (flag: string) => string | undefined,
+  options: OptionTable = {},
 ): FileOptions {
   const overridden = DEPENDENT_KEYS.filter(({ address, isSame }) => {
     const [text, own] = [given(address), file[address]?.text]
@@ -29,7 +32,10 @@ export function withoutOverridden(
   const isDropped = (flag: string): boolean =>
     overridden.some(({ keys }) => keys.test(flag)) ||
     given(flag.endsWith('-file') ? flag.replace(/-file$/, '') : `${flag}-file`) !== undefined
-  return Object.fromEntries(Object.entries(file).filter(([flag]) => !isDropped(flag)))
+  const keepsMore = Number(file['keep']?.text) > Number(options['keep']?.default ?? Infinity)
+  return Object.fromEntries(
+    Object.entries(file).filter(([flag]) => (flag === 'keep' && keepsMore) || !isDropped(flag)),
+  )
 }
 
 /**

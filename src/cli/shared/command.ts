@@ -138,7 +138,12 @@ export async function readSources(
   const isImplied = (flags['config'] ?? environment['DROVER_CONFIG']) === undefined
   const foreign = isImplied ? await findForeignAddress(given, file, cluster.file.machines) : undefined
   if (foreign === undefined)
-    return { args, environment, file: withoutOverridden(file, (flag) => given[flag]), cluster }
+    return {
+      args,
+      environment,
+      file: withoutOverridden(file, (flag) => given[flag], command.options),
+      cluster,
+    }
   process.stderr.write(
     `ignoring ${path}, because --${foreign} is not in that cluster; add --config to use it\n`,
   )
