@@ -25,42 +25,46 @@ export async function joinCheckFromBounds(feed: RecordLog): Promise<JoinCheck> {
 }
 
 /**
- * Creates a join check for `snapshots` that also detects gaps, by reading the feed from the oldest joinable
- * one. A `rebase` record that still lacks votes counts as a gap.
+ * Creates a join check for `snapshots` that also detects gaps.
+ * @throws Fault feed/too-old
  */
 export async function joinCheckFromRecords(
   feed: RecordLog,
   snapshots: readonly Manifest[],
-): Promise<JoinCheck> {
-  const [byBounds, { next }] = [await joinCheckFromBounds(feed), await feed.bounds()]
+): Promise<(snapshot: Manifest) => string | undefined> {
+  const byBounds = await joinCheckFromBounds(feed)
   const from = Math.min(...snapshots.filter((one) => !byBounds(one)).map(({ position }) => position))
-  let rebasedAt = -1
-  for await (const { position, bytes } of recordsBetween(feed, from, next))
-    if (decodeRecord(bytes).body.kind === 'rebase') rebasedAt = position
+  const precedesGap = await gapCheckFrom(feed, from)
   return (snapshot) =>
-    byBounds(snapshot) ??
-    (snapshot.position <= rebasedAt ? 'the feed skipped to a newer block after it' : undefined)
+    byBounds(snapshot) ?? (precedesGap(snapshot) ? 'the feed skipped to a newer block after it' : undefined)
 }
 
 /**
- * Returns true if the feed has a `rebase` record after the snapshot. Recent heartbeats report this for the
- * records that their masters had read, which saves reading a day of records. Among the remaining records
- * every `rebase` counts, even one that fork choice will ignore or that still lacks votes.
+ * Returns true if the feed has a `rebase` record after the snapshot.
  * @throws Fault feed/too-old
  */
-export async function hasGapAfter(feed: RecordLog, { position, block }: Manifest): Promise<boolean> {
+export async function hasGapAfter(feed: RecordLog, snapshot: Manifest): Promise<boolean> {
+  return (await gapCheckFrom(feed, snapshot.position))(snapshot)
+}
+
+/**
+ * Creates a test for a gap after a snapshot at position `from` or later. Recent heartbeats report gaps in the
+ * records that their masters had read, which saves reading days of records. Among the remaining records
+ * every `rebase` counts, even one that fork choice will ignore or that still lacks votes.
+ */
+async function gapCheckFrom(feed: RecordLog, from: number): Promise<(snapshot: Manifest) => boolean> {
   const { next } = await feed.bounds()
-  let coveredTo = position
-  for await (const { bytes } of recordsBetween(feed, Math.max(position, next - RECENT_RECORDS), next)) {
+  let [coveredTo, startNumber, rebasedAt] = [from, -1, -1]
+  for await (const { bytes } of recordsBetween(feed, Math.max(from, next - RECENT_RECORDS), next)) {
     const { body } = decodeRecord(bytes)
     if (body.kind !== 'heartbeat' || body.startBlockNumber === undefined) continue
-    if (body.startBlockNumber > block.number) return true
+    startNumber = Math.max(startNumber, body.startBlockNumber)
     // Not the heartbeat's own position: its master may not have read a `rebase` record that precedes it.
     coveredTo = Math.max(coveredTo, body.readTo ?? 0)
   }
-  for await (const { bytes } of recordsBetween(feed, coveredTo, next))
-    if (decodeRecord(bytes).body.kind === 'rebase') return true
-  return false
+  for await (const { position, bytes } of recordsBetween(feed, coveredTo, next))
+    if (decodeRecord(bytes).body.kind === 'rebase') rebasedAt = position
+  return ({ block, position }) => block.number < startNumber || position <= rebasedAt
 }
 
 /**

@@ -7,7 +7,7 @@ import type { Heartbeat } from '#feed/records/records.ts'
 import { heartbeatAt } from '#replica/sync/testing/feed.ts'
 import { feedWithGap } from '#replica/sync/testing/gap.ts'
 import type { TestBlock } from '#replica/state-sync/testing/changing-chain.ts'
-import { hasGapAfter } from '#snapshot/repository/feed-coverage.ts'
+import { hasGapAfter, joinCheckFromRecords } from '#snapshot/repository/feed-coverage.ts'
 import { restoreIfNeeded } from '#snapshot/restore/restore.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { liveStore } from './live-store.ts'
@@ -47,7 +47,7 @@ test('a replica skips a snapshot from before a feed gap, but a master does not',
   assert.deepEqual(await restored('state'), [young])
 })
 
-test('hasGapAfter detects a gap from heartbeats that report the start block, or else by reading the feed', async () => {
+test('hasGapAfter and joinCheckFromRecords detect a gap from heartbeats that report the start block, or else by reading the feed', async () => {
   for (const isReported of [false, true]) {
     const { feed, last } = await feedWithGap()
     const { next } = await feed.log.bounds()
@@ -65,6 +65,12 @@ test('hasGapAfter detects a gap from heartbeats that report the start block, or 
     const isVoid = (number: number, position: number) =>
       hasGapAfter(log, { block: { number }, position } as Manifest)
     assert.deepEqual([await isVoid(301, 3), await isVoid(503, next)], [true, false])
+    const identity = await log.identity()
+    const snapshots = [
+      { feed: identity, block: { number: 301 }, position: 3 },
+      { feed: identity, block: { number: 503 }, position: next },
+    ] as Manifest[]
+    assert.deepEqual(snapshots.map(await joinCheckFromRecords(log, snapshots)).map(Boolean), [true, false])
     assert.equal(Math.min(...starts) > next, isReported)
   }
 })
