@@ -72,8 +72,10 @@ export const clientCommand = defineCommand({
           await repository.first.remove(chunkName(String(error.detail['hash'])))
         throw error
       })
-      await lock.confirm(() => blobsOfClient({ files }))
-      const backup = await repository.publish('clients', { name, takenAtMs, head, files })
+      const backup = await lock.confirm(
+        () => blobsOfClient({ files }),
+        () => repository.publish('clients', { name, takenAtMs, head, files }),
+      )
       printLine(`excluded private files: ${listPaths(clientPath).filter(isPrivate).join(', ') || 'none'}`)
       printLine(
         `created and verified client backup ${shortId(backup)}: ${files.length} files, ${formatSize(bytesOf(blobsOfClient(backup)))} (copied in ${formatDuration(downtimeMs)})`,

@@ -27,6 +27,7 @@ import { snapshotLimits } from '#snapshot/limits.ts'
 import { countBlocks } from '#snapshot/repository/history.ts'
 import { lockForWriting } from '#snapshot/repository/lock.ts'
 import { collectFault } from '#snapshot/repository/repository.ts'
+import { openWithReadRetries } from '#snapshot/repository/retry.ts'
 import { notReady } from '#snapshot/create/pinned-block.ts'
 import { type TakeDeps, takeSnapshot } from '#snapshot/create/take.ts'
 import { allBlobsOf, bytesOf } from '#store/chunks/manifest.ts'
@@ -125,16 +126,13 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
   const store = openStore(kv, { compress: task.compress, copy })
   const identity = store.identity()
   if (identity === undefined) throw notReady('the store is still empty')
-  const { feed } = values
-  // Reading the state may take hours, so each use opens a new connection.
-  const connect =
-    feed === undefined
+  const { feed: address } = values
+  const feed =
+    address === undefined
       ? undefined
-      : async (): Promise<RecordLog> => {
-          const log = await openFeed({ ...values, feed }, identity, scope)
-          if ((await log.identity()) === identity.feed) return log
-          throw new Fault('feed/foreign', 'the replica follows a different feed than --feed')
-        }
+      : await openWithReadRetries(() => openFeed({ ...values, feed: address }, identity, scope), task.retry)
+  if (feed !== undefined && (await feed.identity()) !== identity.feed)
+    throw new Fault('feed/foreign', 'the replica follows a different feed than --feed')
   await using lock = await lockForWriting(repository, task)
   if (usesSnapshots(values)) await clock.sleep(REBASE_PAUSE_MS)
   const existedBefore = await repository.inventory()
@@ -147,8 +145,8 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
     base: openLocalChunks(values).withFallback(repository),
     scratch: openScratch(join(values.dataPath, 'snapshot-scratch'), scope),
     holdHistory: holdReplica(values.dataPath, scope),
-    connect,
-    checkpointAt: connect && (await prepareCheckpoint(values, store, { ...task, connect })),
+    feed,
+    checkpointAt: feed && (await prepareCheckpoint(values, store, { ...task, feed })),
   })
   const { history = [] } = snapshot
   const blobs = allBlobsOf(snapshot)
@@ -170,18 +168,18 @@ async function create(values: Values, task: SnapshotTask): Promise<void> {
  * snapshot. This happens before the state is read, so that a missing checkpoint does not waste hours of work,
  * and a running master's checkpoint file cannot move past the snapshot in the meantime.
  *
- * @throws Fault feed/foreign, snapshot/not-ready
+ * @throws Fault snapshot/not-ready
  */
 async function prepareCheckpoint(
   values: Values,
   store: Store,
-  { repository, step, connect }: SnapshotTask & { readonly connect: () => Promise<RecordLog> },
+  { repository, step, feed }: SnapshotTask & { readonly feed: RecordLog },
 ): Promise<TakeDeps['checkpointAt']> {
   const { identity, position } = inSnapshot(store, (view) => ({
     identity: view.identity(),
     position: view.position,
   }))
-  const { first } = await (await connect()).bounds()
+  const { first } = await feed.bounds()
   const { checkpointPath: path } = values
   const { found } = await repository.list('manifests')
   const sources = [
@@ -196,8 +194,8 @@ async function prepareCheckpoint(
   ]
   const startFrom =
     (from: Checkpoint | undefined): TakeDeps['checkpointAt'] =>
-    async ({ joined }) =>
-      replayAsMaster({ from, end: joined.position }, { feed: await connect(), step })
+    ({ joined }) =>
+      replayAsMaster({ from, end: joined.position }, { feed, step })
   for (const read of sources) {
     const from = await read().then((bytes) => bytes && decodeCheckpoint(bytes))
     if (from?.identity === identity.feed && from.position + 1 >= first) return startFrom(from)

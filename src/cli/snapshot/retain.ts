@@ -17,7 +17,7 @@ import { openScratch } from '#store/lmdb/scratch.ts'
 import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
-import type { RecordLog, TrimmableLog } from '#io/record-log/record-log.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
 import { Applier } from '#replica/sync/follow/applier.ts'
 import { prepareStore } from '#replica/sync/follow/starting-point.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
@@ -26,6 +26,7 @@ import { joinCheckFromRecords, positionAt, recordsBetween } from '#snapshot/repo
 import { lockForWriting } from '#snapshot/repository/lock.ts'
 import { blobsOfClient } from '#snapshot/repository/prune.ts'
 import type { ClientBackup } from '#snapshot/repository/repository.ts'
+import { openWithReadRetries } from '#snapshot/repository/retry.ts'
 import { verifySnapshot } from '#snapshot/repository/verify.ts'
 import type { Blob } from '#store/chunks/chunk.ts'
 import { blobsOf, type Manifest } from '#store/chunks/manifest.ts'
@@ -78,27 +79,28 @@ async function lastAtMs(repository: SnapshotTask['repository']): Promise<number 
 }
 
 async function retain(values: Values, task: SnapshotTask): Promise<void> {
-  const { repository, scope } = task
+  const { repository, scope, retry } = task
   const trimSecret = requireTrimSecret(values)
   const { chainId } = await chooseSnapshot(repository)
   await using lock = await lockForWriting(repository, task)
-  // A test restore may take hours, so each use opens a new connection.
-  const connect = (): Promise<TrimmableLog> => openFeed(values, { chainId, trimSecret }, scope)
-  const usable = await usableSnapshots((await repository.list('manifests')).found, await connect())
+  const feed = await openWithReadRetries(() => openFeed(values, { chainId, trimSecret }, scope), retry)
+  const usable = await usableSnapshots((await repository.list('manifests')).found, feed)
   const [newest] = usable
-  const restoreMs = await testRestore(newest, values, { ...task, connect })
+  const restoreMs = await testRestore(newest, values, { ...task, feed })
   const result: TestRestore = { id: newest.id, atMs: Date.now(), restoreMs }
-  await repository.first.put(TEST_RESTORE_KEY, utf8(JSON.stringify(result)))
+  await retry(() => repository.first.put(TEST_RESTORE_KEY, utf8(JSON.stringify(result))))
   printLine(
     `restored and verified snapshot ${shortId(newest)} of block ${newest.block.number} (restored in ${formatDuration(restoreMs)})`,
   )
-  const feed = await connect()
   await usableSnapshots([newest], feed)
   const [reason, before] = (
     await retentionConstraints(usable.slice(0, values.keep), values, { ...task, feed })
   ).reduce((a, b) => (b[1] < a[1] ? b : a))
-  await lock.confirm(() => blobsOf(newest))
-  const [previous, { first }] = [await feed.bounds(), await feed.trim(before)]
+  const previous = await feed.bounds()
+  const { first } = await lock.confirm(
+    () => blobsOf(newest),
+    () => feed.trim(before),
+  )
   printLine(
     `trimmed ${first - previous.first} records: the feed now starts at ${first}, and records from ${before} on are kept for ${reason}`,
   )
@@ -132,9 +134,9 @@ async function usableSnapshots(
 async function testRestore(
   snapshot: Manifest,
   values: Values,
-  task: SnapshotTask & { readonly connect: () => Promise<RecordLog> },
+  task: SnapshotTask & { readonly feed: RecordLog },
 ): Promise<number> {
-  const { repository, scope, step, clock } = task
+  const { repository, scope, step, clock, feed } = task
   const dataPath = join(values.dataPath, 'retain-scratch')
   const [kv, base, startedMs] = [
     openScratch(dataPath, scope),
@@ -144,7 +146,6 @@ async function testRestore(
   const store = await restoreFully(snapshot, { trie: false }, { ...task, kv, base })
   const restoreMs = Math.ceil(clock.nowMs() - startedMs)
   await verifySnapshot(snapshot, { ...task, repository: base.withFallback(repository) }, snapshot.blocks)
-  const feed = await task.connect()
   await applyTestRecords(store, feed, task)
   const from = decodeCheckpoint(await repository.get(snapshot.checkpoint as Blob))
   if (from === undefined)
@@ -184,10 +185,13 @@ async function applyTestRecords(store: Store, feed: RecordLog, task: SnapshotTas
 export async function retentionConstraints(
   kept: readonly Manifest[],
   { retainAgeMs }: Pick<Values, 'retainAgeMs'>,
-  { repository, feed }: Pick<SnapshotTask, 'repository'> & { readonly feed: RecordLog },
+  { repository, feed, retry }: Pick<SnapshotTask, 'repository' | 'retry'> & { readonly feed: RecordLog },
 ): Promise<[string, number][]> {
-  const { found, faults } = await repository.list('clients')
-  if (faults[0] !== undefined) throw faults[0]
+  const { found } = await retry(async () => {
+    const listed = await repository.list('clients')
+    if (listed.faults[0] !== undefined) throw listed.faults[0]
+    return listed
+  })
   const constraints = kept.map((one): [string, number] => [`snapshot ${shortId(one)}`, one.position])
   constraints.push(['--retention-time', await positionAt(feed, Date.now() - retainAgeMs)])
   const exists = await repository.inventory()

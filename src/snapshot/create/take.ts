@@ -12,6 +12,7 @@ import type { RecordLog } from '#io/record-log/record-log.ts'
 import { chunksOf } from '#snapshot/repository/history.ts'
 import type { WriteLock } from '#snapshot/repository/lock.ts'
 import { collectFault, type Repository } from '#snapshot/repository/repository.ts'
+import type { Retry } from '#snapshot/repository/retry.ts'
 import { verifySnapshot, type VerifyDeps } from '#snapshot/repository/verify.ts'
 import { encodeJoinPoint, type JoinPoint } from '#store/base-state/join-point.ts'
 import type { Blob, Chunk } from '#store/chunks/chunk.ts'
@@ -39,8 +40,9 @@ export interface TakeDeps extends StateDeps, LayerDeps, VerifyDeps {
   readonly holdHistory: (from: number | undefined) => Promise<void>
   /** Returns a master's checkpoint of the feed at the join point. */
   readonly checkpointAt?: ((point: JoinPoint) => Promise<Uint8Array>) | undefined
-  /** Opens the store's feed. Without it, a reorg that the replica has skipped goes unnoticed. */
-  readonly connect?: (() => Promise<RecordLog>) | undefined
+  /** The store's feed. Without it, a reorg that the replica has skipped goes unnoticed. */
+  readonly feed?: RecordLog | undefined
+  readonly retry: Retry
   readonly lock: Pick<WriteLock, 'confirm'>
   readonly clock: Pick<Clock, 'nowMs' | 'wallMs' | 'sleep'>
   readonly log: Logger
@@ -77,7 +79,7 @@ export async function takeSnapshot(
       const state = await readState(pinned.point.header.number, pinned.read, deps)
       await deps.holdHistory(undefined)
       await untilFinalized(pinned, waitMs, deps)
-      if (deps.connect && (await wasReverted(pinned.point, await deps.connect())))
+      if (deps.feed && (await wasReverted(pinned.point, deps.feed)))
         throw storeMoved(`block ${pinned.point.header.number} was briefly reorged out`)
       return await publish({ pinned, state, takenAtMs, dropsBlocks, hasTrie: trie, everyMs }, deps)
     } catch (error) {
@@ -123,12 +125,16 @@ async function publish(
   const { repository } = deps
   const { header, joined, identity } = pinned.point
   const { cluster, chainId, generation, feed } = identity
-  const { found, faults } = await repository.list('manifests')
-  const last = found.find((one) => one.feed === feed && one.position <= joined.position)
-  // The previous snapshot may hold old blocks that the replica lacks, and pruning would delete them
-  // permanently.
-  const storageFault = faults.find(({ code }) => code === 'snapshot/storage')
-  if (last === undefined && storageFault !== undefined && !dropsBlocks) throw storageFault
+  const isEarlier = (one: Manifest): boolean => one.feed === feed && one.position <= joined.position
+  const { found } = await deps.retry(async () => {
+    const listed = await repository.list('manifests')
+    // The previous snapshot may hold old blocks that the replica lacks, and pruning would delete them
+    // permanently.
+    const storageFault = listed.faults.find(({ code }) => code === 'snapshot/storage')
+    if (!listed.found.some(isEarlier) && storageFault !== undefined && !dropsBlocks) throw storageFault
+    return listed
+  })
+  const last = found.find(isEarlier)
   const checkpoint = await deps.checkpointAt?.(pinned.point)
   // A killed run may have left chunks that this one needs.
   const isStored = await repository.inventory()
@@ -174,14 +180,20 @@ async function publish(
   const previous = { layers: last?.layers ?? [], trie: last?.trie, blocks: lastBlocks }
   const draft = await writeOn(previous, repository.skipping(isStored)).catch(async (error: unknown) => {
     if (faultCode(error) !== 'snapshot/damaged') throw error
-    await deps.lock.confirm(() => [fields.joinPoint]) // after a prune, a new base would not be enough
+    // After a prune, a new base would not be enough.
+    await deps.lock.confirm(
+      () => [fields.joinPoint],
+      async () => {},
+    )
     deps.log.warn('found a damaged chunk: writing a new base for this snapshot', {
       reason: messageOf(error),
     })
     return writeOn({ layers: [], blocks: await readable(lastBlocks, deps) }, repository)
   })
-  await deps.lock.confirm(() => blobsToConfirm(draft, found, repository))
-  return repository.publish('manifests', draft)
+  return deps.lock.confirm(
+    () => blobsToConfirm(draft, found, repository),
+    () => repository.publish('manifests', draft),
+  )
 }
 
 /** Lists a draft's chunks, except those of inherited history, which is kept even if some are missing (history.ts). */

@@ -37,11 +37,11 @@ export interface Lock extends AsyncDisposable {
 
 export interface WriteLock extends AsyncDisposable {
   /**
-   * Makes sure that the lock is held, and that no prune has deleted any of `needed`. Call it right before the step
-   * that relies on them.
+   * Makes sure that the lock is held, and that no prune has deleted any of `needed`. Then it runs `commit`, the
+   * idempotent step that relies on them. After an outage it repeats both.
    * @throws Fault snapshot/aborted if one is missing, snapshot/busy, snapshot/storage
    */
-  confirm(needed: () => Iterable<Blob> | AsyncIterable<Blob>): Promise<void>
+  confirm<T>(needed: () => Iterable<Blob> | AsyncIterable<Blob>, commit: () => Promise<T>): Promise<T>
 }
 
 /**
@@ -56,7 +56,7 @@ export async function lockForWriting(
   let hasExpired = false
   return {
     [Symbol.asyncDispose]: () => lock[Symbol.asyncDispose](),
-    confirm: (needed) =>
+    confirm: (needed, commit) =>
       deps.retry(async () => {
         if (!lock.isHeld()) {
           if (!hasExpired) deps.log.warn('repository lock was not renewed in time: taking a new one')
@@ -66,7 +66,7 @@ export async function lockForWriting(
           lock = await lockRepository(repository.first, 'write', deps)
           await expired[Symbol.asyncDispose]()
         }
-        if (!hasExpired) return
+        if (!hasExpired) return commit()
         const isStored = await repository.inventory()
         for await (const blob of needed())
           if (!isStored(blob))
@@ -75,6 +75,7 @@ export async function lockForWriting(
               `chunk ${blob.hash} was deleted after the lock on ${repository.first.address} had expired: try again`,
             )
         lock.check()
+        return commit()
       }),
   }
 }

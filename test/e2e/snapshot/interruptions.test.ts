@@ -3,11 +3,12 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { silent } from '#io/logger.ts'
 import { createRandom } from '#io/node/random/random.ts'
+import type { TrimmableLog } from '#io/record-log/record-log.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { Fault } from '#lib/fault.ts'
 import { lockForWriting, lockRepository } from '#snapshot/repository/lock.ts'
 import { prune } from '#snapshot/repository/prune.ts'
-import { createRetry, withChunkRetries } from '#snapshot/repository/retry.ts'
+import { createRetry, openWithReadRetries, withChunkRetries } from '#snapshot/repository/retry.ts'
 import { verifySnapshot } from '#snapshot/repository/verify.ts'
 import { stored } from '#store/testing/stored.ts'
 import { liveStore, step } from './live-store.ts'
@@ -61,12 +62,43 @@ for (const [event, attempts] of [
     }
   })
 
+test('a snapshot continues after an outage that begins at any request for a manifest', async (t) => {
+  for (const method of ['list', 'put', 'get'] as const) {
+    const { objects, repository, events, lock, retry } = await lockedRepository(t.signal)
+    const send = objects[method]
+    let requests = 0
+    Object.assign(objects, {
+      async [method](name: string, bytes: Uint8Array) {
+        if (name.startsWith('manifests') && requests++ === 0) await events['an outage']()
+        return send(name, bytes)
+      },
+    })
+    const snapshot = await (await liveStore(1)).take({ repository, lock, retry })
+    assert.ok(requests > 1, method)
+    assert.deepEqual((await repository.list('manifests')).found, [snapshot], method)
+  }
+})
+
+test('a step that relies on the lock is not repeated once a prune has deleted its chunks', async (t) => {
+  const { repository, events, lock } = await lockedRepository(t.signal)
+  const blob = await repository.put(Uint8Array.of(1))
+  const commit = t.mock.fn(async () => {
+    await events['a stall with a prune']()
+    throw new Fault('snapshot/storage', 'down')
+  })
+  await assert.rejects(
+    lock.confirm(() => [blob], commit),
+    { code: 'snapshot/aborted' },
+  )
+  assert.equal(commit.mock.callCount(), 1)
+})
+
 test('a snapshot is not published if a prune deletes its chunks after they were verified', async (t) => {
   const { repository, events, lock } = await lockedRepository(t.signal)
   let calls = 0
-  const confirm: typeof lock.confirm = async (needed) => {
+  const confirm: typeof lock.confirm = async (needed, commit) => {
     if (calls++ === 0) await events['a stall with a prune']()
-    return lock.confirm(needed)
+    return lock.confirm(needed, commit)
   }
   const snapshot = await (await liveStore(1)).take({ repository, lock: { confirm } })
   assert.equal(calls, 2)
@@ -83,7 +115,7 @@ test('a writer whose lock has expired looks for its chunks only after a running 
     () => void prune(repository, { keep: 1 }, pruning).then(pruning[Symbol.asyncDispose]),
   )
   await assert.rejects(
-    lock.confirm(() => [blob]),
+    lock.confirm(() => [blob], step),
     { code: 'snapshot/aborted' },
   )
 })
@@ -96,4 +128,34 @@ test('a chunk is retried for 15 minutes, and a request that needs a lock is not 
   assert.equal(clock.nowMs(), 0)
   await assert.rejects(objects.get('chunks/a'), { code: 'snapshot/storage' })
   assert.equal(clock.nowMs(), 3 * FIVE_MINUTES_MS)
+})
+
+test('reads and a confirmed trim outlast an outage of the feed, but never move to another feed', async (t) => {
+  const { clock, retry, lock } = await lockedRepository(t.signal)
+  let [downUntilMs, identity] = [0, 'first']
+  const stop = () => (downUntilMs = clock.nowMs() + FIVE_MINUTES_MS)
+  const connect = async () => {
+    const openedMs = clock.nowMs()
+    if (openedMs < downUntilMs) throw new Fault('net/unreachable', 'down')
+    const send = async () => (openedMs < downUntilMs ? Promise.reject(new Fault('feed/lost', 'down')) : [])
+    const requests = { read: send, bounds: send, segments: send, trim: send }
+    return { ...requests, identity: async () => identity, close: step } as unknown as TrimmableLog
+  }
+  const feed = await openWithReadRetries(connect, retry)
+  const trim = () => feed.trim(1)
+  const requests = [
+    feed.bounds,
+    feed.segments,
+    () => feed.read(0, { maxBytes: 1 }),
+    () => lock.confirm(() => [], trim),
+  ]
+  for (const request of requests) {
+    stop()
+    await request()
+  }
+  stop()
+  await assert.rejects(trim(), { code: 'feed/lost' })
+  await assert.rejects(openWithReadRetries(connect, retry), { code: 'net/unreachable' })
+  identity = 'second'
+  for (const request of requests) await assert.rejects(request(), { code: 'feed/replaced' })
 })

@@ -20,7 +20,7 @@ import '#test/support/wasm.ts'
 import { memoryRepository } from './memory-objects.ts'
 
 export const step = async (): Promise<void> => {}
-export const lock = { check() {}, async confirm() {} }
+export const lock = { check() {}, confirm: <T>(_needed: unknown, commit: () => Promise<T>) => commit() }
 
 /** Creates a flat store on a chain with real state roots. Blocks are finalized at a depth of 3. */
 export async function liveStore(seed: number) {
@@ -50,6 +50,7 @@ export async function liveStore(seed: number) {
         repository,
         step,
         lock,
+        retry: (request) => request(),
         base: repository,
         copy: undefined,
         scratch: memoryKeyValue(),

@@ -38,9 +38,13 @@ test('the feed is retained back to the newest client backup that has all its chu
   }
   const keptFrom = async (): Promise<number> =>
     Math.min(
-      ...(await retentionConstraints([], { retainAgeMs: 0 }, { repository, feed })).map(
-        ([, position]) => position,
-      ),
+      ...(
+        await retentionConstraints(
+          [],
+          { retainAgeMs: 0 },
+          { repository, feed, retry: (request) => request() },
+        )
+      ).map(([, position]) => position),
     )
   const [, , newest] = [await copyAt(2), await copyAt(4), await copyAt(8)]
   assert.equal(await keptFrom(), 8)
