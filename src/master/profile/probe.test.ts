@@ -206,6 +206,22 @@ test('probeClient tells pruned receipts from a short index', async () => {
   assert.deepEqual([await oldestOf([{}, {}]), await oldestOf([{}])], [0, 910])
 })
 
+test('probeClient notices pruning that has only begun to approach its claimed window', async () => {
+  const { client } = fakeClient({})
+  const request: ExecutionClient['request'] = async (method, params) => {
+    const isReceipts = method === 'eth_getBlockReceipts'
+    const outcome = await client.request(isReceipts ? 'eth_getBlockByHash' : method, params)
+    const { result } = outcome as { result: { number: string } }
+    const logs = { oldestBlock: hex(100), deleteStrategy: { retentionBlocks: hex(100) } }
+    if (method === 'eth_capabilities') return { result: { ...result, logs, receipts: logs } }
+    if (!method.startsWith('eth_getBlock')) return outcome
+    if (isReceipts) return { result: Number(result.number) < 100 ? [] : [{}] }
+    return { result: { ...result, transactions: Number(result.number) < 50 ? [] : ['0x01'] } }
+  }
+  const { storedReceipts } = await probeClient({ ...client, request }, undefined)
+  assert.equal(oldestAt(storedReceipts, 1_000), 900)
+})
+
 test('probeClient finds pruned receipts behind empty first blocks, if the client has no claims', async () => {
   const { client } = fakeClient({ claims: 'none' })
   const request: ExecutionClient['request'] = async (method, params) => {

@@ -204,7 +204,9 @@ async function probeStoredReceipts(
   // reth moves the end of a receipt filter with its head, and claims no window for that.
   const pruned = { ...claimed, window: claimed.window ?? Math.max(0, head - end) }
   let complete = 0
-  for (const number of samplesOf(first, end)) {
+  // A client that has just begun to prune has not reached its window yet.
+  const prunedTo = logs.kind === 'offered' && logs.oldest > first ? logs.oldest : claimed.oldest
+  for (const number of samplesOf(first, prunedTo)) {
     const isComplete = await hasAllReceipts(client, number)
     if (isComplete === false) return pruned
     if (isComplete) complete++
