@@ -4,11 +4,11 @@
  */
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
-import { getPriority, setPriority } from 'node:os'
 import { join } from 'node:path'
 import { defineCommand } from '#cli/shared/command.ts'
 import { SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
 import { datadirOption } from '#cli/shared/options/datadir.ts'
+import { lowerOwnPriority } from '#io/node/thread/priority.ts'
 import { reservePort } from '#io/node/net/reserve-port.ts'
 import { toEnvironment, startRole, waitUntilSynced } from '#cli/snapshot/support/children.ts'
 import { holdReplica } from '#cli/snapshot/support/hold.ts'
@@ -44,7 +44,6 @@ import {
   type SnapshotTask,
 } from './task.ts'
 
-const LOWEST_PRIORITY = 19
 /** Pause between two holds, in which the replica can rebase onto the previous snapshot. */
 const REBASE_PAUSE_MS = 1_500
 
@@ -94,7 +93,7 @@ export const createCommand = defineCommand({
   run: ({ values, operands }) =>
     runScheduled({ ...values, shared: { job: 'create', lastAtMs } }, async (task) => {
       if (values.sync) await syncReplica(values, operands, task)
-      else setPriority(Math.max(LOWEST_PRIORITY, getPriority()))
+      else lowerOwnPriority()
       const faults: Fault[] = []
       await collectFault(faults, create(values, task))
       // Prune even after a failure, because its chunks may have filled the disk.

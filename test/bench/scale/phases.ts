@@ -4,7 +4,6 @@
  *
  * Files are deleted as soon as no later phase needs them, so the disk holds at most one trie and two copies of the state.
  */
-import { getPriority, setPriority } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Frame } from '#chain/block/frame.ts'
@@ -151,11 +150,7 @@ class Run {
       '--interval',
       '1d',
     )
-    const usage = await this.#runUntil(creator, 'created and verified snapshot', async () => {
-      // The command takes the lowest priority, at which any other load on the machine would starve it.
-      await this.#until(creator, async () => getPriority(creator.pid) === 19)
-      setPriority(creator.pid ?? 0, getPriority())
-    })
+    const usage = await this.#runUntil(creator, 'created and verified snapshot')
     bed.remove('synced')
     return this.#perEntry('snapshot', usage, 'snapshots')
   }

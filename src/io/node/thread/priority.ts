@@ -10,6 +10,7 @@ const THREADS = '/proc/self/task'
 export const POOL = /^libuv-worker/
 /** Matches V8's helper threads, which optimise code and collect garbage in the background. */
 export const V8_HELPERS = /^V8Worker/
+/** Gives a tenth of a normal thread's share of a busy CPU. At 19 it is 1.5 %, and a long job never finishes. */
 const BACKGROUND_NICE = 10
 
 /** Lowers the priority of the calling thread. If it is already lower, it stays so, because only root may raise it. */
