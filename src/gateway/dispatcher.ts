@@ -131,8 +131,10 @@ async function dispatchCalls(
   let calls = applyPolicy(given, [deps.forwardLists, limits.caller.forwardLists ?? {}], deps.coverage)
   if (calls.items.some(readsFilterLogs))
     return dispatchCalls(deps, await withLogCalls(deps, calls, limits), { limits })
-  if (limits.caller.sizes?.rangeBlocks && calls.items.some(queriesRange))
-    calls = limitRanges(calls, limits.caller.sizes.rangeBlocks, await deps.router.head(0, limits.caller))
+  if (limits.caller.sizes?.rangeBlocks && calls.items.some(queriesRange)) {
+    const head = await deps.router.head(0, limits.caller, limits.untilMs)
+    calls = limitRanges(calls, limits.caller.sizes.rangeBlocks, head)
+  }
   const toReplicas = calls.items.filter((item): item is Call => !isSettled(item) && item.where === 'replica')
   if (toReplicas.length < calls.items.length) return dispatchEach(deps, calls, { limits })
   const isConfirmed = toReplicas.some(deps.devNodeOverride.isActive)

@@ -567,10 +567,12 @@ function createHandlers(
     meter,
     tracer,
   })
+  const isCurrent = async (signal: AbortSignal): Promise<boolean> =>
+    (await router.head(0, { signal }, clock.nowMs() + options.requestTimeMaxMs)) !== undefined
   return {
     handle: logErrors(rpcHandler.http, log),
     sockets: {
-      isCurrent: gatewayGroup && (async (signal) => (await router.head(0, { signal })) !== undefined),
+      isCurrent: gatewayGroup && isCurrent,
       handle: rpcHandler.socket,
       settings: components.settings.now,
       rewrite,

@@ -82,9 +82,9 @@ export interface Router {
   boundNow(limits: Pick<RouteOptions, 'minBlock' | 'caller'>): HeadContext | undefined
   /**
    * Resolves to the served head once it is at least `minBlock`, or to undefined if none is expected by `untilMs`.
-   * Without `untilMs`, it waits only briefly.
+   * It waits briefly even if that time has passed.
    */
-  head(minBlock: number, caller: Caller, untilMs?: number): Promise<HeadContext | undefined>
+  head(minBlock: number, caller: Caller, untilMs: number): Promise<HeadContext | undefined>
 }
 
 interface Chosen {
@@ -124,7 +124,7 @@ export function createRouter(deps: Deps): Router {
   return {
     expiredLease: () => (head.bind(clock.nowMs(), 0) === undefined ? head.served() : undefined),
     boundNow: ({ minBlock, caller }) => head.bind(clock.nowMs(), minBlock, caller.burst),
-    async head(minBlock, caller, untilMs = 0) {
+    async head(minBlock, caller, untilMs) {
       const startMs = clock.nowMs()
       const bind = (): HeadContext | undefined => head.bind(startMs, minBlock, caller.burst)
       let bound = bind() ?? (await head.wait(bind, startMs + WAIT_MS, caller.signal))

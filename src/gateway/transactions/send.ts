@@ -145,7 +145,7 @@ export function createTransactionSender(deps: {
       // Wait for the next block, but at most half a second: after a reorg, the next block may have the same
       // number.
       const next = routed.kind === 'response' ? routed.head.head.number + 1 : Number.MAX_SAFE_INTEGER
-      await (preconfirmations ? clock.sleep(poll.nextMs()) : router.head(next, limits.caller))
+      await (preconfirmations ? clock.sleep(poll.nextMs()) : router.head(next, limits.caller, 0))
     }
     return undefined
   }

@@ -3,7 +3,10 @@
  * gateways, and every response is checked for consistency.
  */
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { gatewayLimits } from '#gateway/limits.ts'
 import { startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { post } from '#test/support/json-rpc.ts'
@@ -16,6 +19,18 @@ import { waitForNewBlocks } from './assertions.ts'
 import { CHANGING_ACCOUNT, openGethRig } from './geth-rig.ts'
 
 const NUMBER = { jsonrpc: '2.0', id: 1, method: 'eth_blockNumber' }
+const NEED_THE_HEAD = [
+  ['eth_blockNumber', []],
+  ['eth_getBalance', [CHANGING_ACCOUNT, 'latest']],
+  ['eth_getTransactionCount', [CHANGING_ACCOUNT, 'pending']],
+  ['eth_getProof', [CHANGING_ACCOUNT, [], 'latest']],
+  ['eth_getLogs', [{}]],
+  ['eth_newFilter', [{}]],
+  ['eth_newBlockFilter', []],
+  ['eth_subscribe', ['newHeads']],
+  ['eth_subscribe', ['logs', {}]],
+  ['eth_subscribe', ['transactionReceipts']],
+] as const
 
 test('a gateway group that shares one control store', needs('geth'), async (t) => {
   await using ends = new AsyncDisposableStack()
@@ -55,6 +70,30 @@ test('a gateway group that shares one control store', needs('geth'), async (t) =
     await waitForNewBlocks(coordinator === group.gateways[0] ? second : first, 2).finally(() =>
       coordinator.signal('SIGCONT'),
     )
+    await group.serving()
+  })
+  await t.test('holds every kind of call that needs the head while a takeover is late', async (t) => {
+    const coordinator = await group.coordinator()
+    const url = coordinator === group.gateways[0] ? second : first
+    const sockets = NEED_THE_HEAD.map(() => new WebSocket(url.replace('http', 'ws')))
+    t.after(() => sockets.forEach((socket) => socket.close()))
+    await Promise.all(sockets.map((socket) => once(socket, 'open')))
+    const paused = [coordinator, ...group.members]
+    const resume = (): void => paused.forEach((process) => process.signal('SIGCONT'))
+    t.after(resume)
+    for (const process of paused) process.signal('SIGSTOP')
+    await waitFor('a late takeover', 60_000, async () => !(await fetch(`${url}/ready`)).ok || undefined)
+    const answered: string[] = []
+    const responses = NEED_THE_HEAD.map(async ([method, params], i) => {
+      const socket = sockets[i] as WebSocket
+      socket.send(JSON.stringify({ ...NUMBER, method, params }))
+      const [{ data }] = await once(socket, 'message')
+      answered.push(`${method}: ${data}`)
+    })
+    await sleep(3 * gatewayLimits.headWaitMaxMs.value)
+    assert.deepEqual(answered, [])
+    resume()
+    await Promise.all(responses)
     await group.serving()
   })
   await t.test('switches to another cluster, and reports a switch that times out', async () => {
