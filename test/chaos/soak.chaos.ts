@@ -22,6 +22,8 @@ import { compareThirds, describeGrowth, isLeak, type Sample } from './soak/sampl
 
 /** Caches are still filling in a shorter run, and V8 is still compiling, so its memory is only reported. */
 const MEMORY_MINUTES_MIN = 60
+/** More frequent snapshots and trims would run back to back. */
+const INTERVAL_MS_MIN = 30_000
 const GIB = 2 ** 30
 /** The run ends early rather than fill the disk. */
 const DISK = { usedMax: 20 * GIB, freeMin: 2 * GIB }
@@ -80,8 +82,8 @@ async function soak(
     {
       variant,
       dir,
-      snapshotEveryMs: Math.max(8_000, thirdMs / 40),
-      retentionMs: Math.max(8_000, thirdMs / 20),
+      snapshotEveryMs: Math.max(INTERVAL_MS_MIN, thirdMs / 40),
+      retentionMs: Math.max(INTERVAL_MS_MIN, thirdMs / 20),
       chain: {
         finalizedBehind: isQuick ? 10 : 64,
         reorgDepths: [1, 2, 1, 5],

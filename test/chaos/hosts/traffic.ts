@@ -36,6 +36,8 @@ export interface TrafficOptions {
   readonly speed?: number
   /** A subscriber whose gateway shuts down continues from its cursor, and does not count as disconnected. */
   readonly resumes?: boolean
+  /** Receives the reason why a subscription failed or ended, unless its gateway shut down. */
+  readonly onDisconnect?: (reason: string) => void
   readonly onHead?: (hash: Hex) => void
 }
 
@@ -108,7 +110,7 @@ export class Traffic {
     [kind, filter]: readonly [kind: string, filter?: object],
     onResult: (result: T, connection: number) => void,
   ): void {
-    const { resumes } = this.#options
+    const { resumes, onDisconnect } = this.#options
     let connection = this.#connections++
     let cursor: string | true = true
     const connect = (): void => {
@@ -120,13 +122,17 @@ export class Traffic {
         socket.send(JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_subscribe', params }))
       socket.onmessage = ({ data }) => {
         const { error, params } = JSON.parse(String(data))
-        if (error !== undefined) socket.close()
+        if (error !== undefined) {
+          onDisconnect?.(`a subscription to ${kind} failed: ${error.message}`)
+          socket.close()
+        }
         cursor = params?.cursor ?? cursor
         if (params?.result !== undefined) onResult(params.result, connection)
       }
-      socket.onclose = ({ code }) => {
+      socket.onclose = ({ code, reason }) => {
         this.#sockets.delete(socket)
         if (!resumes || code !== GOING_AWAY) connection = this.#connections++
+        if (code !== GOING_AWAY) onDisconnect?.(`a subscriber to ${kind} was closed with ${code} ${reason}`)
         setTimeout(connect, RECONNECT_MS)
       }
     }

@@ -1,6 +1,6 @@
 /**
  * The load of a soak test: the callers of the `hosts` scenario behind the load balancer, a mix of heavier calls, a
- * subscriber to logs, and a new block as soon as the last one has been served. Records are judged and dropped with each
+ * subscriber to logs, and blocks as fast as the whole cluster keeps up with them. Records are judged and dropped with each
  * sample, so memory does not grow with the length of the run.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -71,6 +71,7 @@ export class Load {
     this.#traffic = new Traffic(new Map(CALLERS.map((name) => [name, cluster.url])), this.#chain, {
       speed,
       resumes: true,
+      onDisconnect: (reason) => this.#violations.push(reason),
       onHead: (hash) => this.#onHead(hash),
     })
     this.#traffic.subscribe<Log>(cluster.url, ['logs', { address: TOKEN }], (log) => {
@@ -154,10 +155,13 @@ export class Load {
     return violations
   }
 
-  /** Waits for each head to be served, but no longer than a block time, because a chain does not wait for its readers. */
+  /**
+   * Waits for each head to be served, and then as long again, because snapshots and the masters' stores need CPU time for
+   * it too. The wait ends after a block time, because a chain does not wait for its readers.
+   */
   async #produce(): Promise<void> {
     while (!this.#over.signal.aborted) {
-      const earliest = sleep(BLOCK_MS_MIN)
+      const startMs = performance.now()
       await this.#chain.network.block()
       const head = this.#chain.blocks.at(-1) as BuiltBlock
       const served = new Promise<void>((resolve) => {
@@ -167,7 +171,9 @@ export class Load {
           resolve()
         }
       })
-      await Promise.all([earliest, Promise.race([served, sleep(BLOCK_MS)])])
+      await Promise.race([served, sleep(BLOCK_MS)])
+      const tookMs = performance.now() - startMs
+      await sleep(Math.max(BLOCK_MS_MIN - tookMs, Math.min(tookMs, BLOCK_MS - tookMs), 0))
     }
   }
 

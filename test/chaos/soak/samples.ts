@@ -2,13 +2,15 @@
  * The samples of a soak test, and the check for leaks in them.
  *
  * The processes of a role are added up, because connections, the coordinator's duty and the turn to take a snapshot move
- * between them. Each third is represented by its lower quartile. A leak raises that as much as the mean, but neither
- * garbage nor a scheduled job that happens to be running does.
+ * between them. Each third is represented by its lower quartile. A leak raises that as much as the mean, but garbage
+ * does not. A scheduled job may be running in any share of the samples, so its processes count with their minimum, which
+ * is what they hold between two runs.
  */
 import { percentile } from '#test/bench/control-load.ts'
 
 /** The last third may exceed the second by this factor. */
 const GROWTH_MAX = 1.1
+const JOBS = ['snapshot create', 'snapshot retain']
 const RESOURCES = ['memoryBytes', 'descriptors'] as const
 export type Resource = (typeof RESOURCES)[number]
 
@@ -57,12 +59,22 @@ export function compareThirds(samples: readonly Sample[]): Growth[] {
   return RESOURCES.flatMap((resource) =>
     rolesIn(samples).map((role) => {
       const levelIn = (third: number): number => {
-        const totals = samples.filter((one) => one.third === third).map((one) => totalOf(one, role, resource))
-        return totals.length === 0 ? Number.NaN : percentile(totals, 0.25)
+        const part = samples.filter((one) => one.third === third)
+        if (part.length === 0) return Number.NaN
+        if (JOBS.includes(role)) return sumOfMinima(part, role, resource)
+        const totals = part.map((one) => totalOf(one, role, resource))
+        return percentile(totals, 0.25)
       }
       return { role, resource, second: levelIn(2), last: levelIn(3) }
     }),
   )
+}
+
+function sumOfMinima(samples: readonly Sample[], role: string, resource: Resource): number {
+  const own = samples.flatMap(({ processes }) => processes.filter((one) => one.role === role))
+  return Map.groupBy(own, ({ machine }) => machine)
+    .values()
+    .reduce((sum, series) => sum + Math.min(...series.map((one) => one[resource])), 0)
 }
 
 /** Returns true unless the samples show that the growth is within the limit. */

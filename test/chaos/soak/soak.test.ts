@@ -55,6 +55,15 @@ test('compareThirds finds a leak of memory or descriptors in one process', () =>
   )
 })
 
+test('compareThirds tells a job that runs for longer from one that leaks', () => {
+  const job = (descriptorsAt: (i: number) => number): Sample[] =>
+    record(({ role }, i) =>
+      role === 'gateway' ? { role: 'snapshot create', descriptors: descriptorsAt(i) } : {},
+    )
+  assert.deepEqual(leaksIn(job((i) => (i % 10 < (i < 480 ? 5 : 9) ? 40 : 24))), [])
+  assert.deepEqual(leaksIn(job((i) => 24 + Math.floor(i / 60))), ['snapshot create descriptors'])
+})
+
 test('compareThirds fails a run that lacks its last third, or a role in it', () => {
   assert.equal(leaksIn(record().slice(0, SAMPLES / 2)).length, 4)
   const renamed = record(({ role }, i) => (role === 'gateway' && i > 500 ? { role: 'other' } : {}))
