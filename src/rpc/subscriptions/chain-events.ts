@@ -37,7 +37,7 @@ import { createHeadPaths, type HeadPaths } from './head-paths.ts'
 
 const RESUMING_MAX = subscriptionLimits.resumingMax.value
 const LAG_MS_MAX = subscriptionLimits.notificationLagMaxMs.value
-/** After this time in the queue for a replay, a subscription gets its id and keeps waiting. */
+/** After this time in a replay or in the queue for one, a subscription gets its id before the replay has ended. */
 const RESUME_RESPONSE_MS = 5_000
 /** Blocks without an event after which a subscription receives a fresh cursor. */
 export const CURSOR_AGE_BLOCKS_MAX = 64
@@ -81,7 +81,7 @@ export interface ChainEvents {
   open(id: string, filter: SubscriptionFilter, consumer: Consumer): void
   /**
    * Registers a consumer and first replays the events after `cursor`, which may come from another gateway.
-   * Resolves when the replay ends, or has to wait for the consumer or long for its turn. `onLost` reports later failures.
+   * Resolves when the replay ends, takes long, or has to wait for the consumer. `onLost` reports later failures.
    *
    * @returns `later` if the cursor's head is not served here yet, or no
    *   member responds; `unknown` if the missed blocks are too many or no longer available. In both cases the
@@ -318,14 +318,15 @@ class EventSystem implements ChainEvents {
     { notify, onLost, onWait }: Resumption['consumer'],
   ): Promise<boolean> {
     const { clock } = this.#deps
-    const untilMs = clock.nowMs() + LAG_MS_MAX
+    const startMs = clock.nowMs()
     const part: BlockReader['part'] = async (...of) =>
       this.#consumers.has(id) ? this.#missedBlocks.part(...of) : undefined
     const notifyOpen: Consumer['notify'] = (result, at) => {
-      const backpressure = this.#consumers.has(id) ? notify(result, at) : undefined
-      if (backpressure === undefined) return undefined
-      onWait()
-      if (clock.nowMs() < untilMs) return backpressure
+      if (!this.#consumers.has(id)) return undefined
+      const backpressure = notify(result, at)
+      const tookMs = clock.nowMs() - startMs
+      if (backpressure !== undefined || tookMs >= RESUME_RESPONSE_MS) onWait()
+      if (backpressure === undefined || tookMs < LAG_MS_MAX) return backpressure
       // The consumer can resume again from its new cursor, and meanwhile others get its share of the quota.
       this.close(id)
       onLost('slow')

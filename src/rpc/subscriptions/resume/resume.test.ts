@@ -54,7 +54,7 @@ function changeOf(from: Chain, to: Chain): HeadChange {
 function gatewayOf(chains: readonly Chain[], scope: Scope, data = '0x') {
   const parents = new Map(chains.flatMap((chain) => chain.map(({ hash }, i) => [hash, chain[i - 1]?.hash])))
   const clock = createVirtualClock()
-  const replicas = { isUnreachable: false, reads: 0 }
+  const replicas = { isUnreachable: false, reads: 0, delayMs: 0 }
   const events = createChainEvents(
     {
       clock: { ...clock, sleep: async (ms, signal) => (ms > 0 ? clock.sleep(ms, signal) : undefined) },
@@ -64,6 +64,7 @@ function gatewayOf(chains: readonly Chain[], scope: Scope, data = '0x') {
         const { method, params } = JSON.parse(fromUtf8(body))
         if (replicas.isUnreachable) return undefined
         replicas.reads++
+        if (replicas.delayMs > 0) await clock.sleep(replicas.delayMs, scope.signal)
         const [hash] = params
         const logs = [0, 1].map((i) => ({
           address: '0x1',
@@ -402,6 +403,22 @@ test('resume does not report a cursor as unknown while no replica responds', asy
   gateway.replicas.isUnreachable = false
   assert.equal(await resume(), 'resumed')
   await scope.close()
+})
+
+test('resume responds during a slow replay, which then goes on', async () => {
+  await using scope = openScope('test')
+  const { gateway, cursor } = afterHeads(20, scope)
+  gateway.replicas.delayMs = 1_000
+  const numbers: number[] = []
+  const notify = (_: Uint8Array, { block }: Cursor): undefined => void numbers.push(block.number)
+  const outcome = gateway.resume('a', HEADS, { notify, onLost: assert.fail }, cursor)
+  await gateway.clock.advance(7_000)
+  assert.equal(await Promise.race([outcome, settle()]), 'resumed')
+  await gateway.clock.advance(20_000)
+  assert.deepEqual(
+    numbers,
+    Array.from({ length: 19 }, (_, i) => i + 2),
+  )
 })
 
 test('resume stops reading blocks once the subscription is closed', async () => {
