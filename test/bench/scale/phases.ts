@@ -218,13 +218,15 @@ class Run {
   }
 
   async #until(process: DroverProcess, condition: () => Promise<boolean>): Promise<void> {
+    const fail = (status: string): never => {
+      throw new Error(`drover ${process.args.join(' ')} ${status}:\n${process.log}`)
+    }
     const endMs = performance.now() + Math.max(TIMEOUT_MS_MIN, TIMEOUT_MS_PER_ENTRY * this.#shape.entries)
     for (; process.isRunning && performance.now() < endMs; await sleep(POLL_INTERVAL_MS)) {
-      if (await condition()) return
+      if (await condition().catch((error: Error) => fail(`failed (${error.message})`))) return
       if (/"level":"error"/.test(process.log)) break
     }
-    const status = process.isRunning ? 'did not finish' : `exited (${process.exitStatus})`
-    throw new Error(`drover ${process.args.join(' ')} ${status}:\n${process.log}`)
+    fail(process.isRunning ? 'did not finish' : `exited (${process.exitStatus})`)
   }
 
   #isServing(replica: Replica): Promise<boolean> {
