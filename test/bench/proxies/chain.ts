@@ -100,8 +100,11 @@ export async function untilAt(url: string, number: number): Promise<void> {
 /** Brings a node from the head of the bed to that of the chain. */
 async function catchUp({ network, prepared }: Chain, node: GethNode): Promise<void> {
   const blocks = [...prepared, ...network.chain]
-  for (const block of blocks) await network.net.importBlock(node, block)
-  await network.net.setHead(node, (blocks.at(-1) as BuiltBlock).hash)
+  for (const [i, block] of blocks.entries()) {
+    await network.net.importBlock(node, block)
+    // geth keeps 128 states, and must not lose that of its head.
+    if (i % 64 === 63 || i === blocks.length - 1) await network.net.setHead(node, block.hash)
+  }
 }
 
 function addCopy(net: Devnet, bed: Bed): Promise<GethNode> {
