@@ -22,6 +22,8 @@ import { formatMs, inTime } from './report.ts'
 
 /** Time for two heartbeats. The first follows the handshake, whose work inflates its round trip. */
 const MEASURE_MS = 600
+/** A busy member may answer its first heartbeat late. */
+const MEASURE_WAITS_MAX = 5
 /** Consistency does not depend on clocks, but the age of the head and the schedule of snapshots do. */
 const CLOCK_OFFSET_MS_MAX = 2_000
 
@@ -83,7 +85,10 @@ export async function greet(address: string, { secret, transport }: PeerDeps): P
       done.signal,
     )
     const { connection, ...greeting } = await inTime(address, dialling)
-    await sleep(MEASURE_MS)
+    for (let waits = 0; waits < MEASURE_WAITS_MAX; waits++) {
+      await sleep(MEASURE_MS)
+      if (connection.roundTrip.minMs() !== undefined) break
+    }
     return { ...greeting, roundTripMs: connection.roundTrip.minMs() }
   } catch (error) {
     if (!(error instanceof Fault)) throw error
