@@ -3,6 +3,7 @@
  * process with a segfault, whereas this check reports a readable error.
  */
 import { closeSync, openSync, readSync, statSync } from 'node:fs'
+import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Fault } from '#lib/fault.ts'
 
@@ -17,6 +18,12 @@ const LAST_PAGE_AT = MAGIC_AT + 120
 /** Returns the path of LMDB's data file in a store directory. */
 export function dataFile(directory: string): string {
   return join(directory, 'data.mdb')
+}
+
+/** Writes the dirty pages of a store to disk, without blocking its writer. */
+export async function flushDataFile(directory: string): Promise<void> {
+  await using file = await open(dataFile(directory), 'r+')
+  await file.datasync()
 }
 
 /** Unit of `blocks` in the result of stat. */

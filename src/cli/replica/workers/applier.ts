@@ -21,6 +21,8 @@ import { createRandom } from '#io/node/random/random.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import type { Level } from '#chain/block/frame.ts'
 import type { Logger } from '#io/logger.ts'
+import { flushUnderPressure } from '#io/writeback.ts'
+import { flushDataFile } from '#store/lmdb/data-file.ts'
 import { createThreadMeter } from '#telemetry/node/process-meter.ts'
 import { createRpcThreadMux } from '#replica/rpc/server/rpc-thread-mux.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
@@ -88,7 +90,8 @@ await runThread('applier', async ({ scope, onCommand }) => {
   const log = loggerFor(options.id, options)
   const genesis = genesisSource(options)
   const chainId = genesis?.config.chainId ?? resolveChainId(options)
-  const kv = openWriter(join(options.dataPath, 'store'), log)
+  const path = join(options.dataPath, 'store')
+  const kv = openWriter(path, log)
   scope.defer(() => kv.close())
   const maintenance = setInterval(() => kv.maintain(), MAINTAIN_EVERY_MS)
   scope.defer(() => clearInterval(maintenance))
@@ -103,6 +106,12 @@ await runThread('applier', async ({ scope, onCommand }) => {
   )
 
   const clock = createClock()
+  const processMemory = { read: () => readShared(memory) }
+  // The store reports a failing disk itself, and the kernel writes the pages later in any case.
+  const flush = () => flushDataFile(path).catch((error) => log.debug('cannot flush the store', { error }))
+  scope.spawn('flush the store', (signal) =>
+    flushUnderPressure(flush, { memory: processMemory, clock }, signal),
+  )
   const peers = createThreadPeers(clock, scope)
   // A master has just read the same rows, to prove the block.
   const prefetchTrie = options.isLocalStore ? undefined : new PrefetchPool(options, log, scope).trie
@@ -182,7 +191,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
         }),
         rpcThreads: rpcThreads.all,
         startReader: readerStarter(options, chainId, { clock, log }),
-        memory: { read: () => readShared(memory) },
+        memory: processMemory,
       },
       signal,
     ),
