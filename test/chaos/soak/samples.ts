@@ -72,9 +72,8 @@ export function compareThirds(samples: readonly Sample[]): Growth[] {
 
 function sumOfMinima(samples: readonly Sample[], role: string, resource: Resource): number {
   const own = samples.flatMap(({ processes }) => processes.filter((one) => one.role === role))
-  return Map.groupBy(own, ({ machine }) => machine)
-    .values()
-    .reduce((sum, series) => sum + Math.min(...series.map((one) => one[resource])), 0)
+  const byMachine = [...Map.groupBy(own, ({ machine }) => machine).values()]
+  return byMachine.reduce((sum, series) => sum + Math.min(...series.map((one) => one[resource])), 0)
 }
 
 /** Returns true unless the samples show that the growth is within the limit. */
