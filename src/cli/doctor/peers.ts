@@ -151,7 +151,9 @@ async function explainFailure({ address, id, machine }: Peer, fault: Fault): Pro
   })
   const rejection = message.includes(address) ? message : `${address}: ${message}`
   const sameFiles = 'give every machine the same secret and tls folder, from one run of drover init'
-  const server = message.startsWith('cannot connect') ? undefined : await identifyServer(address)
+  // A reset shows that something listened a moment ago, such as the doctor on that machine.
+  const isUnreachable = message.startsWith('cannot connect') && !message.includes('ECONNRESET')
+  const server = isUnreachable ? undefined : await identifyServer(address)
   if (server === 'http')
     return found('failed', `${address} is an HTTP port`, 'correct the address or the port mapping')
   if (/^handshake\/(secret|tls)$/.test(code)) return found('failed', rejection, sameFiles)
@@ -161,7 +163,7 @@ async function explainFailure({ address, id, machine }: Peer, fault: Fault): Pro
   // Under an orchestrator, a name may exist only while its process does.
   if (message.includes('DNS lookup failed'))
     return found(machine ? 'failed' : 'limited', message, 'correct the address, or add the name to DNS')
-  if (code === 'net/timeout' || message.startsWith('cannot connect'))
+  if (code === 'net/timeout' || isUnreachable)
     return found(
       'limited',
       message,
