@@ -45,14 +45,14 @@ export interface WriteLock extends AsyncDisposable {
 }
 
 /**
- * Acquires a `write` lock for a job that may stall for longer than a lock lasts.
+ * Acquires a `write` lock for a job that may stall for longer than a lock lasts. It waits for a running prune.
  * @throws Fault snapshot/busy, snapshot/storage
  */
 export async function lockForWriting(
   repository: Repository,
   deps: { readonly clock: Clock; readonly random: Random; readonly retry: Retry; readonly log: Logger },
 ): Promise<WriteLock> {
-  let lock = await lockRepository(repository.first, 'write', deps)
+  let lock = await deps.retry(() => lockRepository(repository.first, 'write', deps), 'snapshot/busy')
   let hasExpired = false
   return {
     [Symbol.asyncDispose]: () => lock[Symbol.asyncDispose](),

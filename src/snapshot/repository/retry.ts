@@ -9,7 +9,8 @@ import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 const [RETRIES_MAX, PAUSE_MS] = [60, 15_000]
 const TRANSIENT = /^(snapshot\/(storage|busy)|feed\/(lost|closed|overloaded|topic-missing)|net\/unreachable)$/
 
-export type Retry = <T>(request: () => Promise<T>) => Promise<T>
+/** With `only`, a Fault with any other code is thrown at once. */
+export type Retry = <T>(request: () => Promise<T>, only?: 'snapshot/busy') => Promise<T>
 
 /**
  * Creates a function that repeats a request while the repository is unreachable or locked, or the feed is unreachable.
@@ -19,15 +20,18 @@ export function createRetry(
   { clock, log }: { readonly clock: Pick<Clock, 'sleep'>; readonly log: Logger },
   signal: AbortSignal,
 ): Retry {
-  return async (request) => {
+  return async (request, only) => {
     for (let retries = 0; ; retries++) {
       try {
         return await request()
       } catch (error) {
-        const isTransient = TRANSIENT.test(faultCode(error) ?? '')
+        const code = faultCode(error) ?? ''
+        const isTransient = only === undefined ? TRANSIENT.test(code) : code === only
         if (!isTransient || retries === RETRIES_MAX || signal.aborted) throw error
-        if (retries === 0)
-          log.warn('snapshot repository or feed is unavailable: retrying', { reason: messageOf(error) })
+        const reason = messageOf(error)
+        if (retries === 0 && code === 'snapshot/busy')
+          log.warn('snapshot repository is locked: waiting', { reason })
+        else if (retries === 0) log.warn('snapshot repository or feed is unavailable: retrying', { reason })
         await clock.sleep(PAUSE_MS, signal).catch(() => Promise.reject(error))
       }
     }

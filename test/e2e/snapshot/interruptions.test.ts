@@ -120,6 +120,19 @@ test('a writer whose lock has expired looks for its chunks only after a running 
   )
 })
 
+test('a job that starts during a prune waits for it, but not for an unreachable repository', async (t) => {
+  const { objects, repository, events, lock, ...deps } = await lockedRepository(t.signal)
+  await lock[Symbol.asyncDispose]()
+  const pruning = await lockRepository(objects, 'prune', deps)
+  deps.clock.after(60_000, () => void pruning[Symbol.asyncDispose]())
+  await using _ = await lockForWriting(repository, deps)
+  const lockedAtMs = deps.clock.nowMs()
+  assert.ok(lockedAtMs >= 60_000)
+  await events['an outage']()
+  await assert.rejects(lockForWriting(repository, deps), { code: 'snapshot/storage' })
+  assert.equal(deps.clock.nowMs(), lockedAtMs)
+})
+
 test('a chunk is retried for 15 minutes, and a request that needs a lock is not retried', async (t) => {
   const { objects, events, clock } = await lockedRepository(t.signal)
   await events['an outage'](Infinity)
