@@ -66,8 +66,11 @@ test('two masters publish each block once, and one continues alone', {
         (await feed()).some((one) => one.producer === id && isServing(one)) ? true : undefined
       for (const id of ['m1', 'm2']) await waitFor(`${id} to serve`, RETURN_MS, () => serving(id))
       const before = (await feed()).length
-      await grows(BASELINE_BLOCKS)
-      const calm = publishedIn((await feed()).slice(before))
+      // The gateway's head does not tell, because the replica may still be catching up.
+      const calm = await waitFor(`${BASELINE_BLOCKS} more blocks on the feed`, RETURN_MS, async () => {
+        const published = publishedIn((await feed()).slice(before))
+        return published.length - repeatedIn(published).length >= BASELINE_BLOCKS ? published : undefined
+      })
       // On a busy machine the leader may be slower than the grace period. Both then publish the block, which
       // is not an error.
       const repeated = repeatedIn(calm)
