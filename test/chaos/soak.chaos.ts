@@ -6,7 +6,7 @@
  * two compare the same processes at different ages. Each of those two has an upgrade of one node.
  */
 import { appendFileSync, mkdirSync, mkdtempSync, readdirSync, statfsSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { availableParallelism, tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '#lib/fault.ts'
@@ -24,6 +24,8 @@ import { compareThirds, describeGrowth, isLeak, type Sample } from './soak/sampl
 const MEMORY_MINUTES_MIN = 60
 /** More frequent snapshots and trims would run back to back. */
 const INTERVAL_MS_MIN = 30_000
+/** Traffic is sent at a fixed rate, so too much of it would leave no CPU time for blocks and snapshots. */
+const TRAFFIC_SPEED = Math.min(10, availableParallelism())
 const GIB = 2 ** 30
 /** The run ends early rather than fill the disk. */
 const DISK = { usedMax: 20 * GIB, freeMin: 2 * GIB }
@@ -95,7 +97,7 @@ async function soak(
   )
   await cluster.waitUntilHealthy()
   for (const problem of cluster.readLogs()) log(`during the start, ${problem}`)
-  const load = await Load.start(cluster, isQuick ? 2 : 10)
+  const load = await Load.start(cluster, TRAFFIC_SPEED)
   const recorder = new Recorder({ cluster, load, dir, log })
   const over = new AbortController()
   const sampling = recorder.run(isQuick ? 3_000 : 10_000, over.signal)
