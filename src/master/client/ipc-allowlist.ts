@@ -11,8 +11,7 @@ const MASTER_METHODS: ReadonlySet<string> = new Set([
   'eth_blockNumber',
   'eth_subscribe',
   'eth_syncing',
-  // Only dev nodes have these.
-  'anvil_nodeInfo',
+  // Only dev nodes have this.
   'hardhat_metadata',
   // With --trie-flush-interval only.
   'debug_getTrieFlushInterval',

@@ -123,13 +123,10 @@ const DEV_NODE: DataProfile = {
   tx: EVERYTHING,
 }
 
-/** Recognises a dev node by the methods that only dev nodes have. */
+/** Recognises a dev node by a method that anvil and hardhat both have. */
 async function isDevNode(client: ExecutionClient): Promise<boolean> {
-  const found = await Promise.all([
-    attempt(client, ['anvil_nodeInfo', []], (info) => 'currentBlockNumber' in jsonObject(info, 'node info')),
-    attempt(client, ['hardhat_metadata', []], (info) => 'instanceId' in jsonObject(info, 'metadata')),
-  ])
-  return found.some(({ kind }) => kind === 'offered')
+  const isMetadata = (result: unknown): boolean => 'instanceId' in jsonObject(result, 'metadata')
+  return (await attempt(client, ['hardhat_metadata', []], isMetadata)).kind === 'offered'
 }
 
 interface Context {

@@ -22,18 +22,8 @@ export function isBeyondRevertDepth(finalized: BlockRef | undefined, head: Block
  * forks another chain (`--fork-url`), because every request for an older block goes to the remote node.
  */
 export async function devStartBlock(client: ExecutionClient, head: number): Promise<number> {
-  for (const [method, key] of [
-    ['anvil_nodeInfo', 'forkConfig'],
-    ['hardhat_metadata', 'forkedNetwork'],
-  ] as const) {
-    const outcome = await client.request(method, [])
-    if ('error' in outcome) continue
-    const fork = jsonObject(jsonObject(outcome.result, method)[key] ?? {}, key)
-    return Math.max(
-      0,
-      head - REVERT_DEPTH_BLOCKS,
-      jsonNumber(fork['forkBlockNumber'] ?? 0, 'forkBlockNumber'),
-    )
-  }
-  return Math.max(0, head - REVERT_DEPTH_BLOCKS)
+  const outcome = await client.request('hardhat_metadata', [])
+  const metadata = 'error' in outcome ? {} : jsonObject(outcome.result, 'metadata')
+  const fork = jsonObject(metadata['forkedNetwork'] ?? {}, 'forkedNetwork')
+  return Math.max(0, head - REVERT_DEPTH_BLOCKS, jsonNumber(fork['forkBlockNumber'] ?? 0, 'forkBlockNumber'))
 }

@@ -236,7 +236,6 @@ test('newFeed on a dev node starts deeper, not below its fork point, and finaliz
   const others: Handlers = {
     admin_nodeInfo: noMethod,
     eth_config: noMethod,
-    anvil_nodeInfo: noMethod,
     eth_call: () => ({ result: '0xff' }),
   }
   const forkedAt = (forkBlockNumber: number) => () => ({

@@ -59,10 +59,7 @@ export function unprovenStrategy(client: ExecutionClient, deps: Omit<RoundDeps, 
   }
 }
 
-/**
- * Serializes calls. An anvil that forks another chain blocks a thread while it fetches remote state, and
- * several concurrent calls deadlock it on a small machine.
- */
+/** Serializes calls, because a dev node has few threads and may have to fetch the state from a remote node. */
 function serializeCalls(client: ExecutionClient): ExecutionClient {
   let last: Promise<unknown> = Promise.resolve()
   return {

@@ -28,7 +28,7 @@ interface Setup {
   readonly hasRules?: false
 }
 
-const AS_ANVIL = { anvil_nodeInfo: { result: { currentBlockNumber: '0x0' } } }
+const AS_ANVIL = { hardhat_metadata: { result: { instanceId: '0x1' } } }
 const SETUPS: readonly Setup[] = [
   { level: 'receipts', source: 'trace', fixed: AS_ANVIL },
   { level: 'receipts', source: 'execute', store: 'plain' },
