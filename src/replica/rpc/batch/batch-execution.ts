@@ -480,7 +480,7 @@ export class BatchExecution implements RpcContext {
 
   /** Streams a paged result. Later pages need only the head, so they can outlive this execution. */
   #paged({ resumed: _, ...call }: HeavyCall, item: ResponseItem, next: Cursor): ResponseItem {
-    const { offload } = this.#deps
+    const { offload, clock } = this.#deps
     assert(
       offload !== undefined && item.kind === 'encoded',
       'pages come from a compute worker as encoded bytes',
@@ -489,7 +489,7 @@ export class BatchExecution implements RpcContext {
     const { client } = this.#request
     const more = (from: Cursor, signal: AbortSignal) =>
       offload({ ...call, paging: { from } }, head, { signal, client, isAdmitted: true })
-    const stream = streamPages({ parts: item.parts, next }, more)
+    const stream = streamPages({ parts: item.parts, next }, more, clock)
     return { kind: 'streamed', stream, ...(item.usedClient && { usedClient: true }) }
   }
 

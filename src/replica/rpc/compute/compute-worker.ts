@@ -31,6 +31,7 @@ import {
   type ComputeJob,
   encodeIfLong,
 } from './compute-messages.ts'
+import { snapshotsForPage } from './streamed-pages.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { openRenewingSnapshot } from '#replica/rpc/view/renewing-snapshot.ts'
@@ -88,7 +89,8 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
     let sliceEndsMs = startMs + SLICE_MS
     let slices = 1
     const awaited: MissingKeys[] = []
-    const view = openRenewingSnapshot(head.head, { store, clock, revisionOf })
+    const source = call.paging?.from === undefined ? store : snapshotsForPage(head.head, store, cacheAt)
+    const view = openRenewingSnapshot(head.head, { store: source, clock, revisionOf })
     try {
       const context: RpcContext = {
         snapshot: view.snapshot,

@@ -5,14 +5,16 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/wasm.ts'
-import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
+import { fromUtf8, joinParts, toHex, utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'
 import { mailboxPair } from '#io/testing/mailbox-pair.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { openStore } from '#store/open-store.ts'
-import { createChainBuilder } from '#store/testing/frame-builder.ts'
+import { encodeFrame } from '#feed/codec/frame.ts'
+import { retainRemoved } from '#store/progress/removed-blocks.ts'
+import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { inSnapshot, type StoreWriter } from '#store/store.ts'
 import { stored } from '#store/testing/stored.ts'
@@ -161,8 +163,8 @@ function replica(
     return { ...response, answers, numbers: answers.map(({ result }) => Number(result)) }
   }
   /** Sends a single call outside a batch, so that its result may be paged. */
-  const sendOne = async (method: string) => {
-    const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: [] }))
+  const sendOne = async (method: string, ...params: readonly unknown[]) => {
+    const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
     const response = await handler.handle(body, { signal: new AbortController().signal })
     assert.ok('items' in response)
     return response.items[0]
@@ -542,7 +544,57 @@ test('a large result is streamed in pages, each produced after the previous one 
   assert.equal(text, '{"jsonrpc":"2.0","id":1,"result":1234}')
 })
 
-test('a streamed result is aborted if a reorg removes its block', async () => {
+for (const depth of [1, 2, 5])
+  for (const toBlock of ['0x4', 'latest'])
+    test(`logs up to ${toBlock} are streamed from one chain across a reorg of depth ${depth}`, async () => {
+      const { askOne, chain, write, openSnapshots } = replica()
+      const blockOf = (fill: number) => ({
+        extra: String(fill),
+        logs: [[{ address: makeAddress(1), topics: [], data: new Uint8Array(150_000).fill(fill) }]],
+      })
+      const frames = Array.from({ length: 6 }, (_, i) => chain.next(blockOf(i)))
+      write((writer) => frames.forEach((frame) => writer.apply(frame)))
+      write((writer) => void writer.index(1_000_000))
+      // So many addresses that the query runs on the compute worker.
+      const address = Array.from({ length: 200 }, (_, i) => toHex(makeAddress(i)))
+      const read = async (afterFirstPage = (): void => {}): Promise<string> => {
+        const item = await askOne('eth_getLogs', { address, fromBlock: '0x1', toBlock })
+        assert.equal(item?.kind, 'streamed')
+        afterFirstPage()
+        let text = ''
+        for (let parts = await item.stream.next(); parts; parts = await item.stream.next())
+          text += fromUtf8(joinParts(parts))
+        return text
+      }
+      const reorg = (writer: StoreWriter): void => {
+        for (const { block } of frames.slice(-depth).toReversed())
+          retainRemoved(writer, block.header, encodeFrame(writer.undo(), stored))
+        let parent = frames.at(-depth - 1) ?? assert.fail()
+        for (let i = 0; i <= depth; i++) writer.apply((parent = chain.next({ ...blockOf(100 + i), parent })))
+        writer.index(1_000_000)
+      }
+      const expected = await read()
+      const open = openSnapshots()
+      assert.ok((await read(() => write(reorg))) === expected)
+      assert.ok(openSnapshots() <= open)
+    })
+
+test('a later page waits while the store serves no head', async () => {
+  let refusals = 3
+  const { add, askOne } = replica(
+    (real) =>
+      async (call, ...rest) =>
+        call.paging?.from && refusals-- > 0 ? { kind: 'notHeld' } : real(call, ...rest),
+    inPages,
+  )
+  add()
+  const item = await askOne('test_trace')
+  assert.equal(item?.kind, 'streamed')
+  await item.stream.next()
+  assert.equal(fromUtf8(joinParts((await item.stream.next()) ?? [])), '2')
+})
+
+test('a streamed result is aborted if the store no longer has its block', async () => {
   const { add, askOne, chain, write } = replica(undefined, inPages)
   add()
   const item = await askOne('test_trace')
@@ -553,7 +605,7 @@ test('a streamed result is aborted if a reorg removes its block', async () => {
     writer.undo()
     writer.apply(other)
   })
-  await assert.rejects(async () => item.stream.next(), /removed by a reorg/)
+  await assert.rejects(async () => item.stream.next(), /removed by a deep reorg/)
 })
 
 test('a paused scan resumes from its progress, after the calls that have queued meanwhile', async () => {

@@ -1,13 +1,23 @@
 /**
  * Streams a large result in pages. A compute worker produces one page at a time and serves other calls in
  * between, so a slow reader holds neither a thread nor a snapshot. Every page is read at the head of the
- * first one. If the store can no longer serve that head, the response is aborted.
+ * first one, even after a reorg has removed that head, because a response that has begun cannot start over.
  */
 import type { ByteStream } from '#lib/byte-stream.ts'
 import { type ByteParts, release } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import type { Store } from '#store/store.ts'
 import type { OffloadOutcome } from './compute-messages.ts'
 import type { Cursor } from '#replica/rpc/view/result-page.ts'
+import type { ResultCache } from '#replica/rpc/view/result-cache.ts'
+import { HeadUnavailable } from '#replica/rpc/view/rpc-context.ts'
+import { chainBeforeReorg } from '#replica/rpc/view/side-chain.ts'
+
+/** A store serves no head during a commit of several transactions, and a reorg may interrupt a page. */
+const [RETRIES_MAX, RETRY_PAUSE_MS] = [20, 100]
 
 /**
  * Returns a stream that starts with `first` and requests each further page on demand.
@@ -17,6 +27,7 @@ import type { Cursor } from '#replica/rpc/view/result-page.ts'
 export function streamPages(
   first: { readonly parts: ByteParts; readonly next: Cursor },
   more: (from: Cursor, signal: AbortSignal) => Promise<OffloadOutcome>,
+  clock: Pick<Clock, 'sleep'>,
 ): ByteStream {
   const reader = new AbortController()
   let next: Cursor | undefined = first.next
@@ -28,7 +39,11 @@ export function streamPages(
       for (const part of page) if (typeof part !== 'string') release(new Uint8Array(part.buffer))
       page = []
       if (next === undefined) return undefined
-      const outcome = await more(next, reader.signal)
+      let outcome = await more(next, reader.signal)
+      for (let retries = 0; outcome.kind === 'notHeld' && retries < RETRIES_MAX; retries++) {
+        await clock.sleep(RETRY_PAUSE_MS)
+        outcome = await more(next, reader.signal)
+      }
       if (outcome.kind !== 'responded' || outcome.item.kind !== 'encoded')
         throw new Fault(
           'replica/response-aborted',
@@ -41,10 +56,32 @@ export function streamPages(
   }
 }
 
+/** Returns the source of snapshots for one later page. They show the chain of `head`, even if a reorg has removed it. */
+export function snapshotsForPage(
+  head: BlockRef,
+  store: Pick<Store, 'snapshot'>,
+  cacheAt: (snapshot: Snapshot) => ResultCache,
+): Pick<Store, 'snapshot'> {
+  let indexed = Number.NEGATIVE_INFINITY
+  return {
+    snapshot() {
+      const current = store.snapshot()
+      const view = chainBeforeReorg(head, current, cacheAt(current)) ?? current
+      // A running scan has chosen the blocks to look up in the log index, where another branch may have replaced them.
+      if (view.indexed < indexed) {
+        view.release()
+        throw new HeadUnavailable(head)
+      }
+      indexed = Math.min(view.indexed, head.number)
+      return view
+    },
+  }
+}
+
 const REASONS = {
   responded: 'its next page failed',
   tooLow: 'its block is no longer served',
-  notHeld: 'its block was removed by a reorg',
+  notHeld: 'its block was removed by a deep reorg, or pruned',
   full: 'too many heavy calls are queued',
   late: 'too many heavy calls are queued',
   failed: 'its next page failed',

@@ -7,6 +7,7 @@ import { encodeFrame } from '#feed/codec/frame.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { toHex } from '#lib/bytes.ts'
 import type { Pace } from '#lib/pace.ts'
+import { snapshotsForPage } from '#replica/rpc/compute/streamed-pages.ts'
 import { blockToFetch } from '#replica/rpc/state-fetch/fetch-target.ts'
 import { openStore } from '#store/open-store.ts'
 import { retainRemoved } from '#store/progress/removed-blocks.ts'
@@ -16,7 +17,7 @@ import { stored } from '#store/testing/stored.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { openRenewingSnapshot } from './renewing-snapshot.ts'
 import { createResultCache } from './result-cache.ts'
-import { OffloadRequired, type RpcContext, viewAt as stateViewAt } from './rpc-context.ts'
+import { HeadUnavailable, OffloadRequired, type RpcContext, viewAt as stateViewAt } from './rpc-context.ts'
 import { chainBeforeReorg } from './side-chain.ts'
 
 /** A store in which a reorg has removed blocks 3 to 5. */
@@ -63,6 +64,23 @@ test('a resumable call does not fetch an older value at a removed head, whose br
     blockToFetch({ snapshot, head: { position: 0, head, safe: head, finalized: head } }, 2, key),
     2,
   )
+})
+
+test('a running page is interrupted if a reorg replaces blocks of its log index', () => {
+  const chain = createChainBuilder()
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  store.initialise(chain.identity, chain.genesis)
+  const frame = chain.next()
+  const { header } = frame.block
+  store.commit((writer) => writer.apply(frame))
+  store.commit((writer) => void writer.index(1_000))
+  const cache = createResultCache(0, createMeterRegistry())
+  const startPage = () => snapshotsForPage(refOf(header), store, () => cache)
+  const running = startPage()
+  assert.equal(running.snapshot().indexed, 1)
+  store.commit((writer) => retainRemoved(writer, header, encodeFrame(writer.undo(), stored)))
+  assert.throws(() => running.snapshot(), HeadUnavailable)
+  assert.equal(startPage().snapshot().hashAt(1), header.hash)
 })
 
 test('a key that is missing below a removed head is not reported as lost', () => {
