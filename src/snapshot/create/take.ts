@@ -28,7 +28,9 @@ import { notReady, type PinnedBlock, pinHead, readForkChoiceState, storeMoved } 
 import { wasReverted } from './reverted-block.ts'
 
 /** Attempts at one snapshot, whose block may be removed by a reorg before it is finalized. */
-const ATTEMPTS_MAX = 5
+const ATTEMPTS_MAX = 20
+/** Of those, how many may fail after so long that much work is lost. A reorg is usually noticed within seconds. */
+const [LONG_ATTEMPTS_MAX, LONG_ATTEMPT_MS] = [5, 600_000]
 const POLL_INTERVAL_MS = 200
 const [HOT_BLOCKS, HOT_CHUNKS_MAX] = [32, 1_024]
 
@@ -72,7 +74,8 @@ export async function takeSnapshot(
   },
   deps: TakeDeps,
 ): Promise<Manifest> {
-  for (let attempt = 1; ; attempt++) {
+  for (let attempt = 1, longAttempts = 0; ; attempt++) {
+    const startMs = deps.clock.nowMs()
     try {
       await deps.holdHistory(inSnapshot(deps.store, ({ prunedTo }) => prunedTo))
       const [pinned, takenAtMs] = [pinHead(deps.store), Math.floor(deps.clock.wallMs())]
@@ -83,7 +86,9 @@ export async function takeSnapshot(
         throw storeMoved(`block ${pinned.point.header.number} was briefly reorged out`)
       return await publish({ pinned, state, takenAtMs, dropsBlocks, hasTrie: trie, everyMs }, deps)
     } catch (error) {
-      if (faultCode(error) !== 'snapshot/aborted' || attempt === ATTEMPTS_MAX) throw error
+      if (deps.clock.nowMs() - startMs >= LONG_ATTEMPT_MS) longAttempts++
+      const isLast = attempt === ATTEMPTS_MAX || longAttempts === LONG_ATTEMPTS_MAX
+      if (faultCode(error) !== 'snapshot/aborted' || isLast) throw error
       deps.log.warn('restarting snapshot', { reason: messageOf(error) })
     }
   }

@@ -120,6 +120,23 @@ test('a writer whose lock has expired looks for its chunks only after a running 
   )
 })
 
+for (const [attemptMs, expected] of [
+  [1_000, 20],
+  [3_600_000, 5],
+] as const)
+  test(`a snapshot gives up after ${expected} attempts that are each aborted after ${attemptMs} ms`, async (t) => {
+    const { repository, clock } = await lockedRepository(t.signal)
+    let attempts = 0
+    const abort = async (): Promise<void> => {
+      attempts++
+      clock.pause(attemptMs)
+      throw new Fault('snapshot/aborted', 'the block was reorged out')
+    }
+    const taking = (await liveStore(1)).take({ repository, clock, step: abort })
+    await assert.rejects(taking, { code: 'snapshot/aborted' })
+    assert.equal(attempts, expected)
+  })
+
 test('a job that starts during a prune waits for it, but not for an unreachable repository', async (t) => {
   const { objects, repository, events, lock, ...deps } = await lockedRepository(t.signal)
   await lock[Symbol.asyncDispose]()
