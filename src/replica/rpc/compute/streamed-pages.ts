@@ -17,7 +17,7 @@ import { HeadUnavailable } from '#replica/rpc/view/rpc-context.ts'
 import { chainBeforeReorg } from '#replica/rpc/view/side-chain.ts'
 
 /** A store serves no head during a commit of several transactions, and a reorg may interrupt a page. */
-const [RETRIES_MAX, RETRY_PAUSE_MS] = [20, 100]
+const [RETRIES_MAX, RETRY_PAUSE_MS] = [50, 100]
 
 /**
  * Returns a stream that starts with `first` and requests each further page on demand.
@@ -66,14 +66,16 @@ export function snapshotsForPage(
   return {
     snapshot() {
       const current = store.snapshot()
-      const view = chainBeforeReorg(head, current, cacheAt(current)) ?? current
-      // A running scan has chosen the blocks to look up in the log index, where another branch may have replaced them.
-      if (view.indexed < indexed) {
-        view.release()
-        throw new HeadUnavailable(head)
+      try {
+        const view = chainBeforeReorg(head, current, cacheAt(current)) ?? current
+        // A running scan has chosen the blocks to look up in the log index, where another branch may have replaced them.
+        if (view.indexed < indexed) throw new HeadUnavailable(head)
+        indexed = Math.min(view.indexed, head.number)
+        return view
+      } catch (error) {
+        current.release()
+        throw error
       }
-      indexed = Math.min(view.indexed, head.number)
-      return view
     },
   }
 }
@@ -81,7 +83,7 @@ export function snapshotsForPage(
 const REASONS = {
   responded: 'its next page failed',
   tooLow: 'its block is no longer served',
-  notHeld: 'its block was removed by a deep reorg, or pruned',
+  notHeld: 'its head was pruned or removed by a deep reorg, or the store is still catching up',
   full: 'too many heavy calls are queued',
   late: 'too many heavy calls are queued',
   failed: 'its next page failed',
