@@ -87,7 +87,23 @@ function createGateways(t: TestContext, seed: number) {
     assert.equal(created, 1, `seed ${seed}`)
     client.close()
   }
-  return { start, stop, roll, disks, clock: incarnation.clock, created: () => created }
+  /** Leaves what a new gateway does if nobody can dial it: a learner that never responds. */
+  const abandonLearner = async (n: number, replaced: number, list: readonly number[]): Promise<void> => {
+    const client = openControlClient(
+      { timeoutMs: 5_000, attemptMs: 500, addresses: list.map(addressOf), call: CALL },
+      { ...incarnation, transport: createTransport(incarnation, network) },
+    )
+    const members = async () => (await client.admin({ kind: 'members' })).members
+    const { id } = (await members()).find(({ address }) => address === addressOf(replaced)) ?? assert.fail()
+    const assignments = [
+      { id: 99, as: 'voter', address: addressOf(n) },
+      { id, as: 'removed' },
+    ] as const
+    await assert.rejects(client.admin({ kind: 'changeMembers', assignments }))
+    assert.equal((await members()).find((member) => member.id === 99)?.as, 'learner')
+    client.close()
+  }
+  return { start, stop, roll, abandonLearner, disks, clock: incarnation.clock, created: () => created }
 }
 
 test('gateways keep one store while the list grows, is reordered, and loses a machine, a disk and an address', async (t) => {
@@ -105,6 +121,19 @@ test('gateways keep one store while the list grows, is reordered, and loses a ma
   disks.set(8, disks.get(7) ?? assert.fail())
   await roll([2, 5, 8], [2, 5, 8])
 })
+
+for (const [where, n] of [
+  ['the same', 7],
+  ['a new', 8],
+] as const)
+  test(`a gateway at ${where} address replaces a lost voter after its first attempt to join has failed`, async (t) => {
+    const { roll, stop, disks, abandonLearner } = createGateways(t, 5)
+    await roll([5, 6, 7], [5, 6, 7])
+    stop(7)
+    disks.delete(7)
+    await abandonLearner(n, 7, [5, 6])
+    await roll([5, 6, n], [5, 6, n])
+  })
 
 test('the only member of a store may move to another address as the cluster grows', async (t) => {
   const { roll, stop, disks } = createGateways(t, 2)

@@ -138,16 +138,17 @@ function planChange(
   const isGone = (member: (typeof members)[number]): boolean =>
     member.id !== id &&
     (member.address === address || (!listed.includes(member.address) && member.isResponsive === false))
-  // A gateway that has lost its disk returns with a new id, and replaces its former self.
-  const former = members.find((member) => member.id !== id && member.address === address)
+  // A gateway returns with a new id if it has lost its disk, or was restarted before the leader could reach it.
+  const former = members.filter((member) => member.id !== id && member.address === address)
   const remaining = voters.filter((voter) => !isGone(voter))
   const vacancies = (listed.length < VOTERS ? 1 : VOTERS) - remaining.length
   const successors = listed
     .filter((other) => !remaining.some((voter) => voter.address === other))
     .slice(0, Math.max(0, vacancies))
   if (own?.as === 'voter' || !successors.includes(address)) return []
-  const replaced = former ?? voters.find(isGone)
-  return [{ id, as: 'voter', address }, ...(replaced ? [{ id: replaced.id, as: 'removed' } as const] : [])]
+  const gone = former.some(({ as }) => as === 'voter') ? [] : voters.filter(isGone).slice(0, 1)
+  const removals = [...former, ...gone].map((member) => ({ id: member.id, as: 'removed' }) as const)
+  return [{ id, as: 'voter', address }, ...removals]
 }
 
 /** Returns the address at which the leader responded, which is newer than the one in the store if it has moved. */
