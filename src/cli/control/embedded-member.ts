@@ -38,14 +38,14 @@ export async function startEmbeddedMember(
   const { runtime, start } = prepareMember(values)
   const { log, clock, random, secret, transport } = runtime
   const logFailure = (error: unknown): void =>
-    log.error(
-      'embedded control store member failed; the gateway continues without it. To replace the member, delete its directory and restart',
-      {
-        directory: values.controlDataPath,
-        code: faultCode(error),
-        error: messageOf(error),
-      },
-    )
+    log.error('embedded control store member failed; the gateway continues without it', {
+      directory: values.controlDataPath,
+      code: faultCode(error),
+      error: messageOf(error),
+      remedy: /^control\/(damaged|data-lost)$/.test(faultCode(error) ?? '')
+        ? 'if the other members have a quorum, delete the directory and restart the gateway'
+        : 'fix the cause and restart the gateway, keeping the directory',
+    })
   const stop = (): Promise<void> => runtime.scope.close().catch(() => {}) // `failed` reports the error
   // Log before closing, because closing waits for the disk, which may hang.
   void runtime.scope.failed.catch((error: unknown) => {
