@@ -24,6 +24,7 @@ import { formatMs, inTime } from './report.ts'
 const MEASURE_MS = 600
 /** A busy member may answer its first heartbeat late. */
 const MEASURE_WAITS_MAX = 5
+const RESET_PAUSE_MS = 1_000
 /** Consistency does not depend on clocks, but the age of the head and the schedule of snapshots do. */
 const CLOCK_OFFSET_MS_MAX = 2_000
 
@@ -56,13 +57,21 @@ export async function checkPeer(peer: Peer, deps: PeerDeps): Promise<Finding> {
   const host = splitAddress(address)?.host ?? ''
   const [isHidden, outcome] = await Promise.all([
     machine !== undefined && !isLoopback(machine) && resolvesToLoopback(host),
-    greet(address, deps),
+    greetAgainAfterReset(address, deps),
   ])
   if (isHidden) {
     const text = `${host} resolves to a loopback address here, but it is another machine`
     return { topic: id, status: 'failed', text, remedy: 'correct /etc/hosts or DNS' }
   }
   return outcome instanceof Fault ? explainFailure(peer, outcome) : judgeGreeting(peer, outcome, deps)
+}
+
+/** The doctor on another machine listens on its ports for a moment, and resets a connection once. A firewall keeps doing so. */
+async function greetAgainAfterReset(address: string, deps: PeerDeps): Promise<Greeting | Fault> {
+  const outcome = await greet(address, deps)
+  if (!(outcome instanceof Fault && outcome.message.includes('ECONNRESET'))) return outcome
+  await sleep(RESET_PAUSE_MS)
+  return greet(address, deps)
 }
 
 /** Completes a handshake and measures the round trip. Returns the Fault if that fails. */
@@ -151,8 +160,7 @@ async function explainFailure({ address, id, machine }: Peer, fault: Fault): Pro
   })
   const rejection = message.includes(address) ? message : `${address}: ${message}`
   const sameFiles = 'give every machine the same secret and tls folder, from one run of drover init'
-  // A reset shows that something listened a moment ago, such as the doctor on that machine.
-  const isUnreachable = message.startsWith('cannot connect') && !message.includes('ECONNRESET')
+  const isUnreachable = message.startsWith('cannot connect')
   const server = isUnreachable ? undefined : await identifyServer(address)
   if (server === 'http')
     return found('failed', `${address} is an HTTP port`, 'correct the address or the port mapping')

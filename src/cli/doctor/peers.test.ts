@@ -1,0 +1,17 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Transport } from '#io/net/transport.ts'
+import { Fault } from '#lib/fault.ts'
+import { checkPeer } from './peers.ts'
+
+test('doctor suspects a firewall only if a connection is reset twice', async () => {
+  const statusAfter = async (...errors: string[]): Promise<string> => {
+    const connect: Transport['connect'] = async (address) => {
+      throw new Fault('net/unreachable', `cannot connect to ${address}: ${errors.shift()}`)
+    }
+    const deps = { file: { path: 'drover.yaml' }, secret: undefined, transport: { connect } as Transport }
+    return (await checkPeer({ address: '127.0.0.1:8610' }, deps)).status
+  }
+  const statuses = [statusAfter('ECONNRESET', 'ECONNREFUSED'), statusAfter('ECONNRESET', 'ECONNRESET')]
+  assert.deepEqual(await Promise.all(statuses), ['ok', 'limited'])
+})
