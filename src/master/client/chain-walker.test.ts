@@ -226,10 +226,9 @@ test('ChainWalker fills a gap near the head from the feed, at most once per head
   const headerOf = (hash: unknown) => headers.find((one) => one.hash === hash) ?? assert.fail()
   const [first, second, , fourth] = headers.map(refOf) as [BlockRef, BlockRef, BlockRef, BlockRef]
   /** The client lacks the state for the second block. */
-  const outcomeWith = async (onFeed: BlockRef, failingMs?: number) => {
+  const outcomeWith = async (onFeed: BlockRef, failingMs?: number, code = 'master/client-error') => {
     const clock = createVirtualClock()
-    const lacking = () =>
-      failingMs === undefined ? 'gap' : Promise.reject(new Fault('master/client-error', 'no node'))
+    const lacking = () => (failingMs === undefined ? 'gap' : Promise.reject(new Fault(code, 'no node')))
     const own = new Map([[first.number, first.hash]])
     const request = async (what: string, { number }: BlockRef) => {
       if (what === 'hashAt') return own.get(number)
@@ -258,7 +257,7 @@ test('ChainWalker fills a gap near the head from the feed, at most once per head
       metrics: createMasterMetrics(createMeterRegistry()),
     })
     const advance = () => walk.advance(fourth, new AbortController().signal).catch(faultCode)
-    if (failingMs !== undefined) await advance().then(() => clock.advance(failingMs))
+    if (failingMs) await advance().then(() => clock.advance(failingMs))
     return [await advance(), walk.head()]
   }
   assert.deepEqual(await outcomeWith(second), ['reached', fourth])
@@ -266,6 +265,8 @@ test('ChainWalker fills a gap near the head from the feed, at most once per head
   assert.deepEqual(await outcomeWith(refAt(second.number)), ['gap', first], 'it is on another branch')
   assert.deepEqual(await outcomeWith(second, 14_000), ['master/client-error', first])
   assert.deepEqual(await outcomeWith(second, 15_000), ['reached', fourth], 'geth does not admit the gap')
+  for (const code of ['master/store-not-ready', 'master/no-replica'])
+    assert.deepEqual(await outcomeWith(second, 0, code), ['reached', fourth], code)
 })
 
 test('AnnouncedHeads knows a previous head only within one connection', async () => {

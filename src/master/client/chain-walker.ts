@@ -177,8 +177,10 @@ export class ChainWalker<Fetched extends WithHeader = ExecutionInput> {
       const outcome = await this.#executeValidPrefix(branch, signal)
       return outcome === 'gap' && (await take()) ? 'appliedFromFeed' : outcome
     } catch (error) {
-      if (faultCode(error) === 'master/store-not-ready' && (await take())) return 'appliedFromFeed'
-      if (faultCode(error) !== 'master/client-error' || signal.aborted) throw error
+      const code = faultCode(error)
+      const lacksState = code === 'master/store-not-ready' || code === 'master/no-replica'
+      if (lacksState && (await take())) return 'appliedFromFeed'
+      if (code !== 'master/client-error' || signal.aborted) throw error
       if (this.#failing?.above !== this.#own.hash)
         this.#failing = { above: this.#own.hash, sinceMs: this.#deps.clock.nowMs() }
       if (this.#deps.clock.nowMs() - this.#failing.sinceMs >= FOLLOW_FAILURE_TIMEOUT_MS && (await take()))

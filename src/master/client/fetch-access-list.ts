@@ -32,7 +32,7 @@ export interface AccessedAccount extends AccountClaim {
  * commitment to the list may be in a field that this release does not know.
  *
  * @returns the list, or why each method failed
- * @throws Fault master/client-busy, and the errors of ExecutionClient.request and EngineClient.request
+ * @throws Fault master/client-busy, and the errors of ExecutionClient.request
  */
 export async function fetchAccessList(
   { client, engine }: AccessListSource,
@@ -44,7 +44,12 @@ export async function fetchAccessList(
     [client, 'debug_getRawBlockAccessList', hash, listFromRlp],
     [engine, 'engine_getPayloadBodiesByHashV2', [hash], listFromBodies],
   ] as const) {
-    const outcome = await server?.request(method, [param])
+    const outcome = await server?.request(method, [param]).catch((error: unknown) => {
+      // The Engine API has its own port, which may be unreachable while the client serves everything else.
+      if (server === client || !(error instanceof Fault)) throw error
+      reasons.push(`${method}: ${error.message}`)
+      return undefined
+    })
     if (outcome === undefined) continue
     if ('error' in outcome && isOverloaded(outcome.error)) throw rejectionFault(method, outcome.error)
     try {

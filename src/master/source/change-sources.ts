@@ -95,7 +95,7 @@ export async function probeChangeSources(
     isStateUnchanged = equalBytes(block.header.stateRoot, block.parent.stateRoot)
     for (const source of createChangeSources(client, deps, done.signal)) {
       const found = await attempt(source, block, done.signal)
-      if (typeof found === 'string') failures.push({ source: source.name, reason: found })
+      if ('reason' in found) failures.push({ source: source.name, reason: found.reason })
       else proving.push(source.name)
     }
   } catch (error) {
@@ -121,7 +121,7 @@ export class ChangeSources {
   /**
    * Fetches the proven changes of a block. Several blocks may be fetched at once.
    *
-   * @throws the errors of `fetchHeader`, and Fault master/client-lost
+   * @throws the errors of `fetchHeader`, Fault master/client-lost, and master/client-busy unless another source works
    */
   async fetch(body: SenderlessBlock, signal: AbortSignal): Promise<FoundChanges> {
     const { header } = body
@@ -131,15 +131,18 @@ export class ChangeSources {
       return { failures: [{ source: 'block', reason: `its parent has the number ${block.parent.number}` }] }
     const isDue = ({ backoff }: { readonly backoff: BlockBackoff }) => Number(backoff.isDue(header.number))
     const failures: ProofFailure[] = []
+    let overload: unknown
     for (const { source, backoff } of this.#sources.toSorted((a, b) => isDue(b) - isDue(a))) {
       const found = await attempt(source, block, signal)
-      if (typeof found !== 'string') {
+      if (!('reason' in found)) {
         backoff.succeeded()
         return { changes: { ...found, source: source.name }, failures }
       }
       backoff.failed(header.number)
-      failures.push({ source: source.name, reason: found })
+      failures.push({ source: source.name, reason: found.reason })
+      if (faultCode(found.error) === 'master/client-busy') overload = found.error
     }
+    if (overload !== undefined) throw overload
     return { failures }
   }
 }
@@ -156,18 +159,20 @@ async function attempt(
   source: ChangeSource,
   block: BlockWithParent,
   signal: AbortSignal,
-): Promise<ProvenChanges | string> {
+): Promise<ProvenChanges | { readonly reason: string; readonly error?: unknown }> {
   try {
     const found = await source.fetch(block, signal)
-    if (found === 'gap') return 'the client has pruned the state'
-    if ('unavailable' in found) return found.unavailable
+    if (found === 'gap') return { reason: 'the client has pruned the state' }
+    if ('unavailable' in found) return { reason: found.unavailable }
     // Replicas would reject the frame, and no master could replace it.
     const { length } = encodeDelta(found.delta)
     if (length <= SECTION_BYTES_MAX) return found
-    return `the block's changes have ${length} bytes, but a frame holds ${SECTION_BYTES_MAX}: continue after it with a new feed`
+    return {
+      reason: `the block's changes have ${length} bytes, but a frame holds ${SECTION_BYTES_MAX}: continue after it with a new feed`,
+    }
   } catch (error) {
     // A lost connection says nothing about a source.
     if (signal.aborted || faultCode(error) === 'master/client-lost') throw error
-    return messageOf(error)
+    return { reason: messageOf(error), error }
   }
 }

@@ -6,6 +6,7 @@ import type { Header } from '#chain/header/header.ts'
 import { KeySet } from '#chain/proof/state-keys.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { fetchAccessListKeys } from './access-list-keys.ts'
@@ -59,4 +60,13 @@ test('fetchAccessListKeys returns undefined for a missing or malformed list', as
     assert.equal(await keysFrom({ eth_getBlockAccessList }), undefined)
   for (const engine_getPayloadBodiesByHashV2 of [[null], [{ blockAccessList: null }], []])
     assert.equal(await keysFrom({ engine_getPayloadBodiesByHashV2 }), undefined)
+})
+
+test('fetchAccessListKeys does without an unreachable Engine API, but not without the client', async () => {
+  const refusing = { request: async () => ({ error: { code: -32601, message: 'no such method' } }) }
+  const down = { request: () => Promise.reject(new Fault('net/unreachable', 'connection refused')) }
+  const fetch = (client: object) =>
+    fetchAccessListKeys({ client: client as ExecutionClient, engine: down }, header(RLP))
+  assert.equal(await fetch(refusing), undefined)
+  await assert.rejects(fetch(down), { code: 'net/unreachable' })
 })
