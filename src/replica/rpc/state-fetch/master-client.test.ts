@@ -12,7 +12,7 @@ import type { ResponseItem } from '#rpc/response.ts'
 import { createMasterClient } from './master-client.ts'
 
 /** Starts a master at `unix:NAME` for each response. */
-async function startMasters(responses: Readonly<Record<string, ResponseItem>>) {
+async function startMasters(responses: Readonly<Record<string, ResponseItem>>, delayMs = 0) {
   const clock = createVirtualClock()
   const deps = { clock, random: createPrng(1), transport: createMemoryTransport(clock), log: silent }
   const chain = { cluster: 'c', chainId: 1, generation: 1, genesisHash: `0x${'00'.repeat(32)}` as BlockHash }
@@ -28,8 +28,9 @@ async function startMasters(responses: Readonly<Record<string, ResponseItem>>) {
         ...deps,
         status: () => undefined,
         onChange: () => () => {},
-        forward() {
+        async forward() {
           received.push(name)
+          if (delayMs > 0) await clock.sleep(delayMs)
           return { batch: false, items: [item] }
         },
       },
@@ -78,4 +79,12 @@ test('the master client fails over when an execution client is down or lacks the
     assert.equal((await Promise.all([failing, clock.advance(100)]))[0], undefined)
   }
   assert.deepEqual(unavailable, ['unix:absent'], 'a refusal is a response')
+})
+
+test('the master client waits longer for the trace of a block than for a proof', async () => {
+  const { clock, clientOf } = await startMasters({ slow: ARCHIVE }, 8_000)
+  const request = clientOf('unix:slow')
+  const results = Promise.all([request('debug_traceBlockByHash', []), request('eth_getProof', [])])
+  await clock.advance(9_000)
+  assert.deepEqual(await results, [7, undefined])
 })

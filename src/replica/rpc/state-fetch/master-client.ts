@@ -16,10 +16,12 @@ import { distanceMs, isFarther, SAME_DISTANCE_MS } from '#net/distance.ts'
 import { responseText } from '#link/codec/response.ts'
 import { classifyError, isMissingData } from '#rpc/dialect/client-errors.ts'
 import type { RpcError } from '#rpc/errors.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { ExecutionClientRpc } from './state-fetcher.ts'
 
 /** Timeout of one fetch of missing state. */
 const DEADLINE_MS = 5_000
+const BLOCK_TRACE_DEADLINE_MS = replicaRpcLimits.traceStateFetchTimeoutMs.value
 /** Delay before the masters are asked again, if the execution client of one has stalled. */
 const STALL_RETRY_MS = 250
 /** The shortest interval between two searches for a nearer master. */
@@ -77,14 +79,14 @@ export function createMasterClient(
   }
   const send = async (
     address: string,
-    body: Uint8Array,
+    call: { readonly body: Uint8Array; readonly deadlineMs: number },
     onStalled: () => void,
   ): Promise<ClientResponse | undefined> => {
     const opening: Promise<Link | undefined> =
       links.get(address) ?? open(address, () => links.get(address) === opening && links.delete(address))
     links.set(address, opening)
     const link = await opening
-    const outcome = await link?.request({ body, deadlineMs: DEADLINE_MS }, { signal: deps.signal })
+    const outcome = await link?.request(call, { signal: deps.signal })
     const [item] = outcome?.kind === 'response' ? outcome.response.items : []
     if (item?.kind === 'retry' && item.json.includes(clientUnavailable('silent'))) onStalled()
     const text = outcome?.kind === 'response' ? responseText(outcome.response) : undefined
@@ -107,7 +109,8 @@ export function createMasterClient(
     const finalized = options.usesCache ? Number.MAX_SAFE_INTEGER : undefined
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params, finalized }))
     const { masters } = options
-    const [first, untilMs] = [preferred, deps.clock.nowMs() + DEADLINE_MS]
+    const deadlineMs = method.startsWith('debug_traceBlock') ? BLOCK_TRACE_DEADLINE_MS : DEADLINE_MS
+    const [first, untilMs] = [preferred, deps.clock.nowMs() + deadlineMs]
     let rounds = 1
     /** A result from a client that may have pruned the data. It counts only if all the others have responded. */
     let incomplete: unknown
@@ -116,7 +119,7 @@ export function createMasterClient(
       const index = (first + i) % masters.length
       if (i > 0 && index === first) await deps.clock.sleep(STALL_RETRY_MS)
       const onStalled = (): void => void (rounds = 2 + Math.floor(i / masters.length))
-      const response = await send(masters[index] as string, body, onStalled)
+      const response = await send(masters[index] as string, { body, deadlineMs }, onStalled)
       const kind = response?.error && classifyError(response.error)
       if (response?.history === 'incomplete') incomplete = response.result
       else if (response !== undefined && kind !== 'unsupported' && !isMissingData(kind)) {

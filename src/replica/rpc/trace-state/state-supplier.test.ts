@@ -76,3 +76,13 @@ test('a stalled witness request does not delay other traces below the concurrenc
   void begin()(WITNESS, signal)
   for (let i = 0; i < 2 * CONCURRENT_FETCHES_MAX; i++) assert.ok(await begin()(KEYS, signal))
 })
+
+test('each block of a range has its own time for the responses of the client', async () => {
+  const { requested, begin, clock } = rig()
+  const supply = begin()
+  for (let of = 1; of <= 5; of++) {
+    assert.ok(await supply({ of, kind: 'responses', calls: [['debug_traceBlockByHash', [block]]] }, signal))
+    await clock.advance(replicaRpcLimits.traceStateFetchTimeoutMs.value / 2)
+  }
+  assert.equal(requested.length, 5)
+})

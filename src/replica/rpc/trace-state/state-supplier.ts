@@ -41,12 +41,14 @@ export function createStateSupplierFactory(deps: SupplierDeps): () => StateSuppl
   const handleNeed = createNeedHandler(deps)
   const fetches = new Semaphore(CONCURRENT_FETCHES_MAX) // the compute queue bounds how many wait
   return () => {
-    const untilMs = deps.clock.nowMs() + TIME_MAX_MS
+    let untilMs = deps.clock.nowMs() + TIME_MAX_MS
     let rounds = 0
     let roundsMax = FETCH_ROUNDS_MAX
     let subject: Subject | undefined
     let responses = new Map<string, unknown>()
     return async (need, signal) => {
+      // geth cannot take over a `trace_filter`, so each of its blocks gets the whole time.
+      if (need.of !== subject && need.kind === 'responses') untilMs = deps.clock.nowMs() + TIME_MAX_MS
       if (need.of !== subject) [subject, rounds, responses] = [need.of, 0, new Map()]
       if ((need.kind === 'keys' || need.kind === 'responses') && ++rounds > roundsMax) return undefined
       const isWanted = (): boolean => !signal.aborted && deps.clock.nowMs() <= untilMs
