@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import type { DecidedHead } from '#chain/block/decided-head.ts'
+import { CLAIM_TIMEOUT_MS } from './claims.ts'
 import { QUORUM_TIMEOUT_MS_MAX, QUORUM_TIMEOUT_MS_MIN } from './quorum-timeout.ts'
 import {
   createServedHead,
@@ -29,6 +30,15 @@ test('stale replicas do not outvote one that follows the feed, but decide while 
   step(view, status('r1', next, 2))
   step(view, { kind: 'tick', nowMs: 2 + QUORUM_TIMEOUT_MS_MAX })
   assert.deepEqual(servedHead(view), next)
+})
+
+test('the time that a gateway waits for the end of the feed does not count as a stall', () => {
+  const view = createServedHead(NONCE)
+  for (const [id, head] of Object.entries({ r1: '9:5:1', r2: '9:6:1' }))
+    step(view, { ...status(id, headIn(head), 0), timeoutMs: 60_000 })
+  const isStall = ({ kind }: HeadEffect): boolean => kind === 'held'
+  assert.ok(!step(view, { kind: 'feedEnd', nonce: NONCE, next: 10, nowMs: 5_000 }).some(isStall))
+  assert.ok(step(view, { kind: 'tick', nowMs: 5_000 + CLAIM_TIMEOUT_MS }).some(isStall))
 })
 
 function start(): ScriptStep {

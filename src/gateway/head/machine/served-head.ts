@@ -78,6 +78,7 @@ export interface ServedHead extends Streams {
   /** The end of the feed at startup. Nothing is served until it is known. */
   startEnd: number | undefined
   requestedMs: number
+  /** When the head last moved, or became free to move. A stall is timed from then. */
   movedMs: number
   isHeld: boolean
   armedMs: number
@@ -187,8 +188,10 @@ function propose(view: ServedHead, heads: readonly Head[], nowMs: number, effect
   const end = view.startEnd
   if (end !== undefined && view.headSwitch.from === undefined) {
     const positions = able.flatMap(([, { applied, head }]) => (applied >= end ? [head.position] : []))
-    if (positions.length > 0)
+    if (positions.length > 0) {
       stepHeadSwitch(view.headSwitch, { kind: 'endApplied', position: Math.min(...positions) })
+      view.movedMs = nowMs
+    }
   }
   const weight = groupsOf(able).size
   for (const one of heads.toReversed()) {
