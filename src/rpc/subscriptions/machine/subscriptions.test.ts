@@ -6,6 +6,7 @@ import type { HeadChange } from '#chain/block/head-move.ts'
 import type { BlockPart } from './event-queue.ts'
 import type { ServedMove, ServedPosition } from './served-move.ts'
 import {
+  CACHE_ENTRIES_MAX,
   createSubscriptions,
   type SubscriptionFilter,
   step,
@@ -344,4 +345,10 @@ test("step delivers each consumer's events in order, however late the blocks are
       for (const [id, events] of expected) assert.deepEqual(rig.received(id), events)
     }),
   )
+})
+
+test('the cache keeps only recent headers, however small they are', () => {
+  const { cache } = createSubscriptions()
+  for (let i = 0; i <= CACHE_ENTRIES_MAX; i++) cache.set(String(i), '{}')
+  assert.deepEqual([cache.get('0'), cache.get('1')], [undefined, '{}'])
 })

@@ -14,6 +14,8 @@ import { type ServedMove, reportedBlocks } from './served-move.ts'
 
 /** Size limit of the headers and receipts that are cached for later events about the same block. */
 export const CACHE_CHARACTERS_MAX = 16 * 1024 * 1024
+/** Headers are so small that the size limit alone would keep those of days. */
+export const CACHE_ENTRIES_MAX = 512
 /** Maximum number of events of one kind that may wait for their blocks. */
 export const QUEUED_BLOCKS_MAX = 4_096
 
@@ -221,7 +223,8 @@ class BlockPartCache {
     this.#texts.set(key, text)
     this.#characters += text.length
     for (const oldest of this.#texts.keys()) {
-      if (this.#characters <= this.#charactersMax || oldest === key) break
+      const fits = this.#characters <= this.#charactersMax && this.#texts.size <= CACHE_ENTRIES_MAX
+      if (fits || oldest === key) break
       this.#drop(oldest)
     }
   }
