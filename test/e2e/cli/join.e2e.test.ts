@@ -87,19 +87,22 @@ test(
     assert.deepEqual((await fetchStatus(gateway)).unlisted, ['new'])
     await until('its leave at the contact', async () => (await inGossip())?.health === 'left')
     await until('the trend', async () => (await look()).trending.methods[0]?.name === 'eth_getBalance')
-    isAsking = false
-    await Promise.all(users)
-    assert.deepEqual(failures, [])
 
-    const { output } = await DroverProcess.run('status', '--members', '--join', contact)
-    t.diagnostic(`${requested} requests\n${output}`)
-    for (const line of [
+    const lines = [
       '\nleft +new',
       '\nfeed +\\S+',
       '\nm1 .*connected',
       '\ngateway +serving',
       'top methods.*eth_getBalance',
-    ])
-      assert.match(output, new RegExp(line))
+    ]
+    await until('the status of all members', async () => {
+      const { output } = await DroverProcess.run('status', '--members', '--join', contact)
+      for (const line of lines) assert.match(output, new RegExp(line))
+      t.diagnostic(`${requested} requests\n${output}`)
+      return true
+    })
+    isAsking = false
+    await Promise.all(users)
+    assert.deepEqual(failures, [])
   },
 )

@@ -16,7 +16,7 @@ import { freePort } from '#test/support/free-port.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { anvilPath, GETH, needs } from '#test/support/prerequisites.ts'
 import { socketRequest } from '#test/support/socket-rpc.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { ROOT } from '#tools/release/bundle.ts'
 import { bundledPrebuilds } from '#tools/release/prebuilds.ts'
 
@@ -44,7 +44,9 @@ async function run(cwd: string, command: string, ...words: readonly string[]): P
   return (await promisify(execFile)(command, words, { cwd, env })).stdout
 }
 
-test('the installed package runs a cluster and its dashboard in an empty directory', async (t) => {
+test('the installed package runs a cluster and its dashboard in an empty directory', {
+  timeout: scaled(900_000),
+}, async (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'drover package '))
   t.after(() => rmSync(dir, { recursive: true, force: true }))
   await run(ROOT, 'npm', 'pack', '--pack-destination', dir)

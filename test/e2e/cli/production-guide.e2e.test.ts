@@ -129,12 +129,16 @@ test('the production guide starts three machines, one behind mapped ports, on th
     lastStatus = stdout + stderr
     return (code === 0 && /^\W*Healthy/.test(stdout)) || undefined
   })
-  const status = JSON.parse(await succeed(node1, `${STATUS} --json`)) as ClusterStatus
-  assert.deepEqual(status.unreachable, [])
-  assert.deepEqual(
-    status.gateways.map(({ service }) => service),
-    ['serving', 'serving', 'serving'],
-  )
+  await waitFor('three serving gateways, as seen from node1', WAIT_MS, async () => {
+    lastStatus = await succeed(node1, `${STATUS} --json`)
+    const status = JSON.parse(lastStatus) as ClusterStatus
+    assert.deepEqual(status.unreachable, [])
+    assert.deepEqual(
+      status.gateways.map(({ service }) => service),
+      ['serving', 'serving', 'serving'],
+    )
+    return true
+  })
 
   await t.test('the HAProxy of load-balancer.md serves from the gateways', needs('haproxy'), () =>
     checkHaproxy(network.host('etcd1')),

@@ -93,7 +93,7 @@ test('one status for the cluster, whichever member is asked', {
       return true
     })
 
-  await t.test('every gateway, the feed, the control store and the round trips are listed', async () => {
+  const assertAllListed = async (): Promise<true> => {
     const status = await until(/^Healthy$/, '--gateway', g2.http)
     assert.deepEqual(
       status.gateways.map(({ id, service, isCoordinator }) => `${id} ${service} ${isCoordinator}`),
@@ -112,6 +112,11 @@ test('one status for the cluster, whichever member is asked', {
     for (const { output } of [printed, watched]) assert.match(output, /^ *g3 \(coordinator\) +serving +yes /m)
     for (const id of ['client', 'm1', 'r1', 'gateway'])
       assert.match(watched.output, new RegExp(`^[●▲] +${id} .* \\d+ `, 'm'))
+    return true
+  }
+  // The verdict may be healthy before gossip has spread every member, or while the gateways elect a coordinator.
+  await t.test('every gateway, the feed, the control store and the round trips are listed', async () => {
+    await waitFor('a complete status', WAIT_MS, assertAllListed)
   })
 
   await t.test('a replica that one gateway cannot reach is not down', async () => {

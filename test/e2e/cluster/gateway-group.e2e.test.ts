@@ -82,7 +82,10 @@ test('a gateway group that shares one control store', needs('geth'), async (t) =
     const resume = (): void => paused.forEach((process) => process.signal('SIGCONT'))
     t.after(resume)
     for (const process of paused) process.signal('SIGSTOP')
-    await waitFor('a late takeover', 60_000, async () => !(await fetch(`${url}/ready`)).ok || undefined)
+    await waitFor('a late takeover', 60_000, async () => {
+      const response = await fetch(`${url}/ready`)
+      return ((await response.text()).includes('has no read lease') && !response.ok) || undefined
+    })
     const answered: string[] = []
     const responses = NEED_THE_HEAD.map(async ([method, params], i) => {
       const socket = sockets[i] as WebSocket
