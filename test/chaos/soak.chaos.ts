@@ -84,7 +84,8 @@ async function soak(
     {
       variant,
       dir,
-      snapshotEveryMs: Math.max(INTERVAL_MS_MIN, thirdMs / 40),
+      // Machines take turns only if a snapshot, which waits for finality, ends before the next is due.
+      snapshotEveryMs: Math.max(INTERVAL_MS_MIN, thirdMs / 20),
       retentionMs: Math.max(INTERVAL_MS_MIN, thirdMs / 20),
       chain: {
         finalizedBehind: isQuick ? 10 : 64,
