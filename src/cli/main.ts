@@ -7,8 +7,12 @@ import { enableCompileCache } from 'node:module'
 import { isMainThread } from 'node:worker_threads'
 import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
 import { setProcessTitle } from './shared/process-title.ts'
+import { resetYoungGenerationFlag } from './shared/young-generation.ts'
 
-if (isMainThread) setProcessTitle(process.argv.slice(2))
+if (isMainThread) {
+  setProcessTitle(process.argv.slice(2))
+  resetYoungGenerationFlag()
+}
 const cache = compileCacheDir()
 if (cache !== undefined) enableCompileCache(cache)
 if (isMainThread) await import('./run.ts')

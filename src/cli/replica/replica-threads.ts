@@ -32,6 +32,7 @@ import { clearTraceSpools } from './trace-spools.ts'
 import { createRestartCounter, openThreadSlot, type ThreadSlot } from './thread-slot.ts'
 import { portTo, spawnWriterThreads } from './writer-threads.ts'
 import { openThread, type Thread, type ThreadSpec } from '#cli/shared/worker.ts'
+import { YOUNG_GENERATION_MB } from '#cli/shared/young-generation.ts'
 import type { TraceSettings } from '#cli/shared/traces.ts'
 import type { Runtime } from '#cli/shared/runtime.ts'
 
@@ -43,11 +44,8 @@ const COMPUTE_HEAP_MB = 512
  * until it is full.
  */
 const COMPUTE_YOUNG_MB = 3
-/**
- * An RPC thread's young generation, and its share of a small memory. V8 would grow it to four times this size,
- * which costs 65 MB for each thread and saves no CPU.
- */
-const RPC_YOUNG = { mbMax: 48, share: 0.02 }
+/** An RPC thread's young generation, and its share of a small memory. A larger one saves no CPU. */
+const RPC_YOUNG = { mbMax: YOUNG_GENERATION_MB, share: 0.02 }
 
 export interface ReplicaThreadsOptions {
   readonly replica: ApplierThreadData['options'] & TraceSettings

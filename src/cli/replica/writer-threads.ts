@@ -10,9 +10,6 @@ import { usesSnapshots } from '#cli/snapshot/support/locations.ts'
 import { parseBackfillBlocks } from '#replica/sync/backfill/options.ts'
 import { hasImported, isStateSyncEnabled } from './synced-state.ts'
 
-/** Enough for one page of state leaves. V8 would use four times as much. */
-const STATE_SYNC_YOUNG_MB = 48
-
 /** Starts the writer threads in parallel, without waiting for them. They stop with the scope. */
 export function spawnWriterThreads(
   data: Pick<ApplierThreadData, 'options' | 'sharedStatus' | 'memory'>,
@@ -40,7 +37,6 @@ export function spawnWriterThreads(
           {
             name: 'state-sync',
             entry: new URL('./workers/state-sync.ts', import.meta.url),
-            resourceLimits: { maxYoungGenerationSizeMb: STATE_SYNC_YOUNG_MB },
           },
           backfill?.port1,
         )

@@ -7,7 +7,9 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
 import type { Fault } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
+import { YOUNG_GENERATION_FLAG } from './young-generation.ts'
 
+const NODE_FLAGS = ['--disable-warning=ExperimentalWarning', YOUNG_GENERATION_FLAG]
 const BACKOFF_MS_MIN = 200
 const BACKOFF_MS_MAX = 5_000
 /** The delay for a child that waits for an operator. It still restarts, so that it picks up the fix. */
@@ -92,7 +94,7 @@ export function superviseChild(
     const output = options.onLine === undefined ? 'inherit' : 'pipe'
     let lastError: string | undefined
     let failedWith: string | undefined
-    child = spawn(process.execPath, ['--disable-warning=ExperimentalWarning', ...argv], {
+    child = spawn(process.execPath, [...NODE_FLAGS, ...argv], {
       stdio: ['ignore', output, output, 'ipc'],
       detached: true,
       env: { ...process.env, ...options.variables },

@@ -6,6 +6,7 @@ import { type MessagePort, type ResourceLimits, Worker } from 'node:worker_threa
 import { Fault } from '#lib/fault.ts'
 import type { Scope } from '#lib/scope.ts'
 import { ownRelease } from './release.ts'
+import { YOUNG_GENERATION_MB } from './young-generation.ts'
 
 export interface ThreadSpec {
   readonly name: string
@@ -53,7 +54,7 @@ export function openThread({ name, entry, data, transfer = [], resourceLimits }:
     workerData: data,
     transferList: transfer as never,
     name,
-    ...(resourceLimits && { resourceLimits }),
+    resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MB, ...resourceLimits },
   })
   const started = Promise.withResolvers<void>()
   const stopped = Promise.withResolvers<void>()

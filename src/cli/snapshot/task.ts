@@ -15,6 +15,7 @@ import { anySignal } from '#lib/abort.ts'
 import { Fault } from '#lib/fault.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
+import { shrinkHeap } from '#io/node/memory/memory.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Compressor } from '#io/compress.ts'
@@ -128,7 +129,10 @@ export function runScheduled(values: Settings, run: (task: SnapshotTask) => Prom
       }
       if (everyMs === undefined || stop.aborted) return
       await measure()
-      if (outcome !== undefined) metrics?.runs.add(1, { outcome })
+      if (outcome !== undefined) {
+        metrics?.runs.add(1, { outcome })
+        shrinkHeap()
+      }
       await sleep(Math.max(0, nextMs - performance.now()), undefined, { signal: stop }).catch(() => {}) // stopped
     }
   })
