@@ -228,7 +228,15 @@ export class BlockProver {
     if (hasFrame(execution)) return this.#executed(header, rules, execution)
 
     const found = await (fetched.changes ?? this.#fetchChanges(opaque))
-    if ('error' in found) throw found.error
+    const executeAsLastResort = (): Promise<Outcome> => {
+      const known = { opaque: Promise.resolve(opaque), changes: Promise.resolve(found) }
+      return this.prove({ block: { header }, input: this.#fetchInput(header), ...known })
+    }
+    if ('error' in found) {
+      // A rate limit may apply only to the methods of the change sources.
+      if (found.error.code === 'master/client-busy' && execution === undefined) return executeAsLastResort()
+      throw found.error
+    }
     const failures: ProofFailure[] = [...found.failures]
     if (found.changes !== undefined) {
       const outcome = await this.#deps.executor.request('accept', { ...opaque.frame, ...found.changes })
@@ -243,10 +251,8 @@ export class BlockProver {
       }
       failures.push({ source: 'store', reason: describeFailure(outcome) })
     }
-    if (execution !== undefined) return this.#stop(header, { rules, execution }, failures)
-    // Execution was skipped, and is the last resort.
-    const known = { opaque: Promise.resolve(opaque), changes: Promise.resolve(found) }
-    return this.prove({ block: { header }, input: this.#fetchInput(header), ...known })
+    if (execution === undefined) return executeAsLastResort()
+    return this.#stop(header, { rules, execution }, failures)
   }
 
   /** @param opaque replaces the block of `input`, which has not been proven */
