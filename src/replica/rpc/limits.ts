@@ -111,7 +111,7 @@ export const replicaRpcLimits = {
   traceStateFetchTimeoutMs: {
     value: 10_000,
     unit: 'ms',
-    what: 'time that a trace may spend fetching state that is not local yet',
+    what: 'time that a trace may spend fetching state that is not local yet, or each block from before the feed',
     over: 'the trace is requested from an execution client, or else rejected with -32005; fetched state is kept',
   },
   traceTimeoutMs: {
