@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { silent } from '#io/logger.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { superviseChild } from './supervisor.ts'
-import { YOUNG_GENERATION_MB } from './young-generation.ts'
+import { YOUNG_GENERATION_FLAG, YOUNG_GENERATION_MB } from './young-generation.ts'
 
 const OLD_MB = 256
 const printLimit = (name: string): string =>
@@ -29,4 +30,9 @@ test('every thread of a supervised process has a limited young generation, and m
   const limits = () => lines.filter((line) => /^\w+ \d+$/.test(line)).toSorted()
   await waitFor('three limits', 60_000, () => limits().length >= 3 || assert.fail(lines.join('\n')))
   assert.deepEqual(limits(), [`default ${YOUNG_GENERATION_MB}`, `main ${YOUNG_GENERATION_MB}`, 'own 6'])
+})
+
+test('the container image passes the same flag, because no other is reset', () => {
+  const text = readFileSync(new URL('../../../Containerfile', import.meta.url), 'utf8')
+  assert.match(text, new RegExp(`^ENTRYPOINT .*"${YOUNG_GENERATION_FLAG}"`, 'm'))
 })

@@ -1,5 +1,5 @@
 /**
- * The size of V8's young generation. By default it keeps doubling, over hours of light load, until each busy thread holds
+ * The size of V8's young generation. By default it keeps doubling, even under light load, until each busy thread holds
  * 128 MB of it, and the buffers of all its dead objects besides. To an operator that looks like a leak.
  */
 
