@@ -98,17 +98,25 @@ export function ownBlock(
     uncles: ommers.map(({ hash }) => hash),
     ...(withdrawals && { withdrawals: withdrawals.map(withdrawalJson) }),
   }
-  // Only a root can have proven withdrawals of an unknown layout.
-  const mayHaveRoot = header.withdrawalsRoot !== undefined || header.hasUnknownFields
-  const reserved = block.extraElements !== undefined && mayHaveRoot ? [] : ['withdrawals']
-  return withMovableFields(
+  const { allows } = withMovableFields(
     header,
     ownJson(json, {
       unproven: ['size'],
       optional: withdrawals?.length === 0 ? ['withdrawals'] : [],
-      reserved,
+      reserved: ['withdrawals'],
     }),
   )
+  if (withdrawals !== undefined || block.extraElements === undefined) return { json, allows }
+  // Only a root can have proven withdrawals of an unknown layout. The client says which field of the header it is.
+  const namesRoot = (changed: JsonObject): boolean => {
+    const root = changed['withdrawalsRoot']
+    if (typeof root !== 'string') return false
+    return root === fieldOf(json, 'withdrawalsRoot') || allows('withdrawalsRoot', changed)
+  }
+  return {
+    json,
+    allows: (name, changed) => (name === 'withdrawals' && namesRoot(changed)) || allows(name, changed),
+  }
 }
 
 /** Encodes the transaction at `index` as the result of `eth_getTransactionBy*`. */

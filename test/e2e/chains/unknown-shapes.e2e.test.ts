@@ -105,6 +105,19 @@ test('a replica responds as the client does for a block of any unknown shape, an
   )
 })
 
+test('withdrawals of an unknown layout are served with every choice of optional header fields', async () => {
+  for (let mask = 0; mask < 256; mask++) {
+    const knownFields = [0, 1, 2, 3, 4, 5, 6, 7].filter((i) => mask & (1 << i))
+    await assertServed(build({ knownFields, withdrawals: 'longer', transactions: [] }))
+  }
+})
+
+test('a client cannot add withdrawals of an unknown layout without naming their root', async () => {
+  const client = build({ knownFields: [0], seal: 'signature', extraElements: [Uint8Array.of(1)] })
+  const block = { ...client.block, withdrawals: build().block['withdrawals'] }
+  assert.deepEqual((await fetchFrom({ ...client, block })).ignored, ['block.withdrawals'])
+})
+
 test('a block of any unknown shape survives a snapshot, as a full restore and as a backfilled block', async () => {
   await fc.assert(
     fc.asyncProperty(anyBlockShape, async (shape) => {
