@@ -67,8 +67,10 @@ export async function countFrames(cluster: Cluster): Promise<ReadonlyMap<string,
  */
 export async function assertStoresMatchFreshReplica(cluster: Cluster, genesisFile: string): Promise<void> {
   const data = join(cluster.dir, 'scratch')
+  const { args } = cluster.replicas[0]?.process ?? assert.fail('the cluster has no replica')
   const scratch = new DroverProcess(
     'replica',
+    ...args.slice(args.lastIndexOf('--state-history')).slice(0, 2),
     ...['--id', 'scratch', '--genesis', genesisFile, '--feed', cluster.feedAddress, '--datadir', data],
     ...['--port', '0', '--listen', `unix:${join(cluster.dir, 'scratch.sock')}`, '--log-format', 'text'],
   )
