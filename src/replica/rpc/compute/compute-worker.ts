@@ -37,7 +37,11 @@ import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { openRenewingSnapshot } from '#replica/rpc/view/renewing-snapshot.ts'
 import { SLICE_MS } from '#replica/rpc/limits.ts'
 import { assert } from '#lib/assert.ts'
-import { createRevisionReader, withInvalidation } from '#replica/rpc/view/fork-choice-state.ts'
+import {
+  createRevisionReader,
+  frameRevisionOf,
+  withInvalidation,
+} from '#replica/rpc/view/fork-choice-state.ts'
 import { currentSettings } from '#replica/rpc/view/current-settings.ts'
 
 /** Size of a compute thread's LRU cache of per-block results. The fees of 1,024 blocks take 5 MB. */
@@ -89,9 +93,12 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
     let sliceEndsMs = startMs + SLICE_MS
     let slices = 1
     const awaited: MissingKeys[] = []
-    const source = call.paging?.from === undefined ? store : snapshotsForPage(head.head, store, cacheAt)
+    const from = call.paging?.from
+    const source = from === undefined ? store : snapshotsForPage(head.head, store, cacheAt)
     const view = openRenewingSnapshot(head.head, { store: source, clock, revisionOf })
     try {
+      if (from !== undefined && from['frameRevision'] !== frameRevisionOf(view.snapshot))
+        throw new HeadUnavailable(head.head)
       const context: RpcContext = {
         snapshot: view.snapshot,
         head,
@@ -140,7 +147,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
         kind: 'responded',
         item,
         slices,
-        ...(attempt.next && { next: attempt.next }),
+        ...(attempt.next && { next: { ...attempt.next, frameRevision: frameRevisionOf(view.snapshot) } }),
         ...(attempt.spool && { spool: attempt.spool }),
       } as const
       post(outcome, attempt.isOwn || item !== attempt.item ? buffersOf(outcome) : undefined)

@@ -18,6 +18,11 @@ export function unconfirmedBlocks(snapshot: Stored): ReadonlySet<BlockHash> {
   return state === undefined ? new Set() : blocksAwaitingVotes(state)
 }
 
+/** Returns a number that changes whenever a block may get another frame under the same hash, as after a fence. */
+export function frameRevisionOf(snapshot: Stored): number {
+  return stateIn(snapshot)?.revision ?? 0
+}
+
 /** Two snapshots with the same revision agree about every block that both have. */
 export type RevisionOf = (snapshot: Revised) => string
 type Revised = Stored & Pick<Snapshot, 'repairMarker'>
@@ -35,7 +40,7 @@ export function createRevisionReader(sharedStatus: Pick<SharedStatus, 'forksRevi
     const forks = sharedStatus.forksRevision()
     if (snapshot.sequence !== last.sequence || forks !== last.forks) {
       const { verdict, repairs } = snapshot.repairMarker()
-      const revision = [forks, stateIn(snapshot)?.revision ?? 0, verdict, repairs].join()
+      const revision = [forks, frameRevisionOf(snapshot), verdict, repairs].join()
       last = { sequence: snapshot.sequence, forks, revision }
     }
     return last.revision
