@@ -20,19 +20,20 @@ WebAssembly.Instance = new Proxy(WebAssembly.Instance, {
   },
 })
 const threads = new BroadcastChannel('collect')
-threads.onmessage = collect
+threads.onmessage = ({ data }) => collect(data as number)
 threads.unref()
 if (isMainThread)
   process.on('SIGURG', () => {
-    threads.postMessage('now')
-    collect()
+    threads.postMessage(++collections)
+    collect(collections)
   })
 
-function collect(): void {
+/** @param round counted by the main thread, because other threads may have started later */
+function collect(round: number): void {
   // The second collection finishes freeing the buffers of the first.
   for (let i = 0; i < 2; i++) gc?.()
   const { used_heap_size, external_memory } = getHeapStatistics()
   const evmBytes = memories.reduce((sum, one) => sum + (one.deref()?.buffer.byteLength ?? 0), 0)
   const objectBytes = used_heap_size + external_memory - evmBytes
-  writeSync(STDERR, `collection ${++collections} leaves ${objectBytes} ${evmBytes} bytes\n`)
+  writeSync(STDERR, `collection ${round} leaves ${objectBytes} ${evmBytes} bytes\n`)
 }

@@ -258,14 +258,15 @@ async function openRig(
     for (let i = 0; i < blocks; i++) await log.append(feed.next())
     await log.close()
     progress(`published ${blocks} blocks to the feed`)
-    await waitFor(
-      'the gateway to serve the last block',
-      READY_MS,
-      async () =>
-        (await textOf(cluster.gateway.url, { method: 'eth_blockNumber', params: [] })).includes(
-          `"0x${blocks.toString(16)}"`,
-        ) || undefined,
-    )
+    for (const { url } of [...cluster.replicas, cluster.gateway])
+      await waitFor(
+        `${url} to serve the last block`,
+        READY_MS,
+        async () =>
+          (await textOf(url, { method: 'eth_blockNumber', params: [] })).includes(
+            `"0x${blocks.toString(16)}"`,
+          ) || undefined,
+      )
     progress('all replicas have caught up')
     return {
       cluster,

@@ -27,8 +27,9 @@ const ATTEMPTS_MAX = 20
  * more.
  */
 const NOT_JSON_CHANCE = 0.03
-/** Exceeds the subscription limit of one connection. */
+/** With their padding, they exceed the bytes that a caller's subscriptions may take. */
 const SUBSCRIPTIONS_PER_FLOOD = 6_000
+const PADDING = 'x'.repeat(5_000)
 const SUBSCRIBING_AT_ONCE = 100
 const BOMBS_AT_ONCE = 4
 const TRY_AGAIN_LATER = 1013
@@ -106,7 +107,8 @@ export async function subscriptions(
     await inParallel(SUBSCRIBING_AT_ONCE, async () => {
       for (; left > until && socket.isOpen(); count('subscriptions')) {
         left--
-        const response = await socket.request(textOf(calls.subscription()))
+        const padded = { ...calls.subscription(), padding: PADDING }
+        const response = await socket.request(textOf(padded))
         if (typeof response === 'string') count(`subscription_${outcomeOf(response)}`)
         else if (response !== TRY_AGAIN_LATER)
           violations.push(`a subscription flood was closed with code ${response}`)

@@ -140,7 +140,7 @@ const HEADS: readonly string[] = [
   'POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n[1,2]\r\n0\r\n\r\n',
   'GET /ready HTTP/1.1\r\nHost: x\r\nX-Min-Block: 1\r\nConnection: keep-alive\r\n\r\n',
   'OPTIONS * HTTP/1.0\r\nAccept: */*\r\n\r\n',
-  `GET /${'a'.repeat(3_000)} HTTP/1.1\r\nHost: x\r\nCookie: ${'b'.repeat(20_000)}\r\n\r\n`,
+  `GET /${'a'.repeat(3_000)} HTTP/1.1\r\nHost: x\r\nCookie: ${'b'.repeat(70_000)}\r\n\r\n`,
 ]
 const STRANGE_BYTES = [0, 9, 10, 13, 32, 58, 59, 127, 128, 255]
 /** Time to wait for a response. A mutated head may be incomplete, and then the server waits for the rest. */

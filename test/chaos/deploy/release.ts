@@ -8,6 +8,7 @@ import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ownRelease } from '#cli/shared/release.ts'
+import { BINARIES } from '#tools/release/binaries.ts'
 import { ROOT } from '#tools/release/bundle.ts'
 
 interface Sbom {
@@ -27,7 +28,7 @@ export function makeRelease(dir: string): void {
   run('tar', 'xzf', `${name}.tgz`)
 
   const { binaries } = JSON.parse(String(read(`${name}.provenance.json`))) as Provenance
-  assert.equal(binaries.length, 2)
+  assert.equal(binaries.length, BINARIES.length)
   for (const { file, moduleSha256 } of binaries)
     assert.equal(createHash('sha256').update(read('package', file)).digest('hex'), moduleSha256, file)
 
