@@ -8,6 +8,7 @@ import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { feedOpener, feedOptions, type FeedSettings } from '#cli/shared/feed.ts'
 import { runTask } from '#cli/shared/task.ts'
 import { loggerFor, logOptions, type LogSettings } from '#cli/shared/logging.ts'
+import { forkRun, isForkedRun, reportRun } from '#cli/snapshot/support/forked-run.ts'
 import { createRunMetrics, serveMetrics } from '#cli/snapshot/support/metrics.ts'
 import { openSingleLocation, type LocationSettings } from '#cli/snapshot/support/locations.ts'
 import { createProgressCallback } from '#cli/snapshot/support/progress.ts'
@@ -15,7 +16,6 @@ import { anySignal } from '#lib/abort.ts'
 import { Fault } from '#lib/fault.ts'
 import { createClock } from '#io/node/clock/clock.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
-import { shrinkHeap } from '#io/node/memory/memory.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Compressor } from '#io/compress.ts'
@@ -69,11 +69,19 @@ type Settings = LocationSettings &
     }
   }
 
+type Run = (task: SnapshotTask) => Promise<void>
+
 /**
- * Calls `run` once, or with `--interval` repeatedly until the process is stopped. A scheduled run that fails
- * with a Fault is logged and retried, unless the options are invalid.
+ * Calls `run` once, or with `--interval` repeatedly until the process is stopped, each time in a child process. A
+ * scheduled run that fails is logged and retried, unless the options are invalid.
  */
-export function runScheduled(values: Settings, run: (task: SnapshotTask) => Promise<void>): Promise<void> {
+export function runScheduled(values: Settings, run: Run): Promise<void> {
+  if (!isForkedRun()) return runRounds(values, run)
+  return reportRun((stop) => runRounds({ ...values, everyMs: undefined, metricsPort: undefined }, run, stop))
+}
+
+/** @param schedulerStop set in the child process of a scheduled run */
+function runRounds(values: Settings, run: Run, schedulerStop?: AbortSignal): Promise<void> {
   installCommittedWasm()
   const { everyMs, loadPercent = 100, shared } = values
   const deps = {
@@ -82,7 +90,8 @@ export function runScheduled(values: Settings, run: (task: SnapshotTask) => Prom
     random: createRandom(),
     log: loggerFor('snapshot', values),
   }
-  return runTask('snapshot', async (processScope, stop) => {
+  return runTask('snapshot', async (processScope, signalled) => {
+    const stop = schedulerStop === undefined ? signalled : anySignal(signalled, schedulerStop)
     const retry = createRetry(deps, anySignal(stop, processScope.signal))
     const repository = await openSingleLocation({ ...values, retry }, processScope.signal)
     const meter = createProcessMeter({ clock: deps.clock, log: deps.log, scope: processScope })
@@ -97,10 +106,7 @@ export function runScheduled(values: Settings, run: (task: SnapshotTask) => Prom
     }
     await measure()
     await serveMetrics(values, { meter, log: deps.log, scope: processScope })
-    const step = createProgressCallback(stop, {
-      loadPercent,
-      log: everyMs === undefined ? undefined : deps.log,
-    })
+    const step = createProgressCallback(stop, { loadPercent, log: schedulerStop && deps.log })
     while (!stop.aborted) {
       let nextMs = performance.now() + (everyMs ?? 0)
       let outcome: 'succeeded' | 'failed' | undefined
@@ -115,7 +121,7 @@ export function runScheduled(values: Settings, run: (task: SnapshotTask) => Prom
         if (claim !== undefined && 'waitMs' in claim) nextMs = performance.now() + claim.waitMs
         else {
           await using _lock = claim
-          await run({ ...deps, repository, scope, step, retry })
+          await (everyMs === undefined ? run({ ...deps, repository, scope, step, retry }) : forkRun(stop))
           outcome = 'succeeded'
         }
       } catch (error) {
@@ -129,10 +135,7 @@ export function runScheduled(values: Settings, run: (task: SnapshotTask) => Prom
       }
       if (everyMs === undefined || stop.aborted) return
       await measure()
-      if (outcome !== undefined) {
-        metrics?.runs.add(1, { outcome })
-        shrinkHeap()
-      }
+      if (outcome !== undefined) metrics?.runs.add(1, { outcome })
       await sleep(Math.max(0, nextMs - performance.now()), undefined, { signal: stop }).catch(() => {}) // stopped
     }
   })

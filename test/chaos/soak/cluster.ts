@@ -208,15 +208,15 @@ export class ProductionCluster {
     return counted(this.#problems.splice(0), (line) => line)
   }
 
-  /** Measures each `drover run` and its children. */
+  /** Measures each `drover run` with its children and theirs. */
   measureProcesses(): ProcessSample[] {
     const machineOf = new Map([...this.#machines].map(([name, { supervisor }]) => [supervisor?.pid, name]))
     return readdirSync('/proc')
       .map(Number)
       .filter(Number.isInteger)
       .flatMap((pid) => {
-        const parent = Number(/^PPid:\s+(\d+)/m.exec(tryReadText(`/proc/${pid}/status`) ?? '')?.[1])
-        const machine = machineOf.get(pid) ?? machineOf.get(parent)
+        const parent = parentOf(pid)
+        const machine = machineOf.get(pid) ?? machineOf.get(parent) ?? machineOf.get(parentOf(parent))
         if (machine === undefined) return []
         const role = /^drover (snapshot \w+|\w+)/.exec(tryReadText(`/proc/${pid}/cmdline`) ?? '')?.[1]
         const [usage, descriptors] = [processUsage(pid), countDescriptors(pid)]
@@ -335,6 +335,10 @@ export class ProductionCluster {
   #urlOf(name: string, port: keyof typeof HTTP_PORTS): string {
     return `http://${this.#network.host(name).address}:${HTTP_PORTS[port]}`
   }
+}
+
+function parentOf(pid: number): number {
+  return Number(/^PPid:\s+(\d+)/m.exec(tryReadText(`/proc/${pid}/status`) ?? '')?.[1])
 }
 
 /** Returns undefined if the process has exited. */

@@ -71,9 +71,15 @@ export function compareThirds(samples: readonly Sample[]): Growth[] {
 }
 
 function sumOfMinima(samples: readonly Sample[], role: string, resource: Resource): number {
-  const own = samples.flatMap(({ processes }) => processes.filter((one) => one.role === role))
-  const byMachine = [...Map.groupBy(own, ({ machine }) => machine).values()]
-  return byMachine.reduce((sum, series) => sum + Math.min(...series.map((one) => one[resource])), 0)
+  const minima = new Map<string, number>()
+  for (const sample of samples) {
+    const own = sample.processes.filter((one) => one.role === role)
+    for (const [machine, processes] of Map.groupBy(own, (one) => one.machine)) {
+      const total = totalOf({ ...sample, processes }, role, resource)
+      minima.set(machine, Math.min(total, minima.get(machine) ?? total))
+    }
+  }
+  return minima.values().reduce((sum, minimum) => sum + minimum, 0)
 }
 
 /** Returns true unless the samples show that the growth is within the limit. */

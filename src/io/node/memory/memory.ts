@@ -119,7 +119,7 @@ export function createBufferSweeper(): (bytes: number) => void {
   }
 }
 
-type Collector = (options?: { readonly type: 'minor' | 'major'; readonly flavor?: 'last-resort' }) => void
+type Collector = (options?: { readonly type: 'minor' }) => void
 let collect: Collector | undefined
 
 /**
@@ -128,11 +128,6 @@ let collect: Collector | undefined
  */
 export function collectGarbage(): void {
   collector()()
-}
-
-/** Collects all garbage and shrinks the heap, before a long pause. It stops the thread for several collections. */
-export function shrinkHeap(): void {
-  collector()({ type: 'major', flavor: 'last-resort' })
 }
 
 /**
