@@ -76,9 +76,12 @@ test('a gateway of several processes', needs('geth'), async (t) => {
     const before = await workersAt(admin)
     const id = await call(url, 'eth_newBlockFilter')
     const hashes: unknown[] = []
-    let polls = 0
-    for (; hashes.length < 4 || polls < 30; polls++)
+    const haveAllServed = async () =>
+      (await workersAt(admin)).every(({ requests }, i) => requests > (before[i]?.requests ?? 0))
+    for (let polls = 0; hashes.length < 4 || polls < 30 || !(await haveAllServed()); polls++) {
+      assert.ok(polls < 20_000, 'blocks arrive, and every worker serves a poll')
       hashes.push(...((await call(url, 'eth_getFilterChanges', id)) as unknown[]))
+    }
     const blocks = await Promise.all(
       hashes.map((hash) => result(reference.http, 'eth_getHeaderByHash', [hash])),
     )
@@ -86,8 +89,6 @@ test('a gateway of several processes', needs('geth'), async (t) => {
     assert.deepEqual(parents.slice(1), hashes.slice(0, -1))
     assert.equal(await call(url, 'eth_uninstallFilter', id), true)
     for (let i = 0; i < WORKERS; i++) await assert.rejects(call(url, 'eth_getFilterChanges', id), /not found/)
-    for (const [i, { requests }] of (await workersAt(admin)).entries())
-      assert.ok(requests > (before[i]?.requests ?? 0), `worker ${i + 1} has served a poll`)
   })
 
   await t.test('responds to a large call that misleads the method scan as if it had parsed it', async () => {
