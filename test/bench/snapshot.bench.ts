@@ -10,12 +10,12 @@ import { readGenesis } from '#cli/shared/genesis-file.ts'
 import { createWorld } from '#test/e2e/geth/attached/world.ts'
 import { untilLogged } from '#test/e2e/snapshot/commands.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
-import { DroverProcess } from '#test/support/drover-process.ts'
+import { childrenOf, DroverProcess } from '#test/support/drover-process.ts'
 import type { Bench } from './bench.ts'
 import { measure, median, startLoad } from './load.ts'
 import { M1 } from './m1/blocks.ts'
 import { generateFeed } from './m1/generated-feed.ts'
-import { cpuSeconds } from './pinned-process.ts'
+import { usageOfTree } from './process-tree.ts'
 
 const SIZES = { accounts: 20_000, slots: 80_000 }
 const CONNECTIONS = 64
@@ -52,7 +52,13 @@ export const bench: Bench = {
       '--interval',
       '1s',
     )
-    stack.defer(async () => void (await creator.kill('SIGKILL')))
+    const signalAll = (signal: 'SIGSTOP' | 'SIGCONT' | 'SIGKILL'): void => {
+      creator.signal('SIGSTOP') // so that it neither starts nor reaps a run meanwhile
+      for (const { pid } of childrenOf(creator.pid)) process.kill(pid, signal)
+      if (creator.isRunning) process.kill(creator.pid as number, signal)
+    }
+    const cpuSeconds = (): number => usageOfTree(creator.pid ?? 0).cpuSeconds
+    stack.defer(() => signalAll('SIGKILL'))
     void creator.start().catch(() => {}) // this command never reports that it is ready
     await untilLogged(creator, 'created and verified snapshot')
     const load = stack.adopt(startLoad({ core: 1 }), (one) => one.close())
@@ -68,12 +74,12 @@ export const bench: Bench = {
     }
     const rounds = []
     for (let round = -2; round < (quick ? 10 : 30); round++) {
-      const [isCreating, before] = [round % 2 === 0, cpuSeconds(creator.pid ?? 0)]
-      creator.signal(isCreating ? 'SIGCONT' : 'SIGSTOP')
+      const [isCreating, before] = [round % 2 === 0, cpuSeconds()]
+      signalAll(isCreating ? 'SIGCONT' : 'SIGSTOP')
       const report = await measure(load, spec, [replica.pid ?? 0])
       const mb =
         Number(/VmRSS:\s*(\d+)/.exec(readFileSync(`/proc/${replica.pid}/status`, 'utf8'))?.[1]) / 1_000
-      if (round >= 0) rounds.push({ ...report, mb, isCreating, cores: cpuSeconds(creator.pid ?? 0) - before })
+      if (round >= 0) rounds.push({ ...report, mb, isCreating, cores: cpuSeconds() - before })
     }
     log(creator.log)
     const rows = [...Map.groupBy(rounds, ({ isCreating }) => isCreating)].map(([isCreating, some]) => {

@@ -6,14 +6,13 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
+import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { processUsage } from '#io/node/process/usage.ts'
-import { childrenOf } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { ROOT } from '#tools/release/bundle.ts'
 import type { Bench } from './bench.ts'
+import { usageOfTree } from './process-tree.ts'
 
 const COPIED = ['bin', 'docs/operations', 'package.json', 'src', 'tools', 'tsconfig.json', 'web']
 const LINKED = ['crates', 'node_modules']
@@ -93,22 +92,4 @@ async function measure([command = '', ...args]: readonly string[], dir: string):
     await closed
     process.off('exit', stop)
   }
-}
-
-/** Adds up a process and its descendants, including those that have exited, such as the bundler. */
-function usageOfTree(pid: number): Usage {
-  const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
-  const [userTicks, systemTicks] = stat
-    .slice(stat.lastIndexOf(')') + 2)
-    .split(' ')
-    .slice(13)
-  const exited = { cpuSeconds: (Number(userTicks) + Number(systemTicks)) / 100, memoryBytes: 0 }
-  const parts = [processUsage(pid) ?? [], childrenOf(pid).map((child) => usageOfTree(child.pid))].flat()
-  return parts.reduce(
-    (sum, part) => ({
-      cpuSeconds: sum.cpuSeconds + part.cpuSeconds,
-      memoryBytes: sum.memoryBytes + part.memoryBytes,
-    }),
-    exited,
-  )
 }

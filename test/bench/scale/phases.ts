@@ -16,7 +16,7 @@ import type { RecordLog } from '#io/record-log/record-log.ts'
 import { CHAIN_ID } from '#test/bench/m1/preload.ts'
 import { recordsOf } from '#test/bench/m1/replica.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'
-import type { DroverProcess } from '#test/support/drover-process.ts'
+import { childrenOf, type DroverProcess } from '#test/support/drover-process.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { result, resultsOf } from '#test/support/json-rpc.ts'
 import type { Bed } from './bed.ts'
@@ -211,7 +211,9 @@ class Run {
   async #runUntil(process: DroverProcess, line: string, first = async () => {}): Promise<Usage> {
     process.start().catch(() => {}) // an exit is reported below, and a snapshot never reports that it is ready
     const work = (): Promise<void> =>
-      first().then(() => this.#until(process, async () => process.log.includes(line)))
+      first().then(() =>
+        this.#until(process, async () => process.log.includes(line) && childrenOf(process.pid).length === 0),
+      )
     const usage = await measure(process.pid ?? 0, work, 'start')
     await process.kill('SIGTERM')
     return usage

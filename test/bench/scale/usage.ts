@@ -1,6 +1,7 @@
 /** Measures what a process uses, with the kernel's counters in /proc. */
 import { readFileSync } from 'node:fs'
-import { coarseCpuSeconds } from '#test/bench/pinned-process.ts'
+import { usageOfTree } from '#test/bench/process-tree.ts'
+import { childrenOf } from '#test/support/drover-process.ts'
 
 const SAMPLE_INTERVAL_MS = 100
 
@@ -11,12 +12,12 @@ export interface Usage {
   readonly readBytes: number
   /** Bytes that go to the disk. A page counts again if it is changed after the kernel has written it. */
   readonly writtenBytes: number
-  /** The peak of anonymous memory, which leaves out the pages of mapped files. */
+  /** The peak of anonymous memory in any one process, which leaves out the pages of mapped files. */
   readonly anonymousBytes: number
 }
 
 /**
- * Measures a process while `work` runs.
+ * Measures a process and its children while `work` runs. A child's disk I/O counts once it has exited.
  *
  * @param since `start` if the process has just been started, and its counters should be taken from zero
  */
@@ -29,7 +30,8 @@ export async function measure(
   const before = since === 'now' ? countersOf(pid) : { cpuSeconds: 0, readBytes: 0, writtenBytes: 0 }
   let anonymousBytes = 0
   const sample = (): void => {
-    anonymousBytes = Math.max(anonymousBytes, 1_024 * fieldOf(pid, 'status', 'RssAnon'))
+    for (const one of [{ pid }, ...childrenOf(pid)])
+      anonymousBytes = Math.max(anonymousBytes, 1_024 * fieldOf(one.pid, 'status', 'RssAnon'))
   }
   const sampler = setInterval(() => {
     try {
@@ -52,7 +54,7 @@ export async function measure(
 
 function countersOf(pid: number) {
   return {
-    cpuSeconds: coarseCpuSeconds(pid),
+    cpuSeconds: usageOfTree(pid).cpuSeconds,
     readBytes: fieldOf(pid, 'io', 'read_bytes'),
     writtenBytes: fieldOf(pid, 'io', 'write_bytes'),
   }
