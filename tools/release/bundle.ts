@@ -19,6 +19,7 @@ const ENTRIES = [
   'src/cli/main.ts',
   'src/cli/*/workers/*.ts',
   'src/cli/dev/watchdog.ts',
+  'src/cli/snapshot/scheduled-run.ts',
   'src/io/node/disk/liveness-probe.ts',
 ]
 /**

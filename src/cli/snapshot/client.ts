@@ -15,7 +15,7 @@ import { lockForWriting } from '#snapshot/repository/lock.ts'
 import { blobsOfClient } from '#snapshot/repository/prune.ts'
 import { type ClientBackup, inParallel } from '#snapshot/repository/repository.ts'
 import { bytesOf, chunkName } from '#store/chunks/manifest.ts'
-import { commonOptions, runScheduled, shortId, type SnapshotTask } from './task.ts'
+import { commonOptions, runOnce, shortId, type SnapshotTask } from './task.ts'
 
 const REQUEST_TIMEOUT_MS = 10_000
 
@@ -52,7 +52,7 @@ export const clientCommand = defineCommand({
     ...commonOptions,
   },
   run: ({ values }) =>
-    runScheduled(values, async (task) => {
+    runOnce(values, async (task) => {
       const { clientPath, clientName: name, clientStop, clientStart } = values
       const { repository } = task
       await using lock = await lockForWriting(repository, task)

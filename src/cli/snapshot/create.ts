@@ -91,20 +91,26 @@ export const createCommand = defineCommand({
   options,
   limits: { ...snapshotLimits, ...storageLimits },
   run: ({ values, operands }) =>
-    runScheduled({ ...values, shared: { job: 'create', lastAtMs } }, async (task) => {
-      if (values.sync) await syncReplica(values, operands, task)
-      else lowerOwnPriority()
-      const faults: Fault[] = []
-      await collectFault(faults, create(values, task))
-      // Prune even after a failure, because its chunks may have filled the disk.
-      if (values.keep !== undefined && !task.scope.signal.aborted)
-        await pruneAndReport({ keep: values.keep }, task).catch((error: unknown) => {
-          if (faultCode(error) !== 'snapshot/busy' && faults.length === 0) throw error
-          printLine(`skipped pruning: ${messageOf(error)}`)
-        })
-      if (faults[0] !== undefined) throw faults[0]
-    }),
+    runScheduled({ ...values, replicaArgs: operands }, { job: 'create', run: createAndPrune, lastAtMs }),
 })
+
+/** Performs one run of the command. */
+export async function createAndPrune(
+  values: Values & { readonly replicaArgs: readonly string[] },
+  task: SnapshotTask,
+): Promise<void> {
+  if (values.sync) await syncReplica(values, values.replicaArgs, task)
+  else lowerOwnPriority()
+  const faults: Fault[] = []
+  await collectFault(faults, create(values, task))
+  // Prune even after a failure, because its chunks may have filled the disk.
+  if (values.keep !== undefined && !task.scope.signal.aborted)
+    await pruneAndReport({ keep: values.keep }, task).catch((error: unknown) => {
+      if (faultCode(error) !== 'snapshot/busy' && faults.length === 0) throw error
+      printLine(`skipped pruning: ${messageOf(error)}`)
+    })
+  if (faults[0] !== undefined) throw faults[0]
+}
 
 async function lastAtMs(repository: SnapshotTask['repository']): Promise<number | undefined> {
   const { found } = await repository.list('manifests')

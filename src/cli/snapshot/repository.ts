@@ -17,7 +17,7 @@ import {
   chooseSnapshot,
   commonOptions,
   openFeed,
-  runScheduled,
+  runOnce,
   shortId,
   feedAndScheduleOptions,
   type SnapshotTask,
@@ -33,7 +33,7 @@ export const listCommand = defineCommand({
     ...commonOptions,
   },
   run: ({ values }) =>
-    runScheduled(values, async ({ repository, scope }) => {
+    runOnce(values, async ({ repository, scope }) => {
       const [{ found, faults }, backups] = [
         await repository.list('manifests'),
         await repository.list('clients'),
@@ -108,7 +108,7 @@ export const verifyCommand = defineCommand({
   examples: ['drover snapshot verify --snapshots ./snapshots 3fa9c1'],
   options: commonOptions,
   run: ({ values, operands: [id] }) =>
-    runScheduled(values, async (task) => {
+    runOnce(values, async (task) => {
       const { repository } = task
       const backup = id && (await repository.list('clients')).found.find((one) => one.id.startsWith(id))
       if (backup)
@@ -154,7 +154,7 @@ export const pruneCommand = defineCommand({
     },
     ...commonOptions,
   },
-  run: ({ values }) => runScheduled(values, (task) => pruneAndReport(values, task)),
+  run: ({ values }) => runOnce(values, (task) => pruneAndReport(values, task)),
 })
 
 /** Prunes the repository under its lock, and prints a summary. */

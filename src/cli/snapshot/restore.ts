@@ -23,7 +23,7 @@ import { restoreStore } from '#snapshot/restore/restore.ts'
 import type { Manifest } from '#store/chunks/manifest.ts'
 import { openStore } from '#store/open-store.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
-import { chooseSnapshot, commonOptions, runScheduled, shortId, type SnapshotTask } from './task.ts'
+import { chooseSnapshot, commonOptions, runOnce, shortId, type SnapshotTask } from './task.ts'
 
 export const restoreCommand = defineCommand({
   name: 'snapshot restore',
@@ -41,7 +41,7 @@ export const restoreCommand = defineCommand({
     ...commonOptions,
   },
   run: ({ values, operands: [id] }) =>
-    runScheduled(values, async (task) => {
+    runOnce(values, async (task) => {
       const snapshot = await chooseSnapshot(task.repository, id)
       const kv = openRefillable({ path: join(values.dataPath, 'store'), mode: 'writer', durable: false })
       task.scope.defer(() => kv.close())

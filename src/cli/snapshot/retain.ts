@@ -70,15 +70,15 @@ export const retainCommand = defineCommand({
     'drover snapshot retain --snapshots ./snapshots --feed 127.0.0.1:8650 \\\n    --trim-secret-file trim.secret --datadir ./scratch --interval 1d',
   ],
   options,
-  run: ({ values }) =>
-    runScheduled({ ...values, shared: { job: 'retain', lastAtMs } }, (task) => retain(values, task)),
+  run: ({ values }) => runScheduled(values, { job: 'retain', run: retain, lastAtMs }),
 })
 
 async function lastAtMs(repository: SnapshotTask['repository']): Promise<number | undefined> {
   return (await lastTestRestore(repository))?.atMs
 }
 
-async function retain(values: Values, task: SnapshotTask): Promise<void> {
+/** Performs one run of the command. */
+export async function retain(values: Values, task: SnapshotTask): Promise<void> {
   const { repository, scope, retry } = task
   const trimSecret = requireTrimSecret(values)
   const { chainId } = await chooseSnapshot(repository)

@@ -8,7 +8,7 @@ import { installCommittedWasm } from '#cli/shared/wasm.ts'
 import { feedOpener, feedOptions, type FeedSettings } from '#cli/shared/feed.ts'
 import { runTask } from '#cli/shared/task.ts'
 import { loggerFor, logOptions, type LogSettings } from '#cli/shared/logging.ts'
-import { forkRun, isForkedRun, reportRun } from '#cli/snapshot/support/forked-run.ts'
+import { forkRun } from '#cli/snapshot/support/forked-run.ts'
 import { createRunMetrics, serveMetrics } from '#cli/snapshot/support/metrics.ts'
 import { openSingleLocation, type LocationSettings } from '#cli/snapshot/support/locations.ts'
 import { createProgressCallback } from '#cli/snapshot/support/progress.ts'
@@ -35,6 +35,8 @@ import type { Manifest } from '#store/chunks/manifest.ts'
 import { scheduleOptions } from './options.ts'
 
 const RETRY_MS = 600_000
+/** Faults that every later run of this scheduler would repeat. */
+const FATAL = /^(options\/|thread\/release-mismatch$)/
 
 export const commonOptions = { ...repositoryOptions, ...feedOptions, ...logOptions }
 
@@ -61,84 +63,98 @@ type Settings = LocationSettings &
   LogSettings & {
     readonly everyMs?: number | undefined
     readonly loadPercent?: number
-    /** Lets machines with the same `--interval` and repository take turns. */
-    readonly shared?: {
-      readonly job: Schedule['job']
-      /** Returns when the job last succeeded, in Unix milliseconds. */
-      lastAtMs(repository: Repository): Promise<number | undefined>
-    }
   }
 
-type Run = (task: SnapshotTask) => Promise<void>
-
-/**
- * Calls `run` once, or with `--interval` repeatedly until the process is stopped, each time in a child process. A
- * scheduled run that fails is logged and retried, unless the options are invalid.
- */
-export function runScheduled(values: Settings, run: Run): Promise<void> {
-  if (!isForkedRun()) return runRounds(values, run)
-  return reportRun((stop) => runRounds({ ...values, everyMs: undefined, metricsPort: undefined }, run, stop))
+/** A command with `--interval`. Machines that share its repository take turns. */
+interface ScheduledJob<Values> {
+  readonly job: Schedule['job']
+  run(values: Values, task: SnapshotTask): Promise<void>
+  /** Returns when the job last succeeded, in Unix milliseconds. */
+  lastAtMs(repository: Repository): Promise<number | undefined>
 }
 
-/** @param schedulerStop set in the child process of a scheduled run */
-function runRounds(values: Settings, run: Run, schedulerStop?: AbortSignal): Promise<void> {
-  installCommittedWasm()
-  const { everyMs, loadPercent = 100, shared } = values
-  const deps = {
-    compress: createZstd(),
-    clock: createClock(),
-    random: createRandom(),
-    log: loggerFor('snapshot', values),
-  }
+/**
+ * Opens the repository and calls `run`.
+ *
+ * @param schedulerStop set in the process of a scheduled run, which logs its progress and leaves metrics to the scheduler
+ */
+export function runOnce(
+  values: Settings,
+  run: (task: SnapshotTask) => Promise<void>,
+  schedulerStop?: AbortSignal,
+): Promise<void> {
   return runTask('snapshot', async (processScope, signalled) => {
     const stop = schedulerStop === undefined ? signalled : anySignal(signalled, schedulerStop)
-    const retry = createRetry(deps, anySignal(stop, processScope.signal))
-    const repository = await openSingleLocation({ ...values, retry }, processScope.signal)
-    const meter = createProcessMeter({ clock: deps.clock, log: deps.log, scope: processScope })
-    const metrics = values.metricsPort === undefined ? undefined : createRunMetrics(meter)
-    let lastAtMs = Date.now() // a new cluster has no snapshot for hours
-    const measure = async (): Promise<void> => {
-      if (metrics === undefined) return
-      await metrics.measureNewest(repository)
-      if (shared === undefined || everyMs === undefined) return
-      lastAtMs = (await shared.lastAtMs(repository)) ?? lastAtMs // the repository may be unreachable
-      metrics.setSchedule(shared.job, { everyMs, lastAtMs })
-    }
-    await measure()
-    await serveMetrics(values, { meter, log: deps.log, scope: processScope })
+    const own = schedulerStop === undefined ? values : { ...values, metricsPort: undefined }
+    const { metrics: _, ...deps } = await setUp(own, processScope, stop)
+    if (stop.aborted) throw new Fault('snapshot/stopped', 'interrupted while opening the repository')
+    const { loadPercent = 100 } = values
     const step = createProgressCallback(stop, { loadPercent, log: schedulerStop && deps.log })
+    await using scope = openScope('round')
+    await run({ ...deps, scope, step })
+  })
+}
+
+/**
+ * Runs a job once, or with `--interval` repeatedly until the process is stopped, each time in a child process. A
+ * scheduled run that fails is logged and retried, unless the options are invalid or the package was replaced.
+ */
+export function runScheduled<Values extends Settings>(
+  values: Values,
+  scheduled: ScheduledJob<Values>,
+): Promise<void> {
+  const [{ everyMs }, { job }] = [values, scheduled]
+  if (everyMs === undefined) return runOnce(values, (task) => scheduled.run(values, task))
+  return runTask('snapshot', async (scope, stop) => {
+    const { repository, metrics, ...deps } = await setUp(values, scope, stop)
+    const ageMs = () => scheduled.lastAtMs(repository).then((atMs) => atMs && Date.now() - atMs)
+    let lastAtMs = Date.now() // a new cluster has no snapshot for hours
+    const measureSchedule = async (): Promise<void> => {
+      if (metrics === undefined) return
+      lastAtMs = (await scheduled.lastAtMs(repository)) ?? lastAtMs // the repository may be unreachable
+      metrics.setSchedule(job, { everyMs, lastAtMs })
+    }
+    await measureSchedule()
     while (!stop.aborted) {
-      let nextMs = performance.now() + (everyMs ?? 0)
+      let nextMs = performance.now() + everyMs
       let outcome: 'succeeded' | 'failed' | undefined
       try {
-        await using scope = openScope('round')
-        const ageMs = () =>
-          shared?.lastAtMs(repository).then((atMs) => atMs && Date.now() - atMs) ?? Promise.resolve(undefined)
-        const claim =
-          shared && everyMs !== undefined
-            ? await claimRun(repository.first, { ...shared, everyMs, ageMs }, deps)
-            : undefined
-        if (claim !== undefined && 'waitMs' in claim) nextMs = performance.now() + claim.waitMs
+        const claim = await claimRun(repository.first, { job, everyMs, ageMs }, deps)
+        if ('waitMs' in claim) nextMs = performance.now() + claim.waitMs
         else {
           await using _lock = claim
-          await (everyMs === undefined ? run({ ...deps, repository, scope, step, retry }) : forkRun(stop))
+          await forkRun(job, values, stop)
           outcome = 'succeeded'
         }
       } catch (error) {
-        if (everyMs === undefined || !(error instanceof Fault) || error.code.startsWith('options/'))
-          throw error
+        if (!(error instanceof Fault) || FATAL.test(error.code)) throw error
         // A new cluster has neither the state nor a snapshot for hours.
         const level = /^(snapshot\/(not-ready|none)|store\/not-found)$/.test(error.code) ? 'warn' : 'error'
         if (!stop.aborted) deps.log[level]('scheduled run failed', { code: error.code, error: error.message })
         nextMs = performance.now() + Math.min(everyMs, RETRY_MS)
         outcome = 'failed'
       }
-      if (everyMs === undefined || stop.aborted) return
-      await measure()
+      if (stop.aborted) return
+      await metrics?.measureNewest(repository)
+      await measureSchedule()
       if (outcome !== undefined) metrics?.runs.add(1, { outcome })
       await sleep(Math.max(0, nextMs - performance.now()), undefined, { signal: stop }).catch(() => {}) // stopped
     }
   })
+}
+
+/** Opens the repository, and serves metrics if `--metrics-port` is set. */
+async function setUp(values: Settings, scope: Scope, stop: AbortSignal) {
+  installCommittedWasm()
+  const [clock, log] = [createClock(), loggerFor('snapshot', values)]
+  const deps = { compress: createZstd(), clock, random: createRandom(), log }
+  const retry = createRetry(deps, anySignal(stop, scope.signal))
+  const repository = await openSingleLocation({ ...values, retry }, scope.signal)
+  const meter = createProcessMeter({ clock, log, scope })
+  const metrics = values.metricsPort === undefined ? undefined : createRunMetrics(meter)
+  await metrics?.measureNewest(repository)
+  await serveMetrics(values, { meter, log, scope })
+  return { ...deps, retry, repository, metrics }
 }
 
 /** Opens a connection to the feed that closes with the scope. */

@@ -79,7 +79,7 @@ function sumOfMinima(samples: readonly Sample[], role: string, resource: Resourc
       minima.set(machine, Math.min(total, minima.get(machine) ?? total))
     }
   }
-  return minima.values().reduce((sum, minimum) => sum + minimum, 0)
+  return [...minima.values()].reduce((sum, minimum) => sum + minimum, 0)
 }
 
 /** Returns true unless the samples show that the growth is within the limit. */

@@ -3,9 +3,10 @@
  * is needed.
  */
 import assert from 'node:assert/strict'
-import { mkdtempSync, renameSync, rmSync } from 'node:fs'
+import { existsSync, mkdtempSync, readdirSync, renameSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { kill } from 'node:process'
 import test, { type TestContext } from 'node:test'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
@@ -21,7 +22,7 @@ import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'
 import '#test/support/wasm.ts'
-import { DroverProcess } from '#test/support/drover-process.ts'
+import { childrenOf, DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
 
@@ -87,9 +88,8 @@ test('a snapshot schedule reports its newest snapshot and its failed rounds', as
     await freePort(),
     Date.now(),
   ]
-  process(...create, '--interval', '1s', '--metrics-port', `${port}`)
-    .start()
-    .catch(() => {}) // it never reports ready
+  const schedule = process(...create, '--interval', '1s', '--metrics-port', `${port}`)
+  schedule.start().catch(() => {}) // it never reports ready
   const round = (outcome: string) =>
     waitFor(`a round that is ${outcome}`, WAIT_MS, async () =>
       (await metricAt(port, `drover_snapshot_runs_total{outcome="${outcome}"}`)) > 0 ? true : undefined,
@@ -97,6 +97,7 @@ test('a snapshot schedule reports its newest snapshot and its failed rounds', as
   await round('succeeded')
   renameSync(path('r1/store'), path('gone')) // atomically, because a round may open the store at any time
   await round('failed')
+  await schedule.waitForLog(/scheduled run failed.*snapshot\/not-ready.*no store in/)
   assert.equal(await metricAt(port, 'drover_snapshot_latest_block'), 0)
   const ofTask = (name: string) => metricAt(port, `drover_snapshot_task_${name}_seconds{task="create"}`)
   assert.equal(await ofTask('interval'), 1)
@@ -104,6 +105,42 @@ test('a snapshot schedule reports its newest snapshot and its failed rounds', as
   assert.ok(
     (await metricAt(port, 'drover_snapshot_latest_timestamp_seconds')) >= Math.floor(startedMs / 1_000),
   )
+  assert.equal(await schedule.kill('SIGTERM'), 0)
+})
+
+/** Starts a schedule, and returns once its first run is under way. That run never ends, because its block is not finalized. */
+async function runningSchedule(t: TestContext) {
+  const { create, process, path } = await stoppedReplica(t, 1)
+  const schedule = process(...create, '--interval', '1s')
+  schedule.start().catch(() => {})
+  const locks = (kind = '') => readdirSync(path('snapshots/locks')).filter((name) => name.startsWith(kind))
+  await waitFor('the lock of a run', WAIT_MS, () => locks('write')[0])
+  const { pid: runPid } = childrenOf(schedule.pid)[0] ?? assert.fail('the run has no process of its own')
+  return { schedule, runPid, locks }
+}
+
+test('a snapshot schedule repeats a run that was killed', async (t) => {
+  const { schedule, runPid, locks } = await runningSchedule(t)
+  kill(runPid, 'SIGKILL')
+  await schedule.waitForLog(/snapshot\/run-exited.*SIGKILL/)
+  await waitFor('the lock of the next run', WAIT_MS, () => locks('write')[1])
+  assert.equal(await schedule.kill('SIGTERM'), 0)
+})
+
+for (const target of ['it', 'it and its run'])
+  test(`a snapshot schedule releases its locks if a signal reaches ${target}`, async (t) => {
+    const { schedule, runPid, locks } = await runningSchedule(t)
+    if (target !== 'it') kill(runPid, 'SIGINT')
+    assert.equal(await schedule.kill('SIGINT'), 0)
+    assert.deepEqual(locks(), [])
+    assert.throws(() => kill(runPid, 0), { code: 'ESRCH' })
+  })
+
+test('a run stops if its schedule is killed', async (t) => {
+  const { schedule, runPid, locks } = await runningSchedule(t)
+  await schedule.kill('SIGKILL')
+  await waitFor('the run to exit', WAIT_MS, () => !existsSync(`/proc/${runPid}/exe`) || undefined)
+  assert.deepEqual(locks('write'), [])
 })
 
 test('a failed create with --keep deletes unreferenced chunks, and still fails', async (t) => {
