@@ -184,30 +184,30 @@ function keyValue({
 }: Opened): LmdbKeyValue {
   const buffers = new Buffers(tables.meta)
   const { env: environment } = root as unknown as {
-    env: { readonly address: number; info(): { lastPageNumber: number } }
+    env: { readonly address: number; info(): { lastPageNumber: number; lastTxnId: number } }
   }
   const instructions = new Instructions(environment.address, () => reserve?.row())
+  const commit = <T>(lastTxnId: number, change: (tx: WriteTx) => T): T => {
+    assert(isWriter, 'a read-only store must not be written')
+    try {
+      return writeOnce(root, new Transaction(tables, buffers, 0, instructions), (tx) => {
+        if (root.getWriteTxnId() <= lastTxnId) throw staleTransaction(path)
+        return change(tx)
+      })
+    } catch (cause) {
+      throw toFault(path, cause)
+    }
+  }
   return {
     read: () => bindReader(root, tables, buffers),
     write(change) {
-      assert(isWriter, 'a read-only store must not be written')
-      const usedBytes = (environment.info().lastPageNumber + 1) * PAGE_BYTES
+      const { lastPageNumber, lastTxnId } = environment.info()
+      const usedBytes = (lastPageNumber + 1) * PAGE_BYTES
       if (usedBytes > usedBytesMax) throw mapFull(path)
       reserve?.ensure(usedBytes)
-      try {
-        return writeOnce(root, new Transaction(tables, buffers, 0, instructions), change)
-      } catch (cause) {
-        throw toFault(path, cause)
-      }
+      return commit(lastTxnId, change)
     },
-    clear(table) {
-      assert(isWriter, 'a read-only store must not be written')
-      try {
-        tables[table].clearSync()
-      } catch (cause) {
-        throw toFault(path, cause)
-      }
-    },
+    clear: (table) => commit(environment.info().lastTxnId, () => tables[table].clearSync()),
     bytes(table) {
       root.resetReadTxn()
       const bound = root.useReadTransaction()
@@ -297,6 +297,15 @@ function toFault(path: string, cause: unknown): unknown {
     )
   }
   return diskLow(path, cause)
+}
+
+/** Possible only with the lmdb package's own binary (decision 74). A commit would replace the previous one. */
+function staleTransaction(path: string): Fault {
+  return new Fault(
+    'store/stale-transaction',
+    `another process opened the store in ${path} during a commit: nothing is lost, but this process must restart`,
+    { path },
+  )
 }
 
 function mapFull(path: string): Fault {

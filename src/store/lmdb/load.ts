@@ -1,6 +1,6 @@
 /**
  * Loads the `lmdb` package with an optimised build of its native module, because the binaries that it publishes are
- * debug builds. Where that build does not load, the package uses its own, which has the same behaviour.
+ * debug builds. Where that build does not load, the package uses its own, which lacks one fix (decision 74).
  */
 import { createRequire } from 'node:module'
 import { fileURLToPath } from 'node:url'
