@@ -296,7 +296,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: feed retention is low: this replica could not catch up after more than a short downtime"
+          summary: "{{ $labels.instance }}: feed retention is low: after more than a short downtime, a replica would need a snapshot"
           description: Avoid stopping this replica for long, and increase the retention of the feed.
           runbook: docs/operations/runbooks.md#droverfeedlowretention
       - alert: DroverFeedUnconfirmed
@@ -567,7 +567,7 @@ groups:
           severity: warning
         annotations:
           summary: drover snapshot {{ $labels.task }} has not succeeded recently on any machine
-          description: New replicas take longer to start, and the feed keeps growing. Search the log for "scheduled run failed".
+          description: New replicas take longer to start, and the feed keeps growing. Search the log for "scheduled run".
           runbook: docs/operations/runbooks.md#droversnapshotjoboverdue
       - alert: DroverSnapshotJobDown
         expr: up{job="drover-snapshot"} == 0

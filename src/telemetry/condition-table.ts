@@ -161,7 +161,7 @@ export const CONDITIONS = {
     level: 'error',
   },
   'feed/low-retention': {
-    message: 'feed retention is low: this replica could not catch up after more than a short downtime',
+    message: 'feed retention is low: after more than a short downtime, a replica would need a snapshot',
     resolved: 'feed retention is sufficient again',
     remedy: 'avoid stopping this replica for long, and increase the retention of the feed',
     ready: 'ready',

@@ -274,7 +274,7 @@ function otherAlerts({ who }: ProblemValues): readonly Alert[] {
       for: '5m',
       level: 'warning',
       title: 'drover snapshot {{ $labels.task }} has not succeeded recently on any machine',
-      text: 'New replicas take longer to start, and the feed keeps growing. Search the log for "scheduled run failed".',
+      text: 'New replicas take longer to start, and the feed keeps growing. Search the log for "scheduled run".',
     },
     {
       name: 'DroverSnapshotJobDown',

@@ -35,7 +35,7 @@ const options = {
 export const statusCommand = defineCommand({
   name: 'status',
   description:
-    'Prints what callers get at every gateway, and what is unreachable from where. It asks the members in the cluster file or in --join, and otherwise has --gateway ask them. The exit code is 3 if the verdict is critical. --master adds the feed position that each master needs to restart. --snapshots and --feed add how long new members can still join.',
+    'Prints what callers get at every gateway, and what is unreachable from where. It asks the members in the cluster file or in --join, and otherwise has --gateway ask them. The exit code is 3 if the verdict is critical, but 0 for a warning. --master adds the feed position that each master needs to restart. --snapshots and --feed add how long new members can still join.',
   examples: [
     'drover status',
     'drover status --gateway http://127.0.0.1:8545 --master http://127.0.0.1:8640',

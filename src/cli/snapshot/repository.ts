@@ -161,5 +161,5 @@ export const pruneCommand = defineCommand({
 export async function pruneAndReport(options: PruneOptions, task: SnapshotTask): Promise<void> {
   await using lock = await lockRepository(task.repository.first, 'prune', task)
   const { removed, kept, freedBytes } = await prune(task.repository, options, lock)
-  printLine(`${removed} removed, ${kept} kept, ${formatSize(freedBytes)} freed`)
+  printLine(`pruned snapshots and backups: ${removed} removed, ${kept} kept, ${formatSize(freedBytes)} freed`)
 }

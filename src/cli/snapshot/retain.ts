@@ -70,7 +70,8 @@ export const retainCommand = defineCommand({
     'drover snapshot retain --snapshots ./snapshots --feed 127.0.0.1:8650 \\\n    --trim-secret-file trim.secret --datadir ./scratch --interval 1d',
   ],
   options,
-  run: ({ values }) => runScheduled(values, { job: 'retain', run: retain, lastAtMs }),
+  run: ({ values }) =>
+    runScheduled({ ...values, logName: 'retain' }, { job: 'retain', run: retain, lastAtMs }),
 })
 
 async function lastAtMs(repository: SnapshotTask['repository']): Promise<number | undefined> {

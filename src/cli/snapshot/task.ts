@@ -35,6 +35,8 @@ import type { Manifest } from '#store/chunks/manifest.ts'
 import { scheduleOptions } from './options.ts'
 
 const RETRY_MS = 600_000
+/** A new cluster has neither the state nor a snapshot for hours. */
+const NOT_YET = /^(snapshot\/(not-ready|none)|store\/not-found)$/
 /** Faults that every later run of this scheduler would repeat. */
 const FATAL = /^(options\/|thread\/release-mismatch$)/
 
@@ -63,6 +65,7 @@ type Settings = LocationSettings &
   LogSettings & {
     readonly everyMs?: number | undefined
     readonly loadPercent?: number
+    readonly logName?: string
   }
 
 /** A command with `--interval`. Machines that share its repository take turns. */
@@ -128,10 +131,12 @@ export function runScheduled<Values extends Settings>(
         }
       } catch (error) {
         if (!(error instanceof Fault) || FATAL.test(error.code)) throw error
-        // A new cluster has neither the state nor a snapshot for hours.
-        const level = /^(snapshot\/(not-ready|none)|store\/not-found)$/.test(error.code) ? 'warn' : 'error'
-        if (!stop.aborted) deps.log[level]('scheduled run failed', { code: error.code, error: error.message })
-        nextMs = performance.now() + Math.min(everyMs, RETRY_MS)
+        const [level, message] = NOT_YET.test(error.code)
+          ? (['warn', 'scheduled run postponed'] as const)
+          : (['error', 'scheduled run failed'] as const)
+        const pauseMs = Math.min(everyMs, RETRY_MS)
+        if (!stop.aborted) deps.log[level](message, { code: error.code, error: error.message, pauseMs })
+        nextMs = performance.now() + pauseMs
         outcome = 'failed'
       }
       if (stop.aborted) return
@@ -146,7 +151,7 @@ export function runScheduled<Values extends Settings>(
 /** Opens the repository, and serves metrics if `--metrics-port` is set. */
 async function setUp(values: Settings, scope: Scope, stop: AbortSignal) {
   installCommittedWasm()
-  const [clock, log] = [createClock(), loggerFor('snapshot', values)]
+  const [clock, log] = [createClock(), loggerFor(values.logName ?? 'snapshot', values)]
   const deps = { compress: createZstd(), clock, random: createRandom(), log }
   const retry = createRetry(deps, anySignal(stop, scope.signal))
   const repository = await openSingleLocation({ ...values, retry }, scope.signal)

@@ -97,7 +97,7 @@ test('a snapshot schedule reports its newest snapshot and its failed rounds', as
   await round('succeeded')
   renameSync(path('r1/store'), path('gone')) // atomically, because a round may open the store at any time
   await round('failed')
-  await schedule.waitForLog(/scheduled run failed.*snapshot\/not-ready.*no store in/)
+  await schedule.waitForLog(/scheduled run postponed.*snapshot\/not-ready.*no store in/)
   assert.equal(await metricAt(port, 'drover_snapshot_latest_block'), 0)
   const ofTask = (name: string) => metricAt(port, `drover_snapshot_task_${name}_seconds{task="create"}`)
   assert.equal(await ofTask('interval'), 1)
