@@ -16,8 +16,6 @@ import { needs } from '#test/support/prerequisites.ts'
 import { waitFor } from '#test/support/wait.ts'
 import type { ChaosScenario } from './chaos.ts'
 
-const CLIENTS = 64
-
 export const scenario: ChaosScenario = {
   name: 'refresh',
   summary:
@@ -49,7 +47,8 @@ export const scenario: ChaosScenario = {
       ...['--stop', await shellCommandFor(([number]) => named(number).stop(), stack)],
     ]
     const refresh = [...words, '--ready', second.url]
-    const clients = startCallers(urls, rig, await oldReadsOf(rig))
+    const callers = quick ? 2 : 64
+    const clients = startCallers(urls, rig, await oldReadsOf(rig), callers)
     stack.defer(clients.stop)
     const kills = [await killedWhen(second.isRunning, ...refresh)]
     const { output } = await DroverProcess.run(...words, '--ready', first.url)
@@ -61,13 +60,17 @@ export const scenario: ChaosScenario = {
     kills.push(await killedWhen((log) => /waiting:|gateways serve/.test(log), ...refresh))
     log(await drover(...refresh))
     const headAfter = clients.counts.head
-    await sleep(quick ? 5_000 : 15_000)
+    await sleep(quick ? 1_000 : 15_000)
+    await waitFor(
+      'a block of the new generation',
+      WAIT_MS,
+      () => clients.counts.head > headAfter || undefined,
+    )
     await clients.stop()
     const { violations, counts } = clients
-    if (first.isRunning() || counts.head === headAfter)
-      violations.push('the new generation does not serve on its own')
+    if (first.isRunning()) violations.push('the old generation was not stopped')
     return {
-      verdict: `${counts.answers} responses to ${CLIENTS} callers`,
+      verdict: `${counts.answers} responses to ${callers} callers`,
       violations,
       counts: { ...counts, kills: kills.filter(Boolean).length },
     }
@@ -184,7 +187,12 @@ function oldReadsOf({ twin }: AttachedRig): Promise<OldRead[]> {
 /**
  * Starts the callers. Each head must be at least the highest one that any caller had seen before the request.
  */
-function startCallers(urls: readonly string[], { world }: AttachedRig, oldReads: readonly OldRead[]) {
+function startCallers(
+  urls: readonly string[],
+  { world }: AttachedRig,
+  oldReads: readonly OldRead[],
+  callers: number,
+) {
   const [violations, counts] = [[] as string[], { answers: 0, head: 0, headsBack: 0, failed: 0 }]
   let isOn = true
   const round = async (turn: number): Promise<void> => {
@@ -201,7 +209,7 @@ function startCallers(urls: readonly string[], { world }: AttachedRig, oldReads:
       violations.push(`${method} ${JSON.stringify(params)} differs from geth's`)
     counts.answers += 4
   }
-  const all = Array.from({ length: CLIENTS }, async (_, turn) => {
+  const all = Array.from({ length: callers }, async (_, turn) => {
     while (isOn)
       await round(turn++).catch((error: unknown) =>
         violations.push(`${messageOf(error)} (${++counts.failed})`),

@@ -11,6 +11,7 @@ import { loggerFor } from '#cli/shared/logging.ts'
 import { waitUntilSynced } from '#cli/snapshot/support/children.ts'
 import { runShell } from '#cli/snapshot/support/client-files.ts'
 import { createProgressCallback, printLine } from '#cli/snapshot/support/progress.ts'
+import { parseFeedName } from '#gateway/group/feeds.ts'
 import { readGroup, switchFeed } from '#gateway/group/store.ts'
 import { addGeneration, CONFIG, parseGenerations } from '#control/client/cluster-config.ts'
 import { Fault } from '#lib/fault.ts'
@@ -119,14 +120,14 @@ async function refresh(values: Values, control: Control): Promise<void> {
  * @throws Fault switch/no-group, control/*
  */
 async function prepareGeneration({ group, newFeed, agree }: Values, control: Control) {
-  const [, cluster, number] =
-    /^(.*)\/(\d+)$/.exec((await readGroup(control, group)).record?.floor.feed ?? '') ?? []
-  if (cluster === undefined)
+  const { record } = await readGroup(control, group)
+  if (record === undefined)
     throw new Fault(
       'switch/no-group',
       `no gateway has served in group "${group}": start the gateways with this --control`,
     )
-  const [served, { plans: feeds }] = [Number(number), parseGenerations((await control.list(CONFIG)).items)]
+  const { cluster, generation: served } = parseFeedName(record.floor.feed)
+  const { plans: feeds } = parseGenerations((await control.list(CONFIG)).items)
   const plan = feeds.get(served)
   if (plan === undefined)
     throw new Fault(
