@@ -104,7 +104,7 @@ export function runOnce(
  */
 export function runScheduled<Values extends Settings>(
   values: Values,
-  scheduled: ScheduledJob<Values>,
+  scheduled: ScheduledJob<NoInfer<Values>>,
 ): Promise<void> {
   const [{ everyMs }, { job }] = [values, scheduled]
   if (everyMs === undefined) return runOnce(values, (task) => scheduled.run(values, task))

@@ -28,6 +28,7 @@ export interface FeedSummary {
   readonly replicas: number
 }
 
+/** Parses a name of the form `CLUSTER/GENERATION` or `CLUSTER/GENERATION@ID`. */
 export function parseFeedName(feed: string): { readonly cluster: string; readonly generation: number } {
   const slash = feed.lastIndexOf('/')
   return { cluster: feed.slice(0, slash), generation: Number.parseInt(feed.slice(slash + 1), 10) }
