@@ -14,7 +14,7 @@ import type { Link } from '#link/client.ts'
 import type { Caller } from '#link/requests.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { CODE } from '#rpc/errors.ts'
-import { METHODS, methodOf } from '#rpc/method-table.ts'
+import { isSend, METHODS, methodOf } from '#rpc/method-table.ts'
 import {
   requestMaster,
   encodeCall,
@@ -26,7 +26,7 @@ import {
 } from './master-request.ts'
 import type { CallLimits } from './endpoint.ts'
 import { finalizedFor, type History, hasPrunedAsMuch, historyOf, orderForHistory } from './history-masters.ts'
-import { type MasterSelector, masterStatus, slowAfterMs } from './master-selector.ts'
+import { type MasterSelector, masterStatus, slowAfterMs, STALL_POLL_MS } from './master-selector.ts'
 import { isAbsent, needsMasterToConfirmAbsence } from './transaction-lookup.ts'
 import type { QueryUpstreams } from './upstreams.ts'
 
@@ -118,7 +118,7 @@ export function createForwarder(deps: {
   /**
    * Runs `round` with the available masters. If none responds, runs it again once another one has recovered. A client
    * that went down during the call gets it only once more, because the call may have been the cause, and not at
-   * all if the call may have side effects.
+   * all if the call may have side effects. A round stops waiting for a stalled master once one outside it is available.
    */
   const withMasters = async <T>(
     { method, params, hasFallback, ...forMaster }: ForwardRequest,
@@ -130,6 +130,8 @@ export function createForwarder(deps: {
     }: CallLimits & Pick<Round, 'history'> & { readonly choose: () => readonly Link[] },
     round: (masters: Round) => Promise<T | undefined>,
   ): Promise<T | undefined> => {
+    // The table describes a replica's `eth_sendTransaction`, which does nothing.
+    const isRepeatable = methodOf(method)?.repeatable === true && !isSend(method)
     const tried = new Set<Link>()
     const repeated = new Set<Link>()
     let hasResponse = false
@@ -140,7 +142,13 @@ export function createForwarder(deps: {
         finalized: history && finalizedFor(link, history),
       })
       const onDeferred = (): void => void tried.delete(link)
-      const response = await requestMaster(link, body, { untilMs, caller: each, clock, onDeferred })
+      const request = (caller: Caller) => requestMaster(link, body, { untilMs, caller, clock, onDeferred })
+      const mayBeReplaced = isRepeatable && chosen.length < masters.count()
+      const isReplaced = (): boolean =>
+        masters.stalled().includes(link) && untried().some((other) => !chosen.includes(other))
+      const response = await (mayBeReplaced
+        ? cancelWhen(isReplaced, { caller: each, clock }, request)
+        : request(each))
       hasResponse ||= response !== undefined
       return response
     }
@@ -149,7 +157,7 @@ export function createForwarder(deps: {
     do {
       const result = await round({ chosen, send, history })
       if (result !== undefined || hasResponse || hasFallback) return result
-      if (tried.size > 0 && methodOf(method)?.repeatable !== true) return undefined
+      if (tried.size > 0 && !isRepeatable) return undefined
       const failed = [...tried].filter((link) => !repeated.has(link))
       for (const link of await masters.wentDown(failed, { untilMs, caller })) {
         tried.delete(link)
@@ -177,6 +185,26 @@ export function createForwarder(deps: {
       })
       return responses ?? []
     },
+  }
+}
+
+/** Runs `request`, and cancels it as soon as a poll of `condition` returns true. */
+async function cancelWhen<T>(
+  condition: () => boolean,
+  { caller, clock }: { readonly caller: Caller; readonly clock: Clock },
+  request: (caller: Caller) => Promise<T>,
+): Promise<T> {
+  const over = new AbortController()
+  const poll = (): void => {
+    if (condition()) over.abort()
+    else timer = clock.after(STALL_POLL_MS, poll)
+  }
+  let timer = clock.after(STALL_POLL_MS, poll)
+  try {
+    return await request({ signal: anySignal(caller.signal, over.signal), client: caller.client })
+  } finally {
+    timer.cancel()
+    over.abort()
   }
 }
 

@@ -20,7 +20,7 @@ const OUTAGE_WAIT_MS = gatewayLimits.outageWaitMaxMs.value
 /** Polling interval while waiting for an eligible master. */
 const POLL_INTERVAL_MS = 20
 /** Polling interval while waiting for a stalled master, which sends its status this often. */
-const STALL_POLL_MS = 100
+export const STALL_POLL_MS = 100
 /** The usual bound on an execution client's time for a light call. */
 const LIGHT_CALL_MS = 50
 const SLOW_AFTER_MS_MAX = 1_000

@@ -1,0 +1,81 @@
+import assert from 'node:assert/strict'
+import { test, type TestContext } from 'node:test'
+import '#test/support/wasm.ts'
+import { Links } from '#gateway/routing/links.ts'
+import { startStubMaster } from '#gateway/testing/stub-master.ts'
+import { SECRET } from '#gateway/testing/stub-replica.ts'
+import { silent } from '#io/logger.ts'
+import { createMemoryTransport } from '#io/testing/memory-transport.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createBufferPool } from '#lib/buffer-pool.ts'
+import { createPrng } from '#lib/prng.ts'
+import { openScope } from '#lib/scope.ts'
+import { CHUNK_BYTES } from '#link/codec/response.ts'
+import { createDirectory } from '#link/directory.ts'
+import { createForwarder } from './forward.ts'
+import { createMasterSelector } from './master-selector.ts'
+
+/** Sets up two masters. Only the first is available, and it never responds. */
+async function setUp(t: TestContext) {
+  const [clock, scope] = [createVirtualClock(), openScope('test')]
+  t.after(() => scope.close())
+  const deps = { clock, transport: createMemoryTransport(clock) }
+  const [first, second] = [await startStubMaster('m1:1', deps), await startStubMaster('m2:1', deps)]
+  first.respond = () => new Promise(() => {})
+  second.respond = () => ({ result: '0x1' })
+  second.client = { ...second.client, state: 'silent' }
+  const links = new Links(
+    { gateway: 'test', secret: SECRET },
+    {
+      ...deps,
+      log: silent,
+      directory: createDirectory({ replica: [], master: ['m1:1', 'm2:1'] }),
+      random: createPrng('forward'),
+      chunks: createBufferPool(CHUNK_BYTES, 1),
+      onStatus() {},
+      onFeedEnd() {},
+      onLost() {},
+    },
+    scope,
+  )
+  await clock.advance(200)
+  const masters = createMasterSelector({ links, clock, served: () => 0 })
+  return {
+    second,
+    forwarder: createForwarder({ masters, clock, upstreams: async () => undefined }),
+    limits: { untilMs: 30_000, caller: { signal: t.signal } },
+    /** Stalls the first master after it has received a call, and lets the second recover. */
+    async swap() {
+      await clock.advance(1_000)
+      assert.equal(first.received.length, 1)
+      ;[first.client, second.client] = [second.client, first.client]
+      for (const master of [first, second]) master.changed()
+      await clock.advance(1_000)
+    },
+  }
+}
+
+const HASH = `0x${'11'.repeat(32)}`
+const READS = [
+  ['request', { method: 'eth_getBlockByNumber', params: ['pending', false] }],
+  ['request', { method: 'eth_getBlockByNumber', params: ['0x1', false] }],
+  ['request', { method: 'eth_call', params: [{}, '0x1'] }],
+  ['request', { method: 'eth_getTransactionByHash', params: [HASH], isForAllPools: true }],
+  ['requestAll', { method: 'eth_getTransactionCount', params: [HASH.slice(0, 42), 'pending'] }],
+] as const
+
+for (const [how, call] of READS)
+  test(`a read leaves a stalled master for one that became available later: ${JSON.stringify(call)}`, async (t) => {
+    const { forwarder, limits, swap } = await setUp(t)
+    let json: string | undefined
+    void forwarder[how](call, limits).then((response) => (json = [response].flat()[0]?.json))
+    await swap()
+    assert.equal(json, '"0x1"')
+  })
+
+test('a call with side effects stays with its stalled master', async (t) => {
+  const { forwarder, limits, swap, second } = await setUp(t)
+  void forwarder.request({ method: 'eth_sendTransaction', params: [{}] }, limits)
+  await swap()
+  assert.deepEqual(second.received, [])
+})
