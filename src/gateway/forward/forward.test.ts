@@ -41,6 +41,8 @@ async function setUp(t: TestContext) {
   await clock.advance(200)
   const masters = createMasterSelector({ links, clock, served: () => 0 })
   return {
+    clock,
+    first,
     second,
     forwarder: createForwarder({ masters, clock, upstreams: async () => undefined }),
     limits: { untilMs: 30_000, caller: { signal: t.signal } },
@@ -78,4 +80,13 @@ test('a call with side effects stays with its stalled master', async (t) => {
   void forwarder.request({ method: 'eth_sendTransaction', params: [{}] }, limits)
   await swap()
   assert.deepEqual(second.received, [])
+})
+
+test('a slow eth_sendTransaction is not hedged, because the node would sign it twice', async (t) => {
+  const { forwarder, limits, clock, first, second } = await setUp(t)
+  Object.assign(second, { client: first.client, respond: first.respond }).changed()
+  await clock.advance(200)
+  void forwarder.request({ method: 'eth_sendTransaction', params: [{}] }, limits)
+  await clock.advance(2_000)
+  assert.deepEqual([...first.received, ...second.received], ['eth_sendTransaction'])
 })

@@ -71,7 +71,7 @@ export function createForwarder(deps: {
     const strategy = call.isForAllPools ? searchAll : hedged
     const isLight = Object.hasOwn(METHODS, method) && methodOf(method)?.costClass === 'light'
     const mayHedge = (slow: Link): boolean =>
-      (isLight && history === undefined) || masters.stalled().includes(slow)
+      !isSend(method) && ((isLight && history === undefined) || masters.stalled().includes(slow))
     /** The masters whose results may be incomplete. */
     const pruned: Link[] = []
     const hasNoMore = (link: Link): boolean =>
