@@ -110,16 +110,12 @@ test('the dashboard shows the timeline of each block, and the effects of its but
     await waitForText(page, '#verdict h1', /^Healthy$/)
 
     await click(page, 'Reorg 3 blocks')
-    // The newest of them may be replaced before the cluster has seen it.
-    const countStruck = `document.querySelectorAll('#columns .column.reorged').length`
-    await waitForExpression(page, `[2, 3].includes(${countStruck})`)
-    const struck = Number(await page.evaluate(countStruck))
+    // The columns may have scrolled away by the time that the event appears.
+    await waitForExpression(page, `document.querySelectorAll('#columns .column.reorged').length === 3`)
     await waitForText(
       page,
       '#events',
-      new RegExp(
-        `Reorg replaced ${struck} blocks\\. The served head (stayed at|advanced to) block [\\d,]+\\.`,
-      ),
+      /Reorg replaced 3 blocks\. The served head (stayed at|advanced to) block [\d,]+\./,
     )
 
     for (const id of ['g1', 'g2']) await click(page, `Kill ${id}`)
