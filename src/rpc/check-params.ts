@@ -69,10 +69,15 @@ const READERS: Readonly<Record<string, Read>> = {
   types: traceTypes,
 }
 
-/** Leaves a third parameter to the execution client, because bor accepts one. */
-function blockParams(selector: Read): Check {
-  return (params) =>
-    (Array.isArray(params) && params.length > 2) || readParams(params, required(selector), required(boolean))
+/** Returns true if only the execution client can check a call: bor accepts a third parameter for a block. */
+export function hasClientParams({
+  method,
+  params,
+}: {
+  readonly method: string
+  readonly params?: unknown
+}): boolean {
+  return /^eth_getBlockBy(Hash|Number)$/.test(method) && Array.isArray(params) && params.length > 2
 }
 
 /** The methods for which the client checks more or less than the signature says. */
@@ -83,8 +88,6 @@ const OWN_CHECKS: Readonly<Record<string, Check>> = {
   eth_estimateGas: (params) => checkBlobFeeCap(readParams(params, CALL, AT, STATE, BLOCK)[0]),
   eth_createAccessList: (params) => checkBlobFeeCap(readParams(params, CALL, AT, STATE)[0]),
   eth_feeHistory: feeHistoryParams,
-  eth_getBlockByHash: blockParams(hash32),
-  eth_getBlockByNumber: blockParams(numberSelector),
   eth_getProof: (params) => proofKeys(readParams(params, required(address), required(strings), AT)[1]),
   eth_getStorageValues: (params) => checkSlotCount(readParams(params, required(slotsByAddress), AT)[0]),
   eth_simulateV1: (params) => checkSimulationSize(readParams(params, required(simulationRequest), AT)[0]),
@@ -106,7 +109,7 @@ const CHECKS: ReadonlyMap<string, Check> = new Map(
  * @throws RpcFailure if geth would reject the call at any block
  */
 export function checkParams(method: string, params: unknown): void {
-  CHECKS.get(method)?.(params)
+  if (!hasClientParams({ method, params })) CHECKS.get(method)?.(params)
 }
 
 function bySignature(method: Method): Check {

@@ -233,6 +233,18 @@ test('a stand-in rejects an invalid call as geth does, before it pins the call o
   assert.deepEqual(stage.masters[0]?.received, [])
 })
 
+test('the node decides whether a third parameter is valid, but reveals no later block', async () => {
+  const error = { code: -32602, message: 'too many arguments, want at most 2' }
+  for (const [response, expected] of [
+    [{ error }, error],
+    [{ result: { number: '0x6a' } }, null],
+  ] as const) {
+    await using stage = await withoutReplicas(() => response)
+    const { json } = await stage.post(rpc('eth_getBlockByNumber', ['0x6a', false, true]))
+    assert.deepEqual(json.error ?? json.result, expected)
+  }
+})
+
 test('a call that the node cannot serve waits for a stalled replica', async () => {
   const geth: StubHandler = () => ({
     error: { code: -32601, message: 'the method does not exist/is not available' },

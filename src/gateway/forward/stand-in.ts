@@ -10,12 +10,12 @@ import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Link, Status } from '#link/client.ts'
 import type { Resource } from '#link/codec/master-status.ts'
-import { checkParams } from '#rpc/check-params.ts'
+import { checkParams, hasClientParams } from '#rpc/check-params.ts'
 import { isMissingData, methodNotFound } from '#rpc/dialect/client-errors.ts'
 import { toClientParams } from '#rpc/dialect/client-params.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { type Call, readBody } from '#rpc/envelope.ts'
-import { errorText, resultText, RpcFailure } from '#rpc/errors.ts'
+import { CODE, errorText, resultText, type RpcError, RpcFailure } from '#rpc/errors.ts'
 import { blockParamsOf } from '#rpc/history-reads.ts'
 import { MODULES, methodOf } from '#rpc/method-table.ts'
 import { oldestSelected, pinParams } from '#rpc/pass-through/pin.ts'
@@ -231,7 +231,13 @@ class StandInTask {
     const chain = { head, numberOf: (hash: string) => numbers.get(hash) }
     const pinning = pinParams(spec, selecting, chain)
     const isClientOnly = passedThrough !== undefined || clientTracersOf(call).length > 0
-    if (pinning.kind === 'beyondHead' && !isClientOnly) return unknownBlockResponse(call, pinning, head)
+    if (pinning.kind === 'beyondHead' && !isClientOnly) {
+      if (hasClientParams(call)) {
+        const checked = await this.#request({ method, params: unpinned })
+        if (checked === undefined || isInvalidParams(checked)) return checked
+      }
+      return unknownBlockResponse(call, pinning, head)
+    }
     const isPinned = pinning.kind === 'forward' && pinning.isPinned
     const params = pinning.kind === 'forward' && parent === undefined ? pinning.params : unpinned
     const request = { method, params, ...(isPinned && spec.blocks.length > 0 && { at: this.#at }) }
@@ -306,4 +312,8 @@ function byHash({ method, params, at }: ForwardRequest, { head }: HeadContext): 
   const block = methodOf(method)?.block
   if (block?.by !== 'hash' || !Array.isArray(params) || params[block.index] !== at?.number) return undefined
   return { method, params: params.with(block.index, { blockHash: head.hash }), held: true }
+}
+
+function isInvalidParams({ kind, json }: ForwardResponse): boolean {
+  return kind === 'error' && (JSON.parse(json) as RpcError).code === CODE.invalidParams
 }
