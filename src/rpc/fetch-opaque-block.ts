@@ -108,12 +108,16 @@ export async function fetchOpaqueBlock(
   const ignore: Ignore = (what) => (name) => {
     if (ignored.size < IGNORED_MAX) ignored.add(`${what}.${name}`)
   }
+  const ofBlock = lacksWithdrawals ? {} : blockChanges(block, json, ignore('block'))
+  // An unknown element may hold the withdrawals, under a root that the client has renamed.
+  const mayOmitWithdrawals =
+    block.withdrawals === undefined && block.extraElements !== undefined && ignored.has('block.withdrawals')
   const clientJson: ClientJson = {
-    block: lacksWithdrawals ? {} : blockChanges(block, json, ignore('block')),
+    block: ofBlock,
     header: headerChanges(block, { header: headerResult, block: json }, ignore('header')),
     ...(await transactionChanges({ block, receipts }, client, { ignore, pause })),
     ...(uncommitted.length > 0 && { uncommitted }),
-    ...(lacksWithdrawals && { lacksWithdrawals }),
+    ...((lacksWithdrawals || mayOmitWithdrawals) && { lacksWithdrawals: true }),
   }
   checkClientJsonSize(clientJson)
   return { frame: { block, receipts, senders, withoutRules: true, clientJson }, ignored: [...ignored] }

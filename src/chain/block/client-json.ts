@@ -31,7 +31,7 @@ export interface BlockJsonChanges extends LogChanges {
   readonly header: FieldChanges
   /** The hashes of transactions that the client lists although no root commits to them. Only a client serves these. */
   readonly uncommitted?: readonly Hex[]
-  /** `withdrawalsRoot` has an unknown meaning, so the frame has no withdrawals and only a client serves the block. */
+  /** `withdrawalsRoot` has an unknown meaning or name, so no withdrawals are proven and only a client serves the block. */
   readonly lacksWithdrawals?: true
 }
 

@@ -118,6 +118,27 @@ test('a client cannot add withdrawals of an unknown layout without naming their 
   assert.deepEqual((await fetchFrom({ ...client, block })).ignored, ['block.withdrawals'])
 })
 
+test('a block is forwarded if the client has another name for the root of its withdrawals', async () => {
+  const renamed = <T extends JsonObject>({ withdrawalsRoot, ...rest }: T) => ({
+    ...rest,
+    creditsRoot: withdrawalsRoot,
+  })
+  for (const withdrawals of ['known', 'longer'] as const) {
+    const client = build({ withdrawals })
+    const [block, header] = [renamed(client.block), renamed(client.header ?? {})]
+    const { frame: sent } = await fetchFrom({
+      ...client,
+      header,
+      block: { ...block, transactions: client.block.transactions },
+      neighbours: [{ ...block, number: '0x2' }],
+    })
+    const frame = overFeed(sent)
+    const ask = replicaOn(storeAfter('reason' in frame ? assert.fail(frame.reason) : frame))
+    assert.equal(await ask('eth_getBlockByNumber', 'latest', false), FORWARDED)
+    assert.deepEqual(await ask('eth_getHeaderByNumber', 'latest'), header)
+  }
+})
+
 test('a block of any unknown shape survives a snapshot, as a full restore and as a backfilled block', async () => {
   await fc.assert(
     fc.asyncProperty(anyBlockShape, async (shape) => {
