@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import '#test/support/wasm.ts'
 import { Links } from '#gateway/routing/links.ts'
-import { startStubMaster } from '#gateway/testing/stub-master.ts'
+import { type StubMaster, startStubMaster } from '#gateway/testing/stub-master.ts'
 import { SECRET } from '#gateway/testing/stub-replica.ts'
 import { silent } from '#io/logger.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
@@ -10,8 +10,11 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createBufferPool } from '#lib/buffer-pool.ts'
 import { createPrng } from '#lib/prng.ts'
 import { openScope } from '#lib/scope.ts'
+import { CLIENT_BUSY } from '#link/codec/master-status.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
 import { createDirectory } from '#link/directory.ts'
+import { TIMED_OUT } from '#rpc/errors.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 import { createForwarder } from './forward.ts'
 import { createMasterSelector } from './master-selector.ts'
 
@@ -82,11 +85,41 @@ test('a call with side effects stays with its stalled master', async (t) => {
   assert.deepEqual(second.received, [])
 })
 
-test('a slow eth_sendTransaction is not hedged, because the node would sign it twice', async (t) => {
-  const { forwarder, limits, clock, first, second } = await setUp(t)
-  Object.assign(second, { client: first.client, respond: first.respond }).changed()
-  await clock.advance(200)
-  void forwarder.request({ method: 'eth_sendTransaction', params: [{}] }, limits)
-  await clock.advance(2_000)
-  assert.deepEqual([...first.received, ...second.received], ['eth_sendTransaction'])
-})
+const unavailable = (why: string) => ({ error: retryError('client_unavailable', why) })
+/** How a master can fail a call, and whether its execution client may have received it. */
+const FAILURES: readonly [string, 'sent' | 'unsent', (master: StubMaster) => Promise<object>][] = [
+  ['is slow', 'sent', () => new Promise(() => {})],
+  [
+    'stalls',
+    'sent',
+    (master) => {
+      Object.assign(master, { client: { ...master.client, state: 'silent' } }).changed()
+      return new Promise(() => {})
+    },
+  ],
+  ['throws', 'sent', () => Promise.reject(new Error('a bug'))],
+  ['loses its client', 'sent', async () => unavailable('the connection was closed')],
+  ['has no client', 'unsent', async () => unavailable('unreachable')],
+  ['has a full queue', 'unsent', async () => unavailable(CLIENT_BUSY)],
+]
+
+for (const method of ['eth_sendTransaction', 'evm_mine'])
+  for (const [what, state, fail] of FAILURES)
+    test(`${method} is executed at most once if its master ${what}`, async (t) => {
+      const { forwarder, limits, clock, first, second } = await setUp(t)
+      Object.assign(second, { client: first.client }).changed()
+      await clock.advance(200)
+      let calls = 0
+      for (const master of [first, second])
+        master.forward = async () => {
+          const isFirst = calls++ === 0
+          const json = JSON.stringify(isFirst ? await fail(master) : { result: '0x1' })
+          return { batch: false, items: [{ kind: isFirst ? 'retry' : 'responded', json }] }
+        }
+      const response = forwarder.request({ method, params: [] }, limits)
+      await clock.advance(limits.untilMs + 1_000)
+      assert.deepEqual(
+        [calls, JSON.parse((await response)?.json ?? 'null')],
+        state === 'sent' ? [1, TIMED_OUT] : [2, '0x1'],
+      )
+    })

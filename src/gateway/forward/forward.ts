@@ -7,6 +7,8 @@
  * client. Nor is a read of history, whose masters have their own order (history-masters.ts). A lookup in all
  * transaction pools goes to all masters, but to one first if the transaction may be old. Upstreams are tried only for chain reads
  * that no master could serve. If nobody responds, the read waits for a master to recover (master-selector.ts).
+ *
+ * A call that may have side effects is executed by at most one execution client.
  */
 import { anySignal } from '#lib/abort.ts'
 import type { Clock, Timer } from '#io/clock.ts'
@@ -71,7 +73,7 @@ export function createForwarder(deps: {
     const strategy = call.isForAllPools ? searchAll : hedged
     const isLight = Object.hasOwn(METHODS, method) && methodOf(method)?.costClass === 'light'
     const mayHedge = (slow: Link): boolean =>
-      !isSend(method) && ((isLight && history === undefined) || masters.stalled().includes(slow))
+      isRepeatable(method) && ((isLight && history === undefined) || masters.stalled().includes(slow))
     /** The masters whose results may be incomplete. */
     const pruned: Link[] = []
     const hasNoMore = (link: Link): boolean =>
@@ -130,8 +132,7 @@ export function createForwarder(deps: {
     }: CallLimits & Pick<Round, 'history'> & { readonly choose: () => readonly Link[] },
     round: (masters: Round) => Promise<T | undefined>,
   ): Promise<T | undefined> => {
-    // The table describes a replica's `eth_sendTransaction`, which does nothing.
-    const isRepeatable = methodOf(method)?.repeatable === true && !isSend(method)
+    const isAtMostOnce = !isRepeatable(method)
     const tried = new Set<Link>()
     const repeated = new Set<Link>()
     let hasResponse = false
@@ -142,8 +143,9 @@ export function createForwarder(deps: {
         finalized: history && finalizedFor(link, history),
       })
       const onDeferred = (): void => void tried.delete(link)
-      const request = (caller: Caller) => requestMaster(link, body, { untilMs, caller, clock, onDeferred })
-      const mayBeReplaced = isRepeatable && chosen.length < masters.count()
+      const request = (caller: Caller) =>
+        requestMaster(link, body, { untilMs, caller, clock, isAtMostOnce, onDeferred })
+      const mayBeReplaced = !isAtMostOnce && chosen.length < masters.count()
       const isReplaced = (): boolean =>
         masters.stalled().includes(link) && untried().some((other) => !chosen.includes(other))
       const response = await (mayBeReplaced
@@ -157,7 +159,6 @@ export function createForwarder(deps: {
     do {
       const result = await round({ chosen, send, history })
       if (result !== undefined || hasResponse || hasFallback) return result
-      if (tried.size > 0 && !isRepeatable) return undefined
       const failed = [...tried].filter((link) => !repeated.has(link))
       for (const link of await masters.wentDown(failed, { untilMs, caller })) {
         tried.delete(link)
@@ -186,6 +187,11 @@ export function createForwarder(deps: {
       return responses ?? []
     },
   }
+}
+
+function isRepeatable(method: string): boolean {
+  // The table describes a replica's `eth_sendTransaction`, which does nothing.
+  return methodOf(method)?.repeatable === true && !isSend(method)
 }
 
 /** Runs `request`, and cancels it as soon as a poll of `condition` returns true. */

@@ -8,11 +8,12 @@ import { utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Link } from '#link/client.ts'
 import type { Caller } from '#link/requests.ts'
-import { CODE, type RpcError } from '#rpc/errors.ts'
+import { CODE, type RpcError, TIMED_OUT } from '#rpc/errors.ts'
 import { classifyError } from '#rpc/dialect/client-errors.ts'
 import type { ErrorKind } from '#rpc/dialect/error-table.ts'
 import { type LinkResponse, responseText } from '#link/codec/response.ts'
 import {
+  CLIENT_BUSY,
   CLIENT_STATES,
   clientUnavailable,
   OTHER_CHAIN,
@@ -93,6 +94,7 @@ export interface ForwardResponse {
  * not have.
  *
  * @param options.onDeferred called if the master has not passed the call to its client, and may do so later
+ * @param options.isAtMostOnce returns `OUTCOME_UNKNOWN` instead of undefined if the client may have received the call
  */
 export async function requestMaster(
   link: Link,
@@ -102,12 +104,14 @@ export async function requestMaster(
     caller,
     clock,
     isTransaction,
+    isAtMostOnce,
     onDeferred,
   }: {
     readonly untilMs: number
     readonly caller: Caller
     readonly clock: Clock
     readonly isTransaction?: boolean
+    readonly isAtMostOnce?: boolean
     readonly onDeferred?: () => void
   },
 ): Promise<ForwardResponse | undefined> {
@@ -118,11 +122,19 @@ export async function requestMaster(
   const isUnavailable =
     item?.kind === 'retry' && CLIENT_STATES.some((state) => item.json.includes(clientUnavailable(state)))
   if (isUnavailable) onDeferred?.()
-  if (outcome.kind !== 'response') return undefined
-  const response = readResponse(outcome.response)
+  const isUnsent =
+    isUnavailable ||
+    (item?.kind === 'retry' && item.json.includes(clientUnavailable(CLIENT_BUSY))) ||
+    (outcome.kind === 'rejected' && outcome.reason !== 'failed' && !outcome.hasRun)
+  const failed = isAtMostOnce && !isUnsent ? OUTCOME_UNKNOWN : undefined
+  if (outcome.kind !== 'response') return failed
+  const response = readResponse(outcome.response) ?? failed
   const clientHead = outcome.response.block
   return response && clientHead ? { ...response, clientHead } : response
 }
+
+/** The response to a call that may have had its side effect. It is not -32005, which client libraries retry. */
+const OUTCOME_UNKNOWN = gatewayError(TIMED_OUT)
 
 /** The response if the block `at` is not on the execution client's chain. It is never sent to a caller. */
 export const ON_OTHER_CHAIN = gatewayError(retryError('client_on_other_chain'))

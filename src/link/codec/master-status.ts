@@ -223,7 +223,10 @@ export function readMasterResponse(text: string): MasterResponse | undefined {
 /** Part of a master's `retry` response if the block that a call is pinned to is not canonical. */
 export const OTHER_CHAIN = RETRY_REASONS.client_on_other_chain.message
 
+/** Why a master has not passed a call to a connected execution client: its queue is full. */
+export const CLIENT_BUSY = 'it is busy'
+
 /** Returns part of a master's `retry` response if it has not passed a call to its execution client. */
-export function clientUnavailable(state: ClientState): string {
+export function clientUnavailable(state: ClientState | typeof CLIENT_BUSY): string {
   return `${RETRY_REASONS.client_unavailable.message} (${state})`
 }
