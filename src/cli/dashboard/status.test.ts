@@ -162,7 +162,7 @@ test('renderStatus shows the sync progress of an attached cluster and what the e
   assert.match(text, /^r1 +state .* 100 %\nr2 +state .* 99 % +about 5 min left$/m)
   assert.match(
     text,
-    /served by the execution client: state not yet synced on r2; blocks and logs below 7; state and traces/,
+    /served by the execution client: state that is not stored on r2; blocks and logs below 7; state and traces/,
   )
   assert.match(render(syncing('r1', 1_000, 0)), /served by the execution client: blocks and logs/)
   assert.doesNotMatch(render(replica({})), /served by the execution client/)
