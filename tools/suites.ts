@@ -89,7 +89,8 @@ if (!isList) {
     exitWithError('suites', 'set DROVER_TEST_DATA to the test data directory (docs/internals/testing.md)')
   assertSameCode()
   await startProcessesFromBundle()
-  process.env['DROVER_TEST_REQUIRE'] = 'data,geth,tracer-vectors,anvil,kafka,etcd,chromium,prometheus'
+  process.env['DROVER_TEST_REQUIRE'] =
+    'data,geth,tracer-vectors,anvil,kafka,etcd,chromium,prometheus,haproxy,old-geth,op-geth,op-revm,s3,libraries'
   await runSuites(chosen, dir, { print: console.error, assertSameCode })
 }
 for (const name of names) console.log(lineOf(name, verdictsOf(dir, name)))

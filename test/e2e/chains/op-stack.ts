@@ -92,7 +92,8 @@ async function waitForSync(node: GethNode, clusters: readonly Cluster[]): Promis
   const wanted = await hashAt(node.http)
   for (const { gateway, master, replicas } of clusters) {
     const logs = (): string => `${master.log}${replicas[0]?.process.log}`
-    const isStopped = (): boolean => /block-rejected|bad-frame/.test(logs()) || !master.isRunning
+    const isStopped = (): boolean =>
+      /block-rejected|bad-frame|fork\/stopped/.test(logs()) || !master.isRunning
     await waitFor(
       wanted,
       WAIT_MS,
