@@ -17,7 +17,7 @@ import {
 import { compareField, type Difference } from '#chain/block/difference.ts'
 import { envelopeType } from '#chain/block/envelope.ts'
 import type { Block, BlockFrame, Frame } from '#chain/block/frame.ts'
-import { opaqueBodyDifference, opaqueReceiptsDifference } from '#chain/block/opaque.ts'
+import { opaqueBodyDifference, opaqueReceiptsDifference, rootOfUnknownList } from '#chain/block/opaque.ts'
 import { withdrawalsRoot } from '#chain/block/roots.ts'
 import {
   type JsonObject,
@@ -109,18 +109,22 @@ export async function fetchOpaqueBlock(
     if (ignored.size < IGNORED_MAX) ignored.add(`${what}.${name}`)
   }
   const ofBlock = lacksWithdrawals ? {} : blockChanges(block, json, ignore('block'))
-  // An unknown element may hold the withdrawals, under a root that the client has renamed.
-  const mayOmitWithdrawals =
-    block.withdrawals === undefined && block.extraElements !== undefined && ignored.has('block.withdrawals')
+  const omitsWithdrawals = ignored.has('block.withdrawals') && hasRenamedRoot(block, json)
   const clientJson: ClientJson = {
     block: ofBlock,
     header: headerChanges(block, { header: headerResult, block: json }, ignore('header')),
     ...(await transactionChanges({ block, receipts }, client, { ignore, pause })),
     ...(uncommitted.length > 0 && { uncommitted }),
-    ...((lacksWithdrawals || mayOmitWithdrawals) && { lacksWithdrawals: true }),
+    ...((lacksWithdrawals || omitsWithdrawals) && { lacksWithdrawals: true }),
   }
   checkClientJsonSize(clientJson)
   return { frame: { block, receipts, senders, withoutRules: true, clientJson }, ignored: [...ignored] }
+}
+
+/** Returns whether the block has withdrawals of an unknown layout, and its JSON has their root under any name. */
+function hasRenamedRoot(block: SenderlessBlock, json: JsonObject): boolean {
+  const root = block.withdrawals === undefined && block.extraElements && rootOfUnknownList(block)
+  return root instanceof Uint8Array && Object.values(json).includes(toHex(root))
 }
 
 /**

@@ -77,7 +77,7 @@ function withdrawalsDifference(block: SenderlessBlock, { set, omit }: FieldChang
 }
 
 /** Computes the root of withdrawals that have an unknown layout, or of none if the body ends before them. */
-function rootOfUnknownList({ extraElements }: SenderlessBlock): Uint8Array | undefined {
+export function rootOfUnknownList({ extraElements }: SenderlessBlock): Uint8Array | undefined {
   const list = extraElements?.[0] ? decodeRlp(extraElements[0]) : []
   return list instanceof Uint8Array ? undefined : orderedTrieRoot(list.map((item) => encodeRlp(item)))
 }

@@ -115,7 +115,9 @@ test('withdrawals of an unknown layout are served with every choice of optional 
 test('a client cannot add withdrawals of an unknown layout without naming their root', async () => {
   const client = build({ knownFields: [0], seal: 'signature', extraElements: [Uint8Array.of(1)] })
   const block = { ...client.block, withdrawals: build().block['withdrawals'] }
-  assert.deepEqual((await fetchFrom({ ...client, block })).ignored, ['block.withdrawals'])
+  const { frame, ignored } = await fetchFrom({ ...client, block })
+  assert.deepEqual(ignored, ['block.withdrawals'])
+  assert.equal(frame.clientJson?.lacksWithdrawals, undefined)
 })
 
 test('a block is forwarded if the client has another name for the root of its withdrawals', async () => {
