@@ -21,6 +21,7 @@ const [OLD, NEXT, SIBLING] = [block(95), block(106), block(106, 1)]
 const ADDRESS = `0x${'11'.repeat(20)}`
 const RAW = '0x02c0'
 const SEND = 'eth_sendRawTransaction'
+const NAMED = ['eth_sendBundle', 'mev_sendBundle']
 const RECEIPT = 'eth_getTransactionReceipt'
 /** A call that the stub replica answers itself, with the number of its head. */
 const READ = rpc('eth_getBalance', [ADDRESS, 'latest'])
@@ -60,6 +61,7 @@ async function rig({ masters = 1, outside }: { masters?: number; outside?: 'upst
   const stage = await openHarness({
     replicas: [{ respond: () => undefined, chainFrom: FEED_FROM }],
     masters: Array(masters).fill(() => undefined),
+    forwardMethods: NAMED,
     ...(outside && {
       [outside]: [
         (method: string, params: readonly unknown[]) =>
@@ -369,6 +371,36 @@ test('a read whose block is replaced is not repeated after a later transaction o
   stage.client.head = SIBLING
   stage.replica.apply(headAt(6, SIBLING))
   assert.match(String(await outcome()), /^the execution client is ahead .*,0x/)
+})
+
+test('a method that the operator has named runs once, and its caller is not told to try again', async () => {
+  for (const method of NAMED)
+    for (const answer of [{ result: '0x1' }, failure('nonce too low'), failure('header not found')])
+      for (const served of [NEXT, SIBLING, undefined]) {
+        await using stage = await rig({ masters: 2 })
+        for (const client of stage.clients) client.answer = () => answer
+        const outcome = stage.start(rpc(method, [{}]))
+        await outcome()
+        if (served !== undefined) {
+          for (const client of stage.clients) client.head = served
+          stage.replica.apply(headAt(6, served))
+        }
+        const own = 'result' in answer ? answer.result : answer.error.message
+        const isReleased = served === NEXT || (method === 'eth_sendBundle' && 'result' in answer)
+        assert.deepEqual(
+          [await outcome(10_000), stage.clients.flatMap((client) => client.received(method)).length],
+          [isReleased ? own : 'request timed out', 1],
+          `${method}: ${own}, at ${served?.hash}`,
+        )
+      }
+})
+
+test('a method that the operator has named goes to the next client if the first declines it', async () => {
+  await using stage = await rig({ masters: 2 })
+  let calls = 0
+  for (const client of stage.clients)
+    client.answer = () => (calls++ === 0 ? failure('node is syncing') : { result: '0x1' })
+  assert.equal(await stage.start(rpc('eth_sendBundle', [{}]))(), '0x1')
 })
 
 test('each side effect of a batch runs between its neighbours, and its reads run concurrently', async () => {

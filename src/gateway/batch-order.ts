@@ -11,6 +11,7 @@
  * effect of a later call there: a transaction of the body that this head includes, or a call whose effect is unknown.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
+import { TIMED_OUT } from '#rpc/errors.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import type { BatchExecution, DispatcherDeps, RequestLimits } from './batch-execution.ts'
 import { type Call, failure, isSettled, type Settled } from './forward/calls.ts'
@@ -136,9 +137,11 @@ class Section {
       const askAgain = () => (mayRepeat ? execution.settle(call) : undefined)
       const held = this.#responses.get(call) as Settled
       const released = await hold.untilServed(held, askAgain)
+      // Client libraries retry after the hold's own error.
+      const hasRun = call.where === 'master' && this.#tookEffect(call)
       // Without `atMs`, the time in the hold counts towards the call's latency.
       this.#responses.set(call, {
-        ...(released ?? failure(call, hold.error())),
+        ...(released ?? failure(call, hasRun ? TIMED_OUT : hold.error())),
         origin: held.origin,
         atMs: undefined,
       })
@@ -215,7 +218,7 @@ class Section {
 
   /** Of the responses to a transaction, only a rejection comes with the client's head. */
   #tookEffect(call: Call): boolean {
-    const isRejected = isSend(call.method) && this.#clientHeadOf(call) !== undefined
+    const isRejected = SENDS_RAW_TRANSACTION.test(call.method) && this.#clientHeadOf(call) !== undefined
     const response = this.#responses.get(call)
     return hasSideEffect(call) && response !== undefined && !response.wasIncluded && !isRejected
   }

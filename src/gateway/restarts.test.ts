@@ -104,7 +104,7 @@ test('a method that the operator has named is not sent again, because it may hav
     })
     interrupt(stage, restart, () => ({ result: HASH }))
     const { json } = await stage.post(rpc('eth_sendBundle', [{}]))
-    assert.notEqual(json.error, undefined)
+    assert.equal(json.error?.code, -32002)
     assert.equal(stage.masters[0]?.received.length, 1)
   }
 })

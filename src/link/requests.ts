@@ -36,8 +36,7 @@ export const SLOW_REQUEST_MS = 20
 export type Outcome =
   | { readonly kind: 'response'; readonly response: LinkResponse }
   | { readonly kind: 'notHeld' }
-  /** `hasRun` is set if there was a response, but no memory for it. */
-  | { readonly kind: 'rejected'; readonly reason: RejectReason; readonly hasRun?: true }
+  | { readonly kind: 'rejected'; readonly reason: RejectReason }
   /** The connection was lost, or the caller aborted the request. */
   | { readonly kind: 'lost' }
   /** The member stopped responding, and the request was abandoned. */
@@ -266,7 +265,7 @@ export class PendingRequests {
       this.#deps.memory?.isShort(piece.last ? bufferedBytes : piece.bytes.length)
     ) {
       this.#hasDropped = true
-      this.#abandon(piece.id, { kind: 'rejected', reason: 'overloaded', hasRun: true })
+      this.#abandon(piece.id, { kind: 'rejected', reason: 'overloaded' })
       return undefined
     }
     const response = this.#collector.add(piece)

@@ -80,7 +80,7 @@ for (const [how, call] of READS)
 
 test('a call with side effects stays with its stalled master', async (t) => {
   const { forwarder, limits, swap, second } = await setUp(t)
-  void forwarder.request({ method: 'eth_sendTransaction', params: [{}] }, limits)
+  void forwarder.request({ method: 'eth_sendBundle', params: [{}] }, limits)
   await swap()
   assert.deepEqual(second.received, [])
 })
@@ -103,7 +103,7 @@ const FAILURES: readonly [string, 'sent' | 'unsent', (master: StubMaster) => Pro
   ['has a full queue', 'unsent', async () => unavailable(CLIENT_BUSY)],
 ]
 
-for (const method of ['eth_sendTransaction', 'evm_mine'])
+for (const method of ['eth_sendBundle', 'mev_sendBundle'])
   for (const [what, state, fail] of FAILURES)
     test(`${method} is executed at most once if its master ${what}`, async (t) => {
       const { forwarder, limits, clock, first, second } = await setUp(t)

@@ -16,7 +16,7 @@ import type { Link } from '#link/client.ts'
 import type { Caller } from '#link/requests.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { CODE } from '#rpc/errors.ts'
-import { isSend, METHODS, methodOf } from '#rpc/method-table.ts'
+import { METHODS, methodOf } from '#rpc/method-table.ts'
 import {
   requestMaster,
   encodeCall,
@@ -152,7 +152,9 @@ export function createForwarder(deps: {
         ? cancelWhen(isReplaced, { caller: each, clock }, request)
         : request(each))
       hasResponse ||= response !== undefined
-      return response
+      if (response === undefined || !isAtMostOnce || !isMissingData(response.errorKind)) return response
+      // The client has run the call, so its error is final.
+      return { ...response, errorKind: 'rejected' }
     }
     const untried = (): Link[] => choose().filter((link) => !tried.has(link))
     let chosen = await masters.wait(choose, untilMs, caller.signal)
@@ -190,8 +192,7 @@ export function createForwarder(deps: {
 }
 
 function isRepeatable(method: string): boolean {
-  // The table describes a replica's `eth_sendTransaction`, which does nothing.
-  return methodOf(method)?.repeatable === true && !isSend(method)
+  return methodOf(method)?.repeatable === true
 }
 
 /** Runs `request`, and cancels it as soon as a poll of `condition` returns true. */

@@ -125,7 +125,8 @@ export async function requestMaster(
   const isUnsent =
     isUnavailable ||
     (item?.kind === 'retry' && item.json.includes(clientUnavailable(CLIENT_BUSY))) ||
-    (outcome.kind === 'rejected' && outcome.reason !== 'failed' && !outcome.hasRun)
+    // `overloaded` may also mean that there was no room for the response.
+    (outcome.kind === 'rejected' && outcome.reason === 'draining')
   const failed = isAtMostOnce && !isUnsent ? OUTCOME_UNKNOWN : undefined
   if (outcome.kind !== 'response') return failed
   const response = readResponse(outcome.response) ?? failed

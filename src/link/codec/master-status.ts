@@ -223,7 +223,7 @@ export function readMasterResponse(text: string): MasterResponse | undefined {
 /** Part of a master's `retry` response if the block that a call is pinned to is not canonical. */
 export const OTHER_CHAIN = RETRY_REASONS.client_on_other_chain.message
 
-/** Why a master has not passed a call to a connected execution client: its queue is full. */
+/** Why a connected execution client has not run a call: the master's queue is full, or the client has declined it. */
 export const CLIENT_BUSY = 'it is busy'
 
 /** Returns part of a master's `retry` response if it has not passed a call to its execution client. */

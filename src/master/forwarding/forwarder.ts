@@ -142,7 +142,7 @@ export function createForwarder(deps: {
     const outcome = await execute(call, signal)
     const { error } = outcome
     if (error !== undefined && ['overloaded', 'unavailable'].includes(classifyError(error)))
-      return retryLater('client_unavailable', error.message)
+      return retryLater('client_unavailable', CLIENT_BUSY)
     if (error === undefined || classifyError(error) === 'alreadyKnown') call.onAccepted?.()
     const request = onceEach(client)
     // The lookup would otherwise follow in `mayRevealBlock`.

@@ -6,7 +6,11 @@ import type { Call } from '#rpc/envelope.ts'
 import { textsOf } from './response-texts.ts'
 
 /** Buffers a response of 60 pieces of 10 bytes. */
-async function outcomeOf(quota: Semaphore, signal = new AbortController().signal): Promise<string> {
+async function outcomeOf(
+  quota: Semaphore,
+  signal = new AbortController().signal,
+  method = 'eth_getLogs',
+): Promise<string> {
   let left = 60
   let isCancelled = false
   const stream = {
@@ -16,7 +20,7 @@ async function outcomeOf(quota: Semaphore, signal = new AbortController().signal
   const {
     texts: [text = []],
     release,
-  } = await textsOf({ jsons: [stream] }, [{ idText: '1' } as Call], {
+  } = await textsOf({ jsons: [stream] }, [{ idText: '1', method } as Call], {
     quota,
     signal,
     client: 7,
@@ -39,6 +43,11 @@ test('textsOf stops buffering a response once the connection is lost', async () 
     await outcomeOf(new Semaphore(1_000, { fairShare: true }), AbortSignal.abort()),
     'error -32005',
   )
+})
+
+test('textsOf does not invite a retry of a method that may have side effects', async () => {
+  const quota = new Semaphore(1_000, { fairShare: true })
+  assert.equal(await outcomeOf(quota, AbortSignal.abort(), 'eth_sendBundle'), 'error -32002')
 })
 
 test('textsOf omits `sent` when errors replace a batch, so a filter does not advance', async () => {

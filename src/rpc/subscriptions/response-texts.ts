@@ -12,7 +12,8 @@ import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { Semaphore } from '#lib/semaphore.ts'
 import type { ResponseText } from '#rpc/response.ts'
 import type { BodyItem, Call } from '#rpc/envelope.ts'
-import { CODE, errorText, type RpcError, RpcFailure } from '#rpc/errors.ts'
+import { CODE, errorText, type RpcError, RpcFailure, TIMED_OUT } from '#rpc/errors.ts'
+import { methodOf } from '#rpc/method-table.ts'
 import { subscriptionLimits } from './limits.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 
@@ -94,9 +95,9 @@ export async function textsOf(
   if (failure === undefined) return { texts, sent, release }
   for (const text of texts) if ('next' in text) text.cancel()
   release()
-  return {
-    texts: errorTexts(calls, failure.reason instanceof RpcFailure ? failure.reason.error : INTERRUPTED),
-  }
+  const error = failure.reason instanceof RpcFailure ? failure.reason.error : INTERRUPTED
+  // An unlisted method may have had a side effect, so its error must not invite a retry.
+  return { texts: calls.flatMap((call) => errorTexts([call], methodOf(call.method) ? error : TIMED_OUT)) }
 }
 
 function isBuffered(text: ResponseText): text is string | ByteParts {
