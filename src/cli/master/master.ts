@@ -21,6 +21,7 @@ import {
 import { createRuntime, type Runtime } from '#cli/shared/runtime.ts'
 import { directoryKey, resolveId } from '#cli/shared/member-id.ts'
 import { lockDirectory } from '#io/node/disk/directory-lock.ts'
+import { limitHeapGrowth } from '#io/node/memory/memory.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
 import { checkLinkAddress } from '#cli/shared/members.ts'
@@ -262,6 +263,7 @@ export const masterCommand = defineCommand({
       scope.spawn('run gossip member', (signal) => member.run(port, follower.statusSource, signal))
       if (heavy !== undefined) scope.spawn('fetch witnesses', (signal) => heavy.run(() => {}, signal))
       scope.spawn('follow the client', (signal) => follower.run(signal))
+      limitHeapGrowth() // last, because a V8 flag invalidates the compile cache
       const url = urlOf(listener)
       log.info('master started', { client: redactUrl(values.clientUrl), http: url })
       return { http: url, address: port.address }

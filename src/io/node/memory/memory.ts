@@ -100,6 +100,16 @@ export function reduceGcFrequency(memory: ProcessMemory): void {
  */
 export function keepHeapSmall(): void {
   setFlagsFromString('--semi-space-growth-factor=1')
+  limitHeapGrowth()
+}
+
+/**
+ * Runs a full collection whenever a heap of this process has grown by half of its live size, or by V8's minimum step.
+ *
+ * V8 would choose a factor of up to four from the recent speed of collections, so the memory of a process with
+ * constant live data would follow the load of its machine.
+ */
+export function limitHeapGrowth(): void {
   setFlagsFromString('--heap-growing-percent=50')
 }
 
