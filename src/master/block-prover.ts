@@ -14,7 +14,7 @@
  * failure counts against the rules only if the block has been proven, and execution lacked no input.
  */
 import { type BlockHash, describeBlock } from '#chain/block/block-ref.ts'
-import { refOf, type Source as FrameSource } from '#chain/block/frame.ts'
+import { type Block, refOf, type Source as FrameSource } from '#chain/block/frame.ts'
 import { hasUnknownParts } from '#chain/block/opaque.ts'
 import type { Header } from '#chain/header/header.ts'
 import { feeMarketDifference } from '#chain/header/header-rules.ts'
@@ -223,7 +223,7 @@ export class BlockProver {
     else this.#wrongJson.report({ block: header.number, fields: opaque.ignored.join(', ') })
     const isKnown = rules.kind !== 'none' && !hasUnknownParts(opaque.frame)
     const execution = isKnown
-      ? before.input && (await this.#execute(before.input, rules, opaque))
+      ? before.input && (await this.#executeProven(opaque, before.input, rules))
       : unknownFormat(header)
     if (hasFrame(execution)) return this.#executed(header, rules, execution)
 
@@ -253,6 +253,13 @@ export class BlockProver {
     }
     if (execution === undefined) return executeAsLastResort()
     return this.#stop(header, { rules, execution }, failures)
+  }
+
+  /** Executes a proven block even if its JSON cannot be decoded, because only execution reveals an unannounced fork. */
+  async #executeProven(opaque: OpaqueBlock, given: Input, rules: BlockRules): Promise<Execution> {
+    const { block } = opaque.frame
+    const isUnusable = given !== 'gap' && 'error' in given && isUndecodable(given)
+    return this.#execute(isUnusable ? await this.#fetchInput(block.header, block) : given, rules, opaque)
   }
 
   /** @param opaque replaces the block of `input`, which has not been proven */
@@ -390,8 +397,8 @@ export class BlockProver {
     return kind === 'trusted' ? this.#backoffs.trusted : this.#backoffs.untrusted
   }
 
-  async #fetchInput({ hash, number }: Header): Promise<Input> {
-    return (await orFailed(this.#chain.fetch(hash))) ?? { error: droppedBlock(number) }
+  async #fetchInput({ hash, number }: Header, known?: Block): Promise<Input> {
+    return (await orFailed(this.#chain.fetch(hash, known))) ?? { error: droppedBlock(number) }
   }
 
   async #fetchOpaque({ hash, number }: Header): Promise<OpaqueBlock | Failed> {

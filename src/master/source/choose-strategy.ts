@@ -64,12 +64,12 @@ export async function chooseStrategy(
   current()
   return {
     source: () => current().source(),
-    async fetch(hash) {
+    async fetch(hash, known) {
       // A new block may settle what a probe at block 0, or of a client without its recent states, could not.
       const { head, notReadyReason } = profile.now()
       if (head === 0 || (notReadyReason !== undefined && !profile.servesState())) await profile.refresh()
       if (!profile.servesState()) throw noStateFault(profile.now())
-      return current().fetch(hash)
+      return current().fetch(hash, known)
     },
     execute: witnesses.execute,
   }

@@ -95,10 +95,10 @@ function localStrategy(
   const executeRawOrJson = rawOrJson(client, log)
   let lastTimestamp = 0
   return {
-    async fetch(hash) {
+    async fetch(hash, known) {
       // A new head is later than the last block, so its rules need not wait until its timestamp is known.
       const [block] = await Promise.all([
-        fetchBlockToExecute(client, hash, profile.now()),
+        known ?? fetchBlockToExecute(client, hash, profile.now()),
         rules.refresh(lastTimestamp + 1),
       ])
       if (block === undefined) return undefined
@@ -115,9 +115,9 @@ function localWithDevFallback(client: ExecutionClient, deps: Omit<RoundDeps, 'ex
   const fallback = unprovenStrategy(client, deps)
   let hasChanged = false
   return {
-    async fetch(hash) {
-      if (hasChanged) return fallback.fetch(hash)
-      const block = await fetchBlock(client, hash)
+    async fetch(hash, known) {
+      if (hasChanged) return fallback.fetch(hash, known)
+      const block = known ?? (await fetchBlock(client, hash))
       return block && { block }
     },
     async execute(fetched, executor) {

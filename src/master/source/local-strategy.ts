@@ -58,10 +58,10 @@ function withLocalStore(
     { block, isLocal: _, ...rest }: ExecutionInput,
     executor: ExecutorClient,
   ) => {
-    const withState = await fallback.fetch(block.header.hash)
+    const withState = await fallback.fetch(block.header.hash, 'rlp' in block ? undefined : block)
     if (withState === 'gap') return 'gap'
     if (withState === undefined) throw droppedBlock(block.header.number)
-    return fallback.execute({ ...withState, ...rest, ...(!('rlp' in block) && { block }) }, executor)
+    return fallback.execute({ ...withState, ...rest }, executor)
   }
 
   /** Finds out whether the block or the store is wrong. */
@@ -75,14 +75,14 @@ function withLocalStore(
 
   return {
     source: () => (store.phase() === 'ready' ? 'execute' : fallback.source()),
-    async fetch(hash) {
+    async fetch(hash, known) {
       const untilMs = clock.nowMs() + START_WAIT_MS
       while (store.phase() === 'starting' && !hasFallback() && clock.nowMs() < untilMs)
         await clock.sleep(START_POLL_INTERVAL_MS)
       const isLocal = store.phase() === 'ready' || (store.phase() === 'behind' && !hasFallback())
       if (!isLocal && store.isExpected() && !hasFallback()) throw notReady(store.reason())
-      if (!isLocal) return fallback.fetch(hash)
-      const block = await fetchBlockToExecute(client, hash, profile.now())
+      if (!isLocal) return fallback.fetch(hash, known)
+      const block = known ?? (await fetchBlockToExecute(client, hash, profile.now()))
       return block && { block, isLocal }
     },
     async execute(given, executor) {
@@ -122,7 +122,7 @@ function waitingForStore(
   }
   return {
     source: strategy.source,
-    fetch: async (hash) => orWait(await strategy.fetch(hash)),
+    fetch: async (hash, known) => orWait(await strategy.fetch(hash, known)),
     async execute(fetched, executor) {
       const outcome = orWait(await strategy.execute(fetched, executor))
       if (outcome !== 'gap') untilMs = undefined

@@ -5,7 +5,7 @@
  * the same for all sources.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import type { Source as FrameSource } from '#chain/block/frame.ts'
+import type { Block, Source as FrameSource } from '#chain/block/frame.ts'
 import type { Generation } from '#feed/records/records.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import type { ExecutionResult, ExecutorClient, ExecutionInput } from '#master/execute/messages.ts'
@@ -59,10 +59,11 @@ export interface ChainSource {
   /**
    * Fetches a block with everything needed to execute it.
    *
+   * @param known the block, if the caller already has it.
    * @returns undefined if the client does not have the block, or `gap` if it has pruned the parent state
    * @throws Fault master/client-bad-response, and the errors of ExecutionClient.call
    */
-  fetch(hash: BlockHash): Promise<ExecutionInput | 'gap' | undefined>
+  fetch(hash: BlockHash, known?: Block): Promise<ExecutionInput | 'gap' | undefined>
   /**
    * Executes and verifies a fetched block. If that needs more state, it may return `gap` or throw, like
    * `fetch`.

@@ -107,9 +107,9 @@ export function statelessSource(
         rules: follow,
         accept: (feed) => accept(feed, chain, client),
         open: async (feed, executor) => open((opened = feed), executor, await rules()),
-        async fetch(hash) {
+        async fetch(hash, known) {
           if (!isDev && opened !== undefined && (await hasSyncedSinceGenesis(client, opened))) return 'gap'
-          const [fetched, chainConfig] = await Promise.all([strategy.fetch(hash), rules()])
+          const [fetched, chainConfig] = await Promise.all([strategy.fetch(hash, known), rules()])
           return typeof fetched === 'object' ? { ...fetched, chainConfig } : fetched
         },
         execute: strategy.execute,

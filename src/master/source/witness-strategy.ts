@@ -64,8 +64,8 @@ export function witnessStrategy(
   }
   return {
     source: () => 'witness',
-    async fetch(hash: BlockHash) {
-      const [block, outcome] = await Promise.all([fetchBlock(client, hash), requestWitness(hash)])
+    async fetch(hash, known) {
+      const [block, outcome] = await Promise.all([known ?? fetchBlock(client, hash), requestWitness(hash)])
       if (block === undefined) return undefined
       if ('witness' in outcome) {
         noWitness.resolved()
@@ -76,7 +76,7 @@ export function witnessStrategy(
       if (header.number > (await retention.oldest()).withProofs) {
         if (code !== CODE.tooLarge) profile.doubt()
         noWitness.report({ block: header.number, reason })
-        return proofs.fetch(hash)
+        return proofs.fetch(hash, block)
       }
       if (code === CODE.tooLarge) oneAtATimeUntilMs = clock.nowMs() + ONE_AT_A_TIME_MS
       const remedy = code === CODE.tooLarge ? `: ${remedyFor('proofs', profile.now())}` : ''

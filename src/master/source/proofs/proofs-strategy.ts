@@ -49,8 +49,8 @@ export function proofsStrategy(
   const codes = createCodeCache()
   return {
     source: () => source,
-    async fetch(hash) {
-      const block = await fetchBlock(client, hash)
+    async fetch(hash, known) {
+      const block = known ?? (await fetchBlock(client, hash))
       const parent = block && (await fetchHeader(client, block.header.parentHash))
       if (block === undefined || parent === undefined) return undefined
       const listed = await fetchAccessListKeys({ client, engine }, block.header)

@@ -51,10 +51,10 @@ export function withReplicaFallback(
   })
   return {
     source: strategy.source,
-    async fetch(hash) {
-      const fetched = await strategy.fetch(hash)
+    async fetch(hash, known) {
+      const fetched = await strategy.fetch(hash, known)
       if (fetched !== 'gap') return fetched
-      const block = await fetchBlock(client, hash)
+      const block = known ?? (await fetchBlock(client, hash))
       return block === undefined ? 'gap' : { block, source: 'execute' }
     },
     async execute(fetched, executor) {

@@ -31,8 +31,8 @@ export function unprovenStrategy(client: ExecutionClient, deps: Omit<RoundDeps, 
   const serialClient = serializeCalls(client)
   return {
     source: () => 'trace',
-    async fetch(hash) {
-      const block = await fetchBlock(client, hash)
+    async fetch(hash, known) {
+      const block = known ?? (await fetchBlock(client, hash))
       if (block === undefined) return undefined
       const keys = staticKeys(block)
       keys.delete(BEACON_ROOTS)
