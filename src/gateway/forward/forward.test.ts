@@ -10,7 +10,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createBufferPool } from '#lib/buffer-pool.ts'
 import { createPrng } from '#lib/prng.ts'
 import { openScope } from '#lib/scope.ts'
-import { CLIENT_BUSY } from '#link/codec/master-status.ts'
+import { NOT_EXECUTED } from '#link/codec/master-status.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
 import { createDirectory } from '#link/directory.ts'
 import { TIMED_OUT } from '#rpc/errors.ts'
@@ -100,7 +100,7 @@ const FAILURES: readonly [string, 'sent' | 'unsent', (master: StubMaster) => Pro
   ['throws', 'sent', () => Promise.reject(new Error('a bug'))],
   ['loses its client', 'sent', async () => unavailable('the connection was closed')],
   ['has no client', 'unsent', async () => unavailable('unreachable')],
-  ['has a full queue', 'unsent', async () => unavailable(CLIENT_BUSY)],
+  ['has a syncing client', 'unsent', async () => unavailable(`${NOT_EXECUTED}node is syncing`)],
 ]
 
 for (const method of ['eth_sendBundle', 'mev_sendBundle'])

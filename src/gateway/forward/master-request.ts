@@ -13,9 +13,9 @@ import { classifyError } from '#rpc/dialect/client-errors.ts'
 import type { ErrorKind } from '#rpc/dialect/error-table.ts'
 import { type LinkResponse, responseText } from '#link/codec/response.ts'
 import {
-  CLIENT_BUSY,
   CLIENT_STATES,
   clientUnavailable,
+  NOT_EXECUTED,
   OTHER_CHAIN,
   readMasterResponse,
 } from '#link/codec/master-status.ts'
@@ -124,7 +124,7 @@ export async function requestMaster(
   if (isUnavailable) onDeferred?.()
   const isUnsent =
     isUnavailable ||
-    (item?.kind === 'retry' && item.json.includes(clientUnavailable(CLIENT_BUSY))) ||
+    (item?.kind === 'retry' && item.json.includes(`(${NOT_EXECUTED}`)) ||
     // `overloaded` may also mean that there was no room for the response.
     (outcome.kind === 'rejected' && outcome.reason === 'draining')
   const failed = isAtMostOnce && !isUnsent ? OUTCOME_UNKNOWN : undefined

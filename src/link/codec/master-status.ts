@@ -223,10 +223,13 @@ export function readMasterResponse(text: string): MasterResponse | undefined {
 /** Part of a master's `retry` response if the block that a call is pinned to is not canonical. */
 export const OTHER_CHAIN = RETRY_REASONS.client_on_other_chain.message
 
-/** Why a connected execution client has not run a call: the master's queue is full, or the client has declined it. */
-export const CLIENT_BUSY = 'it is busy'
+/**
+ * Precedes the reason in a master's `retry` response if a connected execution client has not run a call, because the
+ * master's queue is full or the client has declined it.
+ */
+export const NOT_EXECUTED = 'not executed: '
 
 /** Returns part of a master's `retry` response if it has not passed a call to its execution client. */
-export function clientUnavailable(state: ClientState | typeof CLIENT_BUSY): string {
+export function clientUnavailable(state: ClientState): string {
   return `${RETRY_REASONS.client_unavailable.message} (${state})`
 }

@@ -95,6 +95,15 @@ test('the forwarder fails fast while the client is under maintenance, unresponsi
   }
 })
 
+test("the forwarder passes on the client's reason for declining a call", async () => {
+  for (const message of ['node is syncing', 'too many requests']) {
+    const declining = forwarderTo(async () => ({ error: { code: -32000, message } }))
+    const { kind, error } = await declining(call('eth_call'))
+    assert.equal(kind, 'retry')
+    assert.ok(error?.message.endsWith(`(not executed: ${message}), try again`), error?.message)
+  }
+})
+
 test('the forwarder treats null params as empty and rejects non-array params as geth does', async () => {
   assert.deepEqual((await forwarderTo(echo)(call('txpool_content', null))).result, ['txpool_content'])
   for (const params of [5, {}, 'a'])

@@ -23,7 +23,7 @@ import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
 import type { NamedHash } from '#rpc/history-reads.ts'
 import { lookUp, mayRevealBlock, type Outcome } from '#rpc/revealed-head.ts'
-import { CLIENT_BUSY, type ClientState } from '#link/codec/master-status.ts'
+import { type ClientState, NOT_EXECUTED } from '#link/codec/master-status.ts'
 import type { CancellableRequest } from '#master/client/cancellable-calls.ts'
 import { isResponseTooLarge, type RpcError, type RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
@@ -142,7 +142,7 @@ export function createForwarder(deps: {
     const outcome = await execute(call, signal)
     const { error } = outcome
     if (error !== undefined && ['overloaded', 'unavailable'].includes(classifyError(error)))
-      return retryLater('client_unavailable', CLIENT_BUSY)
+      return retryLater('client_unavailable', NOT_EXECUTED + error.message)
     if (error === undefined || classifyError(error) === 'alreadyKnown') call.onAccepted?.()
     const request = onceEach(client)
     // The lookup would otherwise follow in `mayRevealBlock`.
@@ -167,7 +167,10 @@ export function createForwarder(deps: {
       ? permits.acquireBulk(signal)
       : permits.acquire(call.method, key, signal))
     if (release === undefined)
-      return retryLater('client_unavailable', signal.aborted ? 'the call was cancelled' : CLIENT_BUSY)
+      return retryLater(
+        'client_unavailable',
+        signal.aborted ? 'the call was cancelled' : `${NOT_EXECUTED}too many calls are queued`,
+      )
     try {
       // The client may have stalled while the call was queued. Another master can still take it.
       const state = clientState()
