@@ -11,7 +11,7 @@
  * the rules are consulted only when a block's turn comes, because its parent may have changed the trust in them.
  *
  * Invariants: a frame is `withoutRules` unless trusted rules have reproduced its block, and the fees in its header. A
- * failure counts against the rules only if the block has been proven, and execution lacked no input.
+ * failure counts against the rules only if the block has been proven or must be skipped, and execution lacked no input.
  */
 import { type BlockHash, describeBlock } from '#chain/block/block-ref.ts'
 import { type Block, refOf, type Source as FrameSource } from '#chain/block/frame.ts'
@@ -322,7 +322,8 @@ export class BlockProver {
 
   /**
    * Handles a block that nothing has proven. It is a gap if the client has pruned its state, unless trusted rules
-   * have rejected it. While the input of their execution is refused, it is retried like any error of the client.
+   * have rejected it on unproven or incomplete input (decision 75). While the input of their execution is refused, it
+   * is retried like any error of the client.
    */
   async #stop(
     header: Header,
@@ -341,12 +342,18 @@ export class BlockProver {
       throw execution.error
     }
     const rejection = execution && rejectionIn(execution)
-    const isInvalid = rules.kind === 'trusted' && rejection !== undefined && rejection.field !== 'format'
+    const isRejected = rules.kind === 'trusted' && rejection !== undefined && rejection.field !== 'format'
+    const mayBeGap =
+      !isRejected || !(rejection.isInconclusive || others.some(({ source }) => source === 'block'))
     const refusal = new Fault(
       'master/client-error',
       `no source proves block ${header.number}: ${report.text}`,
     )
-    if (!isInvalid && (await this.#chain.retention?.gapIfPruned(header, refusal)) === 'gap') return 'gap'
+    if (mayBeGap && (await this.#chain.retention?.gapIfPruned(header, refusal)) === 'gap') {
+      // The client has built on the block, and nothing can show any more whether the rules were right.
+      if (isRejected) this.#chain.rules().report(header, 'failed')
+      return 'gap'
+    }
     this.#logRejection(header, failures)
     onStop(report)
     return {
@@ -466,6 +473,9 @@ function describeFailure(execution: Execution): string {
   return `${field} is ${expected} in the block, but computed ${computed}`
 }
 
+/** Returns the log fields for failures. The field `block` is reserved for the block's name. */
 function fieldsOf(failures: readonly ProofFailure[]): Record<string, string> {
-  return Object.fromEntries(failures.map(({ source, reason }) => [source, reason]))
+  return Object.fromEntries(
+    failures.map(({ source, reason }) => [source === 'block' ? 'contents' : source, reason]),
+  )
 }
