@@ -68,7 +68,7 @@ async function startCluster(t: TestContext) {
       ...{ gateways: 3, masters: 1, replicas: 1, streams: 2, isProduction: true },
       ...{ heartbeatMs: 1_000, partBytesMax: 900_000, horizonBlocks: 9, localStores: [] },
       ...{ dishonesty: undefined, tries: undefined, offers: undefined },
-      ...{ isAttached: false, dropsBlocks: false, outlastsOutage: false },
+      ...{ isAttached: false, dropsBlocks: false, requestTimeMaxMs: 30_000 },
     },
     { world, network, consensus, builder },
   )

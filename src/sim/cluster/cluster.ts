@@ -93,8 +93,8 @@ export interface ClusterOptions {
   readonly dropsBlocks: boolean
   /** What each execution client offers, on a chain with a fork. */
   readonly offers: readonly Offer[] | undefined
-  /** Gives gateways a request timeout that suffices for an outage of the replicas. */
-  readonly outlastsOutage: boolean
+  /** The gateways' request timeout. */
+  readonly requestTimeMaxMs: number
   /** Gives gateways their default limits and timers, and a control store with one member for each. */
   readonly isProduction: boolean
 }
@@ -139,7 +139,7 @@ export function createCluster(options: ClusterOptions, deps: ClusterDeps): Clust
           replicas: replicas.map(({ process }) => process.name),
           masters: masters.map(({ process }) => process.name),
           network,
-          outlastsOutage: options.outlastsOutage,
+          requestTimeMaxMs: options.requestTimeMaxMs,
           isProduction,
           store: isProduction ? control : options.gateways > 1 ? store : undefined,
           onStart: (started) => {

@@ -19,8 +19,7 @@ export interface GatewayDeps {
   readonly store: { client(incarnation: Incarnation): GroupStore } | undefined
   /** See `ClusterOptions`. */
   readonly isProduction: boolean
-  /** See `ClusterOptions`. */
-  readonly outlastsOutage: boolean
+  readonly requestTimeMaxMs: number
   readonly onStart: (gateway: Gateway) => void
 }
 
@@ -30,8 +29,6 @@ export const QUEUED_MAX = 4
 const CALLER_REQUESTS_MAX = 64
 const CACHE_BYTES = 8 * 1024
 const BODY_BYTES_MAX = 64 * 1024
-const REQUEST_MS_MAX = 2_000
-const OUTAGE_REQUEST_MS_MAX = 4_500
 const GROUP_SETTINGS = {
   group: 'main',
   consistency: 'strict',
@@ -53,7 +50,7 @@ export function gatewayProgram({
   masters,
   network,
   store,
-  outlastsOutage,
+  requestTimeMaxMs,
   isProduction,
   onStart,
 }: GatewayDeps): Program {
@@ -64,7 +61,7 @@ export function gatewayProgram({
         id: incarnation.name,
         secret: SECRET,
         bodyBytesMax: BODY_BYTES_MAX,
-        requestTimeMaxMs: outlastsOutage ? OUTAGE_REQUEST_MS_MAX : REQUEST_MS_MAX,
+        requestTimeMaxMs,
         requestsInFlightMax: IN_FLIGHT_MAX,
         requestsQueuedMax: QUEUED_MAX,
         cacheBytes: CACHE_BYTES,

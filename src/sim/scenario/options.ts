@@ -129,6 +129,19 @@ export function faultsMsOf({ scenario, faultsMs }: ScenarioOptions): number {
   return Math.max(faultsMs, FAULTS_MS_MIN[scenario] ?? 0)
 }
 
+/** The scenarios in which no request may fail need a timeout that outlasts their longest wait. */
+const REQUEST_TIMEOUT_MS: Partial<Record<ScenarioName, number>> = {
+  'replica-outage': 4_500,
+  // Until it has measured the block time, a replica defers a shorter branch for 2 s. A request may be held for a sixth
+  // longer, as on mainnet with the default timeout (24 s and 28 s).
+  'dropped-blocks': 3_100,
+}
+
+/** Returns the gateways' request timeout in a scenario. */
+export function requestTimeoutMsOf({ scenario }: ScenarioOptions): number {
+  return REQUEST_TIMEOUT_MS[scenario] ?? 2_000
+}
+
 /**
  * Block times for the maintenance scenario, in which the length of a maintenance window does not depend on
  * the block time.

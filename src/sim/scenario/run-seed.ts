@@ -38,6 +38,7 @@ import {
   drawSizes,
   drawTries,
   faultsMsOf,
+  requestTimeoutMsOf,
   type ScenarioOptions,
 } from './options.ts'
 import { createZones, type ReadSummary } from './zones.ts'
@@ -192,7 +193,7 @@ function createSimulation(options: ScenarioOptions, world: World) {
       horizonBlocks,
       isAttached,
       dropsBlocks: options.scenario === 'dropped-blocks',
-      outlastsOutage: options.scenario === 'replica-outage',
+      requestTimeMaxMs: requestTimeoutMsOf(options),
       dishonesty,
       gateways: options.scenario === 'gateways' || hasZones ? 3 : 1,
       isProduction: hasZones,

@@ -19,3 +19,8 @@ for (const blockMs of [200, 1_000])
     await apply(100, 20)
     assert.equal(hold.waitMs(number, number - 1, Number.POSITIVE_INFINITY), 2 * blockMs)
   })
+
+test('ReorgHold waits no longer on a slow chain than on mainnet, so that held requests do not time out', () => {
+  for (const blockMs of [12_000, 15_000, 60_000])
+    assert.equal(new ReorgHold(createVirtualClock(), () => blockMs).waitMs(2, 1, Infinity), 24_000)
+})

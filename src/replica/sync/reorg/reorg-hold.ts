@@ -19,8 +19,11 @@ const HOLD_BLOCK_TIMES = 2
 const BLOCK_TIME_MS_FIRST = 1_000
 /** Lower bound of the block time used for holding back a lower head. */
 const BLOCK_TIME_MS_MIN = 50
-/** Upper bound of the block time used for holding back a lower head. */
-const BLOCK_TIME_MS_MAX = 15_000
+/**
+ * Upper bound of the block time used for holding back a lower head. Reads of a block that the node has dropped wait
+ * for the end of the hold, so it must be shorter than the 28 s for which a gateway lets them wait by default.
+ */
+const BLOCK_TIME_MS_MAX = 12_000
 
 export class ReorgHold {
   readonly #clock: Clock
