@@ -481,15 +481,18 @@ export class BatchExecution {
 
   #unavailable(call: Call): Settled {
     if (this.#isLate()) return failure(call, TIMED_OUT)
-    const { minBlock, caller } = this.#limits
-    const { router } = this.#deps
-    const expired = router.expiredLease()
+    const expired = this.#deps.router.expiredLease()
     if (expired !== undefined) {
       const detail = `it serves only blocks up to finalized block ${expired.finalized.number}, by number or hash`
       return failure(call, retryError('no_read_lease', detail))
     }
-    const served = router.boundNow({ minBlock: 0, caller })
-    return failure(call, served !== undefined && served.head.number < minBlock ? BELOW_MIN : NO_REPLICA)
+    return failure(call, this.isBelowMinBlock() ? BELOW_MIN : NO_REPLICA)
+  }
+
+  /** Returns whether a head is served, but is lower than the caller requires. */
+  isBelowMinBlock(): boolean {
+    const { minBlock, caller } = this.#limits
+    return (this.#deps.router.boundNow({ minBlock: 0, caller })?.head.number ?? minBlock) < minBlock
   }
 
   /**

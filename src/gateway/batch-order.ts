@@ -13,6 +13,7 @@
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { TIMED_OUT } from '#rpc/errors.ts'
 import type { ResponseItem } from '#rpc/response.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 import type { BatchExecution, DispatcherDeps, RequestLimits } from './batch-execution.ts'
 import { type Call, failure, isSettled, type Settled } from './forward/calls.ts'
 import { readsPending } from './forward/forward.ts'
@@ -123,6 +124,13 @@ class Section {
       await this.#readAgain()
       return execution.staleHead
     })
+    if (execution.staleHead === undefined || !execution.isBelowMinBlock()) return
+    // After a reorg to a shorter branch, only the caller's minimum has kept these reads from being repeated.
+    for (const call of this.#toReplicas) {
+      const stale = this.#responses.get(call)
+      if (stale?.retryLater)
+        this.#responses.set(call, { ...stale, ...failure(call, retryError('below_min_block')) })
+    }
   }
 
   /** Waits until no response reveals a block that is not served. Returns false if one had to be replaced by an error. */
