@@ -48,6 +48,15 @@ function causesAt({ hash, parentHash, timestamp }: BuiltBlock): Record<string, C
     method === 'eth_getProof' && JSON.stringify(params).includes(parentHash)
   const isWitness = ({ method, params }: Call): boolean =>
     method === 'debug_executionWitness' && params[0] === hash
+  const undecodable = inBlock('eth_getBlockByHash', (json) =>
+    json.replaceAll('"type":"0x2"', '"type":"0x60"'),
+  )
+  const hiddenFork = {
+    lie: inConfig({ osakaTime: undefined }),
+    refuses: ({ method }) => method === 'eth_config' || method === 'eth_call',
+    edit: (text) => text.replace('"osakaTime":0,', ''),
+    withoutRules: [2, 3],
+  } satisfies Cause
   return {
     'an unknown fork': { lie: inConfig({ moonTime: timestamp }), withoutRules: [2, 3] },
     'a chain without a rule set': {
@@ -55,12 +64,7 @@ function causesAt({ hash, parentHash, timestamp }: BuiltBlock): Record<string, C
       edit: (text) => text.replace('"chainId"', '"parlia":{},$&'),
       withoutRules: [1, 2, 3],
     },
-    'a fork that no config names': {
-      lie: inConfig({ osakaTime: undefined }),
-      refuses: ({ method }) => method === 'eth_config' || method === 'eth_call',
-      edit: (text) => text.replace('"osakaTime":0,', ''),
-      withoutRules: [2, 3],
-    },
+    'a fork that no config names': hiddenFork,
     'a failed block, which withdraws --trust-rules-at': {
       kinds: ['witness'],
       lie: inConfig({ osakaTime: undefined, moonTime: 0 }),
@@ -82,10 +86,10 @@ function causesAt({ hash, parentHash, timestamp }: BuiltBlock): Record<string, C
       lie: inBlock('eth_getBlockByHash', (json) => json.replaceAll(/(?<="from":"0x)\w{4}/g, 'dead')),
       withoutRules: [],
     },
-    'JSON that cannot be decoded': {
-      kinds: ['witness', 'proofs'],
-      lie: inBlock('eth_getBlockByHash', (json) => json.replaceAll('"type":"0x2"', '"type":"0x60"')),
-      withoutRules: [2],
+    'JSON that cannot be decoded': { lie: undecodable, withoutRules: [] },
+    'a fork that no config names, in a block whose JSON cannot be decoded': {
+      ...hiddenFork,
+      lie: (json, call) => undecodable(hiddenFork.lie(json, call), call),
     },
     'a witness in an unknown format': {
       kinds: ['witness'],
