@@ -11,7 +11,7 @@
  * the rules are consulted only when a block's turn comes, because its parent may have changed the trust in them.
  *
  * Invariants: a frame is `withoutRules` unless trusted rules have reproduced its block, and the fees in its header. A
- * failure counts against the rules only if the block has been proven or must be skipped, and execution lacked no input.
+ * failure counts against the rules only if the block has been proven or pruned, and execution lacked no input.
  */
 import { type BlockHash, describeBlock } from '#chain/block/block-ref.ts'
 import { type Block, refOf, type Source as FrameSource } from '#chain/block/frame.ts'
@@ -258,8 +258,15 @@ export class BlockProver {
   /** Executes a proven block even if its JSON cannot be decoded, because only execution reveals an unannounced fork. */
   async #executeProven(opaque: OpaqueBlock, given: Input, rules: BlockRules): Promise<Execution> {
     const { block } = opaque.frame
-    const isUnusable = given !== 'gap' && 'error' in given && isUndecodable(given)
-    return this.#execute(isUnusable ? await this.#fetchInput(block.header, block) : given, rules, opaque)
+    const isUnusable = hasError(given) && isUndecodable(given)
+    const execution = await this.#execute(
+      isUnusable ? await this.#fetchInput(block.header, block) : given,
+      rules,
+      opaque,
+    )
+    if (rules.kind === 'trusted' && hasError(execution) && !this.#hasPersisted(execution))
+      throw execution.error
+    return execution
   }
 
   /** @param opaque replaces the block of `input`, which has not been proven */
@@ -322,7 +329,7 @@ export class BlockProver {
 
   /**
    * Handles a block that nothing has proven. It is a gap if the client has pruned its state, unless trusted rules
-   * have rejected it on unproven or incomplete input (decision 75). While the input of their execution is refused, it
+   * have rejected it (see decision 75 for the exception). While the input of their execution is refused, it
    * is retried like any error of the client.
    */
   async #stop(
@@ -343,8 +350,8 @@ export class BlockProver {
     }
     const rejection = execution && rejectionIn(execution)
     const isRejected = rules.kind === 'trusted' && rejection !== undefined && rejection.field !== 'format'
-    const mayBeGap =
-      !isRejected || !(rejection.isInconclusive || others.some(({ source }) => source === 'block'))
+    const hasProvenContents = others.every(({ source }) => source !== 'block')
+    const mayBeGap = !isRejected || (rules.isAssumed && hasProvenContents && !rejection.isInconclusive)
     const refusal = new Fault(
       'master/client-error',
       `no source proves block ${header.number}: ${report.text}`,
@@ -437,6 +444,10 @@ function ahead<T>(promise: Promise<T>): Promise<T> {
 
 function hasFrame(execution: Execution | undefined): execution is { readonly frame: EncodedFrame } {
   return typeof execution === 'object' && 'frame' in execution
+}
+
+function hasError(value: Input | Execution): value is Failed {
+  return value !== 'gap' && 'error' in value
 }
 
 function rejectionIn(execution: Execution): BlockRejection | undefined {

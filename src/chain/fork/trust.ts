@@ -29,7 +29,7 @@ export interface ExecutedBlock extends ChainPoint {
   readonly rules: string
 }
 
-/** A block that has been proven, but that failed execution or broke a header rule. */
+/** A block that failed execution or broke a header rule, although it was proven, or the client had long built on it. */
 export interface FailedBlock extends ExecutedBlock {
   /** The value of `--trust-rules-at` that the failure has withdrawn. */
   readonly trustedAt?: number

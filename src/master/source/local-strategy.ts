@@ -67,7 +67,7 @@ function withLocalStore(
   /** Finds out whether the block or the store is wrong. */
   const retryRejected = async (input: ExecutionInput, executor: ExecutorClient, failed: ExecutionResult) => {
     const outcome = await withClientState(input, executor)
-    if (outcome === 'gap') return failed // it counts against the rules, and must not be published without a root
+    if (outcome === 'gap') return failed // only the prover may skip it, and it must not be published without a root
     if ('frame' in outcome)
       store.reportWrongState(`block ${input.block.header.number} is valid, but fails on the store's state`)
     return outcome

@@ -48,6 +48,7 @@ function causesAt({ hash, parentHash, timestamp }: BuiltBlock): Record<string, C
     method === 'eth_getProof' && JSON.stringify(params).includes(parentHash)
   const isWitness = ({ method, params }: Call): boolean =>
     method === 'debug_executionWitness' && params[0] === hash
+  let witnesses = 0
   const undecodable = inBlock('eth_getBlockByHash', (json) =>
     json.replaceAll('"type":"0x2"', '"type":"0x60"'),
   )
@@ -90,6 +91,14 @@ function causesAt({ hash, parentHash, timestamp }: BuiltBlock): Record<string, C
     'a fork that no config names, in a block whose JSON cannot be decoded': {
       ...hiddenFork,
       lie: (json, call) => undecodable(hiddenFork.lie(json, call), call),
+    },
+    'a fork that no config names, undecodable JSON, and a witness that is refused once': {
+      kinds: ['witness'],
+      lie: (json, call) => undecodable(hiddenFork.lie(json, call), call),
+      // The second request is the one for the proven block.
+      refuses: (call) =>
+        hiddenFork.refuses(call) || isProofBefore(call) || (isWitness(call) && ++witnesses === 2),
+      withoutRules: [2, 3],
     },
     'a witness in an unknown format': {
       kinds: ['witness'],
