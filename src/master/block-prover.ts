@@ -11,7 +11,7 @@
  * the rules are consulted only when a block's turn comes, because its parent may have changed the trust in them.
  *
  * Invariants: a frame is `withoutRules` unless trusted rules have reproduced its block, and the fees in its header. A
- * failure counts against the rules only if the block has been proven or pruned, and execution lacked no input.
+ * failure counts against the rules only if the block has been proven or is skipped, and execution lacked no input.
  */
 import { type BlockHash, describeBlock } from '#chain/block/block-ref.ts'
 import { type Block, refOf, type Source as FrameSource } from '#chain/block/frame.ts'
@@ -102,6 +102,8 @@ export class BlockProver {
   #refusedSinceMs: number | undefined
   #rejected: BlockHash | undefined
   #lastHeader: Header | undefined
+  /** A block that trusted rules have rejected, and whose state the client has pruned. */
+  #failedAtGap: Header | undefined
 
   /** @param signal ends the work of the change sources */
   constructor(chain: ChainSource, deps: BlockProverDeps, signal: AbortSignal) {
@@ -167,6 +169,17 @@ export class BlockProver {
     const header = await fetchHeader(this.#deps.client, hash)
     const found = header && (await this.#fetchChanges(this.#fetchOpaque(header)))
     return found !== undefined && !('error' in found) && found.changes !== undefined
+  }
+
+  /**
+   * Counts a failed block against the rules if the feed skips it. Until then, another master may prove it.
+   *
+   * @param head the number of this master's last block before the gap
+   */
+  onSkip(head: number): void {
+    const failed = this.#failedAtGap
+    this.#failedAtGap = undefined
+    if (failed !== undefined && failed.number > head) this.#chain.rules().report(failed, 'failed')
   }
 
   /** Returns the rules for a block. They are not trusted if its header does not follow from its parent under them. */
@@ -314,6 +327,7 @@ export class BlockProver {
     const { clock, log, onStop } = this.#deps
     this.#last = by
     this.#lastHeader = header
+    this.#failedAtGap = undefined
     onStop(undefined)
     const source = reasons === undefined ? 'execution' : by
     if (source === this.#logged.source || clock.nowMs() < this.#logged.atMs + SOURCE_LOG_INTERVAL_MS)
@@ -329,7 +343,7 @@ export class BlockProver {
 
   /**
    * Handles a block that nothing has proven. It is a gap if the client has pruned its state, unless trusted rules
-   * have rejected it (see decision 75 for the exception). While the input of their execution is refused, it
+   * have rejected it on unproven or incomplete input (decision 75). While the input of their execution is refused, it
    * is retried like any error of the client.
    */
   async #stop(
@@ -351,18 +365,21 @@ export class BlockProver {
     const rejection = execution && rejectionIn(execution)
     const isRejected = rules.kind === 'trusted' && rejection !== undefined && rejection.field !== 'format'
     const hasProvenContents = others.every(({ source }) => source !== 'block')
-    const mayBeGap = !isRejected || (rules.isAssumed && hasProvenContents && !rejection.isInconclusive)
+    const mayBeGap = !isRejected || (hasProvenContents && !rejection.isInconclusive)
     const refusal = new Fault(
       'master/client-error',
       `no source proves block ${header.number}: ${report.text}`,
     )
+    const reportStop = (): void => {
+      this.#logRejection(header, failures)
+      onStop(report)
+    }
+    if (isRejected) reportStop()
     if (mayBeGap && (await this.#chain.retention?.gapIfPruned(header, refusal)) === 'gap') {
-      // The client has built on the block, and nothing can show any more whether the rules were right.
-      if (isRejected) this.#chain.rules().report(header, 'failed')
+      if (isRejected) this.#failedAtGap = header
       return 'gap'
     }
-    this.#logRejection(header, failures)
-    onStop(report)
+    if (!isRejected) reportStop()
     return {
       rejection: rejection ?? {
         block: refOf(header),

@@ -256,9 +256,10 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   })
   startBackgroundTasks(session, { ...joinedFeed, maintenance, walker }, scope)
   const fencedWalker = enforceFences(walker, publisher, feed)
+  const gapDeps = { ...deps, ...joined, chain, publisher, onSkip: (head: number) => prover.onSkip(head) }
   await followHeads(
     session,
-    crossGaps(fencedWalker, { ...deps, ...joined, chain, publisher }, session.options.peerFillWaitMs),
+    crossGaps(fencedWalker, gapDeps, session.options.peerFillWaitMs),
     blockTime,
     signal,
   )

@@ -57,6 +57,7 @@ function masterAfter(...commands: readonly string[]) {
       ...silent,
       warn: (line: string, facts: object) => void lines.push(`${line} ${JSON.stringify(facts)}`),
     },
+    onSkip: (head: number) => void done.push(`skips after ${head}`),
     readBack,
     clock,
   } as unknown as CrossGapDeps)
@@ -99,12 +100,12 @@ test('crossGaps writes a rebase and logs why if no master can fill the gap', asy
   read('rebase m1 after=14 base=401')
   read('rebase m2 after=14 base=400')
   assert.equal(await advance(), 'reached')
-  assert.deepEqual(done, ['queue dropped', 'opened'])
+  assert.deepEqual(done, ['skips after 14', 'skips after 14', 'queue dropped', 'opened'])
   assert.deepEqual(walk.head(), refNamed('401'), 'the record of another master was the first')
 })
 
 test('crossGaps waits for the frames of serving peers and skips no block', async () => {
-  const { read, published, lines, advance } = master('heartbeat m1 serving', 'heartbeat m2 syncing')
+  const { read, published, lines, done, advance } = master('heartbeat m1 serving', 'heartbeat m2 syncing')
   for (let i = 0; i < 2; i++) assert.equal(await advance(), 'gap')
   assert.match(lines.join(), /^execution client lacks the state for the next blocks; waiting[^,]*$/)
   // The other master's frames are applied from the feed first.
@@ -112,7 +113,7 @@ test('crossGaps waits for the frames of serving peers and skips no block', async
   read('head m1 15')
   for (let i = 0; i < 3; i++) read('heartbeat m2 syncing')
   await advance()
-  assert.deepEqual(published, [])
+  assert.deepEqual([published, done], [[], []])
 })
 
 test('crossGaps rebases alone if its only peer misses three heartbeats', async () => {

@@ -20,6 +20,8 @@ export interface CrossGapDeps extends OpenFeed {
   readonly chain: Pick<ChainSource, 'newFeed' | 'open'>
   readonly executor: ExecutorClient
   readonly publisher: Pick<Publisher, 'append' | 'restart'>
+  /** Called with the number of the local head before this master proposes a rebase, or follows one. */
+  readonly onSkip: (head: number) => void
   readonly clock: Clock
   readonly log: Logger
 }
@@ -76,6 +78,7 @@ export function crossGaps(
       resumesAt: describeBlock(base),
       skippedBlocks: base.number - after.number - 1,
     })
+    deps.onSkip(walk.head().number)
     await orAborted(publisher.append({ kind: 'rebase', after, base, baseHeader, startBlock }), signal)
   }
 
@@ -84,6 +87,7 @@ export function crossGaps(
     async advance(target, signal) {
       const { base } = readBack.base()
       if (base.hash !== openedAt) {
+        deps.onSkip(walk.head().number)
         publisher.restart()
         walk.restart(await chain.open(deps, executor))
         openedAt = base.hash

@@ -49,13 +49,7 @@ export interface ClientRules extends RulesVerdict {
 
 /** The rules for one block. Its frame is `withoutRules` unless they are trusted. */
 export type BlockRules =
-  | {
-      readonly kind: 'trusted'
-      readonly chainConfig: string
-      readonly nearest: Rules
-      /** Set if the block has reached an unknown or untested fork, and the operator has set `--trust-rules-at`. */
-      readonly isAssumed?: true
-    }
+  | { readonly kind: 'trusted'; readonly chainConfig: string; readonly nearest: Rules }
   | {
       readonly kind: 'untrusted'
       readonly chainConfig: string
@@ -77,7 +71,7 @@ export interface RulesTracker {
   rulesFor(block: ChainPoint): BlockRules
   /**
    * Records the outcome of executing a block. Call it before the block is published. `failed` is only for a
-   * block that another source has proven, or that none can prove any more (decision 75).
+   * block that another source has proven, or that the feed skips (decision 75).
    */
   report(block: ChainPoint, outcome: 'matched' | 'failed'): void
   /** Returns the evidence for heartbeats, once the feed has been read. */
@@ -309,11 +303,9 @@ class Tracker implements RulesTracker {
       return { kind: 'none', reason: messageOf(error) }
     }
     const reason = this.#mismatchAt(block) ?? this.#trust.objection(config, block)
-    if (reason !== undefined) return { kind: 'untrusted', chainConfig, nearest, reason }
-    const isAssumed =
-      this.#subject.trustRulesAt !== undefined &&
-      [...config.unknownForks, ...(config.untestedForks ?? [])].some((fork) => hasReached(block, fork))
-    return { kind: 'trusted', chainConfig, nearest, ...(isAssumed && { isAssumed }) }
+    return reason === undefined
+      ? { kind: 'trusted', chainConfig, nearest }
+      : { kind: 'untrusted', chainConfig, nearest, reason }
   }
 
   #mismatchAt(block: ChainPoint): string | undefined {
