@@ -118,6 +118,8 @@ export interface DispatcherDeps {
 export class BatchExecution {
   /** The body's head, if a read failed because the execution clients have left it. See hold.ts. */
   staleHead: HeadContext | undefined
+  /** The reads that failed for that reason. */
+  readonly staleReads = new Set<Call>()
   readonly #deps: DispatcherDeps
   readonly #limits: RequestLimits
   #bound: Promise<RouteResult> | undefined
@@ -194,6 +196,7 @@ export class BatchExecution {
     this.#head = undefined
     this.#beforeBind = { reads: this.#forwardedReads, bytes: this.#forwardedBytes }
     this.staleHead = undefined
+    this.staleReads.clear()
   }
 
   /** Binds the body to the head of new responses from a replica. Its reads must then be settled again. */
@@ -318,7 +321,7 @@ export class BatchExecution {
     if (isUnanswered && !request.hasFallback && this.#isLate()) return failure(call, TIMED_OUT)
     if (response === UPSTREAM_DOWN) return failure(call, retryError('no_upstream'))
     if (response === ON_OTHER_CHAIN) {
-      this.staleHead = head
+      this.#markStale(call, head)
       return request.hasFallback
         ? { json: item.otherwise }
         : failure(call, retryError('client_on_other_chain'))
@@ -338,7 +341,7 @@ export class BatchExecution {
       if (isMissingData(response?.errorKind) && isHeld) response = await this.#forwardRead(call)
     } else if (response !== undefined && request.held === true) {
       if (isStale({ call, request }, response, head)) {
-        this.staleHead = head
+        this.#markStale(call, head)
         return fallback.retryLater ? fallback : failure(call, retryError('client_left_block'))
       }
       if (
@@ -348,13 +351,13 @@ export class BatchExecution {
         this.#forwards.set(call, originOfForward(reasonOf(request)))
         const json = await executeOnReplica(call, { ...this.#limits, head }, this.#deps)
         if (json !== undefined) return { json }
-        await this.#repeatIfClientLeft(head)
+        await this.#repeatIfClientLeft(call, head)
       } else if (fallback.retryLater && mayTraceAtNextHead(call, this.#deps.links.all('master')))
-        await this.#repeatIfClientLeft(head)
+        await this.#repeatIfClientLeft(call, head)
     }
     const masters = links.all('master')
     if (response === undefined || prefersFallback(request, response, { ...fallback, masters })) {
-      if (request.isReplicaStalled === true) this.staleHead = head // repeat the body until that replica is back
+      if (request.isReplicaStalled === true) this.#markStale(call, head) // repeat the body until that replica is back
       return fallback
     }
     // For these reasons a replica forwards a transaction that it has found, but cannot encode.
@@ -386,9 +389,14 @@ export class BatchExecution {
   }
 
   /** A client that proves only its own head can supply the state at the next served head. */
-  async #repeatIfClientLeft(head: HeadContext): Promise<void> {
+  async #repeatIfClientLeft(call: Call, head: HeadContext): Promise<void> {
     if (this.#rebinds < REFETCHES_MAX && (await hasClientLeft(head, this.#limits, this.#deps)))
-      this.staleHead = head
+      this.#markStale(call, head)
+  }
+
+  #markStale(call: Call, head: HeadContext): void {
+    this.staleHead = head
+    this.staleReads.add(call)
   }
 
   async #fromMaster(call: Call, send?: Transactions['send']): Promise<Settled> {
@@ -480,19 +488,20 @@ export class BatchExecution {
   }
 
   #unavailable(call: Call): Settled {
-    if (this.#isLate()) return failure(call, TIMED_OUT)
-    const expired = this.#deps.router.expiredLease()
-    if (expired !== undefined) {
-      const detail = `it serves only blocks up to finalized block ${expired.finalized.number}, by number or hash`
-      return failure(call, retryError('no_read_lease', detail))
-    }
-    return failure(call, this.isBelowMinBlock() ? BELOW_MIN : NO_REPLICA)
+    return failure(call, this.#isLate() ? TIMED_OUT : this.routingError())
   }
 
-  /** Returns whether a head is served, but is lower than the caller requires. */
-  isBelowMinBlock(): boolean {
+  /** Returns the reason why the body cannot be sent to a replica now. */
+  routingError(): RpcError {
+    const { router } = this.#deps
+    const expired = router.expiredLease()
+    if (expired !== undefined) {
+      const detail = `it serves only blocks up to finalized block ${expired.finalized.number}, by number or hash`
+      return retryError('no_read_lease', detail)
+    }
     const { minBlock, caller } = this.#limits
-    return (this.#deps.router.boundNow({ minBlock: 0, caller })?.head.number ?? minBlock) < minBlock
+    const served = router.boundNow({ minBlock: 0, caller })
+    return served !== undefined && served.head.number < minBlock ? BELOW_MIN : NO_REPLICA
   }
 
   /**

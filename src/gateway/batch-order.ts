@@ -11,9 +11,8 @@
  * effect of a later call there: a transaction of the body that this head includes, or a call whose effect is unknown.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import { TIMED_OUT } from '#rpc/errors.ts'
+import { type RpcError, TIMED_OUT } from '#rpc/errors.ts'
 import type { ResponseItem } from '#rpc/response.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
 import type { BatchExecution, DispatcherDeps, RequestLimits } from './batch-execution.ts'
 import { type Call, failure, isSettled, type Settled } from './forward/calls.ts'
 import { readsPending } from './forward/forward.ts'
@@ -120,16 +119,17 @@ class Section {
   async #holdStaleReads(): Promise<void> {
     const { execution, hold } = this.#context
     if (execution.staleHead === undefined) return
+    let routingError: RpcError | undefined
     await hold.whileStale(execution.staleHead, async () => {
-      await this.#readAgain()
+      routingError = (await this.#readAgain()) ? undefined : execution.routingError()
       return execution.staleHead
     })
-    if (execution.staleHead === undefined || !execution.isBelowMinBlock()) return
-    // After a reorg to a shorter branch, only the caller's minimum has kept these reads from being repeated.
-    for (const call of this.#toReplicas) {
+    // The errors of these reads blame the execution client, but it was the gateway that could not repeat them.
+    const error = hold.shutdownError() ?? routingError
+    if (error === undefined) return
+    for (const call of execution.staleReads) {
       const stale = this.#responses.get(call)
-      if (stale?.retryLater)
-        this.#responses.set(call, { ...stale, ...failure(call, retryError('below_min_block')) })
+      if (stale?.retryLater) this.#responses.set(call, { ...stale, ...failure(call, error) })
     }
   }
 
@@ -177,16 +177,21 @@ class Section {
     return ahead.length > 0 && effects.every(allowsMove)
   }
 
-  /** Binds the section to the current head, and repeats the reads that depend on a head. Does nothing if that head includes a transaction that was sent after one of them. */
-  async #readAgain(): Promise<void> {
+  /**
+   * Binds the section to the current head, and repeats the reads that depend on a head. Does nothing if that head
+   * includes a transaction that was sent after one of them.
+   *
+   * @returns false if no replica could be asked
+   */
+  async #readAgain(): Promise<boolean> {
     const { execution, route, limits } = this.#context
     leaveBurst(limits)
     const calls = [...this.#toReplicas, ...this.#effectsAfterRead().flatMap(receiptCallFor)]
     const routed = calls.length === 0 ? undefined : await route(calls)
-    if (routed !== undefined && routed.kind !== 'response') return
+    if (routed !== undefined && routed.kind !== 'response') return false
     const items = routed?.response.items ?? []
     const receipts = items.slice(this.#toReplicas.length)
-    if (items.length !== calls.length || !receipts.every(isNoReceipt)) return
+    if (items.length !== calls.length || !receipts.every(isNoReceipt)) return true
     execution.rebind(routed)
     const lastEffect = this.#lastEffect()
     const reads = this.#calls.filter((call, i) => {
@@ -202,6 +207,7 @@ class Section {
       if (typeof json === 'object' && 'cancel' in json) json.cancel()
     }
     await this.#settle(reads)
+    return true
   }
 
   async #settle(calls: readonly Call[]): Promise<void> {

@@ -4,6 +4,7 @@ import { test } from 'node:test'
 import { fromUtf8 } from '#lib/bytes.ts'
 import { type ClientState, clientUnavailable, OTHER_CHAIN } from '#link/codec/master-status.ts'
 import type { ResponseItem } from '#rpc/response.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 import { openHarness, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import type { StubMaster, StubResponse } from '#gateway/testing/stub-master.ts'
 import { block, headAt, type StubReplica } from '#gateway/testing/stub-replica.ts'
@@ -71,6 +72,39 @@ test('a held read fails as retryable before its deadline, and is not held if no 
   await stage.clock.advance(200)
   assert.deepEqual(await read('latest'), [-32005, false], 'a client that is syncing')
 })
+
+type Stage = Awaited<ReturnType<typeof withColdReplica>>
+
+function reorgToLowerBlock({ replica, masters }: Stage): void {
+  for (const master of masters) master.client = { state: 'connected', number: 104, behind: 0 }
+  replica.apply(headAt(6, block(104, 1)))
+}
+
+function loseReplicasAndClients({ cutFromReplicas, masters }: Stage): void {
+  for (const master of masters) master.client = { ...master.client, state: 'unreachable' }
+  cutFromReplicas()
+}
+
+for (const [reason, obstacle] of [
+  ['client_on_other_chain', () => {}],
+  ['below_min_block', reorgToLowerBlock],
+  ['no_replica', loseReplicasAndClients],
+  ['shutting_down', (stage: Stage) => stage.gateway.answerWaiting()],
+] as const)
+  test(`a held read that is not served names its obstacle, ${reason}, and its batch keeps other errors`, async () => {
+    await using stage = await withColdReplica((method) =>
+      method === 'eth_getLogs' ? failure(OTHER_CHAIN, -32005) : undefined,
+    )
+    const headers = { 'x-min-block': String(OLD.head.number) }
+    const response = stage.begin([rpc('eth_getLogs'), rpc('eth_getCode', [], 2)], { headers })
+    await stage.clock.advance(300)
+    await Promise.all([obstacle(stage), stage.clock.advance(6_000)])
+    const { json } = await response
+    assert.deepEqual(
+      json.map(({ error }: { error: unknown }) => error),
+      [retryError(reason), { code: -32005, message: 'not synced' }],
+    )
+  })
 
 test("a cold call gets the replica's response wherever the client's may differ from it", async () => {
   let response: StubResponse = { result: '0x' }

@@ -149,14 +149,15 @@ export class Hold {
 
   /** Returns the error for a response that `untilServed` has not released. */
   error(): RpcError {
-    const { head, stopping } = this.#deps
-    if (stopping.aborted) return retryError('shutting_down')
-    const served = head.served()?.head.number
+    const served = this.#deps.head.served()?.head.number
     const reason = 'this response depends on a block that is not served'
-    return retryError(
-      'client_ahead',
-      served === undefined ? reason : `${reason}; the head is block ${served}`,
-    )
+    const detail = served === undefined ? reason : `${reason}; the head is block ${served}`
+    return this.shutdownError() ?? retryError('client_ahead', detail)
+  }
+
+  /** Returns an error if a shutdown has ended the hold. */
+  shutdownError(): RpcError | undefined {
+    return this.#deps.stopping.aborted ? retryError('shutting_down') : undefined
   }
 
   close(): void {
