@@ -102,8 +102,8 @@ export class BlockProver {
   #refusedSinceMs: number | undefined
   #rejected: BlockHash | undefined
   #lastHeader: Header | undefined
-  /** A block that trusted rules have rejected, and whose state the client has pruned. */
-  #failedAtGap: Header | undefined
+  /** A block that has failed execution or broken a header rule, and that no source has proven yet. */
+  #failed: Header | undefined
 
   /** @param signal ends the work of the change sources */
   constructor(chain: ChainSource, deps: BlockProverDeps, signal: AbortSignal) {
@@ -177,8 +177,8 @@ export class BlockProver {
    * @param head the number of this master's last block before the gap
    */
   onSkip(head: number): void {
-    const failed = this.#failedAtGap
-    this.#failedAtGap = undefined
+    const failed = this.#failed
+    this.#failed = undefined
     if (failed !== undefined && failed.number > head) this.#chain.rules().report(failed, 'failed')
   }
 
@@ -198,6 +198,7 @@ export class BlockProver {
         block: header.number,
         reason,
       })
+    this.#failed = header
     return { reason, ...rules, kind: 'untrusted', isHeaderFailed: true }
   }
 
@@ -239,6 +240,8 @@ export class BlockProver {
       ? before.input && (await this.#executeProven(opaque, before.input, rules))
       : unknownFormat(header)
     if (hasFrame(execution)) return this.#executed(header, rules, execution)
+    // Once the client has pruned the state, a retry finds only a gap.
+    if (rules.kind !== 'none' && isConclusiveFailure(execution)) this.#failed = header
 
     const found = await (fetched.changes ?? this.#fetchChanges(opaque))
     const executeAsLastResort = (): Promise<Outcome> => {
@@ -310,11 +313,10 @@ export class BlockProver {
   ): void {
     if (rules.isHeaderFailed) this.#chain.rules().report(header, 'failed')
     if (execution === undefined || rules.kind === 'none') return
-    const rejection = rejectionIn(execution)
-    const isMatch = rejection?.deltaHash === frame.deltaHash
+    const isMatch = rejectionIn(execution)?.deltaHash === frame.deltaHash
     if (isMatch) this.#backoffFor(rules).succeeded()
     else this.#backoffFor(rules).failed(header.number)
-    if (!rules.isHeaderFailed && (isMatch || (rejection !== undefined && !rejection.isInconclusive)))
+    if (!rules.isHeaderFailed && (isMatch || isConclusiveFailure(execution)))
       this.#chain.rules().report(header, isMatch ? 'matched' : 'failed')
   }
 
@@ -327,7 +329,7 @@ export class BlockProver {
     const { clock, log, onStop } = this.#deps
     this.#last = by
     this.#lastHeader = header
-    this.#failedAtGap = undefined
+    this.#failed = undefined
     onStop(undefined)
     const source = reasons === undefined ? 'execution' : by
     if (source === this.#logged.source || clock.nowMs() < this.#logged.atMs + SOURCE_LOG_INTERVAL_MS)
@@ -365,7 +367,7 @@ export class BlockProver {
     const rejection = execution && rejectionIn(execution)
     const isRejected = rules.kind === 'trusted' && rejection !== undefined && rejection.field !== 'format'
     const hasProvenContents = others.every(({ source }) => source !== 'block')
-    const mayBeGap = !isRejected || (hasProvenContents && !rejection.isInconclusive)
+    const mayBeGap = !isRejected || (hasProvenContents && isConclusiveFailure(execution))
     const refusal = new Fault(
       'master/client-error',
       `no source proves block ${header.number}: ${report.text}`,
@@ -375,10 +377,7 @@ export class BlockProver {
       onStop(report)
     }
     if (isRejected) reportStop()
-    if (mayBeGap && (await this.#chain.retention?.gapIfPruned(header, refusal)) === 'gap') {
-      if (isRejected) this.#failedAtGap = header
-      return 'gap'
-    }
+    if (mayBeGap && (await this.#chain.retention?.gapIfPruned(header, refusal)) === 'gap') return 'gap'
     if (!isRejected) reportStop()
     return {
       rejection: rejection ?? {
@@ -469,6 +468,11 @@ function hasError(value: Input | Execution): value is Failed {
 
 function rejectionIn(execution: Execution): BlockRejection | undefined {
   return execution !== 'gap' && 'rejection' in execution ? execution.rejection : undefined
+}
+
+function isConclusiveFailure(execution: Execution | undefined): boolean {
+  const rejection = execution && rejectionIn(execution)
+  return rejection !== undefined && !rejection.isInconclusive
 }
 
 function unknownFormat(header: Header): Execution {

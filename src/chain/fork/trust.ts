@@ -114,7 +114,7 @@ export class RulesTrust {
     const named = unknown.filter((_, i) => i === 0 || i >= unknown.length - 3).map(describeFork)
     if (named.length > 0) return `this release does not know the fork ${named.join(', nor ')}`
     if (failure !== undefined && !this.#isBeforeCause(config, block, failure))
-      return `block ${failure.number} is valid, but failed execution`
+      return `block ${failure.number} failed execution, although the execution client has accepted it`
     if (untested === undefined) return undefined
     return `the rules of the fork ${describeFork(untested)} have never run against a real client`
   }

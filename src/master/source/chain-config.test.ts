@@ -611,7 +611,7 @@ test('a trusted fork hides no later one, and a fork that the client stops naming
 test('a failed block ends the trust until other rules apply to it, and no setting accepts it in advance', async () => {
   const node: Node = { config: PRAGUE, own: PRAGUE, now: 60, report: () => undefined }
   const start = cluster(node)
-  assert.match(await start('m1', 999).next(100, 'failed'), /block 11 is valid, but failed execution/)
+  assert.match(await start('m1', 999).next(100, 'failed'), /block 11 failed execution, although/)
   for (const master of [start('m1', 999), start('m2'), start('m3', 10)])
     assert.match(await master.next(101), /block 11/)
   node.own = node.config = { ...PRAGUE, osakaTime: 100 }

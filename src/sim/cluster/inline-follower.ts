@@ -7,6 +7,7 @@ import { createFollower, type Follower } from '#master/follower.ts'
 import type { BestEffortCalls } from '#master/client/cancellable-calls.ts'
 import { createExecutor, type ExecutorDeps } from '#master/execute/executor.ts'
 import {
+  type BlockRejection,
   type EncodedFrame,
   type ExecutorReply,
   type ExecutorRequest,
@@ -37,14 +38,26 @@ export function createInlineFollower(
   deps: Omit<FollowerDeps, 'executor' | 'source'> &
     Pick<Parameters<typeof executeSource>[1], 'peer' | 'trustRulesAt'> & {
       readonly onFrame?: ((frame: EncodedFrame) => void) | undefined
+      readonly onStop?: ((rejection: BlockRejection) => void) | undefined
     } & (ExecutorDeps | StatelessDeps),
 ): Follower {
   const [followerEnd, executorEnd] = mailboxPair<ExecutorRequest, ExecutorReply>()
+  let lastRejection: BlockRejection | undefined
   const post = (reply: ExecutorReply): void => {
-    const { frame } = (('result' in reply && reply.result) || {}) as { readonly frame?: EncodedFrame }
+    const { frame, rejection } = (('result' in reply && reply.result) || {}) as {
+      readonly frame?: EncodedFrame
+      readonly rejection?: BlockRejection
+    }
     if (frame !== undefined) deps.onFrame?.(frame)
+    lastRejection = rejection ?? lastRejection
     executorEnd.post(reply)
   }
+  const { blocksRejected } = deps.metrics
+  const add = (count: number): void => {
+    if (lastRejection !== undefined) deps.onStop?.(lastRejection)
+    blocksRejected.add(count)
+  }
+  const metrics = { ...deps.metrics, blocksRejected: { ...blocksRejected, add } }
   if ('store' in deps) createExecutor({ ...executorEnd, post }, deps)
   else createStatelessExecutor({ ...executorEnd, post }, deps)
   const honest =
@@ -52,5 +65,5 @@ export function createInlineFollower(
       ? executeSource(loadGenesis(deps.genesis), deps)
       : statelessSource({ ...deps, bestEffortCalls: NO_ACCESS_LISTS })
   const source = forgeFrom === undefined ? honest : forgingSource(honest, forgeFrom)
-  return createFollower(options, { ...deps, executor: createExecutorClient(followerEnd), source })
+  return createFollower(options, { ...deps, metrics, executor: createExecutorClient(followerEnd), source })
 }

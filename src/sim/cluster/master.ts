@@ -10,7 +10,7 @@ import { createExecutionClient, type ExecutionClient } from '#master/client/clie
 import { ADMIN_BODY_BYTES_MAX } from '#master/limits.ts'
 import { startMasterLink } from '#master/forwarding/master-link.ts'
 import { watchClient } from '#master/forwarding/watched-client.ts'
-import type { EncodedFrame } from '#master/execute/messages.ts'
+import type { BlockRejection, EncodedFrame } from '#master/execute/messages.ts'
 import type { Follower } from '#master/follower.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { createAdminHandler } from '#master/admin-server.ts'
@@ -36,6 +36,8 @@ export interface MasterSettings {
   trustRulesAt?: number
   /** Called with each frame that the master has proven, in whichever way. */
   onFrame?: (frame: EncodedFrame) => void
+  /** Called when the master stops at a block that no source proves, with its executor's last rejection. */
+  onStop?: (rejection: BlockRejection) => void
 }
 
 export interface MasterDeps {

@@ -6,6 +6,7 @@ import type { Genesis } from '#chain/fork/genesis.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import { createExactFramesChecker } from '#sim/checker/exact-frames.ts'
 import { createHeadMovesChecker } from '#sim/checker/head-moves.ts'
+import { createSkippedFailuresChecker } from '#sim/checker/skipped-failures.ts'
 import { createTrustedRulesChecker } from '#sim/checker/trusted-rules.ts'
 import { checkResponseLatency } from '#sim/checker/response-latency.ts'
 import { createLatestReadsCheck } from '#sim/checker/latest-reads.ts'
@@ -73,7 +74,11 @@ export function createCheckers(
     createBoundedChecker(deps),
     ...subscribed.map((_, i) => createSubscriptionChecker(deps, i)),
     createExactFramesChecker(deps),
-    ...(forkPlan ? [createTrustedRulesChecker(deps, forkPlan), createHeadMovesChecker(deps, forkPlan)] : []),
+    ...(forkPlan
+      ? [createTrustedRulesChecker, createSkippedFailuresChecker, createHeadMovesChecker].map((create) =>
+          create(deps, forkPlan),
+        )
+      : []),
   ]
   let framesWithoutRules = 0
   for (const master of cluster.masters.filter(({ local }) => local ?? forkPlan))
@@ -98,7 +103,7 @@ export function createCheckers(
     })
   }
   const availability = stateAvailabilityOf(deps)
-  const checkLatestReads = createLatestReadsCheck(world)
+  const latestReads = scenario === 'dropped-blocks' ? createLatestReadsCheck(deps) : undefined
   let responses = 0
   let requiredFromMs = Number.POSITIVE_INFINITY
   return {
@@ -109,7 +114,7 @@ export function createCheckers(
       if ((scenario === 'replica-outage' || scenario === 'throttled') && responses > 0)
         requiredFromMs = Math.min(requiredFromMs, exchange.receivedMs)
       if (scenario === 'zones') requiredFromMs = WARM_UP_MS
-      if (scenario === 'dropped-blocks') checkLatestReads(exchange)
+      if (latestReads !== undefined) latestReads.onExchange(exchange)
       else if (exchange.sentMs >= requiredFromMs && !exchange.isInBurst)
         checkLiveness(exchange, deps, availability)
       if (outcome.kind !== 'responded') return
@@ -126,6 +131,7 @@ export function createCheckers(
     },
     onSample() {
       for (const checker of checkers) checker.onSample?.()
+      latestReads?.onSample()
     },
     onEnd() {
       const decisions = replayForkChoice(cluster.monitor.records(), consensus.block)

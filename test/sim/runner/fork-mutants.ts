@@ -6,6 +6,14 @@ const TRUST = 'src/chain/fork/trust.ts'
 
 const bugs: readonly Omit<Mutant, 'scenario'>[] = [
   {
+    name: 'a failed block that the feed skips does not count against the rules',
+    file: BLOCK_PROVER,
+    find: 'failed !== undefined && failed.number > head',
+    replace: 'false',
+    caughtBy: ['P2'],
+    firstSeed: 1798732752718,
+  },
+  {
     name: 'claimed changes are not compared with the state root',
     file: 'src/chain/proof/prove-claims.ts',
     find: 'if (equalBytes(root, roots.after))',

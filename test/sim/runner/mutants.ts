@@ -15,6 +15,8 @@ export interface Mutant {
   readonly fault?: string
   /** The minimum number of seeds to run, for a bug that few seeds trigger. */
   readonly seedsMin?: number
+  /** The seed to start at, for a bug that only one seed in hundreds triggers. */
+  readonly firstSeed?: number
 }
 
 export interface TestedMutant extends Pick<Mutant, 'name' | 'file' | 'find' | 'replace'> {

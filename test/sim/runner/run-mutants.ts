@@ -128,7 +128,14 @@ async function byTest({ name, test: [file, pattern] }: TestedMutant, folder: str
 async function bySeeds(mutant: Mutant, folder: string, { from, ...requested }: Seeds): Promise<Verdict> {
   const seeds = Math.max(requested.seeds, mutant.seedsMin ?? 0)
   const startedMs = performance.now()
-  const args = ['--from', String(from), '--seeds', String(seeds), '--scenario', mutant.scenario]
+  const args = [
+    '--from',
+    String(mutant.firstSeed ?? from),
+    '--seeds',
+    String(seeds),
+    '--scenario',
+    mutant.scenario,
+  ]
   if (mutant.fault !== undefined) args.push('--fault', mutant.fault)
   const { stdout, stderr } = await run(folder, ['tools/sim.ts', ...args, '--until-failure'])
   const [, guarantee, what = ''] = /VIOLATION {2}(\w+): (.*)/.exec(stdout) ?? []

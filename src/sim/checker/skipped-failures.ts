@@ -1,0 +1,48 @@
+/**
+ * Checker for decision 75 (P2): before a master makes the feed skip a block that it has seen fail, it records that
+ * failure on the feed, where it outlasts a restart.
+ */
+import { decodeRecord } from '#feed/codec/record.ts'
+import type { BuiltBlock } from '#sim/client/block-builder.ts'
+import { ancestorAt, describe } from '#sim/client/consensus.ts'
+import type { ForkPlan } from '#sim/fault/unknown-fork.ts'
+import type { Checker, CheckerDeps } from './checker.ts'
+
+export function createSkippedFailuresChecker(
+  { world, consensus, cluster }: CheckerDeps,
+  plan: ForkPlan,
+): Checker {
+  /** The failed block at which each master has stopped, by the master's name. */
+  const stops = new Map<string, { readonly block: BuiltBlock; readonly isSameRun: () => boolean }>()
+  let recordsRead = 0
+  let highestFailed = -1
+  for (const [i, { settings, process }] of cluster.masters.entries())
+    settings.onStop = ({ block: { hash }, isInconclusive }) => {
+      const [block, run] = [consensus.block(hash), process.incarnations()]
+      // A wrong config explains the failure of a Prague block, and false contents prove nothing.
+      const isEvidence = !isInconclusive && plan.fork.change !== 'prague' && plan.offers[i]?.lie === undefined
+      if (block?.breaksOldRules && isEvidence)
+        stops.set(process.name, { block, isSameRun: () => process.incarnations() === run })
+    }
+  return {
+    onFrame: ({ master }) => void stops.delete(master.process.name),
+    onSample() {
+      for (const { bytes } of cluster.monitor.records().slice(recordsRead)) {
+        recordsRead++
+        const { producer, body } = decodeRecord(bytes)
+        if (body.kind === 'heartbeat')
+          highestFailed = Math.max(highestFailed, body.rules?.failed?.number ?? -1)
+        const stop = stops.get(producer)
+        if (body.kind !== 'rebase' || !stop?.isSameRun()) continue
+        const { block } = stop
+        const base = consensus.block(body.base.hash)
+        const isSkipped = block.number > body.after.number && base && ancestorAt(base, block.number) === block
+        if (isSkipped && highestFailed < block.number)
+          world.violate(
+            'P2',
+            `${producer} skips block ${describe(block)} without recording that it has failed`,
+          )
+      }
+    },
+  }
+}
