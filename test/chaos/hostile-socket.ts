@@ -53,7 +53,8 @@ export async function openHostileSocket(url: string, violations: string[]): Prom
 }
 
 async function connect(url: string, attempt = 1): Promise<WebSocket> {
-  const socket = new WebSocket(url, { perMessageDeflate: false })
+  // A bomb's trace can exceed the 100 MiB that `ws` accepts by default.
+  const socket = new WebSocket(url, { perMessageDeflate: false, maxPayload: 0 })
   try {
     await once(socket, 'open')
     return socket
