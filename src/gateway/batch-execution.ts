@@ -488,11 +488,11 @@ export class BatchExecution {
   }
 
   #unavailable(call: Call): Settled {
-    return failure(call, this.#isLate() ? TIMED_OUT : this.routingError())
+    return failure(call, this.#isLate() ? TIMED_OUT : this.routingError('unavailable'))
   }
 
-  /** Returns the reason why the body cannot be sent to a replica now. */
-  routingError(): RpcError {
+  /** Explains why the router has found no replica for the body. */
+  routingError(outcome: 'unavailable' | 'late'): RpcError {
     const { router } = this.#deps
     const expired = router.expiredLease()
     if (expired !== undefined) {
@@ -501,7 +501,8 @@ export class BatchExecution {
     }
     const { minBlock, caller } = this.#limits
     const served = router.boundNow({ minBlock: 0, caller })
-    return served !== undefined && served.head.number < minBlock ? BELOW_MIN : NO_REPLICA
+    if (served !== undefined && served.head.number < minBlock) return BELOW_MIN
+    return outcome === 'late' ? TIMED_OUT : NO_REPLICA
   }
 
   /**

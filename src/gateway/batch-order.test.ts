@@ -373,6 +373,16 @@ test('a read whose block is replaced is not repeated after a later transaction o
   assert.match(String(await outcome()), /^the execution client is ahead .*,0x/)
 })
 
+test('a held response does not blame the client if no replica can confirm its block', async () => {
+  await using stage = await rig()
+  stage.client.answer = (method, [raw]) => (method === SEND ? accepted(raw) : { result: '0x1' })
+  const outcome = stage.start([PENDING_NONCE, rpc(SEND, [RAW])])
+  await outcome()
+  stage.replica.respond = async () => ({ batch: false, items: [] })
+  stage.replica.apply(headAt(7))
+  assert.match(String(await outcome(5_000)), /^no replica is available .*,0x/)
+})
+
 test('a method that the operator has named runs once, and its caller is not told to try again', async () => {
   for (const method of NAMED)
     for (const answer of [{ result: '0x1' }, failure('nonce too low'), failure('header not found')])

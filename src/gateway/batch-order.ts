@@ -121,7 +121,7 @@ class Section {
     if (execution.staleHead === undefined) return
     let routingError: RpcError | undefined
     await hold.whileStale(execution.staleHead, async () => {
-      routingError = (await this.#readAgain()) ? undefined : execution.routingError()
+      routingError = await this.#readAgain()
       return execution.staleHead
     })
     // The errors of these reads blame the execution client, but it was the gateway that could not repeat them.
@@ -181,17 +181,17 @@ class Section {
    * Binds the section to the current head, and repeats the reads that depend on a head. Does nothing if that head
    * includes a transaction that was sent after one of them.
    *
-   * @returns false if no replica could be asked
+   * @returns an error if no replica has responded
    */
-  async #readAgain(): Promise<boolean> {
+  async #readAgain(): Promise<RpcError | undefined> {
     const { execution, route, limits } = this.#context
     leaveBurst(limits)
     const calls = [...this.#toReplicas, ...this.#effectsAfterRead().flatMap(receiptCallFor)]
     const routed = calls.length === 0 ? undefined : await route(calls)
-    if (routed !== undefined && routed.kind !== 'response') return false
+    if (routed !== undefined && routed.kind !== 'response') return execution.routingError(routed.kind)
     const items = routed?.response.items ?? []
     const receipts = items.slice(this.#toReplicas.length)
-    if (items.length !== calls.length || !receipts.every(isNoReceipt)) return true
+    if (items.length !== calls.length || !receipts.every(isNoReceipt)) return undefined
     execution.rebind(routed)
     const lastEffect = this.#lastEffect()
     const reads = this.#calls.filter((call, i) => {
@@ -207,7 +207,7 @@ class Section {
       if (typeof json === 'object' && 'cancel' in json) json.cancel()
     }
     await this.#settle(reads)
-    return true
+    return undefined
   }
 
   async #settle(calls: readonly Call[]): Promise<void> {

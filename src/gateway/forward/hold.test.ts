@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fromUtf8 } from '#lib/bytes.ts'
 import { type ClientState, clientUnavailable, OTHER_CHAIN } from '#link/codec/master-status.ts'
+import { TIMED_OUT } from '#rpc/errors.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import { openHarness, rpc, type StubHandler } from '#gateway/testing/harness.ts'
@@ -17,8 +18,12 @@ const failure = (message: string, code = -32000): StubResponse => ({ error: { co
  * Starts a gateway whose replica lacks all state. The replica pins each call by putting its head's hash first,
  * and executes only the calls that wait for state, which traces always do.
  */
-async function withColdReplica(client: StubHandler, canFetchAt = (_hash: string): boolean => true) {
-  const stage = await openHarness({ replicas: [{ respond: () => undefined }], masters: [client] })
+async function withColdReplica(
+  client: StubHandler,
+  canFetchAt = (_hash: string): boolean => true,
+  timeoutMs = 5_000,
+) {
+  const stage = await openHarness({ replicas: [{ respond: () => undefined }], masters: [client], timeoutMs })
   const replica = stage.replicas[0] as StubReplica
   replica.respond = async (body, { head: { head } }) => {
     const calls = JSON.parse(fromUtf8(body))
@@ -85,24 +90,29 @@ function loseReplicasAndClients({ cutFromReplicas, masters }: Stage): void {
   cutFromReplicas()
 }
 
-for (const [reason, obstacle] of [
-  ['client_on_other_chain', () => {}],
-  ['below_min_block', reorgToLowerBlock],
-  ['no_replica', loseReplicasAndClients],
-  ['shutting_down', (stage: Stage) => stage.gateway.answerWaiting()],
+function overloadReplica({ replica }: Stage): void {
+  replica.respond = async () => ({ kind: 'overloaded' })
+}
+
+for (const [expected, obstacle] of [
+  [retryError('client_on_other_chain'), () => {}],
+  [retryError('below_min_block'), reorgToLowerBlock],
+  [retryError('no_replica'), loseReplicasAndClients],
+  [TIMED_OUT, overloadReplica],
+  [retryError('shutting_down'), (stage: Stage) => stage.gateway.answerWaiting()],
 ] as const)
-  test(`a held read that is not served names its obstacle, ${reason}, and its batch keeps other errors`, async () => {
-    await using stage = await withColdReplica((method) =>
-      method === 'eth_getLogs' ? failure(OTHER_CHAIN, -32005) : undefined,
-    )
+  test(`a held read names its obstacle, and its batch keeps other errors: ${expected.message}`, async () => {
+    const client: StubHandler = (method) =>
+      method === 'eth_getLogs' ? failure(OTHER_CHAIN, -32005) : undefined
+    await using stage = await withColdReplica(client, undefined, 30_000)
     const headers = { 'x-min-block': String(OLD.head.number) }
     const response = stage.begin([rpc('eth_getLogs'), rpc('eth_getCode', [], 2)], { headers })
     await stage.clock.advance(300)
-    await Promise.all([obstacle(stage), stage.clock.advance(6_000)])
+    await Promise.all([obstacle(stage), stage.clock.advance(31_000)])
     const { json } = await response
     assert.deepEqual(
       json.map(({ error }: { error: unknown }) => error),
-      [retryError(reason), { code: -32005, message: 'not synced' }],
+      [expected, { code: -32005, message: 'not synced' }],
     )
   })
 

@@ -75,7 +75,8 @@ export function createHolds(deps: Deps): Holds {
   }
 }
 
-type ChainCheck = (block: BlockRef, served: HeadContext) => Promise<boolean>
+/** Resolves to undefined if no replica has responded. */
+type ChainCheck = (block: BlockRef, served: HeadContext) => Promise<boolean | undefined>
 type HoldDeps = Deps & { readonly slots: Semaphore; readonly isOnChain: ChainCheck }
 
 export class Hold {
@@ -87,6 +88,8 @@ export class Hold {
   /** Set by the first wait. */
   #endMs: number | undefined
   #hasSlot = false
+  /** Set if the last response was held only because no replica could confirm its block. */
+  #lacksReplica = false
 
   constructor(limits: CallLimits, deps: HoldDeps) {
     this.#limits = limits
@@ -110,6 +113,7 @@ export class Hold {
         const now = head.served()
         return now !== undefined && now.head.number >= block.number ? now : undefined
       }
+      this.#lacksReplica = false
       let served = reached() ?? (await this.#wait(reached, `waited until block ${block.number} was served`))
       if (served === undefined) return undefined
       // If the client insists on another branch, it is the served chain that has yet to follow a reorg.
@@ -117,10 +121,12 @@ export class Hold {
         await this.#waitForMove(served)
         served = reached()
       }
-      if (served !== undefined && (await isOnChain(block, served))) {
+      const isServed = served !== undefined && (await isOnChain(block, served))
+      if (isServed) {
         this.releasedAt = served
         return settled
       }
+      this.#lacksReplica = isServed === undefined
       settled = this.#isOver() ? undefined : await askAgain()
     }
     return settled
@@ -152,7 +158,10 @@ export class Hold {
     const served = this.#deps.head.served()?.head.number
     const reason = 'this response depends on a block that is not served'
     const detail = served === undefined ? reason : `${reason}; the head is block ${served}`
-    return this.shutdownError() ?? retryError('client_ahead', detail)
+    return (
+      this.shutdownError() ??
+      (this.#lacksReplica ? retryError('no_replica') : retryError('client_ahead', detail))
+    )
   }
 
   /** Returns an error if a shutdown has ended the hold. */
@@ -206,8 +215,8 @@ function createChainCheck(read: BodyRequester): ChainCheck {
     const header = headers.get(number) ?? headerAt(number)
     reads.set(served, headers.set(number, header))
     const json = await header
-    if (json === undefined) headers.delete(number)
+    if (json === undefined) return void headers.delete(number)
     // A replica has no header of a block from before its feed.
-    return json === 'null' || (json !== undefined && JSON.parse(json).hash === hash)
+    return json === 'null' || JSON.parse(json).hash === hash
   }
 }
