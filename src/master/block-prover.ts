@@ -85,6 +85,15 @@ type Outcome = ExecutionResult | 'gap'
 /** A header that breaks the rules fails its block, whatever execution finds. */
 type BlockRules = ScheduledRules & { readonly isHeaderFailed?: true }
 
+/** A block that has failed under the rules, and that no source has proven yet. A retry may be unable to execute it. */
+interface Failure {
+  readonly header: Header
+  /** The failure says nothing about a config that has been corrected since. */
+  readonly chainConfig: string
+  /** Undefined if the header has broken a rule. */
+  readonly execution?: Execution
+}
+
 export class BlockProver {
   readonly #chain: ChainSource
   readonly #deps: BlockProverDeps
@@ -102,8 +111,7 @@ export class BlockProver {
   #refusedSinceMs: number | undefined
   #rejected: BlockHash | undefined
   #lastHeader: Header | undefined
-  /** A block that has failed execution or broken a header rule, and that no source has proven yet. */
-  #failed: Header | undefined
+  #failure: Failure | undefined
 
   /** @param signal ends the work of the change sources */
   constructor(chain: ChainSource, deps: BlockProverDeps, signal: AbortSignal) {
@@ -174,12 +182,14 @@ export class BlockProver {
   /**
    * Counts a failed block against the rules if the feed skips it. Until then, another master may prove it.
    *
-   * @param head the number of this master's last block before the gap
+   * @param after the number of the feed's last block before the gap
    */
-  onSkip(head: number): void {
-    const failed = this.#failed
-    this.#failed = undefined
-    if (failed !== undefined && failed.number > head) this.#chain.rules().report(failed, 'failed')
+  onSkip(after: number): void {
+    const failure = this.#failure
+    this.#failure = undefined
+    if (failure === undefined || failure.header.number <= after) return
+    const tracker = this.#chain.rules()
+    if (isUnder(failure, tracker.rulesFor(failure.header))) tracker.report(failure.header, 'failed')
   }
 
   /** Returns the rules for a block. They are not trusted if its header does not follow from its parent under them. */
@@ -198,7 +208,7 @@ export class BlockProver {
         block: header.number,
         reason,
       })
-    this.#failed = header
+    this.#failure = { header, chainConfig: rules.chainConfig }
     return { reason, ...rules, kind: 'untrusted', isHeaderFailed: true }
   }
 
@@ -240,8 +250,8 @@ export class BlockProver {
       ? before.input && (await this.#executeProven(opaque, before.input, rules))
       : unknownFormat(header)
     if (hasFrame(execution)) return this.#executed(header, rules, execution)
-    // Once the client has pruned the state, a retry finds only a gap.
-    if (rules.kind !== 'none' && isConclusiveFailure(execution)) this.#failed = header
+    if (rules.kind === 'trusted' && execution && isConclusiveFailure(execution))
+      this.#failure = { header, chainConfig: rules.chainConfig, execution }
 
     const found = await (fetched.changes ?? this.#fetchChanges(opaque))
     const executeAsLastResort = (): Promise<Outcome> => {
@@ -258,7 +268,8 @@ export class BlockProver {
       const outcome = await this.#deps.executor.request('accept', { ...opaque.frame, ...found.changes })
       if ('frame' in outcome) {
         this.#chain.profile.observeChanges()
-        this.#judge(header, rules, { execution, frame: outcome.frame })
+        const evidence = this.#failedExecutionOf(header, rules) ?? execution
+        this.#judge(header, rules, { execution: evidence, frame: outcome.frame })
         const reasons = [
           { source: 'execution', reason: explainExecution(rules, execution) } as const,
           ...failures,
@@ -305,6 +316,11 @@ export class BlockProver {
     return this.#proven(header, rules.kind === 'trusted' ? 'trusted' : 'untrusted', outcome)
   }
 
+  #failedExecutionOf({ hash }: Header, rules: BlockRules): Execution | undefined {
+    const failure = this.#failure
+    return failure?.header.hash === hash && isUnder(failure, rules) ? failure.execution : undefined
+  }
+
   /** Reports what the failed execution of a block says about the rules, now that a source has proven the block. */
   #judge(
     header: Header,
@@ -329,7 +345,7 @@ export class BlockProver {
     const { clock, log, onStop } = this.#deps
     this.#last = by
     this.#lastHeader = header
-    this.#failed = undefined
+    this.#failure = undefined
     onStop(undefined)
     const source = reasons === undefined ? 'execution' : by
     if (source === this.#logged.source || clock.nowMs() < this.#logged.atMs + SOURCE_LOG_INTERVAL_MS)
@@ -468,6 +484,10 @@ function hasError(value: Input | Execution): value is Failed {
 
 function rejectionIn(execution: Execution): BlockRejection | undefined {
   return execution !== 'gap' && 'rejection' in execution ? execution.rejection : undefined
+}
+
+function isUnder({ chainConfig }: Failure, rules: BlockRules): boolean {
+  return rules.kind !== 'none' && rules.chainConfig === chainConfig
 }
 
 function isConclusiveFailure(execution: Execution | undefined): boolean {

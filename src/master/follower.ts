@@ -256,7 +256,7 @@ async function follow(session: Session, given: FollowDeps, scope: Scope, signal:
   })
   startBackgroundTasks(session, { ...joinedFeed, maintenance, walker }, scope)
   const fencedWalker = enforceFences(walker, publisher, feed)
-  const gapDeps = { ...deps, ...joined, chain, publisher, onSkip: (head: number) => prover.onSkip(head) }
+  const gapDeps = { ...deps, ...joined, chain, publisher, onSkip: (after: number) => prover.onSkip(after) }
   await followHeads(
     session,
     crossGaps(fencedWalker, gapDeps, session.options.peerFillWaitMs),

@@ -69,7 +69,7 @@ export interface Redo {
   readonly from: number
 }
 
-export type Base = Pick<Generation, 'base' | 'baseHeader' | 'startBlock'>
+export type Base = Pick<Generation, 'base' | 'baseHeader' | 'startBlock'> & Partial<Pick<Rebase, 'after'>>
 
 export interface ReadBackCallbacks {
   /** Receives fork choice alarms. */

@@ -104,6 +104,13 @@ test('crossGaps writes a rebase and logs why if no master can fill the gap', asy
   assert.deepEqual(walk.head(), refNamed('401'), 'the record of another master was the first')
 })
 
+test('crossGaps does not report the blocks that a peer has published before a gap as skipped', async () => {
+  const { read, done, advance } = master('heartbeat m1 serving', 'chain m1 15 20', 'head m1 20')
+  read('rebase m1 after=20 base=400')
+  await advance()
+  assert.deepEqual(done, ['skips after 20', 'queue dropped', 'opened'])
+})
+
 test('crossGaps waits for the frames of serving peers and skips no block', async () => {
   const { read, published, lines, done, advance } = master('heartbeat m1 serving', 'heartbeat m2 syncing')
   for (let i = 0; i < 2; i++) assert.equal(await advance(), 'gap')

@@ -20,8 +20,8 @@ export interface CrossGapDeps extends OpenFeed {
   readonly chain: Pick<ChainSource, 'newFeed' | 'open'>
   readonly executor: ExecutorClient
   readonly publisher: Pick<Publisher, 'append' | 'restart'>
-  /** Called with the number of the local head before this master proposes a rebase, or follows one. */
-  readonly onSkip: (head: number) => void
+  /** Called with the number of the feed's last block before this master proposes a rebase, or follows one. */
+  readonly onSkip: (after: number) => void
   readonly clock: Clock
   readonly log: Logger
 }
@@ -78,16 +78,16 @@ export function crossGaps(
       resumesAt: describeBlock(base),
       skippedBlocks: base.number - after.number - 1,
     })
-    deps.onSkip(walk.head().number)
+    deps.onSkip(after.number)
     await orAborted(publisher.append({ kind: 'rebase', after, base, baseHeader, startBlock }), signal)
   }
 
   return {
     head: () => walk.head(),
     async advance(target, signal) {
-      const { base } = readBack.base()
+      const { base, after = base } = readBack.base()
       if (base.hash !== openedAt) {
-        deps.onSkip(walk.head().number)
+        deps.onSkip(after.number)
         publisher.restart()
         walk.restart(await chain.open(deps, executor))
         openedAt = base.hash

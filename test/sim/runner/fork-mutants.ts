@@ -8,8 +8,8 @@ const bugs: readonly Omit<Mutant, 'scenario'>[] = [
   {
     name: 'a failed block that the feed skips does not count against the rules',
     file: BLOCK_PROVER,
-    find: 'failed !== undefined && failed.number > head',
-    replace: 'false',
+    find: 'failure.header.number <= after',
+    replace: 'true',
     caughtBy: ['P2'],
     firstSeed: 1798732752718,
   },
