@@ -594,7 +594,7 @@ test('a release that knows a fork resumes by itself, also on a feed that began w
     PRAGUE,
     new Map([['m1', { doubted: [], matched: 0, failed }]]),
   )
-  assert.match(await unchanged('m1').next(151), /block 10 is valid/)
+  assert.match(await unchanged('m1').next(151), /block 10 failed execution/)
 })
 
 test('a trusted fork hides no later one, and a fork that the client stops naming still counts', async () => {
