@@ -69,7 +69,6 @@ export class SimClient {
   readonly #received = new Set<string>()
   readonly #unannounced = new Set<BuiltBlock>()
   #view: ClientView
-  #onBlockResponse: (() => void) | undefined
   #onUpdate: (() => void) | undefined
 
   constructor(index: number, deps: SimClientDeps) {
@@ -96,11 +95,6 @@ export class SimClient {
   /** Reports whether the client has ever received this transaction. */
   hasReceived(hash: string): boolean {
     return this.#received.has(hash)
-  }
-
-  /** Runs `callback` once, after the client sends its next response that contains a full block. */
-  afterNextBlockResponse(callback: () => void): void {
-    this.#onBlockResponse = callback
   }
 
   /** Returns a dialer that reaches this client's P2P port. Its connections bypass the simulated network. */
@@ -202,9 +196,6 @@ export class SimClient {
       })
       if (subscribes) subscribers.add(end)
       end.send(response, response.length)
-      if (this.#onBlockResponse === undefined || !isFullBlockRequest(text)) return
-      this.#onBlockResponse()
-      this.#onBlockResponse = undefined
     }
     network.listen<string>(incarnation, this.url, (end) => {
       end.onLost(() => subscribers.delete(end))
@@ -231,10 +222,6 @@ export class SimClient {
     this.#view = { head: back, safe: finalized, finalized }
     incarnation.log.warn('lost recent blocks on restart', { head: describe(back) })
   }
-}
-
-function isFullBlockRequest(text: string): boolean {
-  return text.includes('"eth_getBlockByHash"') && text.includes(',true]')
 }
 
 function notifySubscribers(subscribers: ReadonlySet<ConnectionEnd<string>>, { json }: BuiltBlock): void {

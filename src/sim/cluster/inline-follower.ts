@@ -38,6 +38,8 @@ export function createInlineFollower(
   deps: Omit<FollowerDeps, 'executor' | 'source'> &
     Pick<Parameters<typeof executeSource>[1], 'peer' | 'trustRulesAt'> & {
       readonly onFrame?: ((frame: EncodedFrame) => void) | undefined
+      /** Called for each frame. If it returns true, the follower receives that frame in a later turn. */
+      readonly interruptsFrame?: () => boolean
       readonly onStop?: ((rejection: BlockRejection) => void) | undefined
     } & (ExecutorDeps | StatelessDeps),
 ): Follower {
@@ -50,7 +52,8 @@ export function createInlineFollower(
     }
     if (frame !== undefined) deps.onFrame?.(frame)
     lastRejection = rejection ?? lastRejection
-    executorEnd.post(reply)
+    if (frame !== undefined && deps.interruptsFrame?.()) deps.clock.after(0, () => executorEnd.post(reply))
+    else executorEnd.post(reply)
   }
   const { blocksRejected } = deps.metrics
   const add = (count: number): void => {

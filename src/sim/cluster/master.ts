@@ -31,11 +31,13 @@ import { FEED, masterLinkAddress, OPERATOR_PORT, SECRET } from './addresses.ts'
 import { createInlineFollower } from './inline-follower.ts'
 import { hostLocalStore, type LocalStoreDeps, replaceCorruptStore } from './local-store.ts'
 
-/** What operators and checkers may change. A master reads it when it starts. */
+/** What operators, faults and checkers may change. A master reads all but `onNextFrame` when it starts. */
 export interface MasterSettings {
   trustRulesAt?: number
   /** Called with each frame that the master has proven, in whichever way. */
   onFrame?: (frame: EncodedFrame) => void
+  /** Called once, between the executor's proof of its next frame and the follower's receipt of it. */
+  onNextFrame?: (() => void) | undefined
   /** Called when the master stops at a block that no source proves, with its executor's last rejection. */
   onStop?: (rejection: BlockRejection) => void
 }
@@ -110,6 +112,12 @@ export function masterProgram(deps: MasterDeps): Program {
     }
     const collaborators = {
       ...deps.settings,
+      interruptsFrame(): boolean {
+        const { onNextFrame } = deps.settings
+        deps.settings.onNextFrame = undefined
+        onNextFrame?.()
+        return onNextFrame !== undefined
+      },
       peer: { dialer: deps.client.dialer(clock), clientHost: '127.0.0.1' },
       client,
       clock,

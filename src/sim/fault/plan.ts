@@ -120,17 +120,16 @@ function processFaults({ world, network, cluster }: Deps, isOver: () => boolean)
       later(random, 1_500, () => process.resume())
     },
     sleep(random) {
-      const at = random.between(0, cluster.masters.length - 1)
-      const { process } = cluster.masters[at] as StatefulProcess
+      const { process, settings } = random.pick(cluster.masters)
       const suspend = (): void => {
         // Pause only one master at a time, so that the others keep publishing.
         if (isOver() || cluster.masters.some(({ process }) => process.isPaused())) return
         process.pause()
         world.scheduler.after(random.between(1_900, 3_000), undefined, () => process.resume())
       }
-      // A master is rarely processing a block at a random moment, so usually wait until it receives one.
+      // A master is rarely about to publish at a random moment, so usually wait until it has proven a block.
       if (random.chance(0.3)) suspend()
-      else cluster.clients[at]?.client.afterNextBlockResponse(suspend)
+      else settings.onNextFrame = suspend
     },
     wrongReplica(random) {
       if (cluster.replicas.some(({ corruption }) => corruption.isOn)) return

@@ -317,7 +317,6 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     replace: '',
     caughtBy: ['P5'],
     scenario: 'paused-masters',
-    seedsMin: 300,
   },
   {
     name: 'a frame that was read back is published again',
