@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { compareBytes, concatBytes } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
-import { reading } from '#io/storage/key-value.ts'
+import { type KeyValue, reading } from '#io/storage/key-value.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import {
   addRange,
@@ -60,6 +60,23 @@ test('readSyncedValue returns a value or absent for covered keys, and undefined 
     for (const key of [nextHash(keyOf(entry)), keyOf({ ...entry, account: stranger })])
       assert.deepEqual(readSyncedValue(tx, mark, key), compareBytes(key, mark.next) < 0 ? NOTHING : undefined)
   }
+})
+
+test('resetSyncedState never lets a stored key appear absent, wherever a crash interrupts it', () => {
+  const { kv } = syncedStateOf(ENTRIES.length)
+  const entry = ENTRIES[0] as Entry
+  let clears = 0
+  const clear: KeyValue['clear'] = (table) => {
+    kv.clear(table)
+    clears++
+    reading(kv, (tx) => {
+      const marker = readSyncMarker(tx)
+      const value = marker && readSyncedValue(tx, marker, keyOf(entry))
+      if (value !== undefined) assert.deepEqual(value, entry.value, `after clearing ${table}`)
+    })
+  }
+  resetSyncedState({ ...kv, clear }, BLOCK)
+  assert.ok(clears > 1)
 })
 
 test('readPacks yields each entry once for any page size, with the overlay applied', () => {

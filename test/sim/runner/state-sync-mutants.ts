@@ -40,7 +40,7 @@ export const stateSyncMutants: readonly TestedMutant[] = [
     file: 'src/store/base-state/synced-state.ts',
     find: "  kv.write((tx) => tx.remove('meta', SYNC_MARKER_KEY))\n",
     replace: '',
-    test: [TESTS, 'reset to a newer'],
+    test: ['src/store/base-state/synced-state.test.ts', 'never lets a stored key appear absent'],
   },
   {
     name: 'state-sync: a range is accepted from a block that is not applied',
