@@ -169,12 +169,16 @@ test('a gateway that joins while the replicas stay behind the end of the feed se
 
 test('a gateway that the coordinator has stopped waiting for does not take over at the head that it knows', async () => {
   const { harness, coordinator, second, third, run, done, isolate, stored } = await setup({ failoverMs: 0 })
+  const floor = (await stored()).record?.floor
   third.isLagging = true
   isolate(third)
   await run(3)
   for (const { process } of [coordinator, second]) process.kill('is killed')
   const { record, writeRecord } = await stored()
-  assert.ok(record && (await done(writeRecord({ ...record, holder: undefined, votersStep: 0 }))))
+  // With the earlier floor and step, only the list of voters shows that the gateway has missed heads.
+  assert.ok(
+    record && floor && (await done(writeRecord({ ...record, holder: undefined, floor, votersStep: 0 }))),
+  )
   harness.store.partitioned.clear()
   await run(4)
   assert.deepEqual([harness.coordinator(), await done(harness.request(third))], [third, undefined])

@@ -206,7 +206,7 @@ function largestAccounts(codeOf: (i: number) => Uint8Array) {
 test('the build waits for code that is missing or damaged', () => {
   const codeOf = (i: number) => new Uint8Array(6_000).fill(i)
   const { accounts, entries } = largestAccounts(codeOf)
-  const { store, copy } = attached(createChainBuilder({ stateRoot: stateRoot(accounts, []) }), entries)
+  const { kv, store, copy } = attached(createChainBuilder({ stateRoot: stateRoot(accounts, []) }), entries)
   addCodes(copy, accounts.map((_, i) => codeOf(i)).slice(1))
   const [
     {
@@ -219,6 +219,9 @@ test('the build waits for code that is missing or damaged', () => {
   copy.write((tx) => replaceParts(tx, 'code', codeHash, codeOf(99)))
   assert.deepEqual(build(store), missing)
   copy.write((tx) => replaceParts(tx, 'code', codeHash, codeOf(0)))
+  kv.write((tx) => replaceParts(tx, 'code', codeHash, codeOf(99)))
+  assert.deepEqual(build(store), missing, "the store's own code hides that of the synced state")
+  kv.write((tx) => replaceParts(tx, 'code', codeHash, codeOf(0)))
   assert.equal(build(store).kind, 'verified')
 })
 

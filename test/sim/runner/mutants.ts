@@ -891,9 +891,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     file: 'src/master/source/local-strategy.ts',
     find: 'canRetry ? retryRejected(fetched, executor, outcome) : outcome',
     replace: 'outcome',
-    caughtBy: ['live'],
-    scenario: 'local-proving',
-    seedsMin: 100,
+    test: ['src/master/source/local-strategy.test.ts', 'blames the store only'],
   },
   {
     name: 'local proving: the executor keeps reading a deleted store',
