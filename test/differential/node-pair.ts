@@ -20,6 +20,8 @@ const TRIES = 5
 const TRY_AGAIN = -32_005
 const RETRY_DELAY_MS = 250
 const RETRIES_MAX = 100
+/** Differences in a result, or in the state root that geth's error for a proof at `pending` names. */
+const OF_PENDING_BLOCK = /^result.*, got (?!nothing)|"missing trie node .*, got "missing trie node /
 const HEAD: Request = { method: 'eth_getBlockByNumber', params: ['latest', false] }
 
 export interface NodePair {
@@ -88,8 +90,20 @@ export function createNodePair(
       .send(requestText(request))
       .then(parsed, orNoResponse)
     const outcome = judge(request, [archived, own], 'gateway')
-    if (outcome.kind === 'different') return different
-    return outcome.kind === 'same' ? { kind: 'allowed', deviation: 'retained' } : outcome
+    if (outcome.kind !== 'different')
+      return outcome.kind === 'same' ? { kind: 'allowed', deviation: 'retained' } : outcome
+    const isCached = (own as RpcReply).error === undefined && (await namesDeletedBlock(request))
+    return isCached ? { kind: 'allowed', deviation: 'deleted-side-block' } : different
+  }
+  /** geth deletes a side chain below its finalized block, but a master's history cache may have it for another minute. */
+  const namesDeletedBlock = async (request: Request): Promise<boolean> => {
+    const text = requestText(request).toLowerCase()
+    const hash = sides.find((side) => text.includes(side))
+    if (hash === undefined) return false
+    const block = await endpoints.geth.send(
+      requestText({ method: 'eth_getBlockByHash', params: [hash, false] }),
+    )
+    return (parsed(block) as RpcReply).result === null
   }
   /** Retries while the node responds that it is overloaded. */
   const sendWithRetry = async (by: By, text: string): Promise<unknown> => {
@@ -109,7 +123,7 @@ export function createNodePair(
   }
   /** Even on a chain that stands still, geth rebuilds its pending block with a new timestamp. */
   const mayRepeat = (text: string, { what }: { readonly what: string }): boolean =>
-    attached === undefined || (text.includes('"pending"') && /^result.*, got (?!nothing)/.test(what))
+    attached === undefined || (text.includes('"pending"') && OF_PENDING_BLOCK.test(what))
   const steady = async (requests: readonly Request[], text: string, by: By): Promise<Outcome> => {
     let outcome = await once(requests, text, by)
     for (let tries = 1; outcome.kind === 'different' && mayRepeat(text, outcome) && tries < TRIES; tries++) {
