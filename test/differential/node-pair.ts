@@ -90,20 +90,8 @@ export function createNodePair(
       .send(requestText(request))
       .then(parsed, orNoResponse)
     const outcome = judge(request, [archived, own], 'gateway')
-    if (outcome.kind !== 'different')
-      return outcome.kind === 'same' ? { kind: 'allowed', deviation: 'retained' } : outcome
-    const isCached = (own as RpcReply).error === undefined && (await namesDeletedBlock(request))
-    return isCached ? { kind: 'allowed', deviation: 'deleted-side-block' } : different
-  }
-  /** geth deletes a side chain below its finalized block, but a master's history cache may have it for another minute. */
-  const namesDeletedBlock = async (request: Request): Promise<boolean> => {
-    const text = requestText(request).toLowerCase()
-    const hash = sides.find((side) => text.includes(side))
-    if (hash === undefined) return false
-    const block = await endpoints.geth.send(
-      requestText({ method: 'eth_getBlockByHash', params: [hash, false] }),
-    )
-    return (parsed(block) as RpcReply).result === null
+    if (outcome.kind === 'different') return different
+    return outcome.kind === 'same' ? { kind: 'allowed', deviation: 'retained' } : outcome
   }
   /** Retries while the node responds that it is overloaded. */
   const sendWithRetry = async (by: By, text: string): Promise<unknown> => {
