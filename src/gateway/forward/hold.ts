@@ -215,7 +215,10 @@ function createChainCheck(read: BodyRequester): ChainCheck {
     const header = headers.get(number) ?? headerAt(number)
     reads.set(served, headers.set(number, header))
     const json = await header
-    if (json === undefined) return void headers.delete(number)
+    if (json === undefined) {
+      headers.delete(number)
+      return undefined
+    }
     // A replica has no header of a block from before its feed.
     return json === 'null' || JSON.parse(json).hash === hash
   }
