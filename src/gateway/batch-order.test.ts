@@ -480,6 +480,29 @@ test('each client receives 200 transactions of a batch in order, and a slow one 
   }
 })
 
+test('clients that are all behind the served head delay a batch of transactions only once', async () => {
+  const raws = Array.from({ length: 100 }, (_, i) => `0x01${(256 + i).toString(16).slice(1)}`)
+  const hashes = raws.map((raw) => transactionHash([raw]))
+  for (const secondDelayMs of [1, 200]) {
+    await using stage = await rig({ masters: 2 })
+    const moveClients = (number: number): Promise<void> => {
+      for (const master of stage.masters) master.client = { ...master.client, number }
+      for (const master of stage.masters) master.changed()
+      return stage.clock.advance(100)
+    }
+    for (const [i, client] of stage.clients.entries()) {
+      client.answer = (_, [raw]) => accepted(raw)
+      client.delayMs = () => (i === 0 ? 1 : secondDelayMs)
+    }
+    await moveClients(104)
+    assert.deepEqual(await stage.start(raws.map((raw) => rpc(SEND, [raw])))(1_000), hashes)
+
+    await moveClients(105)
+    await moveClients(104)
+    assert.equal(await stage.start(rpc(SEND, [RAW]))(), 'held', 'a new lag gets its own wait')
+  }
+})
+
 test('the waits of many rejections in one batch overlap', async () => {
   await using stage = await rig()
   const { client } = stage

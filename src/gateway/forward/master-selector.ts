@@ -40,7 +40,8 @@ export interface MasterSelector {
   ordered(): readonly Link[]
   /**
    * Waits about half a second at most until `choose` returns a master. The selection is empty after startup, and
-   * right after a new head.
+   * right after a new head. Once all clients have been behind for that long, as after a reorg to a shorter branch,
+   * it no longer waits.
    */
   wait(choose: () => readonly Link[], untilMs: number, signal?: AbortSignal): Promise<readonly Link[]>
   /** Returns the masters that are still connected, but whose status or whose execution client is overdue. */
@@ -86,6 +87,8 @@ export function createMasterSelector(deps: {
   const waiting = new Semaphore(gatewayLimits.stalledReadsMax.value, { fairShare: true })
   /** When a master was last eligible, and when an eligible one was last at the head. */
   let [availableMs, atHeadMs] = [clock.nowMs(), Number.NEGATIVE_INFINITY]
+  /** Since when all eligible masters have been behind the served head. */
+  let allBehindSinceMs: number | undefined
   const isRecent = (atMs: number): boolean => clock.nowMs() - atMs < OUTAGE_WAIT_MS
   const isAtHead = (link: Link): boolean => (statusOf(link)?.client.number ?? -1) >= served()
   const isExpected = (): boolean => {
@@ -128,7 +131,8 @@ export function createMasterSelector(deps: {
       const waitMs = Math.max(WAIT_MS, slowAfterMs(alive()) + STALL_POLL_MS)
       for (let polls = waitMs / POLL_INTERVAL_MS; ; polls--) {
         const chosen = choose()
-        const isOver = polls <= 0 || clock.nowMs() >= untilMs || signal?.aborted === true
+        const endMs = Math.min(untilMs, (allBehindSinceMs ?? Infinity) + waitMs)
+        const isOver = polls <= 0 || clock.nowMs() >= endMs || signal?.aborted === true
         if (chosen.length > 0 || isOver || links.members('master').length === 0) return chosen
         await clock.sleep(POLL_INTERVAL_MS)
       }
@@ -138,6 +142,8 @@ export function createMasterSelector(deps: {
       const available = eligible()
       if (available.length > 0) availableMs = clock.nowMs()
       if (available.some(isAtHead)) atHeadMs = clock.nowMs()
+      if (available.length === 0 || available.some(isAtHead)) allBehindSinceMs = undefined
+      else allBehindSinceMs ??= clock.nowMs()
     },
     async wentDown(failed, { untilMs, caller }) {
       const down = (): Link[] => failed.filter((link) => !eligible().includes(link))

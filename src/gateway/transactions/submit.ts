@@ -120,15 +120,10 @@ function createBroadcast({ masters, clock }: SubmitDeps) {
     const ofLeading = (): ForwardResponse | undefined => best(responses.slice(0, leading.length))
     // Reads of `pending` go to the first master, so wait for it: a caller that has the hash must find the
     // transaction counted there. A batch waits for a slow master only once.
-    const isFirstBehind = first !== undefined && order.isBehind(batch, first)
-    await until(
-      () => open === 0 || isFirstBehind || (first !== undefined && responses[0]?.kind === 'result'),
-      {
-        changed,
-        clock,
-        timeMs: slowAfterMs(links),
-      },
-    )
+    if (first !== undefined && !order.isBehind(batch, first)) {
+      const isAcceptedByFirst = (): boolean => responses[0]?.kind === 'result'
+      await until(() => open === 0 || isAcceptedByFirst(), { changed, clock, timeMs: slowAfterMs(links) })
+    }
     // A rejection waits for the other clients at the head: a caller that receives it must not find the
     // transaction in a block later.
     const isDecided = (): boolean => {
