@@ -13,6 +13,8 @@ import type { Snapshot } from '#store/snapshot.ts'
 import type { Decisions } from '#sim/expected/decisions.ts'
 
 export interface Checker {
+  /** Called when a user's request ends, with or without a response. */
+  onExchange?(exchange: Exchange): void
   /** Called when a user receives a response whose headers name a block. */
   onResponse?(response: ResponseAtBlock): void
   /** Called after a replica commits a store transaction. */

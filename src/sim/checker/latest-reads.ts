@@ -6,11 +6,11 @@
  */
 import { retryError } from '#rpc/retry-reasons.ts'
 import type { Exchange } from '#sim/user/exchange.ts'
-import type { CheckerDeps } from './checker.ts'
+import type { Checker, CheckerDeps } from './checker.ts'
 
 const BELOW_MIN_BLOCK = retryError('below_min_block').message
 
-export function createLatestReadsCheck({ world, cluster }: CheckerDeps) {
+export function createLatestReadsChecker({ world, cluster }: CheckerDeps): Checker {
   let servingSinceMs = Number.POSITIVE_INFINITY
   /** When each block number was last seen as the served head. */
   const servedAtMs = new Map<number, number>()

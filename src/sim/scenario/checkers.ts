@@ -8,8 +8,8 @@ import { createExactFramesChecker } from '#sim/checker/exact-frames.ts'
 import { createHeadMovesChecker } from '#sim/checker/head-moves.ts'
 import { createSkippedFailuresChecker } from '#sim/checker/skipped-failures.ts'
 import { createTrustedRulesChecker } from '#sim/checker/trusted-rules.ts'
-import { checkResponseLatency } from '#sim/checker/response-latency.ts'
-import { createLatestReadsCheck } from '#sim/checker/latest-reads.ts'
+import { createResponseLatencyChecker } from '#sim/checker/response-latency.ts'
+import { createLatestReadsChecker } from '#sim/checker/latest-reads.ts'
 import { createAtomicChecker } from '#sim/checker/atomic.ts'
 import { createBoundedChecker } from '#sim/checker/bounded.ts'
 import type { Checker, CheckerDeps } from '#sim/checker/checker.ts'
@@ -74,6 +74,8 @@ export function createCheckers(
     createBoundedChecker(deps),
     ...subscribed.map((_, i) => createSubscriptionChecker(deps, i)),
     createExactFramesChecker(deps),
+    ...(scenario === 'faulty-replicas' ? [createResponseLatencyChecker(deps)] : []),
+    ...(scenario === 'dropped-blocks' ? [createLatestReadsChecker(deps)] : []),
     ...(forkPlan
       ? [createTrustedRulesChecker, createSkippedFailuresChecker, createHeadMovesChecker].map((create) =>
           create(deps, forkPlan),
@@ -103,19 +105,17 @@ export function createCheckers(
     })
   }
   const availability = stateAvailabilityOf(deps)
-  const latestReads = scenario === 'dropped-blocks' ? createLatestReadsCheck(deps) : undefined
   let responses = 0
   let requiredFromMs = Number.POSITIVE_INFINITY
   return {
     onExchange(exchange) {
       const { outcome } = exchange
-      if (scenario === 'faulty-replicas') checkResponseLatency(exchange, world)
+      for (const checker of checkers) checker.onExchange?.(exchange)
       // These faults may delay a request, but not fail it.
       if ((scenario === 'replica-outage' || scenario === 'throttled') && responses > 0)
         requiredFromMs = Math.min(requiredFromMs, exchange.receivedMs)
       if (scenario === 'zones') requiredFromMs = WARM_UP_MS
-      if (latestReads !== undefined) latestReads.onExchange(exchange)
-      else if (exchange.sentMs >= requiredFromMs && !exchange.isInBurst)
+      if (scenario !== 'dropped-blocks' && exchange.sentMs >= requiredFromMs && !exchange.isInBurst)
         checkLiveness(exchange, deps, availability)
       if (outcome.kind !== 'responded') return
       if (outcome.head === undefined) {
@@ -131,7 +131,6 @@ export function createCheckers(
     },
     onSample() {
       for (const checker of checkers) checker.onSample?.()
-      latestReads?.onSample()
     },
     onEnd() {
       const decisions = replayForkChoice(cluster.monitor.records(), consensus.block)

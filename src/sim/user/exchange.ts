@@ -42,6 +42,8 @@ export interface Exchange {
   readonly queries: readonly Query[]
   /** The response's `X-Drover-Explain` header, if the user asked for it. */
   readonly route?: string | undefined
+  /** True if the response has the `X-Drover-Forwarded` header. */
+  readonly isForwarded?: boolean
   readonly outcome:
     | {
         readonly kind: 'responded'

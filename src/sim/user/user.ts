@@ -189,7 +189,8 @@ export async function sendBatch(
       items === undefined
         ? { kind: 'failed', reason: `status ${status}` }
         : { kind: 'responded', status, head, items }
-    return { ...request, receivedMs: nowMs(), route: headers['x-drover-explain'], outcome }
+    const isForwarded = headers['x-drover-forwarded'] !== undefined
+    return { ...request, receivedMs: nowMs(), route: headers['x-drover-explain'], isForwarded, outcome }
   } catch (error) {
     return { ...request, receivedMs: nowMs(), outcome: { kind: 'failed', reason: messageOf(error) } }
   }
