@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { firstDifference, parseExactly, shown } from '#test/conformance/runner/compare.ts'
 import { httpEndpoint } from '#test/conformance/runner/http-endpoint.ts'
+import { DeletedSideBlocks } from './deleted-side-blocks.ts'
 import { type RpcReply, type Deviation, type Deviations, deviationOf, NO_RESPONSE } from './deviations.ts'
 import { batchText, type Request, requestText } from './requests.ts'
 
@@ -51,6 +52,10 @@ export function createNodePair(
     replica: httpEndpoint(urls.replica),
     gateway: httpEndpoint(urls.gateway),
   }
+  const sideBlocks = new DeletedSideBlocks(
+    attached ? sides : [],
+    async (text) => parsed(await endpoints.geth.send(text)) as RpcReply,
+  )
   const judge = (request: Request, [theirs, own]: readonly [unknown, unknown], by: By): Outcome => {
     const what = firstDifference(theirs, own, { words: 'count' })
     if (what === undefined) return { kind: 'same' }
@@ -73,7 +78,11 @@ export function createNodePair(
     for (const [i, replies] of pairs.entries()) {
       const request = requests[i] as Request
       const outcome = judge(request, replies, by)
-      outcomes.push(outcome.kind === 'different' ? await judgeByArchive(request, replies, outcome) : outcome)
+      sideBlocks.record(request, replies[0] as RpcReply)
+      if (outcome.kind !== 'different') outcomes.push(outcome)
+      else if (await sideBlocks.allows(request, replies[1] as RpcReply))
+        outcomes.push({ kind: 'allowed', deviation: 'deleted-side-block' })
+      else outcomes.push(await judgeByArchive(request, replies, outcome))
     }
     const worst = (kind: Outcome['kind']): Outcome | undefined => outcomes.find((one) => one.kind === kind)
     return worst('different') ?? worst('allowed') ?? { kind: 'same' }
