@@ -45,7 +45,7 @@ test('ResponseCache serves no entry at another head, below X-Min-Block, or after
   for (let i = 0; i < 3; i++) assert.equal((await stage.post(call)).json.result, 106)
   await stage.replica.port.close()
   await stage.clock.advance(5)
-  assert.equal((await stage.post(call)).json.error.code, -32002)
+  assert.equal((await stage.post(call)).json.error.code, -32005)
 })
 
 test('ResponseCache drops the responses of a replica that has found its state to be wrong, or has repaired it', async () => {

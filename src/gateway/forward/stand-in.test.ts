@@ -43,7 +43,7 @@ test('the node serves reads at the served block while all replicas are stalled, 
     ['node', '1', '105'],
   )
   assert.deepEqual(received, [[ADDRESS, { blockHash: block(105).hash }]])
-  assert.ok(ms < 1_500)
+  assert.ok(ms < 1_000)
   assert.ok((await stage.post(BALANCE)).ms < 20, 'later reads do not wait')
   const readyAt = async (number: number): Promise<number> => {
     for (const one of stage.masters) one.client = { ...one.client, number }
@@ -55,6 +55,31 @@ test('the node serves reads at the served block while all replicas are stalled, 
   stage.transport.heal('r1:1')
   await stage.clock.advance(150)
   assert.equal((await stage.post(BALANCE)).json.result, 'replica')
+})
+
+test('the delay before the node stands in counts from the loss of the replica, not from the first read', async () => {
+  for (const idleMs of [0, 300, 2_000]) {
+    await using stage = await withoutReplicas(node)
+    await stage.clock.advance(idleMs)
+    const { json, ms } = await stage.post(BALANCE)
+    assert.equal(json.result, 'node')
+    assert.ok(ms >= 400 - idleMs && ms < Math.max(0, 500 - idleMs) + 20, `${ms} ms after ${idleMs} ms`)
+  }
+})
+
+test('the node stands in for the only state replica while index replicas take turns at new heads', async () => {
+  const replicas = (['state', 'index', 'index', 'index'] as const).map((holds) => ({ ...replica, holds }))
+  await using stage = await openHarness({ replicas, masters: [node] })
+  await stage.replicas[0]?.port.close()
+  await stage.clock.advance(5)
+  let result: unknown
+  void stage.begin(BALANCE).then(({ json }) => (result = json.result))
+  for (let position = 6; position < 16; position++)
+    for (const index of stage.replicas.slice(1)) {
+      index.apply(headAt(position))
+      await stage.clock.advance(80)
+    }
+  assert.equal(result, 'node')
 })
 
 test('a read that the node cannot serve because of a reorg is repeated at the next head of the group', async () => {

@@ -151,6 +151,10 @@ export class GatewayGroup implements Head {
     return this.#current.holders
   }
 
+  get outages(): Head['outages'] {
+    return this.#current.outages
+  }
+
   withoutLeaseMs(): number {
     return this.#withoutLeaseMs
   }

@@ -6,6 +6,7 @@
 import type { Clock } from '#io/clock.ts'
 import { bindTo, type HeadView } from '#gateway/head/head.ts'
 import { type GroupHead, isLater } from '#gateway/head/leases/messages.ts'
+import { Outages } from '#gateway/head/outages.ts'
 import { createWaitQueue } from '#gateway/head/waits.ts'
 import type { Feeds } from './feeds.ts'
 
@@ -26,6 +27,7 @@ interface Deps {
 /** Creates the local head. It follows the replicas, because they soon prune the state of the last leased head. */
 export function createLocalHead({ leased, own, feeds, clock }: Deps): LocalHead {
   const waits = createWaitQueue(clock)
+  const outages = new Outages()
   let holders: readonly string[] = []
   const served = (): GroupHead | undefined => {
     const [last, newest] = [leased(), own()]
@@ -38,10 +40,13 @@ export function createLocalHead({ leased, own, feeds, clock }: Deps): LocalHead 
     bind: (_arrivedMs, minBlock) => bindTo(served(), minBlock, undefined),
     holders() {
       const head = served()
-      const now = head === undefined ? [] : feeds.holders(head).map(([address]) => address)
+      const streams = head === undefined ? [] : feeds.holders(head)
+      outages.update(streams, clock.nowMs())
+      const now = streams.map(([address]) => address)
       if (now.join() !== holders.join()) holders = now
       return holders
     },
+    outages,
     wait: waits.wait,
     changed: waits.wake,
   }

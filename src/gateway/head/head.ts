@@ -11,6 +11,7 @@ import { servedHead } from '#gateway/head/machine/served-head.ts'
 import { type Entry, groupsOf, holdersOf } from '#gateway/head/machine/streams.ts'
 import { createFeedView, reportStall, type FeedInput, type FeedViewDeps } from './feed-view.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
+import { Outages } from './outages.ts'
 import { createWaitQueue, type WaitQueue } from './waits.ts'
 
 /** What requests need of a head. */
@@ -28,6 +29,7 @@ export interface HeadView {
   served(): DecidedHead | undefined
   /** Returns the addresses of the streams that can serve the served head: the same array while they are the same. */
   holders(): readonly string[]
+  readonly outages: Pick<Outages, 'sinceMs'>
   /** Returns the time since the last read lease arrived. Present only in a gateway group. */
   withoutLeaseMs?(): number
   /**
@@ -68,6 +70,7 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
     bind: (_arrivedMs, minBlock, burst) => bindTo(current.head, minBlock, burst),
     served: () => current.head,
     holders: () => current.holders,
+    outages: current.outages,
     isReady: () => current.holders.length > 0,
     take: view.take,
     takeMove: (move) => deps.learn?.(move),
@@ -94,6 +97,7 @@ export function bindTo(
 export class CurrentHead<H extends DecidedHead = DecidedHead> {
   head: H | undefined
   holders: readonly string[] = []
+  readonly outages = new Outages()
   readonly #deps: HeadDeps
 
   constructor(deps: HeadDeps) {
@@ -105,12 +109,13 @@ export class CurrentHead<H extends DecidedHead = DecidedHead> {
    * second, and most change nothing.
    */
   set(head: H, streams: readonly Entry[]): boolean {
-    const { metrics, log, moved } = this.#deps
+    const { clock, metrics, log, moved } = this.#deps
     const before = this.head
     const holders = streams.map(([address]) => address)
     if (head === before && areEqual(holders, this.holders)) return false
     this.head = head
     if (!areEqual(holders, this.holders)) this.holders = holders
+    this.outages.update(streams, clock.nowMs())
     metrics.routableReplicas.set(groupsOf(streams).size)
     if (before !== undefined && sameHead(head, before)) return true
     countMove(metrics, log, before?.head, head.head)

@@ -17,6 +17,7 @@ import { Backoff } from '#lib/backoff.ts'
 import { STATUS_INTERVAL_MS } from '#link/codec/link.ts'
 import { BUSY_BACKOFF } from '#link/limits.ts'
 import type { HeadView } from '#gateway/head/head.ts'
+import { STAND_IN_DELAY_MS } from '#gateway/head/feed-view.ts'
 import { feedOf, type Links } from './links.ts'
 import { type Attempt, type AttemptDeps, Attempts, type ReplicaRequest } from './attempts.ts'
 import { Balancer, type Holder } from './balancer.ts'
@@ -292,8 +293,10 @@ class RoutingTask implements ReplicaRequest {
 
   /** Waits until `ready` returns a value, unless an execution client serves the body in the meantime. */
   async #waitForReplica<T>(ready: () => T | undefined): Promise<T | Routed | undefined> {
-    const { policy } = this.#deps
+    const { policy, clock } = this.#deps
     const { part } = this.needs
+    // All requests of a silent replica are abandoned at once, and the policy must count them before it decides.
+    if (this.#silentGroup !== undefined) await clock.sleep(0)
     let stoodIn: Routed | undefined
     for (let hasWaited = false; ; hasWaited = true) {
       const isOutdated = stoodIn === undefined || stoodIn.head.position !== this.#bind()?.position
@@ -311,7 +314,12 @@ class RoutingTask implements ReplicaRequest {
             policy.expectsReplica(part) ||
             this.#followsReorg(stoodIn)
       if (hasWaited && !isExpected) return ready() ?? stoodIn
-      const found = await this.#wait(ready)
+      // The first wait of an outage ends at the same time for all requests, when a stand-in is due.
+      const absentMs = policy.absentMs(part) ?? 0
+      const found = await this.#wait(
+        ready,
+        clock.nowMs() - (isExpected && absentMs < STAND_IN_DELAY_MS ? absentMs : 0),
+      )
       if (found !== undefined) return found
       // A replica that still reports the head may have it again, and the next block may be far off.
       if (this.#isHeadLeft && !this.#isOver()) this.#tried = NONE

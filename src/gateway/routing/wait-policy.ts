@@ -27,7 +27,7 @@ export const BUSY_REQUESTS_MIN = 64
 const BUSY_WAIT_MS = 3_000
 
 interface Deps {
-  readonly head: Pick<HeadView, 'served' | 'holders' | 'withoutLeaseMs'>
+  readonly head: Pick<HeadView, 'served' | 'outages' | 'withoutLeaseMs'>
   readonly links: Pick<Links, 'all'>
   readonly balancer: Pick<Balancer, 'holding'>
   readonly clock: Clock
@@ -35,9 +35,6 @@ interface Deps {
 
 export class WaitPolicy {
   readonly #deps: Deps
-  /** When each part was first missed among `#holders`. */
-  readonly #absentSinceMs = new Map<NeededPart, number>()
-  #holders: readonly string[] = []
   /** When a request first found that the gateway has no head yet. */
   #headlessSinceMs: number | undefined
   /** The requests that were in flight when replicas fell silent, and since when they are counted. */
@@ -54,12 +51,7 @@ export class WaitPolicy {
     const { head, balancer, clock } = this.#deps
     const parts = part === 'all' ? (['state', 'index'] as const) : [part]
     if (parts.every((each) => balancer.holding(each).length > 0)) return undefined
-    if (this.#holders !== head.holders()) this.#absentSinceMs.clear()
-    this.#holders = head.holders()
-    const nowMs = clock.nowMs()
-    const sinceMs = this.#absentSinceMs.get(part) ?? nowMs
-    this.#absentSinceMs.set(part, sinceMs)
-    return nowMs - sinceMs
+    return Math.max(0, clock.nowMs() - head.outages.sinceMs(part))
   }
 
   /**
