@@ -43,7 +43,7 @@ export class DeletedSideBlocks {
     const { result, error } = await this.#askGeth(
       requestText(request).replace(new RegExp(side, 'gi'), UNKNOWN_HASH),
     )
-    const expected = error && { ...error, message: error.message.replace(UNKNOWN_HASH, side) }
+    const expected = error && { ...error, message: error.message?.replace(UNKNOWN_HASH, side) }
     return isDeepStrictEqual([result, expected], [own.result, own.error])
   }
 
