@@ -3,8 +3,8 @@
  * another replica in time. Applies only to scenarios in which no other fault takes down a replica, a link or
  * the gateway.
  *
- * While a reorg to a shorter branch is deferred, a response from an execution client may have to be held
- * (gateway/forward/hold.ts). That time does not count towards its latency.
+ * While a reorg to a shorter branch is deferred, the execution clients have left the served head. That time does
+ * not count for a request that depends on them: one that is forwarded (gateway/forward/hold.ts), or finds no replica.
  */
 import type { Exchange } from '#sim/user/exchange.ts'
 import type { Checker, CheckerDeps } from './checker.ts'
@@ -16,28 +16,31 @@ import type { Checker, CheckerDeps } from './checker.ts'
 const LATENCY_MS_MAX = 1_200
 
 export function createResponseLatencyChecker({ world, cluster, consensus }: CheckerDeps): Checker {
-  /** The periods in which every sample found the served head above the chain's. */
-  const deferrals: { readonly fromMs: number; toMs: number }[] = []
-  let current: (typeof deferrals)[number] | undefined
-  const deferredMs = ({ sentMs, receivedMs }: Exchange): number =>
+  /** The intervals at both ends of which the served head was above the chain's. */
+  const deferrals: { readonly fromMs: number; readonly toMs: number; readonly hasReplica: boolean }[] = []
+  let lastDeferredMs: number | undefined
+  const deferredMs = ({ sentMs, receivedMs, isForwarded }: Exchange): number =>
     deferrals
+      .filter(({ hasReplica }) => isForwarded || !hasReplica)
       .map(({ fromMs, toMs }) => Math.max(0, Math.min(toMs, receivedMs) - Math.max(fromMs, sentMs)))
       .reduce((sum, ms) => sum + ms, 0)
 
   return {
     onSample() {
       const nowMs = world.scheduler.nowMs()
-      const served = cluster.runningGateway()?.status().head?.number ?? 0
-      if (served <= consensus.canonical().head.number) current = undefined
-      else if (current === undefined) deferrals.push((current = { fromMs: nowMs, toMs: nowMs }))
-      else current.toMs = nowMs
+      const status = cluster.runningGateway()?.status()
+      const isDeferred = (status?.head?.number ?? 0) > consensus.canonical().head.number
+      const hasReplica = status?.replicas.some(({ routable }) => routable) === true
+      if (isDeferred && lastDeferredMs !== undefined)
+        deferrals.push({ fromMs: lastDeferredMs, toMs: nowMs, hasReplica })
+      lastDeferredMs = isDeferred ? nowMs : undefined
     },
     onExchange(exchange) {
-      const { user, sentMs, receivedMs, queries, isForwarded } = exchange
+      const { user, sentMs, receivedMs, queries } = exchange
       // A read of `pending` also waits for the served head to reach the execution client's.
       if (queries.some(({ kind }) => kind === 'pending')) return
       const latencyMs = receivedMs - sentMs
-      if (latencyMs > LATENCY_MS_MAX + (isForwarded ? deferredMs(exchange) : 0))
+      if (latencyMs > LATENCY_MS_MAX + deferredMs(exchange))
         world.violate(
           'P7',
           `${user} waited ${latencyMs.toFixed(0)} ms for a response although only one replica was stalled`,
