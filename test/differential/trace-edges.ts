@@ -60,11 +60,20 @@ const ERC7562_CONFIGS: readonly unknown[] = [
   ),
 ]
 
+const PRECOMPILES = [...Array.from({ length: 17 }, (_, i) => i + 1), 0x100]
+/** Each is one byte longer than a valid input of some precompile. */
+const INVALID_INPUT_BYTES = [1, 161, 193, 289, 385]
+const MODEXP = 5
+/** The lengths of base, exponent and modulus. */
+const MODEXP_LENGTHS = [[1_025, 1, 1], [0, 1_025, 1], [1, 1, 2 ** 32], [2 ** 100, 0, 0], [0, 2 ** 100, 0]] // biome-ignore format: one row
+
 export async function compareTraceEdges(urls: Urls): Promise<Judged> {
   const pair = createNodePair(urls, [])
   const cases = Object.entries(PROGRAMS).map(([name, program]) => ({ name, requests: tracesOf(program) }))
   cases.push({ name: 'the refund of an authorization', requests: [await authorizing()] })
   cases.push({ name: 'the options of erc7562Tracer', requests: ERC7562_CONFIGS.map(configured) })
+  for (const number of PRECOMPILES)
+    cases.push({ name: `an invalid input of precompile ${number}`, requests: invalidCallsTo(number) })
   const differences: string[] = []
   for (const { name, requests } of cases) {
     const outcome = await pair.compareBatch(requests, 'replica')
@@ -92,6 +101,29 @@ function tracesOf({ code, gas }: { readonly code: string; readonly gas: number }
     })),
   )
   return [{ method: 'eth_call', params: [direct, 'latest', stateOverrides] }, ...traces]
+}
+
+/** Builds calls that can and cannot pay for a precompile, which geth checks before it validates the input. */
+function invalidCallsTo(precompile: number): Request[] {
+  const hex = (value: number, bytes: number): string => value.toString(16).padStart(2 * bytes, '0')
+  const inputs =
+    precompile === MODEXP
+      ? MODEXP_LENGTHS.map((lengths) => `0x${lengths.map((length) => hex(length, 32)).join('')}ff`)
+      : INVALID_INPUT_BYTES.map((bytes) => `0x${'00'.repeat(bytes)}`)
+  return [100, 10_000, 50_000, 1_000_000].flatMap((gas) => {
+    // Passes its call data on with STATICCALL.
+    const stateOverrides = {
+      [OUTER]: { code: `0x365f5f375f5f365f61${hex(precompile, 2)}63${hex(gas, 4)}fa` },
+    }
+    const direct = { to: `0x${hex(precompile, 20)}`, gas: `0x${(INTRINSIC_GAS + gas).toString(16)}` }
+    return inputs.flatMap((input) => [
+      { method: 'eth_call', params: [{ ...direct, input }, 'latest'] },
+      ...[direct, { to: OUTER }].map((call) => ({
+        method: 'debug_traceCall',
+        params: [{ ...call, input }, 'latest', { stateOverrides, tracer: 'callTracer' }],
+      })),
+    ])
+  })
 }
 
 function configured(tracerConfig: unknown): Request {

@@ -108,7 +108,6 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
         let number = u16::from_be_bytes([high, low]);
         let price = match version {
             Version::Pip88 => pip88_precompile_gas(number, &inputs.input.as_bytes(context)),
-            _ if inputs.input.len() > input_bytes_max => oversized_input_gas(number, inputs.input.len()),
             _ => None,
         };
         let mut output = if price.is_some_and(|gas| gas > inputs.gas_limit) {
@@ -128,6 +127,9 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
         if let Some(gas) = price.filter(|_| output.halt_reason().is_none()) {
             output.gas_used = gas;
         }
+        if output.halt_reason().is_some() && invalid_input_gas(number, &inputs.input.as_bytes(context)) > inputs.gas_limit {
+            output = PrecompileOutput::halt(PrecompileHalt::OutOfGas, inputs.reservoir);
+        }
         if let Some(reason) = output.halt_reason().filter(|reason| !reason.is_oog()) {
             let text = reason.to_string();
             if context.journal().depth() == 1 {
@@ -144,16 +146,28 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
     }
 }
 
-/// Returns the price of a precompile whose input the OP Stack limits. op-geth charges it before it checks the limit.
-fn oversized_input_gas(number: u16, bytes: usize) -> Option<u64> {
+/// Returns the price of a precompile whose input may be rejected before the gas is checked, or else 0. geth always
+/// charges first, so a call that cannot pay is out of gas whatever its input.
+fn invalid_input_gas(number: u16, input: &[u8]) -> u64 {
     use precompile::{bls12_381_const::*, bls12_381_utils::msm_required_gas, bn254};
-    Some(match number {
+    let bytes = input.len();
+    match number {
+        5 => modexp_gas(input),
         8 => bn254::pair::ISTANBUL_PAIR_BASE + bn254::pair::ISTANBUL_PAIR_PER_POINT * (bytes / bn254::PAIR_ELEMENT_LEN) as u64,
         12 => msm_required_gas(bytes / G1_MSM_INPUT_LENGTH, &DISCOUNT_TABLE_G1_MSM, G1_MSM_BASE_GAS_FEE),
         14 => msm_required_gas(bytes / G2_MSM_INPUT_LENGTH, &DISCOUNT_TABLE_G2_MSM, G2_MSM_BASE_GAS_FEE),
         15 => PAIRING_OFFSET_BASE + PAIRING_MULTIPLIER_BASE * (bytes / PAIRING_INPUT_LENGTH) as u64,
-        _ => return None,
-    })
+        _ => 0,
+    }
+}
+
+/// Returns the price of MODEXP (EIP-7883). Before Osaka, revm rejects only lengths that no call can pay for.
+fn modexp_gas(input: &[u8]) -> u64 {
+    use precompile::{modexp::osaka_gas_calc, utilities::right_pad_with_offset};
+    let word_at = |offset: u64| right_pad_with_offset::<32>(input, offset.try_into().unwrap_or(usize::MAX));
+    let [base, exponent, modulus] = [0, 32, 64].map(|offset| U256::from_be_bytes(*word_at(offset)).saturating_to::<u64>());
+    let exponent_head = U256::from_be_slice(&word_at(base.saturating_add(96))[..exponent.min(32) as usize]);
+    osaka_gas_calc(base, exponent, modulus, &exponent_head)
 }
 
 /// The most authorities that the host recovers for one transaction. Recovery happens before the transaction's gas is

@@ -14,11 +14,8 @@ import type { EvmEnvironment, EvmOutcome, GasSettlement } from '#wasm/evm-values
 import type { RunWatcher } from '#wasm/run-watcher.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { haltText } from '#evm/error-text/halt-text.ts'
-import { intrinsicGas } from '#evm/intrinsic-gas.ts'
 import type { CallInput } from '#chain/call-input.ts'
 import { type Message, messageFrom, rejectCall, type CallRejection, transactionFrom } from '#evm/message.ts'
-import { modexpGas } from '#evm/modexp-gas.ts'
-import { MODEXP_TOO_LONG } from '#evm/error-text/precompile-text.ts'
 import { creatorNonce, type MissingOutcome, preCheck } from '#evm/pre-check.ts'
 
 export type { CallInput } from '#chain/call-input.ts'
@@ -124,10 +121,8 @@ export function toCallOutcome(outcome: EvmOutcome, message: Message, { spec }: E
     }
     case 'halt': {
       const reason = haltText(outcome, message.to === undefined, spec)
-      const unpaid =
-        reason === MODEXP_TOO_LONG && modexpGas(message.data) > message.gas - intrinsicGas(message, spec)
       const { gasUsed, gasSpent, settlement } = outcome
-      return { kind: 'halted', reason: unpaid ? 'out of gas' : reason, gasUsed, gasSpent, settlement }
+      return { kind: 'halted', reason, gasUsed, gasSpent, settlement }
     }
     case 'invalid':
       // preCheck covers all of geth's checks, so revm is stricter than geth here.

@@ -1,9 +1,7 @@
 /**
  * Translates revm's errors for invalid precompile input into geth's messages (core/vm/contracts.go and its
- * libraries). Users see them only when they call a precompile directly. A nested call shows only that it
- * failed.
+ * libraries). Users see them in traces, and when they call a precompile directly.
  */
-export const MODEXP_TOO_LONG = 'one or more of base/exponent/modulus length exceeded 1024 bytes'
 
 const TEXTS: readonly (readonly [revms: RegExp, geths: string])[] = [
   [/^wrong final indicator flag for blake2$/, 'invalid final flag'],
@@ -17,7 +15,7 @@ const TEXTS: readonly (readonly [revms: RegExp, geths: string])[] = [
   [/^bn254 invalid pair length$/, 'bad elliptic curve pairing size'],
   [/^mismatched blob version$/, 'mismatched versioned hash'],
   [/^verifying blob kzg proof failed$/, 'error verifying kzg proof'],
-  [/^Modexp limit all input sizes/, MODEXP_TOO_LONG],
+  [/^Modexp limit all input sizes/, 'one or more of base/exponent/modulus length exceeded 1024 bytes'],
   [/^input of precompile 8 is too long$/, 'bad elliptic curve pairing input size'],
   [/^input of precompile 12 is too long$/, 'g1 msm input size exceeds maximum'],
   [/^input of precompile 14 is too long$/, 'g2 msm input size exceeds maximum'],

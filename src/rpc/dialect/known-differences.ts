@@ -38,17 +38,6 @@ export const KNOWN_DIFFERENCES = {
   'system-contract': ({ request, geth }) =>
     request.method === 'eth_simulateV1' &&
     /^failed to (process [\w ]+ queue|parse deposit logs)/.test(geth.error?.message ?? ''),
-  /**
-   * The input has an invalid length and the gas is insufficient too. geth checks the gas first, while revm
-   * checks some lengths first.
-   */
-  'precompile-gas': ({ geth, ours }) => {
-    const own = messages(ours)
-    return messages(geth).some(
-      (message, i) =>
-        /^(out of gas$|gas required exceeds allowance)/.test(message) && own[i] === 'invalid input length',
-    )
-  },
   /** Both reject the bytes passed to debug_traceBlock, each with its own decoder's message. */
   'block-rlp': ({ geth, ours }) =>
     [geth, ours].every(({ error }) => error?.message?.startsWith('could not decode block: ')),
