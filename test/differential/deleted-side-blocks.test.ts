@@ -22,9 +22,12 @@ test('a side block may differ only once geth has deleted it, and only as geth ha
     ]
     return Promise.all(replies.map((reply) => blocks.allows(rawBlock(hash), reply)))
   }
-  for (const hash of [SIDE, CANONICAL]) blocks.record(rawBlock(hash), { result: '0x01' })
+  for (const hash of [SIDE, CANONICAL]) await blocks.record(rawBlock(hash), { result: '0x01' })
   assert.deepEqual(await verdicts(SIDE), Array(5).fill(false))
   block = null
   assert.deepEqual(await verdicts(SIDE), [true, true, false, false, false])
   assert.deepEqual(await verdicts(CANONICAL), Array(5).fill(false))
+  const byHash = (isFull: boolean) => ({ method: 'eth_getBlockByHash', params: [SIDE, isFull] })
+  assert.ok(await blocks.allows(byHash(false), { result: {} }), "the gateway's own lookup")
+  assert.ok(!(await blocks.allows(byHash(true), { result: {} })), 'other parameters')
 })

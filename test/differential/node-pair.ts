@@ -78,7 +78,7 @@ export function createNodePair(
     for (const [i, replies] of pairs.entries()) {
       const request = requests[i] as Request
       const outcome = judge(request, replies, by)
-      sideBlocks.record(request, replies[0] as RpcReply)
+      await sideBlocks.record(request, replies[0] as RpcReply)
       if (outcome.kind !== 'different') outcomes.push(outcome)
       else if (await sideBlocks.allows(request, replies[1] as RpcReply))
         outcomes.push({ kind: 'allowed', deviation: 'deleted-side-block' })
