@@ -136,8 +136,9 @@ function createBroadcast({ masters, clock }: SubmitDeps) {
     for (const [link, request] of unfinished) order.precede(batch, link, request)
     const response = ofLeading() ?? best(responses)
     // A client at the head whose response was lost may have accepted it, and a caller that receives a
-    // rejection may sign another transaction.
-    const isOpen = responses.slice(0, leading.length).includes(undefined)
+    // rejection may sign another transaction. If no client is at the head, that holds for all.
+    const deciding = leading.length > 0 ? leading : [...reached]
+    const isOpen = deciding.some((link) => responses[links.indexOf(link)] === undefined)
     return isOpen && !isFinal(response) ? undefined : response
   }
 }

@@ -67,13 +67,16 @@ test('the pending nonce is the highest of all pools, and counts tracked transact
   assert.equal(await stage.nonce(), '0x3', 'a transaction that all clients refuse leaves its nonce free')
 })
 
-test('a rejection is not final while another execution client at the head may have accepted the transaction', async () => {
+test('a rejection is not final while another execution client may have accepted the transaction', async () => {
   for (const [rejection, expected] of [
     ['txpool is full', /try again/],
     ['nonce too low', /nonce too low/],
   ] as const) {
     await using stage = await rig([rejecting(rejection), () => undefined])
     assert.match(await stage.call('eth_sendRawTransaction', [await signed(0)]), expected)
+    for (const master of stage.masters) master.client = { ...master.client, number: 1 }
+    await stage.clock.advance(200)
+    assert.match(await stage.call('eth_sendRawTransaction', [await signed(0)]), expected, 'all are behind')
   }
 })
 
