@@ -499,8 +499,44 @@ test('clients that are all behind the served head delay a batch of transactions 
 
     await moveClients(105)
     await moveClients(104)
-    assert.equal(await stage.start(rpc(SEND, [RAW]))(), 'held', 'a new lag gets its own wait')
+    stage.clock.pause(600)
+    await stage.clock.advance(10)
+    assert.equal(
+      await stage.start(rpc(SEND, [RAW]))(),
+      'held',
+      'neither the last lag nor a pause uses up the wait',
+    )
   }
+})
+
+test('reads of pending stay with a client that lags briefly, also if no request saw its last lag end', async () => {
+  await using stage = await rig({ masters: 2 })
+  for (const [i, client] of stage.clients.entries()) {
+    client.head = block(105)
+    client.answer = () => ({ result: i })
+  }
+  const read = rpc('txpool_status', [])
+  const first = (await stage.start(read)()) as number
+  const master = stage.masters[first] ?? assert.fail('no client has responded')
+  const moveTo = (number: number): Promise<void> => {
+    master.client = { ...master.client, number }
+    master.changed()
+    return stage.clock.advance(5)
+  }
+  await moveTo(104)
+  const caller = new AbortController()
+  void stage.begin(read, { signal: caller.signal })
+  await stage.clock.advance(5)
+  caller.abort()
+  await stage.clock.advance(50)
+  await moveTo(105)
+  await stage.clock.advance(10_000)
+
+  await moveTo(104)
+  const outcome = stage.start(read)
+  assert.equal(await outcome(), 'held')
+  await moveTo(105)
+  assert.equal(await outcome(), first)
 })
 
 test('the waits of many rejections in one batch overlap', async () => {

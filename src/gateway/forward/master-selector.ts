@@ -87,8 +87,8 @@ export function createMasterSelector(deps: {
   const waiting = new Semaphore(gatewayLimits.stalledReadsMax.value, { fairShare: true })
   /** When a master was last eligible, and when an eligible one was last at the head. */
   let [availableMs, atHeadMs] = [clock.nowMs(), Number.NEGATIVE_INFINITY]
-  /** Since when all eligible masters have been behind the served head. */
-  let allBehindSinceMs: number | undefined
+  /** How long statuses have shown all eligible masters behind the served head, and when the last one did. */
+  let behind: { readonly forMs: number; readonly atMs: number } | undefined
   const isRecent = (atMs: number): boolean => clock.nowMs() - atMs < OUTAGE_WAIT_MS
   const isAtHead = (link: Link): boolean => (statusOf(link)?.client.number ?? -1) >= served()
   const isExpected = (): boolean => {
@@ -131,8 +131,8 @@ export function createMasterSelector(deps: {
       const waitMs = Math.max(WAIT_MS, slowAfterMs(alive()) + STALL_POLL_MS)
       for (let polls = waitMs / POLL_INTERVAL_MS; ; polls--) {
         const chosen = choose()
-        const endMs = Math.min(untilMs, (allBehindSinceMs ?? Infinity) + waitMs)
-        const isOver = polls <= 0 || clock.nowMs() >= endMs || signal?.aborted === true
+        const hasWaited = polls <= 0 || (behind?.forMs ?? 0) >= waitMs
+        const isOver = hasWaited || clock.nowMs() >= untilMs || signal?.aborted === true
         if (chosen.length > 0 || isOver || links.members('master').length === 0) return chosen
         await clock.sleep(POLL_INTERVAL_MS)
       }
@@ -140,10 +140,14 @@ export function createMasterSelector(deps: {
     stalled,
     onStatus() {
       const available = eligible()
-      if (available.length > 0) availableMs = clock.nowMs()
-      if (available.some(isAtHead)) atHeadMs = clock.nowMs()
-      if (available.length === 0 || available.some(isAtHead)) allBehindSinceMs = undefined
-      else allBehindSinceMs ??= clock.nowMs()
+      const current = available.filter(isAtHead)
+      const nowMs = clock.nowMs()
+      if (available.length > 0) availableMs = nowMs
+      if (current.length > 0) atHeadMs = nowMs
+      if (current.some(isFirst)) lagsSinceMs = undefined
+      // A longer gap between two statuses may be a pause of this process.
+      const forMs = behind ? behind.forMs + Math.min(nowMs - behind.atMs, STALL_POLL_MS) : 0
+      behind = available.length > 0 && current.length === 0 ? { forMs, atMs: nowMs } : undefined
     },
     async wentDown(failed, { untilMs, caller }) {
       const down = (): Link[] => failed.filter((link) => !eligible().includes(link))

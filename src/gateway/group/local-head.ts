@@ -6,6 +6,7 @@
 import type { Clock } from '#io/clock.ts'
 import { bindTo, type HeadView } from '#gateway/head/head.ts'
 import { type GroupHead, isLater } from '#gateway/head/leases/messages.ts'
+import type { Entry } from '#gateway/head/machine/streams.ts'
 import { Outages } from '#gateway/head/outages.ts'
 import { createWaitQueue } from '#gateway/head/waits.ts'
 import type { Feeds } from './feeds.ts'
@@ -35,19 +36,23 @@ export function createLocalHead({ leased, own, feeds, clock }: Deps): LocalHead 
       last && newest && isLater(newest, last) && newest.finalized.number >= last.finalized.number
     return isAhead ? newest : last
   }
+  const streams = (): readonly Entry[] => {
+    const head = served()
+    return head === undefined ? [] : feeds.holders(head)
+  }
   return {
     served,
     bind: (_arrivedMs, minBlock) => bindTo(served(), minBlock, undefined),
     holders() {
-      const head = served()
-      const streams = head === undefined ? [] : feeds.holders(head)
-      outages.update(streams, clock.nowMs())
-      const now = streams.map(([address]) => address)
+      const now = streams().map(([address]) => address)
       if (now.join() !== holders.join()) holders = now
       return holders
     },
     outages,
     wait: waits.wait,
-    changed: waits.wake,
+    changed() {
+      outages.update(streams(), clock.nowMs())
+      waits.wake()
+    },
   }
 }

@@ -82,15 +82,17 @@ export function createFeedView(nonce: number, deps: FeedViewDeps, changed: () =>
   })
   const abandonSilent = (): void => {
     const able = holders(state)
+    const nowMs = clock.nowMs()
     for (const [address, sinceMs] of silent) {
       const isReplaceable =
-        able.length > 0 || (clock.nowMs() - sinceMs >= STAND_IN_DELAY_MS && deps.hasStandIn?.() === true)
+        able.length > 0 || (nowMs >= sinceMs + STAND_IN_DELAY_MS && deps.hasStandIn?.() === true)
       if (!isReplaceable) continue
       if (!able.includes(address)) deps.giveUp(address)
       silent.delete(address)
     }
     if (silent.size === 0) return
-    standInTimer ??= clock.after(STAND_IN_DELAY_MS, () => {
+    const dueInMs = [...silent.values()].map((sinceMs) => Math.ceil(sinceMs + STAND_IN_DELAY_MS - nowMs))
+    standInTimer ??= clock.after(Math.min(STAND_IN_DELAY_MS, ...dueInMs.filter((ms) => ms > 0)), () => {
       standInTimer = undefined
       abandonSilent()
     })

@@ -155,6 +155,18 @@ test('a restarted gateway receives the transactions that it missed, with their a
   await scope.close()
 })
 
+test('a stalled master delays only the calls in the first half second of a subscription', async () => {
+  const { clock, transport, scope, startGateway } = await rig()
+  const { want, pending } = await startGateway()
+  transport.stall('master-1:1')
+  want()
+  await clock.advance(400)
+  assert.notEqual(pending.whenStarted(), undefined)
+  await clock.advance(100)
+  assert.equal(pending.whenStarted(), undefined)
+  await scope.close()
+})
+
 test('a burst of announcements that exceeds one batch arrives whole', async () => {
   const { clock, scope, masters, startGateway } = await rig()
   const { want, received } = await startGateway()

@@ -32,8 +32,8 @@ export interface Pending {
   /** Subscribes to pending transactions until the returned function is called. */
   subscribe(form: PendingForm, onAnnounced?: (announced: readonly Announced[]) => void): () => void
   /**
-   * Resolves when every master has started reporting, or after half a second. Returns undefined if all have
-   * started already, or if there are no subscribers.
+   * Resolves when every master has started reporting, or has had half a second to do so. Returns undefined if that
+   * is so already, or if there are no subscribers.
    */
   whenStarted(): Promise<void> | undefined
   /**
@@ -51,8 +51,8 @@ export interface Pending {
 
 export function createPending(deps: { readonly clock: Clock; readonly metrics: GatewayMetrics }): Pending {
   const { clock, metrics } = deps
-  /** For each master, whether it has started reporting. */
-  const masters = new Map<Link, boolean>()
+  /** For each master, until when callers wait for it to start reporting. */
+  const masters = new Map<Link, number>()
   const subscribers = new Set<(announced: readonly Announced[]) => void>()
   let announcements = createAnnouncements<Link>(KEPT_MAX)
   const kept = new RecentTransactions<Announced>(KEPT_MAX)
@@ -64,11 +64,11 @@ export function createPending(deps: { readonly clock: Clock; readonly metrics: G
     if (form === wanted) return
     wanted = form
     for (const link of masters.keys()) {
-      masters.set(link, false)
+      masters.set(link, clock.nowMs() + WAIT_MS)
       link.wantPending(form)
     }
   }
-  const isBeginning = (): boolean => subscribers.size > 0 && [...masters.values()].includes(false)
+  const isBeginning = (): boolean => subscribers.size > 0 && clock.nowMs() < Math.max(...masters.values())
   const begin = async (): Promise<void> => {
     const untilMs = clock.nowMs() + WAIT_MS
     while (isBeginning() && clock.nowMs() < untilMs) await clock.sleep(POLL_INTERVAL_MS)
@@ -94,7 +94,7 @@ export function createPending(deps: { readonly clock: Clock; readonly metrics: G
     from: (cursor) => kept.from(cursor),
     receive(by, transactions) {
       if (subscribers.size === 0) return // sent before the master received the unsubscribe
-      if (transactions.length === 0) masters.set(by, true)
+      if (transactions.length === 0) masters.set(by, -Infinity)
       const nowMs = clock.nowMs()
       const announced = transactions
         .filter(({ hash, ageMs }) => announcements.isNew(by, hash, { nowMs, ageMs }))
@@ -111,7 +111,7 @@ export function createPending(deps: { readonly clock: Clock; readonly metrics: G
     },
     linked(link) {
       if (masters.has(link)) return
-      masters.set(link, false)
+      masters.set(link, clock.nowMs() + WAIT_MS)
       if (wanted !== 'none') link.wantPending(wanted)
     },
     lost(link) {
