@@ -17,6 +17,7 @@ import { messageOf } from '#lib/fault.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { contractAddress, sender, SENDERS } from '#sim/client/genesis.ts'
 import { slotOf } from '#sim/client/model.ts'
+import { withAlteredByte } from '#sim/client/offer.ts'
 import { noCompression } from '#sim/storage/no-compression.ts'
 import type { Query } from '#sim/user/exchange.ts'
 import { openStore } from '#store/open-store.ts'
@@ -30,6 +31,7 @@ const SLOTS_MAX = 6
 export function createProvenChecker({ world, consensus, cluster }: CheckerDeps): Checker {
   const fail = (what: string): void => world.violate('P2', what)
   const { dishonesty } = cluster
+  const mayLie = cluster.clients.some(({ client }) => client.offer !== undefined)
   const checkNotForged = (name: string, snapshot: Snapshot): void => {
     const number = firstForgedBlock(snapshot)
     if (number !== undefined) fail(`${name} has a forged account at block ${number}`)
@@ -50,11 +52,15 @@ export function createProvenChecker({ world, consensus, cluster }: CheckerDeps):
         const { selector } = query
         const at =
           typeof selector === 'object' ? consensus.block(selector.hash) : resolveSelector(selector, block)
-        const difference =
-          at === undefined ? undefined : failureOf(() => resultDifference(query, item.result as Proof, at))
-        if (difference !== undefined)
+        if (at === undefined) continue
+        const check = (proof: Proof) => failureOf(() => resultDifference(query, proof, at))
+        const difference = check(item.result as Proof)
+        // Forwarded responses are not verified, so a client's lie may arrive, but no other damage.
+        const isClientsLie = () =>
+          mayLie && exchange.isForwarded && check(withoutLie(item.result as Proof)) === undefined
+        if (difference !== undefined && !isClientsLie())
           fail(
-            `${exchange.user} received an invalid proof at block ${at?.number} for ${JSON.stringify(query)}: ${difference}`,
+            `${exchange.user} received an invalid proof at block ${at.number} for ${JSON.stringify(query)}: ${difference}`,
           )
       }
     },
@@ -117,6 +123,17 @@ interface Proof {
   readonly accountProof: readonly string[]
   readonly storageHash: string
   readonly storageProof: readonly { readonly proof: readonly string[] }[]
+}
+
+/** Reverses the lie `nodes`. */
+function withoutLie({ accountProof, storageHash, storageProof }: Proof): Proof {
+  const restore = (nodes: readonly string[]): string[] =>
+    nodes.map((node) => toHex(withAlteredByte(fromHex(node))))
+  return {
+    accountProof: restore(accountProof),
+    storageHash,
+    storageProof: storageProof.map(({ proof }) => ({ proof: restore(proof) })),
+  }
 }
 
 function resultDifference(
