@@ -23,7 +23,7 @@ import { TestResults } from './test-results.ts'
 import { filesOf, processGroups, tierOf } from './test-tiers.ts'
 
 /** For tests without a timeout of their own. */
-const TEST_TIMEOUT_MS = scaled(400_000)
+const TEST_TIMEOUT_MS = { reduced: scaled(400_000), full: scaled(1_200_000) }
 /** Ends a process whose test blocks the event loop, where no test timeout can fire. */
 const FILE_TIMEOUT_MS = scaled(40 * 60_000)
 const OUTPUT_CHARACTERS_MAX = 20_000
@@ -143,7 +143,7 @@ function spawnTestProcess(files: readonly string[]) {
   const child = spawn(
     process.execPath,
     [
-      `--test-timeout=${TEST_TIMEOUT_MS}`,
+      `--test-timeout=${full ? TEST_TIMEOUT_MS.full : TEST_TIMEOUT_MS.reduced}`,
       `--test-reporter=${new URL('test-reporter.ts', import.meta.url).href}`,
       join(import.meta.dirname, 'test-process.ts'),
       ...files,

@@ -125,11 +125,7 @@ test('responses, subscriptions and filters of a cluster without rules have the f
     const hasAll = async () =>
       [ours, theirs].every(({ events }) => events[kind].length >= counts[kind]) || undefined
     await waitFor(kind, 60_000, hasAll)
-    // As from geth, a head has null for each known field that it lacks.
-    const events = ofAnotherChain(theirs.events[kind]).map((event) =>
-      kind === 'newHeads' ? { ...(event as object), slotNumber: null } : event,
-    )
-    assert.deepEqual(ours.events[kind], events)
+    assert.deepEqual(ours.events[kind], ofAnotherChain(theirs.events[kind]))
   }
   const client = await readClientBlock(
     (method, ...params) => result(proxy.url, method, params),

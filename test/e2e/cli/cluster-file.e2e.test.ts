@@ -15,6 +15,11 @@ import { waitFor } from '#test/support/wait.ts'
 const WAIT_MS = 120_000
 /** Snapshots add six processes. */
 const isFullSize = sized(false, true)
+/** Once the feed is trimmed, the headline warns of this test's short retention, so the table of gateways decides. */
+const ALL_SERVING = sized(
+  /All 3 gateways are serving.*^control +built-in, 3 of 3 reachable, leader /ms,
+  /^control +built-in, 3 of 3 reachable, leader .*(^n\d-gateway[^\n]* serving +yes [^\n]*\n){3}/ms,
+)
 
 test(
   'three machines start from one file in any order, and survive a killed role and a killed machine',
@@ -95,7 +100,7 @@ test(
         assert.match(output, pattern)
         return true
       })
-    await untilStatus(/All 3 gateways are serving.*^control +built-in, 3 of 3 reachable, leader /ms)
+    await untilStatus(ALL_SERVING)
     assert.equal((await fetch(`http://${hosts[0]}:8545/status`)).status, 404)
     assert.match(n1.log, /^dashboard \| .*dashboard server started/m)
     if (isFullSize) {
@@ -125,7 +130,7 @@ test(
         await machine.waitForLog(/reloaded the cluster file.* restarted=.*gateway/)
       }
       await servesNextBlock(hosts)
-      await untilStatus(/All 3 gateways are serving.*^control +built-in, 3 of 3 reachable, leader /ms)
+      await untilStatus(ALL_SERVING)
     }
 
     const orphans = childrenOf(n3.pid).map(({ pid }) => pid)
