@@ -10,6 +10,7 @@ import { type CancellableRequest, createCancellableRequest } from '#master/clien
 import type { RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
+import type { ClientProfile } from '#master/profile/profile.ts'
 import { createForwarder } from './forwarder.ts'
 
 interface ForwardResult {
@@ -302,4 +303,27 @@ test('the forwarder explains an unknown error by what the client has of the bloc
         'the hash of a transaction',
       )
     }
+})
+
+test('concurrent proofs reach a client without any only once, but all reach one that has begun to serve them', async () => {
+  for (const [outcome, expectedCalls, text] of [
+    [{ error: { code: -32601, message: 'Method not found' } }, 1, /does not exist/],
+    [{ result: { accountProof: [] } }, 8, /accountProof/],
+  ] as const) {
+    let calls = 0
+    const forwarder = createForwarder({
+      client: { request: async () => (calls++, outcome) },
+      callsMax: 64,
+      clientState: () => 'connected',
+      profile: () => ({ stateproofs: { kind: 'refused' } }) as ClientProfile,
+      metrics: createMasterMetrics(createMeterRegistry()),
+    })
+    const body = utf8(JSON.stringify(call('eth_getProof', ['0x11', [], 'latest'])))
+    const work = { head: undefined, signal: new AbortController().signal, holdPermit() {} }
+    const responses = await Promise.all(
+      Array.from({ length: 8 }, async (_, client) => forwarder(body, { ...work, client })),
+    )
+    for (const response of responses) assert.match(JSON.stringify(response), text)
+    assert.equal(calls, expectedCalls)
+  }
 })

@@ -98,6 +98,8 @@ export function createForwarder(deps: {
   const permits = new ForwardPermits(deps.callsMax)
   /** The proofs requested since the client last refused one, while its profile has none. */
   let sinceRefusedProof: number | undefined
+  /** The proof that is in flight while the profile has none. */
+  let proofProbe: Promise<Outcome> | undefined
   const requestAdapted = createCallAdapter()
   const readHead = createHeadReader(client)
   const sent = new SentTransactions({
@@ -133,13 +135,23 @@ export function createForwarder(deps: {
     return { error: toGethError(method, outcome.error, params) }
   }
 
+  /** Like `execute`, but concurrent proofs wait for the first, and share its refusal. */
+  const executeDoubtedProof = async (call: Call, signal: AbortSignal): Promise<Outcome> => {
+    if (proofProbe === undefined) {
+      proofProbe = execute(call, signal).finally(() => (proofProbe = undefined))
+      return proofProbe
+    }
+    await Promise.allSettled([proofProbe])
+    return sinceRefusedProof === undefined ? execute(call, signal) : { error: methodNotFound(call.method) }
+  }
+
   /** Makes a call with the checks of the client's chain that it needs. */
   const respond = async (call: Call, signal: AbortSignal, read: Read | undefined): Promise<RpcResponse> => {
     const { method, params, at, reportHeadFrom: from } = call
     const isUnchecked = read !== undefined && history?.mayBeFinal(read) === true
     const wasLocated = read?.location !== undefined
     if (!isUnchecked && !(await isOnChain(client, at))) return retryLater('client_on_other_chain')
-    const outcome = await execute(call, signal)
+    const outcome = await (isDoubtedProof(method) ? executeDoubtedProof : execute)(call, signal)
     const { error } = outcome
     if (error !== undefined && ['overloaded', 'unavailable'].includes(classifyError(error)))
       return retryLater('client_unavailable', NOT_EXECUTED + error.message)
