@@ -41,7 +41,7 @@ export interface MasterSelector {
   /**
    * Waits about half a second at most until `choose` returns a master. The selection is empty after startup, and
    * right after a new head. Once all clients have been behind for that long, as after a reorg to a shorter branch,
-   * it no longer waits.
+   * it no longer waits. Nor does it in an outage of all masters that has outlasted a restart.
    */
   wait(choose: () => readonly Link[], untilMs: number, signal?: AbortSignal): Promise<readonly Link[]>
   /** Returns the masters that are still connected, but whose status or whose execution client is overdue. */
@@ -89,6 +89,8 @@ export function createMasterSelector(deps: {
   let [availableMs, atHeadMs] = [clock.nowMs(), Number.NEGATIVE_INFINITY]
   /** How long statuses have shown all eligible masters behind the served head, and when the last one did. */
   let behind: { readonly forMs: number; readonly atMs: number } | undefined
+  /** Whether a whole wait has passed without an eligible master. The clock alone would count a pause of this process. */
+  let isOutageConfirmed = false
   const isRecent = (atMs: number): boolean => clock.nowMs() - atMs < OUTAGE_WAIT_MS
   const isAtHead = (link: Link): boolean => (statusOf(link)?.client.number ?? -1) >= served()
   const isExpected = (): boolean => {
@@ -131,7 +133,9 @@ export function createMasterSelector(deps: {
       const waitMs = Math.max(WAIT_MS, slowAfterMs(alive()) + STALL_POLL_MS)
       for (let polls = waitMs / POLL_INTERVAL_MS; ; polls--) {
         const chosen = choose()
-        const hasWaited = polls <= 0 || (behind?.forMs ?? 0) >= waitMs
+        if (polls <= 0) isOutageConfirmed = eligible().length === 0
+        const isLongOutage = isOutageConfirmed && !isRecent(availableMs)
+        const hasWaited = polls <= 0 || isLongOutage || (behind?.forMs ?? 0) >= waitMs
         const isOver = hasWaited || clock.nowMs() >= untilMs || signal?.aborted === true
         if (chosen.length > 0 || isOver || links.members('master').length === 0) return chosen
         await clock.sleep(POLL_INTERVAL_MS)
@@ -142,7 +146,10 @@ export function createMasterSelector(deps: {
       const available = eligible()
       const current = available.filter(isAtHead)
       const nowMs = clock.nowMs()
-      if (available.length > 0) availableMs = nowMs
+      if (available.length > 0) {
+        availableMs = nowMs
+        isOutageConfirmed = false
+      }
       if (current.length > 0) atHeadMs = nowMs
       if (current.some(isFirst)) lagsSinceMs = undefined
       // A longer gap between two statuses may be a pause of this process.

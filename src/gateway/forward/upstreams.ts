@@ -21,6 +21,7 @@ import type { CallLimits, Endpoint } from './endpoint.ts'
 /** How long an upstream's chain id and its list of unsupported methods are cached. */
 const INFO_TTL_MS = 600_000
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
+const OUTAGE_WAIT_MS = gatewayLimits.outageWaitMaxMs.value
 const FAILOVER_MS = routingLimits.upstreamTimeoutMs.value
 const PROBE_TIMEOUT_MS = 3_000
 const POLL_INTERVAL_MS = 250
@@ -80,6 +81,8 @@ class Upstream {
    */
   readonly #breaker = new CircuitBreaker()
   #info: UpstreamInfo | undefined
+  /** The first and the last of the consecutive checks at which the upstream lacked the block. */
+  #lag: { readonly fromMs: number; readonly toMs: number } | undefined
 
   constructor(endpoint: Endpoint, deps: Deps) {
     this.endpoint = endpoint
@@ -152,15 +155,26 @@ class Upstream {
 
   /**
    * Checks that a block is canonical at the upstream. Waits briefly, because the upstream may receive the
-   * newest block later than the cluster.
+   * newest block later than the cluster, unless it has been behind for seconds.
    */
   async #has(at: ForwardRequest['at'], limits: CallLimits): Promise<boolean> {
     if (at === undefined) return true
     const { clock } = this.#deps
     for (const untilMs = clock.nowMs() + WAIT_MS; ; await clock.sleep(POLL_INTERVAL_MS)) {
       const block = await this.#call('eth_getBlockByNumber', [at.number, false], limits)
-      if (block?.json === 'null' && clock.nowMs() < untilMs) continue
-      return block?.kind === 'result' && JSON.parse(block.json)?.hash === at.hash
+      if (block?.json !== 'null') {
+        this.#lag = undefined
+        return block?.kind === 'result' && JSON.parse(block.json)?.hash === at.hash
+      }
+      if (this.#recordLag() >= OUTAGE_WAIT_MS || clock.nowMs() >= untilMs) return false
     }
+  }
+
+  /** Returns how long the upstream has been behind, in milliseconds. It may have caught up between distant checks. */
+  #recordLag(): number {
+    const toMs = this.#deps.clock.nowMs()
+    const fromMs = this.#lag && toMs - this.#lag.toMs < OUTAGE_WAIT_MS ? this.#lag.fromMs : toMs
+    this.#lag = { fromMs, toMs }
+    return toMs - fromMs
   }
 }

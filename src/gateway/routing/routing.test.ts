@@ -414,6 +414,59 @@ test('the circuit breaker of an upstream opens when it is down, but not because 
   assert.equal(pending, 6)
 })
 
+for (const state of ['unreachable', 'silent'] as const)
+  test(`reads go straight to an upstream once all clients have been ${state} for seconds`, async () => {
+    await using stage = await openHarness({
+      replicas: [cannot],
+      masters: [() => ({ result: 'node' })],
+      upstream: [ofChain('0x539', () => ({ result: 'upstream' }))],
+    })
+    const master = stage.masters[0] ?? assert.fail()
+    const { client } = master
+    const read = async () => {
+      const { json, ms } = await stage.post(OLD_BALANCE)
+      return [json.result, ms < 100 ? 'at once' : 'waited']
+    }
+    for (let outage = 0; outage < 2; outage++) {
+      Object.assign(master, { client: { ...client, state } }).changed()
+      await stage.clock.advance(10)
+      for (let i = 0; i < 2; i++) assert.deepEqual(await read(), ['upstream', 'waited'])
+      await stage.clock.advance(5_000)
+      assert.deepEqual(await read(), ['upstream', 'at once'])
+      Object.assign(master, { client }).changed()
+      await stage.clock.advance(10)
+      assert.deepEqual(await read(), ['node', 'at once'])
+    }
+  })
+
+test('an upstream that stays behind delays the next one only for the first seconds', async () => {
+  let caughtUpMs = Infinity
+  const upstream = (name: string, hasHead: () => boolean) =>
+    ofChain('0x539', (method) => ({
+      result: method === 'eth_getLogs' ? [name] : hasHead() ? headAt(5).head : null,
+    }))
+  await using stage = await openHarness({
+    replicas: [cannot],
+    upstream: [
+      upstream('first', (): boolean => stage.clock.nowMs() >= caughtUpMs),
+      upstream('second', () => true),
+    ],
+  })
+  const read = () => stage.post(rpc('eth_getLogs'))
+  const countDelayed = async (): Promise<number> => {
+    caughtUpMs = Infinity
+    const responses = []
+    for (let i = 0; i < 30; i++) responses.push(await read())
+    assert.ok(responses.every(({ json }) => json.result[0] === 'second'))
+    return responses.filter(({ ms }) => ms >= 250).length
+  }
+  assert.equal(await countDelayed(), 10)
+  await stage.clock.advance(5_000)
+  caughtUpMs = stage.clock.nowMs() + 200
+  assert.deepEqual((await read()).json.result, ['first'], 'an old lag is forgotten')
+  assert.equal(await countDelayed(), 10)
+})
+
 test('a trace waits for a busy replica with the index, and never goes to one with only state', async () => {
   await using stage = await openHarness({
     replicas: [
