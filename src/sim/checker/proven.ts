@@ -31,7 +31,11 @@ const SLOTS_MAX = 6
 export function createProvenChecker({ world, consensus, cluster }: CheckerDeps): Checker {
   const fail = (what: string): void => world.violate('P2', what)
   const { dishonesty } = cluster
-  const mayLie = cluster.clients.some(({ client }) => client.offer !== undefined)
+  let hasLied = false
+  /** A lie outlasts the interval between two samples, and may then stay in a master's history cache. */
+  const noteLies = (): void => {
+    hasLied ||= cluster.clients.some(({ client }) => client.offer?.lie === 'nodes')
+  }
   const checkNotForged = (name: string, snapshot: Snapshot): void => {
     const number = firstForgedBlock(snapshot)
     if (number !== undefined) fail(`${name} has a forged account at block ${number}`)
@@ -45,7 +49,9 @@ export function createProvenChecker({ world, consensus, cluster }: CheckerDeps):
       if (root !== undefined && block !== undefined && !equalBytes(root, block.header.stateRoot))
         fail(`the trie of ${replica} at block ${head.number} has root ${toHex(root)}`)
     },
+    onSample: noteLies,
     onResponse({ exchange, items, block }) {
+      noteLies()
       for (const [i, query] of exchange.queries.entries()) {
         const item = items[i]
         if (query.kind !== 'proof' || item === undefined || 'error' in item) continue
@@ -57,7 +63,7 @@ export function createProvenChecker({ world, consensus, cluster }: CheckerDeps):
         const difference = check(item.result as Proof)
         // Forwarded responses are not verified, so a client's lie may arrive, but no other damage.
         const isClientsLie = () =>
-          mayLie && exchange.isForwarded && check(withoutLie(item.result as Proof)) === undefined
+          hasLied && exchange.isForwarded && check(withoutLie(item.result as Proof)) === undefined
         if (difference !== undefined && !isClientsLie())
           fail(
             `${exchange.user} received an invalid proof at block ${at.number} for ${JSON.stringify(query)}: ${difference}`,
