@@ -139,3 +139,24 @@ test('a gateway that loses its lease is not ready before a read fails, and serve
   assert.ok(failedMs < Infinity && failedMs - unreadyMs >= 5_000, `${unreadyMs} ms and ${failedMs} ms`)
   for (const { json } of await Promise.all(finalizedReads)) assert.equal(json.result, 'eth_getBalance')
 })
+
+test('a gateway without a lease times each outage of its replicas from its own start', async () => {
+  const node: StubHandler = (method) => ({ result: method === 'eth_getBalance' ? 'node' : block(105) })
+  await using harness = await openHarness({ replicas: [{ respond }], masters: [node], isInGroup: true })
+  const { clock, transport } = harness
+  await harness.post(rpc('eth_blockNumber'))
+  harness.cutFromGroup()
+  for (const [stalledMs, expected] of [
+    [2_000, 'node'],
+    [500, 'eth_getBalance'],
+  ] as const) {
+    await clock.advance(12_000)
+    transport.stall('r0:1')
+    await clock.advance(stalledMs)
+    const read = harness.begin(rpc('eth_getBalance', [ADDRESS, '0x1']))
+    await clock.advance(50)
+    transport.heal('r0:1')
+    await clock.advance(1_000)
+    assert.equal((await read).json.result, expected)
+  }
+})
