@@ -30,6 +30,8 @@ const DEPTH_MAX = 5
 const BATCH_BALANCES = 60
 const QUICK_FAULTS = 3
 const PAUSE_MS = 2_500
+/** A gateway that is not ready still receives requests, because it must not step back either. */
+const UNLESS_DRAINING = { readyPath: '/ready', settings: ['http-check expect ! string draining'] }
 
 export const scenario: ChaosScenario = {
   name: 'gateways',
@@ -47,7 +49,7 @@ export const scenario: ChaosScenario = {
     const group = ends.use(await startGatewayGroup([rig.cluster], { members: 3 }))
     ends.defer(() => keepAllLogs(rig, group, flags['logs']))
     const chain = ends.use(await growChain(rig))
-    const balancer = ends.use(await startHaproxy(group.urls, rig.dir))
+    const balancer = ends.use(await startHaproxy(group.urls, rig.dir, UNLESS_DRAINING))
     const clients = new Clients({
       urls: [balancer.url],
       reference: rig.reference.http,
@@ -120,7 +122,7 @@ async function injectFaults(
     const line = `${name}: ${failed} requests failed${failed > 0 ? ` (${clients.failure})` : ''}`
     log(`${line}; ${counts.answers} responses, ${counts.stepsBack} head regressions`)
     // Only the loss of a gateway may fail requests: those in flight on its connections.
-    if (failed > 0 && !/gateway|coordinator/.test(name)) violations.push(line)
+    if (failed > 0 && !/^kill .*(gateway|coordinator)/.test(name)) violations.push(line)
   }
   return { faults, violations }
 }
@@ -133,7 +135,8 @@ async function faultsOf({ cluster, dir }: KafkaRig, group: TestGatewayGroup): Pr
   const of = (all: readonly DroverProcess[], round: number) => all[round % all.length] as DroverProcess
   const follower = async () => of(group.gateways, group.gateways.indexOf(await group.coordinator()) + 1)
   const kill = (process: DroverProcess) => process.kill('SIGKILL').then(() => process.start())
-  const upgrade = (process: DroverProcess) => process.stop().then(() => process.from(release).start())
+  const upgrade = (process: DroverProcess) =>
+    process.kill('SIGTERM').then(() => process.from(release).start())
   const pause = async (process: DroverProcess): Promise<void> => {
     process.signal('SIGSTOP')
     await sleep(PAUSE_MS)
