@@ -114,7 +114,7 @@ export class DroverProcess {
   async kill(signal: NodeJS.Signals): Promise<number | null> {
     const child = this.#child
     if (child === undefined || !this.isRunning) return child?.exitCode ?? null
-    const ended = exitCodeOf(child, this.args)
+    const ended = exitCodeOf(child, this.args, () => this.log)
     child.kill(signal)
     return ended
   }
@@ -137,7 +137,7 @@ export class DroverProcess {
   async waitForExit(): Promise<number | null> {
     const child = this.#child
     if (child === undefined || !this.isRunning) return child?.exitCode ?? null
-    return exitCodeOf(child, this.args)
+    return exitCodeOf(child, this.args, () => this.log)
   }
 
   /** Stops the process gracefully. Sends SIGKILL if that takes too long. */
@@ -164,7 +164,7 @@ export class DroverProcess {
     child.stdout.on('data', (bytes: Buffer) => (output += bytes.toString()))
     child.stderr.on('data', (bytes: Buffer) => (output += bytes.toString()))
     const closed = new Promise((resolve) => child.once('close', resolve))
-    const code = await exitCodeOf(child, args)
+    const code = await exitCodeOf(child, args, () => output)
     await closed
     return { code, output }
   }
@@ -178,11 +178,16 @@ export function commandLine(args: readonly string[], project = PROJECT): string[
   return ['--disable-warning=ExperimentalWarning', isBundled ? bundle : source, ...args]
 }
 
-function exitCodeOf(child: ChildProcess, args: readonly string[]): Promise<number | null> {
+function exitCodeOf(
+  child: ChildProcess,
+  args: readonly string[],
+  output: () => string,
+): Promise<number | null> {
   return new Promise((resolve, reject) => {
     const timer = setTimeout(() => {
       child.kill('SIGKILL')
-      reject(new Error(`drover ${args.join(' ')} did not exit within ${EXIT_MS / 1_000} s`))
+      const tail = output().slice(-2_000)
+      reject(new Error(`drover ${args.join(' ')} did not exit within ${EXIT_MS / 1_000} s\n${tail}`))
     }, EXIT_MS)
     child.once('exit', (code) => {
       clearTimeout(timer)
