@@ -614,6 +614,17 @@ test('a request waits until its deadline for a block that the node has', async (
     assert.deepEqual([status, json.error.code], [200, -32002])
 })
 
+test('a request does not wait for a block that only a replica from before a reorg has', async () => {
+  await using stage = await openHarness({ replicas: [1, 2].map(returning), masters: [() => undefined] })
+  for (const master of stage.masters) master.client = { ...master.client, number: 104 }
+  stage.replicas[0]?.apply(headAt(6, block(104, 1)))
+  await stage.clock.advance(2_000)
+  for (const call of [BALANCE, rpc('eth_blockNumber')]) {
+    const { json, ms } = await stage.post(call, { headers: { 'x-min-block': '105' } })
+    assert.deepEqual([json.error.code, ms < 600], [-32005, true])
+  }
+})
+
 test('a read that was sent to two replicas as they became unreachable goes to the third', async () => {
   await using stage = await openHarness({ replicas: [0, 1, 2].map(returning), timeoutMs: 30_000 })
   for (const address of ['r0:1', 'r1:1']) stage.transport.partition(address)

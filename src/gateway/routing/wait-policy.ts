@@ -10,6 +10,7 @@ import { covers, type NeededPart } from '#chain/part.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Link } from '#link/client.ts'
 import type { HeadView } from '#gateway/head/head.ts'
+import { feedPositionOf } from '#gateway/head/leases/messages.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { STATUS_TIMEOUT_MS } from '#gateway/head/machine/liveness.ts'
@@ -117,18 +118,19 @@ export class WaitPolicy {
 
   /**
    * Returns true if a member has a block with this number. An announcement counts only without a master to ask,
-   * because it outlives a reorg to a shorter chain.
+   * and a replica's head only if it is not older than the served one, because both outlive a reorg to a shorter chain.
    */
   exists(number: number): boolean {
-    const { links } = this.#deps
+    const { links, head } = this.#deps
+    const served = head.served()
     const masters = links.all('master')
     return [...masters, ...links.all('replica')].some((link) => {
       const status = link.lastStatus()?.status
       if (status === undefined) return false
       if (status.kind === 'masterStatus') return status.client.number >= number
-      return (
-        status.head.head.number >= number || (masters.length === 0 && (status.announcedNumber ?? 0) >= number)
-      )
+      if (masters.length === 0 && (status.announcedNumber ?? 0) >= number) return true
+      const isOutdated = served !== undefined && status.head.position < feedPositionOf(served)
+      return !isOutdated && status.head.head.number >= number
     })
   }
 }
