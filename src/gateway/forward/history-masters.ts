@@ -12,7 +12,7 @@ import type { ForwardRequest } from './master-request.ts'
 import { masterStatus } from './master-selector.ts'
 
 /** Clients that follow the same chain, or keep the same window, differ by this much from time to time. */
-const SKEW_BLOCKS = 8
+export const SKEW_BLOCKS = 8
 
 export interface History extends HistoryRead {
   readonly head: NonNullable<ForwardRequest['head']>

@@ -2,7 +2,8 @@
  * Fallback to upstreams: nodes or providers outside the cluster, tried in the configured order for calls that
  * neither a replica nor a master's execution client can serve. An upstream must be on the same chain. Unless
  * a call identifies its block by hash, the served head must be canonical at the upstream both before and
- * after the call. Upstream responses are unproven, and are marked as such.
+ * after the call, or the finalized block if the call reads nothing newer. Upstream responses are unproven, and are
+ * marked as such.
  */
 import { toJsonInteger } from '#lib/json-integer.ts'
 import type { Clock } from '#io/clock.ts'
@@ -14,14 +15,15 @@ import { routingLimits } from '#gateway/routing/limits.ts'
 import type { Links } from '#gateway/routing/links.ts'
 import { composeAccountInfo } from '#rpc/dialect/account-info.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
 import { methodOf } from '#rpc/method-table.ts'
+import { historyOf, SKEW_BLOCKS } from './history-masters.ts'
 import { type ForwardRequest, type ForwardResponse, toForwardResponse } from './master-request.ts'
 import type { CallLimits, Endpoint } from './endpoint.ts'
 
 /** How long an upstream's chain id and its list of unsupported methods are cached. */
 const INFO_TTL_MS = 600_000
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
-const OUTAGE_WAIT_MS = gatewayLimits.outageWaitMaxMs.value
 const FAILOVER_MS = routingLimits.upstreamTimeoutMs.value
 const PROBE_TIMEOUT_MS = 3_000
 const POLL_INTERVAL_MS = 250
@@ -72,6 +74,14 @@ export function createUpstreams(endpoints: readonly Endpoint[], deps: Deps): Que
   }
 }
 
+/** Returns the block that must be canonical at an upstream. An archive node often lags a few blocks. */
+function requiredBlockOf(call: ForwardRequest): ForwardRequest['at'] {
+  const read = call.at && historyOf(call)
+  if (read?.range === undefined) return call.at
+  const { number, hash } = read.head.finalized
+  return number > 0 && read.range.to <= number ? { number: quantityText(number), hash } : call.at
+}
+
 class Upstream {
   readonly endpoint: Endpoint
   readonly #deps: Deps
@@ -81,8 +91,7 @@ class Upstream {
    */
   readonly #breaker = new CircuitBreaker()
   #info: UpstreamInfo | undefined
-  /** The first and the last of the consecutive checks at which the upstream lacked the block. */
-  #lag: { readonly fromMs: number; readonly toMs: number } | undefined
+  #hasFailed = false
 
   constructor(endpoint: Endpoint, deps: Deps) {
     this.endpoint = endpoint
@@ -90,10 +99,9 @@ class Upstream {
   }
 
   /** Sends a call to this upstream. Returns its response, or a string with the reason why there is none. */
-  async request(
-    { method, params, at, reportHeadFrom: from }: ForwardRequest,
-    limits: CallLimits,
-  ): Promise<ForwardResponse | string> {
+  async request(call: ForwardRequest, limits: CallLimits): Promise<ForwardResponse | string> {
+    const { method, params, reportHeadFrom: from } = call
+    const at = requiredBlockOf(call)
     const info = await this.#probe(limits)
     if (info === undefined) return 'no response'
     if (!info.isOurChain) return 'wrong chain'
@@ -118,7 +126,7 @@ class Upstream {
 
   async #call(...call: Parameters<Endpoint['request']>): Promise<ForwardResponse | undefined> {
     const response = await this.endpoint.request(...call)
-    if (response === undefined) this.#info = undefined
+    if (response === undefined) this.#hasFailed = true
     return response
   }
 
@@ -133,18 +141,20 @@ class Upstream {
 
   async #probe(limits: CallLimits): Promise<UpstreamInfo | undefined> {
     const { clock, links, log, metrics } = this.#deps
-    if (this.#info && clock.nowMs() - this.#info.atMs < INFO_TTL_MS) return this.#info
+    if (this.#info && !this.#hasFailed && clock.nowMs() - this.#info.atMs < INFO_TTL_MS) return this.#info
     if (!this.#breaker.admits(clock.nowMs())) return undefined
     const caller = { signal: new AbortController().signal, client: limits.caller.client }
-    const response = await this.endpoint.request('eth_chainId', [], {
-      untilMs: clock.nowMs() + PROBE_TIMEOUT_MS,
-      caller,
-    })
+    const request = (method: string, ...params: unknown[]) =>
+      this.endpoint.request(method, params, { untilMs: clock.nowMs() + PROBE_TIMEOUT_MS, caller })
+    // A proxy answers eth_chainId itself, even if the nodes behind it hang.
+    const hasNode = !this.#hasFailed || (await request('eth_getBlockByNumber', 'latest', false)) !== undefined
+    const response = hasNode ? await request('eth_chainId') : undefined
     if (response?.kind !== 'result') {
       if (this.#breaker.failed(clock.nowMs())) metrics.circuitBreakerTrips.add(1, { target: 'upstream' })
       return undefined
     }
     this.#breaker.succeeded()
+    this.#hasFailed = false
     const chainId = response.json.replaceAll('"', '')
     const isInteger = /^(0x[\da-f]{1,64}|\d{1,78})$/i.test(chainId)
     const isOurChain = isInteger && toJsonInteger(BigInt(chainId)) === links.identity()?.chainId
@@ -155,26 +165,23 @@ class Upstream {
 
   /**
    * Checks that a block is canonical at the upstream. Waits briefly, because the upstream may receive the
-   * newest block later than the cluster, unless it has been behind for seconds.
+   * newest block later than the cluster, unless it is far behind.
    */
   async #has(at: ForwardRequest['at'], limits: CallLimits): Promise<boolean> {
     if (at === undefined) return true
     const { clock } = this.#deps
+    let isFarBehind: boolean | undefined
     for (const untilMs = clock.nowMs() + WAIT_MS; ; await clock.sleep(POLL_INTERVAL_MS)) {
       const block = await this.#call('eth_getBlockByNumber', [at.number, false], limits)
-      if (block?.json !== 'null') {
-        this.#lag = undefined
-        return block?.kind === 'result' && JSON.parse(block.json)?.hash === at.hash
-      }
-      if (this.#recordLag() >= OUTAGE_WAIT_MS || clock.nowMs() >= untilMs) return false
+      if (block?.json !== 'null') return block?.kind === 'result' && JSON.parse(block.json)?.hash === at.hash
+      if (clock.nowMs() >= untilMs) return false
+      isFarBehind ??= await this.#isBelow(Number(at.number) - SKEW_BLOCKS, limits)
+      if (isFarBehind) return false
     }
   }
 
-  /** Returns how long the upstream has been behind, in milliseconds. It may have caught up between distant checks. */
-  #recordLag(): number {
-    const toMs = this.#deps.clock.nowMs()
-    const fromMs = this.#lag && toMs - this.#lag.toMs < OUTAGE_WAIT_MS ? this.#lag.fromMs : toMs
-    this.#lag = { fromMs, toMs }
-    return toMs - fromMs
+  async #isBelow(number: number, limits: CallLimits): Promise<boolean> {
+    const head = await this.#call('eth_blockNumber', [], limits)
+    return head?.kind === 'result' && Number(head.json.replaceAll('"', '')) < number
   }
 }

@@ -439,34 +439,6 @@ for (const state of ['unreachable', 'silent'] as const)
     }
   })
 
-test('an upstream that stays behind delays the next one only for the first seconds', async () => {
-  let caughtUpMs = Infinity
-  const upstream = (name: string, hasHead: () => boolean) =>
-    ofChain('0x539', (method) => ({
-      result: method === 'eth_getLogs' ? [name] : hasHead() ? headAt(5).head : null,
-    }))
-  await using stage = await openHarness({
-    replicas: [cannot],
-    upstream: [
-      upstream('first', (): boolean => stage.clock.nowMs() >= caughtUpMs),
-      upstream('second', () => true),
-    ],
-  })
-  const read = () => stage.post(rpc('eth_getLogs'))
-  const countDelayed = async (): Promise<number> => {
-    caughtUpMs = Infinity
-    const responses = []
-    for (let i = 0; i < 30; i++) responses.push(await read())
-    assert.ok(responses.every(({ json }) => json.result[0] === 'second'))
-    return responses.filter(({ ms }) => ms >= 250).length
-  }
-  assert.equal(await countDelayed(), 10)
-  await stage.clock.advance(5_000)
-  caughtUpMs = stage.clock.nowMs() + 200
-  assert.deepEqual((await read()).json.result, ['first'], 'an old lag is forgotten')
-  assert.equal(await countDelayed(), 10)
-})
-
 test('a trace waits for a busy replica with the index, and never goes to one with only state', async () => {
   await using stage = await openHarness({
     replicas: [
