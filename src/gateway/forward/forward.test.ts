@@ -16,6 +16,7 @@ import { createDirectory } from '#link/directory.ts'
 import { TIMED_OUT } from '#rpc/errors.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import { createForwarder } from './forward.ts'
+import { ON_OTHER_CHAIN } from './master-request.ts'
 import { createMasterSelector } from './master-selector.ts'
 
 /** Sets up two masters. Only the first is available, and it never responds. */
@@ -123,3 +124,21 @@ for (const method of ['eth_sendBundle', 'mev_sendBundle'])
         state === 'sent' ? [1, TIMED_OUT] : [2, '0x1'],
       )
     })
+
+test("a client's error about pruned state is final unless another client is about to reach the served head", async (t) => {
+  for (const [number, isFinal] of [
+    [999, false],
+    [900, true],
+  ] as const) {
+    const { forwarder, limits, clock, first, second } = await setUp(t)
+    first.respond = () => ({ error: { code: -32000, message: 'missing trie node' } })
+    second.respond = () => ({ error: retryError('client_on_other_chain') })
+    Object.assign(second, { client: { ...first.client, number } }).changed()
+    await clock.advance(10)
+    const at = { number: '0x3e8', hash: HASH }
+    const response = forwarder.request({ method: 'eth_call', params: [{}, '0x1'], at }, limits)
+    await clock.advance(100)
+    if (isFinal) assert.equal((await response)?.errorKind, 'prunedState')
+    else assert.equal(await response, ON_OTHER_CHAIN)
+  }
+})

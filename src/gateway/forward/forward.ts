@@ -27,7 +27,14 @@ import {
   type ForwardRequest,
 } from './master-request.ts'
 import type { CallLimits } from './endpoint.ts'
-import { finalizedFor, type History, hasPrunedAsMuch, historyOf, orderForHistory } from './history-masters.ts'
+import {
+  finalizedFor,
+  type History,
+  hasPrunedAsMuch,
+  historyOf,
+  orderForHistory,
+  SKEW_BLOCKS,
+} from './history-masters.ts'
 import { type MasterSelector, masterStatus, slowAfterMs, STALL_POLL_MS } from './master-selector.ts'
 import { isAbsent, needsMasterToConfirmAbsence } from './transaction-lookup.ts'
 import type { QueryUpstreams } from './upstreams.ts'
@@ -79,6 +86,8 @@ export function createForwarder(deps: {
     const hasNoMore = (link: Link): boolean =>
       pruned.some((one) => one === link || (history !== undefined && hasPrunedAsMuch(link, one, history)))
     const asked = new Set<Link>()
+    /** The masters whose clients are too far behind to wait for. Like those that are down, they are not needed. */
+    const syncing = new Set<Link>()
     const options = { caller, clock, mayHedge, mayBeOld: history !== undefined && !call.isTracked }
     const reply = await strategy(chosen, options, async (link, each) => {
       if (hasNoMore(link)) return undefined
@@ -86,7 +95,10 @@ export function createForwarder(deps: {
       const response = await send(link, each)
       if (response?.isShared) caller.explain?.("from the master's history cache")
       const { number = Infinity } = masterStatus(link.lastStatus()?.status)?.client ?? {}
-      if (response === ON_OTHER_CHAIN) undecided = response
+      if (response === ON_OTHER_CHAIN) {
+        undecided = response
+        if (number + SKEW_BLOCKS < Number(call.at?.number)) syncing.add(link)
+      }
       if (response === undefined || response === ON_OTHER_CHAIN) return undefined
       if (isAbsent(response) && number + 1 < (call.chainFrom ?? 0)) return undefined
       asked.add(link)
@@ -112,7 +124,7 @@ export function createForwarder(deps: {
     const needed = needsMasterToConfirmAbsence(method)
       ? masters.count()
       : isMissingData(reply?.errorKind)
-        ? chosen.length
+        ? chosen.length - syncing.size
         : 0
     return asked.size < needed ? undecided : (reply ?? undecided)
   }
