@@ -129,10 +129,19 @@ export class WaitPolicy {
       if (status === undefined) return false
       if (status.kind === 'masterStatus') return status.client.number >= number
       if (masters.length === 0 && (status.announcedNumber ?? 0) >= number) return true
-      const isOutdated = served !== undefined && status.head.position < feedPositionOf(served)
-      return !isOutdated && status.head.head.number >= number
+      return status.head.head.number >= number && !(served && precedes(link, status.head, served))
     })
   }
+}
+
+/** Returns true if a replica's head is older than the served one. The positions of two feeds are unrelated. */
+function precedes(
+  { member }: Link,
+  own: HeadContext,
+  served: HeadContext & { readonly feed?: string },
+): boolean {
+  const isSameFeed = served.feed === undefined || served.feed === feedOf(member)
+  return isSameFeed && own.position < feedPositionOf(served)
 }
 
 /** Returns true for a replica that is connected and was ready, but whose status is overdue. */
