@@ -441,6 +441,7 @@ function startForwarding(
   const standIn = createStandIn({
     forward,
     masters,
+    served: () => head.served(),
     isUnmined: transactions.isUnmined,
     isShort,
     clock,

@@ -337,3 +337,20 @@ test("the endpoint's limits and fees hold while the node stands in", async () =>
     assert.deepEqual(received.splice(0).at(-1), expected, call.method)
   }
 })
+
+test('in a group, --serve verified keeps the node from standing in only for its own feed', async () => {
+  for (const [served, other, expected] of [
+    ['all', 'verified', 'node'],
+    ['verified', 'all', undefined],
+  ] as const) {
+    const replicas = [
+      { ...replica, headOptions: { serve: served } },
+      { ...replica, headOptions: { serve: other }, generation: 2, at: headAt(1) },
+    ]
+    await using stage = await openHarness({ replicas, masters: [node], isInGroup: true })
+    assert.equal((await stage.post(rpc('eth_blockNumber'))).json.result, '0x69')
+    stage.cutFromReplicas()
+    await stage.clock.advance(1_000)
+    assert.equal((await stage.post(BALANCE)).json.result, expected)
+  }
+})

@@ -61,7 +61,7 @@ export interface StandInResponse {
 export interface StandIn {
   /** Remembers what a replica serves, which still matters once it is gone. */
   onStatus(link: Link, status: Status): void
-  /** Returns false without an available execution client, and if replicas serve only verified blocks. */
+  /** Returns false without an available execution client, and if the served feed's replicas serve only verified blocks. */
   isAvailable(): boolean
   serve(body: Uint8Array, head: HeadContext, limits: CallLimits): Promise<StandInResponse>
   /** Returns how long ago the clients were first found to have left this head, or undefined if they have not. */
@@ -71,6 +71,8 @@ export interface StandIn {
 interface Deps {
   readonly forward: Pick<Forwarder, 'request'>
   readonly masters: Pick<MasterSelector, 'ordered'>
+  /** A head names its feed only in a gateway group. */
+  readonly served: () => ForwardRequest['head']
   /** Returns true if a transaction is proven to be in no block below the searched ones. */
   readonly isUnmined: (params: unknown, searched: SearchedRange, limits: CallLimits) => Promise<boolean>
   readonly isShort: () => boolean
@@ -101,7 +103,11 @@ export function createStandIn(deps: Deps): StandIn {
       if (member.holds !== 'index' && status.phase === 'ready')
         stateBlocks = Math.max(stateBlocks, status.head.head.number - status.historyFrom)
     },
-    isAvailable: () => verified.size === 0 && masters.ordered().length > 0,
+    isAvailable() {
+      const feed = deps.served()?.feed
+      const isVerified = feed === undefined ? verified.size > 0 : verified.has(feed)
+      return !isVerified && masters.ordered().length > 0
+    },
     serve(body, head, limits) {
       const oldestState = head.head.number - stateBlocks
       const { hash } = head.head
