@@ -28,6 +28,7 @@ const CASES: Readonly<Record<Exclude<ErrorKind, 'reverted'>, readonly (readonly 
     ],
   ],
   unknownBlock: [
+    ['header found, but block body is missing'],
     [
       'header not found',
       '-32001 block not found: 0x99',

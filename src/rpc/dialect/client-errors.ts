@@ -17,7 +17,7 @@ import { ERROR_TABLE, HEAD_INDEPENDENT, type ErrorKind } from './error-table.ts'
 const POOL_PREFIX =
   /^(?:(?:ALREADY_EXISTS|FEE_TOO_LOW|STALE|INVALID|INTERNAL_ERROR): |(?:transaction i|I)nvalid, )/
 const GETH_UNKNOWN_BLOCK =
-  /^(header (for hash )?not found|unknown block|block (#\d+|0x[\da-f]{64}) not found|(block|header) (#\[.*\]|\{.*\}) not found)$/
+  /^(header (for hash )?not found|header found, but block body is missing|unknown block|block (#\d+|0x[\da-f]{64}) not found|(block|header) (#\[.*\]|\{.*\}) not found)$/
 /** The errors that are about the client and not about the call. */
 const ABOUT_THE_SERVER: readonly ErrorKind[] = [
   'unsupported',

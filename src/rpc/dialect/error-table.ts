@@ -77,6 +77,7 @@ const MISSING_DATA: readonly Row[] = [
   [/^block not found: |^header range not found|^no state found for block /, 'unknownBlock'], // reth
   [/^block (#|0x)?[\da-f]+ not found$/, 'unknownBlock'], // geth's and reth's tracers, Erigon
   [/^(block|header) (#\[.*\]|\{.*\}) not found$/, 'unknownBlock'], // geth's debug methods print Go values
+  [/^header found, but block body is missing$/, 'unknownBlock'], // geth has deleted a side block, but cached its header
   [/^(block )?(0x)?[\da-f]+ could not be found$/i, 'unknownBlock'], // Nethermind
   [/^hash [\da-f]{64} is not currently canonical$/, 'unknownBlock'], // Erigon has no state of side chains
   [/^BlockOutOfRangeError|^resource not found$|^received invalid block tag /i, 'unknownBlock'], // dev nodes
