@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import type { RpcError } from '#rpc/errors.ts'
-import { classifyError, toGethError } from './client-errors.ts'
+import { classifyError, hasUnknownMessage, toGethError } from './client-errors.ts'
 import { toGethResult } from './client-results.ts'
 import { ERROR_TABLE, type ErrorKind } from './error-table.ts'
 
@@ -208,6 +208,13 @@ for (const [kind, lists] of Object.entries(CASES))
         if (kind !== 'rejected' || text !== list[0] || found !== 'other') assert.equal(found, kind, text)
       }
   })
+
+test("geth's errors are known by their messages, so that a master does not diagnose them", () => {
+  const own = Object.entries(CASES)
+    .filter(([kind]) => kind !== 'other' && kind !== 'rejected')
+    .flatMap(([, lists]) => lists.map(([text = '']) => errorOf(text)))
+  assert.deepEqual(own.filter(hasUnknownMessage), [])
+})
 
 test('every row of the error table is anchored, and has a case', () => {
   const messages = Object.values(CASES)

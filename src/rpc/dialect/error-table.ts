@@ -55,6 +55,7 @@ const WRONG_TYPE = 'transaction type not supported'
 const WRONG_CHAIN = 'invalid sender: invalid chain id for signer'
 
 const SERVER: readonly Row[] = [
+  [/^the method \w+ does not exist\/is not available$/, 'unsupported'],
   [/^the method '\w+' is found .* is disabled for /i, 'unsupported'], // Nethermind, with -32600
   [/^method not (enabled|found)$/i, 'unsupported'], // Besu, with -32604
   [/^debug_\w+ requires commitment history|^the method is currently not implemented/, 'unsupported'], // Erigon
