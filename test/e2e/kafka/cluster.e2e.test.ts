@@ -26,7 +26,7 @@ const LOG_BYTES = 3_000
 
 test('a cluster on Kafka keeps serving through the failure of each component', {
   ...rigNeeds('kafka'),
-  timeout: scaled(300_000),
+  timeout: scaled(sized(300_000, 900_000)),
 }, async (t) => {
   const rig = await openKafkaRig({
     blockTimeMs: 400,
@@ -80,6 +80,10 @@ test('a cluster on Kafka keeps serving through the failure of each component', {
         await waitForNewBlocks(gateway.url, BLOCKS)
         client.delayMs = 0
         await Promise.all([client.kill({ wipe: true }), waitForNewBlocks(gateway.url, BLOCKS)])
+        // On a busy machine, it imports blocks hardly faster than the chain grows.
+        await network.quiet()
+        await waitFor('the wiped client to catch up', 3 * WAIT_MS, () => client.isUpToDate || undefined)
+        network.begin()
       },
       FULL_SIZE_ONLY,
     )
