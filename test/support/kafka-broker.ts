@@ -82,9 +82,13 @@ export class KafkaBroker {
     if (ended) throw new Error(`Kafka exited: ${readLog().slice(-LOG_SHOWN)}`)
   }
 
+  get isRunning(): boolean {
+    return this.#child?.exitCode === null && this.#child.signalCode === null
+  }
+
   async stop(signal: 'SIGTERM' | 'SIGKILL' = 'SIGTERM'): Promise<void> {
     const child = this.#child
-    if (child === undefined || child.exitCode !== null || child.signalCode !== null) return
+    if (child === undefined || !this.isRunning) return
     const { promise, resolve } = Promise.withResolvers<void>()
     child.once('exit', () => resolve())
     child.ref()

@@ -165,6 +165,7 @@ test('a broker with a full disk loses no acknowledged record, and resumes when s
         },
         fails('feed/append-unknown', /may or may not have been written/),
       )
+      await waitFor('the broker to exit', RECOVERY_MS, () => !broker.isRunning || undefined)
       await assert.rejects(open(), fails('feed/lost', /cannot be reached/))
       small.empty()
       await broker.stop('SIGKILL')
