@@ -327,3 +327,23 @@ test('concurrent proofs reach a client without any only once, but all reach one 
     assert.equal(calls, expectedCalls)
   }
 })
+
+test('a refusal of a proof in unknown words counts although the client has also left the block', async () => {
+  let proofs = 0
+  const request: SendRequest = async (method, params) => {
+    if (method === 'eth_getProof') proofs++
+    if (method === 'eth_getBlockByHash') return { result: null }
+    return params[1] === 'latest' ? { result: '0x0' } : { error: { code: -32601, message: 'Internal error' } }
+  }
+  const forwarder = createForwarder({
+    client: { request },
+    callsMax: 64,
+    clientState: () => 'connected',
+    profile: () => ({ stateproofs: { kind: 'refused' } }) as ClientProfile,
+    metrics: createMasterMetrics(createMeterRegistry()),
+  })
+  const body = utf8(JSON.stringify(call('eth_getProof', ['0x11', [], { blockHash: `0x${'ab'.repeat(32)}` }])))
+  const work = { head: undefined, signal: new AbortController().signal, holdPermit() {}, client: 0 }
+  for (let i = 0; i < 8; i++) await forwarder(body, work)
+  assert.equal(proofs, 1)
+})

@@ -129,7 +129,8 @@ export function createForwarder(deps: {
     const hasProofs = !isDoubtedProof(method)
     const own = await requestAdapted(request, deps.profile?.(), [method, params])
     const outcome = await diagnoseError(client, own, { method, params, hasProofs })
-    if (!hasProofs) sinceRefusedProof = isRefusal(outcome) ? 0 : undefined
+    // The diagnosis shows only that the block is missing too, and not that the client has the method.
+    if (!hasProofs) sinceRefusedProof = isRefusal(own) ? 0 : undefined
     if ('result' in outcome) return { result: toGethResult(method, outcome.exact ?? outcome.result) ?? null }
     if (isSend(method)) deps.onTransactionRejected?.(String(outcome.error.message))
     return { error: toGethError(method, outcome.error, params) }
