@@ -114,15 +114,19 @@ async function injectFaults(
   let faults = 0
   for (; progress() < 1 || faults < (quick ? QUICK_FAULTS : all.length); faults++) {
     const [name, inject] = all[faults % all.length] as Fault
-    const before = counts.failed
+    const before = { failed: counts.failed, drained: clients.drainedSockets }
     chain.blockMs = progress() < 0.5 ? BLOCK_MS.fast : BLOCK_MS.slow
     await inject(Math.floor(faults / all.length))
     await Promise.all(group.urls.map((url) => waitForNewBlocks(url, 2)))
-    const failed = counts.failed - before
+    const failed = counts.failed - before.failed
+    const drained = clients.drainedSockets - before.drained
     const line = `${name}: ${failed} requests failed${failed > 0 ? ` (${clients.failure})` : ''}`
-    log(`${line}; ${counts.answers} responses, ${counts.stepsBack} head regressions`)
-    // Only the loss of a gateway may fail requests: those in flight on its connections.
-    if (failed > 0 && !/^kill .*(gateway|coordinator)/.test(name)) violations.push(line)
+    log(
+      `${line}; ${drained} WebSockets drained, ${counts.answers} responses, ${counts.stepsBack} head regressions`,
+    )
+    // Only the loss of a gateway may fail requests: those in flight on its connections. A drain fails at most the
+    // one request that crosses each WebSocket's close frame.
+    if (failed > drained && !/^kill .*(gateway|coordinator)/.test(name)) violations.push(line)
   }
   return { faults, violations }
 }

@@ -39,6 +39,8 @@ export class Clients {
   readonly checker = new HistoryChecker()
   /** The reason for the latest failed request. */
   failure = ''
+  /** The WebSockets that a draining server has closed. One request may cross each close frame. */
+  drainedSockets = 0
   readonly #options: ClientsOptions
   readonly #audited = new Set<string>()
   readonly #tasks: Promise<unknown>
@@ -51,6 +53,7 @@ export class Clients {
     const clients = Array.from({ length: options.clients }, (_, i) => {
       const events = {
         subscribing: () => this.#take({ kind: 'subscribing', client: i }),
+        drained: () => void this.drainedSockets++,
         notified: (header: unknown) =>
           this.#take({ kind: 'notified', client: i, block: blockIn(header) as Block }),
       }

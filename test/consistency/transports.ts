@@ -6,6 +6,8 @@ import { Agent, request } from 'node:http'
 import { scaled } from '#test/support/wait.ts'
 
 const RESPONSE_TIMEOUT_MS = scaled(40_000)
+/** RFC 6455 §7.4.1 */
+const GOING_AWAY = 1001
 
 export interface ClientTransport {
   /**
@@ -46,7 +48,11 @@ export function overHttp(
 export function overWebSocket(
   urls: readonly string[],
   first: number,
-  { subscribing, notified }: { subscribing(): void; notified(header: unknown): void },
+  {
+    subscribing,
+    notified,
+    drained,
+  }: { subscribing(): void; notified(header: unknown): void; drained?(): void },
 ): ClientTransport {
   let turn = first
   let socket: WebSocket | undefined
@@ -64,7 +70,11 @@ export function overWebSocket(
       if (message?.params) notified(message.params.result)
       else if (message?.id !== 'heads') settle(message)
     }
-    made.onclose = () => socket === made && close()
+    made.onclose = ({ code }) => {
+      if (socket !== made) return
+      if (code === GOING_AWAY) drained?.()
+      close()
+    }
     return made
   }
   const close = (): void => {
