@@ -82,8 +82,8 @@ interface Deps {
 
 export function createStandIn(deps: Deps): StandIn {
   const { masters } = deps
-  /** The feeds whose replicas run with `--serve verified`. */
-  const verified = new Set<string>()
+  /** Whether the replicas of each known feed run with `--serve verified`. */
+  const verified = new Map<string, boolean>()
   let oldestBlock = Infinity
   /** The most blocks below its head for which a replica has had state. */
   let stateBlocks = 0
@@ -96,16 +96,15 @@ export function createStandIn(deps: Deps): StandIn {
   return {
     onStatus({ member }, status) {
       if (status.kind !== 'status') return
-      if (member.headOptions['serve'] === 'verified') verified.add(feedOf(member))
-      else if (verified.size > 0) verified.delete(feedOf(member))
+      verified.set(feedOf(member), member.headOptions['serve'] === 'verified')
       if (member.holds !== 'state')
         oldestBlock = Math.min(oldestBlock, status.backfilledFrom ?? status.chainFrom)
       if (member.holds !== 'index' && status.phase === 'ready')
         stateBlocks = Math.max(stateBlocks, status.head.head.number - status.historyFrom)
     },
     isAvailable() {
-      const feed = deps.served()?.feed
-      const isVerified = feed === undefined ? verified.size > 0 : verified.has(feed)
+      // An unknown feed counts as verified if any other is.
+      const isVerified = verified.get(deps.served()?.feed ?? '') ?? [...verified.values()].includes(true)
       return !isVerified && masters.ordered().length > 0
     },
     serve(body, head, limits) {
