@@ -21,7 +21,7 @@ const PRESETS: Readonly<Record<string, JsonObject>> = {
     istanbulBlock: 9_069_000, muirGlacierBlock: 9_200_000, berlinBlock: 12_244_000, londonBlock: 12_965_000,
     arrowGlacierBlock: 13_773_000, grayGlacierBlock: 15_050_000, terminalTotalDifficulty: 58_750_000_000_000_000_000_000n,
     shanghaiTime: 1_681_338_455, cancunTime: 1_710_338_135, pragueTime: 1_746_612_311, osakaTime: 1_764_798_551,
-    bpo1Time: 1_765_290_071, bpo2Time: 1_767_747_671, ethash: {}, blobSchedule: FUSAKA,
+    bpo1Time: 1_765_290_071, bpo2Time: 1_767_747_671, amsterdamTime: 1_800_974_423, ethash: {}, blobSchedule: FUSAKA,
     depositContractAddress: '0x00000000219ab540356cbb839cbe05303d7705fa',
   },
   sepolia: {

@@ -16,6 +16,11 @@ import { borConfig, opConfig } from '#chain/testing/other-configs.ts'
 import { faultCode } from '#lib/fault.ts'
 import { silent } from '#io/logger.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
+import { createMasterMetrics, MASTER_CONDITIONS } from '#master/metrics.ts'
+import { reportForks } from '#master/session/next-fork.ts'
+import type { Session } from '#master/session/session.ts'
+import { createConditions } from '#telemetry/conditions.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { sized } from '#test/support/size.ts'
 import { fetchRules, requireAgreement, trackRules } from './chain-config.ts'
 import { type ClientChain, describeRejections } from './choose-rules.ts'
@@ -35,6 +40,8 @@ interface Node {
   genesis?: typeof CUSTOM
   /** Its newest blocks, if their numbers matter. */
   blocks?: readonly ChainPoint[]
+  /** The block numbers that are part of its fork ID. */
+  forkBlocks?: readonly number[]
   /** What it returns from `admin_nodeInfo`. */
   own?: unknown
   /** `eth_config`, as a function of the correct response. */
@@ -47,15 +54,15 @@ const timesIn = (json: JsonObject): number[] =>
       Object.keys(json).flatMap((key) => (key.endsWith('Time') ? ((json[key] as number) ?? []) : [])),
     ),
   ].sort((a, b) => a - b)
-const knownRules = (json: JsonObject, timestamp: number) =>
-  nearestConfig(parseChainConfig(json)).rulesAt(HEAD, timestamp)
+const knownRules = (json: JsonObject, timestamp: number, number = HEAD) =>
+  nearestConfig(parseChainConfig(json)).rulesAt(number, timestamp)
 
-function ethConfig({ config, now, genesis = CUSTOM }: Node): JsonObject {
+function ethConfig({ config, now, genesis = CUSTOM, blocks, forkBlocks = [] }: Node): JsonObject {
   const times = timesIn(config)
   const entry = (at: number | undefined) => {
     if (at === undefined) return null
-    const rules = knownRules(config, at)
-    const passed = times.filter((time) => time > genesis.timestamp && time <= at)
+    const rules = knownRules(config, at, blocks?.at(-1)?.number)
+    const passed = [...forkBlocks, ...times.filter((time) => time > genesis.timestamp && time <= at)]
     const hashed = genesis.hash.slice(2) + passed.map((time) => time.toString(16).padStart(16, '0')).join('')
     return {
       activationTime: at <= genesis.timestamp ? 0 : at,
@@ -77,7 +84,7 @@ function ethConfig({ config, now, genesis = CUSTOM }: Node): JsonObject {
 function clientOf(node: Node) {
   return {
     async request(method: string, params: readonly unknown[]): Promise<RpcOutcome> {
-      const rules = knownRules(node.config, node.now)
+      const rules = knownRules(node.config, node.now, node.blocks?.at(-1)?.number)
       if (method === 'eth_config') {
         const result = node.report ? node.report(ethConfig(node)) : ethConfig(node)
         return result === undefined ? NO_METHOD : { result }
@@ -291,6 +298,31 @@ test('a preset comes first, is completed by a newer client, and yields to an ove
   const moved = { osakaTime: (hoodi['osakaTime'] as number) + 1 }
   assert.deepEqual(await outcome(moved, amsterdam, { ...hoodi, ...moved }), ['preset', 'amsterdam 21'])
   assert.deepEqual(await outcome(moved, amsterdam), ['preset', 'forwarded', 'mismatch'])
+})
+
+test('a geth on mainnet that does not schedule Amsterdam raises fork/client-outdated', async () => {
+  const genesis = { hash: presetGenesisHash('mainnet') as BlockHash, timestamp: 0 }
+  const raisedBy = async (amsterdamTime: number | undefined) => {
+    const config = { ...presetConfig('mainnet'), terminalTotalDifficulty: 5.875e22, amsterdamTime }
+    const now = 1_800_000_000
+    const numbers = Object.entries(config).flatMap(([key, at]) => (key.endsWith('Block') ? Number(at) : []))
+    const blocks = [{ number: 26_000_000, timestamp: now }]
+    const node = { config, own: config, genesis, now, blocks, forkBlocks: [...new Set(numbers)] }
+    const feed = { source: 'feed', config: parseChainConfig(config), base: blocks[0] as ChainPoint } as const
+    const rules = trackRules(
+      clientOf(node),
+      { chain: chainOf(node), feed, records: () => NO_RECORDS },
+      silent,
+    )
+    await rules.refresh()
+    const metrics = createMasterMetrics(createMeterRegistry())
+    const conditions = createConditions(MASTER_CONDITIONS, { log: silent, gauge: { set() {} } })
+    reportForks({ rules, conditions, deps: { metrics } } as unknown as Session)
+    assert.ok(!conditions.has('fork/no-rules'))
+    return conditions.has('fork/client-outdated')
+  }
+  assert.equal(await raisedBy(undefined), true)
+  assert.equal(await raisedBy(1_800_974_423), false)
 })
 
 test('without eth_config, a fork that only the header or the EVM shows makes replicas forward calls', async () => {
