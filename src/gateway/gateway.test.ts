@@ -28,7 +28,6 @@ async function rig(
   options: {
     masters?: Record<string, Master>
     replicas?: number
-    headOptions?: Readonly<Record<string, string>>
     inFlightMax?: number
     queuedMax?: number
   } = {},
@@ -49,12 +48,7 @@ async function rig(
   }
   const addresses = Array.from({ length: options.replicas ?? 2 }, (_, i) => `replica-${i}:1`)
   const replicas = await Promise.all(
-    addresses.map((address) =>
-      startStubReplica(
-        { address, at: headAt(5), ...(options.headOptions && { headOptions: options.headOptions }) },
-        { transport, clock },
-      ),
-    ),
+    addresses.map((address) => startStubReplica({ address, at: headAt(5) }, { transport, clock })),
   )
   const directory = createDirectory({ replica: addresses, master: Object.keys(masters) })
   const meter = createMeterRegistry()
@@ -367,33 +361,6 @@ test('a request that hangs replicas reaches only two of them, and light reads co
   assert(rejected.length < 30, `${rejected.length} of 300 light reads were refused`)
   await scope.close()
 })
-
-for (const masters of [1, 2])
-  for (const count of [1, 2])
-    test(`a proven head is served although masters report later ones (replicas: ${count}, masters: ${masters})`, async () => {
-      const names = ['a:1', 'b:1'].slice(0, masters)
-      const cluster = await rig({
-        masters: Object.fromEntries(names.map((name) => [name, () => ({ result: '0x1' })])),
-        replicas: count,
-        headOptions: { serve: 'verified', 'proof-level': 'root' },
-      })
-      const { replicas, clock, gateway, call, meter, scope } = cluster
-      for (let position = 6; position < 20; position++) {
-        for (const master of Object.values(cluster.masters)) {
-          master.head = headAt(position)
-          master.changed()
-        }
-        await clock.advance(5)
-        for (const replica of replicas) replica.apply(headAt(position, block(99 + position)))
-        await clock.advance(495)
-        assert.equal(gateway.status().head?.number, 99 + position)
-        assert.equal((await call('eth_getBalance')).result, 99 + position)
-      }
-      const metrics = meter.render()
-      assert.match(metrics, /^drover_gateway_head_mismatches_total 0$/m)
-      assert.doesNotMatch(metrics, /^drover_gateway_head_stalled \d/m, 'the head was never held')
-      await scope.close()
-    })
 
 test('a forwarded read goes to no further master once one has responded', async () => {
   const { call, requested, clock, scope } = await rig({

@@ -360,7 +360,6 @@ function headInputOf({ address, group, member, roundTrip }: Link, status: Status
     id: address,
     group,
     role: member.role,
-    servesProven: member.headOptions['serve'] === 'verified',
     holds: member.holds,
     applied: status.applied,
     passed: status.passed,
@@ -441,7 +440,6 @@ function startForwarding(
   const standIn = createStandIn({
     forward,
     masters,
-    served: () => head.served(),
     isUnmined: transactions.isUnmined,
     isShort,
     clock,

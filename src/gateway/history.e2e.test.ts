@@ -136,7 +136,6 @@ async function rig(count = 1, oldestBlocks = [FEED_FROM]) {
     replicas: oldestBlocks.map((chainFrom) => ({
       respond: () => undefined,
       chainFrom,
-      headOptions: { serve: 'all' },
     })),
     masters: Array(count).fill(() => undefined),
   })

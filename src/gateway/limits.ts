@@ -29,7 +29,7 @@ export const gatewayLimits = {
     value: STAND_IN_DELAY_MS,
     unit: 'ms',
     what: 'time without a replica that has the served head',
-    over: 'execution clients serve its reads, except with --serve verified',
+    over: 'execution clients serve its reads',
   },
   clientSubscriptionsMax: {
     value: 1_024,

@@ -26,12 +26,11 @@ async function rig(secret = 'sesame') {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
   const member = { role: 'master', cluster: 'c', chainId: 1, generation: 1, name: 'm', streams: 1 } as const
-  const headOptions = {}
   let changed = (): void => {}
   const statuses = { gateway: 0, operator: 0 }
   const genesisHash = `0x${'0'.repeat(64)}` as BlockHash
   await startLinkServer(
-    { address: 'm:1', secret, member: { ...member, genesisHash, headOptions } },
+    { address: 'm:1', secret, member: { ...member, genesisHash } },
     {
       transport,
       clock,

@@ -230,7 +230,7 @@ test(
       store,
       sharedStatus,
       clock,
-      served: createServedHeads('eager'),
+      served: createServedHeads(),
       decided: [],
     })
     assert.deepEqual(

@@ -88,7 +88,6 @@ export function createExecutedChain(genesisText: string): ExecutedChain {
       return createRpcHandler(
         {
           clientVersion: 'drover/test',
-          serve: 'eager',
           cacheBytes: 1_000_000,
           callGasMax: 50_000_000,
           callTimeMaxMs: 60_000,

@@ -124,7 +124,7 @@ export function handlerOn(store: Store, config: ChainConfig = NO_RULES) {
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   sharedStatus.setReady()
   const { handle } = createRpcHandler(
-    { clientVersion: 'test', serve: 'eager', cacheBytes: 1_000_000, callGasMax: 0, callTimeMaxMs: 60_000 },
+    { clientVersion: 'test', cacheBytes: 1_000_000, callGasMax: 0, callTimeMaxMs: 60_000 },
     {
       store,
       sharedStatus,

@@ -42,13 +42,12 @@ export const LEVELS = ['none', 'receipts', 'agreed', 'root', 'hash'] as const
 export type Level = (typeof LEVELS)[number]
 
 /**
- * Returns whether a canonical block meets the proof level `wanted`. `root` and `hash` are equally strong.
+ * Returns whether a canonical block counts as verified, which takes the level `receipts` or a stronger one.
  *
  * @param agree how many masters must derive each block; above 1, every block is at least `agreed`
  */
-export function isProven(level: Level, wanted: Level, agree: number): boolean {
-  const strength = (of: Level): number => LEVELS.indexOf(of === 'hash' ? 'root' : of)
-  return Math.max(strength(level), strength(agree > 1 ? 'agreed' : 'none')) >= strength(wanted)
+export function isProven(level: Level, agree: number): boolean {
+  return level !== 'none' || agree > 1
 }
 
 /** The source from which a master computed the delta. */

@@ -201,6 +201,8 @@ test('each kind of mistake is reported with its line, whichever machine it conce
       'stateHistroy',
       /^11: unknown key "stateHistroy" in replica; did you mean "stateHistory"\?$/,
     ],
+    ['stateHistory', 'proofLevel', /^11: "proofLevel" has been removed: leave it out/],
+    ['stateHistory: 256', 'serve: verified', /^11: .*no longer accepts "verified": use all/],
     ['stateHistory', 'state-history', /^11: .*did you mean "stateHistory"/],
     ['stateHistory: 256', 'stateHistory:256', /^11: "stateHistory:" needs a space/],
     [

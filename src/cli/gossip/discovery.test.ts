@@ -85,7 +85,7 @@ async function replicaIn(fixture: Fixture, options: object, withinMs: number) {
     stateFrom: [],
     stateSyncEnodes: [],
     history: '0',
-    serve: 'eager',
+    serve: 'all',
     snapshots: [],
     join: ['a:1'],
     horizon: { kind: 'blocks' },

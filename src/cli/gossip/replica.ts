@@ -11,7 +11,7 @@ import { openLocalChunks } from '#cli/snapshot/support/locations.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { createProblemLog } from '#io/logger.ts'
-import { type ReplicaOptions, parseServeOption } from '#replica/rpc/options.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { parseBackfillBlocks, type BackfillOptions } from '#replica/sync/backfill/options.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import type { DiscoveredPeers } from '#replica/state-sync/sources.ts'
@@ -93,7 +93,7 @@ export async function joinAsReplica(
     member.offerGenesis(genesisTextReader(options.genesisPath))
   const findsState =
     discovers &&
-    parseServeOption(configured).holds !== 'index' &&
+    configured.serve !== 'index' &&
     configured.stateFrom.length === 0 &&
     !configured.skipStateSync &&
     options.genesisPath === undefined
@@ -157,11 +157,7 @@ async function shouldDiscoverSnapshots(
   const { snapshots, stateFrom, stateSync, skipStateSync, horizon } = configured
   const isRequested = snapshots.includes(GOSSIP_LOCATION)
   const isUnspecified = snapshots.length + stateFrom.length === 0 && !stateSync && !skipStateSync
-  if (
-    !isRequested &&
-    (!isUnspecified || horizon.kind === 'all' || parseServeOption(configured).holds === 'index')
-  )
-    return false
+  if (!isRequested && (!isUnspecified || horizon.kind === 'all' || configured.serve === 'index')) return false
   while (!member.isSynced() && clock.nowMs() < untilMs) await clock.sleep(POLL_INTERVAL_MS, scope.signal)
   // With a genesis, a snapshot is useful only at startup and costs a thread, so one must be available now.
   return isRequested || configured.genesisPath === undefined || snapshotServers(member.membership).length > 0

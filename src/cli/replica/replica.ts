@@ -38,8 +38,9 @@ import { traceLimits } from '#telemetry/tracing/tracer.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { syncLimits } from '#replica/sync/limits.ts'
 import { parseBackfillBlocks, type BackfillOptions, backfillOptions } from '#replica/sync/backfill/options.ts'
+import type { Part } from '#chain/part.ts'
 import { parseCorsOrigins } from '#rpc/cors.ts'
-import { type ReplicaOptions, replicaOptions, parseServeOption } from '#replica/rpc/options.ts'
+import { type ReplicaOptions, replicaOptions } from '#replica/rpc/options.ts'
 import { type StateSyncOptions, stateSyncOptions } from '#replica/state-sync/options.ts'
 import { gossipLimits } from '#gossip/limits.ts'
 import { gossipOptions } from '#gossip/options.ts'
@@ -179,7 +180,7 @@ export const replicaCommand = defineCommand({
 
 /** Rejects options that need data that the `--serve` mode does not store. @throws Fault options/invalid */
 function checkServeMode(values: ReplicaOptions & StateSyncOptions & BackfillOptions): void {
-  const { holds } = parseServeOption(values)
+  const holds = values.serve as Part
   const conflicts = {
     all: {},
     state: { 'block-history': parseBackfillBlocks(values) > 0 },

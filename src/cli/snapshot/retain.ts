@@ -165,7 +165,7 @@ async function applyTestRecords(store: Store, feed: RecordLog, task: SnapshotTas
     createApplierMetrics(createMeterRegistry()),
   ]
   const applier = new Applier(
-    { horizon: { kind: 'all' }, verify: 'digest', prove: 'none' },
+    { horizon: { kind: 'all' }, verify: 'digest' },
     { ...task, store, sharedStatus, metrics, log: silent, moved() {} },
     start,
   )

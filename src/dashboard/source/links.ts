@@ -7,7 +7,6 @@ import { createLink, type Link, linkTarget, type Status } from '#link/client.ts'
 import { type DialDeps, keepConnected } from '#net/dial.ts'
 import { anySignal } from '#lib/abort.ts'
 import type { Scope } from '#lib/scope.ts'
-import { DEV_NODE_OPTIONS } from '#link/codec/hello.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
 
 export interface LinkSource extends DialDeps {
@@ -46,7 +45,7 @@ function maintainLink(address: string, source: LinkSource, signal: AbortSignal):
     onOpen() {},
     onFeedEnd() {},
     onStatus({ member }: Link, status: Status) {
-      if (member.headOptions['client'] === DEV_NODE_OPTIONS.client) source.onDevNode()
+      if (member.isDevNode) source.onDevNode()
       source.onStatus(address, status)
     },
   }

@@ -18,7 +18,7 @@ const MISSING_DATA: ForwardResponse = { kind: 'error', json: '{"code":-32000}', 
 
 function withDevNode(
   client: (requested: ForwardRequest) => ForwardResponse | undefined,
-  headOptions = { client: 'development' },
+  member = { isDevNode: true },
 ) {
   const conditions = createConditions(GATEWAY_CONDITIONS, { log: silent, gauge: { set() {} } })
   const forward = { request: async (requested: ForwardRequest) => client(requested) }
@@ -42,7 +42,7 @@ function withDevNode(
     await clock.advance(5_000)
     return waited
   }
-  const link = { address: 'm1:1', member: { headOptions } } as unknown as Link
+  const link = { address: 'm1:1', member } as unknown as Link
   const reportClientState = (state: string): void =>
     devNodeOverride.onStatus(link, { kind: 'masterStatus', phase: 'ready', client: { state } } as Status)
   reportClientState('connected')
@@ -157,5 +157,5 @@ test('the override applies only to state reads, and only while a dev node is con
   reportClientState('connected')
   devNodeOverride.lost(link)
   assert.equal(devNodeOverride.isActive(), false)
-  assert.equal(withDevNode(() => undefined, {} as never).devNodeOverride.isActive(), false)
+  assert.equal(withDevNode(() => undefined, { isDevNode: false }).devNodeOverride.isActive(), false)
 })

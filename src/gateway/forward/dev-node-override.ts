@@ -15,7 +15,6 @@ import type { Clock } from '#io/clock.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { CODE } from '#rpc/errors.ts'
 import { METHODS } from '#rpc/method-table.ts'
-import { DEV_NODE_OPTIONS } from '#link/codec/hello.ts'
 import type { Head } from '#gateway/head/head.ts'
 import type { GatewayConditions } from '#gateway/metrics.ts'
 import type { ForwardResponse } from './master-request.ts'
@@ -91,8 +90,7 @@ export function createDevNodeOverride(deps: {
   }
   return {
     onStatus(link, status) {
-      if (status.kind !== 'masterStatus' || link.member.headOptions['client'] !== DEV_NODE_OPTIONS.client)
-        return
+      if (status.kind !== 'masterStatus' || !link.member.isDevNode) return
       if (status.phase === 'ready' && status.client.state === 'connected') connected.add(link.address)
       else connected.delete(link.address)
     },

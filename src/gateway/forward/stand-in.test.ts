@@ -9,7 +9,6 @@ import { block, headAt } from '#gateway/testing/stub-replica.ts'
 
 const ADDRESS = `0x${'11'.repeat(20)}`
 const BALANCE = rpc('eth_getBalance', [ADDRESS, 'latest'])
-const TIMED_OUT = { code: -32002, message: 'request timed out' }
 /** A valid parameter, by its name or type. */
 const VALID: Readonly<Record<string, unknown>> = {
   address: ADDRESS,
@@ -24,8 +23,8 @@ const replica = { respond: () => ({ result: 'replica' }) }
 const node: StubHandler = () => ({ result: 'node' })
 
 /** Starts a gateway that has served block 105, and has lost its only replica since. */
-async function withoutReplicas(master: StubHandler, headOptions = { serve: 'all' }) {
-  const stage = await openHarness({ replicas: [{ ...replica, headOptions }], masters: [master] })
+async function withoutReplicas(master: StubHandler) {
+  const stage = await openHarness({ replicas: [replica], masters: [master] })
   await stage.replicas[0]?.port.close()
   await stage.clock.advance(5)
   return stage
@@ -141,21 +140,6 @@ test('the node stands in for a replica that fell silent under a burst only after
     await stage.clock.advance(1_000)
     for (const response of burst) assert.equal((await response).json.result, expected)
   }
-})
-
-test('with --serve verified, a read waits for a stalled replica until its deadline, and never reaches the node', async () => {
-  const headOptions = { serve: 'verified' }
-  await using stage = await openHarness({ replicas: [{ ...replica, headOptions }], masters: [node] })
-  stage.transport.stall('r0:1')
-  await stage.clock.advance(400)
-  const late = await stage.post(BALANCE)
-  assert.deepEqual([late.status, late.json.error], [200, TIMED_OUT])
-  stage.clock.after(2_000, () => stage.transport.heal('r0:1'))
-  assert.equal((await stage.post(BALANCE)).json.result, 'replica')
-  await using lost = await withoutReplicas(node, headOptions)
-  await lost.post(BALANCE)
-  assert.equal((await lost.post(BALANCE)).status, 503)
-  assert.deepEqual([stage.masters[0]?.received, lost.masters[0]?.received], [[], []])
 })
 
 test('no method reads or reveals a block after the served head through a stand-in', async () => {
@@ -335,22 +319,5 @@ test("the endpoint's limits and fees hold while the node stands in", async () =>
   ] as const) {
     await stage.post(call)
     assert.deepEqual(received.splice(0).at(-1), expected, call.method)
-  }
-})
-
-test('in a group, --serve verified keeps the node from standing in only for its own feed', async () => {
-  for (const [served, other, expected] of [
-    ['all', 'verified', 'node'],
-    ['verified', 'all', undefined],
-  ] as const) {
-    const replicas = [
-      { ...replica, headOptions: { serve: served } },
-      { ...replica, headOptions: { serve: other }, generation: 2, at: headAt(1) },
-    ]
-    await using stage = await openHarness({ replicas, masters: [node], isInGroup: true })
-    assert.equal((await stage.post(rpc('eth_blockNumber'))).json.result, '0x69')
-    stage.cutFromReplicas()
-    await stage.clock.advance(1_000)
-    assert.equal((await stage.post(BALANCE)).json.result, expected)
   }
 })

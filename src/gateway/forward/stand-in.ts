@@ -25,7 +25,6 @@ import type { ResponseItem, RpcResponse } from '#rpc/response.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import { FORWARD_CONCURRENCY, gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
-import { feedOf } from '#gateway/routing/links.ts'
 import { checkTags, parentSelectors, unknownBlockResponse } from './block-params.ts'
 import type { CallLimits } from './endpoint.ts'
 import type { Forwarder } from './forward.ts'
@@ -61,7 +60,7 @@ export interface StandInResponse {
 export interface StandIn {
   /** Remembers what a replica serves, which still matters once it is gone. */
   onStatus(link: Link, status: Status): void
-  /** Returns false without an available execution client, and if the served feed's replicas serve only verified blocks. */
+  /** Returns false without an available execution client. */
   isAvailable(): boolean
   serve(body: Uint8Array, head: HeadContext, limits: CallLimits): Promise<StandInResponse>
   /** Returns how long ago the clients were first found to have left this head, or undefined if they have not. */
@@ -71,8 +70,6 @@ export interface StandIn {
 interface Deps {
   readonly forward: Pick<Forwarder, 'request'>
   readonly masters: Pick<MasterSelector, 'ordered'>
-  /** A head names its feed only in a gateway group. */
-  readonly served: () => ForwardRequest['head']
   /** Returns true if a transaction is proven to be in no block below the searched ones. */
   readonly isUnmined: (params: unknown, searched: SearchedRange, limits: CallLimits) => Promise<boolean>
   readonly isShort: () => boolean
@@ -82,8 +79,6 @@ interface Deps {
 
 export function createStandIn(deps: Deps): StandIn {
   const { masters } = deps
-  /** Whether the replicas of each known feed run with `--serve verified`. */
-  const verified = new Map<string, boolean>()
   let oldestBlock = Infinity
   /** The most blocks below its head for which a replica has had state. */
   let stateBlocks = 0
@@ -96,17 +91,12 @@ export function createStandIn(deps: Deps): StandIn {
   return {
     onStatus({ member }, status) {
       if (status.kind !== 'status') return
-      verified.set(feedOf(member), member.headOptions['serve'] === 'verified')
       if (member.holds !== 'state')
         oldestBlock = Math.min(oldestBlock, status.backfilledFrom ?? status.chainFrom)
       if (member.holds !== 'index' && status.phase === 'ready')
         stateBlocks = Math.max(stateBlocks, status.head.head.number - status.historyFrom)
     },
-    isAvailable() {
-      // An unknown feed counts as verified if any other is.
-      const isVerified = verified.get(deps.served()?.feed ?? '') ?? [...verified.values()].includes(true)
-      return !isVerified && masters.ordered().length > 0
-    },
+    isAvailable: () => masters.ordered().length > 0,
     serve(body, head, limits) {
       const oldestState = head.head.number - stateBlocks
       const { hash } = head.head

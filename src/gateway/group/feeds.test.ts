@@ -27,7 +27,7 @@ test('Feeds raises the head-held condition only for a dispute in the served feed
   )
   const report = (feed: string, id: string, position: number, branch = 0): void => {
     const head = headAt(position, block(100 + position, branch))
-    const facts = { role: 'replica', servesProven: false, holds: undefined, routable: true } as const
+    const facts = { role: 'replica', holds: undefined, routable: true } as const
     feeds.take({ kind: 'status', id, group: id, applied: position + 1, passed: [], head, ...facts }, feed)
     for (const nonce of nonces.splice(0)) feeds.take({ kind: 'feedEnd', nonce, next: 0 }, feed)
   }

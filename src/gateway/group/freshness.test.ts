@@ -38,7 +38,7 @@ async function rig(anvilAt?: number) {
   )
   const limits = { bodyBytesMax: 10_000, requestTimeMaxMs: 5_000, callerRequestsMax: 9, requestsQueuedMax: 9 }
   if (anvilAt !== undefined) {
-    const master = await startStubMaster('m:1', { transport, clock, headOptions: { client: 'development' } })
+    const master = await startStubMaster('m:1', { transport, clock, isDevNode: true })
     master.respond = (method) =>
       method === 'eth_getBlockByNumber' ? { result: { number: `0x${anvilAt.toString(16)}` } } : undefined
   }

@@ -13,7 +13,7 @@ import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
 import { startStubMaster } from '#gateway/testing/stub-master.ts'
-import { block, headAt, SECRET, startStubReplica } from '#gateway/testing/stub-replica.ts'
+import { headAt, SECRET, startStubReplica } from '#gateway/testing/stub-replica.ts'
 import { createMasterSelector } from '#gateway/forward/master-selector.ts'
 import { type Identity, Links, type LinksDeps } from './links.ts'
 
@@ -79,24 +79,6 @@ test('Links logs a failed handshake as an error, once', async () => {
   open({ log: { ...silent, error: (message) => errors.push(message) } })
   await clock.advance(5_000)
   assert.deepEqual(errors, ['replica rejected'])
-  await scope.close()
-})
-
-test('Links rejects a replica with a different head option and logs the option, until the other replicas have left', async () => {
-  const errors: unknown[] = []
-  const { clock, transport, scope, open } = rig(['r1:1', 'r2:1'])
-  const at = { position: 1, head: block(1), safe: block(1), finalized: block(1) }
-  const first = await startStubReplica({ address: 'r1:1', at }, { transport, clock })
-  const links = open({ log: { ...silent, error: (_, facts) => errors.push(facts?.['error']) } })
-  await clock.advance(50)
-  const headOptions = { serve: 'verified', 'proof-level': 'root' }
-  await startStubReplica({ address: 'r2:1', at, headOptions }, { transport, clock })
-  await clock.advance(2_000)
-  assert.equal(links.get('r2:1'), undefined)
-  assert.match(String(errors[0]), /r2:1 runs with --serve verified, replica at r1:1 with --serve all/)
-  await first.port.close()
-  await clock.advance(2_000)
-  assert.equal(links.get('r2:1')?.member.name, 'replica at r2:1')
   await scope.close()
 })
 

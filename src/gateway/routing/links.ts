@@ -6,7 +6,7 @@
  *
  * The first member determines the cluster, chain, genesis and generation. Members of another cluster are
  * rejected, because their feed positions are meaningless here. Only the gateways of a group accept several
- * feeds of one chain. A replica is also rejected if it differs in an option that affects its head.
+ * feeds of one chain.
  */
 import type { BufferPool } from '#lib/buffer-pool.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -262,9 +262,7 @@ export class Links {
   #accept(link: Link, { role, left }: Stream): void {
     const ours = this.#identity ?? this.#firstMember(link.member)
     const reason =
-      foreign(link.member, ours, role) ??
-      (this.#isOneFeed ? otherFeed(link.member, ours) : undefined) ??
-      otherOption(link, this.#links.values())
+      foreign(link.member, ours, role) ?? (this.#isOneFeed ? otherFeed(link.member, ours) : undefined)
     if (reason !== undefined)
       throw new Fault('gateway/foreign-member', `${link.member.name} at ${link.address} ${reason}`)
     if (left.aborted) return // the address may have another stream already
@@ -316,23 +314,5 @@ function otherFeed(member: Member, ours: Identity): string | undefined {
     return `belongs to cluster ${member.cluster}, but the other members belong to ${ours.cluster}`
   if (member.generation !== ours.generation)
     return `belongs to generation ${member.generation}, but the other members belong to ${ours.generation}: a gateway needs --control to use both`
-  return undefined
-}
-
-/**
- * Describes an option in which a new replica differs from the connected ones. Replicas with different options
- * report different heads for the same feed position. Only currently connected replicas are compared, so an
- * operator can change an option one replica at a time: the changed ones are accepted once the last unchanged
- * one has left. An option that one of the two releases lacks is not compared.
- */
-function otherOption({ group, member }: Link, linked: Iterable<Link>): string | undefined {
-  for (const other of linked) {
-    if (member.role !== 'replica' || other.member.role !== 'replica' || other.group === group) continue
-    if (feedOf(other.member) !== feedOf(member)) continue
-    const theirs = other.member.headOptions
-    for (const [flag, value] of Object.entries(member.headOptions))
-      if (theirs[flag] !== undefined && theirs[flag] !== value)
-        return `runs with --${flag} ${value}, ${other.member.name} with --${flag} ${theirs[flag]}: use the same value on all replicas`
-  }
   return undefined
 }

@@ -53,7 +53,7 @@ export async function startStubMaster(
     readonly clock: Clock
     readonly pending?: PendingSource
     readonly subscribe?: Subscribe | undefined
-    readonly headOptions?: Readonly<Record<string, string>>
+    readonly isDevNode?: boolean
   },
 ): Promise<StubMaster> {
   const listeners = new Set<() => void>()
@@ -75,7 +75,7 @@ export async function startStubMaster(
         role: 'master',
         name: `master at ${address}`,
         streams: 1,
-        headOptions: deps.headOptions ?? {},
+        isDevNode: deps.isDevNode,
         cluster: 'test',
         chainId: 1337,
         genesisHash: block(0).hash,

@@ -77,7 +77,6 @@ export async function startStubReplica(
     readonly historyFrom?: number
     readonly chainFrom?: number
     readonly streams?: number
-    readonly headOptions?: Readonly<Record<string, string>>
     readonly forward?: LinkServerDeps['forward']
     readonly pending?: LinkServerDeps['pending']
   },
@@ -127,7 +126,6 @@ export async function startStubReplica(
         holds: options.holds,
         keepsTrie: options.keepsTrie,
         streams: options.streams ?? 1,
-        headOptions: options.headOptions ?? { serve: 'all' },
       },
     },
     {

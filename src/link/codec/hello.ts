@@ -1,6 +1,6 @@
 /**
  * Codec for the member description that a replica or master sends in the handshake of the `link` service: its
- * chain, its cluster, and the options that affect its choice of head.
+ * chain, its cluster, and what it stores.
  */
 import { type JsonInteger, toJsonInteger } from '#lib/json-integer.ts'
 import type { BlockHash } from '#chain/block/block-ref.ts'
@@ -26,32 +26,25 @@ export interface Member {
   /** Newest feed record version that the member can read. */
   readonly recordVersion: number
   /**
-   * Options that affect the choice of head, keyed and ordered by flag. A master has none, or {@link
-   * DEV_NODE_OPTIONS}.
-   */
-  readonly headOptions: Readonly<Record<string, string>>
-  /**
-   * The part of the chain that a replica stores; undefined means `all`. This field and the next two are encoded
-   * among the options, which every release can read.
+   * The part of the chain that a replica stores; undefined means `all`. This field and the following ones are
+   * encoded as named options, of which a reader skips those that it does not know.
    */
   readonly holds?: Part | undefined
   readonly keepsTrie?: boolean | undefined
   /** The identity of its feed (`RecordLog.identity`), which changes if the feed is deleted and created again. */
   readonly feed?: string | undefined
+  /** Set by the master of a dev node, whose state can change without a block. Replicas do not see such changes. */
+  readonly isDevNode?: boolean | undefined
 }
 
-/**
- * Sent by the master of a dev node, whose state can change without a block. Replicas do not see such changes.
- */
-export const DEV_NODE_OPTIONS = { client: 'development' } as const
-
-const HEAD_OPTIONS_MAX = 16
+const OPTIONS_MAX = 16
 
 /** A member without its name and cluster, which the handshake carries in its own fields. */
 export type MemberInfo = Omit<Member, 'name' | 'cluster'>
 
 export function encodeMember(member: MemberInfo): Uint8Array {
-  const options = Object.entries(member.headOptions)
+  const options: [string, string][] = []
+  if (member.isDevNode) options.push(['client', 'development'])
   if (member.holds !== undefined) options.push(['holds', member.holds])
   if (member.keepsTrie) options.push(['trie', 'true'])
   if (member.feed !== undefined) options.push(['feed', member.feed])
@@ -78,7 +71,7 @@ export function decodeMember(bytes: Uint8Array): MemberInfo {
     generation: reader.u32(),
     streams: reader.u32(),
     recordVersion: reader.u32(),
-    ...splitOptions(readOptions(reader)),
+    ...parseOptions(readOptions(reader)),
   }
   reader.end()
   if (member.streams === 0 || member.streams > STREAMS_MAX)
@@ -86,11 +79,14 @@ export function decodeMember(bytes: Uint8Array): MemberInfo {
   return member
 }
 
-function splitOptions({ holds: value, trie, feed, ...headOptions }: Member['headOptions']) {
+function parseOptions({ holds: value, trie, feed, client, serve }: Readonly<Record<string, string>>) {
+  // Such a replica of 0.1.0 reports older heads than the feed has decided, so its votes would be misread.
+  if (serve === 'verified')
+    throw malformed('--serve verified has been removed: restart the replica without it')
   const holds = PARTS.find((part) => part === value)
   if (holds !== value) throw malformed('member stores an unknown part of the chain')
   return {
-    headOptions,
+    ...(client === 'development' && { isDevNode: true }),
     ...(holds && { holds }),
     ...(feed !== undefined && { feed }),
     ...(trie !== undefined && { keepsTrie: true }),
@@ -99,6 +95,6 @@ function splitOptions({ holds: value, trie, feed, ...headOptions }: Member['head
 
 function readOptions(reader: LinkReader): Readonly<Record<string, string>> {
   const count = reader.u8()
-  if (count > HEAD_OPTIONS_MAX) throw malformed(`too many head options (${count})`)
+  if (count > OPTIONS_MAX) throw malformed(`too many options (${count})`)
   return Object.fromEntries(Array.from({ length: count }, () => [reader.text(), reader.text()]))
 }

@@ -30,7 +30,7 @@ async function rig(response: () => ResponseItem) {
   const transport = createMemoryTransport(clock)
   const member = { cluster: 'c', chainId: 1, genesisHash: block.hash, generation: 1, streams: 1 }
   const port = await startLinkServer(
-    { address: 'r:1', secret: 'sesame', member: { ...member, role: 'replica', name: 'r', headOptions: {} } },
+    { address: 'r:1', secret: 'sesame', member: { ...member, role: 'replica', name: 'r' } },
     {
       transport,
       clock,

@@ -14,7 +14,6 @@ import type { Logger } from '#io/logger.ts'
 import type { Random } from '#io/random.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { Scope } from '#lib/scope.ts'
-import { DEV_NODE_OPTIONS } from '#link/codec/hello.ts'
 import type { ClientState, MasterStatus } from '#link/codec/master-status.ts'
 import type { CancellableRequest } from '#master/client/cancellable-calls.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
@@ -95,7 +94,7 @@ export function startMasterLink(options: MasterLinkOptions, deps: MasterLinkDeps
           role: 'master',
           name: options.id,
           streams: 1,
-          headOptions: statusSource.now()?.isDevNode ? DEV_NODE_OPTIONS : {},
+          isDevNode: statusSource.now()?.isDevNode,
           cluster,
           chainId: toJsonInteger(chainId),
           genesisHash,

@@ -1,5 +1,5 @@
 /** Options of `drover replica`. */
-import { type Part, PARTS } from '#chain/part.ts'
+import { PARTS } from '#chain/part.ts'
 import { memoryOptions } from '#io/memory-guard.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import { corsOptions } from '#rpc/cors.ts'
@@ -121,15 +121,6 @@ export const replicaOptions = {
     group: 'Verification',
     help: 'Checks on each frame: digest checks the header hash, parent and digests; strict also recomputes the roots in the header',
   },
-  prove: {
-    flag: 'proof-level',
-    type: 'choice',
-    choices: ['none', 'receipts', 'agreed', 'root'],
-    default: 'receipts',
-    value: 'level',
-    group: 'Verification',
-    help: 'Minimum proof level of a verified block: none, receipts, agreed or root',
-  },
   staleAfterMs: {
     flag: 'stale-after',
     type: 'duration',
@@ -142,11 +133,11 @@ export const replicaOptions = {
   serve: {
     flag: 'serve',
     type: 'choice',
-    choices: ['all', 'state', 'index', 'verified', 'verified,state', 'verified,index'],
+    choices: PARTS,
     default: 'all',
     value: 'data',
     group: 'Storage',
-    help: 'Data to store and serve: all, state (accounts and calls) or index (blocks, receipts and logs). Use verified, verified,state or verified,index to serve only verified blocks',
+    help: 'Data to store and serve: all, state (accounts and calls) or index (blocks, receipts and logs)',
   },
   ...rpcSettingsOptions,
   cacheBytes: {
@@ -165,18 +156,3 @@ export const replicaOptions = {
 
 /** The options with `id` resolved. */
 export type ReplicaOptions = OptionValues<typeof replicaOptions> & { readonly id: string }
-
-/**
- * Splits `--serve` into its two settings: whether only verified blocks are served, and which data the replica
- * stores.
- */
-export function parseServeOption({ serve }: { readonly serve: string }): {
-  serve: 'eager' | 'verified'
-  holds: Part
-} {
-  const items = serve.split(',')
-  return {
-    serve: items.includes('verified') ? 'verified' : 'eager',
-    holds: PARTS.find((part) => items.includes(part)) ?? 'all',
-  }
-}

@@ -40,11 +40,7 @@ export interface StateSyncDeps extends Omit<StateSyncerDeps & SourceDeps, 'store
  *
  * @returns the handler for state requests from other members
  */
-export function startStateSync(
-  options: SourceOptions & { readonly prove: string },
-  deps: StateSyncDeps,
-  scope: Scope,
-): Exchange {
+export function startStateSync(options: SourceOptions, deps: StateSyncDeps, scope: Scope): Exchange {
   const { sharedStatus, clock, log } = deps
   const conditions = createConditions(['state-sync/stalled', 'state-sync/no-source'], {
     log,
@@ -89,7 +85,6 @@ export function startStateSync(
     return opened.snapshot()
   }
   const serve = createStateServer({ snapshot }, deps.copy, {
-    prove: options.prove,
     hasNoSource: () => conditions.has('state-sync/no-source'),
     extraHandlers: { ...deps.blockHandlers, ...deps.startChunkFetcher?.(stallReporter('chunks')) },
   })

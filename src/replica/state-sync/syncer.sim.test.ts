@@ -17,14 +17,12 @@ import { decodeJoinPoint } from '#store/base-state/join-point.ts'
 import { FIRST_ROW, OVERLAY } from '#store/base-state/local-layer.ts'
 import { Tag } from '#store/rows/rows.ts'
 import { inSnapshot } from '#store/store.ts'
-import { createStateRequester } from '#link/codec/state-sync.ts'
 import { silent } from '#io/logger.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { RoundTrip } from '#net/round-trip.ts'
 import { Failover } from './failover.ts'
 import { memberSource } from './member-source.ts'
 import { fetchAccounts } from './snap/pages.ts'
-import { createStateServer } from './serve/state-server.ts'
 import { stateBefore } from './serve/prestates.ts'
 import { parseEnode } from '#devp2p/enode.ts'
 import { readPeerHello } from '#devp2p/peer.ts'
@@ -336,12 +334,6 @@ test('after a fence, a replica serves no state from void frames although their b
     )
   before(voidFrom)
   assert.throws(() => before(voidFrom + 1), /has not applied the parent/)
-  assert.deepEqual(
-    await createStateRequester(createStateServer(r1.store, r1.copy, { prove: 'root' }))('prestate', block),
-    {
-      rows: [],
-    },
-  )
 })
 
 test('a replica that starts later does not write its overlay to a full disk', async () => {

@@ -144,7 +144,7 @@ function rebuildFromFeed(
   for (;;) {
     const status = readStartingPoint(store)
     const applier = new Applier(
-      { horizon: { kind: 'blocks', blocks: horizonBlocks }, verify: 'digest', prove: 'receipts' },
+      { horizon: { kind: 'blocks', blocks: horizonBlocks }, verify: 'digest' },
       {
         store,
         sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),

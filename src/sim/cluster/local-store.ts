@@ -164,7 +164,6 @@ function startStore(incarnation: Incarnation, deps: LocalStoreDeps): RunningStor
     horizon: { kind: 'blocks', blocks: deps.horizonBlocks },
     staleAfterMs: 300_000,
     verify: 'digest',
-    prove: 'receipts',
     commitRowsMax: COMMIT_ROWS_MAX,
   } as const
   const followDeps = {

@@ -79,7 +79,6 @@ export function replicaProgram(deps: ReplicaDeps): Program {
           horizon: { kind: 'blocks', blocks: deps.horizonBlocks },
           staleAfterMs: 300_000,
           verify: 'strict',
-          prove: 'receipts',
           commitRowsMax: COMMIT_ROWS_MAX,
         },
         {
@@ -105,8 +104,6 @@ export function replicaProgram(deps: ReplicaDeps): Program {
           link: threadAddress(linkAddress(id), thread),
           streams: deps.streams,
           clientVersion: 'drover/simulated',
-          serve: 'eager',
-          prove: 'receipts',
           secret: SECRET,
           callGasMax: CALL_GAS_MAX,
           callTimeMaxMs: CALL_TIME_MAX_MS,

@@ -92,7 +92,7 @@ export async function startReplica(
   if (given === undefined) await feed.append([generation()])
   const store = openStore(kv, { compress })
   const { signal } = new AbortController()
-  const options = { horizon, verify: 'digest', prove: 'receipts' } as const
+  const options = { horizon, verify: 'digest' } as const
   const deps = {
     store,
     compress,

@@ -70,7 +70,6 @@ export const SETUPS = {
   'block-history': { replicas: [['--block-history', 'all', '--sync-duty-cycle', '100']], awaits: 'blocks' },
   'state-history': { outgrowsStateHistory: true },
   partial: { replicas: [['--serve', 'state'], ['--serve', 'index']] }, // biome-ignore format: one row
-  verified: { replicas: [['--serve', 'verified']] },
   trie: { replicas: [['--trie']], isFromGenesis: true },
   upstreams: { hasUpstream: true },
   'two-masters': { masters: 2, gateway: ['--cache-size', '0'] },

@@ -115,8 +115,6 @@ test('a replica closes the connection and counts it when the next page of a resp
       link: 'r:1',
       secret: SECRET,
       clientVersion: 'test',
-      serve: 'eager',
-      prove: 'receipts',
       callGasMax: 1_000_000,
       callTimeMaxMs: 5_000,
       cacheBytes: 0,

@@ -35,7 +35,7 @@ test('proofs within the state history match geth’s, and every block is verifie
       genesisFile: net.genesisFile,
       replicas: 1,
       masterOptions: () => ['--trie'],
-      lastReplica: ['--trie', '--proof-level', 'root'],
+      lastReplica: ['--trie'],
     })
     const url = cluster.replicas[0]?.url ?? ''
     const atHead = (): Promise<unknown> =>

@@ -58,7 +58,7 @@ test(
           '--verify',
           'strict',
         ],
-        ...['--port', String(port), '--listen', `unix:${join(dir, 'replica.sock')}`, '--proof-level', 'root'],
+        ...['--port', String(port), '--listen', `unix:${join(dir, 'replica.sock')}`],
         // Old receipts require re-executing their blocks, in a low-priority thread.
         ...['--rpc-evm-timeout', '30s'],
       )

@@ -18,7 +18,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 
 async function follow(store: Store, { log }: Feed): Promise<void> {
   const applier = new Applier(
-    { horizon: { kind: 'blocks', blocks: 4 }, verify: 'digest', prove: 'receipts' },
+    { horizon: { kind: 'blocks', blocks: 4 }, verify: 'digest' },
     {
       store,
       compress: stored,

@@ -21,7 +21,7 @@ async function afterBriefReorg(forkNumber: number): Promise<boolean> {
   await feed.begin()
   const store = openStore(memoryKeyValue(), { compress: stored })
   const applier = new Applier(
-    { horizon: { kind: 'all' }, verify: 'digest', prove: 'none' },
+    { horizon: { kind: 'all' }, verify: 'digest' },
     {
       store,
       sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),

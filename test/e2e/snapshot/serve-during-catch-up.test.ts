@@ -62,7 +62,7 @@ async function restored(more: Pick<RpcHandlerDeps, 'offload' | 'methods'> = {}) 
     sharedStatus.setSequence(store.commit(change))
   write((writer) => writer.setFinality({ safe: older, finalized: older, verified: refOf(header) }))
   const rpcHandler = createRpcHandler(
-    { clientVersion: '', serve: 'eager', callGasMax: 100_000, callTimeMaxMs: 1_000, cacheBytes: 0 },
+    { clientVersion: '', callGasMax: 100_000, callTimeMaxMs: 1_000, cacheBytes: 0 },
     {
       store,
       sharedStatus,

@@ -57,7 +57,7 @@ test('shared snapshots never show an older commit than another thread has alread
   const sharedStatus = createSharedStatus(buffer)
   sharedStatus.setSequence(startingPoint.sequence)
   const applier = new Applier(
-    { horizon: { kind: 'blocks', blocks: 128 }, verify: 'digest', prove: 'receipts' },
+    { horizon: { kind: 'blocks', blocks: 128 }, verify: 'digest' },
     {
       store,
       sharedStatus,

@@ -49,7 +49,6 @@ export async function syncToEnd(
   const options = {
     horizon: { kind: 'blocks', blocks: HORIZON_BLOCKS },
     verify: 'digest',
-    prove: 'receipts',
   } as const
   const store = openStore(kv, { compress })
   const deps = {

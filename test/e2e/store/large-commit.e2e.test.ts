@@ -71,7 +71,7 @@ async function applierOver(feed: Feed, kv: KeyValue, commitRowsMax?: number): Pr
     sharedStatus: createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES)),
     metrics: createApplierMetrics(createMeterRegistry()),
   }
-  const options = { horizon: { kind: 'blocks', blocks: 128 }, verify: 'digest', prove: 'receipts' } as const
+  const options = { horizon: { kind: 'blocks', blocks: 128 }, verify: 'digest' } as const
   const startingPoint = await prepareStore(store, feed.chain.genesis, feed.log, new AbortController().signal)
   return new Applier(
     { ...options, ...(commitRowsMax !== undefined && { commitRowsMax }) },

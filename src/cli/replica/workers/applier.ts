@@ -19,7 +19,7 @@ import { openRefillable } from '#store/lmdb/open-refillable.ts'
 import { readShared } from '#io/node/memory/shared.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
-import type { Level } from '#chain/block/frame.ts'
+import type { Part } from '#chain/part.ts'
 import type { Logger } from '#io/logger.ts'
 import { flushUnderPressure } from '#io/writeback.ts'
 import { flushDataFile } from '#store/lmdb/data-file.ts'
@@ -33,7 +33,7 @@ import {
 } from '#store/progress/shared-status.ts'
 import { followFeed } from '#replica/sync/follow/follow-feed.ts'
 import { SHORTEST_WINDOW } from '#replica/sync/follow/state-history.ts'
-import { type ReplicaOptions, parseServeOption } from '#replica/rpc/options.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import { connectBlockSource } from '#replica/state-sync/backfill/block-source.ts'
 import { relayTo } from '#replica/state-sync/serve/relay.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
@@ -118,7 +118,7 @@ await runThread('applier', async ({ scope, onCommand }) => {
   const progress = createSharedStatus(sharedStatus)
   const trieOptions = { ...options, mayFindState: stateSyncPort !== undefined || usesSnapshots(options) }
   const sources = await openBaseSources(trieOptions, { sharedStatus: progress, clock }, scope)
-  const { holds } = parseServeOption(options)
+  const holds = options.serve as Part
   const store = openStore(kv, {
     ...sources,
     compress,
@@ -152,7 +152,6 @@ await runThread('applier', async ({ scope, onCommand }) => {
         staleAfterMs: options.staleAfterMs,
         feedRetentionMinMs: FEED_RETENTION_MIN_MS,
         verify: options.verify as 'digest' | 'strict',
-        prove: options.prove as Level,
       },
       {
         store,

@@ -33,7 +33,7 @@ import {
   createSharedStatus,
 } from '#store/progress/shared-status.ts'
 import type { ComputeRequest, ComputeReply } from '#replica/rpc/compute/compute-messages.ts'
-import { type ReplicaOptions, parseServeOption } from '#replica/rpc/options.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { HttpListener } from '#io/net/http.ts'
 import { type RpcService, startRpcService } from '#replica/rpc/server/rpc-service.ts'
 import { relayTo } from '#replica/state-sync/serve/relay.ts'
@@ -128,7 +128,6 @@ await runThread('rpc', async ({ scope, onCommand, stop }) => {
       link: port,
       streams: link.streams,
       clientVersion: data.clientVersion,
-      serve: parseServeOption(options).serve,
       secret: resolveSecret(options),
     },
     {

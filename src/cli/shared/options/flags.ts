@@ -105,6 +105,8 @@ export const REMOVED_FLAGS: Readonly<Record<string, string>> = {
     'the timeout follows the measured round trips (docs/operations/control-store.md#timeouts)',
   'lease-duration':
     "a gateway group's timers follow its measured round trips (docs/concepts/one-head.md#how-it-works)",
+  'proof-level':
+    'leave it out, because a replica serves blocks of every level (docs/concepts/verification.md#levels)',
   'members-file':
     'a gateway discovers its members with --join, which the cluster file sets (docs/reference/cluster-file.md)',
 }

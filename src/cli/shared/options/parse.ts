@@ -149,6 +149,11 @@ export function parseValue(
       return horizon
     }
     case 'choice':
+      if (spec.flag === 'serve' && text.startsWith('verified'))
+        throw new Fault(
+          'options/invalid',
+          `${name} no longer accepts "verified": use all, state or index (docs/concepts/verification.md#levels)`,
+        )
       if (!spec.choices?.includes(text)) throw invalid(`one of ${spec.choices?.join(', ')}`)
       return text
     case 'list':

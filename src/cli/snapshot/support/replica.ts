@@ -6,9 +6,10 @@ import { createZstd } from '#io/node/compress/zstd.ts'
 import { openDirectoryFiles } from '#snapshot/storage/directory.ts'
 import { anySignal } from '#lib/abort.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
+import type { Part } from '#chain/part.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
-import { type ReplicaOptions, parseServeOption } from '#replica/rpc/options.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
 import type { StateSyncOptions } from '#replica/state-sync/options.ts'
 import type { BaseOptions } from '#snapshot/options.ts'
 import { objectReadHandlers } from '#snapshot/repository/peer.ts'
@@ -82,7 +83,7 @@ export function startSnapshotSync(
     }
     const step = createProgressCallback(scope.signal, { log })
     const restore = (snapshot: Manifest) =>
-      restoreStore(snapshot, { ...options, ...parseServeOption(options) }, { ...all, repository, step })
+      restoreStore(snapshot, { ...options, holds: options.serve as Part }, { ...all, repository, step })
     const isOptional = defaultsToGossip(options, deps.found)
     await restoreIfNeeded({ cursor, restore, isOptional, needs: 'state' }, { feed, repository, log }).finally(
       () => done.abort(),

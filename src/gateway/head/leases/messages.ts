@@ -32,10 +32,7 @@ export function feedPositionOf({ position }: DecidedHead): number {
   return position % POSITIONS_PER_FEED
 }
 
-/**
- * Compares by position, then by block number: replicas with `--serve verified` may report a higher block at
- * the same position.
- */
+/** Compares by position, then by block number, because a head can be corrected at the same position. */
 export function isLater(a: DecidedHead, b: DecidedHead): boolean {
   return (a.position - b.position || a.head.number - b.head.number) > 0
 }

@@ -19,8 +19,7 @@ function roleOf(group: string): Role {
 }
 
 function claim(group: string, head: string, nowMs: number): ClaimsInput {
-  const servesProven = group.startsWith('v')
-  return { kind: 'claim', group, role: roleOf(group), servesProven, head: headIn(head), nowMs }
+  return { kind: 'claim', group, role: roleOf(group), head: headIn(head), nowMs }
 }
 
 function start(): ScriptStep {

@@ -9,9 +9,6 @@
  * A single replica cannot overrule a master. A group in the minority is distrusted until it has agreed with
  * several decisions. Its vote still counts, because otherwise the correct groups could never become the
  * majority after a wrong start.
- *
- * Replicas that serve only proven blocks claim an older head than the feed decided, while masters claim the
- * decided one. A master neither confirms nor contradicts an older head.
  */
 import { countVotes } from '#lib/quorum.ts'
 import { type DecidedHead, sameHead } from '#chain/block/decided-head.ts'
@@ -35,8 +32,6 @@ export type Role = 'replica' | 'master'
 
 interface Claim {
   readonly head: DecidedHead
-  /** The head may be older than the one that the feed decided. */
-  readonly mayBeOlder: boolean
   /** Identifies the head: equal heads have equal keys. */
   readonly key: string
   readonly claimedMs: number
@@ -65,8 +60,6 @@ export type ClaimsInput =
       readonly kind: 'claim'
       readonly group: string
       readonly role: Role
-      /** Set for a replica that reports no head above its newest proven block. */
-      readonly servesProven?: boolean
       readonly head: DecidedHead
       readonly nowMs: number
     }
@@ -131,7 +124,7 @@ export function stepClaims(view: Claims, input: ClaimsInput): readonly ClaimsEff
 
 function recordClaim(
   view: Claims,
-  { group: name, role, servesProven = false, head, nowMs }: ClaimsInput & { kind: 'claim' },
+  { group: name, role, head, nowMs }: ClaimsInput & { kind: 'claim' },
 ): void {
   const group = view.groups.get(name) ?? {
     role,
@@ -145,7 +138,7 @@ function recordClaim(
   const { position } = head
   const key = [head.head.hash, head.safe.hash, head.finalized.hash].join()
   if (claims.get(position)?.key === key) return
-  claims.set(position, { head, mayBeOlder: servesProven, key, claimedMs: nowMs, judgedBy: undefined })
+  claims.set(position, { head, key, claimedMs: nowMs, judgedBy: undefined })
   group.newest = Math.max(group.newest, position)
   if (claims.size > RETAINED_CLAIMS_MAX) claims.delete(Math.min(...claims.keys()))
   view.named.add(position)
@@ -200,19 +193,14 @@ function tallyClaims({ groups }: Claims, position: number, voters: ReadonlySet<s
     if (agreementsNeeded === 0) tally.sinceMs = Math.min(tally.sinceMs, claim.claimedMs)
     tally.heads.set(claim.key, claim)
   }
-  const named = [...tally.heads.values()]
+  if (tally.byVoter.size === 0) return tally
   for (const { role, claims, agreementsNeeded } of groups.values()) {
     const claim = claims.get(position)
-    if (claim === undefined || role !== 'master' || !named.some((one) => isComparable(claim, one))) continue
+    if (claim === undefined || role !== 'master') continue
     if (agreementsNeeded === 0) tally.byMaster.add(claim.key)
     if (!tally.heads.has(claim.key)) tally.heads.set(claim.key, claim)
   }
   return tally
-}
-
-/** Returns whether a master's claim can confirm or contradict a replica's claim. */
-function isComparable(master: Claim, { head, mayBeOlder }: Claim): boolean {
-  return !mayBeOlder || head.head.number >= master.head.head.number
 }
 
 /** Returns the key of the head that belongs to the position, or undefined while it is undecided. */
@@ -257,10 +245,9 @@ function isContradicted({ groups }: Claims, name: string): boolean {
   let isConfirmed = true
   for (const [position, claim] of own) {
     const masterClaims = masters.flatMap(({ claims }) => claims.get(position) ?? [])
-    const about = masterClaims.filter((masterClaim) => isComparable(masterClaim, claim))
-    if (position < newest || about.length === 0) continue
+    if (position < newest || masterClaims.length === 0) continue
     newest = position
-    isConfirmed = about.some(({ key }) => key === claim.key)
+    isConfirmed = masterClaims.some(({ key }) => key === claim.key)
   }
   return !isConfirmed
 }
@@ -284,7 +271,6 @@ function judge({ groups }: Claims, position: number, decision: Claim, effects: C
   for (const [name, group] of groups) {
     const claim = group.claims.get(position)
     if (claim === undefined || claim.judgedBy === key) continue
-    if (group.role === 'master' && !isComparable(claim, decision)) continue
     claim.judgedBy = key
     const wasTrusted = group.agreementsNeeded === 0
     group.hasAgreed ||= claim.key === key

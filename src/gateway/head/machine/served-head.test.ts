@@ -61,21 +61,16 @@ function parse(line: string): HeadInput {
   }
 }
 
-/**
- * Builds a status. `r1/2` is the second stream of r1. Names that start with m are masters, and those that
- * start with v are replicas that serve only proven blocks.
- */
+/** Builds a status. `r1/2` is the second stream of r1. Names that start with m are masters. */
 function status(id: string, head: DecidedHead, nowMs: number): HeadInput & { kind: 'status' } {
   const group = id.split('/')[0] as string
   const role = id.startsWith('m') ? 'master' : 'replica'
-  const servesProven = id.startsWith('v')
   const applied = head.position + 1
   return {
     kind: 'status',
     id,
     group,
     role,
-    servesProven,
     applied,
     head,
     routable: true,

@@ -20,8 +20,6 @@ export interface Status {
   readonly group: string
   /** A master only confirms heads. It serves none and has no vote. */
   readonly role: Role
-  /** Set for a replica that reports no head above its newest proven block. */
-  readonly servesProven?: boolean
   /** The part of the chain that it stores. Undefined means all of it. */
   readonly holds?: Part | undefined
   /** Every head decided before this feed position is applied. */
@@ -67,7 +65,7 @@ export function createStreams(): Streams {
 
 /** Records a status, and returns whether it contains anything new. Most statuses are only heartbeats. */
 export function recordStatus(view: Streams, status: Status): boolean {
-  const { id, group, role, servesProven = false, applied, head, passed = [], routable, nowMs } = status
+  const { id, group, role, applied, head, passed = [], routable, nowMs } = status
   const isVoter = routable && role === 'replica'
   const isStale = status.isStale === true
   const before = view.streams.get(id)
@@ -91,7 +89,7 @@ export function recordStatus(view: Streams, status: Status): boolean {
   stepLiveness(view.liveness, isVoter ? { kind: 'seen', id, nowMs, timeoutMs } : { kind: 'left', id })
   if (routable && !isRepeated)
     for (const one of [...passed, head])
-      stepClaims(view.claims, { kind: 'claim', group, role, servesProven, head: one, nowMs })
+      stepClaims(view.claims, { kind: 'claim', group, role, head: one, nowMs })
   return !isRepeated
 }
 

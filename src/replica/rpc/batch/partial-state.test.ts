@@ -63,7 +63,6 @@ function replica({
   const handler = createRpcHandler(
     {
       clientVersion: 'drover/test',
-      serve: 'eager',
       callGasMax: 50_000_000,
       callTimeMaxMs: 5_000,
       filterBlocksMax: 10_000,

@@ -53,7 +53,6 @@ function replica({
   const handler = createRpcHandler(
     {
       clientVersion: 'drover/test',
-      serve: 'eager',
       callGasMax: 50_000_000,
       callTimeMaxMs: 5_000,
       cacheBytes: 1_000_000,
@@ -165,15 +164,6 @@ test('a response reports the block it was read at and the verified block', async
     block: head,
     verifiedNumber: 1,
   })
-})
-
-test('`serve: verified` caps the head at the verified block', async () => {
-  const { add, items, write } = replica({ serve: 'verified' })
-  const [first] = [add(), add()]
-  const verified = refOf(first.block.header)
-  write((writer) => writer.setFinality({ safe: verified, finalized: verified, verified }))
-  const responses = await items([call('eth_blockNumber'), call('eth_getBalance', alice)])
-  assert.deepEqual(responses.map(result), ['0x1', '0x1'])
 })
 
 /** A clock that advances on every read, and runs `meanwhile` when a batch yields. */
@@ -459,7 +449,7 @@ test('requests fail as not ready until the replica reaches the end of the feed',
   sharedStatus.setApplied(7)
   sharedStatus.setFeedEnd(9)
   const handler = createRpcHandler(
-    { clientVersion: '', serve: 'eager', callGasMax: 1, callTimeMaxMs: 1, cacheBytes: 0 },
+    { clientVersion: '', callGasMax: 1, callTimeMaxMs: 1, cacheBytes: 0 },
     {
       store: openStore(memoryKeyValue(), { compress: stored }),
       sharedStatus,

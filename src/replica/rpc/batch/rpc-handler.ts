@@ -31,9 +31,7 @@ const REORG_RESTARTS_MAX = 5
 
 type Calls = Extract<Body, { kind: 'calls' }>
 
-export interface RpcHandlerOptions extends BatchOptions {
-  readonly serve: 'eager' | 'verified'
-}
+export type RpcHandlerOptions = BatchOptions
 
 export interface RpcHandlerDeps extends Omit<BatchDeps, 'served'> {
   /**
@@ -66,7 +64,7 @@ const OVERLOADED: RpcHandlerResult = { kind: 'overloaded' }
 
 /** Creates the JSON-RPC handler of one RPC thread. */
 export function createRpcHandler(options: RpcHandlerOptions, deps: RpcHandlerDeps): RpcHandler {
-  const served = createServedHeads(options.serve)
+  const served = createServedHeads()
   const runner = createBatchExecutor(options, { ...deps, served })
   const { sharedStatus } = deps
   const settings = (): RpcSettings => runner.currentSettings().settings

@@ -46,7 +46,6 @@ import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 
 const OPTIONS = {
   clientVersion: 'test',
-  serve: 'eager',
   callGasMax: 50_000_000,
   callTimeMaxMs: 5_000,
   cacheBytes: 0,

@@ -45,7 +45,6 @@ import { createOffload } from '#replica/rpc/compute/offload.ts'
 
 const OPTIONS = {
   clientVersion: '',
-  serve: 'eager',
   callGasMax: 5_000_000,
   callTimeMaxMs: 5_000,
   cacheBytes: 1e6,

@@ -9,8 +9,6 @@ import { Fault } from '#lib/fault.ts'
 import type { ApplierNotification, RpcThreadRequest } from '#store/progress/shared-status.ts'
 
 export interface ApplierClientOptions {
-  /** Whether `decided` returns the heads that fork choice has decided. */
-  readonly reportsDecided: boolean
   /** Called for each commit with its head moves, after the listeners. */
   readonly onCommit: (moves: readonly HeadMove[]) => void
 }
@@ -87,7 +85,7 @@ export class ApplierClient {
   #onCommit(decided: readonly HeadContext[], moves: readonly HeadMove[]): void {
     for (const listener of this.#onceListeners) listener()
     this.#onceListeners.clear()
-    this.#decided = this.#options.reportsDecided ? decided : []
+    this.#decided = decided
     this.#moves = [...this.#moves, ...moves].slice(-RETAINED_MOVES_MAX)
     for (const listener of this.#listeners) listener()
     this.#decided = []

@@ -49,7 +49,7 @@ function replica(cacheBytes: number) {
   sharedStatus.setReady()
   const meter = createMeterRegistry()
   const handler = createRpcHandler(
-    { clientVersion: '', serve: 'eager', callGasMax: 1, callTimeMaxMs: 5_000, cacheBytes },
+    { clientVersion: '', callGasMax: 1, callTimeMaxMs: 5_000, cacheBytes },
     {
       store,
       sharedStatus,

@@ -54,8 +54,6 @@ export interface RpcServiceOptions extends RpcHandlerOptions {
   readonly link: ListenAt
   /** The cluster's secret; undefined if the cluster runs on this machine alone. */
   readonly secret: string | undefined
-  /** The proof level at which a block counts as verified. */
-  readonly prove: string
   /** The number of RPC threads in this replica, each with its own link stream. Default: 1. */
   readonly streams?: number
   readonly bodyBytesMax: number
@@ -123,8 +121,6 @@ export async function startRpcService(
   const isShort = (): boolean => deps.memory?.isShort() === true
   const { delayed, responsesAborted } = declareMetrics(deps.meter)
   const applier = new ApplierClient(deps.applier, {
-    // With `--serve verified`, a head is reported only once it is proven, regardless of fork choice.
-    reportsDecided: options.serve === 'eager',
     onCommit(moves) {
       if (store !== undefined && sharedStatus.isReady()) sockets.onHeadChange(store, moves)
     },
@@ -258,7 +254,6 @@ async function openLink(
     role: 'replica',
     name: options.id,
     streams: options.streams ?? 1,
-    headOptions: headOptions(options),
     holds: identity.holds,
     keepsTrie: store.keepsTrie(),
   }
@@ -293,18 +288,4 @@ async function openLink(
       tracer,
     },
   )
-}
-
-/**
- * Selects the options that affect which head a replica reports at a feed position. A gateway uses only
- * replicas that agree on them.
- */
-function headOptions({
-  serve,
-  prove,
-}: {
-  readonly serve: 'eager' | 'verified'
-  readonly prove: string
-}): Readonly<Record<string, string>> {
-  return serve === 'verified' ? { 'proof-level': prove, serve } : { serve: 'all' }
 }

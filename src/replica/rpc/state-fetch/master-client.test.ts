@@ -22,7 +22,7 @@ async function startMasters(responses: Readonly<Record<string, ResponseItem>>, d
       {
         address: `unix:${name}`,
         secret: undefined,
-        member: { ...chain, role: 'master', name, streams: 1, headOptions: {} },
+        member: { ...chain, role: 'master', name, streams: 1 },
       },
       {
         ...deps,

@@ -1,6 +1,5 @@
 /**
- * Derives the latest, safe and finalized heads to serve from a store snapshot. They are those of its commit,
- * capped at the verified block with `--serve verified`.
+ * Derives the latest, safe and finalized heads to serve from a store snapshot. They are those of its commit.
  *
  * During a commit that spans several transactions, the previous heads are returned. Nothing is served then,
  * but the heads reported for a feed position must never change.
@@ -12,23 +11,22 @@ import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
 import { readPlan } from '#store/progress/commit-plan.ts'
 
 /** Creates a function that returns a snapshot's served heads, memoized per commit. */
-export function createServedHeads(serve: 'eager' | 'verified'): (snapshot: Snapshot) => HeadContext {
+export function createServedHeads(): (snapshot: Snapshot) => HeadContext {
   // The position is stored together with the whole fork choice state, so decode it once per commit, not per
   // request.
   let last: { readonly sequence: number; readonly heads: HeadContext } | undefined
   return (snapshot) => {
     const { sequence } = snapshot
-    if (last?.sequence !== sequence) last = { sequence, heads: servedHeads(snapshot, serve) }
+    if (last?.sequence !== sequence) last = { sequence, heads: servedHeads(snapshot) }
     return last.heads
   }
 }
 
-function servedHeads(snapshot: Snapshot, serve: 'eager' | 'verified'): HeadContext {
+function servedHeads(snapshot: Snapshot): HeadContext {
   const plan = readPlan(snapshot)
-  const { head, safe, finalized, verified } = plan?.from ?? snapshot.heads
+  const { head, safe, finalized } = plan?.from ?? snapshot.heads
   const state = snapshot.machine()
   const position = plan?.decidedAt ?? (state === undefined ? 0 : decodeFeedProgress(state).decidedAt)
-  const top = serve === 'verified' && verified.number < head.number ? verified : head
-  const capped = (block: BlockRef): BlockRef => (block.number > top.number ? top : block)
-  return { position, head: top, safe: capped(safe), finalized: capped(finalized) }
+  const capped = (block: BlockRef): BlockRef => (block.number > head.number ? head : block)
+  return { position, head, safe: capped(safe), finalized: capped(finalized) }
 }

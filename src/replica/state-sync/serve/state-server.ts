@@ -4,7 +4,7 @@
  */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { refOf } from '#chain/block/frame.ts'
-import { prove as proveKey } from '#chain/trie/proof.ts'
+import { prove } from '#chain/trie/proof.ts'
 import { ACCOUNTS, storageOwner } from '#chain/trie/rows.ts'
 import type { Exchange } from '#net/exchange.ts'
 import { compareBytes } from '#lib/bytes.ts'
@@ -41,21 +41,14 @@ const PACKS_MAX = 128
 const ROWS_MAX = 4_096
 const NOTHING = new Uint8Array(0)
 
-/**
- * Creates the handler for state requests from other members.
- *
- * @param prove the proof level that this replica requires of a frame. Frames that a master executes on a
- *   replica's prestate never reach `root`, so a replica that requires it serves no prestates.
- */
+/** Creates the handler for state requests from other members. */
 export function createStateServer(
   store: Pick<Store, 'snapshot'>,
   copy: Pick<KeyValue, 'read'>,
   {
-    prove,
     hasNoSource,
     extraHandlers,
   }: {
-    readonly prove: string
     readonly hasNoSource?: () => boolean
     readonly extraHandlers?: StateHandlers | undefined
   },
@@ -109,8 +102,7 @@ export function createStateServer(
         if (rows === undefined) throw notReady(`replica has no trie for block ${describeBlock(block)}`)
         const { account, slot } = splitKey(key)
         return {
-          nodes:
-            slot.length > 0 ? proveKey(rows, storageOwner(account), slot) : proveKey(rows, ACCOUNTS, account),
+          nodes: slot.length > 0 ? prove(rows, storageOwner(account), slot) : prove(rows, ACCOUNTS, account),
         }
       }),
     slotCount: ({ account }) =>
@@ -119,7 +111,7 @@ export function createStateServer(
         if (!isEnd(mark.next)) throw notReady('replica has not finished state sync')
         return { slots: reading(copy, (tx) => estimateSlotCount(tx, mark, account)) }
       }),
-    prestate: prove === 'root' || prove === 'hash' ? () => ({ rows: [] }) : createPrestateHandler(store),
+    prestate: createPrestateHandler(store),
     joinPoint: () => ({ point: reading(copy, offeredJoinPoint) }),
   })
 }

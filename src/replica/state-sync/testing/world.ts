@@ -155,7 +155,6 @@ export class Replica {
     this.store.initialise(world.builder.identity, { header, hashesBelow: new Uint8Array(0) })
     this.request = createStateRequester(
       createStateServer(this.store, copy, {
-        prove: 'receipts',
         hasNoSource: () => this.problem?.kind === 'no-source',
       }),
     )

@@ -56,7 +56,7 @@ async function forksAtHeads(feed: Feed): Promise<ReadonlyMap<number, string>> {
   const store = openStore(watched, { compress: stored })
   const { genesis } = feed.chain
   await followFeed(
-    { horizon: { kind: 'blocks', blocks: 4 }, verify: 'digest', prove: 'receipts', staleAfterMs: 600_000 },
+    { horizon: { kind: 'blocks', blocks: 4 }, verify: 'digest', staleAfterMs: 600_000 },
     {
       sharedStatus,
       compress: stored,

@@ -25,7 +25,6 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 const options: ApplierOptions = {
   horizon: { kind: 'blocks', blocks: 128 },
   verify: 'digest',
-  prove: 'receipts',
 }
 const { signal } = new AbortController()
 const NEVER = { batchBlocks: 8, blocksMin: Number.POSITIVE_INFINITY }

@@ -46,7 +46,6 @@ import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 const options: ApplierOptions = {
   horizon: { kind: 'blocks', blocks: 128 },
   verify: 'digest',
-  prove: 'receipts',
 }
 
 /** Starts a replica's applier on a store. */
@@ -422,14 +421,14 @@ test('the verified head is the highest block whose ancestors are all proven, and
   const feed = new Feed()
   await feed.begin()
   const a = feed.block(undefined, '', 1, 'root')
-  const b = feed.block(a, '', 2, 'receipts')
+  const b = feed.block(a, '', 2, 'none')
   const c = feed.block(b, '', 3, 'root')
-  const { take, see: look } = await replica(feed, memoryKeyValue(), { prove: 'root' })
+  const { take, see: look } = await replica(feed)
   const verified = () => look(({ heads }) => heads.verified)
   await feed.publish('m1', ...[a, b, c].flatMap((frame) => partsOf(frame)), headAt(c))
   await take()
   assert.deepEqual(verified(), refAt(a))
-  const d = feed.block(a, 'd', 4, 'root')
+  const d = feed.block(a, 'd', 4, 'receipts')
   const e = feed.block(d, 'd', 5, 'root')
   await feed.publish('m1', ...partsOf(d), ...partsOf(e), headAt(e))
   await take()
@@ -559,7 +558,7 @@ test('a feed with another genesis, a replaced feed and a truncated feed are each
 test('a block that two clients confirm is verified as agreed, and an unconfirmed one cannot be read by hash', async () => {
   const feed = new Feed()
   await feed.begin(2)
-  const [first, sibling] = [feed.block(undefined, 'a', 1), feed.block(undefined, 'b', 2)]
+  const [first, sibling] = [feed.block(undefined, 'a', 1, 'none'), feed.block(undefined, 'b', 2)]
   const vote = (client: string, frame: Frame): Promise<void> => {
     const checked = [{ block: refAt(frame), deltaHash: toHex(frame.deltaHash), level: frame.level }]
     return feed.publish(client, ...partsOf(frame), { kind: 'headEvent', head: refAt(frame), checked, client })
@@ -567,18 +566,13 @@ test('a block that two clients confirm is verified as agreed, and an unconfirmed
   await vote('m3', sibling)
   await vote('m1', first)
   await vote('m2', first)
-  for (const [prove, verified] of [
-    ['agreed', 1],
-    ['root', 0],
-  ] as const) {
-    const one = await replica(feed, undefined, { prove })
-    await one.take()
-    one.see((snapshot) => {
-      assert.deepEqual([snapshot.heads.head, snapshot.heads.verified.number], [refAt(first), verified])
-      const reads = { snapshot, cache: createResultCache(0, one.meter), pace: () => {} }
-      assert.equal(branchTo(refAt(sibling).hash, refAt(first), reads), undefined)
-    })
-  }
+  const one = await replica(feed)
+  await one.take()
+  one.see((snapshot) => {
+    assert.deepEqual([snapshot.heads.head, snapshot.heads.verified.number], [refAt(first), 1])
+    const reads = { snapshot, cache: createResultCache(0, one.meter), pace: () => {} }
+    assert.equal(branchTo(refAt(sibling).hash, refAt(first), reads), undefined)
+  })
 })
 
 test('a log index that is far behind reports its time per block', async () => {

@@ -158,8 +158,7 @@ export class CatchUpBatch {
       if (rows === undefined) return this.#giveUp(block)
       const isNext = this.#verified.hash === this.#bulk.last().hash
       this.#bulk.add(rows)
-      if (isNext && isProven(rows.level, this.#options.prove, this.#start.machine.agree()))
-        this.#verified = block
+      if (isNext && isProven(rows.level, this.#start.machine.agree())) this.#verified = block
       this.#applied.set(block.hash, { number: block.number, timestamp: rows.timestamp })
       this.#start.sideChain.forget(block.hash)
       this.#frames.delete(block.hash)

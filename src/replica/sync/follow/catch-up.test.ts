@@ -30,7 +30,6 @@ import { SIZE_PER_CATCH_UP_BYTE } from './state-history.ts'
 const options: ApplierOptions = {
   horizon: { kind: 'blocks', blocks: 4 },
   verify: 'digest',
-  prove: 'receipts',
 }
 const { signal } = new AbortController()
 

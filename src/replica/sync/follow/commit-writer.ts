@@ -29,7 +29,6 @@ import type { UnappliedFrames } from '#replica/sync/side-chain/unapplied-frames.
 import { Fault } from '#lib/fault.ts'
 
 export interface CommitWriterOptions {
-  readonly prove: Level
   /** Overrides the row limit of one transaction, for tests and the simulation. */
   readonly commitRowsMax?: number
 }
@@ -203,7 +202,7 @@ export class CommitWriter {
 
   #undoAndApply(writer: StoreWriter, blocks: HeadChangeBlocks): UndoApplyResult {
     const frameOf = (block: BlockRef): Frame => this.#deps.frames.read(block, writer)
-    const isEnough = (level: Level): boolean => isProven(level, this.#options.prove, this.#machine.agree())
+    const isEnough = (level: Level): boolean => isProven(level, this.#machine.agree())
     const parts = { compress: this.#deps.compress, isProven: isEnough, frameOf }
     const result = undoAndApply(writer, blocks, this.#heads.verified, this.#rowsMax(), parts)
     const { head } = this.#decidedHeads()

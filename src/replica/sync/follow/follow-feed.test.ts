@@ -83,7 +83,7 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
     return { head: heads.head, historyFrom, indexed }
   }
   const running = followFeed(
-    { horizon: { kind: 'blocks', blocks: 128 }, verify: 'digest', prove: 'receipts', staleAfterMs: 600_000 },
+    { horizon: { kind: 'blocks', blocks: 128 }, verify: 'digest', staleAfterMs: 600_000 },
     {
       store,
       sharedStatus,

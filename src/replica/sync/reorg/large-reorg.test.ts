@@ -27,7 +27,6 @@ import { DEFAULT_SETTINGS } from '#rpc/settings.ts'
 const options: ApplierOptions = {
   horizon: { kind: 'blocks', blocks: 128 },
   verify: 'digest',
-  prove: 'receipts',
 }
 const { signal } = new AbortController()
 
@@ -150,14 +149,14 @@ test('between two transactions of a split reorg, a reader sees a consistent stor
     fc.asyncProperty(plansOf(12), rowsMaxOf, async (plan, rowsMax) => {
       const feed = new Feed()
       await publishHistory(feed, plan)
-      const served = createServedHeads('eager')
+      const served = createServedHeads()
       const shown = new Map<number, string>()
       await runReplica(feed, memoryKeyValue(), {
         inspect: (snapshot) =>
           snapshot.position > 0 &&
           shown.set(snapshot.position, JSON.stringify([snapshot.heads, served(snapshot)])),
       })
-      const limited = createServedHeads('eager')
+      const limited = createServedHeads()
       let before = JSON.stringify(undefined)
       await runReplica(feed, memoryKeyValue(), {
         rowsMax,
@@ -188,7 +187,7 @@ test('gateways see the replica as unavailable, at its old head, until the last t
     await feed.publish('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(frames.at(-1) as Frame))
   const sharedStatus = createSharedStatus(new SharedArrayBuffer(SHARED_STATUS_BYTES))
   sharedStatus.setReady()
-  const served = createServedHeads('eager')
+  const served = createServedHeads()
   const reported: string[] = []
   await runReplica(feed, memoryKeyValue(), {
     rowsMax: 60,
