@@ -67,8 +67,12 @@ test('the forwarder rejects the calls that sign, control the node or write files
 
 test('a large call has its own connection, and fails for good if the client refuses its size', async () => {
   const large = call('eth_call', ['0'.repeat(4_200_000)])
-  for (const reason of ['HTTP status 413', 'the peer closed the connection: 1009']) {
-    const refuse = () => Promise.reject(new Fault('master/client-lost', reason))
+  const cause = new Fault('net/lost', 'closed', { closeCode: 1009 })
+  for (const fault of [
+    new Fault('master/client-lost', 'lost', { status: 413 }),
+    new Fault('master/client-lost', 'lost', {}, { cause }),
+  ]) {
+    const refuse = () => Promise.reject(fault)
     const { kind, error } = await forwarderTo(() => assert.fail('shared'), 'connected', refuse)(large)
     assert.deepEqual([kind, error?.code], ['responded', -32600])
   }

@@ -193,7 +193,7 @@ export function createForwarder(deps: {
     } catch (error) {
       if (faultCode(error) === undefined) throw error
       if (faultCode(error) === 'net/response-too-large') return failure(TOO_LARGE)
-      if (call.isLarge && REFUSED_AS_TOO_LARGE.test(messageOf(error))) return failure(REQUEST_TOO_LARGE)
+      if (call.isLarge && isRefusedAsTooLarge(error)) return failure(REQUEST_TOO_LARGE)
       return retryLater('client_unavailable', messageOf(error)) // the client is unreachable or slow
     } finally {
       release()
@@ -260,8 +260,12 @@ function isRefusal(outcome: RpcOutcome): boolean {
   return 'error' in outcome ? !isMissingData(classifyError(outcome.error)) : outcome.result === null
 }
 
-/** The HTTP status, or the WebSocket close code. */
-const REFUSED_AS_TOO_LARGE = /HTTP status 413|closed the connection: 1009/
+function isRefusedAsTooLarge(error: unknown): boolean {
+  if (!(error instanceof Fault)) return false
+  const { status, closeCode } = error.detail
+  return status === 413 || closeCode === 1009 || isRefusedAsTooLarge(error.cause)
+}
+
 const REQUEST_TOO_LARGE: RpcError = {
   code: CODE.invalidRequest,
   message: 'request too large for the execution client',

@@ -71,9 +71,10 @@ function connectionOf(
         : error,
     ),
   )
-  webSocket.once('close', (code, reason) =>
-    lost.resolve(cause ?? new Fault('net/lost', `the peer closed the connection: ${code} ${reason}`.trim())),
-  )
+  webSocket.once('close', (closeCode, reason) => {
+    const message = `the peer closed the connection: ${closeCode} ${reason}`.trim()
+    lost.resolve(cause ?? new Fault('net/lost', message, { closeCode }))
+  })
   return {
     send: (text) => webSocket.send(text),
     onMessage(handler) {
