@@ -1,12 +1,13 @@
 /** Describes errors of sockets, DNS and TLS in words that an operator can act on. */
 import { Fault, messageOf } from './fault.ts'
 
+export const DNS_ERRNO = /^(ENOTFOUND|EAI_\w+)$/
 const REASONS: readonly (readonly [code: RegExp, reason: string])[] = [
   [/^ECONNREFUSED$/, 'connection refused'],
   [/^(ECONNRESET|EPIPE)$/, 'connection closed by the peer'],
   [/^ETIMEDOUT$/, 'connection timed out'],
   [/^E(HOST|NET)UNREACH$/, 'no route to host'],
-  [/^(ENOTFOUND|EAI_\w+)$/, 'DNS lookup failed'],
+  [DNS_ERRNO, 'DNS lookup failed'],
   [/^EADDRNOTAVAIL$/, 'this machine has no such address'],
   [/^HPE_/, 'the response is not HTTP'],
   [/^(EPROTO$|ERR_SSL_)/, 'TLS handshake failed; the server may not use TLS'],
@@ -25,4 +26,11 @@ export function networkReason(error: unknown): string {
   if (CERTIFICATE_CODE.test(code)) return `TLS certificate rejected: ${error.message} (${code})`
   const reason = REASONS.find(([pattern]) => pattern.test(code))?.[1]
   return reason === undefined ? error.message : `${reason} (${code})`
+}
+
+/** Returns the code of the system error behind a Fault, such as `ECONNRESET`, or an empty string. */
+export function errnoOf(error: unknown): string {
+  if (error instanceof Fault) return errnoOf(error.cause)
+  if (error instanceof AggregateError) return errnoOf(error.errors[0])
+  return error instanceof Error && 'code' in error ? String(error.code) : ''
 }

@@ -252,5 +252,6 @@ function checkCluster({ name, cluster }: Hello, server: ServerIdentity): void {
 const CODE = /^(handshake\/[a-z]+|net\/timeout|net\/unreachable)$/
 
 function rejectionFrom({ code, message }: HandshakeMessage & { kind: 'rejected' }): Fault {
-  return new Fault(CODE.test(code) ? code : 'handshake/protocol', `rejected by peer: ${message}`)
+  const known = CODE.test(code) ? code : 'handshake/protocol'
+  return new Fault(known, `rejected by peer: ${message}`, { stage: 'handshake' })
 }

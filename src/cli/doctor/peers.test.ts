@@ -7,7 +7,8 @@ import { checkPeer } from './peers.ts'
 test('doctor suspects a firewall only if a connection is reset twice', async () => {
   const statusAfter = async (...errors: string[]): Promise<string> => {
     const connect: Transport['connect'] = async (address) => {
-      throw new Fault('net/unreachable', `cannot connect to ${address}: ${errors.shift()}`)
+      const cause = Object.assign(new Error(), { code: errors.shift() })
+      throw new Fault('net/unreachable', 'failed', { address, stage: 'connect' }, { cause })
     }
     const deps = { file: { path: 'drover.yaml' }, secret: undefined, transport: { connect } as Transport }
     return (await checkPeer({ address: '127.0.0.1:8610' }, deps)).status

@@ -15,6 +15,7 @@ import { resolvesToLoopback } from '#io/node/net/own-address.ts'
 import { parseSocketAddress } from '#io/node/net/transport.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import { Fault } from '#lib/fault.ts'
+import { DNS_ERRNO, errnoOf } from '#lib/network-error.ts'
 import type { Finding } from '#master/profile/findings.ts'
 import { dial } from '#net/dial.ts'
 import { STATUS_VERSIONS } from '#net/versions.ts'
@@ -69,7 +70,7 @@ export async function checkPeer(peer: Peer, deps: PeerDeps): Promise<Finding> {
 /** The doctor on another machine listens on its ports for a moment, and resets a connection once. A firewall keeps doing so. */
 async function greetAgainAfterReset(address: string, deps: PeerDeps): Promise<Greeting | Fault> {
   const outcome = await greet(address, deps)
-  if (!(outcome instanceof Fault && outcome.message.includes('ECONNRESET'))) return outcome
+  if (errnoOf(outcome) !== 'ECONNRESET') return outcome
   await sleep(RESET_PAUSE_MS)
   return greet(address, deps)
 }
@@ -146,8 +147,8 @@ export function judgeGreeting(
 }
 
 /** Returns true if a process has opened its port, but does not offer the service at the moment. */
-export function isStarting({ code, message }: Fault): boolean {
-  return code === 'net/unreachable' && message.startsWith('rejected by peer')
+export function isStarting({ code, detail }: Fault): boolean {
+  return code === 'net/unreachable' && detail['stage'] === 'handshake'
 }
 
 async function explainFailure({ address, id, machine }: Peer, fault: Fault): Promise<Finding> {
@@ -160,16 +161,16 @@ async function explainFailure({ address, id, machine }: Peer, fault: Fault): Pro
   })
   const rejection = message.includes(address) ? message : `${address}: ${message}`
   const sameFiles = 'give every machine the same secret and tls folder, from one run of drover init'
-  const isUnreachable = message.startsWith('cannot connect')
+  const isUnreachable = fault.detail['stage'] === 'connect'
   const server = isUnreachable ? undefined : await identifyServer(address)
   if (server === 'http')
     return found('failed', `${address} is an HTTP port`, 'correct the address or the port mapping')
   if (/^handshake\/(secret|tls)$/.test(code)) return found('failed', rejection, sameFiles)
   if (code.startsWith('handshake/')) return found('failed', rejection)
-  if (message.includes('ECONNREFUSED')) return found('ok', `not started yet: ${address} refuses connections`)
+  if (errnoOf(fault) === 'ECONNREFUSED') return found('ok', `not started yet: ${address} refuses connections`)
   if (isStarting(fault)) return found('ok', `starting or stopping at ${address}`)
   // Under an orchestrator, a name may exist only while its process does.
-  if (message.includes('DNS lookup failed'))
+  if (DNS_ERRNO.test(errnoOf(fault)))
     return found(machine ? 'failed' : 'limited', message, 'correct the address, or add the name to DNS')
   if (code === 'net/timeout' || isUnreachable)
     return found(

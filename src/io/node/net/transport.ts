@@ -231,7 +231,7 @@ function createPreambleReader(onArrival: (arrival: Arrival) => void): (socket: n
 
 function unreachable(address: string, cause: unknown): Fault {
   const message = `cannot connect to ${address}: ${networkReason(cause)}`
-  return new Fault('net/unreachable', message, { address }, { cause })
+  return new Fault('net/unreachable', message, { address, stage: 'connect' }, { cause })
 }
 
 const HOST_PORT = /^(?:\[([\da-f:.]+)\]|([^\s\p{Cc}[\]]+)):(\d{1,5})$/iu
