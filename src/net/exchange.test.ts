@@ -47,6 +47,11 @@ test('a Fault in the server fails one request, and the next one is served', asyn
   assert.deepEqual(await request(Uint8Array.of(1, 2)), Uint8Array.of(2, 1))
 })
 
+test('a rejection for lack of a source of state keeps its code', async () => {
+  const { request } = await connected(() => Promise.reject(new Fault('state-sync/no-source', 'none')))
+  await assert.rejects(request(Uint8Array.of(0)), { code: 'state-sync/no-source' })
+})
+
 test('an exchange sends nothing after a timeout, so a late response is never mismatched', async () => {
   const { request, clock } = await connected(never)
   const late = assert.rejects(request(Uint8Array.of(1)), { code: 'net/timeout' })

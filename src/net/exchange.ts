@@ -2,7 +2,7 @@
  * The request-response protocol of the `state` service, for bulk transfers in the background, and of `status`.
  * It carries one request at a time.
  *
- * A response is a zero byte followed by the result, or a one followed by the reason for a rejection.
+ * A response is a zero byte followed by the result, or another byte followed by the reason for a rejection.
  */
 import { releaseIfLong, utf8 } from '#lib/bytes.ts'
 import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
@@ -12,7 +12,7 @@ import { STATE_VERSIONS } from './versions.ts'
 import { dial, type DialDeps, type Target } from './dial.ts'
 import { afterNoProgress } from './heartbeat.ts'
 
-const [RESULT, REJECTION] = [0, 1]
+const [RESULT, REJECTION, NO_SOURCE] = [0, 1, 2]
 /** Time in which a response must arrive or make progress, after which the connection is closed. */
 export const REQUEST_TIMEOUT_MS = 30_000
 /** Largest request, which may contain a whole block. */
@@ -20,7 +20,7 @@ const REQUEST_BYTES_MAX = 16 << 20
 
 /**
  * Sends a request and returns its result, which the caller owns. One call at a time. A Fault in the server
- * reaches the caller as net/request-rejected.
+ * reaches the caller as net/request-rejected, except that state-sync/no-source keeps its code.
  */
 export type Exchange = (request: Uint8Array) => Promise<Uint8Array>
 
@@ -60,7 +60,7 @@ export async function openExchange(
     const response = await pending.promise.finally(() => timer.cancel())
     if (response[0] === RESULT) return response.subarray(1)
     throw new Fault(
-      'net/request-rejected',
+      response[0] === NO_SOURCE ? 'state-sync/no-source' : 'net/request-rejected',
       `${address} rejected the request: ${decodeUtf8Lossy(response.subarray(1))}`,
       { address },
     )
@@ -82,7 +82,8 @@ export function serveExchange(connection: Connection, handler: Exchange): void {
       void connection.drained().then(() => releaseIfLong(result))
     } catch (error) {
       if (!(error instanceof Fault)) throw error
-      connection.send(Uint8Array.of(REJECTION), utf8(error.message))
+      const kind = error.code === 'state-sync/no-source' ? NO_SOURCE : REJECTION
+      connection.send(Uint8Array.of(kind), utf8(error.message))
     }
     isBusy = false
   }

@@ -11,14 +11,14 @@ import { refOf } from '#chain/block/frame.ts'
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpBytes, rlpList, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
 import { equalBytes, utf8 } from '#lib/bytes.ts'
-import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import { Fault, faultCode } from '#lib/fault.ts'
 import { type KeyValue, reading, type ReadTx } from '#io/storage/key-value.ts'
 import { recordReadBlock, decodeRange } from '#store/base-state/synced-state.ts'
 import { FIRST_ROW, applyOverlay, clearOverlay, putOverlay } from '#store/base-state/local-layer.ts'
 import { SLOT_KEY_BYTES } from '#store/rows/rows.ts'
 import type { Store } from '#store/store.ts'
 import type { StateRequester } from '#link/codec/state-sync.ts'
-import { HAS_NO_SOURCE, type ProofSource, type Source } from './source.ts'
+import type { ProofSource, Source } from './source.ts'
 import { notReady, requireApplied, withSyncedState } from './store-reads.ts'
 
 /** Changed accounts and slots merged into one range; the range ends early at this limit. */
@@ -43,11 +43,7 @@ export function memberSource(name: string, sendRequest: StateRequester, deps: De
   return {
     ...memberProofSource(name, sendRequest),
     async *ranges(from, preparing) {
-      const { since, readAt, ...packed } = await sendRequest('range', { from }).catch((error: unknown) => {
-        throw messageOf(error).endsWith(HAS_NO_SOURCE)
-          ? new Fault('state-sync/no-source', HAS_NO_SOURCE)
-          : error
-      })
+      const { since, readAt, ...packed } = await sendRequest('range', { from })
       if (equalBytes(packed.to, from)) return
       const range = decodeRange(packed, from)
       const own = withSyncedState(deps.store, (_, mark) => mark.since)

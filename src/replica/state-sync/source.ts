@@ -45,9 +45,6 @@ export interface SourceCandidate<S = Source> {
   open(signal: AbortSignal): Promise<S>
 }
 
-/** Ends the rejection with which a replica tells another that it cannot get the state either. */
-export const HAS_NO_SOURCE = 'it has no source of state itself'
-
 /** geth keeps 128 states. Mainnet's finalized block is 64 to 95 below the head. */
 const FINAL_DEPTH_MAX = 96
 const DEPTH_WITHOUT_FINALITY = 64

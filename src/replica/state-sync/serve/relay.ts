@@ -10,7 +10,7 @@ export interface RelayedRequest {
   readonly id: number
   readonly bytes: Uint8Array
 }
-export type RelayedResponse = RelayedRequest | { readonly id: number; readonly rejection: string }
+export type RelayedResponse = RelayedRequest | ({ readonly id: number } & Pick<Fault, 'code' | 'message'>)
 
 /**
  * Creates the RPC thread's end of the relay: a handler that forwards each request to the state sync thread.
@@ -26,7 +26,7 @@ export function relayTo(syncThread: Mailbox<RelayedRequest, RelayedResponse>): E
     syncThread.post({ id, bytes })
     const response = await new Promise<RelayedResponse>((resolve) => pending.set(id, resolve))
     pending.delete(id)
-    if ('rejection' in response) throw new Fault('net/request-rejected', response.rejection)
+    if ('code' in response) throw new Fault(response.code, response.message)
     return response.bytes
   }
 }
@@ -42,7 +42,7 @@ export function serveRelayed(rpcThread: Mailbox<RelayedResponse, RelayedRequest>
       rpcThread.post({ id, bytes: result }, [result.buffer as ArrayBuffer])
     } catch (error) {
       if (!(error instanceof Fault)) throw error
-      rpcThread.post({ id, rejection: error.message })
+      rpcThread.post({ id, code: error.code, message: error.message })
     }
   }
   rpcThread.onMessage((request) => void respond(request))

@@ -25,7 +25,7 @@ import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { createStateResponder, type StateHandlers } from '#link/codec/state-sync.ts'
 import { CODES_MAX } from '#replica/state-sync/limits.ts'
-import { blockToRead, HAS_NO_SOURCE } from '#replica/state-sync/source.ts'
+import { blockToRead } from '#replica/state-sync/source.ts'
 import {
   notReady,
   readDisputeState,
@@ -70,7 +70,7 @@ export function createStateServer(
               from,
               snapshot,
             )
-          if (hasNoSource?.()) throw notReady(HAS_NO_SOURCE)
+          if (hasNoSource?.()) throw new Fault('state-sync/no-source', 'it has no source of state itself')
           return { ...mark, packs: NOTHING, to: from }
         }),
       ),
