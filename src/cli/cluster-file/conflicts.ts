@@ -103,42 +103,54 @@ function checkProcess(process: Process, report: Report): void {
         'a dashboard that other machines can reach needs dashboardTokenFile, and tls or httpsCert',
       )
   }
+  let flag = ''
   try {
-    checkValues(process)
+    for (const [name, check] of Object.entries(checksOf(process))) {
+      flag = name
+      check()
+    }
   } catch (error) {
     if (!(error instanceof Fault)) throw error
-    const [, flag = ''] = /--([a-z-]+)/.exec(error.message) ?? []
-    report(
-      at(flag),
-      error.message.replaceAll(/--([a-z][a-z-]*)/g, (_, one: string) => keyOf(one)),
-    )
+    const message = error.message.replaceAll(/--([a-z][a-z-]*)/g, (_, one: string) => keyOf(one))
+    report(at(flag), message)
   }
 }
 
-/** Runs the checks that a role makes of values that are plain text in its table. None of them is secret. */
-function checkValues({ role, options }: Process): void {
+/** Returns a role's checks of values that are plain text in its table, by the flag at fault. None of them is secret. */
+function checksOf({ role, options }: Process): Record<string, () => unknown> {
   const file = Object.fromEntries(Object.entries(options).filter(([, { unset }]) => unset === undefined))
   const valuesOf = <T extends OptionTable>(table: T): OptionValues<T> =>
     resolveOptions(table, { args: [], environment: {}, file }).values
-  if (role === 'feed') checkRetention(valuesOf(PROCESS_OPTIONS.feed))
+  if (role === 'feed') {
+    const values = valuesOf(PROCESS_OPTIONS.feed)
+    return {
+      [values.acceptHistoryLoss ? 'retention-size' : 'accept-history-loss']: () => checkRetention(values),
+    }
+  }
   if (role === 'master')
-    for (const enode of valuesOf(PROCESS_OPTIONS.master).stateSyncEnodes) parseEnode(enode)
+    return { 'state-sync-enode': () => valuesOf(PROCESS_OPTIONS.master).stateSyncEnodes.map(parseEnode) }
   if (role === 'replica') {
     const values = valuesOf(PROCESS_OPTIONS.replica)
-    for (const enode of values.stateSyncEnodes) parseEnode(enode)
-    parseBackfillBlocks(values)
-    checkProxies(values)
-    parseCorsOrigins(values)
+    return {
+      'state-sync-enode': () => values.stateSyncEnodes.map(parseEnode),
+      'block-history': () => parseBackfillBlocks(values),
+      'trusted-proxies': () => checkProxies(values),
+      'cors-origins': () => parseCorsOrigins(values),
+    }
   }
-  if (role === 'gateway') {
-    const values = valuesOf(PROCESS_OPTIONS.gateway)
-    if (values.maxLagText !== undefined && parseMaxLag(values.maxLagText) === undefined)
-      throw new Fault('options/invalid', `--max-lag must be ${MAX_LAG_FORMS}`)
-    checkForwardLists(values)
-    parseCosts(values.costs, values.forwardMethods)
-    checkProcesses(values)
-    checkProxies(values)
-    parseCorsOrigins(values)
+  if (role !== 'gateway') return {}
+  const values = valuesOf(PROCESS_OPTIONS.gateway)
+  return {
+    'max-lag': () => {
+      if (values.maxLagText !== undefined && parseMaxLag(values.maxLagText) === undefined)
+        throw new Fault('options/invalid', `--max-lag must be ${MAX_LAG_FORMS}`)
+    },
+    'forward-methods': () => checkForwardLists({ forwardMethods: values.forwardMethods }),
+    'deny-methods': () => checkForwardLists(values),
+    costs: () => parseCosts(values.costs, values.forwardMethods),
+    [values.consistency === 'session' ? 'consistency' : 'max-memory']: () => checkProcesses(values),
+    'trusted-proxies': () => checkProxies(values),
+    'cors-origins': () => parseCorsOrigins(values),
   }
 }
 
