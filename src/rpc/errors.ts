@@ -77,3 +77,7 @@ export function resultParts(id: string, result: Uint8Array): readonly [string, U
 export function errorText(id: string, error: RpcError): string {
   return `{"jsonrpc":"2.0","id":${id},"error":${JSON.stringify(error)}}`
 }
+
+/** Phrases of errors that have no code of their own. `drover compare` recognizes them in responses. */
+export const NEEDS_CLIENT = 'needs an execution client'
+export const OVERRIDE_TOO_LARGE = 'and more is not supported'

@@ -7,6 +7,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault } from '#lib/fault.ts'
+import { CODE } from '#rpc/errors.ts'
 import { isSubmission, type Mode, pinCall, type Tags, whyNotSent } from './calls.ts'
 import type { Call, Endpoint, Reply, Request } from './endpoint.ts'
 import { quantity } from './generated-requests.ts'
@@ -191,7 +192,7 @@ async function headOf(side: Endpoint, flag: string): Promise<number> {
   for (let attempt = 1; ; attempt++) {
     const { result, error } = await side.call('eth_blockNumber')
     if (typeof result === 'string' && Number.isSafeInteger(Number(result))) return Number(result)
-    const hint = flag === '--gateway' && error?.message.includes('API key') ? '. Set it with --api-key' : ''
+    const hint = flag === '--gateway' && error?.code === CODE.invalidRequest ? '. Set it with --api-key' : ''
     if (attempt === ATTEMPTS_MAX)
       throw new Fault(
         'compare/unreachable',

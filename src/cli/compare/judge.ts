@@ -3,7 +3,7 @@ import { classifyError, toGethError } from '#rpc/dialect/client-errors.ts'
 import { toGethResult } from '#rpc/dialect/client-results.ts'
 import type { ErrorKind } from '#rpc/dialect/error-table.ts'
 import { KNOWN_DIFFERENCES } from '#rpc/dialect/known-differences.ts'
-import { CODE, type RpcError } from '#rpc/errors.ts'
+import { CODE, NEEDS_CLIENT, type RpcError } from '#rpc/errors.ts'
 import { isSizeError } from '#rpc/size-errors.ts'
 import { isSubmission, isUnpinnable } from './calls.ts'
 import { type Call, NO_RESPONSE, type Reply } from './endpoint.ts'
@@ -29,8 +29,6 @@ export const CLIENT_FAILED = 'the client failed, timed out or was overloaded'
 const TRANSIENT: readonly ErrorKind[] = ['overloaded', 'unavailable', 'timeout']
 const PRUNED: readonly ErrorKind[] = ['prunedState', 'prunedHistory']
 const REFUSALS: readonly ErrorKind[] = [...TRANSIENT, ...PRUNED, 'unsupported', 'tooLarge']
-/** The gateway's errors for a policy or a missing option. */
-const POLICY = /--[a-z]+-?[a-z]|API key|needs an execution client/
 
 export function judge(call: Call, client: Reply, gateway: Reply): Verdict {
   const theirs = kindOf(client.error)
@@ -42,13 +40,19 @@ export function judge(call: Call, client: Reply, gateway: Reply): Verdict {
   if (theirs !== undefined && PRUNED.includes(theirs))
     return { kind: 'skipped', reason: 'the client has pruned the data' }
   if (isRefusal(theirs)) return { kind: 'skipped', reason: 'the client does not serve it' }
-  if (gateway.error !== undefined && (isRefusal(ours) || POLICY.test(gateway.error.message)))
+  if (gateway.error !== undefined && (isRefusal(ours) || isPolicy(gateway.error, client)))
     return { kind: 'refused', reason: gateway.error.message }
   const known = knownDifference(call, client, gateway)
   if (known !== undefined) return { kind: 'known', reason: known }
   if (isUnpinnable(call) && (ours === undefined || theirs !== undefined))
     return { kind: 'skipped', reason: 'both answered, but the result cannot be pinned to a block' }
   return { kind: 'different', ...difference }
+}
+
+/** Recognizes a rejected API key or origin, and an error that names the option or the client that would help. */
+function isPolicy({ code, message }: RpcError, client: Reply): boolean {
+  if (code === CODE.invalidRequest && client.error?.code !== code) return true
+  return /--[a-z]+-?[a-z]/.test(message) || message.includes(NEEDS_CLIENT)
 }
 
 function kindOf(error: RpcError | undefined): ErrorKind | undefined {

@@ -5,7 +5,7 @@
 import type { Withdrawal } from '#chain/block/frame.ts'
 import { checksumAddress } from '#chain/codec/checksum.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
-import { failed } from '#rpc/errors.ts'
+import { failed, OVERRIDE_TOO_LARGE } from '#rpc/errors.ts'
 import type { AccountOverride, HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
 import { anyBytes, fixedBytes, type DecodeTarget, invalidArgument, quantity } from './geth-hex.ts'
 import {
@@ -247,5 +247,5 @@ const BITS = { Number: 53n, Time: 53n, BaseFeePerGas: 64n, BlobBaseFee: 128n } a
 
 function checkBits(value: bigint | undefined, name: keyof typeof BITS): bigint | undefined {
   if (value === undefined || value < 1n << BITS[name]) return value
-  throw failed('server', `block override "${name}" of 2^${BITS[name]} and more is not supported`)
+  throw failed('server', `block override "${name}" of 2^${BITS[name]} ${OVERRIDE_TOO_LARGE}`)
 }

@@ -2,6 +2,7 @@
  * Intended differences between a gateway and geth, by their names in docs/reference/errors.md. `drover compare` and the
  * differential tests share them. The tests add those that concern standalone replicas or malformed input.
  */
+import { OVERRIDE_TOO_LARGE } from '#rpc/errors.ts'
 
 export interface RpcReply {
   readonly result?: unknown
@@ -28,7 +29,7 @@ export const KNOWN_DIFFERENCES = {
    * has.
    */
   'large-block-override': ({ ours }) =>
-    /^block override "\w+" of 2\^\d+ and more is not supported$/.test(ours.error?.message ?? ''),
+    ours.error?.code === -32_000 && ours.error.message?.endsWith(OVERRIDE_TOO_LARGE) === true,
   /** geth lets a sender without funds pay for blobs, and its balance falls below zero. */
   'simulated-blobs': ({ request, ours }) =>
     request.method === 'eth_simulateV1' &&

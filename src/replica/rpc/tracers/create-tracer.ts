@@ -2,7 +2,7 @@
  * Creates the tracer that a request selects. Its configuration is parsed as Go would parse it, with geth's
  * errors.
  */
-import { CODE, failed, type RpcError, type RpcFailure } from '#rpc/errors.ts'
+import { CODE, failed, type RpcError, type RpcFailure, NEEDS_CLIENT } from '#rpc/errors.ts'
 import { CLIENT_TRACERS, REPLICA_TRACERS } from '#rpc/pass-through/table.ts'
 import { unknownTracerError } from '#rpc/pass-through/tracers.ts'
 import type { TraceConfig } from '#rpc/decode/trace-config.ts'
@@ -76,7 +76,7 @@ export class ClientTracerRequired extends Error {
   constructor(tracer: string) {
     super('only an execution client has this tracer')
     const what = CLIENT_TRACERS.has(tracer) ? tracer : 'a JavaScript tracer'
-    const message = `${what} needs an execution client: use a gateway that is linked to a master, or one of ${REPLICA_TRACERS.join(', ')}`
+    const message = `${what} ${NEEDS_CLIENT}: use a gateway that is linked to a master, or one of ${REPLICA_TRACERS.join(', ')}`
     this.error = unknownTracerError(tracer) ?? { code: CODE.server, message }
   }
 }
