@@ -38,6 +38,8 @@ export interface Link {
   readonly isSameHost?: boolean | undefined
   /** Returns the latest status and the time at which it was received. */
   lastStatus(): { readonly status: Status; readonly atMs: number } | undefined
+  /** Returns how long the member has been silent, or 0 unless several heartbeats are overdue. */
+  silentMs?(): number
   inFlight(): number
   readonly request: SendRequest
   requestFeedEnd(nonce: number): void
@@ -125,6 +127,7 @@ export function createLink(
     roundTrip: connection.roundTrip,
     isSameHost: connection.isSameHost,
     lastStatus: () => lastStatus,
+    silentMs: () => (connection.isSilent() ? connection.silentMs() : 0),
     inFlight: () => requests.count(),
     request: (request, caller) => requests.send(request, caller),
     requestFeedEnd: (nonce) => connection.send(encodeToServer({ kind: 'requestFeedEnd', nonce })),

@@ -4,6 +4,7 @@ import { test } from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { createBufferPool } from '#lib/buffer-pool.ts'
 import { createPrng } from '#lib/prng.ts'
+import { type ClientState, clientUnavailable } from '#link/codec/master-status.ts'
 import { startLinkServer } from '#link/server.ts'
 import { silent } from '#io/logger.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
@@ -17,6 +18,7 @@ async function startMasters(responses: Readonly<Record<string, ResponseItem>>, d
   const deps = { clock, random: createPrng(1), transport: createMemoryTransport(clock), log: silent }
   const chain = { cluster: 'c', chainId: 1, generation: 1, genesisHash: `0x${'00'.repeat(32)}` as BlockHash }
   const received: string[] = []
+  const node = { state: 'connected' as ClientState }
   for (const [name, item] of Object.entries(responses))
     await startLinkServer(
       {
@@ -26,12 +28,20 @@ async function startMasters(responses: Readonly<Record<string, ResponseItem>>, d
       },
       {
         ...deps,
-        status: () => undefined,
+        status: () => ({
+          kind: 'masterStatus',
+          phase: 'ready',
+          applied: 0,
+          head: undefined,
+          passed: [],
+          inFlight: 0,
+          client: { ...node, number: 0, behind: 0 },
+        }),
         onChange: () => () => {},
         async forward() {
           received.push(name)
           if (delayMs > 0) await clock.sleep(delayMs)
-          return { batch: false, items: [item] }
+          return { batch: false, items: [node.state === 'silent' ? STALLED : item] }
         },
       },
     )
@@ -40,9 +50,10 @@ async function startMasters(responses: Readonly<Record<string, ResponseItem>>, d
       { name: 'r1', masters, secret: undefined },
       { ...deps, chunks: createBufferPool(1_024, 1), signal: new AbortController().signal },
     )
-  return { ...deps, received, clientOf }
+  return { ...deps, received, clientOf, node }
 }
 
+const STALLED = { kind: 'retry', json: JSON.stringify(clientUnavailable('silent')) } as const
 const ARCHIVE = { kind: 'responded', json: '{"result":7}' } as const
 
 test('the master client moves from a far master to the nearest, and stays with the first on a LAN', async () => {
@@ -88,3 +99,37 @@ test('the master client waits longer for the trace of a block than for a proof',
   await clock.advance(9_000)
   assert.deepEqual(await results, [7, undefined])
 })
+
+for (const fault of ['silent node', 'stall', 'partition'] as const)
+  for (const masters of [['unix:a'], ['unix:a', 'unix:b']])
+    test(`the master client waits out a short ${fault}, but not a long one, at ${masters.join(' and ')}`, async () => {
+      const { clock, transport, clientOf, node } = await startMasters({ a: ARCHIVE, b: ARCHIVE })
+      const request = clientOf(...masters)
+      const fetchWithin = (ms: number) => {
+        const result = request('eth_getProof', [])
+        return clock.advance(ms).then(() => Promise.race([result, 'pending']))
+      }
+      const fail = (): void => {
+        if (fault === 'silent node') node.state = 'silent'
+        else for (const address of masters) transport[fault](address)
+      }
+      const heal = (): void => {
+        node.state = 'connected'
+        for (const address of masters) transport.heal(address)
+      }
+      assert.equal(await fetchWithin(100), 7)
+
+      fail()
+      for (let i = 0; i < 2; i++) await fetchWithin(10_000)
+      for (let i = 0; i < 3; i++) {
+        assert.equal(await fetchWithin(1_100), undefined)
+        await clock.advance(60_000)
+      }
+      heal()
+      await clock.advance(5_000)
+      assert.equal(await fetchWithin(100), 7)
+
+      fail()
+      clock.after(1_000, heal)
+      assert.equal(await fetchWithin(2_000), 7, 'a new silence has its own timeout')
+    })

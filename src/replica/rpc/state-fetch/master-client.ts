@@ -3,11 +3,14 @@
  * feed. It connects to a master when it first needs it, and stays with the one that last had a result. If a
  * master does not respond, or its client lacks the method or the data, the request goes to the next one. While
  * the master in use is far away, the others are measured now and then, and a nearer one takes its place.
+ *
+ * A fetch waits out a short stall of a master or its client. Its timeout counts from the start of the silence, so
+ * fetches fail quickly during a long one.
  */
 import { utf8 } from '#lib/bytes.ts'
 import type { BufferPool } from '#lib/buffer-pool.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
-import { type Link, openLink } from '#link/client.ts'
+import { type Link, openLink, type Status } from '#link/client.ts'
 import type { Logger } from '#io/logger.ts'
 import type { DialDeps } from '#net/dial.ts'
 import { clientUnavailable, type HistoryMark } from '#link/codec/master-status.ts'
@@ -24,6 +27,8 @@ const DEADLINE_MS = 5_000
 const BLOCK_TRACE_DEADLINE_MS = replicaRpcLimits.traceStateFetchTimeoutMs.value
 /** Delay before the masters are asked again, if the execution client of one has stalled. */
 const STALL_RETRY_MS = 250
+/** How long a fetch still waits for a connection to a master that has long been silent, in case it is back. */
+const REDIAL_WAIT_MS = 500
 /** The shortest interval between two searches for a nearer master. */
 const MEASURE_EVERY_MS = 60_000
 
@@ -52,19 +57,32 @@ export function createMasterClient(
   let preferred = 0
   const reported = new Set<string>()
   let measuredMs = Number.NEGATIVE_INFINITY
+  /** When each master or its client was first found silent. The master's next healthy status removes the entry. */
+  const silentSinceMs = new Map<string, number>()
 
+  const markSilent = (address: string, sinceMs = deps.clock.nowMs()): void => {
+    if (!silentSinceMs.has(address)) silentSinceMs.set(address, sinceMs)
+  }
+  const silentMs = (address: string): number =>
+    Math.max(0, deps.clock.nowMs() - (silentSinceMs.get(address) ?? Infinity))
+  const onStatus = ({ address }: Link, status: Status): void => {
+    if (status.kind === 'masterStatus' && status.client.state === 'silent') markSilent(address)
+    else silentSinceMs.delete(address)
+  }
   const open = async (address: string, onEnded: () => void): Promise<Link | undefined> => {
+    const startMs = deps.clock.nowMs()
     try {
       const { name, secret } = options
       const link = await openLink(
         { address, peerRole: 'master', name, secret },
-        { ...deps, onOpen: () => {}, onStatus: () => {}, onFeedEnd: () => {} },
+        { ...deps, onOpen: () => silentSinceMs.delete(address), onStatus, onFeedEnd: () => {} },
         deps.signal,
       )
       void link.ended.then(onEnded)
       return link
     } catch (error) {
       if (!(error instanceof Fault)) throw error
+      if (deps.clock.nowMs() - startMs > REDIAL_WAIT_MS) markSilent(address, startMs)
       // A rejected handshake is a configuration error, which no retry will fix.
       const level = error.code.startsWith('handshake/') && !reported.has(address) ? 'warn' : 'debug'
       if (level === 'warn') reported.add(address)
@@ -85,8 +103,17 @@ export function createMasterClient(
     const opening: Promise<Link | undefined> =
       links.get(address) ?? open(address, () => links.get(address) === opening && links.delete(address))
     links.set(address, opening)
-    const link = await opening
-    const outcome = await link?.request(call, { signal: deps.signal })
+    const link = await new Promise<Link | undefined>((resolve, reject) => {
+      const waitMs = Math.max(REDIAL_WAIT_MS, call.deadlineMs - silentMs(address))
+      const timer = silentSinceMs.has(address)
+        ? deps.clock.after(waitMs, () => resolve(undefined))
+        : undefined
+      void opening.then(resolve, reject).finally(() => timer?.cancel())
+    })
+    const deadlineMs = call.deadlineMs - (link?.silentMs?.() ?? 0)
+    const outcome =
+      deadlineMs > 0 ? await link?.request({ ...call, deadlineMs }, { signal: deps.signal }) : undefined
+    if (link?.silentMs?.()) markSilent(address, deps.clock.nowMs() - link.silentMs())
     const [item] = outcome?.kind === 'response' ? outcome.response.items : []
     if (item?.kind === 'retry' && item.json.includes(clientUnavailable('silent'))) onStalled()
     const text = outcome?.kind === 'response' ? responseText(outcome.response) : undefined
@@ -118,8 +145,12 @@ export function createMasterClient(
     for (let i = 0; i < rounds * masters.length && !deps.signal.aborted; i++) {
       const index = (first + i) % masters.length
       if (i > 0 && index === first) await deps.clock.sleep(STALL_RETRY_MS)
-      const onStalled = (): void => void (rounds = 2 + Math.floor(i / masters.length))
-      const response = await send(masters[index] as string, { body, deadlineMs }, onStalled)
+      const address = masters[index] as string
+      const onStalled = (): void => {
+        markSilent(address)
+        if (silentMs(address) < deadlineMs) rounds = 2 + Math.floor(i / masters.length)
+      }
+      const response = await send(address, { body, deadlineMs }, onStalled)
       const kind = response?.error && classifyError(response.error)
       if (response?.history === 'incomplete') incomplete = response.result
       else if (response !== undefined && kind !== 'unsupported' && !isMissingData(kind)) {
@@ -141,10 +172,12 @@ export function createMasterClient(
     try {
       return await request(...call)
     } finally {
-      // An idle replica keeps only its link to the preferred master.
+      // An idle replica keeps only its link to the preferred master, and those that will report the end of a silence.
       if (--inFlight === 0)
         for (const [address, opened] of links) {
           if (address === options.masters[preferred]) continue
+          if (silentSinceMs.has(address) && options.masters.includes(address)) continue
+          silentSinceMs.delete(address)
           links.delete(address)
           void opened.then((link) => link?.close())
         }
