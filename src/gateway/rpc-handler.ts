@@ -150,7 +150,7 @@ function createDispatch(timeMaxMs: number, deps: RpcHandlerDeps): Dispatch {
     }
     let result: DispatchResult | string
     // Proxies judge a backend by this call, so it waits neither in the queue nor for a fresher head.
-    const isHealthCheck = input.kind === 'calls' && input.count === 1 && input.methods[0] === 'eth_syncing'
+    const isHealthCheck = isSyncingCall(input)
     const entry = isHealthCheck ? 'admitted' : waitedMs < timeMaxMs ? deps.admission.acquire(limits) : 'late'
     const admission = typeof entry === 'string' ? entry : await entry
     if (isHealthCheck) result = await deps.dispatcher.dispatch(input, limits)
@@ -169,7 +169,7 @@ function createDispatch(timeMaxMs: number, deps: RpcHandlerDeps): Dispatch {
     const outcomes = typeof result === 'object' ? result.outcomes : undefined
     const recorded = { startMs, endMs, usage: caller.usage }
     for (let i = 0; i < (outcomes ?? input.methods).length; i++)
-      deps.calls.record(input.methods[i] ?? '', outcomes?.[i] ?? ownOutcome(result), recorded)
+      deps.calls.record(input.methods[i] ?? '', outcomeAt(result, i), recorded)
     if (admission !== 'admitted') metrics.requests.add(1, OVERLOADED)
     else if (typeof result === 'object') metrics.requests.add(1, result.retryLater ? UNAVAILABLE : SERVED)
     const isLate = endMs >= limits.untilMs
@@ -179,8 +179,14 @@ function createDispatch(timeMaxMs: number, deps: RpcHandlerDeps): Dispatch {
   }
 }
 
-function ownOutcome(result: DispatchResult | string): Settled {
-  return { json: typeof result === 'object' ? result.jsons[0] : result }
+function isSyncingCall(input: MethodScan | Calls): boolean {
+  return input.kind === 'calls' && input.count === 1 && input.methods[0] === 'eth_syncing'
+}
+
+function outcomeAt(result: DispatchResult | string, index: number): Settled {
+  return typeof result === 'string'
+    ? { json: result }
+    : (result.outcomes?.[index] ?? { json: result.jsons[0] })
 }
 
 /** Creates the handler of JSON-RPC over HTTP, which also reads the freshness, tracing and explain headers. */
