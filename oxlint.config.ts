@@ -109,6 +109,11 @@ export default defineConfig({
       files: ['test/**/*.ts', '**/*.test.ts', '**/*.contract.ts'],
       rules: { 'typescript/no-floating-promises': 'off' },
     },
+    {
+      files: ['src/gateway/**/*.ts'],
+      excludeFiles: [...NOT_PRODUCT, 'src/gateway/group/**', 'src/gateway/status/**'],
+      rules: { complexity: ['error', { max: 20 }] },
+    },
     ...importRules,
   ],
 } as never)
