@@ -44,7 +44,7 @@ ${subscriptions.join('\n')}
 `
 }
 
-function blockText({ index, field, by, defaultsToLatest }: BlockParam): string {
-  const position = `${index}${field === undefined ? '' : `.${field}`}${defaultsToLatest ? '?' : ''}`
+function blockText({ index, field, by, fallback }: BlockParam): string {
+  const position = `${index}${field === undefined ? '' : `.${field}`}${fallback ? '?' : ''}`
   return by === 'transaction' ? `the transaction at \`${position}\`` : `\`${position}\``
 }

@@ -3,83 +3,42 @@
  * unchanged. Each call is resolved from the replica's response, by a master, or by the gateway itself. All
  * calls of the body see the same head (P8 in docs/internals/promises.md).
  */
-import { fromUtf8, joinParts } from '#lib/bytes.ts'
-import type { Clock } from '#io/clock.ts'
-import { MEMORY_POLL_INTERVAL_MS } from '#io/memory-guard.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { ResponseItem } from '#rpc/response.ts'
-import { type Call, failure, type Settled, success } from './forward/calls.ts'
-import { CODE, type RpcError, RpcFailure, TIMED_OUT } from '#rpc/errors.ts'
-import { encodeSyncing, type SyncStatus } from '#rpc/sync-status.ts'
-import { isMissingData } from '#rpc/dialect/client-errors.ts'
+import type { Clock } from '#io/clock.ts'
+import { fromUtf8, joinParts } from '#lib/bytes.ts'
 import { anyBytes } from '#rpc/decode/geth-hex.ts'
 import { address, type Param, readParams, required } from '#rpc/decode/params.ts'
-import type { FilterService } from './filters/filters.ts'
-import { createFilterCallHandler } from './filters/filter-methods.ts'
-import {
-  type ForwardResponse,
-  gatewayError,
-  ON_OTHER_CHAIN,
-  readForwardRequest,
-  TOO_LARGE,
-  UPSTREAM_DOWN,
-  type ForwardRequest,
-} from './forward/master-request.ts'
-import { clusterCapabilities } from './forward/capabilities.ts'
-import { clusterModules } from './forward/modules.ts'
-import type { Forwarder } from './forward/forward.ts'
-import type { DevNodeOverride } from './forward/dev-node-override.ts'
-import {
-  executeOnReplica,
-  hasClientLeft,
-  mayDifferWhenWarm,
-  mayTraceAtNextHead,
-  needsReplicaHistory,
-} from './forward/cold-calls.ts'
-import type { Holds } from './forward/hold.ts'
-import { derivedFrom } from './forward/read-ahead.ts'
-import { oldestBlockOf } from './routing/referral.ts'
-import { feedOf, type Links } from './routing/links.ts'
-import type { GatewayMetrics } from './metrics.ts'
-import { atServedHead, needsMasterToConfirmAbsence } from './forward/transaction-lookup.ts'
-import type { ResponseCache } from './cache/cache.ts'
-import { UNKNOWN } from './transactions/pending-queries.ts'
-import { type NonceRequest, nonceRequestOf } from './transactions/next-nonce.ts'
-import type { Transactions } from './transactions/transactions.ts'
-import type { Caller } from '#link/requests.ts'
+import { type RpcError, RpcFailure, TIMED_OUT } from '#rpc/errors.ts'
+import { hasTrait } from '#rpc/method-table.ts'
+import { needOf } from '#rpc/need.ts'
 import type { ForwardLists } from '#rpc/pass-through/table.ts'
-import type { RouteResult, Router } from './routing/router.ts'
-import { gatewayLimits } from './limits.ts'
+import { hasNullResult } from '#rpc/response-error.ts'
+import type { ForwardItem, ResponseItem } from '#rpc/response.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
-import {
-  CONFIRMED,
-  type Origin,
-  originAtMaster,
-  originOfForward,
-  originOfItem,
-  reasonOf,
-} from './forward/origin.ts'
-import { prefersFallback } from './forward/fallback.ts'
-import type { Coverage } from './routing/coverage.ts'
-import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
-import { FEE_METHODS, feeResponse } from './forward/stand-in-settings.ts'
-import { quantityText } from '#rpc/encode/encode.ts'
-import { withinLogLimits } from './forward/log-limits.ts'
-import { readOnReplica, readSplitLogs, splitLogQuery } from './forward/split-logs.ts'
-import type { Link } from '#link/client.ts'
-import { oldestLogsAmong } from './routing/referral.ts'
-import { isWithin } from './routing/wait-policy.ts'
-import { isConditionalSend } from '#rpc/method-table.ts'
+import { encodeSyncing, type SyncStatus } from '#rpc/sync-status.ts'
+import { compose } from './composite-methods.ts'
+import { createFilterCallHandler } from './filters/filter-methods.ts'
+import type { FilterService } from './filters/filters.ts'
+import { CallRoute, type CallRouteDeps } from './forward/call-route.ts'
+import { type Call, type Calls, failure, type Settled, success } from './forward/calls.ts'
+import { asIfWarm } from './forward/cold-calls.ts'
+import type { DevNodeOverride } from './forward/dev-node-override.ts'
+import type { ForwardOptions } from './forward/forward.ts'
+import type { Hold, OpenHold } from './forward/hold.ts'
+import { type ForwardResponse, gatewayError, isForwarded } from './forward/master-request.ts'
+import { CONFIRMED, type Origin, originAtMaster, originOfForward, originOfItem } from './forward/origin.ts'
+import { reportHeadFrom } from './forward/pin.ts'
+import { ResponseBudget } from './forward/response-budget.ts'
+import { atServedHead } from './forward/transaction-lookup.ts'
+import type { Links } from './routing/links.ts'
+import type { CallLimits } from './routing/route-loop.ts'
+import type { Routed, RouteResult } from './routing/router.ts'
+import type { Transactions } from './transactions/transactions.ts'
 
-/** Forwarded responses that a batch may hold while it waits for memory. */
-const WAITING_BYTES_MAX = 1024 * 1024
-const FORWARDED_BYTES_MAX = gatewayLimits.forwardedBytesMax.value
 /** How often a body is repeated so that a replica can fetch the state of a call that the client has failed. */
 const REFETCHES_MAX = 3
 const NO_REPLICA = retryError('no_replica')
 const BELOW_MIN = retryError('below_min_block')
-const LOW_MEMORY = retryError('low_memory')
-const OUT_OF_MEMORY = gatewayError(LOW_MEMORY)
 /** No replica decodes these calls, and clients differ in the parameters that they accept. */
 const POOL_PARAMS: Readonly<Record<string, readonly Param<unknown>[]>> = {
   eth_sendRawTransaction: [required((value, index) => anyBytes(value, { index, type: 'hexutil.Bytes' }))],
@@ -89,30 +48,21 @@ const POOL_PARAMS: Readonly<Record<string, readonly Param<unknown>[]>> = {
   txpool_status: [],
 }
 
-export interface RequestLimits {
+export interface RequestLimits extends CallLimits {
   readonly minBlock: number
-  readonly untilMs: number
-  readonly caller: Caller
 }
 
-export interface DispatcherDeps {
-  readonly settings: () => GatewayEnforced
+export interface BatchDeps {
+  /** Who serves reads. */
+  readonly sources: CallRouteDeps
+  readonly openHold: OpenHold
   readonly filters: FilterService
-  readonly router: Router
-  readonly forward: Forwarder
-  readonly forwardLists: ForwardLists
-  readonly preconfirmations?: boolean | undefined
-  readonly holds: Holds
-  readonly devNodeOverride: DevNodeOverride
   readonly transactions: Transactions
-  readonly cache: Pick<ResponseCache, 'route'>
+  readonly devNodeOverride: DevNodeOverride
+  readonly links: Pick<Links, 'identity'>
   readonly syncStatus: () => SyncStatus | undefined
-  readonly links: Links
-  readonly coverage: Coverage
+  readonly options: ForwardLists & { readonly preconfirmations?: boolean | undefined }
   readonly clock: Clock
-  readonly metrics: GatewayMetrics
-  /** Reports memory pressure. See MemoryGuard. */
-  readonly isShort: (wantedBytes?: number) => boolean
 }
 
 export class BatchExecution {
@@ -120,15 +70,17 @@ export class BatchExecution {
   staleHead: HeadContext | undefined
   /** The reads that failed for that reason. */
   readonly staleReads = new Set<Call>()
-  readonly #deps: DispatcherDeps
+  readonly hold: Hold
+  readonly #deps: BatchDeps
+  readonly #isBatch: boolean
+  readonly #budget: ResponseBudget
   readonly #limits: RequestLimits
-  #bound: Promise<RouteResult> | undefined
+  #bound: RouteResult | undefined
   #toReplicas: readonly Call[] = []
   #head: Promise<HeadContext | undefined> | undefined
   /** Who else produced a response to a read. A response that a replica's has replaced does not count. */
   #forwardedReads: boolean | 'upstream' = false
   #hasMasterResponse = false
-  #forwardedBytes = 0
   /** What was forwarded before the last `bind`. */
   #beforeBind: { readonly reads: boolean | 'upstream'; readonly bytes: number } = { reads: false, bytes: 0 }
   #rebinds = 0
@@ -136,26 +88,17 @@ export class BatchExecution {
   readonly #forwards = new Map<Call, Origin>()
   #filterCalls: ReturnType<typeof createFilterCallHandler> | undefined
 
-  constructor(deps: DispatcherDeps, limits: RequestLimits) {
+  constructor({ batch }: Pick<Calls, 'batch'>, limits: RequestLimits, deps: BatchDeps) {
+    this.hold = deps.openHold(limits)
+    this.#isBatch = batch
+    this.#budget = new ResponseBudget(deps.sources.isShort)
     this.#deps = deps
     this.#limits = limits
   }
 
   async settle(call: Call): Promise<Settled> {
     const settled = await this.#settle(call)
-    const forward = this.#forwards.get(call)
-    return {
-      ...settled,
-      origin: forward ?? (await this.#replicaOrigin(call)),
-      atMs: this.#deps.clock.nowMs(),
-    }
-  }
-
-  async #replicaOrigin(call: Call): Promise<Origin | undefined> {
-    const routed = call.where === 'replica' ? await this.#bound : undefined
-    if (routed?.kind !== 'response') return undefined
-    const item = routed.response.items[this.#toReplicas.indexOf(call)]
-    return item && originOfItem(item, routed)
+    return { ...settled, origin: this.#forwards.get(call) ?? settled.origin, atMs: this.#deps.clock.nowMs() }
   }
 
   #settle(call: Call): Promise<Settled> | Settled {
@@ -170,7 +113,7 @@ export class BatchExecution {
     const rejected = shape && paramsError(call.params, shape)
     if (rejected !== undefined) return failure(call, rejected)
     const { transactions } = this.#deps
-    if (isConditionalSend(call.method))
+    if (hasTrait(call.method, 'conditional'))
       return this.#fromMaster(call, (params, limits) => transactions.send(params, limits, call.method))
     switch (call.method) {
       case 'eth_sendRawTransaction':
@@ -191,10 +134,10 @@ export class BatchExecution {
 
   /** Binds the following calls to the head of a replica's responses or, without those, to the head at their first use. */
   bind(routed: RouteResult | undefined, toReplicas: readonly Call[]): void {
-    this.#bound = routed && Promise.resolve(routed)
+    this.#bound = routed
     this.#toReplicas = toReplicas
     this.#head = undefined
-    this.#beforeBind = { reads: this.#forwardedReads, bytes: this.#forwardedBytes }
+    this.#beforeBind = { reads: this.#forwardedReads, bytes: this.#budget.bytes }
     this.staleHead = undefined
     this.staleReads.clear()
   }
@@ -202,50 +145,80 @@ export class BatchExecution {
   /** Binds the body to the head of new responses from a replica. Its reads must then be settled again. */
   rebind(routed: RouteResult | undefined): void {
     this.#forwardedReads = this.#beforeBind.reads
-    this.#forwardedBytes = this.#beforeBind.bytes
+    this.#budget.bytes = this.#beforeBind.bytes
     this.#rebinds++
     this.bind(routed, this.#toReplicas)
   }
 
   /** Returns the head that the whole body was bound to, for the response headers. */
   async boundTo(): Promise<{ head?: HeadContext; verifiedNumber?: number }> {
-    const routed = this.#bound && (await this.#bound)
+    const routed = this.#bound
     if (routed?.kind === 'response') {
       const { verifiedNumber } = routed.response
       return { head: routed.head, ...(verifiedNumber !== undefined && { verifiedNumber }) }
     }
-    const head = await this.#head
+    const head = routed?.kind === 'standIn' ? routed.head : await this.#head
     return head === undefined ? {} : { head }
   }
 
   async #fromReplica(call: Call): Promise<Settled> {
-    const routed = (await this.#bound) as RouteResult
+    const routed = this.#bound as RouteResult
+    if (call.notification) return {}
     if (routed.kind === 'late') return failure(call, TIMED_OUT)
     if (routed.kind === 'unavailable') return this.#unavailable(call)
-    this.#forwardedReads ||= routed.forwarded ?? false
+    if (routed.kind === 'standIn') return this.#route(call, routed)
     const item = routed.response.items[this.#toReplicas.indexOf(call)]
-    switch (item?.kind) {
-      case undefined: // fewer items than calls: a faulty replica omitted this one
-        return failure(call, NO_REPLICA)
-      case 'silent':
-        return {}
-      case 'responded':
-      case 'encoded':
-        if (call.method === 'eth_getTransactionReceipt' && mayBePreconfirmed(item, this.#deps))
-          return this.#preconfirmed(call, routed.head)
-        return this.#confirmed(call, item, routed.head)
-      case 'streamed':
-        return { json: item.stream }
-      case 'retry':
-        return { json: item.json, retryLater: true }
-      case 'forward':
-        return this.#forwardUnserved(call, item, routed)
+    // Only a faulty replica omits an item.
+    if (item === undefined) return failure(call, NO_REPLICA)
+    const settled = await (item.kind === 'forward'
+      ? this.#route(call, routed, item)
+      : this.#fromItem(call, item, routed.head))
+    return { origin: originOfItem(item, routed.isCached), ...settled }
+  }
+
+  #fromItem(call: Call, item: ResponseItem, head: HeadContext): Promise<Settled> | Settled {
+    if (item.kind === 'silent' || item.kind === 'forward') return {}
+    if (item.kind === 'streamed') return { json: item.stream }
+    if (item.kind === 'retry')
+      return this.#isLate() ? failure(call, TIMED_OUT) : { json: item.json, retryLater: true }
+    return call.method === 'eth_getTransactionReceipt' && mayBePreconfirmed(item, this.#deps)
+      ? this.#preconfirmed(call, head)
+      : this.#confirmed(call, item, head)
+  }
+
+  /** Routes a read that the body's replica has not served. */
+  async #route(call: Call, routed: Routed, item?: ForwardItem): Promise<Settled> {
+    const { sources, transactions, devNodeOverride, options, clock } = this.#deps
+    const { preconfirmations } = options
+    const [limits, budget, hold] = [this.#limits, this.#budget, this.hold]
+    const [mayStream, mayRevert] = [!this.#isBatch, devNodeOverride.isActive()]
+    const route = new CallRoute(
+      call,
+      { routed, item, limits, budget, hold, mayStream, mayRevert, preconfirmations },
+      sources,
+    )
+    const nodes = { limits, forwarder: sources.forwarder, masters: sources.masters.alive() }
+    const lists = [options, limits.caller.forwardLists ?? {}]
+    const { logsMax } = sources.settings()
+    let served =
+      (await route.fromReplicas()) ??
+      (await compose(route, { ...nodes, transactions, lists, logsMax, preconfirmations })) ??
+      this.#noMaster()
+    if (isForwarded(served) && !devNodeOverride.isActive(call))
+      served = await asIfWarm(route, served, { ...nodes, clock, mayRepeat: this.#rebinds < REFETCHES_MAX })
+    if (route.isStale) {
+      this.staleHead = routed.head
+      this.staleReads.add(call)
     }
+    if (route.forwardedFor !== undefined)
+      this.#forwards.set(call, originOfForward(route.forwardedFor, isForwarded(served) ? served : undefined))
+    if (isForwarded(served)) return this.#forwardedResponse(call, served)
+    return { ...(await this.#fromItem(call, served, routed.head)), origin: originOfItem(served) }
   }
 
   /** Asks an execution client for a receipt that no block up to `head` has. */
   async #preconfirmed(call: Call, head: HeadContext): Promise<Settled> {
-    const response = await this.#forward({ method: call.method, params: call.params, hasFallback: true })
+    const response = await this.#forward(call, { isOptional: true })
     if (response?.kind !== 'result') return success(call, { kind: 'result', json: 'null' })
     this.#forwards.set(call, originOfForward('unknown_transaction', response))
     const searched = { head, chainFrom: 0, preconfirmations: true }
@@ -270,203 +243,29 @@ export class BatchExecution {
   }
 
   #forwardedResponse(call: Call, response: ForwardResponse): Settled {
-    this.#forwardedReads = response.isUpstream ? 'upstream' : this.#forwardedReads || true
+    if (!response.isOwn)
+      this.#forwardedReads = response.isUpstream ? 'upstream' : this.#forwardedReads || true
     if (response.clientHead !== undefined) this.#hasMasterResponse = true // it may outlast a `rebind`
     return success(call, response)
   }
 
-  /** Forwards a call that the replica cannot serve but a master may. */
-  async #forwardUnserved(
-    call: Call,
-    item: ResponseItem & { kind: 'forward' },
-    { head, from }: RouteResult & { kind: 'response' },
-  ): Promise<Settled> {
-    if (call.method === 'eth_capabilities')
-      return success(call, clusterCapabilities(item.otherwise, this.#deps.links.all('master')))
-    if (call.method === 'rpc_modules') {
-      const offered = await this.#forward({ method: call.method, hasFallback: true })
-      if (offered !== undefined) this.#forwards.set(call, originOfForward('client_only', offered))
-      const lists = [this.#deps.forwardLists, this.#limits.caller.forwardLists ?? {}]
-      return success(call, clusterModules(item.otherwise, offered, lists))
-    }
-    // A stand-in has searched no block, so everything up to the head is older than its range.
-    const status = from?.lastStatus()?.status
-    const searched = { head, chainFrom: status?.kind === 'status' ? status.chainFrom : head.head.number + 1 }
-    const read = readForwardRequest(item.request)
-    const isAbsent = read.reason === 'unknown_block' || 'result' in JSON.parse(item.otherwise)
-    const request: ForwardRequest = {
-      ...read,
-      head,
-      chainFrom: searched.chainFrom,
-      hasFallback: !needsMasterToConfirmAbsence(call.method) && isAbsent,
-    }
-    if (call.method === 'drover_transactionStatus')
-      return this.#fromMaster(call, async (params, limits) => {
-        const response = await this.#deps.transactions.status((params as [string])[0], searched, limits)
-        return request.isAtReplica === true && response === UNKNOWN ? undefined : response // see mayBeFalseNegative
-      })
-    // With preconfirmations, the client may have a receipt from after the served head.
-    const isPoll = call.method === 'eth_getTransactionReceipt' && !this.#deps.preconfirmations
-    const isMissing = isPoll && (read.reason === 'old_block' || read.reason === 'replica_down')
-    if (isMissing && (await this.#deps.transactions.isUnmined(call.params, searched, this.#limits)))
-      return success(call, { kind: 'result', json: 'null' })
-    let response = await (request.reason === 'no_rules' && FEE_METHODS.test(call.method)
-      ? this.#forwardFee(request, head)
-      : this.#forwardOlder(request, { head, from }))
-    if (response !== undefined || !request.hasFallback)
-      this.#forwards.set(call, originOfForward(reasonOf(request), response))
-    response &&= withinLogLimits(request, response, this.#deps.settings().logsMax)
-    if (response === OUT_OF_MEMORY) return failure(call, LOW_MEMORY)
-    const isUnanswered = response === undefined || response === UPSTREAM_DOWN
-    if (isUnanswered && !request.hasFallback && this.#isLate()) return failure(call, TIMED_OUT)
-    if (response === UPSTREAM_DOWN) return failure(call, retryError('no_upstream'))
-    if (response === ON_OTHER_CHAIN) {
-      this.#markStale(call, head)
-      return request.hasFallback
-        ? { json: item.otherwise }
-        : failure(call, retryError('client_on_other_chain'))
-    }
-    const { coverage, links } = this.#deps
-    // A master that is down now is expected to return, so the replica's error is not final.
-    const isTransient = () => !request.hasFallback && coverage.expectsMaster() && isFinalError(item.otherwise)
-    if (
-      response === undefined &&
-      (needsMasterToConfirmAbsence(call.method) || nonceRequestOf(request) || isTransient())
-    )
-      return failure(call, coverage.masterError())
-    const isHeld = request.held === true || request.isAtReplica === true
-    const fallback = { json: item.otherwise, retryLater: isRetryable(item.otherwise) }
-    if (this.#deps.devNodeOverride.isActive(call)) {
-      // A dev node may have reverted to a block before the served head.
-      if (isMissingData(response?.errorKind) && isHeld) response = await this.#forwardRead(call)
-    } else if (response !== undefined && request.held === true) {
-      if (isStale({ call, request }, response, head)) {
-        this.#markStale(call, head)
-        return fallback.retryLater ? fallback : failure(call, retryError('client_left_block'))
-      }
-      if (
-        fallback.retryLater &&
-        (mayDifferWhenWarm(call, response) || needsReplicaHistory(request, response))
-      ) {
-        this.#forwards.set(call, originOfForward(reasonOf(request)))
-        const json = await executeOnReplica(call, { ...this.#limits, head }, this.#deps)
-        if (json !== undefined) return { json }
-        await this.#repeatIfClientLeft(call, head)
-      } else if (fallback.retryLater && mayTraceAtNextHead(call, this.#deps.links.all('master')))
-        await this.#repeatIfClientLeft(call, head)
-    }
-    const masters = links.all('master')
-    if (response === undefined || prefersFallback(request, response, { ...fallback, masters })) {
-      if (request.isReplicaStalled === true) this.#markStale(call, head) // repeat the body until that replica is back
-      return fallback
-    }
-    // For these reasons a replica forwards a transaction that it has found, but cannot encode.
-    const isFound = request.reason === 'client_only' || request.reason === 'no_rules'
-    const chainFrom = isFound ? Infinity : searched.chainFrom
-    return this.#forwardedResponse(
-      call,
-      atServedHead(call.method, response, { head, chainFrom, preconfirmations: this.#deps.preconfirmations }),
-    )
-  }
-
-  /** These methods name no block, so their results are derived from calls that can be pinned to the served head. */
-  async #forwardFee(request: ForwardRequest, head: HeadContext): Promise<ForwardResponse | undefined> {
-    const at = { number: quantityText(head.head.number), hash: head.head.hash }
-    const responses: (ForwardResponse | undefined)[] = []
-    const derived = await feeResponse(request.method, {
-      head,
-      settings: this.#deps.settings(),
-      request: async (method, params) => {
-        responses.push(await this.#forward({ method, params, at, reason: request.reason }))
-        return responses.at(-1)
-      },
-    })
-    if (derived === undefined) {
-      const last = responses.at(-1)
-      return last === undefined || last.isOwn ? last : this.#forward(request)
-    }
-    return responses.every((one) => one?.isShared) ? { ...derived, isShared: true } : derived
-  }
-
-  /** A client that proves only its own head can supply the state at the next served head. */
-  async #repeatIfClientLeft(call: Call, head: HeadContext): Promise<void> {
-    if (this.#rebinds < REFETCHES_MAX && (await hasClientLeft(head, this.#limits, this.#deps)))
-      this.#markStale(call, head)
-  }
-
-  #markStale(call: Call, head: HeadContext): void {
-    this.staleHead = head
-    this.staleReads.add(call)
-  }
-
   async #fromMaster(call: Call, send?: Transactions['send']): Promise<Settled> {
     this.#forwards.set(call, originAtMaster(call, this.#limits.caller))
-    const response = await (send?.(call.params, this.#limits) ?? this.#forward(call))
-    if (response === undefined)
-      return failure(call, this.#isLate() ? TIMED_OUT : this.#deps.coverage.masterError())
-    if (response.isOwn && response.kind === 'error')
-      return failure(call, JSON.parse(response.json) as RpcError)
+    const response = (await (send?.(call.params, this.#limits) ?? this.#forward(call))) ?? this.#noMaster()
     if (!response.isOwn) this.#hasMasterResponse = true
     return success(call, response)
   }
 
-  /** Forwards a read. Of a log query that begins before the blocks of every replica, it forwards only that part. */
-  #forwardOlder(
-    request: ForwardRequest,
-    { head, from }: { readonly head: HeadContext; readonly from: Link | undefined },
-  ): Promise<ForwardResponse | undefined> {
-    if (request.method !== 'eth_getLogs' || from === undefined) return this.#forwardRead(request)
-    const { links, clock } = this.#deps
-    const replicas = links.within(feedOf(from.member)).all('replica')
-    const oldest = oldestLogsAmong([from, ...replicas.filter((link) => isWithin(1, link, head, clock))])
-    const split = splitLogQuery(request, { oldest, head })
-    if (split === undefined) return this.#forwardRead(request)
-    this.#limits.caller.explain?.(`split eth_getLogs at the replicas' oldest block, ${oldest}`)
-    return readSplitLogs(split, {
-      logsMax: this.#deps.settings().logsMax,
-      forward: (part) => this.#forward(part),
-      readLocally: async (part) => {
-        const bytesMax = FORWARDED_BYTES_MAX - this.#forwardedBytes
-        const response = await readOnReplica(part, { ...this.#limits, head, bytesMax }, this.#deps.router)
-        this.#forwardedBytes += response?.json.length ?? 0
-        return response
-      },
-    })
+  /** Forwards a call without pinning it. */
+  #forward({ method, params }: Call, options?: ForwardOptions): Promise<ForwardResponse | undefined> {
+    const { forwarder, head } = this.#deps.sources
+    const served = head.served()
+    const from = reportHeadFrom(method, needOf({ method, params }), served && { head: served, chainFrom: 0 })
+    return forwarder.request({ method, params, reportHeadFrom: from, ...options }, this.#limits, this.#budget)
   }
 
-  #forwardRead(call: ForwardRequest): Promise<ForwardResponse | undefined> {
-    const search = this.#deps.transactions.planPoolSearch(call, this.#limits.caller.client)
-    const nonceRequest = nonceRequestOf(call)
-    return nonceRequest === undefined
-      ? this.#forward({ ...call, ...search })
-      : this.#withNextNonce(nonceRequest)
-  }
-
-  async #withNextNonce({ address, withNonce }: NonceRequest): Promise<ForwardResponse | undefined> {
-    const nonce = await this.#deps.transactions.pendingNonce(address, this.#limits)
-    if (withNonce === undefined || nonce?.kind !== 'result') return nonce
-    const response = await this.#forward(withNonce(JSON.parse(nonce.json) as string))
-    return response?.isOwn || response === TOO_LARGE ? response : response && derivedFrom(nonce, response)
-  }
-
-  /**
-   * Forwards a call within the batch's size limit. All responses of a batch stay in memory until the last one
-   * arrives.
-   */
-  async #forward(call: ForwardRequest): Promise<ForwardResponse | undefined> {
-    if (this.#forwardedBytes > FORWARDED_BYTES_MAX) return TOO_LARGE
-    const { forward, holds, isShort, clock } = this.#deps
-    while (isShort()) {
-      // A batch that holds responses gives up, which frees their memory.
-      if (this.#forwardedBytes > WAITING_BYTES_MAX) return OUT_OF_MEMORY
-      if (clock.nowMs() >= this.#limits.untilMs || this.#limits.caller.signal.aborted) return OUT_OF_MEMORY
-      await clock.sleep(MEMORY_POLL_INTERVAL_MS)
-    }
-    const response = await forward.request(holds.watch(call), this.#limits)
-    // A response that was dropped under memory pressure must not look as if no execution client had it.
-    if (isShort(response?.json.length) && response === undefined) return OUT_OF_MEMORY
-    this.#forwardedBytes += response?.json.length ?? 0
-    return this.#forwardedBytes > FORWARDED_BYTES_MAX ? TOO_LARGE : response
+  #noMaster(): ForwardResponse {
+    return gatewayError(this.#isLate() ? TIMED_OUT : this.#deps.sources.coverage.masterError())
   }
 
   /** Serves a call in the gateway as a replica would, at the same head as the rest of the body. */
@@ -493,7 +292,7 @@ export class BatchExecution {
 
   /** Explains why the router has found no replica for the body. */
   routingError(outcome: 'unavailable' | 'late'): RpcError {
-    const { router } = this.#deps
+    const { router } = this.#deps.sources
     const expired = router.expiredLease()
     if (expired !== undefined) {
       const detail = `it serves only blocks up to finalized block ${expired.finalized.number}, by number or hash`
@@ -510,42 +309,18 @@ export class BatchExecution {
    * does not wait again.
    */
   #headOfBody(): Promise<HeadContext | undefined> {
-    const { router } = this.#deps
-    this.#head ??=
-      this.#bound?.then((routed) =>
-        routed.kind === 'response' ? routed.head : router.boundNow(this.#limits),
-      ) ?? router.head(this.#limits.minBlock, this.#limits.caller, this.#limits.untilMs)
+    const { router } = this.#deps.sources
+    const routed = this.#bound
+    this.#head ??= routed
+      ? Promise.resolve('head' in routed ? routed.head : router.boundNow(this.#limits))
+      : router.head(this.#limits.minBlock, this.#limits.caller, this.#limits.untilMs)
     return this.#head
   }
 }
 
-/**
- * Returns true if the execution clients have left the block of a call: they have dropped it, or it is the
- * served head and they keep no state or proofs below their own.
- */
-function isStale(
-  { call, request }: { readonly call: Call; readonly request: ForwardRequest },
-  { errorKind }: ForwardResponse,
-  { head, finalized }: HeadContext,
-): boolean {
-  if (errorKind === 'prunedState') return JSON.stringify(request.params).includes(head.hash)
-  const number = oldestBlockOf(call)
-  return errorKind === 'unknownBlock' && !(typeof number === 'number' && number <= finalized.number)
-}
-
 /** Returns true for a replica's null, which with `--preconfirmations` is not the last word on a receipt. */
-export function mayBePreconfirmed(item: ResponseItem, { preconfirmations }: DispatcherDeps): boolean {
-  return preconfirmations === true && item.kind === 'responded' && item.json.endsWith('"result":null}')
-}
-
-function isFinalError(response: string): boolean {
-  const { error } = JSON.parse(response) as { readonly error?: RpcError }
-  return error !== undefined && error.code !== CODE.limit
-}
-
-function isRetryable(response: string): boolean {
-  const { error } = JSON.parse(response) as { readonly error?: RpcError }
-  return error?.code === CODE.limit
+export function mayBePreconfirmed(item: ResponseItem, { options }: BatchDeps): boolean {
+  return options.preconfirmations === true && item.kind === 'responded' && hasNullResult(item.json)
 }
 
 /** Validates a call that the gateway serves itself. Returns its error response, or undefined if it is valid. */

@@ -95,8 +95,7 @@ async function rig({ masters = 1, outside }: { masters?: number; outside?: 'upst
       if (params[1] === 'latest') return responded(head.number)
       if (method === 'eth_getHeaderByNumber') return responded(headerOf(block(Number(params[0]))))
       if (method === RECEIPT && chain.includedIn <= head.number) return responded({ block: chain.includedIn })
-      const at = params[0]?.toBlock && headerOf(head)
-      return { kind: 'forward', request: JSON.stringify({ method, params, at }), otherwise: text(null) }
+      return { kind: 'forward', reason: 'old_block', blocks: [], otherwise: text(null) }
     })
     return { batch: Array.isArray(calls), items, block: head }
   }

@@ -12,23 +12,24 @@
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { type RpcError, TIMED_OUT } from '#rpc/errors.ts'
+import { hasTrait, isSend, isSubmission } from '#rpc/method-table.ts'
+import { needOf } from '#rpc/need.ts'
+import { hasNullResult } from '#rpc/response-error.ts'
 import type { ResponseItem } from '#rpc/response.ts'
-import type { BatchExecution, DispatcherDeps, RequestLimits } from './batch-execution.ts'
-import { type Call, failure, isSettled, type Settled } from './forward/calls.ts'
-import { readsPending } from './forward/forward.ts'
+import type { BatchExecution, RequestLimits } from './batch-execution.ts'
+import type { CallRouteDeps } from './forward/call-route.ts'
+import { type Call, failure, isSettled, mapInChunks, ownCall, type Settled } from './forward/calls.ts'
+import type { DevNodeOverride } from './forward/dev-node-override.ts'
 import type { Hold } from './forward/hold.ts'
-import { readForwardRequest } from './forward/master-request.ts'
-import { searchesPool } from './forward/transaction-lookup.ts'
-import { FORWARD_CONCURRENCY } from './limits.ts'
+import { InternalReader } from './forward/internal-reads.ts'
 import type { RouteResult } from './routing/router.ts'
 import { transactionHash } from './transactions/raw-transaction.ts'
-import { isSend } from '#rpc/method-table.ts'
 
 const WAITS_FOR_INCLUSION = /^eth_send\w*Sync$/
-const SENDS_RAW_TRANSACTION =
-  /^((eth|bor)_sendRawTransaction(Sync|Conditional)?|drover_sendPrivateRawTransaction)$/
 
-export interface BatchContext extends Pick<DispatcherDeps, 'holds' | 'devNodeOverride'> {
+export interface BatchContext {
+  readonly devNodeOverride: DevNodeOverride
+  readonly sources: CallRouteDeps
   readonly execution: BatchExecution
   readonly limits: RequestLimits
   /** Sends calls to a replica at the head that a new request would get. */
@@ -46,7 +47,7 @@ export async function runInOrder(
 ): Promise<{ readonly settled: readonly Settled[]; readonly head: HeadContext | undefined }> {
   const calls = items.filter((item): item is Call => !isSettled(item))
   const responses = new Map<Call, Settled>()
-  const hold = context.holds.open(context.limits)
+  const { hold } = context.execution
   let head: HeadContext | undefined
   try {
     for (const section of splitWhere(calls, ({ method }) => WAITS_FOR_INCLUSION.test(method))) {
@@ -117,13 +118,15 @@ class Section {
   }
 
   async #holdStaleReads(): Promise<void> {
-    const { execution, hold } = this.#context
-    if (execution.staleHead === undefined) return
+    const { execution, hold, sources } = this.#context
     let routingError: RpcError | undefined
-    await hold.whileStale(execution.staleHead, async () => {
+    let tried = execution.staleHead
+    while (tried !== undefined && !hold.isOver()) {
+      await hold.untilMoved(tried)
+      const next = sources.head.served()
       routingError = await this.#readAgain()
-      return execution.staleHead
-    })
+      tried = execution.staleHead && next
+    }
     // The errors of these reads blame the execution client, but it was the gateway that could not repeat them.
     const error = hold.shutdownError() ?? routingError
     if (error === undefined) return
@@ -170,7 +173,7 @@ class Section {
     // A filter continues from the earlier block and loses nothing, but `nonce too low` without a receipt is a loss.
     const mayLeaveFilters = ahead.some(({ method }) => isSend(method))
     const allowsMove = (effect: Call): boolean =>
-      effect.where === 'filter' ? mayLeaveFilters : SENDS_RAW_TRANSACTION.test(effect.method)
+      effect.where === 'filter' ? mayLeaveFilters : isSubmission(effect.method)
     const effects = this.#effectsAfterRead()
     // A dev node's state is read at its own head.
     if (effects.length > 0 && this.#toReplicas.some(this.#context.devNodeOverride.isActive)) return false
@@ -184,14 +187,16 @@ class Section {
    * @returns an error if no replica has responded
    */
   async #readAgain(): Promise<RpcError | undefined> {
-    const { execution, route, limits } = this.#context
+    const { execution, route, limits, sources } = this.#context
     leaveBurst(limits)
-    const calls = [...this.#toReplicas, ...this.#effectsAfterRead().flatMap(receiptCallFor)]
+    const polls = this.#effectsAfterRead().flatMap(receiptCallFor)
+    const calls = [...this.#toReplicas, ...polls]
     const routed = calls.length === 0 ? undefined : await route(calls)
-    if (routed !== undefined && routed.kind !== 'response') return execution.routingError(routed.kind)
-    const items = routed?.response.items ?? []
-    const receipts = items.slice(this.#toReplicas.length)
-    if (items.length !== calls.length || !receipts.every(isNoReceipt)) return undefined
+    if (routed !== undefined && !('head' in routed)) return execution.routingError(routed.kind)
+    const items = routed?.kind === 'response' ? routed.response.items : []
+    const polled = routed && { routed, items: items.slice(this.#toReplicas.length) }
+    if (polled && !(await new InternalReader(sources).complete(polls, polled, limits)).every(isNoReceipt))
+      return undefined
     execution.rebind(routed)
     const lastEffect = this.#lastEffect()
     const reads = this.#calls.filter((call, i) => {
@@ -232,7 +237,7 @@ class Section {
 
   /** Of the responses to a transaction, only a rejection comes with the client's head. */
   #tookEffect(call: Call): boolean {
-    const isRejected = SENDS_RAW_TRANSACTION.test(call.method) && this.#clientHeadOf(call) !== undefined
+    const isRejected = isSubmission(call.method) && this.#clientHeadOf(call) !== undefined
     const response = this.#responses.get(call)
     return hasSideEffect(call) && response !== undefined && !response.wasIncluded && !isRejected
   }
@@ -244,11 +249,8 @@ function hasSideEffect({ repeatable }: Call): boolean {
 
 /** Builds the call that tells whether a head includes the transaction that `call` has sent, if it has sent one. */
 function receiptCallFor(call: Call): Call[] {
-  const hash = SENDS_RAW_TRANSACTION.test(call.method) ? transactionHash(call.params) : undefined
-  if (hash === undefined) return []
-  const request = { method: 'eth_getTransactionReceipt', params: [hash] }
-  const requestText = JSON.stringify({ jsonrpc: '2.0', id: 1, ...request })
-  return [{ ...request, requestText, idText: '1', notification: false, where: 'replica', repeatable: true }]
+  const hash = isSubmission(call.method) ? transactionHash(call.params) : undefined
+  return hash === undefined ? [] : [ownCall('eth_getTransactionReceipt', [hash])]
 }
 
 /** Finds the polls for the receipt of a transaction that an earlier call sends. Before that call, only a client can answer them. */
@@ -258,7 +260,7 @@ function pollsAfterSend(calls: readonly Call[]): ReadonlySet<Call> {
   const polls = new Set<Call>()
   for (const call of calls.slice(0, calls.findLastIndex(isPoll) + 1)) {
     const { method, params } = call
-    if (SENDS_RAW_TRANSACTION.test(method)) sent.add(transactionHash(params))
+    if (isSubmission(method)) sent.add(transactionHash(params))
     if (
       isPoll(call) &&
       Array.isArray(params) &&
@@ -272,8 +274,8 @@ function pollsAfterSend(calls: readonly Call[]): ReadonlySet<Call> {
 
 /** A replica forwards the lookup of a transaction that is in none of its blocks. */
 function isNoReceipt(item: ResponseItem): boolean {
-  if (item.kind === 'forward') return readForwardRequest(item.request).isAtReplica !== true
-  return item.kind === 'responded' && item.json.endsWith('"result":null}')
+  if (item.kind === 'forward') return item.reason === 'old_block'
+  return item.kind === 'responded' && hasNullResult(item.json)
 }
 
 function isResponse(item: ResponseItem | undefined): boolean {
@@ -281,13 +283,8 @@ function isResponse(item: ResponseItem | undefined): boolean {
 }
 
 /** Returns true if the result of a read may change when a transaction is sent. */
-function readsPool({ method, params, where }: Call): boolean {
-  return (
-    where === 'master' ||
-    searchesPool(method) ||
-    /^(txpool_|eth_fillTransaction$|drover_transactionStatus$)|BySenderAndNonce$|pending/i.test(method) ||
-    readsPending(method, params)
-  )
+function readsPool(call: Call): boolean {
+  return call.where === 'master' || hasTrait(call.method, 'readsPool') || needOf(call).isPending
 }
 
 /** Lets the body be bound to a later head than the WebSocket messages that arrived with it. */
@@ -304,16 +301,4 @@ function splitWhere(calls: readonly Call[], isBoundary: (call: Call, next: Call)
     else run.push(call)
   }
   return runs
-}
-
-/** Maps the items in order, at most `FORWARD_CONCURRENCY` at a time. */
-export async function mapInChunks<T, U>(
-  items: readonly T[],
-  work: (item: T) => Promise<U> | U,
-): Promise<U[]> {
-  if (items.length === 1) return [await work(items[0] as T)]
-  const out: U[] = []
-  for (let at = 0; at < items.length; at += FORWARD_CONCURRENCY)
-    out.push(...(await Promise.all(items.slice(at, at + FORWARD_CONCURRENCY).map(work))))
-  return out
 }

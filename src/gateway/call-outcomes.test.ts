@@ -3,16 +3,16 @@ import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { fromUtf8, utf8 } from '#lib/bytes.ts'
+import { utf8 } from '#lib/bytes.ts'
 import { errorText, resultText } from '#rpc/errors.ts'
-import { FORWARD_REASONS } from '#rpc/forward-reasons.ts'
+import { FORWARD_REASONS, toForwardReason } from '#rpc/forward-reasons.ts'
 import { METHODS } from '#rpc/method-table.ts'
-import { partReadBy } from '#rpc/method-parts.ts'
+import { partReadBy } from '#rpc/need.ts'
 import { errorCodeIn } from '#rpc/response-error.ts'
 import { RETRY_REASONS, retryError, type RetryReason } from '#rpc/retry-reasons.ts'
 import { openHarness, requestOf, rpc } from '#gateway/testing/harness.ts'
 import type { StubMaster, StubResponse } from '#gateway/testing/stub-master.ts'
-import type { StubReplica } from '#gateway/testing/stub-replica.ts'
+import { block, type StubReplica } from '#gateway/testing/stub-replica.ts'
 import { createRetryCounter } from '#rpc/retry-metrics.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 
@@ -30,12 +30,16 @@ const FINAL_ERRORS = [
 ]
 
 /** Makes the replica pass on every call with these fields and this fallback. */
-function forwardAll({ replicas }: Stage, fields: object, error: object): void {
+function forwardAll(
+  { replicas }: Stage,
+  { reason, held }: { reason: string; held: boolean | undefined },
+  error: object,
+): void {
   const replica = replicas[0] as StubReplica
-  replica.respond = async (body, { head }) => {
-    const request = JSON.stringify({ ...JSON.parse(fromUtf8(body)), ...fields })
+  replica.respond = async (_, { head }) => {
+    const fields = { reason: toForwardReason(reason), blocks: held ? [block(1)] : [] }
     const otherwise = JSON.stringify({ jsonrpc: '2.0', id: 1, error })
-    return { batch: false, items: [{ kind: 'forward', request, otherwise }], block: head.head }
+    return { batch: false, items: [{ kind: 'forward', ...fields, otherwise }], block: head.head }
   }
 }
 
@@ -127,7 +131,7 @@ test('each call counts once, by who answered it, alone, in a batch and on a WebS
       await stage.clock.sleep(delayMs)
       return method === 'eth_getBlockByNumber' ? pruned : { result: '0x1' }
     }),
-    upstream: [(method) => ({ result: method === 'eth_chainId' ? '0x539' : {} })],
+    upstream: [(method) => ({ result: method === 'eth_chainId' ? '0x539' : block(80) })],
     cacheBytes: 1_000_000,
   })
   for (let i = 0; i < 4; i++) await stage.post(rpc('eth_getCode'))

@@ -9,24 +9,34 @@
 import { bodyOf } from '#rpc/subscriptions/response-texts.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { CODE } from '#rpc/errors.ts'
-import type { ResponseItem, ResponseText } from '#rpc/response.ts'
-import { applyPolicy, type Call, type Calls, isSettled, readCalls, type Settled } from './forward/calls.ts'
+import { type ResponseText, textOf } from '#rpc/response.ts'
+import { errorCodeIn } from '#rpc/response-error.ts'
+import {
+  applyPolicy,
+  type Call,
+  type Calls,
+  isSettled,
+  mapInChunks,
+  readCalls,
+  type Settled,
+} from './forward/calls.ts'
 import { createFilterLogsRewriter, readsFilterLogs } from './filters/filter-methods.ts'
 import { deniesServedMethod } from './forward/policy.ts'
 import type { MethodScan } from './forward/method-scan.ts'
 import { mergeRequirements, type Requirements, requirementsOf } from './routing/requirements.ts'
 import type { RouteResult } from './routing/router.ts'
 import {
-  type RequestLimits,
-  type DispatcherDeps,
-  mayBePreconfirmed,
-  validateLocalCall,
-  result,
+  type BatchDeps,
   BatchExecution,
+  mayBePreconfirmed,
+  type RequestLimits,
+  result,
+  validateLocalCall,
 } from './batch-execution.ts'
 import { originOfItem } from './forward/origin.ts'
-import { mapInChunks, runInOrder } from './batch-order.ts'
+import { runInOrder } from './batch-order.ts'
 import { limitRanges, queriesRange } from './auth/key-limits.ts'
+import type { ResponseCache } from './cache/cache.ts'
 
 /** The response objects in the order of the calls, without the notifications. */
 export interface DispatchResult {
@@ -45,6 +55,11 @@ export interface DispatchResult {
   readonly sent?: (() => void) | undefined
 }
 
+export interface DispatcherDeps extends BatchDeps {
+  /** Undefined if responses are not cached. */
+  readonly cache: Pick<ResponseCache, 'route'> | undefined
+}
+
 export interface Dispatcher {
   /** Serves one body. A string result is the response to a body without valid calls. */
   dispatch(
@@ -56,20 +71,20 @@ export interface Dispatcher {
 export function createDispatcher(deps: DispatcherDeps): Dispatcher {
   return {
     dispatch(input, limits) {
-      const isRestricted =
-        deniesServedMethod(deps.forwardLists) || deniesServedMethod(limits.caller.forwardLists)
+      const isRestricted = deniesServedMethod(deps.options) || deniesServedMethod(limits.caller.forwardLists)
       if (input.kind === 'calls')
         return (
           (isRestricted ? undefined : serveAtOnce(deps, input, limits)) ??
           dispatchCalls(deps, input, { limits })
         )
-      if (isRestricted || deps.devNodeOverride.isActive() || deps.coverage.lacksPart)
+      if (isRestricted || deps.devNodeOverride.isActive() || deps.sources.coverage.lacksPart)
         return parseAndDispatch(deps, input, { limits })
       const finish = (routed: RouteResult): DispatchResult | string | Promise<DispatchResult> => {
         const passed = confirmsScan(routed) ? passThrough(deps, input, routed) : undefined
         return passed ?? parseAndDispatch(deps, input, { limits, early: routed })
       }
-      const routed = deps.cache.route(input, routeOptions(limits, true, input.needs))
+      const options = routeOptions(limits, input.needs)
+      const routed = deps.cache?.route(input, options) ?? deps.sources.router.route(input.body, options)
       return routed instanceof Promise ? routed.then(finish) : finish(routed)
     },
   }
@@ -86,7 +101,8 @@ function serveAtOnce(
 ): DispatchResult | undefined {
   if (batch || call === undefined || isSettled(call)) return undefined
   const identity = deps.links.identity()
-  const head = identity && call.method === 'eth_blockNumber' ? deps.router.boundNow(limits) : undefined
+  const head =
+    identity && call.method === 'eth_blockNumber' ? deps.sources.router.boundNow(limits) : undefined
   const value = identity && call.method === 'eth_chainId' ? BigInt(identity.chainId) : head?.head.number
   if (value === undefined) return undefined
   const rejected = validateLocalCall(call, limits)
@@ -95,8 +111,6 @@ function serveAtOnce(
   return { batch, jsons, retryLater, forwarded: false, head: rejected ? undefined : head }
 }
 
-const METHOD_NOT_FOUND = `"error":{"code":${CODE.methodNotFound},`
-
 /**
  * Returns false if a replica has found no calls in a scanned body, or a method that it does not serve. The scan then
  * took another name for the method, such as the first of two.
@@ -104,7 +118,7 @@ const METHOD_NOT_FOUND = `"error":{"code":${CODE.methodNotFound},`
 function confirmsScan(routed: RouteResult): boolean {
   if (routed.kind !== 'response' || routed.response.block === undefined) return false
   return !routed.response.items.some(
-    (item) => item.kind === 'responded' && item.json.includes(METHOD_NOT_FOUND),
+    (item) => item.kind === 'responded' && errorCodeIn(item.json) === CODE.methodNotFound,
   )
 }
 
@@ -113,7 +127,7 @@ function parseAndDispatch(
   { body }: MethodScan,
   options: DispatchOptions,
 ): Promise<DispatchResult> | string {
-  const calls = readCalls(body, deps.settings().batchRequestLimit)
+  const calls = readCalls(body, deps.sources.settings().batchRequestLimit)
   return typeof calls === 'string' ? calls : dispatchCalls(deps, calls, options)
 }
 
@@ -128,11 +142,11 @@ async function dispatchCalls(
   given: Calls,
   { limits, early }: DispatchOptions,
 ): Promise<DispatchResult> {
-  let calls = applyPolicy(given, [deps.forwardLists, limits.caller.forwardLists ?? {}], deps.coverage)
+  let calls = applyPolicy(given, [deps.options, limits.caller.forwardLists ?? {}], deps.sources.coverage)
   if (calls.items.some(readsFilterLogs))
     return dispatchCalls(deps, await withLogCalls(deps, calls, limits), { limits })
   if (limits.caller.sizes?.rangeBlocks && calls.items.some(queriesRange)) {
-    const head = await deps.router.head(0, limits.caller, limits.untilMs)
+    const head = await deps.sources.router.head(0, limits.caller, limits.untilMs)
     calls = limitRanges(calls, limits.caller.sizes.rangeBlocks, head)
   }
   const toReplicas = calls.items.filter((item): item is Call => !isSettled(item) && item.where === 'replica')
@@ -144,7 +158,7 @@ async function dispatchCalls(
 }
 
 async function routeCalls(
-  { router, devNodeOverride }: DispatcherDeps,
+  { sources: { router }, devNodeOverride }: DispatcherDeps,
   { body, toReplicas }: { readonly body: Uint8Array; readonly toReplicas: readonly Call[] },
   limits: RequestLimits,
 ): Promise<RouteResult> {
@@ -171,17 +185,12 @@ async function withLogCalls(
 function optionsFor(toReplicas: readonly Call[], limits: RequestLimits) {
   return routeOptions(
     limits,
-    toReplicas.every((call) => call.repeatable),
     toReplicas.map(({ method }) => requirementsOf(method)).reduce(mergeRequirements),
   )
 }
 
-function routeOptions(
-  { minBlock, untilMs, caller }: RequestLimits,
-  repeatable: boolean,
-  needs: Requirements,
-) {
-  return { minBlock, untilMs, caller, repeatable, needs }
+function routeOptions({ minBlock, untilMs, caller }: RequestLimits, needs: Requirements) {
+  return { minBlock, untilMs, caller, needs }
 }
 
 /** Returns the replica's responses if all of them can be passed through unchanged, otherwise undefined. */
@@ -193,31 +202,23 @@ function passThrough(
   if (routed.kind !== 'response' || routed.response.items.length !== count) return undefined
   const jsons: ResponseText[] = []
   const outcomes: Settled[] = []
-  let retryLater = true
   for (const item of routed.response.items) {
-    if (item.kind === 'forward' || mayBePreconfirmed(item, deps)) return undefined
-    const json = textOf(item)
-    outcomes.push({ json, origin: originOfItem(item, routed) })
-    if (json === undefined) continue
-    retryLater &&= item.kind === 'retry'
-    jsons.push(json)
+    if (item.kind === 'forward' || item.kind === 'retry' || mayBePreconfirmed(item, deps)) return undefined
+    const json = item.kind === 'silent' ? undefined : textOf(item)
+    outcomes.push({ json, origin: originOfItem(item, routed.isCached) })
+    if (json !== undefined) jsons.push(json)
   }
   const { verifiedNumber, free } = routed.response
   return {
     batch,
     jsons,
     outcomes,
-    retryLater: retryLater && jsons.length > 0,
-    forwarded: routed.forwarded ?? false,
+    retryLater: false,
+    forwarded: false,
     head: routed.head,
     verifiedNumber,
     free,
   }
-}
-
-function textOf(item: Exclude<ResponseItem, { kind: 'forward' }>): ResponseText | undefined {
-  if (item.kind === 'silent') return undefined
-  return item.kind === 'encoded' ? item.parts : item.kind === 'streamed' ? item.stream : item.json
 }
 
 /** Sends each call to the role that serves it, and merges the responses. */
@@ -226,19 +227,19 @@ async function dispatchEach(
   calls: Calls,
   { limits, early }: DispatchOptions,
 ): Promise<DispatchResult> {
-  const execution = new BatchExecution(deps, limits)
+  const execution = new BatchExecution(calls, limits, deps)
   let unused = early
   const route = async (toReplicas: readonly Call[]): Promise<RouteResult> => {
     const routed = unused
     unused = undefined
     return routed ?? routeCalls(deps, { body: bodyOf(toReplicas, calls.batch), toReplicas }, limits)
   }
-  const { holds, devNodeOverride } = deps
+  const { sources, devNodeOverride } = deps
   const { settled, head: released } = await runInOrder(calls.items, {
     execution,
     limits,
     route,
-    holds,
+    sources,
     devNodeOverride,
   })
   const responses = settled.filter((one) => one.json !== undefined)

@@ -98,12 +98,13 @@ test('X-Min-Block does not reveal how far the replicas of a gateway without a le
 test('a gateway without a lease never reports a finalized object as absent', async () => {
   const responses = [
     { result: null },
-    { error: { code: -32000, message: 'header not found' } },
+    undefined, // the replica passes the call on
     { error: { code: -32000, message: 'historical state of block 7 is not available: it has 9 to 300' } },
     { error: { code: 3, message: 'execution reverted' } },
   ]
-  await using harness = await openCutOff((_, params) => responses[Number((params as string[])[1])])
-  const { json } = await harness.post(responses.map((_, i) => rpc('eth_call', [{}, quantityText(i)])))
+  await using harness = await openCutOff((_, params) => responses[Number(params.at(-1))])
+  const calls = responses.map((_, i) => rpc('eth_call', [{}, quantityText(i)]))
+  const { json } = await harness.post(calls.with(2, rpc('drover_getBlockDelta', ['0x2'])))
   for (const { error } of json.slice(0, 3)) assert.match(error.message, NO_LEASE)
   assert.equal(json[3].error.message, 'execution reverted')
 })

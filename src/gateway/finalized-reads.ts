@@ -12,22 +12,16 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import { collectBody } from '#io/net/http.ts'
-import { classifyError, isMissingData } from '#rpc/dialect/client-errors.ts'
-import { CODE, type RpcError } from '#rpc/errors.ts'
-import { blockSpecOf, type NamedHash } from '#rpc/history-reads.ts'
-import { selectedBlocks } from '#rpc/pass-through/pin.ts'
-import type { ResponseText } from '#rpc/response.ts'
+import { isExplicit, type NamedHash, needOf } from '#rpc/need.ts'
 import { bodyOf } from '#rpc/subscriptions/response-texts.ts'
+import { errorCodeIn, hasNullResult } from '#rpc/response-error.ts'
+import { hasTrait, methodOf } from '#rpc/method-table.ts'
 import type { RequestLimits } from './batch-execution.ts'
-import { mapInChunks } from './batch-order.ts'
 import type { Dispatcher, DispatchResult } from './dispatcher.ts'
-import { type Call, type Calls, isSettled, readCalls, type Settled } from './forward/calls.ts'
+import { type Call, type Calls, isSettled, mapInChunks, readCalls, type Settled } from './forward/calls.ts'
 import type { MethodScan } from './forward/method-scan.ts'
 import type { HeadView } from './head/head.ts'
 import { WAIT_MS } from './routing/router.ts'
-
-/** Methods that depend on no block, but are served by replicas. Libraries call them when they connect. */
-const CONSTANT = /^(net_(version|listening)|web3_(clientVersion|sha3)|eth_accounts)$/
 
 export interface FinalizedReadsDeps {
   /** The group's head. */
@@ -67,14 +61,12 @@ interface Candidate {
 }
 
 function candidateOf(item: Call | Settled, finalized: BlockRef): Candidate | undefined {
-  if (isSettled(item) || item.where !== 'replica' || item.notification || !item.repeatable) return undefined
-  const { method } = item
-  if (CONSTANT.test(method)) return { call: item, hashes: [] }
-  const spec = blockSpecOf(method)
-  const blocks = spec && selectedBlocks(spec, item.params)
-  if (blocks === undefined || blocks.some((one) => typeof one === 'number' && one > finalized.number))
-    return undefined
-  return { call: item, hashes: blocks.filter((one) => typeof one !== 'number') }
+  if (isSettled(item) || item.where !== 'replica' || item.notification) return undefined
+  // Libraries call these when they connect.
+  if (hasTrait(item.method, 'constant')) return { call: item, hashes: [] }
+  const need = needOf(item)
+  if (!isExplicit(need) || need.blocks.some(({ number = 0 }) => number > finalized.number)) return undefined
+  return { call: item, hashes: need.blocks.flatMap(({ named }) => named ?? []) }
 }
 
 interface Body {
@@ -110,7 +102,7 @@ async function dispatchWithoutLease(
   const answers = new Map<Call | Settled, Settled>()
   for (const [i, call] of items.entries()) {
     const outcome = read.outcomes?.[i]
-    if (outcome !== undefined && holdsAtEveryHead(outcome.json)) answers.set(call, outcome)
+    if (outcome !== undefined && holdsAtEveryHead(call, outcome)) answers.set(call, outcome)
   }
   const rest = await leased.dispatch(
     { ...calls, items: calls.items.map((item) => answers.get(item) ?? item) },
@@ -149,14 +141,9 @@ function createFinalityCheck(finalized: BlockRef, local: Dispatcher, { untilMs, 
   }
 }
 
-/**
- * Returns false for a response that reports something as absent or unavailable, which may also name the local head.
- * Errors and `null` are always strings.
- */
-function holdsAtEveryHead(json: ResponseText | undefined): boolean {
-  if (typeof json !== 'string') return json !== undefined
-  if (json.endsWith('"result":null}')) return false
-  const { error } = JSON.parse(json) as { readonly error?: RpcError }
-  if (error === undefined) return true
-  return error.code !== CODE.limit && !isMissingData(classifyError(error))
+/** Returns false for a response that reports something as absent or unavailable, which may also name the local head. */
+function holdsAtEveryHead({ method }: Call, { json, retryLater, isMissing }: Settled): boolean {
+  if (json === undefined || retryLater || isMissing || hasNullResult(json)) return false
+  // Only a call that may be forwarded is passed on if its data is missing. Any other gets an error at once.
+  return methodOf(method)?.forwarded === true || errorCodeIn(json) === undefined
 }

@@ -166,7 +166,7 @@ test('the gateway parses a body if the replica response contradicts the method s
       const text = fromUtf8(body)
       if (!text.endsWith('}')) return { batch: false, items: [{ kind: 'responded', json: 'no calls' }] }
       if (!text.includes('Raw')) return echoHead(body, head)
-      const item = { kind: 'forward', request: text, otherwise: 'no client' } as const
+      const item = { kind: 'forward', reason: 'pending', blocks: [], otherwise: 'no client' } as const
       return { batch: false, items: [item], block: head.head }
     }
   const hidden = `{"jsonrpc":"2.0","id":7,"method":"eth_call","meth\\u006fd":"eth_sendRawTransaction","params":["${RAW}"]}`
@@ -248,19 +248,20 @@ test('many calls can wait for their receipts at once, and replicas can distingui
 })
 
 test('a lookup of a transaction in no block goes to a master, and never returns null if no master is available', async () => {
-  const forward = (body: Uint8Array) => ({
+  const forward = () => ({
     batch: false,
     items: [
       {
         kind: 'forward' as const,
-        request: fromUtf8(body),
+        reason: 'unknown_transaction' as const,
+        blocks: [],
         otherwise: '{"jsonrpc":"2.0","id":1,"result":null}',
       },
     ],
   })
   const request = async (masters: Record<string, Master>) => {
     const { call, replicas, scope } = await rig({ masters })
-    for (const replica of replicas) replica.respond = async (body) => forward(body)
+    for (const replica of replicas) replica.respond = forward
     const response = await call('eth_getTransactionByHash', [HASH], 300)
     await scope.close()
     return response
@@ -393,28 +394,27 @@ test('a forwarded read skips an execution client that lacks the block if another
     masters: { 'a:1': without, 'b:1': (...requested) => (state.get('b:1') as Master)(...requested) },
   })
   const otherwise = '{"jsonrpc":"2.0","id":1,"error":{"code":-32005,"message":"try again"}}'
-  const forwards = (rest: string): void => {
-    const request = `{"jsonrpc":"2.0","id":1,"method":"eth_getBalance",${rest}}`
+  const forwards = (...blocks: BlockRef[]): void => {
     for (const replica of replicas)
       replica.respond = (_, { head }) => ({
         batch: false,
-        items: [{ kind: 'forward', request, otherwise }],
+        items: [{ kind: 'forward', reason: 'missing_state', blocks, otherwise }],
         block: head.head,
       })
   }
-  const params = '"params":["0xaa",{"blockHash":"0x01"}]'
-  forwards(`${params},"held":true`)
+  const { head } = headAt(5)
+  forwards(head)
   assert.equal((await call('eth_getBalance', ['0xaa', 'latest'])).result, '0x5')
   state.set('b:1', without)
-  const held = await call('eth_getBalance', ['0xaa', { blockHash: '0x01' }], 5_000)
+  const held = await call('eth_getBalance', ['0xaa', { blockHash: head.hash }], 5_000)
   assert.equal(held.error.code, -32005, 'the replica has the block, so it comes')
-  const waiting = call('eth_getBalance', ['0xaa', { blockHash: '0x01' }], 5_000)
+  const waiting = call('eth_getBalance', ['0xaa', { blockHash: head.hash }], 5_000)
   let refusals = 2
   state.set('b:1', (...requested) => (refusals-- > 0 ? without(...requested) : { result: '0x6' }))
   assert.equal((await waiting).result, '0x6', 'the read is held until a client has the block')
   state.set('b:1', without)
-  forwards(params)
-  const unknown = await call('eth_getBalance', ['0xaa', { blockHash: '0x01' }])
+  forwards()
+  const unknown = await call('eth_getBalance', ['0xaa', { blockHash: head.hash }])
   assert.equal(unknown.error.message, 'header for hash not found', 'nobody has it')
   await scope.close()
 })
@@ -426,12 +426,11 @@ test('a "method not found" from an execution client does not replace the respons
   const { call, replicas, scope } = await rig({
     masters: { 'a:1': geth, 'b:1': (...requested) => other(...requested) },
   })
-  const request = '{"jsonrpc":"2.0","id":1,"method":"trace_transaction","params":["0xaa"]}'
   const otherwise = '{"jsonrpc":"2.0","id":1,"error":{"code":-32005,"message":"try again"}}'
   for (const replica of replicas)
     replica.respond = (_, { head }) => ({
       batch: false,
-      items: [{ kind: 'forward', request, otherwise }],
+      items: [{ kind: 'forward', reason: 'missing_state', blocks: [], otherwise }],
       block: head.head,
     })
   assert.equal((await call('trace_transaction', ['0xaa'])).error.code, -32005)
@@ -688,9 +687,9 @@ test("eth_capabilities extends a replica's ranges by those of the reachable exec
   }
   const otherwise = JSON.stringify({ jsonrpc: '2.0', id: 1, result: own })
   for (const replica of replicas)
-    replica.respond = async (body) => ({
+    replica.respond = async () => ({
       batch: false,
-      items: [{ kind: 'forward', request: fromUtf8(body), otherwise }],
+      items: [{ kind: 'forward', reason: 'client_only', blocks: [], otherwise }],
     })
   const profile = { version: '', source: 'witness', sideChains: 'unknown' } as const
   for (const [address, state, oldest] of [

@@ -5,86 +5,93 @@
  * statuses (`head/`). It serves callers over HTTP and WebSockets (`rpc-handler.ts`), routes reads to a
  * replica that has that head (`routing/router.ts`), and forwards the calls that replicas cannot serve to
  * masters (`forward/`, `transactions/`). It stores no chain state.
+ *
+ * Each layer below is built from those before it, and each component gets its collaborators by name. Events flow the
+ * other way, and `connect` lists who receives them.
  */
+import type { DecidedHead } from '#chain/block/decided-head.ts'
+import type { HeadMove } from '#chain/block/head-move.ts'
+import type { GroupStore } from '#gateway/group/store.ts'
+import type { FeedInput } from '#gateway/head/feed-view.ts'
+import { createHead, type Head, type HeadDeps, type HeadView } from '#gateway/head/head.ts'
+import type { GroupHead } from '#gateway/head/leases/messages.ts'
+import { Health } from '#gateway/status/health.ts'
+import { createRate } from '#gateway/status/rate.ts'
+import { createStatusPush, type StatusPush } from '#gateway/status/status-push.ts'
+import { createStatusTimestamps } from '#gateway/status/status-timestamps.ts'
+import { describeGateway, type GatewayStatus } from '#gateway/status/status.ts'
+import { type Totals, withTotals } from '#gateway/status/totals.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { MemoryGuard } from '#io/memory-guard.ts'
+import type { ScrapableMeter } from '#io/meter.ts'
+import type { HttpClient, HttpGate, HttpHandler } from '#io/net/http.ts'
+import type { Transport } from '#io/net/transport.ts'
+import type { Random } from '#io/random.ts'
+import { createBufferPool } from '#lib/buffer-pool.ts'
+import { faultCode, messageOf } from '#lib/fault.ts'
+import { Listeners } from '#lib/listeners.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { Link, Status } from '#link/client.ts'
+import { CHUNK_BYTES } from '#link/codec/response.ts'
+import type { Directory } from '#link/directory.ts'
+import type { PeerTable } from '#net/peers.ts'
+import { canonicalBody } from '#rpc/dialect/lenient-params.ts'
+import { createGate } from '#rpc/gate.ts'
+import type { ForwardLists } from '#rpc/pass-through/table.ts'
+import type { SlotUse } from '#rpc/request-slots.ts'
 import { createChainEvents } from '#rpc/subscriptions/chain-events.ts'
 import { createEventMetrics } from '#rpc/subscriptions/metrics.ts'
 import type { SocketDeps } from '#rpc/subscriptions/socket/socket-session.ts'
 import { randomId } from '#rpc/subscriptions/socket/socket-subscriptions.ts'
-import { createBufferPool } from '#lib/buffer-pool.ts'
-import { faultCode, messageOf } from '#lib/fault.ts'
-import type { Clock } from '#io/clock.ts'
+import { createPublicCondition } from '#telemetry/condition-table.ts'
 import { createConditions } from '#telemetry/conditions.ts'
-import type { GroupStore } from '#gateway/group/store.ts'
-import type { Directory } from '#link/directory.ts'
-import type { HttpClient, HttpGate, HttpHandler } from '#io/net/http.ts'
-import type { Logger } from '#io/logger.ts'
-import type { MemoryGuard } from '#io/memory-guard.ts'
-import type { ScrapableMeter } from '#io/meter.ts'
-import type { Random } from '#io/random.ts'
-import type { GroupHead } from '#gateway/head/leases/messages.ts'
-import type { Scope } from '#lib/scope.ts'
 import type { Tracer } from '#telemetry/tracing/tracer.ts'
-import type { Transport } from '#io/net/transport.ts'
-import type { PeerTable } from '#net/peers.ts'
-import { canonicalBody } from '#rpc/dialect/lenient-params.ts'
-import { createGate } from '#rpc/gate.ts'
-import type { SlotUse } from '#rpc/request-slots.ts'
-import type { ForwardLists } from '#rpc/pass-through/table.ts'
-import type { Link, Status } from '#link/client.ts'
-import { CHUNK_BYTES } from '#link/codec/response.ts'
-import { Admission } from './routing/admission.ts'
-import { createForwarder } from './forward/forward.ts'
-import { createDevNodeOverride, type DevNodeOverride } from './forward/dev-node-override.ts'
-import { createHolds } from './forward/hold.ts'
-import { createStandIn, type StandIn } from './forward/stand-in.ts'
-import { createMasterSelector } from './forward/master-selector.ts'
 import { ResponseCache } from './cache/cache.ts'
-import { createResponses } from './cache/responses.ts'
 import { coalesceForwards } from './cache/coalesce-forwards.ts'
-import { Endpoint } from './forward/endpoint.ts'
-import { createUpstreams } from './forward/upstreams.ts'
-import { Filters, type FilterService } from './filters/filters.ts'
-import { type FilterPeers, ownerOf, SharedFilters } from './filters/shared-filters.ts'
+import { createResponses } from './cache/responses.ts'
+import { CallMetrics } from './call-metrics.ts'
+import { createDispatcher, type Dispatcher } from './dispatcher.ts'
 import { FilterCache } from './filters/filter-cache.ts'
+import { Filters, type FilterService } from './filters/filters.ts'
 import { createFilterRecords } from './filters/records.ts'
 import { createServedHeads } from './filters/served-heads.ts'
-import { GatewayGroup } from './group/gateway-group.ts'
-import type { GroupSettings } from './group/options.ts'
+import { type FilterPeers, ownerOf, SharedFilters } from './filters/shared-filters.ts'
+import { withFinalizedReads } from './finalized-reads.ts'
+import { createDevNodeOverride } from './forward/dev-node-override.ts'
+import { Endpoint } from './forward/endpoint.ts'
+import { Forwarder } from './forward/forward.ts'
+import { createHolds } from './forward/hold.ts'
+import { InternalReader } from './forward/internal-reads.ts'
+import { MasterSelector } from './forward/master-selector.ts'
+import { StandIn } from './forward/stand-in.ts'
+import { Upstream } from './forward/upstreams.ts'
 import { FreshnessChecker, type MaxLag } from './group/freshness.ts'
+import { GatewayGroup, type GatewayGroupDeps } from './group/gateway-group.ts'
+import type { GroupSettings } from './group/options.ts'
 import { readHash } from './group/read-hash.ts'
-import { createHead, type Head, type HeadDeps, type HeadView } from '#gateway/head/head.ts'
-import type { FeedInput } from '#gateway/head/feed-view.ts'
-import { statusTimeoutMs } from './routing/wait-policy.ts'
-import { createRpcHandler } from './rpc-handler.ts'
-import { feedOf, type Identity, Links } from './routing/links.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS, type GatewayMetrics } from './metrics.ts'
 import type { GatewayOptions } from './options.ts'
-import type { GroupLimits } from './rate-limit/group-limits.ts'
-import { Shutdown } from './shutdown.ts'
-import { Health } from '#gateway/status/health.ts'
-import { createRate } from '#gateway/status/rate.ts'
-import { startTransactions } from './transactions/transactions.ts'
-import type { Tracking } from './transactions/tracker.ts'
 import { createClientSubscriptions } from './pending/client-subscriptions.ts'
-import { createPendingEvents } from './pending/pending-events.ts'
 import { createPendingTransactionFetcher } from './pending/full-transactions.ts'
+import { createPendingEvents } from './pending/pending-events.ts'
 import { createPending } from './pending/pending.ts'
-import { createInternalReader } from './routing/internal-reads.ts'
-import { createRouter } from './routing/router.ts'
-import type { SlotDemand, SlotGrants } from './routing/shared-slots.ts'
-import type { SharedChoice } from './shared-choice.ts'
-import { type UsageCounts, UsageSampler } from './routing/usage-sampler.ts'
-import { createDispatcher, type Dispatcher } from './dispatcher.ts'
-import type { DispatcherDeps } from './batch-execution.ts'
-import { withFinalizedReads } from './finalized-reads.ts'
-import { describeGateway, type GatewayStatus } from '#gateway/status/status.ts'
-import { createStatusPush, type StatusPush } from '#gateway/status/status-push.ts'
-import { createStatusTimestamps } from '#gateway/status/status-timestamps.ts'
-import { type Totals, withTotals } from '#gateway/status/totals.ts'
-import { createPublicCondition } from '#telemetry/condition-table.ts'
-import { CallMetrics } from './call-metrics.ts'
+import type { GroupLimits } from './rate-limit/group-limits.ts'
+import { Admission } from './routing/admission.ts'
 import { Coverage } from './routing/coverage.ts'
 import { EndpointSettings } from './routing/endpoint-settings.ts'
+import { feedOf, type Identity, Links } from './routing/links.ts'
+import { statusTimeoutMs } from './routing/members.ts'
+import { RouteLoop } from './routing/route-loop.ts'
+import { Router } from './routing/router.ts'
+import type { SlotDemand, SlotGrants } from './routing/shared-slots.ts'
+import { SilentLoad } from './routing/silent-load.ts'
+import { type UsageCounts, UsageSampler } from './routing/usage-sampler.ts'
+import { createRpcHandler } from './rpc-handler.ts'
+import type { SharedChoice } from './shared-choice.ts'
+import { Shutdown } from './shutdown.ts'
+import type { Tracking } from './transactions/tracker.ts'
+import { startTransactions } from './transactions/transactions.ts'
 
 /** Response buffers of 32 KiB kept for reuse (16 MiB). */
 const POOLED_CHUNKS_MAX = 512
@@ -196,160 +203,224 @@ export interface GatewaySettings
  * Starts a gateway that connects to the members of the directory and serves requests until `scope` is closed.
  * It opens no HTTP port: attach the returned handlers to a server.
  */
-export function startGateway(options: GatewaySettings, given: GatewayDeps, scope: Scope): Gateway {
-  const deps = { ...given, ...createMonitoring(given, () => status()) }
-  // The served head and the links notify the components that are built on top of them.
-  const cluster: ClusterView = connectCluster(options, { ...deps, listeners: () => components }, scope)
-  const standIn = (): StandIn => forwarding.standIn
-  const reads = startReads(options, { ...deps, ...cluster, standIn }, scope)
-  const forwarding = startForwarding(options, { ...deps, ...cluster, ...reads }, scope)
-  const isReady = (): boolean => cluster.head.isReady()
-  const checks = startHealthChecks(options, { ...deps, ...cluster, ...reads, ...forwarding }, scope)
-  const components: Components = { ...deps, ...cluster, ...reads, ...forwarding, ...checks }
-  scope.defer(() => cluster.head.close())
+export function startGateway(options: GatewaySettings, deps: GatewayDeps, scope: Scope): Gateway {
+  const monitoring = createMonitoring(deps)
+  const context = { options, deps, monitoring, scope }
+  const cluster = createCluster(context)
+  const routing = createRouting(context, cluster)
+  const services = startServices(context, cluster, routing)
   const traffic = createTraffic(options, deps)
-  const ownStatus = (): GatewayStatus => statusOf(options.id, components, traffic)
+  const layers = { cluster, routing, services, traffic }
+  const ownStatus = (): GatewayStatus => statusOf(context, layers)
   const status = (): GatewayStatus => withTotals(ownStatus(), deps.worker?.totals())
+  const push = createStatusPush(status, deps.clock)
+  monitoring.statusChanges.add(push.changed)
+  connect(context, layers)
   return {
-    ...createHandlers(options, components, { ...traffic, status }),
-    joined: cluster.gatewayGroup?.listening,
-    isReady,
-    failReadiness: () => checks.health.drain(),
-    answerWaiting: () => deps.shutdown.answerAll(),
+    ...createHandlers(context, layers, status),
+    joined: cluster.group?.listening,
+    isReady: () => cluster.head.isReady(),
+    failReadiness: () => services.health.drain(),
+    answerWaiting: () => monitoring.shutdown.answerAll(),
     status,
     ownStatus,
-    metrics: deps.metrics,
+    metrics: monitoring.metrics,
     takeUsageSamples: () => traffic.topics.take(),
-    pushStatus: deps.push.add,
-    shareLimits: (limits) => cluster.gatewayGroup?.shareLimits(limits, scope),
+    pushStatus: push.add,
+    shareLimits: (limits) => cluster.group?.shareLimits(limits, scope),
   }
 }
 
-type MonitoredDeps = GatewayDeps & ReturnType<typeof createMonitoring>
-type Reads = ReturnType<typeof startReads>
-type Forwarding = ReturnType<typeof startForwarding>
-type Traffic = ReturnType<typeof createTraffic>
-type Components = MonitoredDeps & ClusterView & Reads & Forwarding & ReturnType<typeof startHealthChecks>
+interface Context {
+  readonly options: GatewaySettings
+  readonly deps: GatewayDeps
+  readonly monitoring: ReturnType<typeof createMonitoring>
+  readonly scope: Scope
+}
 
-interface ClusterView {
-  readonly head: Head
-  /** The same object as `head`, or undefined for a standalone gateway. */
-  readonly gatewayGroup: GatewayGroup | undefined
-  readonly links: Links
+interface Layers {
+  readonly cluster: ReturnType<typeof createCluster>
+  readonly routing: ReturnType<typeof createRouting>
+  readonly services: ReturnType<typeof startServices>
+  readonly traffic: ReturnType<typeof createTraffic>
 }
 
 /** Creates the metrics, conditions and status records that the other components update. */
-function createMonitoring({ meter, clock, log, memory, worker }: GatewayDeps, status: () => GatewayStatus) {
+function createMonitoring({ meter, clock, log, memory, worker }: GatewayDeps) {
   const metrics = createGatewayMetrics(meter)
   if (worker?.isFirst === false)
     metrics.headUpdates = metrics.headRollbacks = metrics.headMismatches = { add: () => {} }
-  const times = createStatusTimestamps(clock)
-  const push = createStatusPush(status, clock)
-  const conditions = createConditions(GATEWAY_CONDITIONS, {
-    log,
-    gauge: metrics.condition,
-    changed: push.changed,
-  })
-  const isShort = (wantedBytes?: number): boolean => memory?.isShort(wantedBytes) === true
-  const shutdown = new Shutdown(clock)
+  const statusChanges = new Listeners()
   return {
-    settings: new EndpointSettings(),
     metrics,
-    times,
-    push,
-    conditions,
+    eventMetrics: createEventMetrics(meter),
+    times: createStatusTimestamps(clock),
+    statusChanges,
+    conditions: createConditions(GATEWAY_CONDITIONS, {
+      log,
+      gauge: metrics.condition,
+      changed: () => statusChanges.notify(),
+    }),
     publicCondition: createPublicCondition(),
-    isShort,
-    shutdown,
+    isShort: (wantedBytes?: number): boolean => memory?.isShort(wantedBytes) === true,
+    shutdown: new Shutdown(clock),
   }
 }
 
-/** `listeners` is first called when a member or the gateway group sends something. */
-type ClusterDeps = MonitoredDeps & { readonly listeners: () => Reads & Forwarding }
-
-/** Connects to the members, and derives the served head from their statuses. */
-function connectCluster(options: GatewaySettings, deps: ClusterDeps, scope: Scope): ClusterView {
-  const { clock, log, metrics, conditions, sharing, listeners } = deps
-  const nonce = deps.random.bytes(NONCE_BYTES).reduce((sum, byte) => sum * 256 + byte, 0)
+/** Creates the links to the members, and what is derived from their statuses, above all the served head. */
+function createCluster({ options, deps, monitoring: { metrics, conditions }, scope }: Context) {
+  const { transport, peers, directory, memory, clock, random, log, sharing, worker } = deps
+  const { id, secret } = options
+  const chunks = createBufferPool(CHUNK_BYTES, POOLED_CHUNKS_MAX)
+  const links = new Links(
+    { gateway: id, secret, feeds: sharing ? 'several' : 'one' },
+    { transport, peers, directory, memory, clock, random, log, chunks, chain: worker?.chain },
+    scope,
+  )
+  const masters = new MasterSelector({ links, clock, pendingMaster: worker?.pendingMaster })
+  const standIn = new StandIn(masters, clock)
+  const silentLoad = new SilentLoad(clock)
+  const [newHeads, feedMoves] = [new Listeners<DecidedHead>(), new Listeners<HeadMove>()]
+  const nonce = random.bytes(NONCE_BYTES).reduce((sum, byte) => sum * 256 + byte, 0)
   const headDeps: HeadDeps = {
     clock,
     log,
     metrics,
     conditions,
     requestFeedEnd: (address, requested) => links.get(address)?.requestFeedEnd(requested),
-    giveUp: (address) => links.get(address)?.abortRequests(),
-    hasStandIn: () => listeners().standIn.isAvailable(),
-    learn: (move) => listeners().events.addMove(move),
-    moved(decided) {
-      const { events, heads, filterCache, transactions } = listeners()
-      deps.times.headMoved(decided.head)
-      deps.push.changed()
-      events.served(decided)
-      heads.served(decided)
-      filterCache.sweep()
-      if (deps.worker?.isFirst !== false) transactions.headMoved()
-    },
+    giveUp: (address) => silentLoad.abandon(links.get(address)),
+    hasStandIn: () => standIn.isAvailable() || (deps.outside?.upstream.length ?? 0) > 0,
+    learn: feedMoves.notify,
+    moved: newHeads.notify,
   }
-  const gatewayGroup =
+  const hashAt: GatewayGroupDeps['hashAt'] = (address, at, number) => readHash(links.get(address), at, number)
+  const group =
     sharing &&
     new GatewayGroup(
-      { ...sharing.settings, id: options.id, secret: sharing.secret ?? options.secret },
-      {
-        ...deps,
-        ...headDeps,
-        control: sharing.control,
-        hashAt: (address, at, number) => readHash(links.get(address), at, number),
-      },
+      { ...sharing.settings, id, secret: sharing.secret ?? secret },
+      { ...headDeps, transport, peers, random, control: sharing.control, hashAt },
       scope,
     )
-  const head = gatewayGroup ?? createHead(nonce, headDeps)
-  const links: Links = openLinks(options, { ...deps, head }, scope)
-  return { head, gatewayGroup, links }
+  const head: Head = group ?? createHead(nonce, headDeps)
+  const coverage = new Coverage({ links, clock, conditions, usesGossip: deps.unlisted !== undefined })
+  const settings = new EndpointSettings()
+  return { links, masters, standIn, silentLoad, head, group, newHeads, feedMoves, coverage, settings }
 }
 
-/** Opens the links, and passes what members report to the served head and to the listeners. */
-function openLinks(
-  options: GatewaySettings,
-  deps: ClusterDeps & { readonly head: Head },
-  scope: Scope,
-): Links {
-  const { head, times, publicCondition, listeners } = deps
-  const links: Links = new Links(
-    { gateway: options.id, secret: options.secret, feeds: deps.sharing ? 'several' : 'one' },
-    {
-      ...deps,
-      chain: deps.worker?.chain,
-      chunks: createBufferPool(CHUNK_BYTES, POOLED_CHUNKS_MAX),
-      onStatus(link, status) {
-        const { devNodeOverride, pending, coverage, standIn, masters } = listeners()
-        coverage.check()
-        standIn.onStatus(link, status)
-        if (status.kind === 'masterStatus') masters.onStatus()
-        times.recordMemberState(link.group, status.kind === 'status' ? status.phase : status.client.state)
-        devNodeOverride.onStatus(link, status)
-        deps.settings.onStatus(link, status)
-        if (status.kind === 'status') publicCondition.update(link.address, status.conditions)
-        if (status.kind === 'masterStatus') pending.linked(link)
-        const input = headInputOf(link, status)
-        if (input !== undefined) head.take(input, feedOf(link.member))
-      },
-      onMove: (move, { member }) => head.takeMove(move, feedOf(member)),
-      onPending: (link, transactions) => listeners().pending.receive(link, transactions),
-      onFeedEnd: (nonce, next, { member }) => head.take({ kind: 'feedEnd', nonce, next }, feedOf(member)),
-      onLost(link) {
-        const { devNodeOverride, pending } = listeners()
-        const { address, group, member } = link
-        devNodeOverride.lost(link)
-        deps.settings.lost(link)
-        publicCondition.update(address, [])
-        pending.lost(link)
-        head.take({ kind: 'lost', id: address }, feedOf(member))
-        if (!links.all(member.role).some((link) => link.group === group)) times.memberLeft(group)
-      },
-    },
+/** Creates the route loop and the sources of reads: replicas, nodes and upstreams. */
+function createRouting({ options, deps, monitoring }: Context, cluster: Layers['cluster']) {
+  const { outside, clock, log } = deps
+  const { metrics, isShort, shutdown } = monitoring
+  const { links, masters, standIn, silentLoad, coverage } = cluster
+  const [settings, timeMaxMs] = [cluster.settings.now, options.requestTimeMaxMs]
+  const endpoints = (kind: 'upstream' | 'relay'): Endpoint[] =>
+    outside?.[kind].map(
+      (url, index) => new Endpoint(url, { kind, index }, { http: outside.http, clock, log, metrics }),
+    ) ?? []
+  const upstreams = endpoints('upstream').map((one) => new Upstream(one, { links, clock, log, metrics }))
+  const responses = createResponses(options.cacheBytes ?? 0)
+  const coalesce = options.cacheBytes ? coalesceForwards(responses) : undefined
+  const loop = new RouteLoop({ clock, watchNodes: masters.watch })
+  const forwarder = new Forwarder({ masters, upstreams, coverage, loop, clock, coalesce })
+  const readsAt = (head: HeadView) => {
+    const router = new Router({
+      head,
+      links,
+      silentLoad,
+      loop,
+      standIns: forwarder.standIns,
+      clock,
+      metrics,
+      log,
+    })
+    const sources = { head, router, loop, forwarder, standIn, masters, coverage, settings, isShort, metrics }
+    const reader = new InternalReader(sources)
+    const read = reader.requester({ timeMaxMs, isShared: false }, clock)
+    const openHold = createHolds({ head, loop, read, clock, metrics, stopping: shutdown.signal })
+    return { router, sources, reader, read, openHold }
+  }
+  const local = cluster.group && readsAt(cluster.group.local)
+  return { forwarder, responses, relays: endpoints('relay'), served: readsAt(cluster.head), local }
+}
+
+/** Starts what a gateway offers besides reads: transactions, subscriptions, filters and health checks. */
+function startServices(context: Context, cluster: Layers['cluster'], routing: Layers['routing']) {
+  const { options, deps, monitoring, scope } = context
+  const { clock, log } = deps
+  const { metrics, conditions, times } = monitoring
+  const { head, group, links, masters, standIn } = cluster
+  const { forwarder: forward, relays, served } = routing
+  const { router, reader } = served
+  const request = reader.requester({ timeMaxMs: options.requestTimeMaxMs, isShared: true }, clock)
+  const events = createChainEvents({ request, clock, log, metrics: monitoring.eventMetrics }, scope)
+  const { preconfirmations } = options
+  const [tracking, stopping] = [deps.worker?.tracking, monitoring.shutdown.signal]
+  const transactions = startTransactions(
+    { preconfirmations, tracking, masters, relays, forward, router, reader, clock, metrics, stopping },
     scope,
   )
-  return links
+  const pins = new FreshnessChecker({
+    head,
+    request: served.read,
+    clock,
+    members: () => [...links.all('replica'), ...links.all('master')],
+    feedOf: (at) => (group ? (at as GroupHead).feed : feedOf(links.identity() as Identity)),
+  })
+  const condition = monitoring.publicCondition.now
+  const pending = createPending({ clock, metrics })
+  return {
+    events,
+    transactions,
+    pins,
+    pending,
+    pendingObjects: createPendingTransactionFetcher({ masters, clock }),
+    filterCache: new FilterCache({ pending, clock }),
+    heads: createServedHeads(),
+    devNodeOverride: createDevNodeOverride({ forward, head, clock, conditions }),
+    health: new Health(options.maxLag, { head, standIn, links, pins, times, conditions, condition, clock }),
+  }
+}
+
+/** Passes each new head, and whatever members report, to the components that need it. Then dials the members. */
+function connect({ deps, monitoring, scope }: Context, { cluster, services }: Layers): void {
+  const { times, publicCondition } = monitoring
+  const { links, head, masters, standIn, coverage, settings } = cluster
+  const { events, pending, devNodeOverride } = services
+  cluster.feedMoves.add((move) => events.addMove(move))
+  cluster.newHeads.add((decided) => {
+    masters.refresh(decided.head.number)
+    times.headMoved(decided.head)
+    monitoring.statusChanges.notify()
+    events.served(decided)
+    services.heads.served(decided)
+    services.filterCache.sweep()
+    if (deps.worker?.isFirst !== false) services.transactions.headMoved()
+  })
+  links.connect({
+    onStatus(link, status) {
+      coverage.check()
+      masters.refresh()
+      for (const each of [standIn, devNodeOverride, settings]) each.onStatus(link, status)
+      times.recordMemberState(link.group, status.kind === 'status' ? status.phase : status.client.state)
+      if (status.kind === 'status') publicCondition.update(link.address, status.conditions)
+      else pending.linked(link)
+      const input = headInputOf(link, status)
+      if (input !== undefined) head.take(input, feedOf(link.member))
+    },
+    onMove: (move, { member }) => head.takeMove(move, feedOf(member)),
+    onPending: (link, transactions) => pending.receive(link, transactions),
+    onFeedEnd: (nonce, next, { member }) => head.take({ kind: 'feedEnd', nonce, next }, feedOf(member)),
+    onLost(link) {
+      const { address, group, member } = link
+      masters.refresh()
+      for (const each of [devNodeOverride, settings, pending]) each.lost(link)
+      publicCondition.update(address, [])
+      head.take({ kind: 'lost', id: address }, feedOf(member))
+      if (!links.all(member.role).some((other) => other.group === group)) times.memberLeft(group)
+    },
+  })
+  scope.spawn('check health', (signal) => services.health.run(signal))
+  scope.defer(() => head.close())
 }
 
 /** Returns undefined for a master that has just started and has not decided any head yet. */
@@ -370,84 +441,6 @@ function headInputOf({ address, group, member, roundTrip }: Link, status: Status
   }
 }
 
-/** Starts the routing of reads to replicas, and the event sources of subscriptions and filters. */
-function startReads(
-  options: GatewaySettings,
-  deps: MonitoredDeps & ClusterView & { readonly standIn: () => StandIn },
-  scope: Scope,
-) {
-  const { head, links, standIn, clock, log, metrics } = deps
-  const pending = createPending({ clock, metrics })
-  const filterCache = new FilterCache({ pending, clock })
-  const heads = createServedHeads()
-  const router = createRouter({ head, links, standIn, clock, metrics, log })
-  const createReader = (isShared: boolean) =>
-    createInternalReader(router, { clock, isShared, timeMaxMs: options.requestTimeMaxMs })
-  const read = createReader(false)
-  const eventMetrics = createEventMetrics(deps.meter)
-  const events = createChainEvents({ request: createReader(true), clock, log, metrics: eventMetrics }, scope)
-  const coverage = new Coverage({ ...deps, usesGossip: deps.unlisted !== undefined })
-  return { coverage, pending, filterCache, heads, router, read, eventMetrics, events }
-}
-
-/** Starts the forwarding of transactions, and of other calls that replicas cannot serve. */
-function startForwarding(
-  options: GatewaySettings,
-  deps: MonitoredDeps & ClusterView & Pick<Reads, 'router' | 'read'>,
-  scope: Scope,
-) {
-  const { head, links, router, outside, clock, log, metrics, conditions, isShort } = deps
-  const masters = createMasterSelector({
-    links,
-    clock,
-    served: () => head.served()?.head.number ?? 0,
-    pendingMaster: deps.worker?.pendingMaster,
-  })
-  const endpoints = (kind: 'upstream' | 'relay'): Endpoint[] =>
-    outside?.[kind].map(
-      (url, index) => new Endpoint(url, { kind, index }, { http: outside.http, clock, log, metrics }),
-    ) ?? []
-  const upstreams = createUpstreams(endpoints('upstream'), { links, clock, log, metrics })
-  const direct = createForwarder({ masters, upstreams, clock, isShort })
-  // A dev node can change its state without a block.
-  const headOfCache = () => (devNodeOverride.isActive() ? undefined : head.served())
-  const responses = createResponses(options.cacheBytes ?? 0)
-  const forward = options.cacheBytes ? coalesceForwards(direct, { responses, head: headOfCache }) : direct
-  const devNodeOverride: DevNodeOverride = createDevNodeOverride({ forward, head, clock, conditions })
-  const transactions = startTransactions(
-    {
-      preconfirmations: options.preconfirmations,
-      tracking: deps.worker?.tracking,
-      masters,
-      relays: endpoints('relay'),
-      forward,
-      router,
-      clock,
-      metrics,
-      stopping: deps.shutdown.signal,
-    },
-    scope,
-  )
-  const pendingObjects = createPendingTransactionFetcher({ masters, clock })
-  const holds = createHolds({
-    head,
-    masters,
-    read: deps.read,
-    clock,
-    metrics,
-    stopping: deps.shutdown.signal,
-  })
-  const standIn = createStandIn({
-    forward,
-    masters,
-    isUnmined: transactions.isUnmined,
-    isShort,
-    clock,
-    settings: deps.settings.now,
-  })
-  return { masters, standIn, responses, forward, holds, devNodeOverride, transactions, pendingObjects }
-}
-
 /** Creates admission control, and the counters of requests. */
 function createTraffic(options: GatewaySettings, { clock, random, meter }: GatewayDeps) {
   const limits = { inFlightMax: options.requestsInFlightMax, queuedMax: options.requestsQueuedMax }
@@ -460,21 +453,22 @@ function createTraffic(options: GatewaySettings, { clock, random, meter }: Gatew
   }
 }
 
-function createFilters(components: Components): FilterService {
-  const { links, filterCache, heads, events, read, pending, pendingObjects, clock, random, times } =
-    components
-  const peers = components.worker?.filters
+function createFilters({ deps, monitoring }: Context, { cluster, routing, services }: Layers): FilterService {
+  const { clock, random } = deps
+  const { filterCache: known, heads, events, pending, pendingObjects } = services
+  const peers = deps.worker?.filters
   const newId = (): string => {
     const id = randomId(random)
     return peers === undefined || ownerOf(id, peers.count) === peers.index ? id : newId()
   }
-  const records = createFilterRecords({ links, clock, times })
+  const records = createFilterRecords({ links: cluster.links, clock, times: monitoring.times })
+  const [settings, request] = [cluster.settings.now, routing.served.read]
   const filters = new Filters({
-    settings: components.settings.now,
-    known: filterCache,
+    settings,
+    known,
     heads,
     events,
-    request: read,
+    request,
     pending,
     pendingObjects,
     clock,
@@ -485,80 +479,74 @@ function createFilters(components: Components): FilterService {
 }
 
 /** Creates the dispatcher, with the filters and the response cache that it serves from. */
-function createDispatch(options: GatewaySettings, components: Components): Dispatcher {
-  const { head, links, router, forward, devNodeOverride, transactions, clock, metrics, isShort } = components
-  const cache = new ResponseCache(components.responses, { router, head })
-  const deps: DispatcherDeps = {
-    settings: components.settings.now,
-    filters: createFilters(components),
-    router,
-    forward,
-    forwardLists: options,
-    preconfirmations: options.preconfirmations,
-    holds: components.holds,
-    devNodeOverride,
-    transactions,
-    links,
-    coverage: components.coverage,
-    clock,
-    metrics,
-    isShort,
-    cache,
-    syncStatus: () => components.health.syncStatus(),
-  }
-  const leased = createDispatcher(deps)
-  const local = components.gatewayGroup?.local
+function createDispatch(context: Context, layers: Layers): Dispatcher {
+  const { options } = context
+  const { clock } = context.deps
+  const { head, links, settings } = layers.cluster
+  const { served, local, responses } = layers.routing
+  const { transactions, devNodeOverride, health } = layers.services
+  const filters = createFilters(context, layers)
+  const syncStatus = () => health.syncStatus()
+  const dispatcherOf = ({ sources, openHold }: typeof served, cache?: ResponseCache): Dispatcher =>
+    createDispatcher({
+      sources,
+      openHold,
+      cache,
+      filters,
+      transactions,
+      devNodeOverride,
+      links,
+      syncStatus,
+      options,
+      clock,
+    })
+  const leased = dispatcherOf(served, new ResponseCache(responses, { router: served.router, head }))
   if (local === undefined) return leased
   return withFinalizedReads({
     head,
     // A dev node can change or revert any block.
     finalized: () => (devNodeOverride.isActive() ? undefined : head.served()?.finalized),
-    batchCallsMax: () => deps.settings().batchRequestLimit,
+    batchCallsMax: () => settings.now().batchRequestLimit,
     leased,
-    local: createDispatcher({ ...deps, ...readersAt(local, options, components) }),
+    local: dispatcherOf(local),
     clock,
   })
 }
 
-/** Creates the parts of a dispatcher that depend on its head, without the cache of the served head. */
-function readersAt(head: HeadView, options: GatewaySettings, components: Components) {
-  const { masters, standIn, shutdown, links, clock, metrics, log } = components
-  const router = createRouter({ head, links, standIn: () => standIn, clock, metrics, log })
-  const read = createInternalReader(router, { clock, isShared: false, timeMaxMs: options.requestTimeMaxMs })
-  const holds = createHolds({ head, masters, read, clock, metrics, stopping: shutdown.signal })
-  const cache: DispatcherDeps['cache'] = { route: ({ body }, limits) => router.route(body, limits) }
-  return { router, holds, cache }
-}
-
 /** Creates the handlers for the HTTP and WebSocket servers. */
 function createHandlers(
-  options: GatewaySettings,
-  components: Components,
-  traffic: Traffic & Pick<Gateway, 'status'>,
+  context: Context,
+  layers: Layers,
+  status: Gateway['status'],
 ): Pick<Gateway, 'handle' | 'sockets' | 'gate' | 'onBroken' | 'resizeSlots'> {
-  const { pins, health, shutdown, gatewayGroup, router, events, pending, pendingObjects, eventMetrics } =
-    components
-  const { clock, random, log, meter, metrics, tracer, isShort } = components
-  const dispatcher = createDispatch(options, components)
+  const { options } = context
+  const { clock, random, log, meter, tracer, worker } = context.deps
+  const { metrics, eventMetrics, publicCondition, shutdown, isShort } = context.monitoring
+  const { group, masters, coverage, settings } = layers.cluster
+  const { forwarder: forward, responses, served } = layers.routing
+  const { pins, health, events, pending, pendingObjects } = layers.services
+  const { traffic } = layers
+  const dispatcher = createDispatch(context, layers)
   const gate = createGate(options, {
     countRetry: metrics.countRetry,
     isShort,
     clock,
     onWait(reason) {
       metrics.requestsDelayed.add(1, { reason })
-      if (reason === 'memory') components.responses.clear()
+      if (reason === 'memory') responses.clear()
     },
   })
   const rewrite = options.lenientParams ? canonicalBody : undefined
   const rpcHandler = createRpcHandler(options, {
     ...traffic,
-    refreshStatus: components.worker?.refreshTotals,
+    status,
+    refreshStatus: worker?.refreshTotals,
     rewrite,
-    settings: components.settings.now,
+    settings: settings.now,
     pins,
     health,
     shutdown,
-    condition: components.publicCondition.now,
+    condition: publicCondition.now,
     dispatcher,
     clientOf: gate.clientOf,
     clock,
@@ -567,16 +555,22 @@ function createHandlers(
     tracer,
   })
   const isCurrent = async (signal: AbortSignal): Promise<boolean> =>
-    (await router.head(0, { signal }, clock.nowMs() + options.requestTimeMaxMs)) !== undefined
+    (await served.router.head(0, { signal }, clock.nowMs() + options.requestTimeMaxMs)) !== undefined
   return {
     handle: logErrors(rpcHandler.http, log),
     sockets: {
-      isCurrent: gatewayGroup && isCurrent,
+      isCurrent: group && isCurrent,
       handle: rpcHandler.socket,
-      settings: components.settings.now,
+      settings: settings.now,
       rewrite,
       pending: createPendingEvents({ pending, objects: pendingObjects, clock, metrics }),
-      clientSubscriptions: createClientSubscriptions({ ...components, forwardLists: options }),
+      clientSubscriptions: createClientSubscriptions({
+        masters,
+        forward,
+        coverage,
+        clock,
+        forwardLists: options,
+      }),
       watchSyncStatus: health.watch,
       events,
       gate,
@@ -600,29 +594,6 @@ function createHandlers(
   }
 }
 
-/** Starts the checks of the served head against the execution clients and the clock. */
-function startHealthChecks(
-  { maxLag }: GatewaySettings,
-  deps: MonitoredDeps & ClusterView & Reads & Pick<Forwarding, 'standIn'>,
-  scope: Scope,
-) {
-  const { head, gatewayGroup, links, read, clock } = deps
-  const pins = new FreshnessChecker({
-    head,
-    request: read,
-    clock,
-    members: () => [...links.all('replica'), ...links.all('master')],
-    feedOf: (at) => (gatewayGroup ? (at as GroupHead).feed : feedOf(links.identity() as Identity)),
-  })
-  const health = new Health(maxLag, {
-    ...deps,
-    pins,
-    condition: deps.publicCondition.now,
-  })
-  scope.spawn('check health', (signal) => health.run(signal))
-  return { pins, health }
-}
-
 /** Logs a handler's unexpected errors and rethrows them. The HTTP server responds with 500, but has no logger. */
 function logErrors(handle: HttpHandler, log: Logger): HttpHandler {
   const logBug = (error: unknown, { signal }: Parameters<HttpHandler>[0]): never => {
@@ -639,20 +610,20 @@ function logErrors(handle: HttpHandler, log: Logger): HttpHandler {
   }
 }
 
-function statusOf(
-  id: string,
-  components: Components,
-  { rate, admission, failures, calls }: Traffic,
-): GatewayStatus {
-  const { head, gatewayGroup, links, times, conditions, transactions, unlisted, isShort } = components
-  const feed = gatewayGroup?.served()?.feed
+function statusOf({ options: { id }, deps, monitoring }: Context, layers: Layers): GatewayStatus {
+  const { clock, unlisted } = deps
+  const { times, conditions, isShort } = monitoring
+  const { head, group, links } = layers.cluster
+  const { health, transactions } = layers.services
+  const { rate, admission, failures, calls } = layers.traffic
+  const feed = group?.served()?.feed
   return describeGateway({
     id,
-    ...components.health.describe(),
+    ...health.describe(),
     links: feed === undefined ? links : links.within(feed),
-    group: gatewayGroup?.status(),
+    group: group?.status(),
     served: head.served(),
-    syncing: components.health.syncStatus(),
+    syncing: health.syncStatus(),
     times,
     holders: head.holders(),
     unlisted: unlisted?.(),
@@ -663,7 +634,7 @@ function statusOf(
       requestsPerSecond: rate.perSecond(),
       failedInLastMinute: failures.inLastMinute(),
       recent: { requests: rate.recently(), failed: failures.recently() },
-      readsInLastMinute: calls.recentReads(components.clock.nowMs()),
+      readsInLastMinute: calls.recentReads(clock.nowMs()),
       pendingTransactions: transactions.waitingCount(),
     },
   })

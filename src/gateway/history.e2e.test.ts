@@ -14,12 +14,12 @@ import { createMasterMetrics } from '#master/metrics.ts'
 import type { ClientProfile } from '#master/profile/profile.ts'
 import { SharedFinality } from '#master/session/shared-finality.ts'
 import { quantityText as hex } from '#rpc/encode/encode.ts'
-import { blockSpecOf, historyReadOf } from '#rpc/history-reads.ts'
-import { METHODS } from '#rpc/method-table.ts'
+import { methodOf, METHODS } from '#rpc/method-table.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import { tooManyLogs } from '#rpc/size-errors.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { needOf } from '#rpc/need.ts'
 import { finalizedFor } from './forward/history-masters.ts'
 import { openHarness, rpc } from './testing/harness.ts'
 import type { StubResponse } from './testing/stub-master.ts'
@@ -59,9 +59,9 @@ class Node {
   }
 
   respond(method: string, params: readonly unknown[]): StubResponse {
-    const read = historyReadOf({ method, params })
-    const named = read?.named && Math.floor(Number(read.named.hash) / 16)
-    const { from, to } = read?.range ?? { from: named ?? this.head, to: named ?? this.head }
+    const read = needOf({ method, params })
+    const named = read.named && Math.floor(Number(read.named.hash) / 16)
+    const { from, to } = read.range ?? { from: named ?? this.head, to: named ?? this.head }
     const isHeader = /^eth_getBlockBy/.test(method)
     if (this.override && !(isHeader && params[1] === false)) return this.override
     if (to > this.head)
@@ -148,7 +148,7 @@ async function rig(count = 1, oldestBlocks = [FEED_FROM]) {
       const calls = JSON.parse(fromUtf8(body))
       const items = [calls].flat().map(({ id, method, params }): ResponseItem => {
         const text = (response: object): string => JSON.stringify({ jsonrpc: '2.0', id, ...response })
-        const range = historyReadOf({ method, params })?.range
+        const range = needOf({ method, params }).range
         if (method === 'eth_getLogs' && range !== undefined && range.from >= oldest)
           return {
             kind: 'responded',
@@ -158,9 +158,12 @@ async function rig(count = 1, oldestBlocks = [FEED_FROM]) {
                 : { result: canonicalLogs(range.from, range.to) },
             ),
           }
-        const at = range && { number: hex(head.number), hash: head.hash }
-        const request = JSON.stringify({ method, params, at, reason: 'old_block' })
-        return { kind: 'forward', request, otherwise: text({ error: { code: -32000, message: 'not here' } }) }
+        return {
+          kind: 'forward',
+          reason: 'old_block',
+          blocks: [],
+          otherwise: text({ error: { code: -32000, message: 'not here' } }),
+        }
       })
       return { batch: Array.isArray(calls), items, block: head }
     }
@@ -191,7 +194,7 @@ async function rig(count = 1, oldestBlocks = [FEED_FROM]) {
 /** Builds a call that selects a block with each of its block parameters, by hash if it must. */
 function callAt(method: string, { number, hash }: BlockRef): Call {
   const params: unknown[] = []
-  for (const { index, field, by, isHashOnly } of blockSpecOf(method)?.blocks ?? []) {
+  for (const { index, field, by, isHashOnly } of methodOf(method)?.blocks ?? []) {
     const value = by === 'transaction' || isHashOnly || /Hash(AndIndex)?$/.test(method) ? hash : hex(number)
     if (field !== 'blockHash')
       params[index] = field ? { ...(params[index] as object), [field]: value } : value
@@ -221,7 +224,7 @@ test('each method that names a finalized block costs two clients one call, and t
   for (const [i, [method]] of [...served, ...passed].entries()) {
     const old = block(1 + (i % (FEED_FROM - 1)))
     const call = callAt(method, old)
-    if (historyReadOf(call) === undefined) {
+    if ((needOf(call).range ?? needOf(call).named) === undefined) {
       unnamed.push(method)
       continue
     }
@@ -262,7 +265,7 @@ test('concurrent and equivalent reads of a slow client share one call, which is 
     0,
   )
   assert.equal(await stage.cost(rpc('eth_call', [{ to: ADDRESS, data: '0xaa', Data: '0xbb' }, '0x9'])), 1)
-  assert.equal(await stage.cost(rpc('eth_call', [{ to: ADDRESS, Data: '0xbb', data: '0xaa' }, '0x9'])), 1)
+  assert.equal(await stage.cost(rpc('eth_call', [{ to: ADDRESS, Data: '0xbb', data: '0xaa' }, '0x9'])), 0)
   assert.deepEqual(await stage.costs(rpc('eth_getBlockByNumber', ['earliest', true])), [1, 0])
 })
 
@@ -438,7 +441,7 @@ test('a master of another feed treats blocks as finalized only if it has finaliz
   const read = {
     range: undefined,
     named: undefined,
-    needs: 'blocks',
+    resource: 'blocks',
     head: { ...headAt(5), feed: 'a/1' },
   } as const
   const master = (cluster: string, finalized: BlockRef) =>

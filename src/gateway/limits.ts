@@ -10,7 +10,7 @@ export const gatewayLimits = {
   headWaitMaxMs: {
     value: 500,
     unit: 'ms',
-    what: 'time that a request waits for a head, a block or a member that is not known to be on its way',
+    what: 'time that a request waits for a head or a block that is not known to be on its way',
     over: 'rejected with -32005 and 503. Otherwise it waits until --request-timeout',
   },
   outageWaitMaxMs: {
@@ -28,8 +28,8 @@ export const gatewayLimits = {
   standInDelayMs: {
     value: STAND_IN_DELAY_MS,
     unit: 'ms',
-    what: 'time without a replica that has the served head',
-    over: 'execution clients serve its reads',
+    what: 'time without a replica that has the served head, or without an execution client',
+    over: 'execution clients serve its reads, or else upstreams',
   },
   clientSubscriptionsMax: {
     value: 1_024,
@@ -52,7 +52,7 @@ export const gatewayLimits = {
   stalledReadsMax: {
     value: 256,
     unit: 'calls',
-    what: 'calls waiting for a stalled master or execution client; one caller may use 80 %',
+    what: 'calls waiting for a stalled master, execution client or replica with more data; one caller may use 80 %',
     over: 'a further one waits for five seconds, and is then rejected with -32005',
   },
   headLagTimeoutMs: {
@@ -76,7 +76,7 @@ export const gatewayLimits = {
   forwardedBytesMax: {
     value: 64 * 1024 * 1024,
     unit: 'bytes',
-    what: 'responses from masters and upstreams for one request body, and as much for its filter changes',
+    what: 'responses from masters, upstreams and further replicas for one request body, and as much for its filter changes',
     over: 'the remaining such calls are rejected with -32003',
   },
   txPoolSearchesMax: {
@@ -122,7 +122,7 @@ export const gatewayLimits = {
 /** Calls of one request body that are forwarded to a master concurrently. */
 export const FORWARD_CONCURRENCY = 16
 /**
- * How long a request waits for a place among those that wait for an execution client. A client that stays away
- * must not take all request slots from the reads that replicas can serve.
+ * The longest wait beyond `heldRequestsMax` or `stalledReadsMax`. It outlasts the usual lag, but a stall must not take
+ * all request slots from the reads that replicas can serve.
  */
-export const CLIENT_QUEUE_WAIT_MS = 5_000
+export const OVERFLOW_WAIT_MS = 5_000

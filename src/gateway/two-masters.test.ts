@@ -126,7 +126,7 @@ function respondAt(chain: PoolChain, text: string, head: HeadContext) {
   const calls = Array.isArray(parsed) ? (parsed as readonly Asked[]) : [parsed as Asked]
   const items = calls.map(({ id, method, params }): ResponseItem => {
     if (params.includes('pending'))
-      return { kind: 'forward', request: text, otherwise: '{"error":{"code":-32005}}' }
+      return { kind: 'forward', reason: 'pending', blocks: [], otherwise: '{"error":{"code":-32005}}' }
     const includedIn = chain.blockNumberOf(String(params[0]), head.head.number)
     const receipt = includedIn === undefined ? null : { blockNumber: `0x${includedIn.toString(16)}` }
     const nonce = `0x${chain.nonceAt(head.head.number).toString(16)}`

@@ -51,8 +51,6 @@ const NOTIFIED_UNREAD_BYTES_MAX = UNREAD_BYTES_MAX - 1024 * 1024
 type CallerDeps = LinkServerDeps & {
   readonly isDraining: () => boolean
   readonly onClose: () => void
-  /** The negotiated link version. Default: the newest. */
-  readonly version?: number
 }
 
 /** Serves the requests of one caller, on a connection whose handshake is complete. */
@@ -181,7 +179,7 @@ export class LinkCaller {
       )
     const [item] = response.items
     if (item?.kind === 'streamed') return this.#sendStream(id, response, item.stream)
-    const parts = encodeDetached(response, this.#blockMemo, this.#deps.version)
+    const parts = encodeDetached(response, this.#blockMemo)
     const length = parts.reduce((sum, part) => sum + part.length, 0)
     // Exceeding the caller's buffer limit would close the connection and fail every response on it. The
     // caller buffers batches and the responses of masters, which carry no block.
@@ -205,7 +203,7 @@ export class LinkCaller {
   #sendStream(id: number, response: RpcResponse, stream: ByteStream): void {
     this.#outbox.addStream(
       id,
-      { head: encodeResponse(response, this.#blockMemo, this.#deps.version), stream },
+      { head: encodeResponse(response, this.#blockMemo), stream },
       { onError: (error) => this.#failed(id, error) },
     )
   }
@@ -285,8 +283,8 @@ export class LinkCaller {
  * Encodes a response and copies its borrowed buffers, because no event signals when the caller has received
  * them.
  */
-function encodeDetached(response: RpcResponse, memo: BlockMemo, version?: number): readonly Uint8Array[] {
-  const parts = encodeResponse(response, memo, version)
+function encodeDetached(response: RpcResponse, memo: BlockMemo): readonly Uint8Array[] {
+  const parts = encodeResponse(response, memo)
   if (response.free === undefined) return parts
   const own = parts.map((part) => part.slice())
   response.free()

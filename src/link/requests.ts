@@ -14,15 +14,11 @@ import type { MemoryGuard } from '#io/memory-guard.ts'
 import { type Connection, MESSAGE_BYTES_MAX } from '#io/net/transport.ts'
 import type { ForwardLists } from '#rpc/pass-through/table.ts'
 import { encodeRequestEnvelope, encodeToServer, type RejectReason, type ToCaller } from '#link/codec/link.ts'
-import {
-  createResponseCollector,
-  type LinkResponse,
-  type Piece,
-  type ResponseCollector,
-} from '#link/codec/response.ts'
+import { createResponseCollector, type Piece, type ResponseCollector } from '#link/codec/response.ts'
 import { createHeadMemo, type LinkHead } from '#link/codec/head.ts'
-import { type Deadlines, watchDeadlines } from './deadlines.ts'
 import { createIncomingStreams, type IncomingStreams } from '#link/streaming/incoming-streams.ts'
+import type { RpcResponse } from '#rpc/response.ts'
+import { type Deadlines, watchDeadlines } from './deadlines.ts'
 import { linkClientLimits, WINDOW_BYTES } from './limits.ts'
 
 /** Requests in flight per link. Below the server's limit, so a router learns without a round trip that it is busy. */
@@ -34,7 +30,7 @@ const IDS = 4_294_967_296
 export const SLOW_REQUEST_MS = 20
 
 export type Outcome =
-  | { readonly kind: 'response'; readonly response: LinkResponse }
+  | { readonly kind: 'response'; readonly response: RpcResponse }
   | { readonly kind: 'notHeld' }
   | { readonly kind: 'rejected'; readonly reason: RejectReason }
   /** The connection was lost, or the caller aborted the request. */
@@ -109,7 +105,7 @@ export interface RequestDeps {
   readonly clock: Clock
   readonly chunks: BufferPool
   /** Under memory pressure, a response that would have to be buffered resolves as `overloaded`. */
-  readonly memory?: MemoryGuard
+  readonly memory?: MemoryGuard | undefined
 }
 
 /** The table of pending requests for one connection. */
@@ -256,7 +252,7 @@ export class PendingRequests {
     request.onSlow?.((outcome) => this.#abandon(id, outcome))
   }
 
-  #collect(piece: Piece, { isShared }: Caller): LinkResponse | undefined {
+  #collect(piece: Piece, { isShared }: Caller): RpcResponse | undefined {
     const bufferedBytes = this.#collector.bytesOf(piece.id)
     // A response may be copied once more after its last piece.
     if (

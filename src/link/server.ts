@@ -84,7 +84,7 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
     connection.onLost(() => exchanges.delete(connection))
     serveExchange(connection, deps.state)
   }
-  const take = (connection: Connection, { name, role, service, version }: Caller): void => {
+  const take = (connection: Connection, { name, role, service }: Caller): void => {
     if (service === 'state') return serveState(connection)
     if (callers.size >= LINKS_MAX) {
       deps.log.warn('rejected link connection: too many connections', { caller: name, max: LINKS_MAX })
@@ -93,7 +93,6 @@ export async function startLinkServer(options: LinkServerOptions, deps: LinkServ
     }
     const caller = new LinkCaller(connection, name, {
       ...deps,
-      version,
       isDraining: () => draining !== undefined,
       onClose: () => callers.delete(caller),
     })

@@ -30,29 +30,3 @@ export function toForwardReason(value: unknown): ForwardReason {
     ? (value as ForwardReason)
     : 'other'
 }
-
-/** Returns whether a replica has forwarded a request, given as its JSON text, for the reason `client_only`. */
-export function isClientOnly(request: string): boolean {
-  return request.endsWith(',"reason":"client_only"}')
-}
-
-/** Returns whether a replica has forwarded a request, given as its JSON text, for the reason `no_rules`. */
-export function lacksRules(request: string): boolean {
-  return request.endsWith(',"reason":"no_rules"}')
-}
-
-/** Returns whether a replica has forwarded a request, given as its JSON text, for the reason `missing_state`. */
-export function lacksKeys(request: string): boolean {
-  return request.endsWith(',"reason":"missing_state"}')
-}
-
-/** Returns the message of a replica's error for the reason `old_state`. */
-export function oldStateMessage(number: number, cause: string): string {
-  return `historical state of block ${number} is not available: ${cause}`
-}
-
-/** Reads the block number from a response with that message. The call itself may have named only a hash. */
-export function oldStateBlock(response: string): number | undefined {
-  const digits = /"message":"historical state of block (\d+) is not available/.exec(response)?.[1]
-  return digits === undefined ? undefined : Number(digits)
-}

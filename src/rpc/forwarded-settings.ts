@@ -4,10 +4,9 @@
  */
 import { isPlainObject } from './decode/go-struct.ts'
 import { quantityText } from './encode/encode.ts'
-import type { Call } from './envelope.ts'
+import { hasTrait } from './method-table.ts'
 import type { RpcSettings } from './settings.ts'
 
-const CAPPED = /^(eth_(call|estimateGas|createAccessList)|debug_traceCall|trace_call)$/
 const COUNT = /^(0x[\da-f]{1,16}|\d{1,19})$/i
 
 type Fields = Readonly<Record<string, unknown>>
@@ -23,13 +22,16 @@ interface Context {
   readonly blockGasLimit: () => number
 }
 
-/** Returns a valid call with the gas limit, priority fee or number of blocks that a replica would have used. */
-export function withEndpointSettings(call: Call, context: Context): Call {
-  const { method, params } = call
-  if (!Array.isArray(params)) return call
-  const [first, ...others] = params as unknown[]
-  const changed = changedParam(method, first, context)
-  return changed ? { ...call, params: [changed, ...others] } : call
+/**
+ * Returns the parameters of a valid call with the gas limit, priority fee or number of blocks that a replica would
+ * have used.
+ *
+ * @param params from `toClientParams`, so that each field has one spelling
+ */
+export function withEndpointSettings(method: string, params: unknown, context: Context): unknown {
+  if (!Array.isArray(params)) return params
+  const changed = changedParam(method, params[0], context)
+  return changed ? params.with(0, changed) : params
 }
 
 function changedParam(method: string, first: unknown, context: Context): object | string | false {
@@ -52,7 +54,7 @@ function changedParam(method: string, first: unknown, context: Context): object 
   }
   if (!isPlainObject(first)) return false
   const fields = first as Fields
-  const changed = CAPPED.test(method)
+  const changed = hasTrait(method, 'gasCapped')
     ? cappedGas(method, fields, context)
     : method === 'eth_fillTransaction' && raisedTip(fields, context)
   return changed && { ...fields, ...changed }

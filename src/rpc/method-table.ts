@@ -1,11 +1,13 @@
 /**
- * The table of JSON-RPC methods: which role serves each one, its cost class and its signature.
+ * The table of JSON-RPC methods: which role serves each one, what it reads, its cost class and its signature.
  *
  * Gateways, replicas, masters, metrics, the docs and `rpc.discover` all read this table. To add a method, add
  * a line here and a handler in `replica/rpc/methods`.
  * The methods that only execution clients have are in `pass-through/table.ts`.
  */
-import { PASS_THROUGH } from './pass-through/table.ts'
+import type { NeededPart } from '#chain/part.ts'
+import { type BlockParam, PASS_THROUGH, type PassThroughMethod, STATE_CONTEXT } from './pass-through/table.ts'
+import { signatureOf } from './signature.ts'
 
 export interface Method {
   /**
@@ -25,42 +27,91 @@ export interface Method {
    * every replica's history.
    */
   readonly forwarded: boolean
-  /**
-   * The parameter that selects a block. `number` accepts a tag or number, `hash` also accepts a hash
-   * (EIP-1898), and `range` is a filter with a block range. A `stateContext` is not listed here.
-   */
-  readonly block?: { readonly index: number; readonly by: 'number' | 'hash' | 'range' }
+  /** What a call reads. `server` depends on no block, `receipts` includes logs, and `all` is blocks and state. */
+  readonly data: keyof typeof PARTS
+  readonly traits: readonly Trait[]
   /** Whether the call is idempotent, so that a gateway may retry it on another replica if it is lost. */
   readonly repeatable: boolean
   /**
    * Signature and summary for docs/reference/methods.md and `rpc.discover`, as `name:type, name? → type: text` (see
-   * signature.ts).
+   * signature.ts). The parameters that select a block follow from their types.
    */
   readonly about: `${string}→ ${string}: ${string}`
 }
 
-const light = { where: 'replica', costClass: 'light', forwarded: true, repeatable: true } as const
-const scan = { ...light, costClass: 'scan' } as const
-const compute = { ...light, costClass: 'compute' } as const
-/** Methods about the replica or the chain's rules. An execution client would return a different result. */
-const own = { ...light, forwarded: false } as const
-/** The parameter at `index` is a tag, number or hash (EIP-1898). */
-const at = (index: number) => ({ block: { index, by: 'hash' } }) as const
-/** The first parameter is a tag or number, but not a hash. */
-const byNumber = { block: { index: 0, by: 'number' } } as const
-const gateway = { ...own, where: 'gateway' } as const
+export type Trait =
+  /** The result never changes, and an execution client's will do if there is no replica. */
+  | 'constant'
+  /** It needs the keys of a node. */
+  | 'signs'
+  /** It returns a fee at the head, and has no block parameter. */
+  | 'fee'
+  /** It selects a block by the hash of one of its transactions. */
+  | 'byTransaction'
+  /** It looks up a transaction that may be in no block. Its result is rewritten as of the served head. */
+  | 'lookup'
+  /** The result may change when a transaction is sent. */
+  | 'readsPool'
+  /** The result depends on the head, whatever the parameters are. */
+  | 'readsHead'
+  /** Every block has a result, so null means that the server lacks the block. */
+  | 'everyBlock'
+  /** The result, or its first item, has the number of the selected block. */
+  | 'namesBlock'
+  /** The result is RLP, and is empty if there is none. */
+  | 'raw'
+  /** Only a replica with the state trie serves it. */
+  | 'needsTrie'
+  /** Its first parameter is a call, to which the gas cap applies. */
+  | 'gasCapped'
+  /** As with any `compute` call, a caller can make the response or the run time arbitrarily large. */
+  | 'unbounded'
+  /** The result for a finalized block may still change, with the client's fees, limits or database. */
+  | 'impermanent'
+  /** It submits a transaction that may be included only while its conditions hold. */
+  | 'conditional'
+
+/** A row of the table, with the columns that follow from the others. */
+export interface MethodInfo extends Method {
+  /** The part of the chain that a replica must store. */
+  readonly part: NeededPart
+  readonly blocks: readonly BlockParam[]
+}
+
+const PARTS = {
+  server: 'headers',
+  pool: 'headers',
+  headers: 'headers',
+  blocks: 'index',
+  receipts: 'index',
+  state: 'state',
+  proofs: 'state',
+  all: 'all',
+} as const satisfies Record<string, NeededPart>
+
+const read =
+  (costClass: Method['costClass']) =>
+  (data: Method['data'], ...traits: Trait[]) =>
+    ({ where: 'replica', costClass, forwarded: true, repeatable: true, data, traits }) as const
+const [light, scan, compute] = [read('light'), read('scan'), read('compute')]
+/** A method about the replica itself. An execution client would return a different result. */
+const own = (...traits: Trait[]) => ({ ...light('server', ...traits), forwarded: false }) as const
+const gateway = { ...own(), where: 'gateway' } as const
 /** Only the caller may retry a lost poll. The next poll includes the results of the lost one. */
-const filter = { ...own, where: 'filter', repeatable: false } as const
-const pool = { ...light, where: 'master' } as const
-const submission = { ...pool, repeatable: false } as const
+const filter = { ...own(), where: 'filter', repeatable: false } as const
+const pool = (...traits: Trait[]) => ({ ...light('pool', 'readsPool', ...traits), where: 'master' }) as const
+const submission = (...traits: Trait[]) => ({ ...pool(...traits), repeatable: false }) as const
 
 export const METHODS = {
-  web3_clientVersion: { ...own, about: '→ text: name and version of the server' },
-  web3_sha3: { ...own, about: 'data:bytes → hash: Keccak-256 hash of the data' },
-  net_listening: { ...own, about: '→ boolean: always true' },
-  net_version: { ...own, about: "→ text: network id of the first master's execution client, in decimal" },
+  web3_clientVersion: { ...own('constant'), about: '→ text: name and version of the server' },
+  web3_sha3: { ...own('constant'), about: 'data:bytes → hash: Keccak-256 hash of the data' },
+  net_listening: { ...own('constant'), about: '→ boolean: always true' },
+  net_version: {
+    ...own('constant'),
+    about: "→ text: network id of the first master's execution client, in decimal",
+  },
   net_peerCount: {
-    ...light,
+    ...light('server'),
     about: '→ quantity: peer count of the execution client; 0x0 on a standalone replica',
   },
   eth_chainId: { ...gateway, about: '→ quantity: chain id' },
@@ -69,245 +120,249 @@ export const METHODS = {
     ...gateway,
     about: '→ object: `false`, or the served and the highest known block if the head lags or has stopped',
   },
-  eth_accounts: { ...own, about: '→ address[]: always empty, because the cluster holds no keys' },
+  eth_accounts: { ...own('constant'), about: '→ address[]: always empty, because the cluster holds no keys' },
   eth_pendingTransactions: {
-    ...light,
+    ...light('pool', 'readsPool', 'unbounded'),
     about:
       "→ Transaction[]: the execution client's list, which in geth covers only its own accounts; empty on a standalone replica",
   },
-  eth_sign: { ...own, about: 'address, data:bytes → bytes: always fails with "unknown account"' },
-  eth_signTransaction: { ...own, about: 'call → object: always fails with "unknown account"' },
-  eth_sendTransaction: { ...own, about: 'call → hash: always fails with "unknown account"' },
+  eth_sign: { ...own('signs'), about: 'address, data:bytes → bytes: always fails with "unknown account"' },
+  eth_signTransaction: { ...own('signs'), about: 'call → object: always fails with "unknown account"' },
+  eth_sendTransaction: { ...own('signs'), about: 'call → hash: always fails with "unknown account"' },
   eth_resend: {
-    ...own,
+    ...own('signs'),
     about: 'call, gasPrice:quantity?, gas:quantity? → hash: always fails with "unknown account"',
   },
   eth_capabilities: {
-    ...own,
+    ...own(),
     about: '→ object: block ranges for which state, logs, receipts and proofs are available',
   },
-  eth_config: { ...light, about: '→ object: current, next and last fork configuration (EIP-7910)' },
-  eth_getBalance: { ...light, ...at(1), about: 'address, block? → quantity: balance in wei' },
-  eth_getTransactionCount: { ...light, ...at(1), about: 'address, block? → quantity: nonce of the account' },
-  eth_getCode: { ...light, ...at(1), about: 'address, block? → bytes: code of the account' },
+  eth_config: { ...light('server'), about: '→ object: current, next and last fork configuration (EIP-7910)' },
+  eth_getBalance: { ...light('state'), about: 'address, block? → quantity: balance in wei' },
+  eth_getTransactionCount: { ...light('state'), about: 'address, block? → quantity: nonce of the account' },
+  eth_getCode: { ...light('state'), about: 'address, block? → bytes: code of the account' },
   eth_getAccountInfo: {
-    ...light,
-    ...at(1),
+    ...light('state'),
     about: 'address, block? → object: `balance`, `nonce` and `code` of the account',
   },
   eth_getStorageAt: {
-    ...light,
-    ...at(2),
+    ...light('state'),
     about: 'address, slot, block? → bytes: 32-byte value of a storage slot',
   },
   eth_getStorageValues: {
-    ...scan,
-    ...at(1),
+    ...scan('state'),
     about: 'slots:object, block? → object: values of many slots, by address',
   },
   eth_getProof: {
-    ...scan,
-    ...at(2),
+    ...scan('proofs', 'needsTrie'),
     about: 'address, slots:slot[], block? → object: account and slots with Merkle proofs',
   },
   eth_call: {
-    ...scan,
-    ...at(1),
+    ...scan('state', 'gasCapped'),
     about: 'call, block?, overrides:object?, blockOverrides:object? → bytes: output of a call',
   },
   eth_estimateGas: {
-    ...scan,
-    ...at(1),
+    ...scan('state', 'gasCapped'),
     about:
       'call, block?, overrides:object?, blockOverrides:object? → quantity: gas limit that a transaction needs',
   },
   eth_createAccessList: {
-    ...scan,
-    ...at(1),
+    ...scan('all', 'gasCapped', 'unbounded', 'impermanent'),
     about: 'call, block?, overrides:object? → object: access list of a call, and the gas that it uses',
   },
   eth_simulateV1: {
-    ...scan,
-    ...at(1),
+    ...scan('state', 'needsTrie', 'unbounded'),
     about:
       'simulation:object, block? → object[]: simulated blocks on top of a block, with the result of each call',
   },
   eth_callMany: {
-    ...compute,
+    ...compute('state'),
     about:
       'bundles:object[], stateContext?, overrides:object? → object[]: a list for each bundle, with the `value` or `error` of each call in a sequence',
   },
-  eth_baseFee: { ...light, about: '→ quantity: base fee of the next block in wei' },
-  eth_gasPrice: { ...scan, about: '→ quantity: suggested gas price in wei' },
-  eth_maxPriorityFeePerGas: { ...scan, about: '→ quantity: suggested priority fee in wei' },
+  eth_baseFee: { ...light('headers', 'fee'), about: '→ quantity: base fee of the next block in wei' },
+  eth_gasPrice: { ...scan('blocks', 'fee'), about: '→ quantity: suggested gas price in wei' },
+  eth_maxPriorityFeePerGas: { ...scan('blocks', 'fee'), about: '→ quantity: suggested priority fee in wei' },
   eth_feeHistory: {
-    ...scan,
-    block: { index: 1, by: 'number' },
+    ...scan('receipts', 'impermanent'),
     about:
       'blocks:quantity, newest:number, percentiles:decimal[]? → object: base fees, gas usage and priority fees of a block range',
   },
-  eth_blobBaseFee: { ...light, about: '→ quantity: blob base fee of the next block in wei' },
+  eth_blobBaseFee: {
+    ...light('headers', 'fee'),
+    about: '→ quantity: blob base fee of the next block in wei',
+  },
   eth_getBlockByNumber: {
-    ...light,
-    ...byNumber,
+    ...light('blocks', 'everyBlock', 'namesBlock'),
     about: 'number, full:boolean → Block?: block by number, with transaction hashes or full transactions',
   },
   eth_getBlockByHash: {
-    ...light,
+    ...light('blocks', 'everyBlock', 'namesBlock'),
     about: 'hash, full:boolean → Block?: block by hash, with transaction hashes or full transactions',
   },
-  eth_getHeaderByNumber: { ...light, ...byNumber, about: 'number → Header?: header by block number' },
-  eth_getHeaderByHash: { ...light, about: 'hash → Header?: header by block hash' },
+  eth_getHeaderByNumber: {
+    ...light('headers', 'everyBlock', 'namesBlock'),
+    about: 'number → Header?: header by block number',
+  },
+  eth_getHeaderByHash: {
+    ...light('headers', 'everyBlock', 'namesBlock'),
+    about: 'hash → Header?: header by block hash',
+  },
   eth_getBlockTransactionCountByNumber: {
-    ...light,
-    ...byNumber,
+    ...light('blocks', 'everyBlock'),
     about: 'number → quantity?: transaction count by block number',
   },
   eth_getBlockTransactionCountByHash: {
-    ...light,
+    ...light('blocks', 'everyBlock'),
     about: 'hash → quantity?: transaction count by block hash',
   },
   eth_getUncleCountByBlockNumber: {
-    ...light,
-    ...byNumber,
+    ...light('blocks', 'everyBlock'),
     about: 'number → quantity?: uncle count by block number',
   },
-  eth_getUncleCountByBlockHash: { ...light, about: 'hash → quantity?: uncle count by block hash' },
+  eth_getUncleCountByBlockHash: {
+    ...light('blocks', 'everyBlock'),
+    about: 'hash → quantity?: uncle count by block hash',
+  },
   eth_getUncleByBlockNumberAndIndex: {
-    ...light,
-    ...byNumber,
+    ...light('blocks'),
     about: 'number, index:quantity → Header?: uncle by block number and index',
   },
   eth_getUncleByBlockHashAndIndex: {
-    ...light,
+    ...light('blocks'),
     about: 'hash, index:quantity → Header?: uncle by block hash and index',
   },
   eth_getTransactionByHash: {
-    ...light,
+    ...light('blocks', 'lookup', 'readsPool', 'namesBlock'),
     about: 'hash → Transaction?: included or pending transaction by hash',
   },
   eth_getTransactionByBlockHashAndIndex: {
-    ...light,
+    ...light('blocks', 'namesBlock'),
     about: 'hash, index:quantity → Transaction?: transaction by block hash and index',
   },
   eth_getTransactionByBlockNumberAndIndex: {
-    ...light,
-    ...byNumber,
+    ...light('blocks', 'namesBlock'),
     about: 'number, index:quantity → Transaction?: transaction by block number and index',
   },
-  eth_getRawTransactionByHash: { ...light, about: 'hash → bytes: raw signed transaction by hash' },
+  eth_getRawTransactionByHash: {
+    ...light('blocks', 'lookup', 'readsPool', 'raw'),
+    about: 'hash → bytes: raw signed transaction by hash',
+  },
   eth_getRawTransactionByBlockHashAndIndex: {
-    ...light,
+    ...light('blocks', 'raw'),
     about: 'hash, index:quantity → bytes: raw signed transaction by block hash and index',
   },
   eth_getRawTransactionByBlockNumberAndIndex: {
-    ...light,
-    ...byNumber,
+    ...light('blocks', 'raw'),
     about: 'number, index:quantity → bytes: raw signed transaction by block number and index',
   },
   eth_getTransactionReceipt: {
-    ...light,
+    ...light('receipts', 'lookup', 'namesBlock'),
     about: 'hash → Receipt?: receipt of a transaction in a served block',
   },
-  eth_getBlockReceipts: { ...light, ...at(0), about: 'block → Receipt[]?: all receipts of a block' },
+  eth_getBlockReceipts: {
+    ...light('receipts', 'everyBlock', 'namesBlock'),
+    about: 'block → Receipt[]?: all receipts of a block',
+  },
   eth_getLogs: {
-    ...scan,
-    block: { index: 0, by: 'range' },
+    ...scan('receipts', 'namesBlock', 'unbounded'),
     about: 'filter → Log[]: logs of a block or of a range of blocks',
   },
-  debug_getRawBlock: { ...light, about: 'block → bytes: RLP of a block' },
-  debug_getRawHeader: { ...light, about: 'block → bytes: RLP of a header' },
-  debug_getRawReceipts: { ...light, about: 'block → bytes[]?: receipts in their consensus encoding' },
-  debug_getRawTransaction: { ...light, about: 'hash → bytes: raw signed transaction by hash' },
+  debug_getRawBlock: { ...light('blocks', 'everyBlock', 'raw'), about: 'block → bytes: RLP of a block' },
+  debug_getRawHeader: { ...light('headers', 'everyBlock', 'raw'), about: 'block → bytes: RLP of a header' },
+  debug_getRawReceipts: {
+    ...light('receipts', 'everyBlock', 'raw'),
+    about: 'block → bytes[]?: receipts in their consensus encoding',
+  },
+  debug_getRawTransaction: {
+    ...light('blocks', 'lookup', 'readsPool', 'raw'),
+    about: 'hash → bytes: raw signed transaction by hash',
+  },
   debug_traceCall: {
-    ...compute,
-    ...at(1),
+    ...compute('all', 'gasCapped'),
     about: 'call, block?, options:object? → object: trace of a call',
   },
   debug_traceTransaction: {
-    ...compute,
+    ...compute('all', 'byTransaction'),
     about: 'hash, options:object? → object: trace of a transaction',
   },
   debug_traceBlockByNumber: {
-    ...compute,
-    ...byNumber,
+    ...compute('all'),
     about: 'number, options:object? → object[]: trace of each transaction, by block number',
   },
   debug_traceBlockByHash: {
-    ...compute,
+    ...compute('all'),
     about: 'hash, options:object? → object[]: trace of each transaction, by block hash',
   },
   debug_traceBlock: {
-    ...compute,
+    ...compute('all'),
     about:
       'rlp:bytes, options:object? → object[]: trace of each transaction in an RLP block whose parent is known',
   },
   debug_traceBadBlock: {
-    ...light,
+    ...light('server', 'unbounded'),
     about:
       'hash, options:object? → object[]: trace of each transaction in a block that an execution client has rejected',
   },
   debug_intermediateRoots: {
-    ...light,
+    ...light('all'),
     about:
       'hash, options:object? → hash[]: the state root after each transaction of a block, from an execution client',
   },
   trace_block: {
-    ...compute,
-    ...at(0),
+    ...compute('all', 'everyBlock', 'namesBlock'),
     about: "block → object[]: call and reward traces of a block, in Parity's format",
   },
-  trace_transaction: { ...compute, about: 'hash → object[]?: call traces of a transaction' },
+  trace_transaction: {
+    ...compute('all', 'byTransaction', 'namesBlock'),
+    about: 'hash → object[]?: call traces of a transaction',
+  },
   trace_get: {
-    ...compute,
+    ...compute('all', 'byTransaction', 'namesBlock'),
     about: 'hash, index:quantity[] → object?: the call trace at one position in the traces of a transaction',
   },
   trace_filter: {
-    ...compute,
-    block: { index: 0, by: 'range' },
+    ...compute('all', 'namesBlock'),
     about: 'filter:traceFilter → object[]: call traces in a block range, filtered by sender and recipient',
   },
   trace_call: {
-    ...compute,
-    ...at(2),
+    ...compute('state', 'gasCapped'),
     about:
       'call, types:text[], block?, overrides:object?, blockOverrides:object? → object: call traces and state diff of a call',
   },
   trace_callMany: {
-    ...compute,
-    ...at(1),
+    ...compute('state'),
     about: 'calls:object[], block? → object[]: call traces and state diffs of a sequence of calls',
   },
   trace_replayTransaction: {
-    ...compute,
+    ...compute('all', 'byTransaction'),
     about: 'hash, types:text[] → object: call traces and state diff of a transaction',
   },
   trace_replayBlockTransactions: {
-    ...compute,
-    ...at(0),
+    ...compute('all'),
     about: 'block, types:text[] → object[]?: call traces and state diff of each transaction in a block',
   },
   eth_sendRawTransaction: {
-    ...submission,
+    ...submission(),
     about: 'transaction:bytes → hash: submits a signed transaction to the execution clients of all masters',
   },
   eth_sendRawTransactionSync: {
-    ...submission,
+    ...submission(),
     forwarded: false,
     about:
       'transaction:bytes, timeoutMs:decimal? → Receipt: submits a signed transaction and waits until it is in a served block',
   },
   eth_sendRawTransactionConditional: {
-    ...submission,
+    ...submission('conditional'),
     about:
       'transaction:bytes, conditions:object → hash: submits a signed transaction once, with its conditions (ERC-7796)',
   },
   bor_sendRawTransactionConditional: {
-    ...submission,
+    ...submission('conditional'),
     about: "transaction:bytes, conditions:object → hash: the same under Polygon's name (PIP-15)",
   },
   eth_fillTransaction: {
-    ...scan,
+    ...scan('all', 'readsPool'),
     about: 'call → object: a transaction with nonce, gas and fees, ready to be signed',
   },
   eth_newFilter: { ...filter, about: 'filter → quantity: id of a new log filter' },
@@ -322,51 +377,56 @@ export const METHODS = {
   },
   eth_getFilterLogs: { ...filter, about: 'id:quantity → Log[]: all logs that match the filter' },
   eth_uninstallFilter: { ...filter, about: 'id:quantity → boolean: whether the filter existed' },
-  txpool_status: { ...pool, about: '→ object: number of pending and queued transactions' },
-  txpool_content: { ...pool, about: '→ object: all transactions in the pool, by sender and nonce' },
-  txpool_contentFrom: { ...pool, about: 'address → object: transactions of one sender in the pool' },
-  txpool_inspect: { ...pool, about: '→ object: one-line summary of each transaction in the pool' },
+  txpool_status: { ...pool(), about: '→ object: number of pending and queued transactions' },
+  txpool_content: {
+    ...pool('unbounded'),
+    about: '→ object: all transactions in the pool, by sender and nonce',
+  },
+  txpool_contentFrom: { ...pool(), about: 'address → object: transactions of one sender in the pool' },
+  txpool_inspect: {
+    ...pool('unbounded'),
+    about: '→ object: one-line summary of each transaction in the pool',
+  },
   drover_status: {
-    ...own,
+    ...own(),
     about:
       '→ object: cluster, feed position, oldest state, and the served, safe, finalized and verified blocks',
   },
   drover_getBlockDelta: {
-    ...own,
-    ...at(0),
+    ...light('state'),
+    forwarded: false,
     about: 'block → object?: accounts and slots that a block changed, with their new values',
   },
   drover_getStorageRange: {
-    ...own,
-    ...at(3),
-    costClass: 'compute',
+    ...compute('state'),
+    forwarded: false,
     about:
       'address, start:slot?, limit:quantity?, block? → object: `storage` in the order of its keys, and the `next` start or null',
   },
   drover_callWithNearestRules: {
-    ...own,
-    costClass: 'compute',
+    ...compute('state'),
+    forwarded: false,
     about:
       'method:text, params:object[] → bytes: `eth_call` or `eth_estimateGas` under rules that are not trusted. The result may be wrong, and is only for `drover compare`',
   },
   drover_getLogs: {
-    ...own,
-    costClass: 'scan',
+    ...scan('receipts', 'readsHead'),
+    forwarded: false,
     about:
       'filter, cursor:text?, limit:quantity? → object: a page of `logs` of any range, its `cursor`, and whether `more` follow',
   },
   drover_transactionStatus: {
-    ...light,
+    ...light('blocks', 'lookup', 'readsPool', 'readsHead'),
     about: 'hash → object: whether a transaction is included, pending, replaced, dropped or unknown',
   },
   drover_sendPrivateRawTransaction: {
-    ...submission,
+    ...submission(),
     forwarded: false,
     about:
       "transaction:bytes → hash: submits a signed transaction only to the gateway's private relays, never to a public pool",
   },
-  rpc_modules: { ...own, about: '→ object: namespaces with their versions' },
-  'rpc.discover': { ...own, about: '→ object: this list as an OpenRPC document' },
+  rpc_modules: { ...own(), about: '→ object: namespaces with their versions' },
+  'rpc.discover': { ...own(), about: '→ object: this list as an OpenRPC document' },
 } as const satisfies Record<string, Method>
 
 /** The namespaces common to all chains, with the version that geth reports for all of its own. */
@@ -376,17 +436,22 @@ export const MODULES = Object.fromEntries(
     .map((name) => [name.split('_')[0], '1.0']),
 )
 
-/** A replica only pins such a call, and then has it forwarded. */
-const passedThrough: Method = { ...light, about: '→ object: served by an execution client' }
-
-const BY_NAME: ReadonlyMap<string, Method> = new Map([
-  ...[...PASS_THROUGH.keys()].map((name) => [name, passedThrough] as const),
-  ...Object.entries<Method>(METHODS),
+const BY_NAME: ReadonlyMap<string, MethodInfo> = new Map([
+  ...[...PASS_THROUGH].map(([name, method]) => [name, passedThrough(method)] as const),
+  ...Object.entries<Method>(METHODS).map(
+    ([name, method]) =>
+      [name, { ...method, part: PARTS[method.data], blocks: blockParamsOf(method) }] as const,
+  ),
 ])
 
 /** Looks up a method by name, here and in the pass-through table. Returns undefined if neither has it. */
-export function methodOf(name: string): Method | undefined {
+export function methodOf(name: string): MethodInfo | undefined {
   return BY_NAME.get(name)
+}
+
+/** Returns whether a method has a trait. One that is in neither table has none. */
+export function hasTrait(name: string, trait: Trait): boolean {
+  return BY_NAME.get(name)?.traits.includes(trait) === true
 }
 
 /** Returns true if a method submits transactions. It need not be in the table. */
@@ -394,7 +459,48 @@ export function isSend(method: string): boolean {
   return /^(eth|bor|drover)_send/.test(method)
 }
 
-/** Returns true if a method submits a transaction that may be included only while its conditions hold. */
-export function isConditionalSend(method: string): boolean {
-  return method === 'eth_sendRawTransactionConditional' || method === 'bor_sendRawTransactionConditional'
+/** Returns true for the methods of the table that submit one signed transaction. */
+export function isSubmission(name: string): boolean {
+  const method = BY_NAME.get(name)
+  return method?.where === 'master' && !method.repeatable
+}
+
+/** Any replica can look up the blocks of such a call, which is then forwarded. */
+function passedThrough(method: PassThroughMethod): MethodInfo {
+  const {
+    blocks,
+    readsHead,
+    executes,
+    off,
+    data = blocks.length > 0 || readsHead ? 'state' : 'server',
+  } = method
+  const traits: Trait[] = (['readsHead', 'readsPool', 'impermanent'] as const).filter((name) => method[name])
+  if (executes || off) traits.push('unbounded')
+  return {
+    ...light(data, ...traits),
+    part: 'headers',
+    blocks,
+    about: '→ object: served by an execution client',
+  }
+}
+
+function blockParamsOf({ about, data, traits }: Method): BlockParam[] {
+  const by = traits.includes('byTransaction') || traits.includes('lookup') ? 'transaction' : 'block'
+  const params = data === 'server' ? [] : signatureOf({ about }).params
+  return params.flatMap(({ type, mayBeNull }, index): BlockParam[] => {
+    const end = (field: string, fallback: 'latest' | 'earliest'): BlockParam => ({
+      index,
+      by,
+      field,
+      fallback,
+    })
+    if (type === 'stateContext') return [STATE_CONTEXT]
+    if (type === 'filter') return [end('fromBlock', 'latest'), end('toBlock', 'latest')]
+    if (type === 'traceFilter') return [end('fromBlock', 'earliest'), end('toBlock', 'latest')]
+    if (type === 'hash') return [{ index, by, isHashOnly: true }]
+    if (type !== 'block' && type !== 'number') return []
+    // A raw result does not show whether the client knows a hash.
+    const takesHash = type === 'block' && !traits.includes('raw')
+    return [{ index, by, takesHash, ...(mayBeNull && { fallback: 'latest' }) }]
+  })
 }

@@ -44,12 +44,3 @@ test('optional parameters come last in every method, because parameters are posi
     )
   }
 })
-
-test("Method.block points at the block parameter of the method's signature", () => {
-  for (const [i, method] of Object.values(METHODS).entries())
-    if ('block' in method)
-      assert.match(
-        JSON.stringify(methods[i]?.params[method.block.index]),
-        /schemas\/(block|number|filter|traceFilter)"/,
-      )
-})

@@ -1,5 +1,5 @@
 /**
- * Reads the error of a response object without parsing it, for metrics. It relies on the order in which Drover
+ * Reads the outcome of a response object without parsing it. It relies on the order in which Drover
  * writes the members: `jsonrpc`, `id`, and then `result` or `error`.
  */
 import type { ResponseText } from './response.ts'
@@ -25,6 +25,11 @@ export function errorCodeIn(response: ResponseText): number | undefined {
         : Reflect.apply(String.fromCharCode, null, part.subarray(0, START_BYTES))
   }
   return codeAfterId(start)
+}
+
+/** Returns true if the result of a response is null. Such a response is always a string. */
+export function hasNullResult(response: ResponseText | undefined): boolean {
+  return typeof response === 'string' && response.endsWith('"result":null}')
 }
 
 function codeAfterId(text: string): number | undefined {

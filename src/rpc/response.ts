@@ -5,6 +5,7 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { ByteParts } from '#lib/bytes.ts'
+import type { ForwardReason } from './forward-reasons.ts'
 
 /** One call's outcome: the JSON text of its response object, or a request to forward it to a master. */
 export type ResponseItem = ItemContent & {
@@ -22,20 +23,46 @@ type ItemContent =
   | { readonly kind: 'streamed'; readonly stream: ByteStream }
   /** The request is a notification and has no response. */
   | { readonly kind: 'silent' }
-  /**
-   * This store cannot serve the call (`pending`, a transaction not yet in a block, or a block older than the
-   * state history). `request` is the call's JSON text, and `otherwise` is the response to use if forwarding
-   * fails.
-   */
-  | { readonly kind: 'forward'; readonly request: string; readonly otherwise: string }
-  /**
-   * The block is announced but not applied yet. `json` is a -32005 response. If all items are `retry`, the
-   * HTTP status is 503.
-   */
-  | { readonly kind: 'retry'; readonly json: string }
+  | ForwardItem
+  | RetryItem
+
+/** A replica lacks what a call reads: `pending`, a transaction that is in no block, or an old block or state. */
+export interface ForwardItem {
+  readonly kind: 'forward'
+  readonly reason: ForwardReason
+  /** For each block that the call selects (`Need.blocks`), that block if it is on the replica's chain. */
+  readonly blocks: readonly (BlockRef | undefined)[]
+  /** The response to use if nobody else serves the call. */
+  readonly otherwise: string
+}
+
+/**
+ * Why a replica or master has not served a call that it may serve later.
+ *
+ * - `early`: the call needs a later head.
+ * - `left`: the replica or execution client is not on the chain of the call's block.
+ * - `deferred`, `stalled`: the client is unavailable or silent, so the master has not passed the call on.
+ * - `refused`: the master or the client is overloaded, and has not run the call.
+ * - `lost`: the client may have run the call.
+ */
+export const RETRY_CAUSES = ['early', 'left', 'deferred', 'stalled', 'refused', 'lost'] as const
+
+/** `json` is a -32005 response. If all items are of this kind, the HTTP status is 503. */
+export interface RetryItem {
+  readonly kind: 'retry'
+  readonly json: string
+  readonly cause: (typeof RETRY_CAUSES)[number]
+  /** The number of the announced block that an `early` call waits for. */
+  readonly block?: number
+}
 
 /** The JSON text of a response object: a string, a list of parts, or a stream. */
 export type ResponseText = string | ByteParts | ByteStream
+
+/** Returns the response object of an item that has one to send. */
+export function textOf(item: Exclude<ResponseItem, { kind: 'forward' | 'silent' }>): ResponseText {
+  return item.kind === 'encoded' ? item.parts : item.kind === 'streamed' ? item.stream : item.json
+}
 
 /** Wraps a method result that is already encoded as JSON bytes, so that it is not serialised again. */
 export class EncodedResult {

@@ -3,7 +3,7 @@
  * load balancers count it against the server, so a reason belongs here only if the same request can succeed later
  * without a change of configuration. Any other failure is a final error with HTTP 200.
  *
- * A reason's key is its metric label, and its message identifies it between processes. docs/reference/retry-reasons.md is
+ * A reason's key is its metric label, and callers can recognise it by its message. docs/reference/retry-reasons.md is
  * generated from this table.
  */
 import { CODE, type RpcError, RpcFailure } from './errors.ts'

@@ -8,8 +8,8 @@
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { classifyError, isIndependentOfHead, isMissingData } from '#rpc/dialect/client-errors.ts'
 import type { RpcError } from './errors.ts'
-import { isSend, methodOf } from './method-table.ts'
-import { PASS_THROUGH } from './pass-through/table.ts'
+import { hasTrait, isSend } from './method-table.ts'
+import { type NamedHash, needOf } from './need.ts'
 
 /** A JSON-RPC response, with its error in geth's words. */
 export interface Outcome {
@@ -21,9 +21,6 @@ export interface Outcome {
 type Request = (method: string, params: readonly unknown[]) => Promise<Outcome | undefined>
 
 const HASH = /^0x[\da-f]{64}$/i
-const BY_TRANSACTION = /Transaction$|^trace_get$/
-/** Methods whose result, or its first item, has the number of the requested block. */
-const NAMES_ITS_BLOCK = /^(eth_get(Block|Header|Transaction|Logs)|trace_)/
 
 /**
  * Returns whether a response may depend on a block from number `from` on.
@@ -37,16 +34,10 @@ export async function mayRevealBlock(
 ): Promise<boolean> {
   if (error !== undefined && isIndependentOfHead(error)) return false
   if (isSend(method)) return error !== undefined
-  const hash = hashIn(method, params)
-  if (hash === undefined) return true
+  const { named } = needOf({ method, params })
+  if (named === undefined) return true
   if (error === undefined ? result === null : isMissingData(classifyError(error))) return false
-  const number =
-    numberNamedBy(method, result) ??
-    (await lookUp(
-      hash,
-      PASS_THROUGH.get(method)?.blocks[0]?.by ?? (BY_TRANSACTION.test(method) ? 'transaction' : 'block'),
-      request,
-    ))
+  const number = numberNamedBy(method, result) ?? (await lookUp(named, request))
   return number === undefined ? error === undefined : number >= from
 }
 
@@ -65,22 +56,7 @@ export async function requestHead(request: Request): Promise<BlockRef | undefine
 
 /** Returns the number of the requested block, if a method's result has it. */
 export function numberNamedBy(method: string, result: unknown): number | undefined {
-  return NAMES_ITS_BLOCK.test(method) ? numberIn(result) : undefined
-}
-
-/** Returns the hash of the one block or transaction that a call reads. */
-function hashIn(method: string, params: unknown): string | undefined {
-  const known = methodOf(method)
-  if (!Array.isArray(params) || known === undefined) return undefined
-  const passed = PASS_THROUGH.get(method)
-  const [only, ...more] = passed?.blocks ?? []
-  // Such a call may read other blocks than the one whose hash it has.
-  if (passed && (passed.readsHead || only === undefined || only.field || more.length > 0)) return undefined
-  const index = (only ?? known.block)?.index
-  const hashes = (index === undefined ? params : [params[index]])
-    .map((value): unknown => value?.blockHash ?? value)
-    .filter((value) => typeof value === 'string' && HASH.test(value))
-  return hashes.length === 1 ? (hashes[0] as string) : undefined
+  return hasTrait(method, 'namesBlock') ? numberIn(result) : undefined
 }
 
 /**
@@ -88,8 +64,8 @@ function hashIn(method: string, params: unknown): string | undefined {
  *
  * @throws the errors of `request`
  */
-export async function lookUp(hash: string, of: 'block' | 'transaction', request: Request) {
-  const found = await (of === 'block'
+export async function lookUp({ hash, by }: NamedHash, request: Request) {
+  const found = await (by === 'block'
     ? request('eth_getBlockByHash', [hash, false])
     : request('eth_getTransactionByHash', [hash]))
   return numberIn(found?.result)

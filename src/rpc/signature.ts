@@ -6,7 +6,6 @@
  */
 import { assert } from '#lib/assert.ts'
 import type { Json } from './encode/encode.ts'
-import type { Method } from './method-table.ts'
 
 export interface Signature {
   readonly params: readonly Param[]
@@ -65,7 +64,7 @@ export const TYPES = {
 } as const satisfies Record<string, Json>
 
 /** Parses a method's signature, and asserts that each of its types is in TYPES. */
-export function signatureOf({ about }: Pick<Method, 'about'>): Signature {
+export function signatureOf({ about }: { readonly about: string }): Signature {
   const parts = /^(.*)→ (\S+): (.+)$/.exec(about)
   assert(parts !== null, `malformed method signature "${about}"`)
   const [, params = '', result = '', text = ''] = parts

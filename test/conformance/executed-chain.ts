@@ -115,7 +115,7 @@ export function senderTo(
     const got = await handler.handle(request, { signal: new AbortController().signal })
     const item = 'items' in got ? got.items[0] : undefined
     // No execution client has a block that the chain lacks.
-    if (item?.kind === 'forward' && item.request.includes('"unknown_block"'))
+    if (item?.kind === 'forward' && item.reason === 'unknown_block')
       return JSON.parse(item.otherwise) as JsonRpcResponse
     const text =
       item?.kind === 'encoded' ? fromUtf8(joinParts(item.parts)) : item?.kind === 'responded' && item.json

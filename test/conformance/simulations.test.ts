@@ -36,7 +36,7 @@ test('recorded simulations return the same responses as geth', needs('geth-strea
         const responded = await handle(utf8(JSON.stringify(send)), { signal: new AbortController().signal })
         assert.ok('items' in responded)
         const [item] = responded.items
-        const isUnknownBlock = item?.kind === 'forward' && item.request.includes('"unknown_block"')
+        const isUnknownBlock = item?.kind === 'forward' && item.reason === 'unknown_block'
         const json = isUnknownBlock ? item.otherwise : item?.kind === 'responded' && item.json
         assert.deepEqual(JSON.parse(json || assert.fail(JSON.stringify(item))), got[0]?.[1])
       })

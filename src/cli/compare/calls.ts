@@ -1,14 +1,15 @@
 /** Decides whether a call may be sent to a production node, and pins it to one block. */
 import { runsWithNearestRules } from '#rpc/decode/nearest-rules.ts'
-import { isConditionalSend, methodOf } from '#rpc/method-table.ts'
+import { hasTrait, methodOf } from '#rpc/method-table.ts'
 import { hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
-import { PASS_THROUGH, STATE_CONTEXT } from '#rpc/pass-through/table.ts'
+import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import { isPlainObject } from '#rpc/decode/go-struct.ts'
+import { needOf, withoutTags } from '#rpc/need.ts'
 import type { Call } from './endpoint.ts'
 
-const SIGNS = /^eth_(sign|signTransaction|sendTransaction|resend)$/
-/** Methods whose result depends on the moment, the pool or the server, whatever the parameters are. */
+/** Other methods whose result depends on the moment or the server, whatever the parameters are. */
 const UNPINNABLE =
-  /^(txpool_|net_(peerCount|listening)$|rpc[_.]|eth_(blockNumber|syncing|gasPrice|maxPriorityFeePerGas|baseFee|blobBaseFee|fillTransaction|config|accounts|pendingTransactions)$)/
+  /^(net_(peerCount|listening)$|rpc[_.]|eth_(blockNumber|syncing|fillTransaction|config|accounts|pendingTransactions)$)/
 
 /** The block numbers, as quantities, that replace the tags. A tag that is absent is left as it is. */
 export type Tags = Readonly<Partial<Record<'latest' | 'safe' | 'finalized', string>>>
@@ -23,7 +24,7 @@ export function isSubmission(method: string): boolean {
   return (
     method === 'eth_sendRawTransaction' ||
     method === 'eth_sendRawTransactionSync' ||
-    isConditionalSend(method)
+    hasTrait(method, 'conditional')
   )
 }
 
@@ -33,7 +34,7 @@ export function whyNotSent({ method, params }: Call, allowed: Mode): string | un
   if (isSubmission(method)) return allowed.sendsTransactions ? undefined : 'it needs --send-transactions'
   const known = methodOf(method)
   if (known?.where === 'filter' || /_(un)?subscribe$/.test(method)) return 'it keeps state in the server'
-  if (SIGNS.test(method)) return "it uses the node's keys, which a gateway never does"
+  if (hasTrait(method, 'signs')) return "it uses the node's keys, which a gateway never does"
   if (known === undefined)
     return 'Drover does not know it, so it may have side effects; a gateway rejects it by default'
   const isPlainRead = Array.isArray(params)
@@ -44,39 +45,20 @@ export function whyNotSent({ method, params }: Call, allowed: Mode): string | un
 
 /** Returns true if two correct servers may give different results, even at the same block. */
 export function isUnpinnable({ method, params }: Call): boolean {
-  if (UNPINNABLE.test(method) || PASS_THROUGH.get(method)?.readsHead) return true
-  return isPlainObject(params) || (JSON.stringify(params) ?? '').includes('"pending"')
+  if (hasTrait(method, 'readsHead') || isPlainObject(params)) return true
+  if (!isSubmission(method) && needOf({ method, params }).isPending) return true
+  return UNPINNABLE.test(method) || hasTrait(method, 'fee')
 }
 
 /** Replaces the block tags of a call with numbers, including a `latest` that the call leaves out. */
 export function pinCall({ method, params }: Call, tags: Tags): Call {
-  if (!Array.isArray(params)) return { method, params }
-  const filled: unknown[] = [...params]
-  for (const { index, field } of defaultsOf(method)) {
-    const value = filled[index]
-    if (field === undefined && filled.length >= index) filled[index] ??= 'latest'
-    else if (field !== undefined && isPlainObject(value) && value['blockHash'] == null)
-      filled[index] = { ...value, [field]: value[field] ?? 'latest' }
-  }
-  const pinTag = (value: unknown): unknown =>
-    typeof value === 'string' && Object.hasOwn(tags, value) ? tags[value as keyof Tags] : value
-  const pinFields = (object: object): object =>
-    Object.fromEntries(
-      Object.entries(object).map(([name, value]) => [name, /block/i.test(name) ? pinTag(value) : value]),
-    )
-  return { method, params: filled.map((value) => (isPlainObject(value) ? pinFields(value) : pinTag(value))) }
-}
-
-/** Lists the parameters of a method that default to `latest`. */
-function defaultsOf(method: string): readonly { readonly index: number; readonly field?: string }[] {
-  if (method === 'eth_getLogs') return ['fromBlock', 'toBlock'].map((field) => ({ index: 0, field }))
-  if (method === 'eth_callMany') return [STATE_CONTEXT]
-  const block = methodOf(method)?.block
-  if (block?.by === 'range') return [{ index: 0, field: 'toBlock' }]
-  if (block?.by === 'hash' && block.index > 0) return [block]
-  return PASS_THROUGH.get(method)?.blocks.filter(({ defaultsToLatest }) => defaultsToLatest) ?? []
-}
-
-function isPlainObject(value: unknown): value is Readonly<Record<string, unknown>> {
-  return typeof value === 'object' && value !== null && !Array.isArray(value)
+  if (!Array.isArray(params) || tags.latest === undefined) return { method, params }
+  const blockAt = (tag: keyof Tags) => ({ number: Number(tags[tag] ?? 0) })
+  const head = { head: blockAt('latest'), safe: blockAt('safe'), finalized: blockAt('finalized') }
+  const need = needOf({ method, params }, { head })
+  // A call that lacks a required parameter must stay invalid in the same way.
+  const blocks = need.blocks.filter(
+    ({ param }) => Math.max(1, param.index) <= params.length || PASS_THROUGH.has(method),
+  )
+  return { method, params: withoutTags(params, { ...need, blocks }) }
 }

@@ -1,10 +1,10 @@
 /** Enforces an API key's limit on the block range of a query, before the query reaches a replica or a node. */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { exceeds } from '#chain/client-settings.ts'
-import { queriedRange } from '#rpc/queried-range.ts'
 import { tooManyBlocks } from '#rpc/size-errors.ts'
 import { type Call, type Calls, failure, isSettled, type Settled } from '#gateway/forward/calls.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
+import { queriedRange } from '#rpc/need.ts'
 
 export function queriesRange(item: Call | Settled): item is Call {
   return !isSettled(item) && (item.method === 'eth_getLogs' || item.method === 'trace_filter')

@@ -145,24 +145,21 @@ test('ResponseCache does not store a response that arrives after the head has mo
 
 test('identical forwarded calls are coalesced only if they are pinned to the same block', async () => {
   let requests = 0
-  const forward = coalesceForwards(
-    {
-      request: async () => ({ kind: 'result', json: String(++requests) }),
-      requestAll: async () => [],
-    },
-    { responses: createResponses(1_000), head: () => undefined },
-  )
+  const forward = coalesceForwards(createResponses(1_000))('node', async () => ({
+    kind: 'answer',
+    value: { kind: 'result', json: String(++requests) },
+  }))
   const limits = { untilMs: 1_000, caller: new AbortController() }
   const responses = await Promise.all(
     [block(105), block(105), block(105, 1), block(106)].map(({ number, hash }) =>
-      forward.request(
+      forward(
         { method: 'eth_getLogs', params: [{}], at: { number: `0x${number.toString(16)}`, hash } },
         limits,
       ),
     ),
   )
   assert.deepEqual(
-    responses.map((response) => response?.json),
+    responses.map((response) => response.value?.json),
     ['1', '1', '2', '3'],
   )
 })
@@ -185,11 +182,10 @@ test('without rules, a repeated call reaches neither a replica nor the node agai
   })
   const replica = stage.replicas[0] ?? assert.fail()
   replica.respond = async (body, { head: { head } }) => {
-    const { id, method, params } = JSON.parse(fromUtf8(body))
-    const pinned = params.length > 0 && { params: [params[0], { blockHash: head.hash }], held: true }
-    const request = JSON.stringify({ method, ...pinned, reason: 'no_rules' })
+    const { id, params } = JSON.parse(fromUtf8(body))
+    const blocks = params.length > 0 ? [head] : []
     const otherwise = JSON.stringify({ jsonrpc: '2.0', id, error: { code: -32000, message: 'no rules' } })
-    return { batch: false, items: [{ kind: 'forward', request, otherwise }], block: head }
+    return { batch: false, items: [{ kind: 'forward', reason: 'no_rules', blocks, otherwise }], block: head }
   }
   const repeat = async (method: string, ...params: unknown[]) => {
     const [nodeBefore, replicaBefore] = [atNode.length, replica.received.length]

@@ -96,12 +96,11 @@ export class ResponseCache {
     const flight = new SingleFlight<SharedResponse>(options.caller)
     const own = { print, flight, body: known.body, call: known.call }
     this.#flights[print % FINGERPRINTS] ??= own
-    const { minBlock, untilMs, repeatable, needs, avoided, replicasOnly } = options
+    const { minBlock, untilMs, needs, avoided, replicasOnly } = options
     const forAll: Required<RouteOptions> = {
       minBlock,
       untilMs,
       caller: flight,
-      repeatable,
       needs,
       avoided,
       replicasOnly,

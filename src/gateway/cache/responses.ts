@@ -15,6 +15,6 @@ export function createResponses(bytesMax: number): Responses {
 
 function bytesOf(response: SharedResponse | ForwardResponse): number {
   if (!('rest' in response)) return 2 * response.json.length
-  const { rest, request = '' } = response
-  return (typeof rest === 'string' ? 2 : 1) * rest.length + 2 * request.length
+  const { rest } = response
+  return (typeof rest === 'string' ? 2 : 1) * rest.length
 }

@@ -3,15 +3,15 @@
  * they can share, which is everything but the id.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import { joinParts, utf8 } from '#lib/bytes.ts'
+import { type ByteParts, joinParts, utf8 } from '#lib/bytes.ts'
 import type { Link } from '#link/client.ts'
 import type { RouteResult } from '#gateway/routing/router.ts'
-import type { ResponseItem } from '#rpc/response.ts'
+import type { ForwardItem, ResponseItem } from '#rpc/response.ts'
 import { readBody } from '#rpc/envelope.ts'
 import { CODE } from '#rpc/errors.ts'
-import { lacksRules } from '#rpc/forward-reasons.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import type { ReplicaStatus } from '#link/codec/link.ts'
+import { errorCodeIn, hasNullResult } from '#rpc/response-error.ts'
 
 export interface KeyedCall {
   readonly method: string
@@ -24,8 +24,8 @@ export interface KeyedCall {
 export interface SharedResponse {
   /** The response object after its id. */
   readonly rest: string | Uint8Array
-  /** Present if the replica has no rules for the call and has pinned it for forwarding. `rest` is then its fallback. */
-  readonly request?: string | undefined
+  /** Present if the replica has no rules for the call and has passed it on. `rest` is then its fallback. */
+  readonly blocks?: ForwardItem['blocks'] | undefined
   /** True if the response depends on the head alone, so that later callers may receive it too. */
   readonly isCacheable: boolean
   readonly head: HeadContext
@@ -35,7 +35,9 @@ export interface SharedResponse {
   readonly statusThen: ReplicaStatus | undefined
 }
 
-const PREFIX_CHARACTERS = 32
+const SHORT_START = '{"jsonrpc":"2.0","id":1'
+/** The errors that a retry may avoid. */
+const TRANSIENT: readonly unknown[] = [CODE.limit, CODE.timeout, CODE.internal]
 
 /**
  * Computes the cache key of a body, or returns undefined unless it is a single chain read. Methods that are
@@ -70,21 +72,23 @@ export function toSharedResponse(
 ): SharedResponse | undefined {
   if (routed.kind !== 'response' || routed.response.block === undefined) return undefined
   const { response, head, from } = routed
-  if (from === undefined) return undefined // an execution client stood in
   const [item] = response.items
-  const request = item?.kind === 'forward' ? item.request : undefined
-  const rest = restOf(item, start)
-  if (rest === undefined) return undefined
-  const text = typeof rest === 'string' ? rest : String.fromCharCode(...rest.subarray(0, PREFIX_CHARACTERS))
-  const failsWith = (code: number): boolean => text.startsWith(`,"error":{"code":${code},`)
-  if ([CODE.limit, CODE.timeout, CODE.internal].some(failsWith)) return undefined
+  const blocks = item?.kind === 'forward' ? item.blocks : undefined
+  const text = item && sharedText(item)
+  if (text === undefined) return undefined
+  // Copy the bytes, because a view would keep a long id in memory.
+  const rest = typeof text === 'string' ? text.slice(start.length) : joinParts(text).slice(utf8(start).length)
+  // The caller's own id may be too long for these two.
+  const short = typeof rest === 'string' ? SHORT_START + rest : [SHORT_START, rest]
+  const code = errorCodeIn(short)
+  if (TRANSIENT.includes(code)) return undefined
   // Do not cache a missing block: once a master announces it, requests for it wait instead.
-  const mayCome = text === ',"result":null}' && method !== 'eth_getTransactionReceipt'
-  const isCacheable = text.startsWith(',"result":') ? !mayCome : failsWith(CODE.reverted)
+  const mayCome = hasNullResult(short) && method !== 'eth_getTransactionReceipt'
+  const isCacheable = code === undefined ? !mayCome : code === CODE.reverted
   return {
     rest,
-    request,
-    isCacheable: isCacheable || request !== undefined,
+    blocks,
+    isCacheable: isCacheable || blocks !== undefined,
     head,
     from,
     verifiedNumber: response.verifiedNumber,
@@ -92,25 +96,22 @@ export function toSharedResponse(
   }
 }
 
-function restOf(item: ResponseItem | undefined, start: string): string | Uint8Array | undefined {
-  if (item?.kind === 'responded') return item.json.slice(start.length)
-  if (item?.kind === 'forward')
-    return lacksRules(item.request) ? item.otherwise.slice(start.length) : undefined
-  // Copy the bytes, because a view would keep a long id in memory.
-  return item?.kind === 'encoded' ? joinParts(item.parts).slice(utf8(start).length) : undefined
+function sharedText(item: ResponseItem): string | ByteParts | undefined {
+  if (item.kind === 'forward') return item.reason === 'no_rules' ? item.otherwise : undefined
+  return item.kind === 'responded' ? item.json : item.kind === 'encoded' ? item.parts : undefined
 }
 
 export function responseFor(
   { start }: KeyedCall,
-  { rest, request, from, verifiedNumber }: SharedResponse,
+  { rest, blocks, from, verifiedNumber }: SharedResponse,
   head: HeadContext,
 ): RouteResult {
   const items: ResponseItem[] = [
     typeof rest !== 'string'
       ? { kind: 'encoded', parts: [start, rest] }
-      : request === undefined
+      : blocks === undefined
         ? { kind: 'responded', json: start + rest }
-        : { kind: 'forward', request, otherwise: start + rest },
+        : { kind: 'forward', reason: 'no_rules', blocks, otherwise: start + rest },
   ]
   const block = head.head
   const response =

@@ -4,7 +4,7 @@
  */
 import { gatewayLimits } from '#gateway/limits.ts'
 import { CODE, resultText, RpcFailure } from '#rpc/errors.ts'
-import { type Call, failure, isSettled, type Settled } from '#gateway/forward/calls.ts'
+import { type Call, failure, isSettled, ownCall, type Settled } from '#gateway/forward/calls.ts'
 import type { FilterLimits, FilterService, Poll } from './filters.ts'
 
 /** Total length of the filter criteria in one batch; further calls are rejected with -32003. */
@@ -41,9 +41,9 @@ export function createFilterLogsRewriter({
     try {
       const params = [await filters.criteria(call.params, limits)]
       if (characters > CRITERIA_CHARACTERS_MAX) return failure(call, TOO_LARGE)
-      const requestText = `{"jsonrpc":"2.0","id":${call.idText},"method":"eth_getLogs","params":${JSON.stringify(params)}}`
-      characters += requestText.length
-      return { ...call, method: 'eth_getLogs', params, requestText, where: 'replica', repeatable: true }
+      const rewritten = ownCall('eth_getLogs', params, call.idText)
+      characters += rewritten.requestText.length
+      return rewritten
     } catch (error) {
       if (error instanceof RpcFailure) return failure(call, error.error)
       throw error

@@ -390,7 +390,12 @@ const LACKING: Readonly<Record<string, ResponseItem>> = {
     kind: 'responded',
     json: '{"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"unknown block"}}',
   },
-  'refer a block to an execution client': { kind: 'forward', request: '{}', otherwise: '{}' },
+  'refer a block to an execution client': {
+    kind: 'forward',
+    reason: 'unknown_block',
+    blocks: [],
+    otherwise: '{}',
+  },
 }
 
 /** Makes the replicas respond to every body with this item, until the returned function is called. */
@@ -436,7 +441,7 @@ test('a filter keeps its cursor while a header cannot be read', async () => {
   const { open, replicas, clock } = await rig()
   const user = await open()
   const { result: id } = await user.call('eth_newBlockFilter')
-  respondToAll(replicas, { kind: 'retry', json: '{}' })
+  respondToAll(replicas, { kind: 'retry', cause: 'early', json: '{}' })
   // No head move describes the path to this head, so the gateway needs its header.
   for (const replica of replicas) replica.apply(headAt(6, block(106)))
   await clock.advance(150)

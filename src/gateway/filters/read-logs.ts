@@ -6,14 +6,13 @@ import type { BodyRequester } from '#rpc/subscriptions/read-block.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { collectBody } from '#io/net/http.ts'
 import type { BlockChange } from '#rpc/subscriptions/machine/served-move.ts'
-import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
+import { type ResponseItem, type RpcResponse, textOf } from '#rpc/response.ts'
 import { rawFilter } from '#rpc/decode/filter.ts'
 import { CODE, failed, type RpcError, RpcFailure } from '#rpc/errors.ts'
 import { retryFailure } from '#rpc/retry-reasons.ts'
 
 /** A replica that started after a reorg lacks the removed blocks, but another replica may have them. */
 const ATTEMPTS_MAX = 4
-const UNKNOWN_BLOCK = 'unknown block'
 
 /** Addresses and topics as the caller specified them. */
 export type LogCriteria = Readonly<Record<string, unknown>>
@@ -42,10 +41,11 @@ export async function readLogs(
       return await listsIn(await request(body, signal), blocks)
     } catch (error) {
       if (!(error instanceof RpcFailure)) throw error
-      const { code, message } = error.error
+      const { code } = error.error
       if (code === CODE.tooLarge && blocks.length > 1)
         return readHalves(blocks, criteria, { request, signal })
-      if (message !== UNKNOWN_BLOCK) throw error
+      // Valid criteria and a block hash can fail with this code only if the block is missing.
+      if (code !== CODE.server) throw error
     }
   return undefined
 }
@@ -84,10 +84,9 @@ async function listsIn(
 /** @throws RpcFailure */
 async function listIn(item: ResponseItem): Promise<string> {
   // A replica that lacks the oldest blocks refers an unknown hash to an execution client.
-  if (item.kind === 'forward') throw failed('server', UNKNOWN_BLOCK)
+  if (item.kind === 'forward') throw failed('server', 'unknown block')
   if (item.kind === 'retry' || item.kind === 'silent') throw retryFailure('no_replica')
-  const body = item.kind === 'responded' ? item.json : item.kind === 'encoded' ? item.parts : item.stream
-  const text = fromUtf8(await collectBody({ body }))
+  const text = fromUtf8(await collectBody({ body: textOf(item) }))
   if (text.startsWith(BEFORE)) return text.slice(BEFORE.length, -1)
   throw new RpcFailure((JSON.parse(text) as { readonly error: RpcError }).error)
 }

@@ -9,10 +9,10 @@ import type { Link } from '#link/client.ts'
 import type { Caller } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'
 import { feedOf, type Links } from '#gateway/routing/links.ts'
-import { isResponsive, isStalled } from '#gateway/routing/wait-policy.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { StatusTimestamps } from '#gateway/status/status-timestamps.ts'
 import { responseText } from '#link/codec/response.ts'
+import { isResponsive, isStalled } from '#gateway/routing/members.ts'
 
 const COPIES = 2
 /** A replica has this long to acknowledge a filter record, plus the network's timeout. Then another one is tried. */

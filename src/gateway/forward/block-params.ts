@@ -4,18 +4,19 @@
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { fromHex, type Hex } from '#lib/bytes.ts'
-import { callManyParams } from '#rpc/decode/bundles.ts'
 import { EMPTY_FEE_HISTORY, feeHistoryParams } from '#rpc/decode/fee-history.ts'
 import { checkAlternatives, type LogFilter, logFilter } from '#rpc/decode/filter.ts'
-import { type BlockSelector, blockSelector, LATEST, type Tag } from '#rpc/decode/params.ts'
+import { LATEST } from '#rpc/decode/params.ts'
 import { tracedBlock } from '#rpc/decode/traced-block.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import type { Call } from '#rpc/envelope.ts'
 import { CODE, failed } from '#rpc/errors.ts'
-import { partReadBy } from '#rpc/method-parts.ts'
-import { type Method, methodOf } from '#rpc/method-table.ts'
-import type { Pinning } from '#rpc/pass-through/pin.ts'
-import { type Signature, signatureOf } from '#rpc/signature.ts'
+import { type NamedHash, needOf, partReadBy, queriedRange, type SelectedBlock } from '#rpc/need.ts'
+import { hasTrait, type Method, methodOf } from '#rpc/method-table.ts'
+import { signatureOf } from '#rpc/signature.ts'
+import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
+import { exceeds } from '#chain/client-settings.ts'
+import { overRangeLimit, tooManyBlocks, traceRangeTooLarge } from '#rpc/size-errors.ts'
 import { type ForwardResponse, toForwardResponse } from './master-request.ts'
 
 /** Returns the selectors of the parent of a block in RLP. geth looks it up by number, and then by hash. */
@@ -25,28 +26,31 @@ export function parentSelectors(rlp: string): readonly string[] {
 }
 
 /**
- * Makes the checks of a valid call that depend on its tags, which pinning replaces.
+ * Makes the checks of a valid call that depend on its tags, which pinning replaces, and on the endpoint's limits.
  *
- * @returns true if the call reads `pending`
- * @throws RpcFailure if a tag has no served block yet, or a range is invalid
+ * @throws RpcFailure if a tag has no served block yet, or a range is invalid or too long
  */
-export function checkTags(
-  { method, params }: { readonly method: string; readonly params: readonly unknown[] },
-  head: HeadContext,
-  logQueryLimit: number,
-): boolean {
-  if (method === 'eth_getLogs') return checkFilter(logFilter(params[0], 0), head, logQueryLimit)
-  const tag = tagOf(selectorOf(method, params))
-  if ((tag === 'safe' || tag === 'finalized') && head[tag].number === 0)
-    throw failed('server', `${tag} block not found`)
-  return tag === 'pending'
+export function checkAtHead(call: Call, head: HeadContext, settings: GatewayEnforced): void {
+  const { filterBlocksMax, logRangeLimit, traceFilterBlocksMax, logQueryLimit } = settings
+  const { from, to } = queriedRange(call, head)
+  if (call.method === 'eth_getLogs') {
+    checkFilter(logFilter((call.params as [unknown])[0], 0), head, logQueryLimit)
+    if (exceeds(to - from + 1, filterBlocksMax)) throw tooManyBlocks(filterBlocksMax, from)
+    if (exceeds(to - from, logRangeLimit)) throw overRangeLimit(logRangeLimit)
+  } else if (call.method === 'trace_filter') {
+    if (exceeds(to - from, traceFilterBlocksMax)) throw traceRangeTooLarge(traceFilterBlocksMax)
+  } else {
+    const tag = needOf(call).blocks[0]?.value
+    if ((tag === 'safe' || tag === 'finalized') && head[tag].number === 0)
+      throw failed('server', `${tag} block not found`)
+  }
 }
 
-function checkFilter(filter: LogFilter, head: HeadContext, logQueryLimit: number): boolean {
+function checkFilter(filter: LogFilter, head: HeadContext, logQueryLimit: number): void {
   checkAlternatives(filter, logQueryLimit)
-  if (filter.where.kind === 'block') return false
+  if (filter.where.kind === 'block') return
   const { from = LATEST, to = LATEST } = filter.where
-  if ([from, to].some((end) => tagOf(end) === 'pending')) return true
+  if ([from, to].some((end) => end.kind === 'tag' && end.tag === 'pending')) return
   const [first = 0, last = 0] = [from, to].map((end) => {
     if (end.kind === 'number') return end.number
     // `latest` counts as higher than any number, even the head's.
@@ -56,25 +60,15 @@ function checkFilter(filter: LogFilter, head: HeadContext, logQueryLimit: number
   })
   if (first > last || (last === Infinity && first !== last && first > head.head.number))
     throw failed('invalidParams', 'invalid block range params')
-  return false
-}
-
-function selectorOf(method: string, params: readonly unknown[]): BlockSelector | undefined {
-  if (method === 'eth_callMany') return callManyParams(params).where
-  const index = signatureFor(method).params.findIndex(({ type }) => type === 'block' || type === 'number')
-  return params[index] == null ? undefined : blockSelector(params[index], index)
-}
-
-function tagOf(selector: BlockSelector | undefined): Tag | undefined {
-  return selector?.kind === 'tag' ? selector.tag : undefined
 }
 
 /** Returns the response of a replica at `head` to a call that selects a later block. */
 export function unknownBlockResponse(
   { method, params }: Call,
-  { number, isByNumber, message }: Pinning & { readonly kind: 'beyondHead' },
+  { number, named, value }: SelectedBlock,
   { head }: HeadContext,
 ): ForwardResponse {
+  const isByNumber = named === undefined
   const error = (text: string, code: number = CODE.server) =>
     toForwardResponse({ error: { code, message: text } })
   if (method === 'eth_getLogs')
@@ -88,19 +82,20 @@ export function unknownBlockResponse(
       ? toForwardResponse({ result: EMPTY_FEE_HISTORY })
       : error(`request beyond head block: requested ${requested}, head ${head.number}`)
   }
-  if (!isByNumber && /^debug_getRaw(Header|Block)$/.test(method)) {
-    const { hash } = blockSelector((params as [unknown])[0], 0) as BlockSelector & { kind: 'hash' }
-    return error(`${method.endsWith('Block') ? 'block' : 'header'} #[${fromHex(hash).join(' ')}] not found`)
-  }
-  if (/^(eth_getRawTransaction|debug_getRaw(Header|Block)$)/.test(method))
-    return toForwardResponse({ result: '0x' })
-  if (signatureFor(method).result.mayBeNull)
-    return toForwardResponse({ result: method === 'debug_getRawReceipts' && !isByNumber ? [] : null })
-  if (partReadBy(method) === 'state' || method === 'eth_createAccessList')
-    return error(isByNumber ? 'header not found' : 'header for hash not found')
-  return error(message)
+  if (method === 'debug_getRawReceipts') return toForwardResponse({ result: isByNumber ? null : [] })
+  if (hasTrait(method, 'raw'))
+    return named && hasTrait(method, 'everyBlock')
+      ? error(
+          `${method.endsWith('Block') ? 'block' : 'header'} #[${fromHex(named.hash).join(' ')}] not found`,
+        )
+      : toForwardResponse({ result: '0x' })
+  if (signatureOf(methodOf(method) as Method).result.mayBeNull) return toForwardResponse({ result: null })
+  return error(notFoundMessage(method, named, value))
 }
 
-function signatureFor(method: string): Signature {
-  return signatureOf(methodOf(method) as Method)
+function notFoundMessage(method: string, named: NamedHash | undefined, value: unknown): string {
+  if (partReadBy(method) === 'state' || method === 'eth_createAccessList')
+    return named ? 'header for hash not found' : 'header not found'
+  if (named?.by === 'transaction') return 'transaction not found'
+  return `block ${named?.hash ?? `#${BigInt(value as string)}`} not found`
 }

@@ -8,18 +8,26 @@ import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
 import type { ResponseText } from '#rpc/response.ts'
 import { type Method, methodOf } from '#rpc/method-table.ts'
 import type { ForwardLists } from '#rpc/pass-through/table.ts'
+import type { Coverage } from '#gateway/routing/coverage.ts'
+import { FORWARD_CONCURRENCY } from '#gateway/limits.ts'
+import { toClientParams } from '#rpc/dialect/client-params.ts'
 import type { ForwardResponse } from './master-request.ts'
 import { forwardingError } from './policy.ts'
 import type { Origin } from './origin.ts'
-import type { Coverage } from '#gateway/routing/coverage.ts'
 
-export type Call = RpcCall & Pick<Method, 'where' | 'repeatable'>
+/** The `params` of a read are those that a node would get (`toClientParams`), and every decision is made on them. */
+export interface Call extends RpcCall, Pick<Method, 'where' | 'repeatable'> {
+  /** The parameters as the caller wrote them, for validation only. A replica gets `requestText`. */
+  readonly given: unknown
+}
 
 /** A completed call: its response object as JSON text or bytes, or none for a notification. */
 export interface Settled {
   readonly json?: ResponseText | undefined
   /** The call failed with an error that callers should retry. */
   readonly retryLater?: boolean
+  /** The response says that no source has the data. */
+  readonly isMissing?: true | undefined
   /** Must be called once, after the whole response was written to the caller's connection. */
   readonly sent?: () => void
   /** Who answered. Default: the gateway. */
@@ -56,10 +64,11 @@ export function isSettled(item: Call | Settled): item is Settled {
 }
 
 /** Builds the response to a forwarded call from the master's result and the caller's id. */
-export function success(call: RpcCall, { kind, json, clientHead, wasIncluded }: ForwardResponse): Settled {
-  return call.notification
-    ? {}
-    : { json: `{"jsonrpc":"2.0","id":${call.idText},"${kind}":${json}}`, clientHead, wasIncluded }
+export function success(call: RpcCall, response: ForwardResponse): Settled {
+  if (call.notification) return {}
+  const { kind, clientHead, wasIncluded, isMissing, isRetryable: retryLater = false } = response
+  const json = `{"jsonrpc":"2.0","id":${call.idText},"${kind}":${response.json}}`
+  return { json, clientHead, wasIncluded, isMissing, retryLater }
 }
 
 export function failure(call: RpcCall, error: RpcError): Settled {
@@ -81,10 +90,30 @@ export function applyPolicy(calls: Calls, lists: readonly ForwardLists[], covera
 const UNLISTED = { where: 'master', repeatable: false } as const
 
 function classify(item: BodyItem): Call | Settled {
-  if (item.kind === 'rejected') return { json: item.json }
-  const method = methodOf(item.call.method) ?? UNLISTED
-  // Copy the fields explicitly: a spread with extra fields costs as much as parsing the call.
-  const { idText, params, requestText, notification } = item.call
-  const { where, repeatable } = method
-  return { idText, method: item.call.method, params, requestText, notification, where, repeatable }
+  return item.kind === 'rejected' ? { json: item.json } : toCall(item.call)
+}
+
+/** Builds a call of the gateway's own. */
+export function ownCall(method: string, params: unknown, idText = '1'): Call {
+  const requestText = `{"jsonrpc":"2.0","id":${idText},"method":"${method}","params":${JSON.stringify(params)}}`
+  return toCall({ idText, method, params, requestText, notification: false })
+}
+
+// The fields are copied one by one, because a spread with extra fields costs as much as parsing the call.
+function toCall({ idText, method, params: given, requestText, notification }: RpcCall): Call {
+  const { where, repeatable } = methodOf(method) ?? UNLISTED
+  const params = where === 'replica' ? toClientParams(method, given) : given
+  return { idText, method, params, given, requestText, notification, where, repeatable }
+}
+
+/** Maps the items in order, at most `FORWARD_CONCURRENCY` at a time. */
+export async function mapInChunks<T, U>(
+  items: readonly T[],
+  work: (item: T) => Promise<U> | U,
+): Promise<U[]> {
+  if (items.length === 1) return [await work(items[0] as T)]
+  const out: U[] = []
+  for (let at = 0; at < items.length; at += FORWARD_CONCURRENCY)
+    out.push(...(await Promise.all(items.slice(at, at + FORWARD_CONCURRENCY).map(work))))
+  return out
 }

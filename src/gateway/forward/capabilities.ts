@@ -4,19 +4,21 @@
  */
 import { RESOURCES } from '#link/codec/master-status.ts'
 import type { Link } from '#link/client.ts'
-import type { ForwardResponse } from './master-request.ts'
-import { masterStatus } from './master-selector.ts'
+import { clientOf } from '#gateway/routing/members.ts'
+import { type ForwardResponse, gatewayResult } from './master-request.ts'
 
 /**
  * Merges a replica's capabilities with those of the masters' execution clients.
  *
- * @param own the replica's JSON-RPC response
+ * @param result the replica's
  */
-export function clusterCapabilities(own: string, masters: readonly Link[]): ForwardResponse {
-  const { result } = JSON.parse(own) as { result: Record<string, { number?: string; oldestBlock?: string }> }
+export function clusterCapabilities(
+  result: Readonly<Record<string, { number?: string; oldestBlock?: string }>>,
+  masters: readonly Link[],
+): ForwardResponse {
   const head = Number(result['head']?.number)
   const clients = masters.flatMap((link) => {
-    const client = masterStatus(link.lastStatus()?.status)?.client
+    const client = clientOf(link)
     return client?.state === 'connected' ? (client.profile ?? []) : []
   })
   const ranges = RESOURCES.map((resource) => {
@@ -30,5 +32,5 @@ export function clusterCapabilities(own: string, masters: readonly Link[]): Forw
       : { disabled: true }
     return [resource, range]
   })
-  return { kind: 'result', json: JSON.stringify({ ...result, ...Object.fromEntries(ranges) }), isOwn: true }
+  return gatewayResult({ ...result, ...Object.fromEntries(ranges) })
 }

@@ -7,38 +7,66 @@
  * it. Outputs and reverts, which are nearly all responses, are exact and need no second run, unless the call has
  * fees or overrides that clients apply differently. Any read goes back to a replica if the client has pruned its state.
  */
-import { sameBlock } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
-import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Link } from '#link/client.ts'
 import { isPlainObject } from '#rpc/decode/go-struct.ts'
 import { waitingForState } from '#rpc/envelope.ts'
-import { requirementsOf } from '#gateway/routing/requirements.ts'
-import type { Router } from '#gateway/routing/router.ts'
+import type { CallLimits } from '#gateway/routing/route-loop.ts'
+import { clientOf } from '#gateway/routing/members.ts'
 import type { Call } from './calls.ts'
-import type { CallLimits } from './endpoint.ts'
 import type { Forwarder } from './forward.ts'
-import type { ForwardRequest, ForwardResponse } from './master-request.ts'
-import { masterStatus } from './master-selector.ts'
+import { type ForwardResponse, isForwarded } from './master-request.ts'
+import type { CallRoute, Served } from './call-route.ts'
 
 const FEE_FIELDS = ['gasprice', 'maxfeepergas', 'maxpriorityfeepergas']
 /** The addresses that EIP-1352 reserves. */
 const PRECOMPILE_RANGE = /^0x0{36}/
 
-/**
- * Returns true if the execution client has pruned a state that is within a replica's history, but of which that
- * replica lacks some keys. It can fetch them at its head. A trace has tried that already.
- */
-export function needsReplicaHistory(
-  { method, reason }: ForwardRequest,
-  { errorKind }: ForwardResponse,
-): boolean {
-  return errorKind === 'prunedState' && reason === 'missing_state' && !method.includes('trace')
+interface ColdCallContext {
+  readonly limits: CallLimits
+  readonly forwarder: Forwarder
+  readonly masters: readonly Link[]
+  readonly clock: Clock
+  /** False once the body has been repeated several times. */
+  readonly mayRepeat: boolean
+}
+
+/** Returns the response that a replica with the state would give, or `response` if that is the same or the best there is. */
+export async function asIfWarm(
+  route: CallRoute,
+  response: ForwardResponse,
+  context: ColdCallContext,
+): Promise<Served> {
+  const { call, head } = route
+  const { limits, forwarder, masters, clock, mayRepeat } = context
+  const isFromClient = !response.isOwn || response.errorKind !== undefined
+  if (
+    route.lack?.reason !== 'missing_state' ||
+    !isFromClient ||
+    !route.fallback?.isRetryable ||
+    !route.pinned.held
+  )
+    return response
+  // The replica can fetch the keys of a pruned state at its head. A trace has tried that already.
+  const isPruned = response.errorKind === 'prunedState' && !call.method.includes('trace')
+  if (isPruned || mayDifferWhenWarm(call, response)) {
+    limits.caller.explain?.(`executed ${call.method} again on a replica, which fetched the state`)
+    // The other half of the time is for the rest of the body.
+    const warm = route.beside(
+      { ...call, requestText: waitingForState(call) },
+      (clock.nowMs() + limits.untilMs) / 2,
+    )
+    const served = await warm.fromReplicas()
+    if (served !== undefined && !isForwarded(served)) return served
+  } else if (!mayTraceAtNextHead(call, masters)) return response
+  // A client that proves only its own head can supply the state at the next served head.
+  route.isStale ||= mayRepeat && (await hasClientLeft(head, limits, forwarder))
+  return response
 }
 
 /** Returns true if a replica with the state may respond differently from the execution client. */
-export function mayDifferWhenWarm({ method, params }: Call, { kind, errorKind }: ForwardResponse): boolean {
+function mayDifferWhenWarm({ method, params }: Call, { kind, errorKind }: ForwardResponse): boolean {
   if (errorKind === 'unknownBlock' || errorKind === 'timeout' || errorKind === 'tooLarge') return false
   // Clients differ in the order of the list and in the gas that they report.
   if (method === 'eth_createAccessList') return true
@@ -72,53 +100,24 @@ function fieldsOf(value: unknown): [name: string, value: unknown][] {
 }
 
 /**
- * Executes a call on a replica at `head`, after the replica has fetched the state that the call reads.
- *
- * @returns the JSON text of the response, or undefined if the state cannot be fetched in time
- */
-export async function executeOnReplica(
-  call: Call,
-  { head, untilMs, caller }: CallLimits & { readonly head: HeadContext },
-  { router, clock }: { readonly router: Router; readonly clock: Clock },
-): Promise<string | undefined> {
-  const { signal, client, explain, traceparent } = caller
-  explain?.(`executed ${call.method} again on a replica, which fetched the state`)
-  const routed = await router.route(utf8(waitingForState(call)), {
-    minBlock: 0,
-    untilMs: (clock.nowMs() + untilMs) / 2, // the other half is for the rest of the body
-    caller: { signal, client, explain, traceparent, burst: { head } },
-    repeatable: true,
-    replicasOnly: true,
-    needs: requirementsOf(call.method),
-  })
-  if (routed.kind !== 'response' || routed.response.block === undefined) return undefined
-  const [item] = routed.response.items
-  if (!(['head', 'safe', 'finalized'] as const).every((tag) => sameBlock(routed.head[tag], head[tag])))
-    return undefined
-  if (item?.kind === 'streamed') item.stream.cancel()
-  if (item?.kind === 'encoded') return fromUtf8(joinParts(item.parts))
-  return item?.kind === 'responded' ? item.json : undefined
-}
-
-/**
  * Returns true for a traced call that a replica has probably forwarded only because a client that proves just
  * its own head had moved on. Beside other clients, the fetch took too long, and would do so again.
  */
-export function mayTraceAtNextHead({ method }: Call, masters: readonly Link[]): boolean {
+function mayTraceAtNextHead({ method }: Call, masters: readonly Link[]): boolean {
   return (
     method === 'debug_traceCall' &&
     masters.some((link) => {
-      const client = masterStatus(link.lastStatus()?.status)?.client
+      const client = clientOf(link)
       return client !== undefined && (client.profile?.oldest.stateproofs ?? -1) >= client.number
     })
   )
 }
 
 /** Asks the execution client whether its own head is another block. A master's status would be too late. */
-export async function hasClientLeft(
+async function hasClientLeft(
   { head }: HeadContext,
   limits: CallLimits,
-  { forward }: { readonly forward: Forwarder },
+  forward: Forwarder,
 ): Promise<boolean> {
   const latest = await forward.request({ method: 'eth_getBlockByNumber', params: ['latest', false] }, limits)
   return latest?.kind === 'result' && JSON.parse(latest.json)?.hash !== head.hash

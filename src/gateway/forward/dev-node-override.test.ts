@@ -50,7 +50,8 @@ function withDevNode(
     const { where, repeatable } = methodOf(method) as Method
     const call = { idText: '7', method, params, requestText: '', notification: false, where, repeatable }
     const at = { head: HEAD, untilMs: 1_000, caller: new AbortController() }
-    return (await devNodeOverride.compare(`{"jsonrpc":"2.0","id":7,${own}}`, call, at))?.json
+    return (await devNodeOverride.compare(`{"jsonrpc":"2.0","id":7,${own}}`, { ...call, given: params }, at))
+      ?.json
   }
   return { devNodeOverride, link, reportClientState, read, waitedMs, conditions }
 }

@@ -9,18 +9,21 @@
  * served.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
+import type { Head } from '#gateway/head/head.ts'
+import type { GatewayConditions } from '#gateway/metrics.ts'
+import type { CallLimits } from '#gateway/routing/route-loop.ts'
+import type { Clock } from '#io/clock.ts'
 import type { Link, Status } from '#link/client.ts'
 import type { Caller } from '#link/requests.ts'
-import type { Clock } from '#io/clock.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { CODE } from '#rpc/errors.ts'
 import { METHODS } from '#rpc/method-table.ts'
-import type { Head } from '#gateway/head/head.ts'
-import type { GatewayConditions } from '#gateway/metrics.ts'
-import type { ForwardResponse } from './master-request.ts'
+import { needOf } from '#rpc/need.ts'
+import { errorCodeIn } from '#rpc/response-error.ts'
 import { type Call, success } from './calls.ts'
-import type { CallLimits } from './endpoint.ts'
 import type { Forwarder } from './forward.ts'
+import type { ForwardResponse } from './master-request.ts'
+import { pin } from './pin.ts'
 
 /** Timeout for a dev node to report its head or confirm a state read; then the replica's result is used. */
 const DEV_NODE_TIMEOUT_MS = 1_000
@@ -117,12 +120,12 @@ export function createDevNodeOverride(deps: {
       const pinned = pinnedTo(head, call)
       let response = await forward.request({ method, params: pinned }, limits)
       // While anvil is mining, it may serve the next block's state for its newest block (see findings/).
-      if (response !== undefined && mayOverride(response, own, call) && success(call, response).json !== own)
+      if (response !== undefined && mayOverride(response, own) && success(call, response).json !== own)
         response = await forward.request({ method, params: pinned }, limits)
       // The dev node may have reverted to a block before this head (`evm_revert`).
       if (isMissingData(response?.errorKind) && pinned !== params)
         response = await forward.request({ method, params }, limits)
-      if (response === undefined || !mayOverride(response, own, call)) return undefined
+      if (response === undefined || !mayOverride(response, own)) return undefined
       const differs = success(call, response).json !== own
       note(call, differs)
       return differs ? response : undefined
@@ -135,27 +138,18 @@ export function createDevNodeOverride(deps: {
  * evidence of different state, but a call that reverts only at the dev node is. Dev nodes also accept
  * parameters that geth rejects.
  */
-function mayOverride({ kind, errorKind }: ForwardResponse, own: string, { idText }: Call): boolean {
-  const error = `{"jsonrpc":"2.0","id":${idText},"error":`
-  if (kind === 'result') return !own.startsWith(`${error}{"code":${CODE.invalidParams},`)
-  const failedHere = own.startsWith(error)
-  return !failedHere && errorKind === 'reverted'
+function mayOverride({ kind, errorKind }: ForwardResponse, own: string): boolean {
+  const code = errorCodeIn(own)
+  return kind === 'result' ? code !== CODE.invalidParams : code === undefined && errorKind === 'reverted'
 }
 
-function readsLatest({ method, params = [] }: Call): boolean {
-  if (!READS.has(method) || !Array.isArray(params)) return false
-  return (params[METHODS[method as (typeof VALUES)[number]].block.index] ?? 'latest') === 'latest'
+function readsLatest(call: Call): boolean {
+  return READS.has(call.method) && needOf(call).blocks[0]?.value === 'latest'
 }
 
 /** Returns the call's parameters with the block tag replaced by that block's hash. */
-function pinnedTo({ head, safe, finalized }: HeadContext, { method, params }: Call): unknown {
-  if (params !== undefined && !Array.isArray(params)) return params
-  const given = (params ?? []) as readonly unknown[]
-  const { index } = METHODS[method as (typeof VALUES)[number]].block
-  const tags = new Map<unknown, typeof safe>(Object.entries({ latest: head, safe, finalized }))
-  const block = tags.get(given[index] ?? 'latest')
-  if (block === undefined) return params
-  return Array.from({ length: Math.max(given.length, index + 1) }, (_, i) =>
-    i === index ? { blockHash: block.hash } : given[i],
-  )
+function pinnedTo(head: HeadContext, call: Call): unknown {
+  const { isTag, number } = needOf(call, { head }).blocks[0] ?? {}
+  const block = [head.head, head.safe, head.finalized].find((one) => one.number === number)
+  return isTag ? pin(call, { head, chainFrom: 0 }, [block]).params : call.params
 }

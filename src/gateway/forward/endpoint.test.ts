@@ -8,7 +8,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createGatewayMetrics } from '#gateway/metrics.ts'
 import type { Links } from '#gateway/routing/links.ts'
 import { Endpoint, type EndpointDeps } from './endpoint.ts'
-import { createUpstreams } from './upstreams.ts'
+import { Upstream } from './upstreams.ts'
 
 const KEY = 'n0t-a-real-key'
 
@@ -63,11 +63,15 @@ test('an upstream serves eth_getAccountInfo through three other methods, or not 
   }
   const endpoint = new Endpoint('https://archive.example', { kind: 'upstream', index: 0 }, deps)
   const links = { identity: () => ({ chainId: 1 }) } as Pick<Links, 'identity'>
-  const query = createUpstreams([endpoint], { ...deps, links })
+  const upstream = new Upstream(endpoint, { ...deps, links })
   const read = () =>
-    query({ method: 'eth_getAccountInfo' }, { untilMs: 1_000, caller: new AbortController() })
+    upstream.request(
+      { method: 'eth_getAccountInfo' },
+      { untilMs: 1_000, caller: new AbortController() },
+      'last',
+    )
   const json = '{"balance":"0x7","nonce":"0x2","code":"0xfe"}'
-  assert.deepEqual(await read(), { kind: 'result', json, isUpstream: true })
+  assert.deepEqual((await read()).value, { kind: 'result', json, isUpstream: true })
   results.delete('eth_getCode')
-  assert.equal(await read(), undefined)
+  assert.deepEqual(await read(), { kind: 'lacks' })
 })

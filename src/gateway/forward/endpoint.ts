@@ -6,7 +6,6 @@ import { Semaphore } from '#lib/semaphore.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { decodeUtf8Lossy } from '#lib/utf8-lossy.ts'
 import { REDACTED, redactUrl } from '#lib/url-format.ts'
-import type { Caller } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'
 import { type Logger, createProblemLog, type ProblemLog } from '#io/logger.ts'
 import type { HttpClient } from '#io/net/http.ts'
@@ -16,6 +15,7 @@ import { toGethError } from '#rpc/dialect/client-errors.ts'
 import { mayRevealBlock, requestHead } from '#rpc/revealed-head.ts'
 import { toGethResult } from '#rpc/dialect/client-results.ts'
 import { CODE } from '#rpc/errors.ts'
+import type { CallLimits } from '#gateway/routing/route-loop.ts'
 import {
   encodeCall,
   type ClientResponse,
@@ -33,11 +33,6 @@ export interface EndpointDeps {
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: GatewayMetrics
-}
-
-export interface CallLimits {
-  readonly untilMs: number
-  readonly caller: Caller
 }
 
 type Kind = 'upstream' | 'relay'
@@ -61,8 +56,9 @@ export class Endpoint {
     })
   }
 
-  hasCapacityFor({ client }: Caller): boolean {
-    return this.#permits.isAvailable(client)
+  /** Returns true if calls are waiting for their turn. */
+  isBusy(): boolean {
+    return this.#permits.waiting > 0
   }
 
   /** Sends one call when its turn has come. Returns undefined if the server fails or the deadline passes. */

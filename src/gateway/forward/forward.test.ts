@@ -10,14 +10,11 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { createBufferPool } from '#lib/buffer-pool.ts'
 import { createPrng } from '#lib/prng.ts'
 import { openScope } from '#lib/scope.ts'
-import { NOT_EXECUTED } from '#link/codec/master-status.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
 import { createDirectory } from '#link/directory.ts'
 import { TIMED_OUT } from '#rpc/errors.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
-import { createForwarder } from './forward.ts'
-import { ON_OTHER_CHAIN } from './master-request.ts'
-import { createMasterSelector } from './master-selector.ts'
+import type { RetryItem } from '#rpc/response.ts'
+import { createTestForwarder } from '#gateway/testing/forwarder.ts'
 
 /** Sets up two masters. Only the first is available, and it never responds. */
 async function setUp(t: TestContext) {
@@ -36,19 +33,17 @@ async function setUp(t: TestContext) {
       directory: createDirectory({ replica: [], master: ['m1:1', 'm2:1'] }),
       random: createPrng('forward'),
       chunks: createBufferPool(CHUNK_BYTES, 1),
-      onStatus() {},
-      onFeedEnd() {},
-      onLost() {},
     },
     scope,
   )
+  const { masters, forwarder } = createTestForwarder(clock, links)
+  links.connect({ onStatus: () => void masters.refresh(1_000), onFeedEnd() {}, onLost() {} })
   await clock.advance(200)
-  const masters = createMasterSelector({ links, clock, served: () => 0 })
   return {
     clock,
     first,
     second,
-    forwarder: createForwarder({ masters, clock, upstreams: async () => undefined }),
+    forwarder,
     limits: { untilMs: 30_000, caller: { signal: t.signal } },
     /** Stalls the first master after it has received a call, and lets the second recover. */
     async swap() {
@@ -66,7 +61,7 @@ const READS = [
   ['request', { method: 'eth_getBlockByNumber', params: ['pending', false] }],
   ['request', { method: 'eth_getBlockByNumber', params: ['0x1', false] }],
   ['request', { method: 'eth_call', params: [{}, '0x1'] }],
-  ['request', { method: 'eth_getTransactionByHash', params: [HASH], isForAllPools: true }],
+  ['request', { method: 'eth_getTransactionByHash', params: [HASH], search: 'anyAge' }],
   ['requestAll', { method: 'eth_getTransactionCount', params: [HASH.slice(0, 42), 'pending'] }],
 ] as const
 
@@ -86,23 +81,23 @@ test('a call with side effects stays with its stalled master', async (t) => {
   assert.deepEqual(second.received, [])
 })
 
-const unavailable = (why: string) => ({ error: retryError('client_unavailable', why) })
 /** How a master can fail a call, and whether its execution client may have received it. */
-const FAILURES: readonly [string, 'sent' | 'unsent', (master: StubMaster) => Promise<object>][] = [
-  ['is slow', 'sent', () => new Promise(() => {})],
+const FAILURES: readonly [string, 'sent' | 'unsent', (master: StubMaster) => Promise<RetryItem['cause']>][] =
   [
-    'stalls',
-    'sent',
-    (master) => {
-      Object.assign(master, { client: { ...master.client, state: 'silent' } }).changed()
-      return new Promise(() => {})
-    },
-  ],
-  ['throws', 'sent', () => Promise.reject(new Error('a bug'))],
-  ['loses its client', 'sent', async () => unavailable('the connection was closed')],
-  ['has no client', 'unsent', async () => unavailable('unreachable')],
-  ['has a syncing client', 'unsent', async () => unavailable(`${NOT_EXECUTED}node is syncing`)],
-]
+    ['is slow', 'sent', () => new Promise(() => {})],
+    [
+      'stalls',
+      'sent',
+      (master) => {
+        Object.assign(master, { client: { ...master.client, state: 'silent' } }).changed()
+        return new Promise(() => {})
+      },
+    ],
+    ['throws', 'sent', () => Promise.reject(new Error('a bug'))],
+    ['loses its client', 'sent', async () => 'lost'],
+    ['has no client', 'unsent', async () => 'deferred'],
+    ['has a syncing client', 'unsent', async () => 'refused'],
+  ]
 
 for (const method of ['eth_sendBundle', 'mev_sendBundle'])
   for (const [what, state, fail] of FAILURES)
@@ -112,11 +107,7 @@ for (const method of ['eth_sendBundle', 'mev_sendBundle'])
       await clock.advance(200)
       let calls = 0
       for (const master of [first, second])
-        master.forward = async () => {
-          const isFirst = calls++ === 0
-          const json = JSON.stringify(isFirst ? await fail(master) : { result: '0x1' })
-          return { batch: false, items: [{ kind: isFirst ? 'retry' : 'responded', json }] }
-        }
+        master.respond = async () => (calls++ === 0 ? { retry: await fail(master) } : { result: '0x1' })
       const response = forwarder.request({ method, params: [] }, limits)
       await clock.advance(limits.untilMs + 1_000)
       assert.deepEqual(
@@ -132,13 +123,13 @@ test("a client's error about pruned state is final unless another client is abou
   ] as const) {
     const { forwarder, limits, clock, first, second } = await setUp(t)
     first.respond = () => ({ error: { code: -32000, message: 'missing trie node' } })
-    second.respond = () => ({ error: retryError('client_on_other_chain') })
+    second.respond = () => ({ retry: 'left' })
     Object.assign(second, { client: { ...first.client, number } }).changed()
     await clock.advance(10)
     const at = { number: '0x3e8', hash: HASH }
     const response = forwarder.request({ method: 'eth_call', params: [{}, '0x1'], at }, limits)
     await clock.advance(100)
     if (isFinal) assert.equal((await response)?.errorKind, 'prunedState')
-    else assert.equal(await response, ON_OTHER_CHAIN)
+    else assert.equal(await response, undefined)
   }
 })

@@ -6,24 +6,22 @@
 import { sameBlock } from '#chain/block/block-ref.ts'
 import type { Link } from '#link/client.ts'
 import { nearestFirst } from '#net/distance.ts'
-import { type HistoryRead, historyReadOf } from '#rpc/history-reads.ts'
+import { type Need, needOf } from '#rpc/need.ts'
 import { feedOf } from '#gateway/routing/links.ts'
+import { clientOf } from '#gateway/routing/members.ts'
 import type { ForwardRequest } from './master-request.ts'
-import { masterStatus } from './master-selector.ts'
+import { masterStatus, SKEW_BLOCKS } from './master-selector.ts'
 
-/** Clients that follow the same chain, or keep the same window, differ by this much from time to time. */
-export const SKEW_BLOCKS = 8
-
-export interface History extends HistoryRead {
+export interface History extends Pick<Need, 'range' | 'named' | 'resource'> {
   readonly head: NonNullable<ForwardRequest['head']>
 }
 
 /** Describes a call that reads a finalized block or one from before the feed, or that may turn out to. */
 export function historyOf(call: ForwardRequest): History | undefined {
-  const { head, held, chainFrom = 0 } = call
-  const read = head && historyReadOf(call)
-  if (head === undefined || read === undefined) return undefined
-  const isOld = read.range ? read.range.from <= Math.max(head.finalized.number, chainFrom - 1) : held !== true
+  const { head, blockNumber, chainFrom = 0 } = call
+  if (head === undefined) return undefined
+  const read = needOf(call, { numberOf: () => blockNumber })
+  const isOld = read.range ? read.range.from <= Math.max(head.finalized.number, chainFrom - 1) : read.named
   return isOld ? { ...read, head } : undefined
 }
 
@@ -39,7 +37,7 @@ export function orderForHistory(masters: readonly Link[], read: History): readon
       : Math.min(oldest, Number.MAX_SAFE_INTEGER)
   }
   const isOff = (link: Link): number => {
-    const number = masterStatus(link.lastStatus()?.status)?.client.number ?? 0
+    const number = clientOf(link)?.number ?? 0
     return Number(number + SKEW_BLOCKS < read.head.head.number || finalizedFor(link, read) === 0)
   }
   return nearestFirst(byName, ({ roundTrip }) => roundTrip).toSorted(
@@ -64,10 +62,10 @@ export function finalizedFor(master: Link, { head: { feed, finalized } }: Histor
 }
 
 /** Returns the oldest block for which a client can serve a read. One that has not been probed may have all. */
-function oldestAt(master: Link, { needs, named }: HistoryRead): number {
-  const profile = masterStatus(master.lastStatus()?.status)?.client.profile
+function oldestAt(master: Link, { resource, named }: History): number {
+  const profile = clientOf(master)?.profile
   if (profile === undefined) return 0
-  const oldest = (needs === 'receipts' ? profile.oldestReceipts : profile.oldest[needs]) ?? Infinity
+  const oldest = (resource === 'receipts' ? profile.oldestReceipts : profile.oldest[resource]) ?? Infinity
   const index = named?.by === 'transaction' ? (profile.oldest.tx ?? Infinity) : 0
   // The genesis block has no transactions, so a client that starts at block 1 has all there is.
   const first = Math.max(oldest, index)

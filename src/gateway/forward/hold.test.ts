@@ -2,7 +2,7 @@ import '#test/support/wasm.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fromUtf8 } from '#lib/bytes.ts'
-import { type ClientState, clientUnavailable, OTHER_CHAIN } from '#link/codec/master-status.ts'
+import type { ClientState } from '#link/codec/master-status.ts'
 import { TIMED_OUT } from '#rpc/errors.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
@@ -15,8 +15,8 @@ const NEW = headAt(6, block(105, 1))
 const failure = (message: string, code = -32000): StubResponse => ({ error: { code, message } })
 
 /**
- * Starts a gateway whose replica lacks all state. The replica pins each call by putting its head's hash first,
- * and executes only the calls that wait for state, which traces always do.
+ * Starts a gateway whose replica lacks all state. It executes
+ * only the calls that wait for state, which traces always do.
  */
 async function withColdReplica(
   client: StubHandler,
@@ -27,13 +27,16 @@ async function withColdReplica(
   const replica = stage.replicas[0] as StubReplica
   replica.respond = async (body, { head: { head } }) => {
     const calls = JSON.parse(fromUtf8(body))
-    const items = [calls].flat().map(({ id, method, waitForState }): ResponseItem => {
+    const items = [calls].flat().map(({ id, method, params, waitForState }): ResponseItem => {
       const text = (response: StubResponse): string => JSON.stringify({ jsonrpc: '2.0', id, ...response })
       if ((waitForState || method === 'debug_traceCall') && canFetchAt(head.hash))
         return { kind: 'responded', json: text(failure('from the replica')) }
-      const pin = method === 'eth_getLogs' ? { at: head } : { held: true }
-      const request = JSON.stringify({ method, params: [head.hash], ...pin })
-      return { kind: 'forward', request, otherwise: text(failure('not synced', -32005)) }
+      return {
+        kind: 'forward',
+        reason: 'missing_state',
+        blocks: [params[1] === '0x50' ? block(80) : head],
+        otherwise: text(failure('not synced', -32005)),
+      }
     })
     return { batch: Array.isArray(calls), items, block: head }
   }
@@ -44,13 +47,18 @@ for (const [method, gone] of [
   ['eth_getBalance', failure('header for hash not found')],
   ['eth_getProof', failure('historical state is not available')],
   ['eth_getBlockReceipts', { result: null }],
-  ['eth_getLogs', failure(OTHER_CHAIN, -32005)],
+  ['eth_getLogs', { retry: 'left' }],
 ] as const)
   test(`${method} at a block that the client has left is repeated with its whole batch at the next head`, async () => {
-    await using stage = await withColdReplica((called, [hash]) =>
-      called === method && hash === OLD.head.hash ? gone : { result: hash ?? 'pool' },
-    )
-    const response = stage.begin([rpc('eth_getCode'), rpc('txpool_status'), rpc(method)])
+    await using stage: Stage = await withColdReplica((called, params) => {
+      // A range is pinned by numbers, which are the same on both branches.
+      const { blockHash = stage.replica.received.at(-1)?.head.head.hash } = (params.at(-1) ?? {
+        blockHash: 'pool',
+      }) as Record<string, unknown>
+      return called === method && blockHash === OLD.head.hash ? gone : { result: blockHash }
+    })
+    const params = method === 'eth_getBlockReceipts' ? ['latest'] : []
+    const response = stage.begin([rpc('eth_getCode'), rpc('txpool_status'), rpc(method, params)])
     await stage.clock.advance(300)
     stage.replica.apply(NEW)
     await stage.clock.advance(50)
@@ -92,6 +100,7 @@ function loseReplicasAndClients({ cutFromReplicas, masters }: Stage): void {
 
 function overloadReplica({ replica }: Stage): void {
   replica.respond = async () => ({ kind: 'overloaded' })
+  replica.apply(NEW)
 }
 
 for (const [expected, obstacle] of [
@@ -102,8 +111,7 @@ for (const [expected, obstacle] of [
   [retryError('shutting_down'), (stage: Stage) => stage.gateway.answerWaiting()],
 ] as const)
   test(`a held read names its obstacle, and its batch keeps other errors: ${expected.message}`, async () => {
-    const client: StubHandler = (method) =>
-      method === 'eth_getLogs' ? failure(OTHER_CHAIN, -32005) : undefined
+    const client: StubHandler = (method) => (method === 'eth_getLogs' ? { retry: 'left' } : undefined)
     await using stage = await withColdReplica(client, undefined, 30_000)
     const headers = { 'x-min-block': String(OLD.head.number) }
     const response = stage.begin([rpc('eth_getLogs'), rpc('eth_getCode', [], 2)], { headers })
@@ -204,7 +212,7 @@ test('a call waits for the only master while its client is stalled, but only bri
       ['unreachable', true, 0],
       ['unreachable', true, 6_000],
     ] as const) {
-      master.respond = () => failure(clientUnavailable(state), -32005)
+      master.respond = () => ({ retry: state === 'silent' ? 'stalled' : 'deferred' })
       if (isReportedFirst) report(state)
       await stage.clock.advance(10 + sinceMs)
       const response = stage.begin(rpc(method, method.includes('send') ? ['0x01'] : []))

@@ -23,7 +23,7 @@ test("requestMaster passes a master's result through as text without parsing it"
   const link = { request: async () => ({ kind: 'response', response: { items } }) } as unknown as Link
   const clock = createVirtualClock()
   const limits = { untilMs: clock.nowMs() + 1, caller: new AbortController(), clock }
-  assert.deepEqual(await requestMaster(link, encodeCall('txpool_content', []), limits), {
+  assert.deepEqual((await requestMaster(link, encodeCall('txpool_content', []), limits)).value, {
     kind: 'result',
     json: '{"a": 1.0}',
   })

@@ -3,24 +3,18 @@
  * response.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { HeadContext } from '#chain/block/head-context.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Link } from '#link/client.ts'
-import type { Caller } from '#link/requests.ts'
 import { CODE, type RpcError, TIMED_OUT } from '#rpc/errors.ts'
 import { classifyError } from '#rpc/dialect/client-errors.ts'
 import type { ErrorKind } from '#rpc/dialect/error-table.ts'
-import { type LinkResponse, responseText } from '#link/codec/response.ts'
-import {
-  CLIENT_STATES,
-  clientUnavailable,
-  NOT_EXECUTED,
-  OTHER_CHAIN,
-  readMasterResponse,
-} from '#link/codec/master-status.ts'
+import { responseText } from '#link/codec/response.ts'
+import { readMasterResponse } from '#link/codec/master-status.ts'
 import type { SentTransaction } from '#link/codec/sent-transactions.ts'
-import { retryError } from '#rpc/retry-reasons.ts'
+import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
+import type { FeedHead } from '#gateway/routing/members.ts'
+import type { ResponseItem } from '#rpc/response.ts'
 
 export interface ForwardRequest {
   readonly method: string
@@ -30,40 +24,26 @@ export interface ForwardRequest {
    */
   readonly at?: { readonly number: string; readonly hash: string }
   /** The head that the call is bound to. A master may use its history cache for the finalized blocks of that head. */
-  readonly head?: HeadContext & { readonly feed?: string }
-  /** The number of the served block that the call names by a hash, if the replica has it. */
-  readonly blockNumber?: unknown
-  /** Set if the replica has the block that the call refers to. */
-  readonly held?: unknown
-  /** Set if a replica that is currently unreachable has the result. */
-  readonly isAtReplica?: unknown
-  /** Set if that replica has only stalled. */
-  readonly isReplicaStalled?: unknown
-  /** Set if the call looks up a transaction and should search the pool of every execution client. */
-  readonly isForAllPools?: boolean
-  /** Set if that transaction was sent through this gateway, and is therefore not old. */
-  readonly isTracked?: boolean
+  readonly head?: FeedHead
+  /** The number of the served block that the call names by a hash. */
+  readonly blockNumber?: number
+  /** Set if the call names a block of the served chain by its hash, so that the block is known to exist. */
+  readonly held?: true
+  /** The errors which mean that the execution client has left that block. */
+  readonly leftIf?: readonly (ErrorKind | undefined)[] | undefined
   /**
    * The replica's first block. An execution client that has not reached it cannot rule out a result in older
    * blocks.
    */
   readonly chainFrom?: number
-  /** Why the replica cannot serve the call. See `toForwardReason`. */
-  readonly reason?: unknown
-  /** Set if the replica's own result will do, so that the call does not wait for a stalled master. */
-  readonly hasFallback?: boolean
   /** Asks for the server's head with a response that may depend on a block from this number on. */
   readonly reportHeadFrom?: number | undefined
+  /** Set if the gateway may cache the response until the head moves. */
+  readonly isCacheable?: boolean
 }
 
-/**
- * Parses the request that a replica has prepared. `tracerParams` takes the place of `params` if the call has a
- * tracer that the forwarding policy must have accepted.
- */
-export function readForwardRequest(text: string): ForwardRequest {
-  const { tracerParams, ...request } = JSON.parse(text) as ForwardRequest & { tracerParams?: unknown }
-  return tracerParams === undefined ? request : { ...request, params: tracerParams }
-}
+/** Sends one call to one node or upstream. */
+export type Ask = (call: ForwardRequest, limits: CallLimits) => Promise<Reply<ForwardResponse>>
 
 /**
  * The response to a forwarded call. `json` is the text of the result or of the error object, without the id.
@@ -81,21 +61,24 @@ export interface ForwardResponse {
   readonly isHistory?: true
   /** The execution client may have pruned what the result lacks. */
   readonly isIncomplete?: true
-  /** The gateway generated the response itself. */
+  /** The response is the gateway's own, or a replica's. */
   readonly isOwn?: true
+  /** It is an error of Drover's that callers should retry. */
+  readonly isRetryable?: true
+  /** It says that no source has the data. */
+  readonly isMissing?: true
   /** The server's head after it had responded. See `ForwardRequest.reportHeadFrom`. */
   readonly clientHead?: BlockRef | undefined
   /** The response is the hash of a transaction that a block already included when it was sent. */
   readonly wasIncluded?: true
 }
 
-/**
- * Sends a body to one master. Returns undefined after a timeout, or after a failure that another master may
- * not have.
- *
- * @param options.onDeferred called if the master has not passed the call to its client, and may do so later
- * @param options.isAtMostOnce returns `OUTCOME_UNKNOWN` instead of undefined if the client may have received the call
- */
+/** Returns true for a forwarded response, and false for a replica's response object. */
+export function isForwarded(served: ForwardResponse | ResponseItem): served is ForwardResponse {
+  return served.kind === 'result' || served.kind === 'error'
+}
+
+/** Sends a body to one master. Every response of its execution client is an `answer`, and only that has a value. */
 export async function requestMaster(
   link: Link,
   body: Uint8Array,
@@ -104,44 +87,23 @@ export async function requestMaster(
     caller,
     clock,
     isTransaction,
-    isAtMostOnce,
-    onDeferred,
-  }: {
-    readonly untilMs: number
-    readonly caller: Caller
-    readonly clock: Clock
-    readonly isTransaction?: boolean
-    readonly isAtMostOnce?: boolean
-    readonly onDeferred?: () => void
-  },
-): Promise<ForwardResponse | undefined> {
+  }: CallLimits & { readonly clock: Clock; readonly isTransaction?: true },
+): Promise<Reply<ForwardResponse>> {
   const deadlineMs = untilMs - clock.nowMs()
-  if (deadlineMs <= 0) return undefined
+  if (deadlineMs <= 0) return { kind: 'deferred' }
   const outcome = await link.request({ body, deadlineMs, isTransaction }, caller)
-  const [item] = outcome.kind === 'response' ? outcome.response.items : []
-  const isUnavailable =
-    item?.kind === 'retry' && CLIENT_STATES.some((state) => item.json.includes(clientUnavailable(state)))
-  if (isUnavailable) onDeferred?.()
-  const isUnsent =
-    isUnavailable ||
-    (item?.kind === 'retry' && item.json.includes(`(${NOT_EXECUTED}`)) ||
-    // `overloaded` may also mean that there was no room for the response.
-    (outcome.kind === 'rejected' && outcome.reason === 'draining')
-  const failed = isAtMostOnce && !isUnsent ? OUTCOME_UNKNOWN : undefined
-  if (outcome.kind !== 'response') return failed
-  const response = readResponse(outcome.response) ?? failed
-  const clientHead = outcome.response.block
-  return response && clientHead ? { ...response, clientHead } : response
+  // `overloaded` may also mean that there was no room for the response.
+  if (outcome.kind !== 'response')
+    return { kind: outcome.kind === 'rejected' && outcome.reason === 'draining' ? 'deferred' : 'lost' }
+  const { items, block: clientHead } = outcome.response
+  const cause = items[0]?.kind === 'retry' ? items[0].cause : 'lost'
+  const text = responseText(outcome.response)
+  if (text === undefined) return { kind: cause === 'stalled' || cause === 'early' ? 'deferred' : cause }
+  return { kind: 'answer', value: { ...readResponse(text), ...(clientHead && { clientHead }) } }
 }
 
 /** The response to a call that may have had its side effect. It is not -32005, which client libraries retry. */
-const OUTCOME_UNKNOWN = gatewayError(TIMED_OUT)
-
-/** The response if the block `at` is not on the execution client's chain. It is never sent to a caller. */
-export const ON_OTHER_CHAIN = gatewayError(retryError('client_on_other_chain'))
-
-/** The response if only an upstream may have the result, and it did not respond. */
-export const UPSTREAM_DOWN = gatewayError(retryError('no_upstream'))
+export const OUTCOME_UNKNOWN = gatewayError(TIMED_OUT)
 
 /**
  * Encodes a call as a JSON-RPC request body.
@@ -181,15 +143,8 @@ export function wellFormed(json: string): string {
   return json.replace(/\\(?:\\|ud[89a-f][0-9a-f]{2})/g, (found) => (found.length === 2 ? found : '\ufffd'))
 }
 
-/**
- * Decodes a master's response. Returns undefined for `retry`: its execution client is down, slow or under
- * maintenance.
- */
-function readResponse(response: LinkResponse): ForwardResponse | undefined {
-  const [item] = response.items
-  if (item?.kind === 'retry' && item.json.includes(OTHER_CHAIN)) return ON_OTHER_CHAIN
-  const text = responseText(response)
-  if (text === undefined) return undefined
+/** Decodes the response object of a master or replica to a call with id 1. */
+export function readResponse(text: string): ForwardResponse {
   const { kind, json = '', history } = readMasterResponse(text) ?? {}
   return {
     ...(kind === 'result' ? { kind, json } : toForwardResponse(JSON.parse(text))),
@@ -199,10 +154,23 @@ function readResponse(response: LinkResponse): ForwardResponse | undefined {
   }
 }
 
-export const TOO_LARGE = toForwardResponse({ error: { code: CODE.tooLarge, message: 'response too large' } })
+export const TOO_LARGE: ForwardResponse = {
+  kind: 'error',
+  json: JSON.stringify({ code: CODE.tooLarge, message: 'response too large' }),
+  errorKind: 'tooLarge',
+}
 
 export function gatewayError(error: RpcError): ForwardResponse {
-  return { kind: 'error', json: JSON.stringify(error), isOwn: true }
+  return {
+    kind: 'error',
+    json: JSON.stringify(error),
+    isOwn: true,
+    ...(error.code === CODE.limit && { isRetryable: true }),
+  }
+}
+
+export function gatewayResult(result: unknown): ForwardResponse {
+  return { kind: 'result', json: JSON.stringify(result), isOwn: true }
 }
 
 export interface ClientResponse {

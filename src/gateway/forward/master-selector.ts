@@ -1,185 +1,191 @@
 /**
- * Selects the masters to forward calls to, based on their statuses. A master is eligible while its link is
- * alive and its execution client is available: connected, responsive and not under maintenance. Reads of
- * `pending` stick to one execution client while it is available, because a client that was down lacks
- * transactions in its pool and would return the same nonce twice.
+ * Tracks the state of each master's execution client, and presents them to the planner as nodes. A node is available
+ * while its master is responsive and it is connected, responsive and not under maintenance.
+ *
+ * Reads of `pending` stick to one node while it is available, because one that was down lacks transactions in its
+ * pool and would return the same nonce twice.
  */
-import { Semaphore } from '#lib/semaphore.ts'
-import type { Link, Status } from '#link/client.ts'
-import type { Clock } from '#io/clock.ts'
-import type { MasterStatus } from '#link/codec/master-status.ts'
-import { CLIENT_QUEUE_WAIT_MS, gatewayLimits } from '#gateway/limits.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
 import type { Links } from '#gateway/routing/links.ts'
-import { isResponsive } from '#gateway/routing/wait-policy.ts'
-import { nearestFirst } from '#net/distance.ts'
+import { clientOf, isResponsive } from '#gateway/routing/members.ts'
+import type { Source } from '#gateway/routing/plan.ts'
 import type { SharedChoice } from '#gateway/shared-choice.ts'
-import type { CallLimits } from './endpoint.ts'
+import type { Clock } from '#io/clock.ts'
+import { Listeners } from '#lib/listeners.ts'
+import type { Link, Status } from '#link/client.ts'
+import type { MasterStatus } from '#link/codec/master-status.ts'
+import { nearestFirst } from '#net/distance.ts'
 
-const WAIT_MS = gatewayLimits.headWaitMaxMs.value
-const OUTAGE_WAIT_MS = gatewayLimits.outageWaitMaxMs.value
-/** Polling interval while waiting for an eligible master. */
-const POLL_INTERVAL_MS = 20
-/** Polling interval while waiting for a stalled master, which sends its status this often. */
-export const STALL_POLL_MS = 100
+/** Clients that follow the same chain, or keep the same window, differ by this much from time to time. */
+export const SKEW_BLOCKS = 8
 /** The usual bound on an execution client's time for a light call. */
 const LIGHT_CALL_MS = 50
 const SLOW_AFTER_MS_MAX = 1_000
+/** Statuses arrive more often than this, unless this process is paused. */
+const PAUSE_MS_MIN = 400
 
-export interface MasterSelector {
-  /** Returns the number of masters in the directory, connected or not. */
-  count(): number
-  /** Returns the masters that sent a status recently, whatever the state of their execution clients. */
-  alive(): readonly Link[]
-  /**
-   * Returns the masters whose execution client is available and at or above the served head. The one that
-   * serves reads of `pending` is first. The list is briefly empty after each block, until that client has the
-   * block.
-   */
-  atHead(): readonly Link[]
-  /** Returns all masters whose execution client is available: those at the head first, and then the nearest. */
-  ordered(): readonly Link[]
-  /**
-   * Waits about half a second at most until `choose` returns a master. The selection is empty after startup, and
-   * right after a new head. Once all clients have been behind for that long, as after a reorg to a shorter branch,
-   * it no longer waits. Nor does it in an outage of all masters that has outlasted a restart.
-   */
-  wait(choose: () => readonly Link[], untilMs: number, signal?: AbortSignal): Promise<readonly Link[]>
-  /** Returns the masters that are still connected, but whose status or whose execution client is overdue. */
-  stalled(): readonly Link[]
-  /**
-   * Waits until `choose` returns a master, for as long as one is stalled, or the last one that was available, or
-   * at the head, has only just ceased to be. Returns none at the deadline. In a long stall only some calls may wait,
-   * because they would otherwise take the gateway's capacity from the reads that replicas serve.
-   */
-  waitForRecovery(choose: () => readonly Link[], limits: CallLimits): Promise<readonly Link[]>
-  /**
-   * Returns those of the masters that have just failed a call because they or their execution clients went down, as in
-   * a restart. It waits briefly for their statuses, which follow the failure.
-   */
-  wentDown(failed: readonly Link[], limits: CallLimits): Promise<readonly Link[]>
-  /** Call it for each status of a master. */
-  onStatus(): void
+export type NodeSource = Source & { readonly link?: Link | undefined }
+
+interface Node {
+  readonly address: string
+  readonly link: Link | undefined
+  readonly state: 'ready' | 'behind' | 'silent' | 'down'
+  /** When it was first seen to be available, or not to be. */
+  readonly sinceMs: number
+  /** When it was first seen not to be `ready`. */
+  readonly unreadySinceMs: number
 }
 
-export function createMasterSelector(deps: {
+interface Deps {
   readonly links: Pick<Links, 'all' | 'members'>
-  /** Number of the served head. */
-  readonly served: () => number
   readonly clock: Clock
   /** Set in a worker, so that all workers read `pending` from the same execution client. */
   readonly pendingMaster?: SharedChoice<string> | undefined
-}): MasterSelector {
-  const { links, served, clock } = deps
-  const alive = (): Link[] => links.all('master').filter((link) => isResponsive(link, clock))
-  const eligible = (): Link[] =>
-    alive().filter((link) => {
-      const status = statusOf(link)
-      return status?.phase === 'ready' && status.client.state === 'connected'
-    })
-  const stalled = (): Link[] => {
-    const available = eligible()
-    return links.all('master').filter((link) => {
-      const status = statusOf(link)
-      const isUp = status?.phase === 'ready' && ['connected', 'silent'].includes(status.client.state)
-      return isUp && !available.includes(link)
-    })
-  }
-  const waiting = new Semaphore(gatewayLimits.stalledReadsMax.value, { fairShare: true })
-  /** When a master was last eligible, and when an eligible one was last at the head. */
-  let [availableMs, atHeadMs] = [clock.nowMs(), Number.NEGATIVE_INFINITY]
-  /** How long statuses have shown all eligible masters behind the served head, and when the last one did. */
-  let behind: { readonly forMs: number; readonly atMs: number } | undefined
-  /** Whether a whole wait has passed without an eligible master. The clock alone would count a pause of this process. */
-  let isOutageConfirmed = false
-  const isRecent = (atMs: number): boolean => clock.nowMs() - atMs < OUTAGE_WAIT_MS
-  const isAtHead = (link: Link): boolean => (statusOf(link)?.client.number ?? -1) >= served()
-  const isExpected = (): boolean => {
-    if (stalled().length > 0) return true
-    const available = eligible()
-    if (available.length === 0) return links.members('master').length > 0 && isRecent(availableMs)
-    return !available.some(isAtHead) && isRecent(atHeadMs)
-  }
-  /** The master that serves reads of `pending`, and since when its execution client has been lagging. */
-  const first = deps.pendingMaster ?? createOwnChoice()
-  let lagsSinceMs: number | undefined
-  const isFirst = (link: Link): boolean => link.address === first.get()
+}
 
-  const atHead = (): readonly Link[] => {
-    const available = eligible()
-    const found = available.filter(isAtHead)
-    if (found.some(isFirst)) lagsSinceMs = undefined
-    else if (
-      available.some(isFirst) &&
-      clock.nowMs() - (lagsSinceMs ??= clock.nowMs()) < slowAfterMs(available)
-    )
-      return []
-    else if (found[0] !== undefined) {
-      first.propose(found[0].address)
-      lagsSinceMs = undefined
-    }
-    return found.toSorted((a, b) => Number(isFirst(b)) - Number(isFirst(a)))
+export class MasterSelector {
+  readonly #deps: Deps
+  readonly #changes = new Listeners()
+  /** The master that serves reads of `pending`. */
+  readonly #first: SharedChoice<string>
+  #nodes: readonly Node[] = []
+  #served = 0
+  #refreshedMs = Infinity
+
+  constructor(deps: Deps) {
+    this.#deps = deps
+    this.#first = deps.pendingMaster ?? createOwnChoice()
   }
-  return {
-    count: () => links.members('master').length,
-    alive,
-    atHead,
-    ordered: () =>
-      nearestFirst(eligible(), ({ roundTrip }) => roundTrip).toSorted(
-        (a, b) => Number(isAtHead(b)) - Number(isAtHead(a)),
-      ),
-    async wait(choose, untilMs, signal) {
-      // Count the polls, so that a pause of this process does not use up the wait.
-      // It must outlast the time for which `atHead` holds out for a lagging first master.
-      const waitMs = Math.max(WAIT_MS, slowAfterMs(alive()) + STALL_POLL_MS)
-      for (let polls = waitMs / POLL_INTERVAL_MS; ; polls--) {
-        const chosen = choose()
-        if (polls <= 0) isOutageConfirmed = eligible().length === 0
-        const isLongOutage = isOutageConfirmed && !isRecent(availableMs)
-        const hasWaited = polls <= 0 || isLongOutage || (behind?.forMs ?? 0) >= waitMs
-        const isOver = hasWaited || clock.nowMs() >= untilMs || signal?.aborted === true
-        if (chosen.length > 0 || isOver || links.members('master').length === 0) return chosen
-        await clock.sleep(POLL_INTERVAL_MS)
-      }
-    },
-    stalled,
-    onStatus() {
-      const available = eligible()
-      const current = available.filter(isAtHead)
-      const nowMs = clock.nowMs()
-      if (available.length > 0) {
-        availableMs = nowMs
-        isOutageConfirmed = false
-      }
-      if (current.length > 0) atHeadMs = nowMs
-      if (current.some(isFirst)) lagsSinceMs = undefined
-      // A longer gap between two statuses may be a pause of this process.
-      const forMs = behind ? behind.forMs + Math.min(nowMs - behind.atMs, STALL_POLL_MS) : 0
-      behind = available.length > 0 && current.length === 0 ? { forMs, atMs: nowMs } : undefined
-    },
-    async wentDown(failed, { untilMs, caller }) {
-      const down = (): Link[] => failed.filter((link) => !eligible().includes(link))
-      if (down().length < failed.length && !caller.signal.aborted)
-        await clock.sleep(Math.max(0, Math.min(2 * STALL_POLL_MS, untilMs - clock.nowMs())))
-      return down()
-    },
-    async waitForRecovery(choose, { untilMs, caller }) {
-      if (choose().length === 0 && !isExpected()) return []
-      const deadline = { clock, untilMs: Math.min(untilMs, clock.nowMs() + CLIENT_QUEUE_WAIT_MS) }
-      if ((await waiting.acquire({ caller: caller.client, signal: caller.signal, deadline })) !== 'acquired')
-        return []
-      try {
-        // The first pause lets the status of a master that has just rejected the call arrive.
-        while (clock.nowMs() < untilMs && !caller.signal.aborted) {
-          await clock.sleep(Math.min(STALL_POLL_MS, untilMs - clock.nowMs()))
-          const chosen = choose()
-          if (chosen.length > 0 || !isExpected()) return chosen
-        }
-        return []
-      } finally {
-        waiting.release(caller.client)
-      }
-    },
+
+  /** Calls a listener whenever the state of a node changes. */
+  readonly watch = this.#changes.add
+
+  /** Brings the states up to date. Call it for each status or loss of any member, and with each served head. */
+  refresh(served = this.#served): readonly Node[] {
+    const { links, clock } = this.#deps
+    const [connected, nowMs] = [links.all('master'), clock.nowMs()]
+    const gapMs = nowMs - this.#refreshedMs
+    const before = gapMs < PAUSE_MS_MIN ? this.#nodes : this.#nodes.map((node) => afterPause(node, gapMs))
+    this.#refreshedMs = nowMs
+    this.#served = served
+    this.#nodes = links.members('master').map((address): Node => {
+      const link = connected.find((one) => one.address === address)
+      const now = { address, link, state: this.#stateOf(link), sinceMs: nowMs, unreadySinceMs: nowMs }
+      const last = before.find((one) => one.address === address) ?? now
+      if (last.state === now.state && last.link === link) return last
+      if (isAvailable(last) === isAvailable(now)) now.sinceMs = last.sinceMs
+      if (last.state !== 'ready') now.unreadySinceMs = last.unreadySinceMs
+      return now
+    })
+    if (this.#nodes.some((node, i) => node !== before[i])) this.#changes.notify()
+    return this.#nodes
   }
+
+  /** Returns the number of masters in the directory, connected or not. */
+  count(): number {
+    return this.#deps.links.members('master').length
+  }
+
+  /** Returns the masters that sent a status recently, whatever the state of their execution clients. */
+  alive(): readonly Link[] {
+    return this.#deps.links.all('master').filter((link) => isResponsive(link, this.#deps.clock))
+  }
+
+  /** Returns the masters that are still connected, but whose status or whose execution client is overdue. */
+  stalled(): readonly Link[] {
+    return linksOf(this.refresh(), 'silent')
+  }
+
+  /** Returns the masters whose nodes are available: those at the head first, and then the nearest. */
+  ordered(): readonly Link[] {
+    const nodes = this.refresh()
+    const nearest = (state: Node['state']) =>
+      nearestFirst(linksOf(nodes, state), ({ roundTrip }) => roundTrip)
+    return [...nearest('ready'), ...nearest('behind')]
+  }
+
+  /**
+   * Returns the masters whose nodes have the served head. The one that serves reads of `pending` is first. The list
+   * is briefly empty after each block, until that node has the block.
+   */
+  atHead(): readonly Link[] {
+    const found = linksOf(this.refresh(), 'ready')
+    if (this.#deps.clock.nowMs() < this.#firstExpectedUntilMs()) return []
+    const isFirst = ({ address }: Link): number => Number(address === this.#first.get())
+    if (found[0] !== undefined && !found.some(isFirst)) this.#first.propose(found[0].address)
+    return found.toSorted((a, b) => isFirst(b) - isFirst(a))
+  }
+
+  /** Lists all nodes for a read that is pinned, which a node behind the head may serve too. */
+  sources(order = this.ordered()): NodeSource[] {
+    return this.#inOrder(order).map(({ address: id, link, state, sinceMs }) => {
+      const isFar = (clientOf(link)?.number ?? 0) + SKEW_BLOCKS < this.#served
+      return {
+        id,
+        tier: 'node',
+        link,
+        sinceMs,
+        state: state !== 'behind' ? state : isFar ? 'syncing' : 'ready',
+      }
+    })
+  }
+
+  /** Lists all nodes for a read of the pool or of `pending`, which must not be older than the served head. */
+  pendingSources(): NodeSource[] {
+    return this.#inOrder(this.atHead()).map(({ address: id, link, state, sinceMs, unreadySinceMs }) => ({
+      id,
+      tier: 'node',
+      link,
+      state,
+      sinceMs: state === 'behind' ? unreadySinceMs : sinceMs,
+      notBeforeMs: this.#firstExpectedUntilMs(),
+    }))
+  }
+
+  /** Returns one source that stands for all nodes, as in a broadcast. It briefly waits for one to reach the head. */
+  together(): Source {
+    const nodes = this.refresh()
+    const available = nodes.filter(isAvailable)
+    const sinceMs = Math.max(...(available.length > 0 ? available : nodes).map((node) => node.sinceMs))
+    const away = nodes.some(({ state }) => state === 'silent') ? 'silent' : 'down'
+    const notBeforeMs = nodes.some(({ state }) => state === 'ready')
+      ? this.#firstExpectedUntilMs()
+      : Math.max(...nodes.map((node) => node.unreadySinceMs)) + gatewayLimits.headWaitMaxMs.value
+    return { id: 'nodes', tier: 'node', state: available.length > 0 ? 'ready' : away, sinceMs, notBeforeMs }
+  }
+
+  #stateOf(link: Link | undefined): Node['state'] {
+    const client = link?.lastStatus()?.status.phase === 'ready' ? clientOf(link) : undefined
+    if (link === undefined || (client?.state !== 'connected' && client?.state !== 'silent')) return 'down'
+    if (client.state === 'silent' || !isResponsive(link, this.#deps.clock)) return 'silent'
+    return client.number >= this.#served ? 'ready' : 'behind'
+  }
+
+  /** Returns until when reads of `pending` wait for their usual node to reach the head. */
+  #firstExpectedUntilMs(): number {
+    const first = this.#nodes.find(({ address }) => address === this.#first.get())
+    return first?.state === 'behind' ? first.unreadySinceMs + slowAfterMs(this.alive()) : -Infinity
+  }
+
+  #inOrder(links: readonly Link[]): Node[] {
+    const placeOf = ({ link }: Node): number =>
+      link && links.includes(link) ? links.indexOf(link) : links.length
+    return this.#nodes.toSorted((a, b) => placeOf(a) - placeOf(b))
+  }
+}
+
+/** A pause of this process does not count towards an outage, which may have ended in the meantime. */
+function afterPause(node: Node, pausedMs: number): Node {
+  const sinceMs = node.sinceMs + (isAvailable(node) ? 0 : pausedMs)
+  return { ...node, sinceMs, unreadySinceMs: node.unreadySinceMs + pausedMs }
+}
+
+function isAvailable({ state }: Node): boolean {
+  return state === 'ready' || state === 'behind'
+}
+
+function linksOf(nodes: readonly Node[], wanted: Node['state']): Link[] {
+  return nodes.flatMap(({ state, link }) => (state === wanted && link) || [])
 }
 
 /**
@@ -194,10 +200,6 @@ export function slowAfterMs(masters: readonly Link[]): number {
 function createOwnChoice(): SharedChoice<string> {
   let chosen: string | undefined
   return { get: () => chosen, propose: (value) => void (chosen = value) }
-}
-
-function statusOf(link: Link): MasterStatus | undefined {
-  return masterStatus(link.lastStatus()?.status)
 }
 
 export function masterStatus(status: Status | undefined): MasterStatus | undefined {

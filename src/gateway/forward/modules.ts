@@ -3,16 +3,12 @@
  * namespaces of the execution client in which the caller can use a pass-through method.
  */
 import { PASS_THROUGH, type ForwardLists } from '#rpc/pass-through/table.ts'
-import type { ForwardResponse } from './master-request.ts'
+import { MODULES } from '#rpc/method-table.ts'
+import { type ForwardResponse, gatewayResult } from './master-request.ts'
 import { forwardingError } from './policy.ts'
 
-/**
- * Merges a replica's namespaces with a client's.
- *
- * @param own the replica's JSON-RPC response
- */
+/** Merges the namespaces of replicas with a client's. */
 export function clusterModules(
-  own: string,
   client: ForwardResponse | undefined,
   lists: readonly ForwardLists[],
 ): ForwardResponse {
@@ -21,6 +17,5 @@ export function clusterModules(
     .map((method) => method.split('_')[0])
   const offered = Object.entries((client?.kind === 'result' && JSON.parse(client.json)) || {})
   const added = Object.fromEntries(offered.filter(([name]) => usable.includes(name)))
-  const { result } = JSON.parse(own) as { readonly result: object }
-  return { kind: 'result', json: JSON.stringify({ ...added, ...result }), isOwn: true }
+  return gatewayResult({ ...added, ...MODULES })
 }

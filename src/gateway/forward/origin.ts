@@ -1,9 +1,8 @@
 /** Determines who answered a call, and why it was forwarded if it was. Only metrics use this. */
-import { type ForwardReason, toForwardReason } from '#rpc/forward-reasons.ts'
+import type { ForwardReason } from '#rpc/forward-reasons.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import type { Caller } from '#link/requests.ts'
 import type { ForwardRequest, ForwardResponse } from './master-request.ts'
-import { needsMasterToConfirmAbsence } from './transaction-lookup.ts'
 import { methodOf } from '#rpc/method-table.ts'
 
 /** Who answered a call. A call that needed an execution client counts as `node`, even if a replica answered it. */
@@ -25,12 +24,8 @@ const CACHE: Origin = { source: 'cache' }
 const REPLICA: Origin = { source: 'replica' }
 const FETCHED: Origin = { source: 'node', reason: 'fetched' }
 
-/** Returns the origin of an item that came from routing. */
-export function originOfItem(
-  item: ResponseItem,
-  { isCached, forwarded }: { readonly isCached?: true; readonly forwarded?: true | 'upstream' },
-): Origin {
-  if (forwarded) return { source: forwarded === true ? 'node' : forwarded, reason: 'stand_in' }
+/** Returns the origin of a replica's response. */
+export function originOfItem(item: ResponseItem, isCached?: true): Origin {
   return isCached ? CACHE : item.usedClient ? FETCHED : REPLICA
 }
 
@@ -45,12 +40,4 @@ export function originAtMaster({ method }: ForwardRequest, { isPrivate }: Caller
   if (!SENDS_TRANSACTION.test(method)) return { source: 'node', reason: 'pending' }
   const isRelayed = isPrivate === true || method === 'drover_sendPrivateRawTransaction'
   return { source: isRelayed ? 'upstream' : 'node', reason: 'transaction' }
-}
-
-/** Returns why a replica has passed on a call. */
-export function reasonOf({ method, reason }: ForwardRequest): ForwardReason {
-  // To a replica, the hash of a pending transaction could also be from an old block.
-  return reason === 'old_block' && needsMasterToConfirmAbsence(method)
-    ? 'unknown_transaction'
-    : toForwardReason(reason)
 }

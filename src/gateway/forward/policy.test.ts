@@ -1,12 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import {
-  PASS_THROUGH,
-  TRACER_OPTIONS,
-  WITH_CLIENT_TRACER,
-  type ForwardLists,
-} from '#rpc/pass-through/table.ts'
+import { type ForwardLists, PASS_THROUGH, TRACER_OPTIONS } from '#rpc/pass-through/table.ts'
 import { METHODS } from '#rpc/method-table.ts'
 import { checkForwardLists, deniesServedMethod, forwardingError, isForwardedSubscription } from './policy.ts'
 
@@ -115,7 +110,10 @@ test('a script is found in every method, at any depth and under any spelling of 
 
 test('every method of a replica that takes trace options is in the tables of tracers', () => {
   const tracing = Object.entries(METHODS).filter(([, { about }]) => about.includes('options:'))
-  assert.deepEqual(tracing.map(([name]) => name).sort(), [...WITH_CLIENT_TRACER.keys()])
+  assert.deepEqual(
+    tracing.map(([name]) => name).sort(),
+    [...TRACER_OPTIONS.keys()].filter((name) => name in METHODS),
+  )
   for (const [name, { about }] of tracing)
     assert.equal(
       TRACER_OPTIONS.get(name),

@@ -11,7 +11,7 @@ import { isOwnSubscription } from '#rpc/decode/subscription.ts'
 import { methodNotFound } from '#rpc/dialect/client-errors.ts'
 import { runsWithNearestRules } from '#rpc/decode/nearest-rules.ts'
 import { CODE, type RpcError } from '#rpc/errors.ts'
-import { METHODS, methodOf } from '#rpc/method-table.ts'
+import { hasTrait, methodOf, METHODS } from '#rpc/method-table.ts'
 import { forbiddenBecause, hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
 import {
   CLIENT_SUBSCRIPTIONS,
@@ -168,7 +168,7 @@ function problemOf(entry: string, flag: string, forwarded: readonly string[]): s
   if (isDenial && /^(eth|debug)_(un)?subscribe$/.test(entry))
     return 'subscriptions can be denied only with `deny` of an API key (docs/reference/api-keys.md)'
   const reason = TRACER_NAME.test(entry) ? undefined : forbiddenBecause(entry)
-  const isSigning = reason?.startsWith('signs')
+  const isSigning = hasTrait(entry, 'signs')
   if ((methodOf(entry) !== undefined && !isSigning) || (REPLICA_TRACERS as readonly string[]).includes(entry))
     return 'Drover serves it by itself'
   if (entry.includes('*'))

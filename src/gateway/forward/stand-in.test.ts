@@ -3,9 +3,9 @@ import { test } from 'node:test'
 import '#test/support/wasm.ts'
 import { type Method, METHODS } from '#rpc/method-table.ts'
 import { signatureOf } from '#rpc/signature.ts'
-import { BUSY_REQUESTS_MIN } from '#gateway/routing/wait-policy.ts'
 import { openHarness, requestOf, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import { block, headAt } from '#gateway/testing/stub-replica.ts'
+import { BUSY_REQUESTS_MIN } from '#gateway/routing/silent-load.ts'
 
 const ADDRESS = `0x${'11'.repeat(20)}`
 const BALANCE = rpc('eth_getBalance', [ADDRESS, 'latest'])
@@ -62,7 +62,7 @@ test('the delay before the node stands in counts from the loss of the replica, n
     await stage.clock.advance(idleMs)
     const { json, ms } = await stage.post(BALANCE)
     assert.equal(json.result, 'node')
-    assert.ok(ms >= 400 - idleMs && ms < Math.max(0, 500 - idleMs) + 20, `${ms} ms after ${idleMs} ms`)
+    assert.ok(ms === Math.max(0, 400 - 5 - idleMs), `${ms} ms after ${idleMs} ms`)
   }
 })
 

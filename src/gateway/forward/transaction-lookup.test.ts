@@ -52,13 +52,12 @@ test('a transaction that a replica has found but cannot encode keeps its block',
     masters: [() => ({ result: found })],
   })
   const otherwise = errorText('1', { code: -32000, message: 'not here' })
-  for (const reason of ['client_only', 'no_rules', 'unknown_transaction'])
+  for (const reason of ['client_only', 'no_rules', 'unknown_transaction'] as const)
     for (const method of ['eth_getTransactionReceipt', 'eth_getTransactionByHash']) {
-      const request = JSON.stringify({ ...rpc(method, ['0x1']), reason })
       for (const replica of cluster.replicas)
         replica.respond = (_, { head }) => ({
           batch: false,
-          items: [{ kind: 'forward', request, otherwise }],
+          items: [{ kind: 'forward', reason, blocks: [], otherwise }],
           block: head.head,
         })
       const { result } = (await cluster.post(rpc(method, ['0x1']))).json

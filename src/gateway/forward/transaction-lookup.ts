@@ -5,7 +5,8 @@
  * transaction is pending and has no receipt.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { ForwardResponse, ForwardRequest } from './master-request.ts'
+import { hasTrait } from '#rpc/method-table.ts'
+import type { ForwardResponse } from './master-request.ts'
 
 /** The block range that a replica has searched without finding a transaction: its head and its oldest block. */
 export interface SearchedRange {
@@ -13,39 +14,9 @@ export interface SearchedRange {
   readonly chainFrom: number
 }
 
-/**
- * Returns true for lookups of a transaction that may be pending, or older than the replica's first block. A
- * replica searches only its own blocks, so it cannot confirm absence without a master. A replica that has all
- * blocks does not forward receipt lookups.
- */
-export function needsMasterToConfirmAbsence(method: string): boolean {
-  return searchesPool(method) || method === 'eth_getTransactionReceipt'
-}
-
-/** Returns true for methods that an execution client also serves from its transaction pool. */
-export function searchesPool(method: string): boolean {
-  return POOL_LOOKUPS.has(method)
-}
-const POOL_LOOKUPS: ReadonlySet<string> = new Set([
-  'eth_getTransactionByHash',
-  'eth_getRawTransactionByHash',
-  'debug_getRawTransaction',
-])
-
 /** Returns true if the response to a lookup means that the transaction was not found. */
 export function isAbsent({ json }: ForwardResponse): boolean {
   return json === 'null' || json === '"0x"'
-}
-
-/**
- * Returns true if a "not found" may be wrong: geth reports it for transactions older than its index, and a
- * replica that is currently unreachable may have them.
- */
-export function mayBeFalseNegative(
-  { method, isAtReplica }: ForwardRequest,
-  response: ForwardResponse,
-): boolean {
-  return isAtReplica === true && needsMasterToConfirmAbsence(method) && isAbsent(response)
 }
 
 /**
@@ -59,7 +30,8 @@ export function atServedHead(
   response: ForwardResponse,
   { head, chainFrom, preconfirmations }: SearchedRange & { readonly preconfirmations?: boolean | undefined },
 ): ForwardResponse {
-  if (response.kind === 'error' || !WITH_BLOCK_POSITION.has(method)) return response
+  if (response.kind === 'error' || !hasTrait(method, 'lookup') || !hasTrait(method, 'namesBlock'))
+    return response
   const found = JSON.parse(response.json) as Record<string, unknown> | null
   const { blockNumber } = found ?? {}
   if (found === null || typeof blockNumber !== 'string') return response
@@ -68,11 +40,6 @@ export function atServedHead(
   if (method === 'eth_getTransactionReceipt') return { ...response, json: 'null' }
   return { ...response, json: JSON.stringify(pendingObject(found)) }
 }
-/** Methods whose result includes the block of a transaction. */
-const WITH_BLOCK_POSITION: ReadonlySet<string> = new Set([
-  'eth_getTransactionReceipt',
-  'eth_getTransactionByHash',
-])
 
 /**
  * Formats a transaction as geth formats a pending one: without a block position, and with the gas price that

@@ -9,8 +9,9 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createTestForwarder } from '#gateway/testing/forwarder.ts'
 import { Endpoint, type EndpointDeps } from './endpoint.ts'
-import { createUpstreams } from './upstreams.ts'
+import { Upstream } from './upstreams.ts'
 
 /** Block 105, with block 80 finalized. */
 const SERVED = headAt(5)
@@ -38,12 +39,12 @@ function setUp() {
     return { status: 200, headers: {}, body: utf8(JSON.stringify({ result: results[method] })) }
   }
   const deps = { http: { request }, clock, log: silent, metrics: createGatewayMetrics(createMeterRegistry()) }
-  const query = createUpstreams(
-    ['first', 'second'].map(
-      (name, index) => new Endpoint(`http://${name}`, { kind: 'upstream', index }, deps),
-    ),
-    { ...deps, links: { identity: () => ({ chainId: 1 }) } as Pick<Links, 'identity'> },
+  const links = { identity: () => ({ chainId: 1 }) } as Pick<Links, 'identity'>
+  const upstreams = ['first', 'second'].map(
+    (name, index) =>
+      new Upstream(new Endpoint(`http://${name}`, { kind: 'upstream', index }, deps), { ...deps, links }),
   )
+  const { forwarder } = createTestForwarder(clock, undefined, upstreams)
   /** Reads the logs up to a block. Returns which upstream served them, and after how many milliseconds. */
   const read = async (to: number): Promise<[string, number]> => {
     const startMs = clock.nowMs()
@@ -51,7 +52,7 @@ function setUp() {
     const at = { number: quantityText(105), hash: SERVED.head.hash }
     const limits = { untilMs: startMs + 30_000, caller: new AbortController() }
     let outcome: [string, number] | undefined
-    void query({ method: 'eth_getLogs', params, at, head: SERVED }, limits).then((response) => {
+    void forwarder.request({ method: 'eth_getLogs', params, at, head: SERVED }, limits).then((response) => {
       outcome = [typeof response === 'object' ? JSON.parse(response.json) : 'none', clock.nowMs() - startMs]
     })
     while (outcome === undefined) await clock.advance(100)

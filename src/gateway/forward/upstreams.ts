@@ -1,5 +1,5 @@
 /**
- * Fallback to upstreams: nodes or providers outside the cluster, tried in the configured order for calls that
+ * An upstream: a node or provider outside the cluster, which is the last source for the calls that
  * neither a replica nor a master's execution client can serve. An upstream must be on the same chain. Unless
  * a call identifies its block by hash, the served head must be canonical at the upstream both before and
  * after the call, or the finalized block if the call reads nothing newer. Upstream responses are unproven, and are
@@ -16,29 +16,34 @@ import type { Links } from '#gateway/routing/links.ts'
 import { composeAccountInfo } from '#rpc/dialect/account-info.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
-import { methodOf } from '#rpc/method-table.ts'
-import { historyOf, SKEW_BLOCKS } from './history-masters.ts'
+import { hasTrait } from '#rpc/method-table.ts'
+import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
+import type { Source } from '#gateway/routing/plan.ts'
+import { historyOf } from './history-masters.ts'
 import { type ForwardRequest, type ForwardResponse, toForwardResponse } from './master-request.ts'
-import type { CallLimits, Endpoint } from './endpoint.ts'
+import type { Endpoint } from './endpoint.ts'
+import { SKEW_BLOCKS } from './master-selector.ts'
 
 /** How long an upstream's chain id and its list of unsupported methods are cached. */
 const INFO_TTL_MS = 600_000
 const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 const FAILOVER_MS = routingLimits.upstreamTimeoutMs.value
 const PROBE_TIMEOUT_MS = 3_000
-const POLL_INTERVAL_MS = 250
+/** How long an upstream that is far behind is assumed to stay so. */
+const LAG_TTL_MS = 5_000
 
-/** Failure reasons that may no longer apply at the next call. */
-const TRANSIENT_REASONS: readonly string[] = ['no response', 'lacks the served head']
-
-/**
- * Tries each upstream. Resolves to undefined if none has the result, or to `unreachable` if one that may have
- * it could not be queried.
- */
-export type QueryUpstreams = (
-  call: ForwardRequest,
-  limits: CallLimits,
-) => Promise<ForwardResponse | 'unreachable' | undefined>
+/** Why an upstream has not served a call, and what that means to the planner. */
+const FAILURES = {
+  'no response': 'refused',
+  'lacks the served head': 'refused',
+  'is about to have the served head': 'deferred',
+  'wrong chain': 'lacks',
+  'lacks the method': 'lacks',
+  'lacks the data': 'lacks',
+} as const
+type Failure = keyof typeof FAILURES
+/** An upstream's place among those of a call. */
+type Place = 'earlier' | 'last'
 
 interface UpstreamInfo {
   readonly atMs: number
@@ -53,27 +58,6 @@ interface Deps {
   readonly metrics: GatewayMetrics
 }
 
-export function createUpstreams(endpoints: readonly Endpoint[], deps: Deps): QueryUpstreams {
-  const upstreams = endpoints.map((endpoint) => new Upstream(endpoint, deps))
-  return async (call, limits) => {
-    if (methodOf(call.method)?.forwarded !== true) return undefined
-    let isUnreachable = false
-    // The call waits for a busy upstream only if no other has a response.
-    const isBusy = ({ endpoint }: Upstream): number => Number(!endpoint.hasCapacityFor(limits.caller))
-    const ordered = upstreams.toSorted((a, b) => isBusy(a) - isBusy(b))
-    for (const upstream of ordered) {
-      const ownMs = upstream === ordered.at(-1) ? Infinity : deps.clock.nowMs() + FAILOVER_MS
-      const response = await upstream.request(call, { ...limits, untilMs: Math.min(limits.untilMs, ownMs) })
-      limits.caller.explain?.(
-        `${upstream.endpoint.name}: ${typeof response === 'string' ? response : 'responded'}`,
-      )
-      if (typeof response !== 'string') return { ...response, isUpstream: true }
-      isUnreachable ||= TRANSIENT_REASONS.includes(response)
-    }
-    return isUnreachable ? 'unreachable' : undefined
-  }
-}
-
 /** Returns the block that must be canonical at an upstream. An archive node often lags a few blocks. */
 function requiredBlockOf(call: ForwardRequest): ForwardRequest['at'] {
   const read = call.at && historyOf(call)
@@ -82,7 +66,9 @@ function requiredBlockOf(call: ForwardRequest): ForwardRequest['at'] {
   return number > 0 && read.range.to <= number ? { number: quantityText(number), hash } : call.at
 }
 
-class Upstream {
+export class Upstream {
+  /** It sends no status, so only an attempt shows whether it is up. */
+  readonly source: Source
   readonly endpoint: Endpoint
   readonly #deps: Deps
   /**
@@ -92,21 +78,40 @@ class Upstream {
   readonly #breaker = new CircuitBreaker()
   #info: UpstreamInfo | undefined
   #hasFailed = false
+  /** The last block that it lacked, and since when it has lacked each one that was asked for. */
+  #lag: { readonly number: number; readonly sinceMs: number } | undefined
+  #measured: { readonly blocks: number; readonly atMs: number } | undefined
 
   constructor(endpoint: Endpoint, deps: Deps) {
+    this.source = { id: endpoint.name, tier: 'upstream', state: 'ready', sinceMs: -Infinity }
     this.endpoint = endpoint
     this.#deps = deps
   }
 
-  /** Sends a call to this upstream. Returns its response, or a string with the reason why there is none. */
-  async request(call: ForwardRequest, limits: CallLimits): Promise<ForwardResponse | string> {
+  /** Sends a call to this upstream. Only the last one has all of the request's time. */
+  async request(
+    call: ForwardRequest,
+    { untilMs, caller }: CallLimits,
+    place: Place,
+  ): Promise<Reply<ForwardResponse>> {
+    const ownMs = place === 'last' ? Infinity : this.#deps.clock.nowMs() + FAILOVER_MS
+    const response = await this.#request(call, { untilMs: Math.min(untilMs, ownMs), caller }, place)
+    const hasFailed = typeof response === 'string'
+    caller.explain?.(`${this.endpoint.name}: ${hasFailed ? response : 'responded'}`)
+    return hasFailed
+      ? { kind: FAILURES[response] }
+      : { kind: 'answer', value: { ...response, isUpstream: true } }
+  }
+
+  async #request(call: ForwardRequest, limits: CallLimits, place: Place): Promise<ForwardResponse | Failure> {
     const { method, params, reportHeadFrom: from } = call
     const at = requiredBlockOf(call)
     const info = await this.#probe(limits)
     if (info === undefined) return 'no response'
     if (!info.isOurChain) return 'wrong chain'
     if (info.unknownMethods.has(method)) return 'lacks the method'
-    if (!(await this.#has(at, limits))) return 'lacks the served head'
+    const lag = at && (await this.#check(at, limits, place))
+    if (lag !== undefined) return lag
     const response = await (method === 'eth_getAccountInfo'
       ? this.#accountInfo(params, limits)
       : this.#call(method, params, limits))
@@ -116,17 +121,16 @@ class Upstream {
       return 'lacks the method'
     }
     // A pruned node returns null too, so null does not prove that an object is absent.
-    const isAbsent =
-      response.json === 'null' || (response.json === '"0x"' && method.includes('RawTransaction'))
+    const isAbsent = response.json === 'null' || (response.json === '"0x"' && hasTrait(method, 'raw'))
     if (isMissingData(response.errorKind) || isAbsent) return 'lacks the data'
-    if (!(await this.#has(at, limits))) return 'lacks the served head'
+    if (at && (await this.#check(at, limits, place))) return 'lacks the served head'
     if (from === undefined) return response
     return (await this.endpoint.withHead({ method, params, from }, response, limits)) ?? 'no response'
   }
 
-  async #call(...call: Parameters<Endpoint['request']>): Promise<ForwardResponse | undefined> {
-    const response = await this.endpoint.request(...call)
-    if (response === undefined) this.#hasFailed = true
+  async #call(method: string, params: unknown, limits: CallLimits): Promise<ForwardResponse | undefined> {
+    const response = await this.endpoint.request(method, params, limits)
+    if (response === undefined && !limits.caller.signal.aborted) this.#hasFailed = true
     return response
   }
 
@@ -164,24 +168,40 @@ class Upstream {
   }
 
   /**
-   * Checks that a block is canonical at the upstream. Waits briefly, because the upstream may receive the
-   * newest block later than the cluster, unless it is far behind.
+   * Checks that a block is canonical at the upstream. It may receive the newest block a little later than the
+   * cluster, but one that stays behind is not waited for.
    */
-  async #has(at: ForwardRequest['at'], limits: CallLimits): Promise<boolean> {
-    if (at === undefined) return true
+  async #check(
+    at: NonNullable<ForwardRequest['at']>,
+    limits: CallLimits,
+    place: Place,
+  ): Promise<Failure | undefined> {
     const { clock } = this.#deps
-    let isFarBehind: boolean | undefined
-    for (const untilMs = clock.nowMs() + WAIT_MS; ; await clock.sleep(POLL_INTERVAL_MS)) {
-      const block = await this.#call('eth_getBlockByNumber', [at.number, false], limits)
-      if (block?.json !== 'null') return block?.kind === 'result' && JSON.parse(block.json)?.hash === at.hash
-      if (clock.nowMs() >= untilMs) return false
-      isFarBehind ??= await this.#isBelow(Number(at.number) - SKEW_BLOCKS, limits)
-      if (isFarBehind) return false
+    const number = Number(at.number)
+    const block = await this.#call('eth_getBlockByNumber', [at.number, false], limits)
+    if (block?.json !== 'null') {
+      if (number >= (this.#lag?.number ?? 0)) this.#lag = undefined
+      return block?.kind === 'result' && JSON.parse(block.json)?.hash === at.hash
+        ? undefined
+        : 'lacks the served head'
     }
+    const { sinceMs } = (this.#lag = { number, sinceMs: this.#lag?.sinceMs ?? clock.nowMs() })
+    const staysBehind = place !== 'last' && clock.nowMs() >= sinceMs + WAIT_MS
+    return staysBehind || (await this.#lagBehind(number, limits)) > SKEW_BLOCKS
+      ? 'lacks the served head'
+      : 'is about to have the served head'
   }
 
-  async #isBelow(number: number, limits: CallLimits): Promise<boolean> {
-    const head = await this.#call('eth_blockNumber', [], limits)
-    return head?.kind === 'result' && Number(head.json.replaceAll('"', '')) < number
+  /** Returns by how many blocks the upstream was behind when that was last measured. */
+  async #lagBehind(number: number, limits: CallLimits): Promise<number> {
+    const atMs = this.#deps.clock.nowMs()
+    if (this.#measured === undefined || atMs >= this.#measured.atMs + LAG_TTL_MS) {
+      const head = await this.#call('eth_blockNumber', [], limits)
+      this.#measured = {
+        atMs,
+        blocks: head?.kind === 'result' ? number - Number(head.json.replaceAll('"', '')) : 0,
+      }
+    }
+    return this.#measured.blocks
   }
 }

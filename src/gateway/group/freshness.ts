@@ -11,6 +11,7 @@ import type { Clock } from '#io/clock.ts'
 import { feedPositionOf } from '#gateway/head/leases/messages.ts'
 import type { Head } from '#gateway/head/head.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
+import { highestAtClients } from '#gateway/routing/members.ts'
 
 const SESSION = /^(?:new|(\d{1,15})-(\d{1,15})-(\S{1,800}))$/
 const LAG = /^(\d{1,9})(s?)$/
@@ -118,10 +119,11 @@ export class FreshnessChecker {
    * replica may be wrong.
    */
   highest(): number {
-    const statuses = this.#deps.members().flatMap((link) => link.lastStatus()?.status ?? [])
-    const clients = statuses.flatMap((one) => (one.kind === 'masterStatus' ? one.client.number : []))
-    const replicas = statuses.flatMap((one) => (one.kind === 'masterStatus' ? [] : one.head.head.number))
-    return Math.max(0, ...(clients.length > 0 ? clients : replicas))
+    const { members, head, clock } = this.#deps
+    const atClients = highestAtClients(members(), head.served()?.head.number ?? Infinity, clock)
+    return (
+      atClients ?? Math.max(0, ...members().map((link) => link.lastStatus()?.status.head?.head.number ?? 0))
+    )
   }
 
   /** Reads the timestamp of a head, once per head for all requests. */

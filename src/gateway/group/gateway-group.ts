@@ -81,6 +81,7 @@ type MarkedHead = GroupHead & { readonly isOwn?: true }
  */
 export class GatewayGroup implements Head {
   readonly wait: WaitQueue['wait']
+  readonly watch: WaitQueue['watch']
   /** Resolves once the other gateways can connect. If they cannot, the scope fails instead. */
   readonly listening: Promise<void>
   readonly local: LocalHead
@@ -118,6 +119,7 @@ export class GatewayGroup implements Head {
     this.#deps = deps
     this.#waits = createWaitQueue(deps.clock, (untilMs) => this.#graceMs(untilMs))
     this.wait = this.#waits.wait
+    this.watch = this.#waits.watch
     this.#current = new CurrentHead(deps)
     const feeds = (this.#feeds = new Feeds(deps, () => this.#refresh()))
     this.local = createLocalHead({ ...deps, feeds, leased: () => this.#lease.head(), own: () => this.#own() })
@@ -153,6 +155,10 @@ export class GatewayGroup implements Head {
 
   get outages(): Head['outages'] {
     return this.#current.outages
+  }
+
+  isSwitching(endedMs: number): boolean {
+    return this.#graceMs(endedMs) > 0
   }
 
   withoutLeaseMs(): number {

@@ -50,6 +50,7 @@ export function createLocalHead({ leased, own, feeds, clock }: Deps): LocalHead 
     },
     outages,
     wait: waits.wait,
+    watch: waits.watch,
     changed() {
       outages.update(streams(), clock.nowMs())
       waits.wake()

@@ -29,7 +29,7 @@ export interface HeadView {
   served(): DecidedHead | undefined
   /** Returns the addresses of the streams that can serve the served head: the same array while they are the same. */
   holders(): readonly string[]
-  readonly outages: Pick<Outages, 'sinceMs'>
+  readonly outages: Pick<Outages, 'sinceMs' | 'lastHeldMs'>
   /** Returns the time since the last read lease arrived. Present only in a gateway group. */
   withoutLeaseMs?(): number
   /**
@@ -37,6 +37,10 @@ export interface HeadView {
    * its holders change.
    */
   readonly wait: WaitQueue['wait']
+  /** Calls a listener on the same occasions. */
+  readonly watch: WaitQueue['watch']
+  /** Returns true if a wait that has ended at `endedMs` should go on, because the gateway group is switching heads. */
+  isSwitching?(endedMs: number): boolean
 }
 
 export interface Head extends HeadView {
@@ -75,6 +79,7 @@ export function createHead(nonce: number, deps: HeadDeps): Head {
     take: view.take,
     takeMove: (move) => deps.learn?.(move),
     wait: waits.wait,
+    watch: waits.watch,
     close: view.close,
   }
 }

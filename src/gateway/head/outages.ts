@@ -1,16 +1,30 @@
-/** Tracks, for each part of the chain, since when no replica has had it at the served head. */
+/** Tracks since when a replica has lacked the served head, and since when no replica with a part has had it. */
 import { covers, type NeededPart } from '#chain/part.ts'
 import type { Entry } from './machine/streams.ts'
 
+/** Longer than any request waits for a replica that is behind. */
+const REMEMBERED_MS = 60_000
+
 export class Outages {
+  /** By address. It is Infinity for the current holders. */
+  readonly #heldUntilMs = new Map<string, number>()
   readonly #sinceMs = { headers: Infinity, state: Infinity, index: Infinity }
 
   /** Call it whenever the holders of the served head change. */
   update(holders: readonly Entry[], nowMs: number): void {
+    for (const [address, untilMs] of this.#heldUntilMs)
+      if (untilMs < nowMs - REMEMBERED_MS) this.#heldUntilMs.delete(address)
+      else this.#heldUntilMs.set(address, Math.min(untilMs, nowMs))
+    for (const [address] of holders) this.#heldUntilMs.set(address, Infinity)
     for (const part of ['headers', 'state', 'index'] as const) {
       const isHeld = holders.some(([, { holds }]) => covers(holds, part))
       this.#sinceMs[part] = isHeld ? Infinity : Math.min(this.#sinceMs[part], nowMs)
     }
+  }
+
+  /** Returns when a stream ceased to hold the served head, or -Infinity if that is long ago. */
+  lastHeldMs(address: string): number {
+    return this.#heldUntilMs.get(address) ?? -Infinity
   }
 
   /** Returns when the outage of a part began, or Infinity if there is none. Two partial replicas can serve `all`. */

@@ -1,6 +1,7 @@
 /** Wait queue for requests that need a served head, or a replica that has it. */
 import type { Clock } from '#io/clock.ts'
 import { afterGrace } from '#io/pauses.ts'
+import { Listeners } from '#lib/listeners.ts'
 
 export interface WaitQueue {
   /**
@@ -8,7 +9,9 @@ export interface WaitQueue {
    * `untilMs`, or when the signal is aborted.
    */
   wait<T>(ready: () => T | undefined, untilMs: number, signal: AbortSignal): Promise<T | undefined>
-  wake(): void
+  /** Calls a listener at each `wake`. */
+  readonly watch: Listeners['add']
+  readonly wake: () => void
 }
 
 /**
@@ -17,11 +20,10 @@ export interface WaitQueue {
  * @param graceMs returns the extra time for a wait that has expired, and is called again after that time
  */
 export function createWaitQueue(clock: Clock, graceMs: (untilMs: number) => number = () => 0): WaitQueue {
-  const waiting = new Set<() => void>()
+  const waiting = new Listeners()
   return {
-    wake() {
-      for (const check of [...waiting]) check()
-    },
+    watch: waiting.add,
+    wake: waiting.notify,
     async wait(ready, untilMs, signal) {
       const now = ready()
       if (now !== undefined || signal.aborted) return now
@@ -31,7 +33,7 @@ export function createWaitQueue(clock: Clock, graceMs: (untilMs: number) => numb
       const check = (): void => {
         const value = ready()
         if (value === undefined) return
-        waiting.delete(check) // `ready` may have side effects
+        unwatch() // `ready` may have side effects
         found.resolve(value)
       }
       const stop = (): void => found.resolve(undefined)
@@ -41,13 +43,13 @@ export function createWaitQueue(clock: Clock, graceMs: (untilMs: number) => numb
         else deadline = clock.after(moreMs, expire)
       }
       let deadline = afterGrace(clock, leftMs, expire)
-      waiting.add(check)
+      const unwatch = waiting.add(check)
       signal.addEventListener('abort', stop)
       try {
         return await found.promise
       } finally {
         deadline.cancel()
-        waiting.delete(check)
+        unwatch()
         signal.removeEventListener('abort', stop)
       }
     },

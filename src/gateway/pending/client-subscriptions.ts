@@ -17,13 +17,15 @@ import type { MasterSelector } from '#gateway/forward/master-selector.ts'
 import { isForwardedSubscription } from '#gateway/forward/policy.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { Coverage } from '#gateway/routing/coverage.ts'
+import type { Forwarder } from '#gateway/forward/forward.ts'
 
 const PARAMS_BYTES_MAX = gatewayLimits.clientSubscriptionBytesMax.value
 const OUTAGE_MS_MAX = gatewayLimits.outageWaitMaxMs.value
 const CHECK_INTERVAL_MS = 500
 
 interface Deps {
-  readonly masters: Pick<MasterSelector, 'atHead' | 'count' | 'ordered' | 'wait'>
+  readonly masters: Pick<MasterSelector, 'atHead' | 'count' | 'ordered'>
+  readonly forward: Pick<Forwarder, 'toAllNodes'>
   readonly coverage: Pick<Coverage, 'masterError'>
   readonly forwardLists: ForwardLists
   readonly clock: Clock
@@ -87,7 +89,7 @@ export function createClientSubscriptions(deps: Deps): ClientSubscriptions {
 function subscribeAtMaster(
   params: string,
   reader: SubscriptionReader,
-  { masters, coverage, clock }: Deps,
+  { masters, forward, coverage, clock }: Deps,
 ): () => void {
   const closed = new AbortController()
   let unsubscribe: (() => void) | undefined
@@ -118,10 +120,13 @@ function subscribeAtMaster(
     }
     unsubscribe = link.subscribe(params, { onStarted, onEnded, onNotification: reader.onNotification })
   }
-  void masters.wait(masters.ordered, Infinity, closed.signal).then(() => {
-    // The client that serves reads of `pending` comes first, so that these agree with the notifications.
-    if (!closed.signal.aborted) attempt([...new Set([...masters.atHead(), ...masters.ordered()])])
-  })
+  const limits = { untilMs: clock.nowMs() + CHECK_INTERVAL_MS, caller: closed }
+  void forward
+    .toAllNodes(async () => ({ kind: 'answer' }), limits)
+    .then(() => {
+      // The client that serves reads of `pending` comes first, so that these agree with the notifications.
+      if (!closed.signal.aborted) attempt([...new Set([...masters.atHead(), ...masters.ordered()])])
+    })
   return () => {
     closed.abort()
     stop()

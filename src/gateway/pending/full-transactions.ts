@@ -34,7 +34,7 @@ export function createPendingTransactionFetcher(deps: {
       let hasResponse = false
       const body = encodeCall('eth_getTransactionByHash', [hash])
       for (const link of new Set<Link>([by, ...masters.ordered()])) {
-        const response = await requestMaster(link, body, { ...limits, clock })
+        const { value: response } = await requestMaster(link, body, { ...limits, clock })
         hasResponse ||= response !== undefined
         if (response?.kind !== 'result' || response.json === 'null') continue
         return JSON.stringify(pendingObject(JSON.parse(response.json) as Record<string, unknown>))

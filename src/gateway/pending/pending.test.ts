@@ -98,13 +98,14 @@ async function rig() {
         log: silent,
         chunks: createBufferPool(1_024, 1),
         directory: createDirectory({ replica: [], master: masters.map(({ address }) => address) }),
-        onStatus: pending.linked,
-        onPending: pending.receive,
-        onFeedEnd: () => {},
-        onLost: pending.lost,
       },
       life,
-    )
+    ).connect({
+      onStatus: pending.linked,
+      onPending: pending.receive,
+      onFeedEnd: () => {},
+      onLost: pending.lost,
+    })
     await clock.advance(150)
     const received: number[] = []
     const want = (): (() => void) =>

@@ -1,6 +1,6 @@
 /** The cost of each JSON-RPC method in rate-limit units, and wildcard patterns for method names. */
 import { Fault } from '#lib/fault.ts'
-import { isConditionalSend, type Method, METHODS } from '#rpc/method-table.ts'
+import { hasTrait, type Method, METHODS } from '#rpc/method-table.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 
 const BY_LANE = { light: 1, scan: 5, compute: 50 } satisfies Record<Method['costClass'], number>
@@ -70,6 +70,6 @@ export function methodsMatching(pattern: string): string[] {
  * counts as `eth_sendRawTransaction`, or empty conditions would evade that method's limits.
  */
 export function matches(pattern: string, method: string): boolean {
-  if (isConditionalSend(method) && matches(pattern, 'eth_sendRawTransaction')) return true
+  if (hasTrait(method, 'conditional') && matches(pattern, 'eth_sendRawTransaction')) return true
   return pattern.endsWith('*') ? method.startsWith(pattern.slice(0, -1)) : method === pattern
 }

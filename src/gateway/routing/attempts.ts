@@ -36,7 +36,7 @@ export interface Attempt {
   /** The holder that `outcome` comes from. It changes when a hedge wins. */
   holder: Holder
   readonly outcome: Promise<Outcome>
-  /** A hedged request in flight. If this attempt fails, the hedge becomes the next attempt. */
+  /** A hedged request in flight. If this attempt fails, it must be ended too. */
   hedge: Hedge | undefined
   /** Set while a hedge is put off because of distance. */
   hedgeTimer: Timer | undefined

@@ -58,17 +58,22 @@ export class Balancer {
    * @param fits an additional filter on the holders
    */
   pick({ part, lane }: Requirements, fits?: (link: Link) => boolean): Holder | undefined {
-    const all = this.holding(part)
+    const all = this.holding(this.partFor(part))
     const able = fits === undefined ? all : all.filter(({ link }) => fits(link))
-    // Replicas that each store one part share such a body (referral.ts). It goes to the index even if that is
-    // slow or busy, because only the index can check a transaction hash.
-    if (able.length === 0 && part === 'all')
-      return this.pick({ part: this.holding('index').length > 0 ? 'index' : 'state', lane }, fits)
     if (able.length === 0) return undefined
     const chosen = this.#choose(able, lane)
     if (!chosen.breaker.isOpen || chosen.breaker.admits(this.#deps.clock.nowMs())) return chosen
     const closed = able.filter(({ breaker }) => !breaker.isOpen)
     return closed.length === 0 ? chosen : this.#choose(closed, lane)
+  }
+
+  /**
+   * Returns the part by which a body is routed. Replicas that each store one part share a body that needs both. It
+   * goes to the index first, because only that can check a transaction hash.
+   */
+  partFor(needed: NeededPart): NeededPart {
+    if (needed !== 'all' || this.holding('all').length > 0) return needed
+    return this.holding('index').length > 0 ? 'index' : 'headers'
   }
 
   holding(part: NeededPart): readonly Holder[] {

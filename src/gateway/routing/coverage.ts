@@ -8,16 +8,14 @@
 import { covers } from '#chain/part.ts'
 import type { Clock } from '#io/clock.ts'
 import { CODE, type RpcError } from '#rpc/errors.ts'
-import { partReadBy } from '#rpc/method-parts.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import type { GatewayConditions } from '#gateway/metrics.ts'
 import type { Links } from './links.ts'
+import { partToCheck } from './requirements.ts'
 
 const CHECK_INTERVAL_MS = 1_000
 /** The time that gossip gets to discover the members after a start. */
 const DISCOVERY_MS = 10_000
-/** Traces that must look up their transaction in the index before an execution client can serve them. */
-const BY_TRANSACTION = /^(debug_traceTransaction|trace_(transaction|get|replayTransaction))$/
 const MASTER_DOWN = retryError('no_master')
 const NO_MASTERS: RpcError = {
   code: CODE.server,
@@ -58,8 +56,7 @@ export class Coverage {
   /** Returns the error for a method that reads a part of the chain which no replica stores. */
   partError(method: string): RpcError | undefined {
     const part = this.#missingPart
-    if (part === undefined || part !== (BY_TRANSACTION.test(method) ? 'index' : partReadBy(method)))
-      return undefined
+    if (part === undefined || part !== partToCheck({ method })) return undefined
     const message = `${method} needs a replica with --serve ${part} or --serve all, and the gateway has none`
     return { code: CODE.server, message }
   }

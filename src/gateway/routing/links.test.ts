@@ -14,15 +14,15 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
 import { startStubMaster } from '#gateway/testing/stub-master.ts'
 import { headAt, SECRET, startStubReplica } from '#gateway/testing/stub-replica.ts'
-import { createMasterSelector } from '#gateway/forward/master-selector.ts'
-import { type Identity, Links, type LinksDeps } from './links.ts'
+import { MasterSelector } from '#gateway/forward/master-selector.ts'
+import { type Identity, Links, type LinksDeps, type LinksEvents } from './links.ts'
 
 function rig(replica: readonly string[], secret = SECRET) {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
   const scope = openScope('test')
-  const open = (deps: Partial<LinksDeps> = {}) =>
-    new Links(
+  const open = (deps: Partial<LinksDeps & LinksEvents> = {}) => {
+    const links = new Links(
       { gateway: 'test', secret },
       {
         transport,
@@ -31,13 +31,13 @@ function rig(replica: readonly string[], secret = SECRET) {
         directory: createDirectory({ replica, master: [] }),
         random: { bytes: (n) => new Uint8Array(n), unit: () => 0.5 },
         chunks: createBufferPool(CHUNK_BYTES, 1),
-        onStatus() {},
-        onFeedEnd() {},
-        onLost() {},
         ...deps,
       },
       scope,
     )
+    links.connect({ onStatus() {}, onFeedEnd() {}, onLost() {}, ...deps })
+    return links
+  }
   return { clock, transport, scope, open }
 }
 
@@ -173,9 +173,7 @@ test('a worker reads `pending` from the master that another worker has failed ov
   const links = open({ directory: createDirectory({ replica: [], master }) })
   let chosen: string | undefined
   const pendingMaster = { get: () => chosen, propose: (address: string) => void (chosen = address) }
-  const [one, other] = master.map(() =>
-    createMasterSelector({ links, clock, served: () => 0, pendingMaster }),
-  )
+  const [one, other] = master.map(() => new MasterSelector({ links, clock, pendingMaster }))
   await startStubMaster('m2:1', { transport, clock })
   await clock.advance(200)
   assert.equal(one?.atHead()[0]?.address, 'm2:1')

@@ -49,13 +49,16 @@ export interface LinksOptions {
   readonly feeds?: 'one' | 'several'
 }
 
-export interface LinksDeps extends Omit<LinkEvents, 'onOpen'>, DialDeps {
+export interface LinksEvents extends Omit<LinkEvents, 'onOpen'> {
+  readonly onLost: (link: Link) => void
+}
+
+export interface LinksDeps extends DialDeps {
   readonly directory: Directory
   readonly log: Logger
   /** Buffer pool for collecting responses. */
   readonly chunks: BufferPool
-  readonly memory?: MemoryGuard
-  readonly onLost: (link: Link) => void
+  readonly memory?: MemoryGuard | undefined
   /** Set in a worker: the first member that connected to any worker. */
   readonly chain?: SharedChoice<Identity> | undefined
 }
@@ -70,7 +73,7 @@ interface Stream {
   readonly left: AbortSignal
 }
 
-/** The gateway's links. It follows the directory, and keeps every stream connected until `scope` is closed. */
+/** The gateway's links. After `connect`, it keeps every stream connected until `scope` is closed. */
 export class Links {
   readonly #options: LinksOptions
   readonly #deps: LinksDeps
@@ -88,14 +91,20 @@ export class Links {
   /** The identity from each member's last handshake, by address. */
   readonly #knownMembers = new Map<string, Member>()
   #identity: Identity | undefined
+  #events!: LinksEvents
 
   constructor(options: LinksOptions, deps: LinksDeps, scope: Scope) {
     this.#options = options
     this.#deps = deps
     this.#scope = scope
     this.#isOneFeed = options.feeds !== 'several'
+  }
+
+  /** Starts to follow the directory. Call it once, when the components that receive the events exist. */
+  connect(events: LinksEvents): void {
+    this.#events = events
     for (const role of ['replica', 'master'] as const)
-      scope.defer(deps.directory.watch(role, (addresses) => this.#follow(role, addresses)))
+      this.#scope.defer(this.#deps.directory.watch(role, (addresses) => this.#follow(role, addresses)))
   }
 
   /** Returns the link to this address, if it is connected. */
@@ -218,7 +227,7 @@ export class Links {
     { connection, host }: { readonly connection: PeerConnection; readonly host: ServerInfo },
     signal: AbortSignal,
   ): Promise<void> {
-    const deps = this.#deps
+    const [deps, events] = [this.#deps, this.#events]
     const { role, address, group, left } = stream
     const retired = Promise.withResolvers<'retired'>()
     const leave = (): void => retired.resolve('retired')
@@ -233,12 +242,12 @@ export class Links {
         onOpen: (opened) => this.#accept(opened, stream),
         onStatus: (from, status) => {
           if (!isCurrent(from)) return
-          deps.onStatus(from, status)
+          events.onStatus(from, status)
           if (status.phase === 'draining') leave()
         },
-        onFeedEnd: (nonce, next, from) => isCurrent(from) && deps.onFeedEnd(nonce, next, from),
-        onPending: (from, transactions) => isCurrent(from) && deps.onPending?.(from, transactions),
-        ...(deps.onMove && { onMove: (move, from) => isCurrent(from) && deps.onMove?.(move, from) }),
+        onFeedEnd: (nonce, next, from) => isCurrent(from) && events.onFeedEnd(nonce, next, from),
+        onPending: (from, transactions) => isCurrent(from) && events.onPending?.(from, transactions),
+        ...(events.onMove && { onMove: (move, from) => isCurrent(from) && events.onMove?.(move, from) }),
       },
     )
     if (left.aborted) leave()
@@ -254,7 +263,7 @@ export class Links {
         })
       if (!isCurrent(link)) return
       this.#links.delete(address)
-      deps.onLost(link)
+      events.onLost(link)
     })
   }
 

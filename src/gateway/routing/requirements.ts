@@ -3,8 +3,8 @@
  * store, and whether the work is light or heavy.
  */
 import { type NeededPart, unionOf } from '#chain/part.ts'
-import { partReadBy } from '#rpc/method-parts.ts'
-import { methodOf } from '#rpc/method-table.ts'
+import { partReadBy } from '#rpc/need.ts'
+import { hasTrait, methodOf } from '#rpc/method-table.ts'
 
 export interface Requirements {
   readonly part: NeededPart
@@ -17,6 +17,21 @@ export const BLOCK_READS: Requirements = { part: 'index', lane: 'heavy' }
 
 export function requirementsOf(method: string): Requirements {
   return { part: partReadBy(method), lane: methodOf(method)?.costClass === 'light' ? 'light' : 'heavy' }
+}
+
+/**
+ * Returns the part that a replica must store to check a call against the served chain. A trace reads both parts, but
+ * a node can serve it once its block or transaction has been found.
+ */
+export function partToCheck({
+  method,
+  params,
+}: {
+  readonly method: string
+  readonly params?: unknown
+}): NeededPart {
+  const part = partReadBy(method, params)
+  return part !== 'all' ? part : hasTrait(method, 'byTransaction') ? 'index' : 'headers'
 }
 
 export function mergeRequirements(a: Requirements, b: Requirements): Requirements {

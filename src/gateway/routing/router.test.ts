@@ -1,25 +1,28 @@
 import assert from 'node:assert/strict'
 import { mock, test } from 'node:test'
 import '#test/support/wasm.ts'
-import { utf8 } from '#lib/bytes.ts'
-import { createBufferPool } from '#lib/buffer-pool.ts'
-import type { Link } from '#link/client.ts'
-import { createDirectory } from '#link/directory.ts'
-import { createConditions } from '#telemetry/conditions.ts'
-import { threadAddress } from '#io/net/transport.ts'
+import type { CallRouteDeps } from '#gateway/forward/call-route.ts'
+import { InternalReader } from '#gateway/forward/internal-reads.ts'
+import { createHead } from '#gateway/head/head.ts'
+import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
+import { createTestForwarder } from '#gateway/testing/forwarder.ts'
+import { SECRET, block, echoHead, headAt, startStubReplica } from '#gateway/testing/stub-replica.ts'
 import { silent } from '#io/logger.ts'
-import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
-import { openScope } from '#lib/scope.ts'
+import { threadAddress } from '#io/net/transport.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createBufferPool } from '#lib/buffer-pool.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { openScope } from '#lib/scope.ts'
+import type { Link } from '#link/client.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
-import { createHead } from '#gateway/head/head.ts'
+import { createDirectory } from '#link/directory.ts'
+import { createConditions } from '#telemetry/conditions.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { Links } from './links.ts'
-import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
-import { createInternalReader } from './internal-reads.ts'
 import { BLOCK_READS } from './requirements.ts'
-import { createRouter, type RouteResult } from './router.ts'
-import { SECRET, block, echoHead, headAt, startStubReplica } from '#gateway/testing/stub-replica.ts'
+import { Router, type RouteResult } from './router.ts'
+import { SilentLoad } from './silent-load.ts'
 
 const CALL = utf8('{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":[]}')
 const forEver = new AbortController().signal
@@ -69,39 +72,59 @@ async function rig(
       random: { bytes: (n) => new Uint8Array(n), unit: () => 0.5 },
       log: silent,
       chunks: createBufferPool(CHUNK_BYTES, 16),
-      onStatus(link, status) {
-        if (status.kind !== 'status' || (options.hasTwoFeeds && link.member.generation === 1)) return
-        const { applied, head: named, phase } = status
-        const report = { kind: 'status', applied, head: named, routable: phase === 'ready' } as const
-        // A master reads the same feed and confirms each head.
-        head.take({ ...report, id: 'master', group: 'master', role: 'master' })
-        head.take({ ...report, id: link.address, group: link.group, role: 'replica' })
-      },
-      onFeedEnd: (nonce, next) => head.take({ kind: 'feedEnd', nonce, next }),
-      onLost: ({ address: id }) => head.take({ kind: 'lost', id }),
     },
     scope,
   )
-  const router = createRouter({ head, links, clock, metrics })
+  links.connect({
+    onStatus(link, status) {
+      if (status.kind !== 'status' || (options.hasTwoFeeds && link.member.generation === 1)) return
+      const { applied, head: named, phase } = status
+      const report = { kind: 'status', applied, head: named, routable: phase === 'ready' } as const
+      // A master reads the same feed and confirms each head.
+      head.take({ ...report, id: 'master', group: 'master', role: 'master' })
+      head.take({ ...report, id: link.address, group: link.group, role: 'replica' })
+    },
+    onFeedEnd: (nonce, next) => head.take({ kind: 'feedEnd', nonce, next }),
+    onLost: ({ address: id }) => head.take({ kind: 'lost', id }),
+  })
+  const { loop } = createTestForwarder(clock)
+  const router = new Router({
+    head,
+    links,
+    loop,
+    silentLoad: new SilentLoad(clock),
+    standIns: () => [],
+    clock,
+    metrics,
+  })
+  // It reads only from replicas.
+  const reader = new InternalReader({ head, router, loop, metrics } as unknown as CallRouteDeps)
   await clock.advance(50)
   /** Routes a call, advances time, and returns the outcome. */
-  const request = async ({
-    minBlock = 0,
-    ms = 1,
-    repeatable = true,
-    needs = BLOCK_READS,
-  } = {}): Promise<RouteResult> => {
+  const request = async ({ minBlock = 0, ms = 1, needs = BLOCK_READS } = {}): Promise<RouteResult> => {
     const routed = router.route(CALL, {
       minBlock,
       untilMs: clock.nowMs() + 30_000,
       caller: { signal: forEver },
-      repeatable,
       needs,
     })
     await clock.advance(ms)
     return routed
   }
-  return { clock, transport, scope, replicas, addresses, directory, metrics, head, links, router, request }
+  return {
+    clock,
+    transport,
+    scope,
+    replicas,
+    addresses,
+    directory,
+    metrics,
+    head,
+    links,
+    router,
+    reader,
+    request,
+  }
 }
 
 function servedAt(routed: RouteResult): number {
@@ -120,9 +143,9 @@ test('the router spreads requests over the holders of the served head', async ()
 })
 
 test('a repeated internal read goes to every holder, including the busiest', async () => {
-  const { router, links, replicas, addresses, clock, scope } = await rig([5, 5, 5])
+  const { reader, links, replicas, addresses, clock, scope } = await rig([5, 5, 5])
   mock.method(links.get(addresses[0] as string) as Link, 'inFlight', () => 9)
-  const request = createInternalReader(router, { clock, timeMaxMs: 1_000, isShared: true })
+  const request = reader.requester({ timeMaxMs: 1_000, isShared: true }, clock)
   for (let i = 0; i < 3; i++) await Promise.all([request(CALL, forEver), clock.advance(1)])
   assert.deepEqual(
     replicas.map(({ received }) => received.length),
@@ -331,7 +354,7 @@ test('a replica that has refused the head but still reports it is tried again, e
 
 test('a call for an announced block waits for the next head and is served there', async () => {
   const { request, replicas, clock, scope } = await rig([5])
-  const retry = { batch: false, items: [{ kind: 'retry', json: '{}' }] } as const
+  const retry = { batch: false, items: [{ kind: 'retry', cause: 'early', json: '{}' }] } as const
   const [replica] = replicas
   assert(replica)
   replica.respond = async (body, { head }) => (head.position < 6 ? retry : echoHead(body, head))
@@ -376,7 +399,6 @@ for (const afterMs of [10, 100])
       minBlock: 0,
       untilMs: clock.nowMs() + 30_000,
       caller: { signal: user.signal },
-      repeatable: true,
     })
     await clock.advance(afterMs)
     assert.equal(replica.port.inFlight(), 1)
@@ -395,7 +417,6 @@ test('a request whose deadline has already passed times out without reaching a r
     minBlock: 0,
     untilMs: clock.nowMs() - 1,
     caller: { signal },
-    repeatable: true,
   })
   assert.equal(outcome.kind, 'late')
   assert.equal(replicas[0]?.received.length, 0)
@@ -472,19 +493,18 @@ test('a draining stream finishes its requests while its replacement at the same 
 })
 
 test('a call is not referred to a replica of another feed, and does not wait for one', async () => {
-  const { router, replicas, links, clock, scope } = await rig([5, 5], { hasTwoFeeds: true })
+  const { reader, replicas, links, clock, scope } = await rig([5, 5], { hasTwoFeeds: true })
   const request = '{"jsonrpc":"2.0","id":1,"method":"eth_getTransactionReceipt","params":["0x01"]}'
-  const items = [{ kind: 'forward', request, otherwise: '{}' } as const]
+  const items = [{ kind: 'forward', reason: 'old_block', blocks: [], otherwise: '{}' } as const]
   for (const replica of replicas)
     replica.respond = (_, { head }) => ({ batch: false, items, block: head.head })
   const limits = {
     minBlock: 0,
     untilMs: clock.nowMs() + 30_000,
     caller: { signal: forEver },
-    repeatable: true,
   }
-  const routed = await Promise.race([router.route(utf8(request), limits), clock.advance(100)])
+  const routed = await Promise.race([reader.read(utf8(request), limits), clock.advance(100)])
   assert.equal(links.all('replica').length, 2)
-  assert.deepEqual(routed?.kind === 'response' && routed.response.items, items)
+  assert.deepEqual(routed?.response.items[0]?.kind, 'forward')
   await scope.close()
 })

@@ -5,21 +5,23 @@ import { gatewayLimits } from '#gateway/limits.ts'
 import { openHarness, PROVIDER_KEY, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import { block, headAt } from '#gateway/testing/stub-replica.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
-import { oldStateMessage } from '#rpc/forward-reasons.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import { errorText } from '#rpc/errors.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
-import { partReadBy } from '#rpc/method-parts.ts'
+import { partReadBy } from '#rpc/need.ts'
 
 const BALANCE = rpc('eth_getBalance', ['0x1', 'latest'])
 const OLD_BALANCE = rpc('eth_getBalance', ['0x1', '0x7'])
 const EXPLAIN = { headers: { 'x-drover-explain': '1' } }
 const returning = (result: unknown) => ({ respond: () => ({ result }) })
 const cannot = { respond: () => undefined }
+/** An upstream that has the finalized block. */
 const ofChain =
   (chainId: string, respond: StubHandler): StubHandler =>
-  (method, params) =>
-    method === 'eth_chainId' ? { result: chainId } : respond(method, params)
+  (method, params) => {
+    if (method === 'eth_getBlockByNumber' && Number(params[0]) === 80) return { result: block(80) }
+    return method === 'eth_chainId' ? { result: chainId } : respond(method, params)
+  }
 
 test('a slow replica delays five light reads until their hedge, then gets only probes until it recovers', async () => {
   let delayMs = 250
@@ -232,16 +234,15 @@ test('an old state that is named by hash is read from the only replica that cove
   })
   for (const [i, replica] of stage.replicas.entries())
     replica.respond = async (body, { head }) => {
-      const { id, method, params, waitForState } = JSON.parse(fromUtf8(body))
+      const { id, waitForState } = JSON.parse(fromUtf8(body))
       const [reason, error] =
         i === 0
-          ? ['missing_state', retryError('not_synced')]
-          : ['old_state', { code: -32000, message: oldStateMessage(15, 'pruned') }]
-      const request = JSON.stringify({ method, params, held: true, reason })
+          ? (['missing_state', retryError('not_synced')] as const)
+          : (['old_state', { code: -32000, message: 'pruned' }] as const)
       const item: ResponseItem =
         i === 0 && waitForState
           ? { kind: 'responded', json: JSON.stringify({ jsonrpc: '2.0', id, result: 'old' }) }
-          : { kind: 'forward', request, otherwise: errorText(JSON.stringify(id), error) }
+          : { kind: 'forward', reason, blocks: [block(15)], otherwise: errorText(JSON.stringify(id), error) }
       return { batch: false, items: [item], block: head.head }
     }
   Object.assign(stage.replicas[0] ?? {}, { hasPartialState: true })
@@ -403,8 +404,11 @@ test('a transaction is not reported as unknown while an archive that may have it
 
 test('the circuit breaker of an upstream opens when it is down, but not because of the calls of one caller', async () => {
   let [isDown, pending] = [false, 0]
-  const respond: StubHandler = (method) => (
-    pending++, isDown || method === 'eth_call' ? undefined : { result: '0x539' }
+  const respond: StubHandler = (method, [number]) => (
+    pending++,
+    isDown || method === 'eth_call'
+      ? undefined
+      : { result: method === 'eth_getBlockByNumber' ? block(Number(number)) : '0x539' }
   )
   await using stage = await openHarness({ replicas: [cannot], upstream: [respond] })
   for (let i = 0; i < 10; i++) await stage.post(rpc('eth_call'))
@@ -415,7 +419,7 @@ test('the circuit breaker of an upstream opens when it is down, but not because 
 })
 
 for (const state of ['unreachable', 'silent'] as const)
-  test(`reads go straight to an upstream once all clients have been ${state} for seconds`, async () => {
+  test(`reads go straight to an upstream once all clients have been ${state} for 400 ms`, async () => {
     await using stage = await openHarness({
       replicas: [cannot],
       masters: [() => ({ result: 'node' })],
@@ -430,8 +434,7 @@ for (const state of ['unreachable', 'silent'] as const)
     for (let outage = 0; outage < 2; outage++) {
       Object.assign(master, { client: { ...client, state } }).changed()
       await stage.clock.advance(10)
-      for (let i = 0; i < 2; i++) assert.deepEqual(await read(), ['upstream', 'waited'])
-      await stage.clock.advance(5_000)
+      assert.deepEqual(await read(), ['upstream', 'waited'])
       assert.deepEqual(await read(), ['upstream', 'at once'])
       Object.assign(master, { client }).changed()
       await stage.clock.advance(10)
@@ -564,7 +567,11 @@ test('a request waits until its deadline for a block that the node has', async (
     const json = errorText('1', retryError('block_not_applied', `block ${number}`))
     replica.respond = (body, context) =>
       context.head.head.number < number
-        ? { batch: false, items: [{ kind: 'retry', json }], block: context.head.head }
+        ? {
+            batch: false,
+            items: [{ kind: 'retry', cause: 'early', block: number, json }],
+            block: context.head.head,
+          }
         : respond(body, context)
   }
   const headers = (number: number) => ({ headers: { 'x-min-block': String(number) } })

@@ -15,7 +15,7 @@ import { type GatewaySettings, type GroupConfig, startGateway } from '#gateway/g
 import { createMemoryStore } from '#gateway/group/memory-store.ts'
 import type { GroupStore } from '#gateway/group/store.ts'
 import type { ResponseItem } from '#rpc/response.ts'
-import { type StubResponse, type StubMaster, startStubMaster } from './stub-master.ts'
+import { startStubMaster, type StubMaster } from './stub-master.ts'
 import { headAt, SECRET, type StubReplica, startStubReplica } from './stub-replica.ts'
 
 /**
@@ -221,14 +221,13 @@ function createGroup(transport: MemoryTransport, failoverMs = GROUP_SETTINGS.fai
 
 function asReplica(respond: StubHandler): StubReplica['respond'] {
   const itemOf = async (call: ReturnType<typeof rpc>): Promise<ResponseItem> => {
-    const text = (response: StubResponse): string =>
-      JSON.stringify({ jsonrpc: '2.0', id: call.id, ...response })
+    const text = (response: object): string => JSON.stringify({ jsonrpc: '2.0', id: call.id, ...response })
     const response = await respond(call.method, call.params)
     if (response !== undefined) return { kind: 'responded', json: text(response) }
-    const at = call.method === 'eth_getLogs' ? { number: '0x69', hash: headAt(5).head.hash } : undefined
     return {
       kind: 'forward',
-      request: JSON.stringify({ ...call, at, reason: 'old_block' }),
+      reason: 'old_block',
+      blocks: [],
       otherwise: text({ error: { code: -32000, message: 'not here' } }),
     }
   }

@@ -12,19 +12,17 @@ import { createPrng } from '#lib/prng.ts'
 import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'
 import type { Transport } from '#io/net/transport.ts'
-import {
-  CLIENT_STATES,
-  type ClientStatus,
-  clientUnavailable,
-  OTHER_CHAIN,
-  writeMasterResponse,
-} from '#link/codec/master-status.ts'
+import { type ClientStatus, writeMasterResponse } from '#link/codec/master-status.ts'
 import { PROVE_ABSENCE, RECORD_TRANSACTION } from '#link/codec/sent-transactions.ts'
+import type { ResponseItem, RetryItem } from '#rpc/response.ts'
 import { block, SECRET } from './stub-replica.ts'
 
 export type StubResponse =
   | { readonly result: unknown }
   | { readonly error: { readonly code: number; readonly message: string } }
+
+/** A response, or a master's own failure. */
+type StubOutcome = StubResponse | { readonly retry: RetryItem['cause'] } | undefined
 
 export interface StubMaster {
   readonly port: LinkServer
@@ -37,10 +35,7 @@ export interface StubMaster {
   /** The newest head that the feed has decided; undefined until the master has read it. */
   head: HeadContext | undefined
   /** Handles a forwarded call. Returning undefined simulates an execution client that is down. */
-  respond: (
-    method: string,
-    params: readonly unknown[],
-  ) => StubResponse | undefined | Promise<StubResponse | undefined>
+  respond: (method: string, params: readonly unknown[]) => StubOutcome | Promise<StubOutcome>
   /** Replaces the stub's own handling of calls, as with a master's real forwarder. */
   forward?: LinkHandler<undefined>
   changed(): void
@@ -97,12 +92,11 @@ export async function startStubMaster(
           }
         master.received.push(method)
         master.callers.add(work.client)
-        const response = await master.respond(method, params)
+        const response = (await master.respond(method, params)) ?? { retry: 'lost' }
         const json = JSON.stringify({ jsonrpc: '2.0', id: 1, ...response })
-        const isRetry =
-          response === undefined ||
-          [OTHER_CHAIN, ...CLIENT_STATES.map(clientUnavailable)].some((text) => json.includes(text))
-        return { batch: false, items: [{ kind: isRetry ? 'retry' : 'responded', json }] }
+        const item: ResponseItem =
+          'retry' in response ? { kind: 'retry', cause: response.retry, json } : { kind: 'responded', json }
+        return { batch: false, items: [item] }
       },
       status: () => ({
         kind: 'masterStatus',

@@ -5,10 +5,10 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Hex } from '#lib/bytes.ts'
 import type { ForwardResponse } from '#gateway/forward/master-request.ts'
-import type { CallLimits } from '#gateway/forward/endpoint.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'
 import { atServedHead, type SearchedRange } from '#gateway/forward/transaction-lookup.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
+import type { CallLimits } from '#gateway/routing/route-loop.ts'
 import { isUnmined, type ReceiptPollDeps } from './receipt-polls.ts'
 import type { Tracking, TransactionTracker } from './tracker.ts'
 
@@ -56,9 +56,11 @@ export async function transactionStatus(
     isDecided() && (await isUnmined([hash], { ...limits, searched }, deps)) && isDecided()
       ? []
       : await forward.requestAll({ method: 'eth_getTransactionByHash', params: [hash] }, limits)
-  const status = statusFrom(responses, { searched, own: find() })
+  const own = find()
+  const status = statusFrom(responses, { searched, own })
   // A rejected rebroadcast may be the first sign of a block, and so may the replacement that is inferred from it.
-  if (status === undefined || !/"(refusal|replaced)"/.test(status.json)) return status
+  const mayReveal = own?.status === 'pending' ? own.rejection !== undefined : own?.status === 'replaced'
+  if (status === undefined || !mayReveal) return status
   return { ...status, clientHead: await requestClientHead(forward, limits) }
 }
 

@@ -7,10 +7,11 @@
 import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
-import type { RouteOptions, Router } from '#gateway/routing/router.ts'
+import type { RouteOptions } from '#gateway/routing/router.ts'
 import { classifyError } from '#rpc/dialect/client-errors.ts'
 import { CODE } from '#rpc/errors.ts'
 import type { ResponseItem } from '#rpc/response.ts'
+import type { InternalReader } from '#gateway/forward/internal-reads.ts'
 import type { Visibility, Tracking, PendingEntry } from './tracker.ts'
 import { errorMessageOf, RELAYS_UNREACHABLE, type Submit } from './submit.ts'
 
@@ -27,7 +28,7 @@ const REJECTION_CHARACTERS_MAX = 256
 
 interface Deps extends Tracking {
   readonly lanes: Readonly<Record<Visibility, Submit>>
-  readonly router: Router
+  readonly reader: InternalReader
   readonly clock: Clock
   readonly metrics: GatewayMetrics
 }
@@ -62,16 +63,16 @@ export function createRebroadcast(
  * @returns those that are confirmed to be still pending
  */
 async function settle(
-  { tracker, commit, router, clock }: Deps,
+  { tracker, commit, reader, clock }: Deps,
   signal: AbortSignal,
 ): Promise<PendingEntry[]> {
   const waiting = tracker.pending()
-  const options = { minBlock: 0, repeatable: true, untilMs: clock.nowMs() + ROUND_MS, caller: { signal } }
+  const options = { minBlock: 0, untilMs: clock.nowMs() + ROUND_MS, caller: { signal } }
   const open: PendingEntry[] = []
   for (let at = 0; at < waiting.length; at += LOOKUPS_MAX) {
     if (signal.aborted || clock.nowMs() >= options.untilMs) break
     const some = waiting.slice(at, at + LOOKUPS_MAX)
-    const outcomes = await lookUp(some, options, router)
+    const outcomes = await lookUp(some, options, reader)
     if (outcomes === undefined) continue
     for (const [i, one] of some.entries()) {
       const outcome = outcomes[i]
@@ -125,15 +126,15 @@ async function resendOne(one: PendingEntry, batch: object, { lanes, commit, cloc
 }
 
 /** Looks up the outcome of each transaction at the served head. Returns undefined if no replica responds. */
-async function lookUp(due: readonly PendingEntry[], options: RouteOptions, router: Router) {
+async function lookUp(due: readonly PendingEntry[], options: RouteOptions, reader: InternalReader) {
   const senders = [...new Set(due.flatMap(({ senderNonce }) => senderNonce?.from ?? []))]
   const calls = [
     ...due.map(({ hash }) => ({ method: 'eth_getTransactionReceipt', params: [hash] })),
     ...senders.map((from) => ({ method: 'eth_getTransactionCount', params: [from, 'latest'] })),
   ]
   const body = utf8(JSON.stringify(calls.map((call, id) => ({ jsonrpc: '2.0', id, ...call }))))
-  const routed = await router.route(body, options)
-  if (routed.kind !== 'response') return undefined
+  const routed = await reader.read(body, options)
+  if (routed === undefined) return undefined
   const { items } = routed.response
   // Only a receipt is large enough to be streamed.
   if (items[0]?.kind === 'streamed') items[0].stream.cancel()

@@ -16,6 +16,7 @@ import type { ResponseItem } from '#rpc/response.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { sized } from '#test/support/size.ts'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
+import { toForwardReason } from '#rpc/forward-reasons.ts'
 import { transactionHash } from './raw-transaction.ts'
 
 const RECEIPT = 'eth_getTransactionReceipt'
@@ -145,7 +146,8 @@ async function rig({ firstBlocks = [START + 1], preconfirmations = false, hasUps
         if (reason === undefined) return { kind: 'responded', json: text(receipt) }
         return {
           kind: 'forward',
-          request: JSON.stringify({ method, params, reason }),
+          reason: toForwardReason(reason),
+          blocks: [],
           otherwise: text(null),
         }
       })

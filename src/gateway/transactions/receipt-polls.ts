@@ -14,11 +14,11 @@ import {
   type SentTransaction,
 } from '#link/codec/sent-transactions.ts'
 import { splitByDistance } from '#net/distance.ts'
-import type { CallLimits } from '#gateway/forward/endpoint.ts'
 import { encodeCall, requestMaster } from '#gateway/forward/master-request.ts'
 import { type MasterSelector, slowAfterMs } from '#gateway/forward/master-selector.ts'
 import type { SearchedRange } from '#gateway/forward/transaction-lookup.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
+import type { CallLimits } from '#gateway/routing/route-loop.ts'
 import type { TransactionTracker } from './tracker.ts'
 
 /** How long after its last status a master is waited for. An upstream may serve the call if all have stalled. */
@@ -89,7 +89,7 @@ async function anyMasterConfirms(
   let grace: Timer | undefined
   const requests = links.map(async (link) => {
     const each = { untilMs, clock, caller: { signal, client: caller.client } }
-    const response = await requestMaster(link, body, each)
+    const { value: response } = await requestMaster(link, body, each)
     if (response?.json === 'true') resolve(true)
     else if (response !== undefined && !over.signal.aborted) grace ??= clock.after(slowAfterMs(links), giveUp)
   })

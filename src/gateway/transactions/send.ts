@@ -11,12 +11,14 @@ import type { Clock } from '#io/clock.ts'
 import { anyBytes, cannotUnmarshal, goKind } from '#rpc/decode/geth-hex.ts'
 import { optional, readParams, required } from '#rpc/decode/params.ts'
 import { type RpcError, RpcFailure } from '#rpc/errors.ts'
-import type { Caller } from '#link/requests.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { Router } from '#gateway/routing/router.ts'
 import { type ForwardResponse, gatewayError } from '#gateway/forward/master-request.ts'
 import type { Forwarder } from '#gateway/forward/forward.ts'
 import { atServedHead, isAbsent } from '#gateway/forward/transaction-lookup.ts'
+import type { CallLimits } from '#gateway/routing/route-loop.ts'
+import type { InternalReader } from '#gateway/forward/internal-reads.ts'
+import { firstBlockOf } from '#gateway/routing/stored-data.ts'
 import type { Tracking, Visibility } from './tracker.ts'
 import { identifyTransaction, transactionHash } from './raw-transaction.ts'
 import type { Submit } from './submit.ts'
@@ -30,11 +32,6 @@ const NOT_IN_TIME = 4
 /** Intervals at which a client is asked for a preconfirmed receipt. It has a new flashblock about every 200 ms. */
 const RECEIPT_POLL = { minMs: 20, maxMs: 100 }
 
-interface Limits {
-  readonly untilMs: number
-  readonly caller: Caller
-}
-
 /** The response to a submission, with the client's receipt if the transaction was already in a block. */
 type Sent = ForwardResponse & { readonly receipt?: ForwardResponse }
 
@@ -45,23 +42,24 @@ export interface TransactionSender {
    *
    * @param method a conditional variant. Such a transaction is not tracked: its sender decides whether to repeat it.
    */
-  send(params: unknown, limits: Limits, method?: string): Promise<ForwardResponse | undefined>
+  send(params: unknown, limits: CallLimits, method?: string): Promise<ForwardResponse | undefined>
   /**
    * Like `send`, but through the private relays. `send` does the same for a caller whose API key is private.
    */
-  sendPrivate(params: unknown, limits: Limits): Promise<ForwardResponse | undefined>
+  sendPrivate(params: unknown, limits: CallLimits): Promise<ForwardResponse | undefined>
   /**
    * Like `send`, but waits for the receipt and returns it. On timeout, returns an error with the hash as its
    * data.
    */
-  sendSync(params: unknown, limits: Limits): Promise<ForwardResponse | undefined>
+  sendSync(params: unknown, limits: CallLimits): Promise<ForwardResponse | undefined>
 }
 
 export function createTransactionSender(deps: {
   readonly preconfirmations?: boolean | undefined
   readonly lanes: Readonly<Record<Visibility, Submit>>
   readonly commit: Tracking['commit']
-  readonly router: Router
+  readonly router: Pick<Router, 'head'>
+  readonly reader: InternalReader
   readonly forward: Forwarder
   readonly clock: Clock
   readonly metrics: GatewayMetrics
@@ -71,9 +69,9 @@ export function createTransactionSender(deps: {
   const { clock, router, preconfirmations } = deps
 
   /** Returns the hash and the receipt of a transaction whose nonce is used, if it has used that nonce itself. */
-  const findIncluded = async (params: unknown, limits: Limits): Promise<Sent | undefined> => {
+  const findIncluded = async (params: unknown, limits: CallLimits): Promise<Sent | undefined> => {
     const hash = transactionHash(params)
-    const call = { method: 'eth_getTransactionReceipt', params: [hash], isForAllPools: true }
+    const call = { method: 'eth_getTransactionReceipt', params: [hash], search: 'recent' } as const
     const receipt = hash && (await deps.forward.request(call, limits))
     if (!receipt || receipt.kind !== 'result' || isAbsent(receipt)) return undefined
     return { kind: 'result', json: JSON.stringify(hash), receipt, wasIncluded: true }
@@ -82,7 +80,7 @@ export function createTransactionSender(deps: {
   const sendIn = async (
     lane: Visibility,
     params: unknown,
-    limits: Limits,
+    limits: CallLimits,
     method?: string,
   ): Promise<Sent | undefined> => {
     const { untilMs, caller } = limits
@@ -109,7 +107,7 @@ export function createTransactionSender(deps: {
     }
     return response
   }
-  const send = (params: unknown, limits: Limits, method?: string): Promise<Sent | undefined> =>
+  const send = (params: unknown, limits: CallLimits, method?: string): Promise<Sent | undefined> =>
     sendIn(limits.caller.isPrivate ? 'private' : 'public', params, limits, method)
 
   /**
@@ -118,33 +116,27 @@ export function createTransactionSender(deps: {
    */
   const receiptOf = async (
     { json, receipt: included }: Sent,
-    limits: Limits,
+    limits: CallLimits,
   ): Promise<string | undefined> => {
     const call = { jsonrpc: '2.0', id: 1, method: 'eth_getTransactionReceipt', params: [JSON.parse(json)] }
     const body = utf8(JSON.stringify(call))
     const poll = new Backoff(RECEIPT_POLL)
     while (clock.nowMs() < limits.untilMs && !limits.caller.signal.aborted) {
-      const routed = await router.route(body, {
-        ...limits,
-        minBlock: 0,
-        repeatable: true,
-        replicasOnly: true,
-      })
-      const found = routed.kind === 'response' ? await resultOf(routed.response) : undefined
+      const routed = await deps.reader.read(body, { ...limits, minBlock: 0, replicasOnly: true })
+      const found = await resultOf(routed?.response)
       if (found !== undefined && found !== 'null') return found
       const receipt =
         included ??
-        (preconfirmations ? await deps.forward.request({ ...call, hasFallback: true }, limits) : undefined)
-      if (receipt?.kind === 'result' && routed.kind === 'response') {
-        const status = routed.from?.lastStatus()?.status
-        const searched = { head: routed.head, chainFrom: status?.kind === 'status' ? status.chainFrom : 0 }
+        (preconfirmations ? await deps.forward.request({ ...call, isOptional: true }, limits) : undefined)
+      if (receipt?.kind === 'result' && routed !== undefined) {
+        const searched = { head: routed.head, chainFrom: routed.from ? firstBlockOf(routed.from) : 0 }
         // No replica has the receipts from before its feed.
         if (!isAbsent(atServedHead(call.method, receipt, { ...searched, preconfirmations })))
           return receipt.json
       }
       // Wait for the next block, but at most half a second: after a reorg, the next block may have the same
       // number.
-      const next = routed.kind === 'response' ? routed.head.head.number + 1 : Number.MAX_SAFE_INTEGER
+      const next = routed !== undefined ? routed.head.head.number + 1 : Number.MAX_SAFE_INTEGER
       await (preconfirmations ? clock.sleep(poll.nextMs()) : router.head(next, limits.caller, 0))
     }
     return undefined

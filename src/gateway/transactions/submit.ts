@@ -14,12 +14,14 @@ import {
   gatewayError,
 } from '#gateway/forward/master-request.ts'
 import { type MasterSelector, slowAfterMs } from '#gateway/forward/master-selector.ts'
-import type { CallLimits, Endpoint } from '#gateway/forward/endpoint.ts'
+import type { Endpoint } from '#gateway/forward/endpoint.ts'
 import { CODE } from '#rpc/errors.ts'
-import { DeliveryOrder } from './delivery-order.ts'
 import type { SentTransaction } from '#link/codec/sent-transactions.ts'
-import { transactionHash } from './raw-transaction.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
+import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
+import type { Forwarder } from '#gateway/forward/forward.ts'
+import { DeliveryOrder } from './delivery-order.ts'
+import { transactionHash } from './raw-transaction.ts'
 
 const SEND = 'eth_sendRawTransaction'
 /** Rejections that reflect one execution client's pool or settings rather than the transaction itself. */
@@ -54,6 +56,7 @@ export interface Sender extends Pick<Caller, 'client' | 'explain'> {
 
 interface SubmitDeps {
   readonly masters: MasterSelector
+  readonly forward: Pick<Forwarder, 'toAllNodes'>
   readonly clock: Clock
 }
 
@@ -62,20 +65,18 @@ interface SubmitDeps {
  * went down instead of responding, it sends the transaction only once more, because that may have been the cause.
  */
 export function createSubmit(deps: SubmitDeps): Submit {
-  const { masters } = deps
   const broadcast = createBroadcast(deps)
-  return async (params, untilMs, sender) => {
+  return (params, untilMs, sender) => {
     const limits = { untilMs, caller: { signal: new AbortController().signal, client: sender.client } }
     let mayBeSent = false
-    do {
+    return deps.forward.toAllNodes<ForwardResponse>(async () => {
       const outcome = await broadcast(params, untilMs, sender)
       // The client may have passed the transaction on before it went down.
-      if (!Array.isArray(outcome)) return mayBeSent && !isFinal(outcome) ? undefined : outcome
-      if (outcome.length === 0) continue
-      if (mayBeSent || (await masters.wentDown(outcome, limits)).length === 0) return undefined
-      mayBeSent = true
-    } while ((await masters.waitForRecovery(masters.ordered, limits)).length > 0)
-    return undefined
+      if (!Array.isArray(outcome))
+        return { kind: 'answer', value: mayBeSent && !isFinal(outcome) ? undefined : outcome }
+      mayBeSent ||= outcome.length > 0
+      return { kind: outcome.length > 0 ? 'lost' : 'deferred' }
+    }, limits)
   }
 }
 
@@ -88,7 +89,7 @@ function createBroadcast({ masters, clock }: SubmitDeps) {
     sender: Sender,
   ): Promise<ForwardResponse | Link[] | undefined> => {
     const { client, explain, batch, reportHeadFrom, transaction, method = SEND } = sender
-    const leading = await masters.wait(masters.atHead, untilMs)
+    const leading = masters.atHead()
     const [first] = leading
     const links = [...leading, ...masters.alive().filter((link) => !leading.includes(link))]
     const body = encodeCall(method, params, { reportHeadFrom, transaction })
@@ -102,11 +103,11 @@ function createBroadcast({ masters, clock }: SubmitDeps) {
     const caller: Caller = { signal: new AbortController().signal, client }
     const unfinished = new Map<Link, Promise<void>>()
     for (const [i, link] of links.entries()) {
-      const onDeferred = (): void => void reached.delete(link)
       const request = order.send(batch, link, () =>
-        requestMaster(link, body, { untilMs, caller, clock, isTransaction: true, onDeferred }),
+        requestMaster(link, body, { untilMs, caller, clock, isTransaction: true }),
       )
-      const finish = (reply: ForwardResponse | undefined): void => {
+      const finish = ({ kind, value: reply }: Reply<ForwardResponse>): void => {
+        if (kind === 'deferred') reached.delete(link)
         unfinished.delete(link)
         responses[i] = reply && knownIsAccepted(reply, params)
         open--

@@ -437,10 +437,7 @@ test('every method that returns the next nonce counts a private transaction', as
   assert.equal(await stage.call('eth_getTransactionCount', [from, { blockNumber: 'pending' }]), '0x1')
   const filled = (fields: object) => stage.call('eth_fillTransaction', [fields])
   assert.deepEqual(await filled({ from }), { from, nonce: '0x1' })
-  assert.equal(
-    JSON.stringify(await filled({ nonce: null, From: from, Nonce: null })).slice(-14),
-    '"nonce":"0x1"}',
-  )
+  assert.deepEqual(await filled({ nonce: null, From: from, Nonce: null }), { from, nonce: '0x1' })
   for (const unchanged of [{ from, nonce: '0x7' }, {}, { from: 'nobody' }])
     assert.deepEqual(await filled(unchanged), unchanged)
 })

@@ -4,15 +4,18 @@
  */
 import type { Clock } from '#io/clock.ts'
 import type { Scope } from '#lib/scope.ts'
-import type { CallLimits, Endpoint } from '#gateway/forward/endpoint.ts'
-import type { Forwarder } from '#gateway/forward/forward.ts'
+import type { Endpoint } from '#gateway/forward/endpoint.ts'
+import type { Forwarder, ForwardOptions } from '#gateway/forward/forward.ts'
 import type { MasterSelector } from '#gateway/forward/master-selector.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { Router } from '#gateway/routing/router.ts'
 import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { ForwardRequest } from '#gateway/forward/master-request.ts'
-import { type SearchedRange, searchesPool } from '#gateway/forward/transaction-lookup.ts'
+import type { SearchedRange } from '#gateway/forward/transaction-lookup.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
+import type { CallLimits } from '#gateway/routing/route-loop.ts'
+import type { InternalReader } from '#gateway/forward/internal-reads.ts'
+import { hasTrait } from '#rpc/method-table.ts'
 import { pendingNonce, requestClientHead, transactionStatus } from './pending-queries.ts'
 import { type Tracking, TransactionTracker } from './tracker.ts'
 import { createRebroadcast } from './rebroadcast.ts'
@@ -30,7 +33,8 @@ export function startTransactions(
     readonly masters: MasterSelector
     readonly relays: readonly Endpoint[]
     readonly forward: Forwarder
-    readonly router: Router
+    readonly router: Pick<Router, 'head'>
+    readonly reader: InternalReader
     readonly clock: Clock
     readonly metrics: GatewayMetrics
     readonly stopping: AbortSignal
@@ -68,10 +72,7 @@ function createOwnTracking(clock: Clock): Tracking {
 /**
  * Decides whether a lookup searches all pools. Call it once per lookup, because a search may spend budget.
  */
-type PlanPoolSearch = (
-  call: ForwardRequest,
-  client: CallerKey,
-) => Pick<ForwardRequest, 'isForAllPools' | 'isTracked'>
+type PlanPoolSearch = (call: ForwardRequest, client: CallerKey) => ForwardOptions['search']
 
 /**
  * Decides which transaction lookups search the pools of all masters' execution clients. Pools differ, because
@@ -83,13 +84,13 @@ function createPoolSearch(tracker: TransactionTracker, clock: Clock): PlanPoolSe
   let sinceMs = Number.NEGATIVE_INFINITY
   let searches = 0
   return ({ method, params }, client) => {
-    if (!searchesPool(method) || !Array.isArray(params)) return {}
+    if (!hasTrait(method, 'lookup') || !Array.isArray(params)) return undefined
     const own = tracker.find(String(params[0]).toLowerCase(), client)
-    if (own?.status === 'pending' && own.lane === 'public') return { isForAllPools: true, isTracked: true }
+    if (own?.status === 'pending' && own.lane === 'public') return 'recent'
     if (clock.nowMs() - sinceMs >= 1_000) {
       sinceMs = clock.nowMs()
       searches = 0
     }
-    return { isForAllPools: ++searches <= SEARCHES_MAX }
+    return ++searches <= SEARCHES_MAX ? 'anyAge' : undefined
   }
 }

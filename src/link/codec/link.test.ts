@@ -1,24 +1,20 @@
 import { type HeadChange, MOVE_BLOCKS_MAX } from '#chain/block/head-move.ts'
-import assert from 'node:assert/strict'
-import { test } from 'node:test'
-import fc from 'fast-check'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { toHex } from '#lib/bytes.ts'
-import { concatBytes, joinParts, utf8 } from '#lib/bytes.ts'
+import { concatBytes, joinParts, toHex, utf8 } from '#lib/bytes.ts'
 import { type BufferPool, createBufferPool } from '#lib/buffer-pool.ts'
 import { Fault } from '#lib/fault.ts'
+import { type ResponseItem, RETRY_CAUSES, type RpcResponse } from '#rpc/response.ts'
+import { FORWARD_REASONS, type ForwardReason } from '#rpc/forward-reasons.ts'
+import { block } from '#gateway/testing/stub-replica.ts'
 import {
-  encodeResponse,
-  type ResponseCollector,
   CHUNK_BYTES,
   COLLECTED_BYTES_MAX,
   createResponseCollector,
   encodeResponse as responseParts,
-  type LinkResponse,
-  type LinkItem,
-  PIECE_BYTES_MAX,
   type Piece,
+  PIECE_BYTES_MAX,
   piecesOf as pieceParts,
+  type ResponseCollector,
 } from './response.ts'
 import {
   decodeToCaller,
@@ -33,16 +29,19 @@ import {
 } from './link.ts'
 import { createHeadMemo, type LinkHead, PASSED_HEADS_MAX } from './head.ts'
 import { CLIENT_STATES, RESOURCES, SIDE_CHAINS } from './master-status.ts'
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
 
 /** Encodes into one array, as a transport would join the parts. */
-const encodeJoined = (response: LinkResponse): Uint8Array => concatBytes(...responseParts(response))
+const encodeJoined = (response: RpcResponse): Uint8Array => concatBytes(...responseParts(response))
 const encodeToCaller = (message: ToCaller): Uint8Array =>
   message.kind === 'piece'
     ? concatBytes(...encodePiece(message.id, { last: message.last, parts: [message.bytes] }))
     : encodeShort(message)
 
 /** Returns the pieces of a response as the receiver decodes them. */
-function piecesOf(id: number, response: LinkResponse): Piece[] {
+function piecesOf(id: number, response: RpcResponse): Piece[] {
   return [...pieceParts(responseParts(response))].map((piece) => {
     const message = decodeToCaller(concatBytes(...encodePiece(id, piece)))
     assert(message.kind === 'piece')
@@ -54,7 +53,7 @@ function piecesOf(id: number, response: LinkResponse): Piece[] {
 const chunks = createBufferPool(CHUNK_BYTES, 16)
 
 /** Adds a piece and then overwrites its bytes, as a transport that reuses its buffer does. */
-function addBorrowed(collector: ResponseCollector, piece: Piece): LinkResponse | undefined {
+function addBorrowed(collector: ResponseCollector, piece: Piece): RpcResponse | undefined {
   const bytes = piece.bytes.slice()
   const response = collector.add({ ...piece, bytes })
   bytes.fill(1)
@@ -256,12 +255,24 @@ test('decodeToCaller rejects a head move with too many blocks', () => {
 })
 
 const json = fc.string({ unit: 'grapheme', maxLength: 300 })
-const item: fc.Arbitrary<LinkItem> = fc.oneof(
+const item: fc.Arbitrary<ResponseItem> = fc.oneof(
   record({ kind: fc.constant('responded'), json }),
   record({ kind: fc.constant('responded'), json, usedClient: fc.constant(true) }),
   record({ kind: fc.constant('silent') }),
-  record({ kind: fc.constant('forward'), request: json, otherwise: json }),
-  record({ kind: fc.constant('retry'), json }),
+  record({
+    kind: fc.constant('forward'),
+    reason: fc.constantFrom(...(Object.keys(FORWARD_REASONS) as ForwardReason[])),
+    blocks: fc.array(
+      fc.option(
+        fc.nat().map((number) => block(number)),
+        { nil: undefined },
+      ),
+      { maxLength: 3 },
+    ),
+    otherwise: json,
+  }),
+  record({ kind: fc.constant('retry'), json, cause: fc.constantFrom(...RETRY_CAUSES) }),
+  record({ kind: fc.constant('retry'), json, cause: fc.constant('early'), block: fc.nat() }),
 )
 const response = record(
   {
@@ -324,7 +335,7 @@ test('ResponseCollector reuses the chunks of freed or dropped responses', () => 
       const items = batch
         ? [{ kind: 'encoded', parts }, { kind: 'silent' }, { kind: 'encoded', parts }]
         : [{ kind: 'encoded', parts }]
-      const sent = { batch, items: items as LinkItem[] }
+      const sent = { batch, items: items as ResponseItem[] }
       const cut = piecesOf(1, sent).slice(0, -1)
       for (const piece of cut) addBorrowed(collector, piece)
       collector.drop(1)
@@ -340,14 +351,6 @@ test('ResponseCollector reuses the chunks of freed or dropped responses', () => 
   assert(made.length > 8 && made.length < 20)
 })
 
-test('a caller with link version 1 receives no usedClient flag', () => {
-  const plain = { kind: 'responded', json: '1' } as const
-  const encode = (item: LinkItem, version?: number) =>
-    encodeResponse({ batch: false, items: [item] }, undefined, version)
-  assert.deepEqual(encode({ ...plain, usedClient: true }, 1), encode(plain))
-  assert.notDeepEqual(encode({ ...plain, usedClient: true }), encode(plain))
-})
-
 test('an encoded item has the same wire format as its JSON text', () => {
   fc.assert(
     fc.property(fc.string(), (json) => {
@@ -359,9 +362,12 @@ test('an encoded item has the same wire format as its JSON text', () => {
 })
 
 test('ResponseCollector limits a batch only by the total buffer size of the link', () => {
-  const item: LinkItem = { kind: 'encoded', parts: [new Uint8Array(COLLECTED_BYTES_MAX / 2 - 100).fill(7)] }
+  const item: ResponseItem = {
+    kind: 'encoded',
+    parts: [new Uint8Array(COLLECTED_BYTES_MAX / 2 - 100).fill(7)],
+  }
   const collector = createResponseCollector(chunks)
-  let response: LinkResponse | undefined
+  let response: RpcResponse | undefined
   for (const piece of piecesOf(1, { batch: true, items: [item, item] })) response = collector.add(piece)
   assert.deepEqual(response?.items, [item, item])
 })

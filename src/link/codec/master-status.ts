@@ -6,7 +6,6 @@
 import { fromHex, type Hex } from '#lib/bytes.ts'
 import { type LinkReader, type LinkWriter, malformed } from './bytes.ts'
 import { type LinkHead, readHead, readPassedHeads, writeHead, writePassedHeads } from './head.ts'
-import { RETRY_REASONS } from '#rpc/retry-reasons.ts'
 
 export interface MasterStatus {
   readonly kind: 'masterStatus'
@@ -218,18 +217,4 @@ export function readMasterResponse(text: string): MasterResponse | undefined {
   const [prefix, history, kind] = RESPONSE_PREFIX.exec(text) ?? []
   if (prefix === undefined) return undefined
   return { kind, json: text.slice(prefix.length, -1), history } as MasterResponse
-}
-
-/** Part of a master's `retry` response if the block that a call is pinned to is not canonical. */
-export const OTHER_CHAIN = RETRY_REASONS.client_on_other_chain.message
-
-/**
- * Precedes the reason in a master's `retry` response if a connected execution client has not run a call, because the
- * master's queue is full or the client has declined it.
- */
-export const NOT_EXECUTED = 'not executed: '
-
-/** Returns part of a master's `retry` response if it has not passed a call to its execution client. */
-export function clientUnavailable(state: ClientState): string {
-  return `${RETRY_REASONS.client_unavailable.message} (${state})`
 }

@@ -6,11 +6,11 @@
  * Neither end concatenates long data: sent pieces are views of the encoded bytes, and received pieces are
  * held in pooled chunks.
  */
-import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { ByteStream } from '#lib/byte-stream.ts'
 import { concatBytes, fromUtf8, joinParts, type ByteParts, utf8 } from '#lib/bytes.ts'
 import type { BufferPool } from '#lib/buffer-pool.ts'
 import { TransientMap } from '#lib/transient-map.ts'
+import { type ForwardItem, type ResponseItem, RETRY_CAUSES, type RpcResponse } from '#rpc/response.ts'
+import { toForwardReason } from '#rpc/forward-reasons.ts'
 import { BlockMemo, LinkReader, LinkWriter, malformed } from './bytes.ts'
 
 /** Maximum payload of a piece, which is at most 64 KiB with its envelope. */
@@ -27,60 +27,29 @@ const COPIED_BYTES_MAX = 4_096
 /** Size of the pooled chunks that buffer responses. Two chunks hold one piece. */
 export const CHUNK_BYTES = PIECE_BYTES_MAX / 2
 
-/** Mirrors `RpcResponse` of rpc/response.ts, which this layer may not import. */
-export interface LinkResponse {
-  readonly batch: boolean
-  readonly items: readonly LinkItem[]
-  readonly block?: BlockRef
-  readonly verifiedNumber?: number
-  /**
-   * Returns the chunks of encoded items to their pool. Call it after the last read, or they are left to the
-   * garbage collector.
-   */
-  readonly free?: () => void
-}
-
 /**
  * Returns the JSON text of a master's response to a single call, and frees its buffers.
  *
  * @returns undefined if the item carries no result or error to pass on, as with `retry`
  */
-export function responseText({ items: [item], free }: LinkResponse): string | undefined {
+export function responseText({ items: [item], free }: RpcResponse): string | undefined {
   if (item?.kind !== 'responded' && item?.kind !== 'encoded') return undefined
   const text = item.kind === 'responded' ? item.json : fromUtf8(joinParts(item.parts))
   free?.()
   return text
 }
 
-export type LinkItem = ItemContent & { readonly usedClient?: true }
-
-type ItemContent =
-  | { readonly kind: 'responded'; readonly json: string }
-  | { readonly kind: 'encoded'; readonly parts: ByteParts }
-  /** Always the only item of its response. */
-  | { readonly kind: 'streamed'; readonly stream: ByteStream }
-  | { readonly kind: 'silent' }
-  | { readonly kind: 'forward'; readonly request: string; readonly otherwise: string }
-  | { readonly kind: 'retry'; readonly json: string }
-
 const KINDS = ['responded', 'silent', 'forward', 'retry', 'streamed'] as const
-/** The bit of an item's kind that stands for `usedClient`, and the link version that introduced it. */
+/** The bit of an item's kind that stands for `usedClient`. */
 const USED_CLIENT = 0x80
-const USED_CLIENT_VERSION = 2
 /** A replica's single item is buffered up to this length. The gateway streams longer ones as they arrive. */
 export const UNSTREAMED_BYTES_MAX = 1024 * 1024
 
 /**
  * Encodes a response as consecutive byte arrays, without copying long encoded items. The bytes of a streamed
  * item follow these arrays, up to the last piece.
- *
- * @param version the link version of the receiver
  */
-export function encodeResponse(
-  response: LinkResponse,
-  memo?: BlockMemo,
-  version = USED_CLIENT_VERSION,
-): Uint8Array[] {
+export function encodeResponse(response: RpcResponse, memo?: BlockMemo): Uint8Array[] {
   const done: Uint8Array[] = []
   let out = new LinkWriter(expectedBytes(response))
   out.u8(response.batch ? 1 : 0)
@@ -90,9 +59,11 @@ export function encodeResponse(
   out.u32(response.items.length)
   for (const item of response.items) {
     // Encoded and text items have the same wire format.
-    const flag = item.usedClient && version >= USED_CLIENT_VERSION ? USED_CLIENT : 0
+    const flag = item.usedClient ? USED_CLIENT : 0
     out.u8(KINDS.indexOf(item.kind === 'encoded' ? 'responded' : item.kind) | flag)
-    if (item.kind === 'forward') out.text(item.request).text(item.otherwise)
+    if (item.kind === 'forward') writeForward(out, item)
+    else if (item.kind === 'retry')
+      out.text(item.json).u8(RETRY_CAUSES.indexOf(item.cause)).optionalU64(item.block)
     else if (item.kind === 'encoded') {
       const parts = item.parts.map((part) => (typeof part === 'string' ? utf8(part) : part))
       out.u32(parts.reduce((sum, { length }) => sum + length, 0))
@@ -104,14 +75,21 @@ export function encodeResponse(
         done.push(out.done(), part)
         out = new LinkWriter()
       }
-    } else if (item.kind !== 'silent' && item.kind !== 'streamed') out.text(item.json)
+    } else if (item.kind === 'responded') out.text(item.json)
   }
   done.push(out.done())
   return done
 }
 
+function writeForward(out: LinkWriter, { reason, otherwise, blocks }: ForwardItem): void {
+  out.text(reason).text(otherwise).u8(blocks.length)
+  for (const block of blocks)
+    if (block === undefined) out.u8(0)
+    else out.u8(1).block(block)
+}
+
 /** Estimates the encoded size, assuming ASCII text and excluding encoded items. */
-function expectedBytes({ items }: LinkResponse): number {
+function expectedBytes({ items }: RpcResponse): number {
   let bytes = 64
   for (const item of items) bytes += item.kind === 'responded' ? 5 + item.json.length : 64
   return bytes
@@ -127,12 +105,12 @@ function decodeResponse(
   bytes: Uint8Array,
   memo: BlockMemo,
   keep?: (bytes: Uint8Array) => ByteParts,
-): LinkResponse {
+): RpcResponse {
   const reader = new LinkReader(bytes)
   const head = readHead(reader, memo)
   const count = reader.u32()
   if (count > reader.remaining()) throw malformed('item count exceeds message length')
-  const items: LinkItem[] = []
+  const items: ResponseItem[] = []
   for (let i = 0; i < count; i++) items.push(decodeItem(reader, keep))
   reader.end()
   const { batch, block, verifiedNumber } = head
@@ -140,7 +118,7 @@ function decodeResponse(
   return block && verifiedNumber !== undefined ? { batch, block, verifiedNumber, items } : { ...head, items }
 }
 
-function readHead(reader: LinkReader, memo: BlockMemo | undefined): Omit<LinkResponse, 'items'> {
+function readHead(reader: LinkReader, memo: BlockMemo | undefined): Omit<RpcResponse, 'items'> {
   const batch = reader.flag()
   const block = reader.flag() ? reader.block(memo) : undefined
   const verifiedNumber = reader.optionalU64()
@@ -152,7 +130,7 @@ function readHead(reader: LinkReader, memo: BlockMemo | undefined): Omit<LinkRes
   }
 }
 
-function decodeItem(reader: LinkReader, keep = withoutCopy): LinkItem {
+function decodeItem(reader: LinkReader, keep = withoutCopy): ResponseItem {
   const tag = reader.u8()
   return withFlag(tag, decodeContent(kindOf(tag), reader, keep))
 }
@@ -163,7 +141,7 @@ function kindOf(tag: number): (typeof KINDS)[number] {
   return kind
 }
 
-function withFlag<T extends object>(tag: number, item: T): T & Pick<LinkItem, 'usedClient'> {
+function withFlag<T extends object>(tag: number, item: T): T & Pick<ResponseItem, 'usedClient'> {
   return tag & USED_CLIENT ? { ...item, usedClient: true } : item
 }
 
@@ -171,19 +149,26 @@ function decodeContent(
   kind: (typeof KINDS)[number],
   reader: LinkReader,
   keep: typeof withoutCopy,
-): ItemContent {
+): ResponseItem {
   if (kind === 'silent') return { kind }
   if (kind === 'streamed') throw malformed('streamed item in a buffered response')
-  if (kind === 'forward') return { kind, request: reader.text(), otherwise: reader.text() }
-  if (kind === 'responded' && reader.peekLength() > TEXT_BYTES_MAX)
-    return { kind: 'encoded', parts: keep(reader.sized()) }
+  if (kind === 'forward') {
+    const [reason, otherwise] = [toForwardReason(reader.text()), reader.text()]
+    const blocks = Array.from({ length: reader.u8() }, () => (reader.flag() ? reader.block() : undefined))
+    return { kind, reason, otherwise, blocks }
+  }
+  if (kind === 'retry') {
+    const [json, cause, block] = [reader.text(), reader.oneOf(RETRY_CAUSES), reader.optionalU64()]
+    return { kind, json, cause, ...(block !== undefined && { block }) }
+  }
+  if (reader.peekLength() > TEXT_BYTES_MAX) return { kind: 'encoded', parts: keep(reader.sized()) }
   return { kind, json: reader.text() }
 }
 const withoutCopy = (bytes: Uint8Array): ByteParts => [bytes]
 
 /** The start of a response that is too long to buffer. */
-export interface StreamStart extends Pick<LinkItem, 'usedClient'> {
-  readonly head: Omit<LinkResponse, 'items'>
+export interface StreamStart extends Pick<ResponseItem, 'usedClient'> {
+  readonly head: Omit<RpcResponse, 'items'>
   /** The first bytes of its only item, as a view into the piece. */
   readonly bytes: Uint8Array
 }
@@ -243,7 +228,7 @@ export interface ResponseCollector {
    *
    * @throws Fault link/malformed if the incomplete responses together exceed the buffer limit
    */
-  add(piece: Piece): LinkResponse | undefined
+  add(piece: Piece): RpcResponse | undefined
   /** Returns true if an earlier piece of this response is buffered. */
   has(id: number): boolean
   /** Returns the number of bytes buffered for an incomplete response. */
@@ -270,7 +255,7 @@ export function createResponseCollector(chunks: BufferPool): ResponseCollector {
   /** Holds the long items of a single-piece response while it is decoded. */
   let short: ChunkBuffer | undefined
   const keep = (item: Uint8Array): ByteParts => (short ??= new ChunkBuffer(chunks)).add(item)
-  const decodeShort = (bytes: Uint8Array): LinkResponse => {
+  const decodeShort = (bytes: Uint8Array): RpcResponse => {
     const response = decodeResponse(bytes, memo, keep)
     if (short === undefined) return response
     const buffer = short
@@ -305,7 +290,7 @@ export function createResponseCollector(chunks: BufferPool): ResponseCollector {
   }
 }
 
-function withFree(response: LinkResponse, buffer: ChunkBuffer): LinkResponse {
+function withFree(response: RpcResponse, buffer: ChunkBuffer): RpcResponse {
   return Object.assign(response, { free: () => buffer.free() })
 }
 
@@ -354,7 +339,7 @@ function decodeSingle(
   [first, ...others]: readonly Uint8Array[],
   length: number,
   memo: BlockMemo,
-): LinkResponse | undefined {
+): RpcResponse | undefined {
   if (first === undefined) return undefined
   const reader = new LinkReader(first)
   const head = readHead(reader, memo)

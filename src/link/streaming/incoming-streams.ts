@@ -6,15 +6,16 @@ import type { BufferPool } from '#lib/buffer-pool.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Connection } from '#io/net/transport.ts'
 import { encodeToServer, type ToCaller } from '#link/codec/link.ts'
-import { type LinkResponse, type Piece, readStreamStart } from '#link/codec/response.ts'
+import { type Piece, readStreamStart } from '#link/codec/response.ts'
 import { BlockMemo } from '#link/codec/bytes.ts'
+import type { RpcResponse } from '#rpc/response.ts'
 import { createIncomingStream, type IncomingStream } from './incoming-stream.ts'
 
 type RequestMessage = Extract<ToCaller, { readonly id: number }>
 
 export interface IncomingStreams {
   /** Opens a stream if `piece` starts a response that is too long to buffer. Otherwise returns undefined. */
-  tryOpen(piece: Piece): LinkResponse | undefined
+  tryOpen(piece: Piece): RpcResponse | undefined
   /** Delivers a message to its stream. Returns false if it belongs to no open stream. */
   deliver(message: RequestMessage): boolean
   abortAll(reason: string): void

@@ -105,7 +105,7 @@ test("the forwarder passes on the client's reason for declining a call", async (
     const declining = forwarderTo(async () => ({ error: { code: -32000, message } }))
     const { kind, error } = await declining(call('eth_call'))
     assert.equal(kind, 'retry')
-    assert.ok(error?.message.endsWith(`(not executed: ${message}), try again`), error?.message)
+    assert.ok(error?.message.endsWith(`(${message}), try again`), error?.message)
   }
 })
 

@@ -16,14 +16,13 @@ import { fromUtf8 } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Caller } from '#link/requests.ts'
 import type { LinkHandler } from '#link/server-deps.ts'
-import type { RpcResponse } from '#rpc/response.ts'
-import { CODE } from '#rpc/errors.ts'
-import { isSend, methodOf } from '#rpc/method-table.ts'
-import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
+import type { RetryItem, RpcResponse } from '#rpc/response.ts'
+import { CODE, errorText } from '#rpc/errors.ts'
+import { hasTrait, isSend, methodOf } from '#rpc/method-table.ts'
 import { hasForbiddenParams } from '#rpc/pass-through/forbidden.ts'
-import type { NamedHash } from '#rpc/history-reads.ts'
+import type { NamedHash } from '#rpc/need.ts'
 import { lookUp, mayRevealBlock, type Outcome } from '#rpc/revealed-head.ts'
-import { type ClientState, NOT_EXECUTED } from '#link/codec/master-status.ts'
+import type { ClientState } from '#link/codec/master-status.ts'
 import type { CancellableRequest } from '#master/client/cancellable-calls.ts'
 import { isResponseTooLarge, type RpcError, type RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
@@ -44,17 +43,10 @@ import {
   RECORD_TRANSACTION,
   type SentTransaction,
 } from '#link/codec/sent-transactions.ts'
-import { retryError, type RetryReason } from '#rpc/retry-reasons.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 
 /** A larger call gets a dedicated connection, because a client may close the connection that it arrives on. */
 const SHARED_BODY_BYTES_MAX = 4 * 1024 * 1024
-/**
- * Methods whose response or run time a caller can make arbitrarily large. Like heavy pass-through methods, they get a
- * dedicated connection: closing it cancels the call, and an oversized response, which closes a WebSocket, fails no
- * other call.
- */
-const UNBOUNDED_RESPONSE =
-  /^(debug_trace|trace_|(eth_callMany|eth_createAccessList|eth_getLogs|eth_pendingTransactions|eth_simulateV1|txpool_content|txpool_inspect)$)/
 
 /** A replica requests a proof for every cold read. A client that serves none gets one in this many. */
 const REFUSED_PROOFS_PER_RETRY = 256
@@ -151,15 +143,15 @@ export function createForwarder(deps: {
     const { method, params, at, reportHeadFrom: from } = call
     const isUnchecked = read !== undefined && history?.mayBeFinal(read) === true
     const wasLocated = read?.location !== undefined
-    if (!isUnchecked && !(await isOnChain(client, at))) return retryLater('client_on_other_chain')
+    if (!isUnchecked && !(await isOnChain(client, at))) return retryLater('left')
     const outcome = await (isDoubtedProof(method) ? executeDoubtedProof : execute)(call, signal)
     const { error } = outcome
     if (error !== undefined && ['overloaded', 'unavailable'].includes(classifyError(error)))
-      return retryLater('client_unavailable', NOT_EXECUTED + error.message)
+      return retryLater('refused', error.message)
     if (error === undefined || classifyError(error) === 'alreadyKnown') call.onAccepted?.()
     const request = onceEach(client)
     // The lookup would otherwise follow in `mayRevealBlock`.
-    const find = typeof from === 'number' ? ({ hash, by }: NamedHash) => lookUp(hash, by, request) : undefined
+    const find = typeof from === 'number' ? (named: NamedHash) => lookUp(named, request) : undefined
     if (read !== undefined) await history?.locate(read, outcome, find)
     const own = { kind: error ? 'error' : 'result', json: JSON.stringify(error ?? outcome.result) } as const
     const settled = read && history?.settle(read, outcome, own)
@@ -167,11 +159,11 @@ export function createForwarder(deps: {
     if (settled?.isFinal) return response
     // The hash has turned out not to be in a finalized block, so the call needs both checks after all.
     if (isUnchecked && !wasLocated && at !== undefined) return respond(call, signal, undefined)
-    if (!(await isOnChain(client, at))) return retryLater('client_on_other_chain')
+    if (!(await isOnChain(client, at))) return retryLater('left')
     if (typeof from !== 'number' || !(await mayRevealBlock({ method, params, from }, outcome, request)))
       return response
     const block = await readHead()
-    return block ? { ...response, block } : retryLater('client_unavailable', 'it reports no head')
+    return block ? { ...response, block } : retryLater('lost', 'it reports no head')
   }
 
   const send = async (call: Call, caller: Caller, read?: Read): Promise<RpcResponse> => {
@@ -180,21 +172,18 @@ export function createForwarder(deps: {
       ? permits.acquireBulk(signal)
       : permits.acquire(call.method, key, signal))
     if (release === undefined)
-      return retryLater(
-        'client_unavailable',
-        signal.aborted ? 'the call was cancelled' : `${NOT_EXECUTED}too many calls are queued`,
-      )
+      return retryLater('refused', signal.aborted ? 'the call was cancelled' : 'too many calls are queued')
     try {
       // The client may have stalled while the call was queued. Another master can still take it.
       const state = clientState()
-      if (state !== 'connected') return retryLater('client_unavailable', state)
+      if (state !== 'connected') return retryLater(state === 'silent' ? 'stalled' : 'deferred', state)
       metrics.forwardedCalls.add(1)
       return await respond(call, caller.signal, read)
     } catch (error) {
       if (faultCode(error) === undefined) throw error
       if (faultCode(error) === 'net/response-too-large') return failure(TOO_LARGE)
       if (call.isLarge && isRefusedAsTooLarge(error)) return failure(REQUEST_TOO_LARGE)
-      return retryLater('client_unavailable', messageOf(error)) // the client is unreachable or slow
+      return retryLater('lost', messageOf(error)) // the client is unreachable or slow
     } finally {
       release()
     }
@@ -218,7 +207,7 @@ export function createForwarder(deps: {
       return verdict(true)
     }
     const state = clientState()
-    if (state !== 'connected') return retryLater('client_unavailable', state)
+    if (state !== 'connected') return retryLater(state === 'silent' ? 'stalled' : 'deferred', state)
     if (
       isDoubtedProof(method) &&
       sinceRefusedProof !== undefined &&
@@ -249,10 +238,12 @@ function onceEach(client: Pick<ExecutionClient, 'request'>): ExecutionClient['re
   }
 }
 
+/**
+ * A call whose response or run time a caller can make arbitrarily large gets a dedicated connection. Closing it
+ * cancels the call, and an oversized response, which closes a WebSocket, fails no other call.
+ */
 function isUnbounded(method: string): boolean {
-  const passed = PASS_THROUGH.get(method)
-  if (passed !== undefined) return passed.executes === true || passed.off !== undefined
-  return UNBOUNDED_RESPONSE.test(method) || methodOf(method) === undefined
+  return hasTrait(method, 'unbounded') || (methodOf(method)?.costClass ?? 'compute') === 'compute'
 }
 
 /** A client that only lacks the block or its state does offer the method. */
@@ -293,23 +284,16 @@ function parse(body: Uint8Array): Body | undefined {
   }
 }
 
-function toResponse(kind: 'responded' | 'retry', json: string): RpcResponse {
-  return { batch: false, items: [{ kind, json }] }
-}
-
 function verdict(result = false): RpcResponse {
   return toLinkResponse({ kind: 'result', json: String(result) })
 }
 
 function failure(error: RpcError): RpcResponse {
-  return toResponse('responded', errorResponse(error))
+  return toLinkResponse({ kind: 'error', json: JSON.stringify(error) })
 }
 
 /** Builds a response that makes the gateway retry on another master. */
-function retryLater(reason: RetryReason, detail?: string): RpcResponse {
-  return toResponse('retry', errorResponse(retryError(reason, detail)))
-}
-
-function errorResponse(error: RpcError): string {
-  return JSON.stringify({ jsonrpc: '2.0', id: 1, error })
+function retryLater(cause: RetryItem['cause'], detail?: string): RpcResponse {
+  const error = retryError(cause === 'left' ? 'client_on_other_chain' : 'client_unavailable', detail)
+  return { batch: false, items: [{ kind: 'retry', cause, json: errorText('1', error) }] }
 }

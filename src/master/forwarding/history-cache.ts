@@ -14,7 +14,7 @@ import { type HistoryMark, type MasterResponse, writeMasterResponse } from '#lin
 import type { Caller } from '#link/requests.ts'
 import { SingleFlight } from '#link/single-flight.ts'
 import { classifyError, isIndependentOfHead, isMissingData } from '#rpc/dialect/client-errors.ts'
-import { type HistoryRead, historyReadOf, type NamedHash } from '#rpc/history-reads.ts'
+import { type NamedHash, type Need, needOf } from '#rpc/need.ts'
 import type { RpcResponse } from '#rpc/response.ts'
 import { numberNamedBy, type Outcome } from '#rpc/revealed-head.ts'
 import type { BlockRange } from '#rpc/size-errors.ts'
@@ -59,11 +59,11 @@ interface Location {
 interface Entry extends Location {
   readonly response: MasterResponse
   /** What the client must still have. */
-  readonly resources: readonly HistoryRead['needs'][]
+  readonly resources: readonly Need['resource'][]
 }
 
 /** One call, from its arrival to its response. */
-export interface Read extends HistoryCall, HistoryRead {
+export interface Read extends HistoryCall, Need {
   readonly epoch: number | undefined
   /** The newest block that was finalized for everyone when the call arrived, or -1. */
   readonly finalized: number
@@ -91,9 +91,9 @@ export class HistoryCache {
    * @param call.finalized the newest block that is finalized for the caller
    */
   open(call: HistoryCall & { readonly finalized: number; readonly blockNumber?: unknown }): Read | undefined {
-    const read = historyReadOf(call)
-    if (read === undefined) return undefined
-    const { method, params } = call
+    const { method, params, blockNumber } = call
+    const read = needOf(call, { numberOf: () => (typeof blockNumber === 'number' ? blockNumber : undefined) })
+    if ((read.range ?? read.named) === undefined) return undefined
     const finality = this.#finality()
     const finalized = Math.min(finality?.number ?? -1, call.finalized || -1)
     const location = read.range
@@ -178,7 +178,7 @@ export class HistoryCache {
     const client = this.#deps.client()
     if (location === undefined || client?.profile === undefined) return { isFinal: false, mark: undefined }
     const { from } = location.range
-    const has = (resource: HistoryRead['needs']): boolean => retains(client, resource, from)
+    const has = (resource: Need['resource']): boolean => retains(client, resource, from)
     // A block above the finalized one may be absent because the client has not reached it.
     const isOld = from <= read.finalized || !isAbsent(method, result)
     const isIncomplete = error === undefined && isOld && mayBeIncomplete(read, result, { client, from })
@@ -268,6 +268,6 @@ export function toLinkResponse(response: MasterResponse): RpcResponse {
   return { batch: false, items: [{ kind: 'responded', json: writeMasterResponse(response) }] }
 }
 
-function hashKey({ by, hash }: NamedHash): string {
+function hashKey({ by, hash }: Record<keyof NamedHash, string>): string {
   return `${by[0]}${hash}`
 }

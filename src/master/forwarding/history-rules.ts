@@ -8,12 +8,13 @@
 import { toHex, utf8 } from '#lib/bytes.ts'
 import { isPlainObject } from '#rpc/decode/go-struct.ts'
 import { classifyError } from '#rpc/dialect/client-errors.ts'
-import { blockSpecOf, type HistoryRead } from '#rpc/history-reads.ts'
+import type { Need } from '#rpc/need.ts'
 import { CLIENT_TRACERS, PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { clientTracersOf } from '#rpc/pass-through/tracers.ts'
 import type { Outcome } from '#rpc/revealed-head.ts'
 import { keccak256 } from '#wasm/keccak.ts'
 import { oldestAt } from '#master/profile/profile.ts'
+import { hasTrait, methodOf } from '#rpc/method-table.ts'
 import type { MasterStatusSnapshot } from './status-tracker.ts'
 
 export interface HistoryCall {
@@ -23,21 +24,6 @@ export interface HistoryCall {
 
 type ClientData = Pick<MasterStatusSnapshot, 'profile' | 'clientNumber'>
 
-/** Methods whose result depends on more than the blocks that they name. */
-const IMPERMANENT: ReadonlySet<string> = new Set([
-  'eth_createAccessList', // geth fills in the fees that it suggests at its head
-  'eth_feeHistory', // its range is cut to what the client has and allows
-  'eth_callBundle', // Erigon takes transactions from its pool
-  // These describe the client's database, or depend on the preimages in it.
-  'debug_accountRange',
-  'debug_dumpBlock',
-  'debug_getAccessibleState',
-  'debug_stateSize',
-  'debug_storageRangeAt',
-  'bor_getInvalidPreconfBlocks',
-])
-/** Methods that have a result for every block. */
-const OF_WHOLE_BLOCK = /^(eth_get(Block|Header|UncleCount)|debug_getRaw(Block|Header|Receipts)$|trace_block$)/
 const EMPTY = /^0x0*$/
 const INTERRUPTED = /timeout|timed out|abort|cancel|interrupt/i
 /** The client may prune for a new head before the master has seen it. */
@@ -59,24 +45,24 @@ export function suggestsRewind(method: string, { result, error }: Outcome): bool
 
 /** Returns true if another client may have more than this result shows, for blocks from number `from` on. */
 export function mayBeIncomplete(
-  { method, needs }: HistoryCall & Pick<HistoryRead, 'needs'>,
+  { method, resource }: HistoryCall & Pick<Need, 'resource'>,
   result: unknown,
   { client, from }: { readonly client: ClientData; readonly from: number },
 ): boolean {
-  if (isAbsent(method, result) && OF_WHOLE_BLOCK.test(method)) return true
+  if (isAbsent(method, result) && hasTrait(method, 'everyBlock')) return true
   if (isAbsent(method, result) && !retains(client, 'blocks', from)) return true
   // Nothing is known of a client that does not serve a block's receipts.
-  const isMeasured = needs === 'receipts' && client.profile?.storedReceipts.kind === 'offered'
+  const isMeasured = resource === 'receipts' && client.profile?.storedReceipts.kind === 'offered'
   return isMeasured && (result === null || Array.isArray(result)) && !retains(client, 'receipts', from)
 }
 
 /** Returns the resources that the client must have for a result to be cached, or undefined if it never is. */
 export function resourcesBehind(
-  call: HistoryCall & Pick<HistoryRead, 'needs'>,
+  call: HistoryCall & Pick<Need, 'resource'>,
   result: unknown,
-): readonly HistoryRead['needs'][] | undefined {
-  const { method, needs } = call
-  if (IMPERMANENT.has(method) || isAbsent(method, result) || hasFailedItem(result)) return undefined
+): readonly Need['resource'][] | undefined {
+  const { method, resource } = call
+  if (hasTrait(method, 'impermanent') || isAbsent(method, result) || hasFailedItem(result)) return undefined
   // A script may read the clock.
   if (
     clientTracersOf(call).some((name) => !CLIENT_TRACERS.has(name) || CLIENT_TRACERS.get(name)?.isJavaScript)
@@ -85,13 +71,13 @@ export function resourcesBehind(
   const isEmpty = Array.isArray(result)
     ? result.length === 0
     : typeof result === 'string' && EMPTY.test(result)
-  return isEmpty || needs === 'receipts' ? ['blocks', needs] : ['blocks']
+  return isEmpty || resource === 'receipts' ? ['blocks', resource] : ['blocks']
 }
 
 /** Returns whether a client whose head is at `clientNumber` has a resource for the blocks from number `from` on. */
 export function retains(
   { profile, clientNumber }: ClientData,
-  resource: HistoryRead['needs'],
+  resource: Need['resource'],
   from: number,
 ): boolean {
   if (profile === undefined) return false
@@ -116,7 +102,7 @@ function hasFailedItem(result: unknown, isItem = false): boolean {
  */
 export function keyOf({ method, params }: HistoryCall, number?: number): string {
   const given = params.slice(0, params.findLastIndex((value) => value !== null) + 1)
-  const [only] = blockSpecOf(method)?.blocks ?? []
+  const [only] = methodOf(method)?.blocks ?? []
   // No replica has validated the parameters of a pass-through method.
   const isRenamed =
     number !== undefined && only?.by === 'block' && only.field === undefined && !PASS_THROUGH.has(method)

@@ -9,8 +9,9 @@
 import { fromHex } from '#lib/bytes.ts'
 import { revertMessage } from '#rpc/encode/revert.ts'
 import { CODE, type RpcError } from '#rpc/errors.ts'
-import { isConditionalSend, methodOf } from '#rpc/method-table.ts'
-import { PASS_THROUGH, STATE_CONTEXT } from '#rpc/pass-through/table.ts'
+import { hasTrait } from '#rpc/method-table.ts'
+import { needOf } from '#rpc/need.ts'
+import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { ERROR_TABLE, HEAD_INDEPENDENT, type ErrorKind } from './error-table.ts'
 
 /** Erigon and Nethermind put a category before the reason why their pool rejects a transaction. */
@@ -69,7 +70,7 @@ export function toGethError(method: string, error: RpcError, params?: unknown): 
   if (PASS_THROUGH.has(method) && !ABOUT_THE_SERVER.includes(kind)) return error
   if (method === 'eth_callMany' && message.startsWith('call_many error')) return error // as on a replica
   // Bundlers recognise a failed condition by its code.
-  if (kind === 'other' && isConditionalSend(method)) return error
+  if (kind === 'other' && hasTrait(method, 'conditional')) return error
   const reverted = revertOf(error)
   if (reverted !== undefined) return reverted
   switch (kind) {
@@ -140,9 +141,7 @@ function revertOf(error: RpcError): RpcError | undefined {
 
 /** geth words this error by the method, and by whether the block was selected by its hash. */
 function unknownBlockMessage(method: string, params: unknown): string {
-  const { index = 0 } = method === 'eth_callMany' ? STATE_CONTEXT : (methodOf(method)?.block ?? {})
-  const given = Array.isArray(params) ? params[index] : undefined
-  const selector: unknown = given?.blockHash ?? given?.blockNumber ?? given
+  const selector = needOf({ method, params }).blocks[0]?.value
   const isHex = typeof selector === 'string' && /^0x[\da-f]{1,64}$/i.test(selector)
   const isHash = isHex && selector.length === 66
   if (method === 'eth_getLogs' && isHash) return 'unknown block'

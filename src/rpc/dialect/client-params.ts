@@ -69,11 +69,25 @@ const rewriteOfRead = createParamRewrites({ ...VALUES, struct: structWithOneInpu
 /** For a method that builds a transaction, and for `eth_callMany`, a replica too rejects differing `input` and `data`. */
 const rewriteOfTransaction = createParamRewrites(VALUES)
 
-/** geth has no trace filter, and a replica matches its names exactly. */
+/** Keeps only these fields of a filter. A replica ignores any others, and reth rejects them. */
+function onlyFields(filter: unknown, names: readonly string[]): unknown {
+  if (!isPlainObject(filter)) return filter
+  return Object.fromEntries(
+    Object.entries(filter).filter(([name, value]) => value !== null && names.includes(name)),
+  )
+}
+const LOG_FILTER = ['blockHash', 'fromBlock', 'toBlock', 'address', 'topics']
+const TRACE_FILTER = ['fromBlock', 'toBlock', 'fromAddress', 'toAddress', 'mode', 'after', 'count']
+
 const REWRITES: ReadonlyMap<string, readonly Rewrite[]> = new Map(
   Object.entries<Method>(METHODS).map(([name, method]) => {
     const rewriteOf = /Transaction$|^eth_callMany$/.test(name) ? rewriteOfTransaction : rewriteOfRead
-    const { params } = signatureOf(method)
-    return [name, params.map((param) => (param.type === 'traceFilter' ? unchanged : rewriteOf(param)))]
+    const rewrites = signatureOf(method).params.map((param): Rewrite => {
+      const rewrite = rewriteOf(param)
+      // A replica matches the names of a trace filter exactly.
+      if (param.type === 'traceFilter') return (filter) => rewrite(onlyFields(filter, TRACE_FILTER))
+      return param.type === 'filter' ? (filter) => onlyFields(rewrite(filter), LOG_FILTER) : rewrite
+    })
+    return [name, rewrites]
   }),
 )

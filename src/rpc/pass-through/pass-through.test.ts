@@ -5,19 +5,27 @@ import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import { mayRevealBlock } from '#rpc/revealed-head.ts'
+import { type KnownChain, needOf, withoutTags } from '#rpc/need.ts'
 import { forbiddenBecause } from './forbidden.ts'
-import { pinParams, type ServedChain } from './pin.ts'
-import { type BlockParam, PASS_THROUGH, type PassThroughMethod, WITH_CLIENT_TRACER } from './table.ts'
+import { type BlockParam, PASS_THROUGH } from './table.ts'
 
 const hashOf = (number: number) => `0x${number.toString(16).padStart(64, '0')}` as BlockHash
 const refOf = (number: number) => ({ number, hash: hashOf(number) })
 /** It has stored block 17, which is not served yet, and none before block 5. */
-const CHAIN: ServedChain = {
+const CHAIN: KnownChain = {
   head: { head: refOf(16), safe: refOf(12), finalized: refOf(8) } as HeadContext,
-  numberOf: (hash) => (Number(hash) >= 5 && Number(hash) <= 17 ? Number(hash) : undefined),
+  numberOf: ({ hash }) => (Number(hash) >= 5 && Number(hash) <= 17 ? Number(hash) : undefined),
 }
-const pin = (method: string, params: unknown) =>
-  pinParams(PASS_THROUGH.get(method) as PassThroughMethod, params, CHAIN)
+
+function pin(method: string, params: unknown, only?: BlockParam) {
+  const need = needOf({ method, params }, CHAIN, only && [only])
+  const isLater = need.blocks.some(({ number = 0 }) => number > 16)
+  return {
+    kind: isLater ? 'beyondHead' : 'forward',
+    params: withoutTags(params, need),
+    isPinned: need.range !== undefined,
+  }
+}
 
 test('every method of geth and reth is listed, needs its exact name, or is refused', () => {
   const text = readFileSync(new URL('./testdata/client-methods.txt', import.meta.url), 'utf8')
@@ -52,11 +60,10 @@ test('the diagnostics of other clients can be named', () => {
     assert.equal(forbiddenBecause(method), undefined, method)
 })
 
-test('pinParams pins every block parameter of every method', () => {
-  for (const [name, method] of [...PASS_THROUGH, ...WITH_CLIENT_TRACER])
+test('needOf resolves every block parameter of every method', () => {
+  for (const [name, method] of PASS_THROUGH)
     for (const param of method.blocks) {
-      const alone = { ...method, blocks: [param] }
-      const pinOne = (value: unknown) => pinParams(alone, paramsWith(param, value), CHAIN)
+      const pinOne = (value: unknown) => pin(name, paramsWith(param, value), param)
       const forwarded = (value: unknown, isPinned = method.readsHead !== true) => ({
         kind: 'forward',
         params: paramsWith(param, value),
@@ -78,12 +85,11 @@ test('pinParams pins every block parameter of every method', () => {
       for (const later of ['0x11', 17]) assert.equal(pinOne(later).kind, 'beyondHead', name)
       for (const other of ['pending', 'Latest', '17', -1])
         assert.deepEqual(pinOne(other), forwarded(other, false), name)
-      if (param.defaultsToLatest)
-        assert.deepEqual(pinParams(alone, undefined, CHAIN), forwarded('0x10'), name)
+      if (param.fallback) assert.deepEqual(pin(name, undefined, param), forwarded('0x10'), name)
     }
 })
 
-test('pinParams keeps the other fields of a context, and does not trust an ambiguous one', () => {
+test('needOf keeps the other fields of a context, and does not trust an ambiguous one', () => {
   const pinned = (...params: unknown[]) => ({ kind: 'forward', params, isPinned: true })
   assert.deepEqual(
     pin('debug_traceCallMany', [[], { BlockNumber: 'latest', transactionIndex: 1 }]),
@@ -117,7 +123,7 @@ function paramsWith({ index, field }: BlockParam, value: unknown): unknown[] {
   return [...Array(index).fill(null), field === undefined ? value : { [field]: value }]
 }
 
-test('pinParams follows geth in reading every tag of debug_getAccessibleState as the head', () => {
+test('needOf follows geth in reading every tag of debug_getAccessibleState as the head', () => {
   assert.deepEqual(pin('debug_getAccessibleState', ['safe', 'earliest']), {
     kind: 'forward',
     params: ['0x10', '0x10'],

@@ -2,7 +2,7 @@
  * The pass-through table: the read-only methods and built-in tracers of execution clients that replicas lack,
  * and that a gateway forwards instead (docs/operations/forwarding.md).
  *
- * Replicas pin a call with this table, gateways decide from it what a caller may use, and the docs list it. To
+ * Its rows join those of method-table.ts. Gateways decide from it what a caller may use, and the docs list it. To
  * add a method, read its handler in each client that has it, and look for parameters that name a file.
  */
 
@@ -17,8 +17,12 @@ export interface PassThroughMethod {
   readonly clients: string
   /** The parameters that select a block. */
   readonly blocks: readonly BlockParam[]
-  /** Set if the result depends on the client's own head whatever the parameters are. */
+  /** Set if it reads receipts or logs rather than state. */
+  readonly data?: 'receipts'
+  /** These three are traits of method-table.ts. */
   readonly readsHead?: true
+  readonly readsPool?: true
+  readonly impermanent?: true
   /** Set if the method is off by default, because one call can occupy the client for a long time. */
   readonly off?: 'database' | 'range' | 'witness'
   /** Set if a call executes transactions. */
@@ -33,30 +37,26 @@ export interface BlockParam {
   readonly field?: string
   /** `block` is a tag, number or hash, and `transaction` is the hash of a transaction in the block. */
   readonly by: 'block' | 'transaction'
-  /** Whether clients read a missing value as `latest`. */
-  readonly defaultsToLatest: boolean
+  /** The block that a missing value stands for. */
+  readonly fallback?: 'latest' | 'earliest'
   /** Set if clients read `safe`, `finalized` and `earliest` as `latest`. */
   readonly ignoresTags?: true
   /** Set if clients accept only a hash. A tag is then left for them to reject. */
   readonly isHashOnly?: true
-  /** Set if a `blockHash` beside the field selects nothing. */
-  readonly ignoresBlockHash?: true
+  /** Set if every client accepts `{ blockHash }` in its place (EIP-1898). */
+  readonly takesHash?: boolean
 }
 
 const block = (index: number, field?: string): BlockParam => ({
   index,
   ...(field !== undefined && { field }),
   by: 'block',
-  defaultsToLatest: false,
 })
-const latest = (index: number, field?: string): BlockParam => ({
-  ...block(index, field),
-  defaultsToLatest: true,
-})
+const latest = (index: number, field?: string): BlockParam => ({ ...block(index, field), fallback: 'latest' })
 const hash = (index: number): BlockParam => ({ ...block(index), isHashOnly: true })
 /** The block of `eth_callMany`, which replicas serve, and of `debug_traceCallMany`. */
 export const STATE_CONTEXT = latest(1, 'blockNumber')
-const TRANSACTION: BlockParam = { index: 0, by: 'transaction', defaultsToLatest: false }
+const TRANSACTION: BlockParam = { index: 0, by: 'transaction' }
 const FILTER = [block(0, 'fromBlock'), latest(0, 'toBlock'), block(0, 'blockHash')]
 
 const read = (clients: string, ...blocks: BlockParam[]): PassThroughMethod => ({ clients, blocks })
@@ -70,6 +70,9 @@ const witness = (...args: Parameters<typeof read>): PassThroughMethod => ({
   ...read(...args),
   off: 'witness',
 })
+const pool = (clients: string): PassThroughMethod => ({ ...atHead(clients), readsPool: true })
+const receipts = (method: PassThroughMethod): PassThroughMethod => ({ ...method, data: 'receipts' })
+const impermanent = (method: PassThroughMethod): PassThroughMethod => ({ ...method, impermanent: true })
 const database = (clients: string): PassThroughMethod => ({ ...atHead(clients), off: 'database' })
 
 const TABLE: Readonly<Record<string, PassThroughMethod>> = {
@@ -79,26 +82,26 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   eth_mining: read('reth, Erigon, bor'),
   eth_protocolVersion: read('reth, Erigon, Nethermind, Besu'),
   // reth takes one object, and Erigon a list of transaction hashes and a block.
-  eth_callBundle: execute('reth, Erigon', block(0, 'stateBlockNumber'), block(1)),
+  eth_callBundle: impermanent(execute('reth, Erigon', block(0, 'stateBlockNumber'), block(1))),
   eth_getAccount: read('reth, Nethermind', latest(1)),
   eth_getBlockAccessList: read('reth, Erigon, Nethermind, Besu', block(0)),
   eth_getBlockAccessListByBlockHash: read('reth', block(0)),
   eth_getBlockAccessListByBlockNumber: read('reth', block(0)),
   eth_getBlockAccessListRaw: read('reth', block(0)),
-  eth_getBorBlockLogs: range('bor', latest(0, 'fromBlock'), ...FILTER.slice(1)),
-  eth_getBorBlockReceipt: read('bor', block(0)),
+  eth_getBorBlockLogs: receipts(range('bor', latest(0, 'fromBlock'), ...FILTER.slice(1))),
+  eth_getBorBlockReceipt: receipts(read('bor', block(0))),
   eth_getMultiProof: read('reth', latest(1)),
   eth_getRootHash: range('bor', block(0), block(1)),
   eth_getTdByHash: read('bor', block(0)),
   eth_getTdByNumber: read('bor', block(0)),
-  eth_getTransactionBySenderAndNonce: atHead('reth, Besu'),
-  eth_getTransactionReceiptsByBlock: read('bor', block(0)),
+  eth_getTransactionBySenderAndNonce: pool('reth, Besu'),
+  eth_getTransactionReceiptsByBlock: receipts(read('bor', block(0))),
   eth_getTxWitness: witness('Erigon', block(0)),
   eth_getWitness: witness('Erigon', block(0)),
 
   debug_accountAt: execute('reth, Erigon, Besu', block(0)),
   debug_accountInfoAt: execute('reth', block(0)),
-  debug_accountRange: range('geth, Erigon, Besu, bor', block(0)),
+  debug_accountRange: impermanent(range('geth, Erigon, Besu, bor', block(0))),
   debug_chainConfig: read('reth'),
   debug_chaindbProperty: database('geth, bor'),
   debug_codeByHash: read('reth', latest(1)),
@@ -106,14 +109,12 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   debug_dbAncient: database('geth, bor'),
   debug_dbAncients: database('geth, bor'),
   debug_dbGet: database('geth, reth, bor'),
-  debug_dumpBlock: range('geth, bor', block(0)),
+  debug_dumpBlock: impermanent(range('geth, bor', block(0))),
   debug_executionWitness: witness('geth, reth, Erigon, Nethermind, bor', block(0)),
   debug_executionWitnessByBlockHash: witness('reth', block(0)),
   debug_executionWitnessByHash: witness('bor', block(0)),
-  debug_getAccessibleState: range(
-    'geth, bor',
-    { ...block(0), ignoresTags: true },
-    { ...block(1), ignoresTags: true },
+  debug_getAccessibleState: impermanent(
+    range('geth, bor', { ...block(0), ignoresTags: true }, { ...block(1), ignoresTags: true }),
   ),
   // geth and Nethermind take the name of a file to write.
   debug_getBadBlocks: { ...read('geth, reth, Erigon, Nethermind, Besu, bor'), paramsMax: 0 },
@@ -127,8 +128,8 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   debug_replayBadBlock: execute('geth'),
   debug_simulateV1: execute('Nethermind', latest(1)),
   debug_stateRootWithUpdates: witness('reth', latest(1)),
-  debug_stateSize: read('bor', latest(0)),
-  debug_storageRangeAt: range('geth, Erigon, Nethermind, Besu, bor', block(0)),
+  debug_stateSize: impermanent(read('bor', latest(0))),
+  debug_storageRangeAt: impermanent(range('geth, Erigon, Nethermind, Besu, bor', block(0))),
   debug_traceCallMany: execute('reth, Erigon, Nethermind', STATE_CONTEXT),
   debug_traceTransactionByBlockAndIndex: execute('Nethermind', block(0)),
   debug_traceTransactionByBlockhashAndIndex: execute('Nethermind', block(0)),
@@ -142,13 +143,13 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   trace_transactionOpcodeGas: execute('reth', TRANSACTION),
 
   ots_getApiLevel: read('reth, Erigon'),
-  ots_getBlockDetails: read('reth, Erigon', block(0)),
-  ots_getBlockDetailsByHash: read('reth, Erigon', block(0)),
-  ots_getBlockTransactions: read('reth, Erigon', block(0)),
+  ots_getBlockDetails: receipts(read('reth, Erigon', block(0))),
+  ots_getBlockDetailsByHash: receipts(read('reth, Erigon', block(0))),
+  ots_getBlockTransactions: receipts(read('reth, Erigon', block(0))),
   ots_getContractCreator: { ...atHead('reth, Erigon'), executes: true },
   ots_getHeaderByNumber: read('reth', block(0)),
   ots_getInternalOperations: execute('reth, Erigon', TRANSACTION),
-  ots_getTransactionBySenderAndNonce: atHead('reth, Erigon'),
+  ots_getTransactionBySenderAndNonce: pool('reth, Erigon'),
   ots_getTransactionError: execute('reth, Erigon', TRANSACTION),
   ots_hasCode: read('reth, Erigon', latest(1)),
   ots_searchTransactionsAfter: { ...range('Erigon'), readsHead: true },
@@ -164,23 +165,23 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   erigon_forks: read('Erigon'),
   erigon_getBalanceChangesInBlock: read('Erigon', block(0)),
   erigon_getBlockByTimestamp: atHead('Erigon'),
-  erigon_getBlockReceiptsByBlockHash: read('Erigon', block(0)),
+  erigon_getBlockReceiptsByBlockHash: receipts(read('Erigon', block(0))),
   erigon_getHeaderByHash: read('Erigon', block(0)),
   erigon_getHeaderByNumber: read('reth, Erigon', block(0)),
-  erigon_getLatestLogs: range('Erigon', ...FILTER),
-  erigon_getLogs: range('Erigon', ...FILTER),
-  erigon_getLogsByHash: read('Erigon', block(0)),
+  erigon_getLatestLogs: receipts(range('Erigon', ...FILTER)),
+  erigon_getLogs: receipts(range('Erigon', ...FILTER)),
+  erigon_getLogsByHash: receipts(read('Erigon', block(0))),
   overlay_callConstructor: { ...execute('Erigon'), readsHead: true },
-  overlay_getLogs: range('Erigon', latest(0, 'fromBlock'), ...FILTER.slice(1)),
+  overlay_getLogs: receipts(range('Erigon', latest(0, 'fromBlock'), ...FILTER.slice(1))),
 
-  parity_getBlockReceipts: read('Nethermind', latest(0)),
+  parity_getBlockReceipts: receipts(read('Nethermind', latest(0))),
   // Erigon rejects every block but `latest`, even the head's number.
   parity_listStorageKeys: { ...range('Erigon'), readsHead: true },
-  parity_pendingTransactions: atHead('Nethermind'),
+  parity_pendingTransactions: pool('Nethermind'),
   proof_call: witness('Nethermind', latest(1)),
   proof_getProofWithMeta: read('Nethermind', latest(2)),
   proof_getTransactionByHash: read('Nethermind', TRANSACTION),
-  proof_getTransactionReceipt: execute('Nethermind', TRANSACTION),
+  proof_getTransactionReceipt: receipts(execute('Nethermind', TRANSACTION)),
   rbuilder_calculateStateRoot: witness('Nethermind', block(0)),
   rbuilder_getCodeByHash: atHead('Nethermind'),
 
@@ -188,9 +189,9 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   ibft_getValidatorsByBlockNumber: read('Besu', block(0)),
   qbft_getValidatorsByBlockHash: read('Besu', block(0)),
   qbft_getValidatorsByBlockNumber: read('Besu', block(0)),
-  txpool_besuPendingTransactions: atHead('Besu'),
-  txpool_besuStatistics: atHead('Besu'),
-  txpool_besuTransactions: atHead('Besu'),
+  txpool_besuPendingTransactions: pool('Besu'),
+  txpool_besuStatistics: pool('Besu'),
+  txpool_besuTransactions: pool('Besu'),
 
   bor_blockNumber: atHead('bor'),
   bor_forks: read('bor'),
@@ -198,15 +199,15 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   bor_getBalanceChangesInBlock: read('bor', block(0)),
   bor_getBlockByTimestamp: atHead('bor'),
   bor_getBlockGasParams: read('bor', block(0)),
-  bor_getBlockReceiptsByBlockHash: read('bor', block(0)),
+  bor_getBlockReceiptsByBlockHash: receipts(read('bor', block(0))),
   bor_getCurrentProposer: atHead('Erigon, bor'),
   bor_getCurrentValidators: atHead('Erigon, bor'),
   bor_getHeaderByHash: read('bor', block(0)),
   bor_getHeaderByNumber: read('bor', block(0)),
-  bor_getInvalidPreconfBlocks: range('bor', block(0), block(1)),
-  bor_getLatestLogs: range('bor', ...FILTER),
-  bor_getLogs: range('bor', ...FILTER),
-  bor_getLogsByHash: read('bor', block(0)),
+  bor_getInvalidPreconfBlocks: impermanent(range('bor', block(0), block(1))),
+  bor_getLatestLogs: receipts(range('bor', ...FILTER)),
+  bor_getLogs: receipts(range('bor', ...FILTER)),
+  bor_getLogsByHash: receipts(read('bor', block(0))),
   bor_getPreconfTransactionReceipt: atHead('bor'),
   bor_getRootHash: range('Erigon, bor', block(0), block(1)),
   bor_getSigners: read('Erigon, bor', latest(0)),
@@ -221,19 +222,6 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
 }
 
 export const PASS_THROUGH: ReadonlyMap<string, PassThroughMethod> = new Map(Object.entries(TABLE))
-
-/** The methods that replicas serve with their own tracers, and that are passed through with any other. */
-export const WITH_CLIENT_TRACER: ReadonlyMap<string, PassThroughMethod> = new Map(
-  Object.entries({
-    debug_intermediateRoots: execute('', block(0)),
-    debug_traceBadBlock: execute(''),
-    debug_traceBlock: { ...execute(''), readsHead: true },
-    debug_traceBlockByHash: execute('', block(0)),
-    debug_traceBlockByNumber: execute('', block(0)),
-    debug_traceCall: execute('', latest(1)),
-    debug_traceTransaction: execute('', TRANSACTION),
-  } satisfies Record<string, PassThroughMethod>),
-)
 
 /** The position of the tracer's options in each method that has them. */
 export const TRACER_OPTIONS: ReadonlyMap<string, number> = new Map(

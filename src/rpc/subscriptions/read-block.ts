@@ -8,9 +8,8 @@ import type { CallerKey } from '#lib/fairness/caller-key.ts'
 import type { Clock } from '#io/clock.ts'
 import { collectBody } from '#io/net/http.ts'
 import type { BlockPart } from '#rpc/subscriptions/machine/event-queue.ts'
-import type { RpcResponse } from '#rpc/response.ts'
+import { type RpcResponse, textOf } from '#rpc/response.ts'
 import { newHeadJson } from '#rpc/encode/new-head.ts'
-import { isClientOnly } from '#rpc/forward-reasons.ts'
 import { resultText } from '#rpc/errors.ts'
 import { BLOCK_READ_TIMEOUT_MS } from './limits.ts'
 
@@ -60,7 +59,7 @@ export function createBlockReader(request: BodyRequester, clock: Clock, signal: 
       const [item] = response?.items ?? []
       const result = await resultOf(response)
       // Only a client has the receipts that no root commits to. Subscribers get the others.
-      if (!isNarrowed && item?.kind === 'forward' && isClientOnly(item.request)) {
+      if (!isNarrowed && item?.kind === 'forward' && item.reason === 'client_only') {
         body = bodyWith({ blockHash: block, committedOnly: true })
         isNarrowed = true
         continue
@@ -105,8 +104,7 @@ export async function resultOf(response: RpcResponse | undefined): Promise<strin
   try {
     if (item?.kind === 'forward') return 'null'
     if (item?.kind !== 'responded' && item?.kind !== 'encoded' && item?.kind !== 'streamed') return undefined
-    const body = item.kind === 'responded' ? item.json : item.kind === 'encoded' ? item.parts : item.stream
-    const text = fromUtf8(await collectBody({ body }))
+    const text = fromUtf8(await collectBody({ body: textOf(item) }))
     if (!text.startsWith(BEFORE)) return undefined
     return text.slice(BEFORE.length, -AFTER.length)
   } catch {

@@ -467,16 +467,16 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a read of a block that the execution client has dropped is not held',
     file: 'src/gateway/batch-order.ts',
-    find: 'if (execution.staleHead === undefined) return',
-    replace: 'return',
+    find: 'let tried = execution.staleHead',
+    replace: 'let tried',
     caughtBy: ['live'],
     scenario: 'dropped-blocks',
   },
   {
     name: "order: a response is not held until the execution client's head is served",
     file: 'src/gateway/forward/hold.ts',
-    find: 'while (settled?.clientHead !== undefined) {',
-    replace: 'while (settled?.clientHead === null) {',
+    find: "return { kind: 'answer', value, reveals }",
+    replace: "return { kind: 'answer', value }",
     caughtBy: ['P3'],
     scenario: 'lagging',
     seedsMin: 200,
@@ -491,8 +491,8 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: "history: a pruned client's logs are returned while the client that has them is unavailable",
     file: 'src/gateway/forward/forward.ts',
-    find: 'return covered.length < masters.count() ? undecided : reply',
-    replace: 'return reply',
+    find: "if (response.isIncomplete) return 'partial'",
+    replace: "if (response.isIncomplete) return 'lacks'",
     test: ['src/gateway/history.e2e.test.ts', 'only if no client has more'],
   },
   {
@@ -540,8 +540,8 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: 'polls: a referral forgets that the first replica has found the receipt',
-    file: 'src/gateway/routing/referral.ts',
-    find: "read.reason === 'client_only' ? read.reason : ",
+    file: 'src/gateway/forward/call-route.ts',
+    find: "this.lack?.reason === 'client_only' || ",
     replace: '',
     test: ['src/gateway/transactions/receipt-polls.test.ts', 'finds but cannot encode'],
   },
@@ -576,7 +576,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'order: the reads of a batch move to a block after its own transaction',
     file: 'src/gateway/batch-order.ts',
-    find: ' || !receipts.every(isNoReceipt)',
+    find: '.every(isNoReceipt)',
     replace: '',
     test: ['src/gateway/batch-order.test.ts', 'the reads of a batch move'],
   },
@@ -753,9 +753,9 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   },
   {
     name: "a call for a client is not pinned to the request's block",
-    file: 'src/replica/rpc/call/forwarded-request.ts',
-    find: 'return hash === undefined ? quantityText(number) : { blockHash: hash }',
-    replace: "return hash === undefined ? quantityText(number) : 'latest'",
+    file: 'src/gateway/forward/pin.ts',
+    find: 'hash === undefined ? quantityText(only.number) : { blockHash: hash }',
+    replace: "hash === undefined ? quantityText(only.number) : 'latest'",
     caughtBy: ['P1', 'P2'],
     scenario: 'attached',
   },
@@ -788,7 +788,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     // also receives each status 30 ms late, which is not a bug but widens the window.
     name: 'subscribers follow the fastest replica instead of the served head',
     file: 'src/gateway/gateway.ts',
-    find: 'const events = createChainEvents({ request: createReader(true), clock, log, metrics: eventMetrics }, scope)',
+    find: 'const events = createChainEvents({ request, clock, log, metrics: monitoring.eventMetrics }, scope)',
     replace: `let newest = -1, isOpen = false
       const { take } = head
       head.take = (input) => clock.after(30, () => take(input))
@@ -797,7 +797,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
         const link = links.all('replica').find((link) => link.lastStatus()?.status.head?.position >= newest)
         return (await link?.request({ head: link.lastStatus().status.head, body, deadlineMs: 1000 }, { signal }))?.response
       }
-      const early = createChainEvents({ request: readFastest, clock, log, metrics: eventMetrics }, scope)
+      const early = createChainEvents({ request: readFastest, clock, log, metrics: monitoring.eventMetrics }, scope)
       const served = (at) => at.position > newest && ((newest = at.position), early.served(at))
       const learn = ({ position, change }) => {
         early.addMove({ position, change })
@@ -914,8 +914,8 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'hosts: any block number is served without a lease',
     file: 'src/gateway/finalized-reads.ts',
-    find: 'one > finalized.number',
-    replace: 'false',
+    find: '=> number > finalized.number',
+    replace: '=> false',
     caughtBy: ['P3', 'P4'],
     scenario: 'hosts',
     fault: 'cut-leaders-host',

@@ -24,13 +24,7 @@ import type { Body, BodyItem, Call } from '#rpc/envelope.ts'
 import { CODE, type RpcError, TIMED_OUT } from '#rpc/errors.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
-import {
-  type CallResponse,
-  failure,
-  retryLater,
-  missingIndexError,
-  runCall,
-} from '#replica/rpc/call/run-call.ts'
+import { type CallResponse, failure, type Retry, retryLater, runCall } from '#replica/rpc/call/run-call.ts'
 import {
   type RpcContext,
   canServeHead,
@@ -362,9 +356,7 @@ export class BatchExecution implements RpcContext {
 
   #run(call: Call, place: Place): SlicedOutcome | SlicedCall {
     const { sliced, methods, log } = this.#deps
-    const { head, untilMs = Number.POSITIVE_INFINITY } = this.#request
-    const missing = head === undefined ? missingIndexError(call, this) : undefined
-    if (missing !== undefined) return failure(call, missing)
+    const { untilMs = Number.POSITIVE_INFINITY } = this.#request
     if (place === 'compute') return OFFLOAD
     if (this.#length > this.settings.batchResponseBytesMax) return failure(call, TOO_LARGE)
     if (this.#nowMs >= untilMs) return failure(call, TIMED_OUT)
@@ -576,6 +568,6 @@ function offloadError(
   }
 }
 
-export function notYetServed(number: number): RpcError {
-  return retryError('block_not_applied', `block ${number}`)
+export function notYetServed(number: number): Retry {
+  return { cause: 'early', block: number, error: retryError('block_not_applied', `block ${number}`) }
 }

@@ -5,13 +5,12 @@
  * feed cannot change the result. Any other call (a tag, an unknown hash, a transaction by hash) may depend on
  * blocks that the replica has not reached yet (P3 and P4 in docs/internals/promises.md).
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Call } from '#rpc/envelope.ts'
-import { blockSpecOf } from '#rpc/history-reads.ts'
+import { isExplicit, type NamedHash, needOf } from '#rpc/need.ts'
 import { methodOf } from '#rpc/method-table.ts'
-import { selectedBlocks } from '#rpc/pass-through/pin.ts'
 import type { Snapshot } from '#store/snapshot.ts'
+import { toClientParams } from '#rpc/dialect/client-params.ts'
 import type { Calls } from './batch-execution.ts'
 
 /**
@@ -37,10 +36,8 @@ export function finalizedHeadFor(
 /** Returns the number of the newest block that a call reads, or infinity if that may be any block. */
 function newestBlockOf({ method, params }: Call, snapshot: Snapshot): number {
   // A trace may wait for state, and would take a CPU from the applier.
-  const spec = methodOf(method)?.costClass === 'compute' ? undefined : blockSpecOf(method)
-  const numbers = (spec && selectedBlocks(spec, params))?.map((block) => {
-    if (typeof block === 'number') return block
-    return (block.by === 'block' ? snapshot.numberOf(block.hash as BlockHash) : undefined) ?? Infinity
-  })
-  return Math.max(...(numbers ?? [Infinity]))
+  if (methodOf(method)?.costClass === 'compute') return Infinity
+  const numberOf = ({ hash, by }: NamedHash) => (by === 'block' ? snapshot.numberOf(hash) : undefined)
+  const need = needOf({ method, params: toClientParams(method, params) }, { numberOf })
+  return isExplicit(need) ? (need.range?.to ?? Infinity) : Infinity
 }

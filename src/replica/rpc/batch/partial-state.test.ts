@@ -14,6 +14,9 @@ import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import type { MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
+import { inSnapshot } from '#store/store.ts'
+import { ownCall } from '#gateway/forward/calls.ts'
+import { pin } from '#gateway/forward/pin.ts'
 import { createRpcHandler } from './rpc-handler.ts'
 
 const FIRST = 100
@@ -88,8 +91,11 @@ function replica({
     const [item] = items
     if (item?.kind === 'responded') return JSON.parse(item.json)
     assert.equal(item?.kind, 'forward', JSON.stringify(item))
-    const { params: requested, tracerParams } = JSON.parse(item.request)
-    return { requested, ...(tracerParams && { tracerParams }), otherwise: JSON.parse(item.otherwise) }
+    const searched = { head: inSnapshot(store, handler.served), chainFrom: 0 }
+    return {
+      requested: pin(ownCall(method, params), searched, item.blocks).params,
+      otherwise: JSON.parse(item.otherwise),
+    }
   }
   return {
     request,
@@ -121,8 +127,8 @@ test('state written since the start block is served locally, and other state is 
   }
 })
 
-test('a tracer that replicas lack is forwarded in a form that only a gateway with a policy reads', async () => {
-  const { request } = replica()
+test('a tracer that replicas lack is forwarded with its block', async () => {
+  const { request, head } = replica()
   const known = await request('debug_traceCall', { to: MISSING }, 'latest', { tracer: 'callTracer' })
   assert.equal(known.otherwise.error.code, -32005, 'an execution client has the state')
   for (const config of [{ tracer: '{}' }, { tracer: 'muxTracer', tracerConfig: { '{}': {} } }]) {
@@ -131,8 +137,8 @@ test('a tracer that replicas lack is forwarded in a form that only a gateway wit
       ['debug_traceCall', { to: MISSING }, 'latest', config],
     ]
     for (const question of questions) {
-      const { requested, tracerParams, otherwise } = await request(...question)
-      assert.deepEqual([requested, tracerParams.slice(-2)], [undefined, ['0x65', config]])
+      const { requested, otherwise } = await request(...question)
+      assert.deepEqual(requested.slice(-2), [question.length > 3 ? { blockHash: head } : '0x65', config])
       assert.match(otherwise.error.message, /^a JavaScript tracer needs an execution client/)
     }
   }

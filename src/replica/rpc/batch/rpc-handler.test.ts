@@ -29,7 +29,6 @@ import {
 } from './rpc-handler.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { SHARED_STATUS_BYTES, createSharedStatus } from '#store/progress/shared-status.ts'
-import { toForwardReason } from '#rpc/forward-reasons.ts'
 
 const ALICE = makeAddress(0xa11ce)
 const alice = toHex(ALICE)
@@ -128,7 +127,7 @@ function textOf(item: Item): string {
 
 /** Checks that a call is forwarded for its unknown block hash, and returns the response if no client has it. */
 function ifUnknown(item: Item | undefined): Item {
-  assert.ok(item?.kind === 'forward' && item.request.endsWith('"reason":"unknown_block"}'), item?.kind)
+  assert.ok(item?.kind === 'forward' && item.reason === 'unknown_block', item?.kind)
   return { kind: 'responded', json: item.otherwise }
 }
 
@@ -333,7 +332,9 @@ test('every eth_ method gives a gateway the same response at its head after a re
       const texts: string[] = []
       for (const one of calls) {
         const [item = assert.fail()] = await items(one, { head })
-        texts.push(`${JSON.stringify(one)} ${item.kind === 'forward' ? item.request : textOf(item)}`)
+        texts.push(
+          `${JSON.stringify(one)} ${item.kind === 'forward' ? JSON.stringify([item.reason, item.blocks]) : textOf(item)}`,
+        )
       }
       return texts
     }
@@ -475,7 +476,7 @@ test('calls that need an execution client are forwarded with a fallback response
   const blockHash = frames[1]?.block.header.hash
   write((writer) => assert.ok(writer.pruneHistory(3, 10_000)))
   const unknown = `0x${'55'.repeat(32)}`
-  const expected: [Record<string, unknown>, unknown, Record<string, unknown>?][] = [
+  const expected: [Record<string, unknown>, unknown, object[]?][] = [
     [call('eth_getTransactionByHash', unknown), { result: null }],
     [call('eth_getRawTransactionByHash', unknown), { result: '0x' }],
     [call('eth_getTransactionCount', alice, 'pending'), serverError('pending state is not available')],
@@ -485,7 +486,7 @@ test('calls that need an execution client are forwarded with a fallback response
       serverError(
         'historical state of block 2 is not available: this replica holds the state of blocks 3 to 5',
       ),
-      { ...call('eth_getBalance', alice, { blockHash }), held: true, blockNumber: 2 },
+      [{ number: 2, hash: blockHash }],
     ],
     [
       call('eth_sendRawTransaction', '0x00'),
@@ -493,12 +494,11 @@ test('calls that need an execution client are forwarded with a fallback response
     ],
   ]
   const responses = await items(expected.map(([question]) => question))
-  for (const [i, [question, otherwise, pending = question]] of expected.entries()) {
+  for (const [i, [question, otherwise, blocks = []]] of expected.entries()) {
     const item = responses[i]
     assert.equal(item?.kind, 'forward', JSON.stringify(question))
-    const { reason, ...request } = JSON.parse(item.request)
-    assert.deepEqual(request, pending)
-    assert.notEqual(toForwardReason(reason), 'other', item.request)
+    assert.deepEqual(item.blocks.filter(Boolean), blocks)
+    assert.notEqual(item.reason, 'other')
     assert.deepEqual(JSON.parse(item.otherwise), { jsonrpc: '2.0', id: 1, ...(otherwise as object) })
   }
   function serverError(message: string) {
@@ -887,7 +887,9 @@ test('a direct trace by transaction gets a final error from a replica without th
     'trace_get',
     'trace_replayTransaction',
   ]) {
-    const [item = assert.fail()] = await items(call(method, `0x${'11'.repeat(32)}`))
-    assert.match(textOf(item), /"code":-32000,.*needs a replica with --serve all/)
+    const more = /get|replay/.test(method) ? [[]] : []
+    const [item] = await items(call(method, `0x${'11'.repeat(32)}`, ...more))
+    assert.ok(item?.kind === 'forward')
+    assert.match(item.otherwise, /"code":-32000,.*needs a replica with --serve all/)
   }
 })

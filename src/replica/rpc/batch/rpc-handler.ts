@@ -10,19 +10,20 @@ import type { HeadContext } from '#chain/block/head-context.ts'
 import type { RpcResponse, ResponseItem } from '#rpc/response.ts'
 import { type Body, readBody } from '#rpc/envelope.ts'
 import type { Snapshot } from '#store/snapshot.ts'
-import { type BatchDeps, type BatchOutcome, notYetServed, type RequestContext } from './batch-execution.ts'
-import { type BatchOptions, type BatchExecutor, createBatchExecutor } from './batch-executor.ts'
-import { failure, retryLater } from '#replica/rpc/call/run-call.ts'
+import { failure, type Retry, retryLater } from '#replica/rpc/call/run-call.ts'
 import { createServedHeads } from '#replica/rpc/view/served-heads.ts'
-import { finalizedHeadFor } from './finalized-reads.ts'
 import { inSnapshot } from '#store/store.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
-import { CODE, type RpcError, TIMED_OUT } from '#rpc/errors.ts'
+import { type RpcError, TIMED_OUT } from '#rpc/errors.ts'
 import { Backoff } from '#lib/backoff.ts'
 import { BUSY_BACKOFF } from '#link/limits.ts'
 import type { RpcSettings } from '#rpc/settings.ts'
+import type { Call } from '#rpc/envelope.ts'
+import { type BatchDeps, type BatchOutcome, notYetServed, type RequestContext } from './batch-execution.ts'
+import { type BatchOptions, type BatchExecutor, createBatchExecutor } from './batch-executor.ts'
+import { finalizedHeadFor } from './finalized-reads.ts'
 
 /** How long a request waits for a block that is announced but not served yet. */
 export const WAIT_MS_MAX = replicaRpcLimits.blockWaitMaxMs.value
@@ -151,7 +152,7 @@ async function handleAsync(
     } else if (outcome.kind === 'notHeld') {
       // The store may still have a gateway's head, if only what the batch had read was revised or pruned.
       if (request.head !== undefined && attempts > 1) return outcome
-      if (attempts++ === REORG_RESTARTS_MAX) return failAll(body, retryError('reorg'))
+      if (attempts++ === REORG_RESTARTS_MAX) return failAll(body, REORG)
     } else if (!mayWait) return failAll(body, notReadyError(outcome))
     else if (changed === undefined)
       changed = waitForChange(deps, leftMs) // check once more: the head may have changed before we subscribed
@@ -168,22 +169,25 @@ function isLate({ untilMs }: RequestContext, { clock }: RpcHandlerDeps): boolean
   return untilMs !== undefined && clock.nowMs() >= untilMs
 }
 
-function failAll({ batch, items }: Calls, error: RpcError): RpcResponse {
-  const respond = error.code === CODE.limit ? retryLater : failure
+function failAll({ batch, items }: Calls, why: RpcError | Retry): RpcResponse {
+  const respond = (call: Call) => ('cause' in why ? retryLater(call, why) : failure(call, why))
   return {
     batch,
     items: items.map((item) =>
-      item.kind === 'call' ? respond(item.call, error).item : { kind: 'responded', json: item.json },
+      item.kind === 'call' ? respond(item.call).item : { kind: 'responded', json: item.json },
     ),
   }
 }
 
-function notReadyError(outcome: Extract<BatchOutcome, { kind: 'tooLow' | 'switching' }>): RpcError {
-  return outcome.kind === 'tooLow' ? notYetServed(outcome.number) : retryError('reorg')
+function notReadyError(outcome: Extract<BatchOutcome, { kind: 'tooLow' | 'switching' }>): Retry {
+  return outcome.kind === 'tooLow' ? notYetServed(outcome.number) : REORG
 }
 
-function catchingUp(sharedStatus: SharedStatus): RpcError {
-  return retryError('catching_up', `at feed position ${sharedStatus.applied()} of ${sharedStatus.feedEnd()}`)
+const REORG: Retry = { cause: 'left', error: retryError('reorg') }
+
+function catchingUp(sharedStatus: SharedStatus): Retry {
+  const detail = `at feed position ${sharedStatus.applied()} of ${sharedStatus.feedEnd()}`
+  return { cause: 'early', error: retryError('catching_up', detail) }
 }
 
 function waitForChange({ onceChanged, clock }: RpcHandlerDeps, withinMs: number): Promise<void> {

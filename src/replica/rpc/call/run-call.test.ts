@@ -55,7 +55,7 @@ function replica(withoutRules: readonly number[], json: object = SHANGHAI) {
     })
   const outcome = (method: string, ...params: unknown[]): string => {
     const { item, errorCode } = attempt(method, params)
-    return item.kind === 'forward' ? JSON.parse(item.request).reason : `answered${errorCode ?? ''}`
+    return item.kind === 'forward' ? item.reason : `answered${errorCode ?? ''}`
   }
   return { attempt, outcome, last }
 }
@@ -126,8 +126,8 @@ test('at a block without rules, exactly the methods that run code or apply a fee
 test('a call at a tag that no block has yet is not forwarded as a call at block 0', () => {
   const { outcome } = replica([4, 5])
   for (const [method, [expected, ...given]] of Object.entries(OUTCOMES)) {
-    const block = methodOf(method)?.block
-    if (expected !== 'no_rules' || block === undefined || block.by === 'range') continue
+    const [block] = methodOf(method)?.blocks ?? []
+    if (expected !== 'no_rules' || block === undefined || block.field || block.isHashOnly) continue
     const params = Object.assign([...given], { [block.index]: 'finalized' })
     assert.equal(outcome(method, ...params), 'answered-32000', method)
   }
@@ -157,11 +157,11 @@ test('a call needs the rules of every block that it touches, and of no other', (
   assert.notEqual(over.outcome('debug_traceBlockByNumber', '0x4'), 'no_rules')
 })
 
-test('a forwarded call is pinned to the served block, and a replica by itself says what it lacks', () => {
+test('a forwarded call names the served block, and a replica by itself says what it lacks', () => {
   const { attempt, last } = replica([5])
   const { item } = attempt('eth_call', [CALL])
   assert(item.kind === 'forward')
-  assert.deepEqual(JSON.parse(item.request).params[1], { blockHash: last.header.hash })
+  assert.deepEqual(item.blocks, [refOf(last.header)])
   assert.match(item.otherwise, /no trusted rules for block 5/)
 })
 

@@ -3,7 +3,7 @@ import { covers } from '#chain/part.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { complete, type Steps } from '#lib/steps.ts'
 import type { Logger } from '#io/logger.ts'
-import { type ResponseItem, EncodedResult } from '#rpc/response.ts'
+import { EncodedResult, type ForwardItem, type ResponseItem, type RetryItem } from '#rpc/response.ts'
 import type { Json } from '#rpc/encode/encode.ts'
 import type { Call } from '#rpc/envelope.ts'
 import {
@@ -16,53 +16,43 @@ import {
   failed,
   TIMED_OUT,
 } from '#rpc/errors.ts'
-import type { ForwardReason } from '#rpc/forward-reasons.ts'
 import { checkParams } from '#rpc/check-params.ts'
 import { unknownMethod } from '#rpc/unknown-method.ts'
-import { partReadBy } from '#rpc/method-parts.ts'
+import { type NamedHash, type Need, needOf, partReadBy } from '#rpc/need.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import {
-  type RpcContext,
-  NonCanonicalBlock,
+  BlockNotYetServed,
+  DeadlineExceeded,
+  type Fallback,
+  findNumber,
   ForwardRequired,
   HeadUnavailable,
-  TaggedStatePruned,
   NO_CLIENT,
-  BlockNotYetServed,
-  type Fallback,
-  DeadlineExceeded,
+  NonCanonicalBlock,
   OffloadRequired,
+  type RpcContext,
   ScanPaused,
+  TaggedStatePruned,
   UnknownBlockHash,
   withUnknownHashAbsent,
-  findNumber,
-  headerAt,
 } from '#replica/rpc/view/rpc-context.ts'
-import {
-  BY_BLOCK_HASH,
-  BY_TRANSACTION,
-  forwardedRequest,
-  plainRequest,
-  unsetTagOf,
-  withBlockNumber,
-} from './forwarded-request.ts'
-import { type Handler, isResumable, type Methods, type Result } from './handler.ts'
 import { requireRules } from '#replica/rpc/view/block-rules.ts'
-import { passThroughRequest } from './pass-through.ts'
 import { numberOf } from '#replica/rpc/tracers/replayed-block.ts'
 import { ClientTracerRequired } from '#replica/rpc/tracers/create-tracer.ts'
 import { methodNotFound } from '#rpc/dialect/client-errors.ts'
-import { PASS_THROUGH, type PassThroughMethod, WITH_CLIENT_TRACER } from '#rpc/pass-through/table.ts'
+import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 import { clientTracersOf } from '#rpc/pass-through/tracers.ts'
 import { type Cursor, type Paging, ResultPage } from '#replica/rpc/view/result-page.ts'
 import { SpooledResult } from '#replica/rpc/view/trace-output.ts'
 import type { StateNeed } from '#replica/rpc/state-fetch/state-need.ts'
-import { rawFilter } from '#rpc/decode/filter.ts'
-import { blockSelector, hash32 } from '#rpc/decode/params.ts'
+import { blockSelector } from '#rpc/decode/params.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
 import type { SettingsOptions } from '#rpc/settings.ts'
-import { withEndpointSettings } from '#rpc/forwarded-settings.ts'
+import { fromHex } from '#lib/bytes.ts'
+import { toClientParams } from '#rpc/dialect/client-params.ts'
+import { type Handler, isResumable, type Methods, type Result } from './handler.ts'
 
+const FINALITY_TAGS = ['safe', 'finalized'] as const
 const NULL_IF_UNKNOWN = /^trace_(transaction|get|replayBlockTransactions)$/
 
 export interface CallOptions extends SettingsOptions {
@@ -122,9 +112,7 @@ export function* runCallInSteps(
   log: Logger,
 ): Steps<CallAttempt> {
   const handler = methods.get(call.method)?.handler
-  const passed = handler === undefined ? PASS_THROUGH.get(call.method) : undefined
-  if (passed !== undefined) return passThrough(call, passed, methodNotFound(call.method), context)
-  if (handler === undefined) return handleNonLocal(call)
+  if (handler === undefined) return handleNonLocal(call, context)
   try {
     const { holds } = context.snapshot
     if (holds !== 'all' && !covers(holds, partReadBy(call.method, call.params)))
@@ -139,29 +127,29 @@ export function* runCallInSteps(
     if (error instanceof RpcFailure) return failure(call, error.error)
     if (error instanceof UnknownBlockHash) {
       const notFound = yield* runCallInSteps(call, withUnknownHashAbsent(context), methods, log)
-      return forwardUnknownBlock(call, notFound, context)
+      return forwardUnknownBlock(call, notFound)
     }
-    if (error instanceof ClientTracerRequired) {
-      const traced = WITH_CLIENT_TRACER.get(call.method) as PassThroughMethod
-      return passThrough(withSettings(call, context), traced, error.error, context)
-    }
+    if (error instanceof ClientTracerRequired) return passThrough(call, error.error, context)
     if (error instanceof ForwardRequired) {
+      const { blocks } = needAt(call, context)
       // A handler may forward a call before it has resolved the block.
-      const unset = unsetTagOf(call, context)
-      if (unset !== undefined)
+      const unset = FINALITY_TAGS.find((tag) => blocks[0]?.value === tag && context.head[tag].number === 0)
+      if (unset !== undefined && blocks.length === 1)
         return failure(call, { code: CODE.server, message: `${unset} block not found` })
       const isOwn = methodOf(call.method)?.forwarded === false
       const { need } = error
       const fallback = isUnfetchable(error, context) ? NO_MASTERS : error.fallback
       if (isOwn && 'error' in fallback) return { ...failure(call, fallback.error), need }
-      const request = withBlockNumber(forwardedRequest(withSettings(call, context), context), context)
-      return { ...forward(call, fallback, request), need }
+      return { ...forward(call, fallback, storedBlocks(blocks, context)), need }
     }
     if (error instanceof BlockNotYetServed || error instanceof OffloadRequired) return error
     if (error instanceof ScanPaused)
       return { ...failure(call, TIMED_OUT), progress: error.progress, progressBytes: error.heldBytes }
     if (error instanceof TaggedStatePruned)
-      return retryLater(call, retryError('tagged_state_pruned', `block ${error.number}`))
+      return retryLater(call, {
+        cause: 'early',
+        error: retryError('tagged_state_pruned', `block ${error.number}`),
+      })
     if (error instanceof DeadlineExceeded) return failure(call, TIMED_OUT)
     if (error instanceof HeadUnavailable) throw error
     return internalFailure(call, error, log)
@@ -178,26 +166,39 @@ export function internalFailure(call: Call, error: unknown, log: Logger): CallRe
   return failure(call, { code: CODE.internal, message: 'internal error' })
 }
 
-/** Forwards a call that only an execution client can serve. `error` is the response if none does. */
-function passThrough(
-  call: Call,
-  method: PassThroughMethod,
-  error: RpcError,
-  context: RpcContext,
-): CallAttempt {
-  const request = passThroughRequest(call, method, context)
-  if (request instanceof BlockNotYetServed) return request
-  return forward(call, { reason: 'pass_through', error }, withBlockNumber(request, context))
+/** Resolves the blocks of a call on the stored chain. It reads the parameters that a gateway would forward. */
+function needAt({ method, params }: Call, { head, snapshot }: RpcContext): Need {
+  const numberOf = ({ hash, by }: NamedHash): number | undefined => {
+    if (by === 'block') return snapshot.numberOf(hash)
+    return snapshot.holds === 'state' ? undefined : snapshot.transaction(fromHex(hash))?.number
+  }
+  return needOf({ method, params: toClientParams(method, params) }, { head, numberOf })
+}
+
+function storedBlocks(blocks: Need['blocks'], { head, snapshot }: RpcContext): ForwardItem['blocks'] {
+  return blocks.map(({ number = Infinity }) => {
+    const hash = number <= head.head.number ? snapshot.hashAt(number) : undefined
+    return hash && { number, hash }
+  })
+}
+
+/**
+ * Forwards a call that only an execution client can serve, unless it must wait for a block that a master has
+ * announced. `error` is the response if no client serves it.
+ */
+function passThrough(call: Call, error: RpcError, context: RpcContext): CallAttempt {
+  const { blocks } = needAt(call, context)
+  const newest = Math.max(...blocks.map(({ number = 0, named }) => (named ? 0 : number)))
+  if (newest > context.head.head.number && newest <= context.announcedNumber)
+    return new BlockNotYetServed(newest)
+  return forward(call, { reason: 'pass_through', error }, storedBlocks(blocks, context))
 }
 
 /** Forwards a call for a block hash that this replica does not know. `notFound` is the response if no client does. */
-function forwardUnknownBlock(call: Call, notFound: CallAttempt, context: RpcContext): CallAttempt {
+function forwardUnknownBlock(call: Call, notFound: CallAttempt): CallAttempt {
   if (notFound instanceof Error || notFound.item.kind !== 'responded') return notFound
   if (methodOf(call.method)?.forwarded === false) return notFound
-  const request = forwardedRequest(withSettings(call, context), context)
-  return {
-    item: { kind: 'forward', request: withReason(request, 'unknown_block'), otherwise: notFound.item.json },
-  }
+  return { item: { kind: 'forward', reason: 'unknown_block', blocks: [], otherwise: notFound.item.json } }
 }
 
 function isUnfetchable({ fallback }: ForwardRequired, { missed, supplied }: RpcContext): boolean {
@@ -223,27 +224,23 @@ function forwardUnstored(call: Call, context: RpcContext): CallResponse {
   if (part === 'all') checkParams(call.method, call.params) // it may reach no other replica
   const [tracer] = clientTracersOf(call)
   if (tracer !== undefined) throw new ClientTracerRequired(tracer)
-  if (context.snapshot.holds === 'state' && BY_TRANSACTION.test(call.method))
-    return retryLater(call, retryError('no_replica_with_data', 'a lookup by transaction needs --serve index'))
-  const unknown = part === 'all' ? precheckTrace(call, context) : undefined
+  const { holds } = context.snapshot
+  const { blocks } = needAt(call, context)
+  const unknown = part === 'all' ? precheckTrace(call.method, blocks, context) : undefined
   if (unknown !== undefined && NULL_IF_UNKNOWN.test(call.method)) return success(call, null)
   if (unknown !== undefined) throw failed('server', unknown)
-  return forward(
-    call,
-    {
-      reason: 'not_stored',
-      error: { code: CODE.server, message: `${call.method} needs a replica with --serve ${part}` },
-    },
-    part === 'all' ? withBlockNumber(forwardedRequest(call, context), context) : plainRequest(call),
-  )
+  const message = `${call.method} needs a replica with --serve ${part}: this one has --serve ${holds}`
+  const error = { code: CODE.server, message }
+  return forward(call, { reason: 'not_stored', error }, storedBlocks(blocks, context))
 }
 
-function handleNonLocal(call: Call): CallResponse {
+function handleNonLocal(call: Call, context: RpcContext): CallAttempt {
+  if (PASS_THROUGH.has(call.method)) return passThrough(call, methodNotFound(call.method), context)
   const method = methodOf(call.method)
   if (method === undefined) return failure(call, unknownMethod(call))
   if (method.where === 'filter') return failure(call, FILTERS_UNSUPPORTED)
   // All other methods in the table need an execution client, which the gateway may reach through a master.
-  return forward(call, { reason: 'pending', error: NO_CLIENT }, plainRequest(call))
+  return forward(call, { reason: 'pending', error: NO_CLIENT }, [])
 }
 
 /**
@@ -299,29 +296,25 @@ export function failure(call: Call, error: RpcError): CallResponse {
   return { item, errorCode: error.code }
 }
 
+export type Retry = Pick<RetryItem, 'cause' | 'block'> & { readonly error: RpcError }
+
 /** Builds the response for an error from `retryError`. A gateway tries another replica or the next head. */
-export function retryLater(call: Call, error: RpcError): CallResponse {
+export function retryLater(call: Call, { error, ...why }: Retry): CallResponse {
   const item: ResponseItem = call.notification
     ? SILENT
-    : { kind: 'retry', json: errorText(call.idText, error) }
+    : { kind: 'retry', ...why, json: errorText(call.idText, error) }
   return { item, errorCode: error.code }
 }
 
 const SILENT: ResponseItem = { kind: 'silent' }
 
-function forward(call: Call, otherwise: Fallback, request: string): CallResponse {
+function forward(call: Call, otherwise: Fallback, blocks: ForwardItem['blocks']): CallResponse {
   if (call.notification) return { item: SILENT }
   const text =
     'error' in otherwise
       ? errorText(call.idText, otherwise.error)
       : resultText(call.idText, JSON.stringify(otherwise.result))
-  return {
-    item: { kind: 'forward', request: withReason(request, otherwise.reason ?? 'other'), otherwise: text },
-  }
-}
-
-function withReason(request: string, reason: ForwardReason): string {
-  return `${request.slice(0, -1)},"reason":"${reason}"}`
+  return { item: { kind: 'forward', reason: otherwise.reason ?? 'other', blocks, otherwise: text } }
 }
 
 /**
@@ -331,50 +324,21 @@ function withReason(request: string, reason: ForwardReason): string {
  *
  * @throws RpcFailure, BlockNotYetServed, ForwardRequired
  */
-function precheckTrace({ method, params }: Call, context: RpcContext): string | undefined {
-  const given: readonly unknown[] = Array.isArray(params) ? params : []
-  if (BY_TRANSACTION.test(method))
-    return isUnknownTransaction(hash32(given[0], 0), context) ? 'transaction not found' : undefined
-  const block = BY_BLOCK_HASH.test(method) ? { index: 0, by: 'hash' } : methodOf(method)?.block
-  const value = block && given[block.index]
-  if (block === undefined || value == null) return undefined
-  const range = block.by === 'range' && typeof value === 'object' ? rawFilter(value) : undefined
-  for (const named of range ? [range['fromBlock'], range['toBlock']] : [value])
+function precheckTrace(method: string, blocks: Need['blocks'], context: RpcContext): string | undefined {
+  const { snapshot, head } = context
+  for (const { param, value, number } of blocks)
     try {
-      if (named == null) continue
-      const selector = blockSelector(named, block.index)
+      if (param.by === 'transaction') {
+        // On an attached cluster, an unknown transaction may be older than the store.
+        const hasAll = snapshot.holds === 'index' && snapshot.chainFrom === 0
+        if (number === undefined ? hasAll : number > head.head.number) return 'transaction not found'
+        continue
+      }
       // geth's tracers have their own error for an unknown block.
-      if ((method.startsWith('debug_') ? numberOf : findNumber)(context, selector) === undefined)
-        return 'header not found'
+      const find = method.startsWith('debug_') ? numberOf : findNumber
+      if (find(context, blockSelector(value, param.index)) === undefined) return 'header not found'
     } catch (error) {
       if (!(error instanceof NonCanonicalBlock)) throw error
     }
   return undefined
-}
-
-/**
- * Returns the final error for a trace by transaction on a replica without the index. It is for direct requests
- * only: a gateway's request can succeed later, on another replica.
- */
-export function missingIndexError({ method }: Call, { snapshot }: RpcContext): RpcError | undefined {
-  if (snapshot.holds !== 'state' || !BY_TRANSACTION.test(method)) return undefined
-  return {
-    code: CODE.server,
-    message: `${method} needs a replica with --serve all: this one has --serve state`,
-  }
-}
-
-function isUnknownTransaction(hash: Uint8Array, { snapshot, head }: RpcContext): boolean {
-  const number = snapshot.transaction(hash)?.number
-  // On an attached cluster, an unknown transaction may be older than the store.
-  return number === undefined ? snapshot.chainFrom === 0 : number > head.head.number
-}
-
-function withSettings(call: Call, context: RpcContext): Call {
-  const { number } = context.head.head
-  return withEndpointSettings(call, {
-    settings: context.settings,
-    clientTip: context.clientTip?.(context.head.head),
-    blockGasLimit: () => Number(headerAt(context, number).gasLimit),
-  })
 }

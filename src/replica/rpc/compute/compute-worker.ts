@@ -20,7 +20,7 @@ import {
   OffloadRequired,
 } from '#replica/rpc/view/rpc-context.ts'
 import type { MissingKeys } from '#replica/rpc/state-fetch/missing-keys.ts'
-import { needOf } from '#replica/rpc/state-fetch/state-need.ts'
+import { stateNeedOf } from '#replica/rpc/state-fetch/state-need.ts'
 import { declareCallMetrics } from '#replica/rpc/call/call-metrics.ts'
 import type { SharedStatus } from '#store/progress/shared-status.ts'
 import type { Methods } from '#replica/rpc/call/handler.ts'
@@ -136,7 +136,7 @@ export function startComputeWorker(options: CallOptions, deps: ComputeWorkerDeps
       const attempt = runCall(call, context, methods, log)
       assert(!(attempt instanceof OffloadRequired), 'a call on a compute worker is never offloaded again')
       if (attempt instanceof BlockNotYetServed) return post({ kind: 'tooLow', number: attempt.number })
-      const need = attempt.need ?? (attempt.item.kind === 'forward' ? needOf(awaited) : undefined)
+      const need = attempt.need ?? (attempt.item.kind === 'forward' ? stateNeedOf(awaited) : undefined)
       if (need !== undefined)
         return queue.post({ job, outcome: { kind: 'responded', item: attempt.item }, need })
       if (attempt.progress !== undefined)

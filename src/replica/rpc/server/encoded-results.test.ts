@@ -66,7 +66,7 @@ function replica(cacheBytes: number) {
     assert.ok('items' in response)
     const [item] = response.items
     if (item?.kind === 'responded') return item.json
-    if (item?.kind === 'forward' && item.request.includes('unknown_block')) return item.otherwise
+    if (item?.kind === 'forward' && item.reason === 'unknown_block') return item.otherwise
     assert.equal(item?.kind, 'encoded')
     const text = fromUtf8(joinParts(item.parts))
     response.free?.()

@@ -43,8 +43,8 @@ function edge(items: readonly ResponseItem[] = [], { batch = false, isReady = tr
   return { request, requested, logged }
 }
 const responded = (json: string): ResponseItem => ({ kind: 'responded', json })
-const retry = (json: string): ResponseItem => ({ kind: 'retry', json })
-const forward: ResponseItem = { kind: 'forward', request: '{}', otherwise: '"otherwise"' }
+const retry = (json: string): ResponseItem => ({ kind: 'retry', cause: 'early', json })
+const forward: ResponseItem = { kind: 'forward', reason: 'pending', blocks: [], otherwise: '"otherwise"' }
 const silentItem: ResponseItem = { kind: 'silent' }
 
 test('a response reports its block in its headers', async () => {

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { createBufferPool } from '#lib/buffer-pool.ts'
 import { createPrng } from '#lib/prng.ts'
-import { type ClientState, clientUnavailable } from '#link/codec/master-status.ts'
+import type { ClientState } from '#link/codec/master-status.ts'
 import { startLinkServer } from '#link/server.ts'
 import { silent } from '#io/logger.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
@@ -53,7 +53,7 @@ async function startMasters(responses: Readonly<Record<string, ResponseItem>>, d
   return { ...deps, received, clientOf, node }
 }
 
-const STALLED = { kind: 'retry', json: JSON.stringify(clientUnavailable('silent')) } as const
+const STALLED = { kind: 'retry', cause: 'stalled', json: '{}' } as const
 const ARCHIVE = { kind: 'responded', json: '{"result":7}' } as const
 
 test('the master client moves from a far master to the nearest, and stays with the first on a LAN', async () => {
@@ -72,7 +72,7 @@ test('the master client moves from a far master to the nearest, and stays with t
 
 test('the master client fails over when an execution client is down or lacks the data, and stays with the next master', async () => {
   const { clock, received, clientOf } = await startMasters({
-    down: { kind: 'retry', json: '{}' },
+    down: { kind: 'retry', cause: 'deferred', json: '{}' },
     pruned: {
       kind: 'responded',
       json: '{"error":{"code":-32000,"message":"historical state is not available"}}',

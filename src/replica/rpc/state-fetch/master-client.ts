@@ -13,7 +13,7 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import { type Link, openLink, type Status } from '#link/client.ts'
 import type { Logger } from '#io/logger.ts'
 import type { DialDeps } from '#net/dial.ts'
-import { clientUnavailable, type HistoryMark } from '#link/codec/master-status.ts'
+import type { HistoryMark } from '#link/codec/master-status.ts'
 import { measureMaster } from '#link/measure.ts'
 import { distanceMs, isFarther, SAME_DISTANCE_MS } from '#net/distance.ts'
 import { responseText } from '#link/codec/response.ts'
@@ -115,7 +115,7 @@ export function createMasterClient(
       deadlineMs > 0 ? await link?.request({ ...call, deadlineMs }, { signal: deps.signal }) : undefined
     if (link?.silentMs?.()) markSilent(address, deps.clock.nowMs() - link.silentMs())
     const [item] = outcome?.kind === 'response' ? outcome.response.items : []
-    if (item?.kind === 'retry' && item.json.includes(clientUnavailable('silent'))) onStalled()
+    if (item?.kind === 'retry' && item.cause === 'stalled') onStalled()
     const text = outcome?.kind === 'response' ? responseText(outcome.response) : undefined
     return text === undefined ? undefined : (JSON.parse(text) as ClientResponse)
   }

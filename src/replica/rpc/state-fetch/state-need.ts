@@ -50,7 +50,7 @@ export type StateNeed = { readonly of: Subject } & Resumable &
   )
 
 /** Requests the keys that a call has missed, as far as they are fetched at the same block as the first. */
-export function needOf(missed: readonly MissingKeys[]): StateNeed | undefined {
+export function stateNeedOf(missed: readonly MissingKeys[]): StateNeed | undefined {
   const [first] = missed
   if (first === undefined) return undefined
   const keys = missed.flatMap((missing) => (missing.block === first.block ? missing.keys : []))

@@ -28,7 +28,7 @@ import { type Branch, branchTo } from './side-chain.ts'
 import type { ResultCache } from './result-cache.ts'
 import type { Paging } from './result-page.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
-import { type ForwardReason, oldStateMessage } from '#rpc/forward-reasons.ts'
+import type { ForwardReason } from '#rpc/forward-reasons.ts'
 import type { RpcSettings } from '#rpc/settings.ts'
 
 /** History seeks per key allowed on an RPC thread. `finalized` on a 200 ms chain needs about 400. */
@@ -460,8 +460,8 @@ export function lostState(number: number, { kind, address }: MissingKey): Forwar
 }
 
 function oldState(number: number, reason: string): ForwardRequired {
-  const error = { code: CODE.server, message: oldStateMessage(number, reason) }
-  return new ForwardRequired({ reason: 'old_state', error })
+  const message = `historical state of block ${number} is not available: ${reason}`
+  return new ForwardRequired({ reason: 'old_state', error: { code: CODE.server, message } })
 }
 
 function stateNumber(context: RpcContext, selector: BlockSelector): number {

@@ -3,32 +3,27 @@ import { test } from 'node:test'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { toClientParams } from '#rpc/dialect/client-params.ts'
 import { ambiguousRequests } from '#rpc/dialect/testing/ambiguous-requests.ts'
-import type { Snapshot } from '#store/snapshot.ts'
-import { forwardedRequest } from './forwarded-request.ts'
+import { needOf } from '#rpc/need.ts'
+import { ownCall } from './calls.ts'
+import { pin } from './pin.ts'
 
 const ref = (number: number): BlockRef => ({
   number,
   hash: `0x${String(number).padStart(64, '0')}` as BlockHash,
 })
 const head = { position: 1, head: ref(20), safe: ref(15), finalized: ref(10) }
-/** A snapshot with the block hashes from block 8 on. */
-const snapshot = {
-  hashAt: (number: number) => (number < 8 ? undefined : ref(number).hash),
-  numberOf: (hash: BlockHash) => (Number(hash.slice(2)) < 8 ? undefined : Number(hash.slice(2))),
-  transaction: (hash: Uint8Array) =>
-    hash[31] === 0 ? undefined : { number: Number(hash[31]?.toString(16)) },
-} as Snapshot
 const AT = { number: '0x14', hash: ref(20).hash }
 
-const forwarded = (method: string, ...params: unknown[]): unknown => {
-  const request = { jsonrpc: '2.0', id: 7, method, params, at: null, held: 'says the user' }
-  const call = { idText: '7', method, params, requestText: JSON.stringify(request), notification: false }
-  const { jsonrpc: _, id, method: same, ...rest } = JSON.parse(forwardedRequest(call, { head, snapshot }))
-  assert.deepEqual([id, same], [7, method])
-  return rest
+/** Pins a call after a replica that has the blocks from 8 on. A block's hash also stands for one of its transactions. */
+const forwarded = (method: string, ...given: unknown[]): unknown => {
+  const call = ownCall(method, given)
+  const { blocks } = needOf(call, { head, numberOf: ({ hash }) => Number(hash.slice(2)) })
+  const known = blocks.map(({ number = 0 }) => (number >= 8 && number <= 20 ? ref(number) : undefined))
+  const { params, at, held } = pin(call, { head, chainFrom: 8 }, known)
+  return JSON.parse(JSON.stringify({ params, at, held }))
 }
 
-test('forwardedRequest replaces a tag or number with the local block hash', () => {
+test('pin replaces a tag or number with the local block hash', () => {
   const block = (number: number) => ({ params: ['0xaa', { blockHash: ref(number).hash }], held: true })
   assert.deepEqual(forwarded('eth_getBalance', '0xaa'), block(20))
   assert.deepEqual(forwarded('eth_getBalance', '0xaa', 'latest'), block(20))
@@ -43,11 +38,11 @@ test('forwardedRequest replaces a tag or number with the local block hash', () =
   })
 })
 
-test('forwardedRequest keeps the number of a block without a known hash, and pins the served head', () => {
+test('pin keeps the number of a block without a known hash, and pins the served head', () => {
   assert.deepEqual(forwarded('eth_getBalance', '0xaa', '0x7'), { params: ['0xaa', '0x7'], at: AT })
 })
 
-test('forwardedRequest leaves pending, earliest and block hashes unchanged', () => {
+test('pin leaves pending, earliest and block hashes unchanged', () => {
   for (const selector of ['pending', 'earliest', { blockHash: ref(3).hash }])
     assert.deepEqual(forwarded('eth_getBalance', '0xaa', selector), { params: ['0xaa', selector] })
   const here = { blockHash: ref(9).hash, requireCanonical: true }
@@ -55,7 +50,7 @@ test('forwardedRequest leaves pending, earliest and block hashes unchanged', () 
   assert.deepEqual(forwarded('eth_getTransactionByHash', '0x01'), { params: ['0x01'] })
 })
 
-test('forwardedRequest pins the served head for methods that take only numbers', () => {
+test('pin pins the served head for methods that take only numbers', () => {
   assert.deepEqual(forwarded('eth_getBlockByNumber', 'latest', false), { params: ['0x14', false], at: AT })
   assert.deepEqual(forwarded('eth_feeHistory', 5, 'safe', []), { params: [5, '0xf', []], at: AT })
   assert.deepEqual(forwarded('eth_getLogs', { fromBlock: 'earliest' }), {
@@ -67,15 +62,14 @@ test('forwardedRequest pins the served head for methods that take only numbers',
   })
 })
 
-test('forwardedRequest pins a log range in every spelling that geth accepts', () => {
-  const params = [{ FromBlock: '0x1', TOBLOCK: 'safe', blockHash: null, Topics: [] }]
-  const call = { idText: '1', method: 'eth_getLogs', params, requestText: '{}', notification: false }
-  assert.deepEqual(JSON.parse(forwardedRequest(call, { head, snapshot })).params, [
-    { fromBlock: '0x1', toBlock: '0xf', topics: [] },
-  ])
+test('pin pins a log range in every spelling that geth accepts', () => {
+  assert.deepEqual(
+    forwarded('eth_getLogs', { FromBlock: '0x1', TOBLOCK: 'safe', blockHash: null, Topics: [] }),
+    { params: [{ fromBlock: '0x1', toBlock: '0xf', topics: [] }], at: AT },
+  )
 })
 
-test('forwardedRequest keeps the criteria of a trace filter, whose range starts at block 0', () => {
+test('pin keeps the criteria of a trace filter, whose range starts at block 0', () => {
   const criteria = { fromAddress: ['0xaa'], toAddress: ['0xbb'], mode: 'intersection', after: 1, count: 2 }
   assert.deepEqual(forwarded('trace_filter', criteria), {
     params: [{ ...criteria, fromBlock: '0x0', toBlock: '0x14' }],
@@ -83,7 +77,7 @@ test('forwardedRequest keeps the criteria of a trace filter, whose range starts 
   })
 })
 
-test('forwardedRequest pins the unfinalized block that a bare hash of a block or transaction names', () => {
+test('pin pins the unfinalized block that a bare hash of a block or transaction names', () => {
   const at = { number: '0xc', hash: ref(12).hash }
   for (const method of ['debug_traceTransaction', 'trace_transaction', 'debug_traceBlockByHash']) {
     assert.deepEqual(forwarded(method, ref(12).hash), { params: [ref(12).hash], at }, method)
@@ -94,14 +88,14 @@ test('forwardedRequest pins the unfinalized block that a bare hash of a block or
   assert.deepEqual(forwarded('eth_getLogs', { BlockHash: blockHash }), { params: [{ blockHash }], at })
 })
 
-test('forwardedRequest rewrites what reth would read differently from geth', () => {
+test('pin rewrites what reth would read differently from geth', () => {
   for (const [method, given, unambiguous] of ambiguousRequests(() => `0x${'ab'.repeat(20)}`, ref(9).hash)) {
     assert.deepEqual(toClientParams(method, given), unambiguous, method)
     assert.deepEqual(forwarded(method, ...given), forwarded(method, ...unambiguous), method)
   }
 })
 
-test('forwardedRequest keeps unknown fields, the options of a tracer and invalid values', () => {
+test('pin keeps unknown fields, the options of a tracer and invalid values', () => {
   for (const [method, ...params] of [
     ['debug_traceCall', { newField: '0X1' }, 'pending', { tracerConfig: { Tracer: '0X', type: 1 } }],
     ['eth_getStorageAt', 7, '1_0', 'pending'],
@@ -111,14 +105,14 @@ test('forwardedRequest keeps unknown fields, the options of a tracer and invalid
     assert.deepEqual(forwarded(method, ...params), { params })
 })
 
-test('forwardedRequest pins the state context of eth_callMany, without the fields that a replica ignores', () => {
+test('pin pins the state context of eth_callMany, without the fields that a replica ignores', () => {
   const bundles = [{ transactions: [{ To: '0xaa', gas: 9 }], blockOverride: { timestamp: 1 } }]
   const canonical = [{ transactions: [{ to: '0xaa', gas: '0x9' }], blockOverride: { time: '0x1' } }]
   for (const [context, blockNumber] of [
     [null, '0x14'],
     [{ BlockNumber: '0x1', blockHash: ref(9).hash }, '0x14'],
     [{ blockNumber: { blockNumber: 'safe' } }, '0xf'],
-    [{ blockNumber: { blockHash: ref(9).hash } }, ref(9).hash],
+    [{ blockNumber: { blockHash: ref(20).hash } }, ref(20).hash],
   ])
     assert.deepEqual(forwarded('eth_callMany', bundles, context), {
       params: [canonical, { blockNumber }],

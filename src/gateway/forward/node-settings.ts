@@ -1,18 +1,13 @@
 /**
- * Keeps the endpoint's limits and fees while an execution client stands in for the replicas (stand-in.ts). The client
+ * Keeps the endpoint's gas cap and fees when a node or an upstream serves a call. The server
  * knows nothing of the operator's options, and computes fees at its own head.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import { exceeds } from '#chain/client-settings.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
-import type { Call } from '#rpc/envelope.ts'
+import type { Call } from './calls.ts'
 import { withEndpointSettings } from '#rpc/forwarded-settings.ts'
-import { queriedRange } from '#rpc/queried-range.ts'
-import { overRangeLimit, tooManyBlocks, traceRangeTooLarge } from '#rpc/size-errors.ts'
 import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
 import { type ForwardResponse, toForwardResponse } from './master-request.ts'
-
-export const FEE_METHODS = /^eth_(baseFee|blobBaseFee|gasPrice|maxPriorityFeePerGas)$/
 
 interface Context {
   readonly settings: GatewayEnforced
@@ -21,14 +16,9 @@ interface Context {
   readonly request: (method: string, params: readonly unknown[]) => Promise<ForwardResponse | undefined>
 }
 
-/**
- * Returns the call that makes a client apply the endpoint's settings, or undefined if no client responds.
- *
- * @throws RpcFailure if the call exceeds a limit
- */
+/** Returns the call that makes a client apply the endpoint's settings, or undefined if the client fails. */
 export async function withinSettings(call: Call, context: Context): Promise<Call | undefined> {
   const { settings, head } = context
-  checkQuery(call, context)
   const needsTip = call.method === 'eth_fillTransaction' && settings.minPriorityFee > 0
   const needsBlock = call.method === 'eth_estimateGas' && settings.isGasCapLowered
   const tip = needsTip ? await resultOf(context, 'eth_maxPriorityFeePerGas') : Infinity
@@ -37,10 +27,15 @@ export async function withinSettings(call: Call, context: Context): Promise<Call
     : {}
   if (tip === undefined || block === undefined) return undefined
   const blockGasLimit = () => Number((block as { readonly gasLimit?: unknown }).gasLimit)
-  return withEndpointSettings(call, { settings, clientTip: Number(tip), blockGasLimit })
+  const params = withEndpointSettings(call.method, call.params, {
+    settings,
+    clientTip: Number(tip),
+    blockGasLimit,
+  })
+  return { ...call, params }
 }
 
-/** Serves one of `FEE_METHODS` as a replica at the served head would. Returns undefined if no client responds. */
+/** Serves a method with the trait `fee` as a replica at the served head would. Returns undefined if no client responds. */
 export async function feeResponse(method: string, context: Context) {
   const result = await feeOf(method, context)
   return result === undefined ? undefined : toForwardResponse({ result })
@@ -63,18 +58,6 @@ async function feeOf(method: string, context: Context): Promise<string | null | 
   }
   const tip = quantityOf(await feeOf('eth_maxPriorityFeePerGas', context))
   return tip === undefined ? undefined : quantityText(tip + current)
-}
-
-function checkQuery(call: Call, { settings, head }: Context): void {
-  const { filterBlocksMax, logRangeLimit, traceFilterBlocksMax } = settings
-  if (call.method === 'trace_filter') {
-    const { from, to } = queriedRange(call, head)
-    if (exceeds(to - from, traceFilterBlocksMax)) throw traceRangeTooLarge(traceFilterBlocksMax)
-  } else if (call.method === 'eth_getLogs') {
-    const { from, to } = queriedRange(call, head)
-    if (exceeds(to - from + 1, filterBlocksMax)) throw tooManyBlocks(filterBlocksMax, from)
-    if (exceeds(to - from, logRangeLimit)) throw overRangeLimit(logRangeLimit)
-  }
 }
 
 async function resultOf({ request }: Context, method: string, ...params: unknown[]): Promise<unknown> {

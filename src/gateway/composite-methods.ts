@@ -1,0 +1,81 @@
+/**
+ * The reads whose response the gateway composes from several sources, once no replica has served them. Every other
+ * read continues on its route unchanged (forward/call-route.ts).
+ */
+import type { Link } from '#link/client.ts'
+import type { ForwardLists } from '#rpc/pass-through/table.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
+import type { CallRoute, Served } from './forward/call-route.ts'
+import { clusterCapabilities } from './forward/capabilities.ts'
+import type { Forwarder } from './forward/forward.ts'
+import { gatewayError, gatewayResult, isForwarded } from './forward/master-request.ts'
+import { clusterModules } from './forward/modules.ts'
+import { toCheck } from './forward/pin.ts'
+import { readSplitLogs } from './forward/split-logs.ts'
+import type { CallLimits } from './routing/route-loop.ts'
+import { nonceRequestOf } from './transactions/next-nonce.ts'
+import { UNKNOWN } from './transactions/pending-queries.ts'
+import type { Transactions } from './transactions/transactions.ts'
+
+export interface CompositeContext {
+  readonly limits: CallLimits
+  readonly forwarder: Forwarder
+  readonly transactions: Transactions
+  readonly masters: readonly Link[]
+  /** Those of the gateway, and of the caller's API key. */
+  readonly lists: readonly ForwardLists[]
+  readonly logsMax: number
+  readonly preconfirmations?: boolean | undefined
+}
+
+/** Resolves to undefined if it needs a node, and none has responded. */
+type Composite = (route: CallRoute, context: CompositeContext) => Promise<Served | undefined>
+
+/** Serves a read that is valid, and that no replica has served. */
+export const compose: Composite = (route, context) => {
+  const { call } = route
+  const { transactions, limits } = context
+  if (Object.hasOwn(COMPOSITES, call.method)) return (COMPOSITES[call.method] as Composite)(route, context)
+  return route.fromAnyone({ search: transactions.planPoolSearch(call, limits.caller.client) })
+}
+
+const withNextNonce: Composite = async (route, { transactions, limits }) => {
+  const request = nonceRequestOf(route.call)
+  if (request === undefined) return route.fromAnyone()
+  route.forwardedFor = 'pending'
+  const nonce = await transactions.pendingNonce(request.address, limits)
+  if (request.withNonce === undefined || nonce?.kind !== 'result') return nonce
+  const served = await route.fromAnyone({ params: request.withNonce(JSON.parse(nonce.json) as string) })
+  if (!isForwarded(served) || served.isOwn) return served
+  // The response depends on the later of the two nodes' heads.
+  const isLater = (nonce.clientHead?.number ?? -1) > (served.clientHead?.number ?? -1)
+  return isLater ? { ...served, clientHead: nonce.clientHead } : served
+}
+
+const COMPOSITES: Readonly<Record<string, Composite>> = {
+  eth_getTransactionCount: withNextNonce,
+  eth_fillTransaction: withNextNonce,
+  eth_getLogs: (route, { logsMax, limits }) => readSplitLogs(route, logsMax, limits.caller),
+  async eth_getTransactionReceipt(route, { transactions, limits, preconfirmations }) {
+    // With preconfirmations, the client may have a receipt from after the served head.
+    const isPoll = !preconfirmations && (route.lack?.reason ?? 'old_block') === 'old_block'
+    const isUnmined = isPoll && (await transactions.isUnmined(route.call.params, route.searched, limits))
+    return isUnmined ? gatewayResult(null) : route.fromAnyone()
+  },
+  async drover_transactionStatus(route, { transactions, limits }) {
+    route.forwardedFor = 'pending'
+    const status = await transactions.status((route.call.params as [string])[0], route.searched, limits)
+    // geth does not find the transactions that are older than its index.
+    return status === UNKNOWN && route.hasUnheardReplica()
+      ? gatewayError(retryError('no_replica_with_data'))
+      : status
+  },
+  async eth_capabilities({ fallback, head }, { masters }) {
+    return clusterCapabilities(fallback ? JSON.parse(fallback.json) : { head: toCheck(head.head) }, masters)
+  },
+  async rpc_modules(route, { forwarder, limits, lists }) {
+    const offered = await forwarder.request({ method: 'rpc_modules', isOptional: true }, limits)
+    if (offered !== undefined) route.forwardedFor = 'client_only'
+    return clusterModules(offered, lists)
+  },
+}

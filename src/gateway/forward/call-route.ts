@@ -1,0 +1,415 @@
+/**
+ * The route of one read that its body's replica has not served, or for which there was no replica. It stays at the
+ * body's head, and offers the planner (routing/plan.ts) the replicas that store more, the nodes and the upstreams.
+ *
+ * A call is *checked* once a replica has validated it and looked up its blocks. Until then, the absent replicas are
+ * among its sources, and a node serves it only through stand-in.ts.
+ */
+import { covers, type NeededPart } from '#chain/part.ts'
+import type { HeadView } from '#gateway/head/head.ts'
+import type { GatewayMetrics } from '#gateway/metrics.ts'
+import type { Holder } from '#gateway/routing/balancer.ts'
+import type { Coverage } from '#gateway/routing/coverage.ts'
+import type { GatewayEnforced } from '#gateway/routing/endpoint-settings.ts'
+import { clientOf, type FeedHead } from '#gateway/routing/members.ts'
+import type { Source } from '#gateway/routing/plan.ts'
+import type { ReplicaSources } from '#gateway/routing/replica-sources.ts'
+import { partToCheck, requirementsOf } from '#gateway/routing/requirements.ts'
+import {
+  answerOf,
+  type CallLimits,
+  type End,
+  type HoldBudget,
+  type Reply,
+  type RouteLoop,
+  type Sent,
+  type Server,
+} from '#gateway/routing/route-loop.ts'
+import type { Routed, Router } from '#gateway/routing/router.ts'
+import { firstBlockOf, mayHaveMore, oldestLogsAmong, storesMore } from '#gateway/routing/stored-data.ts'
+import type { MemoryGuard } from '#io/memory-guard.ts'
+import { utf8 } from '#lib/bytes.ts'
+import type { Link } from '#link/client.ts'
+import { isMissingData } from '#rpc/dialect/client-errors.ts'
+import { TIMED_OUT } from '#rpc/errors.ts'
+import type { ForwardReason } from '#rpc/forward-reasons.ts'
+import { hasTrait, methodOf } from '#rpc/method-table.ts'
+import { needOf, partReadBy } from '#rpc/need.ts'
+import { type ForwardItem, type ResponseItem, textOf } from '#rpc/response.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
+import type { Call } from './calls.ts'
+import { bestReport, type Forwarder, type ForwardOptions } from './forward.ts'
+import { withinLogLimits } from './log-limits.ts'
+import {
+  type Ask,
+  type ClientResponse,
+  type ForwardRequest,
+  type ForwardResponse,
+  gatewayError,
+  gatewayResult,
+  TOO_LARGE,
+} from './master-request.ts'
+import type { MasterSelector } from './master-selector.ts'
+import { feeResponse, withinSettings } from './node-settings.ts'
+import { needAt, pin, reportHeadFrom, toCheck } from './pin.ts'
+import { OUT_OF_MEMORY, type ResponseBudget } from './response-budget.ts'
+import { checkCall, type StandIn, withoutResponse } from './stand-in.ts'
+import { atServedHead, type SearchedRange } from './transaction-lookup.ts'
+
+/** For these reasons, a replica's error only says that the call needs an execution client. */
+const CLIENT_ONLY: readonly ForwardReason[] = ['old_block', 'client_only', 'pending', 'unknown_transaction']
+/** Stands for all later tiers, so that the planner ends when it is their turn. */
+const LATER_TIERS: Server<never> = {
+  id: 'later tiers',
+  tier: 'node',
+  state: 'ready',
+  sinceMs: 0,
+  send: async () => ({ kind: 'answer' }),
+}
+
+/** A replica's response object, or the response of a node, an upstream or the gateway. */
+export type Served = ResponseItem | ForwardResponse
+
+export interface CallRouteDeps {
+  readonly head: Pick<HeadView, 'served' | 'watch'>
+  readonly router: Router
+  readonly loop: RouteLoop
+  readonly forwarder: Forwarder
+  readonly standIn: StandIn
+  readonly masters: Pick<MasterSelector, 'alive'>
+  readonly coverage: Coverage
+  readonly settings: () => GatewayEnforced
+  readonly isShort: MemoryGuard['isShort']
+  readonly metrics: GatewayMetrics
+}
+
+export interface CallContext {
+  readonly routed: Routed
+  /** The item of `routed` with which its replica has passed the call on. */
+  readonly item?: ForwardItem | undefined
+  readonly limits: CallLimits
+  readonly budget: ResponseBudget
+  readonly hold?: HoldBudget | undefined
+  /** Set if the response goes to the caller by itself, so that a replica's may be streamed. */
+  readonly mayStream?: boolean
+  /** Set beside a dev node, which may have reverted to a block before the head. */
+  readonly mayRevert?: boolean
+  readonly preconfirmations?: boolean | undefined
+}
+
+/** A replica's report that it lacks what the call reads. */
+type Lack = ForwardItem & { readonly from: Link }
+
+export class CallRoute {
+  readonly call: Call
+  readonly head: FeedHead
+  /** The most useful report of a replica that has checked the call. */
+  lack: Lack | undefined
+  /** Set if the call has failed, or has an inexact response, because its sources have left the head. */
+  isStale = false
+  /** Why the call needed a node or an upstream, if it did. */
+  forwardedFor: ForwardReason | undefined
+  readonly #context: CallContext
+  readonly #deps: CallRouteDeps
+  readonly #replicas: ReplicaSources
+  readonly #part: NeededPart
+  /** The replicas that lack what the call reads. */
+  readonly #lacking: Link[] = []
+  #attempts: Sent<Served>[] = []
+  #isBeyondReplicas = false
+
+  constructor(call: Call, context: CallContext, deps: CallRouteDeps) {
+    const { routed, item } = context
+    this.call = call
+    this.head = routed.head
+    this.#context = context
+    this.#deps = deps
+    this.#part = partReadBy(call.method, call.params)
+    this.#replicas = deps.router.replicasFor(
+      requirementsOf(call.method),
+      routed.kind === 'standIn' ? routed.silences : [],
+    )
+    if (routed.kind === 'response' && item !== undefined) this.#noteLack({ ...item, from: routed.from })
+  }
+
+  /** The blocks that a replica has searched. Without one, everything up to the head is older than those. */
+  get searched(): SearchedRange {
+    return {
+      head: this.head,
+      chainFrom: this.lack ? firstBlockOf(this.lack.from) : this.head.head.number + 1,
+    }
+  }
+
+  /** The request that a node or an upstream gets for the call. */
+  get pinned(): ForwardRequest {
+    return pin(this.call, this.searched, this.lack?.blocks ?? [])
+  }
+
+  /** The response of the replica that has checked the call, for use if nobody else serves it. */
+  get fallback(): ForwardResponse | undefined {
+    if (this.lack === undefined) return undefined
+    const { result = null, error } = JSON.parse(this.lack.otherwise) as ClientResponse
+    return error === undefined ? gatewayResult(result) : gatewayError(error)
+  }
+
+  /** Returns true if a replica that may have the transaction of a lookup has not responded. */
+  hasUnheardReplica(): boolean {
+    return this.lack === undefined ? this.#deps.standIn.mayLack('tx') : this.#replicaSources().length > 0
+  }
+
+  /** Returns the oldest block whose logs a replica near the head has. */
+  oldestLogs(): number {
+    const near = this.#replicas
+      .list(this.head, 'index')
+      .filter((one) => one.holder || (one.state === 'behind' && one.sinceMs > -Infinity))
+    return oldestLogsAmong([...this.#lacking, ...near.map(({ id }) => id)])
+  }
+
+  /**
+   * Opens the route of a further call at the same head, which only a replica has to serve.
+   *
+   * @param untilMs an earlier deadline than the request's
+   */
+  beside(call: Call, untilMs = this.#context.limits.untilMs): CallRoute {
+    const { routed, limits, budget, hold } = this.#context
+    return new CallRoute(
+      call,
+      { routed, limits: { untilMs, caller: limits.caller }, budget, hold },
+      this.#deps,
+    )
+  }
+
+  /** Tries the replicas. Returns undefined when it is the turn of the nodes, and the call is valid. */
+  async fromReplicas(): Promise<Served | undefined> {
+    const end = this.#replicaSources().length === 0 ? undefined : await this.#run(() => [LATER_TIERS])
+    if (end !== undefined && end.kind !== 'respond') return this.#conclude(end)
+    return (
+      (end && answerOf(end)) ??
+      (this.lack ? undefined : checkCall(this.call, this.head, this.#deps.settings()))
+    )
+  }
+
+  /**
+   * Continues with all sources, after `fromReplicas`.
+   *
+   * @param options.params replace the call's own at a node or an upstream. A replica still serves the whole call.
+   */
+  async fromAnyone({
+    params = this.call.params,
+    search,
+  }: ForwardOptions & { params?: unknown } = {}): Promise<Served> {
+    const { forwarder, settings } = this.#deps
+    const { method } = this.call
+    const call = { ...this.call, params }
+    const pinned = pin(call, this.searched, this.lack?.blocks ?? [])
+    const isOptional = this.#isOptional()
+    const isForwarded = methodOf(method)?.forwarded === true || hasTrait(method, 'constant')
+    const send = (ask: Ask, limits: CallLimits) => this.#attemptAt(ask, call, limits)
+    const others = () =>
+      isForwarded ? forwarder.sourcesFor<Served>({ ...pinned, isOptional, search }, this.#attempts, send) : []
+    const reason = this.#reason()
+    const served = this.#conclude(await this.#run(others, forwarder.searchMs({ search })))
+    const hasAsked = this.#attempts.some(({ source }) => source.tier !== 'replica')
+    if (served.kind !== 'result' && served.kind !== 'error') return served
+    if (hasAsked || !isOptional) this.forwardedFor = reason
+    // For these reasons a replica passes on a transaction that it has found, but cannot encode.
+    const isFound = this.lack?.reason === 'client_only' || this.lack?.reason === 'no_rules'
+    const { preconfirmations } = this.#context
+    const searched = { ...this.searched, ...(isFound && { chainFrom: Infinity }), preconfirmations }
+    return atServedHead(method, withinLogLimits(pinned, served, settings().logsMax), searched)
+  }
+
+  #run(others: () => readonly Server<Served>[], searchMs?: number): Promise<End<Served>> {
+    const { limits, hold } = this.#context
+    this.#attempts = this.#attempts.filter(({ source }) => source.tier === 'replica')
+    return this.#deps.loop.run<Served>({
+      limits,
+      hold,
+      searchMs,
+      head: this.#deps.head,
+      attempts: this.#attempts,
+      view: () => ({ sources: [...this.#replicaSources(), ...others()], stalled: this.#replicas.stalled() }),
+      choose: (due) => this.#replicas.choose(due),
+      discard: (served) => served.kind === 'streamed' && served.stream.cancel(),
+    })
+  }
+
+  #replicaSources(): Server<Served>[] {
+    const { call, head, lack } = this
+    // No replica has more rules for a block than the master had.
+    if (lack?.reason === 'no_rules' || this.#isBeyondReplicas) return []
+    const part = lack === undefined ? partToCheck(call) : this.#part
+    const read = { method: call.method, part, need: needAt(call, head, lack?.blocks ?? []) }
+    const connected = this.#replicas
+      .list(head, part)
+      .flatMap(({ holder, ...source }): Server<Served> | [] => {
+        if (!this.#lacking.every((own) => mayHaveMore(source.id, own, read))) return []
+        if (holder !== undefined)
+          return { ...source, send: (limits) => this.#attemptAtReplica(holder, limits) }
+        const willPrune = source.state === 'silent' && lack !== undefined && !storesMore(source.id, lack.from)
+        return willPrune ? { ...source, state: 'behind', sinceMs: -Infinity } : source
+      })
+    return lack === undefined ? [...connected, ...this.#replicas.absent(part)] : connected
+  }
+
+  async #attemptAtReplica(holder: Holder, limits: CallLimits): Promise<Reply<Served>> {
+    const { head } = this
+    const { budget, mayStream } = this.#context
+    if (budget.isSpent()) return { kind: 'answer', value: TOO_LARGE }
+    if (this.#lacking.length > 0) {
+      this.#deps.metrics.reroutedRequests.add(1)
+      limits.caller.explain?.('referred calls that need more data than that replica stores')
+    }
+    const body = utf8(this.call.requestText)
+    const { value, ...failure } = await this.#replicas.send(body, { holder, head, how: 'unhedged' }, limits)
+    if (value === undefined) return failure
+    const [item = { kind: 'silent' } as const] = value.response.items
+    if (item.kind === 'silent') return { kind: 'refused' }
+    if (item.kind === 'retry') return { kind: 'left', position: head.position }
+    if (item.kind === 'forward') {
+      this.#noteLack({ ...item, from: holder.link })
+      return { kind: 'lacks' }
+    }
+    return mayStream
+      ? { kind: 'answer', value: item }
+      : budget.collect(textOf(item)).finally(value.response.free)
+  }
+
+  #noteLack(lack: Lack): void {
+    this.#lacking.push(lack.from)
+    // A replica that lacks only some keys of an old state can still fetch them.
+    const isWorse = this.lack?.reason === 'missing_state' && lack.reason === 'old_state'
+    if (covers(lack.from.member.holds ?? 'all', partToCheck(this.call)) && !isWorse) this.lack = lack
+  }
+
+  /** Serves the call at one node or upstream, with the endpoint's settings. */
+  async #attemptAt(ask: Ask, call: Call, limits: CallLimits): Promise<Reply<ForwardResponse>> {
+    const { head, lack } = this
+    const { standIn, settings } = this.#deps
+    const { budget, mayRevert } = this.#context
+    const isCacheable = lack?.reason === 'no_rules' && !mayRevert
+    const direct = (request: ForwardRequest) => budget.within(ask)({ ...request, isCacheable }, limits)
+    const send = lack === undefined ? standIn.watch(head, direct) : direct
+    const replies: Reply<ForwardResponse>[] = []
+    const request = async (method: string, params: unknown) => {
+      replies.push(await send({ method, params, head, at: toCheck(head.head) }))
+      return replies.at(-1)?.value
+    }
+    const failure = () => withoutResponse(replies.at(-1) ?? { kind: 'lacks' })
+    const context = { head, settings: settings(), request }
+    if (hasTrait(call.method, 'fee')) {
+      // These methods name no block, so their results are derived from calls that can be pinned.
+      const fee = await feeResponse(call.method, context)
+      if (fee !== undefined) return { kind: 'answer', value: withOriginOf(replies, fee) }
+      if (lack === undefined || failure().kind !== 'lacks') return failure()
+    }
+    const limited = await withinSettings(call, context)
+    if (limited === undefined) return failure()
+    if (lack === undefined) {
+      const reply = await standIn.serve(limited, head, send)
+      this.#isBeyondReplicas ||=
+        reply.isBeyondReplicas === true && reply.value?.isOwn !== true && reply.value !== undefined
+      return reply
+    }
+    const pinned = pin(limited, this.searched, lack.blocks)
+    return mayRevert && pinned.held ? this.#atDevNode(limited, pinned, send) : send(pinned)
+  }
+
+  async #atDevNode(
+    { method, params }: Call,
+    pinned: ForwardRequest,
+    send: (request: ForwardRequest) => ReturnType<Ask>,
+  ) {
+    const reply = await send({ ...pinned, leftIf: [] })
+    if (!isMissingData(reply.value?.errorKind)) return reply
+    return send({
+      method,
+      params,
+      reportHeadFrom: reportHeadFrom(method, needOf({ method, params }), this.searched),
+    })
+  }
+
+  /** Returns true if the replica's own response will do without a node. */
+  #isOptional(): boolean {
+    const isAbsent = this.lack?.reason === 'unknown_block' || this.fallback?.kind === 'result'
+    return isAbsent && !hasTrait(this.call.method, 'lookup')
+  }
+
+  #reason(): ForwardReason {
+    const { reason = 'stand_in' } = this.lack ?? {}
+    if (reason !== 'stand_in' && reason !== 'client_only' && this.hasUnheardReplica()) return 'replica_down'
+    // To a replica, the hash of a pending transaction could also be from an old block.
+    return reason === 'old_block' && hasTrait(this.call.method, 'lookup') ? 'unknown_transaction' : reason
+  }
+
+  #conclude(end: End<Served>): Served {
+    switch (end.kind) {
+      case 'respond':
+        return answerOf(end) as Served
+      case 'missing':
+        return { ...this.#missing(), isMissing: true }
+      case 'timeout':
+        return this.#attempts.at(-1)?.outcome.value === OUT_OF_MEMORY
+          ? OUT_OF_MEMORY
+          : gatewayError(TIMED_OUT)
+      case 'unavailable':
+        return this.#unavailable(end.source)
+      case 'rebind':
+        return this.#unavailable(this.#attempts.findLast(({ outcome }) => outcome.kind === 'left')?.source)
+    }
+  }
+
+  /** Returns the error that names a source which has not served the call. */
+  #unavailable(source: Source | undefined): ForwardResponse {
+    const { fallback } = this
+    const left = this.#attempts.findLast(({ outcome }) => outcome.kind === 'left')
+    this.isStale = left !== undefined
+    if (fallback !== undefined && this.#isOptional()) return { ...fallback, isMissing: true }
+    if (source?.tier === 'upstream') return gatewayError(retryError('no_upstream'))
+    if (source?.tier !== 'node')
+      return gatewayError(retryError(this.#lacking.length > 0 ? 'no_replica_with_data' : 'no_replica'))
+    const value = this.#attempts.findLast((attempt) => attempt.source.id === source.id)?.outcome.value
+    if (value?.kind === 'error' && source.state !== 'down') return value
+    return fallback?.isRetryable ? fallback : gatewayError(this.#deps.coverage.masterError())
+  }
+
+  /**
+   * Chooses between a node's report of missing data and the replica's. The node's reaches the caller as it is, unless
+   * it would mislead, or a retry can succeed without that node's help.
+   */
+  #missing(): ForwardResponse {
+    const { call, lack, fallback } = this
+    const report = bestReport(this.#attempts)
+    if (lack === undefined || fallback === undefined) return report ?? gatewayError(retryError('no_replica'))
+    // A replica searches only its own blocks, so it cannot confirm that a transaction does not exist.
+    if (report === undefined)
+      return hasTrait(call.method, 'lookup') ? gatewayError(this.#deps.coverage.masterError()) : fallback
+    const { errorKind } = report
+    const own = { ...fallback, ...(errorKind && { errorKind }) }
+    // The replica has the block, so the caller must not be told that it does not exist.
+    if (this.pinned.held && errorKind === 'unknownBlock') return own
+    if (fallback.isRetryable) {
+      const mayFetch = errorKind === 'unsupported' || (this.pinned.held && isMissingData(errorKind))
+      return mayFetch && this.#deps.masters.alive().some(suppliesState) ? own : report
+    }
+    // Callers who have seen a method work must not be told that it does not exist.
+    const isOurs = call.method === 'eth_callMany' || this.#isOptional() || !CLIENT_ONLY.includes(lack.reason)
+    return errorKind === 'unsupported' && isOurs ? own : report
+  }
+}
+
+/** Replicas fetch missing state with proofs. A client that has not been probed may serve them. */
+function suppliesState(master: Link): boolean {
+  const profile = clientOf(master)?.profile
+  return profile === undefined || profile.oldest.stateproofs !== undefined
+}
+
+/** Marks a response as coming from where the responses that it was derived from did. */
+function withOriginOf(
+  replies: readonly Reply<ForwardResponse>[],
+  response: ForwardResponse,
+): ForwardResponse {
+  const all = (mark: 'isShared' | 'isUpstream') =>
+    replies.every(({ value }) => value?.[mark]) && { [mark]: true }
+  return { ...response, ...all('isShared'), ...all('isUpstream') }
+}

@@ -1,0 +1,83 @@
+/**
+ * The reads that the gateway itself makes for subscriptions, filters, sessions and transactions. They are about the
+ * replicas' own blocks, so a node serves them only while no replica can.
+ */
+import type { ReplicaResponse } from '#gateway/routing/replica-sources.ts'
+import type { Routed, RouteOptions } from '#gateway/routing/router.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Link } from '#link/client.ts'
+import type { ResponseItem } from '#rpc/response.ts'
+import type { BodyRequester } from '#rpc/subscriptions/read-block.ts'
+import { CallRoute, type CallRouteDeps } from './call-route.ts'
+import { type Call, mapInChunks, readCalls, success } from './calls.ts'
+import { isForwarded } from './master-request.ts'
+import { ResponseBudget } from './response-budget.ts'
+
+/** A response in which a `forward` item means that no replica has the data. */
+type Read = Pick<ReplicaResponse, 'response' | 'head'> & { readonly from?: Link }
+
+export class InternalReader {
+  readonly #deps: CallRouteDeps
+
+  constructor(deps: CallRouteDeps) {
+    this.#deps = deps
+  }
+
+  /** Serves a valid body at one head. Returns undefined if nobody can. */
+  async read(body: Uint8Array, options: RouteOptions): Promise<Read | undefined> {
+    const { router, head } = this.#deps
+    const routed = await router.route(body, options)
+    if (routed.kind === 'late' || routed.kind === 'unavailable') return undefined
+    const own = routed.kind === 'response' ? routed.response : undefined
+    if (routed.kind === 'response' && !routed.response.items.some(({ kind }) => kind === 'forward'))
+      return routed
+    const calls = readCalls(body)
+    if (typeof calls === 'string') return undefined
+    const items = await this.complete(calls.items as Call[], { routed, items: own?.items ?? [] }, options)
+    const isStale = items.some((item) => item.kind === 'retry' && item.cause === 'left')
+    if (isStale && head.served()?.position !== routed.head.position) return this.read(body, options)
+    return { ...routed, response: { ...own, batch: calls.batch, items } }
+  }
+
+  /** Routes those of the calls that a routed body has no response to. */
+  complete(
+    calls: readonly Call[],
+    { routed, items }: { readonly routed: Routed; readonly items: readonly ResponseItem[] },
+    limits: Omit<RouteOptions, 'minBlock'>,
+  ): Promise<ResponseItem[]> {
+    const budget = new ResponseBudget(this.#deps.isShort)
+    return mapInChunks([...calls.entries()], async ([i, call]): Promise<ResponseItem> => {
+      const item = items[i]
+      if (item !== undefined && item.kind !== 'forward') return item
+      const route = new CallRoute(
+        call,
+        { routed, item, limits, budget, mayStream: calls.length === 1 },
+        this.#deps,
+      )
+      const served = (await route.fromReplicas()) ?? route.lack ?? (await route.fromAnyone())
+      if (!isForwarded(served)) return served
+      const json = success(call, served).json as string
+      const cause = route.isStale ? 'left' : 'deferred'
+      return served.isOwn && !served.isMissing ? { kind: 'retry', cause, json } : { kind: 'responded', json }
+    })
+  }
+
+  /** Returns a function that reads a body within `timeMaxMs`. See `Caller.isShared` for the other option. */
+  requester({ timeMaxMs, isShared }: { timeMaxMs: number; isShared: boolean }, clock: Clock): BodyRequester {
+    /**
+     * The replicas that have responded to each body, which a retry avoids. A removed block may exist only on
+     * the busiest replica, which the balancer would never pick.
+     */
+    const servedBy = new WeakMap<Uint8Array, readonly Link[]>()
+    return async (body, signal, client) => {
+      const avoided = servedBy.get(body)
+      const caller = { signal, client, isShared }
+      const { from, response } =
+        (await this.read(body, { minBlock: 0, untilMs: clock.nowMs() + timeMaxMs, caller, avoided })) ?? {}
+      // Once all holders have responded, start over.
+      if (from !== undefined)
+        servedBy.set(body, avoided?.includes(from) === false ? [...avoided, from] : [from])
+      return response
+    }
+  }
+}

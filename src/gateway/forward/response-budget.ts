@@ -1,0 +1,65 @@
+/**
+ * Bounds the responses to the calls of one body that are routed one by one. All of them stay in memory until the last
+ * one arrives.
+ */
+import { gatewayLimits } from '#gateway/limits.ts'
+import type { Reply } from '#gateway/routing/route-loop.ts'
+import type { MemoryGuard } from '#io/memory-guard.ts'
+import { collectBody } from '#io/net/http.ts'
+import { fromUtf8 } from '#lib/bytes.ts'
+import { faultCode } from '#lib/fault.ts'
+import { methodOf } from '#rpc/method-table.ts'
+import type { ResponseItem, ResponseText } from '#rpc/response.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
+import { type Ask, type ForwardResponse, gatewayError, TOO_LARGE } from './master-request.ts'
+
+const BYTES_MAX = gatewayLimits.forwardedBytesMax.value
+/** A body that holds more than this gives up under memory pressure, which frees it. Any other waits. */
+const WAITING_BYTES_MAX = 1024 * 1024
+export const OUT_OF_MEMORY = gatewayError(retryError('low_memory'))
+
+export class ResponseBudget {
+  bytes = 0
+  readonly #isShort: MemoryGuard['isShort']
+
+  constructor(isShort: MemoryGuard['isShort']) {
+    this.#isShort = isShort
+  }
+
+  /** Makes the calls to a source count against the budget. */
+  within(ask: Ask): Ask {
+    return async (call, limits) => {
+      if (this.isSpent()) return { kind: 'answer', value: TOO_LARGE }
+      if (this.#isShort())
+        return { kind: this.bytes > WAITING_BYTES_MAX ? 'answer' : 'deferred', value: OUT_OF_MEMORY }
+      const reply = await ask(call, limits)
+      // A response that was dropped under memory pressure must not look as if the source had failed.
+      const mayBeDropped = reply.kind === 'lost' && methodOf(call.method)?.repeatable === true
+      if (this.#isShort(reply.value?.json.length) && mayBeDropped)
+        return { kind: 'answer', value: OUT_OF_MEMORY }
+      this.bytes += reply.value?.json.length ?? 0
+      return this.isSpent() ? { kind: 'answer', value: TOO_LARGE } : reply
+    }
+  }
+
+  isSpent(): boolean {
+    return this.bytes > BYTES_MAX
+  }
+
+  /** Reads a replica's response into memory. */
+  async collect(text: ResponseText): Promise<Reply<ForwardResponse | ResponseItem>> {
+    try {
+      const bytes = await collectBody({ body: text }, Math.max(0, BYTES_MAX - this.bytes))
+      this.bytes += bytes.length
+      return {
+        kind: 'answer',
+        value: this.isSpent() ? TOO_LARGE : { kind: 'responded', json: fromUtf8(bytes) },
+      }
+    } catch (error) {
+      if (faultCode(error) === undefined) throw error
+      return faultCode(error) === 'net/response-too-large'
+        ? { kind: 'answer', value: TOO_LARGE }
+        : { kind: 'lost' }
+    }
+  }
+}

@@ -1,0 +1,74 @@
+/** Reads the statuses of replicas and masters: whether a member is responsive, and which blocks exist. */
+import type { HeadContext } from '#chain/block/head-context.ts'
+import { feedPositionOf } from '#gateway/head/leases/messages.ts'
+import { STATUS_TIMEOUT_MS } from '#gateway/head/machine/liveness.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Link } from '#link/client.ts'
+import { STATUS_INTERVAL_MS } from '#link/codec/link.ts'
+import type { ClientStatus } from '#link/codec/master-status.ts'
+import type { RoundTripView } from '#net/round-trip.ts'
+import { feedOf } from './links.ts'
+
+/** Returns the last status of a master's execution client, or undefined for a replica. */
+export function clientOf(link: Link | undefined): ClientStatus | undefined {
+  const status = link?.lastStatus()?.status
+  return status?.kind === 'masterStatus' ? status.client : undefined
+}
+
+/**
+ * Returns the highest block of the execution clients, or undefined without a master. A stalled master or client may
+ * have missed a reorg to a shorter branch, so its block counts only while no other has the served head.
+ */
+export function highestAtClients(members: readonly Link[], served: number, clock: Clock): number | undefined {
+  const numbersOf = (links: readonly Link[]): number[] =>
+    links.flatMap((link) => clientOf(link)?.number ?? [])
+  const current = members.filter((link) => clientOf(link)?.state === 'connected' && isResponsive(link, clock))
+  const numbers = numbersOf(numbersOf(current).some((number) => number >= served) ? current : members)
+  return numbers.length === 0 ? undefined : Math.max(...numbers)
+}
+
+/**
+ * Returns the highest block that is on its way. An announcement counts only without a master to ask, and a replica's
+ * head only if it is not older than the served one, because both outlive a reorg to a shorter branch.
+ */
+export function highestKnown(members: readonly Link[], served: FeedHead, clock: Clock): number {
+  const atClients = highestAtClients(members, served.head.number, clock)
+  const atReplicas = members.flatMap(({ lastStatus, member }) => {
+    const status = lastStatus()?.status
+    if (status?.kind !== 'status') return []
+    // The positions of two feeds are unrelated.
+    const isSameFeed = served.feed === undefined || served.feed === feedOf(member)
+    const isOlder = isSameFeed && status.head.position < feedPositionOf(served)
+    return [isOlder ? 0 : status.head.head.number, atClients ?? status.announcedNumber ?? 0]
+  })
+  return Math.max(atClients ?? 0, ...atReplicas)
+}
+
+/** A head names its feed only in a gateway group. */
+export type FeedHead = HeadContext & { readonly feed?: string }
+
+/** Returns true for a replica that is connected and was ready, but whose status is overdue. */
+export function isStalled(link: Link, clock: Clock): boolean {
+  return link.lastStatus()?.status.phase === 'ready' && !isResponsive(link, clock)
+}
+
+/** Returns true for a member that has sent a status, and whose next one is not overdue. */
+export function isResponsive(link: Link, clock: Clock): boolean {
+  const last = link.lastStatus()
+  return last !== undefined && clock.nowMs() - last.atMs <= statusTimeoutMs(link.roundTrip)
+}
+
+/**
+ * Returns how long a member may go without a status before it receives no requests. Distance alone does not
+ * widen the gap between two statuses, but one that TCP has to retransmit is late by a round trip and 200 ms.
+ */
+export function statusTimeoutMs(roundTrip: RoundTripView): number {
+  return Math.min(2 * STATUS_INTERVAL_MS + roundTrip.timeoutMs(), STATUS_TIMEOUT_MS.max)
+}
+
+/** Returns true for a responsive, ready replica that is at most this many blocks behind a head. */
+export function isWithin(blocks: number, link: Link, { head }: HeadContext, clock: Clock): boolean {
+  const status = link.lastStatus()?.status
+  const number = status?.phase === 'ready' ? status.head?.head.number : undefined
+  return number !== undefined && number + blocks >= head.number && isResponsive(link, clock)
+}

@@ -1,0 +1,139 @@
+/** What a whole gateway tells the planner about its members, in the cases where that has been wrong. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/wasm.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { Link } from '#link/client.ts'
+import { openHarness, rpc, type StubHandler } from '#gateway/testing/harness.ts'
+import { block, headAt } from '#gateway/testing/stub-replica.ts'
+import { highestKnown } from './members.ts'
+
+const ADDRESS = `0x${'11'.repeat(20)}`
+const OLD_BALANCE = rpc('eth_getBalance', [ADDRESS, '0x1'])
+const cannot = { respond: () => undefined }
+const returning = (result: unknown) => () => ({ result })
+
+/** An upstream that has the blocks up to `head`, and records the methods that it gets. */
+function upstreamAt(head: number, respond: StubHandler, received: string[] = []): StubHandler {
+  return (method, params) => {
+    received.push(method)
+    if (method === 'eth_chainId' || method === 'eth_blockNumber')
+      return { result: `0x${(method === 'eth_chainId' ? 1337 : head).toString(16)}` }
+    const number = Number(params[0])
+    return method === 'eth_getBlockByNumber'
+      ? { result: number > head ? null : block(number) }
+      : respond(method, params)
+  }
+}
+
+for (const fault of ['stalled master', 'silent', 'unreachable'] as const)
+  test(`a node's block from before a reorg counts for neither X-Min-Block nor X-Max-Lag: ${fault}`, async () => {
+    await using stage = await openHarness({
+      replicas: [{ respond: returning(1) }],
+      masters: [cannot.respond, cannot.respond],
+    })
+    const [stale = assert.fail(), current = assert.fail()] = stage.masters
+    stale.client = { state: fault === 'stalled master' ? 'connected' : fault, number: 108, behind: 0 }
+    current.client = { state: 'connected', number: 105, behind: 0 }
+    await stage.clock.advance(200)
+    if (fault === 'stalled master') stage.transport.stall('m0:1')
+    await stage.clock.advance(1_000)
+    const { json, ms } = await stage.post(OLD_BALANCE, { headers: { 'x-min-block': '107' } })
+    assert.deepEqual([json.error.code, ms], [-32005, 500])
+    const status = async () => (await stage.post(OLD_BALANCE, { headers: { 'x-max-lag': '0' } })).status
+    assert.equal(await status(), 200)
+    current.client = { ...current.client, number: 50 }
+    await stage.clock.advance(200)
+    assert.equal(await status(), 503, 'a syncing node does not contradict it')
+  })
+
+test("highestKnown compares a replica's position only with a head of its own feed", () => {
+  const status = { kind: 'status', head: headAt(2, block(110)) }
+  const replica = { member: { cluster: 'a', generation: 1 }, lastStatus: () => ({ status }) } as Link
+  const highest = (feed: string) => highestKnown([replica], { ...headAt(5), feed }, createVirtualClock())
+  assert.deepEqual([highest('a/1'), highest('a/2')], [0, 110])
+})
+
+test('an archive replica that stays a block behind delays reads only when it first falls behind', async () => {
+  const small = { ...cannot, historyFrom: 90 }
+  await using stage = await openHarness({
+    replicas: [{ respond: returning('archive') }, small, small],
+    masters: [returning('node')],
+  })
+  const delays = []
+  for (let position = 6; position < 9; position++) {
+    for (const replica of stage.replicas.slice(1)) replica.apply(headAt(position))
+    await stage.clock.advance(150)
+    stage.replicas[0]?.apply(headAt(position - 1))
+    const { json, ms } = await stage.post(OLD_BALANCE)
+    delays.push([json.result, ms > 0])
+  }
+  assert.deepEqual(delays, [
+    ['node', true],
+    ['node', false],
+    ['node', false],
+  ])
+})
+
+test("a pause of the gateway does not count towards a node's outage", async () => {
+  for (const state of ['connected', 'unreachable'] as const) {
+    await using stage = await openHarness({ replicas: [cannot], masters: [returning('node')] })
+    const [master = assert.fail()] = stage.masters
+    const { client } = master
+    master.client = { ...client, state }
+    await stage.clock.advance(200)
+    stage.clock.pause(6_000)
+    master.client = client
+    assert.equal((await stage.post(rpc('txpool_status'))).json.result, 'node')
+  }
+})
+
+test('an upstream that stays behind is waited for once, and asked for its head once', async () => {
+  for (const [head, firstMs] of [
+    [104, 500],
+    [50, 0],
+  ] as const) {
+    const received: string[] = []
+    const upstream = [upstreamAt(head, returning('first'), received), upstreamAt(105, returning('second'))]
+    await using stage = await openHarness({ replicas: [cannot], upstream })
+    for (const expectedMs of [firstMs, 0, 0]) {
+      const { json, ms } = await stage.post(rpc('eth_getBalance', [ADDRESS, '0x60']))
+      assert.deepEqual([json.result, ms], ['second', expectedMs])
+    }
+    assert.equal(received.filter((method) => method === 'eth_blockNumber').length, 1)
+  }
+})
+
+test('a caller that disconnects does not make an upstream count as failed', async () => {
+  const received: string[] = []
+  const caller = new AbortController()
+  const respond: StubHandler = () =>
+    caller.signal.aborted ? { result: 'old' } : (caller.abort(), stage.clock.sleep(10).then(() => undefined))
+  await using stage: Awaited<ReturnType<typeof openHarness>> = await openHarness({
+    replicas: [cannot],
+    upstream: [upstreamAt(105, respond, received)],
+  })
+  await stage.post(OLD_BALANCE, { signal: caller.signal })
+  await stage.clock.advance(50)
+  assert.equal((await stage.post(OLD_BALANCE)).json.result, 'old')
+  assert.equal(received.filter((method) => method === 'eth_chainId').length, 1)
+})
+
+test('an upstream stands in while there is neither a replica nor a node', async () => {
+  await using stage = await openHarness({
+    replicas: [cannot],
+    masters: [cannot.respond],
+    upstream: [upstreamAt(105, returning('upstream'))],
+  })
+  for (const address of ['r0:1', 'm0:1']) stage.transport.cut(address)
+  const { json, headers } = await stage.post(rpc('eth_getBalance', [ADDRESS]))
+  assert.deepEqual([json.result, headers['x-drover-forwarded']], ['upstream', 'upstream'])
+})
+
+test('the gas cap applies to the parameters that are sent, in every spelling', async () => {
+  await using stage = await openHarness({ replicas: [cannot], masters: [(_, [call]) => ({ result: call })] })
+  for (const replica of stage.replicas) replica.settings = 'callGasMax=65536 isGasCapLowered=1'
+  await stage.grow(200)
+  for (const call of [{ Gas: '0x20000' }, { gas: '0x1', GAS: '0x20000' }, { gas: '0x1', Gas: null }])
+    assert.deepEqual((await stage.post(rpc('eth_call', [call, '0x1']))).json.result, { gas: '0x10000' })
+})

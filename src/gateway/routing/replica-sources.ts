@@ -1,0 +1,163 @@
+/** The replicas as sources of one request: their states for the planner, and the outcomes of its attempts there. */
+import type { HeadContext } from '#chain/block/head-context.ts'
+import { covers, type NeededPart } from '#chain/part.ts'
+import type { HeadView } from '#gateway/head/head.ts'
+import { FAILED_ATTEMPT_LABELS, type GatewayMetrics } from '#gateway/metrics.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Link } from '#link/client.ts'
+import { STATUS_INTERVAL_MS } from '#link/codec/link.ts'
+import type { Outcome } from '#link/requests.ts'
+import type { RpcResponse } from '#rpc/response.ts'
+import type { Attempt, Attempts } from './attempts.ts'
+import type { Balancer, Holder } from './balancer.ts'
+import { feedOf, type Links } from './links.ts'
+import { type FeedHead, isStalled, isWithin } from './members.ts'
+import type { Source } from './plan.ts'
+import type { Requirements } from './requirements.ts'
+import type { CallLimits, Reply } from './route-loop.ts'
+import type { SilentLoad } from './silent-load.ts'
+
+/** A replica that lags by more blocks than this is not waited for. */
+const NEAR_BLOCKS = 2
+
+export interface ReplicaDeps {
+  readonly head: Pick<HeadView, 'outages'>
+  readonly links: Pick<Links, 'all' | 'get'>
+  readonly balancer: Balancer
+  readonly attempts: Attempts
+  readonly silentLoad: Pick<SilentLoad, 'isBusy'>
+  readonly clock: Clock
+  readonly metrics: GatewayMetrics
+}
+
+export interface ReplicaResponse {
+  readonly kind: 'response'
+  readonly response: RpcResponse
+  readonly head: HeadContext
+  readonly from: Link
+  readonly isCached?: true
+}
+
+/** A stream fell silent while it had the request. */
+export interface Silence {
+  readonly link: Link
+  /** The status that preceded it. */
+  readonly last: ReturnType<Link['lastStatus']>
+}
+
+type ReplicaSource = Source & { readonly id: Link; readonly holder: Holder | undefined }
+
+export class ReplicaSources {
+  readonly silences: Silence[]
+  readonly #needs: Requirements
+  readonly #deps: ReplicaDeps
+  /** The replica that was last found silent. Its other streams are probably about to be. */
+  #silentGroup: string | undefined
+
+  constructor(needs: Requirements, silences: readonly Silence[], deps: ReplicaDeps) {
+    this.silences = [...silences]
+    this.#needs = needs
+    this.#deps = deps
+  }
+
+  /** Lists the connected streams of a head's feed that store a part. */
+  list(at: FeedHead, part: NeededPart): ReplicaSource[] {
+    const { links, balancer, head, clock } = this.#deps
+    const holders = balancer.holding(part)
+    return links.all('replica').flatMap((link): ReplicaSource | [] => {
+      const holder = holders.find((one) => one.link === link)
+      const source = { id: link, tier: 'replica', holder, sinceMs: -Infinity } as const
+      if (holder !== undefined) return { ...source, state: 'ready' }
+      const { member, address } = link
+      if (!covers(member.holds ?? 'all', part) || (at.feed !== undefined && at.feed !== feedOf(member)))
+        return []
+      const sinceMs = head.outages.lastHeldMs(address)
+      if (isStalled(link, clock)) return { ...source, state: 'silent', sinceMs }
+      return { ...source, state: 'behind', ...(isWithin(NEAR_BLOCKS, link, at, clock) && { sinceMs }) }
+    })
+  }
+
+  /** Returns a source that stands for all replicas of a part while none has the served head. They may be restarting. */
+  absent(part: NeededPart): Source[] {
+    const { balancer, head, silentLoad, clock } = this.#deps
+    if (balancer.holding(part).length > 0) return []
+    const sinceMs = Math.min(head.outages.sinceMs(part), clock.nowMs())
+    return [{ id: part, tier: 'replica', state: silentLoad.isBusy() ? 'busy' : 'down', sinceMs }]
+  }
+
+  /** See `View.stalled`. */
+  stalled(): Link[] {
+    return this.silences.filter(mayBeStall).map(({ link }) => this.#deps.links.get(link.address) ?? link)
+  }
+
+  /**
+   * Lets the balancer pick one of the sources that are due. Returns undefined if they are not replicas.
+   *
+   * @param avoided streams to use only if no other is due
+   */
+  choose<S extends Source>(due: readonly S[], avoided: readonly Link[] = []): S | undefined {
+    const needs = { part: 'headers', lane: this.#needs.lane } as const
+    const pick = (fits: (link: Link) => boolean): Holder | undefined =>
+      this.#deps.balancer.pick(needs, (link) => due.some(({ id }) => id === link) && fits(link))
+    const holder =
+      pick((link) => link.group !== this.#silentGroup && !avoided.includes(link)) ?? pick(() => true)
+    return holder && due.find(({ id }) => id === holder.link)
+  }
+
+  send(
+    body: Uint8Array,
+    { holder, head, how }: Pick<Attempt, 'holder' | 'head'> & { readonly how: 'hedged' | 'unhedged' },
+    { untilMs, caller }: CallLimits,
+  ): Promise<Reply<ReplicaResponse>> {
+    return this.#finish(
+      this.#deps.attempts.begin({ body, needs: this.#needs, caller, untilMs }, { holder, head }, how),
+    )
+  }
+
+  /** Classifies the outcome of an attempt that has ended. If it has failed, its hedge may still succeed. */
+  async replyTo(attempt: Attempt, outcome: Outcome): Promise<Reply<ReplicaResponse>> {
+    const { head, holder, hedge, request, sentMs } = attempt
+    if (outcome.kind === 'response')
+      return {
+        kind: 'answer',
+        value: { kind: 'response', response: outcome.response, head, from: holder.link },
+      }
+    if (outcome.kind === 'late' || request.caller.signal.aborted) {
+      hedge?.cancel(outcome)
+      return { kind: 'lost' }
+    }
+    this.#deps.metrics.attemptsFailed.add(1, FAILED_ATTEMPT_LABELS[outcome.kind])
+    if (outcome.kind === 'silent') this.#noteSilence(holder.link, sentMs)
+    const second = hedge && (await this.#finish(hedge.attempt))
+    if (second?.kind === 'answer') return second
+    if (outcome.kind === 'notHeld') return { kind: 'left', position: head.position }
+    if (outcome.kind === 'lost') return { kind: 'lost' }
+    return { kind: outcome.kind === 'rejected' && outcome.reason === 'failed' ? 'refused' : 'deferred' }
+  }
+
+  async #finish(attempt: Attempt): Promise<Reply<ReplicaResponse>> {
+    const outcome = await attempt.outcome
+    this.#deps.attempts.end(attempt, outcome)
+    return this.replyTo(attempt, outcome)
+  }
+
+  /** A request cannot have caused a silence that began before it was sent. */
+  #noteSilence(link: Link, sentMs: number): void {
+    this.#silentGroup = link.group
+    const last = link.lastStatus()
+    if (sentMs - (last?.atMs ?? sentMs) <= 2 * STATUS_INTERVAL_MS) this.silences.push({ link, last })
+  }
+}
+
+/**
+ * Returns false once the network is known to have caused a silence: the host is unreachable, or the replica is back
+ * and has not stalled. A request can cause neither.
+ */
+function mayBeStall({ link, last }: Silence): boolean {
+  const now = link.lastStatus()
+  return !link.wasUnreachable() && (now === last || stallsOf(now) !== stallsOf(last))
+}
+
+function stallsOf(last: Silence['last']): number | undefined {
+  return last?.status.kind === 'status' ? last.status.stalls : undefined
+}

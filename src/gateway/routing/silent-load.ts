@@ -1,0 +1,36 @@
+/**
+ * Tells busy replicas from stalled ones. A burst can delay a replica's status too, and must not move to the node, so
+ * replicas that fall silent with many requests in flight count as busy for a few seconds.
+ */
+import type { Clock } from '#io/clock.ts'
+import type { Link } from '#link/client.ts'
+
+export const BUSY_REQUESTS_MIN = 64
+const BUSY_MS = 3_000
+
+export class SilentLoad {
+  readonly #clock: Clock
+  #count = 0
+  #sinceMs = Number.NEGATIVE_INFINITY
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Counts the requests in flight at a silent replica, and abandons them, so that they are planned again. */
+  abandon(link: Link | undefined): void {
+    if (link?.member.role === 'replica' && link.inFlight() > 0) {
+      if (!this.#isRecent()) [this.#count, this.#sinceMs] = [0, this.#clock.nowMs()]
+      this.#count += link.inFlight()
+    }
+    link?.abortRequests()
+  }
+
+  isBusy(): boolean {
+    return this.#count >= BUSY_REQUESTS_MIN && this.#isRecent()
+  }
+
+  #isRecent(): boolean {
+    return this.#clock.nowMs() - this.#sinceMs < BUSY_MS
+  }
+}

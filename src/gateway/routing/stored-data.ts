@@ -1,0 +1,71 @@
+/**
+ * Compares what replicas store. They differ in their part of the chain, in their history window, and in whether they
+ * keep a trie. A call is first sent to any replica, and only then to one that may have more, so the gateway never
+ * parses the many calls that all of them can serve.
+ */
+import { covers, type NeededPart } from '#chain/part.ts'
+import type { Link } from '#link/client.ts'
+import type { Need } from '#rpc/need.ts'
+import { hasTrait } from '#rpc/method-table.ts'
+import { feedOf } from './links.ts'
+
+/** Replicas with the same history window prune at slightly different times. */
+const PRUNING_SKEW_BLOCKS = 8
+
+/** Returns true if a replica of the part that a call reads may have what the replica `lacking` does not. */
+export function mayHaveMore(
+  link: Link,
+  lacking: Link,
+  { method, part, need }: { readonly method: string; readonly part: NeededPart; readonly need: Need },
+): boolean {
+  const [other, own] = [coverageOf(link), coverageOf(lacking)]
+  if (link.group === lacking.group || feedOf(link.member) !== feedOf(lacking.member)) return false
+  if (!covers(own.holds, part)) return true
+  if (need.isPending || (need.blocks.length === 0 && part === 'headers')) return false
+  if (hasTrait(method, 'needsTrie') && other.keepsTrie !== own.keepsTrie) return other.keepsTrie
+  // A fee history ends at the block that it selects.
+  const block = method === 'eth_feeHistory' ? undefined : need.blocks[0]?.number
+  const reaches = (from: 'chainFrom' | 'historyFrom', skew: number): boolean =>
+    block === undefined
+      ? other[from] + skew < own[from]
+      : other[from] < own[from] && other[from] <= block && block <= own[from]
+  if (part !== 'state' && reaches('chainFrom', 0)) return true
+  const hasMoreKeys = other.isWhole && !own.isWhole && other.historyFrom <= (block ?? Infinity)
+  return covers(part, 'state') && (reaches('historyFrom', PRUNING_SKEW_BLOCKS) || hasMoreKeys)
+}
+
+/** Returns false if a replica has older state than `own` only because it has stopped, and will prune it on resuming. */
+export function storesMore(link: Link, own: Link): boolean {
+  const [a, b] = [coverageOf(link), coverageOf(own)]
+  const windowOf = ({ lastStatus }: Link, from: number): number =>
+    (lastStatus()?.status.head?.head.number ?? 0) - from
+  const isLonger = windowOf(link, a.historyFrom) > windowOf(own, b.historyFrom) + PRUNING_SKEW_BLOCKS
+  const isOther = a.holds !== b.holds || a.keepsTrie !== b.keepsTrie || a.isWhole !== b.isWhole
+  return isLonger || isOther || a.chainFrom < b.chainFrom
+}
+
+/** Returns the oldest block whose logs one of these replicas has, or Infinity. */
+export function oldestLogsAmong(links: readonly Link[]): number {
+  return Math.min(...links.map((link) => coverageOf(link).chainFrom))
+}
+
+/** Returns the first block in which a replica finds transactions. */
+export function firstBlockOf({ lastStatus }: Link): number {
+  const status = lastStatus()?.status
+  return status?.kind === 'status' ? status.chainFrom : Infinity
+}
+
+function coverageOf({ member: { holds = 'all', keepsTrie = false }, lastStatus }: Link) {
+  const reported = lastStatus()?.status
+  const status = reported?.kind === 'status' ? reported : undefined
+  const permilleOf = (wanted: string) => status?.syncProgress?.find(({ what }) => what === wanted)?.permille
+  const triePermille = permilleOf('trie')
+  return {
+    holds,
+    // A replica may build its trie, or lose it, long after the handshake.
+    keepsTrie: triePermille === undefined ? keepsTrie : triePermille === 1_000,
+    isWhole: status?.hasPartialState !== true || permilleOf('state') === 1_000,
+    historyFrom: status?.historyFrom ?? Infinity,
+    chainFrom: holds === 'state' ? Infinity : (status?.backfilledFrom ?? status?.chainFrom ?? Infinity),
+  }
+}

@@ -1,0 +1,15 @@
+/** The listeners of one event, so that its source need not know the components that are built on top of it. */
+export class Listeners<T = void> {
+  readonly #all = new Set<(value: T) => void>()
+
+  /** Adds a listener, and returns the function that removes it. */
+  readonly add = (listener: (value: T) => void): (() => void) => {
+    this.#all.add(listener)
+    return () => void this.#all.delete(listener)
+  }
+
+  /** Calls the listeners in the order in which they were added. */
+  readonly notify = (value: T): void => {
+    for (const listener of [...this.#all]) listener(value)
+  }
+}
