@@ -29,8 +29,8 @@ import { openBed } from './workload/bed.ts'
 import { createRunDir } from './workload/run-dir.ts'
 
 const PLANS = {
-  quick: { fullBlocks: 8, warmUpRounds: 1, rounds: 1, calmMs: 5_000, machines: [0] },
-  full: { fullBlocks: 24, warmUpRounds: 3, rounds: 3, calmMs: 10_000, machines: [0, 1] },
+  quick: { fullBlocks: 8, jitRounds: 1, warmUpRounds: 1, rounds: 1, calmMs: 5_000, machines: [0] },
+  full: { fullBlocks: 24, jitRounds: 18, warmUpRounds: 2, rounds: 5, calmMs: 10_000, machines: [0, 1] },
 }
 
 /** A unit of read capacity, which is a node or a replica. */
@@ -67,9 +67,6 @@ export const bench: Bench = {
 
     const { setups: rivals, omitted } = await startRivals(chain, dir, ends)
     const setups = [...rivals, drover]
-    const head = await headOf(chain.network.builder.http)
-    for (const url of setups.flatMap(({ urls, balancer }) => [...urls, balancer.url]))
-      await untilAt(url, head)
     log('measuring the CPU time of requests')
     const us = await measureRequests(chain, setups, plan)
     const results = await runFaults(chain, setups, plan)

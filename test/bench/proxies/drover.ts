@@ -1,10 +1,10 @@
 /**
  * The setup with Drover: a master, a replica and a gateway beside each node. The replicas have the full state and
- * all blocks, as the nodes do.
+ * all blocks, as the nodes do. Whatever is measured has its default settings, including caches and local proving.
  */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { FULL_SPEED, type Member, metricOf, NO_CACHE, until } from '#test/bench/workload/deployment.ts'
+import { FULL_SPEED, type Member, metricOf, until } from '#test/bench/workload/deployment.ts'
 import { startGatewayGroup } from '#test/e2e/cluster/gateway-group.ts'
 import { SYNC_PROGRESS_METRIC } from '#test/e2e/geth/attached/pool.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
@@ -13,7 +13,9 @@ import { freePort } from '#test/support/free-port.ts'
 import type { Chain } from './chain.ts'
 import { PROXY_TIMEOUT_S, type Setup, startBalancer } from './setup.ts'
 
-const FULL_COPY = ['--state-sync', '--block-history', 'all', ...FULL_SPEED, ...NO_CACHE]
+const ALL_BLOCKS = ['--block-history', 'all']
+/** The default of `--state-history`, which test clusters shorten. */
+const STATE_HISTORY_BLOCKS = 10_000
 
 export async function startDrover(
   { bed, network }: Chain,
@@ -28,21 +30,32 @@ export async function startDrover(
     isAttached: true,
     masters: 2,
     replicas: 2,
-    masterOptions: () => ['--local-proving', 'off'],
-    replicaOptions: FULL_COPY,
+    horizon: STATE_HISTORY_BLOCKS,
+    // Only these first copies, which are not measured, run at full speed.
+    masterOptions: () => ['--state-from', `unix:${join(dir, 'r1.sock')}`, ...FULL_SPEED],
+    replicaOptions: ['--state-sync', ...ALL_BLOCKS, ...FULL_SPEED],
     dir,
   })
   ends.defer(() => cluster.stop())
   await cluster.gateway.process.stop()
-  const { urls, gateways } = ends.use(await startGatewayGroup([cluster], { gateways: [NO_CACHE, NO_CACHE] }))
+  const { urls, gateways } = ends.use(await startGatewayGroup([cluster], { gateways: [[], []] }))
   const replicas = cluster.replicas.map(({ process }) => process)
   const machines = [0, 1].map((i) => [cluster.masters[i], replicas[i], gateways[i]] as DroverProcess[])
   ends.defer(() => {
     for (const { args, log } of machines.flat()) writeFileSync(join(dir, `${args[2]}.log`), log)
   })
   for (const [i, replica] of cluster.replicas.entries()) await untilFull({ id: `r${i + 1}`, ...replica })
+  for (const [i, process] of cluster.masters.entries()) {
+    const master = { id: `m${i + 1}`, process, url: cluster.operators[i] as string }
+    await until(
+      master,
+      'prove locally',
+      async () => (await metricOf(master, 'drover_master_local_proving')) === 1,
+    )
+  }
   return {
     name: 'Drover',
+    hasJit: true,
     cluster,
     balancer: ends.use(await startBalancer(urls, runDir, { checkPath: '/ready', timeoutS: PROXY_TIMEOUT_S })),
     urls,
@@ -58,7 +71,7 @@ export async function addReplica({ dir, feedAddress }: Cluster, ends: AsyncDispo
   const process = new DroverProcess(
     ...['replica', '--id', 'r3', '--datadir', join(dir, 'r3'), '--port', `${port}`, '--listen', link('r3')],
     ...['--feed', feedAddress, '--masters', `${link('m1')},${link('m2')}`, '--state-from', link('r1')],
-    ...FULL_COPY.slice(1),
+    ...[...ALL_BLOCKS, '--min-free-disk', '0'],
   )
   ends.defer(() => process.stop())
   await process.start()

@@ -12,6 +12,8 @@ export interface Part {
 
 export interface Setup {
   readonly name: string
+  /** Set if its processes compile their code as they run, and so need a longer warm-up. */
+  readonly hasJit?: true
   readonly balancer: ServerProcess & { readonly url: string }
   /** Its processes on each of the two machines, apart from the node. */
   readonly machines: readonly (readonly Part[])[]
