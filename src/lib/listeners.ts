@@ -1,4 +1,6 @@
-/** The listeners of one event, so that its source need not know the components that are built on top of it. */
+/** Lets the source of an event notify the components that are built on top of it, without knowing them. */
+
+/** The listeners of one event. */
 export class Listeners<T = void> {
   readonly #all = new Set<(value: T) => void>()
 

@@ -19,11 +19,11 @@ import {
 import type { Clock } from '#io/clock.ts'
 import type { Link } from '#link/client.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
-import { CODE } from '#rpc/errors.ts'
+import { CODE, type RpcError } from '#rpc/errors.ts'
 import { hasTrait, methodOf, METHODS } from '#rpc/method-table.ts'
 import { needOf } from '#rpc/need.ts'
 import type { ResponseItem } from '#rpc/response.ts'
-import { retryError, type RetryReason } from '#rpc/retry-reasons.ts'
+import { retryError } from '#rpc/retry-reasons.ts'
 import { finalizedFor, hasPrunedAsMuch, historyOf, orderForHistory } from './history-masters.ts'
 import {
   type Ask,
@@ -202,17 +202,17 @@ export class Forwarder {
     if (response?.isShared) explain?.("from the master's history cache")
     const { number = Infinity } = clientOf(link) ?? {}
     // No reorg goes below the finalized block. Such a client is syncing, which takes longer than a request.
-    const left = (reason: RetryReason): Reply<ForwardResponse> => ({
+    const left = (error: RpcError): Reply<ForwardResponse> => ({
       kind: head === undefined || number < head.finalized.number ? 'refused' : 'left',
       position: head?.position,
-      value: gatewayError(retryError(reason)),
+      value: gatewayError(error),
     })
-    if (response === undefined) return kind === 'left' ? left('client_on_other_chain') : { kind }
+    if (response === undefined) return kind === 'left' ? left(retryError('client_on_other_chain')) : { kind }
     if (isAbsent(response) && number + 1 < (call.chainFrom ?? 0)) return { kind: 'refused' }
     // The block exists, so null only means that this client lacks it. reth and Besu respond in this way.
     const value = call.held && response.json === 'null' ? UNKNOWN_BLOCK : response
     return call.leftIf?.includes(value.errorKind)
-      ? left('client_left_block')
+      ? left(retryError('client_left_block'))
       : { kind: outcomeOf(method, value), value }
   }
 }

@@ -60,6 +60,9 @@ function run({ sources: first, isRepeatable = true, heals = false, view }: Case)
       const [to = assert.fail()] = step.to
       asked.push(to.id)
       const { kind, reveals } = to.outcome
+      // The call is what brings its source down, and the source restarts at once.
+      if (kind === 'lost' && heals)
+        sources = sources.map((one) => (one.id === to.id ? { ...one, sinceMs: nowMs + 1 } : one))
       attempts.push({
         source: to,
         sentMs: nowMs,
@@ -183,7 +186,9 @@ for (const tiers of [
 ] as const)
   test(`plan keeps its promises for every state and outcome of: ${tiers.join(', ')}`, (t) => {
     const [as = [], bs = [], cs = []] = tiers.map((tier) =>
-      TIERS[tier][0].map((state) => source(tier, state, 'answer')),
+      TIERS[tier][0].map((state) =>
+        source(tier, state, 'answer', tier === 'node' ? { hedgeAfterMs: 250 } : {}),
+      ),
     )
     // Only reads go to replicas.
     const kinds = tiers[0] === 'replica' ? [true] : [true, false]

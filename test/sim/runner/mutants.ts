@@ -24,7 +24,43 @@ export interface TestedMutant extends Pick<Mutant, 'name' | 'file' | 'find' | 'r
   readonly test: readonly [file: string, words: string]
 }
 
+/** Bugs in the gateway's planner, which the enumeration of its cases must find. */
+const PLANNER_BUGS = [
+  ['an answer may reveal an unserved block', '(answer.outcome.reveals ?? -1) <=', '-1 <='],
+  [
+    'a lost call with side effects is sent again',
+    "attemptsWith(request, 'lost', 'left')",
+    "attemptsWith(request, 'left')",
+  ],
+  [
+    'a call with side effects is hedged',
+    "(!isRepeatable || other.source.tier === 'replica')",
+    "other.source.tier === 'replica'",
+  ],
+  ['busy replicas move their load to the node', " && source.state !== 'busy'", ''],
+  ['the node never stands in', 'isAway ? source.sinceMs + FAILOVER_MS : Infinity', 'Infinity'],
+  ['data is missing although a source is unheard', 'unheard === undefined ?', 'true ?'],
+  ['partial logs need no other node', 'return isPartial', 'return false'],
+  ['a wait outlasts the deadline', 'Math.min(request.untilMs, ...open', 'Math.min(...open'],
+  ['a call may bring its source down again and again', ' && times < LOSSES_MAX.each', ''],
+  ['a restart is not waited for', 'down: OUTAGE_MS', 'down: FAILOVER_MS'],
+  [
+    'a request is rebound although the head has not moved',
+    ' && last.outcome.position !== view.served?.position',
+    '',
+  ],
+] as const
+
 export const mutants: readonly (Mutant | TestedMutant)[] = [
+  ...PLANNER_BUGS.map(
+    ([name, find, replace]): TestedMutant => ({
+      name: `planner: ${name}`,
+      file: 'src/gateway/routing/plan.ts',
+      find,
+      replace,
+      test: ['src/gateway/routing/plan.test.ts', 'keeps its promises'],
+    }),
+  ),
   {
     name: 'a reorg does not undo the old branch',
     file: 'src/store/progress/commit-plan.ts',

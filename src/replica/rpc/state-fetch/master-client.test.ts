@@ -107,7 +107,7 @@ for (const fault of ['silent node', 'stall', 'partition'] as const)
       const request = clientOf(...masters)
       const fetchWithin = (ms: number) => {
         const result = request('eth_getProof', [])
-        return clock.advance(ms).then(() => Promise.race([result, 'pending']))
+        return clock.advance(ms).then(() => Promise.race([result, Promise.resolve('pending')]))
       }
       const fail = (): void => {
         if (fault === 'silent node') node.state = 'silent'
