@@ -84,6 +84,8 @@ export class BatchExecution {
   /** What was forwarded before the last `bind`. */
   #beforeBind: { readonly reads: boolean | 'upstream'; readonly bytes: number } = { reads: false, bytes: 0 }
   #rebinds = 0
+  /** The routes of the calls that the body's replica has passed on, until each is taken. */
+  #referrals: Promise<Map<Call, CallRoute>> | undefined
   /** The calls that needed an execution client. They still count as such if a replica answers after a rebind. */
   readonly #forwards = new Map<Call, Origin>()
   #filterCalls: ReturnType<typeof createFilterCallHandler> | undefined
@@ -136,7 +138,7 @@ export class BatchExecution {
   bind(routed: RouteResult | undefined, toReplicas: readonly Call[]): void {
     this.#bound = routed
     this.#toReplicas = toReplicas
-    this.#head = undefined
+    this.#head = this.#referrals = undefined
     this.#beforeBind = { reads: this.#forwardedReads, bytes: this.#budget.bytes }
     this.staleHead = undefined
     this.staleReads.clear()
@@ -186,17 +188,38 @@ export class BatchExecution {
       : this.#confirmed(call, item, head)
   }
 
-  /** Routes a read that the body's replica has not served. */
-  async #route(call: Call, routed: Routed, item?: ForwardItem): Promise<Settled> {
-    const { sources, transactions, devNodeOverride, options, clock } = this.#deps
-    const { preconfirmations } = options
+  #openRoute(call: Call, routed: Routed, item: ForwardItem | undefined): CallRoute {
+    const {
+      sources,
+      devNodeOverride,
+      options: { preconfirmations },
+    } = this.#deps
     const [limits, budget, hold] = [this.#limits, this.#budget, this.hold]
     const [mayStream, mayRevert] = [!this.#isBatch, devNodeOverride.isActive()]
-    const route = new CallRoute(
+    return new CallRoute(
       call,
       { routed, item, limits, budget, hold, mayStream, mayRevert, preconfirmations },
       sources,
     )
+  }
+
+  async #referTogether(routed: Routed): Promise<Map<Call, CallRoute>> {
+    const routes = this.#toReplicas.flatMap((call, i) => {
+      const item = routed.kind === 'response' ? routed.response.items[i] : undefined
+      return item?.kind === 'forward' ? this.#openRoute(call, routed, item) : []
+    })
+    if (routes.length > 1) await CallRoute.referTogether(routes)
+    return new Map(routes.map((route) => [route.call, route]))
+  }
+
+  /** Routes a read that the body's replica has not served. */
+  async #route(call: Call, routed: Routed, item?: ForwardItem): Promise<Settled> {
+    const { sources, transactions, devNodeOverride, options, clock } = this.#deps
+    const { preconfirmations } = options
+    const limits = this.#limits
+    const referrals = await (this.#referrals ??= this.#referTogether(routed))
+    const route = referrals.get(call) ?? this.#openRoute(call, routed, item)
+    referrals.delete(call)
     const nodes = { limits, forwarder: sources.forwarder, masters: sources.masters.alive() }
     const lists = [options, limits.caller.forwardLists ?? {}]
     const { logsMax } = sources.settings()

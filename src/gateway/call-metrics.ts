@@ -6,12 +6,12 @@ import type { Meter } from '#io/meter.ts'
 import type { Caller } from '#link/requests.ts'
 import { CODE } from '#rpc/errors.ts'
 import { FORWARD_REASONS, type ForwardReason } from '#rpc/forward-reasons.ts'
-import { METHODS } from '#rpc/method-table.ts'
+import { isSend, METHODS } from '#rpc/method-table.ts'
 import { errorCodeIn } from '#rpc/response-error.ts'
 import { COARSE_LATENCY_BUCKETS } from '#telemetry/metrics/latency-buckets.ts'
 import { type ReadKind, type ReadsSummary, RecentReads } from '#gateway/status/recent-reads.ts'
 import type { Settled } from './forward/calls.ts'
-import { SENDS_TRANSACTION, SOURCES } from './forward/origin.ts'
+import { SOURCES } from './forward/origin.ts'
 import { PASS_THROUGH } from '#rpc/pass-through/table.ts'
 
 /** Callers can send any name, and execution clients any code. */
@@ -71,7 +71,7 @@ export class CallMetrics {
       method,
       source,
       reason,
-      isRead: !SENDS_TRANSACTION.test(method),
+      isRead: !isSend(method),
       labels: { method, source },
       forwardLabels: reason && { method, reason },
     }

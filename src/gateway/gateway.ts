@@ -319,7 +319,7 @@ function createRouting({ options, deps, monitoring }: Context, cluster: Layers['
     ) ?? []
   const upstreams = endpoints('upstream').map((one) => new Upstream(one, { links, clock, log, metrics }))
   const responses = createResponses(options.cacheBytes ?? 0)
-  const coalesce = options.cacheBytes ? coalesceForwards(responses) : undefined
+  const coalesce = options.cacheBytes ? coalesceForwards(responses, clock) : undefined
   const loop = new RouteLoop({ clock, watchNodes: masters.watch })
   const forwarder = new Forwarder({ masters, upstreams, coverage, loop, clock, coalesce })
   const readsAt = (head: HeadView) => {

@@ -59,11 +59,9 @@ export async function openExchange(
     connection.send(request)
     const response = await pending.promise.finally(() => timer.cancel())
     if (response[0] === RESULT) return response.subarray(1)
-    throw new Fault(
-      response[0] === NO_SOURCE ? 'state-sync/no-source' : 'net/request-rejected',
-      `${address} rejected the request: ${decodeUtf8Lossy(response.subarray(1))}`,
-      { address },
-    )
+    const message = `${address} rejected the request: ${decodeUtf8Lossy(response.subarray(1))}`
+    if (response[0] === NO_SOURCE) throw new Fault('state-sync/no-source', message, { address })
+    throw new Fault('net/request-rejected', message, { address })
   }
 }
 

@@ -37,6 +37,7 @@ import { tracedBlock } from './decode/traced-block.ts'
 import { type Method, METHODS } from './method-table.ts'
 import { signatureOf } from './signature.ts'
 import { signingMethods } from './signing.ts'
+import { RpcFailure } from './errors.ts'
 
 type Check = (params: unknown) => unknown
 type Read = Param<unknown>['read']
@@ -110,6 +111,17 @@ const CHECKS: ReadonlyMap<string, Check> = new Map(
  */
 export function checkParams(method: string, params: unknown): void {
   if (!hasClientParams({ method, params })) CHECKS.get(method)?.(params)
+}
+
+/** Returns false if {@link checkParams} rejects a call. */
+export function isValidCall(method: string, params: unknown): boolean {
+  try {
+    checkParams(method, params)
+    return true
+  } catch (error) {
+    if (error instanceof RpcFailure) return false
+    throw error
+  }
 }
 
 function bySignature(method: Method): Check {

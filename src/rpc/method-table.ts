@@ -137,7 +137,10 @@ export const METHODS = {
     ...own(),
     about: '→ object: block ranges for which state, logs, receipts and proofs are available',
   },
-  eth_config: { ...light('server'), about: '→ object: current, next and last fork configuration (EIP-7910)' },
+  eth_config: {
+    ...light('server', 'readsHead'),
+    about: '→ object: current, next and last fork configuration (EIP-7910)',
+  },
   eth_getBalance: { ...light('state'), about: 'address, block? → quantity: balance in wei' },
   eth_getTransactionCount: { ...light('state'), about: 'address, block? → quantity: nonce of the account' },
   eth_getCode: { ...light('state'), about: 'address, block? → bytes: code of the account' },
@@ -474,7 +477,9 @@ function passedThrough(method: PassThroughMethod): MethodInfo {
     off,
     data = blocks.length > 0 || readsHead ? 'state' : 'server',
   } = method
-  const traits: Trait[] = (['readsHead', 'readsPool', 'impermanent'] as const).filter((name) => method[name])
+  const traits: Trait[] = (['readsHead', 'readsPool', 'everyBlock', 'raw', 'impermanent'] as const).filter(
+    (name) => method[name],
+  )
   if (executes || off) traits.push('unbounded')
   return {
     ...light(data, ...traits),

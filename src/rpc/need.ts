@@ -76,19 +76,20 @@ export function needOf(
   chain: KnownChain = {},
   blockParams = methodOf(method)?.blocks ?? [],
 ): Need {
-  const { where, data = ABOUT_THE_SERVER.test(method) ? 'server' : 'all' } = methodOf(method) ?? {}
+  const { data = ABOUT_THE_SERVER.test(method) ? 'server' : 'all' } = methodOf(method) ?? {}
   const list = params ?? []
   const blocks = Array.isArray(list) ? blockParams.flatMap((one) => select(one, list[one.index], chain)) : []
   const isOpen =
     hasTrait(method, 'readsHead') ||
     (blocks.length === 0 ? data !== 'server' : blocks.some((one) => (one.number ?? one.named) === undefined))
+  const selectors = blocks.length > 0 ? blocks.map(({ value }) => value) : list
   const first = isOpen ? undefined : blocks[0]
   return {
     resource: RESOURCES[data] ?? 'state',
     blocks,
     isOpen,
-    // The position of the tag is not known for every method, but no other parameter is that string.
-    isPending: where === 'master' || (isOpen && JSON.stringify(list).includes('"pending"')),
+    // Where the position of the tag is not known, no other parameter is that string.
+    isPending: data === 'pool' || (isOpen && JSON.stringify(selectors).includes('"pending"')),
     range: first && rangeOf(blocks),
     named: blocks.every(({ value }) => value === first?.value) ? first?.named : undefined,
   }
@@ -111,7 +112,7 @@ export function isExplicit({ isOpen, blocks }: Need): boolean {
   return !isOpen && blocks.length > 0 && blocks.every((one) => one.value !== 'earliest' || one.isTag)
 }
 
-/** Returns the first and the last block of a query at a head, for its limits. It is empty if the query is invalid. */
+/** Returns the first and the last block of a query at a head, for its limits. It is empty if one is not understood. */
 export function queriedRange(call: Call, head: NonNullable<KnownChain['head']>): BlockRange {
   const numberOf = ({ value, number }: SelectedBlock): number | undefined =>
     number ?? (value === 'pending' ? head.head.number : OLDER_TAGS.includes(value) ? 0 : undefined)
@@ -156,7 +157,9 @@ function select(param: BlockParam, given: unknown, chain: KnownChain): SelectedB
       : resolve(param, value, chain)
   }
   const names = fieldNames(field ?? 'blockNumber', 'blockHash')
-  const entries = Object.entries(given ?? {}).filter(([key, value]) => value !== null && nameOf(names, key))
+  const entries = Object.entries(given ?? {}).filter(
+    ([key, value]) => nameOf(names, key) && (value !== null || nameOf(names, key) !== key),
+  )
   const [key, value = fallback] = entries[0] ?? []
   if (value === undefined) return []
   const block = resolve(param, value, chain)

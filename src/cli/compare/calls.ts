@@ -8,8 +8,7 @@ import { needOf, withoutTags } from '#rpc/need.ts'
 import type { Call } from './endpoint.ts'
 
 /** Other methods whose result depends on the moment or the server, whatever the parameters are. */
-const UNPINNABLE =
-  /^(net_(peerCount|listening)$|rpc[_.]|eth_(blockNumber|syncing|fillTransaction|config|accounts|pendingTransactions)$)/
+const UNPINNABLE = /^(net_(peerCount|listening)$|rpc[_.]|eth_(blockNumber|syncing|fillTransaction|accounts)$)/
 
 /** The block numbers, as quantities, that replace the tags. A tag that is absent is left as it is. */
 export type Tags = Readonly<Partial<Record<'latest' | 'safe' | 'finalized', string>>>
@@ -56,9 +55,11 @@ export function pinCall({ method, params }: Call, tags: Tags): Call {
   const blockAt = (tag: keyof Tags) => ({ number: Number(tags[tag] ?? 0) })
   const head = { head: blockAt('latest'), safe: blockAt('safe'), finalized: blockAt('finalized') }
   const need = needOf({ method, params }, { head })
-  // A call that lacks a required parameter must stay invalid in the same way.
-  const blocks = need.blocks.filter(
-    ({ param }) => Math.max(1, param.index) <= params.length || PASS_THROUGH.has(method),
-  )
+  // Only a block that may be left out is filled in, so that an invalid call stays invalid.
+  const blocks = need.blocks.filter(({ param: { index, field }, value }) => {
+    const isWritten = JSON.stringify(params[index] ?? null).includes(`"${String(value)}"`)
+    const isLeftOut = field ? isPlainObject(params[index]) : index <= params.length && params[index] == null
+    return value !== 'earliest' && (isWritten || isLeftOut)
+  })
   return { method, params: withoutTags(params, { ...need, blocks }) }
 }

@@ -4,6 +4,7 @@ import '#test/support/wasm.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
 import { openHarness, requestOf, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import { block, echoHead } from '#gateway/testing/stub-replica.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { coalesceForwards } from './coalesce-forwards.ts'
 import { createResponses } from './responses.ts'
 
@@ -145,7 +146,7 @@ test('ResponseCache does not store a response that arrives after the head has mo
 
 test('identical forwarded calls are coalesced only if they are pinned to the same block', async () => {
   let requests = 0
-  const forward = coalesceForwards(createResponses(1_000))('node', async () => ({
+  const forward = coalesceForwards(createResponses(1_000), createVirtualClock())('node', async () => ({
     kind: 'answer',
     value: { kind: 'result', json: String(++requests) },
   }))

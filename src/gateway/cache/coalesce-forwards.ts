@@ -2,53 +2,71 @@
  * Coalesces identical concurrent calls to masters and upstreams. Their responses are unproven, so they are cached
  * only for blocks without trusted rules, where an execution client serves every call, and only until the head moves.
  */
-import type { Ask, ForwardResponse } from '#gateway/forward/master-request.ts'
+import type { Ask, ForwardRequest, ForwardResponse } from '#gateway/forward/master-request.ts'
 import { SingleFlight } from '#link/single-flight.ts'
-import type { Reply } from '#gateway/routing/route-loop.ts'
+import type { CallLimits, Reply } from '#gateway/routing/route-loop.ts'
 import { hasTrait } from '#rpc/method-table.ts'
+import type { Clock } from '#io/clock.ts'
 import type { Responses } from './responses.ts'
 
 /** The same limit as for a replica's response. */
 const RESPONSE_CHARACTERS_MAX = 1024 * 1024
 
 /** Returns the function that makes the identical calls to one source share their responses. */
-export function coalesceForwards(responses: Responses): (source: string, ask: Ask) => Ask {
+export function coalesceForwards(responses: Responses, clock: Clock): (source: string, ask: Ask) => Ask {
   let position = -1
   const flights = new Map<string, SingleFlight<Reply<ForwardResponse>>>()
-  return (source, ask) => async (call, limits) => {
-    const { method, params, at, held, head } = call
-    // Coalesce only calls that are pinned to a block: a later read of the pool must see later transactions.
-    if ((at ?? held) === undefined || call.reportHeadFrom !== undefined || hasTrait(method, 'readsPool'))
-      return ask(call, limits)
-    const key = JSON.stringify([method, params, at])
-    if (call.isCacheable && head !== undefined && head.position > position) {
-      responses.clear()
-      position = head.position
+  const coalesce =
+    (source: string, ask: Ask): Ask =>
+    async (call, limits) => {
+      const { method, params, at, held, head } = call
+      // Coalesce only calls that are pinned to a block: a later read of the pool must see later transactions.
+      if ((at ?? held) === undefined || call.reportHeadFrom !== undefined || hasTrait(method, 'readsPool'))
+        return ask(call, limits)
+      const key = JSON.stringify([method, params, at])
+      if (call.isCacheable && head !== undefined && head.position > position) {
+        responses.clear()
+        position = head.position
+      }
+      const cached = call.isCacheable ? responses.get(key) : undefined
+      if (cached !== undefined && !('rest' in cached)) {
+        limits.caller.explain?.("from the cache of the execution client's responses")
+        return { kind: 'answer', value: cached }
+      }
+      const running = flights.get(source + key)
+      if (running !== undefined) {
+        const shared = await running.join(limits.caller)
+        if (shared === 'left') return { kind: 'lost' }
+        return shared === undefined ? coalesce(source, ask)(call, limits) : asJoined(shared, call, limits)
+      }
+      const flight = new SingleFlight<Reply<ForwardResponse>>(limits.caller)
+      flights.set(source + key, flight)
+      let reply: Reply<ForwardResponse> | undefined
+      try {
+        reply = await ask(call, { untilMs: limits.untilMs, caller: flight })
+        if (call.isCacheable && isCacheable(reply)) responses.set(key, { ...reply.value, isShared: true })
+        return reply
+      } finally {
+        flights.delete(source + key)
+        // The others may have more time than the first caller had.
+        const wasCut = flight.signal.aborted || clock.nowMs() >= limits.untilMs
+        flight.complete(wasCut ? undefined : reply)
+      }
     }
-    const cached = call.isCacheable ? responses.get(key) : undefined
-    if (cached !== undefined && !('rest' in cached)) {
-      limits.caller.explain?.("from the cache of the execution client's responses")
-      return { kind: 'answer', value: cached }
-    }
-    const running = flights.get(source + key)
-    if (running !== undefined) {
-      const shared = await running.join(limits.caller)
-      if (shared === 'left') return { kind: 'lost' }
-      if (shared?.value === undefined || shared.value.isOwn) return ask(call, limits)
-      limits.caller.explain?.('joined an identical forwarded call in flight')
-      return { ...shared, value: { ...shared.value, isShared: true } }
-    }
-    const flight = new SingleFlight<Reply<ForwardResponse>>(limits.caller)
-    flights.set(source + key, flight)
-    let reply: Reply<ForwardResponse> | undefined
-    try {
-      reply = await ask(call, { untilMs: limits.untilMs, caller: flight })
-      if (call.isCacheable && isCacheable(reply)) responses.set(key, { ...reply.value, isShared: true })
-      return reply
-    } finally {
-      flights.delete(source + key)
-      flight.complete(reply)
-    }
+  return coalesce
+}
+
+/** A failure is shared too, or each caller would repeat it at a source that is already in trouble. */
+function asJoined(
+  { kind, value, position }: Reply<ForwardResponse>,
+  { head }: ForwardRequest,
+  { caller }: CallLimits,
+): Reply<ForwardResponse> {
+  caller.explain?.('joined an identical forwarded call in flight')
+  return {
+    kind,
+    value: value?.isOwn ? value : value && { ...value, isShared: true },
+    position: position === undefined ? undefined : head?.position,
   }
 }
 

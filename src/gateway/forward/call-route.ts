@@ -28,7 +28,6 @@ import {
 import type { Routed, Router } from '#gateway/routing/router.ts'
 import { firstBlockOf, mayHaveMore, oldestLogsAmong, storesMore } from '#gateway/routing/stored-data.ts'
 import type { MemoryGuard } from '#io/memory-guard.ts'
-import { utf8 } from '#lib/bytes.ts'
 import type { Link } from '#link/client.ts'
 import { isMissingData } from '#rpc/dialect/client-errors.ts'
 import { TIMED_OUT } from '#rpc/errors.ts'
@@ -37,7 +36,8 @@ import { hasTrait, methodOf } from '#rpc/method-table.ts'
 import { needOf, partReadBy } from '#rpc/need.ts'
 import { type ForwardItem, type ResponseItem, textOf } from '#rpc/response.ts'
 import { retryError } from '#rpc/retry-reasons.ts'
-import type { Call } from './calls.ts'
+import { bodyOf } from '#rpc/subscriptions/response-texts.ts'
+import { type Call, ownCall } from './calls.ts'
 import { bestReport, type Forwarder, type ForwardOptions } from './forward.ts'
 import { withinLogLimits } from './log-limits.ts'
 import {
@@ -117,6 +117,8 @@ export class CallRoute {
   readonly #lacking: Link[] = []
   #attempts: Sent<Served>[] = []
   #isBeyondReplicas = false
+  /** The answer from `referTogether`. */
+  #referred: Served | undefined
 
   constructor(call: Call, context: CallContext, deps: CallRouteDeps) {
     const { routed, item } = context
@@ -129,7 +131,26 @@ export class CallRoute {
       requirementsOf(call.method),
       routed.kind === 'standIn' ? routed.silences : [],
     )
-    if (routed.kind === 'response' && item !== undefined) this.#noteLack({ ...item, from: routed.from })
+    if (routed.kind === 'standIn') this.#attempts = [...routed.failures]
+    else if (item !== undefined) this.#noteLack({ ...item, from: routed.from })
+  }
+
+  /** Makes the first attempts of a batch's calls, in one request to each replica that may have more. */
+  static async referTogether(routes: readonly CallRoute[]): Promise<void> {
+    const groups: { readonly holder: Holder; readonly routes: [CallRoute, ...CallRoute[]] }[] = []
+    for (const route of routes) {
+      const sources = route.#replicaSources()
+      const group = groups.find(({ holder }) => sources.some(({ id }) => id === holder.link))
+      const holder = group ? undefined : route.#replicas.choose(sources)?.holder
+      group?.routes.push(route)
+      if (holder !== undefined) groups.push({ holder, routes: [route] })
+    }
+    for (const { holder, routes: some } of groups) {
+      const replies = await some[0].#sendToReplica(some, holder, some[0].#context.limits)
+      // The planner repeats an attempt that has failed.
+      for (const [i, route] of some.entries())
+        if (replies[i]?.kind === 'answer') route.#referred = replies[i].value
+    }
   }
 
   /** The blocks that a replica has searched. Without one, everything up to the head is older than those. */
@@ -181,6 +202,7 @@ export class CallRoute {
 
   /** Tries the replicas. Returns undefined when it is the turn of the nodes, and the call is valid. */
   async fromReplicas(): Promise<Served | undefined> {
+    if (this.#referred !== undefined) return this.#referred
     const end = this.#replicaSources().length === 0 ? undefined : await this.#run(() => [LATER_TIERS])
     if (end !== undefined && end.kind !== 'respond') return this.#conclude(end)
     return (
@@ -234,45 +256,59 @@ export class CallRoute {
     })
   }
 
-  #replicaSources(): Server<Served>[] {
+  #replicaSources(): (Server<Served> & { readonly holder?: Holder | undefined })[] {
     const { call, head, lack } = this
     // No replica has more rules for a block than the master had.
     if (lack?.reason === 'no_rules' || this.#isBeyondReplicas) return []
     const part = lack === undefined ? partToCheck(call) : this.#part
     const read = { method: call.method, part, need: needAt(call, head, lack?.blocks ?? []) }
-    const connected = this.#replicas
-      .list(head, part)
-      .flatMap(({ holder, ...source }): Server<Served> | [] => {
-        if (!this.#lacking.every((own) => mayHaveMore(source.id, own, read))) return []
-        if (holder !== undefined)
-          return { ...source, send: (limits) => this.#attemptAtReplica(holder, limits) }
-        const willPrune = source.state === 'silent' && lack !== undefined && !storesMore(source.id, lack.from)
-        return willPrune ? { ...source, state: 'behind', sinceMs: -Infinity } : source
-      })
+    const connected = this.#replicas.list(head, part).flatMap((source): Server<Served> | [] => {
+      const { holder } = source
+      if (!this.#lacking.every((own) => mayHaveMore(source.id, own, read))) return []
+      if (holder !== undefined)
+        return {
+          ...source,
+          send: async (limits) => (await this.#sendToReplica([this], holder, limits))[0] as Reply<Served>,
+        }
+      const willPrune = source.state === 'silent' && lack !== undefined && !storesMore(source.id, lack.from)
+      return willPrune ? { ...source, state: 'behind', sinceMs: -Infinity } : source
+    })
     return lack === undefined ? [...connected, ...this.#replicas.absent(part)] : connected
   }
 
-  async #attemptAtReplica(holder: Holder, limits: CallLimits): Promise<Reply<Served>> {
-    const { head } = this
+  async #sendToReplica(
+    routes: readonly CallRoute[],
+    holder: Holder,
+    limits: CallLimits,
+  ): Promise<Reply<Served>[]> {
     const { budget, mayStream } = this.#context
-    if (budget.isSpent()) return { kind: 'answer', value: TOO_LARGE }
+    if (budget.isSpent()) return routes.map(() => ({ kind: 'answer', value: TOO_LARGE }))
     if (this.#lacking.length > 0) {
       this.#deps.metrics.reroutedRequests.add(1)
       limits.caller.explain?.('referred calls that need more data than that replica stores')
     }
-    const body = utf8(this.call.requestText)
-    const { value, ...failure } = await this.#replicas.send(body, { holder, head, how: 'unhedged' }, limits)
-    if (value === undefined) return failure
-    const [item = { kind: 'silent' } as const] = value.response.items
-    if (item.kind === 'silent') return { kind: 'refused' }
-    if (item.kind === 'retry') return { kind: 'left', position: head.position }
-    if (item.kind === 'forward') {
-      this.#noteLack({ ...item, from: holder.link })
+    const body = bodyOf(
+      routes.map(({ call }) => call),
+      routes.length > 1,
+    )
+    const { value, ...failure } = await this.#replicas.send(
+      body,
+      { holder, head: this.head, how: 'unhedged' },
+      limits,
+    )
+    if (value === undefined) return routes.map(() => failure)
+    const { items, free } = value.response
+    const replies = routes.map(async (route, i): Promise<Reply<Served>> => {
+      const item = items.length === routes.length ? items[i] : undefined
+      if (item?.kind === 'retry' && (item.cause === 'left' || item.block !== undefined))
+        return { kind: 'left', position: this.head.position }
+      if (item === undefined || item.kind === 'silent' || item.kind === 'retry') return { kind: 'refused' }
+      if (item.kind !== 'forward')
+        return mayStream ? { kind: 'answer', value: item } : budget.collect(textOf(item))
+      route.#noteLack({ ...item, from: holder.link })
       return { kind: 'lacks' }
-    }
-    return mayStream
-      ? { kind: 'answer', value: item }
-      : budget.collect(textOf(item)).finally(value.response.free)
+    })
+    return Promise.all(replies).finally(mayStream ? undefined : free)
   }
 
   #noteLack(lack: Lack): void {
@@ -296,7 +332,7 @@ export class CallRoute {
       return replies.at(-1)?.value
     }
     const failure = () => withoutResponse(replies.at(-1) ?? { kind: 'lacks' })
-    const context = { head, settings: settings(), request }
+    const context = { head, settings: settings(), request, readHeader: () => this.#readHeader() }
     if (hasTrait(call.method, 'fee')) {
       // These methods name no block, so their results are derived from calls that can be pinned.
       const fee = await feeResponse(call.method, context)
@@ -313,6 +349,12 @@ export class CallRoute {
     }
     const pinned = pin(limited, this.searched, lack.blocks)
     return mayRevert && pinned.held ? this.#atDevNode(limited, pinned, send) : send(pinned)
+  }
+
+  async #readHeader(): Promise<unknown> {
+    const served =
+      this.lack && (await this.beside(ownCall('eth_getHeaderByHash', [this.head.head.hash])).fromReplicas())
+    return served?.kind === 'responded' ? JSON.parse(served.json).result : undefined
   }
 
   async #atDevNode(
@@ -343,15 +385,14 @@ export class CallRoute {
   }
 
   #conclude(end: End<Served>): Served {
+    if (end.kind !== 'respond' && this.#attempts.at(-1)?.outcome.value === OUT_OF_MEMORY) return OUT_OF_MEMORY
     switch (end.kind) {
       case 'respond':
         return answerOf(end) as Served
       case 'missing':
         return { ...this.#missing(), isMissing: true }
       case 'timeout':
-        return this.#attempts.at(-1)?.outcome.value === OUT_OF_MEMORY
-          ? OUT_OF_MEMORY
-          : gatewayError(TIMED_OUT)
+        return gatewayError(TIMED_OUT)
       case 'unavailable':
         return this.#unavailable(end.source)
       case 'rebind':

@@ -35,7 +35,9 @@ export class InternalReader {
     if (typeof calls === 'string') return undefined
     const items = await this.complete(calls.items as Call[], { routed, items: own?.items ?? [] }, options)
     const isStale = items.some((item) => item.kind === 'retry' && item.cause === 'left')
-    if (isStale && head.served()?.position !== routed.head.position) return this.read(body, options)
+    const { signal, client, isShared } = options.caller // without the burst, which is bound to the old head
+    if (isStale && head.served()?.position !== routed.head.position)
+      return this.read(body, { ...options, caller: { signal, client, isShared } })
     return { ...routed, response: { ...own, batch: calls.batch, items } }
   }
 

@@ -145,9 +145,13 @@ export function wellFormed(json: string): string {
 
 /** Decodes the response object of a master or replica to a call with id 1. */
 export function readResponse(text: string): ForwardResponse {
-  const { kind, json = '', history } = readMasterResponse(text) ?? {}
+  const { kind, json = '', history, errorKind } = readMasterResponse(text) ?? {}
   return {
-    ...(kind === 'result' ? { kind, json } : toForwardResponse(JSON.parse(text))),
+    ...(kind === 'result'
+      ? { kind, json }
+      : kind && errorKind
+        ? { kind, json, errorKind }
+        : toForwardResponse(JSON.parse(text))),
     ...(history !== undefined && { isHistory: true }),
     ...(history === 'cached' && { isShared: true }),
     ...(history === 'incomplete' && { isIncomplete: true }),

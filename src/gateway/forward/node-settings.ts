@@ -12,6 +12,8 @@ import { type ForwardResponse, toForwardResponse } from './master-request.ts'
 interface Context {
   readonly settings: GatewayEnforced
   readonly head: HeadContext
+  /** Reads the header of `head` from a replica, if there is one. */
+  readonly readHeader: () => Promise<unknown>
   /** Sends a call to a client that has `head`. */
   readonly request: (method: string, params: readonly unknown[]) => Promise<ForwardResponse | undefined>
 }
@@ -23,7 +25,8 @@ export async function withinSettings(call: Call, context: Context): Promise<Call
   const needsBlock = call.method === 'eth_estimateGas' && settings.isGasCapLowered
   const tip = needsTip ? await resultOf(context, 'eth_maxPriorityFeePerGas') : Infinity
   const block = needsBlock
-    ? await resultOf(context, 'eth_getBlockByNumber', quantityText(head.head.number), false)
+    ? ((await context.readHeader()) ??
+      (await resultOf(context, 'eth_getBlockByNumber', quantityText(head.head.number), false)))
     : {}
   if (tip === undefined || block === undefined) return undefined
   const blockGasLimit = () => Number((block as { readonly gasLimit?: unknown }).gasLimit)

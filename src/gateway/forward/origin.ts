@@ -3,7 +3,7 @@ import type { ForwardReason } from '#rpc/forward-reasons.ts'
 import type { ResponseItem } from '#rpc/response.ts'
 import type { Caller } from '#link/requests.ts'
 import type { ForwardRequest, ForwardResponse } from './master-request.ts'
-import { methodOf } from '#rpc/method-table.ts'
+import { isSubmission, methodOf } from '#rpc/method-table.ts'
 
 /** Who answered a call. A call that needed an execution client counts as `node`, even if a replica answered it. */
 export const SOURCES = ['gateway', 'cache', 'replica', 'node', 'upstream'] as const
@@ -14,9 +14,6 @@ export interface Origin {
   /** Present if the call reached an execution client or an upstream. */
   readonly reason?: ForwardReason
 }
-
-/** Matches the methods that are not reads. */
-export const SENDS_TRANSACTION = /_send\w*Transaction/
 
 /** A replica's response that was only compared with a dev node's. Beside any other node, the call is not forwarded. */
 export const CONFIRMED: Origin = { source: 'replica', reason: 'dev_node' }
@@ -37,7 +34,7 @@ export function originOfForward(reason: ForwardReason, response?: ForwardRespons
 /** Returns the origin of a call that goes straight to a master. A private relay counts as an upstream. */
 export function originAtMaster({ method }: ForwardRequest, { isPrivate }: Caller): Origin {
   if (methodOf(method) === undefined) return { source: 'node', reason: 'pass_through' }
-  if (!SENDS_TRANSACTION.test(method)) return { source: 'node', reason: 'pending' }
+  if (!isSubmission(method)) return { source: 'node', reason: 'pending' }
   const isRelayed = isPrivate === true || method === 'drover_sendPrivateRawTransaction'
   return { source: isRelayed ? 'upstream' : 'node', reason: 'transaction' }
 }

@@ -114,6 +114,9 @@ export class StandIn {
     const at = toCheck(head.head)
     if (hasTrait(method, 'lookup'))
       return { ...(await send({ method, params, head, at })), isBeyondReplicas: !this.mayLack('tx') }
+    // Such a response could not be held, because the head does not move.
+    if (methodOf(method)?.data === 'server')
+      return { ...(await send({ method, params })), isBeyondReplicas: isClientOnly(call) }
     const parent = method === 'debug_traceBlock' ? parentSelectors((params as [string])[0]) : undefined
     const { blocks } = needOf({ method, params: parent ?? params }, { head }, parent && PARENT)
     const numbers = await this.#numbersOf(blocks, head, send)

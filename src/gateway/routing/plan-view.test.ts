@@ -6,7 +6,10 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { Link } from '#link/client.ts'
 import { openHarness, rpc, type StubHandler } from '#gateway/testing/harness.ts'
 import { block, headAt } from '#gateway/testing/stub-replica.ts'
+import { RETRY_CAUSES } from '#rpc/response.ts'
 import { highestKnown } from './members.ts'
+
+type Stage = Awaited<ReturnType<typeof openHarness>>
 
 const ADDRESS = `0x${'11'.repeat(20)}`
 const OLD_BALANCE = rpc('eth_getBalance', [ADDRESS, '0x1'])
@@ -109,7 +112,7 @@ test('a caller that disconnects does not make an upstream count as failed', asyn
   const caller = new AbortController()
   const respond: StubHandler = () =>
     caller.signal.aborted ? { result: 'old' } : (caller.abort(), stage.clock.sleep(10).then(() => undefined))
-  await using stage: Awaited<ReturnType<typeof openHarness>> = await openHarness({
+  await using stage: Stage = await openHarness({
     replicas: [cannot],
     upstream: [upstreamAt(105, respond, received)],
   })
@@ -136,4 +139,116 @@ test('the gas cap applies to the parameters that are sent, in every spelling', a
   await stage.grow(200)
   for (const call of [{ Gas: '0x20000' }, { gas: '0x1', GAS: '0x20000' }, { gas: '0x1', Gas: null }])
     assert.deepEqual((await stage.post(rpc('eth_call', [call, '0x1']))).json.result, { gas: '0x10000' })
+})
+
+test('a forwarded estimate gets the gas limit of the head from a replica', async () => {
+  const respond: StubHandler = (method) =>
+    method === 'eth_getHeaderByHash' ? { result: { gasLimit: '0x100000' } } : undefined
+  await using stage = await openHarness({
+    replicas: [{ respond }],
+    masters: [(_, [call]) => ({ result: call })],
+  })
+  for (const replica of stage.replicas) replica.settings = 'callGasMax=65536 isGasCapLowered=1'
+  await stage.grow(200)
+  assert.deepEqual((await stage.post(rpc('eth_estimateGas', [{}, '0x1']))).json.result, { gas: '0x10000' })
+  assert.deepEqual(stage.masters[0]?.received, ['eth_estimateGas'])
+})
+
+test('a field that a replica ignores neither reaches a node nor changes the route', async () => {
+  await using stage = await openHarness({ replicas: [cannot], masters: [(_, result) => ({ result })] })
+  for (const [method, given, sent] of [
+    ['eth_getTransactionCount', [ADDRESS, { blockNumber: 'latest', note: 'pending' }], [ADDRESS, '0x69']],
+    [
+      'eth_callMany',
+      [[{ transactions: [], Transactions: 5 }]],
+      [[{ transactions: [] }], { blockNumber: '0x69' }],
+    ],
+    ['trace_filter', [{ fromBlock: '0x2', FromBlock: '0x1' }], [{ fromBlock: '0x2', toBlock: '0x69' }]],
+  ] as const)
+    assert.deepEqual((await stage.post(rpc(method, given))).json.result, sent)
+})
+
+test('memory pressure does not make a block that only the node has look absent', async () => {
+  for (const [shortMs, expected] of [
+    [300, 'node'],
+    [9_000, -32005],
+  ] as const) {
+    let untilMs = 0
+    await using stage: Stage = await openHarness({
+      replicas: [cannot],
+      masters: [returning('node')],
+      isShort: () => untilMs > 0 && stage.clock.nowMs() < untilMs,
+    })
+    const item = {
+      kind: 'forward',
+      reason: 'unknown_block',
+      blocks: [],
+      otherwise: '{"result":null}',
+    } as const
+    for (const replica of stage.replicas)
+      replica.respond = (_, { head }) => {
+        untilMs = stage.clock.nowMs() + shortMs
+        return { batch: false, items: [item], block: head.head }
+      }
+    const { json } = await stage.post(rpc('eth_getBlockByHash', [block(7).hash, false]))
+    assert.equal(json.error?.code ?? json.result, expected)
+  }
+})
+
+test('a replica that has begun to catch up does not keep a read from the others', async () => {
+  await using stage = await openHarness({ replicas: [cannot, { respond: returning('second') }] })
+  const [first = assert.fail()] = stage.replicas
+  first.respond = () => {
+    first.phase = 'catchingUp'
+    return { batch: false, items: [{ kind: 'retry', cause: 'early', json: '{}' }] }
+  }
+  for (let i = 0; i < 2; i++) assert.equal((await stage.post(OLD_BALANCE)).json.result, 'second')
+  assert.equal(first.received.length, 1)
+})
+
+test('identical calls reach a node that fails them as often as one call does', async () => {
+  for (const retry of RETRY_CAUSES) {
+    const counts = []
+    for (const length of [1, 20]) {
+      await using stage: Stage = await openHarness({
+        replicas: [cannot],
+        masters: [() => stage.clock.sleep(10).then(() => ({ retry }))],
+        cacheBytes: 1_000_000,
+      })
+      await Promise.all([
+        ...Array.from({ length }, () => stage.begin(OLD_BALANCE)),
+        stage.clock.advance(6_000),
+      ])
+      counts.push(stage.masters[0]?.received.length)
+    }
+    assert.equal(counts[1], counts[0], retry)
+  }
+})
+
+test('a batch reaches each replica once, whether that refers its calls or fails', async () => {
+  const failing = { respond: () => assert.fail() }
+  for (const [replicas, expected] of [
+    [[{ respond: returning('archive') }, { ...cannot, historyFrom: 90 }], 'archive'],
+    [[failing, failing], 'node'],
+  ] as const) {
+    await using stage = await openHarness({ replicas, masters: [returning('node')] })
+    const { json } = await stage.post(Array(50).fill(OLD_BALANCE))
+    for (const { result } of json) assert.equal(result, expected)
+    assert.deepEqual(
+      stage.replicas.map(({ received }) => received.length),
+      [1, 1],
+    )
+  }
+})
+
+test("a node's error about pruned state is not final if an archive node went down during the call", async () => {
+  const pruned = () => ({ error: { code: -32000, message: 'missing trie node' } })
+  await using stage = await openHarness({ replicas: [cannot], masters: [pruned, cannot.respond] })
+  const archive = stage.masters[1] ?? assert.fail()
+  archive.respond = () => {
+    archive.respond = returning('archive')
+    stage.clock.after(500, () => stage.transport.heal('m1:1'))
+    return void stage.transport.cut('m1:1')
+  }
+  assert.equal((await stage.post(OLD_BALANCE)).json.result, 'archive')
 })

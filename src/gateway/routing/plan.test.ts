@@ -219,6 +219,11 @@ const CASES: Readonly<Record<string, readonly [Case | Scripted[], string, number
   'a node that stays silent': [[away('node', 'silent'), ready('upstream')], 'upstream', 0],
   'a node that stays down': [[away('node', 'down')], 'unavailable', 0],
   'a silent node that is optional': [[{ ...away('node', 'silent'), isOptional: true }], 'missing', 0],
+  'a running node that loses the call, before an upstream': [
+    [ready('node', 'lost'), ready('upstream')],
+    'upstream',
+    0,
+  ],
   'a node on another branch': [[ready('node', 'left'), ready('upstream')], 'upstream', 0],
   'pruned state beside a syncing node': [
     [ready('node', 'lacks'), source('node', 'syncing', 'left')],

@@ -5,7 +5,8 @@
  * The first rule that matches decides:
  *
  * 1. An answer reveals no unserved block: respond with it.
- * 2. The deadline has passed, or a call with side effects may have run without an answer: time out.
+ * 2. The deadline has passed, or a call with side effects may have run without an answer: time out. If only
+ *    optional sources were unheard at the deadline, rule 10 applies instead.
  * 3. An answer reveals an unserved block: wait for that block.
  * 4. The request has no head: wait while one can be expected.
  * 5. The request seems to bring down replicas: fail.
@@ -242,7 +243,8 @@ function candidatesOf<S extends Source>(request: Request, view: View<S>): Candid
     }
     // A node's error is what the caller would get without Drover, so it waits for no node that is away or syncing.
     // A partial one does not either, but it may be wrong, so the request fails instead.
-    if (!hasNodeReported || source.state === 'ready' || isOpen) return candidate
+    if (!hasNodeReported || source.state === 'ready' || isOpen || candidate.last?.outcome.kind === 'lost')
+      return candidate
     return isPartial ? { ...candidate, last: undefined, retryMs: Infinity, expectedUntilMs: -Infinity } : []
   })
 }
@@ -263,7 +265,7 @@ function assess<S extends Source>(source: S, { attempts }: Request): Candidate<S
   const { kind } = last.outcome
   const times = own.filter(({ outcome }) => outcome.kind === kind).length
   if (kind === 'inFlight') return { ...givenUp, expectedUntilMs: Infinity }
-  if (source.isOptional) return givenUp
+  if (source.isOptional && kind !== 'deferred') return givenUp
   if (kind === 'lost' && times < LOSSES_MAX.each) {
     // A source that has lost the call without going down would probably do so again.
     const wentDown = !isUp(source) || source.sinceMs > last.sentMs
@@ -295,7 +297,8 @@ function dueMsOf(candidate: Candidate, all: readonly Candidate[], { isRepeatable
 
 /** Returns until when a candidate keeps the request from later tiers. Load alone never moves a request there. */
 function failoverMsOf({ source, last, expectedUntilMs }: Candidate): number {
-  if (source.tier === 'node' && last?.outcome.kind === 'left') return -Infinity
+  const hasFailed = last?.outcome.kind === 'left' || last?.outcome.kind === 'lost'
+  if (source.tier === 'node' && hasFailed) return -Infinity
   const isAway = !isUp(source) && source.state !== 'busy'
   return Math.min(expectedUntilMs, isAway ? source.sinceMs + FAILOVER_MS : Infinity)
 }

@@ -35,7 +35,13 @@ export const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 export type Routed =
   | ReplicaResponse
   /** No replica is available, and a node or an upstream is. */
-  | { readonly kind: 'standIn'; readonly head: HeadContext; readonly silences?: readonly Silence[] }
+  | {
+      readonly kind: 'standIn'
+      readonly head: HeadContext
+      readonly silences: readonly Silence[]
+      /** The attempts that replicas have refused or lost, which also count for each call. */
+      readonly failures: readonly Sent<never>[]
+    }
 
 export type RouteResult =
   | Routed
@@ -161,7 +167,10 @@ export class Router {
           replicas.send(body, { holder, head: at, how }, limits).then(binding.note)
         return { ...source, notBeforeMs, send }
       })
-      const value = { kind: 'standIn', head: at, silences: replicas.silences } as const
+      const failures = attempts.filter((one): one is Sent<never> =>
+        ['refused', 'lost'].includes(one.outcome.kind),
+      )
+      const value = { kind: 'standIn', head: at, silences: replicas.silences, failures } as const
       const send = async () => ({ kind: 'answer', value }) as const
       const others = options.replicasOnly ? [] : this.#deps.standIns().map((source) => ({ ...source, send }))
       return [...connected, ...replicas.absent(part), ...others]
@@ -169,7 +178,10 @@ export class Router {
     const view = () => {
       const at = head.bind(arrivedMs, binding.minBlock, binding.burst)
       if (at === undefined) return this.#withoutHead(binding.minBlock, arrivedMs)
-      if (at.position !== binding.tooEarly) return { sources: sourcesAt(at), stalled: replicas.stalled() }
+      // A replica that is no longer a holder spoke only for itself.
+      const isTooEarly =
+        at.position === binding.tooEarly && head.holders().includes(binding.unfinished?.from.address ?? '')
+      if (!isTooEarly) return { sources: sourcesAt(at), stalled: replicas.stalled() }
       return { sources: [], awaited: { what: 'unknownBlock', sinceMs: arrivedMs } as const }
     }
     const choose = (due: readonly Server<Routed>[]) => replicas.choose(due, options.avoided)

@@ -4,6 +4,7 @@
  * client.
  */
 import { fromHex, type Hex } from '#lib/bytes.ts'
+import type { ErrorKind } from '#rpc/dialect/error-table.ts'
 import { type LinkReader, type LinkWriter, malformed } from './bytes.ts'
 import { type LinkHead, readHead, readPassedHeads, writeHead, writePassedHeads } from './head.ts'
 
@@ -202,19 +203,21 @@ export type HistoryMark = 'fetched' | 'cached' | 'incomplete'
 export interface MasterResponse {
   readonly kind: 'result' | 'error'
   readonly json: string
+  readonly errorKind?: ErrorKind | undefined
   readonly history?: HistoryMark | undefined
 }
 
-const RESPONSE_PREFIX = /^\{"jsonrpc":"2\.0","id":1,(?:"history":"(\w+)",)?"(result|error)":/
+const RESPONSE_PREFIX =
+  /^\{"jsonrpc":"2\.0","id":1,(?:"history":"(\w+)",)?(?:"errorKind":"(\w+)",)?"(result|error)":/
 
 /** Writes a master's JSON-RPC response. Its members have a fixed order, so that a gateway need not parse it. */
-export function writeMasterResponse({ kind, json, history }: MasterResponse): string {
-  return `{"jsonrpc":"2.0","id":1,${history ? `"history":"${history}",` : ''}"${kind}":${json}}`
+export function writeMasterResponse({ kind, json, history, errorKind }: MasterResponse): string {
+  return `${JSON.stringify({ jsonrpc: '2.0', id: 1, history, errorKind }).slice(0, -1)},"${kind}":${json}}`
 }
 
 /** Reads what `writeMasterResponse` has written. Returns undefined for any other text. */
 export function readMasterResponse(text: string): MasterResponse | undefined {
-  const [prefix, history, kind] = RESPONSE_PREFIX.exec(text) ?? []
+  const [prefix, history, errorKind, kind] = RESPONSE_PREFIX.exec(text) ?? []
   if (prefix === undefined) return undefined
-  return { kind, json: text.slice(prefix.length, -1), history } as MasterResponse
+  return { kind, json: text.slice(prefix.length, -1), history, errorKind } as MasterResponse
 }

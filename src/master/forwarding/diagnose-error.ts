@@ -2,7 +2,7 @@
  * Finds out whether a call failed because the execution client lacks its block, if the error's message is not in
  * the table. A gateway holds such a read until the served head has followed, and a replica asks another master.
  */
-import { hasUnknownMessage, isIndependentOfHead } from '#rpc/dialect/client-errors.ts'
+import { hasUnknownMessage, isIndependentOfHead, withKind } from '#rpc/dialect/client-errors.ts'
 import { CODE } from '#rpc/errors.ts'
 import type { RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
@@ -10,8 +10,12 @@ import { canonicalNumberOf } from '#master/profile/adapt-calls.ts'
 import { needOf } from '#rpc/need.ts'
 
 const ZERO_ADDRESS = `0x${'00'.repeat(20)}`
-const UNKNOWN_BLOCK: RpcOutcome = { error: { code: CODE.server, message: 'block not found' } }
-const NO_STATE: RpcOutcome = { error: { code: CODE.server, message: 'historical state is not available' } }
+const UNKNOWN_BLOCK: RpcOutcome = {
+  error: withKind({ code: CODE.server, message: 'block not found' }, 'unknownBlock'),
+}
+const NO_STATE: RpcOutcome = {
+  error: withKind({ code: CODE.server, message: 'historical state is not available' }, 'prunedState'),
+}
 
 /**
  * Replaces an unknown error of a call that names a block by its hash, if the client turns out to have left that

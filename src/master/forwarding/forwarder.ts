@@ -26,7 +26,13 @@ import type { ClientState } from '#link/codec/master-status.ts'
 import type { CancellableRequest } from '#master/client/cancellable-calls.ts'
 import { isResponseTooLarge, type RpcError, type RpcOutcome } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
-import { classifyError, isMissingData, methodNotFound, toGethError } from '#rpc/dialect/client-errors.ts'
+import {
+  classifyError,
+  isMissingData,
+  methodNotFound,
+  toGethError,
+  withKind,
+} from '#rpc/dialect/client-errors.ts'
 import { toGethResult } from '#rpc/dialect/client-results.ts'
 import { isForwardable } from '#master/client/ipc-allowlist.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
@@ -153,7 +159,11 @@ export function createForwarder(deps: {
     // The lookup would otherwise follow in `mayRevealBlock`.
     const find = typeof from === 'number' ? (named: NamedHash) => lookUp(named, request) : undefined
     if (read !== undefined) await history?.locate(read, outcome, find)
-    const own = { kind: error ? 'error' : 'result', json: JSON.stringify(error ?? outcome.result) } as const
+    const own = {
+      kind: error ? 'error' : 'result',
+      json: JSON.stringify(error ?? outcome.result),
+      errorKind: error && classifyError(error),
+    } as const
     const settled = read && history?.settle(read, outcome, own)
     const response = toLinkResponse({ ...own, history: settled?.mark })
     if (settled?.isFinal) return response
@@ -261,7 +271,7 @@ const REQUEST_TOO_LARGE: RpcError = {
   code: CODE.invalidRequest,
   message: 'request too large for the execution client',
 }
-const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
+const TOO_LARGE = withKind({ code: CODE.tooLarge, message: 'response too large' }, 'tooLarge')
 
 /** On a dedicated connection, an oversized response can only belong to the one call. */
 function rejectIfTooLarge(error: unknown): never {
@@ -289,7 +299,7 @@ function verdict(result = false): RpcResponse {
 }
 
 function failure(error: RpcError): RpcResponse {
-  return toLinkResponse({ kind: 'error', json: JSON.stringify(error) })
+  return toLinkResponse({ kind: 'error', json: JSON.stringify(error), errorKind: classifyError(error) })
 }
 
 /** Builds a response that makes the gateway retry on another master. */

@@ -33,7 +33,7 @@ const KEY_CHARACTERS_MAX = 4_096
 
 /** Returns true for the result of a lookup that has found nothing. */
 export function isAbsent(method: string, result: unknown): boolean {
-  return result === null || (result === '0x' && method.includes('Raw'))
+  return result === null || (result === '0x' && hasTrait(method, 'raw'))
 }
 
 /** Returns true if a client that has just lost its finalized blocks might respond like this. */

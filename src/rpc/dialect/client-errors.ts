@@ -27,6 +27,7 @@ const ABOUT_THE_SERVER: readonly ErrorKind[] = [
   'timeout',
   'tooLarge',
 ]
+const KIND = Symbol('kind')
 const REVERTED = /^(execution reverted|revert(ed)?\b)/i
 /** Patterns see only the start of a message, which may be megabytes long. */
 const MATCHED_CHARACTERS_MAX = 512
@@ -40,8 +41,13 @@ const KINDS_BY_CODE: ReadonlyMap<number, ErrorKind> = new Map([
 ])
 
 /** Classifies an execution client's error, in its own words or translated by {@link toGethError}. */
-export function classifyError(error: RpcError): ErrorKind {
-  return revertOf(error) === undefined ? lookUp(error).kind : 'reverted'
+export function classifyError(error: RpcError & { readonly [KIND]?: ErrorKind }): ErrorKind {
+  return error[KIND] ?? (revertOf(error) === undefined ? lookUp(error).kind : 'reverted')
+}
+
+/** Records the kind of an error that Drover has worded, so that its message is never interpreted. JSON omits it. */
+export function withKind(error: RpcError, kind: ErrorKind | undefined): RpcError {
+  return Object.defineProperty({ ...error }, KIND, { value: kind })
 }
 
 /** Returns true if an error's message is not in the table. Its code alone is weak evidence of its meaning. */
@@ -65,6 +71,10 @@ export function isIndependentOfHead(error: RpcError): boolean {
  * geth's has, such as an address or an opcode, the result has geth's wording without them.
  */
 export function toGethError(method: string, error: RpcError, params?: unknown): RpcError {
+  return withKind(translate(method, error, params), classifyError(error))
+}
+
+function translate(method: string, error: RpcError, params: unknown): RpcError {
   const { kind, message } = lookUp(error, method)
   // No replica has such a method, so callers expect the words of the client that does.
   if (PASS_THROUGH.has(method) && !ABOUT_THE_SERVER.includes(kind)) return error

@@ -69,13 +69,14 @@ const rewriteOfRead = createParamRewrites({ ...VALUES, struct: structWithOneInpu
 /** For a method that builds a transaction, and for `eth_callMany`, a replica too rejects differing `input` and `data`. */
 const rewriteOfTransaction = createParamRewrites(VALUES)
 
-/** Keeps only these fields of a filter. A replica ignores any others, and reth rejects them. */
-function onlyFields(filter: unknown, names: readonly string[]): unknown {
-  if (!isPlainObject(filter)) return filter
+/** Keeps only these fields of an object. A replica ignores any others, and reth rejects them. */
+function onlyFields(object: unknown, names: readonly string[]): unknown {
+  if (!isPlainObject(object)) return object
   return Object.fromEntries(
-    Object.entries(filter).filter(([name, value]) => value !== null && names.includes(name)),
+    Object.entries(object).filter(([name, value]) => value !== null && names.includes(name)),
   )
 }
+const BUNDLE = ['transactions', 'blockOverride']
 const LOG_FILTER = ['blockHash', 'fromBlock', 'toBlock', 'address', 'topics']
 const TRACE_FILTER = ['fromBlock', 'toBlock', 'fromAddress', 'toAddress', 'mode', 'after', 'count']
 
@@ -84,7 +85,9 @@ const REWRITES: ReadonlyMap<string, readonly Rewrite[]> = new Map(
     const rewriteOf = /Transaction$|^eth_callMany$/.test(name) ? rewriteOfTransaction : rewriteOfRead
     const rewrites = signatureOf(method).params.map((param): Rewrite => {
       const rewrite = rewriteOf(param)
-      // A replica matches the names of a trace filter exactly.
+      // A replica matches the names of a bundle and of a trace filter exactly.
+      if (param.name === 'bundles')
+        return (list) => rewrite(Array.isArray(list) ? list.map((one) => onlyFields(one, BUNDLE)) : list)
       if (param.type === 'traceFilter') return (filter) => rewrite(onlyFields(filter, TRACE_FILTER))
       return param.type === 'filter' ? (filter) => onlyFields(rewrite(filter), LOG_FILTER) : rewrite
     })

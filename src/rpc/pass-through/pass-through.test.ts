@@ -103,7 +103,12 @@ test('needOf keeps the other fields of a context, and does not trust an ambiguou
   const listing = ['0x', 1, null, 'latest']
   assert.deepEqual(pin('parity_listStorageKeys', listing), { ...pinned(...listing), isPinned: false })
   assert.deepEqual(pin('eth_callBundle', [[], 'latest']), pinned([], '0x10'))
-  for (const context of [{ blockNumber: '0x1', BlockNumber: '0x11' }, { blockHash: hashOf(9) }, ['latest']])
+  for (const context of [
+    { blockNumber: '0x1', BlockNumber: '0x11' },
+    { blockNumber: '0x1', BlockNumber: null },
+    { blockHash: hashOf(9) },
+    ['latest'],
+  ])
     assert.deepEqual(pin('debug_traceCallMany', [[], context]), { ...pinned([], context), isPinned: false })
 })
 

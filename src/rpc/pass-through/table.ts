@@ -17,11 +17,13 @@ export interface PassThroughMethod {
   readonly clients: string
   /** The parameters that select a block. */
   readonly blocks: readonly BlockParam[]
-  /** Set if it reads receipts or logs rather than state. */
-  readonly data?: 'receipts'
-  /** These three are traits of method-table.ts. */
+  /** Set if it reads receipts, logs or the transaction pool rather than state. */
+  readonly data?: 'receipts' | 'pool'
+  /** These five are traits of method-table.ts. */
   readonly readsHead?: true
   readonly readsPool?: true
+  readonly everyBlock?: true
+  readonly raw?: true
   readonly impermanent?: true
   /** Set if the method is off by default, because one call can occupy the client for a long time. */
   readonly off?: 'database' | 'range' | 'witness'
@@ -70,7 +72,8 @@ const witness = (...args: Parameters<typeof read>): PassThroughMethod => ({
   ...read(...args),
   off: 'witness',
 })
-const pool = (clients: string): PassThroughMethod => ({ ...atHead(clients), readsPool: true })
+const pool = (clients: string): PassThroughMethod => ({ ...atHead(clients), data: 'pool' })
+const accessList = (clients: string): PassThroughMethod => ({ ...read(clients, block(0)), everyBlock: true })
 const receipts = (method: PassThroughMethod): PassThroughMethod => ({ ...method, data: 'receipts' })
 const impermanent = (method: PassThroughMethod): PassThroughMethod => ({ ...method, impermanent: true })
 const database = (clients: string): PassThroughMethod => ({ ...atHead(clients), off: 'database' })
@@ -84,17 +87,17 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   // reth takes one object, and Erigon a list of transaction hashes and a block.
   eth_callBundle: impermanent(execute('reth, Erigon', block(0, 'stateBlockNumber'), block(1))),
   eth_getAccount: read('reth, Nethermind', latest(1)),
-  eth_getBlockAccessList: read('reth, Erigon, Nethermind, Besu', block(0)),
-  eth_getBlockAccessListByBlockHash: read('reth', block(0)),
-  eth_getBlockAccessListByBlockNumber: read('reth', block(0)),
-  eth_getBlockAccessListRaw: read('reth', block(0)),
+  eth_getBlockAccessList: accessList('reth, Erigon, Nethermind, Besu'),
+  eth_getBlockAccessListByBlockHash: accessList('reth'),
+  eth_getBlockAccessListByBlockNumber: accessList('reth'),
+  eth_getBlockAccessListRaw: { ...accessList('reth'), raw: true },
   eth_getBorBlockLogs: receipts(range('bor', latest(0, 'fromBlock'), ...FILTER.slice(1))),
   eth_getBorBlockReceipt: receipts(read('bor', block(0))),
   eth_getMultiProof: read('reth', latest(1)),
   eth_getRootHash: range('bor', block(0), block(1)),
   eth_getTdByHash: read('bor', block(0)),
   eth_getTdByNumber: read('bor', block(0)),
-  eth_getTransactionBySenderAndNonce: pool('reth, Besu'),
+  eth_getTransactionBySenderAndNonce: { ...atHead('reth, Besu'), readsPool: true },
   eth_getTransactionReceiptsByBlock: receipts(read('bor', block(0))),
   eth_getTxWitness: witness('Erigon', block(0)),
   eth_getWitness: witness('Erigon', block(0)),
@@ -121,7 +124,7 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   debug_getChainLevel: { ...database('Nethermind'), blocks: [block(0)] },
   debug_getModifiedAccountsByHash: range('geth, Erigon, bor', hash(0), hash(1)),
   debug_getModifiedAccountsByNumber: range('geth, Erigon, bor', block(0), block(1)),
-  debug_getRawBlockAccessList: read('reth, Erigon, Nethermind, Besu', block(0)),
+  debug_getRawBlockAccessList: { ...read('reth, Erigon, Nethermind, Besu', block(0)), raw: true },
   debug_getRawTransactions: read('reth', block(0)),
   debug_preimage: database('geth, bor'),
   debug_printBlock: read('geth, bor', block(0)),
@@ -149,7 +152,7 @@ const TABLE: Readonly<Record<string, PassThroughMethod>> = {
   ots_getContractCreator: { ...atHead('reth, Erigon'), executes: true },
   ots_getHeaderByNumber: read('reth', block(0)),
   ots_getInternalOperations: execute('reth, Erigon', TRANSACTION),
-  ots_getTransactionBySenderAndNonce: pool('reth, Erigon'),
+  ots_getTransactionBySenderAndNonce: { ...atHead('reth, Erigon'), readsPool: true },
   ots_getTransactionError: execute('reth, Erigon', TRANSACTION),
   ots_hasCode: read('reth, Erigon', latest(1)),
   ots_searchTransactionsAfter: { ...range('Erigon'), readsHead: true },

@@ -20,6 +20,7 @@ import { responseText } from '#link/codec/response.ts'
 import { classifyError, isMissingData } from '#rpc/dialect/client-errors.ts'
 import type { RpcError } from '#rpc/errors.ts'
 import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import type { ErrorKind } from '#rpc/dialect/error-table.ts'
 import type { ExecutionClientRpc } from './state-fetcher.ts'
 
 /** Timeout of one fetch of missing state. */
@@ -151,7 +152,7 @@ export function createMasterClient(
         if (silentMs(address) < deadlineMs) rounds = 2 + Math.floor(i / masters.length)
       }
       const response = await send(address, { body, deadlineMs }, onStalled)
-      const kind = response?.error && classifyError(response.error)
+      const kind = response?.error && (response.errorKind ?? classifyError(response.error))
       if (response?.history === 'incomplete') incomplete = response.result
       else if (response !== undefined && kind !== 'unsupported' && !isMissingData(kind)) {
         if (index !== first) preferred = index
@@ -188,5 +189,6 @@ export function createMasterClient(
 interface ClientResponse {
   readonly result?: unknown
   readonly error?: RpcError
+  readonly errorKind?: ErrorKind
   readonly history?: HistoryMark
 }

@@ -8,6 +8,7 @@ import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { type Link, openLink } from '#link/client.ts'
 import { responseText } from '#link/codec/response.ts'
 import type { DialDeps } from '#net/dial.ts'
+import { withKind } from '#rpc/dialect/client-errors.ts'
 import type { CallClient } from './fetch-block.ts'
 
 /** Includes the wait for a turn at the master. */
@@ -39,7 +40,8 @@ export function createBulkClient(
     if (outcome.kind !== 'response')
       throw new Fault('backfill/unavailable', `the master did not respond to ${method} (${outcome.kind})`)
     const text = responseText(outcome.response)
-    if (text !== undefined) return JSON.parse(text)
+    const response = text === undefined ? undefined : JSON.parse(text)
+    if (response) return response.error ? { error: withKind(response.error, response.errorKind) } : response
     const [item] = outcome.response.items
     const reason = item?.kind === 'retry' ? JSON.parse(item.json).error?.message : undefined
     throw new Fault('backfill/unavailable', reason ?? `the master did not forward ${method}`)
