@@ -47,6 +47,7 @@ import {
   type ForwardResponse,
   gatewayError,
   gatewayResult,
+  isForwarded,
   TOO_LARGE,
 } from './master-request.ts'
 import type { MasterSelector } from './master-selector.ts'
@@ -187,7 +188,7 @@ export class CallRoute {
   }
 
   /**
-   * Opens the route of a further call at the same head, which only a replica has to serve.
+   * Opens the route of a further call at the same head.
    *
    * @param untilMs an earlier deadline than the request's
    */
@@ -225,14 +226,14 @@ export class CallRoute {
     const call = { ...this.call, params }
     const pinned = pin(call, this.searched, this.lack?.blocks ?? [])
     const isOptional = this.#isOptional()
-    const isForwarded = methodOf(method)?.forwarded === true || hasTrait(method, 'constant')
+    const mayForward = methodOf(method)?.forwarded === true || hasTrait(method, 'constant')
     const send = (ask: Ask, limits: CallLimits) => this.#attemptAt(ask, call, limits)
     const others = () =>
-      isForwarded ? forwarder.sourcesFor<Served>({ ...pinned, isOptional, search }, this.#attempts, send) : []
+      mayForward ? forwarder.sourcesFor<Served>({ ...pinned, isOptional, search }, this.#attempts, send) : []
     const reason = this.#reason()
     const served = this.#conclude(await this.#run(others, forwarder.searchMs({ search })))
     const hasAsked = this.#attempts.some(({ source }) => source.tier !== 'replica')
-    if (served.kind !== 'result' && served.kind !== 'error') return served
+    if (!isForwarded(served)) return served
     if (hasAsked || !isOptional) this.forwardedFor = reason
     // For these reasons a replica passes on a transaction that it has found, but cannot encode.
     const isFound = this.lack?.reason === 'client_only' || this.lack?.reason === 'no_rules'
@@ -348,7 +349,8 @@ export class CallRoute {
       return reply
     }
     const pinned = pin(limited, this.searched, lack.blocks)
-    return mayRevert && pinned.held ? this.#atDevNode(limited, pinned, send) : send(pinned)
+    const mayBeReverted = mayRevert && pinned.held && methodOf(call.method)?.data === 'state'
+    return mayBeReverted ? this.#atDevNode(limited, pinned, send) : send(pinned)
   }
 
   async #readHeader(): Promise<unknown> {
@@ -405,7 +407,7 @@ export class CallRoute {
     const { fallback } = this
     const left = this.#attempts.findLast(({ outcome }) => outcome.kind === 'left')
     this.isStale = left !== undefined
-    if (fallback !== undefined && this.#isOptional()) return { ...fallback, isMissing: true }
+    if (fallback !== undefined && source?.isOptional) return { ...fallback, isMissing: true }
     if (source?.tier === 'upstream') return gatewayError(retryError('no_upstream'))
     if (source?.tier !== 'node')
       return gatewayError(retryError(this.#lacking.length > 0 ? 'no_replica_with_data' : 'no_replica'))

@@ -252,3 +252,15 @@ test("a node's error about pruned state is not final if an archive node went dow
   }
   assert.equal((await stage.post(OLD_BALANCE)).json.result, 'archive')
 })
+
+test('a block hash is not reported as unknown while the only source that may have it lags', async () => {
+  const small = { ...cannot, chainFrom: 90 }
+  await using stage = await openHarness({ replicas: [cannot, small, small] })
+  const item = { kind: 'forward', reason: 'unknown_block', blocks: [], otherwise: '{"result":null}' } as const
+  for (const replica of stage.replicas.slice(1)) {
+    replica.respond = (_, { head }) => ({ batch: false, items: [item], block: head.head })
+    replica.apply(headAt(20))
+  }
+  await stage.clock.advance(1_500)
+  assert.equal((await stage.post(rpc('eth_getBlockByHash', [block(7).hash, false]))).status, 503)
+})
