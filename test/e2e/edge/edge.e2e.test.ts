@@ -408,6 +408,7 @@ async function callsOf({ geth }: TokenChain): Promise<unknown[]> {
     bundles: [{ transactions: [call] }],
   }
   return Object.entries(METHODS)
+    .filter(([, { where }]) => where === 'replica' || where === 'gateway')
     .filter(([name]) => partReadBy(name) !== 'all' && name !== 'eth_capabilities')
     .map(([name, method]) => {
       const hash = /Block|Header/.test(name) ? block.hash : block.transactions[0]
