@@ -2,6 +2,7 @@
  * `npm run sim`: runs the production roles in simulated worlds, one world per seed (docs/internals/simulation.md).
  *   --seeds N [--from S]   runs N seeds; for a failed one it prints the end of the trace and the command that replays it
  *                          without --from it starts at a new seed, and prints it; --mutants starts at 1
+ *   --seconds T            starts no further seed after T seconds
  *   --jobs J               runs J seeds or mutants in parallel, each in its own process
  *   --scenario all         rotates through the scenarios; a long run prints its progress and the command that continues it
  *   --scenario control     the control store instead of the cluster (docs/internals/control-store.md)
@@ -18,7 +19,7 @@ import { SCENARIOS, type ScenarioName } from '#sim/fault/probabilities.ts'
 import notable from '#sim/notable-seeds.json' with { type: 'json' }
 import { defaultOptions, type ScenarioOptions } from '#sim/scenario/options.ts'
 import type { SeedRun } from '#sim/scenario/run-seed.ts'
-import { readFlags, exitWithError, integerFlag } from './flags.ts'
+import { readFlags, exitWithError, integerFlag, numberFlag } from './flags.ts'
 
 if (process.argv[2] === 'gossip') {
   const { runGossip } = await import('./gossip/command.ts')
@@ -28,6 +29,7 @@ if (process.argv[2] === 'gossip') {
 
 const values = readFlags('sim', {
   seeds: { type: 'string' },
+  seconds: { type: 'string' },
   from: { type: 'string' },
   seed: { type: 'string' },
   jobs: { type: 'string', default: '1' },
@@ -70,7 +72,8 @@ const isFixed =
   values.mutants || values.notable || values.seed !== undefined || values.scenario === 'head-switch-search'
 const from = integerFlag(values, 'from', isFixed ? 1 : Date.now(), 0)
 const jobs = integerFlag(values, 'jobs', 1)
-const seeds = integerFlag(values, 'seeds', 100)
+const seconds = numberFlag(values, 'seconds', Infinity)
+const seeds = integerFlag(values, 'seeds', seconds === Infinity ? 100 : 1_000_000)
 
 // These imports load all roles, which takes a second, so invalid flags are reported first.
 const { runWorlds, runWorldsInParallel } = await import('#test/sim/runner/run-worlds.ts')
@@ -90,17 +93,17 @@ if (values.mutants)
   )
 else if (values.notable) isClean = await runNotable()
 else if (isComponent && jobs > 1 && values.seed === undefined)
-  isClean = await runWorldsInParallel(values.scenario, { from, seeds, jobs })
+  isClean = await runWorldsInParallel(values.scenario, { from, seeds, seconds, jobs })
 else if (isComponent)
   isClean = await runWorlds(
     values.scenario,
     values.seed === undefined
-      ? { from, seeds, verbosity: 'short' }
+      ? { from, seeds, seconds, verbosity: 'short' }
       : { from: integerFlag(values, 'seed', 0, 0), seeds: 1, verbosity: 'full' },
   )
 else if (values.seed !== undefined) isClean = await runOne(integerFlag(values, 'seed', 0, 0))
 else {
-  const many = { from, count: seeds, jobs, isAll }
+  const many = { from, count: seeds, seconds, jobs, isAll }
   isClean = await runMany({ ...many, untilFailure: values['until-failure'] }, options)
 }
 if (!isClean) process.exitCode = 1

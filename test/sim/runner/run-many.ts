@@ -8,6 +8,8 @@ import { createRunners, type SeedReport } from './seed-runners.ts'
 export interface ManyOptions {
   readonly from: number
   readonly count: number
+  /** No further seed starts after this time. */
+  readonly seconds: number
   readonly jobs: number
   /** If true, the seeds rotate through the scenarios in `ALL` instead of using the one in the options. */
   readonly isAll: boolean
@@ -15,30 +17,29 @@ export interface ManyOptions {
 }
 
 const PROGRESS_MS = 60_000
+export const SLOW_SCENARIOS: readonly ScenarioName[] = [
+  'deep-reorgs',
+  'maintenance',
+  'paused-masters',
+  'faulty-replicas',
+  'dropped-blocks',
+  'replica-outage',
+  'throttled',
+  'local-proving',
+  'unknown-forks',
+  'dishonest-master',
+  'gateways',
+  'zones',
+  'hosts',
+]
 /** The scenarios of `all`. Their seeds take about equally long. */
-const ALL = SCENARIOS.filter(
-  (name) =>
-    ![
-      'deep-reorgs',
-      'maintenance',
-      'paused-masters',
-      'faulty-replicas',
-      'dropped-blocks',
-      'replica-outage',
-      'throttled',
-      'local-proving',
-      'unknown-forks',
-      'dishonest-master',
-      'gateways',
-      'zones',
-      'hosts',
-    ].includes(name),
-)
+const ALL = SCENARIOS.filter((name) => !SLOW_SCENARIOS.includes(name))
 
-/** Runs the seeds, and returns true if all of them ran and none failed. */
+/** Runs the seeds, and returns true if none failed and the run was not interrupted. */
 export async function runMany(many: ManyOptions, options: ScenarioOptions): Promise<boolean> {
   const { from, count } = many
   const startedMs = performance.now()
+  const deadlineMs = startedMs + 1_000 * many.seconds
   const failed: string[] = []
   const running = new Set<number>()
   let [started, done, responses, onDemandReads, localBlocks, maintenances, cpuMicros] = [0, 0, 0, 0, 0, 0, 0]
@@ -64,7 +65,7 @@ export async function runMany(many: ManyOptions, options: ScenarioOptions): Prom
     if (performance.now() - reportedMs >= PROGRESS_MS) {
       reportedMs = performance.now()
       const rate = (done * 1_000) / (reportedMs - startedMs)
-      const left = (count - done) / rate / 60
+      const left = Math.min((count - done) / rate, (deadlineMs - reportedMs) / 1_000) / 60
       console.log(
         `${done} of ${count} seeds, ${failed.length} failed, ${rate.toFixed(1)} a second, ${left.toFixed(0)} min left; continue with: ${resumeCommand()}`,
       )
@@ -85,6 +86,7 @@ export async function runMany(many: ManyOptions, options: ScenarioOptions): Prom
         const report = await runner.run({ seed, options: optionsOf(seed) })
         running.delete(seed)
         onReport(report)
+        if (performance.now() >= deadlineMs) break
       }
       runner.close()
     }),
@@ -93,8 +95,8 @@ export async function runMany(many: ManyOptions, options: ScenarioOptions): Prom
     `${done} seeds from ${from}, ${failed.length} failed, ${responses} answers checked, ${maintenances > 0 ? `${maintenances} maintenances, ` : ''}${onDemandReads > 0 ? `${onDemandReads} cold reads, ` : ''}${localBlocks > 0 ? `${localBlocks} blocks proven locally, ` : ''}${framesWithoutRules > 0 ? `${framesWithoutRules} frames without rules, ` : ''}${((performance.now() - startedMs) / 1_000).toFixed(1)} s, ${(cpuMicros / 1_000 / Math.max(1, done)).toFixed(1)} ms of CPU a seed`,
   )
   if (failed.length > 0) console.log(`failed: ${failed.join(', ')}`)
-  if (done < count && !many.untilFailure) console.log(`stopped early; the rest: ${resumeCommand()}`)
-  return failed.length === 0 && done === count
+  if (isStopped && !many.untilFailure) console.log(`stopped early; the rest: ${resumeCommand()}`)
+  return failed.length === 0 && !isStopped
 }
 
 /** Formats the options that differ from the defaults as flags for a replay command. */

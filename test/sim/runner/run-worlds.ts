@@ -16,12 +16,19 @@ import { createDriver } from './in-process.ts'
 const TRACE_LINES = 30
 const PROGRESS_SEEDS = 500
 
+interface Seeds {
+  readonly from: number
+  readonly seeds: number
+  /** No further seed starts after this time. */
+  readonly seconds?: number
+}
+
 type RunWorld = (world: World, drive: Driver) => Promise<Readonly<Record<string, number>>>
 
 /** Runs the seeds in order and stops at the first failure. Returns true if all of them passed. */
 export async function runWorlds(
   scenario: string,
-  { from, seeds, verbosity }: { from: number; seeds: number; verbosity: 'short' | 'full' },
+  { from, seeds, seconds = Infinity, verbosity }: Seeds & { readonly verbosity: 'short' | 'full' },
 ): Promise<boolean> {
   if (scenario === 'head-switch-search') return SEARCHES.slice(from - 1, from - 1 + seeds).every(runSearch)
   const subject = scenario.startsWith('head-switch') ? 'head-switch' : 'control'
@@ -36,7 +43,9 @@ export async function runWorlds(
   const drive = createDriver()
   const sums = new Map(names.map((name) => [name, new Map<string, number>()]))
   Error.stackTraceLimit = verbosity === 'full' ? 10 : 0
-  for (let seed = from; seed < from + seeds; seed++) {
+  const deadlineMs = performance.now() + 1_000 * seconds
+  let seed = from
+  for (; seed < from + seeds && performance.now() < deadlineMs; seed++) {
     for (const [name, sum] of sums) {
       const world = createWorld(seed, verbosity)
       const counts = await worlds[name]?.(world, drive).catch((error: unknown) =>
@@ -54,20 +63,24 @@ export async function runWorlds(
   for (const [name, sum] of sums)
     console.log(`${name}: ${[...sum].map(([what, count]) => `${count} ${what}`).join(', ')}`)
   const { user, system } = process.cpuUsage()
-  console.log(`${seeds} seeds of ${scenario} are clean (${Math.round((user + system) / 1e6)} s of CPU)`)
+  console.log(`${seed - from} seeds of ${scenario} are clean (${Math.round((user + system) / 1e6)} s of CPU)`)
   return true
 }
 
 /** Splits the seeds across several processes, each of which prints its own result. */
 export async function runWorldsInParallel(
   scenario: string,
-  { from, seeds, jobs }: { from: number; seeds: number; jobs: number },
+  { from, seeds, seconds = Infinity, jobs }: Seeds & { readonly jobs: number },
 ): Promise<boolean> {
   const each = Math.ceil(seeds / jobs)
   const ends = Array.from({ length: Math.ceil(seeds / each) }, (_, job) => {
     const range = [`--from=${from + job * each}`, `--seeds=${Math.min(each, seeds - job * each)}`]
     return once(
-      fork(new URL('../../../tools/sim.ts', import.meta.url), [`--scenario=${scenario}`, ...range]),
+      fork(new URL('../../../tools/sim.ts', import.meta.url), [
+        `--scenario=${scenario}`,
+        `--seconds=${seconds}`,
+        ...range,
+      ]),
       'exit',
     )
   })
