@@ -1,99 +1,59 @@
 /**
- * `npm run suites [-- --list | NAME …]`: runs the named test suites, or all of them, at full size on the
- * current commit (docs/internals/releasing.md). Verdicts and logs are kept in .suites/COMMIT/, and a suite that has
- * passed is not run again. The exit code is 0 if all selected suites have passed.
+ * `npm run suites -- [PREFIX…] [flags]`: runs the suites whose names start with a prefix, or all of them, least
+ * recently passed first (docs/internals/testing.md#suites). Verdicts and logs are kept in .suites/.
+ *   --minutes N   runs only what fits into N minutes
+ *   --since DATE  leaves out the suites that have passed since then
+ *   --list        prints the latest verdicts instead of running anything
+ *
+ * The exit code is 0 if all selected suites pass, apart from those for which the time did not suffice.
  */
 import { execFileSync } from 'node:child_process'
-import { readdirSync } from 'node:fs'
-import { join } from 'node:path'
-import { TEST_DATA, testData } from '#test/support/prerequisites.ts'
-import { exitWithError } from './flags.ts'
+import { TEST_DATA } from '#test/support/prerequisites.ts'
+import { exitWithError, numberFlag, readFlags } from './flags.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
-import { lineOf, runSuites, type Suites, verdictsOf } from './release/suites.ts'
+import { lineOf, passedAtMs, runSuites } from './suites/run.ts'
+import { allSuites } from './suites/table.ts'
 
-const tool = (line: string, ...more: readonly string[]): string[] => [...`tools/${line}`.split(' '), ...more]
-/** Without `--from`, each run starts at a new seed and prints it. */
-const seeds = (scenario: string, count: number): Suites => ({
-  [`seeds-${scenario}`]: tool(`sim.ts --jobs 2 --scenario ${scenario} --seeds ${count}`),
-})
-// `upgrade` needs a clone of the previous release.
-const chaosScenarios = readdirSync('test/chaos')
-  .flatMap((file) => /^(.*)\.chaos\.ts$/.exec(file)?.[1] ?? [])
-  .filter((name) => name !== 'upgrade')
-
-const SUITES: Suites = {
-  conformance: tool('conformance.ts --suite', testData('execution-apis')),
-  streams: tool('conformance.ts --streams', testData('geth-streams')),
-  traces: tool('conformance.ts --traces', testData('geth-traces')),
-  blocks: tool('conformance.ts --blocks', testData('mainnet-blocks')),
-  precompiles: tool('conformance.ts --precompiles', testData('precompiles')),
-  raft: tool('conformance.ts --raft', testData('etcd-raft')),
-  linearizability: tool('linearizability.ts', testData('porcupine')),
-  consistency: tool('consistency.ts'),
-  cycles: tool('consistency.ts --cycles 10000'),
-  gossip: tool(`sim.ts gossip --seeds 20 --seed ${Date.now()}`),
-  adversarial: tool('adversarial.ts --blocks 1000'),
-  differential: tool('differential.ts --requests 100000'),
-  'differential-from-genesis': tool('differential.ts --from-genesis --requests 100000'),
-  'differential-attached': tool('differential.ts --attached --requests 10000'),
-  ...seeds('all', 5_000),
-  ...seeds('deep-reorgs', 500),
-  ...seeds('faulty-replicas', 500),
-  ...seeds('dropped-blocks', 500),
-  ...seeds('replica-outage', 200),
-  ...seeds('throttled', 200),
-  ...seeds('local-proving', 200),
-  ...seeds('unknown-forks', 300),
-  ...seeds('paused-masters', 2_000),
-  ...seeds('maintenance', 150),
-  ...seeds('dishonest-master', 300),
-  ...seeds('gateways', 300),
-  ...seeds('control', 20_000),
-  ...seeds('head-switch-gateways', 20_000),
-  ...seeds('head-switch-machines', 800),
-  ...seeds('head-switch-authority', 5_000),
-  'head-switch-search': tool('sim.ts --scenario head-switch-search'),
-  'fuzz-http': tool('fuzz-http.ts'),
-  binaries: tool('rebuild-binaries.ts'),
-  mutants: tool('sim.ts --mutants --jobs 2'),
-  tests: tool('test.ts --full'),
-  'tests-e2e': tool('test.ts --tier e2e --full'),
-  'tests-conformance': tool('test.ts --tier conformance --full'),
-  ...Object.fromEntries(chaosScenarios.map((name) => [`chaos-${name}`, tool(`chaos.ts ${name}`)])),
-}
+const DIR = '.suites'
 
 const args = process.argv.slice(2)
-const isList = args[0] === '--list' && args.shift() !== undefined
-const names = args.length > 0 ? args : Object.keys(SUITES)
-const known = Object.keys(SUITES).join(', ')
-const chosen = Object.fromEntries(
-  names.map((name) => [
-    name,
-    SUITES[name] ?? exitWithError('suites', `unknown suite ${name}; available: ${known}`),
-  ]),
+const isPrefix = (arg: string, i: number): boolean =>
+  !arg.startsWith('-') && !['--minutes', '--since'].includes(args[i - 1] ?? '')
+const prefixes = args.filter(isPrefix)
+const flags = readFlags(
+  'suites',
+  { minutes: { type: 'string' }, since: { type: 'string' }, list: { type: 'boolean' } },
+  args.filter((arg, i) => !isPrefix(arg, i)),
 )
-const git = (...args: string[]): string => execFileSync('git', args, { encoding: 'utf8' }).trim()
-const commit = git('rev-parse', '--short=12', 'HEAD')
-const dir = join('.suites', commit)
+const budgetSeconds = 60 * numberFlag(flags, 'minutes', Infinity)
+const sinceMs = flags.since === undefined ? Infinity : Date.parse(flags.since)
+if (Number.isNaN(sinceMs)) exitWithError('--since', `expected a date such as 2027-01-31, got ${flags.since}`)
 
-function assertSameCode(): void {
-  if (git('status', '--porcelain') !== '' || !git('rev-parse', 'HEAD').startsWith(commit))
-    exitWithError(
-      'suites',
-      'results are recorded per commit: commit your changes, and make no others during the run',
-    )
-}
+const all = allSuites()
+for (const prefix of prefixes)
+  if (!all.some(({ name }) => name.startsWith(prefix)))
+    exitWithError('suites', `no suite starts with ${prefix}; --list prints their names`)
+const suites = all
+  .filter(({ name }) => prefixes.length === 0 || prefixes.some((prefix) => name.startsWith(prefix)))
+  .filter(({ name }) => passedAtMs(DIR, name) < sinceMs)
 
-if (!isList) {
+if (flags.list) for (const { name } of suites) console.log(lineOf(DIR, name))
+else await runSelected()
+
+async function runSelected(): Promise<void> {
   if (TEST_DATA === undefined)
     exitWithError('suites', 'set DROVER_TEST_DATA to the test data directory (docs/internals/testing.md)')
-  assertSameCode()
   await startProcessesFromBundle()
-  process.env['DROVER_TEST_REQUIRE'] =
+  process.env['DROVER_TEST_REQUIRE'] ??=
     'data,geth,tracer-vectors,anvil,kafka,etcd,chromium,prometheus,haproxy,old-geth,op-geth,op-revm,s3,libraries'
-  await runSuites(chosen, dir, { print: console.error, assertSameCode })
+  const commit = execFileSync('git', ['describe', '--always', '--dirty'], { encoding: 'utf8' }).trim()
+  const interrupted = new AbortController()
+  for (const name of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(name, () => interrupted.abort())
+  const { signal } = interrupted
+  const verdicts = await runSuites(suites, { dir: DIR, commit, budgetSeconds, signal, print: console.log })
+  const count = (wanted: string): number => verdicts.filter(({ outcome }) => outcome === wanted).length
+  const [passed, failed, notRun] = [count('passed'), count('FAILED'), count('not run')]
+  const left = suites.length - passed - failed - notRun
+  console.log(`${passed} passed, ${failed} failed, ${notRun} lack a program, ${left} left for another run`)
+  process.exitCode = failed + notRun > 0 || signal.aborted ? 1 : 0
 }
-for (const name of names) console.log(lineOf(name, verdictsOf(dir, name)))
-const held = names.filter((name) => verdictsOf(dir, name).at(-1)?.outcome === 'held').length
-console.log(`${held} of ${names.length} suites have held at ${commit}`)
-process.exitCode = held === names.length ? 0 : 1

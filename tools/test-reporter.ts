@@ -1,5 +1,5 @@
 /** A `node:test` reporter that sends each result to the test runner (test.ts) as a JSON line on descriptor 3. */
-import { writeSync } from 'node:fs'
+import { readFileSync, writeSync } from 'node:fs'
 import type { TestEvent } from 'node:test/reporters'
 import { inspect } from 'node:util'
 
@@ -8,12 +8,15 @@ export type Report =
   | { readonly kind: 'skipped'; readonly name: string; readonly reason: string }
   | { readonly kind: 'failed'; readonly name: string; readonly cause: string }
   | { readonly kind: 'diagnostic'; readonly message: string }
+  | { readonly kind: 'usage'; readonly cpuSeconds: number }
   | { readonly kind: 'endOfFile' }
 
 /** The name of the empty test that test-process.ts runs after the tests of each file. */
 export const END_OF_FILE = '<end of file>'
 
 const RUNNER_FD = 3
+/** The unit of times in /proc, USER_HZ. */
+const TICKS_PER_SECOND = 100
 const CAUSES_MAX = 4
 /** Node's totals for one process. The runner counts for itself. */
 const TOTALS = /^(tests|suites|pass|fail|cancelled|skipped|todo|duration_ms) [\d.]+$/
@@ -22,9 +25,24 @@ const TOTALS = /^(tests|suites|pass|fail|cancelled|skipped|todo|duration_ms) [\d
 export default async function* report(events: AsyncIterable<TestEvent>): AsyncGenerator<string> {
   for await (const event of events) {
     const report = reportOf(event)
-    if (report !== undefined) writeSync(RUNNER_FD, `${JSON.stringify(report)}\n`)
+    if (report?.kind === 'endOfFile') send(usage())
+    if (report !== undefined) send(report)
   }
+  send(usage()) // an `after` hook may have ended more child processes
   yield ''
+}
+
+function send(report: Report): void {
+  writeSync(RUNNER_FD, `${JSON.stringify(report)}\n`)
+}
+
+/** Reports the CPU time of this process so far. On Linux it includes the child processes that have exited. */
+function usage(): Report {
+  const { user, system } = process.cpuUsage()
+  const stat = process.platform === 'linux' ? readFileSync('/proc/self/stat', 'utf8') : ''
+  const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
+  const [childUser = 0, childSystem = 0] = fields.slice(13, 15).map(Number)
+  return { kind: 'usage', cpuSeconds: (user + system) / 1e6 + (childUser + childSystem) / TICKS_PER_SECOND }
 }
 
 function reportOf({ type, data }: TestEvent): Report | undefined {

@@ -1,4 +1,5 @@
 /** Collects test results and prints them: a failure at once, a line for each file, and a summary at the end. */
+import type { Cost } from './test-costs.ts'
 import type { Report } from './test-reporter.ts'
 
 type Outcome = Extract<Report, { name: string }>
@@ -8,6 +9,8 @@ type Result = Outcome & { readonly file: string }
 const SUMMARY_CAUSE_LINES = 12
 
 export class TestResults {
+  /** The cost of each file that has passed. */
+  readonly costs = new Map<string, Cost>()
   readonly #results: Result[] = []
   readonly #isVerbose: boolean
 
@@ -29,13 +32,16 @@ export class TestResults {
     else if (this.#isVerbose) console.log(`     ${result.kind}: ${result.name}`)
   }
 
-  /** Prints the line of a finished file. @param progress such as `12/400` */
-  printFile(file: string, progress: string, elapsedMs: number): void {
+  /** Records the cost of a finished file, and prints its line. @param progress such as `12/400` */
+  finishFile(file: string, progress: string, cost: Cost): void {
     const results = this.#results.filter((each) => each.file === file)
     const isSkipped = results.length > 0 && results.every(({ kind }) => kind === 'skipped')
     const verdict = this.hasFailed(file) ? 'FAIL' : isSkipped ? 'skip' : 'ok  '
+    if (!isSkipped && !this.hasFailed(file)) this.costs.set(file, cost)
     const counts = countsOf(results).filter((count) => !count.startsWith('0 '))
-    const details = [...counts, `${(elapsedMs / 1_000).toFixed(1)} s`].join(', ')
+    const details = [...counts, `${cost.seconds.toFixed(1)} s`, `CPU ${cost.cpuSeconds.toFixed(1)} s`].join(
+      ', ',
+    )
     console.log(`${verdict} [${progress}] ${file} (${details})`)
   }
 

@@ -1,13 +1,29 @@
 import assert from 'node:assert/strict'
-import { globSync, readFileSync } from 'node:fs'
+import { existsSync, globSync, readFileSync } from 'node:fs'
 import test from 'node:test'
-import { filesOf, processGroups } from './test-tiers.ts'
+import { LONG_FILES, SLOW_UNIT_FILES } from '#test/tiers.ts'
+import { allSuites } from './suites/table.ts'
+import { filesOf, processGroups, TIERS } from './test-tiers.ts'
 
 test('every test file in the repository runs exactly once across the tiers', () => {
-  const tiers = ['unit', 'smoke', 'e2e', 'conformance'] as const
-  const scheduled = tiers.flatMap((tier) => processGroups(filesOf(tier)).flat())
+  const scheduled = TIERS.flatMap((tier) => processGroups(filesOf(tier)).flat())
   const all = globSync('**/*.test.{ts,js,mjs}', { exclude: ['**/node_modules/**', 'crates/**'] })
   assert.deepEqual(scheduled.sort(), all.sort())
+})
+
+test('every file that test/tiers.ts lists exists', () => {
+  assert.deepEqual(
+    [...SLOW_UNIT_FILES, ...LONG_FILES].filter((file) => !existsSync(file)),
+    [],
+  )
+})
+
+test('every test file that CI does not run is in a suite', () => {
+  const covered = new Set([...filesInCi(), ...allSuites().flatMap(({ args }) => args)])
+  assert.deepEqual(
+    TIERS.flatMap(filesOf).filter((file) => !covered.has(file)),
+    [],
+  )
 })
 
 test('no unit test depends on a peer, on outside data or on privileges', () => {
@@ -17,3 +33,11 @@ test('no unit test depends on a peer, on outside data or on privileges', () => {
     [],
   )
 })
+
+function filesInCi(): string[] {
+  const script = readFileSync('.ci/run', 'utf8')
+  return TIERS.filter((tier) => {
+    const command = tier === 'unit' || tier === 'smoke' ? 'npm test' : `npm run test:${tier}`
+    return new RegExp(`^step '.*${command}' `, 'm').test(script)
+  }).flatMap(filesOf)
+}

@@ -1,18 +1,28 @@
-/** Test tiers: assigns each test file to a tier by its path, and groups the files that can share a process. */
+/**
+ * Test tiers (docs/internals/testing.md#tiers): assigns each test file to a tier, and groups the files that can share
+ * a process. The path decides unless test/tiers.ts lists the file, so CI runs a new file until someone moves it.
+ */
 import { globSync, readFileSync } from 'node:fs'
-import { nodeFolders } from './layers.ts'
+import { LONG_FILES, SLOW_UNIT_FILES } from '#test/tiers.ts'
 
-/** `npm test` runs `unit` and then `smoke`. See docs/internals/testing.md. */
-export type Tier = 'unit' | 'smoke' | 'e2e' | 'conformance'
+/** `npm test` runs `unit` and then `smoke`. CI runs every tier but `long`. */
+export const TIERS = ['unit', 'smoke', 'e2e', 'conformance', 'long'] as const
+export type Tier = (typeof TIERS)[number]
 
-/** Real timers and sockets, or a top-level hook, which would run for the tests of every file in the process. */
+/** These tests use real I/O, or change the state of their process. */
+const ISOLATED = /^src\/(io\/node|store\/lmdb|telemetry\/node|cli\/shared\/wasm)\b/
+/**
+ * Real timers and sockets; a top-level hook, which would run for the tests of every file in the process; or a
+ * `describe`, which needs the tracking that a shared process turns off (test-process.ts).
+ */
 const NEEDS_OWN_PROCESS =
-  /'node:timers|\bset(Timeout|Interval)\(|'#io\/node\/(clock|net|http)|^(test\.)?(before|after)(Each)?\(/m
+  /'node:timers|\bset(Timeout|Interval)\(|'#io\/node\/(clock|net|http)|^(test\.)?(before|after|describe|suite)(Each)?\(/m
 
 /** Returns the tier of a test file. @param file a path relative to the repository root */
 export function tierOf(file: string): Tier {
+  if (LONG_FILES.includes(file)) return 'long'
   if (/^test\/conformance\/|\.conformance\.test\.ts$/.test(file)) return 'conformance'
-  if (/^test\/e2e\/|\.e2e\.test\.ts$/.test(file)) return 'e2e'
+  if (/^test\/e2e\/|\.e2e\.test\.ts$/.test(file) || SLOW_UNIT_FILES.includes(file)) return 'e2e'
   return file.startsWith('test/smoke/') ? 'smoke' : 'unit'
 }
 
@@ -24,22 +34,15 @@ export function filesOf(tier: Tier): string[] {
 }
 
 /**
- * Splits files into groups that each run in one process. The deterministic unit tests of a top-level folder share
- * a process, because loading the same modules for every file would cost nearly as much CPU as the tests themselves.
- * Simulations come first, so that no long file is left running alone at the end.
+ * Splits files into groups that each run in one process. The unit tests of a top-level folder share a process,
+ * because loading the same modules for every file would cost nearly as much CPU as the tests themselves.
  */
 export function processGroups(files: readonly string[]): string[][] {
-  const isSimulation = (file: string): number => Number(file.startsWith('test/sim/'))
-  const ordered = files.toSorted((a, b) => isSimulation(b) - isSimulation(a))
-  return [...Map.groupBy(ordered, groupOf).values()]
+  return [...Map.groupBy(files, groupOf).values()]
 }
 
 function groupOf(file: string): string {
-  const [top, folder = ''] = file.split('/')
-  const isDeterministic =
-    top === 'src' &&
-    tierOf(file) === 'unit' &&
-    !nodeFolders.some((each) => file.startsWith(`src/${each}/`)) &&
-    !NEEDS_OWN_PROCESS.test(readFileSync(file, 'utf8'))
-  return isDeterministic ? folder : file
+  const canShare =
+    tierOf(file) === 'unit' && !ISOLATED.test(file) && !NEEDS_OWN_PROCESS.test(readFileSync(file, 'utf8'))
+  return canShare ? file.split('/', file.startsWith('src/') ? 2 : 1).join('/') : file
 }

@@ -17,7 +17,8 @@ function runTests(files: Readonly<Record<string, string>>, env: NodeJS.ProcessEn
     env: { ...process.env, ...env },
     encoding: 'utf8',
   })
-  return { status, stdout: stdout.replace(/, [\d.]+ s\)|\n +at .*/g, '') }
+  const cpuSeconds = [...stdout.matchAll(/CPU ([\d.]+) s/g)].map(([, seconds]) => Number(seconds))
+  return { status, cpuSeconds, stdout: stdout.replace(/, [\d.]+ s, CPU [\d.]+ s\)|\n +at .*/g, '') }
 }
 
 test('the runner prints a line per file, a cause at once, and a summary, and survives a crash', () => {
@@ -62,6 +63,30 @@ test('the runner fails on an error that is thrown after its test has passed', ()
   })
   assert.match(stdout, /Failures:\n.*the test process\n.*code 1 after the last test\n.*too late/)
   assert.equal(status, 1)
+})
+
+test('the runner fails the file that leaves a rejection unhandled in a shared process', () => {
+  const { status, stdout } = runTests({
+    a: "test('floats', () => { Promise.reject(new Error('unheard')); return new Promise(setImmediate) })",
+    b: "test('passes', () => {})",
+  })
+  assert.match(stdout, /Failures:\nFAILED src\/lib\/a.test.ts.*unheard.*\n1 passed, 1 failed/s)
+  assert.equal(status, 1)
+})
+
+test('the runner charges a file for the CPU time of its child processes', {
+  skip: process.platform !== 'linux',
+}, () => {
+  const spin = 'while (process.cpuUsage().user + process.cpuUsage().system < 5e5);'
+  const { cpuSeconds } = runTests({
+    a: '',
+    b: `import { spawnSync } from 'node:child_process'\nspawnSync(process.execPath, ['-e', '${spin}'])`,
+    c: '',
+  })
+  assert.deepEqual(
+    cpuSeconds.slice(1).map((seconds) => seconds >= 0.5),
+    [true, false],
+  )
 })
 
 test('DROVER_TEST_TIMEOUT_SCALE scales the default test timeout', () => {

@@ -1,10 +1,13 @@
 /**
- * The test runner behind `npm test`, `npm run test:e2e` and `npm run test:conformance` (docs/internals/testing.md).
+ * The test runner behind `npm test`, `test:e2e`, `test:conformance` and `test:long` (docs/internals/testing.md).
  *   FILE…        runs these files, directories or glob patterns from any tier, and prints every test
+ *   --tier NAME  runs that tier, or those of its files that FILE… selects
+ *   --record     writes the cost of each file that passes to test/costs.tsv
+ *   --jobs N     runs N test processes at a time, instead of one per CPU core
  *   --full       uses more seeds, blocks, requests and kills (test/support/size.ts)
  *   --rig kafka  runs test/e2e/cluster on a Kafka broker, two geth nodes and four replicas (test/e2e/cluster/rig.ts)
  *
- * It keeps one test process running per CPU core. `node --test` would hold back the results of a file until all
+ * It starts the longest files first. `node --test` would hold back the results of a file until all
  * earlier files have finished, and cannot report the files of a shared process separately.
  */
 import { spawn } from 'node:child_process'
@@ -17,20 +20,26 @@ import type { Readable } from 'node:stream'
 import { parseArgs } from 'node:util'
 import { compileCacheDir } from '#io/node/disk/private-temp-dir.ts'
 import { scaled } from '#test/support/wait.ts'
+import { integerFlag } from './flags.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
+import { readCosts, recordCosts, secondsOf } from './test-costs.ts'
 import type { Report } from './test-reporter.ts'
 import { TestResults } from './test-results.ts'
-import { filesOf, processGroups, tierOf } from './test-tiers.ts'
+import { filesOf, processGroups, TIERS, tierOf } from './test-tiers.ts'
 
 /** For tests without a timeout of their own. */
 const TEST_TIMEOUT_MS = { reduced: scaled(400_000), full: scaled(1_200_000) }
 /** Ends a process whose test blocks the event loop, where no test timeout can fire. */
-const FILE_TIMEOUT_MS = scaled(40 * 60_000)
+const FILE_TIMEOUT_MS = { reduced: scaled(40 * 60_000), full: scaled(120 * 60_000) }
 const OUTPUT_CHARACTERS_MAX = 20_000
-const USAGE = 'usage: npm test -- [--full] [--rig NAME] [FILE…]'
+const USAGE = 'usage: npm test -- [--tier NAME] [--jobs N] [--record] [--full] [--rig NAME] [FILE…]'
 
-const { tier, full, rig, patterns } = readArguments()
-const isVerbose = patterns.length > 0
+const { tier, full, rig, record, patterns, ...flags } = readArguments()
+if (record && (full || rig !== undefined)) exitWithUsage('--record measures only the default size and rig')
+const jobs = integerFlag(flags, 'jobs', rig === undefined ? availableParallelism() : 1)
+const size = full ? 'full' : 'reduced'
+const isVerbose = patterns.length > 0 && tier === undefined
+const costs = readCosts()
 const stages = stagesToRun()
 const fileCount = stages.flat(2).length
 const results = new TestResults({ isVerbose })
@@ -40,23 +49,31 @@ let finishedFiles = 0
 for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => interrupted.abort())
 for (const queue of stages) {
   if (queue.flat().some((file) => tierOf(file) !== 'unit')) await startProcessesFromBundle()
+  queue.sort((a, b) => secondsOf(b, costs) - secondsOf(a, costs))
   const runQueue = async (): Promise<void> => {
     while (queue.length > 0 && !interrupted.signal.aborted) {
       const remaining = await runProcess(queue.shift() as string[])
       if (remaining.length > 0) queue.unshift(remaining)
     }
   }
-  await Promise.all(Array.from({ length: rig === undefined ? availableParallelism() : 1 }, runQueue))
+  await Promise.all(Array.from({ length: jobs }, runQueue))
 }
 if (interrupted.signal.aborted)
   console.log(`\nInterrupted: ${fileCount - finishedFiles} files did not finish.`)
+if (record) recordCosts(results.costs)
 results.printSummary()
 process.exitCode = results.hasFailed() || interrupted.signal.aborted ? 1 : 0
 
 function readArguments() {
   try {
     const { values, positionals } = parseArgs({
-      options: { tier: { type: 'string' }, full: { type: 'boolean' }, rig: { type: 'string' } },
+      options: {
+        tier: { type: 'string' },
+        jobs: { type: 'string' },
+        record: { type: 'boolean' },
+        full: { type: 'boolean' },
+        rig: { type: 'string' },
+      },
       allowPositionals: true,
     })
     return { ...values, patterns: positionals }
@@ -67,11 +84,17 @@ function readArguments() {
 
 /** Returns the groups of files to run, in stages. A stage starts when the previous one has finished. */
 function stagesToRun(): string[][][] {
-  if (patterns.length > 0) return [[...new Set(patterns.flatMap(matchingFiles))].map((file) => [file])]
+  const named = [...new Set(patterns.flatMap(matchingFiles))]
+  if (tier !== undefined) {
+    const known =
+      TIERS.find((each) => each === tier) ?? exitWithUsage(`--tier must be one of ${TIERS.join(', ')}`)
+    const files = filesOf(known).filter((file) => named.length === 0 || named.includes(file))
+    if (files.length === 0) exitWithUsage(`no test file of the ${tier} tier matches ${patterns.join(' ')}`)
+    return [processGroups(files)]
+  }
+  if (named.length > 0) return [named.map((file) => [file])]
   if (rig !== undefined) return [processGroups(matchingFiles('test/e2e/cluster/*.e2e.test.ts'))]
-  if (tier === undefined) return [processGroups(filesOf('unit')), processGroups(filesOf('smoke'))]
-  if (tier === 'e2e' || tier === 'conformance') return [processGroups(filesOf(tier))]
-  return exitWithUsage(`--tier must be e2e or conformance, not ${tier}`)
+  return [processGroups(filesOf('unit')), processGroups(filesOf('smoke'))]
 }
 
 function matchingFiles(pattern: string): string[] {
@@ -95,6 +118,7 @@ async function runProcess(files: readonly string[]): Promise<string[]> {
   let [file = '', ...remaining] = files
   let isComplete = false
   let startedMs = performance.now()
+  const cpuSeconds = { atStart: 0, now: 0 }
   let output = ''
   const capture = (text: string): void => {
     if (isVerbose) process.stdout.write(text)
@@ -102,20 +126,25 @@ async function runProcess(files: readonly string[]): Promise<string[]> {
   }
   const finishFile = (): void => {
     if (results.hasFailed(file) && output !== '') console.log(`Output of ${file}:\n${output.trimEnd()}`)
-    results.printFile(file, `${++finishedFiles}/${fileCount}`, performance.now() - startedMs)
+    results.finishFile(file, `${++finishedFiles}/${fileCount}`, {
+      seconds: (performance.now() - startedMs) / 1_000,
+      cpuSeconds: cpuSeconds.now - cpuSeconds.atStart,
+    })
+    cpuSeconds.atStart = cpuSeconds.now
     startedMs = performance.now()
     output = ''
   }
   const watchdog = setTimeout(() => {
-    capture(`killed after ${FILE_TIMEOUT_MS / 60_000} minutes\n`)
+    capture(`killed after ${FILE_TIMEOUT_MS[size] / 60_000} minutes\n`)
     child.kill('SIGKILL')
-  }, FILE_TIMEOUT_MS)
+  }, FILE_TIMEOUT_MS[size])
   for (const stream of [child.stdout, child.stderr]) stream?.setEncoding('utf8').on('data', capture)
 
   for await (const line of createInterface({ input: child.stdio[3] as Readable })) {
     const report = JSON.parse(line) as Report
     if (interrupted.signal.aborted) continue
     if (report.kind === 'diagnostic') capture(`${report.message}\n`)
+    else if (report.kind === 'usage') cpuSeconds.now = report.cpuSeconds
     else if (report.kind !== 'endOfFile') results.add(file, report)
     // The last file ends with its process, which can still fail in an `after` hook.
     else if (remaining.length === 0) isComplete = true
@@ -143,7 +172,7 @@ function spawnTestProcess(files: readonly string[]) {
   const child = spawn(
     process.execPath,
     [
-      `--test-timeout=${full ? TEST_TIMEOUT_MS.full : TEST_TIMEOUT_MS.reduced}`,
+      `--test-timeout=${TEST_TIMEOUT_MS[size]}`,
       `--test-reporter=${new URL('test-reporter.ts', import.meta.url).href}`,
       join(import.meta.dirname, 'test-process.ts'),
       ...files,
