@@ -5,6 +5,7 @@ import fc from 'fast-check'
 import { faultCode } from '#lib/fault.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { utf8 } from '#lib/bytes.ts'
+import { sized } from '#test/support/size.ts'
 import { openStore } from './open-store.ts'
 import type { Store } from './store.ts'
 import { comparable, dumpTables } from './testing/dump.ts'
@@ -24,7 +25,7 @@ test('the store matches the model at every retained block after any sequence of 
       const outcome = await runAgainstModel(subject, commands)
       assert.deepEqual(comparable(dumpTables(kv)), comparable(dumpTables(builtDirectly(outcome))))
     }),
-    { numRuns: 150 },
+    { numRuns: sized(50, 150) },
   )
 })
 

@@ -15,6 +15,7 @@ import { createMasterMetrics } from '#master/metrics.ts'
 import { encodeRecord } from '#feed/codec/record.ts'
 import { decodeCheckpoint, encodeCheckpoint, saveCheckpoints, resumeFromCheckpoint } from './checkpoint.ts'
 import { ReadBack } from '#master/feed/read-back.ts'
+import { sized } from '#test/support/size.ts'
 
 const MASTERS = ['m1', 'm2', 'm3']
 const EDGES = '1<0 2<1 3<2 4<3 2b<1 3b<2b 4b<3b 5b<4b 3c<2 4c<3c 8<7 9<8'.split(' ')
@@ -140,7 +141,7 @@ test('resuming from a checkpoint at any record is equivalent to reading the feed
       }
       assert.deepEqual(keptBy(resumed), keptBy(through))
     }),
-    { numRuns: 300 },
+    { numRuns: sized(100, 300) },
   )
 })
 

@@ -22,6 +22,7 @@ import {
   type World,
   worldBuilder,
 } from '#store/testing/trie-world.ts'
+import { sized } from '#test/support/size.ts'
 
 type Edits = readonly Edit[]
 
@@ -78,7 +79,7 @@ test('bulk apply produces the same trie rows as applying blocks one by one', () 
         assert.deepEqual(rowsOf(kv), oneByOne(chain))
       }
     }),
-    { numRuns: 60 },
+    { numRuns: sized(20, 60) },
   )
 })
 
@@ -105,7 +106,7 @@ test('bulk apply recovers from a kill at any transaction when the same and later
         if (!isDead) return
       }
     }),
-    { numRuns: 10 },
+    { numRuns: sized(4, 10) },
   )
 })
 

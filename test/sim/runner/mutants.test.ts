@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
+import { simulate } from '#test/sim/simulate.ts'
 import { controlMutants } from './control-mutants.ts'
 import { forkMutants } from './fork-mutants.ts'
 import { stateSyncMutants } from './state-sync-mutants.ts'
@@ -36,4 +37,9 @@ test("each tested mutant's test name fragment occurs in its test file", () => {
     stale.map(({ name }) => name),
     [],
   )
+})
+
+test('the simulation catches a mutant and reports the seed that found it', async () => {
+  const output = await simulate('--mutants', '--only', 'an undone slot keeps its value')
+  assert.match(output, /^caught {4}an undone slot keeps its value: \w+ on seed \d+ of reorgs/m)
 })

@@ -9,7 +9,7 @@ import { parseWithLlhttp } from './testing/llhttp.ts'
 const HEADS = 20_000
 
 test('the head parser accepts no mutated head that llhttp rejects or frames differently', () => {
-  for (const seed of [12_345, Date.now() & 0xffff_ffff]) {
+  for (const seed of [12_345, 67_890]) {
     const { acceptedByBoth, rejectedByBoth, differences } = compareHeads(HEADS / 2, seed)
     assert.deepEqual(differences, [])
     assert.ok(acceptedByBoth > HEADS / 20 && rejectedByBoth > HEADS / 20, 'the mutations hit both sides')

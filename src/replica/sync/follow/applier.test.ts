@@ -42,6 +42,7 @@ import { allRows, plansOf, publishHistory } from '#replica/sync/testing/history.
 import { toHex } from '#lib/bytes.ts'
 import { branchTo } from '#replica/rpc/view/side-chain.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
+import { sized } from '#test/support/size.ts'
 
 const options: ApplierOptions = {
   horizon: { kind: 'blocks', blocks: 128 },
@@ -119,7 +120,7 @@ test('a store that is killed and restarted at any record ends up identical to on
         'the side-chain store is empty',
       )
     }),
-    { numRuns: 5 },
+    { numRuns: sized(2, 5) },
   )
 })
 /** Counts the values in the side-chain table, by their first parts. */
